@@ -91,7 +91,7 @@ pub struct MemberReport {
 pub enum MemberNotice {
     /// The member must accept jobs from this tenure only, and report again.
     RollCall,
-    /// The consumer no longer leads, so the member should report to its successor.
+    /// The member should report at once. The consumer no longer leads, or needs a report with its last mark.
     Resigned,
     /// Follows the delivery with this serial number. `stale` lists reported jobs that the member has lost.
     Mark { serial: u64, stale: Vec<(u64, u64)> },

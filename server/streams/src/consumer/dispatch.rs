@@ -56,6 +56,8 @@ pub struct Dispatch {
     pub members: Members,
     /// The number of deliveries in this tenure.
     pub serial: u64,
+    /// The value of `serial` when a silent member was last given up.
+    pub given_up_serial: u64,
     /// Counts the jobs that members have finished or rejected, and their reports of progress.
     pub progress_count: u64,
     /// Jobs in flight whose member is unknown, because an earlier leader has delivered them or because their

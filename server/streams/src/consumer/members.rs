@@ -75,6 +75,8 @@ pub struct Member {
     pub slots: Option<u32>,
     /// `held` includes all that the member's shard has reported, so the free slots are known.
     pub is_listed: bool,
+    /// Where its report continues, if the pages so far can list it.
+    pub next_page: Option<u64>,
     /// `View::changes` of its node at the last report.
     pub node_changes: u64,
     /// The sweeps since its last report.
@@ -168,6 +170,7 @@ impl Members {
             presence: Presence::Unsubscribed,
             slots: None,
             is_listed: false,
+            next_page: None,
             node_changes: 0,
             silent_sweeps: 0,
             held: BTreeMap::new(),

@@ -147,14 +147,22 @@ impl Consumer {
         }
         let node_changes = turn.common.network.view.changes(id.0);
         let group = self.group();
+        // After a cut, the delayed reports of a member that was given up cross its delayed jobs. Only a
+        // report that follows a later mark lists all that the member holds.
+        let is_complete = report.mark >= group.given_up_serial
+            && (report.from == 0 || group.members.all[key].next_page == Some(report.from));
         group.members.change(key, |member| {
             member.presence = report.presence;
             member.slots = report.slots;
-            member.is_listed |= report.until.is_none();
+            member.is_listed |= report.until.is_none() && is_complete;
+            member.next_page = report.until.filter(|_| is_complete);
             member.node_changes = node_changes;
             member.silent_sweeps = 0;
         });
         notify(&inbox, &MemberNotice::Mark { serial: group.serial, stale }, origin.account, turn);
+        if report.until.is_none() && !group.members.all[key].is_listed {
+            notify(&inbox, &MemberNotice::Resigned, origin.account, turn);
+        }
     }
 
     /// Records the reported jobs of a member that is not listed yet. Returns those of a listed member that
@@ -165,6 +173,13 @@ impl Consumer {
         for &(sequence, deliveries) in report.held.iter().take(REPORTED_MAX) {
             let logged = self.progress.pending.get(&sequence).map(|pending| pending.deliveries);
             let group = self.group();
+            let member = &group.members.all[key];
+            // A delayed report may have named an earlier delivery.
+            if !member.is_listed
+                && member.held.get(&sequence).is_some_and(|hold| hold.deliveries < deliveries)
+            {
+                group.members.release_stray(key, sequence);
+            }
             let member = &group.members.all[key];
             if member.held.contains_key(&sequence) || member.stopping.contains_key(&(sequence, deliveries)) {
                 continue;
@@ -231,7 +246,11 @@ impl Consumer {
                 self.fail(sequence, Failure::MemberGone, origin, turn);
             }
         }
-        self.group().members.remove(key);
+        let group = self.group();
+        group.members.remove(key);
+        if !is_closed {
+            group.given_up_serial = group.serial;
+        }
     }
 
     /// Gives up the members that are silent or whose node is down, and the jobs that nobody has claimed.

@@ -35,6 +35,8 @@ struct Run {
     accepted: BTreeSet<usize>,
     /// The bodies of the jobs that some worker has completed or rejected.
     ended: BTreeSet<String>,
+    /// The deliveries that were answered with a NAK, and by which worker.
+    failed: Vec<(Socket, Message)>,
     /// The key of each job, by number.
     keys: Vec<usize>,
     /// The stream sequence of each delivered job by number, and the highest of each key.
@@ -47,6 +49,10 @@ struct Run {
 /// The number of the job that an acknowledgement, a confirmation or an outcome belongs to.
 fn last_token(message: &Message) -> usize {
     message.subject.rsplit('.').next().and_then(|text| text.parse().ok()).expect("a number")
+}
+
+fn deliveries(job: &Message) -> u64 {
+    job.reply.split('.').nth(4).and_then(|text| text.parse().ok()).expect("a job")
 }
 
 impl Run {
@@ -70,6 +76,7 @@ impl Run {
             confirmed: BTreeMap::new(),
             accepted: BTreeSet::new(),
             ended: BTreeSet::new(),
+            failed: Vec::new(),
             keys: Vec::new(),
             sequences: BTreeMap::new(),
             latest: BTreeMap::new(),
@@ -147,13 +154,24 @@ impl Run {
                     let before = self.latest.insert(self.keys[number], sequence);
                     assert!(before <= Some(sequence), "{job:?} follows {before:?}");
                 }
-                let held = &mut self.workers[place].held;
-                held.push(job);
-                // Without keys, a job can be with two workers after a cut, and the first answer ends both.
-                let open = held.iter().filter(|job| self.is_ordered || !self.ended.contains(&job.body));
-                assert!(open.count() <= PREFETCH, "{held:?}");
+                self.workers[place].held.push(job);
+                // Without keys, a job can run twice after a cut or a leader change. The first answer ends
+                // both runs, and two runs at one worker share a slot.
+                let worker @ Worker { held, .. } = &self.workers[place];
+                let open = held.iter().filter(|job| self.is_ordered || !self.is_answered(worker, job));
+                assert!(BTreeSet::from_iter(open.map(|job| &job.body)).len() <= PREFETCH, "{held:?}");
             }
         }
+    }
+
+    /// Whether the answer to another run of this job has freed this worker's slot.
+    fn is_answered(&self, worker: &Worker, job: &Message) -> bool {
+        let mut failures = self.failed.iter().filter(|(_, failed)| failed.body == job.body);
+        self.ended.contains(&job.body)
+            || failures.any(|(socket, failed)| {
+                *socket == worker.socket && deliveries(failed) > deliveries(job)
+                    || deliveries(failed) == deliveries(job)
+            })
     }
 
     fn answer(&mut self, place: usize, words: &str) {
@@ -169,7 +187,11 @@ impl Run {
                 _ => publish(&job.reply, "", words),
             };
             self.site.say(socket, &text);
-            self.ended.extend((words != "-NAK").then_some(job.body));
+            if words == "-NAK" {
+                self.failed.push((socket, job));
+            } else {
+                self.ended.insert(job.body);
+            }
         }
     }
 

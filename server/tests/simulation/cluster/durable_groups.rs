@@ -266,6 +266,45 @@ fn the_job_of_a_member_on_a_dead_node_returns_within_seconds() {
 }
 
 #[test]
+fn a_member_keeps_a_keyed_job_that_arrives_after_a_cut() {
+    for is_redelivery in [false, true] {
+        let mut site = Site::new(World::new(1), 3, 1);
+        let options = "prefetch=1;wait=20s;ordered=subject";
+        let creator = site.join(options);
+        site.close(creator);
+        let name = site.info((0, "A"), "GROUP_w")["cluster"]["leader"].take();
+        let leader = (0..3).find(|host| name == format!("n{host}")).expect("a leader");
+        let victim = (leader + 1) % 3;
+        let text = site.subscription(options);
+        let member = site.client(victim, "A", &text);
+        site.run(2 * SECOND);
+        if is_redelivery {
+            site.submit("", "late");
+            // The job times out just after the cut, while the node still counts as reachable.
+            site.run(19_600 * MILLISECOND);
+            assert_eq!(site.messages(member).len(), 1);
+        }
+        for host in 0..3 {
+            site.cut(host, victim);
+            site.cut(victim, host);
+        }
+        if !is_redelivery {
+            site.client(leader, "A", &publish("jobs.a", "", "late"));
+        }
+        // The leader gives the member up, but the connection that carries the job stays open.
+        site.run(6 * SECOND);
+        site.heal();
+        assert_eq!(site.one(member).body, "late");
+        let other = site.join(options);
+        site.run(10 * SECOND);
+        let repeated = [member, other].map(|socket| site.messages(socket).len());
+        assert_eq!(repeated, [0, 0], "redelivery: {is_redelivery}");
+        site.close(member);
+        assert_eq!(site.one(other).body, "late");
+    }
+}
+
+#[test]
 fn a_new_leader_knows_what_the_members_hold() {
     let mut site = Site::new(World::new(1), 3, 3);
     let members = [(); 2].map(|()| site.join("prefetch=1;wait=10m"));
