@@ -59,9 +59,11 @@ impl Engine {
         let network = &turn.common.network;
         let nodes = &self.cluster.nodes;
         let alive = network.view.nodes.iter().filter(|(node, view)| **node != network.node && !view.is_down);
-        let others: Vec<_> = alive.filter_map(|(node, _)| nodes.peers.get(node)).collect();
-        let drops_probes = others.iter().any(|peer| peer.is_reachable && peer.has_broken_link());
-        let broken = others.iter().filter(|peer| !peer.is_reachable || peer.has_broken_link()).count();
+        // A node that has sent nothing since this one started has no entry.
+        let others: Vec<_> = alive.map(|(node, _)| nodes.peers.get(node)).collect();
+        let reachable = || others.iter().flatten().filter(|peer| peer.is_reachable);
+        let drops_probes = reachable().any(|peer| peer.has_broken_link());
+        let broken = others.len() - reachable().filter(|peer| !peer.has_broken_link()).count();
         let of_node = Problems::of([
             // One broken link does not show which of its ends is at fault.
             (Problem::BrokenLinks, drops_probes && broken > 1 && 2 * broken > others.len()),
