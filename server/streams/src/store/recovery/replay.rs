@@ -12,6 +12,11 @@ impl Recovery<'_> {
         if let Record::Entry { index: 1, commands, .. } = record
             && let Some(((_, Command::Create(birth, config)), _)) = command::try_read(commands)
         {
+            // A replica that returns has its old number. The checkpoint may have saved the old replica with
+            // its deletion still in the tail.
+            if self.recovered.replicas.get(&stream).is_some_and(|old| mark.is_after(old.reflects)) {
+                self.apply_committed(stream, mark);
+            }
             self.recovered
                 .machines
                 .entry(stream)

@@ -204,6 +204,19 @@ fn a_postponed_fetch_does_not_keep_a_new_leader_busy() {
     run(&mut cluster_for(4986));
 }
 
+/// In this seed a checkpoint saves a replica just before its deletion is applied. The node gets the stream
+/// again, and loses power before the next checkpoint.
+#[test]
+fn a_replica_that_was_deleted_and_copied_again_survives_a_crash() {
+    run(&mut cluster_for(7_108_620));
+}
+
+/// In this seed a restarted leader has never heard one node, and its link to the other drops large frames.
+#[test]
+fn a_restarted_leader_without_an_intact_link_gives_way() {
+    run(&mut cluster_for(7_104_664));
+}
+
 #[test]
 fn a_seed_determines_every_frame_and_answer() {
     each_seed(4, |seed| {
