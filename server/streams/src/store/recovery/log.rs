@@ -26,6 +26,19 @@ pub struct Log {
     pub unsynced: Vec<FoundFlush>,
 }
 
+/// Tells apart the replicas in one log that have had the same stream number.
+#[derive(Default)]
+struct Creations(BTreeMap<u64, u64>);
+
+impl Creations {
+    /// Takes each record in order. Returns the stream, and how often the log has created it so far.
+    fn owner(&mut self, stream: u64, record: &Record<'_>) -> (u64, u64) {
+        let count = self.0.entry(stream).or_default();
+        *count += u64::from(matches!(record, Record::Entry { index: 1, .. }));
+        (stream, *count)
+    }
+}
+
 impl Recovery<'_> {
     /// Replays the log.
     pub(super) fn read_log(&mut self) -> Result<Log, String> {
@@ -34,22 +47,26 @@ impl Recovery<'_> {
         // A witness may come several flushes after the entry that needs it.
         let mut witnesses = BTreeMap::new();
         if self.mode == Mode::Repair {
+            let mut creations = Creations::default();
             for flush in &chain {
                 self.visit_records(flush, |_, stream, record| {
+                    let owner = creations.owner(stream, &record);
                     if let Record::Witness { index, last } = record {
-                        witnesses.insert((stream, index), last);
+                        witnesses.insert((owner, index), last);
                     }
                 })?;
             }
         }
+        let mut creations = Creations::default();
         for flush in &chain {
             if flush.header.mark.epoch > self.root.format1_epoch {
                 self.leave_format1();
             }
             self.visit_records(flush, |recovery, stream, record| {
+                let owner = creations.owner(stream, &record);
                 if let Record::Entry { index, .. } = record
                     && let Some((&(_, index), &last)) =
-                        witnesses.range((stream, 0)..(stream, index)).next_back()
+                        witnesses.range((owner, 0)..(owner, index)).next_back()
                 {
                     recovery.replay(stream, Record::Witness { index, last }, flush.header.mark);
                 }

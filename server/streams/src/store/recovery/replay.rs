@@ -28,7 +28,10 @@ impl Recovery<'_> {
         };
         let applied_index = machine.counters.index;
         let last_sequence = machine.counters.last;
+        let replica = self.recovered.replicas.get(&stream);
         match record {
+            // A witness from before the replica was saved may belong to an earlier replica.
+            Record::Witness { .. } if replica.is_some_and(|replica| !mark.is_after(replica.reflects)) => {}
             Record::Witness { index, last } => {
                 if index > applied_index || (index == applied_index && last != last_sequence) {
                     self.skip_lost_entries(stream, index, last);

@@ -7,7 +7,7 @@ use ringbolt_streams::sim::Disk;
 use ringbolt_streams::{Mode, NodeId, Recovered, Streams};
 
 impl Cluster {
-    fn recover(&mut self, node: usize, mode: Mode) -> Vec<Recovered> {
+    pub fn recover(&mut self, node: usize, mode: Mode) -> Vec<Recovered> {
         assert!(!self.is_up(node), "n{node} is already up");
         let (own, random) = (&mut self.nodes[node], self.env.dice.below(usize::MAX) as u64);
         let roots = ringbolt_streams::open(&mut own.disk, own.shard_count, random).expect("the store opens");

@@ -5,7 +5,7 @@ use super::invariants::META;
 use super::world::{Cluster, each_seed};
 use crate::client::stream_config;
 use crate::world::{MILLISECOND, SECOND};
-use ringbolt_streams::NodeLoad;
+use ringbolt_streams::{Mode, NodeLoad};
 use serde_json::{Value, json};
 
 fn peer(node: usize) -> Value {
@@ -158,6 +158,30 @@ fn status_and_stream_info_show_load_and_a_dead_node() {
         assert!(cluster.gauge(|gauges| gauges.under_replicated) >= 1);
         cluster.form();
         cluster.wait_for("clean gauges", |it| it.gauge(|all| all.under_replicated + all.nodes_down) == 0);
+    });
+}
+
+#[test]
+fn a_repair_finds_no_loss_in_a_stream_that_has_left_its_node_and_returned() {
+    each_seed(4, |seed| {
+        let mut cluster = Cluster::new(seed, 3);
+        // Both replicas must stay in the write-ahead log.
+        cluster.nodes.iter_mut().for_each(|node| node.settings.sizes = Default::default());
+        cluster.form();
+        cluster.create("S", json!({ "num_replicas": 1 }));
+        let mut stored = cluster.fill(0, "S", 10);
+        let home = cluster.holders("S")[0];
+        cluster.must(0, "STREAM.PEER.REMOVE.S", peer(home));
+        cluster.wait_for("the move", |it| !it.holders("S").contains(&home));
+        cluster.must(0, "STREAM.UPDATE.S", stream_config("S", json!({ "num_replicas": 3 })));
+        cluster.converge("S", 3);
+        stored.extend(cluster.fill(0, "S", 10));
+        cluster.kill(home);
+        for volume in cluster.recover(home, Mode::Repair) {
+            assert!(volume.findings.is_empty(), "{:?}", volume.findings);
+        }
+        cluster.form();
+        cluster.assert_holds("S", 3, &stored);
     });
 }
 
