@@ -197,6 +197,24 @@ fn repeats_gaps_and_superseded_runs_store_nothing() {
 }
 
 #[test]
+fn a_later_run_writes_nothing_while_the_result_of_an_earlier_one_is_under_way() {
+    for mut fleet in Fleet::each(2) {
+        let fleet = &mut fleet;
+        let mut first = Writer::start(fleet, "t");
+        first.clone().write(fleet, &["whole"]);
+        let mut second = first.next_attempt(fleet);
+        // A worker repeats its last write before it sends its result.
+        first.write(fleet, &["whole"]);
+        let ticket = second.send(fleet, &["part"]);
+        fleet.pass(500 * MILLISECOND);
+        let subject = fleet.starts_of("t")[0].job.reply.clone();
+        fleet.request(&subject, &["Ringbolt-Ack: result"], "whole");
+        assert_eq!(fleet.answer(ticket).task_status(), 410);
+        assert_eq!(Viewer::of("t").read(fleet), "<1.1.1> whole [completed]");
+    }
+}
+
+#[test]
 fn limits_cut_a_run_and_then_the_task_and_a_cursor_resumes_after_any_chunk() {
     for mut fleet in Fleet::each(1) {
         let fleet = &mut fleet;

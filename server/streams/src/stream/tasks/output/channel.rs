@@ -32,6 +32,8 @@ pub struct Channel {
     /// Only the first can be in the log, with the head `proposed`.
     pub writes: VecDeque<Write>,
     pub proposed: Option<Head>,
+    /// Until then, the run of the tail may be about to end the task, so no other attempt begins its output.
+    pub result_due: u64,
     /// The viewers to serve, and the answer so far of the first.
     pub viewers: VecDeque<Box<Viewer>>,
     pub page: Option<Box<Page>>,

@@ -9,6 +9,7 @@ use crate::base::codes;
 use crate::base::error::DISK_FULL;
 use crate::base::task_protocol::{CUT, OUTPUT_STREAM, OutputLimits};
 use crate::base::task_relay::TaskView;
+use crate::base::time::{Clock, SECOND};
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message, Outcome};
 use crate::machine::state::Machine;
@@ -16,6 +17,9 @@ use crate::stream::tasks::answers::{Refusal, send};
 use crate::stream::tasks::records::Block;
 use crate::stream::tasks::site::Site;
 use crate::stream::waiters::Waiter;
+
+/// A worker repeats its last write before it sends its result, which then has this long to end the task.
+const RESULT_NANOS: u64 = 2 * SECOND;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
@@ -39,7 +43,10 @@ impl Channel {
                 Ok(Decision::Store(head)) => {
                     self.proposed = Some(propose(self.subject(), head, write, rules.limits, site));
                 }
-                Ok(Decision::Confirm(cut)) => self.answer_write(Ok(cut), site.machine, site.turn),
+                Ok(Decision::Confirm(cut)) => {
+                    self.result_due = site.turn.clock.now + RESULT_NANOS;
+                    self.answer_write(Ok(cut), site.machine, site.turn);
+                }
                 Ok(Decision::AwaitView) => {
                     self.needs_view |= self.asked <= write.caller.after_question;
                     break;
@@ -54,7 +61,7 @@ impl Channel {
         let is_current = self.is_current_for(&write.caller);
         match self.view_for(&write.caller) {
             Some(view) if view.end.is_none() && view.ticket == write.run.ticket => {
-                self.decide_place(write, view, rules, turn.clock.unix)
+                self.decide_place(write, view, rules, turn.clock)
             }
             Some(_) if is_current => Err(Refusal::superseded()),
             None if is_current => Err(Refusal::no_task(&self.id)),
@@ -69,7 +76,7 @@ impl Channel {
         write: &Write,
         view: &TaskView,
         rules: Rules,
-        unix: u64,
+        Clock { now, unix }: Clock,
     ) -> Result<Decision, Refusal> {
         let Write { run, first, .. } = *write;
         let start = Head { run, first, generation: view.generation, step: view.step, ..Head::default() };
@@ -86,6 +93,9 @@ impl Channel {
                 let is_later = last.run.ticket != run.ticket || last.run.is_superseded_by(run, unix);
                 if run.is_superseded_by(last.run, unix) || first > 0 && !is_later {
                     return Err(Refusal::superseded());
+                }
+                if last.run.ticket == run.ticket && now < self.result_due {
+                    return Ok(Decision::AwaitView);
                 }
                 (Head { previous: last.end(), task_bytes: last.task_bytes, ..start }, 0)
             }
