@@ -93,6 +93,8 @@ pub enum Order {
     },
     /// This session has named all keys that are held.
     KeysListed,
+    /// The deadline in the job with this sequence no longer applies. Each session repeats this order.
+    Extend(u64),
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

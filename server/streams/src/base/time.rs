@@ -10,6 +10,7 @@ pub use ringbolt_protocol::duration::parse_duration;
 pub const MILLISECOND: u64 = 1_000_000;
 pub const SECOND: u64 = 1000 * MILLISECOND;
 pub const DAY: u64 = 86_400 * SECOND;
+pub const CENTURY: u64 = 36_500 * DAY;
 
 /// A reading of both clocks. Timeouts use the monotonic clock. Message timestamps and expiry use the wall
 /// clock.

@@ -21,8 +21,16 @@ pub struct Agreement {
     pub epoch: i64,
     /// No majority agrees. `epoch` is then a fallback, which other nodes must not adopt.
     pub is_disputed: bool,
+    /// The fallback may be behind by more than a minute.
+    pub is_vague: bool,
     /// The epoch of this node's system clock when a majority last agreed.
     pub checked_epoch: Option<i64>,
+}
+
+impl Agreement {
+    pub fn on(epoch: i64) -> Agreement {
+        Agreement { epoch, is_disputed: false, is_vague: false, checked_epoch: None }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]

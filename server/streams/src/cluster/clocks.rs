@@ -4,8 +4,12 @@
 //! reached, and at most the earliest that a majority has not passed. Once an agreement is known, a node keeps
 //! it by its monotonic clock, so no single node's clock can change it.
 
+use crate::base::time::SECOND;
 use crate::base::wall_clock::{Agreement, CLOCK_TOLERANCE, EPOCH_NOISE};
 use serde::{Deserialize, Serialize};
+
+/// See [`Agreement::is_vague`].
+const VAGUE_NANOS: u64 = 60 * SECOND;
 
 /// A node's clock, as epochs of its monotonic clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -37,11 +41,7 @@ pub fn agree(
     epochs.sort_unstable();
     let settled = previous.filter(|previous| !previous.is_disputed);
     let adopted = others.iter().filter_map(|report| report.agreed);
-    let mut known = settled.into_iter().chain(adopted.map(|epoch| Agreement {
-        epoch,
-        is_disputed: false,
-        checked_epoch: None,
-    }));
+    let mut known = settled.into_iter().chain(adopted.map(Agreement::on));
 
     let majority = nodes / 2 + 1;
     let Some(lowest) = epochs.len().checked_sub(majority) else { return known.next().or(previous) };
@@ -53,11 +53,12 @@ pub fn agree(
     let previous = previous.map(|previous| previous.epoch);
     if latest.abs_diff(earliest) <= CLOCK_TOLERANCE {
         let epoch = previous.filter(|&epoch| is_within(epoch, EPOCH_NOISE)).unwrap_or(earliest);
-        return Some(Agreement { epoch, is_disputed: false, checked_epoch: Some(local_epoch) });
+        return Some(Agreement { checked_epoch: Some(local_epoch), ..Agreement::on(epoch) });
     }
     known.find(|known| is_within(known.epoch, CLOCK_TOLERANCE)).or_else(|| {
         let epoch = previous.filter(|epoch| epoch.abs_diff(earliest) <= EPOCH_NOISE).unwrap_or(earliest);
-        Some(Agreement { epoch, is_disputed: true, checked_epoch: None })
+        let is_vague = latest.abs_diff(earliest) > VAGUE_NANOS;
+        Some(Agreement { is_disputed: true, is_vague, ..Agreement::on(epoch) })
     })
 }
 
@@ -65,12 +66,11 @@ pub fn agree(
 mod tests {
     use super::*;
 
-    const HOUR: i64 = 3600 * crate::base::time::SECOND as i64;
+    const HOUR: i64 = 3600 * SECOND as i64;
 
     /// The agreed hour and whether it is disputed. The first clock is this node's.
     fn agreed_hour(previous: Option<i64>, hours: &[i64], nodes: usize) -> Option<(i64, bool)> {
-        let previous =
-            previous.map(|hour| Agreement { epoch: hour * HOUR, is_disputed: false, checked_epoch: None });
+        let previous = previous.map(|hour| Agreement::on(hour * HOUR));
         let others: Vec<_> =
             hours[1..].iter().map(|hour| ClockReport { system: hour * HOUR, agreed: None }).collect();
         agree(previous, hours[0] * HOUR, &others, nodes)

@@ -108,7 +108,7 @@ impl Consumer {
         let is_done = lanes.index(&self.progress, origin.messages, &mut turn.budget).is_ready()
             && lanes.promote(&self.progress, origin.messages, &mut turn.budget).is_ready()
             && (!lanes.has_urgency || self.scan(&mut lanes, origin, &mut turn.budget).is_ready())
-            && self.expire(&mut lanes, turn).is_ready();
+            && self.expire(&mut lanes, origin, turn).is_ready();
         self.lanes = Some(lanes);
         if is_done { Poll::Ready(()) } else { Poll::Pending }
     }
@@ -177,9 +177,19 @@ impl Consumer {
 
     /// Marks the parked and delivered messages whose deadline has passed as dead letters, and sets
     /// [`Lanes::due`].
-    fn expire(&mut self, lanes: &mut Lanes, turn: &mut Turn<'_>) -> Poll<()> {
+    fn expire(&mut self, lanes: &mut Lanes, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) -> Poll<()> {
         let now = turn.clock.now;
         let unix = turn.expiry_time();
+        let awaits_ledger = self.tasks().is_some_and(|tasks| !tasks.knows_held_keys);
+        while let Some(tasks) = lanes.tasks.as_mut().filter(|_| !awaits_ledger)
+            && let Some(sequence) = tasks.aside.overdue.at_least(0)
+        {
+            ready!(turn.budget.take(2));
+            tasks.aside.overdue.remove(sequence);
+            let is_parked = self.progress.exhausted.contains(sequence);
+            let deadlines = if is_parked { &mut lanes.parked[0].by_deadline } else { &mut lanes.in_flight };
+            deadlines.insert((unix, sequence));
+        }
         let parked = lanes.parked.iter_mut().map(|lane| (&mut lane.by_deadline, DEAD_LETTERS_MAX));
         let mut next = None;
         for (deadlines, dead_letters_max) in parked.chain([(&mut lanes.in_flight, usize::MAX)]) {
@@ -187,7 +197,16 @@ impl Consumer {
                 && self.progress.dead_letters < dead_letters_max
             {
                 ready!(turn.budget.take(4));
+                if awaits_ledger
+                    && let Some((tasks, order)) = lanes.tasks.as_mut().zip(lanes.order.as_mut())
+                    && ready!(order.key_of(sequence, origin.messages, &mut turn.budget)).is_some()
+                {
+                    tasks.aside.overdue.insert(sequence);
+                }
                 deadlines.pop_first();
+                if lanes.tasks.as_ref().is_some_and(|tasks| tasks.may_outlast_deadline(sequence)) {
+                    continue;
+                }
                 if self.progress.exhausted.contains(sequence) {
                     let pending = Pending {
                         consumer_seq: self.progress.delivered.consumer_seq + 1,

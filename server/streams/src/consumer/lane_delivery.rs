@@ -417,6 +417,9 @@ impl Consumer {
         info.pending += self.waiting_besides(sequence);
         write_ack_subject(reply, info);
         let Member { inbox, worker, .. } = &self.dispatch.as_ref()?.members.all[key];
+        let extended = self.with_extended_deadline(job, turn.clock.unix);
+        let job =
+            extended.as_ref().map_or(job, |&(ref whole, header_bytes)| Stored { whole, header_bytes, ..job });
         let rewritten = match worker {
             Some(_) => self.job_for_worker(job, &task, deliveries, turn),
             None => self.rewritten(job, deliveries),

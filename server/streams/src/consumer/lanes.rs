@@ -315,7 +315,10 @@ impl Lanes {
                 ready!(turn.budget.take(2));
             }
         }
-        let is_live = |&(_, deadline): &(u64, Option<u64>)| deadline.is_none_or(|deadline| deadline > unix);
+        let is_live = |&(sequence, deadline): &(u64, Option<u64>)| {
+            deadline.is_none_or(|deadline| deadline > unix)
+                || self.tasks.as_ref().is_some_and(|tasks| tasks.may_outlast_deadline(sequence))
+        };
         let mut heads = self.parked.each_ref().map(|lane| lane.first(unix).filter(is_live));
         heads[DEFAULT_URGENCY.lane] =
             heads[DEFAULT_URGENCY.lane].or(unparked.map(|sequence| (sequence, None)));

@@ -2,7 +2,7 @@
 //! Other members keep the retry delays and breakers of any durable group.
 
 use ringbolt_protocol::decimal;
-use ringbolt_protocol::headers::{self, DELIVERIES};
+use ringbolt_protocol::headers::{self, DEADLINE, DELIVERIES};
 
 use super::delivery::StreamView;
 use super::job_failures::Failure;
@@ -15,7 +15,7 @@ use crate::base::headers::put;
 use crate::base::task_protocol::{ERROR_DETAIL, LEASE, RESUME, RUN, TIMEOUT, decode};
 use crate::base::task_relay::{AttemptError, header_text};
 use crate::base::task_run::Run;
-use crate::base::time::{MILLISECOND, SECOND, parse_duration};
+use crate::base::time::{CENTURY, MILLISECOND, SECOND, Time, parse_duration};
 use crate::context::content::Status;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
@@ -35,6 +35,18 @@ impl Consumer {
     fn timeout_of(&self, job: Stored<'_>) -> Option<u64> {
         let tasks = self.tasks()?;
         header_text(job.parts().0, TIMEOUT).and_then(parse_duration).or(tasks.options.timeout)
+    }
+
+    /// A job whose deadline was extended, with the later one, and the length of its header block.
+    pub(super) fn with_extended_deadline(&self, job: Stored<'_>, unix: u64) -> Option<(Vec<u8>, usize)> {
+        self.lanes().tasks.as_ref().filter(|tasks| tasks.extended.contains(job.sequence))?;
+        let (block, payload) = job.parts();
+        let deadline = Time(unix.saturating_add(CENTURY)).to_string();
+        let mut whole = Vec::with_capacity(job.whole.len());
+        headers::with(block, &[(DEADLINE, deadline.as_bytes())], &mut whole);
+        let header_bytes = whole.len();
+        whole.extend_from_slice(payload);
+        Some((whole, header_bytes))
     }
 
     /// The job as a worker receives it, and the length of its header block.

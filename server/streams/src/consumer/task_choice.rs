@@ -78,6 +78,13 @@ impl Consumer {
         }
     }
 
+    /// Keeps a job from expiring at the deadline in its headers.
+    pub fn extend(&mut self, sequence: u64) {
+        if !self.has_settled(sequence) {
+            self.task_lanes_mut().extended.insert(sequence);
+        }
+    }
+
     /// Brings the rotations up to date with all that has happened since the last turn.
     pub(super) fn update_rotations(&mut self, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) -> Poll<()> {
         let lanes = self.lanes.as_deref_mut().expect("the consumer has lanes");

@@ -145,6 +145,7 @@ impl Consumer {
         } else if !is_open {
             tasks.ended.insert(sequence);
             origin.settled.push(sequence);
+            self.task_lanes_mut().extended.remove(sequence);
         } else if is_in_flight && awaits_handler {
             // The key stays blocked, and any leader counts the handler, until that has stopped.
             tasks.ended.insert(sequence);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::job_headers::{JobHeaders, NO_TENANT, Tenant};
 use super::key_order::Key;
+use crate::index::sequences::Sequences;
 
 const JOB_BYTES: usize = 80;
 const PAIR_BYTES: usize = 32;
@@ -30,6 +31,8 @@ pub struct Aside {
     pub for_worker: BTreeMap<(usize, u64), Option<u64>>,
     /// Blocked tenants, each after the room for pending jobs that it needs.
     pub for_room: BTreeSet<(usize, Tenant)>,
+    /// Jobs with a key whose deadline has passed, until the ledger has said whether it is extended.
+    pub overdue: Sequences,
     /// The limits have changed.
     pub unblocks_all: bool,
 }
@@ -50,13 +53,21 @@ pub struct TaskLanes {
     /// outlasts its task while its handler is stopping.
     holding_tasks: BTreeSet<(Key, u64)>,
     holding_jobs: BTreeSet<(Key, u64)>,
+    /// The jobs whose task has got a later deadline than their headers name.
+    pub extended: Sequences,
     pub aside: Aside,
 }
 
 impl TaskLanes {
     pub fn bytes(&self) -> usize {
         let pairs = self.holding_tasks.len() + self.holding_jobs.len() + self.aside.for_room.len();
-        size_of::<TaskLanes>() + (self.traits.len() + self.aside.count()) * JOB_BYTES + pairs * PAIR_BYTES
+        let jobs = self.traits.len() + self.aside.count();
+        let sequences = self.extended.heap_bytes() + self.aside.overdue.heap_bytes();
+        size_of::<TaskLanes>() + jobs * JOB_BYTES + pairs * PAIR_BYTES + sequences
+    }
+
+    pub fn may_outlast_deadline(&self, sequence: u64) -> bool {
+        self.extended.contains(sequence) || self.aside.overdue.contains(sequence)
     }
 
     pub fn traits(&self, sequence: u64) -> Traits {
@@ -64,7 +75,7 @@ impl TaskLanes {
     }
 
     pub fn first_job(&self) -> Option<u64> {
-        self.traits.keys().next().copied()
+        self.traits.keys().next().copied().into_iter().chain(self.extended.at_least(0)).min()
     }
 
     /// Notes an open job, and returns the key by which it is ordered. The jobs of a task that holds a key get
@@ -82,6 +93,7 @@ impl TaskLanes {
 
     /// Drops a settled job, which was the head of `key` if there is one.
     pub fn forget(&mut self, sequence: u64, key: Option<&Key>) {
+        self.extended.remove(sequence);
         if let Some(key) = key {
             self.aside.for_key.remove(key);
         }

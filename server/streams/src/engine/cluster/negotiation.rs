@@ -64,7 +64,7 @@ impl Engine {
         // Nodes that report no clock may keep a majority from forming. Each node then uses its own clock.
         let has_old_node = others.iter().any(|&node| !self.features_of(node).has(Features::CLOCKS));
         if agreed.is_none() && has_old_node && self.cluster.metadata.is_loaded {
-            agreement = Some(Agreement { epoch: own_epoch, is_disputed: true, checked_epoch: None });
+            agreement = Some(Agreement { is_disputed: true, ..Agreement::on(own_epoch) });
         }
         for (&node, peer) in &mut self.cluster.nodes.peers {
             let epoch =

@@ -222,6 +222,7 @@ impl Feed {
             &Order::ReleaseKey { key, task } => {
                 return self.change_keys(site, |consumer| consumer.task_lanes_mut().release_key(key, task));
             }
+            &Order::Extend(sequence) => return self.change_keys(site, |consumer| consumer.extend(sequence)),
             Order::KeysListed => return self.change_keys(site, Consumer::on_keys_listed),
             &Order::Drop { sequence, has_outcome } => return self.drop_job(sequence, has_outcome, site),
             Order::Commit => Command::Release(Vec::new()),

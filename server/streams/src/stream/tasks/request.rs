@@ -16,13 +16,12 @@ use crate::base::task_protocol::{
     TOKEN_BYTES_MAX, UNTIL, WAIT, is_capability, is_token,
 };
 use crate::base::task_run::Run;
-use crate::base::time::{DAY, MILLISECOND, parse_duration};
+use crate::base::time::{CENTURY, MILLISECOND, parse_duration};
 use crate::consumer::lanes::parse_deadline;
 use crate::context::input::Input;
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 
-pub const CENTURY: u64 = 36_500 * DAY;
 const LISTED_DEFAULT: usize = 100;
 const LISTED_MAX: usize = 1000;
 

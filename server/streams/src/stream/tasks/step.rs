@@ -79,6 +79,8 @@ pub struct Step {
     pub ticket: u64,
     pub deadline: Option<u64>,
     pub has_fixed_deadline: bool,
+    /// The deadline was extended for a held key, so the queued job may name an earlier one.
+    pub is_extended: bool,
     pub has_checkpoint: bool,
     /// The latest run that has read or written the checkpoint.
     pub run: Option<Run>,
@@ -198,6 +200,7 @@ impl Step {
             ticket: submission.ticket,
             deadline,
             has_fixed_deadline: submission.has_fixed_deadline,
+            is_extended: false,
             run: None,
             key: None,
             ..self
@@ -243,6 +246,7 @@ impl Step {
         }
         self.number = self.number.saturating_add(1);
         self.ticket = ticket;
+        self.is_extended = false;
         self.on_checkpoint();
         self.run = None;
         self.waiting = Some(condition);

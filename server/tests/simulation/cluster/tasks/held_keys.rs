@@ -176,3 +176,37 @@ fn tasks_that_join_a_held_key_outlast_the_default_deadline() {
         assert_eq!(fleet.ends("unanswered", "failed")["reason"], "expired");
     }
 }
+
+#[test]
+fn tasks_that_were_queued_before_a_suspension_outlast_the_default_deadline() {
+    for mut fleet in Fleet::each(4) {
+        let fleet = &mut fleet;
+        fleet.submit("holder", &[KEY], "");
+        fleet.update("TASKS", &[("max_age", 20 * SECOND), ("duplicate_window", SECOND)]);
+        fleet.submit("second", &[KEY], "");
+        fleet.submit("hurried", &[KEY, "Task-Deadline: 10s"], "");
+        fleet.submit("third", &[KEY], "");
+        fleet.update("TASKS", &[("max_age", 1000 * SECOND)]);
+        let worker = Puppet::join(fleet, "task");
+        let [job] = worker.gets(fleet, 2, ["holder"]);
+        worker.answers(fleet, &job, SUSPENSION, "state");
+        worker.gets(fleet, 12, []);
+        assert_eq!(fleet.ends("hurried", "failed")["reason"], "expired");
+        fleet.site.close(worker.0);
+        fleet.verb("cancel", "holder", &[], "");
+        // The queue must learn of the later deadlines again, although no task holds the key by now.
+        let leader = fleet.leader(QUEUE);
+        fleet.crash(leader, SECOND);
+        fleet.pass(10 * SECOND);
+        let worker = Puppet::join(fleet, if fleet.site.seed % 4 < 2 { "task" } else { RELEASED });
+        for id in ["second", "third"] {
+            let [job] = worker.gets(fleet, 2, [id]);
+            let status = fleet.get(id);
+            for deadline in [job.header("Ringbolt-Deadline"), status["deadline"].as_str()] {
+                assert!(deadline > Some("2060"), "{job:?} {status}");
+            }
+            worker.answers(fleet, &job, "", "+ACK");
+            fleet.ends(id, "completed");
+        }
+    }
+}

@@ -208,10 +208,15 @@ fn a_task_that_was_accepted_while_the_clocks_disagreed_outlasts_their_agreement(
         fleet.site.set_clock(1, -365 * DAY as i64);
         (0..2).for_each(|host| fleet.site.start_node(host));
         fleet.submit("t", &[], "echo");
+        fleet.send_verb("submit", "limited", &["Task-Deadline: 1h"], "echo");
+        fleet.send_verb("submit", "delayed", &["Task-Delay: 1h"], "echo");
+        fleet.pass(SECOND);
         fleet.site.start_node(2);
         fleet.pass(10 * SECOND);
         fleet.add_worker(Current, 1);
         fleet.ends("t", "completed");
+        fleet.ends("limited", "completed");
+        assert_eq!(fleet.get("delayed")["state"], "submitted");
     }
 }
 

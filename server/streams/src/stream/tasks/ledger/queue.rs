@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use compact_str::CompactString;
 
-use super::task::{Phase, Task};
+use super::task::{Deadline, Phase, Task};
 use super::tenants::Tenants;
 use crate::base::node::NodeId;
 use crate::base::task_relay::{JobName, Order, QueueLimits, Report};
@@ -95,6 +95,10 @@ pub struct Queue {
     pub held_keys: BTreeMap<u64, u64>,
     /// The same pairs, with the key first.
     pub holders: BTreeSet<(u64, u64)>,
+    /// The tasks to review once their key is held, each after that key.
+    pub followers: BTreeSet<(u64, u64)>,
+    /// The held keys that may have followers.
+    pub followed_keys: BTreeSet<u64>,
     /// The commands for its tasks that are not decided, and how many of those add a task.
     pub proposed: usize,
     pub reserved: usize,
@@ -122,6 +126,28 @@ impl Queue {
         key.is_some_and(|key| self.holders.range((key, 0)..=(key, u64::MAX)).next().is_some())
     }
 
+    /// Has a task reviewed as soon as another holds this key.
+    pub fn follow_key(&mut self, position: u64, key: Option<u64>) {
+        if self.is_key_held(key) {
+            self.reviews.insert(position);
+        } else {
+            self.followers.extend(key.map(|key| (key, position)));
+        }
+    }
+
+    /// Moves one follower of a held key to the reviews, or drops a key that has none left.
+    pub fn review_follower(&mut self) {
+        let Some(&key) = self.followed_keys.first() else { return };
+        let first = self.followers.range((key, 0)..=(key, u64::MAX)).next().copied();
+        match first.filter(|_| self.is_key_held(Some(key))) {
+            Some((_, position)) => {
+                self.followers.remove(&(key, position));
+                self.reviews.insert(position);
+            }
+            None => _ = self.followed_keys.pop_first(),
+        }
+    }
+
     pub fn job_of(&self, task: &Task) -> Option<u64> {
         task.job(self.epoch)
     }
@@ -132,8 +158,12 @@ impl Queue {
         let is_own = task.ticket == job.ticket
             && (task.needs_job(self.epoch) || task.job(self.epoch) == Some(job.sequence));
         if is_own {
+            let is_new = task.needs_job(self.epoch);
             task.phase = Phase::Queued { epoch: self.epoch, job: job.sequence };
             task.learn_key(job.key);
+            if is_new && task.deadline == Deadline::Extended {
+                self.order(Order::Extend(job.sequence));
+            }
         }
         is_own
     }
@@ -151,8 +181,10 @@ impl Queue {
         {
             self.held_keys.insert(position, key);
             self.holders.insert((key, position));
+            self.followed_keys.insert(key);
             self.order(Order::HoldKey { key, task: position });
         }
+        self.set_deadline(position, Deadline::of(step));
         let task = self.tasks.get_mut(&position).expect("the task is unfinished");
         let earlier_step = std::mem::replace(&mut task.step, step.number);
         task.has_step_record = true;
@@ -177,6 +209,19 @@ impl Queue {
         }
     }
 
+    pub fn set_deadline(&mut self, position: u64, deadline: Deadline) {
+        let task = self.tasks.get_mut(&position).expect("the task is unfinished");
+        if let Some(key) = task.awaited_key() {
+            self.followers.remove(&(key, position));
+        }
+        task.deadline = deadline;
+        let key = task.awaited_key();
+        if let Some(sequence) = task.job(self.epoch).filter(|_| deadline == Deadline::Extended) {
+            self.order(Order::Extend(sequence));
+        }
+        self.follow_key(position, key);
+    }
+
     fn leave(&mut self, position: u64, phase: Phase, step: u32) {
         if let Phase::Waiting { due, .. } = phase {
             *self.counts.waiting_in(step) -= 1;
@@ -188,6 +233,9 @@ impl Queue {
         let task = self.tasks.remove(&position)?;
         self.leave(position, task.phase, task.step);
         self.reviews.remove(&position);
+        if let Some(key) = task.key() {
+            self.followers.remove(&(key, position));
+        }
         self.reviving.remove(&position);
         if let Some(key) = self.held_keys.remove(&position) {
             self.holders.remove(&(key, position));

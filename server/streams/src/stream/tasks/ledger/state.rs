@@ -191,6 +191,7 @@ impl Ledger {
         let before = self.places.insert(&task.id, place);
         debug_assert!(before.is_none(), "an id has one unfinished task");
         self.add_child(place, &task);
+        self.queues[place.queue].follow_key(place.position, task.awaited_key());
         self.queues[place.queue].tasks.insert(place.position, task);
     }
 

@@ -8,11 +8,11 @@ use crate::base::task_protocol::{
     CURRENT_STEP, FINAL, INPUT, RUNS, STREAM, SUBMITTED, TENANT, decode, is_token, queue_stream,
 };
 use crate::base::task_relay::{Parts, QueueLimits, header_text, key_of};
-use crate::base::time::SECOND;
+use crate::base::time::{CENTURY, SECOND};
 use crate::machine::command::{ChildLink, Message, TaskRecords};
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::records::{Submission, input_headers, link_headers};
-use crate::stream::tasks::request::{CENTURY, Request};
+use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::step::{Condition, Step};
 
@@ -148,6 +148,10 @@ pub fn default_lifetime(awaits_key: bool, site: &Site<'_, '_>) -> u64 {
 /// The Unix times of the earliest start, and of the caller's deadline.
 fn times_of(request: &Request, site: &Site<'_, '_>) -> Result<(u64, Option<u64>), Refusal> {
     let unix = agreed_time(site)?;
+    let is_vague = site.turn.common.network.view.clock.is_some_and(|agreement| agreement.is_vague);
+    if is_vague && (request.lifetime.is_some() || request.start.is_some()) {
+        return Err(Refusal::new(503, "a deadline or a delay needs the clocks of the servers to agree"));
+    }
     let start = unix.max(request.start.unwrap_or(0));
     match request.lifetime {
         None => Ok((start, None)),

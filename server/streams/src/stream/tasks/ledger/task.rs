@@ -9,7 +9,7 @@ use crate::stream::tasks::step::Step;
 
 /// A task's entries in both maps and among the timers, without a long id.
 const TASK_BYTES: usize = 232;
-/// [`Ties`], with an entry among the children or the holders of keys.
+/// [`Ties`], with an entry among the children or the holders or followers of keys.
 const TIES_BYTES: usize = 160;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,6 +31,25 @@ impl Phase {
     }
 }
 
+/// What becomes of a task's deadline if another task holds its key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Deadline {
+    /// It is the caller's or already far away, or the task is not queued behind any other.
+    Stays,
+    Extendable,
+    Extended,
+}
+
+impl Deadline {
+    pub fn of(step: &Step) -> Deadline {
+        match step {
+            Step { is_extended: true, .. } => Deadline::Extended,
+            Step { has_fixed_deadline: false, key: None, waiting: None, .. } => Deadline::Extendable,
+            _ => Deadline::Stays,
+        }
+    }
+}
+
 /// What ties a task to others.
 #[derive(Debug)]
 struct Ties {
@@ -48,6 +67,7 @@ pub struct Task {
     pub step: u32,
     pub tenant: Option<Tenant>,
     pub phase: Phase,
+    pub deadline: Deadline,
     ties: Option<Box<Ties>>,
     pub has_step_record: bool,
     /// Its final record is the outcome of its job.
@@ -62,7 +82,7 @@ fn heap_bytes(text: &CompactString) -> usize {
 
 impl Task {
     pub fn new(id: CompactString, submission: Submission, tenant: Option<Tenant>) -> Task {
-        let Submission { ticket, generation, parent, child, key, .. } = submission;
+        let Submission { ticket, generation, parent, child, key, has_fixed_deadline, .. } = submission;
         Task {
             id,
             ticket,
@@ -70,6 +90,7 @@ impl Task {
             step: 1,
             tenant,
             phase: Phase::Ready,
+            deadline: if has_fixed_deadline { Deadline::Stays } else { Deadline::Extendable },
             ties: (child > 0 || key.is_some() || ticket == 0).then(|| Box::new(Ties { parent, child, key })),
             has_step_record: false,
             has_outcome: false,
@@ -90,6 +111,11 @@ impl Task {
 
     pub fn key(&self) -> Option<u64> {
         self.ties.as_ref()?.key
+    }
+
+    /// The key behind which the task would get a later deadline.
+    pub fn awaited_key(&self) -> Option<u64> {
+        self.key().filter(|_| self.deadline == Deadline::Extendable)
     }
 
     /// A client of version 0.3.0 names the key only in the job, so its task always has room for one.

@@ -1,4 +1,5 @@
-//! Reviews tasks: wakes those whose wait is over, and ends those that have expired or lost their parent.
+//! Reviews tasks: wakes those whose wait is over, ends those that have expired or lost their parent, and
+//! extends the default deadline of those behind a held key.
 //!
 //! A review decides from the records alone. It may be repeated, and a new leader needs nothing from the old.
 
@@ -7,8 +8,8 @@ use std::task::{Poll, ready};
 use super::reports::PROPOSED_MAX;
 use super::state::{Ledger, Place, Purpose};
 use super::submissions::{agreed_time, default_lifetime};
-use super::task::Phase;
-use crate::base::time::SECOND;
+use super::task::{Deadline, Phase};
+use crate::base::time::{CENTURY, SECOND};
 use crate::stream::tasks::records::{cancellation, failure};
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::step::Step;
@@ -27,7 +28,7 @@ impl Ledger {
     pub(super) fn serve_reviews(&mut self, key: usize, site: &mut Site<'_, '_>) -> Option<u64> {
         let now = site.turn.clock.now;
         let queue = &self.queues[key];
-        if queue.reviews.is_empty() && queue.timers.is_empty() {
+        if queue.reviews.is_empty() && queue.timers.is_empty() && queue.followed_keys.is_empty() {
             return None;
         }
         let Some(unix) = agreed_time(site).ok().filter(|_| queue.review_at <= now) else {
@@ -50,6 +51,10 @@ impl Ledger {
             let queue = &mut self.queues[key];
             if queue.reviews.is_empty() && queue.timers.first().is_some_and(|&(due, _)| due <= unix) {
                 queue.reviews.extend(queue.timers.pop_first().map(|(_, position)| position));
+            }
+            while queue.reviews.is_empty() && !queue.followed_keys.is_empty() {
+                queue.review_follower();
+                ready!(site.turn.budget.take(2));
             }
             let Some(&position) = queue.reviews.first() else { return Poll::Ready(()) };
             if queue.proposed >= PROPOSED_MAX
@@ -77,7 +82,7 @@ impl Ledger {
             ready!(self.revive_children(place, unix, site));
         }
         let task = self.task(place);
-        let Phase::Waiting { due, for_children } = task.phase else { return Poll::Ready(()) };
+        let Phase::Waiting { due, for_children } = task.phase else { return self.extend(place, unix, site) };
         if due > unix && (!for_children || self.has_open_children(place)) {
             // The clock may have stepped back since the timer was taken.
             self.queues[place.queue].timers.extend((due < u64::MAX).then_some((due, place.position)));
@@ -89,6 +94,26 @@ impl Ledger {
             } else {
                 self.wake(place, &mut step, unix, site);
                 self.propose_step(place, &step, &[], None, site);
+            }
+        }
+        Poll::Ready(())
+    }
+
+    /// Gives a queued task the deadline that it would have got if its key had been held at its submission.
+    /// Its job stays, and so keeps its place in the key's order.
+    fn extend(&mut self, place: Place, unix: u64, site: &mut Site<'_, '_>) -> Poll<()> {
+        let task = self.task(place);
+        let key = task.awaited_key();
+        if !self.queues[place.queue].is_key_held(key) {
+            self.queues[place.queue].follow_key(place.position, key);
+        } else if !self.locked.contains_key(&task.id) {
+            let mut step = ready!(Step::of(&task.id, site));
+            if step.deadline.is_some_and(|deadline| deadline.saturating_sub(unix) < CENTURY / 2) {
+                step.deadline = Some(unix.saturating_add(CENTURY));
+                step.is_extended = true;
+                self.propose_step(place, &step, &[], None, site);
+            } else {
+                self.queues[place.queue].set_deadline(place.position, Deadline::Stays);
             }
         }
         Poll::Ready(())
