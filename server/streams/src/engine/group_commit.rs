@@ -104,6 +104,11 @@ impl Engine {
         while let Some(witness) =
             volume.witnesses.front().filter(|_| length_with(draft.bytes.len(), 0) <= capacity)
         {
+            debug_assert!(
+                !turn.common.network.is_enabled
+                    || self.streams.contains_key(&StreamId { volume: number, number: witness.0 }),
+                "a witness has outlived its replica"
+            );
             frame::append(witness, &mut draft.bytes);
             volume.witnesses.pop_front();
         }

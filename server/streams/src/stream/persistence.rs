@@ -35,6 +35,11 @@ pub fn serve_volume(stream: &mut Stream, volume: &mut Volume, has_memory: bool, 
     volume
         .witnesses
         .extend(stream.witnesses.drain(..).map(|(index, last)| (number, Record::Witness { index, last })));
+    if stream.cluster.as_ref().is_some_and(|cluster| cluster.is_discarded || stream.is_gone) {
+        // A later replica has the same number, so no witness may follow the deletion.
+        turn.budget.charge(volume.witnesses.len() / 16);
+        volume.witnesses.retain(|&(owner, _)| owner != number);
+    }
     if stream.log.offered().is_some() && !std::mem::replace(&mut stream.is_queued_for_flush, true) {
         volume.waiting.push_back(number);
     }

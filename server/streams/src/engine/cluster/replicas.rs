@@ -86,7 +86,6 @@ impl Engine {
         self.cluster.replicas_created += 1;
         machine.messages.versions = self.cluster.replicas_created << 40;
         self.reads.retries.retain(|(_, read)| read.stream != id);
-        self.volume(id.volume).witnesses.retain(|&(number, _)| number != id.number);
         let settings = &turn.common.settings;
         let stream = Stream::new(
             id,

@@ -23,25 +23,8 @@ use context::Recovery;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Recovers one volume. The error is the reason why the volume cannot be served at all.
-pub fn recover(files: &mut dyn Files, mut root: Root, sizes: Sizes, mode: Mode) -> Result<Recovered, String> {
-    let lengths = list(files)?.into_iter().filter(|(name, _)| name.volume == root.volume).collect();
-    let findings = std::mem::take(&mut root.findings);
-    let recovered = Recovered {
-        store: Volume::new(root.clone()),
-        machines: BTreeMap::new(),
-        replicas: BTreeMap::new(),
-        findings,
-    };
-    let mut recovery = Recovery {
-        files,
-        lengths,
-        sizes,
-        mode,
-        root,
-        recovered,
-        format1: format1::Leftovers::default(),
-        pages: VecDeque::new(),
-    };
+pub fn recover(files: &mut dyn Files, root: Root, sizes: Sizes, mode: Mode) -> Result<Recovered, String> {
+    let mut recovery = Recovery::new(files, root, sizes, mode)?;
     recovery.read_state()?;
     recovery.verify_pages();
     let log = recovery.read_log()?;
@@ -77,7 +60,28 @@ fn overwrite(files: &mut dyn Files, file: FileName, length: u64) -> Result<(), S
     run(files, file, Action::Sync).map(drop)
 }
 
-impl Recovery<'_> {
+impl<'a> Recovery<'a> {
+    fn new(files: &'a mut dyn Files, mut root: Root, sizes: Sizes, mode: Mode) -> Result<Self, String> {
+        let lengths = list(files)?.into_iter().filter(|(name, _)| name.volume == root.volume).collect();
+        let findings = std::mem::take(&mut root.findings);
+        let recovered = Recovered {
+            store: Volume::new(root.clone()),
+            machines: BTreeMap::new(),
+            replicas: BTreeMap::new(),
+            findings,
+        };
+        Ok(Recovery {
+            files,
+            lengths,
+            sizes,
+            mode,
+            root,
+            recovered,
+            format1: format1::Leftovers::default(),
+            pages: VecDeque::new(),
+        })
+    }
+
     /// Applies the committed entries that are still in the replicas' tails.
     fn finish_replicas(&mut self) {
         for stream in self.recovered.replicas.keys().copied().collect::<Vec<u64>>() {

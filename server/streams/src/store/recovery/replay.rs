@@ -161,3 +161,29 @@ impl Recovery<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::settings::Sizes;
+    use crate::machine::command::Birth;
+    use crate::sim::Disk;
+    use crate::store::replica::Replica;
+    use crate::store::root::Root;
+
+    #[test]
+    fn a_witness_counts_only_after_the_flush_that_its_replica_reflects() {
+        let mut disk = Disk::default();
+        let sizes = Sizes::default();
+        let mut recovery =
+            Recovery::new(&mut disk, Root::default(), sizes, Mode::Serve).expect("an empty disk");
+        let birth = Birth { account: "A".into(), created: 0, seed: 0 };
+        let reflects = Mark { number: 7, epoch: 1 };
+        recovery.recovered.machines.insert(1, Machine::new(birth, "{}", sizes.chunk_bytes));
+        recovery.recovered.replicas.insert(1, Replica { reflects, ..Replica::default() });
+        for (number, is_damaged) in [(7, false), (8, true)] {
+            recovery.replay(1, Record::Witness { index: 50, last: 40 }, Mark { number, ..reflects });
+            assert_eq!(recovery.recovered.is_damaged(), is_damaged);
+        }
+    }
+}
