@@ -131,6 +131,8 @@ pub struct Network {
     /// The gateways' ends that receive interest, and whether they stop reading.
     interest_ends: BTreeSet<Socket>,
     is_interest_stalled: bool,
+    /// The time until which one shard's batches do not reach another.
+    mesh_delays: BTreeMap<(Core, ShardId), Nanos>,
     disk_faults: BTreeMap<Host, DiskFault>,
     clock_offsets: BTreeMap<Host, i64>,
     operations: BTreeMap<Core, VecDeque<Operation>>,
@@ -171,6 +173,7 @@ impl Network {
             delays: BTreeMap::new(),
             interest_ends: BTreeSet::new(),
             is_interest_stalled: false,
+            mesh_delays: BTreeMap::new(),
             operations: BTreeMap::new(),
             servers: Vec::new(),
             running: BTreeMap::new(),
@@ -244,6 +247,12 @@ impl Network {
         self.is_interest_stalled = is_stalled;
         self.interest_ends.clone().into_iter().for_each(|socket| self.soon(Step::Receive(socket)));
         self.settle();
+    }
+
+    /// Holds back the batches from one shard of a host to another, as a backlog does.
+    pub fn delay_mesh(&mut self, host: Host, (from, to): (ShardId, ShardId), nanos: u64) {
+        let core = Core { server: self.running[&host], shard: from };
+        self.mesh_delays.insert((core, to), Nanos(self.now.0 + nanos));
     }
 
     pub fn lame_duck(&mut self, host: Host) {
@@ -414,10 +423,16 @@ impl Network {
 
     /// Runs until only timers remain.
     pub fn settle(&mut self) {
-        while self.scheduled.iter().any(|step| {
-            !matches!(step, Step::Tick(_) | Step::Timer(..) | Step::Dial(..) | Step::StreamsTimer(..))
-        }) {
+        while self.scheduled.iter().any(|&step| !self.is_timed(step)) {
             self.run(2_000_000);
+        }
+    }
+
+    /// Whether a step waits for its time.
+    fn is_timed(&self, step: Step) -> bool {
+        match step {
+            Step::Batch(core, shard) => self.mesh_delays.get(&(core, shard)) > Some(&self.now),
+            _ => matches!(step, Step::Tick(_) | Step::Timer(..) | Step::Dial(..) | Step::StreamsTimer(..)),
         }
     }
 
@@ -461,6 +476,9 @@ impl Network {
                 self.schedule(step, TICK_NANOS);
             }
             Step::Continue(core) | Step::Timer(core, _) => self.handle(core, Event::Continue),
+            Step::Batch(core, shard) if self.is_timed(step) => {
+                self.schedule(step, self.mesh_delays[&(core, shard)].since(self.now));
+            }
             Step::Batch(core, shard) => {
                 if let Some(batch) = self.shard(core)?.take_batch(shard) {
                     let blocks =

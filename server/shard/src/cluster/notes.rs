@@ -68,6 +68,8 @@ pub enum Note {
     /// The stored wills of the account may have been published or removed. This too is sent without links.
     MqttLeaseLapse(AccountId),
     MqttFrame(MqttFrame),
+    /// Only asks for a confirmation.
+    Barrier,
 }
 
 /// A request to another server's MQTT store, or an answer.

@@ -45,6 +45,34 @@ impl World {
 }
 
 #[test]
+fn a_reply_waits_for_an_inbox_whose_announcement_is_behind_a_mesh_backlog() {
+    for mut world in World::each(4) {
+        (world.shards_min, world.shards_max) = (3, 3);
+        two_regions(&mut world, |host, of| leaf(hub(host), of));
+        let responder = world.client(2, "", "SUB ask 1\r\n");
+        if world.seed % 2 == 1 {
+            world.client(1, "", "SUB inbox.> 1\r\n");
+            world.run(3 * SECOND);
+        }
+        for (host, server) in [(0, 0), (1, 1), (4, 1)] {
+            let requester = world.client(host, "", "");
+            for (from, to) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
+                let inbox = format!("inbox.{host}.{from}.{to}");
+                let bodies = ["x".repeat(1 + 1000 * usize::from(from)), "last".to_owned()];
+                let replies = bodies.each_ref().map(|body| publish(&inbox, "", body)).concat();
+                world.delay_mesh(server, (from, to), 200 * MILLISECOND);
+                world.say(requester, &format!("SUB {inbox} {from}{to}\r\nPUB ask {inbox} 0\r\n\r\n"));
+                world.exactly(1, responder);
+                world.say(responder, &replies);
+                world.run(300 * MILLISECOND);
+                let received = Vec::from_iter(world.messages(requester).into_iter().map(|reply| reply.body));
+                assert!(received == bodies, "{} replies on {inbox}", received.len());
+            }
+        }
+    }
+}
+
+#[test]
 fn the_first_request_of_a_connection_is_answered_before_its_interest_arrives() {
     for mut world in World::each(4) {
         two_regions(&mut world, |host, of| leaf(hub(host), of));

@@ -46,6 +46,27 @@ impl Bus {
         self.apply_note(note, turn);
     }
 
+    /// Returns a sequence by whose confirmation this shard knows all interest that the others have now.
+    pub fn send_barrier(&mut self, turn: &mut Turn<'_>) -> u64 {
+        let sequence = self.sinks.mesh.interest.next_sequence();
+        self.sinks.tell_other_shards(&Note::Barrier, turn);
+        sequence
+    }
+
+    /// Defers a connection's input unless all shards have confirmed this sequence. Any confirmation may
+    /// resume the connection, which must then ask again.
+    pub fn pause_until_confirmed(&mut self, id: ConnectionId, sequence: u64, turn: &mut Turn<'_>) -> bool {
+        let interest = &mut self.sinks.mesh.interest;
+        if interest.settled() >= sequence {
+            return false;
+        }
+        if interest.pause(id) {
+            self.sinks.delivery.pause(id, turn);
+        }
+        turn.end();
+        true
+    }
+
     pub fn tell_coordinator(&mut self, report: Report, turn: &mut Turn<'_>) {
         self.tell_shard(COORDINATOR, Note::Report(Box::new(report)), turn);
     }
@@ -106,6 +127,7 @@ impl Bus {
             Note::Capacity { shard, account, name, pattern, weight } => {
                 self.apply_shard_capacity(shard, &(account, name.into()), &pattern, weight, turn);
             }
+            Note::Barrier => {}
             Note::Emptied => links.emptied_shards += 1,
             Note::Report(report) => turn.follow_ups.push(FollowUp::LinkReport(report)),
             Note::Order(order) => turn.follow_ups.push(FollowUp::LinkOrder(order)),

@@ -4,6 +4,7 @@ mod channel;
 mod compression;
 mod gateway;
 mod gateway_prefix;
+mod inbox_barrier;
 mod leaf;
 mod login;
 mod messages;
@@ -30,6 +31,7 @@ use crate::event::turn::Turn;
 use crate::metrics::Counter;
 use crate::monitoring::incidents::{Incident, Severity, SlowConsumerCause, quoted};
 use crate::router::subjects::SubjectId;
+use inbox_barrier::InboxBarrier;
 use ringbolt_protocol::nats::link::{
     self, CompressionLevel, CompressionMode, Connect, Framing, Info, InfoExtension, Limits,
 };
@@ -114,6 +116,7 @@ pub struct LinkClient {
     limits: Limits,
     nonce: u128,
     frame_reader: FrameReader,
+    barrier: InboxBarrier,
     /// The coordinator knows this link.
     has_reported: bool,
     /// The gateway listener of a route's peer, or those of a gateway's cluster.
@@ -151,6 +154,7 @@ impl LinkClient {
             limits: Limits { line_bytes_max: LINE_BYTES_MAX, payload_bytes_max: 0 },
             nonce,
             frame_reader: FrameReader::default(),
+            barrier: InboxBarrier::default(),
             has_reported: false,
             is_gateway: false,
             compression: None,

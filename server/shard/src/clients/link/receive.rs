@@ -6,11 +6,12 @@ use crate::budget::steps::{CONNECT_STEPS, steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::clients::rate_limit::{Load, Metered};
 use crate::cluster::Role;
+use crate::cluster::gateway::ReplyPrefix;
 use crate::event::turn::Turn;
 use crate::monitoring::incidents::{bare, quoted};
 use bytes::Bytes;
 use ringbolt_protocol::nats::link::{
-    CompressionMode, Connect, Info, InfoExtension, Interest, Op, Parsed, is_word, parse,
+    CompressionMode, Connect, Head, Info, InfoExtension, Interest, Op, Parsed, is_word, parse,
 };
 use ringbolt_protocol::nats::{ParseError, encode};
 use std::borrow::Cow;
@@ -28,8 +29,10 @@ impl LinkClient {
     /// Processes input within the budget. Returns the number of trailing bytes left for a later turn.
     #[inline(never)]
     pub fn receive(&mut self, mut input: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> usize {
+        self.barrier.received += input.len() as u64;
         while !input.is_empty() && bus.sinks.delivery.is_open(self.sender.id) {
             if !turn.has_budget() {
+                self.barrier.received -= input.len() as u64;
                 return input.len();
             }
             let result = match self.sender.partial().is_empty() {
@@ -54,6 +57,9 @@ impl LinkClient {
                 Metered::Drop(_) | Metered::Close => Ok(consumed),
             },
             Parsed::Op { op: Op::Message(head, payload), consumed } if self.phase == Phase::Established => {
+                if self.awaits_inbox(&head, input.len() - consumed, bus, turn) {
+                    return Ok(0);
+                }
                 turn.charge(steps_of(consumed));
                 Ok(consumed + self.message(&head, (payload, None), input.split_at(consumed), bus, turn))
             }
@@ -89,7 +95,13 @@ impl LinkClient {
         let Parsed::Op { op, .. } = parsed else {
             return buffered(self.sender.put_back(partial, bus)).map(|()| consumed);
         };
-        let metered = if self.is_metered() { self.meter(op, bus, turn) } else { Metered::Pass };
+        let metered = match op {
+            _ if self.is_metered() => self.meter(op, bus, turn),
+            Op::Message(head, _) if self.awaits_inbox(&head, input.len() - consumed, bus, turn) => {
+                Metered::Wait
+            }
+            _ => Metered::Pass,
+        };
         if metered == Metered::Wait {
             partial.truncate(partial.len() - consumed);
             return buffered(self.sender.put_back(partial, bus)).map(|()| 0);
@@ -109,6 +121,18 @@ impl LinkClient {
             self.operation(op, backing.len(), Some(&backing), bus, turn)?;
         }
         Ok(consumed)
+    }
+
+    #[inline(always)]
+    fn awaits_inbox(
+        &mut self,
+        head: &Head<'_>,
+        following: usize,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        ReplyPrefix::starts(head.subject)
+            && self.link.as_ref().is_some_and(|link| self.barrier.holds((link, head), following, bus, turn))
     }
 
     /// An accepted leaf node counts as one client for rate limits.
