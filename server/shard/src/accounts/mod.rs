@@ -198,7 +198,12 @@ impl Accounts {
     /// The same for a cached subject.
     #[inline]
     pub fn exports(&mut self, account: AccountId, subject: SubjectId) -> bool {
-        self.imports.involves(account) && self.namespace(account).match_set(subject).2.is_exported
+        self.imports.involves(account) && self.matches_export(account, subject)
+    }
+
+    #[inline(never)]
+    fn matches_export(&mut self, account: AccountId, subject: SubjectId) -> bool {
+        self.namespace(account).match_set(subject).2.is_exported
     }
 
     /// Whether a mapping may apply to a subject.

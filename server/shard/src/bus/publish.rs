@@ -29,7 +29,7 @@ const DEFERRED_MEMORY_DIVISOR: usize = 16;
 
 impl Bus {
     /// Delivers a message to all subscribers. Returns whether one took it or it became a dead letter.
-    #[inline]
+    #[inline(always)]
     pub fn publish(&mut self, publication: &Publication<'_>, turn: &mut Turn<'_>) -> bool {
         let account = publication.account;
         debug_assert!(

@@ -123,7 +123,7 @@ impl Sender {
     }
 
     /// False if the size, the headers or the reply subject need a closer look.
-    #[inline]
+    #[inline(always)]
     fn is_plain(&self, publish: &Publish<'_>, bus: &Bus) -> bool {
         let block = &publish.payload[..publish.header_bytes as usize];
         publish.payload.len() < bus.limits().shared_payload_bytes_min
@@ -176,7 +176,7 @@ impl Sender {
 
 impl Route<'_> {
     /// Whether nothing intercepts a subject that the router sends to the target.
-    #[inline]
+    #[inline(always)]
     fn allows(&self, subject: &str) -> bool {
         match self.target {
             StreamTarget::Api if !self.prefix.ends_with('.') => subject == self.prefix,

@@ -203,6 +203,7 @@ impl Subscription {
     }
 
     /// Whether these permissions allow receiving a matching subject.
+    #[inline(always)]
     pub fn reaches(&self, subject: &str, permissions: &Permissions) -> bool {
         let group = self.details.group.as_deref().map(|whole| GroupName { own: base_name(whole), whole });
         permissions.may_receive(subject, group.map(|name| name.own))

@@ -267,7 +267,7 @@ impl Router {
     }
 
     /// Whether a subject without empty tokens has the match set of `matched`, for which `alike` was returned.
-    #[inline]
+    #[inline(always)]
     pub fn is_alike(&self, alike: Alike, matched: &str, subject: &str) -> bool {
         alike.includes(matched, subject) && !(alike.may_have_exact && self.has_exact(subject))
     }

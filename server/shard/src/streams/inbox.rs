@@ -15,7 +15,7 @@ use std::cell::OnceCell;
 
 impl ShardHost<'_, '_> {
     /// The only receiver of this output, unless the server must see it too.
-    #[inline]
+    #[inline(always)]
     pub fn direct_receiver(&mut self, output: &Output<'_>) -> Option<(AccountId, InboxReceiver)> {
         let Output { to, message, content } = output;
         let is_plain = match content {
@@ -32,7 +32,7 @@ impl ShardHost<'_, '_> {
     }
 
     /// The only receiver of output for the address, if that needs no further routing.
-    #[inline]
+    #[inline(always)]
     fn sole_receiver(&mut self, to: &Address<'_>) -> Option<(AccountId, InboxReceiver)> {
         let inbox = &self.state.inbox;
         if let Some(receiver @ (account, _)) = inbox.receiver
@@ -116,7 +116,7 @@ impl ShardHost<'_, '_> {
     }
 
     /// Sends output to its [direct receiver](ShardHost::direct_receiver).
-    #[inline]
+    #[inline(always)]
     pub fn send_to_inbox(&mut self, (account, receiver): (AccountId, InboxReceiver), output: &Output<'_>) {
         let Output { to, message, .. } = output;
         let sinks = &mut self.bus.sinks;

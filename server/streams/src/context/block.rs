@@ -87,7 +87,7 @@ impl BlockWriter {
     }
 
     /// Adds a message. `whole` is a header block of `header_bytes`, followed by the payload.
-    #[inline]
+    #[inline(always)]
     pub fn push(&mut self, subject: &str, reply: &str, header_bytes: usize, whole: &[u8]) {
         self.count += 1;
         self.subjects.push(subject);

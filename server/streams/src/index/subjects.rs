@@ -104,7 +104,7 @@ impl Subjects {
     }
 
     /// The subject of a live row.
-    #[inline]
+    #[inline(always)]
     pub fn name_of<'a>(&'a self, page: &'a Page, row: usize) -> &'a str {
         self.name(page.subject(row)).or_else(|| page.name(row)).expect("a row has a number or a name")
     }
@@ -118,7 +118,7 @@ impl Subjects {
     }
 
     /// Changes a subject, and marks it as unsaved.
-    #[inline]
+    #[inline(always)]
     pub fn change<R>(&mut self, number: u32, change: impl FnOnce(&mut Subject) -> R) -> R {
         let subject = &mut self.groups[number as usize / GROUP_LENGTH][number as usize % GROUP_LENGTH];
         self.unsaved[number as usize / 64] |= bit(number.into());
@@ -185,6 +185,7 @@ impl Subjects {
     }
 
     /// Removes a message from its subject. The subject's number is freed with its last message.
+    #[inline(always)]
     pub fn remove(&mut self, number: u32, sequence: u64) {
         self.change(number, |subject| subject.occurrences.remove(sequence));
         if self.at(number).occurrences.count() == 0 {

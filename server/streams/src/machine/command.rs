@@ -254,7 +254,7 @@ pub fn read(bytes: &[u8]) -> Decoded<'_> {
 const PUBLISH: u8 = 0;
 
 /// Appends the same bytes as postcard does for `(time, Command::Publish(message))`.
-#[inline]
+#[inline(always)]
 pub fn write_publish(time: u64, Message { subject, headers, payload }: Message<'_>, out: &mut Vec<u8>) {
     out.reserve(4 * varint::BYTES_MAX + 1 + subject.len() + headers.len() + payload.len());
     varint::put(time, out);

@@ -146,7 +146,7 @@ impl Waiters {
     }
 
     /// Adds the waiter of a `Command::Publish`. It is taken as a [`Waiter::Publisher`].
-    #[inline]
+    #[inline(always)]
     pub fn push_publisher(&mut self, number: u64, client: Client, reply: &str) {
         self.replies.push(reply);
         if let Some((first, Slot::Publishes { client: leading, count, id_step })) = self.slots.back_mut()
