@@ -100,7 +100,7 @@ pub fn check(kind: &str, id: &str, existing: Option<Option<&str>>) -> Result<()>
 /// expects. Other calls pass through unchanged.
 pub fn response(kind: &str, result: Result<Value>) -> (&str, Result<Value>) {
     let subject = |info: Value| {
-        let config = StreamConfig::deserialize(&info["config"]).unwrap_or_default();
+        let config: StreamConfig = json::parse_stored(&info["config"].to_string()).unwrap_or_default();
         let id = Marker::of(&config).map(|marker| marker.id).unwrap_or_default();
         json!({ "deliver_subject": format!("{CHUNKS}{}.{id}", config.name) })
     };

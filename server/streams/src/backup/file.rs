@@ -3,6 +3,7 @@
 
 use super::session::label;
 use crate::base::frame::{self, HEAD_BYTES};
+use crate::base::json::parse_stored;
 use crate::config::stream::StreamConfig;
 use crate::machine::command::Position;
 use crate::machine::snapshot::{BATCH_BYTES_MAX, Record};
@@ -158,7 +159,7 @@ impl Section {
                 (Stage::Messages, Record::Unreadable(_)) => self.unreadable += 1,
                 (Stage::Messages, Record::Remove(_) | Record::Trim(_) | Record::Ids(_)) => {}
                 (Stage::Messages, Record::State { config, counters, messages, .. }) => {
-                    self.config = serde_json::from_str(config)
+                    self.config = parse_stored(config)
                         .map_err(|_| "invalid backup: a stream's configuration is malformed")?;
                     self.saved_replicas = self.config.num_replicas;
                     self.last.sequence = counters.last;

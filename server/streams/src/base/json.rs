@@ -24,17 +24,31 @@ pub fn parse<T: DeserializeOwned>(text: &[u8], strict: bool) -> Result<T> {
     let text = if text.is_empty() { b"{}" } else { text };
     let object = serde_json::from_slice(text).map_err(|error| invalid(&error))?;
     let mut unknown = None;
-    let on_unknown = |path: serde_ignored::Path<'_>| {
+    let mut on_unknown = |path: serde_ignored::Path<'_>| {
         if let serde_ignored::Path::Map { key, .. } = path {
             unknown.get_or_insert(key);
         }
     };
-    let parsed = serde_ignored::deserialize(normalised(Value::Object(object)), on_unknown)
-        .map_err(|error| invalid(&error))?;
+    let parsed =
+        convert(normalised(Value::Object(object)), &mut on_unknown).map_err(|error| invalid(&error))?;
     match unknown.filter(|_| strict) {
         Some(key) => Err(invalid(&format_args!("json: unknown field {key:?}"))),
         None => Ok(parsed),
     }
+}
+
+/// Parses a configuration that a server wrote. Names must match exactly, and unknown members are ignored.
+pub(crate) fn parse_stored<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
+    convert(serde_json::from_str(text)?, &mut |_| ())
+}
+
+/// All functions here share this deserializer, because each further one would compile another copy of `T`'s
+/// visitor.
+fn convert<T: DeserializeOwned>(
+    value: Value,
+    on_unknown: &mut dyn FnMut(serde_ignored::Path<'_>),
+) -> serde_json::Result<T> {
+    serde_ignored::deserialize(value, on_unknown)
 }
 
 /// Like [`parse`], but returns the default for text that does not start like a JSON object or array.
@@ -42,15 +56,14 @@ pub fn parse_optional<T: DeserializeOwned + Default>(text: &[u8], strict: bool) 
     if matches!(text.trim_ascii_start(), [b'{' | b'[', ..]) { parse(text, strict) } else { Ok(T::default()) }
 }
 
-/// Returns the path of the first member of a stored configuration that `T` does not have. Returns `None` if
+/// Returns the path of a member of a stored configuration that `T` does not have. Returns `None` if
 /// there is no such member or the text cannot be parsed.
 pub fn unknown_member<T: DeserializeOwned>(text: &str) -> Option<String> {
     let mut unknown = None;
-    let on_unknown = |path: serde_ignored::Path<'_>| {
+    let mut on_unknown = |path: serde_ignored::Path<'_>| {
         unknown.get_or_insert_with(|| path.to_string());
     };
-    let parsed: Option<T> =
-        serde_ignored::deserialize(&mut serde_json::Deserializer::from_str(text), on_unknown).ok();
+    let parsed: Option<T> = convert(serde_json::from_str(text).ok()?, &mut on_unknown).ok();
     parsed.and(unknown)
 }
 

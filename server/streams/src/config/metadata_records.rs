@@ -88,14 +88,14 @@ impl StreamRecord {
     }
 
     pub fn config(&self) -> StreamConfig {
-        serde_json::from_str(&self.assignment.config).unwrap_or_default()
+        json::parse_stored(&self.assignment.config).unwrap_or_default()
     }
 
     /// Describes the part of the configuration that this version does not support. Returns `None` if all of
     /// it is supported or the stream is deleted.
     pub fn unsupported_part(&self) -> Option<String> {
         let text = &self.assignment.config;
-        let part = match serde_json::from_str::<StreamConfig>(text) {
+        let part = match json::parse_stored::<StreamConfig>(text) {
             _ if self.phase == Phase::Deleted => return None,
             Ok(_) => format!("option {:?}", json::unknown_member::<StreamConfig>(text)?),
             Err(error) => format!("configuration ({error})"),

@@ -17,7 +17,7 @@ use super::pull::Pulls;
 use super::rate_limit::Bucket;
 use crate::base::budget::Budget;
 use crate::base::filter::Filter;
-use crate::base::json::without_empty;
+use crate::base::json::{parse_stored, without_empty};
 use crate::base::time::Time;
 use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::context::content::Status;
@@ -121,7 +121,7 @@ impl Definition {
     }
 
     pub fn config(&self) -> ConsumerConfig {
-        serde_json::from_str(&self.config).expect("the JSON is a serialized configuration")
+        parse_stored(&self.config).expect("the JSON is a serialized configuration")
     }
 }
 

@@ -213,8 +213,7 @@ impl Machine {
 
     pub(super) fn configure(&mut self, text: &str, time: u64, budget: &mut Budget) {
         budget.charge(json::steps(text.len()));
-        let config: StreamConfig =
-            serde_json::from_str(text).expect("the JSON is a serialized configuration");
+        let config: StreamConfig = json::parse_stored(text).expect("the JSON is a serialized configuration");
         let lowers_subject_limit =
             (config.max_msgs_per_subject as u64) < self.config.max_msgs_per_subject as u64;
         self.cleanup = Some(if lowers_subject_limit {

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::counter::Totals;
 use crate::base::error::Error;
+use crate::base::json::parse_stored;
 use crate::base::members::{Assignment, Base, Members};
 use crate::base::varint;
 use crate::config::consumer::ConsumerConfig;
@@ -223,10 +224,10 @@ impl<'a> Command<'a> {
     pub fn is_well_formed(&self) -> bool {
         match self {
             Command::Create(_, config) | Command::Configure(config) => {
-                serde_json::from_str::<StreamConfig>(config).is_ok()
+                parse_stored::<StreamConfig>(config).is_ok()
             }
             Command::Define(definition) | Command::Reset(definition) => {
-                serde_json::from_str::<ConsumerConfig>(&definition.config).is_ok()
+                parse_stored::<ConsumerConfig>(&definition.config).is_ok()
             }
             Command::Cluster(command) => match &**command {
                 ClusterCommand::Assign(assignment) => Command::Configure(&assignment.config).is_well_formed(),

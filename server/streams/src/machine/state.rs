@@ -11,7 +11,7 @@ use super::command::{Birth, CopierId, Outcome, Position};
 use crate::base::budget::Budget;
 use crate::base::counter::{Counted, Totals};
 use crate::base::filter::Filter;
-use crate::base::json::without_empty;
+use crate::base::json::{parse_stored, without_empty};
 use crate::base::members::Replication;
 use crate::base::time::Time;
 use crate::config::stream::StreamConfig;
@@ -173,8 +173,7 @@ pub struct Machine {
 
 impl Machine {
     pub fn new(birth: Birth, config_text: &str, chunk_bytes: usize) -> Machine {
-        let config: StreamConfig =
-            serde_json::from_str(config_text).expect("the JSON is a serialized configuration");
+        let config: StreamConfig = parse_stored(config_text).expect("the JSON is a serialized configuration");
         let mut messages = Messages::new(config.storage, birth.seed, chunk_bytes);
         messages.set_subject_limit(config.max_msgs_per_subject);
         Machine {
