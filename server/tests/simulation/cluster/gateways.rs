@@ -52,7 +52,6 @@ fn a_reply_waits_for_an_inbox_whose_announcement_is_behind_a_mesh_backlog() {
         let responder = world.client(2, "", "SUB ask 1\r\n");
         if world.seed % 2 == 1 {
             world.client(1, "", "SUB inbox.> 1\r\n");
-            world.run(3 * SECOND);
         }
         for (host, server) in [(0, 0), (1, 1), (4, 1)] {
             let requester = world.client(host, "", "");
