@@ -215,6 +215,21 @@ fn a_later_run_writes_nothing_while_the_result_of_an_earlier_one_is_under_way() 
 }
 
 #[test]
+fn a_later_run_writes_once_the_earlier_one_has_had_two_seconds_for_its_result() {
+    for mut fleet in Fleet::each(2) {
+        let fleet = &mut fleet;
+        let mut first = Writer::start(fleet, "t");
+        first.clone().write(fleet, &["part"]);
+        let mut second = first.next_attempt(fleet);
+        first.write(fleet, &["part"]);
+        let start = fleet.now();
+        second.write(fleet, &["whole"]);
+        let waited = (fleet.now() - start) / MILLISECOND;
+        assert!((1900..2100).contains(&waited), "{waited} ms");
+    }
+}
+
+#[test]
 fn limits_cut_a_run_and_then_the_task_and_a_cursor_resumes_after_any_chunk() {
     for mut fleet in Fleet::each(1) {
         let fleet = &mut fleet;

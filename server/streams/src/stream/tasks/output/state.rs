@@ -230,7 +230,8 @@ impl Output {
                 None
             }
         };
-        self.scheduler.wake_at(key, earliest([due, Some(channel.review_at)]), now);
+        let write_due = Some(channel.result_due).filter(|&due| due > now && !channel.writes.is_empty());
+        self.scheduler.wake_at(key, earliest([due, write_due, Some(channel.review_at)]), now);
     }
 
     /// Repeats the messages that may have been lost. Returns false after forgetting an idle channel.
