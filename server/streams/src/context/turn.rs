@@ -131,6 +131,11 @@ impl Turn<'_> {
         if self.common.wall_clock.is_unknown() { 0 } else { self.clock.unix }
     }
 
+    /// Whether the nodes' clocks differ too much to measure a deadline or a delay.
+    pub fn is_time_vague(&self) -> bool {
+        self.common.network.view.clock.is_some_and(|agreement| agreement.is_vague)
+    }
+
     pub fn random(&mut self) -> u64 {
         self.common.random_calls += 1;
         XxHash3_64::oneshot_with_seed(self.common.seed, &self.common.random_calls.to_le_bytes())

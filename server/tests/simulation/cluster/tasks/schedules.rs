@@ -220,3 +220,24 @@ fn a_backlog_of_firings_displaces_no_schedule() {
         assert_eq!(state(fleet)["messages"], 0);
     }
 }
+
+#[test]
+fn schedules_keep_their_leader_while_a_deadline_waits_for_the_clocks() {
+    for world in World::each(1) {
+        let fleet = &mut Fleet::new(world, 3);
+        ask(fleet, "schedule.c", &["Task-Schedule: s", "Task-Cron: @every 2s", "Task-Deadline: 1h"], "echo");
+        fleet.pass(5 * SECOND);
+        (0..3).for_each(|host| fleet.site.kill(host));
+        fleet.site.set_clock(1, 60 * MINUTE as i64);
+        (0..2).for_each(|host| fleet.site.start_node(host));
+        fleet.pass(15 * SECOND);
+        let leader = fleet.leader(SCHEDULES);
+        for _ in 0..10 {
+            fleet.pass(SECOND);
+            assert_eq!(fleet.leader(SCHEDULES), leader);
+        }
+        let before = times(fleet, "s").len();
+        fleet.site.start_node(2);
+        fleet.eventually("a further task", |fleet| times(fleet, "s").len() > before);
+    }
+}

@@ -148,8 +148,7 @@ pub fn default_lifetime(awaits_key: bool, site: &Site<'_, '_>) -> u64 {
 /// The Unix times of the earliest start, and of the caller's deadline.
 fn times_of(request: &Request, site: &Site<'_, '_>) -> Result<(u64, Option<u64>), Refusal> {
     let unix = agreed_time(site)?;
-    let is_vague = site.turn.common.network.view.clock.is_some_and(|agreement| agreement.is_vague);
-    if is_vague && (request.lifetime.is_some() || request.start.is_some()) {
+    if site.turn.is_time_vague() && (request.lifetime.is_some() || request.start.is_some()) {
         return Err(Refusal::new(503, "a deadline or a delay needs the clocks of the servers to agree"));
     }
     let start = unix.max(request.start.unwrap_or(0));

@@ -176,7 +176,9 @@ impl Firings {
 
     fn conclude(&mut self, Verdict { ticket, refusal }: Verdict, site: &mut Site<'_, '_>) {
         let Some((key, sequence)) = self.submitted.remove(&ticket) else { return };
-        self.unreached = if matches!(refusal, Some((503, _))) { self.unreached + 1 } else { 0 };
+        // Another leader would be refused for the clocks as well.
+        let is_unreached = matches!(refusal, Some((503, _))) && !site.turn.is_time_vague();
+        self.unreached = if is_unreached { self.unreached + 1 } else { 0 };
         site.turn.budget.charge(16);
         match refusal {
             None => self.remove(key, sequence, site),
