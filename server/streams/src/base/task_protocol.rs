@@ -84,6 +84,8 @@ pub const CRON: &str = "Task-Cron";
 pub const TIME_ZONE: &str = "Task-Time-Zone";
 /// Marks the job of a task that has kept its key through a suspension.
 pub const HOLDS_KEY: &str = "Task-Holds-Key";
+/// Marks a caller's deadline, in the record `submitted` and in a job with a key.
+pub const FIXED_DEADLINE: &str = "Task-Fixed-Deadline";
 /// A child's number among the links of its parent.
 pub const CHILD: &str = "Task-Child";
 /// A random number that ties a job to one submission of its id. Clients of version 0.3.0 write none.

@@ -10,7 +10,8 @@
 //! when it has nothing else to deliver.
 
 use super::delivery::StreamView;
-use super::lanes::{DEFAULT_URGENCY, Lanes, urgency_of};
+use super::job_headers::is_extendable;
+use super::lanes::{DEFAULT_URGENCY, Lanes, headers_of, urgency_of};
 use super::progress::{Death, Next, Pending, Standing};
 use super::state::Consumer;
 use crate::base::budget::Budget;
@@ -198,8 +199,8 @@ impl Consumer {
             {
                 ready!(turn.budget.take(4));
                 if awaits_ledger
-                    && let Some((tasks, order)) = lanes.tasks.as_mut().zip(lanes.order.as_mut())
-                    && ready!(order.key_of(sequence, origin.messages, &mut turn.budget)).is_some()
+                    && let Some(tasks) = &mut lanes.tasks
+                    && is_extendable(ready!(headers_of(sequence, origin.messages, &mut turn.budget)))
                 {
                     tasks.aside.overdue.insert(sequence);
                 }

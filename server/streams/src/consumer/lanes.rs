@@ -104,7 +104,7 @@ pub fn parse_deadline(text: &[u8]) -> Option<u64> {
 }
 
 /// A message's header block, which may be empty. `Pending` while the message is read from disk.
-fn headers_of<'a>(sequence: u64, messages: &'a mut Messages, budget: &mut Budget) -> Poll<&'a [u8]> {
+pub fn headers_of<'a>(sequence: u64, messages: &'a mut Messages, budget: &mut Budget) -> Poll<&'a [u8]> {
     budget.charge(2);
     if ready!(messages.get(sequence)).is_none_or(|entry| entry.flags & HAS_HEADERS == 0) {
         return Poll::Ready(&[]);

@@ -31,7 +31,7 @@ pub struct Aside {
     pub for_worker: BTreeMap<(usize, u64), Option<u64>>,
     /// Blocked tenants, each after the room for pending jobs that it needs.
     pub for_room: BTreeSet<(usize, Tenant)>,
-    /// Jobs with a key whose deadline has passed, until the ledger has said whether it is extended.
+    /// Jobs with a key whose default deadline has passed, until the ledger has said whether it is extended.
     pub overdue: Sequences,
     /// The limits have changed.
     pub unblocks_all: bool,

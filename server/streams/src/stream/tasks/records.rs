@@ -5,8 +5,8 @@ use ringbolt_protocol::decimal;
 use ringbolt_protocol::headers::{self, CLASS, ERROR, REASON, RESULT, VERSION_LINE};
 
 use crate::base::task_protocol::{
-    CANCELED, CAPABILITY, CHILD, DEADLINE, FINAL, GENERATION, ID, KEY, PARENT, RETRY_INPUT, STATE, TENANT,
-    TICKET, TIMEOUT, is_token, record_subject,
+    CANCELED, CAPABILITY, CHILD, DEADLINE, FINAL, FIXED_DEADLINE, GENERATION, ID, KEY, PARENT, RETRY_INPUT,
+    STATE, TENANT, TICKET, TIMEOUT, is_token, record_subject,
 };
 use crate::base::task_relay::header_number;
 use crate::base::time::Time;
@@ -17,7 +17,6 @@ pub const HEADER_BYTES_MAX: usize = 60 << 10;
 /// The headers that only the record `submitted` has.
 const KEY_HASH: &str = "Task-Key-Hash";
 const ORIGIN: &str = "Task-Origin";
-const FIXED_DEADLINE: &str = "Task-Fixed-Deadline";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum State {
@@ -227,7 +226,10 @@ impl Submission {
     /// The job, and the length of its header block. `block` is that of a request or of an earlier job.
     pub fn job(&self, id: &str, deadline: u64, (block, input): (&[u8], &[u8])) -> (Vec<u8>, usize) {
         let job = Block::new(block.len() + input.len()).text(ID, id).text(RESULT, &record_subject(id, FINAL));
-        let job = self.describe(job).time(headers::DEADLINE, deadline);
+        let job = self
+            .describe(job)
+            .time(headers::DEADLINE, deadline)
+            .flag(FIXED_DEADLINE, self.has_fixed_deadline && self.key.is_some());
         let mut whole = job.copy(block, |name| matches!(name, KEY | TIMEOUT) || is_passed_on(name)).finish();
         let header_bytes = whole.len();
         whole.extend_from_slice(input);

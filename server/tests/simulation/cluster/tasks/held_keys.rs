@@ -2,7 +2,7 @@
 
 use super::fleet::Version::{Current, Released};
 use super::fleet::{Fleet, QUEUE};
-use crate::simulation::cluster::world::{Message, SECOND, publish};
+use crate::simulation::cluster::world::{Message, SECOND, World, publish};
 use ringbolt_server::sim::cluster::Socket;
 
 const SUSPENSION: &str = "Ringbolt-Ack: result\r\nTask-Suspend: true\r\nTask-Signal: *";
@@ -208,5 +208,24 @@ fn tasks_that_were_queued_before_a_suspension_outlast_the_default_deadline() {
             worker.answers(fleet, &job, "", "+ACK");
             fleet.ends(id, "completed");
         }
+    }
+}
+
+#[test]
+fn the_deadline_of_a_caller_ends_a_keyed_job_while_the_records_have_no_leader() {
+    for world in World::each(1) {
+        let fleet = &mut Fleet::new(world, 3);
+        fleet.submit("t", &[KEY, "Task-Deadline: 25s"], "");
+        fleet.update("TASKS", &[("num_replicas", 1)]);
+        let [job] = Puppet::join(fleet, "task").gets(fleet, 5, ["t"]);
+        let [records, _] = fleet.separate_leaders();
+        fleet.site.kill(records);
+        fleet.pass(3 * SECOND);
+        fleet.order(&format!("STREAM.LEADER.STEPDOWN.{QUEUE}"));
+        fleet.pass(18 * SECOND);
+        Puppet::join(fleet, "task").answers(fleet, &job, "Ringbolt-Ack: result", "late");
+        fleet.pass(SECOND);
+        fleet.site.start_node(records);
+        assert_eq!(fleet.ends("t", "failed")["reason"], "expired");
     }
 }
