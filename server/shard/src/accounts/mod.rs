@@ -196,7 +196,7 @@ impl Accounts {
     }
 
     /// The same for a cached subject.
-    #[inline]
+    #[inline(always)]
     pub fn exports(&mut self, account: AccountId, subject: SubjectId) -> bool {
         self.imports.involves(account) && self.matches_export(account, subject)
     }

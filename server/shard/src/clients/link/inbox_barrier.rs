@@ -9,7 +9,6 @@ use crate::bus::Bus;
 use crate::cluster::gateway::ReplyPrefix;
 use crate::cluster::link::Link;
 use crate::event::turn::Turn;
-use ringbolt_protocol::nats::link::Head;
 
 #[derive(Debug, Default)]
 pub(super) struct InboxBarrier {
@@ -26,7 +25,8 @@ impl InboxBarrier {
     #[inline(never)]
     pub fn holds(
         &mut self,
-        (link, head): (&Link, &Head<'_>),
+        link: &Link,
+        subject: &[u8],
         following: usize,
         bus: &mut Bus,
         turn: &mut Turn<'_>,
@@ -37,7 +37,7 @@ impl InboxBarrier {
         if self.received - following as u64 > self.covered {
             // A reply has this server's prefix because its inbox was new.
             let own = bus.sinks.links.reply_prefix;
-            if ReplyPrefix::split(head.subject).is_none_or(|(prefix, _)| Some(prefix) != own) {
+            if ReplyPrefix::split(subject).is_none_or(|(prefix, _)| Some(prefix) != own) {
                 return false;
             }
             self.covered = self.received;

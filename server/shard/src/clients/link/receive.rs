@@ -11,7 +11,7 @@ use crate::event::turn::Turn;
 use crate::monitoring::incidents::{bare, quoted};
 use bytes::Bytes;
 use ringbolt_protocol::nats::link::{
-    CompressionMode, Connect, Head, Info, InfoExtension, Interest, Op, Parsed, is_word, parse,
+    CompressionMode, Connect, Info, InfoExtension, Interest, Op, Parsed, is_word, parse,
 };
 use ringbolt_protocol::nats::{ParseError, encode};
 use std::borrow::Cow;
@@ -57,7 +57,7 @@ impl LinkClient {
                 Metered::Drop(_) | Metered::Close => Ok(consumed),
             },
             Parsed::Op { op: Op::Message(head, payload), consumed } if self.phase == Phase::Established => {
-                if self.awaits_inbox(&head, input.len() - consumed, bus, turn) {
+                if self.awaits_inbox(head.subject, input.len() - consumed, bus, turn) {
                     return Ok(0);
                 }
                 turn.charge(steps_of(consumed));
@@ -97,7 +97,7 @@ impl LinkClient {
         };
         let metered = match op {
             _ if self.is_metered() => self.meter(op, bus, turn),
-            Op::Message(head, _) if self.awaits_inbox(&head, input.len() - consumed, bus, turn) => {
+            Op::Message(head, _) if self.awaits_inbox(head.subject, input.len() - consumed, bus, turn) => {
                 Metered::Wait
             }
             _ => Metered::Pass,
@@ -124,15 +124,9 @@ impl LinkClient {
     }
 
     #[inline(always)]
-    fn awaits_inbox(
-        &mut self,
-        head: &Head<'_>,
-        following: usize,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        ReplyPrefix::starts(head.subject)
-            && self.link.as_ref().is_some_and(|link| self.barrier.holds((link, head), following, bus, turn))
+    fn awaits_inbox(&mut self, subject: &[u8], following: usize, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        ReplyPrefix::starts(subject)
+            && self.link.as_ref().is_some_and(|link| self.barrier.holds(link, subject, following, bus, turn))
     }
 
     /// An accepted leaf node counts as one client for rate limits.
