@@ -40,11 +40,18 @@ fn assert_exit_code(directory: &Path, arguments: &str, code: i32) {
     assert_eq!(output.status.code(), Some(code), "{output:?}");
 }
 
+/// A consumer's pause can end between the recording and the test.
+fn has_pause_ended(info: &Value) -> bool {
+    let until = info["config"]["pause_until"].as_str();
+    until.is_some_and(|text| text.parse::<jiff::Timestamp>().expect("a time") <= jiff::Timestamp::now())
+}
+
 /// Later versions may add fields to an object.
 fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
     match (actual, recorded) {
         (Value::Object(_), Value::Object(fields)) => {
             for (key, field) in fields {
+                let field = if key == "paused" && has_pause_ended(recorded) { &Value::Null } else { field };
                 assert_contains(&actual[key], field, &format!("{path}/{key}"));
             }
         }
