@@ -9,6 +9,7 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
 import nats
@@ -197,45 +198,61 @@ async def lost_start_is_counted(source: Client, target: Client) -> None:
     await assert_backlog(target, "LATEST", "idle", [1, 2, 3][skipped - count :])
 
 
-async def scenario() -> None:
+@contextlib.contextmanager
+def run_nodes(directory: str) -> Iterator[None]:
+    routes = [f"nats://{HOST}:{6222 + node}" for node in range(3)]
+    with contextlib.ExitStack() as stack:
+        for node, route in enumerate(routes):
+            start = [NATS_SERVER, "-a", HOST, "-p", str(4222 + node), "-n", f"n{node}"]
+            start += ["-js", "-sd", f"{directory}/n{node}", "--cluster_name", "test"]
+            start += ["--cluster", route, "--routes", ",".join(routes)]
+            process = subprocess.Popen(start, stderr=subprocess.DEVNULL)
+            stack.callback(stack.enter_context(process).kill)
+        yield
+
+
+async def has_three_peers(client: Client) -> bool:
+    probe = api(client, "STREAM.CREATE.PROBE", name="PROBE", num_replicas=3)
+    try:
+        await asyncio.wait_for(probe, PATIENCE / 3)
+    except TimeoutError:
+        return False
+    return True
+
+
+@contextlib.asynccontextmanager
+async def source_cluster() -> AsyncIterator[Client]:
+    """Start three nodes that can all hold replicas, and yield a client.
+
+    On a busy host, about one nats-server 2.10 process in a hundred sends no Raft messages, although its
+    routes are up. The leader never counts that node as a peer, so such a cluster is replaced.
+    """
+
     async def ignore(_: Exception) -> None:
         pass
 
-    source = await nats.connect(
-        SOURCE, error_cb=ignore, reconnect_time_wait=0.1, max_reconnect_attempts=600
-    )
-    target = await nats.connect(TARGET)
-    await redeliveries_need_consent(source, target)
-    await finished_work_needs_no_consent(source)
-    await superseded_values_stay_skipped(source, target)
-    await consumers_on_other_nodes_are_copied(source, target)
-    await lost_start_is_counted(source, target)
+    for attempt in range(5):
+        with run_nodes(f"cluster{attempt}"):
+            async with await nats.connect(
+                SOURCE,
+                error_cb=ignore,
+                reconnect_time_wait=0.1,
+                max_reconnect_attempts=600,
+            ) as client:
+                if await has_three_peers(client):
+                    yield client
+                    return
+    raise AssertionError("nats-server formed no cluster of three peers")
 
 
-with contextlib.ExitStack() as stack:
-    routes = [f"nats://{HOST}:{6222 + node}" for node in range(3)]
-    for node, route in enumerate(routes):
-        start = [
-            NATS_SERVER,
-            "-a",
-            HOST,
-            "-p",
-            str(4222 + node),
-            "-js",
-            "-sd",
-            f"n{node}",
-            "-n",
-            f"n{node}",
-        ]
-        start += [
-            "--cluster_name",
-            "test",
-            "--cluster",
-            route,
-            "--routes",
-            ",".join(routes),
-        ]
-        stack.callback(
-            stack.enter_context(subprocess.Popen(start, stderr=subprocess.DEVNULL)).kill
-        )
-    asyncio.run(scenario())
+async def scenario() -> None:
+    async with source_cluster() as source:
+        target = await nats.connect(TARGET)
+        await redeliveries_need_consent(source, target)
+        await finished_work_needs_no_consent(source)
+        await superseded_values_stay_skipped(source, target)
+        await consumers_on_other_nodes_are_copied(source, target)
+        await lost_start_is_counted(source, target)
+
+
+asyncio.run(scenario())
