@@ -7,10 +7,12 @@ use super::wire::{FULL, Nats, Place};
 use async_nats::{ConnectOptions, Event};
 use nkeys::KeyPair;
 use serde_json::json;
-use std::process::Command;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
-fn stage(flows: impl FnOnce(&str, &Place)) {
+/// The last argument of `flows` writes `brief.creds`, which expires within seconds.
+fn stage(flows: impl FnOnce(&str, &Place, &dyn Fn())) {
     let (operator, [account, old, new, auth]) = (Operator::new(), [(); 4].map(|()| KeyPair::new_account()));
     let (service, own) = (Creds::plain(&auth), json!({ "issuer_account": account.public_key() }));
     let asked = json!({ "authorization": { "auth_users": [service.key.public_key()] } });
@@ -22,12 +24,8 @@ fn stage(flows: impl FnOnce(&str, &Place)) {
     let place =
         Place::with(&format!("{}default_sentinel: {sentinel}", operator.file(&json!({}), FULL, &accounts)));
     let server = place.start("");
-    let users = [
-        ("sys", operator.administrator()),
-        ("old", Creds::new(&old, &own)),
-        ("new", Creds::new(&new, &own)),
-        ("brief", Creds::new(&account, &json!({ "exp": now() + 6 }))),
-    ];
+    let users =
+        [("sys", operator.administrator()), ("old", Creds::new(&old, &own)), ("new", Creds::new(&new, &own))];
     users.iter().for_each(|(name, creds)| place.write(&format!("{name}.creds"), &creds.file()));
     let mut said = json!({ "signing_keys": [new.public_key()] });
     place.write("rotated.jwt", &operator.account(&account, &said));
@@ -46,15 +44,23 @@ fn stage(flows: impl FnOnce(&str, &Place)) {
             );
         }
     });
-    flows(&server.nats, &place);
+    flows(&server.nats, &place, &|| {
+        place.write("brief.creds", &Creds::new(&account, &json!({ "exp": now() + 6 })).file());
+    });
     answering.join().expect("it was asked twice");
 }
 
 fn run(program: Option<Command>, script: &str) {
     let Some(program) = program else { return };
-    stage(|address, place| {
+    stage(|address, place, issue_brief| {
         let script = format!("{}/identity/{script}", env!("CARGO_MANIFEST_DIR"));
-        let output = place.within(program).args([&script, address]).output().expect("it runs");
+        let mut command = place.within(program);
+        command.args([&script, address]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().expect("it starts");
+        // The script prints a line once it has loaded its libraries, and continues when its input ends.
+        BufReader::new(child.stdout.as_mut().expect("a pipe")).skip_until(b'\n').expect("a line");
+        issue_brief();
+        let output = child.wait_with_output().expect("it runs");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     });
 }
@@ -72,7 +78,8 @@ fn nats_js() {
 #[test]
 fn async_nats() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    stage(|address, place| {
+    stage(|address, place, issue_brief| {
+        issue_brief();
         runtime.block_on(async {
             let connect = async |name: &str| {
                 let (tell, ended) = tokio::sync::mpsc::unbounded_channel();

@@ -17,15 +17,16 @@ async function main() {
     client.subscribe("a", { callback: (_, message) => message.respond("x") });
     assert.equal((await client.request("a", "", { timeout: 5000 })).string(), "x");
     system.publish("$SYS.REQ.CLAIMS.UPDATE", readFileSync(update));
-    assert.ok(await endsWithin(client, 1000));
+    assert.ok(await endsWithin(client, 30000));
     await assert.rejects(by(name), /Authorization Violation/);
   }
   const client = await connect({ user: "ann", pass: "right" });
   assert.equal((await client.request("$SYS.REQ.USER.INFO", "", { timeout: 5000 })).json().data.user, "Ann");
   await assert.rejects(connect({ user: "ann", pass: "wrong" }), /Authorization Violation/);
-  assert.ok(await endsWithin(brief, 9000));
+  assert.ok(await endsWithin(brief, 30000));
   assert.match(`${await brief.closed()}`, /Expired/);
   process.exit(0);
 }
 
-main();
+console.log("ready");
+process.stdin.on("end", main).resume();

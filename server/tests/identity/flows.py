@@ -43,4 +43,6 @@ async def main():
     assert "expired" in str(brief.last_error)
 
 
+print("ready", flush=True)
+sys.stdin.read()
 asyncio.run(main())
