@@ -5,27 +5,32 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Exit status of a program that was interrupted, as shells have it.
 pub const EXIT_INTERRUPTED: u8 = 130;
+const SIGNALS: [i32; 3] = [SIGINT, SIGTERM, SIGHUP];
 /// Signals this close are one: timeout(1) sends its signal to the program and to its process group.
 const ONE_SIGNAL: Duration = Duration::from_millis(200);
 
 type Cleanup = Box<dyn FnOnce() + Send>;
 
-static CAUGHT: AtomicBool = AtomicBool::new(false);
+static CAUGHT: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 static CLEANUPS: Mutex<BTreeMap<u64, Cleanup>> = Mutex::new(BTreeMap::new());
 
 /// From here on signals are caught.
 pub fn catch() -> Result<(), String> {
     let failed = |error| format!("cannot catch signals: {error}");
-    let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP]).map_err(failed)?;
+    // The handler itself sets the flag. Ctrl-C can also kill a child, and that failure may be noticed before
+    // the thread below runs.
+    for signal in SIGNALS {
+        signal_hook::flag::register(signal, Arc::clone(&CAUGHT)).map_err(failed)?;
+    }
+    let mut signals = Signals::new(SIGNALS).map_err(failed)?;
     let watch = move || {
         let mut first = None;
         for _ in signals.forever() {
-            CAUGHT.store(true, Ordering::Relaxed);
             if first.get_or_insert_with(Instant::now).elapsed() > ONE_SIGNAL {
                 end_at_once();
             }

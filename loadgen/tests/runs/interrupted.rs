@@ -2,6 +2,7 @@
 
 use crate::support::{Finished, command, short_run};
 use ringbolt_loadgen::find_max::cut_short;
+use ringbolt_loadgen::interrupts;
 use ringbolt_loadgen::result::{RunResult, decode};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use std::fs::File;
@@ -159,6 +160,20 @@ fn what_had_finished_before_a_signal_is_kept_by_every_command() {
             assert!(folder.path().join(file).exists(), "{arguments:?}: {file}\n{}", finished.stderr);
         }
     }
+}
+
+#[test]
+fn a_signal_counts_as_soon_as_it_is_delivered() {
+    // The test runs itself as a child, because a signal would interrupt the other tests of this process.
+    const CHILD: &str = "RINGBOLT_SIGNAL_CHILD";
+    if std::env::var_os(CHILD).is_some() {
+        interrupts::catch().expect("signal handlers");
+        signal_hook::low_level::raise(signal_hook::consts::SIGINT).expect("a signal");
+        return assert!(interrupts::caught());
+    }
+    let mut child = Command::new(std::env::current_exe().expect("the test executable"));
+    let output = child.arg("a_signal_counts_as_soon").env(CHILD, "1").output().expect("it runs");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
 }
 
 #[test]
