@@ -4,8 +4,9 @@ use ringbolt_protocol::{decimal, headers};
 use twox_hash::XxHash3_64;
 
 use crate::base::task_protocol::{
-    FIXED_DEADLINE, HOLDS_KEY, KEY, LEASE, RESUME, RUN, STEP, TENANT, TICKET, TIMEOUT,
+    FIXED_DEADLINE, HOLDS_KEY, LEASE, RESUME, RUN, STEP, TENANT, TICKET, TIMEOUT,
 };
+use crate::base::task_relay::key_of;
 
 /// The hash of a tenant's encoded name.
 pub type Tenant = u64;
@@ -15,10 +16,10 @@ pub fn tenant_of(name: &[u8]) -> Tenant {
     if name.is_empty() { NO_TENANT } else { XxHash3_64::oneshot(name) | 1 }
 }
 
-/// Whether the ledger extends the deadline of this job if another task holds its key.
-pub fn is_extendable(block: &[u8]) -> bool {
+/// The key of a job whose deadline is extended if another task holds that key.
+pub fn extendable_key(block: &[u8]) -> Option<u64> {
     let has = |name: &str| headers::find(block, name).is_some();
-    has(KEY) && has(TICKET) && !has(FIXED_DEADLINE) && !has(HOLDS_KEY)
+    key_of(block).filter(|_| has(TICKET) && !has(FIXED_DEADLINE) && !has(HOLDS_KEY))
 }
 
 #[derive(Debug, Default)]

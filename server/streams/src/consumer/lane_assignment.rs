@@ -10,7 +10,7 @@
 //! when it has nothing else to deliver.
 
 use super::delivery::StreamView;
-use super::job_headers::is_extendable;
+use super::job_headers::extendable_key;
 use super::lanes::{DEFAULT_URGENCY, Lanes, headers_of, urgency_of};
 use super::progress::{Death, Next, Pending, Standing};
 use super::state::Consumer;
@@ -198,11 +198,17 @@ impl Consumer {
                 && self.progress.dead_letters < dead_letters_max
             {
                 ready!(turn.budget.take(4));
-                if awaits_ledger
-                    && let Some(tasks) = &mut lanes.tasks
-                    && is_extendable(ready!(headers_of(sequence, origin.messages, &mut turn.budget)))
+                if let Some(tasks) =
+                    lanes.tasks.as_mut().filter(|tasks| awaits_ledger || tasks.has_held_keys())
+                    && self.progress.is_open(sequence)
                 {
-                    tasks.aside.overdue.insert(sequence);
+                    let block = ready!(headers_of(sequence, origin.messages, &mut turn.budget));
+                    match extendable_key(block) {
+                        // The ledger may have had no space to store the later deadline.
+                        Some(key) if tasks.is_held(key) => tasks.extended.insert(sequence),
+                        Some(_) if awaits_ledger => tasks.aside.overdue.insert(sequence),
+                        _ => {}
+                    }
                 }
                 deadlines.pop_first();
                 if lanes.tasks.as_ref().is_some_and(|tasks| tasks.may_outlast_deadline(sequence)) {

@@ -103,6 +103,10 @@ impl TaskLanes {
         }
     }
 
+    pub fn has_held_keys(&self) -> bool {
+        !self.holding_tasks.is_empty() || !self.holding_jobs.is_empty()
+    }
+
     pub fn is_held(&self, key: Key) -> bool {
         let has_key = |holders: &BTreeSet<_>| holders.range((key, 0)..=(key, u64::MAX)).next().is_some();
         has_key(&self.holding_tasks) || has_key(&self.holding_jobs)

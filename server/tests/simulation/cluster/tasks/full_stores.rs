@@ -1,6 +1,6 @@
 //! A full store refuses new tasks, and lets the accepted ones end.
 
-use super::agents::CHILDREN;
+use super::agents::{ANY_SIGNAL, CHILDREN};
 use super::callers::is_success;
 use super::fleet::Version::{Current, Released};
 use super::fleet::{Fleet, QUEUE, Version};
@@ -231,5 +231,39 @@ fn a_full_store_takes_checkpoints_suspensions_and_the_signal_that_a_task_waits_f
         assert!(fleet.end_run("t", &[], ""));
         fleet.ends("a", "completed");
         assert_eq!(fleet.ends("t", "completed")["children"], 1);
+    }
+}
+
+#[test]
+fn tasks_behind_a_held_key_outlast_a_default_deadline_that_no_record_could_extend() {
+    for mut fleet in fleets(None) {
+        let key = &["Task-Key: k"];
+        fleet.submit("holder", &[key[0], "Task-Deadline: 20s"], "hold");
+        fleet.update("TASKS", &[("max_age", 40 * SECOND), ("duplicate_window", SECOND)]);
+        let ids = Vec::from_iter((0..6 * LARGE_BACKLOG).map(|number| format!("t{number}")));
+        for ticket in Vec::from_iter(ids.iter().map(|id| fleet.send_task(Current, id, key, "echo"))) {
+            fleet.succeed(ticket);
+        }
+        fleet.update("TASKS", &[("max_age", 1000 * SECOND)]);
+        fleet.add_worker(Current, 1);
+        fleet.fill_disks();
+        fleet.end_step("holder", &[ANY_SIGNAL], "state");
+        fleet.pass(25 * SECOND);
+        let last = fleet.get(&ids[ids.len() - 1]);
+        assert!(last["deadline"].as_str() < Some("2060"), "the log has had space for all: {last}");
+        // The key becomes free before all records are written, and a new leader knows only those.
+        fleet.stop_workers();
+        for disk in fleet.site.disks.values_mut() {
+            disk.capacity = None;
+        }
+        fleet.ends("holder", "failed");
+        fleet.await_space();
+        fleet.pass(3 * SECOND);
+        let leader = fleet.leader(QUEUE);
+        fleet.crash(leader, SECOND);
+        fleet.add_worker(Current, 1);
+        for id in &ids {
+            fleet.ends(id, "completed");
+        }
     }
 }

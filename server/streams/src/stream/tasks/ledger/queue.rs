@@ -97,8 +97,8 @@ pub struct Queue {
     pub holders: BTreeSet<(u64, u64)>,
     /// The tasks to review once their key is held, each after that key.
     pub followers: BTreeSet<(u64, u64)>,
-    /// The held keys that may have followers.
-    pub followed_keys: BTreeSet<u64>,
+    /// The keys whose followers are being reviewed, each with the last position that has waited for it.
+    pub followed_keys: BTreeMap<u64, u64>,
     /// The commands for its tasks that are not decided, and how many of those add a task.
     pub proposed: usize,
     pub reserved: usize,
@@ -126,6 +126,11 @@ impl Queue {
         key.is_some_and(|key| self.holders.range((key, 0)..=(key, u64::MAX)).next().is_some())
     }
 
+    /// Whether a task waits behind a held key, or did so until before its review.
+    pub fn has_waited_for(&self, key: Option<u64>, position: u64) -> bool {
+        self.is_key_held(key) || key.and_then(|key| self.followed_keys.get(&key)) >= Some(&position)
+    }
+
     /// Has a task reviewed as soon as another holds this key.
     pub fn follow_key(&mut self, position: u64, key: Option<u64>) {
         if self.is_key_held(key) {
@@ -137,9 +142,8 @@ impl Queue {
 
     /// Moves one follower of a held key to the reviews, or drops a key that has none left.
     pub fn review_follower(&mut self) {
-        let Some(&key) = self.followed_keys.first() else { return };
-        let first = self.followers.range((key, 0)..=(key, u64::MAX)).next().copied();
-        match first.filter(|_| self.is_key_held(Some(key))) {
+        let Some((&key, &last)) = self.followed_keys.first_key_value() else { return };
+        match self.followers.range((key, 0)..=(key, last)).next().copied() {
             Some((_, position)) => {
                 self.followers.remove(&(key, position));
                 self.reviews.insert(position);
@@ -181,7 +185,7 @@ impl Queue {
         {
             self.held_keys.insert(position, key);
             self.holders.insert((key, position));
-            self.followed_keys.insert(key);
+            self.followed_keys.insert(key, u64::MAX);
             self.order(Order::HoldKey { key, task: position });
         }
         self.set_deadline(position, Deadline::of(step));
@@ -239,6 +243,11 @@ impl Queue {
         self.reviving.remove(&position);
         if let Some(key) = self.held_keys.remove(&position) {
             self.holders.remove(&(key, position));
+            if !self.is_key_held(Some(key))
+                && let Some(last) = self.followed_keys.get_mut(&key)
+            {
+                *last = self.tasks.last_key_value().map_or(0, |(&position, _)| position);
+            }
             self.order(Order::ReleaseKey { key, task: position });
         }
         Some(task)

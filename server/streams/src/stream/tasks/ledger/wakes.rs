@@ -104,7 +104,7 @@ impl Ledger {
     fn extend(&mut self, place: Place, unix: u64, site: &mut Site<'_, '_>) -> Poll<()> {
         let task = self.task(place);
         let key = task.awaited_key();
-        if !self.queues[place.queue].is_key_held(key) {
+        if !self.queues[place.queue].has_waited_for(key, place.position) {
             self.queues[place.queue].follow_key(place.position, key);
         } else if !self.locked.contains_key(&task.id) {
             let mut step = ready!(Step::of(&task.id, site));
