@@ -21,15 +21,15 @@ pub struct Agreement {
     pub epoch: i64,
     /// No majority agrees. `epoch` is then a fallback, which other nodes must not adopt.
     pub is_disputed: bool,
-    /// The fallback may be behind by more than a minute.
-    pub is_vague: bool,
+    /// The nanoseconds by which the fallback may be behind.
+    pub spread: u64,
     /// The epoch of this node's system clock when a majority last agreed.
     pub checked_epoch: Option<i64>,
 }
 
 impl Agreement {
     pub fn on(epoch: i64) -> Agreement {
-        Agreement { epoch, is_disputed: false, is_vague: false, checked_epoch: None }
+        Agreement { epoch, is_disputed: false, spread: 0, checked_epoch: None }
     }
 }
 

@@ -4,12 +4,8 @@
 //! reached, and at most the earliest that a majority has not passed. Once an agreement is known, a node keeps
 //! it by its monotonic clock, so no single node's clock can change it.
 
-use crate::base::time::SECOND;
 use crate::base::wall_clock::{Agreement, CLOCK_TOLERANCE, EPOCH_NOISE};
 use serde::{Deserialize, Serialize};
-
-/// See [`Agreement::is_vague`].
-const VAGUE_NANOS: u64 = 60 * SECOND;
 
 /// A node's clock, as epochs of its monotonic clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -50,6 +46,7 @@ pub fn agree(
     let is_within = |epoch: i64, margin: u64| {
         (earliest.saturating_sub_unsigned(margin)..=latest.saturating_add_unsigned(margin)).contains(&epoch)
     };
+    let previous_spread = previous.map_or(0, |previous| previous.spread);
     let previous = previous.map(|previous| previous.epoch);
     if latest.abs_diff(earliest) <= CLOCK_TOLERANCE {
         let epoch = previous.filter(|&epoch| is_within(epoch, EPOCH_NOISE)).unwrap_or(earliest);
@@ -57,14 +54,17 @@ pub fn agree(
     }
     known.find(|known| is_within(known.epoch, CLOCK_TOLERANCE)).or_else(|| {
         let epoch = previous.filter(|epoch| epoch.abs_diff(earliest) <= EPOCH_NOISE).unwrap_or(earliest);
-        let is_vague = latest.abs_diff(earliest) > VAGUE_NANOS;
-        Some(Agreement { is_disputed: true, is_vague, ..Agreement::on(epoch) })
+        let measured = latest.abs_diff(epoch);
+        let spread =
+            if measured.abs_diff(previous_spread) <= EPOCH_NOISE { previous_spread } else { measured };
+        Some(Agreement { is_disputed: true, spread, ..Agreement::on(epoch) })
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::time::SECOND;
 
     const HOUR: i64 = 3600 * SECOND as i64;
 

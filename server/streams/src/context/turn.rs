@@ -21,7 +21,7 @@ use crate::base::node::{Lane, NodeId};
 use crate::base::settings::{BatchLimits, Settings};
 use crate::base::task_protocol::ScheduledTask;
 use crate::base::task_relay::Relay;
-use crate::base::time::{Clock, Time};
+use crate::base::time::{Clock, SECOND, Time};
 use crate::base::wall_clock::WallClock;
 
 /// The capacity that the scratch buffer keeps between messages.
@@ -131,9 +131,14 @@ impl Turn<'_> {
         if self.common.wall_clock.is_unknown() { 0 } else { self.clock.unix }
     }
 
+    /// The nanoseconds by which the time may be behind, because the nodes' clocks disagree.
+    pub fn clock_spread(&self) -> u64 {
+        self.common.network.view.clock.map_or(0, |agreement| agreement.spread)
+    }
+
     /// Whether the nodes' clocks differ too much to measure a deadline or a delay.
     pub fn is_time_vague(&self) -> bool {
-        self.common.network.view.clock.is_some_and(|agreement| agreement.is_vague)
+        self.clock_spread() > 60 * SECOND
     }
 
     pub fn random(&mut self) -> u64 {

@@ -40,7 +40,18 @@ pub struct Condition {
     pub signal: Option<CompactString>,
     pub children: bool,
     pub until: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub later_clock: Option<LaterClock>,
     pub note: String,
+}
+
+/// A wait that began while the nodes' clocks disagreed, as the later clock has measured it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LaterClock {
+    /// Once the time has reached this, that clock may have been the right one. `until` then applies, unless
+    /// the task would expire first.
+    pub since: u64,
+    pub until: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -175,7 +186,7 @@ impl Step {
     /// signal waits for another, and a parent waits again for the children that are retried with it.
     pub fn reopen(&mut self, end: u64, is_rejected: bool, has_children: bool) {
         if let Some(condition) = self.answered.take_if(|_| is_rejected) {
-            self.waiting = Some(Condition { until: None, ..condition });
+            self.waiting = Some(Condition { until: None, later_clock: None, ..condition });
             self.woken = None;
             self.received = None;
         } else if self.woken.take_if(|cause| *cause == Cause::Children).is_some() {
@@ -256,8 +267,13 @@ impl Step {
 
     /// Ends the wait if its condition holds, and gives the step this `lifetime`. Returns whether it did.
     pub fn wake(&mut self, has_open_children: bool, unix: u64, lifetime: u64) -> bool {
-        let Some(condition) = &self.waiting else { return false };
-        let awaited = self.awaited_signal().and_then(|name| {
+        let Some(condition) = &mut self.waiting else { return false };
+        if let Some(later) = condition.later_clock.take_if(|later| later.since <= unix)
+            && !(self.has_fixed_deadline && self.deadline <= Some(later.until))
+        {
+            condition.until = Some(later.until);
+        }
+        let awaited = condition.signal.as_deref().and_then(|name| {
             self.signals.iter().position(|signal| name == ANY_SIGNAL || signal.name == name)
         });
         let cause = match awaited {

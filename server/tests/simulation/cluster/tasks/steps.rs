@@ -198,15 +198,58 @@ fn a_wait_follows_the_clocks_of_the_majority() {
     }
 }
 
+/// Two nodes, of which one has a wrong clock. Node 2 settles their dispute when it starts.
+fn with_disputed_clocks(world: World, offset: i64) -> Fleet {
+    let mut fleet = Fleet::new(world, 3);
+    fleet.submit("earlier", &[], "echo");
+    fleet.pass(SECOND);
+    (0..3).for_each(|host| fleet.site.kill(host));
+    fleet.site.set_clock(1, offset);
+    (0..2).for_each(|host| fleet.site.start_node(host));
+    fleet
+}
+
+#[test]
+fn a_task_that_suspends_while_the_clocks_disagree_wakes_on_time_whichever_is_right() {
+    for offset in [-365 * DAY as i64, -30 * SECOND as i64, 365 * DAY as i64] {
+        for world in World::each(2) {
+            let mut fleet = with_disputed_clocks(world, offset);
+            fleet.submit("t", &[], "hold");
+            fleet.add_worker(Current, 1);
+            fleet.end_step("t", &["Task-Delay: 1s"], "brief");
+            assert_eq!(fleet.resumed("t"), "2 brief time");
+            fleet.end_step("t", &["Task-Delay: 40s"], "long");
+            let due = fleet.now() + 40 * SECOND;
+            fleet.site.start_node(2);
+            if fleet.site.seed % 2 == 1 {
+                fleet.crash_ledger();
+            }
+            fleet.pass(due - fleet.now() - 3 * SECOND);
+            assert!(fleet.get("t")["waiting"].is_object(), "{offset}");
+            fleet.pass(6 * SECOND);
+            assert!(fleet.get("t")["waiting"].is_null(), "{offset}");
+            assert_eq!(fleet.resumed("t"), "3 long time");
+        }
+    }
+}
+
+#[test]
+fn a_clock_that_is_ahead_does_not_move_a_wake_past_the_deadline() {
+    for world in World::each(1) {
+        let mut fleet = with_disputed_clocks(world, 30 * SECOND as i64);
+        fleet.submit("t", &["Task-Deadline: 1m"], "hold");
+        fleet.add_worker(Current, 1);
+        fleet.end_step("t", &["Task-Delay: 40s"], "state");
+        fleet.site.start_node(2);
+        fleet.pass(40 * SECOND);
+        assert_eq!(fleet.resumed("t"), "2 state time");
+    }
+}
+
 #[test]
 fn a_task_that_was_accepted_while_the_clocks_disagreed_outlasts_their_agreement() {
     for world in World::each(1) {
-        let mut fleet = Fleet::new(world, 3);
-        fleet.submit("earlier", &[], "echo");
-        fleet.pass(SECOND);
-        (0..3).for_each(|host| fleet.site.kill(host));
-        fleet.site.set_clock(1, -365 * DAY as i64);
-        (0..2).for_each(|host| fleet.site.start_node(host));
+        let mut fleet = with_disputed_clocks(world, -365 * DAY as i64);
         fleet.submit("t", &[], "echo");
         fleet.send_verb("submit", "limited", &["Task-Deadline: 1h"], "echo");
         fleet.send_verb("submit", "delayed", &["Task-Delay: 1h"], "echo");

@@ -14,12 +14,13 @@ use crate::base::task_protocol::{
 };
 use crate::base::task_relay::{Parts, header_number, key_of};
 use crate::base::task_run::Run;
+use crate::base::wall_clock::CLOCK_TOLERANCE;
 use crate::machine::command::{Message, TaskRecords};
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::records::{HEADER_BYTES_MAX, failure, input_headers};
 use crate::stream::tasks::request::{Request, Verb};
 use crate::stream::tasks::site::{Site, read};
-use crate::stream::tasks::step::{Condition, SIGNALS_MAX, Step};
+use crate::stream::tasks::step::{Condition, LaterClock, SIGNALS_MAX, Step};
 
 const DEFAULT_SIGNAL: &str = "signal";
 
@@ -176,5 +177,12 @@ fn read_suspension(result: &Parts, unix: u64, site: &Site<'_, '_>) -> Result<Con
         return Err(Refusal::invalid(format!("the headers have more than {HEADER_BYTES_MAX} bytes")));
     }
     check_size(&result.payload, site)?;
-    Condition::read(&result.headers, unix)
+    let mut condition = Condition::read(&result.headers, unix)?;
+    let latest = unix.saturating_add(site.turn.clock_spread());
+    if latest > unix {
+        let since = latest.saturating_sub(CLOCK_TOLERANCE);
+        let until = Condition::read(&result.headers, latest)?.until;
+        condition.later_clock = until.map(|until| LaterClock { since, until });
+    }
+    Ok(condition)
 }
