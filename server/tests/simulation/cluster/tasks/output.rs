@@ -198,13 +198,17 @@ fn repeats_gaps_and_superseded_runs_store_nothing() {
 
 #[test]
 fn a_later_run_writes_nothing_while_the_result_of_an_earlier_one_is_under_way() {
-    for mut fleet in Fleet::each(2) {
+    for mut fleet in Fleet::each(4) {
         let fleet = &mut fleet;
         let mut first = Writer::start(fleet, "t");
         first.clone().write(fleet, &["whole"]);
         let mut second = first.next_attempt(fleet);
         // A worker repeats its last write before it sends its result.
         first.write(fleet, &["whole"]);
+        if fleet.site.nodes > 1 && fleet.site.seed % 4 > 1 {
+            fleet.order("STREAM.LEADER.STEPDOWN.TASK_OUTPUT");
+            fleet.pass(100 * MILLISECOND);
+        }
         let ticket = second.send(fleet, &["part"]);
         fleet.pass(500 * MILLISECOND);
         let subject = fleet.starts_of("t")[0].job.reply.clone();

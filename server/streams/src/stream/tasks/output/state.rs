@@ -8,7 +8,7 @@ use slab::Slab;
 
 use super::channel::Channel;
 use super::request::Request;
-use super::writes::Rules;
+use super::writes::{RESULT_NANOS, Rules};
 use crate::base::error::TOO_MANY_REQUESTS;
 use crate::base::node::NodeId;
 use crate::base::scheduler::{Scheduler, earliest};
@@ -45,6 +45,8 @@ pub struct Output {
     /// The channel of each write in the log, by proposal number.
     proposals: BTreeMap<u64, usize>,
     first_sequence: u64,
+    /// The initial [`Channel::result_due`], because the previous leader may have just confirmed a last write.
+    result_due: u64,
     /// The number of the last question. It starts at random, so that no other tenure's answer fits.
     question: u64,
     /// The ids for this turn's messages to the ledger.
@@ -62,7 +64,8 @@ pub struct Output {
 impl Output {
     /// `end` is the stream's next sequence.
     pub fn new(end: u64, turn: &mut Turn<'_>) -> Output {
-        Output { first_sequence: end, question: turn.random() >> 1, ..Output::default() }
+        let result_due = if end > 1 { turn.clock.now + RESULT_NANOS } else { 0 };
+        Output { first_sequence: end, result_due, question: turn.random() >> 1, ..Output::default() }
     }
 
     pub fn bytes(&self) -> usize {
@@ -175,6 +178,7 @@ impl Output {
 
     fn open(&mut self, id: &str, now: u64) -> usize {
         let key = self.channels.insert(Channel::new(id, self.question, next_second(now)));
+        self.channels[key].result_due = self.result_due;
         self.bytes += self.channels[key].bytes();
         self.keys.insert(id.into(), key);
         key

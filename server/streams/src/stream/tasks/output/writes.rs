@@ -19,7 +19,7 @@ use crate::stream::tasks::site::Site;
 use crate::stream::waiters::Waiter;
 
 /// A worker repeats its last write before it sends its result, which then has this long to end the task.
-const RESULT_NANOS: u64 = 2 * SECOND;
+pub const RESULT_NANOS: u64 = 2 * SECOND;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
