@@ -5,3 +5,4 @@
 include!("fixtures/0.1.0/api.rs");
 include!("fixtures/0.2.0/api.rs");
 include!("fixtures/0.3.0/api.rs");
+include!("fixtures/0.4.0/api.rs");

@@ -21,7 +21,7 @@ fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
 
 #[test]
 fn run_file_loads_whole_and_can_be_compared() {
-    for version in ["0.1.0", "0.2.0", "0.3.0"] {
+    for version in ["0.1.0", "0.2.0", "0.3.0", "0.4.0"] {
         assert_run_loads(&format!("{}/tests/fixtures/{version}/run.json", env!("CARGO_MANIFEST_DIR")));
     }
 }

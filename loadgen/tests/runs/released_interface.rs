@@ -14,4 +14,5 @@ fn released_flags_are_accepted() {
     assert_flags_accepted(crate::support::command, include_str!("../fixtures/0.1.0/flags.txt"));
     assert_flags_accepted(crate::support::command, include_str!("../fixtures/0.2.0/flags.txt"));
     assert_flags_accepted(crate::support::command, include_str!("../fixtures/0.3.0/flags.txt"));
+    assert_flags_accepted(crate::support::command, include_str!("../fixtures/0.4.0/flags.txt"));
 }

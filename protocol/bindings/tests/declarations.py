@@ -4,12 +4,20 @@ A compatible change only adds lines. record_interface.py records the lines of a 
 """
 
 import ast
+import json
 import re
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
-PUBLIC_MODULES = ["", "aio", "blocking", "errors", "types"]
+PUBLIC_MODULES = ["", "aio", "blocking", "errors", "messages", "types"]
+PRINT_CARD = """
+from google.protobuf.json_format import MessageToJson
+from ringbolt.a2a import _server, _settings
+print(MessageToJson(_server.agent_card(_settings.parse_settings(), "http://localhost/")))
+"""
 
 
 def c_declarations(header: Path) -> Iterator[str]:
@@ -38,8 +46,39 @@ def python_declarations(package: Path) -> Iterator[str]:
             yield from _describe(".".join(filter(None, ["ringbolt", module, name])), *_definition(path, name))
 
 
+def portable_declarations(package: Path) -> Iterator[str]:
+    """Yields the methods of the extension module that the portable wheel implements."""
+    for stub in ast.parse((package / "_native.pyi").read_text()).body:
+        _, own = _definition(package / "_portable/__init__.py", _name(stub))
+        if isinstance(stub, ast.ClassDef) and isinstance(own, ast.ClassDef):
+            methods = {member.name for member in own.body if isinstance(member, Function)}
+            yield from (f"{stub.name}.{name}" for name in map(_name, stub.body) if name in methods)
+
+
+def a2a_declarations(site: Path) -> Iterator[str]:
+    """Yields the flags of ringbolt-a2a and the members of its card. `site` holds an installed wheel."""
+
+    def run(*arguments: str) -> str:
+        env = {"PYTHONPATH": str(site), "RINGBOLT_A2A_TOKEN": "secret"}
+        return subprocess.check_output([sys.executable, *arguments], env=env, text=True)
+
+    yield from re.findall(r"(?m)^  (--[\w-]+)", run("-m", "ringbolt.a2a", "--help"))
+    yield from _members("card", json.loads(run("-c", PRINT_CARD, "work")))
+
+
+def _members(path: str, value: object) -> Iterator[str]:
+    if value and isinstance(value, dict):
+        for name in sorted(value):
+            yield from _members(f"{path}.{name}", value[name])
+    elif isinstance(value, list):
+        for item in value:
+            yield from _members(f"{path}[]", item)
+    else:
+        yield f"{path} = {json.dumps(value)}"
+
+
 def _source(module: Path) -> Path:
-    candidates = [module / "__init__.py", module.with_suffix(".py"), module.with_suffix(".pyi")]
+    candidates = [module / "__init__.py", module.with_suffix(".pyi"), module.with_suffix(".py")]
     return next(path for path in candidates if path.exists())
 
 

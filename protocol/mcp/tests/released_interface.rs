@@ -7,8 +7,11 @@ use std::process::{Command, Stdio};
 
 #[test]
 fn released_flags_are_accepted() {
-    let recorded =
-        concat!(include_str!("fixtures/0.2.0/flags.txt"), include_str!("fixtures/0.3.0/flags.txt"));
+    let recorded = concat!(
+        include_str!("fixtures/0.2.0/flags.txt"),
+        include_str!("fixtures/0.3.0/flags.txt"),
+        include_str!("fixtures/0.4.0/flags.txt")
+    );
     ringbolt_testkit::released::assert_flags_accepted(|| Command::new(PROGRAM), recorded);
 }
 
@@ -63,8 +66,11 @@ fn assert_accepts(current: &Value, released: &Value, path: &str) {
 #[test]
 fn released_tools_keep_their_parameters() {
     let tools = list_tools();
-    let recorded =
-        concat!(include_str!("fixtures/0.2.0/tools.jsonl"), include_str!("fixtures/0.3.0/tools.jsonl"));
+    let recorded = concat!(
+        include_str!("fixtures/0.2.0/tools.jsonl"),
+        include_str!("fixtures/0.3.0/tools.jsonl"),
+        include_str!("fixtures/0.4.0/tools.jsonl")
+    );
     for line in recorded.lines() {
         let released: Value = serde_json::from_str(line).unwrap();
         let name = released["name"].as_str().unwrap();

@@ -6,3 +6,5 @@ include!("../fixtures/0.2.0/shard_api.rs");
 include!("../fixtures/0.2.0/streams_api.rs");
 include!("../fixtures/0.3.0/shard_api.rs");
 include!("../fixtures/0.3.0/streams_api.rs");
+include!("../fixtures/0.4.0/shard_api.rs");
+include!("../fixtures/0.4.0/streams_api.rs");

@@ -10,7 +10,7 @@ use ringbolt_shard::{Effects, Event, Nanos, ServerIdentity, Shard, ShardId};
 use std::collections::BTreeSet;
 use std::process::{Command, ExitCode};
 
-const VERSIONS: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
+const VERSIONS: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
 
 /// Each recorded line of that file, once.
 fn recorded(name: &str) -> String {
@@ -110,10 +110,9 @@ fn admin(server: &Server, request: &str) -> http::Response {
 fn released_metrics_keep_their_names_types_and_labels() {
     assert_metrics_exist("0.1.0", &start(""));
     assert_metrics_exist("0.2.0", &start(LINKS));
-    assert_metrics_exist(
-        "0.3.0",
-        &start(&format!("{LINKS} --mqtt 127.0.0.1:0 --gateway 127.0.0.1:0 --tls-gateway off")),
-    );
+    let server = start(&format!("{LINKS} --mqtt 127.0.0.1:0 --gateway 127.0.0.1:0 --tls-gateway off"));
+    assert_metrics_exist("0.3.0", &server);
+    assert_metrics_exist("0.4.0", &server);
 }
 
 fn assert_metrics_exist(version: &str, server: &Server) {
@@ -138,7 +137,7 @@ fn released_http_routes_respond() {
         assert_eq!(admin(&server, &format!("GET {path}")).status, 200, "{path}");
     }
     let tables = "connections closed shards subjects drops stalls hints nodes agents streams consumers \
-         dead-letters";
+         dead-letters tasks";
     for table in tables.split(' ') {
         assert_eq!(admin(&server, &format!("GET /overview/{table}")).status, 200, "{table}");
     }

@@ -29,7 +29,7 @@ fn start_in(folder: tempfile::TempDir, flags: &[&str]) -> Server {
     Server::start_in(folder, command, &[&own, flags].concat())
 }
 
-fn free_address() -> SocketAddr {
+pub fn free_address() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).unwrap()
 }
 

@@ -4,7 +4,8 @@ use super::support::{Cluster, RINGBOLT, await_replicas};
 use crate::harness::nats::Nats;
 use crate::harness::server::await_some;
 use crate::streams::released_data::{assert_recorded_answers, assert_work_resumes, unpack};
-use crate::streams::released_fleet::assert_fleet_resumes;
+use crate::streams::released_fleet::{West, assert_fleet_resumes};
+use crate::streams::released_tasks::assert_later_clock_applies;
 use serde_json::Value;
 
 fn records(cluster: &Cluster) -> Vec<Value> {
@@ -89,6 +90,38 @@ fn encrypted_stores_of_a_killed_0_3_0_cluster_open_whole() {
     }
     for (node, tag) in [(0, "A"), (2, "B")] {
         assert_fleet_resumes(cluster.node(node), &cluster.mqtt_address(node), tag);
+    }
+}
+
+#[test]
+fn encrypted_stores_of_a_killed_0_4_0_cluster_open_whole() {
+    let west = West::start();
+    let configuration = format!(
+        r#"include access.conf
+        mqtt {{ listen: "127.0.0.1:-1" }}
+        gateway {{ name: test, listen: "127.0.0.1:-1", gateways: [{{ name: west, url: "nats://{}" }}] }}
+        ringbolt {{ streams_key: fixture, mqtt_session_expiry_max: "1000000h" }}"#,
+        west.gateway
+    );
+    let cluster = assert_cluster_opens("0.4.0/cluster-encrypted-killed", &configuration);
+    await_fleet_replicas(&cluster);
+    west.assert_peer_resumes(cluster.node(0), &cluster.mqtt_address(0), cluster.folder.path(), &["A", "B"]);
+}
+
+#[test]
+fn stores_of_0_4_0_keep_the_later_of_two_disputed_clocks() {
+    let cluster = Cluster::start_in(unpack("0.4.0/disputed-clocks"), RINGBOLT, 3, "include access.conf");
+    cluster.await_nodes(3);
+    await_fleet_replicas(&cluster);
+    assert_later_clock_applies(cluster.node(2));
+}
+
+fn await_fleet_replicas(cluster: &Cluster) {
+    let mut client = Nats::connect(cluster.node(0), "fleet");
+    let names =
+        await_some("the streams", || client.try_api("STREAM.NAMES", "")?["streams"].as_array().cloned());
+    for name in names {
+        await_replicas(&mut client, name.as_str().expect("a name"), 3);
     }
 }
 

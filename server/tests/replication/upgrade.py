@@ -11,6 +11,7 @@ import time
 from pathlib import Path
 
 from loopback import HOST, NUMBERS, PATIENCE, Node, eventually, workspace
+from nats.aio.client import Client
 from nats.aio.msg import Msg
 
 sys.path.append(str(Path(__file__).resolve().parent / "faults"))
@@ -187,6 +188,32 @@ async def complete_job(submitter: Node, worker: Node) -> None:
     assert (await eventually(streams.get_last_msg, "RESULTS", subject)).data == subject.encode()
 
 
+async def resume_task(submitter: Node, worker: Node) -> None:
+    """A task writes output, suspends, and completes after a signal."""
+    own = {"Task-Id": str(time.monotonic_ns())}
+    result = {"Ringbolt-Ack": "result"}
+
+    async def send(client: Client, subject: str, payload: bytes, headers: dict[str, str]) -> bytes:
+        answer = await client.request(subject, payload, 5, headers=headers)
+        assert "Status" not in (answer.headers or {}), answer
+        return answer.data
+
+    async def ask(node: Node, verb: str, payload: bytes, headers: dict[str, str]) -> bytes:
+        return await eventually(send, node.client, f"$TASKAPI.{verb}.steps", payload, own | headers)
+
+    await ask(submitter, "submit", b"input", {})
+    async with await worker.connect() as client:
+        member = await client.subscribe("$TASK.job.steps", "task-steps;ack;durable;task;slots=1")
+        job = await member.next_msg(PATIENCE)
+        await ask(worker, "write", b"draft", {"Task-Run": (job.headers or {})["Task-Run"], "Task-Chunk": "0"})
+        await eventually(send, client, job.reply, b"", result | {"Task-Suspend": "true", "Task-Signal": "*"})
+        await ask(submitter, "signal", b"", {"Task-Signal-Id": "1"})
+        job = await member.next_msg(PATIENCE)
+        await eventually(send, client, job.reply, (job.headers or {})["Task-Step"].encode(), result)
+    assert await ask(submitter, "wait", b"", {}) == b"2"
+    assert await ask(submitter, "output", b"", {}) == b"draft"
+
+
 async def move_session(first: Node, second: Node) -> None:
     """An MQTT session gets a message while it is offline, and resumes on another node."""
     name = str(time.monotonic_ns())
@@ -214,6 +241,8 @@ async def exercise(nodes: list[Node], orders: Orders, has_failovers: bool) -> No
             if "--mqtt" in node.flags:
                 await complete_job(leader, node)
                 await move_session(leader, node)
+            if all("tasks" in one.get("features", []) for one in (await leader.cluster())["nodes"]):
+                await resume_task(leader, node)
         await orders.archive(others[0])
         await orders.verify(leader)
         if has_failovers:

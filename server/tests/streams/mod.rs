@@ -13,6 +13,7 @@ mod memory;
 mod publishing;
 pub mod released_data;
 pub mod released_fleet;
+pub mod released_tasks;
 pub mod snapshots;
 mod unserved;
 mod volumes;

@@ -1,14 +1,19 @@
 //! Stores, backups and audit logs written by released versions open with all their contents.
 
-use super::released_fleet::{MQTT_FLAGS, assert_fleet_resumes};
+use super::released_fleet::{MQTT_FLAGS, West, assert_fleet_resumes};
+use super::released_tasks::assert_later_clock_applies;
 use super::snapshots::restore;
 use super::wire::{INBOX, Nats};
 use crate::harness::server::{Server, await_some, program};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 use tempfile::TempDir;
+
+/// Stands for a recorded value that must be present, but may differ.
+pub const ANY: &str = "<any>";
 
 pub fn unpack(name: &str) -> TempDir {
     let archive = format!("{}/fixtures/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
@@ -47,7 +52,7 @@ fn has_pause_ended(info: &Value) -> bool {
 }
 
 /// Later versions may add fields to an object.
-fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
+pub fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
     match (actual, recorded) {
         (Value::Object(_), Value::Object(fields)) => {
             for (key, field) in fields {
@@ -58,6 +63,7 @@ fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
         (Value::Array(actual), Value::Array(recorded)) if actual.len() == recorded.len() => {
             actual.iter().zip(recorded).for_each(|(actual, item)| assert_contains(actual, item, path));
         }
+        _ if recorded == ANY => assert!(!actual.is_null(), "{path}"),
         _ => assert_eq!(actual, recorded, "{path}"),
     }
 }
@@ -65,10 +71,12 @@ fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
 pub fn assert_recorded_answers(server: &Server, directory: &Path) {
     let answers = std::fs::read_to_string(directory.join("answers.jsonl")).expect("recorded answers");
     assert!(answers.lines().count() > 400);
-    let [mut shop, mut lab] = ["shop", "lab"].map(|user| Nats::connect(server, user));
+    // A client that waited for its turn would miss the server's pings on a slow host.
+    let mut clients = BTreeMap::new();
     for line in answers.lines() {
         let record: Value = serde_json::from_str(line).expect("JSON");
-        let client = if record["user"] == "shop" { &mut shop } else { &mut lab };
+        let user = record["user"].as_str().expect("a user");
+        let client = clients.entry(user.to_owned()).or_insert_with(|| Nats::connect(server, user));
         let call = record["call"].as_str().expect("a call");
         let request = if record["request"].is_null() { String::new() } else { record["request"].to_string() };
         assert_contains(&client.api(call, &request), &record["answer"], &format!("{call} {request} "));
@@ -101,9 +109,18 @@ pub fn assert_work_resumes(client: &mut Nats, tag: &str) {
 
 /// Returns the running server with its directory.
 fn assert_store_opens(fixture: &str, tags: &[&str], resume: fn(&mut Nats, &str)) -> (Server, TempDir) {
+    assert_store_opens_with(MQTT_FLAGS, fixture, tags, resume)
+}
+
+fn assert_store_opens_with(
+    flags: &str,
+    fixture: &str,
+    tags: &[&str],
+    resume: fn(&mut Nats, &str),
+) -> (Server, TempDir) {
     let unpacked = unpack(fixture);
     let directory = unpacked.path();
-    let flags = format!("--access-file access.conf --streams-directory store {MQTT_FLAGS} --shards");
+    let flags = format!("--access-file access.conf --streams-directory store {flags} --shards");
     assert_exit_code(directory, "streams check store", 0);
     let server = start(directory, &format!("{flags} 2"));
     assert_recorded_answers(&server, directory);
@@ -146,7 +163,7 @@ fn store_with_batches_counters_schedules_pauses_and_resets_opens_whole() {
     assert_store_opens("commands-1/store-killed", &["A", "B"], assert_features_resume);
 }
 
-fn assert_task_steps_resume(client: &mut Nats, tag: &str) {
+pub fn assert_task_steps_resume(client: &mut Nats, tag: &str) {
     let name = format!("steps{tag}");
     let id = &*format!("Task-Id: {name}");
     let ask = |client: &mut Nats, verb: &str, headers: &[&str]| {
@@ -211,19 +228,45 @@ fn store_of_a_killed_0_3_0_server_opens_whole() {
 }
 
 #[test]
+fn store_of_a_killed_0_4_0_server_opens_whole() {
+    let (west, tags) = (West::start(), ["A", "B"]);
+    let opened = assert_store_opens_with(&west.peer_flags(), "0.4.0/store-killed", &tags, |client, tag| {
+        assert_work_resumes(client, tag);
+        assert_features_resume(client, tag);
+    });
+    let (server, directory) = &opened;
+    west.assert_peer_resumes(server, &server.mqtt(), directory.path(), &tags);
+}
+
+#[test]
 fn backup_of_0_2_0_is_restored_whole() {
-    assert_backup_is_restored(unpack("0.2.0/backup").path());
+    assert_backup_is_restored(unpack("0.2.0/backup").path(), MQTT_FLAGS);
 }
 
 #[test]
 fn backup_of_0_3_0_is_restored_whole() {
     let directory = unpack("0.3.0/backup");
-    let server = assert_backup_is_restored(directory.path());
+    let server = assert_backup_is_restored(directory.path(), MQTT_FLAGS);
     assert_fleet_resumes(&server, &server.mqtt(), "A");
 }
 
-fn assert_backup_is_restored(directory: &Path) -> Server {
-    let flags = format!("--access-file access.conf --streams-directory store {MQTT_FLAGS} --shards 2");
+#[test]
+fn backup_of_0_4_0_is_restored_whole() {
+    let (west, directory) = (West::start(), unpack("0.4.0/backup"));
+    let server = assert_backup_is_restored(directory.path(), &west.peer_flags());
+    west.assert_peer_resumes(&server, &server.mqtt(), directory.path(), &["A"]);
+}
+
+#[test]
+fn backup_of_0_4_0_keeps_the_later_of_two_disputed_clocks() {
+    let directory = unpack("0.4.0/disputed-clocks");
+    let server = start(directory.path(), "--access-file access.conf --streams-directory store --shards 2");
+    assert_exit_code(directory.path(), &format!("streams restore all --admin {}", server.admin), 0);
+    assert_later_clock_applies(&server);
+}
+
+fn assert_backup_is_restored(directory: &Path, flags: &str) -> Server {
+    let flags = format!("--access-file access.conf --streams-directory store {flags} --shards 2");
     let server = start(directory, &flags);
     assert_exit_code(directory, &format!("streams restore all --admin {}", server.admin), 0);
     assert_recorded_answers(&server, directory);
@@ -237,6 +280,7 @@ fn assert_backup_is_restored(directory: &Path) -> Server {
 fn snapshot_is_restored_with_its_messages_and_consumers() {
     assert_snapshot_is_restored("0.2.0/backup");
     assert_snapshot_is_restored("0.3.0/backup");
+    assert_snapshot_is_restored("0.4.0/backup");
 }
 
 fn assert_snapshot_is_restored(fixture: &str) {
@@ -269,6 +313,7 @@ fn audit_log_verifies_and_can_be_continued() {
     assert_audit_log_continues("0.1.0/audit");
     assert_audit_log_continues("0.2.0/audit");
     assert_audit_log_continues("0.3.0/audit");
+    assert_audit_log_continues("0.4.0/audit");
 }
 
 fn assert_audit_log_continues(fixture: &str) {

@@ -1,12 +1,16 @@
 //! Continues the tasks and MQTT sessions that `fixtures/record_fleet.py` left in a store.
 
+use super::released_data::start;
+use super::released_tasks::assert_long_tasks_resume;
 use crate::harness::mqtt::Mqtt;
 use crate::harness::nats::{INBOX, Nats};
-use crate::harness::server::Server;
+use crate::harness::server::{Server, scratch};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ringbolt_protocol::mqtt::Version;
 use ringbolt_server::sim::mqtt_client::{Heard, Login, Message};
 use serde_json::json;
+use std::path::Path;
+use tempfile::TempDir;
 
 /// The recorded sessions must not expire.
 pub const MQTT_FLAGS: &str = "--mqtt 127.0.0.1:0 --mqtt-session-expiry-max 1000000h";
@@ -52,7 +56,6 @@ pub fn assert_tasks_resume(worker: &mut Nats, tag: &str) {
         ("rejected", "final", "Ringbolt-Reason: rejected"),
         ("exhausted", "final", "Ringbolt-Reason: exhausted"),
         ("canceled", "final", "Task-Canceled: true"),
-        ("submitted", "claimed", "Task-Capability"),
         ("submitted", "submitted", "Task-Deadline"),
         ("submitted", "final", "resumed"),
         ("working", "working.1", "Task-Attempt: 1"),
@@ -63,6 +66,11 @@ pub fn assert_tasks_resume(worker: &mut Nats, tag: &str) {
         let found = record(worker, &format!("{name}-{tag}"), kind);
         assert!(found.as_ref().is_some_and(|text| text.contains(content)), "{name} {kind}: {found:?}");
     }
+    // A client of version 0.3.0 writes a claim, and the server a ticket.
+    let mut has = |kind, header: &str| {
+        record(worker, &format!("submitted-{tag}"), kind).is_some_and(|text| text.contains(header))
+    };
+    assert_ne!(has("claimed", "Task-Capability"), has("submitted", "Task-Ticket"));
 }
 
 pub fn device_login(name: &str, tag: &str) -> Login {
@@ -85,4 +93,51 @@ pub fn assert_sessions_resume(address: &str, tag: &str) {
         sender.send(Message::new(&format!("{tag}/once"), payload, 2));
     }
     assert_eq!(receiver.payloads(2), ["sent", "new"]);
+}
+
+/// The region that was down while the fixtures from 0.4.0 on were recorded. Its copies are in their outboxes.
+pub struct West {
+    server: Server,
+    pub gateway: String,
+    _directory: TempDir,
+}
+
+impl West {
+    pub fn start() -> West {
+        let directory = scratch();
+        let access = "accounts { FLEET { jetstream: enabled, users: [{ user: fleet, password: fleet }] } }";
+        std::fs::write(directory.path().join("access.conf"), access).expect("a writable directory");
+        let gateway = crate::mqtt::free_address().to_string();
+        let flags = format!(
+            "--access-file access.conf --streams-directory store {MQTT_FLAGS} --shards 1 \
+             --name west --cluster-name west --gateway {gateway}"
+        );
+        let server = start(directory.path(), &flags);
+        let mut reader = Mqtt::connect(&server.mqtt(), device_login("reader", "west"));
+        reader.listen("+/queue/#", 1);
+        reader.close(true);
+        West { server, gateway, _directory: directory }
+    }
+
+    /// The flags of a standalone server with a gateway to this region.
+    pub fn peer_flags(&self) -> String {
+        format!(
+            "{MQTT_FLAGS} --name n0 --cluster-name test --gateway 127.0.0.1:0 \
+             --gateway-remote-name west --gateway-remote-urls {}",
+            self.gateway
+        )
+    }
+
+    /// Like [`assert_fleet_resumes`], with the long tasks, the wills and the outbox of these fixtures.
+    pub fn assert_peer_resumes(&self, peer: &Server, mqtt_address: &str, directory: &Path, tags: &[&str]) {
+        assert_long_tasks_resume(peer, directory, tags);
+        for tag in tags {
+            assert_fleet_resumes(peer, mqtt_address, tag);
+            let mut watcher = Mqtt::connect(mqtt_address, device_login("watcher", tag));
+            watcher.listen(&format!("{tag}/will"), 1);
+            assert_eq!(watcher.payloads(1)[0], "gone");
+        }
+        let mut reader = Mqtt::open(&self.server.mqtt(), device_login("reader", "west"));
+        assert_eq!(reader.payloads(tags.len()), vec!["queued"; tags.len()]);
+    }
 }

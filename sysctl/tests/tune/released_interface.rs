@@ -9,6 +9,7 @@ fn released_commands_flags_and_profiles_are_accepted() {
     assert_flags_accepted(|| host.command(&[]), include_str!("../fixtures/0.1.0/flags.txt"));
     assert_flags_accepted(|| host.command(&[]), include_str!("../fixtures/0.2.0/flags.txt"));
     assert_flags_accepted(|| host.command(&[]), include_str!("../fixtures/0.3.0/flags.txt"));
+    assert_flags_accepted(|| host.command(&[]), include_str!("../fixtures/0.4.0/flags.txt"));
     // An unknown command prints the general help.
     let general = host.run(&["--help"]).text;
     for command in ["show", "plan", "apply", "revert", "verify", "explain", "irq"] {

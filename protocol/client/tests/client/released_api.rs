@@ -6,3 +6,5 @@ include!("../fixtures/0.2.0/api.rs");
 include!("../fixtures/0.2.0/shm_api.rs");
 include!("../fixtures/0.3.0/api.rs");
 include!("../fixtures/0.3.0/shm_api.rs");
+include!("../fixtures/0.4.0/api.rs");
+include!("../fixtures/0.4.0/shm_api.rs");

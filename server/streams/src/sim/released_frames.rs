@@ -23,8 +23,11 @@ use crate::machine::snapshot::Record;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
 
-const FRAMES: &str =
-    concat!(include_str!("fixtures/0.2.0/frames.txt"), include_str!("fixtures/0.3.0/frames.txt"));
+const FRAMES: &str = concat!(
+    include_str!("fixtures/0.2.0/frames.txt"),
+    include_str!("fixtures/0.3.0/frames.txt"),
+    include_str!("fixtures/0.4.0/frames.txt")
+);
 
 fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"))

@@ -11,6 +11,8 @@ mod entries;
 mod frames;
 mod late_states;
 mod outboxes;
+#[cfg(test)]
+mod released_frames;
 mod screen;
 mod service;
 mod stored_copies;
