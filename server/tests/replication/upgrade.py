@@ -241,7 +241,7 @@ async def exercise(nodes: list[Node], orders: Orders, has_failovers: bool) -> No
             if "--mqtt" in node.flags:
                 await complete_job(leader, node)
                 await move_session(leader, node)
-            if all("tasks" in one.get("features", []) for one in (await leader.cluster())["nodes"]):
+            if "tasks" in (await leader.cluster()).get("features", []):
                 await resume_task(leader, node)
         await orders.archive(others[0])
         await orders.verify(leader)
