@@ -56,9 +56,11 @@ class Agent:
 
 
 @contextmanager
-def serving(server: Server, *flags: str, capability: str = "work") -> Iterator[Agent]:
+def serving(
+    server: Server, *flags: str, capability: str = "work", signals: str = "--allow-signal=*"
+) -> Iterator[Agent]:
     """The agent must log nothing."""
-    own = ["--listen=127.0.0.1:0", f"--server={server.stable}", "--option=request_timeout=60"]
+    own = ["--listen=127.0.0.1:0", f"--server={server.stable}", "--option=request_timeout=60", signals]
     with tempfile.TemporaryFile("w+") as log:
         with subprocess.Popen(
             [*COMMAND, capability, *own, *flags], stdout=subprocess.PIPE, stderr=log, text=True

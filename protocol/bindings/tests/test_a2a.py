@@ -36,7 +36,9 @@ def texts(task: dict) -> dict[str, str]:
 
 def test_guide(server: Server) -> None:
     assert distribution("ringbolt").entry_points["ringbolt-a2a"].load() is ringbolt.a2a.main
-    with serving(server, "--description=Greets you by name", capability="greet") as agent:
+    with serving(
+        server, "--description=Greets you by name", capability="greet", signals="--allow-signal=name"
+    ) as agent:
         [(program, output)] = guide_examples("a2a.md", "python", server)
         assert run(sys.executable, "-c", program.replace("http://127.0.0.1:9999", agent.url)) == output
 
@@ -288,7 +290,7 @@ def test_token_guards_everything_but_the_card(unstarted: Server, tmp_path: Path)
 def test_public_url_without_a_token_warns(
     host: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(sys, "argv", ["ringbolt-a2a", "work", f"--url=https://{host}/"])
+    monkeypatch.setattr(sys, "argv", ["ringbolt-a2a", "work", "--no-signals", f"--url=https://{host}/"])
     monkeypatch.delenv(TOKEN_VARIABLE, raising=False)
     parse_settings()
     assert ("warning" in capsys.readouterr().err) == (host == "agent.invalid")
@@ -304,6 +306,7 @@ def test_bad_flags_are_refused(server: Server) -> None:
         ("--listen=9999", "HOST:PORT"),
         (f"--token-file={os.devnull}", "empty"),
         ("--option=colour=red", "NAME=VALUE"),
+        ("--allow-signal=", "--no-signals"),
         ("--name=a", "capability"),
     ]:
         ended = subprocess.run(
@@ -342,7 +345,7 @@ def test_caller_that_disconnects_leaves_its_task_and_no_wait(server: Server, met
             {"type": "http.request", "body": json.dumps(request(method, message=message("a"))).encode()}
         )
         async with await ringbolt.aio.connect(server.stable) as bus, asyncio.timeout(60):
-            app = Guard(Starlette(routes=create_jsonrpc_routes(Handler(bus, "work"), "/")), None, None)
+            app = Guard(Starlette(routes=create_jsonrpc_routes(Handler(bus, "work", ()), "/")), None, None)
             handling = asyncio.create_task(app(scope, received.get, asyncio.Queue().put))
             await waits_become(1)
             received.put_nowait({"type": "http.disconnect"})

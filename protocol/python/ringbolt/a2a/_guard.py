@@ -24,6 +24,9 @@ VALUES_MAX = 100_000
 # protobuf accepts both alphabets, with or without padding.
 BASE64 = re.compile(r"[A-Za-z0-9+/_\r\n-]*+={0,2}[\r\n]*")
 
+# In the state of a request: a function to call once the request is known to be a permitted call.
+ON_ADMISSION = "ringbolt.on_admission"
+
 # The error codes of JSON-RPC.
 PARSE_ERROR = -32700
 INVALID_REQUEST = -32600
@@ -46,6 +49,8 @@ class Guard:
         request = Request(scope, receive)
         try:
             self._admit(request)
+            if request.method == "POST" and (on_admission := scope.get("state", {}).get(ON_ADMISSION)):
+                on_admission()
             body = await _read_json(request) if request.method == "POST" else b""
         except Refusal as refusal:
             await refusal.response(scope, receive, send)

@@ -48,9 +48,10 @@ RETRY_SECONDS = 0.2
 
 
 class Handler(RequestHandler):
-    def __init__(self, bus: aio.Client, capability: str) -> None:
+    def __init__(self, bus: aio.Client, capability: str, signals: tuple[str, ...]) -> None:
         self._bus = bus
         self._capability = capability
+        self._signals = signals
         # Gets the error once the client has stopped reconnecting.
         self.closure: asyncio.Future[errors.Error] = asyncio.get_running_loop().create_future()
 
@@ -194,19 +195,22 @@ class Handler(RequestHandler):
                 raise a2a.InvalidParamsError("the task belongs to another contextId")
             await self._answer(status, mapping.message_digest(self._capability, message), data)
             return task
-        id = mapping.new_task_id(self._capability, message)
+        id = mapping.new_task_id(self._capability, params)
         headers = {name: text for name, text in context.state["headers"].items() if name in TRACE_HEADERS}
         headers |= {"Content-Type": media_type, "A2A-Request": mapping.envelope(params, id)}
         return await self._bus.tasks.submit(self._capability, data, id=id, headers=headers)
 
     async def _answer(self, status: TaskStatus, id: str, data: bytes) -> None:
         """Unlike Task.signal(), this names the step, so no answer is ever kept for a later question."""
-        name = mapping.awaited_signal(status)
+        awaited = mapping.awaited_signal(status)
+        name = "signal" if awaited is None or awaited == "*" else awaited
+        is_allowed = name in self._signals or "*" in self._signals
         headers = {
             "Task-Id": _encode(status.id),
-            "Task-Signal": "signal" if name is None or name == "*" else _encode(name),
+            "Task-Signal": _encode(name),
             "Task-Signal-Id": id,
-            "Task-Step": str(status.step),
+            # No signal starts step 1, so the server then accepts only the repeat of an earlier answer.
+            "Task-Step": str(status.step if is_allowed else 1),
         }
         subject = f"$TASKAPI.signal.{self._capability}"
         async with asyncio.timeout(ANSWER_SECONDS):
@@ -219,6 +223,8 @@ class Handler(RequestHandler):
         match answer.status:
             case 404:
                 raise a2a.TaskNotFoundError
+            case 412 if awaited and not is_allowed:
+                raise a2a.UnsupportedOperationError("the task waits for a signal that callers may not send")
             case 412:
                 raise a2a.UnsupportedOperationError("the task is not waiting for input")
             case 400:

@@ -29,20 +29,30 @@ def digest(*values: object) -> str:
     return hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:32]
 
 
-def message_digest(capability: str, message: proto.Message) -> str:
+def message_digest(capability: str, message: proto.Message, *extras: object) -> str:
     """A repeated message has the same digest in every copy. Two callers that both count from 1 do not."""
     context = "" if message.task_id else message.context_id
-    return digest(capability, context, message.message_id, [MessageToDict(part) for part in message.parts])
+    parts = [MessageToDict(part) for part in message.parts]
+    return digest(capability, context, message.message_id, parts, *extras)
 
 
-def new_task_id(capability: str, message: proto.Message) -> str:
+def new_task_id(capability: str, request: proto.SendMessageRequest) -> str:
+    message = request.message
     context = message.context_id
     if len(re.sub(rb"[^\w-]", b"%XX", context.encode())) > CONTEXT_BYTES_MAX or not context.isprintable():
         raise InvalidParamsError(
             f"contextId must be printable and have at most {CONTEXT_BYTES_MAX} bytes, "
             "where each byte other than an ASCII letter, a digit, - or _ counts three times"
         )
-    return f"a2a-{message_digest(capability, message)}" + (context and f"_{context}")
+    # The worker sees these, and they may name the user. Without them, the id is that of version 0.4.0.
+    extras = [
+        MessageToDict(request.metadata),
+        MessageToDict(message.metadata),
+        list(message.extensions),
+        list(message.reference_task_ids),
+    ]
+    own = message_digest(capability, message, *(extras if any(extras) else []))
+    return f"a2a-{own}" + (context and f"_{context}")
 
 
 def context_of(task_id: str) -> str:

@@ -9,12 +9,12 @@ from a2a.types import a2a_pb2 as proto
 from starlette.applications import Starlette
 
 from .. import aio
+from ._connections import CONNECTIONS_MAX, Connection
 from ._guard import Guard
 from ._handler import Handler
 from ._mapping import BINARY, JSON, TEXT
 from ._settings import Settings
 
-CONNECTIONS_MAX = 1000
 # Callers lose nothing with a request, because any copy can continue their task.
 SHUTDOWN_SECONDS = 2
 
@@ -55,10 +55,11 @@ async def serve(settings: Settings) -> None:
             host = f"[{settings.host}]" if family == socket.AF_INET6 else settings.host
             local = f"http://{host}:{listener.getsockname()[1]}/"
             url = settings.url or local
-            handler = Handler(bus, settings.capability)
+            handler = Handler(bus, settings.capability, settings.signals)
             routes = create_agent_card_routes(agent_card(settings, url)) + create_jsonrpc_routes(handler, "/")
             config = uvicorn.Config(
                 Guard(Starlette(routes=routes), settings.token, urlsplit(url).hostname),
+                http=Connection,
                 lifespan="off",
                 ws="none",
                 log_config=None,

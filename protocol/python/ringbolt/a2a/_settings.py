@@ -28,6 +28,8 @@ class Settings:
     port: int
     url: str | None
     token: str | None
+    # The names that callers may send. "*" stands for all.
+    signals: tuple[str, ...]
     server: str | None
     options: ConnectOptions
 
@@ -53,6 +55,16 @@ def parse_settings() -> Settings:
         type=_read,
         help=f"the callers' bearer token (default: ${TOKEN_VARIABLE})",
     )
+    signals = parser.add_mutually_exclusive_group()
+    signals.add_argument(
+        "--allow-signal",
+        metavar="NAME",
+        type=_signal,
+        action="append",
+        default=[],
+        help="a signal that callers may send, or * for all; repeatable (default: all, with a warning)",
+    )
+    signals.add_argument("--no-signals", action="store_true", help="callers may send no signal")
     add("--server", metavar="ADDRESS", help="ringbolt servers, separated by commas (default: this host's)")
     add(
         "--option",
@@ -74,6 +86,10 @@ def parse_settings() -> Settings:
     if flags.url and not token and not is_loopback(urlsplit(flags.url).hostname or ""):
         warning = f"whoever reaches --url can run and read tasks: give --token-file or {TOKEN_VARIABLE}"
         print(f"{parser.prog}: warning: {warning}", file=sys.stderr)
+    if not flags.allow_signal and not flags.no_signals:
+        flags.allow_signal = ["*"]
+        warning = "callers can send any signal, and so approve their own tasks"
+        print(f"{parser.prog}: warning: {warning}: give --allow-signal or --no-signals", file=sys.stderr)
     return Settings(
         capability=flags.capability,
         name=flags.name or flags.capability,
@@ -83,6 +99,7 @@ def parse_settings() -> Settings:
         port=port,
         url=flags.url,
         token=token,
+        signals=tuple(flags.allow_signal),
         server=flags.server,
         options=cast(ConnectOptions, dict(flags.option)),
     )
@@ -102,6 +119,12 @@ def _url(text: str) -> str:
         if url.scheme in ("http", "https") and url.hostname and url.port != 0 and url.username is None:
             return text
     raise argparse.ArgumentTypeError("the URL must look like https://HOST[:PORT][/PATH]")
+
+
+def _signal(text: str) -> str:
+    if not text:
+        raise argparse.ArgumentTypeError("the name is empty; to allow no signal, give --no-signals")
+    return text
 
 
 def _option(text: str) -> tuple[str, str]:
