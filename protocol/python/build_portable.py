@@ -13,7 +13,7 @@ from typing import Any
 SOURCE = Path(__file__).resolve().parent
 TAG = "py3-none-any"
 # ringbolt/_portable/session.py overrides private methods, so each minor version needs a run of the tests.
-NATS = "nats-py>=2.16,<2.17"
+NATS = "nats-py>=2.16,<2.18"
 # The first time that a ZIP file can hold.
 YEAR_1980 = 315_532_800
 

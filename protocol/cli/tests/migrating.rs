@@ -2,7 +2,7 @@
 //! scenarios.
 
 use crate::support::{PROGRAM, isolated};
-use ringbolt_testkit::{Server, nats_server, nats_server_2_10, python};
+use ringbolt_testkit::{Server, nats_server, nats_server_2_10, python, server_program};
 use std::process::Command;
 
 fn migrate_from(source: Option<Command>, script: &str) {
@@ -43,4 +43,13 @@ fn native_port_is_named_as_such() {
         stop; "$SERVER" dev-certs .; serve --tls-cert-file server.pem --tls-key-file server-key.pem
         await migrate 127.0.0.1:7700 127.0.0.1:4222 source"#,
     );
+}
+
+#[test]
+fn address_in_the_unencrypted_greeting_gets_no_login() {
+    let Some(mut python) = python() else { return };
+    let target = Server::start(&[]);
+    python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/migrating_tls.py")).arg(server_program());
+    let output = python.args([PROGRAM, &target.nats]).current_dir(&target.directory).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -47,6 +47,10 @@ pub fn options(flags: &ArgMatches, url: &ServerAddr, own_creds: Option<&Path>) -
     if let Some(file) = path("ca") {
         options = options.require_tls(true).add_root_certificates(file);
     }
+    if url.tls_required() || path("ca").is_some() || path("cert").is_some() {
+        // async-nats takes addresses from the greeting before TLS, and would send the login to them.
+        options = options.ignore_discovered_servers();
+    }
     if let Some(prefix) = text("inbox_prefix") {
         options = options.custom_inbox_prefix(prefix);
     }

@@ -220,11 +220,16 @@ class Session(nats.aio.client.Client):
     # The hooks of nats-py follow.
 
     async def _process_info(self, info: dict[str, Any], initial_connection: bool = False) -> None:
-        if initial_connection and (self.address.is_tls or self._settings.require_tls):
+        # nats-py 2.17 also sets `initial_connection` for an INFO between the login and its confirmation.
+        is_greeting = not self.info
+        if is_greeting and (self.address.is_tls or self._settings.require_tls):
             if not (info.get("tls_required") or info.get("tls_available")):
                 raise ConnectError(f"cannot connect to {self.address}: the server does not offer TLS")
             info["tls_required"] = True
             self.options["tls"] = self._settings.tls_context()
+        if is_greeting and info.get("tls_required"):
+            # Anybody on the path can have written these addresses, and they would get the login.
+            info.pop("connect_urls", None)
         self.info |= info
         self._max_payload = info.get("max_payload", self._max_payload)
 

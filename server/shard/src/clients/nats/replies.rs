@@ -81,6 +81,11 @@ impl NatsClient {
         line
     }
 
+    /// A client cannot trust the addresses in a greeting that has preceded TLS.
+    fn needs_urls_over_tls(&self, bus: &Bus) -> bool {
+        self.sender.secured.is_some() && !self.is_websocket() && bus.sinks.links.settings.routes.is_some()
+    }
+
     fn has_named_account(&self) -> bool {
         self.sender.account != AccountId::GLOBAL
     }
@@ -132,7 +137,8 @@ impl NatsClient {
     pub(super) fn pong(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         bus.reply_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn);
         let is_first = !std::mem::replace(&mut self.has_pinged, true);
-        let needs_info = std::mem::take(&mut self.needs_info) || is_first && self.has_named_account();
+        let needs_info = std::mem::take(&mut self.needs_info)
+            || is_first && (self.has_named_account() || self.needs_urls_over_tls(bus));
         if needs_info && self.options.protocol >= PROTOCOL_WITH_INFO {
             turn.charge(INFO_STEPS);
             bus.reply_in_order(self.sender.id, Cow::Owned(self.info(false, is_first, bus)), false, turn);
