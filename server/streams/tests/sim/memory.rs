@@ -1,7 +1,7 @@
 //! The memory budget that the streams of all shards share.
 
 use crate::world::{SECOND, World};
-use ringbolt_streams::{Sizes, Streams};
+use ringbolt_streams::{Action, Failure, FileName, Files, Mode, Sizes, Streams};
 use serde_json::json;
 
 fn start(shards: u16, bytes: usize) -> World {
@@ -57,4 +57,40 @@ fn a_bucket_that_fills_the_memory_refuses_only_new_keys() {
     world.create("K", json!({ "max_msgs_per_subject": 1 }));
     assert!((0..2000).any(|number| world.publish(&key(number), "", "") == 10023));
     assert!(world.publish(&key(0), "", "an update") < 2000);
+}
+
+/// Notes the size of the largest read.
+struct MeasuredDisk<'a> {
+    disk: &'a mut dyn Files,
+    read_bytes_max: usize,
+}
+
+impl Files for MeasuredDisk<'_> {
+    fn list(&mut self) -> Result<Vec<(FileName, u64)>, Failure> {
+        self.disk.list()
+    }
+
+    fn run(&mut self, file: FileName, action: Action) -> Result<Vec<u8>, Failure> {
+        self.disk
+            .run(file, action)
+            .inspect(|bytes| self.read_bytes_max = self.read_bytes_max.max(bytes.len()))
+    }
+}
+
+#[test]
+fn recovery_reads_a_long_log_in_portions() {
+    let mut world = start(1, 64 << 20);
+    world.create("F", json!({}));
+    // Some flushes cross the end of a portion, and some are longer than one.
+    for kibibytes in [1, 25, 50, 100].repeat(8) {
+        world.publish("F.a", "", &"x".repeat(kibibytes << 10));
+    }
+    world.kill();
+    assert!(world.disk.files.values().any(|file| file.seen.len() >= 1 << 20));
+    let mut disk = MeasuredDisk { disk: &mut world.disk, read_bytes_max: 0 };
+    let root = ringbolt_streams::open_with_keys(&mut disk, 1, 0, None).expect("a store").remove(0);
+    let volume = ringbolt_streams::recover(&mut disk, root, world.settings.sizes, Mode::Serve);
+    assert!(disk.read_bytes_max <= 104 << 10, "a read of {} bytes", disk.read_bytes_max);
+    world.serve(vec![volume.expect("it starts")], 1);
+    assert_eq!(world.state("F")["messages"], 32);
 }

@@ -26,6 +26,22 @@ pub struct Log {
     pub unsynced: Vec<FoundFlush>,
 }
 
+/// The part of a log file that the scan has in memory. Whole files would not fit a small server, which
+/// recovers all of its volumes at once.
+struct Portion {
+    file: FileName,
+    /// The offset at which the scan of the file ends.
+    end: u64,
+    start: u64,
+    bytes: Vec<u8>,
+}
+
+impl Portion {
+    fn rest(&self, offset: u64) -> &[u8] {
+        self.bytes.get((offset - self.start) as usize..).unwrap_or_default()
+    }
+}
+
 /// Tells apart the replicas in one log that have had the same stream number.
 #[derive(Default)]
 struct Creations(BTreeMap<u64, u64>);
@@ -133,16 +149,18 @@ impl Recovery<'_> {
         for file in files {
             let name = self.name(FileKind::Wal, file);
             let length = self.root.wal.get(file as usize).copied();
-            let content = self.read(name, 0, length.map_or(usize::MAX, |length| length as usize));
-            if let Some(length) = length.filter(|&length| length != content.len() as u64) {
-                self.report_damage(format!(
-                    "{name} has {length} bytes, of which {} can be read",
-                    content.len()
-                ));
-            }
-            let mut offset = 0;
-            while let Some(rest) = content.get(offset as usize..) {
-                let flush = flush::read(frame::seed(salt, file, offset), rest);
+            let end = self.length(name).min(length.unwrap_or(u64::MAX));
+            let mut portion = Portion { file: name, end, start: 0, bytes: Vec::new() };
+            let (mut offset, mut readable) = (0, end);
+            while offset < end {
+                let seed = frame::seed(salt, file, offset);
+                let Some(rest) = self.read_portion(&mut portion, offset, seed) else {
+                    let skipped = self.portion_bytes().min(end - offset);
+                    readable -= skipped;
+                    offset += skipped;
+                    continue;
+                };
+                let flush = flush::read(seed, rest);
                 if let Some((header, _, bytes)) =
                     flush.filter(|(header, ..)| header.mark.number > self.root.checkpointed.number)
                     // A file that the root no longer lists may hold flushes that an earlier start discarded.
@@ -156,8 +174,35 @@ impl Recovery<'_> {
                 }
                 offset += flush.map_or(BLOCK_BYTES, |(.., bytes)| bytes) as u64;
             }
+            if let Some(length) = length.filter(|&length| length != readable) {
+                self.report_damage(format!("{name} has {length} bytes, of which {readable} can be read"));
+            }
         }
         Ok((found, durable))
+    }
+
+    fn portion_bytes(&self) -> u64 {
+        self.sizes.wal_bytes.max(1).next_multiple_of(BLOCK_BYTES as u64)
+    }
+
+    /// Returns bytes from `offset` on, with the whole of any flush that begins there. Returns `None` if the
+    /// disk keeps failing.
+    fn read_portion<'p>(&mut self, portion: &'p mut Portion, offset: u64, seed: u64) -> Option<&'p [u8]> {
+        let left = (portion.end - offset) as usize;
+        loop {
+            // The length is masked with the seed, so other data hardly ever claims one that fits the file.
+            let claimed = frame::length(seed, portion.rest(offset)).filter(|&bytes| bytes <= left);
+            let needed = claimed.unwrap_or(1).next_multiple_of(BLOCK_BYTES).min(left);
+            if portion.rest(offset).len() >= needed {
+                return Some(portion.rest(offset));
+            }
+            portion.start = offset;
+            portion.bytes =
+                self.read(portion.file, offset, needed.max(self.portion_bytes() as usize).min(left));
+            if portion.bytes.len() < needed {
+                return None;
+            }
+        }
     }
 
     /// Follows the flushes from the checkpoint on. If the chain ends before `durable`, a flush is damaged.
