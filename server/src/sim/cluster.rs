@@ -141,6 +141,8 @@ pub struct Network {
     running: BTreeMap<Host, usize>,
     ends: Vec<End>,
     sockets: BTreeMap<(Core, u32), Socket>,
+    /// The uses of each slot. As in production, a restarted server gives out the same ids again.
+    generations: BTreeMap<(Core, u32), u32>,
     dials: BTreeMap<(Core, u64), Dial>,
     /// The directions in which nothing arrives.
     cuts: BTreeSet<(Host, Host)>,
@@ -179,6 +181,7 @@ impl Network {
             running: BTreeMap::new(),
             ends: Vec::new(),
             sockets: BTreeMap::new(),
+            generations: BTreeMap::new(),
             dials: BTreeMap::new(),
             cuts: BTreeSet::new(),
             agenda: BTreeSet::new(),
@@ -591,7 +594,9 @@ impl Network {
     fn open(&mut self, socket: Socket, core: Core, dialect: Dialect, link: Option<LinkOpening>, peer: Host) {
         let used = self.sockets.range((core, 0)..=(core, u32::MAX));
         let slot = used.zip(0..).take_while(|(((_, slot), _), next)| slot == next).count() as u32;
-        let id = ConnectionId { slot, generation: socket as u32 + 1 };
+        let generation = self.generations.entry((core, slot)).or_default();
+        *generation += 1;
+        let id = ConnectionId { slot, generation: *generation };
         self.sockets.insert((core, slot), socket);
         self.ends[socket].owner = Some((core, id));
         let opening =

@@ -192,6 +192,20 @@ impl Permissions {
             && (self.subscribe.deny.iter().any(|rule| rule.overlaps(text)) || self.exceeds_allow_rule(text))
     }
 
+    /// The subscribe rules that can matter for the deliveries to a pattern.
+    pub(crate) fn rules_for(&self, pattern: &str) -> Rules {
+        let relevant =
+            |rules: &[Rule]| Vec::from_iter(rules.iter().filter(|rule| rule.overlaps(pattern)).cloned());
+        Rules { allow: self.subscribe.allow.as_deref().map(relevant), deny: relevant(&self.subscribe.deny) }
+    }
+
+    /// Whether a permitted subscription to `pattern` may receive a subject that it matches.
+    #[inline(always)]
+    pub(crate) fn lets_through(&self, pattern: &str, subject: &str, group: Option<GroupName<'_>>) -> bool {
+        self.may_receive(subject, group.map(|name| name.own))
+            && (!pattern.ends_with('>') || self.allows_all_of(subject, group))
+    }
+
     /// A subscription is matched like a subject, so the rule `a.*` admits the wider `a.>`.
     fn exceeds_allow_rule(&self, pattern: &str) -> bool {
         let mut admitting = self.subscribe.allow.iter().flatten().filter(|rule| rule.matches(pattern));

@@ -27,6 +27,7 @@ impl Sinks {
             let directory = &self.ack_groups.sharing.directory;
             group.local.first().is_some_and(acknowledges)
                 || !directory.is_empty() && directory.get(&(account, Rc::clone(&group.name))).is_some()
+                || self.member_filters.has(account, &group.name)
                 || group.name.contains(';') && key_header(&group.name).is_some()
         };
         match_set.may_be_dealt() && !match_set.groups.iter().any(is_steered)

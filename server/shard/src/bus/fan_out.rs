@@ -1,7 +1,7 @@
 //! Sends a message to its match set: local subscribers, other shards, streams and queue groups.
 
 use super::sinks::Sinks;
-use crate::base::ids::{ConnectionId, ShardId, StreamTarget};
+use crate::base::ids::{AccountId, ConnectionId, ShardId, StreamTarget};
 use crate::budget::steps::{MEMBER_STEPS, MEMBERS_PER_STEP};
 use crate::cluster::link::Link;
 use crate::delivery::run::Run;
@@ -43,6 +43,9 @@ pub trait Deliverable {
     /// The message, if its deadline, its key and ack groups apply. They do not apply to the output of a
     /// stream, which tracks acknowledgements itself.
     fn published(&self) -> Option<&Message<'_>>;
+
+    /// The account and the subject to which the permissions of subscribers apply.
+    fn address(&self) -> (AccountId, &str);
 
     /// Delivers to a subscription of this shard. Returns whether the message was taken.
     fn deliver(&self, fan_out: &mut FanOut<'_>, target: Target, turn: &mut Turn<'_>) -> bool;
@@ -94,6 +97,10 @@ impl Deliverable for Message<'_> {
     #[inline(always)]
     fn published(&self) -> Option<&Message<'_>> {
         Some(self)
+    }
+
+    fn address(&self) -> (AccountId, &str) {
+        (self.publication.account, self.subject)
     }
 
     fn may_be_kept(&self) -> bool {
@@ -293,7 +300,34 @@ impl FanOut<'_> {
 
     /// Sends to one member of a queue group. The shard is chosen uniformly by member or, for an ack group, by
     /// capacity.
+    #[inline]
     pub fn member(
+        &mut self,
+        group: (&MatchSet, &GroupMatch),
+        message: &impl Deliverable,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        if self.sinks.member_filters.is_empty() {
+            self.draw_member(group, message, turn)
+        } else {
+            self.permitted_member(group, message, turn)
+        }
+    }
+
+    #[inline(never)]
+    fn permitted_member(
+        &mut self,
+        (match_set, group): (&MatchSet, &GroupMatch),
+        message: &impl Deliverable,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        // If all are denied, the chosen one searches on other servers, or counts the drop.
+        let part =
+            self.sinks.permitted_part(group, message.address(), turn).filter(|part| part.members() > 0);
+        self.draw_member((match_set, part.as_ref().unwrap_or(group)), message, turn)
+    }
+
+    fn draw_member(
         &mut self,
         (match_set, group): (&MatchSet, &GroupMatch),
         message: &impl Deliverable,

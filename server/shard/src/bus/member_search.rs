@@ -1,8 +1,8 @@
 //! Finds another member of a queue group for a message that the chosen ones may not receive.
 //!
-//! Only a member's own shard knows its permissions. The message therefore visits the group's other shards,
-//! and then its other servers, until a member takes it. On a link it has the queue list `$RB.search GROUP
-//! SERVER...`, with the servers that it has visited, and reaches no other subscriber.
+//! Only a member's own shard knows all that it refuses. The message therefore visits the group's other
+//! shards, and then its other servers, until a member takes it. On a link it has the queue list
+//! `$RB.search GROUP SERVER...`, with the servers that it has visited, and reaches no other subscriber.
 
 use super::Bus;
 use super::fan_out::{Deliverable, FanOut};

@@ -18,13 +18,16 @@ mod imports;
 mod large_fan_out;
 pub mod links;
 pub mod mappings;
+mod member_filters;
 mod member_search;
 pub mod mesh_input;
 mod mesh_runs;
 pub mod mqtt;
 mod pending_traces;
+mod permitted_shards;
 pub mod private_answers;
 mod publish;
+mod pullers;
 pub mod rate_limit_buckets;
 mod registry;
 mod requests;
@@ -221,7 +224,7 @@ impl Bus {
         let ack_groups = &self.sinks.ack_groups;
         let bytes = ack_groups.other_bytes() + ack_groups.groups_bytes() + self.requests.bytes() + subjects;
         let bytes = bytes + closed_bytes + self.sinks.links.bytes() + self.registry.bytes();
-        let bytes = bytes + ack_groups.sharing.directory.bytes();
+        let bytes = bytes + ack_groups.sharing.directory.bytes() + self.sinks.member_filters.bytes();
         self.sinks.memory.set(MemoryKind::Others, bytes + self.traces.bytes);
     }
 

@@ -1,6 +1,7 @@
 //! The destinations of a matched message: local outboxes, mesh links and ack groups.
 
 use super::links::state::Links;
+use super::member_filters::MemberFilters;
 use crate::ack_groups::AckGroups;
 use crate::base::ids::{HashSeed, PublisherId, ShardId};
 use crate::budget::memory_accounting::{MemoryAccounting, MemoryKind};
@@ -19,6 +20,7 @@ pub struct Sinks {
     pub mesh: Mesh,
     pub links: Links,
     pub ack_groups: AckGroups,
+    pub member_filters: MemberFilters,
     pub memory: MemoryAccounting,
     /// A message has gone to a stream, so the input that follows it may be a block.
     pub may_have_block: bool,
@@ -36,6 +38,7 @@ impl Sinks {
             mesh: Mesh::new(own, Rc::clone(&limits)),
             ack_groups,
             links: Links::default(),
+            member_filters: MemberFilters::default(),
             memory: MemoryAccounting::default(),
             may_have_block: false,
             limits,
@@ -78,6 +81,7 @@ impl Sinks {
         self.delivery.check();
         self.mesh.check();
         self.links.check();
+        self.member_filters.check();
         self.ack_groups.check(&self.delivery);
     }
 }

@@ -1,6 +1,7 @@
 //! State that the bus keeps for streams: interest changes, durable groups and native inboxes.
 
 use super::durable_members::DurableMembers;
+use super::pullers::Pullers;
 use crate::base::ids::{AccountId, ConnectionId};
 use crate::queue_groups::options::AckOptions;
 use crate::router::MatchSet;
@@ -16,6 +17,7 @@ pub struct StreamHooks {
     pub interest: Vec<(AccountId, Box<str>)>,
     pub durable_joins: Vec<DurableJoin>,
     pub members: DurableMembers,
+    pub pullers: Pullers,
     /// Subscriptions that receive typed answers, by index, with the lane for pushed messages.
     pub inboxes: BTreeMap<u32, Priority>,
     /// Taken while a client collects blocks.

@@ -87,6 +87,7 @@ impl Bus {
         self.account_router_memory(before, after);
         let is_new = count == 1 && !(group.is_none() && self.registry.held.holds(account, pattern.as_str()));
         let indexed_bytes = self.interest_changed(account, pattern, group, (count, is_new), turn);
+        member_bytes += self.announce_filter(key, true, turn);
         let subscription = &mut self.sinks.delivery.subscriptions[key];
         let own_bytes = subscription.own_bytes();
         subscription.details.bytes = own_bytes + member_bytes + indexed_bytes + after.saturating_sub(before);
@@ -150,6 +151,7 @@ impl Bus {
 
     /// `gone` means that the connection closed or lost the permission.
     pub fn remove_subscription(&mut self, key: Key, gone: bool, turn: &mut Turn<'_>) {
+        self.announce_filter(key, false, turn);
         let Some(subscription) = self.sinks.delivery.subscriptions.remove(key) else { return };
         if let Some(group) = subscription.ack_group() {
             turn.charge(self.sinks.ack_groups.membership_steps(group));
@@ -251,14 +253,14 @@ impl Bus {
             return false;
         }
         keys.into_iter().for_each(|key| self.remove_subscription(key, true, turn));
-        self.close_durable_members(id, turn);
+        self.leave_consumers(id, turn);
         true
     }
 
-    /// Ends the memberships in durable groups of a connection that has no subscriptions left.
-    pub fn close_durable_members(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+    /// Ends the pulls, and the memberships in durable groups, of a connection that has no subscriptions left.
+    pub fn leave_consumers(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         if let Some(streams) = &mut self.stream_hooks {
-            turn.charge(streams.members.close(id));
+            turn.charge(streams.members.close(id) + streams.pullers.close(id));
         }
     }
 
@@ -342,6 +344,7 @@ impl Bus {
             + self.sinks.ack_groups.interest_bytes()
             + self.sinks.ack_groups.sharing.directory.bytes()
             + self.sinks.links.bytes()
+            + self.sinks.member_filters.bytes()
     }
 
     /// Recounts the memory of all subscriptions and patterns.

@@ -145,7 +145,7 @@ impl Client {
     /// A member that loses a subscription may still acknowledge the messages that it holds.
     fn recheck_subscription(&mut self, key: Key, bus: &mut Bus, turn: &mut Turn<'_>) {
         turn.charge(RECHECK_STEPS);
-        let Some(subscription) = bus.sinks.delivery.subscriptions.get_mut(key) else { return };
+        let Some(subscription) = bus.sinks.delivery.subscriptions.get(key) else { return };
         debug_assert_eq!(subscription.details.slot, self.id().slot, "the client owns the subscription");
         let pattern =
             Pattern::relaxed(subscription.details.pattern.as_bytes()).expect("validated when subscribed");
@@ -162,7 +162,7 @@ impl Client {
                 turn,
             )
         {
-            subscription.replace_filter(filter);
+            bus.replace_filter(key, filter, turn);
             return;
         }
         let (pattern, group) = (subscription.details.pattern.clone(), subscription.details.group.clone());

@@ -124,6 +124,8 @@ pub struct Link {
     pub takes_mqtt_claims: bool,
     /// Both ends are nodes with clustered streams, so each ingests the messages of its own clients.
     pub shares_streams: bool,
+    /// The peer of a route, if its streams are clustered.
+    pub node: Option<NodeId>,
     /// The queue group under which streams are announced, if the peer must choose one of several servers.
     pub streams_group: Option<String>,
     /// A leaf link announces this subject, and peers pass it on. If it comes back, the links form a loop.
@@ -186,6 +188,7 @@ impl Link {
             shares_guards: false,
             takes_mqtt_claims: false,
             shares_streams: false,
+            node: None,
             streams_group: None,
             loop_subject: String::new(),
             is_trusted: true,

@@ -3,6 +3,7 @@
 use super::events::Dial;
 use super::link::{ChannelId, Link, LinkId, Place};
 use super::settings::{Endpoint, LeafRemote, Url};
+use crate::auth::Permissions;
 use crate::base::ids::{AccountId, ConnectionId, PublisherId, ShardId};
 use crate::monitoring::traces::TracePart;
 use ringbolt_streams::NodeId;
@@ -70,6 +71,18 @@ pub enum Note {
     MqttFrame(MqttFrame),
     /// Only asks for a confirmation.
     Barrier,
+    /// A member with this filter has joined (true) or left. This too is sent without links.
+    MemberFilter(Box<MemberFilter>, bool),
+}
+
+/// The permissions of a queue group's member that may not receive all subjects of its pattern.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct MemberFilter {
+    pub shard: ShardId,
+    pub account: AccountId,
+    pub group: String,
+    pub pattern: String,
+    pub permissions: Permissions,
 }
 
 /// A request to another server's MQTT store, or an answer.

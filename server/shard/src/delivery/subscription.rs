@@ -157,6 +157,10 @@ impl Subscription {
         self.needs_check && self.details.filter.is_some()
     }
 
+    pub fn filter(&self) -> Option<&Permissions> {
+        self.details.filter.as_deref()
+    }
+
     /// Whether each delivery must call [`Subscription::passes`].
     #[inline]
     pub fn needs_check(&self) -> bool {
@@ -206,8 +210,7 @@ impl Subscription {
     #[inline(always)]
     pub fn reaches(&self, subject: &str, permissions: &Permissions) -> bool {
         let group = self.details.group.as_deref().map(|whole| GroupName { own: base_name(whole), whole });
-        permissions.may_receive(subject, group.map(|name| name.own))
-            && (!self.details.pattern.ends_with('>') || permissions.allows_all_of(subject, group))
+        permissions.lets_through(&self.details.pattern, subject, group)
     }
 
     /// Whether these permissions allow the subscription.

@@ -47,7 +47,7 @@ impl Teardown {
         if !self.keys.is_empty() {
             return false;
         }
-        bus.close_durable_members(id, turn);
+        bus.leave_consumers(id, turn);
         let mut most = (turn.left() - until).max(0) as usize / INTEREST_STEPS;
         most = most.max(usize::from(turn.left() == from));
         if most > 0 {

@@ -9,6 +9,7 @@ use super::mqtt_store::{Dispatch, MqttStore};
 use super::orphans::Orphans;
 use super::other_clusters::{ConflictSearch, Responder};
 use super::outputs::Outputs;
+use super::pulls::CloseNotice;
 use super::tasks::regions::marked_creation;
 use super::tasks::request::Failure;
 use super::tasks::routes::{TaskRoutes, is_imported};
@@ -93,6 +94,7 @@ impl Bridge {
             || !self.state.dead_letter_needs.is_empty()
             || !self.state.task_queue_needs.is_empty()
             || bus.sinks.mesh.has_own()
+            || bus.stream_hooks.as_ref().is_some_and(|hooks| !hooks.pullers.closed.is_empty())
             || !bus.mqtt.requests.is_empty()
             || self.mqtt.as_ref().is_some_and(|store| store.may_send() || !self.state.mqtt_outputs.is_empty())
             || bus.sinks.mesh.windows.needs_probes()
@@ -230,7 +232,10 @@ impl Bridge {
                         _ => dispatcher.dispatch(StreamTarget::Api, incoming),
                     }
                 }
-                StreamsEvent::Turn => dispatcher.take_turn(&mut unfinished),
+                StreamsEvent::Turn => {
+                    dispatcher.send_close_notices(has_finished);
+                    dispatcher.take_turn(&mut unfinished);
+                }
             }
             if let Some(store) = mqtt.as_deref_mut() {
                 let until =
@@ -378,6 +383,21 @@ impl Dispatcher<'_, '_> {
                 }
             };
             self.dispatch(target, Incoming { account, asker, subject, reply, headers, payload });
+        }
+    }
+
+    /// Tells consumers of the closed connections that have pulled from them.
+    fn send_close_notices(&mut self, has_finished: bool) {
+        let until = self.host.turn.taken() + i64::from(self.host.bus.limits().turn_steps) / 4;
+        while self.host.turn.taken() <= until
+            && let Some(CloseNotice { account, subject, payload }) = &self.host.next_close_notice()
+        {
+            self.host.turn.charge(steps_of(subject.len()));
+            if !has_finished {
+                let asker = self.administrator(0);
+                let notice = Incoming { account, asker, subject, reply: "", headers: b"", payload };
+                self.dispatch(StreamTarget::Api, notice);
+            }
         }
     }
 
@@ -548,6 +568,7 @@ impl Dispatcher<'_, '_> {
 
     /// Does what only the requester's shard can do for a request.
     fn note_request(&mut self, incoming: &Incoming<'_>) {
+        self.host.note_pull(incoming);
         if incoming.subject.starts_with("$JS.API.") {
             self.host.audit(incoming);
         } else if incoming.subject.starts_with(GROUP_ACKS) {

@@ -510,7 +510,7 @@ impl Host for ShardHost<'_, '_> {
                 if !self.state.audits.is_empty() {
                     self.audit_response(&output);
                 }
-                let Some(found) = self.resolve(to) else { return };
+                let Some(found) = self.resolve(to) else { return self.note_lost_output(&output) };
                 self.route_output(found, &output);
                 if let (Some(asker), Content::Delivery(_), Some(_)) =
                     (asker, content, self.bus.sinks.links.channels.node)
@@ -648,6 +648,12 @@ impl Host for ShardHost<'_, '_> {
             self.turn.charge(nodes + steps_of_text(to.subject.len()));
             is_found
         })
+    }
+
+    fn has_interest_on(&mut self, node: NodeId, account: &str, subject: &str) -> bool {
+        let Some(&account) = self.state.accounts.get(account) else { return false };
+        self.match_subject(account, subject)
+            && self.state.match_set.peers.of(None).iter().any(|peer| peer.link.node == Some(node))
     }
 
     fn steps(&mut self) -> usize {

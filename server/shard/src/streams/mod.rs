@@ -31,6 +31,7 @@ mod output;
 mod outputs;
 mod own_streams;
 mod probes;
+mod pulls;
 mod tasks;
 mod tickets;
 

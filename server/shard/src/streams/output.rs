@@ -37,6 +37,10 @@ impl Deliverable for StreamMessage<'_> {
         None
     }
 
+    fn address(&self) -> (AccountId, &str) {
+        (self.account, self.output.to.subject)
+    }
+
     fn deliver(&self, fan_out: &mut FanOut<'_>, target: Target, turn: &mut Turn<'_>) -> bool {
         let Sinks { delivery, memory, limits, .. } = &mut *fan_out.sinks;
         let Output { to, message, .. } = *self.output;

@@ -6,10 +6,11 @@ use super::pull::Pull;
 use super::state::Consumer;
 use crate::base::codes::texts;
 use crate::base::delivery::Delivery;
+use crate::base::node::NodeId;
 use crate::config::consumer::AckPolicy;
 use crate::context::content::Status;
 use crate::context::input::Input;
-use crate::context::reply::Reply;
+use crate::context::reply::{Client, Ingress, Reply};
 use crate::context::turn::Turn;
 use ringbolt_protocol::ack::{AckKind, parse_ack};
 use ringbolt_protocol::{decimal, headers};
@@ -157,6 +158,13 @@ impl Consumer {
     /// Queues a pull request, or replies with a status if the request is refused or need not wait.
     pub fn pull(&mut self, payload: &[u8], reply: Reply, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
         if reply.subject.is_empty() {
+            // A shard reports a closed connection in this way. Older leaders ignore such a request.
+            if turn.is_internal(reply.client)
+                && let Ok((node, requester)) = postcard::from_bytes::<(Option<NodeId>, _)>(payload)
+            {
+                let ingress = node.map(|node| Ingress { node, interest_due: 0 });
+                self.pulls.drop_those_of(Client { requester, ingress }, turn);
+            }
             return;
         }
         let to = reply.within(origin.account);
@@ -194,7 +202,7 @@ impl Consumer {
         } else if pull.no_wait && available > 0 && available < self.pulls.wanted() {
             turn.status(to, &Status::new(408, "Requests Pending"));
         } else if self.has_capacity_for_pull(turn) {
-            self.pulls.push(pull);
+            self.pulls.admit(pull, turn);
         } else if pull.heartbeat.is_none() {
             turn.status(to, &Status::new(409, "Exceeded MaxWaiting"));
         }

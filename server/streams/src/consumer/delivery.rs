@@ -201,12 +201,9 @@ impl Consumer {
             self.pulls.sweep(supply, &self.heartbeat_headers(), account, turn);
             return;
         }
+        self.relay.take_if(|relay| relay.has_ended(account, turn));
         let was_bound = self.is_bound;
         self.is_bound = self.has_receiver(account, turn);
-        if was_bound && !self.is_bound {
-            // The client may reconnect to another node.
-            self.relay = None;
-        }
         if !(was_bound && self.is_bound) {
             self.window = Window::default();
             self.times.sent = now;

@@ -26,6 +26,7 @@ pub mod progress;
 mod pull;
 mod rate_limit;
 mod redelivery;
+pub mod relay;
 mod roll_call;
 mod rotation;
 mod sequence_map;

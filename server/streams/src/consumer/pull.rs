@@ -9,10 +9,11 @@ use crate::config::consumer::ConsumerConfig;
 use crate::config::native::NativeBody;
 use crate::context::content::Status;
 use crate::context::host::Reach;
-use crate::context::reply::Reply;
+use crate::context::reply::{Client, Reply};
 use crate::context::turn::Turn;
 use serde::Deserialize;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use twox_hash::XxHash3_64;
 
 /// Caps `max_waiting`, because [`Pulls::sweep`] visits all waiting requests in one turn.
 const WAITING_MAX: i64 = 4096;
@@ -62,6 +63,11 @@ pub struct Pull {
     /// At least one message was delivered to this request.
     pub has_received: bool,
     pub options: Option<Box<PriorityOptions>>,
+    /// Hashes of the reply subject and of the connection. 0 for the server's own requests.
+    inbox: u64,
+    sender: u64,
+    /// Another connection has pulled with the same reply subject since.
+    is_superseded: bool,
 }
 
 /// Refuses a request that the consumer's configuration does not allow.
@@ -117,8 +123,27 @@ impl Pull {
             heartbeat: positive(body.idle_heartbeat).map(|nanos| nanos.max(MILLISECOND)),
             last_sent: now,
             has_received: false,
+            inbox: 0,
+            sender: 0,
+            is_superseded: false,
             options: if has_fields { options.checked(config)? } else { None },
         })
+    }
+
+    /// The origin that a host puts in front of the reply subject of a client behind a link, and that subject.
+    fn split_reply(&self) -> (&str, &str) {
+        let whole = &*self.reply.subject;
+        whole.strip_prefix(' ').and_then(|rest| rest.split_once(' ')).unwrap_or(("", whole))
+    }
+
+    fn identify(&mut self, turn: &Turn<'_>) {
+        let (node, shard, slot, generation) = self.reply.client.connection(turn.common.network.node);
+        let numbers = [node.0, shard.into(), slot.into(), generation.into()].map(u64::to_le_bytes);
+        let connection = XxHash3_64::oneshot(numbers.as_flattened());
+        let (origin, subject) = self.split_reply();
+        let sender = XxHash3_64::oneshot_with_seed(connection, origin.as_bytes());
+        self.inbox = XxHash3_64::oneshot_with_seed(turn.common.seed, subject.as_bytes());
+        self.sender = sender;
     }
 
     fn due(&self) -> Option<u64> {
@@ -150,6 +175,8 @@ impl Pull {
 #[derive(Debug, Default)]
 pub struct Pulls {
     queue: VecDeque<Pull>,
+    /// The latest sender for each inbox in the queue, and for some that have left it.
+    senders: BTreeMap<u64, u64>,
     /// An estimate of the memory that the requests use.
     pub bytes: usize,
     /// The number of requests with `no_wait`.
@@ -172,6 +199,69 @@ impl Pulls {
         self.queue.iter().fold(0, |sum, pull| sum.saturating_add(pull.messages_left))
     }
 
+    /// Queues a new request. If its reply subject has moved here from another connection, the client has
+    /// probably reconnected before its old server has noticed.
+    pub fn admit(&mut self, mut pull: Pull, turn: &mut Turn<'_>) {
+        // All MQTT sessions have one reply subject.
+        if !turn.is_internal(pull.reply.client) {
+            pull.identify(turn);
+            self.forget_senders();
+            if self.senders.insert(pull.inbox, pull.sender).is_some_and(|before| before != pull.sender) {
+                turn.budget.charge(self.count() / 8);
+                for earlier in self.queue.iter_mut().filter(|earlier| earlier.inbox == pull.inbox) {
+                    earlier.is_superseded = earlier.sender != pull.sender;
+                }
+            }
+        }
+        self.push(pull);
+    }
+
+    /// Keeps the table of senders in proportion to the queue.
+    fn forget_senders(&mut self) {
+        if self.senders.len() > 2 * self.count() + 8 {
+            let entry = |pull: &Pull| Some((pull.inbox, *self.senders.get(&pull.inbox)?));
+            self.senders = self.queue.iter().filter_map(entry).collect();
+        }
+    }
+
+    /// Drops the requests of a connection that has closed. Their reply subjects may still have interest,
+    /// because the client has reconnected, but deliveries would go to the old connection.
+    pub fn drop_those_of(&mut self, client: Client, turn: &mut Turn<'_>) {
+        let node = turn.common.network.node;
+        turn.budget.charge(self.count() / 4);
+        for _ in 0..self.count() {
+            let pull = self.pop().expect("the queue has this many requests");
+            // A request with an origin is answered over any link that leads there.
+            if pull.reply.client.connection(node) != client.connection(node)
+                || !pull.split_reply().0.is_empty()
+            {
+                self.push(pull);
+            }
+        }
+    }
+
+    /// The position of a request that has superseded the one at `position`, and so takes its turns. The older
+    /// request is not dropped: it may be the live one, if the other was delayed or is another client's.
+    #[inline]
+    fn successor(&self, position: usize, turn: &mut Turn<'_>) -> Option<usize> {
+        let old = Some(&self.queue[position]).filter(|pull| pull.is_superseded)?;
+        turn.budget.charge(self.count() / 8);
+        self.queue.iter().position(|pull| pull.inbox == old.inbox && !pull.is_superseded)
+    }
+
+    /// Moves a request to the back, and its successor to the front.
+    #[cold]
+    fn pass_turn(&mut self, position: usize, successor: usize) {
+        let old = self.queue.remove(position).expect("the position is in the queue");
+        self.queue.push_back(old);
+        self.move_to_front(successor - usize::from(successor > position));
+    }
+
+    fn move_to_front(&mut self, position: usize) {
+        let pull = self.queue.remove(position).expect("the position is in the queue");
+        self.queue.push_front(pull);
+    }
+
     pub fn push(&mut self, pull: Pull) {
         self.due = earliest([self.due, pull.due()]);
         self.bytes += pull.bytes();
@@ -190,6 +280,9 @@ impl Pulls {
     /// client has unsubscribed.
     pub fn find_ready(&mut self, account: &str, turn: &mut Turn<'_>) -> Reach {
         for _ in 0..self.count() {
+            if let Some(successor) = self.successor(0, turn) {
+                self.pass_turn(0, successor);
+            }
             match turn.reach(self.queue[0].reply.within(account)) {
                 Reach::Ready => return Reach::Ready,
                 Reach::Full => self.queue.rotate_left(1),
@@ -219,11 +312,14 @@ impl Pulls {
             else {
                 return last_full.map_or(Reach::Nobody, |_| Reach::Full);
             };
-            match turn.reach(self.queue[position].reply.within(account)) {
+            let successor = self.successor(position, turn).filter(|&new| rank(&self.queue[new]).is_some());
+            match turn.reach(self.queue[successor.unwrap_or(position)].reply.within(account)) {
                 Reach::Full => last_full = Some(best),
                 reach => {
-                    let pull = self.queue.remove(position).expect("the position is in the queue");
-                    self.queue.push_front(pull);
+                    match successor {
+                        Some(successor) => self.pass_turn(position, successor),
+                        None => self.move_to_front(position),
+                    }
                     if reach == Reach::Ready {
                         return reach;
                     }
@@ -277,6 +373,7 @@ impl Pulls {
                 self.push(pull);
             }
         }
+        self.forget_senders();
         self.queue.shrink_to(2 * self.queue.len().max(2));
     }
 }

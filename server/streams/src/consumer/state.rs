@@ -15,13 +15,14 @@ use super::priority_options::Pin;
 use super::progress::{DEFERRED, Next, Pair, Pending, Progress};
 use super::pull::Pulls;
 use super::rate_limit::Bucket;
+use super::relay::Relay;
 use crate::base::budget::Budget;
 use crate::base::filter::Filter;
 use crate::base::json::{parse_stored, without_empty};
 use crate::base::time::Time;
 use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::context::content::Status;
-use crate::context::reply::{Destination, Reply};
+use crate::context::reply::Destination;
 use crate::context::turn::Turn;
 use crate::index::messages::Messages;
 use crate::index::page::Entry;
@@ -80,7 +81,7 @@ pub struct Consumer {
     pub is_bound: bool,
     /// An ordered consumer delivers through its creator's node, so that its info cannot overtake its
     /// messages. Otherwise nats-py would conclude that a bucket is empty.
-    pub relay: Option<Box<Reply>>,
+    pub relay: Option<Box<Relay>>,
     /// The working copy has changed. [`super::set::Consumers::change`] reads and clears this flag.
     pub has_progress_changed: bool,
 }
@@ -318,7 +319,7 @@ impl Consumer {
     /// The destination of a push consumer's deliveries.
     pub fn address<'a>(&'a self, account: &'a str) -> Destination<'a> {
         if let Some(relay) = &self.relay {
-            return relay.within(account);
+            return relay.reply.within(account);
         }
         Destination {
             group: &self.config.deliver_group,

@@ -268,6 +268,12 @@ pub trait Host {
         true
     }
 
+    /// Whether another node has announced a plain subscription that matches the subject.
+    #[doc(hidden)]
+    fn has_interest_on(&mut self, _node: NodeId, account: &str, subject: &str) -> bool {
+        self.reach(Address::new(account, subject)) != Reach::Nobody
+    }
+
     /// Returns the budget steps that the host has spent since the previous call.
     fn steps(&mut self) -> usize;
 

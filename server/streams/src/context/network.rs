@@ -7,6 +7,7 @@ use super::catch_up_budget::CatchUpBudget;
 use super::election_log::ElectionLog;
 use super::forwarded_pulls::ForwardedPulls;
 use super::host::Host;
+use super::reply::Ingress;
 use crate::base::features::{Features, Release};
 use crate::base::frame;
 use crate::base::members::GroupId;
@@ -43,6 +44,8 @@ pub struct NodeView {
     pub is_connected: bool,
     /// Heartbeats pass in both directions.
     pub is_reachable: bool,
+    /// The boot id in the node's last heartbeat, or 0.
+    pub boot: u64,
     /// Counts restarts and changes of reachability.
     pub changes: u64,
     /// The node is unreachable, and is either considered dead or no longer a member.
@@ -139,6 +142,8 @@ pub struct Network {
     pub unsupported_until: Option<u64>,
     /// The monotonic time from which the next warning may be logged.
     warning_at: u64,
+    /// The monotonic time at which this shard has learnt of each node's last restart.
+    restarts: BTreeMap<NodeId, u64>,
     /// The unsent frame for each node and lane.
     frames: BTreeMap<(NodeId, Lane), Vec<u8>>,
 }
@@ -146,6 +151,24 @@ pub struct Network {
 impl Network {
     pub fn new(node: NodeId, settings: ClusterSettings) -> Network {
         Network { is_enabled: true, node, settings, release: Some(Release::current()), ..Network::default() }
+    }
+
+    pub fn set_view(&mut self, view: View, now: u64) {
+        self.restarts.retain(|node, _| view.nodes.contains_key(node));
+        for (&node, new) in &view.nodes {
+            if self.view.nodes.get(&node).is_some_and(|old| old.boot != 0 && old.boot != new.boot) {
+                self.restarts.insert(node, now);
+            }
+        }
+        self.view = view;
+    }
+
+    /// Whether the node of a waiting request has restarted since. Its connection has then closed without a
+    /// notice, and another user's connection may have the same numbers.
+    #[inline]
+    pub fn has_restarted(&self, ingress: Ingress) -> bool {
+        let Some(&restart) = self.restarts.get(&ingress.node) else { return false };
+        ingress.arrival().is_some_and(|arrival| arrival < restart)
     }
 
     /// Whether this server may use a feature.

@@ -6,6 +6,7 @@
 
 use super::host::{Address, Requester};
 use crate::base::node::NodeId;
+use crate::base::time::SECOND;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -13,6 +14,8 @@ use std::borrow::Cow;
 const REMOTE: u16 = 1 << 15;
 /// Characters per number in front of an encoded reply subject. Each holds seven bits.
 const DIGITS: usize = 10;
+/// How long interest in the reply subject of a forwarded pull may take to arrive over the routes.
+pub const INTEREST_NANOS: u64 = 2 * SECOND;
 
 /// The node through which a forwarded request has entered the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -21,6 +24,13 @@ pub struct Ingress {
     /// For a pull: until this monotonic time, interest in the reply subject may still be on its way over the
     /// routes. 0 if the reply is sent without checking for interest.
     pub interest_due: u64,
+}
+
+impl Ingress {
+    /// The monotonic time at which a request that may wait, such as a pull, has reached this node.
+    pub fn arrival(self) -> Option<u64> {
+        self.interest_due.checked_sub(INTEREST_NANOS)
+    }
 }
 
 /// The sender of a message or request.
@@ -36,6 +46,12 @@ impl Client {
     #[inline]
     pub fn local(requester: Requester) -> Client {
         Client { requester, ingress: None }
+    }
+
+    /// Identifies the connection within the cluster, whether or not the request has passed other nodes.
+    pub fn connection(self, this_node: NodeId) -> (NodeId, u16, u32, u32) {
+        let Requester { shard, slot, generation, .. } = self.requester;
+        (self.ingress.map_or(this_node, |ingress| ingress.node), shard, slot, generation)
     }
 
     /// Returns the client and its reply subject as frames carry them.
@@ -88,14 +104,14 @@ impl Reply {
     /// Returns the address by which output reaches `subject` through the node and shard of a remote client,
     /// because other shards of that node may not know the client's subscription yet. Returns `None` if the
     /// client is local or wants no reply.
-    pub fn relay(&self, subject: &str) -> Option<Box<Reply>> {
+    pub fn relay(&self, subject: &str) -> Option<Reply> {
         let ingress = self.client.ingress.filter(|_| !self.subject.is_empty())?;
         let client = Client {
             requester: Requester::relay(self.client.requester.shard),
             // This time has passed, so the subject needs interest at once.
             ingress: Some(Ingress { interest_due: 1, ..ingress }),
         };
-        Some(Box::new(Reply { client, subject: subject.into() }))
+        Some(Reply { client, subject: subject.into() })
     }
 }
 

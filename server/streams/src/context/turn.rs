@@ -159,6 +159,7 @@ impl Turn<'_> {
             return;
         }
         match to.ingress() {
+            Some(ingress) if self.common.network.has_restarted(ingress) => {}
             Some(Ingress { node, .. }) if node != self.common.network.node => {
                 self.send_remote(node, to.address(), message, content);
             }
@@ -223,9 +224,10 @@ impl Turn<'_> {
     }
 
     #[inline(never)]
-    fn reach_remote(&mut self, Ingress { node, interest_due }: Ingress, to: Address<'_>) -> Reach {
+    fn reach_remote(&mut self, ingress: Ingress, to: Address<'_>) -> Reach {
+        let Ingress { node, interest_due } = ingress;
         let view = &self.common.network.view;
-        if to.subject.is_empty() || view.is_down(node) {
+        if to.subject.is_empty() || view.is_down(node) || self.common.network.has_restarted(ingress) {
             let is_kept = interest_due == 0 && to.subject == mqtt_protocol::SESSION_INBOX;
             return if is_kept { Reach::Full } else { Reach::Nobody };
         }

@@ -11,6 +11,7 @@ use crate::base::filter::{Filter, overlap};
 use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::config::stream::Retention;
 use crate::consumer::lanes::GROUPS;
+use crate::consumer::relay::Relay;
 use crate::consumer::state::{Consumer, Definition};
 use crate::context::content::Status;
 use crate::context::host::Reach;
@@ -227,7 +228,8 @@ impl Stream {
             && config.flow_control
             && config.durable_name.is_empty()
             && config.deliver_group.is_empty();
-        let relay = self.first_call().reply.relay(&config.deliver_subject).filter(|_| is_ordered);
+        let relay =
+            Relay::new(&self.first_call().reply, &config.deliver_subject, turn).filter(|_| is_ordered);
         let is_new = self.with_consumer(key, |consumer, origin| {
             consumer.relay = relay;
             consumer.prepare_dead_letters(origin, turn);

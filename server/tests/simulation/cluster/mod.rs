@@ -13,6 +13,7 @@ mod job_results;
 mod layouts;
 mod machine_faults;
 mod mappings;
+mod moves;
 mod mqtt;
 mod peers;
 mod random;

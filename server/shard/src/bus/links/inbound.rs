@@ -2,7 +2,7 @@
 
 use super::outbound::{Relay, Search};
 use crate::accounts::imports::Hop;
-use crate::base::ids::{ConnectionId, ShardId};
+use crate::base::ids::{AccountId, ConnectionId, ShardId};
 use crate::budget::steps::steps_of;
 use crate::bus::Bus;
 use crate::bus::ack_results::without_result_headers;
@@ -58,6 +58,10 @@ fn native_answer(publication: &Publication<'_>) -> Option<Vec<u8>> {
 impl Deliverable for StreamDelivery<'_> {
     fn published(&self) -> Option<&Message<'_>> {
         None
+    }
+
+    fn address(&self) -> (AccountId, &str) {
+        self.routed.address()
     }
 
     fn deliver(&self, fan_out: &mut FanOut<'_>, target: Target, turn: &mut Turn<'_>) -> bool {

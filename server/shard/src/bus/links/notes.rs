@@ -127,6 +127,7 @@ impl Bus {
             Note::Capacity { shard, account, name, pattern, weight } => {
                 self.apply_shard_capacity(shard, &(account, name.into()), &pattern, weight, turn);
             }
+            Note::MemberFilter(filter, joins) => self.sinks.member_filters.apply(*filter, joins, turn),
             Note::Barrier => {}
             Note::Emptied => links.emptied_shards += 1,
             Note::Report(report) => turn.follow_ups.push(FollowUp::LinkReport(report)),

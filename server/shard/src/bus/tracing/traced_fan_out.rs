@@ -2,7 +2,7 @@
 
 use super::recording::{DISABLED, EVENTS_MAX, HOP, ONLY, ORIGIN_ACCOUNT, Recording, Rewritten};
 use crate::accounts::imports::Hop;
-use crate::base::ids::{ConnectionId, ShardId, StreamTarget};
+use crate::base::ids::{AccountId, ConnectionId, ShardId, StreamTarget};
 use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
 use crate::bus::fan_out::{Deliverable, FanOut};
@@ -97,6 +97,10 @@ impl Traced<'_> {
 impl Deliverable for Traced<'_> {
     fn published(&self) -> Option<&Message<'_>> {
         Some(&self.message)
+    }
+
+    fn address(&self) -> (AccountId, &str) {
+        self.message.address()
     }
 
     fn deliver(&self, fan_out: &mut FanOut<'_>, target: Target, turn: &mut Turn<'_>) -> bool {

@@ -253,6 +253,7 @@ impl LinkClient {
             shares_work: shares_work(&info.ringbolt),
             shares_guards: false,
             shares_streams: false,
+            node: None,
             takes_mqtt_claims: false,
             streams_group: is_one_of_many
                 .then(|| format!("{STREAMS_GROUP}.{}", bus.sinks.links.view.name.text)),

@@ -197,6 +197,7 @@ impl LinkClient {
             shares_work: shares_work(&self.info.ringbolt),
             takes_mqtt_claims: self.peer_has_mqtt && matches!(place, Place::Only | Place::Pooled(0)),
             shares_streams: self.info.stream_node.and(bus.sinks.links.channels.node).is_some(),
+            node: self.info.stream_node.map(NodeId),
             streams_group: Some(STREAMS_GROUP.to_owned()),
             takes_headers: self.info.headers,
             takes_origins: self.info.lnoc,

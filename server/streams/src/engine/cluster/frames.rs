@@ -141,7 +141,7 @@ impl Engine {
     }
 
     pub(super) fn set_view(&mut self, view: View, turn: &mut Turn<'_>) {
-        turn.common.network.view = view;
+        turn.common.network.set_view(view, turn.clock.now);
         self.update_clock(turn.common.wall_clock.uncorrected(turn.clock), turn);
         turn.budget.charge(self.streams.len());
         for (&id, (stream, _)) in &mut self.streams {

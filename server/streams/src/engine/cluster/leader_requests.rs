@@ -15,15 +15,13 @@ use crate::cluster::wire::{Message, Request};
 use crate::context::content::Status;
 use crate::context::host::StreamId;
 use crate::context::input::Input;
-use crate::context::reply::Ingress;
+use crate::context::reply::{INTEREST_NANOS, Ingress};
 use crate::context::turn::Turn;
 use crate::engine::state::Engine;
 use crate::stream::publishing::messages::refuse_publish;
 use crate::stream::replica::clustered::EarlyCall;
 use crate::stream::tasks::answers::Refusal;
 
-/// How long interest in the reply subject of a forwarded pull may take to arrive over the routes.
-const INTEREST_NANOS: u64 = 2 * SECOND;
 /// How long a call waits for the revision of the assignment that it needs.
 const REVISION_NANOS: u64 = 2 * SECOND;
 
@@ -129,9 +127,10 @@ impl Engine {
             Request::Call(call, _) => Some(&mut call.reply.client),
             _ => None,
         };
-        // A request that a former leader passes on already names the node of its client.
+        // A request that a former leader passes on already names the node of its client, but its time is
+        // from the clock of that leader.
         if let Some(client) = client {
-            client.ingress.get_or_insert(ingress);
+            client.ingress.get_or_insert(ingress).interest_due = ingress.interest_due;
         }
         self.accept(group, request, turn);
     }

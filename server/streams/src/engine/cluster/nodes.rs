@@ -248,6 +248,7 @@ impl Engine {
             profile: profile.clone(),
             is_connected: node == this_node || nodes.linked.contains(&node),
             is_reachable,
+            boot: peer.map_or(0, |peer| peer.beat.boot),
             changes: peer.map_or(0, |peer| peer.changes),
             is_down: !is_reachable && (is_dead || has_left),
             is_gone: !is_reachable && has_left,

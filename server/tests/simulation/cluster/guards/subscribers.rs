@@ -3,8 +3,10 @@
 use super::site::{A, FAR, Hop, Site, add_user, rules};
 use crate::simulation::cluster::mqtt::device::{Device, v5};
 use crate::simulation::cluster::world::{SECOND, World, denying, publish};
+use ringbolt_server::sim::cluster::Socket;
 use ringbolt_server::sim::mqtt_client::Message;
 use ringbolt_shard::auth::{Permissions, Rules};
+use ringbolt_shard::cluster::LinkSettings;
 use ringbolt_shard::metrics::Counter;
 use serde_json::json;
 
@@ -143,5 +145,64 @@ fn a_job_that_passes_a_denied_member_keeps_its_result_private() {
             site.exactly(1, requester);
         }
         assert!(site.messages(other).is_empty());
+    }
+}
+
+/// Publishes numbered messages at both ends, and expects that the member gets all of them in order.
+#[track_caller]
+fn expect_order(site: &mut Site, subject: &str, member: Socket) {
+    let numbers = Vec::from_iter((0..24).map(|number| number.to_string()));
+    for (host, has_keys) in [(site.near, false), (FAR, false), (FAR, true)] {
+        let header = |number| if has_keys { format!("Key: {number}") } else { String::new() };
+        let text: String = numbers.iter().map(|number| publish(subject, &header(number), number)).collect();
+        site.client(host, "A", &text);
+        assert_eq!(Vec::from_iter(site.exactly(24, member).into_iter().map(|message| message.body)), numbers);
+    }
+}
+
+#[test]
+fn denied_members_on_other_shards_do_not_reorder_the_messages_of_a_group() {
+    for mut site in Site::each(&[Hop::Shard, Hop::Leaf], add_denied_user) {
+        site.create_stream("A", "S", json!({ "subjects": ["s"] }));
+        let config = json!({
+            "durable_name": "C", "deliver_subject": "j.hidden", "deliver_group": "push", "ack_policy": "none",
+        });
+        let consumer = json!({ "stream_name": "S", "config": config });
+        site.call((FAR, "A"), "$JS.API.CONSUMER.CREATE.S.C", &consumer.to_string());
+        for group in ["plain", "push", "acks;ack;prefetch=99", "keyed;ack;prefetch=99;key=Key"] {
+            site.log.push(group.to_owned());
+            let subscription = format!("SUB j.* {group} 1\r\n");
+            let denied = [(); 6].map(|()| site.near_client("denied", &subscription));
+            let permitted = site.near_client("A", &subscription);
+            expect_order(&mut site, if group == "push" { "s" } else { "j.hidden" }, permitted);
+            denied.into_iter().chain([permitted]).for_each(|client| site.close(client));
+        }
+    }
+}
+
+#[test]
+fn the_choice_of_a_shard_follows_the_permissions_of_its_members_through_reloads() {
+    for mut site in Site::each(&[Hop::Shard], |_| {}) {
+        let without_user = site.access.clone();
+        let deny = |site: &mut Site, subject| {
+            site.access = without_user.clone();
+            add_user(
+                site,
+                "changing",
+                A,
+                Permissions { subscribe: denying(subject), ..Permissions::default() },
+            );
+            let access = site.access.clone();
+            site.reload(FAR, &access, &LinkSettings::default());
+            site.run(SECOND / 2);
+        };
+        deny(&mut site, "other");
+        let members = [(); 4].map(|()| site.near_client("changing", "SUB j.* q 1\r\n"));
+        let permitted = site.near_client("A", "SUB j.* q 1\r\n");
+        deny(&mut site, "j.hidden");
+        expect_order(&mut site, "j.hidden", permitted);
+        deny(&mut site, "j.other");
+        site.near_client("A", &publish("j.hidden", "", "").repeat(100));
+        assert_eq!(members.map(|member| site.messages(member).is_empty()), [false; 4]);
     }
 }

@@ -10,6 +10,7 @@ mod full_stores;
 mod fuzz;
 mod held_keys;
 mod limits;
+mod moves;
 mod older_nodes;
 mod oracle;
 mod output;
