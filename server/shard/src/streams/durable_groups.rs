@@ -154,6 +154,10 @@ impl Stage {
                 Err("a group with this name exists with another pattern".to_owned())
             }
             (Stage::LookAtRestore, None) if has_enough && !durable_join.options.updates => Ok(None),
+            // The restore has deleted the stream, and is about to create it.
+            (Stage::LookAtRestore, Some(NO_STREAM)) if may_change && !durable_join.options.updates => {
+                Ok(None)
+            }
             (Stage::LookAtRestore, None) => {
                 Err("the group is being restored, so its options and replicas cannot change".to_owned())
             }

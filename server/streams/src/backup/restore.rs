@@ -4,16 +4,18 @@
 use super::file::{Reader, Section};
 use super::session::{Observer, Selection, Server, StreamKey, call, error_message};
 use crate::api::backup::{Answer, FINISH, Request};
-use crate::base::error::{NO_STREAM, REPLICAS_NEED_CLUSTER};
+use crate::base::error::{NO_LEADER, NO_STREAM, REPLICAS_NEED_CLUSTER};
 use crate::base::frame;
 use crate::base::group_protocol::GROUP_STREAM;
 use crate::base::mqtt_protocol::{COPIES, QUEUED, RETAINED};
+use crate::base::task_protocol;
 use crate::base::time::Time;
 use crate::config::stream::{PersistMode, Placement, RESTORING_KEY, Retention, StreamConfig};
 use crate::config::traits::Traits;
 use crate::machine::command::Position;
 use crate::machine::snapshot::{BATCH_BYTES, Record};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 const INFO: &str = "$JS.API.STREAM.INFO.";
 const CREATE: &str = "$JS.API.STREAM.CREATE.";
@@ -29,8 +31,12 @@ const NAME_IN_USE: &str = "stream name already in use";
 const IMPLICIT_STREAMS: [&str; 4] = ["TASKS", "TASK_OUTPUT", "TASK_SCHEDULES", "DEAD_LETTERS"];
 /// The empty stream that shows whether the server can place another.
 const TRIAL_STREAM: &str = "_ringbolt-restore-trial";
-/// How often a stream is deleted, if clients create it again before the restore does.
+/// How often a stream is deleted, if clients create it again before the restore does. They can if the metadata
+/// leader changes, or is older than version 0.5.0.
 const REPLACEMENTS_MAX: usize = 20;
+
+/// The label of each stream that the restore has asked to delete, and whether the server has confirmed that.
+type Deletions = BTreeMap<String, bool>;
 
 #[derive(Debug, Default)]
 pub struct RestoreOptions {
@@ -74,15 +80,28 @@ pub fn restore(
     let selected = selection.select(all, stream_key)?;
     let mut sections = missing_streams(server, selected, options, observer)?;
     check_copiers(server, all, &sections)?;
-    let replaced = check_replacements(server, &sections, options)?;
-    if let Err(mut why) = create_and_fill(server, reader, &mut sections, options, observer) {
-        for section in &replaced {
-            if api_request(server, INFO, section, &json!({}))
-                .is_ok_and(|info| info.is_null() || is_restoring(&info))
-            {
-                why += &format!("; the earlier {} has been deleted", section.label());
-            }
-        }
+    check_replacements(server, &sections, options)?;
+    let mut deletions = Deletions::new();
+    if let Err(why) = replace(server, reader, &mut sections, options, &mut deletions, observer) {
+        let notes = deletions.iter().map(|(label, &is_confirmed)| {
+            let verb = if is_confirmed { "has" } else { "may have" };
+            format!("; the earlier {label} {verb} been deleted")
+        });
+        return Err(why + &String::from_iter(notes));
+    }
+    Ok(sections)
+}
+
+/// Makes all changes of a restore.
+fn replace(
+    server: &mut dyn Server,
+    reader: &mut Reader<'_>,
+    sections: &mut [Section],
+    options: &RestoreOptions,
+    deletions: &mut Deletions,
+    observer: &mut dyn Observer,
+) -> Result<(), String> {
+    if let Err(why) = create_and_fill(server, reader, sections, options, deletions, observer) {
         return Err(match sections.iter().try_for_each(|section| discard(server, section)) {
             Ok(()) => format!("{why}; no stream was restored"),
             Err(_) => format!("{why}; run the restore again to finish it"),
@@ -95,7 +114,7 @@ pub fn restore(
         api_request(server, FINISH, section, &section.config.to_json())
             .map_err(|why| format!("{why}; run the restore again to finish it"))?;
     }
-    Ok(sections)
+    Ok(())
 }
 
 fn stream_key(section: &Section) -> StreamKey<'_> {
@@ -112,10 +131,14 @@ fn create_and_fill(
     reader: &mut Reader<'_>,
     sections: &mut [Section],
     options: &RestoreOptions,
+    deletions: &mut Deletions,
     observer: &mut dyn Observer,
 ) -> Result<(), String> {
-    for section in sections.iter_mut() {
-        create_with_options(server, section, options)?;
+    // As long as the old records exist, they accept tasks that are then deleted with them.
+    let mut tasks_first: Vec<&mut Section> = sections.iter_mut().collect();
+    tasks_first.sort_by_key(|section| section.name != task_protocol::STREAM);
+    for section in tasks_first {
+        create_with_options(server, section, options, deletions)?;
     }
     for section in sections.iter() {
         fill(server, reader, section, sections, observer)
@@ -225,14 +248,12 @@ fn check_copiers(server: &mut dyn Server, all: &[Section], sections: &[Section])
     Ok(())
 }
 
-/// Returns the streams whose messages the restore will discard. Fails if the server could not place one of
-/// them again.
+/// Fails if the server could not place a replaced stream again.
 fn check_replacements(
     server: &mut dyn Server,
     sections: &[Section],
     options: &RestoreOptions,
-) -> Result<Vec<Section>, String> {
-    let mut replaced = Vec::new();
+) -> Result<(), String> {
     for section in sections.iter().filter(|_| options.replaces_existing) {
         if api_request(server, INFO, section, &json!({}))?.is_null() {
             continue;
@@ -244,7 +265,7 @@ fn check_replacements(
         config.placement.clone_from(&section.config.placement);
         config.max_bytes = 1;
         let mut trial = Section { name: config.name.clone(), config, ..section.clone() };
-        match create_with_options(server, &mut trial, options) {
+        match create_with_options(server, &mut trial, options, &mut Deletions::new()) {
             Ok(()) => discard(server, &trial)?,
             Err(why) if why.contains(NO_PEERS) || why.ends_with(&*REPLICAS_NEED_CLUSTER.description) => {
                 return Err(why.replace(TRIAL_STREAM, &section.name));
@@ -252,9 +273,8 @@ fn check_replacements(
             // A limit on streams may leave no room for the trial.
             Err(_) => {}
         }
-        replaced.push(section.clone());
     }
-    Ok(replaced)
+    Ok(())
 }
 
 /// Deletes a stream if its restore is unfinished.
@@ -270,12 +290,13 @@ fn create_with_options(
     server: &mut dyn Server,
     section: &mut Section,
     options: &RestoreOptions,
+    deletions: &mut Deletions,
 ) -> Result<(), String> {
     options.apply(section);
-    match create(server, section, options) {
+    match create(server, section, options, deletions) {
         Err(why) if options.replicas.is_none() && why.ends_with(&*REPLICAS_NEED_CLUSTER.description) => {
             section.config.num_replicas = 1;
-            create(server, section, options)
+            create(server, section, options, deletions)
         }
         Err(why) if why.contains(NO_PEERS) => {
             Err(format!("{why}: use --replicas, --placement-tag or --no-placement"))
@@ -285,32 +306,53 @@ fn create_with_options(
 }
 
 /// Deletes the stream that has the name of a saved one. Returns false if there is none.
-fn vacate(server: &mut dyn Server, section: &Section, options: &RestoreOptions) -> Result<bool, String> {
+fn vacate(
+    server: &mut dyn Server,
+    section: &Section,
+    options: &RestoreOptions,
+    deletions: &mut Deletions,
+) -> Result<bool, String> {
     let info = api_request(server, INFO, section, &json!({}))?;
     if info.is_null() {
         return Ok(false);
     }
-    let takes_publishes = !is_restoring(&info) && info["config"]["mirror"].is_null();
-    if !takes_publishes || options.replaces_existing {
-        return api_request(server, DELETE, section, &json!({})).map(|_| true);
+    if is_restoring(&info) || !info["config"]["mirror"].is_null() || options.replaces_existing {
+        return claim_and_delete(server, section, deletions).map(|()| true);
     }
     // Between the check and the deletion, the stream refuses every message of more than one byte.
     let mut closed = info["config"].clone();
     closed["max_msg_size"] = 1.into();
     api_request(server, UPDATE, section, &closed)?;
     let deleted = is_unused(server, section).and_then(|is_unused| match is_unused {
-        true => api_request(server, DELETE, section, &json!({})),
+        true => claim_and_delete(server, section, deletions),
         false => Err(already_exists(&section.label())),
     });
     if deleted.is_err() {
         api_request(server, UPDATE, section, &info["config"])?;
     }
-    deleted.map(|_| true)
+    deleted.map(|()| true)
 }
 
-/// Creates an empty stream with the marker, in place of any that has its name.
-fn create(server: &mut dyn Server, section: &Section, options: &RestoreOptions) -> Result<(), String> {
-    vacate(server, section, options)?;
+/// Deletes a stream, whose name the server then keeps for the restore.
+fn claim_and_delete(
+    server: &mut dyn Server,
+    section: &Section,
+    deletions: &mut Deletions,
+) -> Result<(), String> {
+    // The server refuses this request, and takes it as the claim.
+    if let Err(why) = api_request(server, CREATE, section, &marked_config(section))
+        && why.ends_with(&*REPLICAS_NEED_CLUSTER.description)
+    {
+        return Err(why);
+    }
+    let is_confirmed = deletions.entry(section.label()).or_default();
+    api_request(server, DELETE, section, &json!({}))?;
+    *is_confirmed = true;
+    Ok(())
+}
+
+/// The configuration of a stream while it is filled.
+fn marked_config(section: &Section) -> Value {
     // Updates can give these settings values with which the stream could not be created or filled.
     let mut config = section.config.clone();
     config.sealed = false;
@@ -319,12 +361,27 @@ fn create(server: &mut dyn Server, section: &Section, options: &RestoreOptions) 
     config.max_msg_size = -1;
     let mut config = config.to_json();
     config["metadata"][RESTORING_KEY] = "true".into();
+    config
+}
+
+/// Creates an empty stream with the marker, in place of any that has its name.
+fn create(
+    server: &mut dyn Server,
+    section: &Section,
+    options: &RestoreOptions,
+    deletions: &mut Deletions,
+) -> Result<(), String> {
+    vacate(server, section, options, deletions)?;
+    let config = marked_config(section);
     for _ in 1..REPLACEMENTS_MAX {
         let created = api_request(server, CREATE, section, &config);
-        if !created.as_ref().is_err_and(|why| why.contains(NAME_IN_USE)) {
+        if !created
+            .as_ref()
+            .is_err_and(|why| why.contains(NAME_IN_USE) || why.ends_with(&*NO_LEADER.description))
+        {
             return created.map(drop);
         }
-        if !vacate(server, section, options)? {
+        if !vacate(server, section, options, deletions)? {
             server.back_off();
         }
     }

@@ -6,10 +6,11 @@ use crate::api::requests::{Call, INFOS_PER_PAGE, NAMES_PER_PAGE, Page};
 use crate::api::restore;
 use crate::api::subjects::Verb;
 use crate::base::error::{
-    NO_STREAM, NOT_ENABLED, READ_ONLY, REPLICAS_NEED_CLUSTER, Result, SERVER_FULL, STREAM_NAME_MISMATCH,
-    TOO_MANY_REQUESTS, refuse,
+    NO_STREAM, NOT_ENABLED, READ_ONLY, REPLICAS_NEED_CLUSTER, RESTORING, Result, SERVER_FULL,
+    STREAM_NAME_MISMATCH, TOO_MANY_REQUESTS, refuse,
 };
 use crate::base::filter::overlap;
+use crate::base::time::SECOND;
 use crate::base::{codes, json};
 use crate::config::native::NativeBody;
 use crate::config::stream::{PersistMode, Storage, StreamConfig};
@@ -25,6 +26,8 @@ use std::task::{Poll, ready};
 /// ones without yielding.
 const SUBJECTS_MAX: usize = 1 << 15;
 const SUBJECTS_BYTES_MAX: usize = 1 << 20;
+/// A restore's claim on a name ends after this long, because its command may have been killed.
+const CLAIM_NANOS: u64 = 60 * SECOND;
 
 /// The API calls of one account, in order.
 #[derive(Debug, Default)]
@@ -65,6 +68,8 @@ pub struct Catalogue {
     turns: VecDeque<String>,
     /// The future listings of the streams that are being created or updated, and those being deleted.
     changing: Directory,
+    /// The account and name of each stream that a restore is replacing, with the monotonic end of its claim.
+    claims: BTreeMap<(String, String), u64>,
     /// The highest stream number that has been used.
     pub last_number: u64,
     /// The shards that have a failed volume. Such a volume may hold a stream that is in no directory.
@@ -248,6 +253,9 @@ impl Catalogue {
             is_replicated && config.persist_mode == PersistMode::Async
                 => codes::STREAM_INVALID, "async persist mode is not supported on replicated streams";
         }
+        if call.verb == Verb::Create {
+            self.check_claim(call, &config, known.is_some(), turn)?;
+        }
         READ_ONLY.when(known.is_none() && !self.failed.is_empty() && !is_clustered)?;
         if let Some(origin) = config
             .mirror
@@ -275,6 +283,28 @@ impl Catalogue {
             &call.account,
             &config,
         ))
+    }
+
+    /// Keeps the name of a replaced stream for `streams restore`. Tasks, groups and devices create a missing
+    /// stream within milliseconds, and would otherwise win every race for it. The restore claims the name by
+    /// trying to create its stream while the old one exists.
+    fn check_claim(
+        &mut self,
+        call: &Call,
+        config: &StreamConfig,
+        exists: bool,
+        turn: &Turn<'_>,
+    ) -> Result<()> {
+        let now = turn.clock.now;
+        let key = (call.account.clone(), call.stream.clone());
+        self.claims.retain(|_, until| now < *until);
+        let is_restore = config.is_restoring() && turn.is_internal(call.reply.client);
+        match (is_restore, exists) {
+            (true, true) => _ = self.claims.insert(key, now + CLAIM_NANOS),
+            (true, false) => _ = self.claims.remove(&key),
+            (false, _) => RESTORING.when(!exists && self.claims.contains_key(&key))?,
+        }
+        Ok(())
     }
 
     /// The account's other streams, both as they are and as they will be after the changes in progress.

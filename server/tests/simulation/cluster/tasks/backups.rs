@@ -2,20 +2,22 @@
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
 use super::fleet::Version::{Current, Released};
-use super::fleet::{DAY, Fleet, QUEUE};
+use super::fleet::{DAY, Fleet, MINUTE, QUEUE};
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
 use ringbolt_streams::backup::{self, Observer, Reader, RestoreOptions, Selection, Server};
 use std::time::Duration;
 
+/// Runs before each request, with its subject. An error stands for a lost connection.
+type Meanwhile<'a> = &'a mut dyn FnMut(&mut Fleet, &str) -> Result<(), String>;
+
 struct Administrator<'a> {
     fleet: &'a mut Fleet,
-    /// Runs before each request.
-    meanwhile: &'a mut dyn FnMut(&mut Fleet),
+    meanwhile: Meanwhile<'a>,
 }
 
 impl Server for Administrator<'_> {
     fn request(&mut self, account: &str, subject: &str, payload: &[u8]) -> Result<Vec<u8>, String> {
-        (self.meanwhile)(self.fleet);
+        (self.meanwhile)(self.fleet, subject)?;
         let ticket = self.fleet.site.administer(0, account, subject, payload);
         self.fleet.within(20 * SECOND, |fleet| fleet.site.answers.contains_key(&ticket));
         self.fleet.site.answers.remove(&ticket).ok_or_else(|| format!("{subject} has timed out"))
@@ -45,6 +47,10 @@ pub fn replacing() -> RestoreOptions {
 impl Fleet {
     pub fn save(&mut self, meanwhile: &mut dyn FnMut(&mut Fleet)) -> Result<Vec<u8>, String> {
         self.note("backup");
+        let meanwhile: Meanwhile<'_> = &mut |fleet, _| {
+            meanwhile(fleet);
+            Ok(())
+        };
         let mut server = Administrator { fleet: self, meanwhile };
         let mut file = Vec::new();
         let streams = backup::list(&mut server, &Selection::default())?;
@@ -54,6 +60,20 @@ impl Fleet {
 
     /// Restores the named streams, or all if none is named.
     pub fn restore(&mut self, file: &[u8], streams: &[&str], options: &RestoreOptions) -> Result<(), String> {
+        // The server has time to react between two steps of the restore.
+        self.restore_while(file, streams, options, &mut |fleet, _| {
+            fleet.pass(50 * MILLISECOND);
+            Ok(())
+        })
+    }
+
+    fn restore_while(
+        &mut self,
+        file: &[u8],
+        streams: &[&str],
+        options: &RestoreOptions,
+        meanwhile: Meanwhile<'_>,
+    ) -> Result<(), String> {
         self.note(&format!("restore of {streams:?}"));
         self.checks_keys = false;
         let read_at = |into: &mut [u8], offset| {
@@ -64,8 +84,7 @@ impl Fleet {
         let all = backup::verify(&mut reader, drop)?;
         let selection =
             Selection { accounts: Vec::new(), streams: streams.iter().map(|&name| name.into()).collect() };
-        // The server has time to react between two steps of the restore.
-        let mut server = Administrator { fleet: self, meanwhile: &mut |fleet| fleet.pass(50 * MILLISECOND) };
+        let mut server = Administrator { fleet: self, meanwhile };
         backup::restore(&mut server, (&mut reader, &all), &selection, options, &mut Quiet).map(drop)
     }
 
@@ -119,6 +138,57 @@ fn a_restore_replaces_the_streams_that_a_waiting_worker_has_created() {
             fleet.ends("new", "completed");
             fleet.ends("old", "completed");
         }
+    }
+}
+
+#[test]
+fn a_slow_restore_succeeds_while_tasks_arrive_and_loses_none_after_its_first_deletion() {
+    for mut fleet in Fleet::each(2) {
+        fleet.submit_both_kinds();
+        let file = fleet.save(&mut |_| ()).expect("a backup");
+        let mut submissions = Vec::new();
+        let mut has_deleted = false;
+        let restored = fleet.restore_while(&file, &[], &replacing(), &mut |fleet, subject| {
+            if has_deleted {
+                let id = format!("t{}", submissions.len());
+                submissions.push((fleet.send_task(Current, &id, &[], "echo"), id));
+                fleet.pass(300 * MILLISECOND);
+            }
+            has_deleted |= subject.contains("DELETE") && !subject.ends_with("trial");
+            Ok(())
+        });
+        restored.expect("a restore");
+        fleet.add_worker(Current, 4);
+        fleet.ends("new", "completed");
+        fleet.ends("old", "completed");
+        assert!(!submissions.is_empty());
+        for (ticket, id) in submissions {
+            fleet.succeed(ticket);
+            fleet.ends(&id, "completed");
+        }
+    }
+}
+
+#[test]
+fn a_failed_restore_names_the_streams_that_it_has_deleted_and_frees_their_names() {
+    for mut fleet in Fleet::each(2) {
+        fleet.submit("t", &[], "echo");
+        let file = fleet.save(&mut |_| ()).expect("a backup");
+        let mut deletions = 0;
+        let restored = fleet.restore_while(&file, &["TASKS", QUEUE], &replacing(), &mut |_, subject| {
+            if deletions == 2 {
+                return Err("disconnected".to_owned());
+            }
+            deletions += usize::from(subject.contains("DELETE") && !subject.ends_with("trial"));
+            Ok(())
+        });
+        let error = restored.expect_err("the connection is lost");
+        for name in ["TASKS", QUEUE] {
+            assert!(error.contains(&format!("the earlier A/{name} has been deleted")), "{error}");
+        }
+        fleet.order("STREAM.DELETE.TASKS");
+        fleet.pass(MINUTE);
+        fleet.submit("later", &[], "echo");
     }
 }
 
