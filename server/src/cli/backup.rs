@@ -9,7 +9,6 @@ use crate::io::files::{named, sync_folder_of};
 use clap::{ArgAction, ArgMatches, Command, arg, value_parser};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use ringbolt_protocol::text;
-use ringbolt_shard::DEAD_LETTERS_STREAM;
 use ringbolt_streams::backup::{self, Listed, Observer, Reader, RestoreOptions, Section, Selection};
 use std::fs::{self, OpenOptions};
 use std::io::{Write, stderr};
@@ -113,12 +112,10 @@ fn report(sections: &[Section], print: fn(&str)) {
     }
 }
 
-/// Connects, and lists the streams in the order in which to save them.
+/// Connects, and lists the streams to save.
 fn begin_backup(selection: &Selection, config: &Config) -> Result<(Connection, Vec<Listed>), String> {
     let mut server = Connection::open(config, BACKUP_PATH)?;
-    let mut streams = backup::list(&mut server, selection)?;
-    // A message that becomes a dead letter during the backup is then in at least one of the two streams.
-    streams.sort_by_key(|stream| stream.name == DEAD_LETTERS_STREAM);
+    let streams = backup::list(&mut server, selection)?;
     Ok((server, streams))
 }
 

@@ -9,7 +9,9 @@ use super::session::{Observer, Selection, Server, StreamKey, call, error_message
 use crate::api::backup::{Answer, Listed, Request};
 use crate::base::error::{Error, NO_LEADER, NO_STREAM, RESTORING};
 use crate::base::frame;
+use crate::base::task_protocol::SCHEDULE_STREAM;
 use crate::machine::snapshot::Record;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::Duration;
@@ -73,7 +75,17 @@ fn await_metadata(server: &mut dyn Server) -> Result<bool, String> {
     Ok(true)
 }
 
-/// Keeps the order of `streams`, except that each stream is preceded by the streams that copy it.
+/// Work that moves between streams during a backup must be in at least one of them, so the stream that it
+/// leaves is saved first. A schedule's time becomes a task, and a job becomes a dead letter.
+fn rank(stream: &Listed) -> u8 {
+    match &*stream.name {
+        SCHEDULE_STREAM => 0,
+        "DEAD_LETTERS" => 2,
+        _ => 1,
+    }
+}
+
+/// Orders streams by [`rank`], except that each is preceded by the streams that copy it.
 fn copiers_first(streams: &[Listed]) -> Vec<&Listed> {
     let mut copiers = BTreeMap::<StreamKey<'_>, Vec<&Listed>>::new();
     for stream in streams {
@@ -85,6 +97,7 @@ fn copiers_first(streams: &[Listed]) -> Vec<&Listed> {
     let mut seen = BTreeSet::new();
     // A depth-first search. A stream is expanded once its copiers have been pushed above it.
     let mut stack: Vec<_> = streams.iter().rev().map(|stream| (stream, false)).collect();
+    stack.sort_by_key(|(stream, _)| Reverse(rank(stream)));
     while let Some((stream, is_expanded)) = stack.pop() {
         if is_expanded {
             ordered.push(stream);

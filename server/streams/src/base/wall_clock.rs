@@ -45,6 +45,10 @@ pub struct WallClock {
     is_unconfirmed: bool,
     /// The system clock differs from the majority's.
     is_wrong: bool,
+    /// The time is a fallback, because no majority agrees.
+    is_disputed: bool,
+    /// See [`WallClock::jumped_at`].
+    jumped_at: Option<u64>,
     step_back: Option<StepBack>,
     /// The monotonic time of the last forward step.
     stepped_forward_at: Option<u64>,
@@ -100,6 +104,7 @@ impl WallClock {
         self.system_epoch = Some(system_epoch);
         self.correction = differing.map_or(0, |agreed| agreed.epoch.saturating_sub(system_epoch));
         self.is_wrong = differing.is_some_and(|agreed| !agreed.is_disputed);
+        self.is_disputed = agreement.is_some_and(|agreed| agreed.is_disputed);
         self.is_unknown = is_clustered && agreement.is_none();
         // A system clock that jumps ahead is right if the monotonic clock stood still in a suspended machine.
         let may_have_slept = |agreed: Agreement| {
@@ -119,6 +124,10 @@ impl WallClock {
         if is_behind(old, new) {
             self.stepped_forward_at = Some(system.now);
             self.epoch_before_step = (!before.is_unknown).then_some(old);
+            let is_return = before.step_back.is_some_and(|step| !is_behind(step.epoch, new));
+            if !(before.is_unknown || before.is_disputed || is_return) {
+                self.jumped_at = Some(system.now);
+            }
         }
         let has_stepped = new.abs_diff(old) > CLOCK_TOLERANCE;
         has_stepped || self.is_unknown != before.is_unknown || self.is_unconfirmed != before.is_unconfirmed
@@ -126,6 +135,12 @@ impl WallClock {
 
     fn epoch(&self) -> Option<i64> {
         self.system_epoch.map(|epoch| epoch.saturating_add(self.correction))
+    }
+
+    /// The monotonic time of the last forward step that has skipped time. A step that ends a dispute or
+    /// undoes a step back only reveals time that has passed.
+    pub(crate) fn jumped_at(&self) -> Option<u64> {
+        self.jumped_at
     }
 
     pub fn stepped_forward_at(&self) -> Option<u64> {

@@ -114,8 +114,10 @@ impl Stream {
         }
         let table = &mut self.publishing.get_or_insert_default().timetable;
         let ages = self.machine.ages();
-        // After a smaller step back, schedules wait for the clock instead of repeating their times.
-        let has_stepped_back = |fired_to: Position| fired_to.time > unix + RETURN_NANOS_MAX;
+        // After a smaller step back, schedules wait for the clock instead of repeating their times. They
+        // also wait in a dispute, where the time may be that of a single slow clock.
+        let is_agreed = !turn.is_time_vague();
+        let has_stepped_back = |fired_to: Position| is_agreed && fired_to.time > unix + RETURN_NANOS_MAX;
         if matches!(table.scan, Scan::New) || has_stepped_back(table.fired_to) {
             *table = Timetable { scan: Scan::After(self.log.proposed), ..Timetable::default() };
         }

@@ -1,7 +1,8 @@
 //! Recurring tasks.
 
+use super::backups::replacing;
 use super::fleet::Version::Current;
-use super::fleet::{Fleet, MINUTE, QUEUE};
+use super::fleet::{DAY, Fleet, MINUTE, QUEUE};
 use super::output_faults::cut_from_records;
 use crate::simulation::cluster::world::{SECOND, World};
 use ringbolt_streams::backup::RestoreOptions;
@@ -239,5 +240,50 @@ fn schedules_keep_their_leader_while_a_deadline_waits_for_the_clocks() {
         let before = times(fleet, "s").len();
         fleet.site.start_node(2);
         fleet.eventually("a further task", |fleet| times(fleet, "s").len() > before);
+    }
+}
+
+#[test]
+fn each_time_that_falls_into_a_backup_has_one_task_after_the_restore() {
+    for mut fleet in Fleet::each(2) {
+        schedule(&mut fleet, "s", "@every 1s");
+        fleet.pass(3 * SECOND);
+        let file = fleet.save(&mut |fleet| fleet.pass(SECOND)).expect("a backup");
+        fleet.restore(&file, &[], &replacing()).expect("a restore");
+        fleet.pass(5 * SECOND);
+        check_each_time(&mut fleet, "s", 1);
+    }
+}
+
+#[test]
+fn each_time_has_one_task_after_a_restart_with_one_slow_clock() {
+    for world in World::each(2) {
+        let lag = [120 * MINUTE, 2 * DAY][world.seed as usize % 2];
+        let fleet = &mut Fleet::new(world, 3);
+        // The schedule is older than the time of the slow clock.
+        schedule(fleet, "s", "*/2 * * * * *");
+        fleet.put_clocks_ahead(3 * DAY);
+        fleet.pass(5 * SECOND);
+        let earlier = times(fleet, "s").len();
+        (0..3).for_each(|host| fleet.site.kill(host));
+        fleet.site.set_clock(1, (3 * DAY - lag) as i64);
+        (0..2).for_each(|host| fleet.site.start_node(host));
+        fleet.pass(10 * SECOND);
+        fleet.site.start_node(2);
+        fleet.pass(10 * SECOND);
+        let times = &times(fleet, "s")[earlier - 1..];
+        assert!(times.len() >= 10 && times.windows(2).all(|pair| pair[0] + 2 == pair[1]), "{times:?}");
+    }
+}
+
+#[test]
+fn each_time_has_one_task_after_a_step_back_is_undone() {
+    for mut fleet in Fleet::each(2) {
+        schedule(&mut fleet, "s", "@every 2s");
+        for offset in [0, -120 * MINUTE as i64, 0] {
+            (0..fleet.site.nodes).for_each(|host| fleet.site.set_clock(host, offset));
+            fleet.pass(8 * SECOND);
+        }
+        check_each_time(&mut fleet, "s", 2);
     }
 }

@@ -38,7 +38,7 @@ const UNREACHED_MAX: u64 = 3;
 /// The time after which a schedule that was due at `due` is due next.
 pub fn fired_until(due: u64, turn: &Turn<'_>) -> u64 {
     let delay = turn.clock.unix - due;
-    let step = turn.common.wall_clock.stepped_forward_at();
+    let step = turn.common.wall_clock.jumped_at();
     let has_jumped = step.is_some_and(|at| turn.clock.now.saturating_sub(at) < delay);
     if delay > CATCH_UP_NANOS || has_jumped { turn.clock.unix } else { due }
 }
