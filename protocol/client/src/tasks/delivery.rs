@@ -273,7 +273,13 @@ impl Delivery {
         let (payload, headers);
         let publish = match (stop, outcome) {
             (Some(Stop::Lost), _) => return Ok(()),
-            (None, Outcome::Result(result)) => latest.view().response(result)?.correlation_id(0),
+            (None, Outcome::Result(result)) => {
+                // The reply subject does not tell the server which run's output belongs to the result.
+                let has_output = lock(&self.writer).stored > 0;
+                let run = has_output.then(|| self.message.headers.get(names::RUN)).flatten();
+                headers = names::headers(run.map(|run| (names::RUN, run)).as_slice())?;
+                latest.view().response(result)?.correlation_id(0).headers(&headers)
+            }
             // After a rollback, the server would take the state for the result.
             (None, Outcome::Suspension(..)) if crew.tasks.has_older_server() => {
                 return Err(needs_upgrade("suspending a task"));

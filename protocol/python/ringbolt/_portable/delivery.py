@@ -31,6 +31,7 @@ REASON_CHARACTERS_MAX = 200
 DETAIL_BYTES_MAX = 8192
 OMISSION = b"\n[...]\n"
 UNESCAPED = string.punctuation.replace("%", " ")
+RESULT = header_block({"Ringbolt-Ack": "result"})
 
 
 class Outcome(NamedTuple):
@@ -195,6 +196,10 @@ class Delivery:
         """Sends the outcome until the server confirms it, or the job must have passed to another worker."""
         if self.canceled.is_set():
             outcome = STOPPED
+        elif self.last_chunk and outcome.block == RESULT:
+            # The reply subject does not tell the server which run's output belongs to the result.
+            block = header_block({"Ringbolt-Ack": "result", "Task-Run": self.message.headers["Task-Run"]})
+            outcome = outcome._replace(block=block)
         start = self.link.loop.time()
         while True:
             self.check_hold()

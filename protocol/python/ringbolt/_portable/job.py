@@ -11,7 +11,7 @@ from ..errors import Error, InvalidError, RefusedError
 from ..types import Payload, Priority, Signal, Suspension, TaskStatus
 from . import records
 from .children import ChildNames, child_id
-from .delivery import Delivery, Outcome, failure, rejection
+from .delivery import RESULT, Delivery, Outcome, failure, rejection
 from .fields import RESERVED_HEADERS, check_length, encode, format_time, millis, payload, token
 from .message import header_block, ordinal, pairs
 from .requests import has_status, parse
@@ -19,7 +19,6 @@ from .runtime import Operation, operation
 from .task import Task, submission
 from .writer import Writer
 
-RESULT = header_block({"Ringbolt-Ack": "result"})
 NOTE_BYTES_MAX = 2048
 TRACE_HEADERS = ("traceparent", "tracestate", "baggage")
 NEEDS_NAME = "give this child a name: an equal one was spawned before the last checkpoint"

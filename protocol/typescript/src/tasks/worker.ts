@@ -6,7 +6,7 @@ import { invalid, Reject, type Reporter } from "../core/errors.js";
 import { HeaderBlock } from "../core/header-block.js";
 import { type Answer, toBytes } from "../core/payload.js";
 import { ignore, type Limit, limitOf, type WaitOptions } from "../core/time.js";
-import type { Outcome } from "../workers/acks.js";
+import { type Outcome, resultOfRun } from "../workers/acks.js";
 import { type Assignment, DEFAULT_WAIT, type Delivery } from "../workers/delivery.js";
 import { CONCURRENCY_MAX, Member, type Role, type Worker } from "../workers/member.js";
 import type { Format } from "./format.js";
@@ -144,7 +144,8 @@ class TaskAssignment implements Assignment {
     if (answer instanceof Suspension) return Suspension.outcomeOf(answer);
     try {
       if (run.hasSuspension && answer === undefined) throw invalid("the handler must return job.suspend(…)");
-      return this.handling.result.encode(answer);
+      const result = this.handling.result.encode(answer);
+      return run.delivery.lastWrite ? resultOfRun(result, run.delivery.assignment.runToken) : result;
     } catch (error) {
       throw run.delivery.refuseResult(error);
     }

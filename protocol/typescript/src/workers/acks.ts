@@ -46,6 +46,12 @@ export function success(result?: Uint8Array): Outcome {
     : { isSuccess: true, data: "+ACK" };
 }
 
+/** A result that names its run, with which the server then lets the task's output end. */
+export function resultOfRun(data: Uint8Array, runToken: string | undefined): Outcome {
+  const headers = new OutgoingHeaders().put("Ringbolt-Ack", "result").put("Task-Run", runToken);
+  return { isSuccess: true, data, headers };
+}
+
 /** The JSON form keeps a reason such as "5s" from passing for a delay. */
 export function failure(error: unknown, delayNanos?: number): Outcome {
   const reason = describe(error);

@@ -31,8 +31,8 @@ const NAME_IN_USE: &str = "stream name already in use";
 const IMPLICIT_STREAMS: [&str; 4] = ["TASKS", "TASK_OUTPUT", "TASK_SCHEDULES", "DEAD_LETTERS"];
 /// The empty stream that shows whether the server can place another.
 const TRIAL_STREAM: &str = "_ringbolt-restore-trial";
-/// How often a stream is deleted, if clients create it again before the restore does. They can if the metadata
-/// leader changes, or is older than version 0.5.0.
+/// How often a stream is deleted, if clients create it again before the restore does. They can if the
+/// metadata leader changes, or is older than version 0.5.0.
 const REPLACEMENTS_MAX: usize = 20;
 
 /// The label of each stream that the restore has asked to delete, and whether the server has confirmed that.

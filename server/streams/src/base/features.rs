@@ -31,8 +31,10 @@ impl Features {
     pub const TASK_PAGES: Features = Features(1 << 8);
     /// The leader of an MQTT store sends the copies in its outboxes to other regions.
     pub const MQTT_OUTBOXES: Features = Features(1 << 9);
+    /// The leader of `TASKS` names the run that has ended a step to the leader of the stored output.
+    pub const WINNING_RUNS: Features = Features(1 << 10);
 
-    const NAMES: [(Features, &str); 10] = [
+    const NAMES: [(Features, &str); 11] = [
         (Features::CLOCKS, "clocks"),
         (Features::CURRENT_REPLICAS, "current_replicas"),
         (Features::LOCAL_ZONE, "local_zone"),
@@ -43,6 +45,7 @@ impl Features {
         (Features::TASKS, "tasks"),
         (Features::TASK_PAGES, "task_pages"),
         (Features::MQTT_OUTBOXES, "mqtt_outboxes"),
+        (Features::WINNING_RUNS, "winning_runs"),
     ];
     pub const ALL: Features = Features((1 << Features::NAMES.len()) - 1);
 

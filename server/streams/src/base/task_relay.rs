@@ -13,6 +13,7 @@ use twox_hash::XxHash3_64;
 
 use crate::base::node::NodeId;
 use crate::base::task_protocol::{ID, KEY, TICKET, is_token, split_record};
+use crate::base::task_run::Run;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Relay {
@@ -41,6 +42,16 @@ pub enum Body {
     Ended(Vec<CompactString>),
     /// These tasks have stored output, which their records must say. The `session` is 0.
     Mark(Vec<CompactString>),
+    /// Replaces `Tell` once all nodes have `Features::WINNING_RUNS`.
+    TellWinners(Vec<ToldTask>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ToldTask {
+    pub id: CompactString,
+    pub view: Option<TaskView>,
+    /// The last run that the records name as having ended a step.
+    pub winner: Option<Run>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -2,8 +2,10 @@
 //! workers that have lost their job.
 
 use ringbolt_protocol::decimal;
+use ringbolt_protocol::headers::{self, DELIVERIES};
 use serde::{Deserialize, Serialize};
 
+use crate::base::task_protocol::RUN;
 use crate::base::time::SECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -11,7 +13,7 @@ pub struct Run {
     /// The job's ticket. Each step and each generation has another.
     pub ticket: u64,
     pub attempt: u64,
-    /// The Unix time of the delivery, in nanoseconds.
+    /// The Unix time of the delivery, in nanoseconds. It is 0 if only a winner's attempt is known.
     pub time: u64,
 }
 
@@ -20,6 +22,19 @@ impl Run {
         let mut numbers = text.split('.').map(|number| decimal::parse(number.as_bytes(), 19));
         let run = Run { ticket: numbers.next()??, attempt: numbers.next()??, time: numbers.next()?? };
         numbers.next().is_none().then_some(run)
+    }
+
+    /// The run that a header block names.
+    pub fn named_in(block: &[u8]) -> Option<Run> {
+        Run::parse(str::from_utf8(headers::find(block, RUN)?).ok()?)
+    }
+
+    /// The run of a result for the job with this ticket. Its worker may name it. Otherwise the queue names
+    /// the attempt, if it has delivered the job again.
+    pub fn of_result(block: &[u8], ticket: u64) -> Option<Run> {
+        Run::named_in(block).filter(|run| run.ticket == ticket).or_else(|| {
+            Some(Run { ticket, attempt: decimal::parse(headers::find(block, DELIVERIES)?, 19)?, time: 0 })
+        })
     }
 
     pub fn put(self, out: &mut Vec<u8>) {

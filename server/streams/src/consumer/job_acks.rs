@@ -166,7 +166,8 @@ impl Consumer {
                     self.group().members.demote(sequence);
                 }
                 if !is_decided {
-                    self.finish_job(delivery, input, verb.map(|(_, argument)| argument), origin, turn);
+                    let argument = verb.map(|(_, argument)| argument);
+                    self.finish_job(delivery, input, argument, is_late, origin, turn);
                 }
                 return self.confirm_once_settled(sequence, input);
             }
@@ -181,6 +182,7 @@ impl Consumer {
         delivery: Delivery,
         input: Input<'_>,
         argument: Option<&[u8]>,
+        is_late: bool,
         origin: &mut StreamView<'_>,
         turn: &mut Turn<'_>,
     ) {
@@ -201,7 +203,10 @@ impl Consumer {
             self.on_ack(delivery, origin, turn);
             self.forget(sequence);
         } else {
-            self.accept_result(sequence, Some(input).filter(|_| argument.is_none()), origin, turn);
+            // A recalled job has had a delivery that its count omits.
+            let is_overtaken = self.tasks().is_some_and(|tasks| is_late || tasks.recalled.contains(sequence));
+            let attempt = is_overtaken.then_some(delivery.deliveries);
+            self.accept_result(sequence, Some(input).filter(|_| argument.is_none()), attempt, origin, turn);
         }
     }
 

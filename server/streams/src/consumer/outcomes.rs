@@ -4,7 +4,7 @@
 //! repeats the attempt. A failure is stored before the job's dead letter.
 
 use ringbolt_protocol::command::Flags;
-use ringbolt_protocol::headers::{self, ACK, MESSAGE_ID, RESULT, ServerHeaders};
+use ringbolt_protocol::headers::{self, ACK, DELIVERIES, MESSAGE_ID, RESULT, ServerHeaders};
 
 use super::delivery::StreamView;
 use super::dispatch::Outcome;
@@ -65,19 +65,25 @@ fn result_headers(input: Input<'_>) -> Vec<u8> {
 
 impl Consumer {
     /// Starts to pass on a member's result. `None` stands for a plain ack, whose result is empty.
+    /// `attempt` is given if a later run of the job's task may have written output.
     pub(super) fn accept_result(
         &mut self,
         sequence: u64,
         result: Option<Input<'_>>,
+        attempt: Option<u64>,
         origin: &mut StreamView<'_>,
         turn: &mut Turn<'_>,
     ) {
         if self.group().outcome_bytes > OUTCOME_BYTES_MAX {
             return self.recall(sequence);
         }
+        let mut block = result.map(result_headers).unwrap_or_default();
+        if let Some(attempt) = attempt {
+            block = headers::vouched(&block, DELIVERIES, attempt.to_string().as_bytes());
+        }
         let outcome = Outcome {
             is_suspension: result.is_some_and(|input| self.is_suspension(sequence, input, turn)),
-            headers: result.map(result_headers).unwrap_or_default(),
+            headers: block,
             payload: result.map(|input| input.payload.to_vec()).unwrap_or_default(),
             ticket: turn.random(),
             ..Outcome::default()

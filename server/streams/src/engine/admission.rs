@@ -156,7 +156,8 @@ impl Engine {
         let Some((stream, _)) = self.streams.get(&id) else { return conditions };
         let Some(volume) = self.volumes.get(&id.volume) else { return conditions };
         conditions.allows_internal_messages = (stream.machine.config.allow_msg_schedules
-            || stream.copies.has_sessions)
+            || stream.copies.has_sessions
+            || stream.leads_task_output())
             && self.check_capacity(id, 0, turn).is_ok()
             && !self.is_backlogged(id, turn.common);
         // A queue of tasks collects its releases by itself.

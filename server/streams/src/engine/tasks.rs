@@ -168,7 +168,7 @@ impl Engine {
         for relay in std::mem::take(&mut turn.common.relays) {
             let name = match relay.body {
                 Body::Knock | Body::Reports(_) | Body::Ask(_) | Body::Mark(_) => STREAM,
-                Body::Tell(_) | Body::Ended(_) => OUTPUT_STREAM,
+                Body::Tell(_) | Body::TellWinners(_) | Body::Ended(_) => OUTPUT_STREAM,
                 Body::Open | Body::Orders(_) => &queue_stream(&relay.capability),
             };
             let Some(listing) = self.directory.get(self.streams[&sender].0.account(), name) else {

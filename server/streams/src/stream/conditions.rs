@@ -29,7 +29,7 @@ pub struct Space {
 /// The engine measures these before it gives a stream a turn, a replica's message or imported records.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Conditions {
-    /// The limits and the disk allow more messages from schedules and external origins.
+    /// The limits and the disk allow more messages from schedules, external origins and replays of output.
     pub allows_internal_messages: bool,
     /// The stream has acknowledged messages to remove, and no limit of the account or server is near.
     pub allows_deferred_releases: bool,

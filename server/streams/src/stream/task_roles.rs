@@ -52,6 +52,10 @@ impl Stream {
         self.tasks.as_ref().map_or(0, Role::request_bytes)
     }
 
+    pub fn leads_task_output(&self) -> bool {
+        matches!(self.tasks, Some(Role::Output(_)))
+    }
+
     pub fn has_task_backlog(&self) -> bool {
         self.task_request_bytes() > BACKLOG_BYTES
     }
@@ -205,7 +209,7 @@ impl Stream {
         let may_move = match &relay.body {
             Body::Orders(batch) => batch.number.is_power_of_two(),
             Body::Reports(batch) => batch.number.is_power_of_two(),
-            Body::Tell(_) => relay.session.is_multiple_of(4),
+            Body::Tell(_) | Body::TellWinners(_) => relay.session.is_multiple_of(4),
             _ => false,
         };
         // The clients on either side of a cut reach the node in between, so that one should lead. The detour

@@ -39,7 +39,9 @@ impl Engine {
                 Some(RequestKind::Task) => needs_confirmed_leader(input.subject, || self.is_ledger(id)),
                 kind => matches!(kind, Some(RequestKind::Direct | RequestKind::Next)),
             },
-            Request::Relay(relay) => matches!(relay.body, Body::Ask(_) | Body::Tell(_)),
+            Request::Relay(relay) => {
+                matches!(relay.body, Body::Ask(_) | Body::Tell(_) | Body::TellWinners(_))
+            }
             request => matches!(request, Request::Call(..)),
         };
         let entry = if is_read { self.streams.get_mut(&id) } else { None };

@@ -6,9 +6,10 @@ use ringbolt_protocol::headers::{self, CLASS, ERROR, REASON, RESULT, VERSION_LIN
 
 use crate::base::task_protocol::{
     CANCELED, CAPABILITY, CHILD, DEADLINE, FINAL, FIXED_DEADLINE, GENERATION, ID, KEY, PARENT, RETRY_INPUT,
-    STATE, TENANT, TICKET, TIMEOUT, is_token, record_subject,
+    RUN, STATE, TENANT, TICKET, TIMEOUT, is_token, record_subject,
 };
 use crate::base::task_relay::header_number;
+use crate::base::task_run::Run;
 use crate::base::time::Time;
 use crate::index::messages::Stored;
 
@@ -89,6 +90,13 @@ impl Block {
     /// Adds a number if it is above the one that an absent header stands for.
     pub fn number_above(self, name: &str, value: u64, default: u64) -> Block {
         if value > default { self.number(name, value) } else { self }
+    }
+
+    pub fn run(self, run: Option<Run>) -> Block {
+        match run {
+            Some(run) => self.with(RUN, |out| run.put(out)),
+            None => self,
+        }
     }
 
     pub fn flag(self, name: &str, is_set: bool) -> Block {

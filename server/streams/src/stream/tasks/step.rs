@@ -19,7 +19,7 @@ use super::site::{Site, read, read_in_order};
 use crate::base::json::{self, without_empty};
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
-    CHILDREN, CURRENT_STEP, DEADLINE, DELAY, HOLDS_KEY, NOTE, RESUME, SIGNAL, START, STEP, SUBMITTED,
+    CHILDREN, CURRENT_STEP, DEADLINE, DELAY, HOLDS_KEY, NOTE, RESUME, RUN, SIGNAL, START, STEP, SUBMITTED,
     SUSPEND, TICKET, WAITING, decode,
 };
 use crate::base::task_run::Run;
@@ -95,6 +95,9 @@ pub struct Step {
     pub has_checkpoint: bool,
     /// The latest run that has read or written the checkpoint.
     pub run: Option<Run>,
+    /// The last run that a suspension has named. The output of its step ends with it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub winner: Option<Run>,
     /// The hash of the key that the task has kept through a suspension.
     pub key: Option<u64>,
     pub waiting: Option<Condition>,
@@ -123,7 +126,7 @@ impl Condition {
                 field.ok_or_else(|| Refusal::invalid("a header is not `Name: value` in UTF-8"))?;
             match name {
                 SUSPEND | CHILDREN if value != "true" => return Err(wrong(name, "true", value)),
-                SUSPEND => {}
+                SUSPEND | RUN => {}
                 CHILDREN => condition.children = true,
                 SIGNAL if condition.signal.is_some() => {
                     return Err(Refusal::invalid(format!("the header {name} is repeated")));
@@ -221,7 +224,7 @@ impl Step {
     /// The headers and the payload of the record.
     pub fn record(&self) -> (Vec<u8>, Vec<u8>) {
         let block = Block::new(0).number(STEP, self.number.into()).flag(WAITING, self.waiting.is_some());
-        (block.finish(), serde_json::to_vec(self).expect("a step is plain data"))
+        (block.run(self.winner).finish(), serde_json::to_vec(self).expect("a step is plain data"))
     }
 
     /// The headers of this step's job, from those of the task's first.

@@ -68,7 +68,8 @@ fn a_feature_is_used_only_while_every_node_has_it() {
                 "private_replies",
                 "tasks",
                 "task_pages",
-                "mqtt_outboxes"
+                "mqtt_outboxes",
+                "winning_runs"
             ])
         );
         restart_as(&mut cluster, 2, true);

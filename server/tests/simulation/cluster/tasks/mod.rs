@@ -9,6 +9,7 @@ mod fleet;
 mod full_stores;
 mod fuzz;
 mod held_keys;
+mod late_results;
 mod limits;
 mod moves;
 mod older_nodes;

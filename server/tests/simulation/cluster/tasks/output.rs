@@ -11,7 +11,7 @@ pub const OUTPUT: &str = "TASK_OUTPUT";
 #[derive(Clone)]
 pub struct Writer {
     id: String,
-    run: String,
+    pub run: String,
     pub next: usize,
 }
 
@@ -25,17 +25,24 @@ impl Writer {
         Writer::of_start(fleet, id, starts)
     }
 
-    fn of_start(fleet: &mut Fleet, id: &str, place: usize) -> Writer {
+    pub fn of_start(fleet: &mut Fleet, id: &str, place: usize) -> Writer {
         fleet.await_starts(id, place + 1, 60 * SECOND);
         let run = fleet.starts_of(id)[place].job.header("Task-Run").expect("a job names its run").to_owned();
         Writer { id: id.to_owned(), run, next: 0 }
     }
 
     /// Makes the worker lose its job. Returns the writer of the next attempt.
-    fn next_attempt(&self, fleet: &mut Fleet) -> Writer {
+    pub fn next_attempt(&self, fleet: &mut Fleet) -> Writer {
         let starts = fleet.starts_of(&self.id).len();
         fleet.restart_worker(0);
         Writer::of_start(fleet, &self.id, starts)
+    }
+
+    /// The writer of a later run with the same number, as after the failure of a node.
+    pub fn repeated_attempt(&self) -> Writer {
+        let (attempt, time) = self.run.rsplit_once('.').expect("a run has a time");
+        let run = format!("{attempt}.{}", time.parse::<u64>().expect("a time") + 1);
+        Writer { id: self.id.clone(), run, next: 0 }
     }
 
     pub fn send(&mut self, fleet: &mut Fleet, chunks: &[&str]) -> usize {
@@ -197,12 +204,12 @@ fn repeats_gaps_and_superseded_runs_store_nothing() {
 }
 
 #[test]
-fn a_later_run_writes_nothing_while_the_result_of_an_earlier_one_is_under_way() {
+fn a_repeated_attempt_writes_nothing_while_the_result_of_an_earlier_one_is_under_way() {
     for mut fleet in Fleet::each(4) {
         let fleet = &mut fleet;
         let mut first = Writer::start(fleet, "t");
         first.clone().write(fleet, &["whole"]);
-        let mut second = first.next_attempt(fleet);
+        let mut second = first.repeated_attempt();
         // A worker repeats its last write before it sends its result.
         first.write(fleet, &["whole"]);
         if fleet.site.nodes > 1 && fleet.site.seed % 4 > 1 {
@@ -219,12 +226,12 @@ fn a_later_run_writes_nothing_while_the_result_of_an_earlier_one_is_under_way() 
 }
 
 #[test]
-fn a_later_run_writes_once_the_earlier_one_has_had_two_seconds_for_its_result() {
+fn a_repeated_attempt_writes_once_the_earlier_one_has_had_two_seconds_for_its_result() {
     for mut fleet in Fleet::each(2) {
         let fleet = &mut fleet;
         let mut first = Writer::start(fleet, "t");
         first.clone().write(fleet, &["part"]);
-        let mut second = first.next_attempt(fleet);
+        let mut second = first.repeated_attempt();
         first.write(fleet, &["part"]);
         let start = fleet.now();
         second.write(fleet, &["whole"]);

@@ -28,7 +28,13 @@ impl Ledger {
         let is_over = match (&mut queue.link, body) {
             (
                 _,
-                Body::Open | Body::Orders(_) | Body::Ask(_) | Body::Mark(_) | Body::Tell(_) | Body::Ended(_),
+                Body::Open
+                | Body::Orders(_)
+                | Body::Ask(_)
+                | Body::Mark(_)
+                | Body::Tell(_)
+                | Body::TellWinners(_)
+                | Body::Ended(_),
             ) => false,
             (None, _) => true,
             (Some(link), Body::Knock) => session == 0 || session == link.session.id(),

@@ -14,6 +14,7 @@ use crate::base::task_protocol::{
     ATTEMPT, CAPABILITY, CHECKPOINT, ERRORS, FINAL, INPUT, RUNS, STEP, SUBMITTED, WORKER,
 };
 use crate::base::task_relay::{AttemptError, JobEvent, JobName, Parts, Report};
+use crate::base::task_run::Run;
 use crate::base::time::Time;
 use crate::machine::command::{Message, TaskRecords};
 use crate::stream::tasks::records::{
@@ -143,7 +144,9 @@ impl Ledger {
                 failure("rejected", "the result cannot be stored: message size exceeds maximum allowed");
             return self.end(place, &end, Purpose::Record, site);
         }
-        let headers = &Block::new(result.headers.len()).copy(&result.headers, is_passed_on).finish();
+        let winner = Run::of_result(&result.headers, self.task(place).ticket);
+        let headers =
+            &Block::new(result.headers.len()).copy(&result.headers, is_passed_on).run(winner).finish();
         let stored = vec![Message { subject: FINAL, headers, payload: &result.payload }];
         let removed = if self.task(place).has_step_record { vec![INPUT, CHECKPOINT] } else { vec![INPUT] };
         self.propose(place.queue, TaskRecords { stored, removed, ..expected }, Purpose::Outcome, site);

@@ -13,7 +13,7 @@ use super::tenants::Tenant;
 use crate::base::node::NodeId;
 use crate::base::scheduler::Scheduler;
 use crate::base::task_protocol::FINAL;
-use crate::base::task_relay::{JobName, TaskView};
+use crate::base::task_relay::{JobName, ToldTask};
 use crate::context::turn::Turn;
 use crate::machine::command::{ChildLink, Command, Message, Outcome, TaskRecords};
 use crate::stream::tasks::answers::send_repeat;
@@ -66,7 +66,7 @@ pub(super) struct Question {
     pub session: u64,
     pub via: Option<NodeId>,
     pub ids: Vec<CompactString>,
-    pub views: Vec<(CompactString, Option<TaskView>)>,
+    pub views: Vec<ToldTask>,
 }
 
 #[derive(Debug, Default)]

@@ -158,6 +158,7 @@ impl Ledger {
         let has_input = ready!(site.machine.task_record(id, INPUT)).is_some();
         let (links, _) = ready!(site.machine.task_series(id, CHILD_LINKS, &mut site.turn.budget));
         let mut step = ready!(Step::of(id, site));
+        step.winner = Run::of_result(&result.headers, step.ticket).or(step.winner);
         step.suspend(condition, new_ticket(site), links);
         step.key = key_of(&job.headers);
         self.wake(place, &mut step, unix, site);

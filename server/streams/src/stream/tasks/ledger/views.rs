@@ -4,8 +4,10 @@
 use std::task::{Poll, ready};
 
 use super::state::{Ledger, Place, Question};
-use crate::base::task_protocol::{FINAL, OUTPUT, SUBMITTED};
-use crate::base::task_relay::{Body, TaskView};
+use crate::base::features::Features;
+use crate::base::task_protocol::{CURRENT_STEP, FINAL, OUTPUT, SUBMITTED};
+use crate::base::task_relay::{Body, TaskView, ToldTask};
+use crate::base::task_run::Run;
 use crate::machine::command::{Command, Message, TaskRecords};
 use crate::stream::tasks::output::page::Page;
 use crate::stream::tasks::records::{State, Submission};
@@ -35,15 +37,21 @@ impl Ledger {
         while let Some(question) = self.questions.front() {
             if let Some(id) = question.ids.get(question.views.len()).cloned() {
                 let view = ready!(self.view_of(&id, site));
+                let winner = ready!(winner_of(&id, site));
                 // Only `Body::Mark` has no session.
                 if self.questions[0].session == 0 && view.as_ref().is_some_and(|view| !view.has_output) {
                     ready!(mark_output(&id, site));
                 }
-                self.questions[0].views.push((id, view));
+                self.questions[0].views.push(ToldTask { id, view, winner });
             } else if let Some(Question { session, via, views, .. }) = self.questions.pop_front()
                 && session != 0
             {
-                post("", session, via, Body::Tell(views), site.turn);
+                let body = if site.turn.common.network.has(Features::WINNING_RUNS) {
+                    Body::TellWinners(views)
+                } else {
+                    Body::Tell(views.into_iter().map(|task| (task.id, task.view)).collect())
+                };
+                post("", session, via, body, site.turn);
             }
             ready!(site.turn.budget.take(16));
         }
@@ -77,6 +85,18 @@ impl Ledger {
         let end = ready!(read(&mut site.machine.messages, sequence)).map(|end| State::of_end(end.parts().0));
         Poll::Ready(end.map(|state| TaskView { end: Some(state.name().into()), ..view }))
     }
+}
+
+/// The last run that the records name as having ended a step.
+fn winner_of(id: &str, site: &mut Site<'_, '_>) -> Poll<Option<Run>> {
+    for kind in [FINAL, CURRENT_STEP] {
+        let sequence = ready!(site.machine.task_record(id, kind));
+        let record = ready!(read(&mut site.machine.messages, sequence));
+        if let Some(run) = record.and_then(|record| Run::named_in(record.parts().0)) {
+            return Poll::Ready(Some(run));
+        }
+    }
+    Poll::Ready(None)
 }
 
 /// Records that a task has output, so that its viewers can be told when all of that is gone.

@@ -8,10 +8,12 @@ use compact_str::CompactString;
 
 use super::page::Page;
 use super::record::{Head, Tail, decode};
+use super::replay::Replay;
 use super::request::{Caller, Viewer, Write};
 use crate::base::filter::Filter;
 use crate::base::task_protocol::{OUTPUT_SUBJECTS, STREAM};
 use crate::base::task_relay::TaskView;
+use crate::base::task_run::Run;
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::site::{Site, read};
 
@@ -29,15 +31,23 @@ pub struct Channel {
     pub filter: Filter,
     pub tail: Option<Tail>,
     is_tail_read: bool,
-    /// Only the first can be in the log, with the head `proposed`.
+    /// Only the first can be in the log, with the head `proposed`. During a replay, that head is a copy's.
     pub writes: VecDeque<Write>,
     pub proposed: Option<Head>,
-    /// Until then, the run of the tail may be about to end the task, so no other attempt begins its output.
+    /// Until then, the run of the tail may be about to end the task, so a run that its result could not be
+    /// told from begins no output.
     pub result_due: u64,
+    /// The last run that is known to have ended a step, and the last for which the output was examined.
+    pub winner: Option<Run>,
+    pub examined_winner: Option<Run>,
+    /// Writes and viewers wait while there is one.
+    pub replay: Option<Box<Replay>>,
+    /// The replay that belongs after the tail could not be stored, so viewers are told of a gap there.
+    pub lacks_replay: bool,
     /// The viewers to serve, and the answer so far of the first.
     pub viewers: VecDeque<Box<Viewer>>,
     pub page: Option<Box<Page>>,
-    /// The viewers that wait for the ledger.
+    /// The viewers that wait for the ledger or a replay.
     pub held: VecDeque<Box<Viewer>>,
     /// The viewers that wait for output, by their time limit and a serial number.
     pub parked: BTreeMap<(u64, u64), Box<Viewer>>,
@@ -60,7 +70,7 @@ impl Channel {
     }
 
     pub fn has_requests(&self) -> bool {
-        self.write_bytes + self.viewer_bytes > 0
+        self.write_bytes + self.viewer_bytes > 0 || self.replay.is_some()
     }
 
     pub fn subject(&self) -> &str {
@@ -86,7 +96,7 @@ impl Channel {
         self.answered > caller.after_question
     }
 
-    pub fn on_view(&mut self, question: u64, view: Option<TaskView>) {
+    pub fn on_view(&mut self, question: u64, view: Option<TaskView>, winner: Option<Run>) {
         let origin = view.as_ref().map(|view| view.origin);
         let is_other_task = origin != self.view.as_ref().map(|view| view.origin);
         // A write in the log belongs to the earlier task. The next review asks again.
@@ -98,11 +108,15 @@ impl Channel {
             self.tail = None;
             self.is_tail_read = false;
             self.page = None;
+            self.examined_winner = None;
+            self.replay = None;
+            self.lacks_replay = false;
         }
         if view != self.view {
             self.unpark();
         }
         self.view = view;
+        self.winner = winner;
         self.answered = question;
         self.viewers.append(&mut self.held);
     }
@@ -129,7 +143,10 @@ impl Channel {
     pub fn check(&self) {
         assert_eq!(self.write_bytes, self.writes.iter().map(Write::bytes).sum::<usize>(), "writes");
         assert_eq!(self.viewer_bytes, self.all_viewers().map(Viewer::bytes).sum::<usize>(), "viewers");
-        assert!(self.proposed.is_none() || !self.writes.is_empty(), "a proposal has its write");
+        assert!(
+            self.proposed.is_none() || !self.writes.is_empty() || self.replay.is_some(),
+            "a proposal has its write"
+        );
         assert!(self.page.is_none() || !self.viewers.is_empty(), "a page has its viewer");
     }
 }

@@ -119,7 +119,8 @@ impl Page {
         self.cursor.skipped = wanted.saturating_sub(end.chunk.max(reached.unwrap_or(0)));
         self.cursor.place = Place { chunk: wanted - self.cursor.skipped, ..end };
         self.cursor.knows_gap = false;
-        if wanted > end.chunk || wanted == end.chunk && head.cut.is_none() {
+        // A write without chunks is news too: it cuts a run, or replays one that wrote nothing.
+        if wanted > end.chunk || wanted == end.chunk && head.cut.is_none() && head.count > 0 {
             return ControlFlow::Continue(());
         }
         let own = self.head.get_or_insert(Head { first: wanted, count: 0, cut: None, ..head });

@@ -12,7 +12,7 @@ use super::writes::{RESULT_NANOS, Rules};
 use crate::base::error::TOO_MANY_REQUESTS;
 use crate::base::node::NodeId;
 use crate::base::scheduler::{Scheduler, earliest};
-use crate::base::task_relay::{Body, Relay};
+use crate::base::task_relay::{Body, Relay, ToldTask};
 use crate::base::time::SECOND;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome, Purge};
@@ -112,18 +112,24 @@ impl Output {
     pub fn receive(&mut self, Relay { session, via, body, .. }: Relay, turn: &mut Turn<'_>) {
         match body {
             Body::Tell(views) => {
-                self.via = via;
-                self.unanswered_since = None;
-                for (id, view) in views {
-                    self.wake(&id, turn, |channel| channel.on_view(session, view));
-                }
+                let tasks = views.into_iter().map(|(id, view)| ToldTask { id, view, winner: None });
+                self.on_answer(session, via, tasks.collect(), turn);
             }
+            Body::TellWinners(tasks) => self.on_answer(session, via, tasks, turn),
             Body::Ended(ids) => {
                 for id in ids {
                     self.wake(&id, turn, |channel| channel.needs_view = true);
                 }
             }
             _ => {}
+        }
+    }
+
+    fn on_answer(&mut self, question: u64, via: Option<NodeId>, tasks: Vec<ToldTask>, turn: &mut Turn<'_>) {
+        self.via = via;
+        self.unanswered_since = None;
+        for ToldTask { id, view, winner } in tasks {
+            self.wake(&id, turn, |channel| channel.on_view(question, view, winner));
         }
     }
 
@@ -211,6 +217,7 @@ impl Output {
         let proposed = site.log.proposed;
         let progress = self.change(key, |channel| {
             ready!(channel.read_tail(site));
+            ready!(channel.serve_replay(site));
             let writes = channel.serve_writes(rules, site);
             ready!(channel.serve_viewers(site));
             writes

@@ -56,6 +56,9 @@ impl Channel {
         let is_current = self.is_current_for(&viewer.caller);
         let is_late = viewer.caller.gives_up_at <= now;
         let await_view = || Poll::Ready(if is_late { Err(silent_ledger()) } else { Ok(Decision::AwaitView) });
+        if self.replay.is_some() {
+            return Poll::Ready(Ok(Decision::AwaitView));
+        }
         // An older view serves only to follow a task. Since then, the task may have been retried, or its id
         // may have gone to another.
         let (end, has_output) = match self.view_for(&viewer.caller) {
@@ -69,7 +72,9 @@ impl Channel {
             Some(page) => page,
             None => self.page.insert(ready!(Page::new(viewer.cursor, site))),
         };
-        let is_at_end = ready!(page.fill(&self.filter, self.tail, has_output, site));
+        // Output without a tail ends in a gap.
+        let (tail, has_output) = if self.lacks_replay { (None, true) } else { (self.tail, has_output) };
+        let is_at_end = ready!(page.fill(&self.filter, tail, has_output, site));
         let state = end.filter(|_| is_at_end && self.proposed.is_none());
         if is_at_end && state.is_none() && page.is_empty() {
             viewer.cursor = page.cursor;

@@ -7,6 +7,7 @@ use super::record::{Chunks, Cut, Head, Place, Tail, encode};
 use super::request::Write;
 use crate::base::codes;
 use crate::base::error::DISK_FULL;
+use crate::base::features::Features;
 use crate::base::task_protocol::{CUT, OUTPUT_STREAM, OutputLimits};
 use crate::base::task_relay::TaskView;
 use crate::base::time::{Clock, SECOND};
@@ -37,7 +38,9 @@ enum Decision {
 
 impl Channel {
     pub fn serve_writes(&mut self, rules: Rules, site: &mut Site<'_, '_>) -> Poll<()> {
-        while let Some(write) = self.writes.front().filter(|_| self.proposed.is_none()) {
+        while let Some(write) =
+            self.writes.front().filter(|_| self.proposed.is_none() && self.replay.is_none())
+        {
             ready!(site.turn.budget.take(8));
             match self.decide(write, rules, site.turn) {
                 Ok(Decision::Store(head)) => {
@@ -61,7 +64,7 @@ impl Channel {
         let is_current = self.is_current_for(&write.caller);
         match self.view_for(&write.caller) {
             Some(view) if view.end.is_none() && view.ticket == write.run.ticket => {
-                self.decide_place(write, view, rules, turn.clock)
+                self.decide_place(write, view, rules, turn)
             }
             Some(_) if is_current => Err(Refusal::superseded()),
             None if is_current => Err(Refusal::no_task(&self.id)),
@@ -76,8 +79,9 @@ impl Channel {
         write: &Write,
         view: &TaskView,
         rules: Rules,
-        Clock { now, unix }: Clock,
+        turn: &Turn<'_>,
     ) -> Result<Decision, Refusal> {
+        let Clock { now, unix } = turn.clock;
         let Write { run, first, .. } = *write;
         let start = Head { run, first, generation: view.generation, step: view.step, ..Head::default() };
         let (head, expected) = match self.tail.map(|tail| tail.head) {
@@ -94,10 +98,14 @@ impl Channel {
                 if run.is_superseded_by(last.run, unix) || first > 0 && !is_later {
                     return Err(Refusal::superseded());
                 }
-                if last.run.ticket == run.ticket && now < self.result_due {
+                // A replay needs to know the winner, and a result may name no more than its attempt.
+                let can_replay =
+                    last.run.attempt < run.attempt && turn.common.network.has(Features::WINNING_RUNS);
+                if last.run.ticket == run.ticket && !can_replay && now < self.result_due {
                     return Ok(Decision::AwaitView);
                 }
-                (Head { previous: last.end(), task_bytes: last.task_bytes, ..start }, 0)
+                let previous = if self.lacks_replay { Place::UNKNOWN } else { last.end() };
+                (Head { previous, task_bytes: last.task_bytes, ..start }, 0)
             }
         };
         // A restore may have taken confirmed writes away. The run goes on, and its viewers learn of the gap.
@@ -108,10 +116,14 @@ impl Channel {
         Ok(Decision::Store(head))
     }
 
-    /// Takes the outcome of the first write, directly after it was applied.
+    /// Takes the outcome of the first write or of a copy, directly after it was applied.
     pub fn on_outcome(&mut self, outcome: Outcome, machine: &Machine, turn: &mut Turn<'_>) {
         let head = self.proposed.take().expect("a write is proposed");
         self.unpark();
+        let tail = Tail { head, sequence: machine.counters.last, time: machine.counters.last_time };
+        if self.replay.is_some() {
+            return self.on_copy_outcome(&outcome, tail, turn.clock.now);
+        }
         let answer = match outcome {
             Outcome::Refused(error) if matches!(error.err_code, codes::NO_LEADER | codes::NO_STREAM) => {
                 Err(error.into())
@@ -124,7 +136,7 @@ impl Channel {
             Outcome::Refused(error) if error == DISK_FULL => Err(Refusal::new(503, error.description)),
             Outcome::Refused(error) => Err(error.into()),
             _ => {
-                let tail = Tail { head, sequence: machine.counters.last, time: machine.counters.last_time };
+                self.lacks_replay = false;
                 let is_first = self.tail.replace(tail).is_none();
                 self.needs_mark |= is_first && self.lacks_mark();
                 Ok(head.cut)
