@@ -130,7 +130,11 @@ impl Consumer {
                     return self.progress.reschedule(sequence, Next::Timer(now + MILLISECOND));
                 }
                 Err(ReadError::Failing) => return self.progress.reschedule(sequence, Next::Timer(retry_at)),
-                Err(ReadError::Absent | ReadError::Lost) => return self.complete(sequence, origin, turn),
+                Err(ReadError::Absent | ReadError::Lost) => {
+                    // Only the job names its task, which therefore needs another job.
+                    self.on_removing_job(sequence);
+                    return self.complete(sequence, origin, turn);
+                }
             };
             if outcome.is_suspension {
                 return match JobName::read(sequence, job.parts().0) {

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use ringbolt_protocol::headers::{DELIVERIES, ERROR, PRIORITY, REASON};
 
-use super::records::{Block, State, is_passed_on};
+use super::damage::Damage;
+use super::records::{Block, State, Submission, is_passed_on};
 use crate::base::codes;
 use crate::base::error::Error;
 use crate::base::task_protocol::{EXISTED, ID, SIGNAL, STATE, decode, refusal};
@@ -19,11 +20,13 @@ pub struct Refusal {
     /// JetStream's `err_code`, or 0.
     error: u16,
     description: Cow<'static, str>,
+    /// The request's task cannot continue.
+    pub(super) damage: Option<Damage>,
 }
 
 impl Refusal {
     pub fn new(status: u16, description: impl Into<Cow<'static, str>>) -> Refusal {
-        Refusal { status, error: 0, description: description.into() }
+        Refusal { status, error: 0, description: description.into(), damage: None }
     }
 
     pub fn invalid(description: impl Into<Cow<'static, str>>) -> Refusal {
@@ -34,9 +37,22 @@ impl Refusal {
         Refusal::new(404, format!("there is no task {:?}", decode(id.as_bytes())))
     }
 
+    /// Like [`Refusal::no_task`], unless damage hides whether the task is of the request's capability.
+    pub(super) fn unselected(id: &str, found: &Submission) -> Refusal {
+        found
+            .damage
+            .filter(|_| found.capability.is_empty())
+            .map_or_else(|| Refusal::no_task(id), Refusal::from)
+    }
+
     /// Tells a worker that its job is no longer its own.
     pub fn superseded() -> Refusal {
         Refusal::new(410, "this run of the task is over")
+    }
+
+    /// Whether the task's own records rule the request out, so that waiting does not help.
+    pub(super) fn is_final(&self) -> bool {
+        matches!(self.status, 404 | 412)
     }
 
     pub fn description(&self) -> &str {
@@ -44,7 +60,7 @@ impl Refusal {
     }
 
     pub fn send(&self, to: Destination<'_>, turn: &mut Turn<'_>) {
-        let &Refusal { status, error, ref description } = self;
+        let &Refusal { status, error, ref description, .. } = self;
         let (whole, header_bytes) = refusal(status, error, description);
         let response = Response { status, error, description, ..Response::default() };
         turn.budget.charge(32);
@@ -56,6 +72,12 @@ impl Refusal {
     }
 }
 
+impl From<Damage> for Refusal {
+    fn from(damage: Damage) -> Refusal {
+        Refusal { damage: Some(damage), ..Refusal::new(412, damage.to_string()) }
+    }
+}
+
 impl From<Error> for Refusal {
     fn from(error: Error) -> Refusal {
         let status = match error.err_code {
@@ -64,7 +86,7 @@ impl From<Error> for Refusal {
             codes::MESSAGE_TOO_LARGE => 400,
             _ => 507,
         };
-        Refusal { status, error: error.err_code, description: error.description }
+        Refusal { status, error: error.err_code, description: error.description, damage: None }
     }
 }
 

@@ -8,10 +8,12 @@
 //! A delayed or suspended task has no job. Its record `step` says what it waits for, and the ledger adds a
 //! job with a new ticket when that has happened.
 //!
-//! Neither side stores anything besides the records and the jobs. [`output`] and [`schedules`] have streams
-//! of their own.
+//! Besides a few bookmarks, the two sides store only the records and the jobs. [`output`] and [`schedules`]
+//! have streams of their own.
 
 pub mod answers;
+mod clock_lag;
+mod damage;
 pub mod feed;
 pub mod ledger;
 mod options;

@@ -7,9 +7,10 @@ use std::task::{Poll, ready};
 use serde_json::Value;
 
 use super::answers::{Refusal, send_json};
+use super::damage::Damage;
 use super::request::{Request, Verb};
 use super::site::{Site, read};
-use super::status::StatusRead;
+use super::status::{StatusRead, submission_of};
 use super::step_reads::{ResumeRead, awaited_links, read_child};
 use crate::base::filter::Filter;
 use crate::base::task_protocol::{CHILD_LINKS, ID, split_record};
@@ -66,8 +67,8 @@ impl Reading {
         Reading { request, after_command, ..Reading::default() }
     }
 
-    /// Continues until the request is answered.
-    pub fn advance(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+    /// Continues until the request is answered. Returns the damage for which it was refused.
+    pub fn advance(&mut self, site: &mut Site<'_, '_>) -> Poll<Option<Damage>> {
         let answer = match self.request.verb {
             Verb::List => Ok(ready!(self.list(site))),
             Verb::Children => ready!(self.children(site)),
@@ -75,18 +76,21 @@ impl Reading {
             _ => ready!(self.status(site)),
         };
         let to = self.request.reply.within(&site.machine.birth.account);
-        match answer {
-            Ok(text) => send_json(to, &text, self.request.existed, site.turn),
+        match &answer {
+            Ok(text) => send_json(to, text, self.request.existed, site.turn),
             Err(refusal) => refusal.send(to, site.turn),
         }
-        Poll::Ready(())
+        Poll::Ready(answer.err().and_then(|refusal| refusal.damage))
     }
 
     fn status(&mut self, site: &mut Site<'_, '_>) -> Poll<Result<String, Refusal>> {
         let id = &self.request.id;
         let status =
             ready!(self.current.get_or_insert_with(|| StatusRead::new(id)).advance(&self.request, site))?;
-        Poll::Ready(Ok(status.ok_or_else(|| Refusal::no_task(id))?.to_string()))
+        match status {
+            Some(status) => Poll::Ready(Ok(status.to_string())),
+            None => submission_of(id, site.machine).map(|found| Err(Refusal::unselected(id, &found))),
+        }
     }
 
     fn list(&mut self, site: &mut Site<'_, '_>) -> Poll<String> {
@@ -134,7 +138,7 @@ impl Reading {
         let range = match &mut self.range {
             Some(range) => range,
             None => {
-                let links = ready!(awaited_links(id, site));
+                let links = ready!(awaited_links(id, site))?;
                 self.range.insert(links.start.max(self.request.cursor.unwrap_or(0))..links.end)
             }
         };

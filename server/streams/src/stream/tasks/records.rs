@@ -4,6 +4,7 @@ use compact_str::CompactString;
 use ringbolt_protocol::decimal;
 use ringbolt_protocol::headers::{self, CLASS, ERROR, REASON, RESULT, VERSION_LINE};
 
+use super::damage::Damage;
 use crate::base::task_protocol::{
     CANCELED, CAPABILITY, CHILD, DEADLINE, FINAL, FIXED_DEADLINE, GENERATION, ID, KEY, PARENT, RETRY_INPUT,
     RUN, STATE, TENANT, TICKET, TIMEOUT, is_token, record_subject,
@@ -181,6 +182,8 @@ pub struct Submission {
     pub child: u64,
     /// The Unix time at which the first generation was stored, or 0 before that.
     pub origin: u64,
+    /// The record is damaged, so at most the capability is known.
+    pub damage: Option<Damage>,
 }
 
 impl Submission {

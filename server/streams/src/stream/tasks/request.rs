@@ -10,6 +10,7 @@ use super::output::cursor::Cursor;
 use super::records::{HEADER_BYTES_MAX, State, fields, has_prefix, is_passed_on};
 use crate::base::error::Error;
 use crate::base::headers::put;
+use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
     CHUNK, CURSOR, DEADLINE, DELAY, GENERATION, ID, KEY, LAST_ERROR, LENGTHS, LIMIT, PARENT,
     PARENT_CAPABILITY, RETRY_INPUT, RUN, SIGNAL, SIGNAL_ID, START, STATE, STEP, TENANT, TIMEOUT,
@@ -95,8 +96,12 @@ pub struct Request {
     pub has_key: bool,
     /// The request replays a dead letter, and has its job.
     pub is_replay: bool,
+    /// Set if the ledger retries a child for its parent: the parent's id, and the number of the link.
+    pub revived_link: Option<Box<(CompactString, u64)>>,
     /// The time from the submission to the deadline.
     pub lifetime: Option<u64>,
+    /// The deadline, if the caller has named a Unix time.
+    pub deadline: Option<u64>,
     pub wait: Option<u64>,
     pub generation: Option<u64>,
     pub state: Option<State>,
@@ -107,6 +112,8 @@ pub struct Request {
     pub until_signal: bool,
     /// The Unix time before which the task does not start.
     pub start: Option<u64>,
+    /// The time from the submission to that start, if the caller has named a duration.
+    pub delay: Option<u64>,
     /// These three may be empty.
     pub tenant: CompactString,
     pub parent: CompactString,
@@ -250,6 +257,7 @@ impl Request {
             DEADLINE if verb.adds_work() => self.limit_lifetime(duration(name, value)?),
             headers::DEADLINE if verb.adds_work() => {
                 let deadline = parse_deadline(value.as_bytes());
+                self.deadline = earliest([self.deadline, deadline]);
                 self.limit_lifetime(
                     deadline.ok_or_else(|| wrong(name, "a time in RFC 3339", value))?.saturating_sub(unix),
                 );
@@ -273,7 +281,11 @@ impl Request {
             DELAY | START if self.start.is_some() => {
                 return Err(Refusal::invalid(format!("a task takes {DELAY} or {START}, not both")));
             }
-            DELAY | START if verb.submits() => self.start = Some(start_time(name, value, unix)?),
+            DELAY | START if verb.submits() => {
+                let start = start_time(name, value, unix)?;
+                self.start = Some(start);
+                self.delay = (name == DELAY).then(|| start - unix);
+            }
             TENANT if verb.submits() || verb == Verb::List => self.tenant = token(name, value)?.into(),
             PARENT if verb.submits() || verb == Verb::List => self.parent = token(name, value)?.into(),
             PARENT_CAPABILITY if !is_capability(value) => return Err(wrong(name, "a capability", value)),

@@ -28,23 +28,26 @@ impl Site<'_, '_> {
 }
 
 /// Reads a message. It is `None` if it is absent or lost, and `Pending` while the disk may still supply it.
+/// Where absence has a meaning of its own, use [`super::damage`].
 pub fn read(messages: &mut Messages, sequence: Option<u64>) -> Poll<Option<Stored<'_>>> {
-    read_ahead_if(false, messages, sequence)
+    try_read(false, messages, sequence).map(Result::unwrap_or_default)
 }
 
 /// Like [`read`], for a pass over many messages.
 pub fn read_in_order(messages: &mut Messages, sequence: Option<u64>) -> Poll<Option<Stored<'_>>> {
-    read_ahead_if(true, messages, sequence)
+    try_read(true, messages, sequence).map(Result::unwrap_or_default)
 }
 
-fn read_ahead_if(
+/// The only error is [`ReadError::Lost`].
+pub(super) fn try_read(
     reads_ahead: bool,
     messages: &mut Messages,
     sequence: Option<u64>,
-) -> Poll<Option<Stored<'_>>> {
+) -> Poll<Result<Option<Stored<'_>>, ReadError>> {
     match sequence.ok_or(ReadError::Absent).and_then(|sequence| messages.read(sequence, reads_ahead)) {
-        Ok(message) => Poll::Ready(Some(message)),
-        Err(ReadError::Absent | ReadError::Lost) => Poll::Ready(None),
+        Ok(message) => Poll::Ready(Ok(Some(message))),
+        Err(ReadError::Absent) => Poll::Ready(Ok(None)),
+        Err(ReadError::Lost) => Poll::Ready(Err(ReadError::Lost)),
         Err(ReadError::Cold | ReadError::Failing) => Poll::Pending,
     }
 }

@@ -8,11 +8,11 @@ use ringbolt_protocol::headers::{COMPRESSION, DELIVERIES, ERROR, REASON};
 use serde_json::{Value, json};
 
 use super::answers::Refusal;
+use super::damage::{Damage, read_end, read_record};
 use super::records::{State, Submission};
 use super::request::{Request, Verb};
 use super::site::{Site, read};
 use super::step::Step;
-use crate::base::error::LOST;
 use crate::base::json::without_empty;
 use crate::base::task_protocol::{
     ATTEMPT, CAPABILITY, CHILD_LINKS, DEADLINE, ERRORS, FINAL, INPUT, RUNS, STEP, SUBMITTED, WORKER, decode,
@@ -30,20 +30,25 @@ pub fn unfinished_state(id: &str, machine: &Machine) -> Poll<State> {
     machine.task_record(id, "working.1").map(|run| run.map_or(State::Submitted, |_| State::Working))
 }
 
-/// The record that names a task's capability. `submitted` expires first if a client has written it.
-fn naming_record(id: &str, machine: &Machine) -> Poll<Option<u64>> {
+/// The first intact record that names a task's capability, and the damage of `submitted`. That record expires
+/// first if a client has written it.
+fn naming_record(id: &str, machine: &mut Machine) -> Poll<(Option<u64>, Option<Damage>)> {
+    let mut damage = None;
     for kind in [SUBMITTED, INPUT, "working.1"] {
-        if let Some(sequence) = ready!(machine.task_record(id, kind)) {
-            return Poll::Ready(Some(sequence));
+        let sequence = ready!(machine.task_record(id, kind));
+        match ready!(read_record(&mut machine.messages, kind, sequence)) {
+            Ok(Some(_)) => return Poll::Ready((sequence, damage)),
+            Err(found) if kind == SUBMITTED => damage = Some(found),
+            Ok(None) | Err(_) => {}
         }
     }
-    Poll::Ready(None)
+    Poll::Ready((None, damage))
 }
 
 /// What the records say about a task's submission. Its capability is empty if none of them is left.
 pub fn submission_of(id: &str, machine: &mut Machine) -> Poll<Submission> {
-    let sequence = ready!(naming_record(id, machine));
-    read(&mut machine.messages, sequence).map(Submission::read)
+    let (sequence, damage) = ready!(naming_record(id, machine));
+    read(&mut machine.messages, sequence).map(|record| Submission { damage, ..Submission::read(record) })
 }
 
 /// Sets each member to the text of its header.
@@ -113,7 +118,7 @@ impl StatusRead {
                 }
                 Stage::Submission => Stage::End,
                 Stage::End => {
-                    ready!(self.read_end(request, site))?;
+                    ready!(self.read_end(request, site));
                     Stage::Run
                 }
                 Stage::Run => {
@@ -121,7 +126,7 @@ impl StatusRead {
                     Stage::Step
                 }
                 Stage::Step => {
-                    ready!(self.read_step(request, site));
+                    ready!(self.read_step(request, site))?;
                     Stage::Children
                 }
                 Stage::Children => {
@@ -154,7 +159,7 @@ impl StatusRead {
 
     /// Returns whether the task is of the request's capability, tenant and parent.
     fn read_submission(&mut self, request: &Request, machine: &mut Machine) -> Poll<bool> {
-        let sequence = ready!(naming_record(&self.id, machine));
+        let (sequence, _) = ready!(naming_record(&self.id, machine));
         let record = ready!(read(&mut machine.messages, sequence));
         let block = record.map_or(&[][..], |record| record.parts().0);
         let Submission { capability, ticket, generation, tenant, parent, .. } = Submission::read(record);
@@ -178,13 +183,13 @@ impl StatusRead {
         Poll::Ready(true)
     }
 
-    fn read_end(&mut self, request: &Request, site: &mut Site<'_, '_>) -> Poll<Result<(), Refusal>> {
-        let [_, end @ Some(_)] = self.version else { return Poll::Ready(Ok(())) };
-        let record = ready!(read(&mut site.machine.messages, end)).ok_or(LOST)?;
-        let (block, result) = record.parts();
+    fn read_end(&mut self, request: &Request, site: &mut Site<'_, '_>) -> Poll<()> {
+        let [_, Some(end)] = self.version else { return Poll::Ready(()) };
+        let time = ready!(site.machine.messages.get(end)).map(|entry| Time(entry.time));
+        let (block, result) = ready!(read_end(&mut site.machine.messages, end));
         let state = State::of_end(block);
         self.fields["state"] = state.name().into();
-        self.fields["finished"] = json!(Time(record.time));
+        self.fields["finished"] = json!(time);
         self.attempt = header_number(block, DELIVERIES).unwrap_or(0);
         copy_headers(&mut self.fields, block, &[("reason", REASON), ("error", ERROR)]);
         if state == State::Completed && !is_brief(request) {
@@ -192,7 +197,7 @@ impl StatusRead {
             self.fields["result"] = BASE64_STANDARD.encode(result).into();
             copy_headers(&mut self.fields, block, &[("compression", COMPRESSION)]);
         }
-        Poll::Ready(Ok(()))
+        Poll::Ready(())
     }
 
     fn read_run(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
@@ -200,16 +205,20 @@ impl StatusRead {
         if let Some(run) = ready!(read(&mut site.machine.messages, last)) {
             self.attempt = self.attempt.max(header_number(run.parts().0, ATTEMPT).unwrap_or(0));
             copy_headers(&mut self.fields, run.parts().0, &[("worker", WORKER)]);
-            if let [_, None] = self.version {
-                self.fields["state"] = State::Working.name().into();
-            }
+        }
+        if let (Some(_), [_, None]) = (last, self.version) {
+            self.fields["state"] = State::Working.name().into();
         }
         Poll::Ready(())
     }
 
-    fn read_step(&mut self, request: &Request, site: &mut Site<'_, '_>) -> Poll<()> {
-        let Some(step) = ready!(Step::find(&self.id, self.ticket, site)) else { return Poll::Ready(()) };
+    fn read_step(&mut self, request: &Request, site: &mut Site<'_, '_>) -> Poll<Result<(), Damage>> {
         let is_open = matches!(self.version, [_, None]);
+        let step = match ready!(Step::find(&self.id, self.ticket, site)) {
+            Ok(Some(step)) => step,
+            Err(damage) if is_open && request.verb != Verb::List => return Poll::Ready(Err(damage)),
+            Ok(None) | Err(_) => return Poll::Ready(Ok(())),
+        };
         match step.running_deadline() {
             Some(deadline) => self.fields["deadline"] = json!(Time(deadline)),
             None => _ = self.fields.as_object_mut().and_then(|fields| fields.remove("deadline")),
@@ -227,7 +236,7 @@ impl StatusRead {
             self.fields["signals"] =
                 step.signals.iter().map(|signal| decode(signal.name.as_bytes())).collect();
         }
-        Poll::Ready(())
+        Poll::Ready(Ok(()))
     }
 
     /// Returns whether the task has a run with this number.

@@ -13,14 +13,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::answers::Refusal;
+use super::clock_lag::{EarlyDeadline, LaterClock};
+use super::damage::{Damage, Found, read_record, read_record_in_order};
 use super::records::{Block, Submission, fields, has_prefix};
 use super::request::{start_time, token, wrong};
-use super::site::{Site, read, read_in_order};
+use super::site::Site;
 use crate::base::json::{self, without_empty};
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
-    CHILDREN, CURRENT_STEP, DEADLINE, DELAY, HOLDS_KEY, NOTE, RESUME, RUN, SIGNAL, START, STEP, SUBMITTED,
-    SUSPEND, TICKET, WAITING, decode,
+    CHECKPOINT, CHILDREN, CURRENT_STEP, DEADLINE, DELAY, HOLDS_KEY, NOTE, RESUME, RUN, SIGNAL, START, STEP,
+    SUBMITTED, SUSPEND, TICKET, WAITING, decode,
 };
 use crate::base::task_run::Run;
 use crate::base::time::Time;
@@ -43,15 +45,6 @@ pub struct Condition {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub later_clock: Option<LaterClock>,
     pub note: String,
-}
-
-/// A wait that began while the nodes' clocks disagreed, as the later clock has measured it.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct LaterClock {
-    /// Once the time has reached this, that clock may have been the right one. `until` then applies, unless
-    /// the task would expire first.
-    pub since: u64,
-    pub until: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -90,6 +83,8 @@ pub struct Step {
     pub ticket: u64,
     pub deadline: Option<u64>,
     pub has_fixed_deadline: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub early_deadline: Option<EarlyDeadline>,
     /// The deadline was extended for a held key, so the queued job may name an earlier one.
     pub is_extended: bool,
     pub has_checkpoint: bool,
@@ -164,25 +159,41 @@ impl Condition {
 
 impl Step {
     /// The stored step of the submission with this ticket.
-    pub fn find(id: &str, ticket: u64, site: &mut Site<'_, '_>) -> Poll<Option<Step>> {
+    pub fn find(id: &str, ticket: u64, site: &mut Site<'_, '_>) -> Poll<Found<Step>> {
         let sequence = ready!(site.machine.task_record(id, CURRENT_STEP));
-        let record = ready!(read_in_order(&mut site.machine.messages, sequence));
+        let record = ready!(read_record_in_order(&mut site.machine.messages, CURRENT_STEP, sequence))?;
         let text = record.map(|record| record.parts().1).filter(|text| text.len() <= RECORD_BYTES_MAX);
         let step = text.and_then(|text| {
             site.turn.budget.charge(json::steps(text.len()));
             serde_json::from_slice::<Step>(text).ok()
         });
-        Poll::Ready(step.filter(|step| step.submission == ticket))
+        Poll::Ready(Ok(step.filter(|step| step.submission == ticket)))
+    }
+
+    /// Like [`Step::find`], for a task that may have run. A checkpoint is always stored with a step, and so
+    /// shows a damaged step that an administrator has deleted, or that a backup has left out.
+    pub fn kept(id: &str, submission: &Submission, site: &mut Site<'_, '_>) -> Poll<Found<Step>> {
+        let step = ready!(Step::find(id, submission.ticket, site))?;
+        if step.is_none()
+            && let Some(sequence) = ready!(site.machine.task_record(id, CHECKPOINT))
+            && let Some(checkpoint) = ready!(site.machine.messages.get(sequence))
+        {
+            let is_inherited = submission.generation > 1 && checkpoint.time > submission.origin;
+            if is_inherited || ready!(site.machine.task_record(id, SUBMITTED)) < Some(sequence) {
+                return Poll::Ready(Err(Damage(CURRENT_STEP)));
+            }
+        }
+        Poll::Ready(Ok(step))
     }
 
     /// A task's current step, whether it has a record or not.
-    pub fn of(id: &str, site: &mut Site<'_, '_>) -> Poll<Step> {
+    pub fn of(id: &str, site: &mut Site<'_, '_>) -> Poll<Result<Step, Damage>> {
         let sequence = ready!(site.machine.task_record(id, SUBMITTED));
-        let record = ready!(read(&mut site.machine.messages, sequence));
+        let record = ready!(read_record(&mut site.machine.messages, SUBMITTED, sequence))?;
         let submission = Submission::read(record);
         let deadline = record.and_then(|record| parse_deadline(headers::find(record.parts().0, DEADLINE)?));
-        let stored = ready!(Step::find(id, submission.ticket, site));
-        Poll::Ready(stored.unwrap_or_else(|| Step::default().continued_by(&submission, deadline)))
+        let stored = ready!(Step::kept(id, &submission, site))?;
+        Poll::Ready(Ok(stored.unwrap_or_else(|| Step::default().continued_by(&submission, deadline))))
     }
 
     /// Prepares the retry of a task whose final record has the sequence `end`. A task that has rejected its
@@ -214,6 +225,7 @@ impl Step {
             ticket: submission.ticket,
             deadline,
             has_fixed_deadline: submission.has_fixed_deadline,
+            early_deadline: None,
             is_extended: false,
             run: None,
             key: None,
@@ -268,14 +280,21 @@ impl Step {
         self.received = None;
     }
 
+    /// Moves the end of the wait if the clock has caught up. See [`LaterClock::postpone`].
+    pub fn follow_clock(&mut self, unix: u64, behind: u64) {
+        let Some(Condition { until: Some(until), later_clock: Some(later), .. }) = &mut self.waiting else {
+            return;
+        };
+        // In a dispute, the later clock may be the wrong one, so it must not make the task expire.
+        let would_expire = self.has_fixed_deadline && self.deadline <= Some(later.until);
+        if later.has_stepped || !would_expire {
+            *until = later.postpone(*until, unix, behind);
+        }
+    }
+
     /// Ends the wait if its condition holds, and gives the step this `lifetime`. Returns whether it did.
     pub fn wake(&mut self, has_open_children: bool, unix: u64, lifetime: u64) -> bool {
         let Some(condition) = &mut self.waiting else { return false };
-        if let Some(later) = condition.later_clock.take_if(|later| later.since <= unix)
-            && !(self.has_fixed_deadline && self.deadline <= Some(later.until))
-        {
-            condition.until = Some(later.until);
-        }
         let awaited = condition.signal.as_deref().and_then(|name| {
             self.signals.iter().position(|signal| name == ANY_SIGNAL || signal.name == name)
         });

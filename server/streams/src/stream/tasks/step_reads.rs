@@ -8,6 +8,7 @@ use ringbolt_protocol::headers::{COMPRESSION, ERROR, REASON};
 use serde_json::{Value, json};
 
 use super::answers::Refusal;
+use super::damage::{Damage, LOST_REASON, read_end};
 use super::records::State;
 use super::request::Request;
 use super::site::{Site, read};
@@ -17,10 +18,7 @@ use crate::base::task_protocol::{
     CAPABILITY, CHECKPOINT, CHILD_LINKS, FINAL, ID, SIGNALS, STATE, SUBMITTED, decode,
 };
 use crate::base::task_relay::header_text;
-
-fn missing(what: &str) -> Refusal {
-    Refusal::new(412, format!("the record of {what} was deleted or is unreadable"))
-}
+use crate::machine::state::Machine;
 
 /// The answer to `resume`. Its large parts are read one at a time.
 #[derive(Debug, Default)]
@@ -34,19 +32,19 @@ impl ResumeRead {
         let id = &request.id;
         let step = match &self.step {
             Some(step) => step,
-            None => self.step.insert(Box::new(ready!(Step::of(id, site)))),
+            None => self.step.insert(Box::new(ready!(Step::of(id, site))?)),
         };
         if step.run != request.run || ready!(site.machine.task_record(id, FINAL)).is_some() {
             return Poll::Ready(Err(Refusal::superseded()));
         }
         if step.has_checkpoint && self.state.is_none() {
             let sequence = ready!(site.machine.task_record(id, CHECKPOINT));
-            self.state = Some(ready!(encoded(sequence, site)).ok_or_else(|| missing("the checkpoint"))?);
+            self.state = Some(ready!(encoded(sequence, site)).ok_or(Damage(CHECKPOINT))?);
         }
         let mut fields = json!({ "step": step.number });
         if let Some(signal) = &step.received {
             let sequence = ready!(site.machine.series_record(id, SIGNALS, signal.slot));
-            let data = ready!(encoded(sequence, site)).ok_or_else(|| missing("the signal"))?;
+            let data = ready!(encoded(sequence, site)).ok_or(Damage(SIGNALS))?;
             let name = decode(signal.name.as_bytes());
             fields["signal"] = json!({ "name": name, "number": signal.number, "data": data });
         }
@@ -68,12 +66,13 @@ fn encoded(sequence: Option<u64>, site: &mut Site<'_, '_>) -> Poll<Option<String
 }
 
 /// The numbers of the links that the latest wait for children has covered, or of all if there was none.
-pub fn awaited_links(id: &str, site: &mut Site<'_, '_>) -> Poll<Range<u64>> {
-    match ready!(Step::of(id, site)).children {
-        Some(links) => Poll::Ready(links),
-        None => {
-            site.machine.task_series(id, CHILD_LINKS, &mut site.turn.budget).map(|(count, _)| 1..count + 1)
-        }
+pub fn awaited_links(id: &str, site: &mut Site<'_, '_>) -> Poll<Result<Range<u64>, Damage>> {
+    match ready!(Step::of(id, site))?.children {
+        Some(links) => Poll::Ready(Ok(links)),
+        None => site
+            .machine
+            .task_series(id, CHILD_LINKS, &mut site.turn.budget)
+            .map(|(count, _)| Ok(1..count + 1)),
     }
 }
 
@@ -81,8 +80,7 @@ pub fn awaited_links(id: &str, site: &mut Site<'_, '_>) -> Poll<Range<u64>> {
 pub fn read_child(parent: &str, number: u64, site: &mut Site<'_, '_>) -> Poll<Result<Value, Refusal>> {
     let machine = &mut *site.machine;
     let sequence = ready!(machine.series_record(parent, CHILD_LINKS, number));
-    let (block, result) =
-        ready!(read(&mut machine.messages, sequence)).ok_or_else(|| missing("a child"))?.parts();
+    let (block, result) = ready!(read(&mut machine.messages, sequence)).ok_or(Damage(CHILD_LINKS))?.parts();
     let id = &header_text(block, ID).unwrap_or_default().to_owned();
     let mut fields = json!({ "id": decode(id.as_bytes()) });
     copy_headers(&mut fields, block, &[("capability", CAPABILITY), ("reason", REASON), ("error", ERROR)]);
@@ -94,11 +92,23 @@ pub fn read_child(parent: &str, number: u64, site: &mut Site<'_, '_>) -> Poll<Re
     }
     let state = match end {
         Some(state) => state,
-        // The cancellation by a client of version 0.3.0 leaves the link as it is.
-        None if ready!(machine.task_record(id, FINAL)).is_some() => State::Canceled,
-        None if ready!(machine.task_record(id, SUBMITTED)).is_none() => State::Canceled,
-        None => ready!(unfinished_state(id, machine)),
+        None => ready!(state_without_copy(id, machine)),
     };
+    if end.is_none() && state == State::Failed {
+        fields["reason"] = LOST_REASON.into();
+    }
     fields["state"] = state.name().into();
     Poll::Ready(Ok(fields))
+}
+
+/// The state of a child whose link has no end. Two ends leave the link as it is: the cancellation by a client
+/// of version 0.3.0, and the loss of the record that names the parent.
+fn state_without_copy(id: &str, machine: &mut Machine) -> Poll<State> {
+    match ready!(machine.task_record(id, FINAL)) {
+        Some(end) => read_end(&mut machine.messages, end).map(|(block, _)| {
+            if header_text(block, REASON) == Some(LOST_REASON) { State::Failed } else { State::Canceled }
+        }),
+        None if ready!(machine.task_record(id, SUBMITTED)).is_none() => Poll::Ready(State::Canceled),
+        None => unfinished_state(id, machine),
+    }
 }

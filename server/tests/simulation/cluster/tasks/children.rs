@@ -229,3 +229,46 @@ fn waiting_tasks_outlast_the_deletion_of_their_queue_and_end_with_its_purge() {
         fleet.ends("later", "completed");
     }
 }
+
+/// Lets the task `t` expire while its children `old` and `ended` run, and submits its id again.
+fn reuse_parent_id(fleet: &mut Fleet) {
+    fleet.submit("t", &[], "hold");
+    for id in ["ended", "old"] {
+        fleet.add_child("t", id, "hold");
+    }
+    assert!(fleet.end_run("t", &[], ""));
+    fleet.update("TASKS", &[("max_age", 2 * SECOND), ("duplicate_window", SECOND)]);
+    fleet.eventually("the parent's expiry", |fleet| fleet.records("t.>").is_empty());
+    fleet.update("TASKS", &[("max_age", 1000 * SECOND)]);
+    fleet.submit("t", &[], "hold");
+    fleet.add_child("t", "new", "hold");
+    fleet.verb("cancel", "ended", &[], "");
+}
+
+#[test]
+fn a_parent_with_a_reused_id_cannot_spawn_the_children_of_the_earlier_one() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        reuse_parent_id(&mut fleet);
+        let statuses = ["old", "ended", "new"].map(|id| status_of_child(&mut fleet, "t", id, "Own: header"));
+        assert_eq!(statuses, [422, 422, 200]);
+    }
+}
+
+#[test]
+fn a_parent_with_a_reused_id_neither_joins_nor_cancels_the_children_of_the_earlier_one() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        reuse_parent_id(&mut fleet);
+        fleet.verb("retry", "ended", &[], "");
+        assert_eq!(fleet.joined("t"), ["new working"]);
+        fleet.end_step("t", &[CHILDREN], "");
+        fleet.verb("cancel", "t", &[], "");
+        fleet.pass(SECOND);
+        fleet.verb("retry", "t", &[], "");
+        assert!(fleet.end_run("new", &[], "found"));
+        assert_eq!(fleet.joined("t"), ["new completed found"]);
+        fleet.verb("cancel", "t", &[], "");
+        fleet.crash_ledger();
+        fleet.pass(5 * SECOND);
+        assert_eq!(fleet.unfinished(), ["ended", "old"]);
+    }
+}

@@ -1,7 +1,8 @@
 //! The queue's part in steps: the headers of a run, who gets a step, and the keys of suspended tasks.
 
 use super::fleet::Version::{Current, Released};
-use super::fleet::{Fleet, QUEUE};
+use super::fleet::{DAY, Fleet, QUEUE};
+use super::steps::restart_all;
 use crate::simulation::cluster::world::{Message, SECOND, World, publish};
 use ringbolt_server::sim::cluster::Socket;
 
@@ -227,5 +228,34 @@ fn the_deadline_of_a_caller_ends_a_keyed_job_while_the_records_have_no_leader() 
         fleet.pass(SECOND);
         fleet.site.start_node(records);
         assert_eq!(fleet.ends("t", "failed")["reason"], "expired");
+    }
+}
+
+#[test]
+fn tasks_behind_a_key_run_if_its_holder_ends_and_the_leader_changes_before_their_deadlines_are_stored() {
+    for mut fleet in Fleet::each(2) {
+        let fleet = &mut fleet;
+        fleet.submit("holder", &[KEY], "");
+        // The leader needs many turns for so many records.
+        let ids = Vec::from_iter((0..1000).map(|number| format!("t{number}")));
+        for ticket in Vec::from_iter(ids.iter().map(|id| fleet.send_task(Current, id, &[KEY], "echo"))) {
+            fleet.succeed(ticket);
+        }
+        let worker = Puppet::join(fleet, "task");
+        let [job] = worker.gets(fleet, 2, ["holder"]);
+        worker.answers(fleet, &job, SUSPENSION, "state");
+        fleet.verb("wait", "holder", &["Task-Until: signal"], "");
+        fleet.send_cancel(Current, "holder");
+        assert!(fleet.within(SECOND, |fleet| fleet.callers.endings.contains_key("holder")));
+        restart_all(fleet);
+        fleet.put_clocks_ahead(8 * DAY);
+        fleet.pass(10 * SECOND);
+        assert_eq!(fleet.request("$TASKAPI.list.c", &["Task-State: failed"], "").body, r#"{"tasks":[]}"#);
+        assert!(fleet.get("t999")["deadline"].as_str() > Some("2060"));
+        Puppet::join(fleet, "task").gets(fleet, 2, ["t0"]);
+        fleet.submit("later", &[KEY], "");
+        fleet.crash_ledger();
+        fleet.pass(5 * SECOND);
+        assert!(fleet.get("later")["deadline"].as_str() < Some("2060"));
     }
 }

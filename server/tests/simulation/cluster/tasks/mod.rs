@@ -5,6 +5,8 @@ mod attempts;
 mod backups;
 mod callers;
 mod children;
+mod clock_steps;
+mod damage;
 mod fleet;
 mod full_stores;
 mod fuzz;

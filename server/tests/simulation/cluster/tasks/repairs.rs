@@ -3,6 +3,7 @@
 use super::agents::{ANY_SIGNAL, CHILDREN};
 use super::fleet::Version::Current;
 use super::fleet::{Fleet, QUEUE};
+use super::steps::restart_all;
 use crate::simulation::cluster::world::SECOND;
 use serde_json::json;
 
@@ -107,5 +108,30 @@ fn an_update_that_would_discard_schedules_is_refused() {
         let answer = fleet.request("$JS.API.STREAM.UPDATE.TASK_SCHEDULES", &[], &config.to_string());
         assert_eq!(answer.task_json()["error"]["err_code"], 10052);
         assert_eq!(fleet.request("$TASKAPI.schedules", &[], "").task_json()["schedules"][0]["name"], "kept");
+    }
+}
+
+#[test]
+fn a_child_that_no_longer_fits_fails_with_the_cause_and_its_retried_parent_goes_on() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        fleet.submit("t", &[], "hold");
+        fleet.add_child("t", "large", &format!("hold 0 {}", "x".repeat(20_000)));
+        fleet.add_child("t", "small", "hold");
+        fleet.end_step("large", &["Task-Delay: 0s"], "kept");
+        fleet.end_step("t", &[CHILDREN], "state");
+        fleet.verb("cancel", "t", &[], "");
+        fleet.check_all_end();
+        fleet.site.payload_bytes_max = 16 << 10;
+        restart_all(&mut fleet);
+        fleet.verb("retry", "t", &[], "");
+        assert!(fleet.end_run("small", &[], "found"));
+        assert_eq!(fleet.joined("t"), ["large failed", "small completed found"]);
+        let status = fleet.check_ended_once("large", None);
+        assert!(status["error"].to_string().contains("16384 bytes"), "{status}");
+
+        fleet.site.payload_bytes_max = 32 << 10;
+        restart_all(&mut fleet);
+        fleet.verb("retry", "large", &[], "");
+        assert_eq!(fleet.resumed("large"), "2 kept time");
     }
 }

@@ -41,7 +41,7 @@ fn an_attempt_that_a_power_cut_repeats_gets_its_checkpoint_and_fences_its_first_
     }
 }
 
-fn restart_all(fleet: &mut Fleet) {
+pub fn restart_all(fleet: &mut Fleet) {
     let hosts = 0..fleet.site.nodes;
     hosts.clone().for_each(|host| fleet.site.kill(host));
     fleet.pass(SECOND);

@@ -4,9 +4,10 @@ use std::task::{Poll, ready};
 
 use super::state::{Ledger, Place};
 use super::task::Task;
-use crate::base::task_protocol::{FINAL, SUBMITTED, decode};
-use crate::base::task_relay::key_of;
+use crate::base::task_protocol::{CHILD_LINKS, FINAL, ID, SUBMITTED, decode};
+use crate::base::task_relay::{header_text, key_of};
 use crate::stream::tasks::answers::Refusal;
+use crate::stream::tasks::damage::read_record;
 use crate::stream::tasks::records::State;
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::{Site, read};
@@ -31,10 +32,10 @@ impl Ledger {
         }
     }
 
-    pub(super) fn remove_child(&mut self, place: Place, task: &Task) {
-        let Some((id, _)) = task.parent() else { return };
-        self.children.remove(&(self.places.hash(id), place.position));
-        if let Some(&parent) = self.places.get(id) {
+    pub(super) fn remove_child(&mut self, place: Place, parent: &str) {
+        if self.children.remove(&(self.places.hash(parent), place.position)).is_some()
+            && let Some(&parent) = self.places.get(parent)
+        {
             self.queue_review(parent);
         }
     }
@@ -55,7 +56,13 @@ impl Ledger {
         self.is_reviving(place) || self.next_child(first).is_some()
     }
 
-    /// Queues a review for each child of the parents that have failed or were canceled.
+    pub(super) fn review_children(&mut self, parent: &str) {
+        if !self.children.is_empty() {
+            self.orphans.push_back((self.places.hash(parent), 0));
+        }
+    }
+
+    /// Carries out [`Ledger::review_children`].
     pub(super) fn find_orphans(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
         while let Some(from @ (parent, _)) = self.orphans.pop_front() {
             if let Some(child) = self.next_child(from) {
@@ -65,6 +72,41 @@ impl Ledger {
             ready!(site.turn.budget.take(2));
         }
         Poll::Ready(())
+    }
+
+    /// Whether the id of a child's parent now belongs to another task. The child names only that id and the
+    /// number of its link, so the link decides.
+    pub(super) fn is_parent_replaced(
+        &self,
+        child: &str,
+        (parent, number): (&str, u64),
+        site: &mut Site<'_, '_>,
+    ) -> Poll<bool> {
+        let machine = &mut *site.machine;
+        site.turn.budget.charge(16);
+        let link = ready!(machine.series_record(parent, CHILD_LINKS, number));
+        Poll::Ready(match ready!(read_record(&mut machine.messages, CHILD_LINKS, link)) {
+            Ok(Some(link)) => header_text(link.parts().0, ID) != Some(child),
+            Ok(None) => {
+                self.locked.contains_key(parent) || ready!(machine.task_record(parent, SUBMITTED)).is_some()
+            }
+            // The child's end repairs the link. A parent that reads it earlier fails as lost.
+            Err(_) => false,
+        })
+    }
+
+    /// Stops counting a task among the children of a later task with its parent's id. Returns whether there
+    /// is such a task.
+    pub(super) fn disown(&mut self, place: Place, site: &mut Site<'_, '_>) -> Poll<bool> {
+        let task = self.task(place);
+        let Some(link @ (parent, _)) = task.parent() else { return Poll::Ready(false) };
+        let is_replaced = ready!(site.machine.task_record(parent, SUBMITTED)) > Some(place.position)
+            && ready!(self.is_parent_replaced(&task.id, link, site));
+        if is_replaced {
+            let parent = parent.to_owned();
+            self.remove_child(place, &parent);
+        }
+        Poll::Ready(is_replaced)
     }
 
     /// Whether a task's parent has failed or was canceled since the task's submission or retry.
@@ -79,10 +121,8 @@ impl Ledger {
         }
         let machine = &mut *site.machine;
         site.turn.budget.charge(16);
-        let position = ready!(machine.task_record(parent, SUBMITTED)).unwrap_or(0);
-        let is_own =
-            first_child(ready!(submission_of(parent, machine)).generation, position) <= place.position;
-        let end = ready!(machine.task_record(parent, FINAL)).filter(|&end| is_own && end > place.position);
+        let end = ready!(machine.task_record(parent, FINAL)).filter(|&end| end > place.position);
+        // A damaged end may have been a completion, after which children run on.
         let record = ready!(read(&mut machine.messages, end));
         Poll::Ready(record.is_some_and(|end| State::of_end(end.parts().0) != State::Completed))
     }

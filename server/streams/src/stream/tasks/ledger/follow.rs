@@ -6,19 +6,20 @@ use compact_str::CompactString;
 
 use super::state::{Ledger, Place, Proposal, Purpose};
 use super::task::Task;
-use crate::base::error::LOST;
 use crate::base::task_protocol::{CURRENT_STEP, FINAL, SUBMITTED, is_capability, is_token, split_record};
 use crate::base::task_relay::{JobName, Order};
 use crate::base::time::SECOND;
 use crate::machine::command::Outcome;
-use crate::stream::tasks::answers::{Refusal, send_awaited, send_end};
+use crate::stream::tasks::answers::{send_awaited, send_end};
+use crate::stream::tasks::damage::{read_end, read_record_in_order};
 use crate::stream::tasks::records::{State, Submission};
-use crate::stream::tasks::site::{Site, read, read_in_order};
+use crate::stream::tasks::site::Site;
 use crate::stream::tasks::step::Step;
 use crate::stream::tasks::waits::Awaited;
 
 impl Ledger {
     pub(super) fn follow(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+        ready!(self.load_marks(site));
         while !self.earlier.is_empty() {
             let found =
                 ready!(site.machine.messages.next_open_task(&mut self.earlier, &mut site.turn.budget));
@@ -68,18 +69,33 @@ impl Ledger {
         if let Some(&earlier) = self.places.get(&id) {
             self.abandon(earlier, site);
         }
-        let submission = Submission::read(ready!(read_in_order(&mut site.machine.messages, Some(position))));
+        let submission =
+            match ready!(read_record_in_order(&mut site.machine.messages, SUBMITTED, Some(position))) {
+                Ok(record) => Submission::read(record),
+                Err(damage) => {
+                    self.lose_at(id, position, damage, site);
+                    return Poll::Ready(());
+                }
+            };
         site.turn.budget.charge(12);
         if !is_capability(&submission.capability) {
             return Poll::Ready(());
         }
-        let step = ready!(Step::find(&id, submission.ticket, site));
+        let step = if self.earlier.is_empty() {
+            ready!(Step::find(&id, submission.ticket, site))
+        } else {
+            ready!(Step::kept(&id, &submission, site))
+        };
         let queue = self.wake_queue(&submission.capability);
         let proposal = if submission.ticket == 0 { self.locked.get(&id).copied() } else { None };
         let tenant = self.queues[queue].tenants.add(&submission.tenant, &mut self.task_bytes);
         self.queues[queue].counts.submitted += u64::from(self.earlier.is_empty());
-        self.insert(Place { queue, position }, Task::new(id, submission, tenant));
-        if let Some(step) = step {
+        let place = Place { queue, position };
+        let mut task = Task::new(id, submission, tenant);
+        // Until its failure is stored, the task must not get the job of its first step.
+        task.has_step_record = step.is_err();
+        self.insert(place, task);
+        if let Some(step) = self.intact(place, step, site).flatten() {
             self.queues[queue].on_step(position, &step);
         }
         // The client's own record has overtaken the adoption of its job.
@@ -94,6 +110,7 @@ impl Ledger {
 
     fn on_step(&mut self, place: Place, site: &mut Site<'_, '_>) -> Poll<()> {
         let step = ready!(Step::of(&self.task(place).id, site));
+        let Some(step) = self.intact(place, step, site) else { return Poll::Ready(()) };
         while let Some(signal) = step.awaited_signal()
             && let Some(wait) = self.waits.pop_awaiting(place.position, Awaited::Signal)
         {
@@ -101,20 +118,22 @@ impl Ledger {
             send_awaited(to, &wait.id, signal, wait.existed, site.turn);
             ready!(site.turn.budget.take(4));
         }
+        let was_holder = self.queues[place.queue].held_keys.contains_key(&place.position);
         self.queues[place.queue].on_step(place.position, &step);
+        // The ledger also marks the key before it ends the holder, but a purge or a client may do that first.
+        if !was_holder {
+            self.mark_key(place, site);
+        }
         self.scheduler.wake(place.queue);
         Poll::Ready(())
     }
 
     fn on_end(&mut self, place: Place, sequence: u64, site: &mut Site<'_, '_>) -> Poll<()> {
         ready!(self.release_viewers(place, site));
-        let end = ready!(read(&mut site.machine.messages, Some(sequence)));
+        let end = ready!(read_end(&mut site.machine.messages, sequence));
         while let Some(wait) = self.waits.pop_of(place.position) {
             let to = wait.reply.within(&site.machine.birth.account);
-            match end {
-                Some(end) => send_end(to, &wait.id, end.parts(), wait.existed, site.turn),
-                None => Refusal::from(LOST).send(to, site.turn),
-            }
+            send_end(to, &wait.id, end, wait.existed, site.turn);
             ready!(site.turn.budget.take(4));
         }
         let task = self.remove(place).expect("the task is unfinished");
@@ -122,14 +141,14 @@ impl Ledger {
         if let Some(sequence) = queue.job_of(&task) {
             queue.order(Order::Drop { sequence, has_outcome: task.has_outcome });
         }
-        let state = end.map_or(State::Failed, |end| State::of_end(end.parts().0));
+        let state = State::of_end(end.0);
         match state {
             State::Completed => queue.counts.completed += 1,
             State::Canceled => queue.counts.canceled += 1,
             _ => queue.counts.failed += 1,
         }
-        if state != State::Completed && !self.children.is_empty() {
-            self.orphans.push_back((self.places.hash(&task.id), 0));
+        if state != State::Completed {
+            self.review_children(&task.id);
         }
         if task.is_watched {
             self.ended.push(task.id);

@@ -8,12 +8,13 @@ use super::queue::{Link, Queue};
 use super::reports::PROPOSED_MAX;
 use super::state::{Ledger, Place, Purpose};
 use super::task::Task;
-use crate::base::task_protocol::{DEADLINE, INPUT};
+use crate::base::task_protocol::{CURRENT_STEP, DEADLINE, INPUT};
 use crate::base::task_relay::{JobName, Order, Parts};
 use crate::base::time::SECOND;
 use crate::consumer::lanes::parse_deadline;
+use crate::stream::tasks::damage::{Damage, LOST_REASON, read_record_in_order};
 use crate::stream::tasks::records::{failure, job_in};
-use crate::stream::tasks::site::{Site, read, read_in_order};
+use crate::stream::tasks::site::{Site, read};
 use crate::stream::tasks::step::Step;
 
 /// How long after its deadline another cluster may still report a task's end.
@@ -22,10 +23,9 @@ const ELSEWHERE_NANOS: u64 = 600 * SECOND;
 impl Ledger {
     /// Names the held keys, and adds the missing jobs in the order of their tasks, each once per session.
     pub(super) fn add_jobs(&mut self, key: usize, site: &mut Site<'_, '_>) -> Poll<()> {
-        let Queue { link: Some(link), tasks, held_keys, epoch, .. } = &mut self.queues[key] else {
-            return Poll::Ready(());
-        };
-        while let Some(next) = link.next_task.filter(|_| link.session.has_room()) {
+        while let Queue { link: Some(link), tasks, held_keys, epoch, .. } = &mut self.queues[key]
+            && let Some(next) = link.next_task.filter(|_| link.session.has_room())
+        {
             ready!(site.turn.budget.take(2));
             if let Some(from) = link.next_holder {
                 let holder = held_keys.range(from..).next();
@@ -33,15 +33,17 @@ impl Ledger {
                     .push(holder.map_or(Order::KeysListed, |(&task, &key)| Order::HoldKey { key, task }), 0);
                 link.next_holder = holder.map(|(position, _)| position + 1);
             } else if let Some(&position) = link.woken.front() {
-                if let Some(task) = tasks.get(&position).filter(|task| task.needs_job(*epoch)) {
-                    ready!(add_job(link, position, task, site));
-                }
+                let added = match tasks.get(&position).filter(|task| task.needs_job(*epoch)) {
+                    Some(task) => ready!(add_job(link, position, task, site)),
+                    None => Ok(()),
+                };
                 link.woken.pop_front();
+                self.intact(Place { queue: key, position }, added, site);
             } else if let Some((&position, task)) = tasks.range(next..).next() {
-                if task.needs_job(*epoch) {
-                    ready!(add_job(link, position, task, site));
-                }
+                let added =
+                    if task.needs_job(*epoch) { ready!(add_job(link, position, task, site)) } else { Ok(()) };
                 link.next_task = Some(position + 1);
+                self.intact(Place { queue: key, position }, added, site);
             } else {
                 break;
             }
@@ -65,7 +67,7 @@ impl Ledger {
                 link.elsewhere.pop_first();
                 if is_jobless(position, ticket) {
                     let end = failure(
-                        "lost",
+                        LOST_REASON,
                         "its job has left the queue, and its input was not stored with the task",
                     );
                     self.end(Place { queue: key, position }, &end, Purpose::Record, site);
@@ -86,16 +88,19 @@ impl Ledger {
     }
 }
 
-fn add_job(link: &mut Link, position: u64, task: &Task, site: &mut Site<'_, '_>) -> Poll<()> {
-    let step = if task.has_step_record { Some(ready!(Step::of(&task.id, site))) } else { None };
+fn add_job(link: &mut Link, position: u64, task: &Task, site: &mut Site<'_, '_>) -> Poll<Result<(), Damage>> {
+    let step = if task.has_step_record { Some(ready!(Step::of(&task.id, site))?) } else { None };
     let ticket = step.as_ref().map_or(task.ticket, |step| step.submission);
     // If the record of its step was deleted, the task cannot continue.
-    let has_step = step.as_ref().is_none_or(|step| step.ticket == task.ticket);
-    let input = ready!(site.machine.task_record(&task.id, INPUT)).filter(|_| has_step);
+    if step.as_ref().is_some_and(|step| step.ticket != task.ticket) {
+        return Poll::Ready(Err(Damage(CURRENT_STEP)));
+    }
+    let input = ready!(site.machine.task_record(&task.id, INPUT));
     let is_own = |(block, _): &(&[u8], &[u8])| {
         JobName::read(0, block).is_some_and(|job| job.id == task.id && job.ticket == ticket)
     };
-    match ready!(read_in_order(&mut site.machine.messages, input)).and_then(job_in).filter(is_own) {
+    let record = ready!(read_record_in_order(&mut site.machine.messages, INPUT, input))?;
+    match record.and_then(job_in).filter(is_own) {
         Some((block, input)) => {
             let renewed = step.map(|step| step.job_headers(block));
             let job = Parts::new((renewed.as_deref().unwrap_or(block), input));
@@ -108,7 +113,7 @@ fn add_job(link: &mut Link, position: u64, task: &Task, site: &mut Site<'_, '_>)
             link.jobless.push_back((batch, position, task.ticket));
         }
     }
-    Poll::Ready(())
+    Poll::Ready(Ok(()))
 }
 
 /// The Unix time from which a task without a job counts as lost.

@@ -9,6 +9,7 @@ use super::task::{Deadline, Phase, Task};
 use super::tenants::Tenants;
 use crate::base::node::NodeId;
 use crate::base::task_relay::{JobName, Order, QueueLimits, Report};
+use crate::stream::tasks::clock_lag::EarlyDeadline;
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::session::Session;
 use crate::stream::tasks::step::Step;
@@ -85,8 +86,9 @@ pub struct Queue {
     pub tasks: BTreeMap<u64, Task>,
     pub tenants: Tenants,
     pub counts: TaskCounts,
-    /// The Unix time at which each waiting task is due, with its position.
+    /// The Unix time at which each waiting task or early deadline is due, with the task's position.
     pub timers: BTreeSet<(u64, u64)>,
+    pub early_deadlines: BTreeMap<u64, EarlyDeadline>,
     /// The tasks that may have to wake or to end. After a refused write, none does until `review_at`.
     pub reviews: BTreeSet<u64>,
     pub review_at: u64,
@@ -99,6 +101,10 @@ pub struct Queue {
     pub followers: BTreeSet<(u64, u64)>,
     /// The keys whose followers are being reviewed, each with the last position that has waited for it.
     pub followed_keys: BTreeMap<u64, u64>,
+    /// The tasks that have waited for a key, each after that key, until their later deadline is stored.
+    pub owed: BTreeSet<(u64, u64)>,
+    /// The keys with a [mark](super::key_marks), oldest first.
+    pub marked_keys: VecDeque<u64>,
     /// The commands for its tasks that are not decided, and how many of those add a task.
     pub proposed: usize,
     pub reserved: usize,
@@ -126,17 +132,37 @@ impl Queue {
         key.is_some_and(|key| self.holders.range((key, 0)..=(key, u64::MAX)).next().is_some())
     }
 
-    /// Whether a task waits behind a held key, or did so until before its review.
+    /// Whether a task waits or has waited behind a held key. `key` is its [`Task::awaited_key`].
     pub fn has_waited_for(&self, key: Option<u64>, position: u64) -> bool {
-        self.is_key_held(key) || key.and_then(|key| self.followed_keys.get(&key)) >= Some(&position)
+        self.is_key_held(key)
+            || key.is_some_and(|key| {
+                self.followed_keys.get(&key) >= Some(&position) || self.owed.contains(&(key, position))
+            })
+    }
+
+    /// Whether a task has waited for this key, and its later deadline is not stored yet.
+    pub fn owes_extensions(&self, key: u64) -> bool {
+        let has_any = |tasks: &BTreeSet<_>, last| tasks.range((key, 0)..=(key, last)).next().is_some();
+        has_any(&self.owed, u64::MAX)
+            || self.followed_keys.get(&key).is_some_and(|&last| has_any(&self.followers, last))
+    }
+
+    /// The job is extended at once, because the record may have to wait for disk space.
+    fn owe_extension(&mut self, key: u64, position: u64) {
+        self.owed.insert((key, position));
+        self.reviews.insert(position);
+        if let Some(sequence) = self.tasks.get(&position).and_then(|task| self.job_of(task)) {
+            self.order(Order::Extend(sequence));
+        }
     }
 
     /// Has a task reviewed as soon as another holds this key.
     pub fn follow_key(&mut self, position: u64, key: Option<u64>) {
-        if self.is_key_held(key) {
-            self.reviews.insert(position);
+        let Some(key) = key else { return };
+        if self.has_waited_for(Some(key), position) {
+            self.owe_extension(key, position);
         } else {
-            self.followers.extend(key.map(|key| (key, position)));
+            self.followers.insert((key, position));
         }
     }
 
@@ -146,7 +172,7 @@ impl Queue {
         match self.followers.range((key, 0)..=(key, last)).next().copied() {
             Some((_, position)) => {
                 self.followers.remove(&(key, position));
-                self.reviews.insert(position);
+                self.owe_extension(key, position);
             }
             None => _ = self.followed_keys.pop_first(),
         }
@@ -165,7 +191,8 @@ impl Queue {
             let is_new = task.needs_job(self.epoch);
             task.phase = Phase::Queued { epoch: self.epoch, job: job.sequence };
             task.learn_key(job.key);
-            if is_new && task.deadline == Deadline::Extended {
+            let key = task.awaited_key();
+            if is_new && (task.deadline == Deadline::Extended || self.has_waited_for(key, position)) {
                 self.order(Order::Extend(job.sequence));
             }
         }
@@ -189,6 +216,10 @@ impl Queue {
             self.order(Order::HoldKey { key, task: position });
         }
         self.set_deadline(position, Deadline::of(step));
+        if let Some(deadline) = step.early_deadline {
+            self.early_deadlines.entry(position).or_insert(deadline);
+            self.reviews.insert(position);
+        }
         let task = self.tasks.get_mut(&position).expect("the task is unfinished");
         let earlier_step = std::mem::replace(&mut task.step, step.number);
         task.has_step_record = true;
@@ -216,6 +247,9 @@ impl Queue {
     pub fn set_deadline(&mut self, position: u64, deadline: Deadline) {
         let task = self.tasks.get_mut(&position).expect("the task is unfinished");
         if let Some(key) = task.awaited_key() {
+            if deadline != Deadline::Extendable {
+                self.owed.remove(&(key, position));
+            }
             self.followers.remove(&(key, position));
         }
         task.deadline = deadline;
@@ -237,7 +271,11 @@ impl Queue {
         let task = self.tasks.remove(&position)?;
         self.leave(position, task.phase, task.step);
         self.reviews.remove(&position);
+        if let Some(deadline) = self.early_deadlines.remove(&position) {
+            self.timers.remove(&(deadline.due, position));
+        }
         if let Some(key) = task.key() {
+            self.owed.remove(&(key, position));
             self.followers.remove(&(key, position));
         }
         self.reviving.remove(&position);

@@ -122,6 +122,9 @@ impl Ledger {
     /// job's arrival waits for that record.
     fn adopt(&mut self, key: usize, job: &JobName, event: &JobEvent, site: &mut Site<'_, '_>) -> Poll<()> {
         let submitted = ready!(site.machine.task_record(&job.id, SUBMITTED)).unwrap_or(0);
+        if self.losses.contains(submitted) {
+            return Poll::Pending;
+        }
         let (deadline, progress) = match event {
             JobEvent::Stored(deadline) => (*deadline, Poll::Ready(())),
             _ => (None, Poll::Pending),

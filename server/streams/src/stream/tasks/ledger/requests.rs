@@ -8,15 +8,16 @@ use super::queue::Deferred;
 use super::state::{Ledger, Place, Purpose};
 use super::steps::StepChange;
 use super::submissions::{Earlier, Start};
-use crate::base::error::{LOST, TOO_MANY_REQUESTS};
+use crate::base::error::TOO_MANY_REQUESTS;
 use crate::base::task_protocol::{CHILD_LINKS, CUT, FINAL, INPUT, OUTPUT, SUBMITTED, decode};
 use crate::base::task_relay::{Order, Parts};
 use crate::base::time::SECOND;
 use crate::machine::state::Machine;
 use crate::stream::tasks::answers::{Refusal, send, send_awaited, send_end, send_state};
+use crate::stream::tasks::damage::{Damage, read_end, read_record};
 use crate::stream::tasks::output::page::Page;
 use crate::stream::tasks::reading::Reading;
-use crate::stream::tasks::records::{Block, State, cancellation, job_in};
+use crate::stream::tasks::records::{Block, State, Submission, cancellation, job_in};
 use crate::stream::tasks::request::{Request, Verb};
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::tasks::status::{submission_of, unfinished_state};
@@ -98,6 +99,9 @@ impl Ledger {
         let submitted = ready!(site.machine.task_record(id, SUBMITTED)).unwrap_or(0);
         match ready!(site.machine.task_record(id, FINAL)) {
             Some(end) => self.decide_ended(request, submitted, end, site),
+            None if self.losses.contains(submitted) => {
+                Poll::Ready(Err(Refusal::new(503, Damage(SUBMITTED).to_string())))
+            }
             None if request.verb.submits() || request.is_replay => {
                 let parent = ready!(self.parent_for(request, site))?;
                 Poll::Ready(Ok(Decision::Start(Start { submitted, parent, earlier: None })))
@@ -119,15 +123,17 @@ impl Ledger {
         match &*submission.capability {
             // Only the final record is left. Its result may be that of any capability.
             "" if request.capability.is_empty() || request.is_replay || request.verb == Verb::Submit => {}
-            "" => return Poll::Ready(Err(Refusal::no_task(id))),
+            "" => return Poll::Ready(Err(Refusal::unselected(id, &submission))),
             capability => check_capability(request, capability)?,
         }
-        check_parent(request, &submission.parent)?;
+        if submission.damage.is_none() {
+            ready!(self.check_parent(request, (&submission.parent, submission.child), site))?;
+        }
         if request.verb.is_of_worker() {
             return Poll::Ready(Err(Refusal::superseded()));
         }
-        let record = ready!(read(&mut site.machine.messages, Some(end))).ok_or(LOST)?;
-        let state = State::of_end(record.parts().0);
+        let record = ready!(read_end(&mut site.machine.messages, end));
+        let state = State::of_end(record.0);
         let to = request.reply.within(&site.machine.birth.account);
         // A parent that was retried since needs its child again.
         let is_needed_again = state != State::Completed
@@ -137,30 +143,72 @@ impl Ledger {
                 return Poll::Ready(Ok(Decision::Read));
             }
             verb if verb == Verb::Retry || is_needed_again => {
-                let is_rejected = headers::find(record.parts().0, REASON) == Some(b"rejected");
                 let parent = ready!(self.parent_for(request, site))?;
-                let has_children = ready!(site.machine.series_record(id, CHILD_LINKS, 1)).is_some();
-                let mut step =
-                    ready!(Step::find(id, submission.ticket, site)).or(has_children.then(Step::default));
-                if let Some(step) = &mut step {
-                    step.reopen(end, is_rejected, has_children);
-                }
-                let job =
-                    if is_needed_again { None } else { ready!(job_for_retry(request, state, site.machine))? };
-                let earlier = Some(Box::new(Earlier { end, submission, step, job }));
+                let earlier = Some(Box::new(ready!(self.read_earlier(request, submission, end, site))?));
                 return Poll::Ready(Ok(Decision::Start(Start { submitted, parent, earlier })));
             }
             Verb::Signal => {
-                let is_repeated = ready!(Step::of(id, site)).has_had_signal(request.signal_id);
+                let is_repeated =
+                    ready!(Step::of(id, site)).is_ok_and(|step| step.has_had_signal(request.signal_id));
                 let text =
                     format!("task {:?} takes no signal: it is {}", decode(id.as_bytes()), state.name());
                 return Poll::Ready(is_repeated.then_some(Decision::Repeated).ok_or(Refusal::new(412, text)));
             }
             Verb::Output => ready!(page_for(request, site.machine)).send(to, Some(state.name()), site.turn),
             Verb::Submit => send_state(to, id, state, true, site.turn),
-            verb => send_end(to, id, record.parts(), verb == Verb::Call, site.turn),
+            verb => send_end(to, id, record, verb == Verb::Call, site.turn),
         }
         Poll::Ready(Ok(Decision::Answered))
+    }
+
+    /// Reads the generation that a request replaces. With a damaged record, a retry could repeat finished
+    /// steps, and so is refused.
+    fn read_earlier(
+        &self,
+        request: &Request,
+        mut submission: Submission,
+        end: u64,
+        site: &mut Site<'_, '_>,
+    ) -> Poll<Result<Earlier, Refusal>> {
+        let id = &request.id;
+        submission.damage.map_or(Ok(()), Err)?;
+        let (block, _) = ready!(read(&mut site.machine.messages, Some(end))).ok_or(Damage(FINAL))?.parts();
+        let state = State::of_end(block);
+        let is_rejected = headers::find(block, REASON) == Some(b"rejected");
+        // The new generation would overwrite a link of the task that now has the parent's id.
+        if submission.child > 0
+            && ready!(self.is_parent_replaced(id, (&submission.parent, submission.child), site))
+        {
+            submission.child = 0;
+        }
+        let has_children = ready!(site.machine.series_record(id, CHILD_LINKS, 1)).is_some();
+        let mut step = ready!(Step::kept(id, &submission, site))?.or(has_children.then(Step::default));
+        if let Some(step) = &mut step {
+            step.reopen(end, is_rejected, has_children);
+        }
+        let job =
+            if request.verb.submits() { None } else { ready!(job_for_retry(request, state, site.machine))? };
+        Poll::Ready(Ok(Earlier { end, submission, step, job }))
+    }
+
+    /// Refuses to submit a child under the id of another task, for which its parent would not wait. `link`
+    /// has the parent of the stored task, and its number there.
+    fn check_parent(
+        &self,
+        request: &Request,
+        link: (&str, u64),
+        site: &mut Site<'_, '_>,
+    ) -> Poll<Result<(), Refusal>> {
+        let what = match link {
+            _ if request.parent.is_empty() => return Poll::Ready(Ok(())),
+            (parent, _) if request.parent != parent => "no child of this parent",
+            _ if ready!(self.is_parent_replaced(&request.id, link, site)) => {
+                "the child of an earlier task with this parent's id; use another id"
+            }
+            _ => return Poll::Ready(Ok(())),
+        };
+        let id = decode(request.id.as_bytes());
+        Poll::Ready(Err(Refusal::new(422, format!("task {id:?} exists, and is {what}"))))
     }
 
     fn decide_unfinished(
@@ -172,14 +220,14 @@ impl Ledger {
         let id = &request.id;
         check_capability(request, &self.queues[place.queue].capability)?;
         let task = self.task(place);
-        check_parent(request, task.parent().map_or("", |(parent, _)| parent))?;
+        ready!(self.check_parent(request, task.parent().unwrap_or_default(), site))?;
         let run = request.run.unwrap_or_default();
         if request.verb.is_of_worker() && (run.ticket != task.ticket || task.is_waiting()) {
             return Poll::Ready(Err(Refusal::superseded()));
         }
         if request.until_signal
             && task.is_waiting()
-            && let Some(signal) = ready!(Step::of(id, site)).awaited_signal()
+            && let Some(signal) = ready!(Step::of(id, site))?.awaited_signal()
         {
             let to = request.reply.within(&site.machine.birth.account);
             send_awaited(to, id, signal, request.verb == Verb::Call, site.turn);
@@ -215,7 +263,7 @@ impl Ledger {
             Verb::Resume | Verb::Checkpoint | Verb::Cut => {
                 Decision::Change(Box::new(ready!(self.change_for_run(request, run, place, site))?))
             }
-            Verb::Signal => match ready!(Step::of(id, site)) {
+            Verb::Signal => match ready!(Step::of(id, site))? {
                 step if step.has_had_signal(request.signal_id) => Decision::Repeated,
                 step => Decision::Change(Box::new(self.change_for_signal(request, step, place, site)?)),
             },
@@ -232,6 +280,12 @@ impl Ledger {
 
     pub(super) fn refuse(&mut self, request: &Request, refusal: &Refusal, site: &mut Site<'_, '_>) {
         self.request_bytes -= request.bytes();
+        if let Some(damage) = refusal.damage {
+            self.lose_id(&request.id, damage, site);
+        }
+        if let Some((parent, number)) = request.revived_link.as_deref().filter(|_| refusal.is_final()) {
+            self.skip_child(parent, *number);
+        }
         refusal.send(request.reply.within(&site.machine.birth.account), site.turn);
     }
 
@@ -328,15 +382,6 @@ fn check_capability(request: &Request, capability: &str) -> Result<(), Refusal> 
     }
 }
 
-/// Refuses to submit a child under the id of another task, for which its parent would not wait.
-fn check_parent(request: &Request, parent: &str) -> Result<(), Refusal> {
-    if request.parent.is_empty() || request.parent == parent {
-        return Ok(());
-    }
-    let id = decode(request.id.as_bytes());
-    Err(Refusal::new(422, format!("task {id:?} exists, and is no child of this parent")))
-}
-
 /// The job that a task has kept. `None` if the request has brought it.
 fn job_for_retry(
     request: &Request,
@@ -347,7 +392,10 @@ fn job_for_retry(
         Refusal::new(412, format!("task {:?} cannot be retried: {why}", decode(request.id.as_bytes())))
     };
     let sequence = ready!(machine.task_record(&request.id, INPUT));
-    let job = ready!(read(&mut machine.messages, sequence)).and_then(job_in).map(Parts::new);
+    let job = match ready!(read_record(&mut machine.messages, INPUT, sequence)) {
+        Err(_) if request.is_replay => None,
+        record => record?.and_then(job_in).map(Parts::new),
+    };
     Poll::Ready(match job {
         _ if state == State::Completed => Err(refusal("it has completed")),
         Some(job) if request.is_replay && job.payload != request.input => {

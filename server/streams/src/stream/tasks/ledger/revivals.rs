@@ -19,12 +19,23 @@ impl Ledger {
         self.queues[place.queue].reviving.contains_key(&place.position)
     }
 
+    /// Moves on from a child that cannot be retried. Its parent gets the end that it has.
+    pub(super) fn skip_child(&mut self, parent: &str, number: u64) {
+        if let Some(place) = self.places.get(parent)
+            && let Some(progress) = self.queues[place.queue].reviving.get_mut(&place.position)
+            && progress.links + 1 == number
+        {
+            *progress = Reviving { links: number, repeat_at: 0 };
+        }
+    }
+
     /// Requests the next retry, or ends the revival. The start of that child brings the next review, and a
     /// timer does if the retry is refused.
     pub(super) fn revive_children(&mut self, place: Place, unix: u64, site: &mut Site<'_, '_>) -> Poll<()> {
         let now = site.turn.clock.now;
         let id = &self.task(place).id.clone();
-        let mut step = ready!(Step::of(id, site));
+        let step = ready!(Step::of(id, site));
+        let Some(mut step) = self.intact(place, step, site) else { return Poll::Ready(()) };
         let queue = &mut self.queues[place.queue];
         let progress = queue.reviving.entry(place.position).or_default();
         while let Some(revival) = &step.revival
@@ -75,6 +86,7 @@ fn retry_of(
         && ready!(machine.task_record(&request.id, FINAL)).is_some()
         && ready!(machine.task_record(&request.id, INPUT)).is_some();
     request.capability = submission.capability;
+    request.revived_link = Some(Box::new((parent.into(), number)));
     request.generation = Some(submission.generation);
     Poll::Ready(can_retry.then_some(request))
 }

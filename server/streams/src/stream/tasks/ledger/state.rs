@@ -7,6 +7,7 @@ use compact_str::CompactString;
 use slab::Slab;
 
 use super::id_map::IdMap;
+use super::lost_tasks::Losses;
 use super::queue::{Queue, TaskCounts};
 use super::task::Task;
 use super::tenants::Tenant;
@@ -75,11 +76,14 @@ pub struct Ledger {
     pub(super) earlier: Range<u64>,
     /// The next later record to read.
     pub(super) next_record: u64,
+    /// The name after which [`Ledger::load_marks`] continues, until it is done.
+    pub(super) last_loaded_mark: Option<String>,
+    pub(super) losses: Losses,
     pub(super) places: IdMap<Place>,
     pub(super) task_bytes: usize,
     /// The queue of each unfinished child, by the hash of its parent's id and its own position.
     pub(super) children: BTreeMap<(u128, u64), usize>,
-    /// For each parent that has failed or was canceled, the next of those keys to review.
+    /// For each parent that has failed, or was canceled or retried, the next of those keys to review.
     pub(super) orphans: VecDeque<(u128, u64)>,
     pub(super) questions: VecDeque<Question>,
     /// The watched tasks that have ended in this turn.
@@ -108,6 +112,7 @@ impl Ledger {
         Ledger {
             earlier: 0..end,
             next_record: end,
+            last_loaded_mark: Some(String::new()),
             places: IdMap::new(seed),
             locked: IdMap::new(seed),
             ..Ledger::default()
@@ -118,6 +123,7 @@ impl Ledger {
         self.task_bytes
             + self.request_bytes
             + self.waits.bytes()
+            + self.losses.bytes()
             + self.queues.len() * QUEUE_BYTES
             + self.proposals.len() * PROPOSAL_BYTES
     }
@@ -191,6 +197,9 @@ impl Ledger {
         let before = self.places.insert(&task.id, place);
         debug_assert!(before.is_none(), "an id has one unfinished task");
         self.add_child(place, &task);
+        if task.generation > 1 {
+            self.review_children(&task.id);
+        }
         self.queues[place.queue].follow_key(place.position, task.awaited_key());
         self.queues[place.queue].tasks.insert(place.position, task);
     }
@@ -199,7 +208,9 @@ impl Ledger {
         let task = self.queues[place.queue].remove(place.position)?;
         self.queues[place.queue].tenants.remove(task.tenant, &mut self.task_bytes);
         self.places.remove(&task.id);
-        self.remove_child(place, &task);
+        if let Some((parent, _)) = task.parent() {
+            self.remove_child(place, parent);
+        }
         self.task_bytes -= task.bytes();
         self.scheduler.wake(place.queue);
         Some(task)
@@ -222,8 +233,12 @@ impl Ledger {
         purpose: Purpose,
         site: &mut Site<'_, '_>,
     ) {
-        let number = site.log.proposed + 1;
         let place = Place { queue, position: records.submitted };
+        let end = records.stored.last().copied().filter(|last| last.subject == FINAL && !purpose.adds_task());
+        if end.is_some() {
+            self.mark_key(place, site);
+        }
+        let number = site.log.proposed + 1;
         if purpose.locked_id().is_some() {
             self.locked.insert(records.id, number);
         }
@@ -236,12 +251,11 @@ impl Ledger {
         // The end of a child is stored with its parent too.
         let headers;
         let mut records = records;
-        if let Some(end) =
-            records.stored.last().filter(|last| last.subject == FINAL && !self.children.is_empty())
+        if let Some(end) = end.filter(|_| !self.children.is_empty())
             && let Some((subject, number)) = self.task(place).parent()
         {
             headers = link_headers(records.id, &self.queues[queue].capability, Some(end.headers));
-            records.link = Some(ChildLink { number, record: Message { subject, headers: &headers, ..*end } });
+            records.link = Some(ChildLink { number, record: Message { subject, headers: &headers, ..end } });
         }
         let waiter = Waiter::Tasks { number, is_new: records.is_new };
         site.log.propose(site.turn.clock.unix, &Command::TaskRecords(records), waiter);

@@ -14,13 +14,13 @@ use crate::base::task_protocol::{
 };
 use crate::base::task_relay::{Parts, header_number, key_of};
 use crate::base::task_run::Run;
-use crate::base::wall_clock::CLOCK_TOLERANCE;
 use crate::machine::command::{Message, TaskRecords};
 use crate::stream::tasks::answers::Refusal;
+use crate::stream::tasks::clock_lag::Lag;
 use crate::stream::tasks::records::{HEADER_BYTES_MAX, failure, input_headers};
 use crate::stream::tasks::request::{Request, Verb};
 use crate::stream::tasks::site::{Site, read};
-use crate::stream::tasks::step::{Condition, LaterClock, SIGNALS_MAX, Step};
+use crate::stream::tasks::step::{Condition, SIGNALS_MAX, Step};
 
 const DEFAULT_SIGNAL: &str = "signal";
 
@@ -59,7 +59,7 @@ impl Ledger {
         site: &mut Site<'_, '_>,
     ) -> Poll<Result<StepChange, Refusal>> {
         check_size(&request.input, site)?;
-        let mut step = ready!(Step::of(&request.id, site));
+        let mut step = ready!(Step::of(&request.id, site))?;
         if step.run.is_some_and(|other| run.is_superseded_by(other, site.turn.clock.unix))
             || ready!(has_later_attempt(&request.id, &step, run, site))
         {
@@ -157,7 +157,8 @@ impl Ledger {
         let id = &self.task(place).id;
         let has_input = ready!(site.machine.task_record(id, INPUT)).is_some();
         let (links, _) = ready!(site.machine.task_series(id, CHILD_LINKS, &mut site.turn.budget));
-        let mut step = ready!(Step::of(id, site));
+        let step = ready!(Step::of(id, site));
+        let Some(mut step) = self.intact(place, step, site) else { return Poll::Ready(()) };
         step.winner = Run::of_result(&result.headers, step.ticket).or(step.winner);
         step.suspend(condition, new_ticket(site), links);
         step.key = key_of(&job.headers);
@@ -179,11 +180,9 @@ fn read_suspension(result: &Parts, unix: u64, site: &Site<'_, '_>) -> Result<Con
     }
     check_size(&result.payload, site)?;
     let mut condition = Condition::read(&result.headers, unix)?;
-    let latest = unix.saturating_add(site.turn.clock_spread());
-    if latest > unix {
-        let since = latest.saturating_sub(CLOCK_TOLERANCE);
-        let until = Condition::read(&result.headers, latest)?.until;
-        condition.later_clock = until.map(|until| LaterClock { since, until });
+    if let Some(lag) = Lag::of(site) {
+        let until = Condition::read(&result.headers, unix.saturating_add(lag.most))?.until;
+        condition.later_clock = until.map(|until| lag.later_clock(unix, until));
     }
     Ok(condition)
 }

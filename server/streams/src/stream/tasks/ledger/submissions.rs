@@ -11,7 +11,8 @@ use crate::base::task_relay::{Parts, QueueLimits, header_text, key_of};
 use crate::base::time::{CENTURY, SECOND};
 use crate::machine::command::{ChildLink, Message, TaskRecords};
 use crate::stream::tasks::answers::Refusal;
-use crate::stream::tasks::records::{Submission, input_headers, link_headers};
+use crate::stream::tasks::clock_lag::{EarlyDeadline, Lag, open_step_back};
+use crate::stream::tasks::records::{Submission, failure, input_headers, link_headers};
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::step::{Condition, Step};
@@ -38,9 +39,19 @@ pub(super) struct Start {
     pub earlier: Option<Box<Earlier>>,
 }
 
+/// The Unix times of a new generation.
+struct Times {
+    /// The earliest start, and the wait for it if that is in the future.
+    begin: u64,
+    delay: Option<Condition>,
+    /// The caller's deadline.
+    deadline: Option<u64>,
+    early_deadline: Option<EarlyDeadline>,
+}
+
 impl Ledger {
     pub(super) fn start(&mut self, request: Box<Request>, mut start: Start, site: &mut Site<'_, '_>) {
-        let (begin, fixed_deadline) = match times_of(&request, site) {
+        let times = match times_of(&request, site) {
             Ok(times) => times,
             Err(refusal) => return self.refuse(&request, &refusal, site),
         };
@@ -58,19 +69,26 @@ impl Ledger {
             };
         let submission = self.submission_for(&request, &start, block, site);
         let lifetime = default_lifetime(queue.is_key_held(submission.key), site);
-        let deadline = fixed_deadline.unwrap_or(begin.saturating_add(lifetime));
+        let deadline = times.deadline.unwrap_or(times.begin.saturating_add(lifetime));
         let (job, header_bytes) = submission.job(id, deadline, (block, payload));
         let room = check_room(queue, limits, job.len() as u64, site)
             .and_then(|()| check_share(queue, limits, &submission));
-        if let Err(error) = request.shortage.clone().map_or(room, Err) {
-            let error = site.turn.report_refusal(&site.machine.birth.account, STREAM, error);
-            return self.refuse(&request, &error.into(), site);
-        }
-        let step = kept_step.or_else(|| delay_of(&request, site));
-        let step = step.map(|step| step.continued_by(&submission, Some(deadline)).record());
+        let end = match request.shortage.clone().map_or(room, Err) {
+            Ok(()) => None,
+            // Nobody would see this refusal, and no wait cures it. The parent gets it as the child's end.
+            Err(error) if request.revived_link.is_some() && error.err_code == codes::MESSAGE_TOO_LARGE => {
+                Some(failure("rejected", &error.description))
+            }
+            Err(error) => {
+                let error = site.turn.report_refusal(&site.machine.birth.account, STREAM, error);
+                return self.refuse(&request, &error.into(), site);
+            }
+        };
+        let step = first_step(kept_step, &submission, deadline, times).map(|step| step.record());
         let submitted = submission.record(Some(deadline));
         let input = input_headers(&request.capability, header_bytes);
-        let link = (!submission.parent.is_empty()).then(|| link_headers(id, &request.capability, None));
+        let link =
+            (!submission.parent.is_empty()).then(|| link_headers(id, &request.capability, end.as_deref()));
         // With `submitted` last, a backup that ends between these records has no part of a task.
         let mut stored = vec![
             Message { subject: INPUT, headers: &input, payload: &job },
@@ -79,13 +97,19 @@ impl Ledger {
         if let Some((headers, payload)) = &step {
             stored.insert(1, Message { subject: CURRENT_STEP, headers, payload });
         }
+        let mut removed = if start.earlier.is_some() { vec![RUNS, FINAL] } else { Vec::new() };
+        if let Some(headers) = &end {
+            stored.retain(|record| record.subject != INPUT);
+            stored.push(Message { subject: FINAL, headers, payload: b"" });
+            removed.retain(|&kind| kind != FINAL);
+        }
         let records = TaskRecords {
             id,
             is_new: true,
             submitted: start.submitted,
             end: start.earlier.as_ref().map_or(0, |earlier| earlier.end),
             stored,
-            removed: if start.earlier.is_some() { vec![RUNS, FINAL] } else { Vec::new() },
+            removed,
             link: link.as_ref().map(|headers| ChildLink {
                 number: submission.child,
                 record: Message { subject: &submission.parent, headers, payload: b"" },
@@ -138,34 +162,57 @@ pub fn agreed_time(site: &Site<'_, '_>) -> Result<u64, Refusal> {
 
 /// The time that a step has by default. The records that a client writes for it outlast that.
 /// A step that `awaits_key` gets the most, because the key's holder may stay suspended for any time. So does
-/// one that starts while no majority confirms the clock, which may then be behind by any amount.
+/// one that starts while the clock may be behind by any amount: no majority confirms it, or it has stepped
+/// back before this process began.
 pub fn default_lifetime(awaits_key: bool, site: &Site<'_, '_>) -> u64 {
     let age = site.machine.config.max_age;
-    let is_unconfirmed = site.turn.common.wall_clock.doubt(site.turn.clock.now) == Some(0);
-    if age > 0 && !awaits_key && !is_unconfirmed { CENTURY.min(age as u64 / 2) } else { CENTURY }
+    let behind = open_step_back(site);
+    let is_unconfirmed = site.turn.common.wall_clock.doubt(site.turn.clock.now) == Some(0)
+        || behind == 0 && Lag::of_step(site).is_some();
+    if age > 0 && !awaits_key && !is_unconfirmed {
+        CENTURY.min(behind.saturating_add(age as u64 / 2))
+    } else {
+        CENTURY
+    }
 }
 
-/// The Unix times of the earliest start, and of the caller's deadline.
-fn times_of(request: &Request, site: &Site<'_, '_>) -> Result<(u64, Option<u64>), Refusal> {
+fn times_of(request: &Request, site: &Site<'_, '_>) -> Result<Times, Refusal> {
     let unix = agreed_time(site)?;
     if site.turn.is_time_vague() && (request.lifetime.is_some() || request.start.is_some()) {
         return Err(Refusal::new(503, "a deadline or a delay needs the clocks of the servers to agree"));
     }
-    let start = unix.max(request.start.unwrap_or(0));
-    match request.lifetime {
-        None => Ok((start, None)),
-        Some(lifetime) if lifetime > start - unix && lifetime <= CENTURY => {
-            Ok((start, Some(unix.saturating_add(lifetime))))
-        }
-        Some(_) => Err(Refusal::invalid("a task's deadline must be after its start, and within 100 years")),
+    let begin =
+        request.delay.map_or(unix.max(request.start.unwrap_or(0)), |delay| unix.saturating_add(delay));
+    if request.lifetime.is_some_and(|lifetime| lifetime <= begin - unix || lifetime > CENTURY) {
+        return Err(Refusal::invalid("a task's deadline must be after its start, and within 100 years"));
     }
+    // Only durations move with a correction of the clock. A time that the caller has named stays.
+    let delay = (begin > unix).then(|| {
+        let lag = request.delay.and(Lag::of(site));
+        let later_clock = lag.map(|lag| lag.later_clock(unix, begin.saturating_add(lag.most)));
+        Condition { until: Some(begin), later_clock, ..Condition::default() }
+    });
+    let deadline = request.lifetime.map(|lifetime| unix.saturating_add(lifetime));
+    let early_deadline = deadline.and_then(|due| {
+        let lag = Lag::of_step(site)?;
+        let until = due.saturating_add(lag.most).min(request.deadline.unwrap_or(u64::MAX));
+        (until > due).then(|| EarlyDeadline { due, later_clock: lag.later_clock(unix, until) })
+    });
+    let deadline = early_deadline.map(|early| early.later_clock.until).or(deadline);
+    Ok(Times { begin, delay, deadline, early_deadline })
 }
 
-/// The first step of a task whose start is in the future.
-fn delay_of(request: &Request, site: &Site<'_, '_>) -> Option<Step> {
-    let start = request.start.filter(|&start| start > site.turn.clock.unix)?;
-    let mut step = Step::default();
-    step.waiting = Some(Condition { until: Some(start), ..Condition::default() });
+/// The step with which a generation begins, if it needs a record. `kept` is that of the generation before.
+fn first_step(kept: Option<Step>, submission: &Submission, deadline: u64, times: Times) -> Option<Step> {
+    let is_new = kept.is_none();
+    if is_new && times.delay.is_none() && times.early_deadline.is_none() {
+        return None;
+    }
+    let mut step = kept.unwrap_or_default().continued_by(submission, Some(deadline));
+    if is_new {
+        step.waiting = times.delay;
+    }
+    step.early_deadline = times.early_deadline;
     Some(step)
 }
 

@@ -28,23 +28,24 @@ impl Ledger {
         for key in self.stalled.drain(..) {
             self.scheduler.wake(key);
         }
+        let losses = site.run(STEPS, |site| self.check_losses(site));
         let orphans = site.run(STEPS, |site| self.find_orphans(site));
         let questions = site.run(STEPS, |site| self.answer_questions(site));
         let requests = site.run(STEPS, |site| self.serve_requests(site));
         let queued = self.requests.len();
         let queues = site.run(2 * STEPS, |site| self.serve_queues(site));
-        let readings =
-            site.run(STEPS, |site| serve_readings(&mut self.readings, &mut self.request_bytes, site));
-        let lists = site.run(STEPS, |site| serve_readings(&mut self.lists, &mut self.request_bytes, site));
+        let readings = site.run(STEPS, |site| self.serve_readings(|ledger| &mut ledger.readings, site));
+        let lists = site.run(STEPS, |site| self.serve_readings(|ledger| &mut ledger.lists, site));
         let waits = site.run(STEPS, |site| self.end_waits(site));
         earliest([
-            [orphans, questions, requests, queues, readings, lists, waits]
+            [losses, orphans, questions, requests, queues, readings, lists, waits]
                 .into_iter()
                 .flatten()
                 .max()
                 .map(due),
             (self.requests.len() > queued).then_some(0),
             self.waits.first().map(|(due, _)| due).filter(|_| waits.is_none()),
+            self.losses.due().filter(|_| losses.is_none()),
             self.scheduler.due(),
         ])
     }
@@ -71,16 +72,23 @@ impl Ledger {
         }
         Poll::Ready(())
     }
-}
 
-fn serve_readings(readings: &mut VecDeque<Reading>, bytes: &mut usize, site: &mut Site<'_, '_>) -> Poll<()> {
-    while let Some(reading) =
-        readings.front_mut().filter(|reading| site.log.has_applied(reading.after_command))
-    {
-        ready!(reading.advance(site));
-        *bytes -= reading.request.bytes();
-        readings.pop_front();
-        ready!(site.turn.budget.take(16));
+    fn serve_readings(
+        &mut self,
+        readings: fn(&mut Ledger) -> &mut VecDeque<Reading>,
+        site: &mut Site<'_, '_>,
+    ) -> Poll<()> {
+        while let Some(reading) =
+            readings(self).front_mut().filter(|reading| site.log.has_applied(reading.after_command))
+        {
+            let damage = ready!(reading.advance(site));
+            let request = readings(self).pop_front().expect("there is a first").request;
+            self.request_bytes -= request.bytes();
+            if let Some(damage) = damage {
+                self.lose_id(&request.id, damage, site);
+            }
+            ready!(site.turn.budget.take(16));
+        }
+        Poll::Ready(())
     }
-    Poll::Ready(())
 }

@@ -9,6 +9,7 @@ use crate::base::task_protocol::{CURRENT_STEP, FINAL, OUTPUT, SUBMITTED};
 use crate::base::task_relay::{Body, TaskView, ToldTask};
 use crate::base::task_run::Run;
 use crate::machine::command::{Command, Message, TaskRecords};
+use crate::stream::tasks::damage::read_end;
 use crate::stream::tasks::output::page::Page;
 use crate::stream::tasks::records::{State, Submission};
 use crate::stream::tasks::session::post;
@@ -81,9 +82,9 @@ impl Ledger {
             task.is_watched = true;
             return Poll::Ready(Some(TaskView { step: task.step.into(), ticket: task.ticket, ..view }));
         }
-        let sequence = ready!(site.machine.task_record(id, FINAL));
-        let end = ready!(read(&mut site.machine.messages, sequence)).map(|end| State::of_end(end.parts().0));
-        Poll::Ready(end.map(|state| TaskView { end: Some(state.name().into()), ..view }))
+        let Some(end) = ready!(site.machine.task_record(id, FINAL)) else { return Poll::Ready(None) };
+        let (block, _) = ready!(read_end(&mut site.machine.messages, end));
+        Poll::Ready(Some(TaskView { end: Some(State::of_end(block).name().into()), ..view }))
     }
 }
 

@@ -10,6 +10,7 @@ use super::state::{Ledger, Place, Purpose};
 use super::submissions::{agreed_time, default_lifetime};
 use super::task::{Deadline, Phase};
 use crate::base::time::{CENTURY, SECOND};
+use crate::stream::tasks::clock_lag::open_step_back;
 use crate::stream::tasks::records::{cancellation, failure};
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::step::Step;
@@ -20,6 +21,7 @@ impl Ledger {
     /// Ends the wait of a step if its condition holds. Returns whether it did.
     pub(super) fn wake(&self, place: Place, step: &mut Step, unix: u64, site: &Site<'_, '_>) -> bool {
         let awaits_key = step.key.is_none() && self.queues[place.queue].is_key_held(self.task(place).key());
+        step.follow_clock(unix, open_step_back(site));
         step.wake(self.has_open_children(place), unix, default_lifetime(awaits_key, site))
     }
 
@@ -28,7 +30,11 @@ impl Ledger {
     pub(super) fn serve_reviews(&mut self, key: usize, site: &mut Site<'_, '_>) -> Option<u64> {
         let now = site.turn.clock.now;
         let queue = &self.queues[key];
-        if queue.reviews.is_empty() && queue.timers.is_empty() && queue.followed_keys.is_empty() {
+        if queue.reviews.is_empty()
+            && queue.timers.is_empty()
+            && queue.followed_keys.is_empty()
+            && queue.marked_keys.is_empty()
+        {
             return None;
         }
         let Some(unix) = agreed_time(site).ok().filter(|_| queue.review_at <= now) else {
@@ -52,11 +58,11 @@ impl Ledger {
             if queue.reviews.is_empty() && queue.timers.first().is_some_and(|&(due, _)| due <= unix) {
                 queue.reviews.extend(queue.timers.pop_first().map(|(_, position)| position));
             }
-            while queue.reviews.is_empty() && !queue.followed_keys.is_empty() {
+            while !queue.followed_keys.is_empty() {
                 queue.review_follower();
                 ready!(site.turn.budget.take(2));
             }
-            let Some(&position) = queue.reviews.first() else { return Poll::Ready(()) };
+            let Some(&position) = queue.reviews.first() else { return self.unmark_keys(key, site) };
             if queue.proposed >= PROPOSED_MAX
                 || site.conditions.is_behind_disk
                 || site.conditions.lacks_log_space()
@@ -71,11 +77,17 @@ impl Ledger {
 
     fn review(&mut self, place: Place, unix: u64, site: &mut Site<'_, '_>) -> Poll<()> {
         // The timer of a revival may outlast its task.
-        if !self.queues[place.queue].tasks.contains_key(&place.position) {
+        if !self.queues[place.queue].tasks.contains_key(&place.position)
+            || self.losses.contains(place.position)
+        {
             return Poll::Ready(());
         }
-        if ready!(self.is_orphan(place, site)) {
+        if !ready!(self.disown(place, site)) && ready!(self.is_orphan(place, site)) {
             self.end(place, &cancellation(), Purpose::Record, site);
+            return Poll::Ready(());
+        }
+        if self.is_past_early_deadline(place, unix, site) {
+            self.end(place, &failure("expired", "the task's deadline has passed"), Purpose::Record, site);
             return Poll::Ready(());
         }
         if self.is_reviving(place) {
@@ -87,7 +99,8 @@ impl Ledger {
             // The clock may have stepped back since the timer was taken.
             self.queues[place.queue].timers.extend((due < u64::MAX).then_some((due, place.position)));
         } else if !self.locked.contains_key(&task.id) {
-            let mut step = ready!(Step::of(&task.id, site));
+            let step = ready!(Step::of(&task.id, site));
+            let Some(mut step) = self.intact(place, step, site) else { return Poll::Ready(()) };
             if step.running_deadline().is_some_and(|deadline| deadline <= unix) {
                 let end = failure("expired", "the task's deadline passed while it was waiting");
                 self.end(place, &end, Purpose::Record, site);
@@ -99,6 +112,22 @@ impl Ledger {
         Poll::Ready(())
     }
 
+    /// Whether a task has expired by a clock that has stayed behind. Otherwise sets the timer for that.
+    fn is_past_early_deadline(&mut self, place: Place, unix: u64, site: &Site<'_, '_>) -> bool {
+        let queue = &mut self.queues[place.queue];
+        let Some(deadline) = queue.early_deadlines.get_mut(&place.position) else { return false };
+        if deadline.due <= unix {
+            deadline.due = deadline.later_clock.postpone(deadline.due, unix, open_step_back(site));
+        }
+        if deadline.due >= deadline.later_clock.until {
+            // That is the task's ordinary deadline.
+            queue.early_deadlines.remove(&place.position);
+            return false;
+        }
+        queue.timers.extend((deadline.due > unix).then_some((deadline.due, place.position)));
+        deadline.due <= unix
+    }
+
     /// Gives a queued task the deadline that it would have got if its key had been held at its submission.
     /// Its job stays, and so keeps its place in the key's order.
     fn extend(&mut self, place: Place, unix: u64, site: &mut Site<'_, '_>) -> Poll<()> {
@@ -107,7 +136,8 @@ impl Ledger {
         if !self.queues[place.queue].has_waited_for(key, place.position) {
             self.queues[place.queue].follow_key(place.position, key);
         } else if !self.locked.contains_key(&task.id) {
-            let mut step = ready!(Step::of(&task.id, site));
+            let step = ready!(Step::of(&task.id, site));
+            let Some(mut step) = self.intact(place, step, site) else { return Poll::Ready(()) };
             if step.deadline.is_some_and(|deadline| deadline.saturating_sub(unix) < CENTURY / 2) {
                 step.deadline = Some(unix.saturating_add(CENTURY));
                 step.is_extended = true;
