@@ -44,6 +44,7 @@ pub struct Accounts {
     seed: HashSeed,
     quota: Rc<Quota>,
     pub shared_index: Option<Rc<IndexView>>,
+    has_links: bool,
 }
 
 impl Accounts {
@@ -63,6 +64,7 @@ impl Accounts {
             access: access.clone(),
             revision: 0,
             shared_index: None,
+            has_links: false,
         };
         accounts.create_namespaces(access.account_numbers());
         access.accounts().iter().for_each(|account| accounts.set_policy(account.number, &account.policy));
@@ -75,6 +77,11 @@ impl Accounts {
         for (namespace, number) in self.namespaces.iter_mut().zip(0..=u16::MAX) {
             namespace.router.share(Rc::clone(view), AccountId(number));
         }
+    }
+
+    pub fn enable_links(&mut self) {
+        self.has_links = true;
+        self.namespaces.iter_mut().for_each(|namespace| namespace.router.enable_links());
     }
 
     pub fn access(&self) -> &Access {
@@ -339,6 +346,9 @@ impl Accounts {
 
     fn new_namespace(&self, number: usize) -> Namespace {
         let mut namespace = Namespace::new(self.seed, Rc::clone(&self.quota));
+        if self.has_links {
+            namespace.router.enable_links();
+        }
         namespace.router.set_rules(self.collect_rules(AccountId(number as u16)));
         if let Some(view) = &self.shared_index {
             namespace.router.share(Rc::clone(view), AccountId(number as u16));

@@ -89,7 +89,7 @@ impl Bus {
                 true => self.sinks.links.is_enabled.then_some(&imported),
                 false => publication.header_options.source.filter(|_| hop.depth == 0),
             };
-            // An account that imports task requests as a stream only observes them.
+            // A stream import must not turn another account's message into a task request.
             let is_stored = publication.header_options.is_stored && hop.depth == 0
                 || hop.is_stream && is_task_request(&hop.subject);
             let header_options = &HeaderOptions { source, is_stored, ..*publication.header_options };
@@ -209,8 +209,12 @@ impl Bus {
     pub fn next_hops(&self, from: &Hop, turn: &mut Turn<'_>) -> Vec<Hop> {
         turn.charge(steps_of_rules(self.accounts.imports.after(from).len(), from.subject.len()));
         // The service must fit the reply subject on a control line, with other arguments.
-        let hops = self.accounts.imports.next(from, self.limits().control_line_bytes_max / 2);
+        let mut hops = self.accounts.imports.next(from, self.limits().control_line_bytes_max / 2);
         turn.charge(hops.len() * steps_of(from.subject.len()));
+        // A stream import would show a task request to subscribers, under any subject that it chooses.
+        if is_task_request(&from.subject) {
+            hops.retain(|hop| !hop.is_stream);
+        }
         hops
     }
 

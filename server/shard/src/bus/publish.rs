@@ -7,6 +7,7 @@ use super::sinks::Sinks;
 use super::tracing::recording::Recording;
 use crate::accounts::imports::Hop;
 use crate::base::ids::{ConnectionId, PublisherId};
+use crate::base::task_requests::is_task_request;
 use crate::budget::memory_accounting::MemoryKind;
 use crate::budget::steps::{RESERVE_SHARE_STEPS, steps_of, steps_of_filling, steps_of_text};
 use crate::delivery::buffer_pool::is_loose;
@@ -105,7 +106,10 @@ impl Bus {
                 });
                 taken |= self.publish_across_accounts(hops, publication, trace, turn);
             }
-            if !taken && !is_only && publication.header_options.dead_letter_if_unroutable {
+            // The subscribers of dead letters must not get a task request either.
+            let wants_letter =
+                publication.header_options.dead_letter_if_unroutable && !is_task_request(&subject);
+            if !taken && !is_only && wants_letter {
                 self.dead_letter_unroutable(&Message { subject: &subject, publication }, turn);
                 return true;
             }

@@ -257,6 +257,15 @@ impl Link {
         self.role != Role::Spoke && (self.shares_guards || !self.is_ringbolt)
     }
 
+    /// Whether the peer's interest in task requests may be that of a server. A hub announces a service import
+    /// as plain interest, and keeps the requests from its own subscribers.
+    pub fn may_answer_task_requests(&self, group: Option<&str>) -> bool {
+        match group {
+            Some(name) => self.role != Role::Hub && is_streams_group(name),
+            None => self.role == Role::Spoke && self.shares_guards,
+        }
+    }
+
     /// Whether this server may use the MQTT stores behind the link. A hub uses none of its leaf nodes.
     pub fn leads_to_mqtt_stores(&self) -> bool {
         self.shares_guards && self.is_trusted && self.role != Role::Hub

@@ -592,6 +592,19 @@ impl MatchSet {
         }
     }
 
+    /// Leaves only the servers that may answer a task request. A subscriber or a stream would see the input
+    /// of a task, and could answer in their place.
+    #[cold]
+    pub(super) fn keep_task_servers(&mut self) {
+        self.plain.clear();
+        self.groups.clear();
+        self.remote = ShardSet::default();
+        if self.streams() != [StreamTarget::Api] {
+            self.streams = self.streams().contains(&StreamTarget::Api).then(|| [StreamTarget::Api].into());
+        }
+        self.peers.retain(|peer| peer.link.may_answer_task_requests(peer.group.as_deref()));
+    }
+
     #[cold]
     fn merge_streams(&mut self, more: &Rc<[StreamTarget]>) {
         self.streams = Some(match self.streams() {

@@ -52,6 +52,8 @@ pub struct Router {
     /// Memory of this shard's patterns in the shared index.
     announced_bytes: usize,
     rules: Rules,
+    /// The server has links, so another one may answer task requests, although it is not connected now.
+    has_links: bool,
     state: FixedState,
 }
 
@@ -78,6 +80,7 @@ impl Router {
             remote: None,
             announced_bytes: 0,
             rules: Rules::default(),
+            has_links: false,
             state,
         }
     }
@@ -85,6 +88,11 @@ impl Router {
     /// Makes an empty router use the shared index.
     pub fn share(&mut self, view: Rc<IndexView>, account: AccountId) {
         self.remote = Some(RemotePatterns::new(view, account));
+    }
+
+    pub fn enable_links(&mut self) {
+        self.has_links = true;
+        self.outdate(">");
     }
 
     #[inline]
@@ -223,16 +231,13 @@ impl Router {
                 has_exact |= ending == Ending::Literal && !shards.is_empty();
             });
         }
-        // A subscriber would see the input of a task, and could answer in the server's place.
-        if !(match_set.streams().is_empty() && match_set.peers.is_empty())
-            && is_task_request(subject.as_str())
-        {
-            match_set.plain.clear();
-            match_set.groups.clear();
-            match_set.remote = ShardSet::default();
+        let is_exported = self.rules.exports(subject.as_bytes());
+        let may_have_tasks = self.has_links || is_exported || !match_set.streams().is_empty();
+        if may_have_tasks && is_task_request(subject.as_str()) {
+            match_set.keep_task_servers();
         }
         match_set.settle(nodes);
-        match_set.is_exported = self.rules.exports(subject.as_bytes());
+        match_set.is_exported = is_exported;
         match_set.is_mapped = self.rules.mapped.may_match(subject.as_bytes());
         ignores_last_token && !has_exact
     }

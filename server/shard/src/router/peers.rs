@@ -55,6 +55,13 @@ impl Peers {
         self.0.take_if(|all| all.is_empty());
     }
 
+    pub(super) fn retain(&mut self, keeps: impl Fn(&PeerInterest) -> bool) {
+        if let Some(all) = self.0.as_mut().filter(|all| !all.iter().all(&keeps)) {
+            Rc::make_mut(all).retain(keeps);
+        }
+        self.0.take_if(|all| all.is_empty());
+    }
+
     /// Adds the interest in another pattern. [`Peers::settle`] must follow.
     #[inline(never)]
     pub(super) fn merge(&mut self, more: &Peers) {

@@ -175,6 +175,7 @@ impl ShardState {
             server: NameHash::of(&identity.server_id),
         });
         accounts.imports.name_server(&identity.server_id);
+        accounts.enable_links();
         if sinks.own == COORDINATOR {
             let (view, seed) = (sinks.links.view.clone(), turn.random.number());
             self.coordinator =

@@ -11,7 +11,7 @@ use crate::base::error::{
 };
 use crate::base::filter::overlap;
 use crate::base::time::SECOND;
-use crate::base::{codes, json};
+use crate::base::{codes, json, task_protocol};
 use crate::config::native::NativeBody;
 use crate::config::stream::{PersistMode, Storage, StreamConfig};
 use crate::context::host::StreamId;
@@ -244,7 +244,9 @@ impl Catalogue {
         turn.budget.charge(256 + config.subjects.len().min(256).pow(2));
         config.normalise(&turn.common.settings)?;
         STREAM_NAME_MISMATCH.when(config.name != call.stream)?;
-        let known = directory.get(&call.account, &call.stream).map(|known| known.id);
+        let known = directory.get(&call.account, &call.stream);
+        refuse_task_requests(&config, known)?;
+        let known = known.map(|known| known.id);
         NO_STREAM.when(known.is_none() && call.verb == Verb::Update)?;
         let is_clustered = turn.common.network.is_enabled;
         let is_replicated = config.num_replicas > 1;
@@ -462,5 +464,18 @@ fn survey(call: &Call, directory: &Directory, turn: &mut Turn<'_>) -> Result<()>
         origin: turn.common.network.node,
     })
     .send_to_all_shards(turn);
+    Ok(())
+}
+
+/// No stream receives task requests, so such a subject would have no effect. A stream that has it from an
+/// earlier version can still be updated and restored.
+fn refuse_task_requests(config: &StreamConfig, known: Option<&Listing>) -> Result<()> {
+    for subject in config.subjects.iter().filter(|subject| subject.starts_with(task_protocol::REQUESTS)) {
+        refuse! {
+            !config.is_restoring() && known.is_none_or(|known| !known.subjects.contains(subject))
+                => codes::STREAM_INVALID,
+                "subject {subject:?} overlaps with the task api, which no stream receives: remove it";
+        }
+    }
     Ok(())
 }

@@ -6,6 +6,7 @@ use super::state::{Change, Defining, Member, Pipeline, Replays, Session, Step};
 use super::will_state::WillSlot;
 use crate::auth::Protocol;
 use crate::base::ids::{ConnectionId, Nanos};
+use crate::base::task_requests::is_task_request;
 use crate::bus::Bus;
 use crate::bus::mqtt::store_requests::StoreRequest;
 use crate::clients::sender::{Sender, Stage};
@@ -16,6 +17,7 @@ use crate::event::Opening;
 use crate::event::turn::Turn;
 use crate::monitoring::incidents::Severity;
 use crate::router::subjects::SubjectId;
+use ringbolt_protocol::mqtt::topic::subject_of;
 use ringbolt_protocol::mqtt::{AckKind, Qos, Reason, Version, encode};
 use std::rc::Rc;
 
@@ -113,6 +115,13 @@ pub struct MqttClient {
     pub(super) retry_at: Option<Nanos>,
     /// The memory beyond the fixed part, as last accounted for.
     pub(super) counted_bytes: usize,
+}
+
+impl Will {
+    pub(super) fn is_task_request(&self) -> bool {
+        let mut subject = String::new();
+        subject_of(&self.topic, &mut subject).is_ok() && is_task_request(&subject)
+    }
 }
 
 impl MqttClient {

@@ -198,7 +198,8 @@ impl MqttClient {
 
     pub(super) fn publish_will(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         let Some(will) = self.will.take() else { return };
-        if will.topic.starts_with(b"$TASKAPI/") {
+        // A login with such a will is refused, but version 0.4.0 has stored some.
+        if will.is_task_request() {
             return self.report(|| "the will is not published: it is a task request".to_owned(), bus, turn);
         }
         // A reload does not reach a client whose connection is gone.

@@ -30,6 +30,11 @@ const NO_SESSIONS: Violation = Violation::new(
     Reason::IMPLEMENTATION_SPECIFIC,
     "persistent sessions need streams: set streams_directory, and enable them for the account",
 );
+/// Nobody would get the answer, or repeat the request after a passing failure.
+const TASK_AS_WILL: Violation = Violation::new(
+    Reason::NOT_AUTHORIZED,
+    "a will cannot be a task request: give it a topic outside $TASKAPI",
+);
 pub(super) const ANSWER_TOO_LARGE: Violation =
     Violation::new(Reason::TOO_LARGE, "the answer to a packet exceeds the client's Maximum Packet Size");
 pub(super) const NO_QOS2: Violation =
@@ -138,6 +143,7 @@ impl MqttClient {
         let may_store = bus.may_store_mqtt(account);
         NO_SESSIONS.when(login.expiry_seconds > 0 && !may_store)?;
         if let Some(will) = &self.will {
+            TASK_AS_WILL.when(will.is_task_request())?;
             NO_RETAIN.when(will.retain && !bus.may_retain_mqtt(account))?;
             NO_QOS2.when(will.qos == Qos::ExactlyOnce && !limits.publishes_qos2)?;
             Violation::new(Reason::TOO_LARGE, "the will exceeds payload_bytes_max")

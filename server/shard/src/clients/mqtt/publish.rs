@@ -5,6 +5,7 @@ use super::connect::{NO_QOS2, NO_RETAIN};
 use super::state::{Accepted, Step};
 use crate::base::ids::PublisherId;
 use crate::base::reserved;
+use crate::base::task_requests::is_task_request;
 use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
 use crate::bus::mappings::Mapped;
@@ -125,6 +126,9 @@ impl MqttClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Result<(), Violation> {
+        // The store would pass a task request on to subscribers.
+        let is_request = is_task_request(subject);
+        let publish = &Publish { retain: publish.retain && !is_request, ..*publish };
         let Publish { qos, retain, id, properties, payload, .. } = *publish;
         let account = self.sender.account;
         let stays_here = bus.link_to_mqtt_store(account).is_some_and(|link| !link.may_send(subject));
@@ -170,7 +174,8 @@ impl MqttClient {
         }
         let whole_bytes = bytes.len() - subject.len() + payload.len();
         TOO_LARGE.when(whole_bytes > self.payload_bytes_max(bus))?;
-        let is_queued = qos > Qos::AtMostOnce && !stays_here && bus.takes_mqtt_messages(account);
+        let is_queued =
+            qos > Qos::AtMostOnce && !stays_here && !is_request && bus.takes_mqtt_messages(account);
         if is_queued || retain {
             TOO_LARGE_TO_COPY.when(!fits_in_write(
                 whole_bytes,

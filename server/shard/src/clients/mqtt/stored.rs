@@ -4,6 +4,7 @@ use super::client::MqttClient;
 use super::record::{COPIED, StoredMessage};
 use super::withdrawals::is_withdrawn;
 use crate::base::ids::Nanos;
+use crate::base::task_requests::is_task_request;
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::mqtt::store_requests::StoredDelivery;
@@ -34,8 +35,10 @@ impl MqttClient {
     ) -> Offered {
         turn.charge(8);
         let Some((stored, author)) = StoredMessage::decode(&delivery.bytes) else { return Offered::Done };
-        if author
-            .is_some_and(|author| is_withdrawn(self.sender.account, &delivery.subject, author, bus, turn))
+        // Version 0.4.0 has stored task requests.
+        if is_task_request(&delivery.subject)
+            || author
+                .is_some_and(|author| is_withdrawn(self.sender.account, &delivery.subject, author, bus, turn))
         {
             return Offered::Done;
         }

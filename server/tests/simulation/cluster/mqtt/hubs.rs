@@ -246,3 +246,17 @@ fn a_will_spares_a_device_that_has_moved_to_or_from_a_restricted_leaf_node() {
         expect_retained(world, HUB, "t/+", "offline");
     }
 }
+
+#[test]
+fn a_hub_stores_no_task_request_for_an_older_leaf_node() {
+    for mut world in hubs_with_users() {
+        let world = &mut world;
+        let peer = fake_leaf(world, "trusted");
+        for subject in ["r.t", "r.$TASKAPI.submit.a"] {
+            ask(world, peer, &write(subject, "", &encoded(&(1u8, 0u64, None::<u8>, 0u32, "input"))));
+        }
+        world.run(SECOND);
+        let info = world.call((HUB, ""), "$JS.API.STREAM.INFO.$MQTT", r#"{"subjects_filter":"r.>"}"#);
+        assert_eq!(info["state"]["subjects"], serde_json::json!({ "r.t": 1 }));
+    }
+}

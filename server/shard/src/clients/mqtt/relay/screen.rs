@@ -6,6 +6,7 @@
 use super::entries::{self, Entry, MESSAGE_ID, POSITIONS};
 use crate::base::ids::AccountId;
 use crate::base::reserved;
+use crate::base::task_requests::is_task_request;
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::mappings::Mapped;
@@ -129,6 +130,7 @@ impl Screen<'_> {
         let subject = &*delivery.subject;
         let (message, author) = StoredMessage::decode(&delivery.bytes)?;
         let is_visible = self.link.may_send(subject)
+            && !is_task_request(subject)
             && self.link.outgoing.allows_strictly(subject, None)
             && !author.is_some_and(|author| is_withdrawn(self.account, subject, author, bus, turn));
         is_visible.then(|| {
@@ -214,6 +216,10 @@ impl Screen<'_> {
             let mut body = Vec::new();
             record::encode(&message, &mut body);
             entry.body = body;
+        }
+        // A peer of version 0.4.0 sends task requests to be stored, and a mapping can make one.
+        if entry.is_message() && is_task_request(&entry.name) {
+            entry.discard();
         }
         Ok(())
     }

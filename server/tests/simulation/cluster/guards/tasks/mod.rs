@@ -3,6 +3,7 @@
 mod operations;
 mod permissions;
 mod places;
+mod receivers;
 mod regions;
 mod setup;
 pub mod support;
