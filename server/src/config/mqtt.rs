@@ -1,5 +1,6 @@
 //! Reads the settings of the MQTT listener.
 
+use super::links::Links;
 use super::parse::{Reader, parse_duration};
 use super::values::Mqtt;
 use ringbolt_shard::limits::mqtt::{IN_FLIGHT_MAX, MqttLimits};
@@ -11,6 +12,9 @@ const QOS2: &[(&str, (bool, bool))] = &[
     ("publish", (true, false)),
     ("subscribe", (false, true)),
 ];
+
+const UNSTORED: &str = "this server has no streams: while it is cut off, it acknowledges MQTT messages that a \
+                        crash would lose. Set mqtt_await_store to yes to withhold the acknowledgement";
 
 impl Reader<'_> {
     pub(super) fn mqtt(&mut self) -> Mqtt {
@@ -38,6 +42,7 @@ impl Reader<'_> {
                 "auto" => 0,
                 _ => self.count("mqtt_replicas", 1, 5) as u8,
             },
+            awaits_store: self.is_yes("mqtt_await_store"),
             store_timeout_nanos: self.duration("mqtt_store_timeout"),
             hello_timeout_nanos: (!self.text("mqtt_hello_timeout").is_empty())
                 .then(|| self.duration("mqtt_hello_timeout")),
@@ -58,6 +63,18 @@ impl Reader<'_> {
         } else if !domain.is_empty() && !has_hub {
             let fix = "add a leaf connection to a hub that has it";
             self.fail("mqtt_domain", format!("'{domain}' is not the domain of this server: {fix}"));
+        }
+    }
+
+    /// Call this for a server without streams.
+    pub(super) fn check_mqtt_await_store(&mut self, limits: &MqttLimits, links: &mut Links) {
+        let may_reach_store =
+            !links.settings.leaf_remotes.is_empty() || links.cluster.is_some() || links.gateway.is_some();
+        if limits.awaits_store && !links.is_enabled {
+            let fix = "set streams_directory, or connect this server to one with streams";
+            self.fail("mqtt_await_store", format!("'yes' needs a store: {fix}"));
+        } else if limits.is_enabled && may_reach_store && !limits.awaits_store && limits.domain.is_empty() {
+            links.warnings.push(UNSTORED.to_owned());
         }
     }
 

@@ -30,6 +30,9 @@ impl Config {
         let placement = read.placement();
         let mut config = Config::read(&mut read, sources, placement);
         config.shm = read.shm(&config);
+        if config.streams.is_none() {
+            read.check_mqtt_await_store(&config.mqtt.limits, &mut config.links);
+        }
         read.finish(config)
     }
 

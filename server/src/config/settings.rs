@@ -428,6 +428,9 @@ settings! {
             "Replicas of an account's stream `$MQTT` when it is created. `auto` is 3 in a cluster.";
         mqtt_domain: "NAME" = "", Normal Restart Public,
             "JetStream domain of the hub that keeps the MQTT sessions of this leaf node.";
+        mqtt_await_store: "yes|no" = "no", Normal Restart Public,
+            "On a server without streams, acknowledge a QoS 1 or 2 message only once another server has \
+             stored it. Otherwise publishers go on during an outage, and a crash loses their messages.";
         mqtt_store_timeout: "TIME" = "30s", Normal Restart Public,
             "Time that an MQTT client waits for an unavailable stream before it is disconnected.";
         mqtt_hello_timeout: "TIME" = "", Normal Restart Public,

@@ -21,6 +21,9 @@ pub struct MqttLimits {
     pub domain: String,
     /// The replicas of a new store, or 0 for up to three.
     pub replicas: u8,
+    /// Without streams, a message is acknowledged only once another server has stored it.
+    #[serde(skip)]
+    pub awaits_store: bool,
     /// How long a client waits for a store that does not answer.
     pub store_timeout_nanos: u64,
     /// Overrides the login timeout.
@@ -42,6 +45,7 @@ impl Default for MqttLimits {
             session_expiry_seconds_max: 365 * 24 * 3600,
             domain: String::new(),
             replicas: 0,
+            awaits_store: false,
             store_timeout_nanos: 30_000_000_000,
             hello_timeout_nanos: None,
             ack_wait_nanos: None,

@@ -44,6 +44,11 @@ impl Bus {
         self.has_mqtt_store(account) || self.peer_stores(account).next().is_some()
     }
 
+    /// Whether acknowledgements depend on another server's store, even if none is known yet.
+    pub fn awaits_peer_store(&self, account: AccountId) -> bool {
+        self.limits().mqtt.awaits_store && !self.may_store_mqtt(account)
+    }
+
     /// The link on which a server without a store sends messages to one.
     pub fn link_to_mqtt_store(&self, account: AccountId) -> Option<&Rc<Link>> {
         if self.keeps_mqtt_store(account) {

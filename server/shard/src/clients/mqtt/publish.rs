@@ -174,8 +174,10 @@ impl MqttClient {
         }
         let whole_bytes = bytes.len() - subject.len() + payload.len();
         TOO_LARGE.when(whole_bytes > self.payload_bytes_max(bus))?;
-        let is_queued =
-            qos > Qos::AtMostOnce && !stays_here && !is_request && bus.takes_mqtt_messages(account);
+        let is_queued = qos > Qos::AtMostOnce
+            && !stays_here
+            && !is_request
+            && (bus.takes_mqtt_messages(account) || bus.awaits_peer_store(account));
         if is_queued || retain {
             TOO_LARGE_TO_COPY.when(!fits_in_write(
                 whole_bytes,

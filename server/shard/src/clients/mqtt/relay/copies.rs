@@ -1,7 +1,7 @@
 //! Holds the copies for other stores in memory, on a server without a store of its own. One write to each
 //! store is under way at a time, which keeps the order.
 
-use super::calls::{Caller, Calls, LINK_RETRY_NANOS};
+use super::calls::{Caller, Calls, LINK_RETRY_NANOS, report_failure};
 use super::entries::{self, Entry, MESSAGE_ID, PUBLISHERS_ID, WRITE_BYTES_MAX};
 use super::late_states::stamp_of;
 use super::transport::has_capacity;
@@ -15,11 +15,11 @@ use crate::clients::mqtt::record::{self, COPIED, StoredMessage};
 use crate::event::turn::Turn;
 use crate::metrics::Counter;
 use ringbolt_protocol::headers;
-use ringbolt_streams::mqtt_protocol::RETAINED;
+use ringbolt_streams::mqtt_protocol::{QUEUED, RETAINED};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
-/// A store is behind once a message has waited for it this long. MQTT clients then go on without it.
+/// A store is behind once a message has waited for it this long. MQTT clients may then go on without it.
 const BEHIND_NANOS: u64 = 2_000_000_000;
 /// A single copy that is refused for this long is dropped, since it may never fit.
 pub(super) const REFUSED_NANOS_MAX: u64 = 600_000_000_000;
@@ -28,12 +28,13 @@ pub(super) const QOS: &str = "Nmqtt-Pub";
 const UNANSWERED: Failure = Failure { request: FailedRequest::Write, is_refusal: false };
 
 type Destination = (AccountId, StoreName);
-/// A client that waits for the nearest store, with its deadline and a serial number.
+/// A client that waits for the nearest store, with its deadline and the serial number of its write.
 type Waiter = (Nanos, u64, ConnectionId, AccountId);
 
 /// The messages of one write.
 #[derive(Debug)]
 struct Part {
+    serial: u64,
     entries: Rc<[Entry]>,
     bytes: usize,
     since: Nanos,
@@ -79,9 +80,15 @@ pub(super) fn copy_of(mut entry: Entry) -> Entry {
     Entry { body, ..entry }
 }
 
-/// Answers a client for which no store has confirmed the write. Only MQTT clients go on without that.
+/// Whether a client is still connected, and may get no acknowledgement before a store has its message.
+fn needs_confirmation(client: ConnectionId, account: AccountId, bus: &Bus) -> bool {
+    bus.awaits_peer_store(account) && bus.sinks.delivery.is_open(client)
+}
+
+/// Answers a client for which no store has confirmed the write. Only MQTT clients may go on without that.
 fn release(client: ConnectionId, account: AccountId, bus: &mut Bus) {
-    let answer = if is_relay(client) { StoreAnswer::Failed(UNANSWERED) } else { StoreAnswer::Written(0) };
+    let has_failed = is_relay(client) || needs_confirmation(client, account, bus);
+    let answer = if has_failed { StoreAnswer::Failed(UNANSWERED) } else { StoreAnswer::Written(0) };
     bus.answer_mqtt_client(client, account, answer);
 }
 
@@ -98,18 +105,37 @@ impl Copies {
         if is_relay(client) && nearest.is_none() {
             return release(client, account, bus);
         }
-        let mut client = Some(client);
         let all = entries::unpack(batch, turn).unwrap_or_default();
         let entries: Rc<[Entry]> = all.into_iter().filter(Entry::is_message).map(copy_of).collect();
         let bytes = entries.iter().map(Entry::bytes).sum();
         turn.charge(8 * entries.len() + 2 * steps_of(bytes));
         let stores: Vec<_> = bus.peer_stores(account).map(|(name, store)| (name, store.is_behind)).collect();
+        let is_strict = needs_confirmation(client, account, bus);
+        let has_acks = entries.iter().any(|entry| entry.prefix == QUEUED);
+        let awaited = match stores.first() {
+            _ if !is_strict => nearest,
+            _ if !has_acks => None,
+            Some(&(first, _)) => nearest.or(Some(first)),
+            None => {
+                report_failure(account, "mqtt_await_store is set, and no server offers a store", bus, turn);
+                return release(client, account, bus);
+            }
+        };
+        let mut client = Some(client);
+        self.serial += 1;
         for (name, is_behind) in stores.into_iter().filter(|_| bytes > 0) {
-            let waits =
-                |client: &mut ConnectionId| Some(name) == nearest && (!is_behind || is_relay(*client));
+            let waits = |client: &mut ConnectionId| {
+                Some(name) == awaited && (!is_behind || is_strict || is_relay(*client))
+            };
             let waiter = client.take_if(waits).map(|client| self.add_waiter(client, account, bus, turn));
-            let part =
-                Part { entries: Rc::clone(&entries), bytes, since: turn.now, refused_at: None, waiter };
+            let part = Part {
+                serial: self.serial,
+                entries: Rc::clone(&entries),
+                bytes,
+                since: turn.now,
+                refused_at: None,
+                waiter,
+            };
             self.push((account, name), part, bus, turn);
         }
         if let Some(client) = client {
@@ -123,9 +149,19 @@ impl Copies {
             if !self.is_stopping {
                 self.on_answer(destination, &answer, bus, turn);
             }
-        } else if let Some(&(.., client, account)) = self.waiters.first().filter(|first| first.0 <= turn.now)
+        } else if let Some(&(_, serial, client, account)) =
+            self.waiters.first().filter(|first| first.0 <= turn.now)
         {
             self.waiters.pop_first();
+            if needs_confirmation(client, account, bus) {
+                report_failure(
+                    account,
+                    "mqtt_await_store is set, and no store confirms a message",
+                    bus,
+                    turn,
+                );
+                self.take_back(account, serial, turn);
+            }
             release(client, account, bus);
         } else if let Some(&(_, destination)) = self.timers.first().filter(|first| first.0 <= turn.now) {
             self.timers.pop_first();
@@ -170,12 +206,25 @@ impl Copies {
             // A leaf node would send the messages again.
             LEAF_SLOT => OUTAGE_NANOS_MAX,
             COMMAND_SLOT => bus.limits().mqtt.store_timeout_nanos,
+            _ if needs_confirmation(client, account, bus) => bus.limits().mqtt.store_timeout_nanos,
             _ => BEHIND_NANOS,
         };
-        self.serial += 1;
         let waiter = (Nanos(turn.now.0 + nanos), self.serial, client, account);
         self.waiters.insert(waiter);
         waiter
+    }
+
+    /// Removes the unsent copies of a write that its client will repeat. Otherwise a long outage would leave
+    /// a duplicate for each attempt.
+    fn take_back(&mut self, account: AccountId, serial: u64, turn: &mut Turn<'_>) {
+        for (_, queue) in self.queues.range_mut((account, 0)..=(account, StoreName::MAX)) {
+            turn.charge(MEMBER_STEPS + queue.waiting.len() / 64);
+            let index = queue.waiting.binary_search_by_key(&serial, |part| part.serial).ok();
+            if let Some(part) = index.and_then(|index| queue.waiting.remove(index)) {
+                queue.bytes -= part.bytes;
+                self.bytes -= part.bytes;
+            }
+        }
     }
 
     fn queue(&mut self, destination: Destination) -> &mut Queue {
@@ -305,7 +354,7 @@ impl Copies {
                 Ok(sequence) if !self.is_stopping => {
                     bus.answer_mqtt_client(client, account, StoreAnswer::Written(sequence));
                 }
-                Err(failure) if is_relay(client) => {
+                Err(failure) if is_relay(client) || needs_confirmation(client, account, bus) => {
                     return bus.answer_mqtt_client(client, account, StoreAnswer::Failed(failure));
                 }
                 _ => release(client, account, bus),
