@@ -156,8 +156,9 @@ pub struct LeafState {
     /// The first configured address of a dialled peer, and its JetStream domain.
     pub remote: String,
     pub domain: String,
-    /// The user of an accepted peer, if it has permissions.
-    pub restricted_user: Option<String>,
+    /// The user of an accepted peer, and whether it has permissions.
+    pub user: String,
+    pub is_restricted: bool,
     /// The payload limit of that user.
     pub payload_bytes_max: usize,
 }

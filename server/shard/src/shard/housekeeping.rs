@@ -60,6 +60,7 @@ impl ShardState {
         self.bus.tick_registry(turn);
         self.tick_leases(turn);
         self.tick_outboxes(turn);
+        self.mqtt_relay.review_withdrawals(&mut self.bus, turn);
         if let Some(bridge) = &mut self.streams {
             bridge.report_problems(&self.clients, &mut self.bus, turn);
         }

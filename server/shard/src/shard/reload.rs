@@ -37,6 +37,7 @@ impl ShardState {
         let before = self.bus.accounts.change(access);
         if !before.has_same_users(self.bus.accounts.access()) {
             self.withdrawals.on_reload(&before, &mut self.bus, turn);
+            self.mqtt_relay.on_reload(&before, &mut self.bus, turn);
             for client in self.clients.iter_mut_from(0).filter(|client| !client.is_link()) {
                 client.sender_mut().change_access(&mut self.bus, turn);
                 if let Client::Native(client) = client

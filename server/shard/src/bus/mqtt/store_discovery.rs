@@ -58,6 +58,18 @@ impl Bus {
         hubs.find(|link| link.place == Place::Leaf(account) && link.leaf.domain == *domain)
     }
 
+    /// The stores to which this leaf node sends messages now. That of `mqtt_domain` has the name 0.
+    pub fn mqtt_stores_of_hubs(&self) -> impl Iterator<Item = (AccountId, StoreName)> {
+        self.mqtt.peers.hubs.iter().filter_map(|link| {
+            let Place::Leaf(account) = link.place else { return None };
+            if self.mqtt_hub(account).is_some() {
+                return Some((account, 0));
+            }
+            let name = name_of(&link.leaf.remote, true);
+            self.peer_stores(account).any(|(other, _)| other == name).then_some((account, name))
+        })
+    }
+
     /// Call this on each tick.
     pub fn review_mqtt_stores(&mut self, has_outboxes: Option<bool>, turn: &mut Turn<'_>) {
         if !self.sinks.links.is_enabled {

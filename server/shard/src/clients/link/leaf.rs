@@ -217,7 +217,8 @@ impl LinkClient {
         LeafState {
             remote: url.map(|url| format!("{}@{}", url.user, url.endpoint)).unwrap_or_default(),
             domain: self.info.domain.clone(),
-            restricted_user: is_restricted.then(|| user.unwrap_or_default().to_owned()),
+            user: user.unwrap_or_default().to_owned(),
+            is_restricted,
             payload_bytes_max: principal.payload_bytes_max(usize::MAX),
         }
     }

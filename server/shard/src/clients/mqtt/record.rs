@@ -72,7 +72,43 @@ pub struct Author<'a> {
     pub is_response: bool,
 }
 
+/// The author of a retained message that has come from another server, which alone can judge it. It follows
+/// the message, and the [`Author`] if this server has such a user too.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RemoteAuthor<'a> {
+    /// Stands for the leaf node or the cluster of the user.
+    pub origin: u64,
+    pub author: Author<'a>,
+    /// The subject that the user published to, if a hub has mapped it.
+    pub unmapped: Option<&'a str>,
+}
+
+impl RemoteAuthor<'_> {
+    /// No [`Author`] starts with these bytes, so version 0.4.0 finds none.
+    const MARK: [u8; 2] = [0, 2];
+
+    pub fn append(&self, out: &mut Vec<u8>) {
+        append(&(RemoteAuthor::MARK, self), out);
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<RemoteAuthor<'_>> {
+        postcard::from_bytes(bytes.strip_prefix(&RemoteAuthor::MARK)?).ok()
+    }
+
+    pub fn of_message(body: &[u8]) -> Option<RemoteAuthor<'_>> {
+        let authors = StoredMessage::authors(body);
+        RemoteAuthor::decode(
+            postcard::take_from_bytes::<Author<'_>>(authors).map_or(authors, |(_, rest)| rest),
+        )
+    }
+}
+
 impl StoredMessage<'_> {
+    /// The bytes that follow an encoded message.
+    pub fn authors(body: &[u8]) -> &[u8] {
+        postcard::take_from_bytes::<(u8, StoredMessage<'_>)>(body).map_or(&[], |(_, rest)| rest)
+    }
+
     /// Returns `None` for the empty body that deletes a retained message.
     pub fn decode(bytes: &[u8]) -> Option<(StoredMessage<'_>, Option<Author<'_>>)> {
         let (message, author): (StoredMessage<'_>, _) = decode(bytes)?;

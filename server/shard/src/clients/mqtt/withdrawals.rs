@@ -72,6 +72,15 @@ pub(super) fn is_withdrawn(
         || author.is_response && permissions.responses.is_some())
 }
 
+/// Whether a reload has removed a user, or may have narrowed what it can publish.
+pub(super) fn has_lost_rights(old: &User, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+    let everything = &Permissions::default();
+    find_user(AccountId(old.account), &old.name, bus, turn).is_none_or(|new| {
+        let [old, new] = [old, new].map(|user| user.permissions.as_ref().unwrap_or(everything));
+        new.responses != old.responses || new.publish.narrow(&old.publish)
+    })
+}
+
 /// Deletes withdrawn messages, one page of one account at a time.
 #[derive(Debug, Default)]
 pub struct Withdrawals {
@@ -101,14 +110,9 @@ impl Withdrawals {
         if bus.sinks.own != 0 || !bus.limits().mqtt.is_enabled {
             return;
         }
-        let everything = &Permissions::default();
         for old in before.users() {
             let account = AccountId(old.account);
-            let is_restricted = find_user(account, &old.name, bus, turn).is_none_or(|new| {
-                let [old, new] = [old, new].map(|user| user.permissions.as_ref().unwrap_or(everything));
-                new.responses != old.responses || new.publish.narrow(&old.publish)
-            });
-            if is_restricted && bus.has_mqtt_store(account) && !bus.is_mqtt_store_remote() {
+            if has_lost_rights(old, bus, turn) && bus.has_mqtt_store(account) && !bus.is_mqtt_store_remote() {
                 self.waiting.entry(account).or_default().insert(old.name.clone());
             }
         }

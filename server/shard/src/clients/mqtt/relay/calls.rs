@@ -1,5 +1,6 @@
 //! Requests to the stores of other servers. Each is repeated until it is answered or has had its time.
 
+use super::authors::listed_origin;
 use super::frames::{Body, Ticket};
 use super::{entries, screen, transport};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
@@ -7,6 +8,8 @@ use crate::bus::Bus;
 use crate::bus::mqtt::store_peers::{OUTAGE_NANOS_MAX, StoreName};
 use crate::bus::mqtt::store_relay::{DUPLICATE, is_relay};
 use crate::bus::mqtt::store_requests::{Failure, Page, PullEnd, PullEvent, StoreAnswer, StoreRequest};
+use crate::clients::mqtt::record::StoredMessage;
+use crate::clients::mqtt::withdrawals::is_withdrawn;
 use crate::cluster::link::{Link, LinkId};
 use crate::event::turn::Turn;
 use crate::metrics::Counter;
@@ -23,6 +26,8 @@ const PULL_NANOS_MAX: u64 = 25 * SECOND;
 /// Live messages wait for a page of retained ones at most this long on a server without a store.
 const READ_NANOS_MAX: u64 = 5 * SECOND;
 
+pub(super) type Destination = (AccountId, StoreName);
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Caller {
     /// A client of a leaf node whose hub keeps the sessions.
@@ -31,6 +36,7 @@ pub(super) enum Caller {
     Reader(ConnectionId, StoreName),
     Copies(StoreName),
     Outbox(u32, StoreName),
+    Withdrawals(StoreName),
 }
 
 #[derive(Debug)]
@@ -46,14 +52,22 @@ struct Call {
 }
 
 impl Call {
-    fn destination(&self, bus: &mut Bus) -> Option<(StoreName, Rc<Link>)> {
+    fn store(&self) -> StoreName {
         match self.caller {
-            Caller::Session(_) => Some((0, Rc::clone(bus.mqtt_hub(self.account)?))),
-            Caller::Reader(_, store) | Caller::Copies(store) | Caller::Outbox(_, store) => {
-                Some((store, Rc::clone(bus.mqtt.peers.get(self.account, store)?.link()?)))
-            }
+            Caller::Session(_) => 0,
+            Caller::Reader(_, store)
+            | Caller::Copies(store)
+            | Caller::Outbox(_, store)
+            | Caller::Withdrawals(store) => store,
         }
     }
+}
+
+pub(super) fn link_to_store((account, store): Destination, bus: &mut Bus) -> Option<Rc<Link>> {
+    if bus.is_mqtt_store_remote() {
+        return bus.mqtt_hub(account).cloned();
+    }
+    bus.mqtt.peers.get(account, store)?.link().cloned()
 }
 
 #[derive(Debug, Default)]
@@ -62,8 +76,14 @@ pub(super) struct Calls {
     timers: BTreeSet<(Nanos, u64)>,
     last: u64,
     /// The answers for [`Caller::Copies`].
-    pub copied: VecDeque<((AccountId, StoreName), StoreAnswer)>,
+    pub copied: VecDeque<(Destination, StoreAnswer)>,
     pub for_outboxes: VecDeque<(u32, StoreAnswer)>,
+    pub for_withdrawals: VecDeque<(Destination, StoreAnswer)>,
+    /// A reload has changed the users since the start.
+    pub have_users_changed: bool,
+    /// The users whose retained messages have reached a store after their withdrawal, and so may have missed
+    /// its scan.
+    pub late_authors: BTreeSet<(Destination, String)>,
 }
 
 pub(super) fn report_failure(account: AccountId, why: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
@@ -85,7 +105,7 @@ impl Calls {
         }
         let nanos = match (caller, &request) {
             (_, StoreRequest::Pull(_)) => PULL_NANOS_MAX,
-            (Caller::Session(_), _) => bus.limits().mqtt.store_timeout_nanos,
+            (Caller::Session(_) | Caller::Withdrawals(_), _) => bus.limits().mqtt.store_timeout_nanos,
             (Caller::Reader(..), _) => READ_NANOS_MAX,
             (Caller::Copies(_) | Caller::Outbox(..), _) => OUTAGE_NANOS_MAX,
         };
@@ -108,7 +128,8 @@ impl Calls {
         }
         let mut wait = LINK_RETRY_NANOS;
         let is_free = |link: &Link| call.link != Some(link.id) || !link.is_congested.get();
-        if let Some((store, link)) = call.destination(bus).filter(|(_, link)| is_free(link)) {
+        let store = call.store();
+        if let Some(link) = link_to_store((call.account, store), bus).filter(|link| is_free(link)) {
             if !entries::may_send(&link, &call.request, turn) {
                 report_failure(call.account, "the link to it may not carry the topic", bus, turn);
                 self.answer(&call, call.request.failure(true), bus);
@@ -153,6 +174,7 @@ impl Calls {
             report_failure(account, "another server refuses the request, and logs the reason", bus, turn);
         }
         let call = self.take(number);
+        self.note_late_authors(&call, bus, turn);
         let is_mqtt_client = matches!(call.caller, Caller::Session(client) if !is_relay(client));
         if matches!(answer, StoreAnswer::Written(DUPLICATE)) && (call.attempts > 1 || is_mqtt_client) {
             answer = StoreAnswer::Written(0);
@@ -201,6 +223,19 @@ impl Calls {
         call
     }
 
+    fn note_late_authors(&mut self, call: &Call, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let (StoreRequest::Write { batch, .. }, true) = (&call.request, self.have_users_changed) else {
+            return;
+        };
+        for entry in entries::unpack(batch, turn).iter().flatten().filter(|entry| entry.is_message()) {
+            if let Some((_, Some(author))) = StoredMessage::decode(&entry.body)
+                && is_withdrawn(call.account, &entry.name, author, bus, turn)
+            {
+                self.late_authors.insert(((call.account, call.store()), author.user.to_owned()));
+            }
+        }
+    }
+
     fn give_up(&mut self, call: &Call, bus: &mut Bus, turn: &mut Turn<'_>) {
         if let StoreRequest::Pull(pull) = &call.request {
             let end = PullEvent::Ended(PullEnd::Interrupted);
@@ -213,6 +248,7 @@ impl Calls {
             _ => "another server does not answer",
         };
         report_failure(call.account, why, bus, turn);
+        self.note_late_authors(call, bus, turn);
         self.answer(call, call.request.failure(false), bus);
     }
 
@@ -220,8 +256,11 @@ impl Calls {
         match (call.caller, answer) {
             (Caller::Copies(store), answer) => self.copied.push_back(((call.account, store), answer)),
             (Caller::Outbox(number, _), answer) => self.for_outboxes.push_back((number, answer)),
+            (Caller::Withdrawals(store), answer) => {
+                self.for_withdrawals.push_back(((call.account, store), answer));
+            }
             // The clients of a server without a store go on while it is cut off.
-            (Caller::Reader(client, _), StoreAnswer::Failed(_)) => {
+            (Caller::Reader(client, _), StoreAnswer::Failed(_)) if listed_origin(&call.request).is_none() => {
                 bus.answer_mqtt_client(client, call.account, StoreAnswer::Retained(Page::default()));
             }
             (Caller::Session(client) | Caller::Reader(client, _), answer) => {

@@ -1,7 +1,7 @@
 //! Holds the copies for other stores in memory, on a server without a store of its own. One write to each
 //! store is under way at a time, which keeps the order.
 
-use super::calls::{Caller, Calls, LINK_RETRY_NANOS, report_failure};
+use super::calls::{Caller, Calls, Destination, LINK_RETRY_NANOS, report_failure};
 use super::entries::{self, Entry, MESSAGE_ID, PUBLISHERS_ID, WRITE_BYTES_MAX};
 use super::late_states::stamp_of;
 use super::transport::has_capacity;
@@ -27,7 +27,6 @@ pub(super) const QOS: &str = "Nmqtt-Pub";
 
 const UNANSWERED: Failure = Failure { request: FailedRequest::Write, is_refusal: false };
 
-type Destination = (AccountId, StoreName);
 /// A client that waits for the nearest store, with its deadline and the serial number of its write.
 type Waiter = (Nanos, u64, ConnectionId, AccountId);
 
@@ -64,7 +63,7 @@ pub(super) struct Copies {
 /// A repetition after a long outage is stored again, so a copy has QoS 1 at most.
 pub(super) fn copy_of(mut entry: Entry) -> Entry {
     entry.conditions.retain(|(name, value)| name == MESSAGE_ID && value.starts_with(PUBLISHERS_ID));
-    let Some((message, author)) = StoredMessage::decode(&entry.body) else { return entry };
+    let Some((message, _)) = StoredMessage::decode(&entry.body) else { return entry };
     let (block, payload) = message.whole.split_at(message.header_bytes as usize);
     let mut whole = Vec::new();
     let qos: &[u8] = if matches!(headers::find(block, QOS), Some(b"1" | b"2")) { b"1" } else { b"0" };
@@ -74,8 +73,8 @@ pub(super) fn copy_of(mut entry: Entry) -> Entry {
     let mut body = Vec::new();
     let publisher = stamp_of(&entry).map_or(COPIED, |stamp| stamp.for_copy().0);
     record::encode(&StoredMessage { publisher, header_bytes, whole: &whole, ..message }, &mut body);
-    if let Some(author) = author.filter(|_| entry.prefix == RETAINED) {
-        record::append(&author, &mut body);
+    if entry.prefix == RETAINED {
+        body.extend_from_slice(StoredMessage::authors(&entry.body));
     }
     Entry { body, ..entry }
 }

@@ -3,7 +3,9 @@
 //! `calls` sends this server's requests to the stores of others. `outboxes` and `copies` make such requests
 //! for the messages that every store needs. `service` carries out the requests of other servers, within the
 //! rights that `screen` allows. `commands` stores the messages of NATS and native clients.
+//! `remote_withdrawals` deletes the retained messages of removed users, from the lists that `authors` makes.
 
+mod authors;
 mod calls;
 mod commands;
 mod copies;
@@ -13,6 +15,7 @@ mod late_states;
 mod outboxes;
 #[cfg(test)]
 mod released_frames;
+mod remote_withdrawals;
 mod screen;
 mod service;
 mod stored_copies;
@@ -20,6 +23,7 @@ mod transport;
 
 pub use stored_copies::with_copies;
 
+use crate::auth::Access;
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::budget::steps::{MEMBER_STEPS, steps_of};
 use crate::bus::Bus;
@@ -33,6 +37,7 @@ use commands::Commands;
 use copies::Copies;
 use frames::{Body, Frame};
 use outboxes::Outboxes;
+use remote_withdrawals::RemoteWithdrawals;
 use service::Service;
 use std::rc::Rc;
 use transport::Transport;
@@ -45,6 +50,7 @@ pub struct Relay {
     outboxes: Outboxes,
     service: Service,
     commands: Commands,
+    withdrawals: RemoteWithdrawals,
     timer: Option<Nanos>,
 }
 
@@ -85,6 +91,23 @@ impl Relay {
         }
     }
 
+    /// Call this when a reload has changed the users, after `Withdrawals::on_reload`.
+    pub fn on_reload(&mut self, before: &Access, bus: &mut Bus, turn: &mut Turn<'_>) {
+        self.calls.have_users_changed = true;
+        if bus.sinks.own == 0 && bus.sinks.links.is_enabled {
+            self.withdrawals.on_reload(before, bus, turn);
+        }
+    }
+
+    /// Call this on each tick.
+    pub fn review_withdrawals(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        if bus.sinks.links.is_enabled && !bus.draining && self.withdrawals.review(&mut self.calls, bus, turn)
+        {
+            bus.mqtt.relay.is_used = true;
+            self.advance((RELAY, None), bus, turn);
+        }
+    }
+
     /// Whether closing the links now would lose or delay acknowledged messages.
     pub fn is_busy(&self, bus: &mut Bus) -> bool {
         !bus.mqtt.relay.is_empty() || self.copies.is_busy(bus) || self.outboxes.is_busy(bus)
@@ -114,6 +137,7 @@ impl Relay {
         has_worked |= self.commands.step(bus, turn);
         has_worked |= self.copies.step(&mut self.calls, bus, turn);
         has_worked |= self.outboxes.step(&mut self.calls, bus, turn);
+        has_worked |= self.withdrawals.step(&mut self.calls, bus, turn);
         has_worked |= self.calls.step(bus, turn);
         has_worked |= self.transport.step(bus, turn);
         turn.charge(MEMBER_STEPS * usize::from(has_worked));
@@ -163,6 +187,10 @@ impl Relay {
             }
             (StoreRequest::ReadRetained { .. }, Some((store, _))) => {
                 self.calls.start((Caller::Reader(client, store), account), request, bus, turn);
+            }
+            // An empty list would end a withdrawal.
+            (_, None) if authors::listed_origin(&request).is_some() => {
+                bus.answer_mqtt_client(client, account, request.failure(false));
             }
             (StoreRequest::ReadRetained { .. }, None) => {
                 bus.answer_mqtt_client(client, account, StoreAnswer::Retained(Page::default()));

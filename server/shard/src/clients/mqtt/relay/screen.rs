@@ -3,6 +3,7 @@
 //! A leaf node whose user has permissions gets a *scope*: each of its keys has a hash of the user after its
 //! first letter. So it cannot name the sessions, queues and wills of anyone else.
 
+use super::authors::{OWN, list_pattern, listed_origin, origin_behind};
 use super::entries::{self, Entry, MESSAGE_ID, POSITIONS};
 use crate::base::ids::AccountId;
 use crate::base::reserved;
@@ -16,7 +17,7 @@ use crate::bus::mqtt::store_requests::{
 };
 use crate::clients::link::ADDED_HEADER_BYTES;
 use crate::clients::mqtt::pipeline::{DELETION_SECONDS, EXPECTED_SEQUENCE};
-use crate::clients::mqtt::record::{self, StoredMessage, session_key};
+use crate::clients::mqtt::record::{self, RemoteAuthor, StoredMessage, session_key};
 use crate::clients::mqtt::will_record::WillRecord;
 use crate::clients::mqtt::withdrawals::is_withdrawn;
 use crate::cluster::link::Link;
@@ -34,6 +35,8 @@ const KEY_BYTES: usize = 44;
 const KEY_BYTES_MAX: usize = 255;
 /// The size of a record, excluding the payload of a will.
 const RECORD_BYTES_MAX: usize = 4 << 20;
+/// Keeps a peer from passing the payload limit with the name of a user.
+const AUTHOR_BYTES_MAX: usize = 8 << 10;
 const PULL_MESSAGES_MAX: usize = 256;
 
 const MALFORMED: &str = "it is malformed";
@@ -57,6 +60,7 @@ fn speaks_for_hub(entry: &Entry) -> bool {
 
 pub(super) fn reads_messages(request: &StoreRequest) -> bool {
     matches!(request, StoreRequest::Pull(_) | StoreRequest::ReadRetained { .. })
+        && listed_origin(request).is_none()
 }
 
 pub(super) fn deliveries(answer: &mut StoreAnswer) -> &mut [StoredDelivery] {
@@ -71,17 +75,20 @@ pub(super) struct Screen<'a> {
     link: &'a Link,
     account: AccountId,
     scope: StoreKey,
+    /// The cluster that has made the request, which may lie beyond the link.
+    cluster: &'a str,
 }
 
-impl Screen<'_> {
-    pub fn new(link: &Link, account: AccountId) -> Screen<'_> {
-        let scope = link.leaf.restricted_user.as_deref().map(session_key).unwrap_or_default();
-        Screen { link, account, scope }
+impl<'a> Screen<'a> {
+    pub fn new(link: &'a Link, account: AccountId, cluster: &'a str) -> Screen<'a> {
+        let scope = if link.leaf.is_restricted { session_key(&link.leaf.user) } else { StoreKey::default() };
+        Screen { link, account, scope, cluster }
     }
 
     /// Checks a request and moves it into the scope. Messages that the link may not publish are left out.
     pub fn request(&self, request: &mut StoreRequest, bus: &mut Bus, turn: &mut Turn<'_>) -> Screened {
         turn.charge(8 + self.link.incoming.steps());
+        let listed = listed_origin(request);
         match request {
             StoreRequest::Write { batch, record } => {
                 if let Some((key, _)) = record {
@@ -95,6 +102,9 @@ impl Screen<'_> {
             StoreRequest::ReadRecords { pattern, .. } => *pattern = self.scoped(pattern)?,
             StoreRequest::ReadRetained { pattern, .. } => {
                 require(pattern.len() <= u16::MAX.into() && is_pattern(pattern))?;
+                if let Some(stated) = listed {
+                    *pattern = list_pattern(origin_behind(self.link, self.cluster, stated));
+                }
             }
             StoreRequest::Define { key, .. } | StoreRequest::Settle(key, ..) => {
                 *key = self.consumer_key(key)?;
@@ -209,12 +219,15 @@ impl Screen<'_> {
                 || format!("Publish Violation - Stored MQTT message {}", quoted(entry.name.as_bytes()));
             bus.incidents.report(self.link.id.connection, Severity::Error, true, line, turn);
             entry.discard();
-        } else if let Some((message, Some(author))) = StoredMessage::decode(&entry.body)
-            && is_withdrawn(self.account, &entry.name, author, bus, turn)
-        {
-            // The publisher's region has other users than this one.
+        } else if let Some((message, Some(author))) = StoredMessage::decode(&entry.body) {
+            turn.charge(steps_of(entry.body.len()));
             let mut body = Vec::new();
             record::encode(&message, &mut body);
+            // The publisher's region may have other users than this one.
+            if !is_withdrawn(self.account, &entry.name, author, bus, turn) {
+                record::append(&author, &mut body);
+            }
+            self.append_remote_author(entry, false, &mut body, turn);
             entry.body = body;
         }
         // A peer of version 0.4.0 sends task requests to be stored, and a mapping can make one.
@@ -222,6 +235,23 @@ impl Screen<'_> {
             entry.discard();
         }
         Ok(())
+    }
+
+    /// Notes who has retained a message, so that the user's own server can withdraw it.
+    fn append_remote_author(&self, entry: &Entry, is_mapped: bool, body: &mut Vec<u8>, turn: &mut Turn<'_>) {
+        if entry.prefix != RETAINED || StoredMessage::authors(&entry.body).len() > AUTHOR_BYTES_MAX {
+            return;
+        }
+        let stated = match StoredMessage::decode(&entry.body) {
+            Some((_, Some(author))) => Some(RemoteAuthor { origin: OWN, author, unmapped: None }),
+            _ => RemoteAuthor::of_message(&entry.body),
+        };
+        if let Some(stated) = stated {
+            turn.charge(16);
+            let origin = origin_behind(self.link, self.cluster, stated.origin);
+            let unmapped = stated.unmapped.or(is_mapped.then_some(&*entry.name));
+            RemoteAuthor { origin, unmapped, ..stated }.append(body);
+        }
     }
 
     /// Applies the limits and mappings that a live message meets, and removes what only a server may state.
@@ -235,6 +265,7 @@ impl Screen<'_> {
         if !is_subject(&entry.name) || !self.link.incoming.allows_strictly(&entry.name, None) {
             return None;
         }
+        let mapped = bus.map_subject(self.account, entry.name.as_bytes(), turn);
         if entry.prefix != RETAINED || !entry.body.is_empty() {
             let (message, _) = StoredMessage::decode(&entry.body)?;
             let (block, payload) = message.whole.split_at(message.header_bytes as usize);
@@ -253,9 +284,10 @@ impl Screen<'_> {
             whole.extend_from_slice(payload);
             let mut body = Vec::new();
             record::encode(&StoredMessage { header_bytes, whole: &whole, ..message }, &mut body);
+            self.append_remote_author(entry, matches!(mapped, Mapped::To(_)), &mut body, turn);
             entry.body = body;
         }
-        match bus.map_subject(self.account, entry.name.as_bytes(), turn) {
+        match mapped {
             Mapped::No => {}
             Mapped::To(subject) => entry.name = Some(subject).filter(|subject| is_subject(subject))?,
             Mapped::Dropped => entry.discard(),

@@ -1,5 +1,6 @@
 //! Carries out the requests of other servers.
 
+use super::authors::{listed_origin, reduce_to_list};
 use super::frames::{Body, Ticket};
 use super::late_states::Comparison;
 use super::screen::{Screen, reads_messages};
@@ -24,11 +25,17 @@ struct Job {
     ticket: Ticket,
     bytes: usize,
     reads_messages: bool,
+    /// The origin whose messages the job lists from this server's store.
+    listed_origin: Option<u64>,
     is_answered: bool,
     comparison: Option<Comparison>,
 }
 
 impl Job {
+    fn screen(&self) -> Screen<'_> {
+        Screen::new(&self.link, self.account, &self.ticket.cluster)
+    }
+
     fn ask(&self, number: u32, request: StoreRequest, bus: &mut Bus) {
         let slot = if self.link.is_leaf() { LEAF_SLOT } else { PEER_SLOT };
         bus.ask_mqtt_store(ConnectionId { slot, generation: number }, self.account, request);
@@ -91,14 +98,19 @@ impl Service {
             reads_messages: reads_messages(&request),
             is_answered: !matches!(request, StoreRequest::Settle(..)),
             comparison: None,
+            listed_origin: None,
         };
-        if let Err(why) = Screen::new(link, account).request(&mut request, bus, turn) {
+        if let Err(why) = job.screen().request(&mut request, bus, turn) {
             let line = || format!("A request to the MQTT store is refused: {why}");
             bus.incidents.report(link.id.connection, Severity::Error, true, line, turn);
             return job.answer(request.failure(true), bus, turn);
         }
         if matches!(&request, StoreRequest::Write { batch, .. } if batch.is_empty()) {
             return job.answer(StoreAnswer::Written(0), bus, turn);
+        }
+        job.listed_origin = listed_origin(&request).filter(|_| bus.keeps_mqtt_store(account));
+        if let (StoreRequest::ReadRetained { pattern, .. }, Some(_)) = (&mut request, job.listed_origin) {
+            ">".clone_into(pattern);
         }
         job.comparison = Comparison::of(&request, turn);
         if let Some(comparison) = &job.comparison {
@@ -122,7 +134,10 @@ impl Service {
             }
         }
         let is_last = answer.is_last();
-        Screen::new(&job.link, job.account).answer(&mut answer, job.reads_messages, bus, turn);
+        if let (StoreAnswer::Retained(page), Some(origin)) = (&mut answer, job.listed_origin) {
+            reduce_to_list(page, origin, turn);
+        }
+        job.screen().answer(&mut answer, job.reads_messages, bus, turn);
         job.answer(answer, bus, turn);
         if !is_last {
             return;
