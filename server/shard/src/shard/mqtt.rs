@@ -97,7 +97,6 @@ impl ShardState {
         }
         while let Some(client) = self.orphans.next(&mut self.leases, &mut self.bus, turn) {
             let bytes = client.own_bytes();
-            self.departed.bytes += bytes;
             self.departed.clients.insert(client.sender.id, (client, bytes));
         }
     }
@@ -147,7 +146,7 @@ impl ShardState {
         client.end_will_review(turn);
         if client.is_finished() {
             let (mut client, bytes) = self.departed.clients.remove(&id).expect("the client has departed");
-            self.departed.bytes -= bytes;
+            self.departed.delayed.remove((client.sender.account, bytes, id));
             self.bus.sinks.memory.subtract(MemoryKind::Connections, client.own_bytes());
             client.release(&mut self.bus);
             self.orphans.on_finished(id, &mut self.bus);
@@ -180,25 +179,28 @@ impl ShardState {
         let pending_bytes: usize = clients.map(|client| client.check(&self.bus)).sum();
         assert_eq!(self.bus.mqtt.pending_bytes, pending_bytes, "bytes that wait for the MQTT store");
         assert_eq!(self.bus.mqtt.connections, connected().count() as u64, "MQTT connections");
-        assert_eq!(
-            self.departed.bytes,
-            departed().map(|(_, bytes)| bytes).sum::<usize>(),
-            "departed MQTT clients"
-        );
+        self.departed.check();
     }
 
     /// Keeps a client whose connection is gone for as long as it has work.
-    pub(super) fn keep_departed(&mut self, mut client: Box<MqttClient>) {
+    pub(super) fn keep_departed(&mut self, mut client: Box<MqttClient>, turn: &mut Turn<'_>) {
         self.bus.mqtt.connections -= 1;
         if client.is_finished() {
             return client.release(&mut self.bus);
         }
-        if self.departed.bytes > self.bus.limits().memory_bytes_max / 8 {
-            client.hurry_will(&mut self.bus);
-        }
         let bytes = client.own_bytes();
         self.bus.sinks.memory.add(MemoryKind::Connections, bytes);
-        self.departed.bytes += bytes;
+        if client.has_delayed_will(turn.now) {
+            self.departed.delayed.add((client.sender.account, bytes, client.sender.id));
+        }
         self.departed.clients.insert(client.sender.id, (client, bytes));
+        let bytes_max = self.bus.limits().memory_bytes_max / 8;
+        while let Some((account, _, id)) = self.departed.delayed.take_excess(bytes_max) {
+            turn.charge(4);
+            self.with_mqtt_client(id, turn, |client, bus, _| client.hurry_will(bus));
+            let name = self.bus.accounts.name(account);
+            let line = || format!("MQTT wills of account {name:?} skip their delay: raise memory_bytes_max");
+            self.bus.incidents.warn(line, turn);
+        }
     }
 }

@@ -115,7 +115,7 @@ impl ShardState {
         debug_assert!(client.sender().partial().is_empty(), "unexpected partial input");
         self.bus.sinks.memory.subtract(MemoryKind::Connections, client.own_bytes());
         if let Client::Mqtt(client) = client {
-            self.keep_departed(client);
+            self.keep_departed(client, turn);
         }
         self.bus.sinks.delivery.closed(id);
         self.bus.sinks.links.connections.remove(&id);

@@ -66,8 +66,11 @@ impl MqttClient {
 
     /// Whether a closed client waits for the store to publish or delete its will.
     pub fn is_settling_will(&self, now: Nanos) -> bool {
-        let is_delayed = self.will.as_ref().is_some_and(|will| will.due > Some(now));
-        self.phase == Phase::Closed && self.will_slot.is_some() && !is_delayed
+        self.phase == Phase::Closed && self.will_slot.is_some() && !self.has_delayed_will(now)
+    }
+
+    pub fn has_delayed_will(&self, now: Nanos) -> bool {
+        self.will.as_ref().is_some_and(|will| will.due > Some(now))
     }
 
     pub(super) fn advance_will_slot(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {

@@ -443,3 +443,34 @@ fn an_idle_single_server_writes_nothing() {
         assert_eq!(before, after);
     }
 }
+
+#[test]
+fn the_delayed_wills_of_one_account_do_not_hurry_those_of_another() {
+    let prepare = |world: &mut World| {
+        world.access = users(&[]);
+        (world.shards_min, world.shards_max) = (1, 1);
+        (world.memory_bytes_max, world.payload_bytes_max) = (16 << 20, 64 << 10);
+        world.outbox_bytes_max = 4 << 20;
+    };
+    for (_, mut world) in Site::worlds(&[Site::Single], 1, prepare) {
+        let world = &mut world;
+        let [mut of_a, mut of_b] = ["A", "B"].map(|user| Device::connect(world, v5("").as_user(user, "p")));
+        of_a.listen(world, "gone", 0);
+        of_b.listen(world, "gone", 0);
+        for (number, user) in [&["B"][..], &["A"; 40], &["B"]].concat().into_iter().enumerate() {
+            let will = Message::new("gone", &"x".repeat(60_000), 0).with(WILL_DELAY, Value::Long(30));
+            let login = v5(&number.to_string()).persistent(60).as_user(user, "p").with_will(will);
+            let device = Device::connect(world, login);
+            world.close(device.socket);
+        }
+        for _ in 0..100 {
+            world.run(20 * MILLISECOND);
+            of_a.exchange(world);
+            of_b.exchange(world);
+        }
+        assert!((5..20).contains(&of_a.messages.len()), "{}", of_a.messages.len());
+        assert_eq!(of_b.messages.len(), 0);
+        of_b.exactly(world, 2);
+        of_a.exactly(world, 40);
+    }
+}
