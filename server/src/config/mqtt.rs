@@ -13,8 +13,8 @@ const QOS2: &[(&str, (bool, bool))] = &[
     ("subscribe", (false, true)),
 ];
 
-const UNSTORED: &str = "this server has no streams: while it is cut off, it acknowledges MQTT messages that a \
-                        crash would lose. Set mqtt_await_store to yes to withhold the acknowledgement";
+const UNSTORED: &str = "this server has no streams: while it is cut off, it acknowledges MQTT messages that \
+                        a crash would lose. Set mqtt_await_store to yes to withhold the acknowledgement";
 
 impl Reader<'_> {
     pub(super) fn mqtt(&mut self) -> Mqtt {

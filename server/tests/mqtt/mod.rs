@@ -5,14 +5,17 @@ mod clients;
 mod configuration;
 mod differential;
 mod grants;
+mod leaves;
 mod operations;
 mod regions;
+mod task_requests;
 mod wills;
 
 use crate::harness::server::{Running, Server, await_some, program, scratch};
 use ringbolt_protocol::mqtt::Version;
 use ringbolt_server::sim::mqtt_client::Login;
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
 use std::process::Command;
 
 const LISTENER: &str = "mqtt { listen: \"127.0.0.1:-1\" }";
@@ -27,6 +30,12 @@ fn start_in(folder: tempfile::TempDir, flags: &[&str]) -> Server {
     command.current_dir(&folder);
     let own = ["--mqtt", "127.0.0.1:0", "--streams-directory", "store", "--shards", "2"];
     Server::start_in(folder, command, &[&own, flags].concat())
+}
+
+/// Packs or unpacks the store in a folder.
+fn tar(action: &str, fixture: &Path, folder: &Path) {
+    let status = Command::new("tar").arg(action).arg(fixture).arg("store").current_dir(folder).status();
+    assert!(status.unwrap().success());
 }
 
 pub fn free_address() -> SocketAddr {

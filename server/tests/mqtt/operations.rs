@@ -1,6 +1,6 @@
 //! Monitoring, other dialects, logs, and stored data.
 
-use super::{LISTENER, start, start_in, v5};
+use super::{LISTENER, start, start_in, tar, v5};
 use crate::harness::cluster::{Kind, Node};
 use crate::harness::http;
 use crate::harness::mqtt::Mqtt;
@@ -11,7 +11,6 @@ use ringbolt_protocol::mqtt::properties::{RESPONSE_TOPIC, Value};
 use ringbolt_server::sim::mqtt_client::{Heard, Message};
 use serde_json::json;
 use std::path::Path;
-use std::process::Command;
 
 #[test]
 fn clients_show_in_the_connection_list_and_the_metrics() {
@@ -77,18 +76,6 @@ fn a_session_continues_on_another_node_when_its_node_is_killed() {
 #[test]
 fn stored_sessions_and_retained_messages_of_format_1_open_whole() {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/mqtt-1/store.tar.gz");
-    let tar = |action: &str, folder: &Path| {
-        assert!(
-            Command::new("tar")
-                .arg(action)
-                .arg(&fixture)
-                .arg("store")
-                .current_dir(folder)
-                .status()
-                .unwrap()
-                .success()
-        );
-    };
     let (login, flags) = (v5("device").persistent(u32::MAX), ["--mqtt-session-expiry-max", "1000000h"]);
     if !fixture.exists() && std::env::var_os("RINGBOLT_BLESS").is_some() {
         let mut server = start(&flags);
@@ -103,10 +90,10 @@ fn stored_sessions_and_retained_messages_of_format_1_open_whole() {
         server.signal("TERM");
         server.await_exit();
         std::fs::create_dir_all(fixture.parent().unwrap()).unwrap();
-        tar("-czf", server.folder.path());
+        tar("-czf", &fixture, server.folder.path());
     }
     let folder = scratch();
-    tar("-xzf", folder.path());
+    tar("-xzf", &fixture, folder.path());
     let server = start_in(folder, &flags);
     let mut device = Mqtt::open(&server.mqtt(), login);
     assert!(matches!(device.answers.remove(0), Heard::ConnAck { has_session: true, .. }));

@@ -1,12 +1,11 @@
 //! The stored copies for another region, between real processes.
 
-use super::{free_address, start_in, v5};
+use super::{free_address, start_in, tar, v5};
 use crate::harness::mqtt::Mqtt;
 use crate::harness::server::{Server, await_some, scratch};
 use ringbolt_server::sim::mqtt_client::Message;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 /// Starts a region of one server. Each region is a name and the address of its gateway.
@@ -38,10 +37,6 @@ fn a_message_right_after_the_start_waits_for_a_region_that_is_down() {
 #[test]
 fn stored_copies_of_format_1_reach_their_region() {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/mqtt-1/outbox.tar.gz");
-    let tar = |action: &str, folder: &Path| {
-        let status = Command::new("tar").arg(action).arg(&fixture).arg("store").current_dir(folder).status();
-        assert!(status.unwrap().success());
-    };
     let [east, west] = ["east", "west"].map(|name| (name, free_address()));
     if !fixture.exists() && std::env::var_os("RINGBOLT_BLESS").is_some() {
         let mut server = start_region(scratch(), east, west);
@@ -55,13 +50,13 @@ fn stored_copies_of_format_1_reach_their_region() {
         watcher.until(|own| !own.messages.is_empty());
         server.signal("TERM");
         server.await_exit();
-        tar("-czf", server.folder.path());
+        tar("-czf", &fixture, server.folder.path());
     }
     let receiver = start_region(scratch(), west, east);
     let mut session = Mqtt::connect(&receiver.mqtt(), v5("s").persistent(3600));
     session.listen("t/+", 1);
     let folder = scratch();
-    tar("-xzf", folder.path());
+    tar("-xzf", &fixture, folder.path());
     let _sender = start_region(folder, east, west);
     session.until(|own| own.messages.len() == 2);
     session.listen("t/retained", 1);

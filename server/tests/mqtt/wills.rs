@@ -1,6 +1,6 @@
 //! Wills across a restart and a restore.
 
-use super::{LISTENER, start, start_in, v5};
+use super::{LISTENER, start, start_in, tar, v5};
 use crate::harness::cluster::{Kind, Node};
 use crate::harness::mqtt::Mqtt;
 use crate::harness::server::{Running, Server, await_some, program, scratch};
@@ -114,17 +114,13 @@ fn the_stored_will_of_a_jwt_user_has_its_last_permissions() {
 #[test]
 fn a_stored_will_of_format_1_is_published() {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/mqtt-1/will.tar.gz");
-    let tar = |action: &str, folder: &Path| {
-        let status = Command::new("tar").arg(action).arg(&fixture).arg("store").current_dir(folder).status();
-        assert!(status.unwrap().success());
-    };
     if !fixture.exists() && std::env::var_os("RINGBOLT_BLESS").is_some() {
         let mut server = start(&[]);
         let _device = Mqtt::connect(&server.mqtt(), with_will("device"));
-        tar("-czf", stop(&mut server, "TERM").path());
+        tar("-czf", &fixture, stop(&mut server, "TERM").path());
     }
     let folder = scratch();
-    tar("-xzf", folder.path());
+    tar("-xzf", &fixture, folder.path());
     let server = start_in(folder, &[]);
     assert_eq!(await_wills(&server.mqtt(), v5("")), ["device"]);
 }

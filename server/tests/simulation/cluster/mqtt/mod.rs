@@ -1,6 +1,7 @@
 //! MQTT clients on whole servers. Numbers such as 3.1.4-3 name statements of the OASIS MQTT 5 standard.
 
 mod access;
+mod awaited_stores;
 mod clocks;
 mod commands;
 pub mod device;
@@ -16,3 +17,4 @@ mod special_topics;
 mod store;
 mod takeovers;
 mod wills;
+mod withdrawals;
