@@ -28,6 +28,8 @@ pub mod proxy;
 pub mod subject;
 pub mod swar;
 #[doc(hidden)]
+pub mod tasks;
+#[doc(hidden)]
 pub mod text;
 pub mod transform;
 pub mod varint;

@@ -15,6 +15,7 @@ use crate::streams::{PATIENCE, token, unexpected};
 use crate::workload::Ramp;
 use hdrhistogram::Histogram;
 use ringbolt_protocol::nats::client::encode;
+use ringbolt_protocol::tasks::headers::ID;
 use ringbolt_protocol::{decimal, headers};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -249,7 +250,7 @@ impl<'p> Load<'p> {
         block.clear();
         block.extend_from_slice(b"NATS/1.0\r\n");
         if self.plan.queue == Queue::Tasks {
-            for part in ["Task-Id: ", &self.names.own, "-"] {
+            for part in [ID, ": ", &self.names.own, "-"] {
                 block.extend_from_slice(part.as_bytes());
             }
             decimal::put(block, u64::from(sequence));

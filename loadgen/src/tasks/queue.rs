@@ -3,6 +3,8 @@
 use super::plan::{Plan, Queue};
 use crate::interrupts;
 use crate::streams::{Client, PATIENCE};
+use ringbolt_protocol::tasks::Verb;
+use ringbolt_protocol::tasks::subjects::{EVENT_PATTERN, RECORD_PATTERN, job_subject};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -65,9 +67,9 @@ impl Names {
                 (Some(format!("task-{own};ack;durable;task;{options}")), format!("GROUP_task-{own}"))
             }
         };
-        let jobs = if is_tasks { format!("$TASK.job.{own}") } else { format!("{own}.jobs") };
+        let jobs = if is_tasks { job_subject(&own) } else { format!("{own}.jobs") };
         Names {
-            submissions: if is_tasks { format!("$TASKAPI.call.{own}") } else { jobs.clone() },
+            submissions: if is_tasks { Verb::Call.subject(&own) } else { jobs.clone() },
             jobs,
             group,
             pull: format!("$JS.API.CONSUMER.MSG.NEXT.{job_stream}.{CONSUMER}"),
@@ -95,7 +97,7 @@ impl<'p> Streams<'p> {
             if plan.addresses.is_empty() && plan.nodes > 1 {
                 create("TASKS", task_records())?;
             }
-            let subject = format!("$TASKAPI.configure.{}", names.own);
+            let subject = Verb::Configure.subject(&names.own);
             for &address in addresses {
                 repeat(address, |client| client.request(&subject, &Value::Null))
                     .map_err(|fault| format!("{subject}, which needs ringbolt 0.4.0 or later: {fault}"))?;
@@ -154,9 +156,9 @@ impl<'p> Streams<'p> {
 /// The configuration that `ringbolt task setup` gives the stream of task records.
 fn task_records() -> Value {
     json!({
-        "subjects": ["$TASK.state.>"], "max_age": TASK_AGE.as_nanos() as u64,
+        "subjects": [RECORD_PATTERN], "max_age": TASK_AGE.as_nanos() as u64,
         "max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true,
-        "republish": { "src": "$TASK.state.>", "dest": "$TASK.event.>", "headers_only": true },
+        "republish": { "src": RECORD_PATTERN, "dest": EVENT_PATTERN, "headers_only": true },
     })
 }
 

@@ -5,6 +5,8 @@ use crate::dialect::nats::Delivery;
 use crate::histogram::{new_histogram, quantile};
 use crate::streams::{Client, unexpected};
 use ringbolt_protocol::headers;
+use ringbolt_protocol::tasks::Verb;
+use ringbolt_protocol::tasks::headers::{CHUNK, CURSOR, CUT, ID, LENGTHS, RUN, WAIT};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -116,12 +118,12 @@ fn start(rig: &mut Rig<'_>, count: usize, gather: usize) -> Result<Vec<Task>, St
     let mut tasks = Vec::new();
     rig.receive(2 * count, |message, sender| {
         if message.subscription == JOBS {
-            let id = header(message, "Task-Id")?;
+            let id = header(message, ID)?;
             tasks.push(Task {
                 index: tasks.len(),
                 connection: sender.connection,
                 id: id.to_owned(),
-                run: header(message, "Task-Run")?.to_owned(),
+                run: header(message, RUN)?.to_owned(),
                 plain_subject: format!("plain.{id}"),
                 chunk_bytes,
                 payload: vec![b'x'; chunk_bytes * gather],
@@ -156,7 +158,7 @@ fn saturate(rig: &mut Rig<'_>, tasks: &mut [Task], time: Duration, send: Send) -
 }
 
 fn check_uncut(answer: &Delivery<'_>) -> Result<(), String> {
-    match headers::find(answer.headers, "Task-Cut") {
+    match headers::find(answer.headers, CUT) {
         Some(reason) => Err(format!("output was cut ({}): lower --duration", reason.escape_ascii())),
         None => Ok(()),
     }
@@ -175,13 +177,8 @@ impl Task {
             chunk[..stamp.len()].copy_from_slice(&stamp);
             self.written += 1;
         }
-        let fields = [
-            ("Task-Id", self.id.as_str()),
-            ("Task-Run", &self.run),
-            ("Task-Chunk", &first),
-            ("Task-Lengths", &self.lengths),
-        ];
-        sender.request("$TASKAPI.write.agent", self.index, &fields, &self.payload);
+        let fields = [(ID, self.id.as_str()), (RUN, &self.run), (CHUNK, &first), (LENGTHS, &self.lengths)];
+        sender.ask(Verb::Write, self.index, &fields, &self.payload);
     }
 
     fn publish(&mut self, mut sender: Sender<'_>) {
@@ -196,12 +193,12 @@ impl Task {
             }
             self.viewed += 1;
         }
-        header(answer, "Task-Cursor")?.clone_into(&mut self.cursor);
+        header(answer, CURSOR)?.clone_into(&mut self.cursor);
         Ok(())
     }
 
     fn poll(&self, mut sender: Sender<'_>) {
-        let fields = [("Task-Id", self.id.as_str()), ("Task-Cursor", &self.cursor), ("Task-Wait", "30s")];
-        sender.request("$TASKAPI.output.agent", self.index, &fields, b"");
+        let fields = [(ID, self.id.as_str()), (CURSOR, &self.cursor), (WAIT, "30s")];
+        sender.ask(Verb::Output, self.index, &fields, b"");
     }
 }

@@ -9,8 +9,12 @@ use crate::tasks::plan::Plan;
 use crate::tasks::servers::Servers;
 use ringbolt_protocol::headers;
 use ringbolt_protocol::nats::client::encode;
+use ringbolt_protocol::tasks::Verb;
+use ringbolt_protocol::tasks::headers::{ACK_WAIT, ID};
+use ringbolt_protocol::tasks::subjects::job_subject;
 use std::time::{Duration, Instant};
 
+const CAPABILITY: &str = "agent";
 const ANSWERS: u32 = 1;
 pub const JOBS: u32 = 2;
 
@@ -47,7 +51,7 @@ impl<'p> Rig<'p> {
         }
         let mut rig = Rig { plan, servers, connections, requests: 0 };
         // With this lease, a worker needs no heartbeats.
-        rig.sender(0).request("$TASKAPI.configure.agent", 0, &[("Task-Ack-Wait", "24h")], b"");
+        rig.sender(0).ask(Verb::Configure, 0, &[(ACK_WAIT, "24h")], b"");
         rig.receive(1, |_, _| Ok(true))?;
         Ok(rig)
     }
@@ -56,7 +60,12 @@ impl<'p> Rig<'p> {
     pub fn join(&mut self, slots: usize) {
         let group = format!("task-agent;ack;durable;task;slots={}", slots.div_ceil(self.plan.shards));
         for index in 0..self.plan.shards {
-            Dialect::Nats.subscribe(JOBS, "$TASK.job.agent", Some(&group), self.connections.out(index));
+            Dialect::Nats.subscribe(
+                JOBS,
+                &job_subject(CAPABILITY),
+                Some(&group),
+                self.connections.out(index),
+            );
         }
     }
 
@@ -129,8 +138,12 @@ impl Sender<'_> {
         self.out.extend_from_slice(encode::CRLF);
     }
 
+    pub fn ask(&mut self, verb: Verb, task: usize, fields: &[(&str, &str)], payload: &[u8]) {
+        self.request(&verb.subject(CAPABILITY), task, fields, payload);
+    }
+
     pub fn submit(&mut self, task: usize, input: &[u8]) {
-        self.request("$TASKAPI.submit.agent", task, &[("Task-Id", &id_of(task))], input);
+        self.ask(Verb::Submit, task, &[(ID, &id_of(task))], input);
     }
 }
 

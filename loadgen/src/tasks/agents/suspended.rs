@@ -2,6 +2,8 @@
 
 use super::rig::{Figures, JOBS, Rig, header, id_of, task_of};
 use crate::streams::unexpected;
+use ringbolt_protocol::tasks::Verb;
+use ringbolt_protocol::tasks::headers::{DELAY, ID, SIGNAL, STEP, SUSPEND};
 use std::ops::Range;
 use std::time::Instant;
 
@@ -10,7 +12,7 @@ const WINDOW: usize = 512;
 /// In place of a task's number, for the confirmation of a suspension.
 const SUSPENDED: usize = u32::MAX as usize;
 const SUSPENSION: [(&str, &str); 4] =
-    [("Ringbolt-Ack", "result"), ("Task-Suspend", "true"), ("Task-Signal", "signal"), ("Task-Delay", "720h")];
+    [("Ringbolt-Ack", "result"), (SUSPEND, "true"), (SIGNAL, "signal"), (DELAY, "720h")];
 
 pub fn measure(rig: &mut Rig<'_>, tasks: usize) -> Result<Figures, String> {
     rig.join(WINDOW);
@@ -72,11 +74,8 @@ fn wake_some(rig: &mut Rig<'_>, tasks: usize) -> Result<usize, String> {
     let chosen = (0..tasks).step_by(tasks.div_ceil(WINDOW));
     let count = chosen.len();
     for task in chosen {
-        rig.caller(task).request("$TASKAPI.signal.agent", task, &[("Task-Id", &id_of(task))], b"");
+        rig.caller(task).ask(Verb::Signal, task, &[(ID, &id_of(task))], b"");
     }
-    rig.receive(
-        count,
-        |message, _| Ok(message.subscription == JOBS && header(message, "Task-Step")? == "2"),
-    )?;
+    rig.receive(count, |message, _| Ok(message.subscription == JOBS && header(message, STEP)? == "2"))?;
     Ok(count)
 }

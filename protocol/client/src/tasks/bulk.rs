@@ -6,6 +6,7 @@ use super::setup::Tasks;
 use super::status::{State, Status};
 use crate::client::{FutureSet, lock};
 use crate::error::{Error, Result};
+use ringbolt_protocol::tasks::Verb;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::Mutex;
@@ -85,7 +86,7 @@ impl Tasks {
 
     async fn cancel_listed(&self, listed: &Status) -> Result<bool> {
         let task = self.task(&listed.id, listed.capability.as_deref())?;
-        let request = task.write("cancel")?.with(names::GENERATION, &listed.generation.to_string())?;
+        let request = task.write(Verb::Cancel)?.with(names::GENERATION, &listed.generation.to_string())?;
         let answer = self.ask_for("cancelling many tasks", &request).await?;
         Ok(Status::from_answer(&answer)?.state == State::Canceled)
     }

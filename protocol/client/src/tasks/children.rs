@@ -14,6 +14,7 @@ use crate::client::lock;
 use crate::error::{Error, Result};
 use crate::message::Message;
 use ringbolt_protocol::command::Priority;
+use ringbolt_protocol::tasks::Verb;
 use sha2::{Digest, Sha256};
 
 const NAME_DIGITS: usize = 16;
@@ -46,7 +47,8 @@ impl Job {
     ) -> Result<Task> {
         let (crew, delivery) = self.running("spawning a child")?;
         let options = self.child_options(name, options)?;
-        let (mut task, request, span) = crew.tasks.prepare("submit", capability, data.as_ref(), &options)?;
+        let (mut task, request, span) =
+            crew.tasks.prepare(Verb::Submit, capability, data.as_ref(), &options)?;
         let _turn = self.0.turns.take(&crew.tasks.client).await?;
         let answer = span.record(delivery.ask(crew, |_| Ok(request.clone())).await)?;
         task.existing_state = existing_state(&answer)?;
@@ -61,7 +63,7 @@ impl Job {
         let mut cursor: Option<String> = None;
         loop {
             let request = |latest: &Message| {
-                delivery.request(crew, "children", latest)?.with_optional(names::CURSOR, cursor.as_ref())
+                delivery.request(crew, Verb::Children, latest)?.with_optional(names::CURSOR, cursor.as_ref())
             };
             let page: Page = parse_json(&delivery.ask(crew, request).await?)?;
             for child in page.tasks {

@@ -15,6 +15,7 @@ use crate::api::{ATTEMPT_TIME, RETRY_DELAY, check_status};
 use crate::client::{lock, race};
 use crate::error::{Error, Result};
 use crate::message::{Message, Publish, term_payload};
+use ringbolt_protocol::tasks::Verb;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -304,7 +305,7 @@ impl Delivery {
     async fn is_overwritten(&self, crew: &Crew, connection: Option<u64>) -> Result<bool> {
         let last_chunk = lock(&self.writer).last_chunk.clone();
         let Some((number, chunk)) = last_chunk.filter(|_| !self.is_canceled(crew)) else { return Ok(false) };
-        let request = self.request(crew, "write", &self.message)?.payload(&chunk);
+        let request = self.request(crew, Verb::Write, &self.message)?.payload(&chunk);
         let request = request.with(names::CHUNK, &number.to_string())?;
         let answer = Box::pin(confirm(crew, connection, request.to_publish(), ATTEMPT_TIME)).await;
         let hold = lock(&self.hold);

@@ -6,6 +6,7 @@ use super::setup::Tasks;
 use super::status::{from_rfc3339, parse_json};
 use crate::error::{Error, Result};
 use ringbolt_protocol::duration::parse_duration;
+use ringbolt_protocol::tasks::Verb;
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -150,7 +151,7 @@ impl Tasks {
             return Err(Error::Invalid(format!("tenant {tenant:?} is named without a limit for tenants")));
         }
         let sets_none = [Limits::new(), Limits::new().pause(Duration::ZERO)].contains(limits);
-        let request = Request::write("configure", names::check_capability(capability)?)
+        let request = Request::write(Verb::Configure, names::check_capability(capability)?)
             .with_optional(names::CREATE, sets_none.then_some(false))?
             .with_optional(names::RATE, limits.rate)?
             .with_optional(names::CONCURRENCY, limits.concurrency)?

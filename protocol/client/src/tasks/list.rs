@@ -6,6 +6,7 @@ use super::request::Request;
 use super::setup::Tasks;
 use super::status::{State, Status, StatusJson, parse_json};
 use crate::error::{Error, Result};
+use ringbolt_protocol::tasks::Verb;
 use serde::Deserialize;
 use std::time::SystemTime;
 
@@ -88,7 +89,7 @@ impl Filter {
         let state = self.state.or(self.error.as_ref().map(|_| State::Failed));
         let drops_some = self.error.is_some() || self.since.is_some();
         let limit = if drops_some { PAGE_TASKS_MAX } else { wanted.min(PAGE_TASKS_MAX) };
-        Request::read("list", capability)
+        Request::read(Verb::List, capability)
             .with(names::LIMIT, &limit.to_string())?
             .with_optional(names::STATE, state.map(|state| state.label(self.is_waiting)))?
             .with_optional(names::LAST_ERROR, self.error.as_ref().map(|_| true))?

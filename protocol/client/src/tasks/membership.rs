@@ -10,6 +10,7 @@ use super::request::{Request, is_denied, pause_after};
 use super::setup::NOT_ENABLED;
 use crate::client::{Subscriber, Topic, lock, race};
 use crate::error::{Error, Result};
+use ringbolt_protocol::tasks::Verb;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ impl Crew {
     /// Returns false if a server is older than 0.4.0.
     pub async fn configure(&self, worker: &WorkerOptions, options: &QueueOptions) -> Result<bool> {
         let range = |(first, last)| format!("{}..{}", names::duration(first), names::duration(last));
-        let request = Request::write("configure", &self.capability)
+        let request = Request::write(Verb::Configure, &self.capability)
             .with_optional(names::ATTEMPTS, worker.attempts)?
             .with_optional(names::ACK_WAIT, worker.wait.map(names::duration))?
             .with_optional(names::BACKOFF, options.backoff.map(range))?

@@ -4,80 +4,16 @@ use crate::error::{Error, Result};
 use crate::headers::Headers;
 use crate::message::Message;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+pub use ringbolt_protocol::tasks::headers::*;
+pub use ringbolt_protocol::tasks::subjects::*;
 use std::time::Duration;
 
-/// The stream of all records. It keeps the first message of each subject.
-pub const STREAM: &str = "TASKS";
-pub const RECORDS: &str = "$TASK.state.>";
-pub const SUBMISSIONS: &str = "$TASK.state.*.submitted";
-/// Where the stream announces each record once it is stored.
-pub const EVENTS: &str = "$TASK.event.>";
-/// How the names of the queues' streams start.
-pub const QUEUE_STREAMS: &str = "GROUP_task-";
-pub const OUTPUT_STREAM: &str = "TASK_OUTPUT";
-pub const OUTPUT: &str = "$TASKDATA.output.>";
-pub const SCHEDULES_STREAM: &str = "TASK_SCHEDULES";
 pub const CONSUMER: &str = "members";
-
-pub const ID: &str = "Task-Id";
-pub const KEY: &str = "Task-Key";
-pub const CAPABILITY: &str = "Task-Capability";
-pub const DEADLINE: &str = "Task-Deadline";
-pub const ATTEMPT: &str = "Task-Attempt";
-pub const WORKER: &str = "Task-Worker";
-pub const CANCELED: &str = "Task-Canceled";
-pub const STATE: &str = "Task-State";
-pub const EXISTED: &str = "Task-Existed";
-pub const WAIT: &str = "Task-Wait";
-pub const TIMEOUT: &str = "Task-Timeout";
-pub const GENERATION: &str = "Task-Generation";
-pub const LIMIT: &str = "Task-Limit";
-pub const CURSOR: &str = "Task-Cursor";
-pub const ATTEMPTS: &str = "Task-Attempts";
-pub const ACK_WAIT: &str = "Task-Ack-Wait";
-pub const BACKOFF: &str = "Task-Backoff";
-pub const LEASE: &str = "Task-Lease";
-pub const TICKET: &str = "Task-Ticket";
-pub const STOP: &str = "Task-Stop";
-pub const DELIVERY: &str = "Task-Delivery";
-pub const CREATE: &str = "Task-Create";
-pub const LAST_ERROR: &str = "Task-Last-Error";
-pub const ERROR_DETAIL: &str = "Task-Error-Detail";
-pub const TENANT: &str = "Task-Tenant";
-pub const DELAY: &str = "Task-Delay";
-pub const START: &str = "Task-Start";
-pub const PARENT: &str = "Task-Parent";
-pub const PARENT_CAPABILITY: &str = "Task-Parent-Capability";
-pub const SIGNAL: &str = "Task-Signal";
-pub const SIGNAL_ID: &str = "Task-Signal-Id";
-pub const UNTIL: &str = "Task-Until";
-pub const RUN: &str = "Task-Run";
-pub const STEP: &str = "Task-Step";
-pub const RESUME: &str = "Task-Resume";
-pub const SUSPEND: &str = "Task-Suspend";
-pub const CHILDREN: &str = "Task-Children";
-pub const NOTE: &str = "Task-Note";
-pub const CHUNK: &str = "Task-Chunk";
-pub const LENGTHS: &str = "Task-Lengths";
-pub const CUT: &str = "Task-Cut";
-pub const PAUSE: &str = "Task-Pause";
-pub const RATE: &str = "Task-Rate";
-pub const CONCURRENCY: &str = "Task-Concurrency";
-pub const TENANT_RATE: &str = "Task-Tenant-Rate";
-pub const TENANT_CONCURRENCY: &str = "Task-Tenant-Concurrency";
-pub const TENANT_TASKS: &str = "Task-Tenant-Tasks";
-pub const SCHEDULE: &str = "Task-Schedule";
-pub const CRON: &str = "Task-Cron";
-pub const TIME_ZONE: &str = "Task-Time-Zone";
 pub const TRACE_PARENT: &str = "traceparent";
 
 /// The longest duration that the server accepts.
 pub const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
 
-/// These limits leave room for the rest of a subject or a group's name.
-const TOKEN_BYTES_MAX: usize = 200;
-const CAPABILITY_BYTES_MAX: usize = 47;
-const CAPABILITY_PARTS_MAX: usize = 8;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
 /// An id or a key, with its percent-encoded form for subjects and headers.
@@ -102,7 +38,7 @@ impl Name {
 
     /// `kind` is `progress`, the end of a record's subject, or a wildcard.
     pub fn event(&self, kind: &str) -> String {
-        format!("$TASK.event.{}.{kind}", self.token)
+        format!("{EVENTS}{}.{kind}", self.token)
     }
 }
 
@@ -170,14 +106,9 @@ pub fn headers(fields: &[(&str, &str)]) -> Result<Headers> {
 }
 
 pub fn check_capability(capability: &str) -> Result<&str> {
-    let is_word = |part: &str| {
-        !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-    };
-    let parts = capability.split('.');
-    let fits = capability.len() <= CAPABILITY_BYTES_MAX && parts.clone().count() <= CAPABILITY_PARTS_MAX;
-    if !fits || !parts.clone().all(is_word) {
+    if !is_capability(capability) {
         return Err(Error::Invalid(format!(
-            "capability {capability:?} must be up to {CAPABILITY_PARTS_MAX} words of ASCII letters, \
+            "capability {capability:?} must be up to {CAPABILITY_WORDS_MAX} words of ASCII letters, \
                  digits, - and _, joined by dots, and have at most {CAPABILITY_BYTES_MAX} bytes"
         )));
     }
@@ -193,7 +124,6 @@ pub struct Queue {
 impl Queue {
     pub fn of(capability: &str) -> Result<Queue> {
         check_capability(capability)?;
-        let group = format!("task-{}", capability.replace('.', "~"));
-        Ok(Queue { subject: format!("$TASK.job.{capability}"), group })
+        Ok(Queue { subject: job_subject(capability), group: group_of(capability) })
     }
 }

@@ -9,6 +9,7 @@ use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::options::after;
 use bytes::Bytes;
+use ringbolt_protocol::tasks::Verb;
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt;
@@ -119,7 +120,7 @@ impl Task {
 
     async fn ask_for_output(self, cursor: String, wait: Duration) -> Result<Message> {
         let cursor = Some(cursor).filter(|cursor| !cursor.is_empty());
-        let request = self.read("output")?.with_optional(names::CURSOR, cursor)?.waiting(wait)?;
+        let request = self.read(Verb::Output)?.with_optional(names::CURSOR, cursor)?.waiting(wait)?;
         self.tasks.ask_for("stored output", &request).await
     }
 }

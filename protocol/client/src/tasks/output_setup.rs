@@ -67,8 +67,9 @@ impl Tasks {
             Err(Error::Api { error_code: NO_STREAM, .. }) => self.create_output(config).await?,
             found => found?.config,
         };
-        if found.subjects != [names::OUTPUT] {
-            let description = format!("stream {} exists, but does not store {}", found.name, names::OUTPUT);
+        if found.subjects != [names::OUTPUT_PATTERN] {
+            let description =
+                format!("stream {} exists, but does not store {}", found.name, names::OUTPUT_PATTERN);
             return Err(Error::Api { code: 400, error_code: NAME_IN_USE, description });
         }
         let wanted = config.apply(found.clone());
@@ -85,7 +86,7 @@ impl Tasks {
         let quota = account["limits"]["max_storage"].as_i64().filter(|&bytes| bytes > 0);
         let config = wanted.apply(StreamConfig {
             name: names::OUTPUT_STREAM.into(),
-            subjects: vec![names::OUTPUT.into()],
+            subjects: vec![names::OUTPUT_PATTERN.into()],
             max_age: OUTPUT_MAX_AGE,
             max_bytes: OUTPUT_MAX_BYTES.min(quota.unwrap_or(i64::MAX) / OUTPUT_QUOTA_PARTS),
             num_replicas: self.find_or_create(&Config::default()).await?.num_replicas,

@@ -12,6 +12,7 @@ use crate::message::{Message, Publish};
 use crate::options::after;
 use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::native::control::RefusalCode;
+use ringbolt_protocol::tasks::Verb;
 use serde::de::IgnoredAny;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -45,13 +46,9 @@ pub struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    pub fn read(verb: &str, capability: Option<&str>) -> Self {
-        let subject = match capability {
-            Some(capability) => format!("$TASKAPI.{verb}.{capability}"),
-            None => format!("$TASKAPI.{verb}"),
-        };
+    pub fn read(verb: Verb, capability: Option<&str>) -> Self {
         Request {
-            subject,
+            subject: verb.subject(capability.unwrap_or_default()),
             headers: Headers::new(),
             payload: &[],
             priority: Priority::Normal,
@@ -60,7 +57,7 @@ impl<'a> Request<'a> {
         }
     }
 
-    pub fn write(verb: &str, capability: &str) -> Self {
+    pub fn write(verb: Verb, capability: &str) -> Self {
         Request { is_write: true, ..Request::read(verb, Some(capability)) }
     }
 

@@ -10,6 +10,7 @@ use super::status::parse_json;
 use crate::client::{lock, race};
 use crate::error::{Error, Result};
 use crate::message::Message;
+use ringbolt_protocol::tasks::Verb;
 use std::time::{Duration, Instant};
 
 /// How long a running task may be unknown. A client of version 0.3.0 stores the record after the job.
@@ -31,8 +32,8 @@ impl Delivery {
     }
 
     /// A request in the name of the run that `job` has started.
-    pub fn request<'a>(&self, crew: &Crew, verb: &str, job: &Message) -> Result<Request<'a>> {
-        let run = job.headers.get(names::RUN).ok_or_else(|| needs_upgrade(verb))?;
+    pub fn request<'a>(&self, crew: &Crew, verb: Verb, job: &Message) -> Result<Request<'a>> {
+        let run = job.headers.get(names::RUN).ok_or_else(|| needs_upgrade(verb.name()))?;
         Request::write(verb, &crew.capability).with(names::ID, &self.id.token)?.with(names::RUN, run)
     }
 
@@ -79,7 +80,7 @@ impl Delivery {
 
     /// Reads the task's checkpoint. Returns whether the handler should run.
     pub async fn resume(&self, crew: &Crew) -> bool {
-        let answer = self.ask(crew, |latest| self.request(crew, "resume", latest)).await;
+        let answer = self.ask(crew, |latest| self.request(crew, Verb::Resume, latest)).await;
         let error = match answer.and_then(|answer| parse_json(&answer)) {
             Ok(resumed) => return self.resumed.set(resumed).is_ok(),
             Err(error) => error,

@@ -7,6 +7,7 @@ use super::setup::Tasks;
 use super::status::{from_rfc3339, parse_json};
 use super::submit::submission;
 use crate::error::{Error, Result};
+use ringbolt_protocol::tasks::Verb;
 use serde::Deserialize;
 use std::time::SystemTime;
 
@@ -70,7 +71,7 @@ impl Tasks {
         if options.id.is_some() || options.parent.is_some() || options.is_delayed() {
             return Err(Error::Invalid("a schedule takes no id, parent, delay or start".into()));
         }
-        let request = submission("schedule", capability, data.as_ref(), options)?
+        let request = submission(Verb::Schedule, capability, data.as_ref(), options)?
             .with_name(names::SCHEDULE, "schedule", Some(&recurrence.name))?
             .with(names::CRON, &recurrence.cron)?
             .with_optional(names::TIME_ZONE, recurrence.time_zone.as_ref())?;
@@ -79,7 +80,7 @@ impl Tasks {
 
     /// Removes a schedule, and returns whether it existed. The tasks that it has submitted stay.
     pub async fn unschedule(&self, capability: &str, name: &str) -> Result<bool> {
-        let request = Request::write("unschedule", names::check_capability(capability)?);
+        let request = Request::write(Verb::Unschedule, names::check_capability(capability)?);
         let request = request.with_name(names::SCHEDULE, "schedule", Some(name))?;
         Ok(parse_json::<Removal>(&self.ask_for(FEATURE, &request).await?)?.removed)
     }
@@ -90,7 +91,7 @@ impl Tasks {
         let mut found = Vec::new();
         let mut cursor = None;
         loop {
-            let request = Request::read("schedules", capability).with_optional(names::CURSOR, cursor)?;
+            let request = Request::read(Verb::Schedules, capability).with_optional(names::CURSOR, cursor)?;
             let page: Page = parse_json(&self.ask_for(FEATURE, &request).await?)?;
             found.extend(page.schedules);
             cursor = page.cursor;

@@ -73,8 +73,8 @@ impl Tasks {
         // The queues go first, because a queue with too few replicas refuses new members.
         if config.replicas.is_some() {
             let follows = |name: &&String| {
-                name.starts_with(names::QUEUE_STREAMS)
-                    || [names::OUTPUT_STREAM, names::SCHEDULES_STREAM].contains(&name.as_str())
+                name.starts_with(names::QUEUES)
+                    || [names::OUTPUT_STREAM, names::SCHEDULE_STREAM].contains(&name.as_str())
             };
             for name in streams.list::<String>("STREAM.NAMES").await?.iter().filter(follows) {
                 let queue = streams.stream_info(name).await?.config;
@@ -106,11 +106,11 @@ impl Tasks {
         };
         let keeps_first = config.max_msgs_per_subject == 1
             && config.extra.get("discard_new_per_subject").is_some_and(|value| value == true);
-        if !keeps_first || config.subjects != [names::RECORDS] {
+        if !keeps_first || config.subjects != [names::RECORD_PATTERN] {
             let description = format!(
                 "stream {} exists, but does not keep the first message of each subject in {}",
                 names::STREAM,
-                names::RECORDS
+                names::RECORD_PATTERN
             );
             return Err(Error::Api { code: 400, error_code: NAME_IN_USE, description });
         }
@@ -118,11 +118,12 @@ impl Tasks {
     }
 
     async fn create(&self, wanted: &Config) -> Result<StreamConfig> {
-        let republish = json!({ "src": names::RECORDS, "dest": names::EVENTS, "headers_only": true });
+        let republish =
+            json!({ "src": names::RECORD_PATTERN, "dest": names::EVENT_PATTERN, "headers_only": true });
         let extra = [("discard_new_per_subject".into(), true.into()), ("republish".into(), republish)];
         let mut config = StreamConfig {
             name: names::STREAM.into(),
-            subjects: vec![names::RECORDS.into()],
+            subjects: vec![names::RECORD_PATTERN.into()],
             max_msgs_per_subject: 1,
             discard: Discard::New,
             max_age: wanted.max_age.unwrap_or(MAX_AGE),

@@ -11,6 +11,7 @@ use crate::client::lock;
 use crate::error::Result;
 use crate::message::Message;
 use bytes::Bytes;
+use ringbolt_protocol::tasks::Verb;
 
 impl Job {
     /// Counts from 1, and rises with each suspension.
@@ -40,7 +41,7 @@ impl Job {
         let _turn = self.0.turns.take(&crew.tasks.client).await?;
         self.flush().await?;
         let state = state.as_ref();
-        let request = |latest: &Message| Ok(delivery.request(crew, "checkpoint", latest)?.payload(state));
+        let request = |latest: &Message| Ok(delivery.request(crew, Verb::Checkpoint, latest)?.payload(state));
         delivery.ask(crew, request).await.map(drop)
     }
 

@@ -11,6 +11,7 @@ use crate::error::Result;
 use crate::message::{Message, format_time};
 use crate::session::Session;
 use bytes::Bytes;
+use ringbolt_protocol::tasks::Verb;
 
 impl Tasks {
     /// Returns once the task is stored, whether or not the capability has a worker. After a timeout or an
@@ -32,7 +33,7 @@ impl Tasks {
         options: &TaskOptions,
     ) -> Result<Task> {
         let data = data.as_ref();
-        let (mut task, request, span) = self.prepare("submit", capability, data, options)?;
+        let (mut task, request, span) = self.prepare(Verb::Submit, capability, data, options)?;
         let existing_state = match span.record(self.ask(&request).await)? {
             Some(answer) => existing_state(&answer)?,
             None => Box::pin(self.submit_in_steps(&task.id, capability, data, options)).await?,
@@ -51,7 +52,7 @@ impl Tasks {
         options: &TaskOptions,
     ) -> Result<Bytes> {
         let data = data.as_ref();
-        let (task, request, span) = self.prepare("call", capability, data, options)?;
+        let (task, request, span) = self.prepare(Verb::Call, capability, data, options)?;
         let request = request.waiting(self.longest_wait())?;
         span.record(self.await_call(&task, &request, capability, data, options).await)
     }
@@ -88,7 +89,7 @@ impl Tasks {
 
     pub(super) fn prepare<'a>(
         &self,
-        verb: &str,
+        verb: Verb,
         capability: &str,
         data: &'a [u8],
         options: &TaskOptions,
@@ -103,7 +104,7 @@ impl Tasks {
 
 /// A request with an input, and all options but the id.
 pub fn submission<'a>(
-    verb: &str,
+    verb: Verb,
     capability: &str,
     data: &'a [u8],
     options: &TaskOptions,

@@ -9,6 +9,7 @@ use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::session::Session;
 use bytes::Bytes;
+use ringbolt_protocol::tasks::Verb;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -61,7 +62,7 @@ impl Task {
     }
 
     pub async fn status(&self) -> Result<Status> {
-        let status = match self.tasks.ask(&self.read("get")?).await? {
+        let status = match self.tasks.ask(&self.read(Verb::Get)?).await? {
             Some(answer) => Status::from_answer(&answer)?,
             None => Box::pin(self.read_records()).await?,
         };
@@ -91,7 +92,7 @@ impl Task {
                 return Ok(status);
             }
         }
-        match self.tasks.ask(&self.write("cancel")?).await? {
+        match self.tasks.ask(&self.write(Verb::Cancel)?).await? {
             Some(answer) => Status::from_answer(&answer),
             None => Box::pin(self.record_cancellation()).await,
         }
@@ -120,7 +121,7 @@ impl Task {
             self.status().await?;
         }
         let request = self
-            .write("signal")?
+            .write(Verb::Signal)?
             .payload(data.as_ref())
             .with_name(names::SIGNAL, "signal", Some(name))?
             .with_name(names::SIGNAL_ID, "signal's id", Some(id))?;
@@ -129,7 +130,8 @@ impl Task {
 
     /// Waits until the task is suspended for a signal or has ended, and returns its status.
     pub async fn wait_for_signal(&self) -> Result<Status> {
-        let request = self.read("wait")?.with(names::UNTIL, "signal")?.waiting(self.tasks.longest_wait())?;
+        let request =
+            self.read(Verb::Wait)?.with(names::UNTIL, "signal")?.waiting(self.tasks.longest_wait())?;
         loop {
             self.tasks.keep_asking(&request).await?.ok_or_else(|| needs_upgrade("a signal"))?;
             match self.status().await {
@@ -155,7 +157,7 @@ impl Task {
     ) -> Result<Message> {
         let deadline = deadline.map(|deadline| deadline.min(names::CENTURY));
         let request = self
-            .write("retry")?
+            .write(Verb::Retry)?
             .with(names::GENERATION, &generation.to_string())?
             .with_optional(names::DEADLINE, deadline.map(names::duration))?;
         self.tasks.ask_for("retrying a task", &request).await
@@ -163,7 +165,7 @@ impl Task {
 
     /// The outer error is that of waiting. Each request stays with the server for up to `wait`.
     pub(super) async fn await_outcome(&self, wait: Duration) -> Result<Result<Bytes>> {
-        let request = self.read("wait")?.waiting(wait.min(self.tasks.longest_wait()))?;
+        let request = self.read(Verb::Wait)?.waiting(wait.min(self.tasks.longest_wait()))?;
         let mut events = None;
         loop {
             let outcome = match self.tasks.keep_asking(&request).await? {
@@ -182,11 +184,11 @@ impl Task {
         self.scope.as_ref().or(self.capability.get()).map(String::as_str)
     }
 
-    pub(super) fn read(&self, verb: &str) -> Result<Request<'static>> {
+    pub(super) fn read(&self, verb: Verb) -> Result<Request<'static>> {
         Request::read(verb, self.scope.as_deref()).with(names::ID, &self.id.token)
     }
 
-    pub(super) fn write<'a>(&self, verb: &str) -> Result<Request<'a>> {
+    pub(super) fn write<'a>(&self, verb: Verb) -> Result<Request<'a>> {
         let capability = self.known_capability().ok_or_else(|| Error::Api {
             code: 412,
             error_code: 0,

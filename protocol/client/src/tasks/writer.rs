@@ -11,6 +11,7 @@ use crate::client::lock;
 use crate::error::{Error, Result};
 use crate::message::Message;
 use ringbolt_protocol::limits::PAYLOAD_BYTES_MAX_DEFAULT;
+use ringbolt_protocol::tasks::Verb;
 use std::sync::Arc;
 
 const BATCH_BYTES_MAX: usize = 256 << 10;
@@ -96,7 +97,7 @@ impl Delivery {
         while let Some((first, batch)) = change(&crew.tasks.client, &self.writer, take) {
             // The numbers belong to the first run, even if the job has returned to this worker since.
             let request = |_: &Message| {
-                self.request(&crew, "write", &self.message)?
+                self.request(&crew, Verb::Write, &self.message)?
                     .payload(&batch.payload)
                     .with(names::CHUNK, &first.to_string())?
                     .with(names::LENGTHS, batch.lengths.trim_end_matches(','))

@@ -6,10 +6,10 @@
 //! work.
 
 use super::permissions::{GroupName, Permissions, Rule, Rules};
-use crate::base::task_requests::{GET_RECORD, group_of, is_task_request, is_worker_verb, split_request};
+use crate::base::task_requests::{GET_RECORD, group_of, is_task_request, split_request};
 use ringbolt_protocol::subject::{matches, overlap};
 use ringbolt_streams::group_protocol::GROUP_CONSUMER;
-use ringbolt_streams::task_protocol::{JOBS, REQUESTS, is_capability, queue_stream};
+use ringbolt_streams::task_protocol::{JOBS, REQUESTS, Verb, is_capability, queue_stream};
 
 const DESCRIBE_RECORDS: &str = "$JS.API.STREAM.INFO.TASKS";
 const DELETE_RECORD: &str = "$JS.API.STREAM.MSG.DELETE.TASKS";
@@ -105,7 +105,7 @@ impl Permissions {
     pub(super) fn may_request_task(&self, subject: &str) -> bool {
         let rules = &self.publish;
         let (verb, capability) = split_request(subject).unwrap_or_default();
-        let is_granted = if !is_worker_verb(verb) || !is_capability(capability) {
+        let is_granted = if !Verb::parse(verb).is_some_and(Verb::is_of_worker) || !is_capability(capability) {
             rules.grants_by_name(subject) || rules.implies(subject, verb, capability)
         } else if self.may_work_on(capability) {
             // Like its acks, a worker's requests need no publish permission.

@@ -1,35 +1,16 @@
-//! The subjects of task requests: `$TASKAPI.VERB.CAPABILITY`.
+//! What a shard reads of a task request before the engine parses it.
 
 use ringbolt_protocol::headers;
-use ringbolt_streams::task_protocol::{PARENT_CAPABILITY, REQUESTS, is_submission};
+pub use ringbolt_protocol::tasks::subjects::{
+    GROUP_PREFIX, RECORD_PATTERN, REQUEST_PATTERN, group_of, is_task_request, split_request,
+};
+use ringbolt_streams::task_protocol::{PARENT_CAPABILITY, Verb, is_submission};
 
-/// The patterns of all requests, and of all records in the stream `TASKS`.
-pub const REQUEST_PATTERN: &str = "$TASKAPI.>";
-pub const RECORD_PATTERN: &str = "$TASK.state.>";
 /// The request with which clients of version 0.3.0 read a record.
 pub const GET_RECORD: &str = "$JS.API.STREAM.MSG.GET.TASKS";
-/// The prefix of the name of a capability's durable group.
-pub const GROUP_PREFIX: &str = "task-";
 /// With this header line, `configure` creates no queue.
 const NO_CREATION: &[u8] = b"Task-Create: false";
 const OPTION_PREFIX: &[u8] = b"Task-";
-
-#[inline]
-pub fn is_task_request(subject: &str) -> bool {
-    subject.starts_with(REQUESTS)
-}
-
-/// The verb and the capability of a request. The capability may be empty or invalid.
-#[inline]
-pub fn split_request(subject: &str) -> Option<(&str, &str)> {
-    let rest = subject.strip_prefix(REQUESTS)?;
-    Some(rest.split_once('.').unwrap_or((rest, "")))
-}
-
-/// Whether a worker sends this verb for one of its runs.
-pub fn is_worker_verb(verb: &str) -> bool {
-    matches!(verb, "resume" | "checkpoint" | "children" | "write" | "cut")
-}
 
 /// The capability of the parent that a submission names. It is empty if there are several. The name counts
 /// anywhere in the block, because the removal of another header may move it to the start of a line.
@@ -42,18 +23,13 @@ pub fn parent_capability(subject: &str, block: &[u8]) -> Option<String> {
 
 /// Whether a request needs the rights of a worker.
 pub fn is_worker_request(subject: &str, block: &[u8]) -> bool {
-    split_request(subject).is_some_and(|(verb, _)| is_worker_verb(verb))
+    Verb::of(subject).is_some_and(|(verb, _)| verb.is_of_worker())
         || parent_capability(subject, block).is_some()
 }
 
 /// Whether a request has crossed a service import. Nobody has checked that its sender is a worker here.
 pub fn has_crossed_import(block: &[u8]) -> bool {
     headers::find(block, headers::REQUEST_INFO).is_some()
-}
-
-/// The name of a capability's durable group, without options.
-pub fn group_of(capability: &str) -> String {
-    format!("{GROUP_PREFIX}{}", capability.replace('.', "~"))
 }
 
 fn forbids_creation(line: &[u8]) -> bool {

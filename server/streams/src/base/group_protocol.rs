@@ -119,7 +119,7 @@ pub enum StoreAnswer {
 /// name of the limit.
 pub const LIMIT_KEYS: &str = "ringbolt.task_limit.";
 /// The header with which `configure` or a worker pauses a capability.
-pub const PAUSE: &str = "Task-Pause";
+pub use ringbolt_protocol::tasks::headers::PAUSE;
 
 /// What the verb `configure` changes. The consumer's leader applies it, so that concurrent changes do not
 /// undo each other. `None` keeps a value. Times are in nanoseconds.

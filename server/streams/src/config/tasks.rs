@@ -3,8 +3,8 @@
 use crate::base::codes;
 use crate::base::error::{Result, refuse};
 use crate::base::task_protocol::{
-    JOBS, OUTPUT_PATTERN, OUTPUT_STREAM, OutputLimits, QUEUES, SCHEDULE_PATTERN, SCHEDULE_STREAM, STREAM,
-    is_capability, queue_stream,
+    JOBS, OUTPUT_PATTERN, OUTPUT_STREAM, OutputLimits, QUEUES, RECORD_PATTERN, SCHEDULE_PATTERN,
+    SCHEDULE_STREAM, STREAM, is_capability, queue_stream,
 };
 use crate::config::stream::{Discard, Retention, StreamConfig};
 
@@ -16,7 +16,7 @@ impl StreamConfig {
     /// Whether this is the stream of an account's task records.
     pub fn holds_tasks(&self) -> bool {
         self.name == STREAM
-            && self.subjects == ["$TASK.state.>"]
+            && self.subjects == [RECORD_PATTERN]
             && self.max_msgs_per_subject == 1
             && self.discard_new_per_subject
             && self.retention == Retention::Limits

@@ -19,20 +19,20 @@ pub(super) const STORE_FAILED: u32 = 10077;
 
 impl Name {
     pub fn claim(&self) -> String {
-        format!("$TASK.state.{}.claimed", self.token)
+        names::record_subject(&self.token, "claimed")
     }
 
     pub fn submitted(&self) -> String {
-        format!("$TASK.state.{}.submitted", self.token)
+        names::record_subject(&self.token, names::SUBMITTED)
     }
 
     /// Runs are numbered from 1 without gaps, so that they can be found without a search of the stream.
     pub fn run(&self, number: u64) -> String {
-        format!("$TASK.state.{}.working.{number}", self.token)
+        names::record_subject(&self.token, &format!("{}{number}", names::RUNS))
     }
 
     pub fn end(&self) -> String {
-        format!("$TASK.state.{}.final", self.token)
+        names::record_subject(&self.token, names::FINAL)
     }
 }
 
@@ -96,7 +96,8 @@ impl Tasks {
         while ids.len() < limit && opt_start_seq > state.first_seq.max(1) {
             (opt_start_seq, span) = (state.last_seq.saturating_sub(span).max(1), span.saturating_mul(4));
             let start = DeliverPolicy::ByStartSequence { opt_start_seq };
-            let mut reader = streams.reader(names::STREAM, Some(names::SUBMISSIONS), start, true).await?;
+            let mut reader =
+                streams.reader(names::STREAM, Some(names::SUBMISSION_PATTERN), start, true).await?;
             ids.clear();
             while let Some(record) = reader.next_stored().await?.filter(|own| own.sequence <= state.last_seq)
             {

@@ -3,21 +3,20 @@
 use crate::base::task_requests::option_lines;
 use ringbolt_protocol::headers;
 use ringbolt_streams::group_protocol::{LIMIT_KEYS, PAUSE, QueuePatch, Rate};
-use ringbolt_streams::task_protocol::{BACKOFF_KEY, TENANT, TIMEOUT, TIMEOUT_KEY, decode, is_token};
+use ringbolt_streams::task_protocol::{
+    ACK_WAIT, ATTEMPTS, BACKOFF, BACKOFF_KEY, CONCURRENCY, CREATE, RATE, TENANT, TENANT_CONCURRENCY,
+    TENANT_RATE, TENANT_TASKS, TIMEOUT, TIMEOUT_KEY, decode, is_token,
+};
 use ringbolt_streams::{duration_text, parse_duration};
 use serde_json::{Value, json};
 
-const ATTEMPTS: &str = "Task-Attempts";
-const ACK_WAIT: &str = "Task-Ack-Wait";
-const CREATE: &str = "Task-Create";
-const BACKOFF: &str = "Task-Backoff";
 /// The header of each limit, and its name in the metadata.
 const LIMITS: [(&str, &str); 5] = [
-    ("Task-Rate", "rate"),
-    ("Task-Concurrency", "concurrency"),
-    ("Task-Tenant-Rate", "tenant_rate"),
-    ("Task-Tenant-Concurrency", "tenant_concurrency"),
-    ("Task-Tenant-Tasks", "tenant_tasks"),
+    (RATE, "rate"),
+    (CONCURRENCY, "concurrency"),
+    (TENANT_RATE, "tenant_rate"),
+    (TENANT_CONCURRENCY, "tenant_concurrency"),
+    (TENANT_TASKS, "tenant_tasks"),
 ];
 const OF_TENANT: &str = "tenant_";
 

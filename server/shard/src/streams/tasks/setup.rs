@@ -13,7 +13,8 @@ use crate::streams::host::ShardHost;
 use ringbolt_streams::codes;
 use ringbolt_streams::group_protocol::GROUP_CONSUMER;
 use ringbolt_streams::task_protocol::{
-    JOBS, OUTPUT_PATTERN, OUTPUT_STREAM, SCHEDULE_PATTERN, SCHEDULE_STREAM, STREAM, queue_stream,
+    EVENT_PATTERN, JOBS, OUTPUT_PATTERN, OUTPUT_STREAM, SCHEDULE_PATTERN, SCHEDULE_STREAM, STREAM,
+    queue_stream,
 };
 use ringbolt_streams::{AccountLimits, Listing, Streams};
 use serde_json::{Value, json};
@@ -308,7 +309,7 @@ impl Setup {
             "max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true,
             "max_age": MAX_AGE_NANOS,
             "max_bytes": host.required_bytes(self.account, replicas, RECORDS_DIVISOR),
-            "republish": { "src": RECORD_PATTERN, "dest": "$TASK.event.>", "headers_only": true },
+            "republish": { "src": RECORD_PATTERN, "dest": EVENT_PATTERN, "headers_only": true },
             "metadata": { Listing::SCOPE_KEY: Listing::CLUSTER_SCOPE },
         });
         (format!("$JS.API.STREAM.CREATE.{STREAM}"), config)

@@ -13,7 +13,7 @@ use super::site::{Site, read};
 use super::status::{StatusRead, submission_of};
 use super::step_reads::{ResumeRead, awaited_links, read_child};
 use crate::base::filter::Filter;
-use crate::base::task_protocol::{CHILD_LINKS, ID, split_record};
+use crate::base::task_protocol::{CHILD_LINKS, ID, SUBMISSION_PATTERN, split_record};
 use crate::base::task_relay::header_text;
 
 /// A page ends after so many tasks were examined, or at this size.
@@ -94,7 +94,7 @@ impl Reading {
     }
 
     fn list(&mut self, site: &mut Site<'_, '_>) -> Poll<String> {
-        let filter = Filter::new(["$TASK.state.*.submitted"]);
+        let filter = Filter::new([SUBMISSION_PATTERN]);
         let parent = &self.request.parent;
         let end = match &self.range {
             Some(range) => range.end,

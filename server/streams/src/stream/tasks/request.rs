@@ -3,6 +3,7 @@
 use compact_str::{CompactString, format_compact};
 use ringbolt_protocol::command::Flags;
 use ringbolt_protocol::headers::{self, MESSAGE_ID, PRIORITY, RESULT, ServerHeaders, VERSION_LINE};
+pub use ringbolt_protocol::tasks::Verb;
 use twox_hash::XxHash3_64;
 
 use super::answers::Refusal;
@@ -13,7 +14,7 @@ use crate::base::headers::put;
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
     CHUNK, CURSOR, DEADLINE, DELAY, GENERATION, ID, KEY, LAST_ERROR, LENGTHS, LIMIT, PARENT,
-    PARENT_CAPABILITY, RETRY_INPUT, RUN, SIGNAL, SIGNAL_ID, START, STATE, STEP, TENANT, TIMEOUT,
+    PARENT_CAPABILITY, RETRY_INPUT, RUN, SIGNAL, SIGNAL_ID, START, STATE, STEP, STREAM, TENANT, TIMEOUT,
     TOKEN_BYTES_MAX, UNTIL, WAIT, is_capability, is_token,
 };
 use crate::base::task_run::Run;
@@ -25,63 +26,6 @@ use crate::context::turn::Turn;
 
 const LISTED_DEFAULT: usize = 100;
 const LISTED_MAX: usize = 1000;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Verb {
-    Submit,
-    Call,
-    Wait,
-    #[default]
-    Get,
-    List,
-    Cancel,
-    Retry,
-    Signal,
-    Resume,
-    Checkpoint,
-    Children,
-    /// A write whose chunks were dropped, because the stream of output cannot be created.
-    Cut,
-    /// A viewer in an account that has no stream of output.
-    Output,
-}
-
-impl Verb {
-    fn parse(name: &str) -> Option<Verb> {
-        Some(match name {
-            "submit" => Verb::Submit,
-            "call" => Verb::Call,
-            "wait" => Verb::Wait,
-            "get" => Verb::Get,
-            "list" => Verb::List,
-            "cancel" => Verb::Cancel,
-            "retry" => Verb::Retry,
-            "signal" => Verb::Signal,
-            "resume" => Verb::Resume,
-            "checkpoint" => Verb::Checkpoint,
-            "children" => Verb::Children,
-            "cut" => Verb::Cut,
-            _ => return None,
-        })
-    }
-
-    pub fn submits(self) -> bool {
-        matches!(self, Verb::Submit | Verb::Call)
-    }
-
-    pub fn adds_work(self) -> bool {
-        self.submits() || self == Verb::Retry
-    }
-
-    /// Whether a worker sends it for one of its runs.
-    pub fn is_of_worker(self) -> bool {
-        matches!(self, Verb::Resume | Verb::Checkpoint | Verb::Children | Verb::Cut)
-    }
-
-    fn only_reads(self) -> bool {
-        matches!(self, Verb::Wait | Verb::Get | Verb::List)
-    }
-}
 
 #[derive(Debug, Default)]
 pub struct Request {
@@ -141,6 +85,11 @@ pub fn wrong(name: &str, expected: &str, value: &str) -> Refusal {
     Refusal::invalid(format!("{name} must be {expected}, not {shown:?}"))
 }
 
+fn unknown_verb(name: &str) -> Refusal {
+    let public = Verb::ALL.iter().filter(|&&verb| verb != Verb::Cut).map(|verb| verb.name());
+    wrong("the verb", &format!("one of {}", Vec::from_iter(public).join(", ")), name)
+}
+
 pub fn check_capability(capability: &str, is_optional: bool) -> Result<(), Refusal> {
     if is_capability(capability) || is_optional && capability.is_empty() {
         return Ok(());
@@ -182,9 +131,8 @@ impl Request {
     /// `tokens` are those of the subject after the prefix of requests.
     pub fn read(tokens: &str, input: Input<'_>, turn: &mut Turn<'_>) -> Result<Box<Request>, Refusal> {
         let (name, capability) = tokens.split_once('.').unwrap_or((tokens, ""));
-        let verbs = "submit, call, wait, get, list, cancel, retry, signal, output, configure, \
-                     schedule, unschedule, schedules, resume, checkpoint, children or write";
-        let verb = Verb::parse(name).ok_or_else(|| wrong("the verb", verbs, name))?;
+        let is_served = |verb: &Verb| verb.stream() == STREAM && *verb != Verb::Configure;
+        let verb = Verb::parse(name).filter(is_served).ok_or_else(|| unknown_verb(name))?;
         check_capability(capability, verb.only_reads())?;
         if input.headers.len() > HEADER_BYTES_MAX {
             return Err(Refusal::invalid(format!("the headers have more than {HEADER_BYTES_MAX} bytes")));

@@ -258,6 +258,9 @@ impl Ledger {
                 Decision::Repeated
             }
             Verb::Cancel => Decision::Cancel(place),
+            Verb::Configure | Verb::Schedule | Verb::Unschedule | Verb::Schedules | Verb::Write => {
+                unreachable!("the ledger's parser refuses this verb")
+            }
             Verb::Get => Decision::Flush(place),
             Verb::Retry | Verb::List | Verb::Children => Decision::Read,
             Verb::Resume | Verb::Checkpoint | Verb::Cut => {

@@ -1,0 +1,64 @@
+//! The headers of task requests, answers, jobs and records.
+
+pub const ID: &str = "Task-Id";
+pub const KEY: &str = "Task-Key";
+pub const CAPABILITY: &str = "Task-Capability";
+pub const DEADLINE: &str = "Task-Deadline";
+pub const TIMEOUT: &str = "Task-Timeout";
+pub const LEASE: &str = "Task-Lease";
+pub const ATTEMPT: &str = "Task-Attempt";
+pub const WORKER: &str = "Task-Worker";
+pub const CANCELED: &str = "Task-Canceled";
+pub const GENERATION: &str = "Task-Generation";
+pub const STATE: &str = "Task-State";
+pub const EXISTED: &str = "Task-Existed";
+pub const WAIT: &str = "Task-Wait";
+pub const LIMIT: &str = "Task-Limit";
+pub const CURSOR: &str = "Task-Cursor";
+pub const ERROR_DETAIL: &str = "Task-Error-Detail";
+pub const LAST_ERROR: &str = "Task-Last-Error";
+pub const STOP: &str = "Task-Stop";
+pub const DELIVERY: &str = "Task-Delivery";
+pub const TENANT: &str = "Task-Tenant";
+pub const DELAY: &str = "Task-Delay";
+pub const START: &str = "Task-Start";
+pub const PARENT: &str = "Task-Parent";
+pub const PARENT_CAPABILITY: &str = "Task-Parent-Capability";
+pub const SIGNAL: &str = "Task-Signal";
+pub const SIGNAL_ID: &str = "Task-Signal-Id";
+pub const UNTIL: &str = "Task-Until";
+pub const RUN: &str = "Task-Run";
+pub const STEP: &str = "Task-Step";
+pub const RESUME: &str = "Task-Resume";
+pub const SUSPEND: &str = "Task-Suspend";
+pub const CHILDREN: &str = "Task-Children";
+pub const NOTE: &str = "Task-Note";
+pub const WAITING: &str = "Task-Waiting";
+pub const CHUNK: &str = "Task-Chunk";
+pub const LENGTHS: &str = "Task-Lengths";
+pub const CUT: &str = "Task-Cut";
+pub const SCHEDULE: &str = "Task-Schedule";
+pub const CRON: &str = "Task-Cron";
+pub const TIME_ZONE: &str = "Task-Time-Zone";
+pub const ATTEMPTS: &str = "Task-Attempts";
+pub const ACK_WAIT: &str = "Task-Ack-Wait";
+pub const BACKOFF: &str = "Task-Backoff";
+pub const CREATE: &str = "Task-Create";
+pub const PAUSE: &str = "Task-Pause";
+pub const RATE: &str = "Task-Rate";
+pub const CONCURRENCY: &str = "Task-Concurrency";
+pub const TENANT_RATE: &str = "Task-Tenant-Rate";
+pub const TENANT_CONCURRENCY: &str = "Task-Tenant-Concurrency";
+pub const TENANT_TASKS: &str = "Task-Tenant-Tasks";
+/// Marks the job of a task that has kept its key through a suspension.
+pub const HOLDS_KEY: &str = "Task-Holds-Key";
+/// Marks a caller's deadline, in the record `submitted` and in a job with a key.
+pub const FIXED_DEADLINE: &str = "Task-Fixed-Deadline";
+/// A child's number among the links of its parent.
+pub const CHILD: &str = "Task-Child";
+/// A random number that ties a job to one submission of its id. Clients of version 0.3.0 write none.
+pub const TICKET: &str = "Task-Ticket";
+/// Only the server may send this header with `retry`, to replay a dead letter. The payload is then a job: a
+/// header block of the length in this header, and the input. That job stands in for a missing input, and is
+/// submitted if the task has no records any more.
+pub const RETRY_INPUT: &str = "Task-Input-Headers";

@@ -1,0 +1,8 @@
+//! The contract of tasks, which the server, the Rust client and the load generator share.
+//! `docs/reference/tasks.md` describes it.
+
+pub mod headers;
+pub mod subjects;
+mod verbs;
+
+pub use verbs::{Effect, Verb};
