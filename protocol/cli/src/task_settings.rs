@@ -127,7 +127,19 @@ impl Action {
             Self::Schedules { capability } => {
                 let rows =
                     Vec::from_iter(tasks.schedules(capability.as_deref()).await?.iter().map(schedule_json));
-                out.table(&["/capability", "/name", "/cron", "/time_zone", "/next"], &rows)
+                out.table(
+                    &[
+                        "/capability",
+                        "/name",
+                        "/cron",
+                        "/time_zone",
+                        "/next",
+                        "/tenant",
+                        "/author",
+                        "/stopped",
+                    ],
+                    &rows,
+                )
             }
             Self::Setup(setup) => setup.run(tasks, out).await,
         }
@@ -196,6 +208,9 @@ fn schedule_json(schedule: &Schedule) -> Value {
         "cron": schedule.cron,
         "time_zone": schedule.time_zone,
         "next": schedule.next.map(time),
+        "tenant": schedule.tenant,
+        "author": schedule.author,
+        "stopped": schedule.stopped,
     })
 }
 

@@ -729,3 +729,8 @@ class Schedule:
     time_zone: str | None
     next: float | None
     """When it submits its next task, on the clock of time.time()."""
+    tenant: str | None = None
+    author: str | None = None
+    """The user that has created or last replaced it."""
+    stopped: str | None = None
+    """Why it submits nothing: its author was removed, or has lost the permission."""

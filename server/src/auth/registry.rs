@@ -25,6 +25,7 @@ pub struct Entry {
     links: Vec<AccountLink>,
     streams: Option<AccountLimits>,
     policy: AccountPolicy,
+    revocations: BTreeMap<String, i64>,
 }
 
 pub struct Registry {
@@ -162,6 +163,12 @@ impl Registry {
     fn report_change(&mut self, AccountJwt { token, policy, .. }: &AccountJwt, change: Change) {
         self.touched.insert(token.sub.clone());
         let entry = self.entries.get_mut(&token.sub).expect("the account is registered");
+        // These come first, so that no schedule of a revoked user fires once the account has streams.
+        if entry.revocations != token.nats.revocations.0 {
+            entry.revocations.clone_from(&token.nats.revocations.0);
+            self.outputs
+                .push(Output::ToAll(ControlCommand::Revocations(entry.number, entry.revocations.clone())));
+        }
         let streams = token.nats.limits.streams().filter(|_| change != Change::Deleted);
         if std::mem::replace(&mut entry.streams, streams) != streams {
             self.outputs.push(Output::ToAll(ControlCommand::Streams(entry.number, streams)));

@@ -22,7 +22,7 @@ use twox_hash::XxHash3_64;
 
 const MAGIC: &[u8; 16] = b"ringbolt-capture";
 /// Increase this with every change to the file's content.
-const VERSION: u32 = 13;
+const VERSION: u32 = 14;
 /// Later versions have only added kinds of records.
 const OLDEST_VERSION: u32 = 12;
 pub const START_BYTES: usize = MAGIC.len() + 4;

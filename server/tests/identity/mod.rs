@@ -19,6 +19,7 @@ mod providers;
 mod rates;
 mod resolver_sync;
 mod resolvers;
+mod schedules;
 mod simulation;
 mod system;
 mod tokens;

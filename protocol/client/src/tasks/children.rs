@@ -51,6 +51,7 @@ impl Job {
             crew.tasks.prepare(Verb::Submit, capability, data.as_ref(), &options)?;
         let _turn = self.0.turns.take(&crew.tasks.client).await?;
         let answer = span.record(delivery.ask(crew, |_| Ok(request.clone())).await)?;
+        task.adopt_id(&answer);
         task.existing_state = existing_state(&answer)?;
         Ok(task)
     }

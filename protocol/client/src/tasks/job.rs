@@ -137,8 +137,11 @@ impl Job {
     /// Sends a report to those who are watching the task now. It is dropped if the client is disconnected
     /// or its send buffer is full.
     pub fn progress(&self, report: impl AsRef<[u8]>) -> Result<()> {
-        let subject = self.0.delivery.id.event("progress");
-        let headers = headers(&[(names::ATTEMPT, &self.attempt().to_string())])?;
+        let subject = self.0.delivery.id.event(names::PROGRESS);
+        let headers = headers(&[
+            (names::ATTEMPT, &self.attempt().to_string()),
+            (names::CAPABILITY, self.capability()),
+        ])?;
         let client = &self.0.crew.tasks.client;
         if !client.is_connected() {
             return client.session(|session| session.check_open());

@@ -35,6 +35,11 @@ pub struct Schedule {
     pub time_zone: Option<String>,
     #[serde(default, deserialize_with = "from_rfc3339")]
     pub next: Option<SystemTime>,
+    pub tenant: Option<String>,
+    /// The user that has created or last replaced the schedule.
+    pub author: Option<String>,
+    /// Why the schedule submits nothing: its author was removed, or has lost the permission.
+    pub stopped: Option<String>,
 }
 
 #[derive(Deserialize)]

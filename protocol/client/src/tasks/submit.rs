@@ -35,7 +35,10 @@ impl Tasks {
         let data = data.as_ref();
         let (mut task, request, span) = self.prepare(Verb::Submit, capability, data, options)?;
         let existing_state = match span.record(self.ask(&request).await)? {
-            Some(answer) => existing_state(&answer)?,
+            Some(answer) => {
+                task.adopt_id(&answer);
+                existing_state(&answer)?
+            }
             None => Box::pin(self.submit_in_steps(&task.id, capability, data, options)).await?,
         };
         // A random id can only exist because the request was repeated.
@@ -52,14 +55,14 @@ impl Tasks {
         options: &TaskOptions,
     ) -> Result<Bytes> {
         let data = data.as_ref();
-        let (task, request, span) = self.prepare(Verb::Call, capability, data, options)?;
+        let (mut task, request, span) = self.prepare(Verb::Call, capability, data, options)?;
         let request = request.waiting(self.longest_wait())?;
-        span.record(self.await_call(&task, &request, capability, data, options).await)
+        span.record(self.await_call(&mut task, &request, capability, data, options).await)
     }
 
     async fn await_call(
         &self,
-        task: &Task,
+        task: &mut Task,
         request: &Request<'_>,
         capability: &str,
         data: &[u8],
@@ -77,6 +80,7 @@ impl Tasks {
             if let Some(outcome) = outcome_of(&answer)? {
                 return outcome;
             }
+            task.adopt_id(&answer);
             // Only a user without the permission to wait has to send the input again.
             if may_wait {
                 match Box::pin(task.result()).await {
@@ -99,6 +103,16 @@ impl Tasks {
         let mut request = submission(verb, capability, data, options)?.with(names::ID, &task.id.token)?;
         let span = Span::submit(capability, &id, &mut request.headers);
         Ok((task, request, span))
+    }
+}
+
+impl Task {
+    /// The server gives a child another id if a task of another capability has the submitted one.
+    pub(super) fn adopt_id(&mut self, answer: &Message) {
+        let other = answer.headers.get(names::ID).filter(|&token| token != self.id.token);
+        if let Some(id) = other.and_then(names::Name::from_token) {
+            self.id = id;
+        }
     }
 }
 

@@ -106,7 +106,7 @@ class Job:
         await self._delivery.canceled.wait()
 
     def progress(self, data: Payload) -> None:
-        block = header_block({"Task-Attempt": self.attempt()})
+        block = header_block({"Task-Attempt": self.attempt(), "Task-Capability": self.capability()})
         report = payload(data)
         if len(report) > (room := self.link.info["max_payload"] - len(block)):
             raise InvalidError(f"a report has at most {room} bytes, not {len(report)}")
@@ -152,7 +152,10 @@ class Job:
         }
         request = submission("submit", capability, data, self._inherit(options), fields)
         async with self._turn:
-            child.on_submitted(await self._delivery.persist(request))
+            answer = await self._delivery.persist(request)
+        # The server chooses another id if a task of another capability has this one.
+        child = Task(self.link, unquote(answer.headers["Task-Id"]), capability)
+        child.on_submitted(answer)
         return child
 
     @operation

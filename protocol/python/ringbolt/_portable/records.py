@@ -52,7 +52,16 @@ def settings(queue: Document) -> QueueSettings:
 
 def schedule(found: Document) -> Schedule:
     due = parse_time(found.get("next"))
-    return Schedule(found["name"], found["capability"], found["cron"], found.get("time_zone"), due)
+    return Schedule(
+        name=found["name"],
+        capability=found["capability"],
+        cron=found["cron"],
+        time_zone=found.get("time_zone"),
+        next=due,
+        tenant=found.get("tenant"),
+        author=found.get("author"),
+        stopped=found.get("stopped"),
+    )
 
 
 def _attempt(run: Document) -> Attempt:

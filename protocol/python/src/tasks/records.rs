@@ -146,7 +146,16 @@ impl Record for TenantLimits {
 
 impl Record for Schedule {
     fn build<'py>(self, types: &Types<'py>) -> PyResult<Bound<'py, PyAny>> {
-        let fields = (self.name, self.capability, self.cron, self.time_zone, unix_seconds(self.next));
+        let fields = (
+            self.name,
+            self.capability,
+            self.cron,
+            self.time_zone,
+            unix_seconds(self.next),
+            self.tenant,
+            self.author,
+            self.stopped,
+        );
         types.call_method1("Schedule", fields)
     }
 }

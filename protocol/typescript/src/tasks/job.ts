@@ -112,7 +112,10 @@ export class BaseJob<Saved, State, Signal> extends Content {
     const data = toBytes(report);
     const { connection } = this.#run.operations;
     if (connection.epoch === undefined || connection.isClosing) return;
-    const headers = buildHeaders({ "Task-Attempt": String(this.attempt) });
+    const headers = buildHeaders({
+      "Task-Attempt": String(this.attempt),
+      "Task-Capability": this.#run.task.capability,
+    });
     connection.publish({ subject: this.#run.task.id.event("progress"), data, headers });
   }
 

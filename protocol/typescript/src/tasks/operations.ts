@@ -68,6 +68,7 @@ export class Operations {
     return {
       existed: !submission.hasRandomId && reply.headers.get("Task-Existed") !== undefined,
       state: reply.headers.get("Task-State") as TaskState,
+      token: reply.headers.get("Task-Id"),
     };
   }
 

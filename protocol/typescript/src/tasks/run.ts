@@ -9,7 +9,7 @@ import { buildHeaders, parseHeaders, parsePriority } from "../core/headers.js";
 import { ignore, type Limit, RETRY_DELAY } from "../core/time.js";
 import { type Delivery, GONE } from "../workers/delivery.js";
 import { type Child, ChildIds, parseChild, SPAWN_OPTIONS, type SpawnOptions } from "./children.js";
-import { isReservedHeader, type Name } from "./names.js";
+import { isReservedHeader, Name } from "./names.js";
 import type { Operations, Target } from "./operations.js";
 import { needsUpgrade } from "./released/steps.js";
 import { BUSY, type Reply, type Request } from "./requester.js";
@@ -134,7 +134,7 @@ export class Run {
         this.task,
       );
       const receipt = await this.#persist(() => this.operations.submit(submission));
-      return { target: { id: submission.id, capability }, receipt };
+      return { target: { id: Name.fromToken(receipt.token) ?? submission.id, capability }, receipt };
     });
   }
 

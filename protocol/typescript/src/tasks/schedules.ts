@@ -28,9 +28,14 @@ export interface Schedule {
   cron: string;
   timeZone: string | undefined;
   next: Date | undefined;
+  tenant?: string;
+  /** The user that has created or last replaced the schedule. */
+  author?: string;
+  /** Why the schedule submits nothing: its author was removed, or has lost the permission. */
+  stopped?: string;
 }
 
-interface ScheduleJson extends Pick<Schedule, "name" | "capability" | "cron"> {
+interface ScheduleJson extends Omit<Schedule, "timeZone" | "next"> {
   time_zone?: string;
   next?: string;
 }
@@ -89,6 +94,6 @@ export async function listSchedules(
   return found;
 }
 
-function parse({ name, capability, cron, time_zone, next }: ScheduleJson): Schedule {
-  return { name, capability, cron, timeZone: time_zone, next: parseTime(next) };
+function parse({ time_zone, next, ...rest }: ScheduleJson): Schedule {
+  return { ...rest, timeZone: time_zone, next: parseTime(next) };
 }

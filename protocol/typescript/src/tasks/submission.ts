@@ -56,6 +56,8 @@ export function checkStart([delayName, delay]: [string, unknown], [timeName, tim
 export interface Receipt {
   existed: boolean;
   state: TaskState;
+  /** The encoded id. That of a child differs from the submitted one if another capability's task has it. */
+  token?: string | undefined;
 }
 
 export class Submission {

@@ -15,6 +15,7 @@ use crate::router::{IndexView, Patterns, Rules};
 use imports::Imports;
 use mappings::Mappings;
 use namespace::{Namespace, Removed};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The budget for cache eviction in a long turn.
@@ -28,10 +29,14 @@ pub struct Accounts {
     revision: u64,
     pub imports: Imports,
     pub mappings: Mappings,
+    /// By account number: the times of its revoked JWT users, whose schedules stop.
+    pub revocations: BTreeMap<u16, BTreeMap<String, i64>>,
     /// Spans are exported, or some account has had `msg_trace`.
     pub reads_trace_parents: bool,
     /// Indexed like the users.
     permissions: Vec<Option<Rc<Permissions>>>,
+    /// The indexes of the users, sorted by account and name. Empty until the first search after a reload.
+    users_by_name: Vec<usize>,
     /// The permissions of a client that has lost access.
     nothing: Rc<Permissions>,
     /// Indexed by account number. Removed accounts have empty entries.
@@ -54,6 +59,8 @@ impl Accounts {
             mappings: Mappings::default(),
             reads_trace_parents: access.span_percent > 0,
             permissions: access.users().iter().map(|user| user.permissions.clone().map(Rc::new)).collect(),
+            revocations: BTreeMap::new(),
+            users_by_name: Vec::new(),
             nothing: Rc::new(Permissions::nothing()),
             namespaces: Vec::new(),
             removed: Removed::default(),
@@ -91,6 +98,26 @@ impl Accounts {
     /// Changes whenever an account may have gained or lost streams.
     pub fn revision(&self) -> u64 {
         self.revision
+    }
+
+    /// Finds a configured user, and returns the steps that this took.
+    pub fn find_user(&mut self, account: AccountId, name: &str) -> (Option<&User>, usize) {
+        let users = self.access.users();
+        let places = &mut self.users_by_name;
+        let key = |&place: &usize| (users[place].account, users[place].name.as_str());
+        let steps = 4 * (users.len() - places.len());
+        if places.is_empty() {
+            places.extend(0..users.len());
+            places.sort_unstable_by_key(key);
+        }
+        let index = places.binary_search_by(|place| key(place).cmp(&(account.0, name))).ok();
+        (index.map(|index| &users[places[index]]), steps)
+    }
+
+    /// The Unix time in seconds up to which the JWTs of a user are revoked, or 0.
+    pub fn revoked_until(&self, account: AccountId, key: &str) -> i64 {
+        let time_of = |key: &str| self.revocations.get(&account.0)?.get(key).copied();
+        time_of(key).max(time_of("*")).unwrap_or(0)
     }
 
     pub fn namespaces(&self) -> impl Iterator<Item = &Namespace> {
@@ -150,6 +177,7 @@ impl Accounts {
     /// [`Accounts::empty_removed`].
     pub fn change(&mut self, access: &Access) -> Access {
         self.revision += 1;
+        self.users_by_name.clear();
         let before = std::mem::replace(&mut self.access, access.clone());
         if access.delegation == Delegation::Operator {
             self.access.keep_accounts_of(&before);

@@ -8,6 +8,7 @@ pub mod grant;
 pub mod import_mapping;
 pub mod permissions;
 mod task_rights;
+mod task_visibility;
 pub mod tls;
 mod transport;
 mod verification;
@@ -15,6 +16,7 @@ mod verification;
 pub use account_links::{AccountLink, LinkKind, Mapping};
 pub use grant::{ClientInfo, Delegation, Denial, Grant, Login, Method};
 pub use permissions::{GroupName, Permissions, Responses, Rule, Rules};
+pub(crate) use task_visibility::TaskObserver;
 pub use transport::{ConnectionType, Dialect, Protocol, Transport, Transports, source};
 pub use verification::{UserMatch, Verdict, Verification};
 

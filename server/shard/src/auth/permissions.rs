@@ -176,6 +176,7 @@ impl Permissions {
         };
         self.subscribe.allow.as_deref().is_none_or(allows)
             && self.may_receive(pattern, group.map(|name| name.own))
+            && !self.task_observer().is_denied_queue(pattern)
     }
 
     /// Whether an allow rule covers a subject, or every subject of a pattern.
@@ -185,11 +186,12 @@ impl Permissions {
     }
 
     /// Whether deliveries must be filtered, because the wildcard overlaps a deny rule or exceeds an allow
-    /// rule.
+    /// rule, or because they may show tasks that are hidden from the user.
     pub fn filters(&self, pattern: Pattern<'_>) -> bool {
         let text = pattern.as_str();
         pattern.has_wildcard()
             && (self.subscribe.deny.iter().any(|rule| rule.overlaps(text)) || self.exceeds_allow_rule(text))
+            || self.task_observer().filters(text)
     }
 
     /// The subscribe rules that can matter for the deliveries to a pattern.

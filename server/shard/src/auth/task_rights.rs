@@ -4,12 +4,17 @@
 //! to the subjects with which a client could do the same step by step. So rules that were written for those
 //! subjects keep their meaning, whether they allow or deny. The verbs of workers follow from the right to
 //! work.
+//!
+//! A deny rule covers more than its subject: the verbs with the same effect here, and the other ways to name
+//! a task in `task_visibility`.
 
 use super::permissions::{GroupName, Permissions, Rule, Rules};
 use crate::base::task_requests::{GET_RECORD, group_of, is_task_request, split_request};
 use ringbolt_protocol::subject::{matches, overlap};
 use ringbolt_streams::group_protocol::GROUP_CONSUMER;
-use ringbolt_streams::task_protocol::{JOBS, REQUESTS, Verb, is_capability, queue_stream};
+use ringbolt_streams::task_protocol::{
+    JOBS, SUBMISSION_PATTERN as SUBMISSIONS, Verb, is_capability, queue_stream,
+};
 
 const DESCRIBE_RECORDS: &str = "$JS.API.STREAM.INFO.TASKS";
 const DELETE_RECORD: &str = "$JS.API.STREAM.MSG.DELETE.TASKS";
@@ -17,28 +22,27 @@ const GET_OUTPUT: &str = "$JS.API.STREAM.MSG.GET.TASK_OUTPUT";
 const GET_SCHEDULE: &str = "$JS.API.STREAM.MSG.GET.TASK_SCHEDULES";
 const DELETE_SCHEDULE: &str = "$JS.API.STREAM.MSG.DELETE.TASK_SCHEDULES";
 const SIGNALS: &str = "$TASK.state.*.signal.*";
-const SUBMISSIONS: &str = "$TASK.state.*.submitted";
 const ENDS: &str = "$TASK.state.*.final";
 
 /// The subjects that a verb stands for, where `*` is any token. `None` for the verbs of workers, and for a
 /// request that is refused anyway.
-fn equivalents(verb: &str, capability: &str) -> Option<Vec<String>> {
+fn equivalents(verb: Verb, capability: &str) -> Option<Vec<String>> {
     let job = format!("{JOBS}{capability}");
     let change = format!("$JS.API.CONSUMER.CREATE.{}.{GROUP_CONSUMER}", queue_stream(capability));
     let subjects: &[&str] = match verb {
-        "get" | "wait" => &[GET_RECORD],
-        "list" => &[DESCRIBE_RECORDS, GET_RECORD],
-        "output" => &[GET_RECORD, GET_OUTPUT],
-        "schedules" => &[GET_RECORD, GET_SCHEDULE],
+        Verb::Get | Verb::Wait => &[GET_RECORD],
+        Verb::List => &[DESCRIBE_RECORDS, GET_RECORD],
+        Verb::Output => &[GET_RECORD, GET_OUTPUT],
+        Verb::Schedules => &[GET_RECORD, GET_SCHEDULE],
         _ if !is_capability(capability) => return None,
-        "cancel" => &[GET_RECORD, ENDS],
-        "submit" | "call" => &[DESCRIBE_RECORDS, GET_RECORD, ENDS, SUBMISSIONS, &job],
-        "retry" => &[DESCRIBE_RECORDS, GET_RECORD, ENDS, SUBMISSIONS, &job, DELETE_RECORD],
-        "signal" => &[GET_RECORD, ENDS, SIGNALS],
-        "schedule" => &[DESCRIBE_RECORDS, GET_RECORD, ENDS, SUBMISSIONS, &job, DELETE_SCHEDULE],
-        "unschedule" => &[DELETE_SCHEDULE],
-        "configure" => &[DESCRIBE_RECORDS, &change],
-        _ => return None,
+        Verb::Cancel => &[GET_RECORD, ENDS],
+        Verb::Submit | Verb::Call => &[DESCRIBE_RECORDS, GET_RECORD, ENDS, SUBMISSIONS, &job],
+        Verb::Retry => &[DESCRIBE_RECORDS, GET_RECORD, ENDS, SUBMISSIONS, &job, DELETE_RECORD],
+        Verb::Signal => &[GET_RECORD, ENDS, SIGNALS],
+        Verb::Schedule => &[DESCRIBE_RECORDS, GET_RECORD, ENDS, SUBMISSIONS, &job, DELETE_SCHEDULE],
+        Verb::Unschedule => &[DELETE_SCHEDULE],
+        Verb::Configure => &[DESCRIBE_RECORDS, &change],
+        Verb::Resume | Verb::Checkpoint | Verb::Children | Verb::Write | Verb::Cut => return None,
     };
     Some(subjects.iter().map(|&subject| subject.to_owned()).collect())
 }
@@ -51,6 +55,10 @@ fn names(rule: &Rule, request: &str) -> bool {
 impl Rules {
     fn allows_subject(&self, subject: &str) -> bool {
         self.allow.as_ref().is_none_or(|rules| rules.iter().any(|rule| matches(&rule.pattern, subject)))
+    }
+
+    pub(super) fn permits(&self, subject: &str) -> bool {
+        self.allows_subject(subject) && !self.denies_any_of(subject)
     }
 
     fn denies_any_of(&self, pattern: &str) -> bool {
@@ -66,32 +74,36 @@ impl Rules {
     }
 
     /// Whether the allow rules for other subjects amount to a request.
-    fn implies(&self, subject: &str, verb: &str, capability: &str) -> bool {
+    fn implies(&self, subject: &str, verb: Verb, capability: &str) -> bool {
         let is_allowed = |other: &String| self.allows_subject(other);
         match equivalents(verb, capability) {
             // A user that may read all inputs and results needs no further rule for these.
-            Some(subjects) if matches!(verb, "output" | "schedules") => subjects.iter().any(is_allowed),
+            Some(subjects) if matches!(verb, Verb::Output | Verb::Schedules) => {
+                subjects.iter().any(is_allowed)
+            }
             Some(subjects) => subjects.iter().all(is_allowed),
             None => self.allows_subject(subject),
         }
     }
 
     /// Whether an allow rule grants a request without a wildcard for its verb.
-    fn grants_verb(&self, request: &str, verb: &str) -> bool {
-        let has_verb = |rule: &Rule| split_request(&rule.pattern).is_some_and(|(named, _)| named == verb);
+    fn grants_verb(&self, request: &str, verb: Verb) -> bool {
+        let has_verb =
+            |rule: &Rule| split_request(&rule.pattern).is_some_and(|(named, _)| named == verb.name());
         self.allow.iter().flatten().any(|rule| has_verb(rule) && names(rule, request))
     }
 
     /// Whether the subject is a task request that a deny rule for another subject forbids.
     #[cold]
     pub(crate) fn bars_task_request(&self, subject: &str) -> bool {
-        let Some((verb, capability)) = split_request(subject).filter(|_| !self.deny.is_empty()) else {
+        let Some((verb, capability)) = Verb::of(subject).filter(|_| !self.deny.is_empty()) else {
             return false;
         };
         if !capability.is_empty() && self.denies_any_of(&format!("{JOBS}{capability}")) {
             return true;
         }
-        if verb == "schedule" && self.denies_by_name(&format!("{REQUESTS}submit.{capability}")) {
+        if !capability.is_empty() && self.denied_capabilities(verb).any(|denied| matches(denied, capability))
+        {
             return true;
         }
         !self.grants_by_name(subject)
@@ -104,8 +116,8 @@ impl Permissions {
     #[inline(never)]
     pub(super) fn may_request_task(&self, subject: &str) -> bool {
         let rules = &self.publish;
-        let (verb, capability) = split_request(subject).unwrap_or_default();
-        let is_granted = if !Verb::parse(verb).is_some_and(Verb::is_of_worker) || !is_capability(capability) {
+        let Some((verb, capability)) = Verb::of(subject) else { return rules.permits(subject) };
+        let is_granted = if !verb.is_of_worker() || !is_capability(capability) {
             rules.grants_by_name(subject) || rules.implies(subject, verb, capability)
         } else if self.may_work_on(capability) {
             // Like its acks, a worker's requests need no publish permission.
@@ -120,8 +132,10 @@ impl Permissions {
     /// Whether the user may tie a task of the capability `child` to one of `parent`. That holds up the
     /// parent, and lets its worker read the child's result.
     pub(crate) fn may_add_child(&self, parent: &str, child: &str) -> bool {
-        let may = |verb: &str, name: &str| self.may_request_task(&format!("{REQUESTS}{verb}.{name}"));
-        is_capability(parent) && may("children", parent) && (may("wait", child) || may("call", child))
+        let may = |verb: Verb, name: &str| self.may_request_task(&verb.subject(name));
+        is_capability(parent)
+            && may(Verb::Children, parent)
+            && (may(Verb::Wait, child) || may(Verb::Call, child))
     }
 
     /// Whether the server may create streams and write records for this user as a worker. If no rule names
@@ -132,14 +146,14 @@ impl Permissions {
         let whole = &format!("{own};ack;durable");
         let names_job = |rule: &Rule| rule.pattern.starts_with("$TASK.") && matches(&rule.pattern, &job);
         let is_named = self.subscribe.allow.iter().flatten().any(names_job)
-            || self.publish.grants_by_name(&format!("{REQUESTS}configure.{capability}"));
+            || self.publish.grants_by_name(&Verb::Configure.subject(capability));
         let is_barred = [DESCRIBE_RECORDS, ENDS].iter().any(|other| self.publish.denies_any_of(other));
         self.may_subscribe(&job, Some(GroupName { own, whole })) && (is_named || !is_barred)
     }
 
     /// Whether the subject is that of `configure`, and the user may send it without options.
     pub(crate) fn may_prepare_queue(&self, subject: &str) -> bool {
-        let Some(("configure", capability)) = split_request(subject) else { return false };
+        let Some((Verb::Configure, capability)) = Verb::of(subject) else { return false };
         is_capability(capability) && self.may_work_on(capability) && !self.publish.denies_by_name(subject)
     }
 }

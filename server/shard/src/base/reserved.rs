@@ -47,6 +47,12 @@ pub fn is_stream_request(subject: &str) -> bool {
         || split_api_prefix(subject).is_some()
 }
 
+/// Whether a subject is that of a task's event or of a dead letter.
+#[inline]
+pub fn may_show_task(subject: &str) -> bool {
+    subject.starts_with(task_protocol::EVENTS) || subject.starts_with(DEAD_LETTERS)
+}
+
 /// Whether publishing to a subject is refused, or the server may listen there.
 #[inline]
 pub fn is_special(subject: &[u8]) -> bool {

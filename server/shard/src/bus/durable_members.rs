@@ -8,6 +8,7 @@ use crate::base::random::Random;
 use crate::base::task_requests::GROUP_PREFIX;
 use ringbolt_streams::group_protocol::GROUP_CONSUMER;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 /// The prefix of the ack subjects of durable groups, before the group's name.
 pub const GROUP_ACKS: &str = "$JS.ACK.GROUP_";
@@ -75,6 +76,13 @@ pub fn parse_ack_subject(subject: &str) -> Option<(&str, u64, u64)> {
 impl DurableMembers {
     pub fn find(&self, slot: u32, name: &str) -> Option<u64> {
         self.numbers.get(&slot)?.get(name).copied()
+    }
+
+    /// The rest of the name of a connection's group with this prefix, if it has exactly one.
+    pub fn only_group(&self, slot: u32, prefix: &str) -> Option<&str> {
+        let following = self.numbers.get(&slot)?.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        let mut names = following.map_while(|(name, _)| name.strip_prefix(prefix));
+        names.next().filter(|_| names.next().is_none())
     }
 
     /// Whether `subject` is an ack subject of a group that the connection belongs to, or has just left.

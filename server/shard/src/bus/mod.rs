@@ -38,12 +38,13 @@ pub mod stream_hooks;
 mod stream_inboxes;
 pub mod subscriptions;
 pub mod system_requests;
+pub(crate) mod task_guards;
 pub mod tracing;
 
 use crate::accounts::Accounts;
-use crate::auth::Access;
+use crate::auth::{Access, User};
 use crate::base::close_reason::CloseReason;
-use crate::base::ids::{ConnectionId, HashSeed, Nanos, ShardId};
+use crate::base::ids::{AccountId, ConnectionId, HashSeed, Nanos, ShardId};
 use crate::base::timestamp;
 use crate::budget::memory_accounting::MemoryKind;
 use crate::control::ConnectionEvent;
@@ -130,6 +131,13 @@ pub struct Bus {
 }
 
 impl Bus {
+    /// Finds the author of stored work: a will, a retained message or a schedule.
+    pub fn find_user(&mut self, account: AccountId, name: &str, turn: &mut Turn<'_>) -> Option<&User> {
+        let (user, steps) = self.accounts.find_user(account, name);
+        turn.charge(steps);
+        user
+    }
+
     pub fn new(
         own: ShardId,
         limits: Rc<Limits>,

@@ -180,6 +180,13 @@ impl Sender {
         turn.charge(2 * steps_of_rules(permissions.subscribe.count(), pattern.len()));
         let names = group.map(group_name);
         permissions.may_subscribe(pattern, names.as_ref().map(|(own, whole)| GroupName { own, whole }))
+            && !(group.is_some_and(|name| name.contains(';')) && self.filters_tasks(pattern))
+    }
+
+    /// Whether a pattern matches events or dead letters of tasks that are hidden from this client. Such a
+    /// client cannot be in an ack group, which chooses its member by the subject alone.
+    pub fn filters_tasks(&self, pattern: &str) -> bool {
+        self.principal.permissions().is_some_and(|permissions| permissions.task_observer().filters(pattern))
     }
 
     /// The filter that deliveries to this pattern need, if any.
@@ -362,6 +369,16 @@ impl Sender {
             replies.map_or_else(|| ResponsePermissions::new(rule, seed), |replies| replies.ruled_by(rule))
         });
         checks.rights = permissions.filter(|_| self.principal.rechecked != Rechecked::All).map(Rc::clone);
+        if self.principal.has_awaited_task.get() {
+            let [before, now] =
+                [self.principal.permissions(), permissions].map(|own| own.cloned().unwrap_or_default());
+            if now.publish.narrow(&before.publish) {
+                checks.withdrawn.get_or_insert_default().remember(before);
+            }
+            if let Some(withdrawn) = &mut checks.withdrawn {
+                withdrawn.current = now;
+            }
+        }
         receiver.set_checks(checks);
     }
 

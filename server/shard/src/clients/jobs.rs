@@ -76,7 +76,7 @@ impl Sender {
     pub fn may_need_origin(&self, publish: &Publish<'_>, has_echo: bool, bus: &Bus) -> bool {
         let has_links = || bus.sinks.links.is_enabled;
         if publish.reply.is_some() && self.principal.rights.is_some() {
-            return has_links() || bus.sinks.ack_groups.are_known();
+            return has_links() || bus.sinks.ack_groups.are_known() || self.may_need_task_mark(publish);
         }
         !has_echo && has_links() && bus.sinks.ack_groups.are_known()
     }

@@ -16,6 +16,7 @@ mod rate_limit;
 mod reauthorization;
 mod runs;
 pub mod sender;
+mod task_marks;
 
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::ConnectionId;

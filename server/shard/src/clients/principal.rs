@@ -9,6 +9,7 @@ use crate::collections::slot_map::Key;
 use crate::control::Seat;
 use crate::event::turn::Turn;
 use crate::router::subjects::{SubjectId, Subjects};
+use std::cell::Cell;
 use std::rc::Rc;
 
 /// Entries in a client's publish permission cache.
@@ -33,6 +34,8 @@ pub struct Principal {
     pub is_announced: bool,
     /// The server withdrew access; this was not a failed login.
     pub is_dismissed: bool,
+    /// The client has waited for a task, so an answer may arrive after its permissions have changed.
+    pub has_awaited_task: Cell<bool>,
     /// The memory currently accounted for this principal.
     pub bytes: usize,
 }
@@ -62,6 +65,8 @@ pub enum Rechecked {
 #[derive(Debug)]
 pub struct PermissionCache {
     pub permissions: Rc<Permissions>,
+    /// A deny rule hides the tasks of some capability.
+    pub hides_tasks: bool,
     /// A direct-mapped cache of permitted subjects. An entry has the number of a page of consecutive stamps,
     /// and a bit for each, because a client's subjects tend to enter the subject cache together.
     allowed: [(u64, u64); CACHE_ENTRIES],
@@ -70,7 +75,8 @@ pub struct PermissionCache {
 
 impl PermissionCache {
     pub fn new(permissions: Rc<Permissions>, domain: Option<Box<Domain>>) -> Box<PermissionCache> {
-        Box::new(PermissionCache { permissions, allowed: [(0, 0); CACHE_ENTRIES], domain })
+        let hides_tasks = permissions.publish.hides_tasks();
+        Box::new(PermissionCache { permissions, hides_tasks, allowed: [(0, 0); CACHE_ENTRIES], domain })
     }
 
     /// Checks a subject without the cache.

@@ -155,7 +155,9 @@ impl Client {
             && subscription.details.group.as_deref().is_some_and(|group| {
                 durable_name(group).is_some() || subscription.details.mqtt.is_some_and(|own| own.is_stored)
             });
+        let hides_jobs = subscription.ack_group().is_some() && self.sender().filters_tasks(pattern.as_str());
         if !declines
+            && !hides_jobs
             && self.sender().may_subscribe(
                 &subscription.details.pattern,
                 subscription.details.group.as_deref(),

@@ -12,6 +12,7 @@ use crate::monitoring::connections::ConnectionReport;
 use crate::monitoring::traces::Span;
 use serde::{Deserialize, Serialize};
 use shared_rate_limiter::{Lease, LeaseRequest};
+use std::collections::BTreeMap;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ControlCommand {
@@ -52,6 +53,9 @@ pub enum ControlCommand {
     InteractiveShards(u128),
     /// The streams of other clusters that the server knew when it stopped. Links are configured first.
     RemoteStreams(Vec<RemotePattern>),
+    /// Replaces the revoked users of an account: for a public key, or `*` for all, a Unix time in seconds.
+    #[doc(hidden)]
+    Revocations(u16, BTreeMap<String, i64>),
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]

@@ -86,11 +86,16 @@ impl Delivery {
         if !receiver.open || subscription.left == 0 {
             return false;
         }
-        if receiver.checks.is_some() && declines(receiver, subscription, message, self.own) {
-            return false;
+        if let Some(checks) = &receiver.checks {
+            if declines(receiver, subscription, message, self.own) {
+                return false;
+            }
+            if checks.withdrawn.as_ref().is_some_and(|withdrawn| withdrawn.refuses(message, turn)) {
+                return self.refuse_task_answer(target, message, turn);
+            }
         }
         if subscription.needs_check() {
-            if !subscription.passes(message.permission_subject(), turn) {
+            if !subscription.passes(message, turn) {
                 return false;
             }
             if receiver.mqtt.is_some() {
@@ -151,5 +156,7 @@ impl Delivery {
 /// Out of line, or every delivery would load the fields that this reads.
 #[inline(never)]
 fn declines(receiver: &Receiver, subscription: &Subscription, message: &Message<'_>, own: ShardId) -> bool {
+    let rights = receiver.checks.as_ref().and_then(|checks| checks.rights.as_ref());
     receiver.declines(subscription, message.permission_subject(), (message.publication.publisher, own))
+        || rights.is_some_and(|rights| !subscription.sees_task(message, rights))
 }

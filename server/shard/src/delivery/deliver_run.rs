@@ -123,7 +123,7 @@ impl Delivery {
         debug_assert_eq!(subscription.details.slot, target.slot, "the target's slot is stale");
         let run_bytes = bytes_for(subscription, run, common.subject);
         let plain = common.publication.lane() == Lane::Normal
-            && (!subscription.needs_check() || subscription.passes(common.subject, turn))
+            && (!subscription.needs_check() || subscription.passes(common, turn))
             && run.messages() < subscription.left
             && receiver.open
             && receiver.checks.is_none()

@@ -27,6 +27,7 @@ mod shares;
 pub(crate) mod slow_consumer;
 pub(crate) mod subscription;
 pub mod throttle;
+mod withdrawn_rights;
 pub(crate) mod write_link;
 pub(crate) mod write_mqtt;
 mod write_native;
@@ -228,7 +229,9 @@ impl Delivery {
     pub fn target_may_have(&mut self, target: Target, message: &Message<'_>) -> bool {
         let subscription = self.subscriptions.key_at(target.subscription);
         let Some(client) = self.receivers.at(target.slot).map(|receiver| receiver.id) else { return false };
+        let own = self.subscriptions.at(target.subscription);
         self.may_have(subscription, client, message.subject, message.publication.publisher)
+            && own.filter_shows_task(message)
     }
 
     /// Whether permissions and the echo setting allow this delivery.

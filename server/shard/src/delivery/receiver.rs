@@ -4,6 +4,7 @@ use super::mqtt_output::MqttOutput;
 use super::outbox::Outbox;
 use super::response_permissions::ResponsePermissions;
 use super::subscription::Subscription;
+use super::withdrawn_rights::WithdrawnRights;
 use crate::auth::{Permissions, Protocol};
 use crate::base::ids::{ConnectionId, HashSeed, Nanos, PublisherId, ShardId};
 use crate::budget::step_check;
@@ -98,6 +99,7 @@ pub struct DeliveryChecks {
     pub replies: Option<ResponsePermissions>,
     /// New permissions, enforced per delivery until all subscriptions have been rechecked.
     pub rights: Option<Rc<Permissions>>,
+    pub withdrawn: Option<Box<WithdrawnRights>>,
 }
 
 /// Subscription keys by the client's id. Allocated on first use.
@@ -228,7 +230,10 @@ impl Receiver {
 
     /// Sets the delivery checks, or clears them if none is active.
     pub fn set_checks(&mut self, checks: DeliveryChecks) {
-        let looks = checks.no_echo || checks.replies.is_some() || checks.rights.is_some();
+        let looks = checks.no_echo
+            || checks.replies.is_some()
+            || checks.rights.is_some()
+            || checks.withdrawn.is_some();
         self.checks = looks.then(|| Box::new(checks));
     }
 

@@ -3,10 +3,12 @@
 use super::mqtt_output::MqttSubscription;
 use crate::auth::{GroupName, Permissions};
 use crate::base::ids::AccountId;
+use crate::base::reserved::may_show_task;
 use crate::budget::steps::{steps_of_filling, steps_of_rules};
 use crate::collections::slot_map::{Key, SlotMap};
 use crate::event::turn::Turn;
 use crate::limits::SlowConsumerPolicy;
+use crate::message::{Message, parsed_prefix};
 use crate::queue_groups::options::{AckOptions, base_name, durable_name, group_name};
 use ringbolt_protocol::mqtt::topic::hides;
 use ringbolt_protocol::subject::Pattern;
@@ -193,7 +195,8 @@ impl Subscription {
     /// Applies the filter, and charges for it and for a long id.
     #[cold]
     #[inline(never)]
-    pub fn passes(&self, subject: &str, turn: &mut Turn<'_>) -> bool {
+    pub fn passes(&self, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        let subject = message.permission_subject();
         if self.details.mqtt.is_some() && hides(&self.details.pattern, subject) {
             return false;
         }
@@ -203,7 +206,27 @@ impl Subscription {
             return true;
         };
         turn.charge(steps_of_id + steps_of_rules(filter.subscribe.count(), subject.len()));
-        self.reaches(subject, filter)
+        if may_show_task(subject) {
+            turn.charge(4 * steps_of_rules(filter.publish.count(), subject.len()));
+        }
+        self.reaches(subject, filter) && self.sees_task(message, filter)
+    }
+
+    pub fn filter_shows_task(&self, message: &Message<'_>) -> bool {
+        !self.needs_check || self.details.filter.as_ref().is_none_or(|filter| self.sees_task(message, filter))
+    }
+
+    /// Whether these permissions show the task behind a message, if that is an event or a dead letter.
+    #[inline]
+    pub fn sees_task(&self, message: &Message<'_>, permissions: &Permissions) -> bool {
+        let subject = message.permission_subject();
+        let names_id = || self.details.pattern.split('.').nth(2).is_some_and(|id| !matches!(id, "*" | ">"));
+        !may_show_task(subject)
+            || permissions.task_observer().may_see(
+                subject,
+                parsed_prefix(message.publication.parts().0),
+                names_id(),
+            )
     }
 
     /// Whether these permissions allow receiving a matching subject.

@@ -60,6 +60,10 @@ pub fn apply(
             );
         }
         ControlCommand::Streams(account, limits) => bus.accounts.allow_streams(account, limits),
+        ControlCommand::Revocations(account, ref times) => {
+            turn.charge(times.len());
+            bus.accounts.revocations.insert(account, times.clone());
+        }
         ControlCommand::Policy(account, ref policy) => {
             turn.charge(CONNECT_STEPS * policy.mappings.len());
             bus.accounts.set_policy(account, policy);

@@ -760,6 +760,10 @@ impl Host for ShardHost<'_, '_> {
         access.account(self.state.accounts.get(account)?.0)?.policy.stream_tiers.as_ref()
     }
 
+    fn author_fault(&mut self, account: &str, author: &task_protocol::Author) -> Option<String> {
+        self.bus.author_fault(*self.state.accounts.get(account)?, author, self.turn)
+    }
+
     fn is_internal(&self, asker: Asker) -> bool {
         publisher_of(asker).connection == ADMINISTRATOR
     }

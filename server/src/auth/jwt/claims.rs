@@ -134,7 +134,7 @@ pub enum ScopeKind {
 
 /// Maps a key, or `*` for all, to a time. Tokens issued at or before it are revoked.
 #[derive(Clone, PartialEq, Default, Debug, Deserialize)]
-pub struct Revocations(BTreeMap<String, i64>);
+pub struct Revocations(pub(crate) BTreeMap<String, i64>);
 
 #[derive(Clone, PartialEq, Default, Debug, Deserialize)]
 #[serde(default)]

@@ -21,6 +21,7 @@ pub mod node;
 pub mod scheduler;
 pub mod settings;
 pub mod shared_buffer;
+mod task_access;
 pub mod task_protocol;
 pub mod task_relay;
 pub mod task_run;

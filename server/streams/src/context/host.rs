@@ -5,6 +5,7 @@ use super::subject_list::ReplyList;
 use crate::base::disk::Operation;
 use crate::base::node::{Lane, NodeId};
 use crate::base::settings::AccountLimits;
+use crate::base::task_protocol::Author;
 use ringbolt_protocol::decimal;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -329,6 +330,12 @@ pub trait Host {
     /// statistics, and may delete orphaned streams.
     fn is_internal(&self, _requester: Requester) -> bool {
         false
+    }
+
+    /// Why the author of a schedule in this account could not create it now.
+    #[doc(hidden)]
+    fn author_fault(&mut self, _account: &str, _author: &Author) -> Option<String> {
+        None
     }
 
     /// Notifies the host that another node has sent a request for this account, which a resolver may still

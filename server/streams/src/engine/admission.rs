@@ -8,6 +8,7 @@ use super::usage::Amount;
 use crate::base::error::{DISK_FULL, Result, SERVER_FULL, TOO_MANY_REQUESTS};
 use crate::base::features::Features;
 use crate::base::members::METADATA;
+use crate::base::task_protocol::STREAM;
 use crate::config::metadata_records::Phase;
 use crate::config::stream::{Retention, Storage};
 use crate::context::host::StreamId;
@@ -169,6 +170,9 @@ impl Engine {
         if stream.machine.traits.has_sessions {
             conditions.space = self.space_for(id, turn);
         }
+        if stream.is_for_tasks && stream.machine.config.name == STREAM {
+            conditions.task_bytes_max = self.task_bytes_max(id, turn);
+        }
         if stream.is_on_disk() {
             conditions.is_disk_full = volume.is_full;
             conditions.is_wal_reserve_low = volume.is_log_reserved(turn.common.settings.sizes);
@@ -181,7 +185,7 @@ impl Engine {
         }
         if turn.common.network.is_enabled {
             let storage = stream.machine.config.storage;
-            let limit = turn.common.settings.stored_bytes_max[storage as usize];
+            let limit = self.storage_limit(storage as usize, 0, turn);
             // A stream that is being created stores nothing yet.
             conditions.exceeds_storage_limit = stream.record().is_some_and(|it| it.phase == Phase::Active)
                 && limit.is_some_and(|limit| self.usage.all.stored()[storage as usize] > limit);
@@ -223,7 +227,7 @@ impl Engine {
         // A stream without a limit has -1.
         let mut available = config.max_bytes as u64;
         let mut nominal = available;
-        if let Some(limit) = turn.common.settings.stored_bytes_max[kind] {
+        if let Some(limit) = self.storage_limit(kind, 0, turn) {
             available = available.min(limit.saturating_sub(self.usage.all.stored()[kind] - own));
             nominal = nominal.min(limit / accounts);
         }
@@ -286,8 +290,10 @@ impl Engine {
         if admitted.is_err()
             && let Some((stream, _)) = self.streams.get(&id)
             && turn.common.network.has(Features::TASKS)
-            && stream.is_task_upkeep(&input)
-            && stream.can_log_for_tasks(self.conditions(id, turn))
+            && stream.is_for_tasks
+            && let conditions = self.conditions(id, turn)
+            && stream.is_task_upkeep(&input, conditions)
+            && stream.can_log_for_tasks(conditions)
         {
             return TOO_MANY_REQUESTS.when(self.usage.all.here.pending() > turn.overflow_bytes());
         }
@@ -302,10 +308,10 @@ impl Engine {
         let tier = applicable.tier;
         self.admit_to_memory_and_disk(id, bytes, retains_nothing, turn)?;
         DISK_FULL.when(self.keeps_headroom(stream))?;
-        let server_max = turn.common.settings.stored_bytes_max[kind];
         let account_max = applicable.bytes_max(kind);
         let staged = stream.publishing.as_ref().map_or(0, |publishing| publishing.staged_bytes);
         let stored_bytes = stream.machine.messages.size("", false, bytes + staged);
+        let server_max = self.storage_limit(kind, stored_bytes, turn);
         self.usage.admit(stream.account(), tier, kind, stored_bytes, server_max, account_max)
     }
 

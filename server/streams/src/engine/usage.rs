@@ -7,6 +7,7 @@ use crate::base::task_protocol::QUEUES;
 use crate::context::tiers::{StoredByTier, TIERS, Tier};
 use crate::shard_message::{AccountUsage, Footprint};
 use crate::stream::state::Stream;
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
 
@@ -189,6 +190,8 @@ pub struct Usage {
     footprints: BTreeMap<u16, Footprint>,
     /// The sum of `footprints`.
     pub others: Footprint,
+    /// By kind of storage: the sum of the accounts' overruns, and the time until which it is used.
+    pub overruns: [Cell<(u64, u64)>; 2],
 }
 
 impl Usage {

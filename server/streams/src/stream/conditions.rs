@@ -3,6 +3,8 @@
 /// On a full disk, tasks stop this far before the reserve of the write-ahead log. Followers need the margin
 /// for the entries that are on their way.
 pub const LOG_MARGIN_BYTES: usize = 64 << 10;
+/// Beyond [`Conditions::task_bytes_max`], a task may still have this many runs, so that most can end.
+pub const OVERRUN_RUNS_MAX: u64 = 8;
 
 /// Whether a replica on a full node takes messages all the same. A replica that has dropped a new task gets
 /// no later entry, so it could not help to end the earlier tasks.
@@ -40,6 +42,8 @@ pub struct Conditions {
     /// For a stream of tasks on a full disk: the largest entry that the write-ahead log can still take. On a
     /// leader, it is 0 if the logs of too many followers are full.
     pub log_bytes_left: Option<usize>,
+    /// For a stream of task records under a storage limit: the size up to which accepted tasks may fill it.
+    pub task_bytes_max: Option<u64>,
     /// In a cluster: this node's disk or memory is too full for more messages, or it exceeds its limit.
     pub is_node_full: bool,
     pub overrun: Overrun,
@@ -57,6 +61,11 @@ pub struct Conditions {
 }
 
 impl Conditions {
+    /// Whether accepted tasks may bring their records to this size.
+    pub fn has_task_room(self, stream_bytes: u64) -> bool {
+        self.task_bytes_max.is_none_or(|most| stream_bytes <= most)
+    }
+
     /// Whether this many bytes of commands for accepted tasks can be written.
     pub fn has_log_space_for(self, bytes: usize) -> bool {
         self.log_bytes_left.is_none_or(|left| bytes < left)

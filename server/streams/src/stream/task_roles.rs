@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::task::{Poll, ready};
 
-use super::conditions::Conditions;
+use super::conditions::{Conditions, OVERRUN_RUNS_MAX};
 use super::state::{JobRemoval, Step, Stream};
 use super::tasks::answers::Refusal;
 use super::tasks::feed::Feed;
@@ -61,7 +61,7 @@ impl Stream {
     }
 
     /// Whether a publish starts or cancels an unfinished task, as clients of version 0.3.0 do.
-    pub fn is_task_upkeep(&self, input: &Input<'_>) -> bool {
+    pub fn is_task_upkeep(&self, input: &Input<'_>, conditions: Conditions) -> bool {
         let Some((id, kind)) = split_record(input.subject).filter(|_| self.machine.config.holds_tasks())
         else {
             return false;
@@ -69,8 +69,10 @@ impl Stream {
         // A new leader's ledger does not know all tasks yet, so the records decide. A lookup waits for a
         // page only if the index has a trace of the record there, so an evicted page is no reason to refuse.
         let has_record = |kind| self.machine.task_record(id, kind).map(|sequence| sequence.is_some());
+        let has_room = conditions.has_task_room(self.machine.messages.bytes + self.log.bytes as u64);
+        let runs_max = if has_room { SERIES_MAX } else { OVERRUN_RUNS_MAX };
         let is_run = |number: &str| {
-            !number.starts_with(['0', '+']) && number.parse().is_ok_and(|run: u64| run <= SERIES_MAX)
+            !number.starts_with(['0', '+']) && number.parse().is_ok_and(|run: u64| run <= runs_max)
         };
         (kind == FINAL || kind.strip_prefix(RUNS).is_some_and(is_run))
             && input.payload.is_empty()

@@ -7,6 +7,7 @@ use crate::base::reserved;
 use crate::budget::steps::steps_of;
 use crate::bus::fan_out::FanOut;
 use crate::bus::sinks::Sinks;
+use crate::bus::task_guards::{is_hidden_from, with_denials};
 use crate::bus::tracing::recording::{DISABLED, Rewritten};
 use crate::cluster::Role;
 use crate::cluster::gateway::{PREFIX_BYTES, ReplyPrefix};
@@ -162,7 +163,39 @@ impl FanOut<'_> {
         self.frame(link, queues, &Message { publication, ..*message }, turn)
     }
 
+    #[inline]
     fn frame(&mut self, link: &Link, queues: &[u8], message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        match message.subject.as_bytes() {
+            [b'$', b'T' | b'D', ..] => self.frame_for_tasks(link, queues, message, turn),
+            _ => self.write_frame(link, queues, message, turn),
+        }
+    }
+
+    /// Applies the link's rules to the task behind a request, an event or a dead letter.
+    #[inline(never)]
+    fn frame_for_tasks(
+        &mut self,
+        link: &Link,
+        queues: &[u8],
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let Message { subject, publication } = *message;
+        let copy = with_denials(&link.outgoing.0, subject, publication, turn);
+        if is_hidden_from(link, message, turn) || copy.is_some() && !link.takes_headers {
+            return false;
+        }
+        let publication = &copy.as_ref().map_or(*publication, |copy| copy.of(publication));
+        self.write_frame(link, queues, &Message { subject, publication }, turn)
+    }
+
+    fn write_frame(
+        &mut self,
+        link: &Link,
+        queues: &[u8],
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
         let (mut line, bytes) =
             (std::mem::take(&mut self.sinks.links.line), message.publication.payload.bytes().len());
         line.clear();

@@ -27,8 +27,6 @@ pub struct Mqtt {
     /// The accepted messages of all clients that wait for the store.
     pub pending_bytes: usize,
     pub connections: u64,
-    /// The places of the configured users, sorted by account and name. Empty until it is needed.
-    pub users_by_name: Vec<usize>,
     /// A buffer for the subject of a topic.
     pub subject: String,
 }

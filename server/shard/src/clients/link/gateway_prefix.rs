@@ -1,5 +1,6 @@
 //! Finds the subject behind a gateway's prefix, to which the permissions of a leaf node also apply.
 
+use crate::base::task_requests::is_task_request;
 use crate::bus::links::state::Links;
 use crate::clients::sender::Sender;
 use crate::cluster::gateway::{PREFIX_BYTES, ReplyPrefix};
@@ -25,7 +26,11 @@ pub(super) fn hides_denied_subject(
     }
     turn.charge(link.incoming.steps());
     !str::from_utf8(inner).is_ok_and(|inner| {
-        link.may_receive(inner) && !sender.denies_local_subject(inner, turn) && !links.names_a_cluster(inner)
+        // A task request is never a reply, and would pass this way without the link's denials.
+        !is_task_request(inner)
+            && link.may_receive(inner)
+            && !sender.denies_local_subject(inner, turn)
+            && !links.names_a_cluster(inner)
     })
 }
 

@@ -132,7 +132,7 @@ impl LinkClient {
             || [head.subject, head.reply, head.queues].iter().any(|text| text.starts_with(b"$"))
             || reply.is_some() && is_private_request(link, head)
         {
-            publish_unusual(link, head, publication, bus, turn);
+            publish_unusual(self, link, head, publication, bus, turn);
             return 0;
         }
         bus.publish(publication, turn);
@@ -359,6 +359,7 @@ fn receive_reserved(link: &Link, message: &Message<'_>, bus: &mut Bus, turn: &mu
 /// Handles headers, private requests, reserved frames, stream deliveries and requests to the server.
 #[inline(never)]
 fn publish_unusual(
+    client: &LinkClient,
     link: &Link,
     head: &Head<'_>,
     publication: &Publication<'_>,
@@ -384,6 +385,9 @@ fn publish_unusual(
         correlation_id: options.correlation_id,
         ..message.of(publication, &options)
     };
+    let for_tasks =
+        client.sender.with_task_mark_of_link((link, client.user.as_ref()), publication, bus, turn);
+    let publication = &for_tasks.as_ref().map_or(*publication, |copy| copy.of(publication));
     let requester = requester_of((link, behind), head.reply, &whole[..head.header_bytes]);
     let marked = requester.is_private().then(|| bus.mark(publication, requester, turn));
     let publication = &marked.as_ref().map_or(*publication, |marked| marked.of(publication));

@@ -8,7 +8,6 @@ use super::record::{WILL_KEYS, will_key};
 use super::will_record::{Rights, WillRecord};
 use super::will_slot::REQUEST_MARK;
 use super::will_state::WillSlot;
-use super::withdrawals::find_user;
 use crate::auth::{Grant, Method, NO_USER};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::base::random::stable_hash;
@@ -199,8 +198,7 @@ impl MqttClient {
             Rights::Anonymous => {}
             Rights::User(name) => {
                 principal.method = Method::Password;
-                principal.user =
-                    Some(find_user(account, name, bus, turn).map_or(NO_USER, |user| user.number));
+                principal.user = Some(bus.find_user(account, name, turn).map_or(NO_USER, |user| user.number));
             }
             Rights::Granted(user, permissions) => {
                 let grant = Grant {

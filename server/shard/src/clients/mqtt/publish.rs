@@ -294,6 +294,8 @@ impl MqttClient {
         let options = &HeaderOptions::read(publication.parts().0, bus.identity.unix_epoch_nanos);
         let (flags, correlation_id) = (options.flags, options.correlation_id);
         let publication = Publication { flags, correlation_id, header_options: options, ..*publication };
+        let marked = self.sender.with_task_mark(&publication, bus, turn);
+        let publication = marked.as_ref().map_or(publication, |copy| copy.of(&publication));
         let may_be_private = publication.reply.is_some() && self.sender.principal.rights.is_some();
         let copy = may_be_private.then(|| self.sender.with_origin(&publication, true, bus, turn)).flatten();
         let publication = copy.as_ref().map_or(publication, |copy| copy.of(&publication));

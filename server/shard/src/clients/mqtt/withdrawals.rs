@@ -35,24 +35,6 @@ fn permitting(subject: &str) -> impl Iterator<Item = &str> {
     std::iter::once(subject).chain(birth_of(subject))
 }
 
-pub(super) fn find_user<'b>(
-    account: AccountId,
-    name: &str,
-    bus: &'b mut Bus,
-    turn: &mut Turn<'_>,
-) -> Option<&'b User> {
-    let users = bus.accounts.access().users();
-    let places = &mut bus.mqtt.users_by_name;
-    let key = |&place: &usize| (users[place].account, users[place].name.as_str());
-    if places.is_empty() {
-        turn.charge(4 * users.len());
-        places.extend(0..users.len());
-        places.sort_unstable_by_key(key);
-    }
-    let index = places.binary_search_by(|place| key(place).cmp(&(account.0, name))).ok()?;
-    Some(&users[places[index]])
-}
-
 /// Whether the author of a retained message could not publish it now.
 pub(super) fn is_withdrawn(
     account: AccountId,
@@ -65,7 +47,7 @@ pub(super) fn is_withdrawn(
     if !bus.accounts.access().required(ConnectionType::MQTT) {
         return false;
     }
-    let Some(user) = find_user(account, author.user, bus, turn) else { return true };
+    let Some(user) = bus.find_user(account, author.user, turn) else { return true };
     let Some(permissions) = &user.permissions else { return false };
     turn.charge(steps_of_rules(permissions.publish.count(), subject.len()));
     !(permitting(subject).any(|subject| permissions.may_publish(subject))
@@ -75,7 +57,7 @@ pub(super) fn is_withdrawn(
 /// Whether a reload has removed a user, or may have narrowed what it can publish.
 pub(super) fn has_lost_rights(old: &User, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
     let everything = &Permissions::default();
-    find_user(AccountId(old.account), &old.name, bus, turn).is_none_or(|new| {
+    bus.find_user(AccountId(old.account), &old.name, turn).is_none_or(|new| {
         let [old, new] = [old, new].map(|user| user.permissions.as_ref().unwrap_or(everything));
         new.responses != old.responses || new.publish.narrow(&old.publish)
     })
@@ -106,7 +88,6 @@ impl Withdrawals {
 
     /// Call this when a reload has changed the users.
     pub fn on_reload(&mut self, before: &Access, bus: &mut Bus, turn: &mut Turn<'_>) {
-        bus.mqtt.users_by_name.clear();
         if bus.sinks.own != 0 || !bus.limits().mqtt.is_enabled {
             return;
         }

@@ -603,6 +603,8 @@ fn publish_with_headers(
             return true;
         }
     }
+    let marked = client.sender.with_task_mark(&publication, bus, turn);
+    let publication = marked.as_ref().map_or(publication, |copy| copy.of(&publication));
     let may_need_origin = client.sender.may_need_origin(publish, true, bus);
     let copy = may_need_origin.then(|| client.sender.with_origin(&publication, true, bus, turn)).flatten();
     let publication = copy.as_ref().map_or(publication, |copy| copy.of(&publication));

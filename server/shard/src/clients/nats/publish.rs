@@ -418,6 +418,8 @@ fn publish_with_headers(
     let header_options = sanitized.header_options(bus.identity.unix_epoch_nanos);
     let (flags, correlation_id) = (header_options.flags, header_options.correlation_id);
     let publication = Publication { flags, correlation_id, ..sanitized.of(publication, &header_options) };
+    let marked = client.sender.with_task_mark(&publication, bus, turn);
+    let publication = marked.as_ref().map_or(publication, |copy| copy.of(&publication));
     let with_origin = || client.sender.with_origin(&publication, client.options.echo, bus, turn);
     let copy = may_need_origin.then(with_origin).flatten();
     let publication = copy.as_ref().map_or(publication, |copy| copy.of(&publication));

@@ -8,7 +8,7 @@ use super::damage::Damage;
 use super::records::{Block, State, Submission, is_passed_on};
 use crate::base::codes;
 use crate::base::error::Error;
-use crate::base::task_protocol::{EXISTED, ID, SIGNAL, STATE, decode, refusal};
+use crate::base::task_protocol::{CAPABILITY, EXISTED, ID, SIGNAL, STATE, decode, refusal};
 use crate::context::content::{Content, Response, Status};
 use crate::context::host::Outgoing;
 use crate::context::reply::Destination;
@@ -108,10 +108,11 @@ pub fn send_awaited(to: Destination<'_>, id: &str, signal: &str, existed: bool, 
     send(to, block, existed, b"", turn);
 }
 
-/// Sends the headers and the payload of a final record.
+/// Sends the headers and the payload of a final record. The capability lets the client's server check that its
+/// user still has the right to them.
 pub fn send_end(
     to: Destination<'_>,
-    id: &str,
+    (id, capability): (&str, &str),
     (end, result): (&[u8], &[u8]),
     existed: bool,
     turn: &mut Turn<'_>,
@@ -119,7 +120,7 @@ pub fn send_end(
     let is_shown =
         |name: &str| matches!(name, REASON | ERROR | DELIVERIES) || name != PRIORITY && is_passed_on(name);
     let block = Block::new(end.len() + result.len()).text(ID, id).text(STATE, State::of_end(end).name());
-    send(to, block.copy(end, is_shown), existed, result, turn);
+    send(to, block.text_if_any(CAPABILITY, capability).copy(end, is_shown), existed, result, turn);
 }
 
 pub fn send_json(to: Destination<'_>, text: &str, existed: bool, turn: &mut Turn<'_>) {

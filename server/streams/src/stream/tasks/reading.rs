@@ -110,6 +110,7 @@ impl Reading {
                 }
                 self.current = None;
                 self.page.examined += 1;
+                site.turn.budget.charge_bytes(16 * self.request.denied.bytes());
             } else if let Some(sequence) = self.found {
                 let id = if parent.is_empty() {
                     ready!(messages.get(sequence))
@@ -143,7 +144,15 @@ impl Reading {
             }
         };
         while range.start < range.end && self.page.has_room(site) {
-            self.page.push(&ready!(read_child(id, range.start, site))?);
+            let child = ready!(read_child(id, range.start, site))?;
+            let capability = child["capability"].as_str().unwrap_or_default();
+            site.turn.budget.charge_bytes(16 * self.request.denied.bytes());
+            // A parent that got only its other children would compute a wrong result.
+            if self.request.denied.covers(capability) {
+                let text = format!("this user may not read the task's children of capability {capability}");
+                return Poll::Ready(Err(Refusal::new(403, text)));
+            }
+            self.page.push(&child);
             range.start += 1;
             ready!(site.turn.budget.take(32));
         }

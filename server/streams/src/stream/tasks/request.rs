@@ -13,7 +13,7 @@ use crate::base::error::Error;
 use crate::base::headers::put;
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
-    CHUNK, CURSOR, DEADLINE, DELAY, GENERATION, ID, KEY, LAST_ERROR, LENGTHS, LIMIT, PARENT,
+    CHUNK, CURSOR, DEADLINE, DELAY, Denied, GENERATION, ID, KEY, LAST_ERROR, LENGTHS, LIMIT, PARENT,
     PARENT_CAPABILITY, RETRY_INPUT, RUN, SIGNAL, SIGNAL_ID, START, STATE, STEP, STREAM, TENANT, TIMEOUT,
     TOKEN_BYTES_MAX, UNTIL, WAIT, is_capability, is_token,
 };
@@ -34,6 +34,9 @@ pub struct Request {
     /// Empty if a read names none.
     pub capability: CompactString,
     pub id: CompactString,
+    /// The id is that of a child or of a schedule's time, so nobody could choose another if it is taken.
+    pub has_derived_id: bool,
+    pub denied: Denied,
     /// The headers for the job, without the block's last line, and its input.
     pub headers: Vec<u8>,
     pub input: Vec<u8>,
@@ -142,6 +145,7 @@ impl Request {
             verb,
             reply: input.reply(),
             capability: capability.into(),
+            denied: if verb.submits() { Denied::default() } else { Denied::read(input.headers) },
             limit: LISTED_DEFAULT,
             ..Request::default()
         });
@@ -160,10 +164,16 @@ impl Request {
         Ok(request)
     }
 
+    /// Whether the request finds the tasks of a capability.
+    pub fn reaches(&self, capability: &str) -> bool {
+        self.denied.lets_reach(&self.capability, capability)
+    }
+
     pub fn bytes(&self) -> usize {
         size_of::<Request>()
             + self.reply.subject.len()
             + self.id.len()
+            + self.denied.bytes()
             + self.tenant.len()
             + self.parent.len()
             + self.headers.len()
@@ -293,6 +303,8 @@ impl Request {
         if self.parent.is_empty() != self.parent_capability.is_empty() {
             return Err(Refusal::invalid(format!("a child needs both {PARENT} and {PARENT_CAPABILITY}")));
         }
+        self.has_derived_id =
+            !self.id.is_empty() && (!self.parent.is_empty() || turn.is_internal(input.client));
         if self.id.is_empty() {
             if headers::find(input.headers, MESSAGE_ID).is_some() {
                 return Err(Refusal::invalid(format!(

@@ -62,7 +62,12 @@ pub fn copy_headers(fields: &mut Value, block: &[u8], members: &[(&str, &str)]) 
 
 /// Whether the answer omits the result, the note, and the attempts with their errors.
 fn is_brief(request: &Request) -> bool {
-    matches!(request.verb, Verb::List | Verb::Signal)
+    matches!(request.verb, Verb::List | Verb::Signal) || is_unreadable(request)
+}
+
+/// Whether the sender may change the task, but is denied reading it.
+fn is_unreadable(request: &Request) -> bool {
+    !request.capability.is_empty() && request.denied.covers(&request.capability)
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -163,9 +168,10 @@ impl StatusRead {
         let record = ready!(read(&mut machine.messages, sequence));
         let block = record.map_or(&[][..], |record| record.parts().0);
         let Submission { capability, ticket, generation, tenant, parent, .. } = Submission::read(record);
-        let selectors =
-            [(&request.capability, &capability), (&request.tenant, &tenant), (&request.parent, &parent)];
-        if selectors.iter().any(|(wanted, found)| !wanted.is_empty() && wanted != found) {
+        let selectors = [(&request.tenant, &tenant), (&request.parent, &parent)];
+        if !request.reaches(&capability)
+            || selectors.iter().any(|(wanted, found)| !wanted.is_empty() && wanted != found)
+        {
             return Poll::Ready(false);
         }
         self.ticket = ticket;
@@ -191,7 +197,10 @@ impl StatusRead {
         self.fields["state"] = state.name().into();
         self.fields["finished"] = json!(time);
         self.attempt = header_number(block, DELIVERIES).unwrap_or(0);
-        copy_headers(&mut self.fields, block, &[("reason", REASON), ("error", ERROR)]);
+        copy_headers(&mut self.fields, block, &[("reason", REASON)]);
+        if !is_unreadable(request) {
+            copy_headers(&mut self.fields, block, &[("error", ERROR)]);
+        }
         if state == State::Completed && !is_brief(request) {
             site.turn.budget.charge_bytes(8 * result.len());
             self.fields["result"] = BASE64_STANDARD.encode(result).into();

@@ -5,11 +5,12 @@ use crate::simulation::cluster::world::{
 };
 use ringbolt_server::sim::cluster::{Host, LEAF_PORT, Socket};
 use ringbolt_shard::auth::{
-    AccountLink, Credential, LinkKind, Mapping, Permissions, Rule, Rules, Secret, User,
+    Access, AccountLink, Credential, LinkKind, Mapping, Permissions, Rule, Rules, Secret, User,
 };
 use ringbolt_shard::cluster::{LeafRemote, LinkSettings, Url};
 use ringbolt_streams::AccountLimits;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 
 /// Each account has an unrestricted user of its name.
@@ -40,6 +41,8 @@ pub struct Site {
     world: World,
     pub hop: Hop,
     pub near: Host,
+    /// What each server was started with.
+    configs: BTreeMap<Host, (Access, LinkSettings)>,
 }
 
 pub fn rules(patterns: &[&str]) -> Vec<Rule> {
@@ -118,11 +121,48 @@ impl Site {
             world.shards_max = if hop == Hop::Shard { 8 } else { 2 };
             world.shards_min = world.shards_max;
             prepare(&mut world);
-            let mut site = Site { world, hop, near: if hop == Hop::Shard { FAR } else { NEAR } };
+            let near = if hop == Hop::Shard { FAR } else { NEAR };
+            let mut site = Site { world, hop, near, configs: BTreeMap::new() };
             site.start_servers();
             site.log.push(format!("{hop:?}"));
             site
         })
+    }
+
+    pub fn start(&mut self, host: Host, settings: &LinkSettings) {
+        self.configs.insert(host, (self.world.access.clone(), settings.clone()));
+        self.world.start(host, settings);
+    }
+
+    /// Reloads every server with a changed list of users.
+    pub fn change_users(&mut self, change: impl Fn(Host, &mut Vec<User>)) {
+        for (&host, (access, settings)) in &mut self.configs {
+            let mut users = access.users().to_vec();
+            change(host, &mut users);
+            let mut next = Access::default();
+            for name in ACCOUNTS {
+                next.add_account(name);
+            }
+            access.accounts().iter().for_each(|own| next.allow_streams(own.number, own.streams));
+            next.links = access.links.clone();
+            next.auth_plaintext = true;
+            next.add_users(users);
+            next.succeed(access).expect("the accounts are the same");
+            *access = next;
+            self.world.reload(host, access, settings);
+        }
+        self.run(SECOND);
+    }
+
+    pub fn remove_user(&mut self, name: &str) {
+        self.change_users(|_, users| users.retain(|user| user.name != name));
+    }
+
+    pub fn change_permissions(&mut self, name: &str, permissions: &Permissions) {
+        self.change_users(|_, users| {
+            let user = users.iter_mut().find(|user| user.name == name).expect("the user exists");
+            user.permissions = Some(permissions.clone());
+        });
     }
 
     fn start_servers(&mut self) {

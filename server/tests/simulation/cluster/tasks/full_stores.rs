@@ -267,3 +267,23 @@ fn tasks_behind_a_held_key_outlast_a_default_deadline_that_no_record_could_exten
         }
     }
 }
+
+#[test]
+fn a_task_whose_job_has_its_only_input_does_not_fail_for_the_overrun() {
+    for mut world in World::each(1) {
+        world.stored_bytes_max = Some(64 << 10);
+        world.payload_bytes_max = 16 << 10;
+        let mut fleet = Fleet::by_seed(world);
+        fleet.configure(&[]);
+        let ids = Vec::from_iter((0..8).map(|number| format!("t{number}")));
+        for id in &ids {
+            let ticket = fleet.send_task(Released, id, &[], "hold");
+            fleet.succeed(ticket);
+        }
+        fleet.add_worker(Current, 1);
+        for id in &ids {
+            assert!(fleet.end_run(id, &[], &"x".repeat(14_000)));
+            fleet.ends(id, "completed");
+        }
+    }
+}

@@ -18,7 +18,8 @@ const NAMES: &str = "Task-Id Task-Key Task-Deadline Task-Timeout Task-Wait Task-
     Task-Start Task-Parent Task-Parent-Capability Task-Signal Task-Signal-Id Task-Until Task-Run Task-Step \
     Task-Resume Task-Suspend Task-Children Task-Child Task-Note Task-Holds-Key Task-Key-Hash Task-Origin \
     Task-Pause Task-Chunk Task-Lengths Task-Rate Task-Concurrency Task-Tenant-Concurrency Task-Tenant-Rate \
-    Task-Tenant-Tasks Task-Schedule Task-Cron Task-Time-Zone Ringbolt-Compression";
+    Task-Tenant-Tasks Task-Schedule Task-Cron Task-Time-Zone Ringbolt-Compression Nats-Task-Denied \
+    Nats-Task-Author";
 const VALUES: &str = " 0 1 2 -1 4294967295 18446744073709551615 99999999999999999999 0s 1ns 50ms 2s 2562047h \
     1ms..1s 1h..2562047h .. f a.b * > % %FF é true failed result critical 1970-01-01T00:00:00Z \
     9999-12-30T00:00:00Z $TASK.state.a.final a signal suspended 1.1.1 0.0.9999999999999999999 1,0,3 , +1 \
@@ -37,8 +38,8 @@ fn word(world: &mut World, words: &'static str) -> &'static str {
 fn usual_headers(world: &mut World, verb: &str, id: &str, job: Option<&Message>) -> String {
     let of_job = |name| job.and_then(|job| job.header(name)).unwrap_or(id);
     let choices = match verb {
-        "list" => "Other:x Task-Parent:ID Task-Tenant:a Task-State:suspended",
-        "schedules" => "Other:x Task-Cursor:1",
+        "list" => "Other:x Task-Parent:ID Nats-Task-Denied:*.a_f Task-Tenant:a Task-State:suspended",
+        "schedules" => "Other:x Task-Cursor:1 Nats-Task-Denied:>",
         "configure" => {
             "Task-Rate:50/1s Task-Concurrency:2 Task-Pause:0s Task-Tenant-Rate:9/1s Task-Tenant-Tasks:2 \
              Task-Tenant:a;Task-Tenant-Concurrency:1"

@@ -131,9 +131,10 @@ impl Ledger {
     fn on_end(&mut self, place: Place, sequence: u64, site: &mut Site<'_, '_>) -> Poll<()> {
         ready!(self.release_viewers(place, site));
         let end = ready!(read_end(&mut site.machine.messages, sequence));
+        let capability = &self.queues[place.queue].capability;
         while let Some(wait) = self.waits.pop_of(place.position) {
             let to = wait.reply.within(&site.machine.birth.account);
-            send_end(to, &wait.id, end, wait.existed, site.turn);
+            send_end(to, (&wait.id, capability), end, wait.existed, site.turn);
             ready!(site.turn.budget.take(4));
         }
         let task = self.remove(place).expect("the task is unfinished");

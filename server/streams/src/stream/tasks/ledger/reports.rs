@@ -6,6 +6,7 @@ use std::task::{Poll, ready};
 use ringbolt_protocol::headers::MESSAGE_ID;
 use serde_json::json;
 
+use super::overrun;
 use super::state::{Ledger, Place, Purpose};
 use super::task::Task;
 use crate::base::headers::without_headers;
@@ -84,6 +85,11 @@ impl Ledger {
         let expected = TaskRecords { id: &job.id, submitted: place.position, ..TaskRecords::default() };
         match event {
             JobEvent::Stored(_) => {}
+            JobEvent::Started { .. } if !ready!(overrun::may_run(&job.id, site)) => {
+                if ready!(overrun::may_fail(&job.id, site)) {
+                    self.end(place, &overrun::no_room_for("next run"), Purpose::Record, site);
+                }
+            }
             JobEvent::Started { attempt, worker } => {
                 let headers = &Block::new(0)
                     .text(CAPABILITY, capability)
@@ -99,7 +105,13 @@ impl Ledger {
                 self.queues[key].counts.failed_attempts += 1;
                 let headers = &Block::new(0).number(ATTEMPT, error.attempt).finish();
                 let stored = vec![Message { subject: ERRORS, headers, payload: text.as_bytes() }];
-                self.propose(key, TaskRecords { stored, ..expected }, Purpose::Record, site);
+                // The task can do without this record: `final` has its last error.
+                if overrun::has_room(text.len(), site) {
+                    self.propose(key, TaskRecords { stored, ..expected }, Purpose::Record, site);
+                }
+            }
+            JobEvent::Completed(result) if ready!(self.fails_by_result(place, result, site)) => {
+                self.end(place, &overrun::no_room_for("result"), Purpose::Record, site);
             }
             JobEvent::Completed(result) => self.complete(place, expected, result, site),
             JobEvent::Suspended(parts) => return self.suspend(place, parts, site),
@@ -137,6 +149,13 @@ impl Ledger {
         let records = TaskRecords { id: &job.id, submitted, stored, ..TaskRecords::default() };
         self.propose(key, records, Purpose::Adopt(job.clone(), queue.epoch), site);
         progress
+    }
+
+    fn fails_by_result(&self, place: Place, result: &Parts, site: &Site<'_, '_>) -> Poll<bool> {
+        let task = self.task(place);
+        // A parent keeps a copy of the result. The input is freed twice, because the job goes too.
+        let copies = if task.parent().is_some() { 2 } else { 1 };
+        overrun::fails(&task.id, copies * result.bytes(), &[INPUT, INPUT, CHECKPOINT], site)
     }
 
     fn complete(&mut self, place: Place, expected: TaskRecords<'_>, result: &Parts, site: &mut Site<'_, '_>) {

@@ -4,12 +4,13 @@ use std::task::{Poll, ready};
 
 use ringbolt_protocol::headers::{self, REASON};
 
+use super::overrun;
 use super::queue::Deferred;
 use super::state::{Ledger, Place, Purpose};
 use super::steps::StepChange;
 use super::submissions::{Earlier, Start};
 use crate::base::error::TOO_MANY_REQUESTS;
-use crate::base::task_protocol::{CHILD_LINKS, CUT, FINAL, INPUT, OUTPUT, SUBMITTED, decode};
+use crate::base::task_protocol::{CHECKPOINT, CHILD_LINKS, CUT, FINAL, INPUT, OUTPUT, SUBMITTED, decode};
 use crate::base::task_relay::{Order, Parts};
 use crate::base::time::SECOND;
 use crate::machine::state::Machine;
@@ -41,6 +42,8 @@ enum Decision {
     /// The task has had this signal before, or is past the generation to cancel.
     Repeated,
     Change(Box<StepChange>),
+    /// The checkpoint does not fit, so its task fails.
+    Overrun(Place),
 }
 
 impl Ledger {
@@ -57,7 +60,10 @@ impl Ledger {
                 self.queues[key].held.extend(self.requests.pop_front().map(|request| (until, request)));
                 continue;
             }
-            let decision = ready!(self.decide(first, site));
+            if first.has_derived_id && ready!(self.substitute_id(site)) {
+                continue;
+            }
+            let decision = ready!(self.decide(&self.requests[0], site));
             let mut request = self.requests.pop_front().expect("there is a first");
             request.existed |= request.verb.adds_work() && !matches!(decision, Ok(Decision::Start(_)));
             request.existed |= matches!(decision, Ok(Decision::Repeated));
@@ -71,6 +77,10 @@ impl Ledger {
                     let queue = &self.queues[place.queue];
                     let has_job = queue.job_of(&queue.tasks[&place.position]).is_some();
                     self.end(place, &cancellation(), Purpose::Cancel { request, has_job }, site);
+                }
+                Ok(Decision::Overrun(place)) => {
+                    self.end(place, &overrun::no_room_for(CHECKPOINT), Purpose::Record, site);
+                    self.refuse(&request, &Refusal::new(410, overrun::cause(CHECKPOINT)), site);
                 }
                 Ok(Decision::Flush(place)) => self.defer(request, place.queue, false, site),
                 Ok(Decision::Read | Decision::Repeated) => self.answer(request, 0, site),
@@ -122,7 +132,7 @@ impl Ledger {
         let submission = ready!(submission_of(id, site.machine));
         match &*submission.capability {
             // Only the final record is left. Its result may be that of any capability.
-            "" if request.capability.is_empty() || request.is_replay || request.verb == Verb::Submit => {}
+            "" if request.reaches("") || request.is_replay || request.verb == Verb::Submit => {}
             "" => return Poll::Ready(Err(Refusal::unselected(id, &submission))),
             capability => check_capability(request, capability)?,
         }
@@ -156,7 +166,7 @@ impl Ledger {
             }
             Verb::Output => ready!(page_for(request, site.machine)).send(to, Some(state.name()), site.turn),
             Verb::Submit => send_state(to, id, state, true, site.turn),
-            verb => send_end(to, id, record, verb == Verb::Call, site.turn),
+            verb => send_end(to, (id, &submission.capability), record, verb == Verb::Call, site.turn),
         }
         Poll::Ready(Ok(Decision::Answered))
     }
@@ -264,10 +274,18 @@ impl Ledger {
             Verb::Get => Decision::Flush(place),
             Verb::Retry | Verb::List | Verb::Children => Decision::Read,
             Verb::Resume | Verb::Checkpoint | Verb::Cut => {
-                Decision::Change(Box::new(ready!(self.change_for_run(request, run, place, site))?))
+                let change = ready!(self.change_for_run(request, run, place, site))?;
+                match ready!(overrun::fits(id, request.input.len(), &[CHECKPOINT], site)) {
+                    true => Decision::Change(Box::new(change)),
+                    false if ready!(overrun::may_fail(id, site)) => Decision::Overrun(place),
+                    false => return Poll::Ready(Err(Refusal::new(507, overrun::cause(CHECKPOINT)))),
+                }
             }
             Verb::Signal => match ready!(Step::of(id, site))? {
                 step if step.has_had_signal(request.signal_id) => Decision::Repeated,
+                _ if !ready!(overrun::fits(id, request.input.len(), &[], site)) => {
+                    return Poll::Ready(Err(Refusal::new(507, overrun::cause("signal"))));
+                }
                 step => Decision::Change(Box::new(self.change_for_signal(request, step, place, site)?)),
             },
         }))
@@ -375,7 +393,7 @@ fn page_for(request: &Request, machine: &Machine) -> Poll<Page> {
 }
 
 fn check_capability(request: &Request, capability: &str) -> Result<(), Refusal> {
-    if request.capability.is_empty() || request.capability == capability {
+    if request.reaches(capability) {
         Ok(())
     } else if request.verb.submits() {
         let id = decode(request.id.as_bytes());

@@ -11,9 +11,10 @@ use super::lost_tasks::Losses;
 use super::queue::{Queue, TaskCounts};
 use super::task::Task;
 use super::tenants::Tenant;
+use crate::base::headers::with_header;
 use crate::base::node::NodeId;
 use crate::base::scheduler::Scheduler;
-use crate::base::task_protocol::FINAL;
+use crate::base::task_protocol::{CAPABILITY, CURRENT_STEP, ERRORS, FINAL};
 use crate::base::task_relay::{JobName, ToldTask};
 use crate::context::turn::Turn;
 use crate::machine::command::{ChildLink, Command, Message, Outcome, TaskRecords};
@@ -248,9 +249,16 @@ impl Ledger {
         site.turn
             .budget
             .charge_bytes(records.stored.iter().map(|record| 1024 + 2 * record.payload.len()).sum());
-        // The end of a child is stored with its parent too.
-        let headers;
+        let (named, headers);
         let mut records = records;
+        // Each event names its capability, by which the subscribers' permissions filter it. The other records
+        // with an event have that header already, and no command stores two of these.
+        let is_unnamed = |record: &&mut Message<'_>| matches!(record.subject, FINAL | ERRORS | CURRENT_STEP);
+        if let Some(record) = records.stored.iter_mut().find(is_unnamed) {
+            named = with_header(record.headers, CAPABILITY, &self.queues[queue].capability);
+            record.headers = &named;
+        }
+        // The end of a child is stored with its parent too.
         if let Some(end) = end.filter(|_| !self.children.is_empty())
             && let Some((subject, number)) = self.task(place).parent()
         {

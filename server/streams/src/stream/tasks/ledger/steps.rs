@@ -5,14 +5,15 @@ use std::task::{Poll, ready};
 use compact_str::{CompactString, format_compact};
 use ringbolt_protocol::headers::one_line;
 
+use super::overrun;
 use super::state::{Ledger, Place, Purpose};
 use super::submissions::{agreed_time, new_ticket};
 use crate::base::codes;
 use crate::base::error::Error;
 use crate::base::task_protocol::{
-    ATTEMPT, CHECKPOINT, CHILD_LINKS, CURRENT_STEP, INPUT, OUTPUT, RUNS, SIGNALS, STEP, STREAM,
+    ATTEMPT, CHECKPOINT, CHILD_LINKS, CURRENT_STEP, INPUT, NOTE, OUTPUT, RUNS, SIGNALS, STEP, STREAM,
 };
-use crate::base::task_relay::{Parts, header_number, key_of};
+use crate::base::task_relay::{Parts, header_number, header_text, key_of};
 use crate::base::task_run::Run;
 use crate::machine::command::{Message, TaskRecords};
 use crate::stream::tasks::answers::Refusal;
@@ -77,7 +78,7 @@ impl Ledger {
         Poll::Ready(Ok(StepChange { place, step, content }))
     }
 
-    /// Decides on a signal that the step has not had. No limit refuses one that the task is waiting for.
+    /// Decides on a signal that the step has not had. A full store takes one that the task waits for.
     pub(super) fn change_for_signal(
         &self,
         request: &Request,
@@ -155,6 +156,11 @@ impl Ledger {
             }
         };
         let id = &self.task(place).id;
+        let note_bytes = header_text(&result.headers, NOTE).map_or(0, str::len);
+        if ready!(overrun::fails(id, result.payload.len() + note_bytes, &[CHECKPOINT], site)) {
+            self.end(place, &overrun::no_room_for("state"), Purpose::Record, site);
+            return Poll::Ready(());
+        }
         let has_input = ready!(site.machine.task_record(id, INPUT)).is_some();
         let (links, _) = ready!(site.machine.task_series(id, CHILD_LINKS, &mut site.turn.budget));
         let step = ready!(Step::of(id, site));

@@ -88,7 +88,7 @@ impl Channel {
 
     /// The view, unless the caller has named another capability.
     pub fn view_for(&self, caller: &Caller) -> Option<&TaskView> {
-        self.view.as_ref().filter(|view| caller.capability.is_empty() || caller.capability == view.capability)
+        self.view.as_ref().filter(|view| caller.denied.lets_reach(&caller.capability, &view.capability))
     }
 
     /// Whether the view reflects all that has happened before the request.

@@ -6,12 +6,13 @@
 use std::ops::ControlFlow;
 use std::task::{Poll, ready};
 
+use compact_str::CompactString;
 use ringbolt_protocol::decimal;
 
 use super::cursor::Cursor;
 use super::record::{CHUNKS_MAX, Chunks, Cut, Head, Place, Tail, decode};
 use crate::base::filter::Filter;
-use crate::base::task_protocol::{ATTEMPT, CHUNK, CURSOR, CUT, GENERATION, LENGTHS, STATE, STEP};
+use crate::base::task_protocol::{ATTEMPT, CAPABILITY, CHUNK, CURSOR, CUT, GENERATION, LENGTHS, STATE, STEP};
 use crate::context::reply::Destination;
 use crate::context::turn::Turn;
 use crate::stream::tasks::answers::send;
@@ -24,6 +25,8 @@ const BYTES_MAX: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub struct Page {
     pub cursor: Cursor,
+    /// Lets the viewer's server check that its user still has the right to the chunks.
+    pub capability: CompactString,
     /// The sequence at which the search continues.
     next: u64,
     /// The viewer has had the messages up to this timestamp.
@@ -154,6 +157,7 @@ impl Page {
         let mut block = Block::new(self.lengths.len() + self.data.len()).text(CURSOR, text(&cursor));
         if let Some(head) = self.head {
             block = block
+                .text_if_any(CAPABILITY, &self.capability)
                 .number(CHUNK, head.first)
                 .number(GENERATION, head.generation)
                 .number(STEP, head.step)

@@ -8,7 +8,7 @@ use ringbolt_protocol::headers::COMPRESSION;
 use super::cursor::Cursor;
 use super::record::{CHUNKS_MAX, Chunks};
 use crate::base::error::Error;
-use crate::base::task_protocol::{CHUNK, CURSOR, ID, LENGTHS, RUN, WAIT};
+use crate::base::task_protocol::{CHUNK, CURSOR, Denied, ID, LENGTHS, RUN, WAIT};
 use crate::base::task_relay::header_text;
 use crate::base::task_run::Run;
 use crate::base::time::SECOND;
@@ -30,6 +30,7 @@ pub struct Caller {
     pub(super) reply: Reply,
     /// Empty if a viewer names none.
     pub(super) capability: CompactString,
+    pub(super) denied: Denied,
     /// The number of the last question to the ledger before the request arrived.
     pub(super) after_question: u64,
     /// The monotonic time at which the request stops waiting for the ledger.
@@ -78,6 +79,7 @@ impl Request {
         let caller = Caller {
             reply: input.reply(),
             capability: capability.into(),
+            denied: if capability.is_empty() { Denied::read(input.headers) } else { Denied::default() },
             after_question: 0,
             gives_up_at: now + PATIENCE_NANOS,
         };
@@ -140,6 +142,7 @@ impl Viewer {
             verb: Verb::Output,
             reply: self.caller.reply.clone(),
             capability: self.caller.capability.clone(),
+            denied: self.caller.denied.clone(),
             id: id.into(),
             wait: Some(self.until.saturating_sub(now)),
             viewer: Some(Box::new(self.cursor)),
@@ -148,6 +151,6 @@ impl Viewer {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        2 * size_of::<Viewer>() + self.caller.reply.subject.len()
+        2 * size_of::<Viewer>() + self.caller.reply.subject.len() + self.caller.denied.bytes()
     }
 }

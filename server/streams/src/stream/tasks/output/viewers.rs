@@ -84,6 +84,7 @@ impl Channel {
                 return await_view();
             }
         }
+        page.capability = self.view.as_ref().map(|view| view.capability.clone()).unwrap_or_default();
         page.send(viewer.caller.reply.within(&site.machine.birth.account), state.as_deref(), site.turn);
         Poll::Ready(Ok(Decision::Answered))
     }

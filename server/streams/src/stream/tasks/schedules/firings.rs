@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Arguments;
 use std::task::{Poll, ready};
 
-use super::plan::{FIRING, PLAN, split, subject};
+use super::plan::{FIRING, PLAN, split, stop_reason, subject};
 use crate::base::headers::with_header;
 use crate::base::node::NodeId;
 use crate::base::task_protocol::{ID, REQUESTS, ScheduledTask, decode};
@@ -203,15 +203,18 @@ impl Firings {
     }
 }
 
-/// The submission for a firing. It is `None` if the firing or its plan is gone.
+/// The submission for a firing. It is `None` if the firing or its plan is gone, or the plan has stopped.
 fn task_of(key: &str, firing: Option<u64>, site: &mut Site<'_, '_>) -> Poll<Option<ScheduledTask>> {
     let messages = &mut site.machine.messages;
     let due = ready!(read(messages, firing)).and_then(|firing| header_number(firing.parts().0, DUE));
     let Some((due, (name, capability))) = due.zip(key.split_once('.')) else { return Poll::Ready(None) };
     let plan = ready!(messages.last_of(&subject(PLAN, key), &mut site.turn.budget));
-    let Some((options, input)) = ready!(read(messages, plan)).and_then(job_in) else {
+    let plan = ready!(read(messages, plan));
+    let Some((plan, (options, input))) = plan.zip(plan.and_then(job_in)) else { return Poll::Ready(None) };
+    if let Some(why) = stop_reason(plan.parts().0, &site.machine.birth.account, site.turn) {
+        report(key, format_args!("skips {}, because {why}", Time(due)), site.machine, site.turn);
         return Poll::Ready(None);
-    };
+    }
     site.turn.budget.charge_bytes(options.len() + input.len());
     Poll::Ready(Some(ScheduledTask {
         account: site.machine.birth.account.clone(),

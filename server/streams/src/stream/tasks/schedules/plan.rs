@@ -1,14 +1,15 @@
-//! The subjects of a schedule, and its description.
+//! The subjects of a schedule, its description, and the check of its authors.
 
 use serde_json::{Value, json};
 
-use crate::base::task_protocol::{CRON, SCHEDULE_SUBJECTS, decode};
+use crate::base::task_protocol::{Author, CRON, SCHEDULE_SUBJECTS, TENANT, decode};
 use crate::base::task_relay::header_text;
 use crate::base::time::Time;
 use crate::context::turn::Turn;
 use crate::index::messages::Stored;
 use crate::machine::ages::Ages;
 use crate::machine::schedule_headers::Schedule;
+use crate::stream::tasks::records::job_in;
 
 /// The kinds of messages.
 pub const PLAN: &str = "plan";
@@ -25,7 +26,17 @@ pub fn split(subject: &str) -> Option<(&str, &str)> {
     subject.strip_prefix(SCHEDULE_SUBJECTS)?.split_once('.')
 }
 
-pub fn describe(plan: Stored<'_>, ages: Ages, turn: &mut Turn<'_>) -> Option<Value> {
+/// Why the plan with these headers submits nothing. One without an author always goes on.
+pub fn stop_reason(block: &[u8], account: &str, turn: &mut Turn<'_>) -> Option<String> {
+    turn.budget.charge_bytes(16 * block.len());
+    Author::read_all(block).iter().find_map(|author| turn.host.author_fault(account, author))
+}
+
+pub fn capability_of(subject: &str) -> &str {
+    split(subject).and_then(|(_, key)| key.split_once('.')).map_or("", |(_, capability)| capability)
+}
+
+pub fn describe(plan: Stored<'_>, ages: Ages, account: &str, turn: &mut Turn<'_>) -> Option<Value> {
     let (block, _) = plan.parts();
     let (name, capability) = split(plan.subject)?.1.split_once('.')?;
     let schedule = Schedule::stored(block, None)?;
@@ -36,6 +47,17 @@ pub fn describe(plan: Stored<'_>, ages: Ages, turn: &mut Turn<'_>) -> Option<Val
     });
     if let Some(zone) = header_text(block, ZONE) {
         fields["time_zone"] = zone.into();
+    }
+    if let Some(tenant) = job_in(plan).and_then(|(options, _)| header_text(options, TENANT)) {
+        fields["tenant"] = decode(tenant.as_bytes()).into();
+    }
+    let authors = Vec::from_iter(Author::read_all(block).into_iter().map(|author| author.user));
+    if !authors.is_empty() {
+        fields["author"] = authors.join(" via ").into();
+    }
+    if let Some(why) = stop_reason(block, account, turn) {
+        fields["stopped"] = why.into();
+        fields.as_object_mut()?.remove("next");
     }
     Some(fields)
 }

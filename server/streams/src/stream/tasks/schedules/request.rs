@@ -2,13 +2,13 @@
 
 use ringbolt_protocol::headers;
 
-use super::plan::{FIRING, PLAN, ZONE, subject};
+use super::plan::{FIRING, PLAN, ZONE, stop_reason, subject};
 use crate::base::codes;
 use crate::base::error::Error;
 use crate::base::filter::Filter;
 use crate::base::headers::without_headers;
 use crate::base::task_protocol::{
-    CRON, CURSOR, DEADLINE, KEY, RETRY_INPUT, SCHEDULE, TENANT, TIME_ZONE, TIMEOUT,
+    AUTHORS, Author, CRON, CURSOR, DEADLINE, Denied, KEY, RETRY_INPUT, SCHEDULE, TENANT, TIME_ZONE, TIMEOUT,
 };
 use crate::base::task_relay::Parts;
 use crate::context::input::Input;
@@ -47,6 +47,7 @@ pub enum Operation {
 pub struct Request {
     pub reply: Reply,
     pub operation: Operation,
+    pub denied: Denied,
     /// Why the server or the account had no room for a plan when the request arrived.
     pub shortage: Option<Error>,
     pub bytes: usize,
@@ -78,7 +79,13 @@ impl Request {
                 }
             }
         };
-        Ok(Request { reply: input.reply(), operation, shortage: None, bytes: ADDED_BYTES + input.bytes() })
+        Ok(Request {
+            reply: input.reply(),
+            operation,
+            denied: Denied::read(input.headers),
+            shortage: None,
+            bytes: ADDED_BYTES + input.bytes(),
+        })
     }
 }
 
@@ -122,9 +129,13 @@ fn read_plan(capability: &str, input: Input<'_>, turn: &mut Turn<'_>) -> Result<
         .text_if_any(ZONE, zone.unwrap_or_default())
         .text("Nats-Rollup", "sub")
         .text(CRON, cron)
+        .text_if_any(AUTHORS, &Author::write_all(&Author::read_all(input.headers)))
         .number(RETRY_INPUT, options.len() as u64)
         .finish();
     check_times(&block, cron, zone, turn)?;
+    if let Some(why) = stop_reason(&block, input.account, turn) {
+        return Err(Refusal::new(403, format!("on the node that runs the schedules, {why}")));
+    }
     Ok(Operation::Schedule { key, plan: Parts { headers: block.into(), payload: payload.into() } })
 }
 

@@ -6,13 +6,13 @@ use std::task::{Poll, ready};
 use serde_json::json;
 
 use super::firings::Firings;
-use super::plan::{PLAN, describe, subject};
+use super::plan::{PLAN, capability_of, describe, subject};
 use super::request::{Operation, Request};
 use crate::base::codes;
 use crate::base::error::{Error, LOST, SEALED, TOO_MANY_REQUESTS};
 use crate::base::filter::Filter;
 use crate::base::scheduler::earliest;
-use crate::base::task_protocol::SCHEDULE_STREAM;
+use crate::base::task_protocol::{Denied, SCHEDULE_STREAM};
 use crate::base::task_relay::Parts;
 use crate::base::time::SECOND;
 use crate::context::turn::Turn;
@@ -91,7 +91,8 @@ impl Schedules {
                 (None, Operation::Schedule { key, plan }) =>
                     store(key, plan, request.shortage.as_ref(), site),
                 (None, Operation::Unschedule { key }) => remove(key, site),
-                (None, Operation::List { filter, next, page }) => list(filter, next, page, site),
+                (None, Operation::List { filter, next, page }) =>
+                    list(filter, &request.denied, next, page, site),
             });
             let to = request.reply.within(&site.machine.birth.account);
             match progress {
@@ -126,7 +127,11 @@ fn propose(command: &Command<'_>, site: &mut Site<'_, '_>) -> Progress {
 fn confirm(sequence: Option<u64>, site: &mut Site<'_, '_>) -> Progress {
     let ages = site.machine.ages();
     let plan = ready!(read(&mut site.machine.messages, sequence));
-    Poll::Ready(Ok(Some(plan.and_then(|plan| describe(plan, ages, site.turn)).ok_or(LOST)?.to_string())))
+    Poll::Ready(Ok(Some(
+        plan.and_then(|plan| describe(plan, ages, &site.machine.birth.account, site.turn))
+            .ok_or(LOST)?
+            .to_string(),
+    )))
 }
 
 fn store(key: &str, plan: &Parts, shortage: Option<&Error>, site: &mut Site<'_, '_>) -> Progress {
@@ -155,7 +160,13 @@ fn remove(key: &str, site: &mut Site<'_, '_>) -> Progress {
     propose(&Command::Purge(Purge { filter: subject("*", key), ..Purge::default() }), site)
 }
 
-fn list(filter: &Filter, next: &mut u64, page: &mut String, site: &mut Site<'_, '_>) -> Progress {
+fn list(
+    filter: &Filter,
+    denied: &Denied,
+    next: &mut u64,
+    page: &mut String,
+    site: &mut Site<'_, '_>,
+) -> Progress {
     let ages = site.machine.ages();
     while page.len() < PAGE_BYTES_MAX.min(site.turn.host.payload_bytes_max() / 2) {
         let end = site.machine.end();
@@ -167,7 +178,11 @@ fn list(filter: &Filter, next: &mut u64, page: &mut String, site: &mut Site<'_, 
         };
         *next = entry.sequence;
         let plan = ready!(read(&mut site.machine.messages, Some(entry.sequence)));
-        if let Some(fields) = plan.and_then(|plan| describe(plan, ages, site.turn)) {
+        let plan = plan.filter(|plan| !denied.covers(capability_of(plan.subject)));
+        site.turn.budget.charge_bytes(16 * denied.bytes());
+        if let Some(fields) =
+            plan.and_then(|plan| describe(plan, ages, &site.machine.birth.account, site.turn))
+        {
             page.push_str(if page.is_empty() { "" } else { "," });
             page.push_str(&fields.to_string());
         }

@@ -1,8 +1,14 @@
 //! The shard's side of tasks: who may send a request, which cluster answers, and the streams that it creates.
 
+mod authors;
+mod denials;
+mod events;
+mod ids;
+mod matrix;
 mod operations;
 mod permissions;
 mod places;
+mod quotas;
 mod receivers;
 mod regions;
 mod setup;

@@ -2,22 +2,23 @@
 //! over each hop. A child meets the permissions on each way in.
 
 use super::permissions::rules_of;
-use super::support::{FIRST, ask, json_of, request, start_with_streams, status, submit, worker, worlds};
+use super::support::{
+    FIRST, ask, json_of, native_client, request, start_with_streams, status, submit, worker, worlds,
+};
 use crate::simulation::cluster::guards::site::{A, B, FAR, Hop, Site, add_import, add_user};
 use crate::simulation::cluster::mqtt::device::{Device, v5};
 use crate::simulation::cluster::world::{Message, SECOND, World, accounts, hub, leaf, publish};
 use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::mqtt::properties::{USER_PROPERTY, Value};
-use ringbolt_protocol::native::control::{Control, Hello, Proof};
-use ringbolt_server::sim::cluster::{Host, NATIVE_PORT};
-use ringbolt_server::sim::{SimClient, mqtt_client};
+use ringbolt_server::sim::cluster::Host;
+use ringbolt_server::sim::mqtt_client;
 use ringbolt_shard::auth::{Credential, LinkKind, Permissions, Secret, User};
 use ringbolt_streams::AccountLimits;
 use serde_json::json;
 
-const CHILD: &str = "Task-Parent: one\r\nTask-Parent-Capability: echo";
-const RUN: &str = "Task-Id: one\r\nTask-Run: RUN";
-const WRITE: &str = "Task-Id: one\r\nTask-Run: RUN\r\nTask-Chunk: 0";
+pub const CHILD: &str = "Task-Parent: one\r\nTask-Parent-Capability: echo";
+pub const RUN: &str = "Task-Id: one\r\nTask-Run: RUN";
+pub const WRITE: &str = "Task-Id: one\r\nTask-Run: RUN\r\nTask-Chunk: 0";
 const SUBMIT: &str = "$TASKAPI.submit.echo";
 
 /// The verb, headers and payload of an operation on the task `one`, and whether it needs a worker's rights.
@@ -36,17 +37,17 @@ const OPERATIONS: [(&str, &str, &str, bool); 11] = [
 ];
 
 /// Starts the task `one`, and returns the name of its run.
-fn start_run(world: &mut World, at: (Host, &str)) -> String {
+pub fn start_run(world: &mut World, at: (Host, &str)) -> String {
     submit(world, at, "one");
     let member = worker(world, at);
     world.exactly(1, member)[0].header("Task-Run").expect("a run").to_owned()
 }
 
-fn perform(world: &mut World, at: (Host, &str), verb: &str, headers: &str, body: &str) -> Message {
+pub fn perform(world: &mut World, at: (Host, &str), verb: &str, headers: &str, body: &str) -> Message {
     request(world, at, &format!("$TASKAPI.{verb}.echo"), headers, body)
 }
 
-fn permissions(allow: &str, deny: &str, subscribe: &str) -> Permissions {
+pub fn permissions(allow: &str, deny: &str, subscribe: &str) -> Permissions {
     Permissions { publish: rules_of(allow, deny), subscribe: rules_of(subscribe, ""), responses: None }
 }
 
@@ -160,6 +161,8 @@ fn no_operation_adds_data_beyond_the_accounts_quota() {
                 ("checkpoint", own.clone()),
             ];
             outcomes.push(requests.map(|(verb, headers)| {
+                // Output replaces older output, so a write must need more room than the others leave.
+                let body = &body.repeat(if verb == "write" { 2 } else { 1 });
                 let answer = perform(&mut site, at, verb, &headers, body);
                 if answer.header("Task-Cut").is_some() { 507 } else { status(&answer) }
             }));
@@ -184,16 +187,7 @@ fn submitters() -> [(Permissions, bool); 4] {
 
 /// Submits a child on a literal, an interned and a mapped subject.
 fn submit_natively(world: &mut World) {
-    let socket = world.connect(0, NATIVE_PORT);
-    let mut client = SimClient::default();
-    for control in [
-        Control::Hello(Hello { authenticate: true, ..Hello::PLAIN }),
-        Control::Proof(Proof { user: "u", password: "p", ..Proof::default() }),
-    ] {
-        client.say(&control);
-        world.write(socket, &client.take_written());
-        world.settle();
-    }
+    let (socket, mut client) = native_client(world, (0, "u"));
     client.intern(1, SUBMIT);
     for subject in
         [SubjectRef::Literal(SUBMIT.as_bytes()), SubjectRef::Interned(1), SubjectRef::Literal(b"alias")]

@@ -1,7 +1,10 @@
 //! Servers, task requests and workers.
 
-use crate::simulation::cluster::world::{Message, SECOND, World, member, publish};
-use ringbolt_server::sim::cluster::{Host, Socket};
+use crate::simulation::cluster::world::{Message, SECOND, World, hub, leaf, member, publish};
+use ringbolt_protocol::native::control::{Control, Hello, Proof};
+use ringbolt_server::sim::SimClient;
+use ringbolt_server::sim::cluster::{Host, NATIVE_PORT, Socket};
+use ringbolt_shard::auth::{Credential, Permissions, Secret, User};
 use ringbolt_shard::cluster::LinkSettings;
 use ringbolt_streams::AccountLimits;
 use serde_json::{Value, json};
@@ -90,4 +93,46 @@ pub fn records_config() -> Value {
         "name": "TASKS", "subjects": ["$TASK.state.>"], "max_msgs_per_subject": 1, "discard": "new",
         "discard_new_per_subject": true, "max_age": 86_400 * SECOND,
     })
+}
+
+/// Starts a hub with streams as host 0, and its leaf node as host 1. The link's user is named `link`.
+/// Returns the hub's settings.
+pub fn start_hub_and_leaf(world: &mut World, rights: &Permissions, deny_exports: &[&str]) -> LinkSettings {
+    let mut of_hub = hub(0);
+    let user = User::new("link", Credential::Password(Secret::new("p")), 0);
+    let listener = of_hub.leaf_listener.as_mut().expect("a hub");
+    listener.access.add_user(User { permissions: Some(rights.clone()), ..user });
+    start_with_streams(world, 0, &of_hub);
+    let mut of_leaf = leaf(hub(1), 0);
+    let remote = &mut of_leaf.leaf_remotes[0];
+    remote.urls[0].user = "link".to_owned();
+    remote.urls[0].password = "p".to_owned();
+    remote.deny_exports = deny_exports.iter().map(|&pattern| pattern.to_owned()).collect();
+    world.start(1, &of_leaf);
+    world.run(3 * SECOND);
+    of_hub
+}
+
+/// Runs a task of `echo` to its end, with the result `done`.
+pub fn finish(world: &mut World, at: (Host, &str), id: &str) {
+    submit(world, at, id);
+    let member = worker(world, at);
+    complete(world, member, at, id);
+    world.close(member);
+    world.run(SECOND);
+}
+
+/// Logs in with the native dialect.
+pub fn native_client(world: &mut World, (host, user): (Host, &str)) -> (Socket, SimClient) {
+    let socket = world.connect(host, NATIVE_PORT);
+    let mut client = SimClient::default();
+    for control in [
+        Control::Hello(Hello { authenticate: true, ..Hello::PLAIN }),
+        Control::Proof(Proof { user, password: "p", ..Proof::default() }),
+    ] {
+        client.say(&control);
+        world.write(socket, &client.take_written());
+        world.settle();
+    }
+    (socket, client)
 }

@@ -1,0 +1,122 @@
+//! Adds to a message of tasks what only its sender's shard knows: the capabilities that the user is denied,
+//! the author of a schedule, and the capability of a worker's progress. All dialects and links pass here.
+
+use super::sender::Sender;
+use crate::auth::{Method, User};
+use crate::base::task_requests::GROUP_PREFIX;
+use crate::budget::steps::steps_of_text;
+use crate::bus::Bus;
+use crate::bus::task_guards::with_denials;
+use crate::bus::tracing::recording::Rewritten;
+use crate::cluster::link::Link;
+use crate::event::turn::Turn;
+use crate::message::Publication;
+use ringbolt_protocol::command::{Publish, SubjectRef};
+use ringbolt_protocol::headers;
+use ringbolt_streams::task_protocol::{
+    AUTHORS, Author, AuthorRight, CAPABILITY, CRON, EVENTS, UserKind, Verb,
+};
+
+/// What a leaf node says about authors must leave room for the link's own user.
+const CLAIMED_BYTES_MAX: usize = 2 << 10;
+
+impl Sender {
+    /// Whether a message without task headers may need a mark, as a `list` does.
+    #[inline]
+    pub fn may_need_task_mark(&self, publish: &Publish<'_>) -> bool {
+        self.principal.rights.as_ref().is_some_and(|rights| rights.hides_tasks)
+            && matches!(publish.subject, SubjectRef::Literal([b'$', ..]) | SubjectRef::Interned(_))
+    }
+
+    /// A copy of a client's permitted message with its mark, if it needs one.
+    pub fn with_task_mark(
+        &self,
+        publication: &Publication<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Option<Rewritten> {
+        if let Some(subject) = schedule_subject(publication, bus) {
+            let listed = self.principal.user.and_then(|number| bus.accounts.access().user(number));
+            let author = self.author(listed, UserKind::Client, subject, bus);
+            return Some(with_authors(publication, author.as_slice(), turn));
+        }
+        let subject = bus.accounts.namespace(self.account).subjects.text(publication.subject);
+        if subject.starts_with(EVENTS) {
+            return self.with_capability(publication, bus, turn);
+        }
+        if Verb::of(subject)?.0.waits() {
+            self.principal.has_awaited_task.set(true);
+        }
+        let rights = self.principal.rights.as_ref().filter(|rights| rights.hides_tasks)?;
+        with_denials(&rights.permissions.publish, subject, publication, turn)
+    }
+
+    /// The same for a message from a link. `user` is the configured user with which the peer has logged in.
+    pub fn with_task_mark_of_link(
+        &self,
+        (link, user): (&Link, Option<&User>),
+        publication: &Publication<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Option<Rewritten> {
+        let Some(subject) = schedule_subject(publication, bus) else {
+            let subject = bus.accounts.namespace(publication.account).subjects.text(publication.subject);
+            return with_denials(&link.incoming.0, subject, publication, turn);
+        };
+        let block = publication.parts().0;
+        let bytes = headers::find(block, AUTHORS).map_or(0, <[u8]>::len);
+        let mut authors =
+            if link.is_leaf() && bytes > CLAIMED_BYTES_MAX { Vec::new() } else { Author::read_all(block) };
+        turn.charge(steps_of_text(8 * bytes));
+        for author in &mut authors {
+            if let Some(right) = author.right.as_mut().filter(|_| link.is_leaf()) {
+                bus.accounts.name(publication.account).clone_into(&mut right.account);
+            }
+            // The peer may have other users than this server, which must not take those for removed ones.
+            if bus.author_fault(publication.account, author, turn).is_some() {
+                author.right = None;
+            }
+        }
+        if link.is_leaf() {
+            authors.extend(self.author(user, UserKind::Leaf, subject, bus));
+        }
+        Some(with_authors(publication, &authors, turn))
+    }
+
+    /// `listed` is the configured user of this kind, if the connection has one. That of a token has no name.
+    fn author(&self, listed: Option<&User>, kind: UserKind, subject: String, bus: &Bus) -> Option<Author> {
+        let (name, kind) = match self.principal.grant() {
+            Some(grant) => {
+                let revoked_until = bus.accounts.revoked_until(self.account, &grant.user);
+                (&grant.user, (grant.method == Method::Jwt).then_some(UserKind::Jwt { revoked_until }))
+            }
+            None => (&listed?.name, Some(kind)),
+        };
+        let account = bus.accounts.name(self.account).to_owned();
+        let right = kind.map(|kind| AuthorRight { account, subject, kind });
+        (!name.is_empty()).then(|| Author { user: name.clone(), right })
+    }
+
+    /// Workers before version 0.5.0 do not name the capability in their progress. Most have only one.
+    fn with_capability(&self, event: &Publication<'_>, bus: &Bus, turn: &mut Turn<'_>) -> Option<Rewritten> {
+        if headers::find(event.parts().0, CAPABILITY).is_some() {
+            return None;
+        }
+        let group = bus.stream_hooks.as_ref()?.members.only_group(self.id.slot, GROUP_PREFIX)?;
+        Some(Rewritten::new(event, &[(CAPABILITY, group.replace('~', ".").as_bytes())], turn))
+    }
+}
+
+/// The subject of a message that creates a schedule. An import may give that request any subject.
+fn schedule_subject(publication: &Publication<'_>, bus: &mut Bus) -> Option<String> {
+    let Publication { account, subject, .. } = *publication;
+    let is_imported =
+        bus.accounts.exports(account, subject) && headers::find(publication.parts().0, CRON).is_some();
+    let text = bus.accounts.namespace(account).subjects.text(subject);
+    (is_imported || matches!(Verb::of(text), Some((Verb::Schedule, _)))).then(|| text.to_owned())
+}
+
+/// Replaces any authors that the message names.
+fn with_authors(request: &Publication<'_>, authors: &[Author], turn: &mut Turn<'_>) -> Rewritten {
+    Rewritten::new(request, &[(AUTHORS, Author::write_all(authors).as_bytes())], turn)
+}

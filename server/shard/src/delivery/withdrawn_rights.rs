@@ -1,0 +1,73 @@
+//! Refuses the late answers to task requests that their user may no longer send.
+//!
+//! A wait is checked when it arrives, and may then stay open for days on another server. Its answer names the
+//! capability, so the client's own shard can check it again.
+
+use super::Delivery;
+use crate::auth::Permissions;
+use crate::budget::steps::steps_of_rules;
+use crate::event::turn::Turn;
+use crate::message::{HeaderOptions, Message, Payload, Publication, parsed_prefix};
+use crate::metrics::Counter;
+use crate::router::Target;
+use ringbolt_protocol::command::Flags;
+use ringbolt_protocol::headers;
+use ringbolt_streams::task_protocol::{CAPABILITY, refusal};
+use std::rc::Rc;
+
+/// A connection remembers its first permissions and the latest ones, up to this many.
+const EARLIER_MAX: usize = 8;
+
+/// The permissions of a connection that has lost some since it first waited for a task.
+#[derive(Debug, Default)]
+pub struct WithdrawnRights {
+    earlier: Vec<Rc<Permissions>>,
+    pub current: Rc<Permissions>,
+}
+
+impl WithdrawnRights {
+    pub fn remember(&mut self, earlier: Rc<Permissions>) {
+        if self.earlier.len() == EARLIER_MAX {
+            self.earlier.remove(1);
+        }
+        self.earlier.push(earlier);
+    }
+
+    /// An answer that the user could never ask for passes: its request had the subject of an import.
+    #[cold]
+    pub fn refuses(&self, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        let block = parsed_prefix(message.publication.parts().0);
+        let mut permits = |rights: &Rc<Permissions>| {
+            turn.charge(8 * steps_of_rules(rights.publish.count(), 0));
+            rights.may_have_task_answer(block)
+        };
+        message.publication.reply.is_none()
+            && headers::find(block, CAPABILITY).is_some()
+            && !permits(&self.current)
+            && self.earlier.iter().any(permits)
+    }
+}
+
+impl Delivery {
+    /// Delivers status 403 in place of an answer, so that the client does not go on waiting.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn refuse_task_answer(
+        &mut self,
+        target: Target,
+        answer: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        turn.counters.add(Counter::PermissionViolations, 1);
+        let (whole, header_bytes) = refusal(403, 0, "this user may no longer read this task");
+        let publication = &Publication {
+            flags: Flags::default(),
+            header_options: &HeaderOptions::PLAIN,
+            header_bytes: header_bytes as u32,
+            payload: Payload::Copied(&whole),
+            backing: None,
+            ..*answer.publication
+        };
+        self.deliver(target, &Message { publication, ..*answer }, turn)
+    }
+}

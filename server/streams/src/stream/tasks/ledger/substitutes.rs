@@ -1,0 +1,53 @@
+//! Gives a child or a scheduled task another id if a task of another capability has its own.
+//!
+//! Ids are unique per account, and anyone can predict these two kinds. So a user with the right to submit to
+//! one capability could otherwise stop the schedules and the parents of all others.
+
+use std::task::{Poll, ready};
+
+use aws_lc_rs::digest::{SHA256, digest};
+use compact_str::{CompactString, format_compact};
+
+use super::state::Ledger;
+use crate::base::task_protocol::{SUBMITTED, TOKEN_BYTES_MAX};
+use crate::stream::tasks::request::Request;
+use crate::stream::tasks::site::Site;
+use crate::stream::tasks::status::submission_of;
+
+impl Ledger {
+    /// Replaces the id of the first request if necessary, and returns whether it has.
+    pub(super) fn substitute_id(&mut self, site: &mut Site<'_, '_>) -> Poll<bool> {
+        let Some(id) = ready!(self.substitute_for(&self.requests[0], site)) else {
+            return Poll::Ready(false);
+        };
+        let request = &mut self.requests[0];
+        self.request_bytes -= request.bytes();
+        request.id = id;
+        request.has_derived_id = false;
+        self.request_bytes += request.bytes();
+        Poll::Ready(true)
+    }
+
+    fn substitute_for(&self, request: &Request, site: &mut Site<'_, '_>) -> Poll<Option<CompactString>> {
+        let suffix = suffix_for(request, site.machine.birth.seed);
+        let whole = format_compact!("{}-{suffix}", request.id);
+        let id = if whole.len() <= TOKEN_BYTES_MAX { whole } else { suffix };
+        site.turn.budget.charge(16);
+        // The other task may have expired since an earlier request got the substitute.
+        if self.locked.contains_key(&id) || ready!(site.machine.task_record(&id, SUBMITTED)).is_some() {
+            return Poll::Ready(Some(id));
+        }
+        let holder = ready!(submission_of(&request.id, site.machine));
+        let is_sibling = !request.parent.is_empty() && holder.parent == request.parent;
+        let is_foreign = !holder.capability.is_empty() && holder.capability != request.capability;
+        Poll::Ready((is_foreign && !is_sibling).then_some(id))
+    }
+}
+
+/// Each repeat gets the same suffix. It depends on the stream's secret, so nobody can compute it, and on the
+/// capability and the parent, so no request for another task gets it.
+fn suffix_for(Request { capability, parent, id, .. }: &Request, seed: u64) -> CompactString {
+    let hash = digest(&SHA256, format!("{seed} {capability} {parent} {id}").as_bytes());
+    let first = hash.as_ref().first_chunk().expect("a digest has 32 bytes");
+    format_compact!("{:016x}", u64::from_be_bytes(*first))
+}
