@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Arguments;
 use std::task::{Poll, ready};
 
-use super::plan::{FIRING, PLAN, split, stop_reason, subject};
+use super::plan::{FIRING, PLAN, UNREADABLE, split, stop_reason, subject};
 use crate::base::headers::with_header;
 use crate::base::node::NodeId;
 use crate::base::task_protocol::{ID, REQUESTS, ScheduledTask, decode};
@@ -16,9 +16,10 @@ use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome};
 use crate::machine::state::Machine;
 use crate::stream::log::Log;
+use crate::stream::tasks::damage::read_record;
 use crate::stream::tasks::records::{Block, job_in};
 use crate::stream::tasks::session::detour;
-use crate::stream::tasks::site::{Site, read};
+use crate::stream::tasks::site::Site;
 use crate::stream::waiters::Waiter;
 
 /// The header of a firing, with its due time in Unix nanoseconds.
@@ -206,10 +207,17 @@ impl Firings {
 /// The submission for a firing. It is `None` if the firing or its plan is gone, or the plan has stopped.
 fn task_of(key: &str, firing: Option<u64>, site: &mut Site<'_, '_>) -> Poll<Option<ScheduledTask>> {
     let messages = &mut site.machine.messages;
-    let due = ready!(read(messages, firing)).and_then(|firing| header_number(firing.parts().0, DUE));
+    let Ok(firing) = ready!(read_record(messages, FIRING, firing)) else {
+        report(key, format_args!("skips a time whose record is unreadable"), site.machine, site.turn);
+        return Poll::Ready(None);
+    };
+    let due = firing.and_then(|firing| header_number(firing.parts().0, DUE));
     let Some((due, (name, capability))) = due.zip(key.split_once('.')) else { return Poll::Ready(None) };
     let plan = ready!(messages.last_of(&subject(PLAN, key), &mut site.turn.budget));
-    let plan = ready!(read(messages, plan));
+    let Ok(plan) = ready!(read_record(messages, PLAN, plan)) else {
+        report(key, format_args!("skips {}, because {UNREADABLE}", Time(due)), site.machine, site.turn);
+        return Poll::Ready(None);
+    };
     let Some((plan, (options, input))) = plan.zip(plan.and_then(job_in)) else { return Poll::Ready(None) };
     if let Some(why) = stop_reason(plan.parts().0, &site.machine.birth.account, site.turn) {
         report(key, format_args!("skips {}, because {why}", Time(due)), site.machine, site.turn);

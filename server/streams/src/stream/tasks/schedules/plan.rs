@@ -15,6 +15,7 @@ use crate::stream::tasks::records::job_in;
 pub const PLAN: &str = "plan";
 pub const FIRING: &str = "due";
 pub const ZONE: &str = "Nats-Schedule-Time-Zone";
+pub const UNREADABLE: &str = "its record is unreadable: create the schedule again";
 
 /// A schedule's `key` is its encoded name, a dot and its capability.
 pub fn subject(kind: &str, key: &str) -> String {
@@ -60,4 +61,11 @@ pub fn describe(plan: Stored<'_>, ages: Ages, account: &str, turn: &mut Turn<'_>
         fields.as_object_mut()?.remove("next");
     }
     Some(fields)
+}
+
+/// A damaged plan stays in the list, or nobody would learn that its tasks are missing.
+pub fn describe_unreadable(subject: &str) -> Option<Value> {
+    let (name, capability) = split(subject)?.1.split_once('.')?;
+    let name = decode(name.as_bytes());
+    Some(json!({ "name": name, "capability": capability, "cron": "", "stopped": UNREADABLE }))
 }

@@ -6,7 +6,7 @@ use std::task::{Poll, ready};
 use serde_json::json;
 
 use super::firings::Firings;
-use super::plan::{PLAN, capability_of, describe, subject};
+use super::plan::{PLAN, capability_of, describe, describe_unreadable, subject};
 use super::request::{Operation, Request};
 use crate::base::codes;
 use crate::base::error::{Error, LOST, SEALED, TOO_MANY_REQUESTS};
@@ -18,6 +18,7 @@ use crate::base::time::SECOND;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message, Outcome, Purge};
 use crate::stream::tasks::answers::{Refusal, send_json, send_repeat};
+use crate::stream::tasks::damage::read_record;
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::waiters::Waiter;
 
@@ -177,12 +178,14 @@ fn list(
             return Poll::Ready(Ok(Some(format!(r#"{{"schedules":[{page}]}}"#))));
         };
         *next = entry.sequence;
-        let plan = ready!(read(&mut site.machine.messages, Some(entry.sequence)));
-        let plan = plan.filter(|plan| !denied.covers(capability_of(plan.subject)));
+        let subject = site.machine.messages.subject(entry).to_owned();
         site.turn.budget.charge_bytes(16 * denied.bytes());
-        if let Some(fields) =
-            plan.and_then(|plan| describe(plan, ages, &site.machine.birth.account, site.turn))
-        {
+        let fields = match ready!(read_record(&mut site.machine.messages, PLAN, Some(entry.sequence))) {
+            _ if denied.covers(capability_of(&subject)) => None,
+            Ok(plan) => plan.and_then(|plan| describe(plan, ages, &site.machine.birth.account, site.turn)),
+            Err(_) => describe_unreadable(&subject),
+        };
+        if let Some(fields) = fields {
             page.push_str(if page.is_empty() { "" } else { "," });
             page.push_str(&fields.to_string());
         }
