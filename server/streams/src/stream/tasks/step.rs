@@ -167,6 +167,11 @@ impl Step {
             site.turn.budget.charge(json::steps(text.len()));
             serde_json::from_slice::<Step>(text).ok()
         });
+        // The ledger has adopted the job of a later step, because the original submission is gone.
+        if step.as_ref().is_some_and(|step| step.submission != ticket && step.ticket == ticket && ticket != 0)
+        {
+            return Poll::Ready(Err(Damage(SUBMITTED)));
+        }
         Poll::Ready(Ok(step.filter(|step| step.submission == ticket)))
     }
 

@@ -69,3 +69,17 @@ fn a_leaf_node_that_has_never_reached_a_store_acknowledges_nothing() {
         assert!(world.logged("mqtt_await_store") > 0);
     }
 }
+
+#[test]
+fn a_message_that_is_too_large_for_the_hub_is_not_acknowledged() {
+    for (_, mut world) in Site::worlds(&[Site::Single], 1, |world| world.payload_bytes_max = 8 << 10) {
+        let world = &mut world;
+        world.mqtt.awaits_store = true;
+        world.payload_bytes_max = 32 << 10;
+        world.start(LEAF, &leaf(hub(LEAF), 0));
+        world.run(2 * SECOND);
+        let mut device = Device::connect_to(world, LEAF, v5(""));
+        device.send(world, Message::new("t", &"x".repeat(8000), 1));
+        publish_unacknowledged(world, &mut device, &"x".repeat(9000));
+    }
+}

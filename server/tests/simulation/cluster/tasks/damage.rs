@@ -285,3 +285,17 @@ fn a_damaged_schedule_is_listed_as_stopped_until_it_is_created_again() {
         assert!(fleet.request("$TASKAPI.schedule.c", &times, "input").task_json()["next"].is_string());
     }
 }
+
+#[test]
+fn a_later_step_does_not_become_the_first_when_its_submission_is_deleted() {
+    for mut fleet in servers() {
+        await_approval(&mut fleet);
+        fleet.stop_workers();
+        fleet.give_signal("t", "approval", "yes");
+        fleet.pass(SECOND);
+        let sequence = fleet.record("t.submitted")["message"]["seq"].take();
+        fleet.api("STREAM.MSG.DELETE.TASKS", &json!({ "seq": sequence, "no_erase": true }));
+        fleet.pass(5 * SECOND);
+        fleet.check_lost("t", "submitted");
+    }
+}

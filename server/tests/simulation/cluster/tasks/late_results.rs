@@ -106,3 +106,19 @@ fn a_copy_that_cannot_be_stored_is_a_cut_until_a_new_leader_completes_it() {
         assert_eq!(read(fleet), "<1.1.1> a x b <1.1.2> half <1.1.1> a x b [completed]");
     }
 }
+
+#[test]
+fn a_winner_whose_chunks_have_expired_ends_the_output_with_a_cut() {
+    for mut fleet in Fleet::each(1) {
+        let fleet = &mut fleet;
+        let mut first = Writer::start(fleet, "t");
+        first.write(fleet, &["a"]);
+        first.repeated_attempt().write(fleet, &["half"]);
+        let mut viewer = Viewer::of("t");
+        viewer.read(fleet);
+        fleet.api(&format!("STREAM.PURGE.{OUTPUT}"), &serde_json::json!({ "keep": 1 }));
+        send_result(fleet, 0, &[&format!("Task-Run: {}", first.run)]);
+        let rest = viewer.read(fleet);
+        assert!(rest.contains("expired") && rest.ends_with("[completed]"), "{rest}");
+    }
+}

@@ -11,7 +11,9 @@ use crate::bus::Bus;
 use crate::bus::mqtt::store_peers::{OUTAGE_NANOS_MAX, StoreName};
 use crate::bus::mqtt::store_relay::{COMMAND_SLOT, LEAF_SLOT, is_relay};
 use crate::bus::mqtt::store_requests::{FailedRequest, Failure, StoreAnswer, StoreRequest};
+use crate::clients::link::ADDED_HEADER_BYTES;
 use crate::clients::mqtt::record::{self, COPIED, StoredMessage};
+use crate::cluster::link::Link;
 use crate::event::turn::Turn;
 use crate::metrics::Counter;
 use ringbolt_protocol::headers;
@@ -39,6 +41,17 @@ struct Part {
     since: Nanos,
     refused_at: Option<Nanos>,
     waiter: Option<Waiter>,
+}
+
+impl Part {
+    /// Whether a hub would discard one of the messages for its size, and confirm the write all the same.
+    fn exceeds(&self, link: &Link) -> bool {
+        let bytes_max = link.payload_bytes_max.saturating_sub(ADDED_HEADER_BYTES);
+        let mut messages = self.entries.iter().filter_map(|entry| StoredMessage::decode(&entry.body));
+        link.is_leaf()
+            && self.bytes > bytes_max
+            && messages.any(|(message, _)| message.whole.len() - message.header_bytes as usize > bytes_max)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -261,10 +274,12 @@ impl Copies {
             self.queues.remove(&destination);
             return;
         };
-        if is_absent || is_too_late || turn.now.since(first.since) >= OUTAGE_NANOS_MAX {
+        let is_awaited = first.waiter.is_some_and(|(.., client, _)| needs_confirmation(client, account, bus));
+        let is_oversized = is_awaited && link.as_ref().is_some_and(|link| first.exceeds(link));
+        if is_absent || is_oversized || is_too_late || turn.now.since(first.since) >= OUTAGE_NANOS_MAX {
             let oldest = queue.waiting.pop_front().expect("there is a first");
             self.timers.insert((turn.now, destination));
-            let result = if is_absent { Ok(0) } else { Err(UNANSWERED) };
+            let result = if is_absent && !is_awaited { Ok(0) } else { Err(UNANSWERED) };
             return self.finish(destination, &oldest, result, bus, turn);
         }
         let Some(link) = link else {
@@ -276,7 +291,7 @@ impl Copies {
         while let Some(part) = queue.waiting.front() {
             // The store refuses a whole batch for one id that it knows.
             bytes += if part.entries[0].id().is_some() { WRITE_BYTES_MAX } else { part.bytes };
-            if bytes > WRITE_BYTES_MAX && !queue.sent.is_empty() {
+            if (bytes > WRITE_BYTES_MAX || part.exceeds(&link)) && !queue.sent.is_empty() {
                 break;
             }
             turn.charge(steps_of(part.bytes) + part.entries.len() * link.outgoing.steps());

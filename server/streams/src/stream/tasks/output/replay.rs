@@ -92,7 +92,9 @@ impl Replay {
             ready!(progress);
         }
         // An empty run tells viewers to discard the loser's text even if the winner has written none.
-        let empty = Head { generation: last.generation, step: last.step, ..Head::default() };
+        // A worker names its run only if it has written. Those chunks have expired, which a gap shows.
+        let first = u64::from(winner.time != 0);
+        let empty = Head { first, generation: last.generation, step: last.step, ..Head::default() };
         let head = batch.head.or((!has_begun).then_some(empty));
         let previous = if has_begun { last.previous } else { last.end() };
         // The chunks have counted against the task's limit already.
