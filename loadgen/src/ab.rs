@@ -104,7 +104,9 @@ pub fn rounds(
 
 pub(crate) fn once(trial: &Trial, variant: &Variant, reporter: &mut Reporter) -> Result<RunResult, String> {
     let _applied = match &variant.profile {
-        Some(profile) => Some(Applied::new(&tuning::find()?, profile)?),
+        Some(profile) => {
+            Some(Applied::new(&tuning::find()?, profile, &crate::parse::parse_cores(&trial.server.cores)?)?)
+        }
         None => None,
     };
     let mut trial = trial.clone();

@@ -2,13 +2,13 @@
 _ringbolt_tune() {
     local current=${COMP_WORDS[COMP_CWORD]} previous=${COMP_WORDS[COMP_CWORD - 1]} words=''
     case $previous in
-        plan | apply | verify) [[ ${COMP_WORDS[1]} == irq ]] || words='latency throughput development' ;;
+        plan | apply | try | verify) [[ ${COMP_WORDS[1]} == irq ]] || words='latency throughput development' ;;
         irq) words='plan apply revert' ;;
         completions) words='bash zsh fish' ;;
         --rps) words='auto on off' ;;
         --nic) words=$(command ls /sys/class/net) ;;
     esac
-    ((COMP_CWORD > 1)) || words='show plan apply revert verify explain irq completions man'
+    ((COMP_CWORD > 1)) || words='show plan apply try revert verify explain irq completions man'
     [[ $current != -* ]] || words='--help --json --strict --keep-drift --all --busy-poll --root --state --nic
         --cores --rps --rx-usecs --with --without'
     mapfile -t COMPREPLY < <(compgen -W "$words" -- "$current")

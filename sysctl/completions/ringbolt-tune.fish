@@ -1,7 +1,7 @@
 complete -c ringbolt-tune -n __fish_use_subcommand \
-    -fa 'show plan apply revert verify explain irq completions man'
+    -fa 'show plan apply try revert verify explain irq completions man'
 complete -c ringbolt-tune -a 'latency throughput development' \
-    -n '__fish_seen_subcommand_from plan apply verify; and not __fish_seen_subcommand_from irq'
+    -n '__fish_seen_subcommand_from plan apply try verify; and not __fish_seen_subcommand_from irq'
 complete -c ringbolt-tune -n '__fish_seen_subcommand_from irq' -fa 'plan apply revert'
 complete -c ringbolt-tune -n '__fish_seen_subcommand_from completions' -fa 'bash zsh fish'
 complete -c ringbolt-tune -l help -d 'Print help'

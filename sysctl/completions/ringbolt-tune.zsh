@@ -18,12 +18,12 @@ _arguments \
     '--rx-usecs[Interrupt delay in microseconds]:value: ' \
     '*--with[Enable or override a profile row]:value: ' \
     '*--without[Omit a profile row]:value: ' \
-    '1:command:(show plan apply revert verify explain irq completions man)' \
+    '1:command:(show plan apply try revert verify explain irq completions man)' \
     '2:argument:->argument' && return
 
 [[ $state == argument ]] || return
 case $line[1] in
-    plan | apply | verify) _alternative 'profiles:profile:(latency throughput development)' \
+    plan | apply | try | verify) _alternative 'profiles:profile:(latency throughput development)' \
         'files:file:_files' ;;
     irq) compadd plan apply revert ;;
     completions) compadd bash zsh fish ;;

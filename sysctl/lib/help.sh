@@ -6,6 +6,7 @@ help_for() {
         show) help_show ;;
         plan) help_plan ;;
         apply) help_apply ;;
+        try) help_try ;;
         revert) help_revert ;;
         verify) help_verify ;;
         explain) help_explain ;;
@@ -18,7 +19,7 @@ help_for() {
 print_man_page() {
     local name
     printf '%s\n' '.TH RINGBOLT-TUNE 1' '.SH NAME' 'ringbolt\-tune \- reversible host tuning for ringbolt'
-    for name in description show plan apply revert verify explain irq; do
+    for name in description show plan apply try revert verify explain irq; do
         printf '.SH %s\n' "${name^^}"
         # An indented line with two columns becomes a tagged paragraph.
         help_for "$name" | sed -E 's/-/\\-/g; s/→/\\(->/g; s/…/.../g; s/ +\(root\)$/ (needs root)/
@@ -34,6 +35,7 @@ ringbolt-tune: reversible host tuning for a ringbolt server.
   ringbolt-tune show                        show current values, applied changes and conflicts
   ringbolt-tune plan PROFILE                show the changes that apply would make
   ringbolt-tune apply PROFILE               save the current values, then apply a profile        (root)
+  ringbolt-tune try PROFILE                 switch a profile on and off, then restore the host   (root)
   ringbolt-tune revert                      restore the values saved by the first apply          (root)
   ringbolt-tune verify PROFILE              check that the host matches a profile
   ringbolt-tune explain KEY                 show the purpose, risk and source of a setting
@@ -97,6 +99,20 @@ again rewrites values that have drifted and keeps the saved originals. Applying 
 same result as reverting first. Changes do not survive a reboot.
 
 Exits with 1 if the kernel rejected some values, and lists them.
+
+END
+    help_choices
+}
+
+help_try() {
+    cat <<'END'
+ringbolt-tune try PROFILE [--cores LIST] [--with KEY[=VALUE]] [--without KEY]
+
+Reads lines from standard input. "on" gives the host the values that `apply` would, and "off" restores the
+values from before, including those of an applied profile. The end of the input or a signal restores them
+too. Until then, no other ringbolt-tune can change the host. `ringbolt-loadgen ab` uses this command.
+
+Exits with 1 if some values could not be restored. They move to the journal for the next revert.
 
 END
     help_choices

@@ -172,5 +172,6 @@ take_lock() {
         die "$EXIT_BROKEN" "cannot write to the state directory $STATE: give another with --state"
     fi
     flock --wait "${RINGBOLT_TUNE_LOCK_SECONDS:-10}" "$LOCK" ||
-        die "$EXIT_BUSY" "another ringbolt-tune is running in $STATE: wait until it has finished"
+        die "$EXIT_BUSY" "another ringbolt-tune is running in $STATE, perhaps for a comparison by \
+ringbolt-loadgen: wait until it has finished"
 }

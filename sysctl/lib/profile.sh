@@ -20,10 +20,10 @@ forget_rows() {
     ROW_PROFILE=()
 }
 
-# Sets PROFILE_FILE and PROFILE_NAME for a profile given by name or, with a slash, by path.
+# Sets PROFILE_FILE and PROFILE_NAME for a profile given by name or by path. A shipped name comes first.
 find_profile() {
     local file names=''
-    if [[ $1 == */* ]]; then
+    if [[ $1 == */* || ! -f $HERE/profiles/$1.conf ]]; then
         PROFILE_FILE=$1
         [[ $1 == /* ]] || PROFILE_FILE=$PWD/$1
         PROFILE_NAME=$PROFILE_FILE

@@ -1,5 +1,6 @@
 //! `cargo demo`, and how an installed load generator finds the other programs. The tuner is always a mock.
 
+use crate::fake_host::FakeHost;
 use crate::support::{command, server_program};
 use ringbolt_loadgen::output::grouped;
 use ringbolt_loadgen::result::RunResult;
@@ -67,14 +68,12 @@ fn demo_shows_histograms_beside_nats_server_before_the_tuning_comparison() {
 #[test]
 fn demo_skips_a_broken_nats_server_and_tunes_only_as_root() {
     let directory = TempDir::new().expect("a directory");
-    let tuner = directory.path().join("tuner");
+    let host = FakeHost::new();
     script(&directory.path().join("nats-server"), "exit 1");
-    script(&tuner, r#"echo "$@" >>calls"#);
-    let text = finished(demo(directory.path()).env("RINGBOLT_TUNE", tuner));
+    let text = finished(demo(directory.path()).env("RINGBOLT_TUNE", host.tuner()));
     assert_eq!(text.matches("Skipping nats-server").count(), 1, "{text}");
     assert!(text.contains("ringbolt, % of seconds") && !text.contains("nats-server, %"), "{text}");
-    let calls = std::fs::read_to_string(directory.path().join("calls")).ok();
-    assert_eq!(calls.as_deref(), is_root().then_some("apply latency\nrevert\n"));
+    assert_eq!(host.was_used(), is_root());
 }
 
 #[test]
@@ -110,10 +109,11 @@ fn installed_generator_finds_server_and_tuner_beside_itself_or_on_the_path() {
         std::fs::hard_link(env!("CARGO_BIN_EXE_ringbolt-loadgen"), &generator).expect("a link");
         let others = if is_beside { bin.path() } else { home.path() };
         symlink(server_program(), others.join("ringbolt-server")).expect("a link");
-        script(&others.join("ringbolt-tune"), r#"echo "$@" >>calls"#);
+        let host = FakeHost::new();
+        symlink(host.tuner(), others.join("ringbolt-tune")).expect("a link");
         let flags = "ab --profile development --rounds 1 -r 1k -d 100ms --warm-up 100ms".split(' ');
         finished(Command::new(generator).args(flags).env_clear().env("PATH", home.path()).current_dir(&home));
-        assert_eq!(read(home.path().join("calls")), "apply development\nrevert\n");
+        assert!(host.was_used());
     }
 }
 

@@ -145,7 +145,7 @@ fn what_had_finished_before_a_signal_is_kept_by_every_command() {
     let ab = ["ab", "--a=--wait balanced", "--b=--wait efficient", "-r", "1k", "--warm-up", "100ms"];
     // What runs, what it has said when the signal comes, and what is kept.
     let cases: [(&[&str], &str, &[&str]); 3] = [
-        (&ab, "round 2 of 3", &["a1/run.json", "b1/run.json", "index.html"]),
+        (&ab, "round 2 of", &["a1/run.json", "b1/run.json", "index.html"]),
         (&["validate", "--rows", "keys,retries"], "  keys: ", &["keys/run.json"]),
         (&["peers", "--rows", "request,pubsub-1k", "--rounds", "1"], "\nrequest: ", &["peers.json"]),
     ];

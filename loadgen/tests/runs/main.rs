@@ -3,6 +3,7 @@
 mod clusters;
 mod comparing;
 mod demo;
+mod fake_host;
 mod fallback;
 mod files;
 mod help;
@@ -24,4 +25,5 @@ mod support;
 mod tasks;
 mod third_party;
 mod transports;
+mod tuned_host;
 mod workloads;

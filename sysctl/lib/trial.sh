@@ -1,0 +1,139 @@
+# shellcheck shell=bash
+# `try`: a profile that is switched on and off for a measurement, and that ends with the standard input.
+#
+# A trial saves the values that it finds in a journal of its own, so the host's journal stays as it is. The
+# load generator reads the lines that begin with "ready:", "on:", "off:", "skip", "refused" and "partial".
+
+command_try() {
+    need_words 2 'try PROFILE'
+    ((JSON == 0)) || die "$EXIT_USAGE" 'try prints no JSON: use ringbolt-tune plan --json'
+    check_cores
+    load_profile "${WORDS[1]}"
+    begin_changes try
+    plan_trial
+    print_items change
+    print_items skip
+    trap leave_trial EXIT
+    count_statuses
+    printf 'ready: %d to change; enter on or off, and end with Ctrl-D\n' "${COUNT[change]}"
+    while read_order; do
+        case $REPLY in
+            on)
+                end_trial || exit "$EXIT_DIFFERS"
+                start_trial
+                ;;
+            off)
+                end_trial || exit "$EXIT_DIFFERS"
+                printf 'off: the host is as it was\n'
+                ;;
+            '') ;;
+            *) die "$EXIT_USAGE" "try takes the lines on and off, not \"$REPLY\"" ;;
+        esac
+    done
+}
+
+# Reads a line into REPLY. A signal ends the program only here, between two orders.
+read_order() {
+    local line=''
+    trap 'exit 130' INT TERM HUP
+    ((INTERRUPTED == 0)) || exit 130
+    IFS=$' \t\r' read -r line || [[ -n $line ]] || return 1
+    trap 'INTERRUPTED=1' INT TERM HUP
+    REPLY=${line#$'\xef\xbb\xbf'}
+}
+
+leave_trial() {
+    local status=$?
+    trap '' INT TERM HUP
+    end_trial || status=$EXIT_DIFFERS
+    end_output "$status"
+}
+
+# Makes the items that take the host to where `apply` would take it.
+plan_trial() {
+    local index locator
+    load_journal
+    forget_items
+    expand_rows
+    plan_items profile
+    count_statuses
+    # If no row applies, a trial would measure only the removal of the host's profile.
+    ((COUNT[change] + COUNT[same])) || return 0
+    find_released profile
+    for ((index = ${#RELEASED[@]} - 1; index >= 0; index--)); do
+        locator=${RELEASED[index]}
+        [[ ${JOURNAL_OWNERS["$locator"]} == profile ]] || continue
+        add_item "$locator" "${JOURNAL_KEY["$locator"]}" set "${JOURNAL_ORIGINAL["$locator"]}"
+    done
+    plan_items profile
+    for index in "${!ITEM_LOCATOR[@]}"; do
+        locator=${ITEM_LOCATOR[index]}
+        [[ ${ITEM_STATUS[index]} == change && $locator == /* && ! -w $ROOT$locator ]] || continue
+        ITEM_STATUS[index]=skip
+        ITEM_NOTE[index]='it is read-only here'
+    done
+}
+
+start_trial() {
+    plan_trial
+    JOURNAL=$STATE/trial
+    forget_journal
+    JOURNAL_PROFILE=$PROFILE_NAME
+    apply_items profile
+    JOURNAL=$STATE/journal
+    print_items refused partial
+    printf 'on: %d changed\n' "$((RESULT[written] + RESULT[partial]))"
+}
+
+# Restores the values in the trial's journal, and removes it. Returns 1 if some did not go back.
+end_trial() {
+    local attempt
+    [[ -f $STATE/trial ]] || return 0
+    JOURNAL=$STATE/trial
+    load_journal
+    # The kernel frees the huge pages of a server a moment after it has exited.
+    for ((attempt = 0; attempt < 25; attempt++)); do
+        revert_owner profile >/dev/null
+        [[ ${JOURNAL_ORDER[*]} == */nr_hugepages* ]] || break
+        sleep 0.2
+    done
+    revert_owner profile
+    JOURNAL=$STATE/journal
+    ((RESULT[stuck] == 0)) || hand_over_stuck
+    rm -f "$STATE/trial" || die "$EXIT_BROKEN" "cannot remove $STATE/trial: make $STATE writable"
+    ((RESULT[stuck] == 0))
+}
+
+# Moves what is left of the loaded trial to the host's journal, where `revert` finds it.
+hand_over_stuck() {
+    local locator
+    set --
+    for locator in "${JOURNAL_ORDER[@]}"; do
+        set -- "$@" "$locator" "${JOURNAL_KEY["$locator"]}" "${JOURNAL_ORIGINAL["$locator"]}" \
+            "${JOURNAL_WANTED["$locator"]}" "${JOURNAL_STATE["$locator"]}" "${JOURNAL_LEFT["$locator"]}"
+    done
+    load_journal
+    while (($#)); do
+        [[ -n ${JOURNAL_ORIGINAL["$1"]+known} ]] || add_journal_item profile "${@:1:6}"
+        shift 6
+    done
+    save_journal
+}
+
+# For whoever has just taken the lock: a trial's journal can then only be that of a killed process.
+end_abandoned_trial() {
+    [[ -f $STATE/trial ]] || return 0
+    printf 'A trial was killed: restoring its values first.\n'
+    end_trial
+}
+
+print_trial_state() {
+    [[ -f $STATE/trial ]] || return 0
+    JOURNAL=$STATE/trial
+    load_journal
+    ((${#JOURNAL_ORDER[@]} == 0)) ||
+        printf 'On trial: %s. If that process was killed, the next try, apply or revert ends the trial.\n' \
+            "$JOURNAL_PROFILE"
+    JOURNAL=$STATE/journal
+    load_journal
+}
