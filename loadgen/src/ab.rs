@@ -2,13 +2,16 @@
 
 use crate::compare::{Comparison, Gate, Group, compare, page};
 use crate::dialect::Dialect;
+use crate::parse::parse_cores;
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::server_process::{Door, ServerProcess, find_ringbolt};
 use crate::trial::Trial;
-use crate::tuning::{self, Applied};
-use crate::words::say;
+use crate::tuning::{self, Applied, Preview};
+use crate::words::{say, tell};
 use crate::{interrupts, output};
+use ringbolt_protocol::text;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -66,9 +69,48 @@ impl Variant {
     }
 }
 
+/// Gives the second variant a profile. The first has the host as it is, which may have a profile of its own.
+pub fn with_profile(mut variants: [Variant; 2], profile: &str) -> [Variant; 2] {
+    let is_same_server = variants[0].server == variants[1].server;
+    for (variant, host) in
+        variants.iter_mut().zip(["current settings".to_owned(), format!("profile {profile}")])
+    {
+        variant.label = if is_same_server { host } else { format!("{}, {host}", variant.label) };
+    }
+    variants[1].profile = Some(profile.to_owned());
+    variants
+}
+
+/// What the profile would do to this host.
+pub(crate) fn preview(trial: &Trial, profile: &str) -> Result<Preview, String> {
+    tuning::check(&tuning::find()?, profile, &parse_cores(&trial.server.cores)?)
+}
+
+pub(crate) fn changes_nothing(profile: &str, preview: &Preview) -> String {
+    let rest = if preview.skipped.is_empty() { "" } else { " or cannot be set here" };
+    format!("the profile {profile} changes nothing, because each of its rows is already in force{rest}")
+}
+
 pub fn run(plan: &Plan) -> Result<ExitCode, String> {
+    let mut skipped = Vec::new();
+    for profile in plan.variants.iter().filter_map(|variant| variant.profile.as_ref()) {
+        let preview = preview(&plan.trial, profile)?;
+        if preview.changes == 0 {
+            skipped_notes(&preview.skipped).iter().map(text::line).for_each(tell);
+            return Err(changes_nothing(profile, &preview));
+        }
+        skipped.extend(preview.skipped);
+    }
+    let unwritable = |folder: &Path, error| format!("cannot write to {}: {error}", folder.display());
+    if let Some(folder) = &plan.out {
+        std::fs::create_dir_all(folder).map_err(|error| unwritable(folder, error))?;
+    }
     let groups = rounds(&plan.trial, &plan.variants, plan.rounds, &mut Reporter::new(plan.quiet))?;
-    let comparisons = finish(&groups, plan.out.as_deref())?;
+    let comparisons = conclude(&groups, &skipped);
+    if let Some(folder) = &plan.out {
+        write(&groups, &comparisons, folder).map_err(|error| unwritable(folder, error))?;
+        say(format_args!("\nwritten to {}\n", folder.join("index.html").display()));
+    }
     match &plan.gate {
         // What was interrupted holds no gate.
         Some(gate) if !interrupts::caught() => gate.judge(&comparisons).map_err(|error| error.to_string()),
@@ -83,6 +125,9 @@ pub fn rounds(
     rounds: u32,
     reporter: &mut Reporter,
 ) -> Result<Vec<Group>, String> {
+    let reserve = |profile| tuning::reserve(&tuning::find()?, profile, &parse_cores(&trial.server.cores)?);
+    let _reserved =
+        variants.iter().find_map(|variant| variant.profile.as_deref()).map(reserve).transpose()?;
     let mut groups = variants.clone().map(|variant| Group { label: variant.label, runs: Vec::new() });
     for round in 0..rounds {
         let order = if round % 2 == 0 { [0, 1] } else { [1, 0] };
@@ -104,9 +149,7 @@ pub fn rounds(
 
 pub(crate) fn once(trial: &Trial, variant: &Variant, reporter: &mut Reporter) -> Result<RunResult, String> {
     let _applied = match &variant.profile {
-        Some(profile) => {
-            Some(Applied::new(&tuning::find()?, profile, &crate::parse::parse_cores(&trial.server.cores)?)?)
-        }
+        Some(profile) => Some(Applied::new(&tuning::find()?, profile, &parse_cores(&trial.server.cores)?)?),
         None => None,
     };
     let mut trial = trial.clone();
@@ -135,23 +178,34 @@ pub(crate) fn once(trial: &Trial, variant: &Variant, reporter: &mut Reporter) ->
     trial.measure_at(&server.address, Some(server.pid()), reporter)
 }
 
-/// Prints the comparison; writes every run, the comparison and its page to `out`.
-pub fn finish(groups: &[Group], out: Option<&Path>) -> Result<Vec<Comparison>, String> {
-    for group in groups {
-        if let Some(run) = group.runs.last() {
-            say(output::table(run));
-        }
+/// Compares the groups and prints the result. `skipped` holds the rows of the profile that were not applied.
+pub(crate) fn conclude(groups: &[Group], skipped: &[String]) -> Vec<Comparison> {
+    // A signal came before the second variant had run.
+    if let [only] = groups {
+        only.runs.iter().for_each(|run| say(output::table(run)));
     }
-    let comparisons = compare(groups);
-    comparisons.iter().for_each(|comparison| say(comparison.table()));
-    if let Some(folder) = out {
-        write(groups, &comparisons, folder)
-            .map_err(|error| format!("cannot write to {}: {error}", folder.display()))?;
-        say(format_args!("\nwritten to {}\n", folder.join("index.html").display()));
+    let mut comparisons = compare(groups);
+    for comparison in &mut comparisons {
+        comparison.notes.extend(skipped_notes(skipped));
+        say(comparison.table());
     }
-    Ok(comparisons)
+    comparisons
 }
 
+/// One note for each reason, because a virtual machine lacks many settings.
+fn skipped_notes(rows: &[String]) -> Vec<String> {
+    let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for row in rows {
+        let (name, reason) = row.split_once(": ").unwrap_or((row, "no reason given"));
+        by_reason.entry(reason).or_default().push(name);
+    }
+    by_reason
+        .iter()
+        .map(|(reason, names)| format!("the tuner skipped {}: {reason}", names.join(", ")))
+        .collect()
+}
+
+/// Writes every run, the comparison and its page.
 pub(crate) fn write(groups: &[Group], comparisons: &[Comparison], folder: &Path) -> std::io::Result<()> {
     for (side, group) in groups.iter().enumerate() {
         for (round, run) in group.runs.iter().enumerate() {

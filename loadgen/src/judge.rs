@@ -1,5 +1,6 @@
 //! From what was measured to a result: counts, rates, verdict.
 
+use crate::builds::Builds;
 use crate::engine::Outcome;
 use crate::histogram::{LatencySet, quantile};
 use crate::host::Fingerprint;
@@ -64,6 +65,7 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets:
         intervals: intervals(outcome),
         usage: usage(outcome),
         host: Fingerprint::gather(),
+        builds: Builds::of_run(),
     };
     check_targets(&mut run, targets);
     if outcome.interrupted {

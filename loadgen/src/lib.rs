@@ -1,6 +1,7 @@
 //! The load generator: thread-per-core on io_uring, open-loop, every delivery checked.
 
 pub mod ab;
+pub mod builds;
 pub mod check;
 pub mod cli;
 pub mod compare;

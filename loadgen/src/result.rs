@@ -1,5 +1,6 @@
 //! What a run found, whole enough to be merged and compared later: counts, verdict, histograms, host.
 
+use crate::builds::Builds;
 use crate::dialect::Dialect;
 use crate::histogram::LatencySet;
 use serde::{Deserialize, Serialize};
@@ -39,6 +40,8 @@ pub struct RunResult {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_nodes: Vec<ServerUsage>,
     pub host: crate::host::Fingerprint,
+    #[serde(default)]
+    pub builds: Builds,
 }
 
 /// What was asked for.

@@ -1,5 +1,6 @@
 //! A rate sweep: one run per rate, and the knee after which latency climbs.
 
+use crate::builds::Builds;
 use crate::check::check;
 use crate::output::plot::{self, Line};
 use crate::output::series::{self, PERCENTILES, response};
@@ -113,7 +114,7 @@ fn write(
         html::section(&mut lead, "Response time by rate", &names, &plot::over_rate(&lines)?);
     }
     series::write(directory, &format!("Rate sweep, {finding}"), &lead, runs)?;
-    let summary = serde_json::json!({ "knee": knee, "steps": steps });
+    let summary = serde_json::json!({ "knee": knee, "steps": steps, "builds": Builds::of_command() });
     Ok(std::fs::write(directory.join("sweep.json"), format!("{summary:#}\n"))?)
 }
 

@@ -33,13 +33,6 @@ pub fn find() -> Result<PathBuf, String> {
     }
 }
 
-/// Whether this process may change kernel settings.
-pub fn is_root() -> bool {
-    // The owner of /proc/self is the effective user.
-    use std::os::unix::fs::MetadataExt;
-    std::fs::metadata("/proc/self").is_ok_and(|metadata| metadata.uid() == 0)
-}
-
 /// What a profile would do to this host.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct Preview {

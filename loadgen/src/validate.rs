@@ -68,7 +68,7 @@ pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
         let run = row.trial(name, plan, read)?.measure(&mut Reporter::new(plan.quiet))?;
         all &= run.verdict.pass;
         if plan.quiet {
-            say(summary(&run));
+            say(summary(&run) + &run.builds.line("      "));
         } else {
             say(output::table(&run));
         }

@@ -43,6 +43,9 @@ pub struct CompareArgs {
 }
 
 #[derive(clap::Args, Debug)]
+// Runs differ more from each other than the seconds of one run do, so many short runs show the most.
+#[command(mut_arg("duration", |flag| flag.default_value("2s")))]
+#[command(mut_arg("warm_up", |flag| flag.default_value("500ms")))]
 pub struct AbArgs {
     /// First variant: ringbolt-server flags, or DIALECT@ADDRESS and a server command
     #[arg(long, value_name = "VARIANT", default_value = "", allow_hyphen_values = true)]
@@ -53,8 +56,8 @@ pub struct AbArgs {
     /// Apply this ringbolt-tune profile for the second variant
     #[arg(long, value_name = "PROFILE")]
     profile: Option<String>,
-    /// Pairs of runs
-    #[arg(long, value_name = "N", default_value_t = 3)]
+    /// Pairs of runs, which measure for 2s each unless --duration is given
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Exit with 1 if this metric of the second variant is significantly worse
     #[arg(long, value_name = "METRIC")]
@@ -69,10 +72,10 @@ pub struct AbArgs {
 #[derive(clap::Args, Debug)]
 pub struct DemoArgs {
     /// Pairs of runs in the tuning comparison
-    #[arg(long, value_name = "N", default_value_t = 3)]
+    #[arg(long, value_name = "N", default_value_t = 10)]
     rounds: u32,
     /// Measured time per run (at most 5s for the histograms)
-    #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "10s")]
+    #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "2s")]
     duration: Duration,
     /// Directory for the report
     #[arg(short, long, value_name = "DIR", default_value = "report")]
@@ -209,9 +212,7 @@ impl AbArgs {
     pub fn plan(&self) -> Result<ab::Plan, String> {
         let mut variants = [Variant::parse(&self.a)?, Variant::parse(&self.b)?];
         if let Some(profile) = &self.profile {
-            variants[1].label = format!("profile {profile}");
-            variants[0].label = "untuned".to_owned();
-            variants[1].profile = Some(profile.clone());
+            variants = ab::with_profile(variants, profile);
         }
         if variants[0] == variants[1] {
             return Err("both variants are the same: set --a, --b or --profile".to_owned());

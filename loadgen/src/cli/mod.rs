@@ -14,6 +14,7 @@ mod tasks;
 mod transport;
 mod workload_file;
 
+use crate::builds::Builds;
 use crate::progress::Reporter;
 use crate::words::{heed, say, status, tell};
 use crate::{ab, compare, demo, interrupts, limit, output, peers, validate};
@@ -61,9 +62,9 @@ struct Cli {
 enum Sub {
     /// Compare saved runs or HdrHistogram files
     ///
-    /// Compares each later run with the first, and lists how the hosts differ. Reads run.json, histogram logs
-    /// (.hlog) and percentile tables (.hgrm) in any mix. Confidence intervals need several rounds of each
-    /// variant: write LABEL=run1.json,run2.json.
+    /// Compares each later run with the first: a verdict, the figures, and how the hosts differ. Reads
+    /// run.json, histogram logs (.hlog) and percentile tables (.hgrm) in any mix. Single runs show only large
+    /// changes: use `ab`, or give several rounds of each variant as LABEL=run1.json,run2.json.
     Compare(CompareArgs),
     /// Compare two server variants in alternating (ABBA) rounds
     ///
@@ -159,6 +160,16 @@ pub fn main() -> ExitCode {
         Some(Sub::Man) => Ok(print(&manual::man_page(command()))),
         None => one_run(&cli.run),
     });
+    // The other commands print runs, and a run carries its own builds.
+    let has_plain_figures = matches!(
+        cli.command,
+        Some(
+            Sub::Crowd(_) | Sub::Streams(_) | Sub::StreamsCapacity(_) | Sub::StreamsScale(_) | Sub::Tasks(_)
+        )
+    );
+    if has_plain_figures && (result.is_ok() || interrupts::caught()) {
+        say(Builds::of_command().line(""));
+    }
     let ended = result.unwrap_or_else(|error| {
         tell(format_args!("ringbolt-loadgen: {error}"));
         ExitCode::from(EXIT_NOT_RUN)

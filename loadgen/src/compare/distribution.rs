@@ -47,27 +47,6 @@ impl Distribution {
         distribution
     }
 
-    /// The samples of several rounds together, for a plot. Samples in a gap count for the next step.
-    pub(super) fn pooled(parts: &[&Distribution]) -> Distribution {
-        if let [only] = parts {
-            return (*only).clone();
-        }
-        let mut counts = Vec::new();
-        for part in parts {
-            let mut below = 0;
-            for step in &part.steps {
-                counts.push((step.micros, step.last - below));
-                below = step.last;
-            }
-        }
-        counts.sort_by(|one, other| one.0.total_cmp(&other.0));
-        let mut pooled = Distribution::default();
-        for (micros, count) in counts {
-            pooled.append(micros, count);
-        }
-        pooled
-    }
-
     fn append(&mut self, micros: f64, count: u64) {
         let below = self.samples();
         self.steps.push(Step { micros, first: below.saturating_add(1), last: below.saturating_add(count) });

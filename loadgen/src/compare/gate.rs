@@ -1,6 +1,7 @@
 //! A metric that must not be significantly worse.
 
-use super::comparison::{Comparison, Finding};
+use super::comparison::Comparison;
+use super::metric::Finding;
 use crate::words::say;
 use std::io;
 use std::process::ExitCode;
@@ -8,7 +9,7 @@ use std::process::ExitCode;
 #[derive(Clone, Debug)]
 pub struct Gate {
     pub metric: String,
-    /// The regression that is tolerated. With 0, the finding of the table decides.
+    /// The regression that is tolerated. With 0, the finding over all rounds decides.
     pub percent: f64,
 }
 
@@ -29,6 +30,10 @@ impl Gate {
             } else {
                 row.finding
             };
+            let shown = row.typical.map(|typical| typical.finding);
+            if finding != Finding::Unknown && shown != Some(row.finding) {
+                say("gate: unlike the table, the gate counts every round as measured, at 95 % confidence\n");
+            }
             if finding == Finding::Worse {
                 say(format_args!("gate: {metric} is worse by {change:.1} %, more than {percent:.1} %\n"));
                 return Ok(ExitCode::FAILURE);

@@ -2,43 +2,132 @@
 //!
 //! Rounds are independent runs, so their values, not the samples inside them, carry the uncertainty.
 //! The difference is of mean logarithms (a ratio), with Welch's interval for unequal variances.
+//! Yuen's form of it uses trimmed means, so that a few disturbed rounds neither make nor hide a change.
 
 use serde::Serialize;
+
+/// A trimmed mean leaves out one in this many values at each end.
+pub const TRIMMED_ONE_IN: usize = 5;
+/// With this many degrees of freedom, Student's distribution is as good as normal.
+const FREEDOM_MAX: f64 = 1000.0;
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
 pub struct Difference {
     /// Change from the first to the second, in percent.
     pub percent: f64,
-    /// 95 % confidence interval.
+    /// The confidence interval.
     pub low: f64,
     pub high: f64,
     /// The smallest change these rounds would have shown four times out of five.
     pub detectable: f64,
 }
 
-/// `None` with fewer than two rounds on a side, or values that have no logarithm.
-pub fn difference(before: &[f64], after: &[f64]) -> Option<Difference> {
-    if before.len() < 2 || after.len() < 2 || before.iter().chain(after).any(|&value| value <= 0.0) {
-        return None;
+impl Difference {
+    /// The smallest increase, in percent, that would have been a finding.
+    pub fn threshold(&self) -> f64 {
+        ((100.0 + self.high) / (100.0 + self.percent) - 1.0) * 100.0
     }
-    let (mean_before, error_before) = mean_and_error(before);
-    let (mean_after, error_after) = mean_and_error(after);
-    let variance = error_before + error_after;
-    let freedom = if variance == 0.0 {
-        (before.len() + after.len() - 2) as f64
-    } else {
-        let part = |error: f64, count: usize| error * error / (count - 1) as f64;
-        variance * variance / (part(error_before, before.len()) + part(error_after, after.len()))
-    };
-    let (change, error) = (mean_after - mean_before, variance.sqrt());
-    let wide = student(freedom, 0.975) * error;
-    let percent = |logarithm: f64| (logarithm.exp() - 1.0) * 100.0;
-    Some(Difference {
-        percent: percent(change),
-        low: percent(change - wide),
-        high: percent(change + wide),
-        detectable: percent((student(freedom, 0.975) + student(freedom, 0.8)) * error),
-    })
+}
+
+/// The mean logarithm of one side, with its squared standard error.
+#[derive(Clone, Copy)]
+pub struct Level {
+    mean: f64,
+    variance: f64,
+    freedom: f64,
+}
+
+impl Level {
+    pub fn of_all(logarithms: &[f64]) -> Level {
+        Level::without_extremes(logarithms, 0)
+    }
+
+    pub fn trimmed(logarithms: &[f64]) -> Level {
+        Level::without_extremes(logarithms, logarithms.len() / TRIMMED_ONE_IN)
+    }
+
+    /// One value, whose standard deviation is taken as known.
+    pub fn assumed(logarithm: f64, deviation: f64) -> Level {
+        Level { mean: logarithm, variance: deviation * deviation, freedom: f64::INFINITY }
+    }
+
+    fn without_extremes(logarithms: &[f64], at_each_end: usize) -> Level {
+        let average = |values: &[f64]| values.iter().sum::<f64>() / values.len() as f64;
+        let mut sorted = logarithms.to_vec();
+        sorted.sort_by(f64::total_cmp);
+        let kept = &sorted[at_each_end..sorted.len() - at_each_end];
+        // The extremes count as the nearest kept value. Without them, the error would be too small.
+        let clamped = Vec::from_iter(sorted.iter().map(|value| value.clamp(kept[0], kept[kept.len() - 1])));
+        let centre = average(&clamped);
+        let squares: f64 = clamped.iter().map(|value| (value - centre).powi(2)).sum();
+        let count = kept.len() as f64;
+        Level { mean: average(kept), variance: squares / (count - 1.0) / count, freedom: count - 1.0 }
+    }
+
+    pub fn value(self) -> f64 {
+        self.mean.exp()
+    }
+
+    pub fn error(self) -> f64 {
+        self.variance.sqrt()
+    }
+}
+
+/// The difference of two levels.
+#[derive(Clone, Copy)]
+pub struct Change(Level);
+
+impl Change {
+    /// `drift` is the standard deviation of a further error, which no number of rounds reduces.
+    pub fn between(before: Level, after: Level, drift: f64) -> Change {
+        let variance = before.variance + after.variance + drift * drift;
+        let part = |level: Level| level.variance * level.variance / level.freedom;
+        let parts = part(before) + part(after);
+        let freedom = if parts == 0.0 { FREEDOM_MAX } else { (variance * variance / parts).min(FREEDOM_MAX) };
+        Change(Level { mean: after.mean - before.mean, variance, freedom })
+    }
+
+    pub fn at(self, confidence: f64) -> Difference {
+        let Change(level) = self;
+        let wide = student(level.freedom, 0.5 + confidence / 2.0) * level.error();
+        let percent = |logarithm: f64| (logarithm.exp() - 1.0) * 100.0;
+        Difference {
+            percent: percent(level.mean),
+            low: percent(level.mean - wide),
+            high: percent(level.mean + wide),
+            detectable: percent(wide + student(level.freedom, 0.8) * level.error()),
+        }
+    }
+}
+
+/// Over all rounds, at 95 %. `None` with fewer than two rounds on a side, or values without a logarithm.
+pub fn difference(before: &[f64], after: &[f64]) -> Option<Difference> {
+    let level = |values: &[f64]| Some(Level::of_all(&logarithms(values).filter(|all| all.len() > 1)?));
+    Some(Change::between(level(before)?, level(after)?, 0.0).at(0.95))
+}
+
+/// `None` if there are no values, or one has no logarithm.
+pub fn logarithms(values: &[f64]) -> Option<Vec<f64>> {
+    let all: Vec<f64> = values.iter().map(|value| value.ln()).collect();
+    (!all.is_empty() && all.iter().all(|one| one.is_finite())).then_some(all)
+}
+
+/// Subtracts the steady drift that two alternating sides share, which would otherwise count as noise. The
+/// drift is the median slope between any two rounds of a side (Theil and Sen), so outliers do not move it.
+pub fn remove_drift(sides: &mut [Vec<f64>; 2]) {
+    // A line through fewer rounds would absorb much of their noise.
+    const ROUNDS_MIN: usize = 6;
+    let mut slopes = Vec::new();
+    for side in sides.iter().filter(|side| side.len() >= ROUNDS_MIN) {
+        for (later, value) in side.iter().enumerate() {
+            slopes.extend((0..later).map(|earlier| (value - side[earlier]) / (later - earlier) as f64));
+        }
+    }
+    let slope = median(&slopes).unwrap_or(0.0);
+    let middle = (sides[0].len() - 1) as f64 / 2.0;
+    for (round, value) in sides.iter_mut().flat_map(|side| side.iter_mut().enumerate()) {
+        *value -= slope * (round as f64 - middle);
+    }
 }
 
 /// The geometric mean: [`difference`] is how that of one side stands to that of the other.
@@ -55,23 +144,15 @@ pub fn median(values: &[f64]) -> Option<f64> {
     Some((sorted[middle] + sorted[upper]) / 2.0)
 }
 
-/// Mean of the logarithms and its squared standard error.
-fn mean_and_error(values: &[f64]) -> (f64, f64) {
-    let count = values.len() as f64;
-    let logarithms: Vec<f64> = values.iter().map(|value| value.ln()).collect();
-    let mean = logarithms.iter().sum::<f64>() / count;
-    let squares: f64 = logarithms.iter().map(|value| (value - mean).powi(2)).sum();
-    (mean, squares / (count - 1.0) / count)
-}
-
 /// Student's t quantile by bisection of its distribution function, which is integrated numerically:
 /// exact enough for any degree of freedom, and called a few times a comparison.
 fn student(freedom: f64, probability: f64) -> f64 {
     let freedom = freedom.max(1.0);
     let (mut low, mut high) = (0.0, 1000.0);
-    for _ in 0..60 {
+    let whole = student_area(freedom, std::f64::consts::FRAC_PI_2 - 1e-9);
+    for _ in 0..32 {
         let middle = (low + high) / 2.0;
-        if student_below(freedom, middle) < probability {
+        if 0.5 + 0.5 * student_area(freedom, (middle / freedom.sqrt()).atan()) / whole < probability {
             low = middle;
         } else {
             high = middle;
@@ -80,11 +161,9 @@ fn student(freedom: f64, probability: f64) -> f64 {
     (low + high) / 2.0
 }
 
-/// P(T < t) for t >= 0. With t = √ν·tan θ the density becomes a power of a cosine.
-fn student_below(freedom: f64, t: f64) -> f64 {
-    let end = (t / freedom.sqrt()).atan();
-    let density = |angle: f64| angle.cos().powf(freedom - 1.0);
-    0.5 + 0.5 * simpson(density, end) / simpson(density, std::f64::consts::FRAC_PI_2 - 1e-9)
+/// Proportional to P(0 < T < √ν·tan `end`). With t = √ν·tan θ the density becomes a power of a cosine.
+fn student_area(freedom: f64, end: f64) -> f64 {
+    simpson(|angle| angle.cos().powf(freedom - 1.0), end)
 }
 
 fn simpson(function: impl Fn(f64) -> f64, end: f64) -> f64 {
@@ -108,6 +187,8 @@ mod tests {
             (4.0, 0.975, 2.776),
             (10.0, 0.975, 2.228),
             (30.0, 0.8, 0.854),
+            (5.0, 0.999, 5.893),
+            (FREEDOM_MAX, 0.99, 2.330),
         ] {
             let found = student(freedom, probability);
             assert!((found - expected).abs() < 0.01 * expected, "t({freedom}, {probability}) = {found}");

@@ -1,7 +1,8 @@
-//! Histograms of several servers over common bins, as terminal text and as a standalone SVG.
+//! Histograms of several servers over common bins, for a terminal, for the page and as a standalone SVG.
 
+use crate::builds::Builds;
 use crate::histogram::quantile;
-use crate::output::micros;
+use crate::output::{html, micros, plot};
 use hdrhistogram::Histogram;
 use plotters::coord::Shift;
 use plotters::prelude::*;
@@ -11,13 +12,17 @@ const TEXT_BINS: usize = 8;
 const PLOT_BINS: usize = 40;
 const BAR_COLUMNS: usize = 20;
 const PANEL_PIXELS: (u32, u32) = (480, 340);
+const NOTE_PIXELS: u32 = 18;
+/// On the page, the title and the legend are text.
+const CARD_PIXELS: (u32, u32) = (440, 260);
 const COLOURS: [RGBColor; 2] = [RGBColor(0x24, 0x58, 0xc5), RGBColor(0xc8, 0x50, 0x1e)];
-/// Samples are nanoseconds or messages per second; charts show thousands of them.
+/// Samples are nanoseconds, and charts show microseconds.
 const SCALE: f64 = 1e3;
+
+type Area<'s> = DrawingArea<SVGBackend<'s>, Shift>;
 
 pub(super) struct Chart {
     pub title: &'static str,
-    pub unit: &'static str,
     /// What the bars count.
     pub samples: &'static str,
     pub series: Vec<Series>,
@@ -71,7 +76,7 @@ impl Bins {
 impl Chart {
     pub fn text(&self) -> String {
         let bins = Bins::new(&self.series, TEXT_BINS);
-        let mut rows = vec![format!("{:>16}", self.unit)];
+        let mut rows = vec![format!("{:>16}", "µs")];
         for bin in 0..TEXT_BINS {
             let end = if bin + 1 < TEXT_BINS { bins.edge(bin as f64 + 1.0) } else { "max".to_owned() };
             rows.push(format!("{:>8} - {end:>5}", bins.edge(bin as f64)));
@@ -91,34 +96,52 @@ impl Chart {
         rows.iter().fold(text + "\n", |text, row| text + row.trim_end() + "\n")
     }
 
-    fn draw(&self, area: &DrawingArea<SVGBackend<'_>, Shift>) -> Result<(), Box<dyn Error>> {
+    pub fn html(&self) -> Result<String, Box<dyn Error>> {
+        let mut svg = String::new();
+        let root = SVGBackend::with_string(&mut svg, CARD_PIXELS).into_drawing_area();
+        self.draw_bars(&root, plot::INK, &plot::SERIES)?;
+        root.present()?;
+        drop(root);
+        Ok(html::legend(&self.legend()) + &plot::themed(&svg))
+    }
+
+    fn legend(&self) -> Vec<String> {
+        self.series.iter().map(|series| format!("{}: {}", series.label, series.summary)).collect()
+    }
+
+    fn draw(&self, area: &Area<'_>) -> Result<(), Box<dyn Error>> {
+        area.draw(&Text::new(self.title, (16, 14), font(19)))?;
+        for ((text, colour), top) in self.legend().into_iter().zip(COLOURS).zip([42, 61]) {
+            area.draw(&Rectangle::new([(16, top), (26, top + 10)], colour.mix(0.7).filled()))?;
+            area.draw(&Text::new(text, (32, top), font(16)))?;
+        }
+        self.draw_bars(&area.margin(76, 0, 0, 0), BLACK, &COLOURS)
+    }
+
+    fn draw_bars(&self, area: &Area<'_>, ink: RGBColor, colours: &[RGBColor]) -> Result<(), Box<dyn Error>> {
         let bins = Bins::new(&self.series, PLOT_BINS);
         let bars: Vec<_> = self.series.iter().map(|series| bins.percentages(&series.histogram)).collect();
         let tallest = bars.iter().flatten().copied().fold(1.0, f64::max);
-        let font = |size: i32| ("sans-serif", size).into_font();
-        area.draw(&Text::new(self.title, (16, 14), font(19)))?;
         let mut plot = ChartBuilder::on(area)
             .margin(12)
             .margin_right(28)
-            .margin_top(88)
             .x_label_area_size(42)
             .y_label_area_size(50)
             .build_cartesian_2d(0.0..PLOT_BINS as f64, 0.0..tallest * 1.05)?;
         let edge = |bin: &f64| bins.edge(*bin) + if *bin < PLOT_BINS as f64 { "" } else { "+" };
         plot.configure_mesh()
             .disable_mesh()
-            .label_style(font(15))
+            .axis_style(ink)
+            .label_style(font(16).color(&ink))
             .x_labels(5)
             .y_labels(6)
             .x_label_formatter(&edge)
             .y_label_formatter(&|percent| format!("{percent}"))
-            .x_desc(format!("{} (log scale)", self.unit))
+            .x_desc("µs (log scale)")
             .y_desc(format!("% of {}", self.samples))
             .draw()?;
-        for (index, (series, bars)) in self.series.iter().zip(&bars).enumerate() {
-            let (fill, top) = (COLOURS[index % COLOURS.len()].mix(0.7).filled(), 42 + 19 * index as i32);
-            area.draw(&Rectangle::new([(16, top), (26, top + 10)], fill))?;
-            area.draw(&Text::new(format!("{}: {}", series.label, series.summary), (32, top), font(16)))?;
+        for (bars, colour) in bars.iter().zip(colours) {
+            let fill = colour.mix(0.7).filled();
             plot.draw_series(bars.iter().enumerate().map(|(bin, &percent)| {
                 Rectangle::new([(bin as f64, 0.0), (bin as f64 + 0.9, percent)], fill)
             }))?;
@@ -127,14 +150,22 @@ impl Chart {
     }
 }
 
+fn font(size: i32) -> FontDesc<'static> {
+    ("sans-serif", size).into_font()
+}
+
 /// The charts side by side, with their own background and legends, so that any page can embed the file.
-pub(super) fn svg(charts: &[Chart]) -> Result<String, Box<dyn Error>> {
+pub(super) fn svg(charts: &[Chart], builds: &Builds) -> Result<String, Box<dyn Error>> {
     let mut svg = String::new();
-    let size = (PANEL_PIXELS.0 * charts.len() as u32, PANEL_PIXELS.1);
+    let size = (PANEL_PIXELS.0 * charts.len() as u32, PANEL_PIXELS.1 + NOTE_PIXELS);
     let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
     root.fill(&WHITE)?;
-    for (chart, area) in charts.iter().zip(root.split_evenly((1, charts.len()))) {
+    for (chart, area) in charts.iter().zip(root.margin(0, NOTE_PIXELS, 0, 0).split_evenly((1, charts.len())))
+    {
         chart.draw(&area)?;
+    }
+    if let Some(note) = builds.note() {
+        root.draw(&Text::new(note, (8, PANEL_PIXELS.1 as i32), font(12)))?;
     }
     root.present()?;
     drop(root);
@@ -163,9 +194,9 @@ mod tests {
     #[test]
     fn charts_with_one_sample_or_none_are_drawn() {
         for samples in [&[][..], &[(0, 1)], &[(5_000, 1)]] {
-            let chart = Chart { title: "Title", unit: "µs", samples: "runs", series: vec![series(samples)] };
+            let chart = Chart { title: "Title", samples: "runs", series: vec![series(samples)] };
             assert_eq!(chart.text().contains("100.0 █"), !samples.is_empty());
-            assert!(!svg(&[chart]).expect("a plot").contains("NaN"));
+            assert!(!svg(&[chart], &Builds::default()).expect("a plot").contains("NaN"));
         }
     }
 }

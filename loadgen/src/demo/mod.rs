@@ -1,5 +1,6 @@
 //! `cargo demo`: histograms of messages and tasks, then a comparison before and after tuning the host.
 
+mod bars;
 mod build;
 mod chart;
 mod overview;
@@ -9,16 +10,20 @@ mod task_latency;
 pub use task_latency::ARGUMENTS as TASK_ARGUMENTS;
 
 use crate::ab::{self, Variant};
-use crate::compare::{Group, compare};
+use crate::builds::Builds;
+use crate::compare::Group;
 use crate::progress::Reporter;
-use crate::trial::Read;
+use crate::trial::{Read, Trial};
 use crate::words::say;
-use crate::{interrupts, tasks, tuning};
+use crate::{interrupts, tasks};
+use overview::{LATENCY, THROUGHPUT};
 use report::Report;
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
+
+const PROFILE: &str = "latency";
 
 pub struct Plan {
     /// Pairs of runs in the tuning comparison. The histograms use at most two rounds.
@@ -39,26 +44,30 @@ pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
     let mut report = Report::create(&plan.out).map_err(unwritable)?;
     build::other_programs()?;
     let mut reporter = Reporter::new(!io::stderr().is_terminal());
-    let (mut servers, mut passed) = (overview::servers()?, true);
-    for topic in [overview::LATENCY, overview::THROUGHPUT] {
-        let groups = topic.measure(read, &mut servers, plan.rounds, plan.duration, &mut reporter)?;
-        let chart = topic.chart(&groups).map_err(|error| error.to_string())?;
-        say(format_args!("{}{}", chart.text(), report::problems(&groups)));
-        // The first group is ringbolt's. A failure of nats-server is shown but does not fail the demo.
-        passed &= groups.iter().take(1).all(has_passed);
-        report.add_chart(topic.name, chart, &groups).map_err(unwritable)?;
-        interrupts::check()?;
-    }
+    let mut servers = overview::servers()?;
+
+    let latency = LATENCY.measure(read, &mut servers, plan.rounds, plan.duration, &mut reporter)?;
+    let chart = overview::latency_chart(&latency).map_err(|error| error.to_string())?;
+    say(chart.text() + &remarks(&latency));
+    report.add_latency(chart, &latency).map_err(unwritable)?;
+    interrupts::check()?;
+
+    let throughput = THROUGHPUT.measure(read, &mut servers, plan.rounds, plan.duration, &mut reporter)?;
+    say(bars::text(THROUGHPUT.title, &throughput) + &remarks(&throughput));
+    report.add_throughput(&throughput).map_err(unwritable)?;
+    interrupts::check()?;
+
+    // The first group is ringbolt's. A failure of nats-server is shown but does not fail the demo.
+    let mut passed = latency.first().into_iter().chain(throughput.first()).all(has_passed);
     passed &= task_latency::show(&task_plan(plan), &mut report)?;
+
     let mut trial = read("")?;
     trial.workload.duration = plan.duration;
-    trial.workload.warm_up = trial.workload.warm_up.min(plan.duration);
-    let (method, variants) = tuning_variants()?;
+    trial.workload.warm_up = plan.duration.min(overview::WARM_UP_MAX);
+    let Tuning { method, variants, skipped } = Tuning::choose(&trial)?;
     say(format_args!("\nTuning: {method}\n"));
     let groups = ab::rounds(&trial, &variants, plan.rounds, &mut reporter)?;
-    let comparisons = compare(&groups);
-    comparisons.iter().for_each(|comparison| say(comparison.table()));
-    say(report::problems(&groups));
+    let comparisons = ab::conclude(&groups, &skipped);
     report.add_tuning(&method, &groups, &comparisons).map_err(unwritable)?;
     say(format_args!("\nOpen {} in a browser.\n", plan.out.join("index.html").display()));
     Ok(if passed && groups.iter().all(has_passed) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -66,7 +75,7 @@ pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
 
 fn task_plan(plan: &Plan) -> tasks::Plan {
     let mut tasks = plan.tasks.clone();
-    tasks.duration = plan.duration.min(overview::LATENCY.duration_max);
+    tasks.duration = plan.duration.min(overview::DURATION_MAX);
     tasks.warm_up = plan.duration.min(overview::WARM_UP_MAX);
     // The temporary directory may be in memory, where a sync takes no time.
     tasks.site.directory.clone_from(&plan.out);
@@ -77,16 +86,39 @@ fn has_passed(group: &Group) -> bool {
     group.runs.iter().all(|run| run.verdict.pass)
 }
 
-/// The two sides of the tuning comparison, after a text that explains them.
-fn tuning_variants() -> Result<(String, [Variant; 2]), String> {
-    let tuner = if tuning::is_root() { tuning::find() } else { Err("that needs root".to_owned()) };
-    if let Err(reason) = tuner {
-        let method = format!("Two wait modes are compared. The host is not tuned: {reason}.");
-        return Ok((method, [Variant::parse("--wait balanced")?, Variant::parse("--wait latency")?]));
+fn remarks(groups: &[Group]) -> String {
+    let warnings = groups.iter().flat_map(Group::problems).map(|problem| format!("  warning: {problem}\n"));
+    warnings.chain([Builds::of_command().line("  ")]).collect()
+}
+
+/// What the last part compares.
+struct Tuning {
+    method: String,
+    variants: [Variant; 2],
+    /// The rows of the profile that this host cannot apply.
+    skipped: Vec<String>,
+}
+
+impl Tuning {
+    fn choose(trial: &Trial) -> Result<Tuning, String> {
+        let reason = match ab::preview(trial, PROFILE) {
+            Ok(preview) if preview.changes > 0 => {
+                let method = format!(
+                    "The host runs in turns with its current settings and with the profile `{PROFILE}`, \
+                     which changes {} of them. They are put back after each run.",
+                    preview.changes
+                );
+                let variants = ab::with_profile([Variant::parse("")?, Variant::parse("")?], PROFILE);
+                return Ok(Tuning { method, variants, skipped: preview.skipped });
+            }
+            Ok(preview) => ab::changes_nothing(PROFILE, &preview),
+            Err(reason) => reason,
+        };
+        let method = format!(
+            "The host was not tuned: {reason}. Instead, the demo compares the server's default wait mode \
+             with `--wait latency`, which spends CPU time to respond sooner."
+        );
+        let variants = [Variant::parse("--wait balanced")?, Variant::parse("--wait latency")?];
+        Ok(Tuning { method, variants, skipped: Vec::new() })
     }
-    let method = "This host runs with and without the latency profile, which is reverted after each run.";
-    let untuned = Variant { label: "untuned".to_owned(), ..Variant::parse("")? };
-    let profile = Some("latency".to_owned());
-    let tuned = Variant { label: "profile latency".to_owned(), profile, ..untuned.clone() };
-    Ok((method.to_owned(), [untuned, tuned]))
 }

@@ -2,9 +2,8 @@
 
 use super::chart::{Chart, Series};
 use crate::ab::{self, Variant};
-use crate::compare::{Group, median};
+use crate::compare::Group;
 use crate::histogram::new_histogram;
-use crate::output::grouped;
 use crate::progress::Reporter;
 use crate::result::decode;
 use crate::server_process::free_address;
@@ -16,37 +15,25 @@ use std::time::Duration;
 
 /// Two rounds in opposite order cancel a steady drift of the machine.
 const ROUNDS_MAX: u32 = 2;
+pub(super) const DURATION_MAX: Duration = Duration::from_secs(5);
 pub(super) const WARM_UP_MAX: Duration = Duration::from_millis(500);
 
 pub(super) struct Topic {
     pub name: &'static str,
-    title: &'static str,
+    pub title: &'static str,
     flags: &'static str,
-    pub duration_max: Duration,
-    /// The unit of the chart: a thousand of the samples' units.
-    unit: &'static str,
-    samples: &'static str,
-    series: fn(&Group) -> io::Result<Series>,
 }
 
 pub(super) const LATENCY: Topic = Topic {
     name: "latency",
     title: "Latency: request and reply, 64 B, one at a time",
     flags: "--workload request -p 1 -s 1 --payload 64 --closed",
-    duration_max: Duration::from_secs(3),
-    unit: "µs",
-    samples: "requests",
-    series: latencies,
 };
 
 pub(super) const THROUGHPUT: Topic = Topic {
     name: "throughput",
     title: "Throughput: 4 publishers, 4 subscribers, 128 B",
     flags: "-p 4 -s 4 --payload 128 --closed --window 2048",
-    duration_max: Duration::from_secs(5),
-    unit: "thousand msg/s",
-    samples: "seconds",
-    series: rates,
 };
 
 /// The servers to measure, ringbolt first.
@@ -74,7 +61,7 @@ impl Topic {
         reporter: &mut Reporter,
     ) -> Result<Vec<Group>, String> {
         let mut trial = read(self.flags)?;
-        trial.workload.duration = duration.min(self.duration_max);
+        trial.workload.duration = duration.min(DURATION_MAX);
         trial.workload.warm_up = duration.min(WARM_UP_MAX);
         let mut groups: Vec<Group> =
             servers.iter().map(|server| Group { label: server.label.clone(), runs: Vec::new() }).collect();
@@ -93,11 +80,11 @@ impl Topic {
         groups.retain(|group| !group.runs.is_empty());
         Ok(groups)
     }
+}
 
-    pub fn chart(&self, groups: &[Group]) -> io::Result<Chart> {
-        let series = groups.iter().map(self.series).collect::<io::Result<_>>()?;
-        Ok(Chart { title: self.title, unit: self.unit, samples: self.samples, series })
-    }
+pub(super) fn latency_chart(groups: &[Group]) -> io::Result<Chart> {
+    let series = groups.iter().map(latencies).collect::<io::Result<_>>()?;
+    Ok(Chart { title: LATENCY.title, samples: "requests", series })
 }
 
 fn latencies(group: &Group) -> io::Result<Series> {
@@ -106,19 +93,4 @@ fn latencies(group: &Group) -> io::Result<Series> {
         histogram.add(decode(&run.latency.response)?).map_err(io::Error::other)?;
     }
     Ok(Series::of_latencies(&group.label, histogram))
-}
-
-/// One sample per interval of a run: the messages delivered per second.
-fn rates(group: &Group) -> io::Result<Series> {
-    let mut histogram = new_histogram();
-    for interval in group.runs.iter().flat_map(|run| &run.intervals) {
-        let delivered = decode(&interval.latency.response)?.len();
-        histogram.saturating_record((delivered as f64 / interval.seconds) as u64);
-    }
-    let rates: Vec<f64> = group.runs.iter().map(|run| run.rates.delivered_per_second).collect();
-    let costs: Vec<f64> =
-        group.runs.iter().filter_map(|run| Some(run.usage.server?.cpu_nanos_per_message)).collect();
-    let [rate, cost] = [rates, costs].map(|values| median(&values).map_or("-".to_owned(), grouped));
-    let summary = format!("{rate} msg/s, {cost} ns CPU per message");
-    Ok(Series { label: group.label.clone(), summary, histogram })
 }

@@ -1,42 +1,58 @@
 //! The demo's report. It is rewritten after each part, so an interrupted demo keeps its results.
 
+use super::bars;
 use super::chart::{self, Chart};
-use crate::compare::{Comparison, Group, compare};
+use super::overview::{LATENCY, THROUGHPUT, Topic};
+use crate::builds::Builds;
+use crate::compare::{self, Comparison, Group};
+use crate::host::Fingerprint;
 use crate::output::{hgrm, html};
 use crate::{ab, tasks};
 use std::path::Path;
 use std::{fs, io};
 
 const DETAILS: &str = "Percentiles, time series and host";
+const NOT_COMPARED: &str = "<p class=\"notice\">No verdict: the demo has not run its comparison.</p>\n";
 
 pub(super) struct Report<'r> {
     directory: &'r Path,
     charts: Vec<Chart>,
-    sections: String,
+    /// It opens the page, although it is measured last.
+    comparison: String,
+    cards: String,
 }
 
 impl Report<'_> {
     pub fn create(directory: &Path) -> io::Result<Report<'_>> {
         fs::create_dir_all(directory)?;
-        Ok(Report { directory, charts: Vec::new(), sections: String::new() })
+        Ok(Report {
+            directory,
+            charts: Vec::new(),
+            comparison: NOT_COMPARED.to_owned(),
+            cards: String::new(),
+        })
     }
 
-    pub fn add_chart(&mut self, name: &str, chart: Chart, groups: &[Group]) -> io::Result<()> {
-        ab::write(groups, &compare(groups), &self.directory.join(name))?;
-        let lines = chart.series.iter().map(|series| format!("{:<12} {}\n", series.label, series.summary));
-        let text = lines.collect::<String>() + &problems(groups);
-        self.add_section(chart.title, &text, DETAILS, &format!("{name}/index.html"));
-        self.charts.push(chart);
-        self.write()
+    pub fn add_latency(&mut self, chart: Chart, groups: &[Group]) -> io::Result<()> {
+        let picture = self.add_chart(chart)?;
+        self.add_topic(&LATENCY, &picture, groups)
     }
 
-    pub fn add_tasks(&mut self, chart: Chart, run: &tasks::Report<'_>, text: &str) -> io::Result<()> {
-        let percentiles = "tasks/result.hgrm";
+    pub fn add_throughput(&mut self, groups: &[Group]) -> io::Result<()> {
+        self.add_topic(&THROUGHPUT, &bars::html(groups), groups)
+    }
+
+    pub fn add_tasks(&mut self, chart: Chart, run: &tasks::Report<'_>, texts: &[&str]) -> io::Result<()> {
+        let (title, percentiles) = (chart.title, "tasks/result.hgrm");
         run.write(&self.directory.join("tasks"))?;
-        fs::write(self.directory.join(percentiles), hgrm::render(&run.figures.result))?;
-        self.add_section(chart.title, text, "Percentiles", percentiles);
-        self.charts.push(chart);
-        self.write()
+        let table = hgrm::render(&run.figures.result) + &Builds::of_command().comment();
+        fs::write(self.directory.join(percentiles), table)?;
+        let content = self.add_chart(chart)? + &paragraphs(texts) + &link(percentiles, "Percentiles");
+        self.add_card(title, &content)
+    }
+
+    pub fn add_text(&mut self, title: &str, texts: &[&str]) -> io::Result<()> {
+        self.add_card(title, &paragraphs(texts))
     }
 
     pub fn add_tuning(
@@ -47,43 +63,51 @@ impl Report<'_> {
     ) -> io::Result<()> {
         ab::write(groups, comparisons, self.directory)?;
         fs::rename(self.directory.join("index.html"), self.directory.join("tuning.html"))?;
-        let tables: String = comparisons.iter().map(Comparison::table).collect();
-        let text = format!("{method}\n{tables}{}", problems(groups));
-        self.add_section("Tuning", &text, DETAILS, "tuning.html");
+        let method = format!("<p class=\"notice\">{}</p>\n", html::prose(method));
+        self.comparison = compare::summary(groups, comparisons, &method)? + &link("tuning.html", DETAILS);
         self.write()
     }
 
-    fn add_section(&mut self, title: &str, text: &str, link: &str, path: &str) {
-        self.sections += &format!(
-            "<section><h2>{title}</h2><div class=\"wide\"><pre>{}</pre></div>\
-             <a href=\"{path}\">{link}</a></section>\n",
-            html::escaped(text)
-        );
+    /// Adds the chart to `histograms.svg`, and returns it as HTML.
+    fn add_chart(&mut self, chart: Chart) -> io::Result<String> {
+        let picture = chart.html().map_err(html::plot_error)?;
+        self.charts.push(chart);
+        let svg = chart::svg(&self.charts, &Builds::of_command()).map_err(html::plot_error)?;
+        fs::write(self.directory.join("histograms.svg"), svg)?;
+        Ok(picture)
+    }
+
+    fn add_topic(&mut self, topic: &Topic, picture: &str, groups: &[Group]) -> io::Result<()> {
+        ab::write(groups, &compare::compare(groups), &self.directory.join(topic.name))?;
+        let problems = html::remarks("warning", &Vec::from_iter(groups.iter().flat_map(Group::problems)));
+        let details = link(&format!("{}/index.html", topic.name), DETAILS);
+        self.add_card(topic.title, &format!("{picture}{problems}{details}"))
+    }
+
+    fn add_card(&mut self, title: &str, content: &str) -> io::Result<()> {
+        let (name, workload) = title.split_once(": ").unwrap_or((title, ""));
+        self.cards +=
+            &format!("<section><h2>{name}</h2><p class=\"sub\">{workload}</p>{content}</section>\n");
+        self.write()
     }
 
     fn write(&self) -> io::Result<()> {
-        let svg = chart::svg(&self.charts).map_err(|error| io::Error::other(error.to_string()))?;
-        fs::write(self.directory.join("histograms.svg"), &svg)?;
         let body = format!(
-            "{svg}<p class=\"note\">Each server runs on one core with default settings, and is driven over \
-             loopback TCP with the NATS protocol. Every delivery is checked.</p>\n{}",
-            self.sections
+            "{}<h2>Messages and tasks on this host</h2><p class=\"note\">{}. Each server runs on one core \
+             with default settings, and is driven over loopback TCP with the NATS protocol. Every delivery \
+             is checked.</p>\n<div class=\"cards\">{}</div>\n",
+            self.comparison,
+            html::escaped(&Fingerprint::gather().summary()),
+            self.cards
         );
-        fs::write(self.directory.join("index.html"), html::page("Demo", &body))
+        fs::write(self.directory.join("index.html"), html::page("Demo report", &Builds::of_command(), &body))
     }
 }
 
-/// The reasons of every failed run, and each server's warnings from the last run that had any.
-pub(super) fn problems(groups: &[Group]) -> String {
-    let mut text = String::new();
-    for Group { label, runs } in groups {
-        for reason in runs.iter().flat_map(|run| &run.verdict.reasons) {
-            text += &format!("  FAIL {label}: {reason}\n");
-        }
-        let warnings = runs.iter().map(|run| &run.verdict.warnings).rfind(|warnings| !warnings.is_empty());
-        for warning in warnings.into_iter().flatten() {
-            text += &format!("  warning, {label}: {warning}\n");
-        }
-    }
-    text
+fn paragraphs(texts: &[&str]) -> String {
+    texts.iter().map(|text| format!("<p>{}</p>", html::prose(text))).collect()
+}
+
+fn link(path: &str, text: &str) -> String {
+    format!("<p class=\"note\"><a href=\"{path}\">{text}</a></p>\n")
 }

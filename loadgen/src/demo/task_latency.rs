@@ -2,6 +2,7 @@
 
 use super::chart::{Chart, Series};
 use super::report::Report;
+use crate::builds::Builds;
 use crate::host::SyncTime;
 use crate::tasks::{self, Plan};
 use crate::words::say;
@@ -9,21 +10,25 @@ use crate::words::say;
 /// The workload, as arguments of `ringbolt-loadgen`. The server waits in its default mode.
 pub const ARGUMENTS: [&str; 5] =
     ["tasks", "calls", "--window=1", "--workers=0s", "--server-flags=--wait=balanced"];
+const TITLE: &str = "Tasks: submission to synced result, one at a time";
+const PASSED: &str = "PASS: every task ran once, and its result was stored.";
+const NO_FIGURES: &str =
+    "Tasks are several times slower in the demo build. For their figures, run `cargo demo --release`.";
 
-/// Prints the histogram and adds it to the report. Returns whether each task had exactly one result.
+/// Prints the outcome and adds it to the report. Returns whether each task had exactly one result.
 pub(super) fn show(plan: &Plan, report: &mut Report<'_>) -> Result<bool, String> {
-    let sync_time = SyncTime::measure(&plan.site.directory)?;
     let run = tasks::run_quietly(plan)?;
-    let chart = Chart {
-        title: "Tasks: submission to synced result, one at a time",
-        unit: "µs",
-        samples: "tasks",
-        series: vec![Series::of_latencies("ringbolt", run.figures.result.clone())],
+    let outcome = run.fault.as_ref().map_or(PASSED.to_owned(), |fault| format!("FAIL: {fault}"));
+    let written = if Builds::of_command().note().is_some() {
+        say(format_args!("\n{TITLE}\n  {outcome}\n  {NO_FIGURES}\n"));
+        report.add_text(TITLE, &[&outcome, NO_FIGURES])
+    } else {
+        let disk = format!("On this host {}.", SyncTime::measure(&plan.site.directory)?);
+        let series = vec![Series::of_latencies("ringbolt", run.figures.result.clone())];
+        let chart = Chart { title: TITLE, samples: "tasks", series };
+        say(format_args!("{}\n  {outcome}\n  {disk}\n", chart.text()));
+        report.add_tasks(chart, &run, &[&outcome, &disk])
     };
-    let fault = run.fault.as_ref().map_or(String::new(), |fault| format!("  FAIL ringbolt: {fault}\n"));
-    say(format_args!("{}\n{sync_time}\n{fault}", chart.text()));
-    report
-        .add_tasks(chart, &run, &format!("{sync_time}\n{run}{fault}"))
-        .map_err(|error| format!("cannot write to {}: {error}", plan.site.directory.display()))?;
+    written.map_err(|error| format!("cannot write to {}: {error}", plan.site.directory.display()))?;
     Ok(run.fault.is_none())
 }

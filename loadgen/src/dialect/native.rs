@@ -2,6 +2,7 @@
 
 use super::messages::{Incoming, Message, Outgoing, Parsed};
 use super::wrong_port;
+use crate::builds;
 use ringbolt_protocol::command::{Compression, Flags, Publish, SubjectRef};
 use ringbolt_protocol::limits::FRAME_BODY_BYTES_CEILING;
 use ringbolt_protocol::native::control::{
@@ -89,6 +90,10 @@ fn incoming<'a>(frame: &Frame<'a>) -> Incoming<'a> {
         Frame::Control(Control::Ping(_)) => Incoming::Ping,
         Frame::Control(Control::Refusal(refusal)) => Incoming::Refused(refusal.message),
         Frame::Control(Control::Close(close)) => Incoming::Closing(close.message),
+        Frame::Control(Control::Welcome(welcome)) => {
+            builds::record_version(welcome.server_version.as_bytes());
+            Incoming::Other
+        }
         Frame::Control(_) | Frame::Publish(_) | Frame::PublishBatch(_) => Incoming::Other,
     }
 }

@@ -2,6 +2,7 @@
 
 use super::messages::{Incoming, Message, Outgoing, Parsed, number};
 use super::wrong_port;
+use crate::builds;
 use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::nats::Connect;
 use ringbolt_protocol::nats::client::{self, Limits, ServerOp, encode};
@@ -93,7 +94,12 @@ pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
 #[inline]
 pub(crate) fn operation(input: &[u8]) -> Result<Option<(ServerOp<'_>, usize)>, String> {
     match client::parse(input, &Limits::DEFAULT) {
-        Ok(client::Parsed::Op { op, consumed }) => Ok(Some((op, consumed))),
+        Ok(client::Parsed::Op { op, consumed }) => {
+            if let ServerOp::Info(info) = &op {
+                builds::record_info(info);
+            }
+            Ok(Some((op, consumed)))
+        }
         Ok(_) => Ok(None),
         Err(error) => Err(wrong_port::instead_of_nats(input)
             .unwrap_or_else(|| format!("{error}: \"{}\"", input[..input.len().min(40)].escape_ascii()))),

@@ -66,6 +66,7 @@ pub fn run(
     reporter: &mut Reporter,
 ) -> Result<Outcome, String> {
     let workload = Arc::new(workload.clone());
+    crate::builds::begin_run();
     let drivers = workload.driver_cores.len();
     let shared = Arc::new(Shared::new(drivers, workload.publishers));
     let names = Arc::new(Names::of(&workload));

@@ -1,5 +1,6 @@
 //! Combines simultaneous runs of one workload. Histograms are added; percentiles are never averaged.
 
+use crate::builds::Builds;
 use crate::histogram::new_histogram;
 use crate::result::{Histograms, RunResult, Verdict, decode, encode};
 use std::io;
@@ -35,6 +36,7 @@ fn add_run(all: &mut RunResult, run: &RunResult) -> io::Result<()> {
     all.usage.generator_busy_share = all.usage.generator_busy_share.max(run.usage.generator_busy_share);
     all.workload.rate_asked = all.workload.rate_asked.zip(run.workload.rate_asked).map(|(a, b)| a + b);
     all.workload.driver_cores.extend(&run.workload.driver_cores);
+    all.builds = Builds::of_all([&all.builds, &run.builds]);
     all.interrupted |= run.interrupted;
     if let Some((into, from)) = all.members.as_mut().zip(run.members) {
         add!(into, from, acknowledged refused unanswered keys moved);

@@ -138,6 +138,14 @@ impl Fingerprint {
         Fingerprint { facts }
     }
 
+    /// The processor and the kernel, in a line.
+    pub fn summary(&self) -> String {
+        let parts = [("", "cpu.model"), ("cores ", "cpu.online"), ("Linux ", "kernel.release")];
+        let known =
+            parts.iter().filter_map(|(label, name)| Some(format!("{label}{}", self.facts.get(*name)?)));
+        known.collect::<Vec<_>>().join(", ")
+    }
+
     /// What differs: name, here, there. Counts that always move are left out.
     pub fn differences(&self, other: &Fingerprint) -> Vec<(String, String, String)> {
         let names =

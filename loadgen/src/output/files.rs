@@ -11,6 +11,7 @@ pub fn write_all(directory: &Path, run: &RunResult) -> io::Result<()> {
     run.save(&directory.join("run.json"))?;
     std::fs::write(directory.join("run.hlog"), hlog::render(run)?)?;
     let mark = if run.interrupted { hlog::INTERRUPTED } else { "" };
-    std::fs::write(directory.join("run.hgrm"), hgrm::render(&run.latency.decode()?.response) + mark)?;
+    let table = hgrm::render(&run.latency.decode()?.response) + mark + &run.builds.comment();
+    std::fs::write(directory.join("run.hgrm"), table)?;
     std::fs::write(directory.join("report.html"), html::runs(&[run])?)
 }

@@ -34,6 +34,7 @@ pub fn render(run: &RunResult) -> io::Result<String> {
         run.name.replace(['\n', ']'], " "),
         run.intervals.len(),
     );
+    out.push_str(&run.builds.comment());
     if run.interrupted {
         out.push_str(INTERRUPTED);
     }

@@ -2,6 +2,7 @@
 
 use super::plot::{self, Line};
 use super::table::{grouped, micros};
+use crate::builds::Builds;
 use crate::histogram::{QUANTILES, quantile};
 use crate::result::{Lane, RunResult, decode};
 use hdrhistogram::Histogram;
@@ -17,25 +18,26 @@ pub fn runs(runs: &[&RunResult]) -> io::Result<String> {
     body += &plots(runs)?;
     body += &hosts(runs);
     let title = runs.iter().map(|run| run.name.as_str()).collect::<Vec<_>>().join(" · ");
-    Ok(page(&title, &body))
+    Ok(page(&title, &Builds::of_all(runs.iter().map(|run| &run.builds)), &body))
 }
 
 /// The page around a body.
-pub fn page(title: &str, body: &str) -> String {
+pub fn page(title: &str, builds: &Builds, body: &str) -> String {
+    let mark =
+        builds.note().map_or(String::new(), |note| format!(" · <span class=\"warning\">{note}</span>"));
     let title = escaped(title);
     format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
          <title>{title} — ringbolt</title>\n<style>\n{STYLE}</style>\n<main>\n<header><h1>{title}</h1>\
-         <p class=\"sub\">ringbolt-loadgen {}</p></header>\n{body}</main>\n</html>\n",
+         <p class=\"sub\">ringbolt-loadgen {}{mark}</p></header>\n{body}</main>\n</html>\n",
         env!("CARGO_PKG_VERSION")
     )
 }
 
 /// Plots of some runs: percentiles overlaid, then latency and noise over time.
-pub fn plots(runs: &[&RunResult]) -> io::Result<String> {
+fn plots(runs: &[&RunResult]) -> io::Result<String> {
     let mut body = String::new();
-    let broken = |error: Box<dyn std::error::Error>| io::Error::other(error.to_string());
     let responses = runs.iter().map(|run| decode(&run.latency.response)).collect::<io::Result<Vec<_>>>()?;
     let named: Vec<(String, &Histogram<u64>)> =
         runs.iter().zip(&responses).map(|(run, histogram)| (run.name.clone(), histogram)).collect();
@@ -51,20 +53,27 @@ pub fn plots(runs: &[&RunResult]) -> io::Result<String> {
     }
     let names: Vec<String> = lines.iter().map(|(name, _)| name.clone()).collect();
     lines.truncate(plot::SERIES_MAX);
-    section(&mut body, "Latency by percentile", &names, &plot::percentiles(&lines).map_err(broken)?);
+    section(&mut body, "Latency by percentile", &names, &plot::percentiles(&lines).map_err(plot_error)?);
     if let [run] = runs {
         lanes("Latency by percentile, by lane", run, |lane| Some(lane.response.as_str()), &mut body)?;
         lanes("Time until done by percentile, by lane", run, |lane| lane.done.as_deref(), &mut body)?;
     }
-    let (mut latency, mut noise) = (Vec::new(), Vec::new());
+    let mut latency = Vec::new();
     for run in runs.iter().take(plot::SERIES_MAX / 2) {
         latency.extend(latency_lines(run, runs.len() > 1)?);
-        noise.extend(noise_lines(run, runs.len() > 1));
     }
     let names: Vec<String> = latency.iter().map(|line| line.name.clone()).collect();
-    section(&mut body, "Latency over time", &names, &plot::over_time(&latency, "µs").map_err(broken)?);
+    section(&mut body, "Latency over time", &names, &plot::over_time(&latency, "µs").map_err(plot_error)?);
+    Ok(body + &noise(runs)?)
+}
+
+/// The plot of what else the host did during the runs.
+pub fn noise(runs: &[&RunResult]) -> io::Result<String> {
+    let mut body = String::new();
+    let shown = runs.iter().take(plot::SERIES_MAX / 2);
+    let noise: Vec<Line> = shown.flat_map(|run| noise_lines(run, runs.len() > 1)).collect();
     let names: Vec<String> = noise.iter().map(|line| line.name.clone()).collect();
-    let picture = plot::over_time(&noise, "per interval").map_err(broken)?;
+    let picture = plot::over_time(&noise, "per interval").map_err(plot_error)?;
     section(&mut body, "Host noise over time", &names, &picture);
     body += "<p class=\"note\">A gap is a pause of more than 5 µs in the generator's polling loop, caused by \
          the host. Gaps on the server's cores are not shown.</p>\n";
@@ -89,7 +98,7 @@ fn lanes<'r>(
     let mut lines: Vec<(String, &Histogram<u64>)> =
         lines.iter().map(|(name, histogram)| (name.clone(), histogram)).collect();
     lines.truncate(plot::SERIES_MAX);
-    let picture = plot::percentiles(&lines).map_err(|error| io::Error::other(error.to_string()))?;
+    let picture = plot::percentiles(&lines).map_err(plot_error)?;
     section(body, title, &names, &picture);
     Ok(())
 }
@@ -131,6 +140,10 @@ fn labelled(run: &RunResult, name: &str, several: bool) -> String {
 
 /// A plot with its legend.
 pub fn section(body: &mut String, title: &str, names: &[String], svg: &str) {
+    let _ = writeln!(body, "<section><h2>{title}</h2>{}{svg}</section>", legend(names));
+}
+
+pub fn legend(names: &[String]) -> String {
     let legend: String = names
         .iter()
         .enumerate()
@@ -139,7 +152,17 @@ pub fn section(body: &mut String, title: &str, names: &[String], svg: &str) {
             format!("<span><i style=\"background:var(--series-{series})\"></i>{}</span>", escaped(name))
         })
         .collect();
-    let _ = writeln!(body, "<section><h2>{title}</h2><div class=\"legend\">{legend}</div>{svg}</section>");
+    format!("<div class=\"legend\">{legend}</div>")
+}
+
+/// A list of warnings or notes, or nothing.
+pub fn remarks(class: &str, texts: &[String]) -> String {
+    let items: String = texts.iter().map(|text| format!("<li>{}</li>", escaped(text))).collect();
+    if items.is_empty() { items } else { format!("<ul class=\"remarks {class}\">{items}</ul>\n") }
+}
+
+pub fn plot_error(error: Box<dyn std::error::Error>) -> io::Error {
+    io::Error::other(error.to_string())
 }
 
 /// Verdict, counts and quantiles, a column a run.
@@ -213,6 +236,15 @@ pub fn hosts(runs: &[&RunResult]) -> String {
         "<section><h2>Host</h2><details><summary>Configuration at the time of the run</summary>\
              <div class=\"wide\"><table>{rows}</table></div></details></section>\n"
     )
+}
+
+/// A sentence that is also printed in a terminal, with its commands between backticks.
+pub fn prose(text: &str) -> String {
+    let text = escaped(text).replace(" %", "&nbsp;%").replace(" µs", "&nbsp;µs");
+    let part = |(place, part): (usize, &str)| {
+        if place % 2 == 0 { part.to_owned() } else { format!("<code>{part}</code>") }
+    };
+    text.split('`').enumerate().map(part).collect()
 }
 
 pub fn escaped(text: &str) -> String {

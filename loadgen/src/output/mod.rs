@@ -9,4 +9,4 @@ pub(crate) mod series;
 mod table;
 
 pub use files::write_all;
-pub use table::{grouped, micros, summary, table};
+pub use table::{grouped, micros, summary, table, workload};

@@ -8,13 +8,13 @@ use std::ops::Range;
 
 type Fault = Box<dyn std::error::Error>;
 
-const WIDTH: u32 = 960;
-const HEIGHT: u32 = 380;
+/// The style sheet shows one of these, because the labels of a wide plot are unreadable on a phone.
+const SIZES: [(&str, (u32, u32)); 2] = [("for-desktop", (960, 380)), ("for-phone", (440, 340))];
 /// Stand-ins the page's variables replace.
-const INK: RGBColor = RGBColor(1, 1, 1);
+pub const INK: RGBColor = RGBColor(1, 1, 1);
 const GRID: RGBColor = RGBColor(2, 2, 2);
 pub const SERIES_MAX: usize = 9;
-const SERIES: [RGBColor; SERIES_MAX] = [
+pub const SERIES: [RGBColor; SERIES_MAX] = [
     RGBColor(11, 1, 1),
     RGBColor(12, 1, 1),
     RGBColor(13, 1, 1),
@@ -26,10 +26,12 @@ const SERIES: [RGBColor; SERIES_MAX] = [
     RGBColor(19, 1, 1),
 ];
 
+pub type Points = Vec<(f64, f64)>;
+
 /// A named line.
 pub struct Line {
     pub name: String,
-    pub points: Vec<(f64, f64)>,
+    pub points: Points,
 }
 
 /// Latency over quantiles, the tail stretched: every further nine has the same width.
@@ -41,15 +43,16 @@ pub fn percentiles(runs: &[(String, &Histogram<u64>)]) -> Result<String, Fault> 
             points: tail_points(|share| Some(quantile(histogram, share)? as f64 / 1e3)),
         })
         .collect();
-    over_percentiles(&lines)
+    over_percentiles(&lines, &[])
 }
 
-/// Plots lines that [`tail_points`] made.
-pub fn over_percentiles(lines: &[Line]) -> Result<String, Fault> {
+/// Plots lines that [`tail_points`] made. Each of `faint` lies behind the line with its index.
+pub fn over_percentiles(lines: &[Line], faint: &[(usize, Points)]) -> Result<String, Fault> {
     let nines = span(lines, |point| point.0).1.max(2.0);
-    let (least, most) = span(lines, |point| point.1);
+    let faint_values = faint.iter().flat_map(|(_, points)| points).map(|point| point.1);
+    let (least, most) = faint_values.fold(span(lines, |point| point.1), widen);
     let axis = Log { low: least.max(0.1), high: most.max(1.0) };
-    draw(lines, Nines(nines), axis, "percentile", "latency, µs")
+    draw(lines, faint, Nines(nines), axis, "percentile", "latency, µs")
 }
 
 /// Values over seconds.
@@ -57,14 +60,14 @@ pub fn over_time(lines: &[Line], label: &str) -> Result<String, Fault> {
     let seconds = span(lines, |point| point.0).1.max(1.0);
     let (least, most) = span(lines, |point| point.1);
     let axis = Log { low: least.max(0.1), high: most.max(1.0) };
-    draw(lines, Plain(0.0, seconds), axis, "seconds", label)
+    draw(lines, &[], Plain(0.0, seconds), axis, "seconds", label)
 }
 
 /// Latencies in microseconds over rates, both on logarithmic axes.
 pub fn over_rate(lines: &[Line]) -> Result<String, Fault> {
     let [rates, latencies] = [span(lines, |point| point.0), span(lines, |point| point.1)]
         .map(|(least, most)| Log { low: least.max(0.1), high: most.max(1.0) });
-    draw(lines, rates, latencies, "offered rate, msg/s", "latency, µs")
+    draw(lines, &[], rates, latencies, "offered rate, msg/s", "latency, µs")
 }
 
 /// Pairs of the number of nines and the latency, for each quantile that `micros_at` knows.
@@ -75,57 +78,83 @@ pub fn tail_points(micros_at: impl Fn(f64) -> Option<f64>) -> Vec<(f64, f64)> {
 
 fn span(lines: &[Line], of: impl Fn(&(f64, f64)) -> f64) -> (f64, f64) {
     let values = lines.iter().flat_map(|line| line.points.iter().map(&of));
-    values.fold((f64::MAX, f64::MIN), |(least, most), value| (least.min(value), most.max(value)))
+    values.fold((f64::MAX, f64::MIN), widen)
 }
 
-fn draw<X>(lines: &[Line], x: X, y: Log, x_label: &str, y_label: &str) -> Result<String, Fault>
+fn widen((least, most): (f64, f64), value: f64) -> (f64, f64) {
+    (least.min(value), most.max(value))
+}
+
+fn draw<X>(
+    lines: &[Line],
+    faint: &[(usize, Points)],
+    x: X,
+    y: Log,
+    x_label: &str,
+    y_label: &str,
+) -> Result<String, Fault>
 where
     X: Axis + Ranged<ValueType = f64> + plotters::coord::ranged1d::ValueFormatter<f64>,
 {
-    let mut svg = String::new();
-    {
-        let root = SVGBackend::with_string(&mut svg, (WIDTH, HEIGHT)).into_drawing_area();
+    let mut pictures = String::new();
+    for (class, size) in SIZES {
+        let mut svg = String::new();
+        let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
         let text = |size: i32| ("sans-serif", size).into_font().color(&INK);
         let mut chart = ChartBuilder::on(&root)
-            .margin(12)
+            .margin(8)
+            .margin_right(28)
             .x_label_area_size(44)
-            .y_label_area_size(70)
+            .y_label_area_size(60)
             .build_cartesian_2d(x, y)?;
         chart
             .configure_mesh()
+            .x_labels(size.0 as usize / 60)
+            .y_labels(12)
             .axis_style(INK)
             .bold_line_style(GRID)
             .light_line_style(TRANSPARENT)
-            .label_style(text(14))
-            .axis_desc_style(text(14))
+            .label_style(text(16))
+            .axis_desc_style(text(16))
             .x_desc(x_label)
             .y_desc(y_label)
             .draw()?;
+        for (place, points) in faint {
+            chart
+                .draw_series(LineSeries::new(points.iter().copied(), SERIES[place % SERIES_MAX].mix(0.25)))?;
+        }
+        let width = if faint.is_empty() { 2 } else { 3 };
         for (place, line) in lines.iter().enumerate() {
             let colour = SERIES[place % SERIES_MAX];
-            chart.draw_series(LineSeries::new(line.points.iter().copied(), colour.stroke_width(2)))?;
+            chart.draw_series(LineSeries::new(line.points.iter().copied(), colour.stroke_width(width)))?;
         }
         root.present()?;
+        drop(chart);
+        drop(root);
+        pictures += &themed(&svg).replacen("<svg", &format!("<svg class=\"{class}\""), 1);
     }
-    Ok(themed(&svg))
+    Ok(pictures)
 }
 
-/// Lets the page choose colours, and lets the plot shrink with it.
-fn themed(svg: &str) -> String {
+/// Lets the page choose colours.
+pub fn themed(svg: &str) -> String {
     let mut text = svg.replace("#010101", "var(--ink)").replace("#020202", "var(--grid)");
     for place in 0..SERIES_MAX {
         text = text.replace(&format!("#{:02X}0101", 11 + place), &format!("var(--series-{place})"));
     }
-    text.replacen(&format!("width=\"{WIDTH}\" height=\"{HEIGHT}\""), "role=\"img\"", 1)
+    text.replacen("<svg", "<svg role=\"img\"", 1)
 }
 
-trait Axis {}
+trait Axis: Copy {}
 
 /// Seconds, linear.
+#[derive(Clone, Copy)]
 struct Plain(f64, f64);
 /// Quantiles by their nines.
+#[derive(Clone, Copy)]
 struct Nines(f64);
 /// Decades.
+#[derive(Clone, Copy)]
 struct Log {
     low: f64,
     high: f64,
@@ -169,7 +198,7 @@ impl Ranged for Nines {
 
     fn key_points<H: KeyPointHint>(&self, _hint: H) -> Vec<f64> {
         let half = 0.5f64.log10().abs();
-        [0.0, half, 1.0, 2.0, 3.0, 4.0, 5.0].into_iter().filter(|&at| at <= self.0 * 1.0001).collect()
+        [half, 1.0, 2.0, 3.0, 4.0, 5.0].into_iter().filter(|&at| at <= self.0 * 1.0001).collect()
     }
 
     fn range(&self) -> Range<f64> {
@@ -195,11 +224,17 @@ impl Ranged for Log {
         place(share, limit)
     }
 
-    fn key_points<H: KeyPointHint>(&self, _hint: H) -> Vec<f64> {
+    fn key_points<H: KeyPointHint>(&self, hint: H) -> Vec<f64> {
         let (low, high) = self.bounds();
         let decades = low.log10().floor() as i32..=high.log10().ceil() as i32;
+        let is_crowded = 3.0 * (high / low).log10() > hint.bold_points() as f64;
+        let digits: &[f64] = match high / low {
+            ..4.0 => &[1.0, 1.5, 2.0, 3.0, 4.0, 5.0, 7.0],
+            _ if is_crowded => &[1.0],
+            _ => &[1.0, 2.0, 5.0],
+        };
         decades
-            .flat_map(|decade| [1.0, 2.0, 5.0].map(|digit| digit * 10f64.powi(decade)))
+            .flat_map(|decade| digits.iter().map(move |digit| digit * 10f64.powi(decade)))
             .filter(|&at| at >= low * 0.999 && at <= high * 1.001)
             .collect()
     }
@@ -213,7 +248,7 @@ impl Ranged for Log {
 impl Log {
     /// A little more than the data, so that no line lies on the frame.
     fn bounds(&self) -> (f64, f64) {
-        (self.low * 0.8, self.high * 1.25)
+        (self.low.min(self.high) * 0.8, self.high * 1.25)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::html::{self, escaped};
 use super::table::{grouped, micros};
+use crate::builds::Builds;
 use crate::histogram::quantile;
 use crate::result::{RunResult, decode};
 use std::io;
@@ -27,7 +28,12 @@ pub fn table(runs: &[RunResult]) -> String {
     let line = |[name, figures @ ..]: [String; 7]| {
         format!("{name:<width$}{}\n", figures.map(|figure| format!("{figure:>13}")).concat())
     };
-    [HEADINGS.map(str::to_owned)].into_iter().chain(runs.iter().map(cells)).map(line).collect()
+    let lines = [HEADINGS.map(str::to_owned)].into_iter().chain(runs.iter().map(cells)).map(line);
+    lines.chain([builds(runs).line("")]).collect()
+}
+
+fn builds(runs: &[RunResult]) -> Builds {
+    Builds::of_all(runs.iter().map(|run| &run.builds))
 }
 
 /// The failures and warnings, one per line.
@@ -55,5 +61,5 @@ pub fn write(directory: &Path, title: &str, lead: &str, runs: &[RunResult]) -> i
     let body = format!(
         "{lead}<section><div class=\"wide\"><table class=\"figures\">{rows}</table></div>{notes}</section>"
     );
-    std::fs::write(directory.join("index.html"), html::page(title, &body))
+    std::fs::write(directory.join("index.html"), html::page(title, &builds(runs), &body))
 }

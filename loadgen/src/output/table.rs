@@ -64,21 +64,8 @@ fn verdict(run: &RunResult, out: &mut String) -> std::fmt::Result {
         format!("{:?}", workload.dialect).to_lowercase(),
         workload.address
     )?;
-    let pacing = match (workload.rate_asked, workload.window) {
-        (Some(rate), _) => format!("open loop, {} msg/s requested", grouped(rate)),
-        (None, window) => format!("closed loop, {} in flight per publisher", window.unwrap_or(1)),
-    };
-    writeln!(
-        out,
-        "      {} connections ({} + {}), {} subjects, {} B; {pacing}; {} s after {} s warm-up",
-        workload.connections,
-        workload.publishers,
-        workload.subscribers,
-        workload.subjects,
-        workload.payload,
-        (run.rates.seconds * 1e3).round() / 1e3,
-        workload.warm_up_seconds
-    )?;
+    writeln!(out, "      {}", self::workload(run))?;
+    out.push_str(&run.builds.line("      "));
     for reason in &run.verdict.reasons {
         writeln!(out, "      failed: {reason}")?;
     }
@@ -89,6 +76,25 @@ fn verdict(run: &RunResult, out: &mut String) -> std::fmt::Result {
         writeln!(out, "      warning: {warning}")?;
     }
     Ok(())
+}
+
+/// The load and the length of a run, in a line.
+pub fn workload(run: &RunResult) -> String {
+    let workload = &run.workload;
+    let pacing = match (workload.rate_asked, workload.window) {
+        (Some(rate), _) => format!("open loop, {} msg/s requested", grouped(rate)),
+        (None, window) => format!("closed loop, {} in flight per publisher", window.unwrap_or(1)),
+    };
+    format!(
+        "{} connections ({} + {}), {} subjects, {} B; {pacing}; {} s after {} s warm-up",
+        workload.connections,
+        workload.publishers,
+        workload.subscribers,
+        workload.subjects,
+        workload.payload,
+        (run.rates.seconds * 1e3).round() / 1e3,
+        workload.warm_up_seconds
+    )
 }
 
 fn members(run: &RunResult, out: &mut String) -> std::fmt::Result {

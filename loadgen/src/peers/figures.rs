@@ -54,6 +54,8 @@ pub struct Peers {
     pub rounds: u32,
     pub seconds: f64,
     pub host: crate::host::Fingerprint,
+    #[serde(default)]
+    pub builds: crate::builds::Builds,
     pub rows: Vec<RowResult>,
 }
 

@@ -13,6 +13,7 @@ pub use rows::ROWS;
 pub use stream_rows::STREAM_ROWS;
 pub use systems::Programs;
 
+use crate::builds::Builds;
 use crate::histogram::{new_histogram, quantile};
 use crate::host::ProcessUsage;
 use crate::interrupts;
@@ -42,7 +43,8 @@ pub fn run(plan: &Plan, read: Read, read_streams: ReadStreams) -> Result<ExitCod
         let named = |error: std::io::Error| format!("{}: {error}", folder.display());
         let peers = report::load(folder).map_err(named)?;
         report::write(&peers, folder).map_err(named)?;
-        let tables: String = peers.rows.iter().map(report::table).collect();
+        let tables: String =
+            peers.rows.iter().map(|row| report::table(row) + &peers.builds.line("  ")).collect();
         // Whoever reads may have read enough.
         let _ = std::io::stdout().write_all(tables.as_bytes());
         return Ok(ExitCode::SUCCESS);
@@ -53,6 +55,7 @@ pub fn run(plan: &Plan, read: Read, read_streams: ReadStreams) -> Result<ExitCod
         rounds: plan.rounds,
         seconds: plan.duration.as_secs_f64(),
         host: crate::host::Fingerprint::gather(),
+        builds: Builds::of_command(),
         rows: Vec::new(),
     };
     for place in chosen {
@@ -61,7 +64,8 @@ pub fn run(plan: &Plan, read: Read, read_streams: ReadStreams) -> Result<ExitCod
         } else {
             measure(plan, read, &ROWS[place])?
         };
-        say(report::table(&result));
+        peers.builds = Builds::of_command();
+        say(report::table(&result) + &peers.builds.line("  "));
         peers.rows.push(result);
         // Written after every row: what was measured is kept if a later one cannot run.
         if let Some(folder) = &plan.out {

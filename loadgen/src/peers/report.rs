@@ -166,5 +166,5 @@ fn page(peers: &Peers) -> io::Result<String> {
         let names: Vec<String> = lines.into_iter().map(|(name, _)| name).collect();
         html::section(&mut body, &title, &names, &picture);
     }
-    Ok(html::page("Peers", &body))
+    Ok(html::page("Peers", &peers.builds, &body))
 }

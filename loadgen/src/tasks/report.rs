@@ -2,6 +2,7 @@
 
 use super::load::Figures;
 use super::plan::{Arrivals, Place, Plan};
+use crate::builds::Builds;
 use crate::histogram::quantile;
 use crate::host::ProcessUsage;
 use crate::output::{grouped, hgrm, summary};
@@ -37,7 +38,8 @@ impl Report<'_> {
     pub fn write(&self, directory: &Path) -> io::Result<()> {
         std::fs::create_dir_all(directory)?;
         std::fs::write(directory.join("tasks.json"), format!("{:#}\n", self.json()))?;
-        std::fs::write(directory.join("waiting.hgrm"), hgrm::render(&self.figures.waiting))
+        let waiting = hgrm::render(&self.figures.waiting) + &Builds::of_command().comment();
+        std::fs::write(directory.join("waiting.hgrm"), waiting)
     }
 
     fn json(&self) -> Value {
@@ -63,7 +65,7 @@ impl Report<'_> {
             "cpu_nanos_per_job": self.server.map(|usage| self.nanos_per_job(usage)),
             "driver_cores": self.driver.map(|usage| usage.cpu_seconds / self.seconds),
             "waiting": times(&self.figures.waiting), "result": times(&self.figures.result),
-            "lateness": times(&self.figures.lateness), "workers": workers,
+            "lateness": times(&self.figures.lateness), "workers": workers, "builds": Builds::of_command(),
         })
     }
 

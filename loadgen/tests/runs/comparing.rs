@@ -1,9 +1,15 @@
 //! `compare` and `ab`: what they say, what they write, how they exit.
 
-use crate::support::{WHATEVER_RATE, loadgen, short_run};
+use crate::fake_host::FakeHost;
+use crate::support::{WHATEVER_RATE, command, loadgen};
 use ringbolt_loadgen::histogram::LatencySet;
 use ringbolt_loadgen::result::{Histograms, RunResult};
 use std::path::Path;
+
+/// A run that passed. It is a recorded one, so that no comparison depends on the speed of this host.
+pub fn template() -> RunResult {
+    serde_json::from_str(include_str!("../fixtures/0.4.0/run.json")).expect("the fixture")
+}
 
 /// Rounds of a run whose latencies are all about `micros`; returns them as an argument.
 fn rounds(folder: &Path, template: &RunResult, label: &str, micros: [u64; 3]) -> String {
@@ -26,7 +32,7 @@ fn rounds(folder: &Path, template: &RunResult, label: &str, micros: [u64; 3]) ->
 
 #[test]
 fn the_gate_closes_for_what_is_significantly_worse_and_only_for_that() {
-    let (template, _) = short_run(&["-r", "1k"]);
+    let template = template();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let [base, same, slower] = [("base", 100), ("same", 100), ("slower", 130)]
         .map(|(label, micros)| rounds(folder.path(), &template, label, [micros; 3]));
@@ -45,16 +51,17 @@ fn the_gate_closes_for_what_is_significantly_worse_and_only_for_that() {
     let html = folder.path().join("page.html");
     let finished = loadgen(&["compare", &base, &slower, "--html", html.to_str().expect("UTF-8")]);
     assert_eq!(finished.code, Some(0));
-    for words in ["base → slower", "p99 µs", "worse", "95 % interval", "detectable"] {
+    for words in ["base → slower", "p99 µs", "worse", "98 % interval", "detectable"] {
         assert!(finished.stdout.contains(words), "{words} in {}", finished.stdout);
     }
     let page = std::fs::read_to_string(html).expect("the page");
-    assert!(page.contains("slower") && page.contains("<svg"));
+    assert!(finished.stdout.starts_with("\nWorse: median latency rose by 30 %"), "{}", finished.stdout);
+    assert!(["slower", "Worse:", "<svg", "<table"].map(|part| page.find(part).expect(part)).is_sorted());
 }
 
 #[test]
 fn the_change_of_a_row_is_that_from_one_of_its_values_to_the_other() {
-    let (template, _) = short_run(&["-r", "1k"]);
+    let template = template();
     let folder = tempfile::tempdir().expect("a temporary directory");
     // Their medians are the same, their means are not.
     let before = rounds(folder.path(), &template, "before", [10, 17, 17]);
@@ -74,7 +81,7 @@ fn the_change_of_a_row_is_that_from_one_of_its_values_to_the_other() {
 
 #[test]
 fn what_differs_between_hosts_and_workloads_is_said() {
-    let (template, _) = short_run(&["-r", "1k"]);
+    let template = template();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let base = rounds(folder.path(), &template, "base", [100; 3]);
     let mut other = template;
@@ -91,7 +98,7 @@ fn ab_runs_both_sides_in_turns_and_writes_every_round() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let out = folder.path().to_str().expect("UTF-8");
     let arguments = ["ab", "--a=--wait balanced", "--b=--wait efficient", "--rounds", "2", "-r", "2k"];
-    let more = ["-d", "500ms", "--warm-up", "100ms", "--quiet", "-o", out];
+    let more = ["-d", "100ms", "--warm-up", "100ms", "--quiet", "-o", out];
     let finished = loadgen(&[&arguments[..], &more, &WHATEVER_RATE].concat());
     assert_eq!(finished.code, Some(0), "{}", finished.stderr);
     assert!(finished.stdout.contains("ringbolt --wait balanced → ringbolt --wait efficient"));
@@ -100,6 +107,38 @@ fn ab_runs_both_sides_in_turns_and_writes_every_round() {
     {
         assert!(folder.path().join(file).exists(), "{file}");
     }
+    let saved = std::fs::read(folder.path().join("comparison.json")).expect("the comparison");
+    let saved: serde_json::Value = serde_json::from_slice(&saved).expect("JSON");
+    assert_eq!(finished.stdout.trim_start().lines().next(), saved[0]["verdict"]["sentence"].as_str());
+    assert!(finished.stdout.contains("2 alternating pairs"), "{}", finished.stdout);
     let same = loadgen(&["ab", "--rounds", "1"]);
     assert_ne!(same.code, Some(0), "two equal sides are no comparison");
+}
+
+#[test]
+fn ab_and_the_demo_default_to_ten_pairs_of_two_seconds() {
+    for name in ["ab", "demo"] {
+        let matches = ringbolt_loadgen::cli::command().get_matches_from(["ringbolt-loadgen", name]);
+        let flags = matches.subcommand_matches(name).expect(name);
+        assert_eq!(flags.get_one("rounds"), Some(&10_u32));
+        assert_eq!(flags.get_one("duration"), Some(&std::time::Duration::from_secs(2)));
+    }
+}
+
+#[test]
+fn ab_names_skipped_rows_and_stops_if_the_profile_changes_nothing() {
+    let row = |key: &str| format!("#: why a test\n#: risk none\n#: source a test\nsysctl:{key} set 1\n\n");
+    for (more, code, words) in
+        [(String::new(), 2, "changes nothing"), (row("vm.swappiness"), 0, "current settings → profile")]
+    {
+        let host = FakeHost::new();
+        let profile = host.put("mine.conf", &(row("vm.swapiness") + &more));
+        let flags = "ab --rounds 1 -r 1k -d 50ms --warm-up 10ms --profile".split(' ');
+        let output =
+            command().args(flags).arg(profile).env("RINGBOLT_TUNE", host.tuner()).output().expect("it runs");
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+        assert_eq!(output.status.code(), Some(code), "{text}");
+        assert!(text.contains("vm.swapiness: not on this host") && text.contains(words), "{text}");
+        assert_eq!(text.contains("round 1"), code == 0, "{text}");
+    }
 }

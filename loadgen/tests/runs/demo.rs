@@ -2,11 +2,11 @@
 
 use crate::fake_host::FakeHost;
 use crate::support::{command, server_program};
+use ringbolt_loadgen::builds::OWN;
 use ringbolt_loadgen::output::grouped;
 use ringbolt_loadgen::result::RunResult;
 use ringbolt_loadgen::server_process::{Door, ServerProcess};
 use ringbolt_loadgen::transport::Transport;
-use ringbolt_loadgen::tuning::is_root;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -44,36 +44,47 @@ fn demo_shows_histograms_beside_nats_server_before_the_tuning_comparison() {
     let directory = TempDir::with_prefix("with space").expect("a directory");
     symlink(nats_server.get_program(), directory.path().join("nats-server")).expect("a link");
     let text = finished(&mut demo(directory.path()));
-    let parts =
-        ["Latency:", "nats-server, % of requests", "█", "Throughput:", "Tasks:", "Tuning:", "finding"];
+    let parts = ["Latency:", "nats-server, % of requests", "Throughput:", "Tasks:", "Tuning:", "finding"];
     assert!(parts.map(|part| text.find(part).expect(part)).is_sorted(), "{text}");
     let report = directory.path().join("report");
     let (page, plot) = (read(report.join("index.html")), read(report.join("histograms.svg")));
     for (side, name) in [("a1", "ringbolt"), ("b1", "nats-server")] {
         let run = RunResult::load(&report.join("throughput").join(side).join("run.json")).expect("a run");
         let rate = grouped(run.rates.delivered_per_second);
-        assert!(text.contains(&rate) && plot.contains(&format!("{name}: {rate} msg/s")), "{rate}: {text}");
+        assert!(
+            text.contains(&rate) && page.contains(&format!("{name}</span><b>{rate} msg/s")),
+            "{rate}: {text}"
+        );
         assert!(report.join(side).join("run.json").exists(), "the tuning runs are saved");
     }
-    let tasks: Value = serde_json::from_str(&read(report.join("tasks/tasks.json"))).expect("JSON");
-    assert!(tasks["fault"].is_null() && tasks["result"]["samples"].as_u64() > Some(0), "{tasks}");
-    assert!(plot.contains("% of tasks") && read(report.join("tasks/result.hgrm")).contains("Percentile"));
-    assert!(page.contains(&plot) && !plot.contains("var(--"), "the plot needs no style sheet");
-    assert!(text.contains("The host is not tuned") && page.contains("The host is not tuned"), "{text}");
+    assert!(plot.contains("nats-server") && !plot.contains("var(--"), "the plot needs no style sheet");
+    assert!([&text, &page].iter().all(|shown| shown.contains("The host was not tuned: an empty")), "{text}");
     for link in ["latency/index.html", "throughput/index.html", "tuning.html"] {
         assert!(page.contains(link) && read(report.join(link)).contains("<svg"), "{link}");
     }
 }
 
 #[test]
-fn demo_skips_a_broken_nats_server_and_tunes_only_as_root() {
+fn demo_skips_a_broken_nats_server_and_opens_its_page_with_the_verdict_on_tuning() {
     let directory = TempDir::new().expect("a directory");
     let host = FakeHost::new();
     script(&directory.path().join("nats-server"), "exit 1");
     let text = finished(demo(directory.path()).env("RINGBOLT_TUNE", host.tuner()));
     assert_eq!(text.matches("Skipping nats-server").count(), 1, "{text}");
-    assert!(text.contains("ringbolt, % of seconds") && !text.contains("nats-server, %"), "{text}");
-    assert_eq!(host.was_used(), is_root());
+    assert!(text.contains("ringbolt, % of requests") && !text.contains("nats-server, %"), "{text}");
+    assert!(host.was_used() && text.contains("current settings → profile latency"), "{text}");
+
+    let report = directory.path().join("report");
+    let (page, plot) = (read(report.join("index.html")), read(report.join("histograms.svg")));
+    let parts =
+        ["class=\"verdict", "Latency by percentile", "<table", "<h2>Throughput", "every task ran once"];
+    assert!(parts.map(|part| page.find(part).expect(part)).is_sorted());
+    assert!(!page.contains("<pre") && !page.contains("not tuned"));
+
+    let is_demo = OWN == "demo";
+    assert_eq!([&text, &page, &plot].map(|shown| shown.contains("with the demo build")), [is_demo; 3]);
+    assert_eq!([&text, &page].map(|shown| shown.contains("cargo demo --release")), [is_demo; 2]);
+    assert_eq!([plot.contains("% of tasks"), report.join("tasks/result.hgrm").exists()], [!is_demo; 2]);
 }
 
 #[test]

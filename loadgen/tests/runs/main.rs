@@ -1,5 +1,6 @@
 //! The real generator: against the real server, against servers that lie or stall, and what it writes.
 
+mod builds;
 mod clusters;
 mod comparing;
 mod demo;
@@ -26,4 +27,5 @@ mod tasks;
 mod third_party;
 mod transports;
 mod tuned_host;
+mod verdicts;
 mod workloads;

@@ -16,7 +16,7 @@ fn compare(dialect: &str, line: impl Fn(u16) -> String) {
         let more = ["-r", "1k", "-p", "1", "-s", "2", "-d", "500ms", "--warm-up", "100ms", "--quiet"];
         let finished = loadgen(&[&arguments[..], &more[..], &WHATEVER_RATE].concat());
         assert_eq!(finished.code, Some(0), "{}", finished.stderr);
-        assert_eq!(finished.stdout.matches("PASS").count(), 2, "{}", finished.stdout);
+        assert!(finished.stdout.contains("every run passed"), "{}", finished.stdout);
     }
 }
 

@@ -21,7 +21,7 @@ fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
 
 #[test]
 fn run_file_loads_whole_and_can_be_compared() {
-    for version in ["0.1.0", "0.2.0", "0.3.0", "0.4.0"] {
+    for version in ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"] {
         assert_run_loads(&format!("{}/tests/fixtures/{version}/run.json", env!("CARGO_MANIFEST_DIR")));
     }
 }
@@ -34,5 +34,7 @@ fn assert_run_loads(path: &str) {
 
     let finished = loadgen(&["compare", &format!("before={path}"), &format!("after={path}")]);
     assert_eq!(finished.code, Some(0), "{}", finished.stderr);
-    assert!(finished.stdout.contains("p99"), "{}", finished.stdout);
+    let text = finished.stdout;
+    assert!(text.starts_with("\nNo change larger than") && text.contains("p99"), "{text}");
+    assert!(text.contains("no difference seen") && !text.contains("builds differ"), "{text}");
 }

@@ -5,6 +5,7 @@ use super::layout::Layout;
 use super::lines::Lines;
 use super::options::{Options, RESPONSE};
 use super::unit::Unit;
+use crate::builds::Builds;
 use crate::compare::distribution::{Distribution, SAMPLES_MAX, Step};
 use crate::compare::side::Round;
 use crate::output::hgrm::UNIT_PREFIX;
@@ -42,6 +43,7 @@ struct Table {
     sub_buckets: Option<f64>,
     unit: Option<Unit>,
     interrupted: bool,
+    builds: Builds,
 }
 
 pub(super) fn read(
@@ -70,7 +72,10 @@ pub(super) fn read(
         ));
     }
     let latency = table.distribution(samples, unit);
-    Ok((Round { latency, interrupted: table.interrupted, notes, ..Round::default() }, unit))
+    Ok((
+        Round { latency, interrupted: table.interrupted, builds: table.builds, notes, ..Round::default() },
+        unit,
+    ))
 }
 
 impl Table {
@@ -120,6 +125,7 @@ impl Table {
 
     /// The footer has lines such as `#[Max = 1.5, Total count = 100]`.
     fn add_comment(&mut self, line: &str) -> Result<(), String> {
+        self.builds.read_comment(line);
         self.interrupted |= line.starts_with(INTERRUPTED_PREFIX);
         if let Some(rest) = line.strip_prefix(UNIT_PREFIX) {
             self.unit = Some(rest.strip_suffix(']').ok_or("the unit is truncated")?.parse()?);

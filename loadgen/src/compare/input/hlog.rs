@@ -3,6 +3,7 @@
 use super::lines::Lines;
 use super::options::{Options, RESPONSE, RUN_TAGS, missing_tag};
 use super::unit::Unit;
+use crate::builds::Builds;
 use crate::compare::distribution::{Distribution, SAMPLES_MAX};
 use crate::compare::side::Round;
 use crate::histogram::quantile;
@@ -30,6 +31,7 @@ struct Log {
     /// The load generator wrote the log, so its values are nanoseconds.
     is_own: bool,
     interrupted: bool,
+    builds: Builds,
     /// The number of intervals that the header announces.
     announced: Option<u64>,
     /// The empty tag stands for untagged lines.
@@ -77,6 +79,7 @@ pub(super) fn read(mut lines: Lines<'_, impl BufRead>, options: &Options) -> Res
     let round = Round {
         latency: Distribution::of(&sum.histogram, unit.nanos()),
         interrupted: log.interrupted,
+        builds: log.builds,
         run: None,
         timeline: sum.timeline,
         notes,
@@ -122,6 +125,7 @@ impl Log {
 
     fn add_comment(&mut self, line: &str) -> Result<(), String> {
         self.is_own |= line.starts_with(WRITER_PREFIX);
+        self.builds.read_comment(line);
         self.interrupted |= line.starts_with(INTERRUPTED_PREFIX);
         if let Some(rest) = line.strip_prefix(INTERVALS_PREFIX).filter(|_| self.is_own) {
             let count = rest.strip_suffix(']').and_then(|count| count.trim().parse::<u64>().ok());

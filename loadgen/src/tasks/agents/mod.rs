@@ -6,6 +6,7 @@ mod suspended;
 
 use super::plan::{AgentLoad, Plan};
 use super::servers::Servers;
+use crate::builds::Builds;
 use crate::interrupts;
 use crate::words::say;
 use rig::Rig;
@@ -25,6 +26,7 @@ pub fn run(plan: &Plan, load: AgentLoad, servers: &Servers) -> Result<ExitCode, 
     say(format_args!("{}\n", servers.description));
     let mut json = Map::new();
     json.insert("servers".to_owned(), servers.description.as_str().into());
+    json.insert("builds".to_owned(), serde_json::json!(Builds::of_command()));
     json.insert("fault".to_owned(), outcome.as_ref().err().cloned().into());
     for (name, value) in outcome.iter().flatten() {
         let decimals = if value.fract() == 0.0 || value.abs() >= 100.0 { 0 } else { 2 };
