@@ -319,3 +319,38 @@ for name, use_csv in (("py.hgrm", False), ("py.csv", True)):
         }
     }
 }
+
+#[test]
+fn tables_of_other_libraries_and_tools_are_read() {
+    const HEADER: &str = "Value    Percentile    TotalCount    1/(1-Percentile)";
+    const ROWS: &str = "1.500000    0.500000    500    2.000000\n4.000000    1.000000    1000";
+    let runs = Runs::new();
+    for (tool, table) in [
+        ("nats", format!("{HEADER}\n\n{ROWS}    10000000.000000\n")),
+        ("java", format!("{HEADER}\n\n{ROWS}\n#[Max = 4.000, Total count = 1000]\n")),
+        ("c", format!("{HEADER}\n\n{ROWS}    inf\n")),
+        ("aeron", format!("{HEADER}\n\n{ROWS}    +Inf\n")),
+        ("go", format!(" {}\n\n{ROWS}    inf\n", HEADER.replace("    ", "\t"))),
+        ("js", format!("{HEADER}\n{ROWS}    Infinity\n").replace("    ", ",")),
+        (
+            "rust",
+            "Value QuantileValue QuantileIteration TotalCount 1/(1-Quantile)\n\n\
+             1.5 0.60 0.50 600 2.00\n4 1.00 1.00 1000 ∞\n"
+                .to_owned(),
+        ),
+        (
+            "vegeta",
+            "Value(ms)  Percentile  TotalCount  1/(1-Percentile)\n1.0  0.0  0  1.0\n1.5  0.5  500  2.0\n\
+             3.9  0.9999  1000  10000.0\n4.0  1.0  1000  10000000.0\n"
+                .to_owned(),
+        ),
+    ] {
+        runs.write(tool, table);
+        let unit = if tool == "vegeta" { "" } else { " --unit ms" };
+        let (_, rows) = runs.rows(&format!("a {tool}{unit}"));
+        assert_near(&rows, "p50", "after", 1500.0, 0.001);
+        assert_near(&rows, "max", "after", 4000.0, 0.001);
+    }
+    runs.write("uncounted", format!("{HEADER}\n1.5 0.5 0 2.0\n4.0 1.0 0 +Inf\n"));
+    runs.assert_refused("a uncounted --unit ms", "the table has no counts");
+}

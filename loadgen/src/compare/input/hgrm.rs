@@ -58,7 +58,7 @@ pub(super) fn read(
              give a value for each run, such as --tag auto,{tag}"
         ));
     }
-    let mut table = Table { layout, ..Table::default() };
+    let mut table = Table { layout, unit: layout.unit, ..Table::default() };
     while let Some(line) = lines.read_untrimmed()? {
         table.add_line(&line).map_err(|error| lines.error(error))?;
     }
@@ -152,6 +152,11 @@ impl Table {
 
     /// Checks that the table is complete, and returns its number of samples.
     fn samples(&self) -> Result<u64, String> {
+        if self.rows.last().is_some_and(|row| row.count == 0 && row.value > 0.0) {
+            return Err(
+                "the table has no counts: TotalCount must be the number of samples up to each row".into()
+            );
+        }
         let Some(last) = self.rows.last().filter(|row| row.count > 0) else {
             return Err("the table contains no samples".to_owned());
         };
@@ -193,6 +198,9 @@ impl Table {
                 let is_repeated = steps.last().is_some_and(|step| step.micros == micros);
                 let rank = if is_repeated { 0 } else { (row.share * samples as f64).ceil() as u64 };
                 steps.push(Step { micros, first: rank.clamp(below + 1, row.count), last: row.count });
+            } else if let Some(step) = steps.last_mut().filter(|step| row.is_last && step.first == samples) {
+                // Tools that derive their counts from the percentile reach the total before the maximum.
+                step.micros = row.value * micros_per_unit;
             }
         }
         Distribution { steps, mean_micros: self.mean.map(|mean| mean * micros_per_unit) }
@@ -213,6 +221,14 @@ fn parse_row(cells: &[&str], layout: &Layout) -> Option<Row> {
         value: number(layout.value, VALUE_MAX)?,
         share,
         count: number(layout.count, SAMPLES_MAX as f64).filter(|count| count.fract() == 0.0)? as u64,
-        is_last: share == 1.0 && layout.inverse.and_then(|column| number(column, VALUE_MAX)).is_none(),
+        is_last: share == 1.0
+            && layout.inverse.and_then(|column| number(column, VALUE_MAX)).is_none_or(stands_for_infinity),
     })
+}
+
+/// `1/(1-Percentile)` is infinite in the last row. `nats latency` and Vegeta write 10000000 there, and others
+/// zero or the largest integer. A percentile that was only rounded to 1 has none of these, because the
+/// libraries choose their percentiles by halving.
+fn stands_for_infinity(inverse: f64) -> bool {
+    inverse == 0.0 || inverse > SAMPLES_MAX as f64 || (0..16).any(|power| inverse == 10_u64.pow(power) as f64)
 }

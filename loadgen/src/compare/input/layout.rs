@@ -1,6 +1,7 @@
 //! How a percentile table is written: its separator, the order of its columns, and its decimal mark.
 
 use super::lines::trimmed;
+use super::unit::Unit;
 
 /// A space stands for any run of white space.
 const SEPARATORS: [char; 5] = [',', ';', '\t', '|', ' '];
@@ -16,6 +17,8 @@ pub(super) struct Layout {
     pub count: usize,
     /// The column `1/(1-Percentile)`.
     pub inverse: Option<usize>,
+    /// From a heading such as `Value(ms)`.
+    pub unit: Option<Unit>,
     has_decimal_comma: bool,
 }
 
@@ -24,7 +27,14 @@ impl Layout {
     /// thousands to separate.
     pub fn find(head: &str) -> Option<Layout> {
         let mut lines = head.lines();
-        let layout = lines.find_map(Layout::of_header)?;
+        let mut layout = lines.find_map(Layout::of_header)?;
+        // The Go library separates its headings with tabs, and its numbers with spaces.
+        let first_row = lines
+            .clone()
+            .find(|line| line.contains(|letter: char| letter.is_ascii_digit()) && !line.contains('#'));
+        if layout.separator == '\t' && first_row.is_some_and(|row| !trimmed(row).contains('\t')) {
+            layout.separator = ' ';
+        }
         let mark = lines.find_map(|line| {
             let share = *layout.cells(line).get(layout.share).filter(|_| !line.contains('#'))?;
             share.chars().find(|letter| matches!(letter, '.' | ','))
@@ -37,18 +47,23 @@ impl Layout {
         if !line.contains(['V', 'v']) || trimmed(line).starts_with('#') {
             return None;
         }
+        let line = &line.replace(" (", "(");
         SEPARATORS.into_iter().find_map(|separator| {
             let cells = Layout { separator, ..Layout::default() }.cells(line);
             let simplify = |cell: &str| cell.to_lowercase().replace([' ', '_', '-'], "");
             let names: Vec<String> = cells.into_iter().map(simplify).collect();
             let column = |wanted: &str| names.iter().position(|name| name == wanted);
+            let unit_in = |name: &str| name.strip_prefix("value(")?.strip_suffix(')')?.parse::<Unit>().ok();
+            let value = names.iter().position(|name| name == "value" || unit_in(name).is_some())?;
             Some(Layout {
                 separator,
                 width: names.len(),
-                value: column("value")?,
-                share: column("percentile")?,
+                value,
+                unit: unit_in(&names[value]),
+                // The Rust library speaks of quantiles.
+                share: ["percentile", "quantile", "quantileiteration"].into_iter().find_map(column)?,
                 count: column("totalcount")?,
-                inverse: column("1/(1percentile)"),
+                inverse: ["1/(1percentile)", "1/(1quantile)"].into_iter().find_map(column),
                 has_decimal_comma: false,
             })
         })
