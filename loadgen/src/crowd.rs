@@ -66,6 +66,10 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     let Address::Inet(address) = address else {
         return Err("--address: crowd requires a TCP address".to_owned());
     };
+    // The crowd is not pinned, so it avoids the server if it has a choice.
+    if let [only] = crate::cores::allowed()[..] {
+        crate::cores::warn_of_sharing(pid.as_slice(), &[only]);
+    }
     let buffers = BufferRingConfig { buffer_bytes: 4096, buffers: 1024, favoured: None, huge_pages: false };
     let ring =
         Ring::new(RingConfig { entries: 1024, completion_entries: 65_536, slots: plan.clients, buffers })

@@ -3,90 +3,95 @@
 use crate::engine;
 use crate::histogram::quantile;
 use crate::interrupts;
-use crate::judge::judge;
+use crate::judge::BUSY_SHARE_MAX;
+use crate::output::{grouped, micros};
 use crate::progress::Reporter;
-use crate::result::RunResult;
-use crate::targets::Target;
-use crate::workload::{Pacing, Ramp, Workload};
-use ringbolt_ring::Address;
+use crate::result::{RunResult, TargetSeen, decode};
+use crate::workload::{Kind, Pacing, Ramp, Workload};
 
 /// The search ends when the bounds are this close.
 const RESOLUTION: f64 = 0.05;
 /// Fewer have no P99 that could be stated.
 const P99_MESSAGES_MIN: f64 = 1000.0;
-const TRIALS_MAX: u32 = 24;
-/// The rate found must hold this many times in a row.
-const CONFIRMATIONS: u32 = 2;
+const RATE_MIN: f64 = 100.0;
+const TRIALS_MAX: u32 = 40;
+/// The rate found must hold this many times more.
+const CONFIRMATIONS: usize = 2;
 
-/// Doubles until a run fails, halves the gap, then confirms. Returns the best run.
+/// A rate that did not hold.
+struct Failure {
+    rate: f64,
+    /// Who set the limit.
+    limit: &'static str,
+    causes: String,
+}
+
+/// Returns the run at the highest rate.
 pub fn search(
     workload: &Workload,
-    address: &Address,
-    slo_nanos: u64,
-    server_pid: Option<u32>,
     reporter: &mut Reporter,
+    mut measure: impl FnMut(Pacing, &mut Reporter) -> Result<RunResult, String>,
 ) -> Result<RunResult, String> {
     let Pacing::Open { rate, poisson } = workload.pacing else {
         return Err("--find-max cannot be combined with --closed".to_owned());
     };
-    let seconds = workload.duration.as_secs_f64();
-    let trial = |rate: f64, reporter: &mut Reporter| -> Result<RunResult, String> {
-        if rate * seconds < P99_MESSAGES_MIN {
-            return Err(format!(
-                "{rate:.0} msg/s for {seconds} s gives too few samples for a p99: increase --duration"
-            ));
-        }
-        let pacing = Pacing::Open { rate: Ramp::constant(rate), poisson };
-        let workload = Workload { pacing, ..workload.clone() };
-        let outcome = engine::run(&workload, address, server_pid, reporter)?;
-        let run = judge(&workload, address, &outcome, &[Target::response_p99(slo_nanos)]);
-        let p99 = quantile(&outcome.recorder.total().response, 0.99);
-        let p99 = p99.map_or("-".to_owned(), |p99| format!("{:.1} µs", p99 as f64 / 1e3));
-        let word = if run.verdict.pass { "holds" } else { "fails" };
-        reporter.say(&format!("{rate:12.0} msg/s  p99 {p99:>12}  {word}"));
-        Ok(run)
-    };
-    let (mut holds, mut fails) = (None::<RunResult>, None::<f64>);
-    let mut rate = rate.end.max(1000.0);
+    search_with(rate.end.max(1000.0), workload.duration.as_secs_f64(), |rate| {
+        let run = measure(Pacing::Open { rate: Ramp::constant(rate), poisson }, reporter);
+        reporter.say(&step_line(rate, &run));
+        run
+    })
+}
+
+/// Doubles the rate until a run fails, halves the gap, then confirms. `measure` runs a rate for `seconds`.
+pub fn search_with(
+    mut rate: f64,
+    seconds: f64,
+    mut measure: impl FnMut(f64) -> Result<RunResult, String>,
+) -> Result<RunResult, String> {
+    if rate * seconds < P99_MESSAGES_MIN {
+        return Err(format!(
+            "{rate:.0} msg/s for {seconds} s gives too few samples for a p99: increase --duration"
+        ));
+    }
+    // The margin is for random arrivals.
+    let lowest = (1.2 * P99_MESSAGES_MIN / seconds).max(RATE_MIN);
+    // The runs that held, by ascending rate, and the lowest rate that failed.
+    let (mut held, mut failed) = (Vec::<(f64, RunResult)>::new(), None::<Failure>);
+    let times_held = |held: &[(f64, RunResult)], rate| held.iter().filter(|step| step.0 == rate).count();
+    let mut is_confirmed = false;
     for _ in 0..TRIALS_MAX {
-        let run = trial(rate, reporter);
+        let run = measure(rate);
         if interrupts::caught() {
-            return cut_short(holds, run);
+            return cut_short(held.pop().map(|(_, run)| run), run);
         }
-        if let Some(run) = held(run)? {
-            holds = Some(run);
-        } else {
-            fails = Some(rate);
-        }
-        let lower = holds.as_ref().and_then(|run| run.workload.rate_asked);
-        rate = match (lower, fails) {
-            (Some(lower), Some(upper)) if upper / lower <= 1.0 + RESOLUTION => {
-                let mut confirmed = 0;
-                while confirmed < CONFIRMATIONS {
-                    let run = trial(lower, reporter);
-                    if interrupts::caught() {
-                        return cut_short(holds, run);
-                    }
-                    if held(run)?.is_none() {
-                        break;
-                    }
-                    confirmed += 1;
-                }
-                if confirmed == CONFIRMATIONS {
-                    break;
-                }
-                // It held by luck: a little lower.
-                holds = None;
-                fails = Some(lower);
-                lower * (1.0 - RESOLUTION)
+        match run {
+            Ok(run) if run.verdict.pass => held.push((rate, run)),
+            run => {
+                failed = Some(Failure::of(rate, run)?);
+                // If this rate held before, that was luck.
+                held.retain(|step| step.0 < rate);
             }
-            (Some(lower), Some(upper)) => (lower + upper) / 2.0,
-            (Some(lower), None) => lower * 2.0,
-            (None, Some(upper)) if upper > 100.0 => upper / 2.0,
-            _ => return Err("the --slo is not met even at 100 msg/s".to_owned()),
+        }
+        is_confirmed = times_held(&held, rate) > CONFIRMATIONS;
+        rate = match (held.last(), &failed) {
+            _ if is_confirmed => break,
+            (_, None) => rate * 2.0,
+            (Some(&(lower, _)), Some(upper)) if upper.rate / lower <= 1.0 + RESOLUTION => lower,
+            (Some(&(lower, _)), Some(upper)) => (lower + upper.rate) / 2.0,
+            (None, Some(_)) if rate > lowest => (rate / 2.0).max(lowest),
+            (None, Some(_)) => break,
         };
     }
-    holds.ok_or_else(|| "no rate met the --slo within the trial limit".to_owned())
+    let limit = failed.map_or("no rate failed".to_owned(), |Failure { rate, limit, causes }| {
+        format!("{limit} set the limit at {} msg/s ({causes})", grouped(rate))
+    });
+    let (rate, mut best) = held.pop().ok_or_else(|| format!("no rate held: {limit}"))?;
+    let seen = format!("{} msg/s; {limit}", grouped(rate));
+    best.verdict.targets.push(TargetSeen { asked: "the highest rate".to_owned(), seen, pass: true });
+    if !is_confirmed {
+        best.verdict.warnings.push(format!("the rate was not confirmed within {TRIALS_MAX} runs"));
+    }
+    Ok(best)
 }
 
 /// The best run until a signal came, or else the last, which may have ended just before it.
@@ -102,10 +107,50 @@ pub fn cut_short(holds: Option<RunResult>, last: Result<RunResult, String>) -> R
     Ok(best)
 }
 
-/// The run, if its rate held. One that the server could not even take did not, and ends no search.
-fn held(run: Result<RunResult, String>) -> Result<Option<RunResult>, String> {
-    match run {
-        Err(error) if error.starts_with(engine::TOO_SLOW) => Ok(None),
-        run => Ok(Some(run?).filter(|run| run.verdict.pass)),
+impl Failure {
+    /// A load that the server could not even take is a failed step. Any other error ends the search.
+    fn of(rate: f64, run: Result<RunResult, String>) -> Result<Failure, String> {
+        match run {
+            Ok(run) => Ok(Failure { rate, limit: limit_of(&run), causes: run.verdict.reasons.join("; ") }),
+            Err(causes) if causes.starts_with(engine::TOO_SLOW) => {
+                Ok(Failure { rate, limit: "the server", causes })
+            }
+            Err(error) => Err(error),
+        }
     }
+}
+
+/// Who made a step fail. An open loop does not wait for the server, so late and unsent messages are the
+/// generator's. Only a churning client must wait for its previous connection.
+fn limit_of(run: &RunResult) -> &'static str {
+    let counts = &run.counts;
+    let faults = [
+        counts.lost,
+        counts.duplicated,
+        counts.reordered,
+        counts.corrupted,
+        counts.refused,
+        counts.disconnects,
+    ];
+    let is_saturated = run.usage.generator_busy_share > BUSY_SHARE_MAX;
+    let missed_slo = run.verdict.targets.iter().any(|target| !target.pass);
+    let is_slow = missed_slo && p99(&run.latency.service) > p99(&run.latency.lateness);
+    let is_server =
+        is_slow || faults.iter().any(|&count| count > 0) || run.workload.kind == Kind::Churn.name();
+    if is_server && !is_saturated { "the server" } else { "the generator" }
+}
+
+fn step_line(rate: f64, run: &Result<RunResult, String>) -> String {
+    let nanos = run.as_ref().ok().and_then(|run| p99(&run.latency.response));
+    let time = nanos.map_or("-".to_owned(), |nanos| format!("{} µs", micros(nanos)));
+    let outcome = match run {
+        Ok(run) if run.verdict.pass => "holds".to_owned(),
+        Ok(run) => format!("fails: {}", run.verdict.reasons.join("; ")),
+        Err(error) => format!("fails: {error}"),
+    };
+    format!("{rate:12.0} msg/s  p99 {time:>12}  {outcome}")
+}
+
+fn p99(histogram: &str) -> Option<u64> {
+    quantile(&decode(histogram).ok()?, 0.99)
 }

@@ -21,7 +21,9 @@ const DEVIATIONS_MAX: f64 = 4.0;
 /// Above this share of the response P99.9, the generator's own lateness explains the tail.
 const LATENESS_SHARE_MAX: f64 = 0.2;
 /// A driver with less idle time than this leaves has its own queue.
-const BUSY_SHARE_MAX: f64 = 0.9;
+pub(crate) const BUSY_SHARE_MAX: f64 = 0.9;
+/// A driver with less work than this is late because it lost its core, and not because of its load.
+const RELAXED_SHARE_MAX: f64 = 0.5;
 
 /// `targets`: what a run must hold beside its rate.
 pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets: &[Target]) -> RunResult {
@@ -118,31 +120,38 @@ fn verdict(
         fail(missed, format!("sent {:.0} msg/s instead of the requested {asked:.0}", rates.sent_per_second));
     }
     verdict.pass = verdict.reasons.is_empty();
+    verdict.warnings = warnings(total, outcome.recorder.busy_share_max);
+    verdict
+}
+
+fn warnings(total: &LatencySet, busy: f64) -> Vec<String> {
+    let mut warnings = Vec::new();
     let (lateness, response) = (quantile(&total.lateness, 0.999), quantile(&total.response, 0.999));
     if let (Some(lateness), Some(response)) = (lateness, response)
         && lateness as f64 > LATENESS_SHARE_MAX * response as f64
     {
-        verdict.warnings.push(format!(
-            "the generator was the bottleneck in the tail: at p99.9 it sent {:.1} µs late, and the \
-             response time was {:.1} µs",
+        let cause = if busy < RELAXED_SHARE_MAX {
+            "the host paused the generator, which shows in the tail"
+        } else {
+            "the generator was the bottleneck in the tail"
+        };
+        warnings.push(format!(
+            "{cause}: at p99.9 it sent {:.1} µs late, and the response time was {:.1} µs",
             lateness as f64 / 1e3,
             response as f64 / 1e3
         ));
     }
-    let busy = outcome.recorder.busy_share_max;
     if busy > BUSY_SHARE_MAX {
-        verdict.warnings.push(format!(
+        warnings.push(format!(
             "the generator was the bottleneck: a thread was busy {:.0} % of the time; the server may be \
              faster than shown",
             100.0 * busy
         ));
     }
-    if counts.negative > 0 {
-        verdict
-            .warnings
-            .push(format!("{} messages arrived before they were sent: clocks differ", counts.negative));
+    if total.negative > 0 {
+        warnings.push(format!("{} messages arrived before they were sent: clocks differ", total.negative));
     }
-    verdict
+    warnings
 }
 
 /// What is missing that may not be.
@@ -264,4 +273,29 @@ pub(crate) fn command_line() -> Vec<String> {
         _ => word,
     };
     std::env::args().map(mask).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::recorder::{Recorder, Window};
+
+    /// The warnings about a driver that had work in so many of 100 turns.
+    fn warned(busy_turns: u64, lateness: u64) -> String {
+        let window = Window { start: 0, stop: 1000, interval: 1000 };
+        let (mut driver, mut all) = (Recorder::new(window), Recorder::new(window));
+        (0..100).for_each(|turn| driver.turn(turn, 1, turn < busy_turns));
+        all.merge(&driver);
+        let mut total = LatencySet::default();
+        total.record(0, lateness, 1000, 20_000);
+        warnings(&total, all.busy_share_max).join("\n")
+    }
+
+    #[test]
+    fn the_generator_says_when_it_was_the_bottleneck() {
+        assert_eq!(warned(80, 100), "");
+        assert!(warned(100, 100).contains("bottleneck: a thread was busy 100 %"));
+        assert!(warned(80, 500).contains("bottleneck in the tail"));
+        assert!(warned(20, 500).contains("the host paused the generator"));
+    }
 }

@@ -177,7 +177,7 @@ pub struct Usage {
     pub server: Option<ServerUsage>,
 }
 
-/// Of the process named by `--server-pid` or started by the generator, over the measured part.
+/// Of the server's process, if it runs on this host, over the measured part.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct ServerUsage {
     pub cpu_seconds: f64,

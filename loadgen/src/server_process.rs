@@ -130,6 +130,8 @@ impl ServerProcess {
             // It keeps to its cores, unless its flags say otherwise: the others are the generator's.
             command.env("RINGBOLT_TLS_HANDSHAKE_THREADS", "0");
         }
+        // A second signal would not stop a server that starts during its cleanup.
+        interrupts::check()?;
         let child = start(command, &[]).map_err(|error| {
             format!("cannot start {} ({error}): build it with `cargo build --release`", program.display())
         })?;
@@ -156,6 +158,7 @@ impl ServerProcess {
         let cores = parse_cores(cores)?;
         let mut command = server_command(program);
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        interrupts::check()?;
         let child = start(command, &cores).map_err(|error| format!("cannot start {program}: {error}"))?;
         let mut server = ServerProcess::new(child, address.into(), None);
         server.await_until(|| TcpStream::connect_timeout(&address, Duration::from_millis(200)).ok())?;

@@ -71,7 +71,7 @@ fn measure(plan: &Plan, steps: &mut Vec<Step>, runs: &mut Vec<RunResult>) -> Res
     let (mut trial, mut reporter) = (plan.trial.clone(), Reporter::new(plan.quiet));
     check(&trial.workload)?;
     let poisson = matches!(trial.workload.pacing, Pacing::Open { poisson: true, .. });
-    let (_server, address, pid) = trial.server.reach(trial.workload.dialect, &trial.workload.transport)?;
+    let (_server, address, pid) = trial.reach()?;
     for &rate in &plan.rates {
         trial.workload.pacing = Pacing::Open { rate: Ramp::constant(rate), poisson };
         trial.workload.name = format!("{} at {} msg/s", plan.trial.workload.name, grouped(rate));

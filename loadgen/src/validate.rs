@@ -131,6 +131,9 @@ fn summary(run: &RunResult) -> String {
     for reason in run.verdict.reasons.iter().filter(told) {
         text += &format!("      FAIL  {reason}\n");
     }
+    for warning in &run.verdict.warnings {
+        text += &format!("      warning: {warning}\n");
+    }
     text
 }
 

@@ -1,6 +1,6 @@
 //! The flags of the other commands, and the plans they describe.
 
-use super::run::{RunArgs, cores, resolve, words};
+use super::run::{RunArgs, resolve, words};
 use super::tasks::TasksArgs;
 use crate::ab::Variant;
 use crate::compare::input::Unit;
@@ -110,10 +110,10 @@ pub struct PeersArgs {
     /// Measurement time of each run
     #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "3s")]
     duration: Duration,
-    /// Cores for the servers
-    #[arg(long, value_name = "LIST", default_value = "0")]
-    server_cores: String,
-    /// Cores for the generator [default: the last available core]
+    /// Cores for the servers [default: the first free core]
+    #[arg(long, value_name = "LIST")]
+    server_cores: Option<String>,
+    /// Cores for the generator [default: the last free core]
     #[arg(long, value_name = "LIST")]
     driver_cores: Option<String>,
     /// Print the results saved in DIR and regenerate their HTML report
@@ -250,6 +250,8 @@ impl DemoArgs {
 
 impl PeersArgs {
     pub fn plan(&self) -> Result<peers::Plan, String> {
+        let drivers = self.driver_cores.as_deref().map(parse_cores).transpose()?;
+        let (server_cores, driver_cores) = crate::cores::divide(self.server_cores.as_deref(), drivers);
         Ok(peers::Plan {
             programs: Programs {
                 nats_server: self.programs.nats_server.clone(),
@@ -264,8 +266,8 @@ impl PeersArgs {
             rounds: self.rounds,
             warm_up: self.warm_up,
             duration: self.duration,
-            server_cores: self.server_cores.clone(),
-            driver_cores: cores(self.driver_cores.as_deref())?,
+            server_cores,
+            driver_cores,
             again: self.again.clone(),
             out: self.out.clone(),
             quiet: self.quiet,

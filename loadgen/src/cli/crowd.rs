@@ -52,7 +52,7 @@ impl CrowdArgs {
                 pid: self.server_pid,
                 unix: false,
                 flags: self.server_flags.as_deref().map(words).unwrap_or_default(),
-                cores: "0".to_owned(),
+                cores: crate::cores::allowed()[0].to_string(),
             },
             dialect,
             transport: self.transport.transport(self.address.as_deref())?,

@@ -4,7 +4,6 @@ use super::run::parse;
 use crate::check::check;
 use crate::fleet::{self, Member};
 use crate::output;
-use crate::parse::parse_cores;
 use crate::progress::Reporter;
 use crate::trial::Trial;
 use crate::words::say;
@@ -39,25 +38,19 @@ pub fn check_member(trial: &Trial) -> Result<(), String> {
     check(&trial.workload)
 }
 
-/// One core for each of `count` processes, from the last, sparing those of a started server if possible.
-pub fn spare_cores(trial: &Trial, count: usize) -> Result<Vec<usize>, String> {
-    let taken = if trial.server.address.is_none() { parse_cores(&trial.server.cores)? } else { Vec::new() };
-    let allowed = core_affinity::get_core_ids().unwrap_or_default();
-    let spare: Vec<usize> =
-        allowed.iter().rev().map(|core| core.id).filter(|id| !taken.contains(id)).collect();
-    let pool = if spare.is_empty() { &trial.workload.driver_cores } else { &spare };
-    Ok(pool.iter().copied().cycle().take(count).collect())
-}
-
 impl FleetArgs {
     pub fn run(&self, io: &str) -> Result<ExitCode, String> {
         if self.worker {
             return fleet::serve(|arguments| parse(arguments)?.trial());
         }
         let args = parse(&self.run)?;
-        let trial = args.trial()?;
-        let members = self.members(&trial, args.driver_cores.is_some())?;
-        let server = trial.server.reach(trial.workload.dialect, &trial.workload.transport)?;
+        let mut trial = args.trial()?;
+        check_member(&trial)?;
+        if !self.via.is_empty() && (trial.server.address.is_none() || trial.server.pid.is_some()) {
+            return Err("--via needs --address, and cannot measure a --server-pid".to_owned());
+        }
+        let server = trial.reach()?;
+        let members = self.members(&trial);
         let mut runs = fleet::measure(&members, &server, io, &Reporter::new(args.quiet))?;
         let mut all = fleet::merge(&runs).map_err(|error| error.to_string())?;
         trial.check_targets(&mut all);
@@ -72,13 +65,13 @@ impl FleetArgs {
         Ok(if all.verdict.pass { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    fn members(&self, trial: &Trial, has_cores: bool) -> Result<Vec<Member>, String> {
-        check_member(trial)?;
-        if !self.via.is_empty() && (trial.server.address.is_none() || trial.server.pid.is_some()) {
-            return Err("--via needs --address, and cannot measure a --server-pid".to_owned());
-        }
+    fn members(&self, trial: &Trial) -> Vec<Member> {
         let count = usize::from(self.processes.unwrap_or(0));
-        let cores = if has_cores { trial.workload.driver_cores.clone() } else { spare_cores(trial, count)? };
+        let cores = if trial.has_default_cores {
+            trial.spare_cores(count)
+        } else {
+            trial.workload.driver_cores.clone()
+        };
         let member = |launcher| Member { arguments: self.run.clone(), trial: trial.clone(), launcher };
         let local = (0..count).map(|place| {
             let mut local = member(None);
@@ -86,6 +79,6 @@ impl FleetArgs {
                 cores.iter().copied().skip(place % cores.len()).step_by(count).collect();
             local
         });
-        Ok(local.chain(self.via.iter().cloned().map(Some).map(member)).collect())
+        local.chain(self.via.iter().cloned().map(Some).map(member)).collect()
     }
 }

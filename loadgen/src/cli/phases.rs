@@ -45,7 +45,7 @@ impl PhasesArgs {
             return Ok(ExitCode::SUCCESS);
         }
         let mut runs = Vec::new();
-        let ended = self.measure(&phases, io, &mut runs);
+        let ended = self.measure(phases, io, &mut runs);
         if !runs.is_empty() {
             say(format_args!("{}\n{}", series::table(&runs), series::remarks(&runs)));
             if let Some(directory) = &self.out {
@@ -59,11 +59,17 @@ impl PhasesArgs {
         )
     }
 
-    fn measure(&self, phases: &[Vec<Member>], io: &str, runs: &mut Vec<RunResult>) -> Result<(), String> {
-        let (first, mut reporter) = (&phases[0][0].trial, Reporter::new(self.quiet));
-        let server = first.server.reach(first.workload.dialect, &first.workload.transport)?;
-        for loads in phases {
+    fn measure(&self, phases: Vec<Vec<Member>>, io: &str, runs: &mut Vec<RunResult>) -> Result<(), String> {
+        let (mut first, mut reporter) = (phases[0][0].trial.clone(), Reporter::new(self.quiet));
+        let server = first.reach()?;
+        for mut loads in phases {
             interrupts::check()?;
+            for (core, load) in first.spare_cores(loads.len()).into_iter().zip(&mut loads) {
+                load.trial.workload.other_nodes.clone_from(&first.workload.other_nodes);
+                if load.trial.has_default_cores {
+                    load.trial.workload.driver_cores = vec![core];
+                }
+            }
             loads.iter().for_each(|load| reporter.say(&load.trial.workload.name));
             let named = |error| format!("{}: {error}", loads[0].trial.workload.name);
             if let [load] = &loads[..] {
@@ -74,7 +80,7 @@ impl PhasesArgs {
                 continue;
             }
             for (load, mut run) in
-                loads.iter().zip(fleet::measure(loads, &server, io, &reporter).map_err(named)?)
+                loads.iter().zip(fleet::measure(&loads, &server, io, &reporter).map_err(named)?)
             {
                 load.trial.check_targets(&mut run);
                 runs.push(run);

@@ -4,11 +4,11 @@ use super::delivery::DeliveryArgs;
 use super::transport::TransportArgs;
 use crate::dialect::Dialect;
 use crate::parse::{parse_cores, parse_pace, parse_prefix, parse_ramp, parse_share, parse_time};
-use crate::production;
 use crate::targets::Target;
 use crate::transport::Transport;
 use crate::trial::{ServerPlan, Trial};
 use crate::workload::{Kind, Node, Pacing, Ramp, Sizes, Workload};
+use crate::{cores, production};
 use clap::builder::PossibleValue;
 use clap::{Args, CommandFactory, Parser, ValueEnum};
 use ringbolt_ring::Address;
@@ -57,7 +57,8 @@ pub struct RunArgs {
     pub address: Option<String>,
     #[command(flatten)]
     pub transport: TransportArgs,
-    /// Report CPU time and memory of this process, or of one process per --address
+    /// Report CPU time and memory of this process, or of one process per --address [default: the server,
+    /// if it runs on this host]
     #[arg(long, value_name = "PID", value_delimiter = ',', help_heading = "Server")]
     pub server_pid: Vec<u32>,
     /// Connect to the started server over a Unix socket
@@ -79,9 +80,9 @@ pub struct RunArgs {
         help_heading = "Server"
     )]
     pub server_flags: String,
-    /// Cores for the started server
-    #[arg(long, value_name = "LIST", default_value = "0", help_heading = "Server")]
-    pub server_cores: String,
+    /// Cores for the started server [default: the first free core]
+    #[arg(long, value_name = "LIST", help_heading = "Server")]
+    pub server_cores: Option<String>,
 
     /// Traffic pattern
     #[arg(long, value_enum, default_value = "pubsub", help_heading = "Workload")]
@@ -134,7 +135,9 @@ pub struct RunArgs {
         long,
         value_name = "RATE",
         value_parser = parse_pace,
-        default_value = "50k",
+        // A generator on a 2 GHz core is idle most of the time at this rate. A rate that followed the host's
+        // speed would change with its tuning, and two runs could not be compared.
+        default_value = "10k",
         conflicts_with = "closed",
         help_heading = "Pacing"
     )]
@@ -191,7 +194,7 @@ pub struct RunArgs {
     /// Stop after this many messages
     #[arg(short, long, value_name = "N", help_heading = "Run")]
     pub count: Option<u64>,
-    /// Cores for the generator, one thread each [default: the last available core]
+    /// Cores for the generator, one thread each [default: the last free core]
     #[arg(long, value_name = "LIST", help_heading = "Run")]
     pub driver_cores: Option<String>,
 
@@ -243,6 +246,8 @@ pub fn parse(arguments: &[String]) -> Result<RunArgs, String> {
 
 impl RunArgs {
     pub fn trial(&self) -> Result<Trial, String> {
+        let drivers = self.driver_cores.as_deref().map(parse_cores).transpose()?;
+        let (server_cores, driver_cores) = cores::divide(self.server_cores.as_deref(), drivers);
         Ok(Trial {
             server: ServerPlan {
                 address: self
@@ -253,16 +258,17 @@ impl RunArgs {
                 pid: self.server_pid.first().copied(),
                 unix: self.unix || self.shm,
                 flags: words(&self.server_flags),
-                cores: self.server_cores.clone(),
+                cores: server_cores,
             },
-            workload: self.workload()?,
+            workload: self.workload(driver_cores)?,
             targets: self.target.clone(),
             slo: self.slo,
             find_max: self.find_max,
+            has_default_cores: self.driver_cores.is_none(),
         })
     }
 
-    fn workload(&self) -> Result<Workload, String> {
+    fn workload(&self, driver_cores: Vec<usize>) -> Result<Workload, String> {
         let mut args = self.clone();
         if let Some(preset) = &self.preset {
             args.apply(preset);
@@ -299,7 +305,7 @@ impl RunArgs {
             warm_up: args.warm_up,
             duration: args.duration,
             count: args.count,
-            driver_cores: cores(args.driver_cores.as_deref())?,
+            driver_cores,
         })
     }
 
@@ -368,17 +374,6 @@ pub fn resolve(text: &str, dialect: Dialect) -> Result<Address, String> {
     found
         .map(Address::from)
         .ok_or_else(|| format!("'{text}' is not an address: write HOST:PORT or unix:PATH"))
-}
-
-/// Cores of the generator.
-pub fn cores(text: Option<&str>) -> Result<Vec<usize>, String> {
-    match text {
-        None => {
-            let allowed = core_affinity::get_core_ids().unwrap_or_default();
-            Ok(vec![allowed.last().map_or(0, |core| core.id)])
-        }
-        Some(text) => parse_cores(text),
-    }
 }
 
 pub fn words(text: &str) -> Vec<String> {

@@ -1,6 +1,7 @@
 //! The flags of `streams`, `streams-scale` and `streams-capacity`.
 
-use super::run::{cores, resolve, words};
+use super::run::{resolve, words};
+use crate::cores;
 use crate::dialect::Dialect;
 use crate::parse::{parse_count, parse_time};
 use crate::shards::Shard;
@@ -156,15 +157,15 @@ struct CommonArgs {
     /// Measurement time
     #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "3s")]
     duration: Duration,
-    /// Core for the generator [default: the last available core]
+    /// Core for the generator [default: the last free core]
     #[arg(long, value_name = "N")]
     driver_core: Option<usize>,
     /// Directory for stream storage and the disk measurement [default: the temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Server")]
     directory: Option<PathBuf>,
-    /// Cores for the started server
-    #[arg(long, value_name = "LIST", default_value = "0", help_heading = "Server")]
-    server_cores: String,
+    /// Cores for the started server [default: the first free core]
+    #[arg(long, value_name = "LIST", help_heading = "Server")]
+    server_cores: Option<String>,
     /// Flags for ringbolt-server, as one string
     #[arg(long, value_name = "FLAGS", allow_hyphen_values = true, help_heading = "Server")]
     server_flags: Option<String>,
@@ -182,6 +183,13 @@ pub fn read_streams(flags: &str) -> Result<Plan, String> {
 }
 
 impl StreamsArgs {
+    /// The plan, adapted to the server at --address.
+    pub fn attached_plan(&self) -> Result<Plan, String> {
+        let mut plan = self.plan()?;
+        plan.pids = plan.site.attach(plan.address.as_slice(), &plan.pids, self.common.driver_core)?;
+        Ok(plan)
+    }
+
     pub fn plan(&self) -> Result<Plan, String> {
         let kind = self.kind();
         let reads = matches!(kind, Kind::Consume(_) | Kind::Get(_));
@@ -220,7 +228,7 @@ impl StreamsArgs {
         };
         Ok(Plan {
             kind,
-            site: self.common.site()?,
+            site: self.common.site(),
             address: self.address.as_deref().map(tcp).transpose()?,
             pids: self.server_pid.clone(),
             shard: self.shard,
@@ -267,7 +275,7 @@ impl ScaleArgs {
     pub fn plan(&self) -> Result<scale::Plan, String> {
         let ScaleArgs { keys, streams, deletes, ref common } = *self;
         let (payload_bytes, duration) = (common.payload as usize, common.duration);
-        Ok(scale::Plan { site: common.site()?, keys, streams, deletes, payload_bytes, duration })
+        Ok(scale::Plan { site: common.site(), keys, streams, deletes, payload_bytes, duration })
     }
 }
 
@@ -278,13 +286,15 @@ impl CapacityArgs {
             return Err(format!("--messages must be 1 to {}", u32::MAX));
         }
         let (payload_bytes, duration) = (common.payload as usize, common.duration);
-        Ok(capacity::Plan { site: common.site()?, memory_mebibytes, messages, keys, payload_bytes, duration })
+        Ok(capacity::Plan { site: common.site(), memory_mebibytes, messages, keys, payload_bytes, duration })
     }
 }
 
 impl CommonArgs {
-    fn site(&self) -> Result<Site, String> {
-        Ok(Site {
+    fn site(&self) -> Site {
+        let (server_cores, drivers) =
+            cores::divide(self.server_cores.as_deref(), self.driver_core.map(|core| vec![core]));
+        Site {
             program: match self.nats_server.clone() {
                 Some(path) => Program::Nats { path, sync_always: self.nats_sync_always },
                 None => {
@@ -292,9 +302,9 @@ impl CommonArgs {
                 }
             },
             directory: self.directory.clone().unwrap_or_else(std::env::temp_dir),
-            server_cores: self.server_cores.clone(),
-            driver_core: self.driver_core.unwrap_or(cores(None)?[0]),
-        })
+            server_cores,
+            driver_core: drivers[0],
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The flags of `tasks`.
 
-use super::run::{cores, resolve, words};
+use super::run::{resolve, words};
+use crate::cores;
 use crate::dialect::Dialect;
 use crate::parse::{parse_cores, parse_share, parse_time};
 use crate::streams::{Program, Site};
@@ -92,7 +93,7 @@ pub struct TasksArgs {
     /// Write tasks.json and waiting.hgrm to this directory
     #[arg(short, long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Core for the generator [default: the last available core]
+    /// Core for the generator [default: the last free core]
     #[arg(long, value_name = "N")]
     driver_core: Option<usize>,
     /// Shards of each started node
@@ -134,6 +135,13 @@ pub struct TasksArgs {
 }
 
 impl TasksArgs {
+    /// The plan, adapted to the servers at --address.
+    pub fn attached_plan(&self) -> Result<Plan, String> {
+        let mut plan = self.plan()?;
+        plan.pids = plan.site.attach(&plan.addresses, &plan.pids, self.driver_core)?;
+        Ok(plan)
+    }
+
     pub fn plan(&self) -> Result<Plan, String> {
         let is_open = self.workload == Workload::Waiting;
         let has_results = matches!(self.workload, Workload::Results | Workload::Calls);
@@ -268,14 +276,15 @@ impl TasksArgs {
     }
 
     fn site(&self) -> Result<Site, String> {
-        let (driver_core, shards) = (self.driver_core.unwrap_or(cores(None)?[0]), usize::from(self.shards));
+        let (_, drivers) =
+            cores::divide(self.server_cores.as_deref(), self.driver_core.map(|core| vec![core]));
+        let (driver_core, shards) = (drivers[0], usize::from(self.shards));
         let server_cores = match &self.server_cores {
             Some(list) => parse_cores(list)?,
             None => {
-                let available = core_affinity::get_core_ids().unwrap_or_default();
+                let available = cores::allowed();
                 let keeps_driver_apart = available.len() > shards;
-                let all = available.iter().map(|core| core.id);
-                all.filter(|&core| core != driver_core || !keeps_driver_apart).collect()
+                available.into_iter().filter(|&core| core != driver_core || !keeps_driver_apart).collect()
             }
         };
         if server_cores.len() < shards {

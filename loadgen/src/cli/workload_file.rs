@@ -1,6 +1,6 @@
 //! Reads a workload file. Its keys are the long options of a run, so the command line's parser checks them.
 
-use super::fleet::{check_member, spare_cores};
+use super::fleet::check_member;
 use super::run::{options, parse};
 use crate::check::check;
 use crate::fleet::Member;
@@ -15,6 +15,9 @@ const REPLACES: [(&str, &[&str]); 3] = [
     ("ramp", &["rate", "closed", "window", "batch"]),
     ("closed", &["rate", "ramp", "arrival"]),
 ];
+/// The rate of a load that states no pacing. It differs from the command line's, because a file must
+/// describe the same load in every version.
+const DEFAULT_RATE: &str = "--rate=50k";
 
 /// Command-line words by option name. A switch that is off has none.
 type Options = BTreeMap<String, Option<String>>;
@@ -47,10 +50,7 @@ fn read_phase(name: &str, mut table: Table, defaults: &Options) -> Result<Vec<Me
     for (number, mut table) in (1..).zip(loads) {
         let own = take_name(&mut table, &format!("load {number}"))?;
         let load = inherit(Some(&defaults), &table).and_then(|options| {
-            let mut load = member(&format!("{name}: {own}"), &options)?;
-            if !options.contains_key("driver-cores") {
-                load.trial.workload.driver_cores = spare_cores(&load.trial, number)?.split_off(number - 1);
-            }
+            let load = member(&format!("{name}: {own}"), &options)?;
             check_member(&load.trial).map(|()| load)
         });
         members.push(load.map_err(|error| format!("{own}: {error}"))?);
@@ -59,8 +59,11 @@ fn read_phase(name: &str, mut table: Table, defaults: &Options) -> Result<Vec<Me
 }
 
 fn member(name: &str, options: &Options) -> Result<Member, String> {
+    let is_set = |name: &str| matches!(options.get(name), Some(Some(_)));
+    let has_pacing = ["rate", "ramp", "closed", "preset"].into_iter().any(is_set);
+    let rate = (!has_pacing).then(|| DEFAULT_RATE.to_owned());
     let arguments: Vec<String> =
-        options.values().flatten().cloned().chain([format!("--name={name}")]).collect();
+        options.values().flatten().cloned().chain(rate).chain([format!("--name={name}")]).collect();
     let trial = parse(&arguments)?.trial()?;
     check(&trial.workload)?;
     Ok(Member { arguments, trial, launcher: None })
@@ -148,6 +151,11 @@ mod tests {
             ["--closed --warm-up=1s --name=phase 1: load 1", "--rate=7 --warm-up=1s --name=phase 1: load 2"]
         );
         assert_eq!(arguments(&format!("\u{feff}{}", EXAMPLE.replace('\n', "\r\n"))), arguments(EXAMPLE));
+    }
+
+    #[test]
+    fn a_load_without_pacing_keeps_the_rate_of_released_versions() {
+        assert_eq!(arguments("[[phase]]"), ["--rate=50k --name=phase 1"]);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use super::connection::Stage;
 use super::drain::{Drain, Waiting};
+use super::hang_up::hang_up;
 use super::pacer::Pacer;
 use super::roles::Role;
 use super::shared::Shared;
@@ -112,6 +113,15 @@ impl Driver {
 
     /// Connects everything and runs the workload; returns what was measured.
     pub fn run(mut self) -> Result<State, String> {
+        let ended = self.connect_and_measure();
+        if self.shm.is_none() {
+            // The results stand even if this fails, and dropping the ring then closes the sockets.
+            let _ = hang_up(&mut self.ring, &self.state.connections);
+        }
+        ended.map(|()| self.state)
+    }
+
+    fn connect_and_measure(&mut self) -> Result<(), String> {
         let prepared = self.prepare();
         if let Err(error) = &prepared {
             self.state.fail(error.clone());
@@ -126,10 +136,7 @@ impl Driver {
         self.state.set_epoch(unix_nanos);
         self.measuring = true;
         self.generate_and_check()?;
-        match self.state.failure.take() {
-            Some(failure) => Err(failure),
-            None => Ok(self.state),
-        }
+        self.state.failure.take().map_or(Ok(()), Err)
     }
 
     fn now(&self) -> u64 {
@@ -219,6 +226,8 @@ impl Driver {
     /// the end would hide itself.
     fn is_due_before(&self, stop: u64, now: u64) -> bool {
         match &self.pacer {
+            // A driver that got its core only after the end of a short run still has one turn.
+            _ if self.looked_at == 0 => true,
             Some(pacer) if !self.senders.is_empty() => pacer.next() < stop && now < stop + OVERTIME_NANOS_MAX,
             _ => now < stop,
         }
@@ -229,7 +238,8 @@ impl Driver {
             |field: fn(&super::shared::Progress) -> u64| self.shared.drivers.iter().map(field).sum::<u64>();
         let delivered = sum(|driver| driver.delivered.load(Ordering::Relaxed));
         let expected = sum(|driver| driver.expected.load(Ordering::Relaxed));
-        drain.look(delivered, expected, now)
+        // A churner that is still connecting has yet to send its message.
+        drain.look(delivered, expected + self.connecting as u64, now)
     }
 
     fn collect(&mut self, now: u64) -> Result<bool, String> {
@@ -298,6 +308,7 @@ impl Driver {
                 let address = self.address_of(slot.0);
                 let churn = self.state.workload.kind == Kind::Churn;
                 if churn && self.measuring {
+                    self.connecting = self.connecting.saturating_sub(1);
                     self.lost(slot, Some(error))?;
                 } else {
                     self.state

@@ -3,16 +3,19 @@
 mod connection;
 mod drain;
 mod driver;
+mod hang_up;
 mod interest;
 mod members;
 mod names;
 mod pacer;
+mod probe;
 pub mod recorder;
 mod roles;
 mod sessions;
 mod shared;
 mod shm;
 mod state;
+mod strangers;
 mod work;
 
 use crate::host::{Activity, ProcessUsage};
@@ -35,6 +38,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+pub(crate) use strangers::find_strangers;
 
 /// A run's intervals: a second, or more so that there are never more than this many.
 const INTERVALS_MAX: u64 = 200;

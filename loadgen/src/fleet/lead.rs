@@ -4,9 +4,7 @@ use super::worker::{GO, Job, READY};
 use crate::interrupts;
 use crate::progress::Reporter;
 use crate::result::RunResult;
-use crate::server_process::ServerProcess;
-use crate::trial::Trial;
-use ringbolt_ring::Address;
+use crate::trial::{Reached, Trial};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
@@ -26,9 +24,6 @@ pub struct Member {
     /// A shell command that runs the generator, if not this program on this host.
     pub launcher: Option<String>,
 }
-
-/// The result of [`crate::trial::ServerPlan::reach`].
-pub type Reached = (Option<ServerProcess>, Address, Option<u32>);
 
 struct Worker {
     name: String,

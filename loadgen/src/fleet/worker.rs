@@ -32,6 +32,7 @@ pub fn serve(parse: fn(&[String]) -> Result<Trial, String>) -> Result<ExitCode, 
     let mut trial = parse(&job.arguments)?;
     // The lead checks the targets.
     (trial.targets, trial.slo, trial.workload.prefix) = (Vec::new(), None, job.prefix);
+    trial.has_default_cores &= job.cores.is_none();
     trial.workload.driver_cores = job.cores.unwrap_or(trial.workload.driver_cores);
     if let Some((address, pid)) = job.server {
         trial.server.pid = pid;

@@ -2,8 +2,12 @@
 
 mod disk;
 mod fingerprint;
+mod listeners;
+mod processes;
 mod usage;
 
 pub use disk::SyncTime;
 pub use fingerprint::Fingerprint;
+pub(crate) use listeners::listeners;
+pub(crate) use processes::{Process, serving_threads};
 pub use usage::{Activity, ProcessUsage};

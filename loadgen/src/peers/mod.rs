@@ -130,6 +130,7 @@ fn once(trial: &Trial, system: &System) -> Result<Run, String> {
     trial.workload.transport = system.transport(&trial.workload.transport);
     let folder = tempfile::tempdir().map_err(|error| format!("no temporary directory: {error}"))?;
     let server = system.start(&trial.server.cores, folder.path(), &trial.workload.transport)?;
+    crate::cores::warn_of_sharing(&[server.pid()], &trial.workload.driver_cores);
     let resident_bytes_at_start = ProcessUsage::read(server.pid()).ok().map(|usage| usage.resident_bytes);
     trial.workload.name = system.label();
     (trial.workload.dialect, trial.workload.batch) = (system.dialect(), system.batch());

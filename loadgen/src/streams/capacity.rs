@@ -139,6 +139,7 @@ impl Run<'_> {
 
     fn start(&self) -> Result<ServerProcess, String> {
         ServerProcess::command(&self.command, &self.plan.site.server_cores, self.address)
+            .inspect(|server| self.plan.site.warn_of_sharing(&[server.pid()]))
     }
 
     /// Starts the server and reports the time until it shows the whole stream.

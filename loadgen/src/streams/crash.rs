@@ -118,6 +118,11 @@ fn live(
     traffic.catch_up(&mut client, &mut control, stores)?;
     let Some(load) = load else { return Ok(0) };
     client.press(&mut traffic, load * 3 / 4)?;
+    // A crash tests nothing until the server has promised something, which takes longer on a slow disk.
+    let deadline = Instant::now() + PATIENCE;
+    while !traffic.has_promises() && Instant::now() < deadline {
+        client.press(&mut traffic, Duration::from_millis(10))?;
+    }
     // Reading metrics interrupts the load, so it must not directly precede the crash.
     let checkpoints = server.process.admin().and_then(|admin| checkpoints::completed(admin).ok());
     client.press(&mut traffic, load / 4)?;
@@ -170,6 +175,13 @@ impl Ledger {
 }
 
 impl Traffic<'_> {
+    /// Whether the server has acknowledged a message and confirmed an ack in this round.
+    fn has_promises(&self) -> bool {
+        self.publisher.writers.iter().zip(&*self.ledgers).any(|(writer, ledger)| {
+            writer.acknowledged > ledger.read && ledger.fates.contains(&Fate::Answered(self.round))
+        })
+    }
+
     /// Consumes, and publishes nothing, until the server has nothing left: a forgotten ack shows by then.
     fn catch_up(
         &mut self,

@@ -2,6 +2,7 @@
 
 use crate::server_process::{Door, ServerProcess, find_ringbolt, free_address, with_file};
 use crate::transport::Transport;
+use crate::{cores, local_server};
 use ringbolt_ring::Address;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -33,7 +34,29 @@ impl Site {
     pub(super) fn start(&self) -> Result<Server<'_>, String> {
         let folder = TempDir::with_prefix_in("ringbolt-streams-", &self.directory)
             .map_err(|error| format!("--directory: {error}"))?;
-        Ok(Server { site: self, process: self.start_in(folder.path())?, folder })
+        let process = self.start_in(folder.path())?;
+        self.warn_of_sharing(&[process.pid()]);
+        Ok(Server { site: self, process, folder })
+    }
+
+    /// Returns the processes of running servers, and moves the driver off their cores unless one is chosen.
+    pub(crate) fn attach(
+        &mut self,
+        addresses: &[SocketAddr],
+        given_pids: &[u32],
+        chosen_core: Option<usize>,
+    ) -> Result<Vec<u32>, String> {
+        let addresses: Vec<Address> = addresses.iter().map(|&address| address.into()).collect();
+        let pids = local_server::attach(&addresses, given_pids)?;
+        if chosen_core.is_none() && !pids.is_empty() {
+            self.driver_core = cores::spare(&cores::of_servers(&pids))[0];
+        }
+        self.warn_of_sharing(&pids);
+        Ok(pids)
+    }
+
+    pub(crate) fn warn_of_sharing(&self, pids: &[u32]) {
+        cores::warn_of_sharing(pids, &[self.driver_core]);
     }
 
     /// On the driver's core, and on a thread of its own: servers would inherit the pinning of this one.

@@ -53,10 +53,12 @@ impl Servers {
             Address::Inet(address) => address,
             _ => unreachable!("it was started for TCP"),
         };
+        let pids: Vec<u32> = processes.iter().map(ServerProcess::pid).collect();
+        plan.site.warn_of_sharing(&pids);
         Ok(Servers {
             addresses: processes.iter().map(address).collect(),
             description: format!("{program} on cores {}", used.join(" / ")),
-            pids: processes.iter().map(ServerProcess::pid).collect(),
+            pids,
             processes,
             _folder: Some(folder),
         })

@@ -1,6 +1,6 @@
 //! Runs against several nodes, with credentials.
 
-use crate::support::{WHATEVER_RATE, loadgen, server_program, short_run};
+use crate::support::{brief_run, loadgen, server_program};
 use std::process::Command;
 
 /// A local cluster with a password user and an nkey user.
@@ -57,10 +57,10 @@ fn every_message_is_accounted_for_across_nodes() {
         format!("--prefix a --workload pubsub --dialect nats --address {nats} {password}"),
         format!("--prefix b --workload queue --dialect nats --address {nats} {seed}"),
         format!("--prefix c --workload request --address {native} {seed}"),
-        format!("--prefix d --workload fanout --address {native} {password}"),
+        format!("--prefix d --workload fanout --address {native} {password} --server-pid {pids}"),
     ] {
-        let flags = format!("{flags} --server-pid {pids} --rate 1k --duration 200ms");
-        let (run, finished) = short_run(&flags.split(' ').chain(WHATEVER_RATE).collect::<Vec<_>>());
+        let flags = format!("{flags} --rate 1k");
+        let (run, finished) = brief_run(&flags.split(' ').collect::<Vec<_>>());
         assert!(run.verdict.pass, "{flags}: {}", finished.stdout);
         assert!(run.counts.sent > 0 && run.counts.delivered == run.counts.expected);
         assert_eq!(run.other_nodes.len(), 2);

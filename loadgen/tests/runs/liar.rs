@@ -1,29 +1,29 @@
 //! A small NATS server with one fault of choice.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// What goes wrong with the message of this number, counted over all, from 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
     None,
-    /// Everything stands still, once, this long after the first message and for so long.
-    Freeze(Duration, Duration),
+    /// Everything stands still, for so long.
+    Freeze(u64, Duration),
     Lose(u64),
     Duplicate(u64),
     /// It is delivered after the next one.
     Swap(u64),
     Corrupt(u64),
+    /// Another client publishes to a subject whenever it gets a subscriber.
+    Stranger,
 }
 
 struct State {
     fault: Fault,
     count: u64,
-    first_at: Option<Instant>,
-    frozen: bool,
     /// Subject, subscription id, and where to send.
     subscriptions: Vec<(String, String, TcpStream)>,
     held: Option<(String, Vec<u8>)>,
@@ -33,24 +33,26 @@ struct State {
 pub fn start(fault: Fault) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address").to_string();
-    let state = Arc::new(Mutex::new(State {
-        fault,
-        count: 0,
-        first_at: None,
-        frozen: false,
-        subscriptions: Vec::new(),
-        held: None,
-    }));
-    thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let state = Arc::clone(&state);
-            thread::spawn(move || serve(stream, &state));
-        }
-    });
+    start_on(listener, fault, || ());
     address
 }
 
-fn serve(mut stream: TcpStream, state: &Mutex<State>) -> Option<()> {
+/// Calls `on_end` when a client has finished sending, before its connection is closed.
+pub fn start_on(listener: TcpListener, fault: Fault, on_end: fn()) {
+    let state = Arc::new(Mutex::new(State { fault, count: 0, subscriptions: Vec::new(), held: None }));
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let state = Arc::clone(&state);
+            thread::spawn(move || {
+                serve(&stream, &state);
+                on_end();
+                stream.shutdown(Shutdown::Both)
+            });
+        }
+    });
+}
+
+fn serve(mut stream: &TcpStream, state: &Mutex<State>) -> Option<()> {
     stream.set_nodelay(true).ok()?;
     stream.write_all(b"INFO {\"server_id\":\"x\",\"max_payload\":1048576}\r\n").ok()?;
     let mut reader = BufReader::new(stream.try_clone().ok()?);
@@ -64,7 +66,11 @@ fn serve(mut stream: TcpStream, state: &Mutex<State>) -> Option<()> {
             ["PING"] => stream.write_all(b"PONG\r\n").ok()?,
             ["SUB", subject, id] => {
                 let target = (subject.to_owned(), id.to_owned(), stream.try_clone().ok()?);
-                state.lock().expect("no panics").subscriptions.push(target);
+                let mut state = state.lock().expect("no panics");
+                state.subscriptions.push(target);
+                if state.fault == Fault::Stranger {
+                    deliver(&mut state, subject, b"hello\r\n");
+                }
             }
             ["PUB", subject, bytes] => {
                 let mut payload = vec![0; bytes.parse::<usize>().ok()? + 2];
@@ -79,12 +85,8 @@ fn serve(mut stream: TcpStream, state: &Mutex<State>) -> Option<()> {
 fn publish(state: &mut State, subject: String, mut payload: Vec<u8>) {
     let number = state.count;
     state.count += 1;
-    let first_at = *state.first_at.get_or_insert_with(Instant::now);
     match state.fault {
-        Fault::Freeze(after, time) if !state.frozen && first_at.elapsed() > after => {
-            state.frozen = true;
-            thread::sleep(time);
-        }
+        Fault::Freeze(at, time) if at == number => thread::sleep(time),
         Fault::Lose(at) if at == number => return,
         Fault::Duplicate(at) if at == number => deliver(state, &subject, &payload),
         Fault::Swap(at) if at == number => {

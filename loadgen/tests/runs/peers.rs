@@ -1,10 +1,9 @@
 //! Other servers, where they are installed.
 
-use crate::support::{WHATEVER_RATE, command, loadgen};
+use crate::support::{WHATEVER_RATE, await_true, command, loadgen};
 use ringbolt_testkit::{nats_server, tool};
 use std::net::TcpListener;
 use std::process::{Child, Stdio};
-use std::time::Duration;
 
 /// Runs the same load against `line` and against ringbolt.
 fn compare(dialect: &str, line: impl Fn(u16) -> String) {
@@ -13,7 +12,7 @@ fn compare(dialect: &str, line: impl Fn(u16) -> String) {
     let peer = format!("--a={dialect}@127.0.0.1:{port} {}", line(port));
     for workload in ["pubsub", "fanout"] {
         let arguments = ["ab", &peer, "--b=--wait balanced", "--rounds", "1", "--workload", workload];
-        let more = ["-r", "1k", "-p", "1", "-s", "2", "-d", "500ms", "--warm-up", "100ms", "--quiet"];
+        let more = ["-r", "1k", "-p", "1", "-s", "2", "-d", "150ms", "--warm-up", "100ms", "--quiet"];
         let finished = loadgen(&[&arguments[..], &more[..], &WHATEVER_RATE].concat());
         assert_eq!(finished.code, Some(0), "{}", finished.stderr);
         assert!(finished.stdout.contains("every run passed"), "{}", finished.stdout);
@@ -77,15 +76,10 @@ fn the_limit_relays_every_workload_it_can_and_says_what_it_cannot() {
     let address = format!("127.0.0.1:{port}");
     let relay = command().args(["limit", "--listen", &address]).stderr(Stdio::null()).spawn();
     let _relay = Relay(relay.expect("it starts"));
-    for _ in 0..200 {
-        if std::net::TcpStream::connect(&address).is_ok() {
-            break;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    await_true("relay", || std::net::TcpStream::connect(&address).is_ok());
     let run = |more: &[&str]| {
         let common =
-            ["--dialect", "raw", "--address", &address, "-d", "400ms", "--warm-up", "100ms", "--quiet"];
+            ["--dialect", "raw", "--address", &address, "-d", "150ms", "--warm-up", "100ms", "--quiet"];
         loadgen(&[&common[..], more, &WHATEVER_RATE].concat())
     };
     for case in [
@@ -113,7 +107,7 @@ fn the_limit_relays_every_workload_it_can_and_says_what_it_cannot() {
 fn peers_are_compared_row_by_row_and_written_down() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let out = folder.path().to_str().expect("UTF-8");
-    let short = ["--rounds", "2", "-d", "200ms", "--warm-up", "50ms", "--quiet", "--out", out];
+    let short = ["--rounds", "2", "-d", "100ms", "--warm-up", "50ms", "--quiet", "--out", out];
     let finished = loadgen(&[&["peers", "--rows", "request,pubsub-16"], &short[..]].concat());
     assert!(finished.code == Some(0), "{}\n{}", finished.stdout, finished.stderr);
     let text = std::fs::read_to_string(folder.path().join("peers.json")).expect("it was written");

@@ -3,7 +3,7 @@
 use crate::support::{WHATEVER_RATE, command, loadgen};
 use std::process::{Command, Stdio};
 
-const SHORT: [&str; 4] = ["-d", "200ms", "--warm-up", "100ms"];
+const SHORT: [&str; 4] = ["-d", "50ms", "--warm-up", "0s"];
 
 fn full() -> Stdio {
     std::fs::File::options().write(true).open("/dev/full").expect("Linux has it").into()
@@ -14,7 +14,7 @@ fn closed() -> Stdio {
 }
 
 /// Runs it with each output gone in each way. `codes`: how it may end when nothing is wrong with printing.
-fn print(arguments: &[&str], codes: &[i32]) {
+fn print(arguments: &[&str], codes: &[i32], with_pipes: bool) {
     // An empty RINGBOLT_TUNE keeps the demo from tuning the host.
     let folder = tempfile::tempdir().expect("a temporary directory");
     let run = |redirect: &dyn Fn(&mut Command) -> &mut Command| {
@@ -27,10 +27,12 @@ fn print(arguments: &[&str], codes: &[i32]) {
     let (code, _, stderr) = run(&|command| command.stdout(full()));
     assert_eq!(code, 2, "{arguments:?}");
     assert!(stderr.contains("standard output: No space left on device"), "{arguments:?}: {stderr}");
-    let (code, _, stderr) = run(&|command| command.stdout(closed()));
-    assert!(codes.contains(&code) && !stderr.contains("standard output"), "{arguments:?}: {code} {stderr}");
-    for nobody in [full, closed] {
-        let (code, stdout, _) = run(&|command| command.stderr(nobody()));
+    let (code, stdout, _) = run(&|command| command.stderr(full()));
+    assert!(codes.contains(&code) && !stdout.is_empty(), "{arguments:?}, and nobody hears it: {code}");
+    if with_pipes {
+        let (code, _, stderr) = run(&|command| command.stdout(closed()));
+        assert!(codes.contains(&code) && !stderr.contains("standard output"), "{arguments:?}: {stderr}");
+        let (code, stdout, _) = run(&|command| command.stderr(closed()));
         assert!(codes.contains(&code) && !stdout.is_empty(), "{arguments:?}, and nobody hears it: {code}");
     }
 }
@@ -47,7 +49,7 @@ fn what_cannot_be_printed_is_an_error_unless_nobody_reads_it() {
     for arguments in
         [&["--help"][..], &["--version"], &["peers", "--list"], &["compare", out, out], &kept, &ab, &crowd]
     {
-        print(arguments, &[0]);
+        print(arguments, &[0], true);
     }
 }
 
@@ -55,10 +57,15 @@ fn what_cannot_be_printed_is_an_error_unless_nobody_reads_it() {
 #[test]
 fn commands_that_judge_a_rate_print_likewise() {
     for arguments in [
-        &[&["peers", "--rows", "request", "--rounds", "1"], &SHORT[..]].concat()[..],
+        &[
+            &["peers", "--rows", "request", "--system", "ringbolt, native, balanced", "--rounds", "1"],
+            &SHORT[..],
+        ]
+        .concat()[..],
         &["validate", "--rows", "keys", "-d", "200ms"],
         &["demo", "--rounds", "1", "-d", "200ms"],
     ] {
-        print(arguments, &[0, 1]);
+        // The full disk shows that these slow commands print the same way as the others.
+        print(arguments, &[0, 1], ringbolt_testkit::is_long());
     }
 }

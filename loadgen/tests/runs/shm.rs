@@ -1,10 +1,9 @@
 //! Runs over shared memory, against the server and the baseline relay.
 
-use crate::support::{WHATEVER_RATE, command, loadgen, server_program, short_run};
+use crate::support::{await_true, brief_run, command, loadgen, server_program};
 use ringbolt_loadgen::server_process::{Door, ServerProcess};
 use rustix::process::{Pid, Signal, kill_process};
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
 
 struct Background(Child);
 
@@ -20,17 +19,9 @@ impl Drop for Background {
     }
 }
 
-fn await_true(what: &str, check: impl Fn() -> bool) {
-    let started = Instant::now();
-    while !check() {
-        assert!(started.elapsed() < Duration::from_secs(30), "no {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
 fn assert_passes(flags: &str) {
-    let flags: Vec<&str> = flags.split(' ').chain(["--shm", "--closed"]).chain(WHATEVER_RATE).collect();
-    let (run, finished) = short_run(&flags);
+    let flags: Vec<&str> = flags.split(' ').chain(["--shm", "--closed"]).collect();
+    let (run, finished) = brief_run(&flags);
     assert!(run.verdict.pass && run.counts.delivered > 0, "{flags:?}: {}", finished.stdout);
     assert!(run.workload.address.starts_with("shm+unix:"), "{}", run.workload.address);
 }

@@ -1,6 +1,6 @@
 //! Streams of the real server: each workload, crashes, and the commands that give figures.
 
-use crate::support::{Finished, command, loadgen, server_program};
+use crate::support::{Finished, await_true, command, loadgen, server_program};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
@@ -68,10 +68,7 @@ fn the_stream_floor_passes_the_checks_of_a_publish() {
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let mut floor =
         command().args(["limit", "--listen", &address, "--streams"]).arg(folder.path()).spawn().unwrap();
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while TcpStream::connect(&address).is_err() && Instant::now() < deadline {
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    await_true("listener", || TcpStream::connect(&address).is_ok());
     let publish = run(&format!(
         "streams stream-publish --streams 2 --window 50 -d 50ms --warm-up 0s --address {address}"
     ));

@@ -4,6 +4,7 @@ use ringbolt_loadgen::result::RunResult;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 
 /// A finished run of the program.
 pub struct Finished {
@@ -50,13 +51,34 @@ pub fn loadgen(arguments: &[&str]) -> Finished {
 pub fn short_run(arguments: &[&str]) -> (RunResult, Finished) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let out = folder.path().to_str().expect("UTF-8");
-    let mut all = vec!["--warm-up", "200ms", "--quiet", "--out", out];
-    if !arguments.contains(&"--duration") {
-        all.extend(["--duration", "1s"]);
+    let mut all = vec!["--quiet", "--out", out];
+    for default in [["--warm-up", "200ms"], ["--duration", "1s"]] {
+        if !arguments.contains(&default[0]) {
+            all.extend(default);
+        }
     }
     all.extend(arguments);
     let finished = loadgen(&all);
     let run = RunResult::load(&folder.path().join("run.json"))
         .unwrap_or_else(|error| panic!("{error}\n{}\n{}", finished.stdout, finished.stderr));
     (run, finished)
+}
+
+/// Runs until `count` messages are sent, however long the host needs for them.
+pub fn counted_run(count: u64, arguments: &[&str]) -> (RunResult, Finished) {
+    short_run(&[arguments, &["--count", &count.to_string(), "--warm-up", "0s", "--duration", "2m"]].concat())
+}
+
+/// Like `short_run`, for tests of what arrives that need no particular number of messages.
+pub fn brief_run(arguments: &[&str]) -> (RunResult, Finished) {
+    short_run(&[arguments, &["--warm-up", "50ms", "--duration", "200ms"], &WHATEVER_RATE].concat())
+}
+
+/// Waits for an event. The limit only ends a test that would hang.
+pub fn await_true(what: &str, check: impl Fn() -> bool) {
+    let started = Instant::now();
+    while !check() {
+        assert!(started.elapsed() < Duration::from_secs(60), "no {what}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
 }

@@ -1,7 +1,7 @@
 //! Our histogram files, read by PyPI's `hdrhistogram`, which shares no code with ours.
 
-use crate::support::{WHATEVER_RATE, loadgen};
-use ringbolt_loadgen::result::RunResult;
+use crate::histogram_files::run_of;
+use ringbolt_loadgen::output::write_all;
 
 /// Prints the count and percentiles of the log's response lines, then what each tag has in each second, read
 /// by time; then how many samples are no greater than the value of each line of the percentile file, beside
@@ -40,11 +40,8 @@ for line in open(sys.argv[2]):
 fn python_reads_the_same_percentiles_from_our_files() {
     let Some(mut python) = ringbolt_testkit::python() else { return };
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let out = folder.path().to_str().expect("UTF-8");
-    let arguments = ["-d", "2s", "--warm-up", "200ms", "-r", "20k", "--quiet", "-o", out];
-    let finished = loadgen(&[&arguments[..], &WHATEVER_RATE].concat());
-    assert_eq!(finished.code, Some(0), "{}", finished.stderr);
-    let run = RunResult::load(&folder.path().join("run.json")).expect("its own file");
+    let run = run_of(20_000, 30_000_000);
+    write_all(folder.path(), &run).expect("the run is written");
     let response = run.latency.decode().expect("histograms").response;
     // Every percentile below is a whole rank of it: implementations differ in how they round ranks.
     assert_eq!(response.len(), 40_000);

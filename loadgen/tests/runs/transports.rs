@@ -1,6 +1,6 @@
 //! TLS and WebSocket, and crowds that come by them.
 
-use crate::support::{WHATEVER_RATE, loadgen, server_program, short_run};
+use crate::support::{brief_run, counted_run, loadgen, server_program};
 use ringbolt_loadgen::server_process::{Door, ServerProcess};
 use ringbolt_loadgen::transport::{Tls, Transport};
 
@@ -15,9 +15,11 @@ const TRANSPORTS: [(&[&str], &str); 5] = [
 #[test]
 fn every_message_arrives_by_every_transport() {
     for (flags, scheme) in TRANSPORTS {
-        for workload in ["--payload 16..70000 --window 32 -p 2 -s 2", "--workload churn -p 4"] {
-            let workload: Vec<&str> = workload.split(' ').collect();
-            let (run, finished) = short_run(&[flags, &workload, &["--closed"], &WHATEVER_RATE].concat());
+        let bulk = ["--closed", "--payload=16..70000", "--window=32", "-p2", "-s2"];
+        let churn = ["--closed", "--workload=churn", "-p4"];
+        for (run, finished) in
+            [brief_run(&[flags, &bulk].concat()), counted_run(8, &[flags, &churn].concat())]
+        {
             assert!(run.verdict.pass && run.counts.delivered > 0, "{flags:?}: {}", finished.stdout);
             assert!(run.workload.address.starts_with(scheme), "{}", run.workload.address);
         }

@@ -1,0 +1,127 @@
+//! A blocking connection that examines a server before a run.
+
+use crate::dialect::{Dialect, Incoming, Outgoing};
+use crate::transport::{Transport, Wire};
+use ringbolt_protocol::command::Priority;
+use ringbolt_ring::Address;
+use socket2::Socket;
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+const TIME_MAX: Duration = Duration::from_secs(10);
+
+pub struct Probe {
+    dialect: Dialect,
+    stream: Socket,
+    wire: Option<Box<Wire>>,
+    out: Vec<u8>,
+    unparsed: Vec<u8>,
+    /// The rounds and nodes from which a message has arrived.
+    pub heard: BTreeSet<(u32, usize)>,
+    /// The subscriptions that have received any message.
+    pub active: BTreeSet<u32>,
+}
+
+impl Probe {
+    pub fn connect(
+        dialect: Dialect,
+        address: &Address,
+        transport: &Transport,
+    ) -> Result<Probe, Box<dyn Error>> {
+        let stream = match address {
+            Address::Inet(address) => {
+                let stream = TcpStream::connect_timeout(address, TIME_MAX)?;
+                stream.set_nodelay(true)?;
+                Socket::from(stream)
+            }
+            Address::Unix(path) => UnixStream::connect(path)?.into(),
+        };
+        stream.set_read_timeout(Some(TIME_MAX))?;
+        let (mut out, wire) = (Vec::new(), transport.wire(dialect));
+        transport.greet(dialect, &mut out);
+        let mut probe = Probe {
+            dialect,
+            stream,
+            wire,
+            out,
+            unparsed: Vec::new(),
+            heard: BTreeSet::new(),
+            active: BTreeSet::new(),
+        };
+        probe.flush().map(|()| probe)
+    }
+
+    pub fn subscribe(&mut self, number: u32, subject: &str) {
+        self.dialect.subscribe(number, subject, None, &mut self.out);
+    }
+
+    pub fn publish(&mut self, subject: &str, reply: Option<&str>, payload: &[u8]) {
+        let message = Outgoing {
+            number: 0,
+            subject,
+            reply,
+            correlation_id: reply.is_some().into(),
+            sequence: 0,
+            timestamp_nanos: 0,
+            payload_bytes: payload.len(),
+            priority: Priority::Normal,
+            key: None,
+        };
+        self.dialect.publish_head(&message, &mut self.out);
+        self.out.extend_from_slice(payload);
+        self.dialect.finish(&mut self.out);
+    }
+
+    /// Sends the output, and reads until the server has confirmed it.
+    pub fn flush(&mut self) -> Result<(), Box<dyn Error>> {
+        self.exchange()?.map_or(Ok(()), |refusal| Err(refusal.into()))
+    }
+
+    /// Like `flush`, but a refusal is returned and is no error.
+    pub fn exchange(&mut self) -> Result<Option<String>, Box<dyn Error>> {
+        let mut refusal = None;
+        self.dialect.barrier(&mut self.out);
+        let (mut buffer, mut plain, mut is_confirmed) = ([0; 4096], Vec::new(), false);
+        while !is_confirmed {
+            let mut packed = Vec::new();
+            match &mut self.wire {
+                Some(wire) => wire.pack(&mut self.out, &mut packed),
+                None => packed.append(&mut self.out),
+            }
+            self.stream.write_all(&packed)?;
+            let length = match self.stream.read(&mut buffer) {
+                // Closing an io_uring instance interrupts the thread that used it.
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
+                result => result?,
+            };
+            self.unparsed.extend_from_slice(match &mut self.wire {
+                _ if length == 0 => return Err("the server closed the connection".into()),
+                Some(wire) => wire.unpack(&mut buffer[..length], &mut plain).map(|()| &plain)?,
+                None => &buffer[..length],
+            });
+            while let Some((incoming, length)) = self.dialect.parse(&self.unparsed)? {
+                let mut hear = |round, payload: &[u8]| {
+                    self.active.insert(round);
+                    self.heard.extend(payload.try_into().map(|node| (round, usize::from_le_bytes(node))));
+                };
+                match incoming {
+                    Incoming::Message(message) | Incoming::Unacknowledged(_, message) => {
+                        hear(message.subscription, message.payload);
+                    }
+                    Incoming::Batch(round, messages) => messages.payloads().for_each(|one| hear(round, one)),
+                    Incoming::InForce => is_confirmed = true,
+                    Incoming::Ping => self.dialect.pong(&mut self.out),
+                    Incoming::Refused(text) => refusal = Some(text.to_owned()),
+                    Incoming::Closing(text) => return Err(text.into()),
+                    Incoming::Other => {}
+                }
+                self.unparsed.drain(..length);
+            }
+        }
+        Ok(refusal)
+    }
+}
