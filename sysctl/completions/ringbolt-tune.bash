@@ -2,7 +2,9 @@
 _ringbolt_tune() {
     local current=${COMP_WORDS[COMP_CWORD]} previous=${COMP_WORDS[COMP_CWORD - 1]} words=''
     case $previous in
-        plan | apply | try | verify) [[ ${COMP_WORDS[1]} == irq ]] || words='latency throughput development' ;;
+        plan | apply | try | verify)
+            [[ ${COMP_WORDS[1]} == irq ]] || words='latency throughput development'
+            ;;
         irq) words='plan apply revert' ;;
         completions) words='bash zsh fish' ;;
         --rps) words='auto on off' ;;

@@ -6,6 +6,7 @@
 read_item() {
     ITEM_STATUS[$1]=skip
     ITEM_NOTE[$1]='not on this host'
+    [[ ! -f $ROOT${ITEM_LOCATOR[$1]} ]] || ITEM_NOTE[$1]='it cannot be read, so it could not be restored'
     ! cpu_is_off "${ITEM_LOCATOR[$1]}" || ITEM_NOTE[$1]='its CPU is offline'
     read_value "${ITEM_LOCATOR[$1]}" || return 1
     ITEM_NOW[$1]=$REPLY
@@ -26,7 +27,7 @@ plan_items() {
         read_item "$index" || continue
         now=${ITEM_NOW[index]}
         base=${JOURNAL_ORIGINAL["$locator"]:-$now}
-        REPLY=${ITEM_VALUE[index]}
+        completed_value "$base" "${ITEM_VALUE[index]}"
         [[ ${ITEM_RULE[index]} == set ]] || raised_value "$base" "$REPLY"
         ITEM_AFTER[index]=$REPLY
         ITEM_STATUS[index]=change
@@ -45,7 +46,7 @@ verify_items() {
         locator=${ITEM_LOCATOR[index]}
         read_item "$index" || continue
         now=${ITEM_NOW[index]}
-        REPLY=${ITEM_VALUE[index]}
+        completed_value "$now" "${ITEM_VALUE[index]}"
         [[ ${ITEM_RULE[index]} == set ]] || raised_value "$now" "$REPLY"
         ITEM_AFTER[index]=$REPLY
         ITEM_STATUS[index]=ok
@@ -59,7 +60,10 @@ explain_difference() {
     ITEM_NOTE[$1]='not applied'
     journal_has profile "$locator" || return 0
     case ${JOURNAL_STATE["$locator"]} in
-        refused) ITEM_NOTE[$1]='the kernel refused it at apply' ;;
+        refused)
+            ITEM_NOTE[$1]='the kernel refused it at apply'
+            excuse_refusal "$1"
+            ;;
         partial) ITEM_NOTE[$1]='the kernel applied it only in part' ;;
     esac
     if drifted "$locator" "$2"; then
@@ -112,6 +116,7 @@ apply_items() {
         save_journal
     fi
     for index in "${!ITEM_LOCATOR[@]}"; do
+        [[ ${ITEM_STATUS[index]} != same ]] || notice_side_effect "$index"
         [[ ${ITEM_STATUS[index]} != change ]] || write_item "$index"
         status=${ITEM_STATUS[index]}
         RESULT["$status"]=$((${RESULT["$status"]} + 1))
@@ -121,6 +126,7 @@ apply_items() {
 
 # Values an earlier apply of the same owner changed and this one does not speak of: they go back. Those of a
 # CPU that is off stay as they are while their key is asked for, and so does the counterpart of a value.
+# RELEASED has the last change first, as in a revert.
 find_released() {
     local index locator
     local -A wanted=() keys=()
@@ -138,7 +144,7 @@ find_released() {
             [[ ${JOURNAL_STATE["$locator"]} != companion ]] || continue
             ! cpu_is_off "$locator" || continue
         fi
-        RELEASED+=("$locator")
+        RELEASED=("$locator" "${RELEASED[@]}")
     done
 }
 
@@ -156,26 +162,47 @@ journal_items() {
                 "${ITEM_AFTER[index]}" saved "${ITEM_NOW[index]}"
             [[ ${ITEM_STATUS[index]} == change ]] || JOURNAL_STATE["$locator"]=written
         elif [[ ${ITEM_STATUS[index]} == change ]]; then
-            journal_companion "$1" "$locator" "${ITEM_KEY[index]}"
+            journal_companions "$1" "$locator" "${ITEM_KEY[index]}"
             add_journal_item "$1" "$locator" "${ITEM_KEY[index]}" "${ITEM_NOW[index]}" \
                 "${ITEM_AFTER[index]}" saved -
         fi
     done
 }
 
-# Writing one of these sets the other to 0, and 0 itself cannot be written: only writing the other one back
-# restores the pair.
-journal_companion() {
-    local other
+# Journals the values that the kernel changes along with locator $2. They come before it, so they are restored
+# after it.
+journal_companions() {
+    local other conf=$ROOT${2%/all/*}
+    local -a others
     case $2 in
-        /proc/sys/vm/dirty_bytes) other=/proc/sys/vm/dirty_ratio ;;
-        /proc/sys/vm/dirty_ratio) other=/proc/sys/vm/dirty_bytes ;;
-        /proc/sys/vm/dirty_background_bytes) other=/proc/sys/vm/dirty_background_ratio ;;
-        /proc/sys/vm/dirty_background_ratio) other=/proc/sys/vm/dirty_background_bytes ;;
+        # Writing one sets the other to 0, and 0 itself cannot be written: only the other restores the pair.
+        /proc/sys/vm/dirty_*bytes) others=("${2%bytes}ratio") ;;
+        /proc/sys/vm/dirty_*ratio) others=("${2%ratio}bytes") ;;
+        /proc/sys/vm/overcommit_kbytes) others=(/proc/sys/vm/overcommit_ratio) ;;
+        /proc/sys/vm/overcommit_ratio) others=(/proc/sys/vm/overcommit_kbytes) ;;
+        # These overwrite the value of every interface.
+        /proc/sys/net/ipv4/ip_forward | /proc/sys/net/ipv4/conf/all/forwarding)
+            others=("$ROOT"/proc/sys/net/ipv4/conf/{*/forwarding,all/accept_redirects})
+            ;;
+        /proc/sys/net/ipv6/conf/all/forwarding | /proc/sys/net/ipv6/conf/all/disable_ipv6)
+            others=("$conf"/*/"${2##*/}")
+            ;;
         *) return 0 ;;
     esac
-    [[ -z ${JOURNAL_ORIGINAL["$other"]+known} ]] && read_value "$other" || return 0
-    add_journal_item "$1" "$other" "$3" "$REPLY" - companion -
+    for other in "${others[@]#"$ROOT"}"; do
+        [[ $other != "$2" && $other != */all/forwarding ]] || continue
+        [[ -z ${JOURNAL_ORIGINAL["$other"]+known} ]] || continue
+        ! read_value "$other" || add_journal_item "$1" "$other" "$3" "$REPLY" - companion -
+    done
+}
+
+# Item $1 was right when it was planned. If it is the companion of an earlier item, it may need a write now.
+notice_side_effect() {
+    local locator=${ITEM_LOCATOR[$1]}
+    [[ $locator == /proc/sys/* && -n ${JOURNAL_ORIGINAL["$locator"]+known} ]] || return 0
+    read_value "$locator" || return 0
+    ITEM_NOW[$1]=$REPLY
+    same_value "$locator" "$REPLY" "${ITEM_AFTER[$1]}" || ITEM_STATUS[$1]=change
 }
 
 # Writes item $1, reads it back and records what it found: the kernel refuses some values without a word.
@@ -193,6 +220,7 @@ write_item() {
     fi
     record_state "$locator" "$status" "$now"
     ITEM_STATUS[$1]=$status
+    [[ $status != refused ]] || excuse_refusal "$1"
 }
 
 # Sets the note of item $1, refused with error $2 and now reading $3; MANAGED when that is the driver's right.

@@ -43,7 +43,7 @@ ringbolt-tune: reversible host tuning for a ringbolt server.
   ringbolt-tune completions bash|zsh|fish   print a shell completion script
   ringbolt-tune man                         print the man page
 
-PROFILE is latency, throughput or development, or the path of a profile file.
+PROFILE is latency, throughput or development, or the path of a profile or a sysctl.d file.
 Every command accepts --help.
 
 Common options:

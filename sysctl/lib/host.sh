@@ -38,6 +38,29 @@ expand_rows() {
                 ;;
         esac
     done
+    drop_overridden_items
+}
+
+# Of the rows that reach one value, the last wins. Links count: cpu0/cpufreq leads to cpufreq/policy0.
+drop_overridden_items() {
+    local index locator place
+    local -a directories=()
+    local -A winner=() taken=()
+    ((${#ITEM_LOCATOR[@]} > 1)) || return 0
+    for locator in "${ITEM_LOCATOR[@]}"; do
+        directories+=("$ROOT/${locator%/*}")
+    done
+    mapfile -t directories < <(realpath -m -- "${directories[@]}")
+    for ((index = ${#ITEM_LOCATOR[@]} - 1; index >= 0; index--)); do
+        [[ -z ${ITEM_STATUS[index]} ]] || continue
+        locator=${ITEM_LOCATOR[index]}
+        place=${directories[index]:-${locator%/*}}/${locator##*/}
+        winner["$place"]=${winner["$place"]:-${ITEM_KEY[index]}}
+        if [[ ${winner["$place"]} != "${ITEM_KEY[index]}" || -n ${taken["$locator"]:-} ]]; then
+            unset ITEM_{LOCATOR,KEY,RULE,VALUE,NOW,AFTER,STATUS,NOTE}"[$index]"
+        fi
+        taken["$locator"]=1
+    done
 }
 
 expand_row() {
@@ -50,6 +73,10 @@ expand_row() {
         value=$REPLY
     fi
     case $key in
+        sysctl:*[*?[]*)
+            sysctl_path "${key#sysctl:}"
+            expand_files "$key" "$rule" "$value" "$REPLY"
+            ;;
         sysctl:*)
             sysctl_path "${key#sysctl:}"
             add_item "$REPLY" "$key" "$rule" "$value"
@@ -60,13 +87,15 @@ expand_row() {
     esac
 }
 
-# One item for each file the pattern $4 finds.
+# One item for each file the pattern $4 finds. As in sysctl.d(5), it leaves out the keys that such a line
+# names, wherever that line stands.
 expand_files() {
     local path found=0
     local IFS=''
     for path in $ROOT$4; do
-        [[ -f $path ]] || continue
+        [[ -f $path && $path != */../* ]] || continue
         found=1
+        [[ -z ${SYSCTL_NAMED["${path#"$ROOT"}"]:-} ]] || continue
         add_item "${path#"$ROOT"}" "$1" "$2" "$3"
     done
     ((found)) || add_item "$4" "$1" "$2" "$3" skip 'not on this host'
@@ -200,18 +229,6 @@ irqbalance_cure() {
     printf 'IRQBALANCE_ARGS="%s"' "${bans:---banirq=N for each}"
 }
 
-# The path of sysctl key $1. Its first separator counts; the other is then part of a name, as in
-# net.ipv4.conf.eth0/100.forwarding.
-sysctl_path() {
-    local name=$1
-    if [[ ${name#"${name%%[./]*}"} == .* ]]; then
-        name=${name//\//$'\n'}
-        name=${name//.//}
-        name=${name//$'\n'/.}
-    fi
-    REPLY=/proc/sys/$name
-}
-
 # Items that sysctl files set to something else, as the next `sysctl --system` leaves them (sysctl.d(5)): a
 # file hides those of the same name in later directories, the last line by name of file counts, and a key by
 # name counts before any pattern.
@@ -253,21 +270,16 @@ profile wants $wanted: it wins at the next boot or \"sysctl --system\""
 # Takes what one sysctl file sets into the caller's maps, over what was there. "-key" without a value keeps
 # patterns off that key.
 read_sysctl_file() {
-    local line key number=0
-    local assignment='^[[:space:]]*(-?)([^-#;=[:space:]][^=[:space:]]*)[[:space:]]*(=(.*))?$'
-    local -a lines=() words
+    local line number=0
+    local -a lines=()
     [[ ! -r $1 ]] || mapfile -t lines <"$1"
     for line in "${lines[@]}"; do
         number=$((number + 1))
-        line=${line%$'\r'}
-        [[ $line =~ $assignment ]] || continue
-        [[ -n ${BASH_REMATCH[1]}${BASH_REMATCH[3]} ]] || continue
-        key=${BASH_REMATCH[2]}
-        IFS=$' \t' read -r -a words <<<"${BASH_REMATCH[4]}"
-        sysctl_path "$key"
-        [[ $key != *[*?[]* ]] || patterns+=("$REPLY")
-        set_value["$REPLY"]="${words[*]}"
-        set_source["$REPLY"]="${1#"$ROOT"}:$number sets $key"
+        parse_sysctl_line "$line" || continue
+        sysctl_path "$SYSCTL_KEY"
+        [[ $SYSCTL_KEY != *[*?[]* ]] || patterns+=("$REPLY")
+        set_value["$REPLY"]=$SYSCTL_VALUE
+        set_source["$REPLY"]="${1#"$ROOT"}:$number sets $SYSCTL_KEY"
     done
 }
 

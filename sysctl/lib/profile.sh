@@ -8,6 +8,8 @@
 #   #: opt-in  when to ask for it; such a row is used only with --with KEY (optional)
 #   sysctl:net.core.somaxconn  raise-only  4096  # an optional comment
 #
+# A line of sysctl.d(5) is a row too, and needs no comments.
+#
 # The list of what is not shipped has the same comments (asked, instead, why, source) above "not-shipped KEY".
 
 ROW_FIELDS=(why risk source name opt-in asked instead)
@@ -65,8 +67,8 @@ load_rows() {
     mapfile -t lines <<<"$REPLY"
     for line in "${lines[@]}"; do
         number=$((number + 1))
-        line=${line#"${line%%[![:space:]]*}"}
-        line=${line%"${line##*[![:space:]]}"}
+        [[ $line != [[:space:]]* ]] || line=${line#"${line%%[![:space:]]*}"}
+        [[ $line != *[[:space:]] ]] || line=${line%"${line##*[![:space:]]}"}
         if [[ $line =~ ^\#:\ ([a-z-]+)[[:blank:]]+(.+)$ ]]; then
             field=${BASH_REMATCH[1]}
             [[ " ${ROW_FIELDS[*]} " == *" $field "* ]] ||
@@ -74,8 +76,12 @@ load_rows() {
             text[$field]=${BASH_REMATCH[2]}
         elif [[ $line =~ ^\#:\ \ +(.+)$ && -n $field ]]; then
             text[$field]+=" ${BASH_REMATCH[1]}"
-        elif [[ $line != \#* && $line =~ [^[:space:]] ]]; then
-            add_row "$1:$number" "$2" "${line%%[[:space:]]#*}"
+        elif [[ $line == [!#\;]* ]]; then
+            if [[ ${line%%[./=]*} != *:* ]] && parse_sysctl_line "$line"; then
+                add_sysctl_row "$1:$number" "$2"
+            else
+                add_row "$1:$number" "$2" "${line%%[[:space:]]#*}"
+            fi
             text=()
             field=''
         fi
@@ -84,11 +90,16 @@ load_rows() {
 
 # Checks and appends the row in $3; the text of its comments is the caller's.
 add_row() {
-    local key rule value name missing='' joined=''
+    local key rule value name missing=''
     local -a words
     IFS=$' \t' read -r key rule value <<<"$3"
-    [[ $value != \"*\" && $value != \'*\' ]] || value=${value:1:-1}
-    [[ $key$value != *[\"\']* ]] || die "$EXIT_BROKEN" "$1: unexpected quote: write KEY RULE VALUE"
+    [[ $key == not-shipped ]] || check_key "$1" "$key"
+    if [[ $value == \"*\" || $value == \'*\' ]]; then
+        value=${value:1:-1}
+        [[ $value == *[![:blank:]]* ]] || value=$EMPTY
+    fi
+    [[ $value == "$EMPTY" || $key$value != *[\"\']* ]] ||
+        die "$EXIT_BROKEN" "$1: unexpected quote: write KEY RULE VALUE"
     if [[ $key == not-shipped ]]; then
         key=$rule
         rule=not-shipped
@@ -109,14 +120,20 @@ add_row() {
     esac
     if [[ $rule != not-shipped ]]; then
         [[ -n ${text[risk]:-} ]] || die "$EXIT_BROKEN" "$1: $key has no line \"#: risk …\""
-        [[ -n $value ]] || die "$EXIT_BROKEN" "$1: $key has no value: write KEY RULE VALUE"
-        check_key "$1" "$key"
+        [[ -n $value ]] ||
+            die "$EXIT_BROKEN" "$1: $key has no value: write KEY RULE VALUE, or $EMPTY for none"
     fi
-    ROW_KEY+=("$key")
-    ROW_RULE+=("$rule")
     IFS=$' \t' read -r -a words <<<"$value"
-    ROW_VALUE+=("${words[*]}")
-    ROW_PROFILE+=("$2")
+    append_row "$key" "$rule" "${words[*]}" "$2"
+}
+
+# Key, rule, value, profile. The text of the comments is that of load_rows.
+append_row() {
+    local name joined=''
+    ROW_KEY+=("$1")
+    ROW_RULE+=("$2")
+    ROW_VALUE+=("$3")
+    ROW_PROFILE+=("$4")
     for name in "${ROW_FIELDS[@]}"; do
         [[ -z ${text[$name]:-} ]] || joined+="$name"$'\t'"${text[$name]}"$'\n'
     done
@@ -127,6 +144,7 @@ add_row() {
 check_key() {
     case $2 in
         *..*) die "$EXIT_BROKEN" "$1: the key $2 may not contain two dots in a row" ;;
+        sysctl:*//*) die "$EXIT_BROKEN" "$1: the key $2 may not contain two slashes, which mean two dots" ;;
         sysctl:?* | sysfs:?*) ;;
         hugepages:*)
             [[ $2 =~ ^hugepages:[0-9]+kB$ ]] ||
@@ -135,22 +153,18 @@ check_key() {
         process:*/scheduling) ;;
         *)
             die "$EXIT_BROKEN" "$1: the key $2 has no known scheme: use sysctl:, sysfs:, hugepages: or \
-process:NAME/scheduling"
+process:NAME/scheduling, or write KEY = VALUE as in sysctl.d"
             ;;
     esac
 }
 
 # The text of field $2 of row $1.
 row_text() {
-    local line
+    local fields=$'\n'${ROW_TEXT[$1]} label=$'\n'$2$'\t'
     REPLY=''
-    while IFS= read -r line; do
-        if [[ $line == "$2"$'\t'* ]]; then
-            REPLY=${line#*$'\t'}
-            return 0
-        fi
-    done <<<"${ROW_TEXT[$1]}"
-    return 1
+    [[ $fields == *"$label"* ]] || return 1
+    REPLY=${fields#*"$label"}
+    REPLY=${REPLY%%$'\n'*}
 }
 
 # Applies --with and --without to row $1: sets CHOSEN (use it, opt-in or dropped) and CHOSEN_VALUE.

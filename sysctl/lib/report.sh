@@ -79,6 +79,7 @@ count_statuses() {
 # $1 as a JSON string.
 json_string() {
     local text=$1 character
+    [[ $text != "$EMPTY" ]] || text=''
     text=${text//\\/\\\\}
     text=${text//\"/\\\"}
     for character in b:$'\b' f:$'\f' n:$'\n' r:$'\r' t:$'\t'; do

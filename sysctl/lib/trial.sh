@@ -60,8 +60,7 @@ plan_trial() {
     # If no row applies, a trial would measure only the removal of the host's profile.
     ((COUNT[change] + COUNT[same])) || return 0
     find_released profile
-    for ((index = ${#RELEASED[@]} - 1; index >= 0; index--)); do
-        locator=${RELEASED[index]}
+    for locator in "${RELEASED[@]}"; do
         [[ ${JOURNAL_OWNERS["$locator"]} == profile ]] || continue
         add_item "$locator" "${JOURNAL_KEY["$locator"]}" set "${JOURNAL_ORIGINAL["$locator"]}"
     done

@@ -5,6 +5,10 @@
 # A locator names one value on this host: a path under /proc or /sys, "scheduling PID TID START" for one
 # thread, or "ethtool NIC PARAMETER". Functions answer in REPLY.
 
+# Stands for the empty value everywhere but in the kernel's files and in JSON. A blank would be invisible in
+# a report, and bash would merge the tabs around it in the journal.
+EMPTY='""'
+
 # Reads the value of locator $1 with white space folded. Of a choice such as "always [madvise] never" the
 # chosen word is the value and CHOICES holds them all. Returns 1 when there is nothing to read.
 read_value() {
@@ -17,9 +21,9 @@ read_value() {
         ethtool\ *) read_ethtool "$1" && return 0 || return 1 ;;
     esac
     [[ -f $ROOT$1 ]] || return 1
-    { IFS=$' \t' read -r -a words <"$ROOT$1"; } 2>/dev/null
-    ((${#words[@]})) || return 1
-    REPLY="${words[*]}"
+    # An empty value is an empty line. A file that cannot be read gives no line at all.
+    { IFS=$' \t' read -r -a words <"$ROOT$1"; } 2>/dev/null || ((${#words[@]})) || return 1
+    REPLY=${words[*]:-$EMPTY}
     ((${#words[@]} > 1)) || return 0
     for word in "${words[@]}"; do
         if [[ $word == \[*\] ]]; then
@@ -48,7 +52,9 @@ write_value() {
 }
 
 write_file() {
-    printf '%s\n' "$2" >"$1"
+    local value=$2
+    [[ $value != "$EMPTY" ]] || value=''
+    printf '%s\n' "$value" >"$1"
 }
 
 # Tests need a crash at an exact place: after the Nth write of the journal or of a value, before that is
@@ -74,8 +80,45 @@ same_value() {
             left="${CPU_LIST[*]}"
             parse_cpu_list "$3" && [[ $left == "${CPU_LIST[*]}" ]]
             ;;
+        */ip_local_reserved_ports)
+            merge_ranges "$2" || return 1
+            left=$REPLY
+            merge_ranges "$3" && [[ $left == "$REPLY" ]]
+            ;;
+        # The kernel reads hexadecimal and octal numbers, and prints decimal ones.
+        /proc/sys/*) [[ $3 =~ ^0([xX][0-9a-fA-F]+|[0-7]+)$ && $2 == "$(($3))" ]] ;;
         *) return 1 ;;
     esac
+}
+
+# The list $1, such as 9,3-4,5, in a form that is the same for all lists of the same numbers.
+merge_ranges() {
+    local part first last end=-2
+    local -a ends=()
+    local IFS=', '
+    [[ $1 =~ ^[0-9,\ -]+$ ]] || return 1
+    for part in $1; do
+        [[ $part =~ ^[0-9]{1,5}(-[0-9]{1,5})?$ ]] || return 1
+        first=$((10#${part%-*})) last=$((10#${part#*-}))
+        ((last < ${ends[first]:-0})) || ends[first]=$last
+    done
+    REPLY=''
+    for first in "${!ends[@]}"; do
+        ((first <= end + 1)) || REPLY+="$end,$first-"
+        ((ends[first] <= end)) || end=${ends[first]}
+    done
+    REPLY+=$end
+}
+
+# The value that writing $2 over $1 leaves: of several numbers, the kernel keeps those that are left out.
+completed_value() {
+    local -a have want
+    REPLY=$2
+    [[ $1 == *' '* && $1$2 != *[!0-9\ ]* ]] || return 0
+    IFS=' ' read -r -a have <<<"$1"
+    IFS=' ' read -r -a want <<<"$2"
+    want+=("${have[@]:${#want[@]}}")
+    REPLY="${want[*]}"
 }
 
 # The hexadecimal digits of mask $1 without commas and leading zeros.

@@ -32,6 +32,7 @@ const FILES: &[(&str, &str)] = embed![
     "lib/journal.sh",
     "lib/profile.sh",
     "lib/report.sh",
+    "lib/sysctl.sh",
     "lib/trial.sh",
     "lib/values.sh",
     "profiles/development.conf",

@@ -36,11 +36,20 @@ fn a_second_apply_keeps_the_first_old_values() {
     host.is_as(&before);
 }
 
+/// Every further value would cost the tests below three more runs of the program.
+fn host_with_one_value_of_each_kind() -> FakeHost {
+    let host = FakeHost::empty().with_processor(1);
+    host.put("proc/sys/net/core/rmem_max", "212992");
+    host.put("proc/sys/net/ipv4/tcp_rmem", "4096\t131072\t6291456");
+    host.put("sys/kernel/mm/transparent_hugepage/enabled", "[always] madvise never");
+    host
+}
+
 #[test]
 fn killed_after_any_write_of_apply_the_way_back_is_known() {
     let mut writes = 1;
     loop {
-        let host = FakeHost::plain().with_processor(2);
+        let host = host_with_one_value_of_each_kind();
         let before = host.snapshot();
         if host.run_and_crash(writes, &["apply", "latency"]).code.is_some() {
             break;
@@ -50,14 +59,14 @@ fn killed_after_any_write_of_apply_the_way_back_is_known() {
         host.is_as(&before);
         writes += 1;
     }
-    assert!(writes > 15, "the profile writes more than {writes} values here");
+    assert!(writes > 7, "the profile writes more than {writes} values here");
 }
 
 #[test]
 fn killed_after_any_write_of_revert_it_goes_on() {
     let mut writes = 1;
     loop {
-        let host = FakeHost::plain().with_processor(2);
+        let host = host_with_one_value_of_each_kind();
         let before = host.snapshot();
         host.run(&["apply", "latency"]).expect(0);
         if host.run_and_crash(writes, &["revert"]).code.is_some() {
@@ -68,7 +77,7 @@ fn killed_after_any_write_of_revert_it_goes_on() {
         host.is_as(&before);
         writes += 1;
     }
-    assert!(writes > 15);
+    assert!(writes > 7);
 }
 
 #[test]

@@ -13,4 +13,6 @@ mod profiles;
 mod promise;
 mod released_data;
 mod released_interface;
+mod sysctl_files;
+mod trial;
 mod values;

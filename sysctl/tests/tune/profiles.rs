@@ -28,10 +28,12 @@ fn explain(key: &str) -> String {
 
 #[test]
 fn every_shipped_row_is_explained() {
+    // A colon is a part of every key.
+    let all = explain(":");
     for profile in PROFILES {
         for (key, rule, value) in rows(profile) {
-            let text = explain(&key);
-            assert!(text.contains(&format!("profile  {profile}: {rule} {value}")), "{key}:\n{text}");
+            let start = format!("{key}\n  profile  {profile}: {rule} {value}\n");
+            let text = all.split("\n\n").find(|text| text.starts_with(&start)).expect(&start);
             for field in ["why", "risk", "source"] {
                 assert!(text.contains(&format!("\n  {field:<8} ")), "{key} has no {field}:\n{text}");
             }

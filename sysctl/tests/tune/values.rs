@@ -179,3 +179,55 @@ fn show_prints_what_is_and_what_was() {
     let item = items.iter().find(|item| item["name"] == "vm.swappiness").expect("swappiness");
     assert_eq!((item["now"].as_str(), item["original"].as_str()), (Some("1"), Some("60")));
 }
+
+#[test]
+fn an_empty_value_is_set_and_restored_like_any_other() {
+    const PORTS: &str = "proc/sys/net/ipv4/ip_local_reserved_ports";
+    for (before, written, after) in [("", "7700", "7700"), ("7700", "\"\"", "")] {
+        let host = FakeHost::plain();
+        host.put(PORTS, before);
+        let profile = host.profile(&format!("sysctl:net.ipv4.ip_local_reserved_ports set {written}"));
+        let item = &host.run(&["verify", &profile, "--json"]).expect(1).json()["items"][0];
+        assert_eq!((item["now"].as_str(), item["after"].as_str()), (Some(before), Some(after)));
+        host.run(&["apply", &profile]).expect(0);
+        assert_eq!(host.value(PORTS), after);
+        host.run(&["verify", &profile]).expect(0);
+        host.run(&["revert"]).expect(0);
+        assert_eq!(host.value(PORTS), before);
+    }
+}
+
+#[test]
+fn a_value_matches_in_the_form_in_which_the_kernel_prints_it() {
+    let host = FakeHost::plain();
+    for (key, printed, same, other) in [
+        ("net/ipv4/ip_local_reserved_ports", "4222,7700-7702", "7702,7700-7701,4222", "4222,7700,7702"),
+        ("kernel/sysrq", "438", "0x01b6", "0x01b7"),
+        ("kernel/printk", "4\t4\t1\t7", "4 4", "3"),
+    ] {
+        host.put(&format!("proc/sys/{key}"), printed);
+        host.run(&["verify", &host.profile(&format!("sysctl:{key} set {same}"))]).expect(0);
+        host.run(&["verify", &host.profile(&format!("sysctl:{key} set {other}"))]).expect(1);
+    }
+}
+
+#[test]
+fn the_last_row_for_a_file_wins() {
+    let host = FakeHost::plain().with_processor(2);
+    host.link("sys/devices/system/cpu/cpufreq/policy0", "../cpu0/cpufreq");
+    let before = host.snapshot();
+    let governor = |place: &str| format!("devices/system/cpu/{place}/scaling_governor");
+    for exception in ["cpu0/cpufreq", "cpufreq/policy0"] {
+        let profile = host.profile(&format!(
+            "sysfs:{} set performance\n#: why a\n#: risk b\n#: source c\nsysfs:{} set powersave",
+            governor("cpu*/cpufreq"),
+            governor(exception)
+        ));
+        host.run(&["apply", &profile]).expect(0);
+        let now = ["cpu0/cpufreq", "cpu1/cpufreq"].map(|cpu| host.value(&format!("sys/{}", governor(cpu))));
+        assert_eq!(now, ["powersave", "performance"], "{exception}");
+        host.run(&["verify", &profile]).expect(0);
+        host.run(&["revert"]).expect(0);
+        host.is_as(&before);
+    }
+}
