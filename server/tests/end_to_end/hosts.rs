@@ -174,6 +174,21 @@ fn shards_with_and_without_an_executor_are_pinned_and_serve() {
 }
 
 #[test]
+fn a_named_core_outside_the_inherited_affinity_is_used() {
+    let [first, second, ..] = core_affinity::get_core_ids().expect("the allowed cores")[..] else {
+        return skip("needs two cores");
+    };
+    let command = under(&format!("exec taskset -c {}", first.id));
+    let flags = ["--cores", &second.id.to_string(), "--shards", "1"];
+    let server = Server::start_in(tempfile::tempdir().expect("a directory"), command, &flags);
+    for (thread, core) in [("shard-0", second), ("ringbolt-server", first)] {
+        let pinned = format!("Cpus_allowed_list:\t{}\n", core.id);
+        let is_there = |status: String| status.contains(thread) && status.contains(&pinned);
+        assert!(thread_statuses(&server).any(is_there), "{thread} runs on core {}", core.id);
+    }
+}
+
+#[test]
 fn default_cores_are_physical_cores_before_their_sibling_threads() {
     let folder = tempfile::tempdir().expect("a directory");
     let root = folder.path();

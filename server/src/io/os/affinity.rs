@@ -1,6 +1,6 @@
 //! The CPU affinity of threads.
 
-use rustix::thread::{CpuSet, sched_setaffinity};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::io;
 
 /// Restricts the calling thread to these cores.
@@ -8,4 +8,16 @@ pub fn set(cores: &[usize]) -> io::Result<()> {
     let mut set = CpuSet::new();
     cores.iter().filter(|&&core| core < CpuSet::MAX_CPU).for_each(|&core| set.set(core));
     Ok(sched_setaffinity(None, &set)?)
+}
+
+/// The cores to which the kernel would pin a thread: those of the cpuset that are online. The inherited
+/// affinity can be narrower, because `isolcpus` and `taskset` only set a default.
+pub fn permitted() -> io::Result<Vec<usize>> {
+    let inherited = sched_getaffinity(None)?;
+    let mut cores: Vec<usize> = (0..CpuSet::MAX_CPU).collect();
+    set(&cores)?;
+    let granted = sched_getaffinity(None)?;
+    sched_setaffinity(None, &inherited)?;
+    cores.retain(|&core| granted.is_set(core));
+    Ok(cores)
 }

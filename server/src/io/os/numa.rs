@@ -3,7 +3,7 @@
 use crate::config::{Resources, parse_cores};
 use ringbolt_ring::NodeHeap;
 use std::ops::Range;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -22,12 +22,21 @@ pub struct Node {
     needs_heap: bool,
 }
 
+static SHARD_CORES: OnceLock<Vec<usize>> = OnceLock::new();
+
+/// Names the shards' cores before the first use of a node. Isolated cores are outside the affinity of the
+/// process, and their nodes need heaps too.
+pub fn include(cores: &[usize]) {
+    SHARD_CORES.get_or_init(|| cores.to_vec());
+}
+
 static NODES: LazyLock<Vec<Node>> = LazyLock::new(|| {
     let online = read_list("online");
     let allowed = &Resources::of_host().cores;
+    let of_shards = SHARD_CORES.get_or_init(Vec::new);
     let node = |&number: &usize| {
         let mut cores = read_list(&format!("node{number}/cpulist"));
-        cores.retain(|core| allowed.contains(core));
+        cores.retain(|core| allowed.contains(core) || of_shards.contains(core));
         let needs_heap = online.len() > 1;
         let heap = (needs_heap && !cores.is_empty()).then(|| create_heap(number)).flatten();
         (!cores.is_empty()).then_some(Node { number, cores, heap, needs_heap })

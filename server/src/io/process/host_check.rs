@@ -3,6 +3,7 @@
 
 use super::open_files::OpenFiles;
 use crate::config::{Config, Listener, Resources, allowed_cores};
+use crate::io::os::{affinity, numa};
 use crate::io::platform::WorkKind;
 use crate::io::transport::sockets;
 use crate::io::workers::handshake_pool;
@@ -54,7 +55,7 @@ impl HostFacts {
             threads_missing: threads_missing(threads_needed(config)),
             uring_problem: uring_problem(config),
             open_files_max: open_files_max(),
-            cores_allowed: allowed_cores(),
+            cores_allowed: cores_allowed(config),
             unbindable,
         }
     }
@@ -70,6 +71,7 @@ pub fn describe(config: &Config) -> String {
 /// Selects the backend for the process, and logs where the host makes the server depart from its defaults.
 pub fn apply(config: &Config) {
     backend(config).force();
+    numa::include(&config.cores);
     if let (None, Some(problem)) = (config.placement.io, uring_problem(config)) {
         tracing::warn!("using epoll because {problem}");
     }
@@ -79,6 +81,15 @@ pub fn apply(config: &Config) {
     for line in notes(config) {
         tracing::info!("{line}");
     }
+}
+
+/// Looks beyond the inherited affinity only if the settings name a core outside it.
+fn cores_allowed(config: &Config) -> Vec<usize> {
+    let inherited = allowed_cores();
+    if config.cores.iter().all(|core| inherited.contains(core)) {
+        return inherited;
+    }
+    affinity::permitted().unwrap_or(inherited)
 }
 
 fn open_files_max() -> u64 {
@@ -185,7 +196,7 @@ pub fn obstacles(facts: &HostFacts, config: &Config) -> Vec<String> {
         config.cores.iter().copied().filter(|core| !facts.cores_allowed.contains(core)).collect();
     if !missing.is_empty() {
         found.push(format!(
-            "core {} does not exist or is outside the CPU affinity mask: choose --cores from {}",
+            "core {} does not exist or is outside this process's cpuset: choose --cores from {}",
             join(&missing),
             join(&facts.cores_allowed)
         ));

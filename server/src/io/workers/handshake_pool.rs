@@ -1,7 +1,7 @@
 //! Runs expensive TLS handshake steps on CPUs without a shard. The whole layer moves to a worker and returns
 //! with its output. Meanwhile the shard queues the peer's input.
 
-use crate::config::{Config, Listener, allowed_cores};
+use crate::config::{Config, Listener, Resources, allowed_cores};
 use crate::io::channels::mesh::ShardWakers;
 use crate::io::channels::wakeup::Ready;
 use crate::io::transport::layer::{Layer, Next, Unpacked};
@@ -120,7 +120,9 @@ pub fn thread_count(config: &Config) -> usize {
     if config.tls.keys().all(|listener| *listener == Listener::Admin) {
         return 0;
     }
+    // A shard on an isolated core takes none of the process's other cores.
+    let taken = config.cores.iter().filter(|core| Resources::of_host().cores.contains(core)).count();
     // `available_parallelism` honours the cgroup's quota.
-    let spare = thread::available_parallelism().map_or(1, NonZero::get).saturating_sub(config.cores.len());
+    let spare = thread::available_parallelism().map_or(1, NonZero::get).saturating_sub(taken);
     config.security.handshake_threads.unwrap_or(spare.min(THREADS_AUTO_MAX))
 }
