@@ -45,3 +45,30 @@ fn nats_contexts_work_with_tls_and_never_fall_back_to_plain_text() {
         prints 3 'context bare' ringbolt pub a x --context bare"#,
     );
 }
+
+#[test]
+fn commands_wait_for_a_local_server_that_is_starting() {
+    isolated(
+        r#"printf '#!/bin/sh\ntouch launched; sleep 1; exec "$SERVER" "$@"' >ringbolt-server
+        chmod +x ringbolt-server
+        ./ringbolt-server --streams-directory data --native-unix socket & await test -e launched
+        commands=()
+        for words in 'task submit shout ahoy' 'stream list' 'agents list' top 'top --admin localhost:9090' \
+            'pub a x -s nats://localhost' "pub a x -s unix://$PWD/socket"; do
+            ringbolt $words & commands+=($!)
+        done
+        for command in "${commands[@]}"; do wait $command; done"#,
+    );
+}
+
+#[test]
+fn the_wait_for_a_server_ends_with_the_timeout_and_needs_one_that_is_starting() {
+    isolated(
+        r#"serve
+        prints 3 refused timeout 100 "$PROGRAM" --timeout 1h pub a x -s 127.0.0.1:7701
+        stop
+        printf '#!/bin/sh\ntouch launched; sleep 1h; exit' >ringbolt-server; chmod +x ringbolt-server
+        ./ringbolt-server & await test -e launched
+        prints 3 'start ringbolt-server' timeout 100 "$PROGRAM" --timeout 1s pub a x"#,
+    );
+}

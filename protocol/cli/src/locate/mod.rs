@@ -3,6 +3,7 @@
 mod local_cluster;
 pub mod nats_port;
 pub mod probe;
+mod startup;
 
 use crate::connection::Flags;
 use crate::failure::{Failure, Result, Status};
@@ -21,6 +22,15 @@ const NATS_MONITOR: &str = "127.0.0.1:8222";
 
 /// `is_default` means that neither a flag, a variable nor a context has chosen the server.
 pub fn connect(flags: &Flags, is_default: bool, reconnects: bool, out: Output) -> Result<Client> {
+    let is_early = |failure: &Failure| is_unreachable(failure) && has_local_server(&flags.server);
+    startup::retry(flags.timeout, || connect_once(flags, is_default, reconnects, out), is_early)
+}
+
+fn is_unreachable(failure: &Failure) -> bool {
+    failure.status == Status::Connection && startup::is_not_listening(&failure.message)
+}
+
+fn connect_once(flags: &Flags, is_default: bool, reconnects: bool, out: Output) -> Result<Client> {
     let options = flags.options()?.max_reconnects((!reconnects).then_some(0));
     let open = |servers: &str| options.clone().connect_blocking(servers);
     let attempt = match nats_port::has_scheme(&flags.server) {
@@ -59,17 +69,32 @@ pub fn connect(flags: &Flags, is_default: bool, reconnects: bool, out: Output) -
 /// Like [`connect`], for the admin API. It leaves the chosen address in `flags`.
 pub fn admin(flags: &mut AdminFlags, is_default: bool, timeout: Duration, out: Output) -> Result<Admin> {
     let given = flags.client(timeout)?;
-    let is_refused = |error: std::io::Error| error.kind() == ErrorKind::ConnectionRefused;
-    if !is_default || !probe::dial(DEFAULT_ADMIN, timeout).is_err_and(is_refused) {
-        return Ok(given);
+    if is_default {
+        flags.admin = startup::retry(timeout, || default_admin(timeout, out), is_unreachable)?;
+        return flags.client(timeout);
+    }
+    if let Some(address) = given.url.split('/').nth(2).filter(|address| has_local_server(address)) {
+        // The first request reports a failure.
+        let _ = startup::retry(timeout, || probe::dial(address, timeout), is_refused);
+    }
+    Ok(given)
+}
+
+fn is_refused(error: &std::io::Error) -> bool {
+    error.kind() == ErrorKind::ConnectionRefused
+}
+
+/// The admin address to use if the user has chosen none.
+fn default_admin(timeout: Duration, out: Output) -> Result<String> {
+    if !probe::dial(DEFAULT_ADMIN, timeout).as_ref().is_err_and(is_refused) {
+        return Ok(DEFAULT_ADMIN.into());
     }
     let reason = format!("{DEFAULT_ADMIN}: connection refused");
-    flags.admin = match local_listeners("admin", "--admin", &reason, timeout, out) {
-        Ok(mut listeners) => listeners.swap_remove(0),
-        Err(_) if has_nats_monitor(timeout) => NATS_MONITOR.into(),
-        Err(failure) => return Err(failure),
-    };
-    flags.client(timeout)
+    match local_listeners("admin", "--admin", &reason, timeout, out) {
+        Ok(mut listeners) => Ok(listeners.swap_remove(0)),
+        Err(_) if has_nats_monitor(timeout) => Ok(NATS_MONITOR.into()),
+        Err(failure) => Err(failure),
+    }
 }
 
 /// Whether one of these addresses can only be on this host, and so goes with the default admin address.
