@@ -6,6 +6,7 @@ use ringbolt_loadgen::tuning::{self, Preview};
 use std::process::{Command, Output};
 
 const AB: &str = "ab --profile latency --rounds 2 -r 1k -d 100ms --warm-up 100ms";
+const DEMO: &str = "demo --rounds 1 -d 100ms";
 /// Holds in a shell while the profile `latency` is in force.
 const IS_TUNED: &str = r#"[ "$(cat proc/sys/vm/swappiness)" = 1 ]"#;
 
@@ -47,6 +48,29 @@ fn ab_keeps_the_profile_of_the_host_and_measures_every_baseline_with_it() {
     let host = host_with_its_own_profile();
     run_and_expect_no_trace(&host, &mut generator(&host, AB, "cat proc/sys/vm/swappiness >>seen"));
     assert_eq!(seen(&host)[..3], ["10", "1", "10"]);
+}
+
+#[test]
+fn nobody_else_can_change_the_host_in_any_round() {
+    let host = host_with_its_own_profile();
+    let hook = "RINGBOLT_TUNE_LOCK_SECONDS=0 ./tuner revert; echo $? >>seen";
+    run_and_expect_no_trace(&host, &mut generator(&host, AB, hook));
+    assert_eq!(seen(&host), ["75"]);
+}
+
+#[test]
+fn the_demo_keeps_the_profile_of_the_host() {
+    let host = host_with_its_own_profile();
+    run_and_expect_no_trace(&host, &mut generator(&host, DEMO, "cat proc/sys/vm/swappiness >>seen"));
+    assert_eq!(seen(&host), ["10", "1"]);
+}
+
+#[test]
+fn an_interrupted_demo_keeps_the_profile_of_the_host() {
+    let host = host_with_its_own_profile();
+    let hook = format!("{IS_TUNED} && kill -INT $GENERATOR");
+    let output = run_and_expect_no_trace(&host, &mut generator(&host, DEMO, &hook));
+    assert_eq!(output.status.code(), Some(130), "{output:?}");
 }
 
 #[test]
