@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::Value;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use ureq::http::{Request, Uri};
 
 pub const DEFAULT_ADMIN: &str = "127.0.0.1:9090";
@@ -31,6 +31,9 @@ pub const TABLES: [&str; 13] = [
 pub const NO_TOKEN: &str = "authentication required: give --admin-token-file, here and to the server";
 /// Enough for a dead letter with the largest payload.
 const RESPONSE_BYTES_MAX: u64 = 128 << 20;
+/// The answer of a server that listens but is still recovering its streams. It has not acted on the request.
+const STARTING: &str = "the server is starting";
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 #[derive(Args, Default)]
 #[command(next_help_heading = "Admin API")]
@@ -60,6 +63,7 @@ pub struct Admin {
     /// Read for each request, so that the token can be rotated.
     token_file: Option<PathBuf>,
     agent: ureq::Agent,
+    timeout: Duration,
 }
 
 impl AdminFlags {
@@ -77,6 +81,7 @@ impl AdminFlags {
             has_credentials: token_file.is_some() || self.admin_cert.is_some(),
             token_file,
             agent,
+            timeout,
         })
     }
 
@@ -116,8 +121,20 @@ impl Admin {
         self.send(method, &format!("{path}?{}", encoded.finish()))
     }
 
-    /// `target` is a path with a URL-encoded query.
+    /// `target` is a path with a URL-encoded query. Waits up to the timeout for a server that is starting.
     pub fn send(&self, method: &str, target: &str) -> Result<Value> {
+        let start = Instant::now();
+        loop {
+            match self.send_once(method, target) {
+                Err(failure) if failure.message == STARTING && start.elapsed() < self.timeout => {
+                    std::thread::sleep(RETRY_DELAY);
+                }
+                result => return result,
+            }
+        }
+    }
+
+    fn send_once(&self, method: &str, target: &str) -> Result<Value> {
         let url = format!("{}{target}", self.url);
         let mut request = Request::builder().method(method).uri(url).header("Ringbolt-Admin", "1");
         if let Some(file) = &self.token_file {

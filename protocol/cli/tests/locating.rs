@@ -53,7 +53,7 @@ fn commands_wait_for_a_local_server_that_is_starting() {
         chmod +x ringbolt-server
         ./ringbolt-server --streams-directory data --native-unix socket & await test -e launched
         commands=()
-        for words in 'task submit shout ahoy' 'stream list' 'agents list' top 'top --admin localhost:9090' \
+        for words in 'task submit shout ahoy' 'kv add b' 'agents list' top 'top --admin localhost:9090' \
             'pub a x -s nats://localhost' "pub a x -s unix://$PWD/socket"; do
             ringbolt $words & commands+=($!)
         done

@@ -1,7 +1,7 @@
 //! Waits for a server on this host that is still starting, as after `ringbolt-server &`.
 //!
-//! Only the time until it listens needs this. From then on a connection waits in the listener's queue until
-//! the server has recovered its streams.
+//! Only the time until it listens needs this. From then on a client waits in the listener's queue until the
+//! server has recovered its streams, and the admin client repeats its request.
 
 use std::fs;
 use std::path::{Path, PathBuf};
