@@ -178,7 +178,8 @@ fn a_signal_counts_as_soon_as_it_is_delivered() {
 
 #[test]
 fn an_interrupted_search_names_the_best_rate_so_far() {
-    let search = ["--find-max", "--slo", "1m", "-r", "1k", "-d", "1s", "--warm-up", "100ms"];
+    // With a count, a step does not fail for a rate that a busy host has missed.
+    let search = ["--find-max", "--slo=1m", "-r=4k", "-d=1s", "--warm-up=100ms", "--count=100000000"];
     let mut running = Running::start(&search);
     running.wait_until(|running| running.said("stderr").contains("holds"));
     running.signal(Signal::INT);
