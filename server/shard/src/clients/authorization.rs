@@ -369,7 +369,8 @@ impl Sender {
             replies.map_or_else(|| ResponsePermissions::new(rule, seed), |replies| replies.ruled_by(rule))
         });
         checks.rights = permissions.filter(|_| self.principal.rechecked != Rechecked::All).map(Rc::clone);
-        if self.principal.has_awaited_task.get() {
+        // Any earlier message may have been a request that is still open: a `call` needs no header.
+        if self.messages_in > 0 {
             let [before, now] =
                 [self.principal.permissions(), permissions].map(|own| own.cloned().unwrap_or_default());
             if now.publish.narrow(&before.publish) {

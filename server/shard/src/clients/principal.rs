@@ -9,7 +9,6 @@ use crate::collections::slot_map::Key;
 use crate::control::Seat;
 use crate::event::turn::Turn;
 use crate::router::subjects::{SubjectId, Subjects};
-use std::cell::Cell;
 use std::rc::Rc;
 
 /// Entries in a client's publish permission cache.
@@ -34,8 +33,6 @@ pub struct Principal {
     pub is_announced: bool,
     /// The server withdrew access; this was not a failed login.
     pub is_dismissed: bool,
-    /// The client has waited for a task, so an answer may arrive after its permissions have changed.
-    pub has_awaited_task: Cell<bool>,
     /// The memory currently accounted for this principal.
     pub bytes: usize,
 }

@@ -44,9 +44,6 @@ impl Sender {
         if subject.starts_with(EVENTS) {
             return self.with_capability(publication, bus, turn);
         }
-        if Verb::of(subject)?.0.waits() {
-            self.principal.has_awaited_task.set(true);
-        }
         let rights = self.principal.rights.as_ref().filter(|rights| rights.hides_tasks)?;
         with_denials(&rights.permissions.publish, subject, publication, turn)
     }

@@ -18,7 +18,7 @@ use std::rc::Rc;
 /// A connection remembers its first permissions and the latest ones, up to this many.
 const EARLIER_MAX: usize = 8;
 
-/// The permissions of a connection that has lost some since it first waited for a task.
+/// The permissions of a connection that has lost some since its first message.
 #[derive(Debug, Default)]
 pub struct WithdrawnRights {
     earlier: Vec<Rc<Permissions>>,

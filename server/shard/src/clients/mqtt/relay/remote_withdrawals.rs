@@ -98,7 +98,7 @@ impl RemoteWithdrawals {
         let Some(mut scan) = self.scans.remove(&destination) else { return true };
         match (answer, link_to_store(destination, bus)) {
             (StoreAnswer::Retained(page), Some(link)) => {
-                scan.take_page(page, (&link, destination.0), bus, turn)
+                scan.take_page(page, (&link, destination.0), bus, turn);
             }
             // One of the messages has been replaced, which must not save the others.
             (StoreAnswer::Conflict, _) if scan.at_once > 1 => scan.at_once = 1,

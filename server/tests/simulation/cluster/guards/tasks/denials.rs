@@ -12,7 +12,7 @@ use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::mqtt::properties::{RESPONSE_TOPIC, Value};
 use ringbolt_server::sim::cluster::{Host, LEAF_PORT};
 use ringbolt_server::sim::mqtt_client;
-use ringbolt_shard::auth::LinkKind;
+use ringbolt_shard::auth::{Credential, LinkKind, Secret, User};
 use ringbolt_streams::AccountLimits;
 
 const ADMIN: (Host, &str) = (FAR, "A");
@@ -135,6 +135,23 @@ fn a_reload_takes_the_answers_of_open_requests_with_the_rights() {
                 assert_eq!((status(&answer), answer.body == "secret"), (expected, expected == 200), "{name}");
             }
         }
+    }
+}
+
+#[test]
+fn a_reload_takes_the_answer_of_a_call_without_headers() {
+    let prepare = |world: &mut World| {
+        world.access.add_user(User::new("free", Credential::Password(Secret::new("p")), A));
+    };
+    for mut site in Site::each(&Hop::ALL, prepare) {
+        let client =
+            site.near_client("free", "SUB inbox.free 1\r\nPUB $TASKAPI.call.echo inbox.free 0\r\n\r\n");
+        site.run(SECOND);
+        site.change_permissions("free", &permissions("", ECHO, ""));
+        let member = worker(&mut site, ADMIN);
+        let job = site.exactly(1, member).remove(0);
+        site.say(member, &publish(&job.reply, "Ringbolt-Ack: result", "secret"));
+        assert_eq!(status(&site.exactly(1, client)[0]), 403);
     }
 }
 
