@@ -112,6 +112,15 @@ fn connect(site: &mut Site, host: Host, readers: &[&str]) -> [Socket; 2] {
     })
 }
 
+fn connect_and_create(site: &mut Site, host: Host, readers: &[&str]) -> [Socket; 2] {
+    let clients = connect(site, host, readers);
+    for (client, user) in clients.into_iter().zip(USERS) {
+        site.say(client, &readers.iter().map(|reader| creation(reader, user)).collect::<String>());
+    }
+    site.run(SECOND);
+    clients
+}
+
 /// Pulls, and expects that each reader gets the next ten messages at once and in order.
 fn read_ten(site: &mut Site, clients: [Socket; 2], readers: &[&str], publishers_host: Host, moves: usize) {
     for (client, user) in clients.into_iter().zip(USERS) {
@@ -142,11 +151,7 @@ fn follow(nodes: Host, readers: &[&str], moves: &[(Fate, Host)]) {
     for world in World::each(1) {
         let (mut site, leader) = start(world, nodes);
         let mut host = (leader + 1) % nodes;
-        let mut clients = connect(&mut site, host, readers);
-        for (client, user) in clients.into_iter().zip(USERS) {
-            site.say(client, &readers.iter().map(|reader| creation(reader, user)).collect::<String>());
-        }
-        site.run(SECOND);
+        let mut clients = connect_and_create(&mut site, host, readers);
         read_ten(&mut site, clients, readers, leader, 0);
         for (count, &(fate, distance)) in (1..).zip(moves) {
             site.log.push(format!("the clients leave n{host}: {fate:?}"));
@@ -182,6 +187,26 @@ fn consumers_follow_a_client_whose_old_node_restarts() {
 #[test]
 fn consumers_follow_a_client_whose_old_node_dies() {
     follow(3, &READERS, &[(Fate::Dies, 2)]);
+}
+
+/// A rolling restart also reaches the leader. Ordered consumers and watches live in its memory, and their
+/// clients create them again.
+#[test]
+fn consumers_follow_a_client_that_leaves_their_leader() {
+    let readers = ["consume", "ranked", "push", "fetch", "next", "group"];
+    for fate in [Fate::StaysUp, Fate::Drains, Fate::Restarts, Fate::Dies] {
+        for world in World::each(1) {
+            let (mut site, leader) = start(world, 3);
+            let clients = connect_and_create(&mut site, leader, &readers);
+            let next = (leader + 1) % 3;
+            read_ten(&mut site, clients, &readers, next, 0);
+            site.log.push(format!("the clients leave n{leader}: {fate:?}"));
+            fate.strike(&mut site, leader, &clients);
+            let clients = connect(&mut site, next, &readers);
+            site.run(5 * SECOND);
+            read_ten(&mut site, clients, &readers, next, 1);
+        }
+    }
 }
 
 #[test]

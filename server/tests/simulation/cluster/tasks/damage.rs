@@ -4,7 +4,7 @@ use super::agents::{ANY_SIGNAL, CHILDREN};
 use super::fleet::Version::Current;
 use super::fleet::{Fleet, QUEUE};
 use super::oracle::decode;
-use super::output::Writer;
+use super::output::{Viewer, Writer};
 use crate::simulation::cluster::world::{SECOND, World};
 use ringbolt_streams::{FileKind, Sizes};
 use serde_json::{Value, json};
@@ -74,11 +74,15 @@ impl Fleet {
         let [headers, payload] = ["hdrs", "data"].map(|member| decode(&answer["message"][member]));
         let body =
             [&(headers.len() as u32).to_le_bytes()[..], headers.as_bytes(), payload.as_bytes()].concat();
+        self.flip_before_bytes(&body, distance);
+    }
+
+    fn flip_before_bytes(&mut self, body: &[u8], distance: usize) {
         let disk = self.site.disks.get_mut(&0).expect("a disk");
         for name in disk.of(FileKind::Segment) {
             disk.spoil(name, |bytes| {
                 for start in distance..bytes.len() {
-                    if bytes[start] == body[0] && bytes[start..].starts_with(&body) {
+                    if bytes[start] == body[0] && bytes[start..].starts_with(body) {
                         bytes[start - distance] ^= 1;
                     }
                 }
@@ -155,6 +159,35 @@ fn continue_after_damage(name: &str, is_needed: bool) {
 #[test]
 fn a_task_whose_step_is_damaged_fails_as_lost() {
     continue_after_damage("t.step", true);
+}
+
+#[test]
+fn a_delayed_task_whose_step_is_damaged_does_not_start_early() {
+    for mut fleet in servers() {
+        fleet.submit("t", &["Task-Delay: 1h"], "echo 0");
+        fleet.damage(&["t.step"], true);
+        fleet.check_lost("t", "step");
+        assert!(fleet.starts_of("t").is_empty());
+    }
+}
+
+#[test]
+fn viewers_are_told_of_a_damaged_chunk_and_its_task_goes_on() {
+    for mut fleet in servers() {
+        // The output's volume reaches a checkpoint only by writes of output.
+        let filler = "x".repeat(30_000);
+        for (id, chunks) in [("t", &["first", "spoilt", "third"][..]), ("filler", &[filler.as_str(); 8])] {
+            fleet.submit(id, &[], "hold");
+            let mut writer = Writer::of_start(&mut fleet, id, 0);
+            chunks.iter().for_each(|chunk| writer.write(&mut fleet, &[chunk]));
+        }
+        fleet.pass(3 * SECOND);
+        fleet.flip_before_bytes(b"spoilt", 0);
+        fleet.crash(0, SECOND);
+        assert_eq!(Viewer::of("t").read(&mut fleet), "<1.1.1> first (expired) third");
+        assert!(fleet.end_run("t", &[], "done"));
+        fleet.ends("t", "completed");
+    }
 }
 
 #[test]
