@@ -39,22 +39,49 @@ expand_rows() {
         esac
     done
     drop_overridden_items
+    use_journalled_paths
 }
 
-# Of the rows that reach one value, the last wins. Links count: cpu0/cpufreq leads to cpufreq/policy0.
-drop_overridden_items() {
-    local index locator place
+# Fills the caller's array PLACE with the real path of each locator. Links give one value several locators:
+# cpu0/cpufreq leads to cpufreq/policy0.
+find_places() {
+    local locator index=0
     local -a directories=()
-    local -A winner=() taken=()
-    ((${#ITEM_LOCATOR[@]} > 1)) || return 0
-    for locator in "${ITEM_LOCATOR[@]}"; do
+    for locator; do
         directories+=("$ROOT/${locator%/*}")
     done
     mapfile -t directories < <(realpath -m -- "${directories[@]}")
+    for locator; do
+        PLACE["$locator"]=${directories[index++]:-${locator%/*}}/${locator##*/}
+    done
+}
+
+# A value that the journal has under another path keeps that path, and with it its original.
+use_journalled_paths() {
+    local index locator
+    local -A PLACE=() journalled=()
+    ((${#JOURNAL_ORDER[@]})) || return 0
+    find_places "${JOURNAL_ORDER[@]}" "${ITEM_LOCATOR[@]}"
+    for locator in "${JOURNAL_ORDER[@]}"; do
+        journalled["${PLACE["$locator"]}"]=$locator
+    done
+    for index in "${!ITEM_LOCATOR[@]}"; do
+        locator=${ITEM_LOCATOR[index]}
+        [[ -z ${JOURNAL_ORIGINAL["$locator"]+known} ]] || continue
+        ITEM_LOCATOR[index]=${journalled["${PLACE["$locator"]}"]:-$locator}
+    done
+}
+
+# Of the rows that reach one value, the last wins.
+drop_overridden_items() {
+    local index locator place
+    local -A PLACE=() winner=() taken=()
+    ((${#ITEM_LOCATOR[@]} > 1)) || return 0
+    find_places "${ITEM_LOCATOR[@]}"
     for ((index = ${#ITEM_LOCATOR[@]} - 1; index >= 0; index--)); do
         [[ -z ${ITEM_STATUS[index]} ]] || continue
         locator=${ITEM_LOCATOR[index]}
-        place=${directories[index]:-${locator%/*}}/${locator##*/}
+        place=${PLACE["$locator"]}
         winner["$place"]=${winner["$place"]:-${ITEM_KEY[index]}}
         if [[ ${winner["$place"]} != "${ITEM_KEY[index]}" || -n ${taken["$locator"]:-} ]]; then
             unset ITEM_{LOCATOR,KEY,RULE,VALUE,NOW,AFTER,STATUS,NOTE}"[$index]"

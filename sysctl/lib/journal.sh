@@ -160,7 +160,8 @@ forget_locators() {
         if [[ -z ${gone["$locator"]:-} ]]; then
             order+=("$locator")
         else
-            unset "JOURNAL_ORIGINAL[$locator]" "JOURNAL_OWNERS[$locator]"
+            # unset expands the subscript itself. In double quotes, a name would be expanded twice.
+            unset 'JOURNAL_ORIGINAL[$locator]' 'JOURNAL_OWNERS[$locator]'
         fi
     done
     JOURNAL_ORDER=("${order[@]}")

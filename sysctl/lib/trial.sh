@@ -60,10 +60,13 @@ plan_trial() {
     # If no row applies, a trial would measure only the removal of the host's profile.
     ((COUNT[change] + COUNT[same])) || return 0
     find_released profile
+    # These come first, as in `apply`: restoring vm.dirty_ratio, for example, clears vm.dirty_bytes.
+    forget_items
     for locator in "${RELEASED[@]}"; do
         [[ ${JOURNAL_OWNERS["$locator"]} == profile ]] || continue
         add_item "$locator" "${JOURNAL_KEY["$locator"]}" set "${JOURNAL_ORIGINAL["$locator"]}"
     done
+    expand_rows
     plan_items profile
     for index in "${!ITEM_LOCATOR[@]}"; do
         locator=${ITEM_LOCATOR[index]}

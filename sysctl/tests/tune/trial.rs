@@ -97,3 +97,53 @@ fn a_value_that_does_not_go_back_is_left_to_revert() {
     host.run(&["revert"]).expect(0);
     host.is_as(&FakeHost::plain().snapshot());
 }
+
+#[test]
+fn a_trial_releases_the_values_of_the_host_before_it_writes_its_own() {
+    let host = FakeHost::plain();
+    host.put("proc/sys/vm/dirty_ratio", "20");
+    host.put("proc/sys/vm/dirty_bytes", "0");
+    host.run(&["apply", &host.profile("sysctl:vm.dirty_ratio set 10")]).expect(0);
+    let mut trial = switch_on(&host, &host.profile("sysctl:vm.dirty_bytes set 100000000"));
+    // The kernel keeps only the later of the two.
+    let log = fs::read_to_string(host.path().join(TRIAL)).expect("the trial's journal");
+    let mut writes = log.lines().filter(|line| line.starts_with("state\t"));
+    assert!(writes.next_back().is_some_and(|line| line.contains("dirty_bytes")), "{log}");
+    assert!(trial.wait().expect("it ends").success());
+}
+
+#[test]
+fn profiles_may_name_one_file_by_different_paths() {
+    let host = FakeHost::plain().with_processor(1);
+    host.link("sys/devices/system/cpu/cpufreq/policy0", "../cpu0/cpufreq");
+    host.put("sys/devices/system/cpu/cpu0/cpufreq/scaling_available_governors", "a b powersave");
+    let before = host.snapshot();
+    let profile = |place: &str, governor: &str| {
+        host.profile(&format!("sysfs:devices/system/cpu/{place}/scaling_governor set {governor}"))
+    };
+    let governor = || host.value("sys/devices/system/cpu/cpu0/cpufreq/scaling_governor");
+    host.run(&["apply", &profile("cpu*/cpufreq", "a")]).expect(0);
+    let other = profile("cpufreq/policy*", "b");
+    let mut trial = switch_on(&host, &other);
+    assert_eq!(governor(), "b");
+    assert!(trial.wait().expect("it ends").success());
+    assert_eq!(governor(), "a");
+    host.run(&["apply", &other]).expect(0);
+    assert_eq!(governor(), "b");
+    host.run(&["revert"]).expect(0);
+    host.is_as(&before);
+}
+
+#[test]
+fn the_name_of_an_interface_is_not_read_as_shell_text() {
+    let host = FakeHost::plain();
+    host.put("proc/sys/net/ipv4/ip_forward", "0");
+    host.put("proc/sys/net/ipv4/conf/a$b/forwarding", "0");
+    let before = host.snapshot();
+    let profile = host.profile("sysctl:net.ipv4.ip_forward set 1");
+    assert!(switch_on(&host, &profile).wait().expect("it ends").success());
+    assert!(!host.exists(TRIAL));
+    host.run(&["apply", &profile]).expect(0);
+    host.run(&["revert"]).expect(0);
+    host.is_as(&before);
+}
