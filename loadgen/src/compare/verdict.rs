@@ -50,9 +50,11 @@ impl Verdict {
         clauses.extend(faults);
         clauses.extend(mismatches.iter().map(|what| format!("the {what} differ")));
         if let Some(median) = median.filter(|_| sides.iter().any(|side| side.compared().len() == 1)) {
-            let least = size(median.typical.difference.threshold());
+            let rise = median.typical.difference.threshold();
+            let (rise, fall) = (size(rise), size(100.0 * rise / (100.0 + rise)));
             clauses.push(format!(
-                "single runs cannot show a change below {least}, so use `ringbolt-loadgen ab` for that"
+                "single runs cannot show a rise below {rise} or a fall below {fall}, \
+                 so use `ringbolt-loadgen ab` for those"
             ));
         }
         sentence.extend(clauses.iter().map(|clause| format!("; {clause}")));

@@ -88,7 +88,7 @@ fn single_runs_find_what_exceeds_the_size_that_they_state() {
         [(139.0, "No change larger than"), (145.0, "Worse: median"), (65.0, "Better: median")]
     {
         let groups = alternating(1, |side, _| ([100.0, after][side], 500.0));
-        assert_verdict(&groups, start, "below 42 %, so use `ringbolt-loadgen ab`");
+        assert_verdict(&groups, start, "rise below 42 % or a fall below 30 %, so use `ringbolt-loadgen ab`");
     }
 }
 
