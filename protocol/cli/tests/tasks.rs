@@ -25,8 +25,10 @@ fn script_turns_input_into_a_result_with_progress() {
     let shell = shell();
     assert_eq!(shell.run("ringbolt task submit work ahoy --id 'a b' --order-key k --priority high"), "a b\n");
     shell.fails("ringbolt task result 'a b' --within 50ms", 4, "has not ended");
-    let watch = shell.listen("ringbolt task watch 'a b' --json");
-    let script = r#"echo "$TASK_ID/$TASK_ATTEMPT/$TASK_KEY/$TASK_CAPABILITY" >&2; sleep 0.5; tr a-z A-Z"#;
+    let watch = shell.listen("set -o pipefail; ringbolt task watch 'a b' --json | tee updates");
+    // Progress that is still unsent when the script ends is dropped, so the script waits until it is seen.
+    let script = r#"echo "$TASK_ID/$TASK_ATTEMPT/$TASK_KEY/$TASK_CAPABILITY" >&2
+        until grep -q /k/work updates; do sleep 0.02; done; tr a-z A-Z"#;
     let worker = work(&shell, &format!("--name w1 --command '{script}'"));
     assert_eq!(shell.run("ringbolt task result 'a b'"), "AHOY");
     let updates = objects(&watch.exits(0));
