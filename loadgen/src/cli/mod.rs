@@ -5,7 +5,6 @@ mod crowd;
 mod delivery;
 mod fleet;
 mod io;
-mod manual;
 mod phases;
 mod run;
 mod streams;
@@ -21,6 +20,7 @@ use crate::{ab, compare, demo, interrupts, limit, output, peers, validate};
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use commands::{AbArgs, CompareArgs, DemoArgs, LimitArgs, PeersArgs, ValidateArgs};
 use crowd::CrowdArgs;
+use ringbolt_commands::manual;
 use run::{RunArgs, read};
 use std::process::ExitCode;
 use streams::{CapacityArgs, ScaleArgs, StreamsArgs, read_streams};
@@ -107,7 +107,7 @@ enum Sub {
     /// Print a shell completion script
     Completions {
         /// Shell to generate the script for
-        shell: clap_complete::Shell,
+        shell: manual::Shell,
     },
     /// Print the man page in roff format
     Man,

@@ -4,14 +4,12 @@ mod agents;
 mod changes;
 mod consumer;
 mod context;
-mod error_patterns;
 mod handover;
 mod info;
 mod job;
 mod job_socket;
 mod kv;
 mod locate;
-mod manual;
 mod messaging;
 mod migrate;
 mod object;
@@ -36,6 +34,7 @@ use output::Output;
 use ringbolt_cli::admin::{Admin, AdminFlags};
 use ringbolt_cli::{connection, failure, input, output};
 use ringbolt_client::Wait;
+use ringbolt_commands::manual;
 use std::process::ExitCode;
 
 /// Publish, subscribe, and use the tasks, streams, buckets and agents of a ringbolt server

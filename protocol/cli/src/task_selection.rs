@@ -1,11 +1,11 @@
 //! `ringbolt task list`, `retry` and `cancel`, which select tasks with the same flags.
 
-use crate::error_patterns::{pattern, shared};
 use crate::failure::{Failure, Result, Status};
 use crate::input::past_time;
 use crate::output::{Output, task_json};
 use clap::Args;
 use ringbolt_client::tasks::{self, Changes, Filter, State, Tasks, Waiting};
+use ringbolt_commands::error_patterns::{pattern, shared};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,8 +1,9 @@
 //! The definition of the command line: the subcommands, and one flag per setting.
 
-use super::{audit, backup, cluster, dev_certs, dlq, keys, manual, nodes, replay, streams};
+use super::{audit, backup, cluster, dev_certs, dlq, keys, nodes, replay, streams};
 use crate::config::settings::{Setting, TOPICS};
 use clap::{Arg, Command};
+use ringbolt_commands::manual;
 
 const ABOUT: &str = "A thread-per-core message bus, compatible with NATS";
 

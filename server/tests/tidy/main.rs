@@ -58,16 +58,27 @@ const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
     ("protocol/shm", &[]),
     ("protocol/client", &["ringbolt-protocol", "ringbolt-shm"]),
     ("protocol/messages", &["ringbolt-client"]),
-    ("protocol/cli", &["ringbolt-client", "ringbolt-protocol"]),
-    ("protocol/mcp", &["ringbolt-cli", "ringbolt-client", "ringbolt-protocol"]),
+    ("protocol/commands", &["ringbolt-protocol"]),
+    ("protocol/cli", &["ringbolt-client", "ringbolt-commands", "ringbolt-protocol"]),
+    ("protocol/mcp", &["ringbolt-cli", "ringbolt-client", "ringbolt-commands", "ringbolt-protocol"]),
     ("protocol/bindings", &["ringbolt-client"]),
     ("protocol/c", &["ringbolt-bindings", "ringbolt-client"]),
     ("protocol/python", &["ringbolt-bindings", "ringbolt-client", "ringbolt-messages"]),
     ("server/ring", &[]),
     ("server/streams", &["ringbolt-protocol"]),
     ("server/shard", &["ringbolt-protocol", "ringbolt-streams"]),
-    ("server", &["ringbolt-protocol", "ringbolt-ring", "ringbolt-shard", "ringbolt-shm", "ringbolt-streams"]),
-    ("loadgen", &["ringbolt-protocol", "ringbolt-ring", "ringbolt-shm"]),
+    (
+        "server",
+        &[
+            "ringbolt-commands",
+            "ringbolt-protocol",
+            "ringbolt-ring",
+            "ringbolt-shard",
+            "ringbolt-shm",
+            "ringbolt-streams",
+        ],
+    ),
+    ("loadgen", &["ringbolt-commands", "ringbolt-protocol", "ringbolt-ring", "ringbolt-shm"]),
     ("benches", &[]),
     ("benches/instructions", &[]),
     ("sysctl", &[]),
@@ -87,8 +98,14 @@ const CONFINED: &[(&[&str], &[&str])] = &[
 ];
 
 /// Where flags are read; below they are plain values. A dialect is named in flags and in variants alike.
-const FLAGS: &[&str] =
-    &["protocol/cli/", "protocol/mcp/", "server/src/cli/", "loadgen/src/cli/", "loadgen/src/dialect/mod.rs"];
+const FLAGS: &[&str] = &[
+    "protocol/cli/",
+    "protocol/commands/",
+    "protocol/mcp/",
+    "server/src/cli/",
+    "loadgen/src/cli/",
+    "loadgen/src/dialect/mod.rs",
+];
 
 /// What code that decides and does nothing may not name.
 const IMPURE: &[&str] = &[

@@ -39,6 +39,14 @@ fn path_dependencies_have_versions_and_are_published() {
     }
 }
 
+/// With its defaults for Windows, Git checks out a link as a file that holds a path, and text with CR LF.
+#[test]
+fn a_clone_on_windows_has_what_the_container_needs() {
+    let is_link = |name: &String| super::root().join(name).is_symlink();
+    super::assert_none(&super::files().into_iter().filter(is_link).collect::<Vec<_>>());
+    assert!(include_str!("../../../.gitattributes").lines().any(|line| line == "* text=auto eol=lf"));
+}
+
 #[test]
 fn packages_contain_the_licences_and_every_embedded_file() {
     for package in published_packages() {

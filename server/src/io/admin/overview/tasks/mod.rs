@@ -6,7 +6,6 @@ mod account;
 mod causes;
 mod changes;
 mod detail;
-mod error_patterns;
 mod list;
 mod output;
 mod routes;

@@ -1,5 +1,4 @@
-//! Groups errors that differ only in ids and numbers. The `ringbolt` program includes this file through a
-//! symbolic link.
+//! Groups errors that differ only in ids and numbers.
 
 const VARIES: &str = "…";
 /// After these words, or at the start, a short number tells causes apart.

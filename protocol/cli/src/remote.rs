@@ -1,12 +1,10 @@
 //! `ringbolt dlq` and `ringbolt nodes`: the commands of `ringbolt-server`, over HTTP or HTTPS.
 
-mod dlq;
-mod nodes;
-
 use crate::failure::{Result, Status};
 use crate::output::{self, Output};
 use clap::{ArgMatches, Args, Command};
 use ringbolt_cli::admin::{Admin, AdminFlags, NO_TOKEN};
+use ringbolt_commands::{dlq, nodes};
 use serde_json::Value;
 
 pub fn commands() -> [Command; 2] {

@@ -1,4 +1,4 @@
-//! The `dlq` commands. The `ringbolt` program includes this file through a symbolic link.
+//! The `dlq` commands.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,4 @@
-//! The `nodes` commands. The `ringbolt` program includes this file through a symbolic link.
+//! The `nodes` commands.
 
 use clap::{Arg, ArgMatches, Command, arg};
 use ringbolt_protocol::text;

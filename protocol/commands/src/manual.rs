@@ -1,12 +1,21 @@
-//! `ringbolt-loadgen completions` and `man`.
+//! The commands `completions` and `man`.
 
-use clap::Command;
-use clap_complete::Shell;
+use clap::{Command, arg, value_parser};
 use clap_mangen::Man;
 use std::io::{self, Write};
 
+pub use clap_complete::Shell;
+
+pub fn commands() -> [Command; 2] {
+    let shell = arg!(<SHELL> "Shell to generate the script for").value_parser(value_parser!(Shell));
+    [
+        Command::new("completions").about("Print a shell completion script").arg(shell),
+        Command::new("man").about("Print the man page in roff format"),
+    ]
+}
+
 /// One man page in roff format, with a section for each subcommand.
-pub(super) fn man_page(command: Command) -> String {
+pub fn man_page(command: Command) -> String {
     let mut command = command.disable_help_subcommand(true);
     command.build();
     let head = render(&command, &[Man::render_title, Man::render_name_section]);
@@ -43,7 +52,7 @@ fn render(command: &Command, sections: &[Section]) -> String {
     String::from_utf8_lossy(&roff).into_owned()
 }
 
-pub(super) fn completions(mut command: Command, shell: Shell) -> String {
+pub fn completions(mut command: Command, shell: Shell) -> String {
     // clap_complete panics on write errors, so it does not get standard output.
     let (name, mut script) = (command.get_name().to_owned(), Vec::new());
     clap_complete::generate(shell, &mut command, &name, &mut script);

@@ -1,1 +1,0 @@
-../../../server/src/io/admin/overview/tasks/error_patterns.rs

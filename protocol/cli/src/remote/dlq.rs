@@ -1,1 +1,0 @@
-../../../../server/src/cli/dlq/actions.rs

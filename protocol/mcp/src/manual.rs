@@ -1,1 +1,0 @@
-../../../server/src/cli/manual.rs
