@@ -1,7 +1,6 @@
 //! `cargo demo`: histograms of messages and tasks, then a comparison before and after tuning the host.
 
 mod bars;
-mod build;
 mod chart;
 mod overview;
 mod report;
@@ -42,7 +41,6 @@ pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
     }
     let unwritable = |error: io::Error| format!("cannot write to {}: {error}", plan.out.display());
     let mut report = Report::create(&plan.out).map_err(unwritable)?;
-    build::other_programs()?;
     let mut reporter = Reporter::new(!io::stderr().is_terminal());
     let mut servers = overview::servers()?;
 

@@ -1,14 +1,10 @@
-//! `cargo demo`, and how an installed load generator finds the other programs. The tuner is always a mock.
+//! `ringbolt-loadgen demo`, and how an installed load generator finds the other programs. The tuner is always a mock.
 
 use crate::fake_host::FakeHost;
 use crate::support::{command, server_program};
 use ringbolt_loadgen::builds::OWN;
 use ringbolt_loadgen::output::grouped;
 use ringbolt_loadgen::result::RunResult;
-use ringbolt_loadgen::server_process::{Door, ServerProcess};
-use ringbolt_loadgen::transport::Transport;
-use serde_json::{Value, json};
-use std::collections::BTreeSet;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -88,21 +84,6 @@ fn demo_skips_a_broken_nats_server_and_opens_its_page_with_the_verdict_on_tuning
 }
 
 #[test]
-fn readme_drives_a_pinned_server_and_compares_two_runs() {
-    let directory = TempDir::new().expect("a directory");
-    let core = core_affinity::get_core_ids().expect("cores")[0].id.to_string();
-    let server = ServerProcess::ringbolt(server_program(), &core, &[], Door::Native, &Transport::default())
-        .expect("a server");
-    let ringbolt_ring::Address::Inet(address) = server.address else { panic!("it listens on TCP") };
-    let short_run = format!("{address} --rate 1k --duration 200ms --warm-up 100ms");
-    let readme = include_str!("../../../README.md").replace("127.0.0.1:7700", &short_run);
-    for arguments in readme.lines().filter_map(|line| line.strip_prefix("./ringbolt-loadgen ")) {
-        finished(command().args(arguments.split(' ')).current_dir(&directory));
-    }
-    assert!(read(directory.path().join("comparison.html")).contains("<svg"));
-}
-
-#[test]
 fn demo_refuses_bad_flags_before_measuring() {
     for (flag, error) in [("--rounds=0", "--rounds"), ("--out=/dev/null/report", "cannot write")] {
         let output = command().args(["demo", flag]).env("RINGBOLT_TUNE", "").output().expect("it runs");
@@ -126,41 +107,4 @@ fn installed_generator_finds_server_and_tuner_beside_itself_or_on_the_path() {
         finished(Command::new(generator).args(flags).env_clear().env("PATH", home.path()).current_dir(&home));
         assert!(host.was_used());
     }
-}
-
-/// What `cargo build` would compile with these flags: each target with its features and profile.
-fn units<'f>(flags: impl IntoIterator<Item = &'f str>) -> BTreeSet<String> {
-    let output = Command::new(env!("CARGO"))
-        .args(["build", "--release", "--frozen", "--unit-graph", "-Zunstable-options"])
-        .args(flags.into_iter().filter(|flag| !["run", "build", "--release"].contains(flag)))
-        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
-        .envs([("RUSTC_BOOTSTRAP", "1"), ("CARGO_RESOLVER_FEATURE_UNIFICATION", "selected")])
-        .output()
-        .expect("cargo runs");
-    assert!(output.status.success(), "{output:?}");
-    let graph: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    let key = |unit: &Value| json!([unit["target"]["src_path"], unit["features"], unit["profile"]]);
-    graph["units"].as_array().expect("units").iter().map(|unit| key(unit).to_string()).collect()
-}
-
-#[test]
-fn cargo_demo_compiles_nothing_after_a_release_build() {
-    let directory = TempDir::new().expect("a directory");
-    let cargo = directory.path().join("cargo");
-    script(&cargo, r#"printf '%s\n' "$@" >arguments; export -p >environment; exit 1"#);
-    let mut demo = demo(directory.path());
-    demo.env_remove("RINGBOLT_SERVER").env("CARGO", cargo).env("CARGO_TARGET_DIR", "chosen");
-    demo.env("CARGO_PKG_NAME", env!("CARGO_PKG_NAME"));
-    demo.env("CARGO_MANIFEST_PATH", env!("CARGO_MANIFEST_PATH"));
-    assert_eq!(demo.output().expect("it runs").status.code(), Some(2));
-    let environment = read(directory.path().join("environment"));
-    assert!(!environment.contains("CARGO_PKG_") && !environment.contains("CARGO_MANIFEST_"));
-    assert!(environment.contains("CARGO_TARGET_DIR"), "the user's settings are kept");
-
-    let alias = include_str!("../../../.cargo/config.toml").split_once("demo = \"").expect("the alias").1;
-    let mut needed = units(alias.split(' ').take_while(|&word| word != "--"));
-    needed.extend(units(read(directory.path().join("arguments")).lines()));
-    assert!(needed.iter().any(|unit| unit.contains("server/src/main.rs")));
-    assert!(!needed.iter().any(|unit| unit.contains("protocol/cli/")), "the demo needs no client");
-    assert_eq!(needed.difference(&units([])).next(), None);
 }

@@ -1,33 +1,16 @@
 //! The generator as a process, and what it wrote.
 
 use ringbolt_loadgen::result::RunResult;
-use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
+
+pub use ringbolt_testkit::server_program;
 
 /// A finished run of the program.
 pub struct Finished {
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
-}
-
-/// ringbolt-server beside the generator. The workspace's tests build it; this package's alone do not.
-pub fn server_program() -> &'static Path {
-    static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
-    PROGRAM.get_or_init(|| {
-        let path = Path::new(env!("CARGO_BIN_EXE_ringbolt-loadgen")).with_file_name("ringbolt-server");
-        if !path.exists() {
-            let folder = path.parent().and_then(Path::parent).expect("a target folder");
-            let release = path.parent().is_some_and(|folder| folder.ends_with("release"));
-            let mut build = Command::new(env!("CARGO"));
-            build.args(["build", "--package", "ringbolt-server", "--target-dir"]).arg(folder);
-            build.args(release.then_some("--release"));
-            assert!(build.status().expect("cargo runs").success(), "the server builds");
-        }
-        path
-    })
 }
 
 pub fn command() -> Command {

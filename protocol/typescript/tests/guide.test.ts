@@ -41,5 +41,5 @@ test("the package has the version of the server", async (t) => {
   const manifest = JSON.parse(readFileSync("node_modules/ringbolt/package.json", "utf8")) as {
     version: string;
   };
-  assert.equal(manifest.version, (nc.info as { ringbolt?: string }).ringbolt);
+  assert.equal(manifest.version, (nc.info as { ringbolt?: string }).ringbolt?.replace("+demo", ""));
 });

@@ -7,7 +7,9 @@ mod seccomp;
 pub mod seeds;
 mod server;
 
-pub use programs::{command_program, server_program};
+pub use programs::{
+    DEMO_PROGRAMS, build_command, command_program, generator_program, server_program, tuner_program,
+};
 pub use seccomp::block_io_uring;
 pub use server::Server;
 

@@ -1,4 +1,4 @@
-//! Finds the workspace's programs for the tests of other packages.
+//! Finds and builds the workspace's programs, for the tests of other packages and for `cargo demo`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,6 +7,9 @@ use std::time::SystemTime;
 
 /// Build scripts watch some of these variables, so a nested cargo that inherits them compiles too much.
 const PACKAGE_VARIABLES: [&str; 3] = ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"];
+
+/// What `cargo demo` builds, and the README uses.
+pub const DEMO_PROGRAMS: [&str; 4] = ["ringbolt-server", "ringbolt-loadgen", "ringbolt-tune", "ringbolt"];
 
 /// The server program. `RINGBOLT_SERVER_PROGRAM` overrides it.
 pub fn server_program() -> &'static Path {
@@ -23,6 +26,18 @@ pub fn command_program() -> &'static Path {
     PROGRAM.get_or_init(|| built("ringbolt", "ringbolt_cli", "protocol/cli"))
 }
 
+/// The load generator.
+pub fn generator_program() -> &'static Path {
+    static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
+    PROGRAM.get_or_init(|| built("ringbolt-loadgen", "ringbolt_loadgen", "loadgen"))
+}
+
+/// The host tuner.
+pub fn tuner_program() -> &'static Path {
+    static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
+    PROGRAM.get_or_init(|| built("ringbolt-tune", "ringbolt_tune", "sysctl"))
+}
+
 /// A program in the target directory of this test. Cargo builds it only with the tests of its own package, so
 /// this builds it if it is missing, or older than its library or its sources.
 fn built(name: &str, library: &str, folder: &str) -> PathBuf {
@@ -37,7 +52,7 @@ fn built(name: &str, library: &str, folder: &str) -> PathBuf {
     });
     let mut inputs = libraries.map(|file| file.path()).chain([sources]);
     if !path.exists() || inputs.any(|input| modified(&input) > modified(&path)) {
-        build(name, profile);
+        assert!(build_command(&[name], profile).status().expect("cargo runs").success(), "{name} builds");
     }
     path
 }
@@ -50,18 +65,75 @@ fn modified(path: &Path) -> Option<SystemTime> {
     }
 }
 
-fn build(name: &str, profile: &Path) {
-    let mut cargo = Command::new(env!("CARGO"));
-    // With an example, the dependencies get the features of the test build, so cargo reuses them.
-    cargo.args(["build", "--workspace", "--example", "without-io-uring", "--bin", name]);
-    cargo.arg("--target-dir").arg(profile.parent().expect("the target directory"));
-    if !profile.ends_with("debug") {
+/// The command that builds programs of the workspace into `profile`, such as `target/debug`.
+pub fn build_command(names: &[&str], profile: &Path) -> Command {
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or(env!("CARGO").into()));
+    cargo.args(["build", "--workspace"]).args(names.iter().map(|name| format!("--bin={name}")));
+    if profile.ends_with("debug") {
+        // With an example, the dependencies get the features of `cargo test`, so the two share a build.
+        cargo.arg("--example=demo");
+    } else {
         cargo.arg("--profile").args(profile.file_name());
     }
+    cargo.arg("--target-dir").arg(profile.parent().expect("the target directory"));
     for (variable, _) in std::env::vars_os() {
         if PACKAGE_VARIABLES.iter().any(|prefix| variable.to_string_lossy().starts_with(prefix)) {
             cargo.env_remove(variable);
         }
     }
-    assert!(cargo.status().expect("cargo runs").success(), "{name} builds");
+    cargo
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+    use std::collections::BTreeSet;
+
+    /// What a cargo command would compile: each target with its features and settings.
+    fn units(mut cargo: Command) -> BTreeSet<String> {
+        cargo.args(["--frozen", "--unit-graph", "-Zunstable-options"]);
+        cargo.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+        cargo.envs([("RUSTC_BOOTSTRAP", "1"), ("CARGO_RESOLVER_FEATURE_UNIFICATION", "selected")]);
+        let output = cargo.output().expect("cargo runs");
+        assert!(output.status.success(), "{output:?}");
+        let mut graph: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        let key = |unit: &mut Value| {
+            // The profile `test` is `dev` under another name.
+            unit["profile"]["name"].take();
+            json!([unit["target"]["src_path"], unit["mode"], unit["features"], unit["profile"]]).to_string()
+        };
+        graph["units"].as_array_mut().expect("units").iter_mut().map(key).collect()
+    }
+
+    fn cargo(arguments: &str) -> Command {
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.args(arguments.split_whitespace());
+        cargo
+    }
+
+    #[test]
+    fn cargo_demo_compiles_only_what_cargo_test_reuses() {
+        let config = include_str!("../../../.cargo/config.toml");
+        let alias = config.split_once("demo = \"run ").expect("the alias").1;
+        let launcher = units(cargo(&format!("build {}", alias.split_once(" --\"").expect("its end").0)));
+        let demo = units(build_command(&DEMO_PROGRAMS, Path::new("target/debug")));
+        assert!(demo.iter().any(|unit| unit.contains("protocol/cli/src/main.rs")));
+        assert_eq!(launcher.difference(&demo).next(), None);
+        assert_eq!(demo.difference(&units(cargo("test"))).next(), None);
+    }
+
+    #[test]
+    fn release_demo_compiles_nothing_after_a_release_build() {
+        let demo = units(build_command(&DEMO_PROGRAMS, Path::new("target/release")));
+        assert_eq!(demo.difference(&units(cargo("build --release"))).next(), None);
+    }
+
+    #[test]
+    fn nested_cargo_does_not_inherit_the_variables_of_the_running_package() {
+        let cargo = build_command(&DEMO_PROGRAMS, Path::new("target/debug"));
+        for name in ["CARGO_PKG_NAME", "CARGO_MANIFEST_DIR"] {
+            assert!(cargo.get_envs().any(|change| change == (name.as_ref(), None)), "{name}");
+        }
+    }
 }

@@ -14,6 +14,7 @@
 mod container;
 mod packages;
 mod page;
+mod readme;
 mod recipes;
 
 use page::{blocks, read, run};
@@ -29,7 +30,6 @@ macro_rules! pages {
 }
 
 pages! {
-    readme_runs_a_task: "README.md",
     quick_start_keeps_messages_through_a_crash: "docs/quick-start.md",
     command_line_guide_reads_streams_and_buckets: "docs/guides/command-line.md",
     shared_memory_guide_publishes_over_shared_memory: "docs/guides/shared-memory.md",
@@ -69,22 +69,10 @@ fn python_and_curl() -> Option<std::ffi::OsString> {
 }
 
 #[test]
-fn first_pages_exempt_only_builds_installs_and_measurements() {
+fn first_pages_exempt_only_builds_and_installs() {
     let text = read("README.md") + &read("docs/quick-start.md");
-    let allowed = [
-        "cargo install --locked --path server",
-        "cargo install --locked --path protocol/cli",
-        "cargo test",
-        "cargo demo",
-        "python3 -m venv",
-        "pip install",
-        // These change the host.
-        "sudo ./ringbolt-tune",
-        // The load generator's tests run these.
-        "cd target/release",
-        "./ringbolt-server --cores 0",
-        "./ringbolt-loadgen",
-    ];
+    let allowed =
+        ["cargo install --locked --path", "cargo test", "cargo demo", "python3 -m venv", "pip install"];
     for block in blocks(&text).iter().filter(|block| !["sh", "python", "text"].contains(&block.language)) {
         for line in block.body.lines() {
             assert!(allowed.iter().any(|start| line.starts_with(start)), "no test runs `{line}`");

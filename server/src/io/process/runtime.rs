@@ -43,6 +43,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 
+/// The version in greetings. Load generators mark the figures of a server that announces the demo build.
+const ANNOUNCED_VERSION: &str = if cfg!(debug_assertions) {
+    concat!(env!("CARGO_PKG_VERSION"), "+demo")
+} else {
+    env!("CARGO_PKG_VERSION")
+};
+
 /// Runs the server until it is told to stop. `reload` reads the settings again.
 pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), RunError> {
     let notifier = Notifier::start();
@@ -242,7 +249,7 @@ fn identity(config: &Config, seeds: &Seeds, bound: &Bound) -> (Arc<ServerKeys>, 
     let identity = ServerIdentity {
         server_name: server.name.clone(),
         server_id: server.id.clone(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: ANNOUNCED_VERSION.to_owned(),
         reply_key: [0, 1, 2, 3].map(|part| seeds.state.hash_one(("reply key", part))),
         unix_epoch_nanos: unix_nanos(),
         nats,
