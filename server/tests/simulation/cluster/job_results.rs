@@ -171,7 +171,9 @@ fn a_member_cannot_command_the_stream_of_a_named_result_subject() {
 fn a_forged_private_result_does_not_leave_its_account() {
     let mut world = World::new(0);
     (world.access, world.shards_max) = (accounts(&["A", "B"]), 1);
-    world.start(0, &hub(0));
+    let mut settings = hub(0);
+    settings.leaf_listener.as_mut().expect("a hub").access = world.access.clone();
+    world.start(0, &settings);
     let [forger, victim] = ["A", "B"].map(|user| {
         let leaf = world.connect(0, LEAF_PORT);
         let fields =
@@ -182,12 +184,13 @@ fn a_forged_private_result_does_not_leave_its_account() {
     let info = world.text(forger);
     let server_id =
         info.split("\"server_id\":\"").nth(1).and_then(|rest| rest.split('"').next()).expect("an id");
-    for (slot, generation) in (0..3).flat_map(|slot| (0..3).map(move |generation| (slot, generation))) {
-        let origin = format!("{server_id}/0/{slot}/{generation}/private");
-        world.say(forger, &format!("LMSG commands | $RB.result {origin} 6\r\nforged\r\n"));
+    let frames = [0, 1]
+        .map(|slot| format!("LMSG commands | $RB.result {server_id}/0/{slot}/1/private 6\r\nforged\r\n"));
+    for (sender, other) in [(forger, victim), (victim, forger)] {
+        world.say(sender, &frames.concat());
+        assert!(world.text(sender).contains("forged"), "the frames name both links");
+        assert!(!world.text(other).contains("forged"));
     }
-    assert!(world.text(forger).contains("forged"), "the frames name the links");
-    assert!(!world.text(victim).contains("forged"));
 }
 
 #[test]
