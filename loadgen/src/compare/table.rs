@@ -77,5 +77,9 @@ fn figure(value: f64) -> String {
 fn change_words(percent: f64) -> String {
     // A change that rounds to zero has no direction.
     let percent = if percent.abs() < 0.05 { 0.0 } else { percent };
-    if percent < 900.0 { format!("{percent:+.1} %") } else { format!("×{:.0}", percent / 100.0 + 1.0) }
+    match percent / 100.0 + 1.0 {
+        ..10.0 => format!("{percent:+.1} %"),
+        factor @ 10.0..1e6 => format!("×{factor:.0}"),
+        _ => ">×999999".to_owned(),
+    }
 }

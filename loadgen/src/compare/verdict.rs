@@ -12,6 +12,8 @@ use serde::Serialize;
 const OTHERS: [&str; 4] = ["rate", "p99", "p99.9", "p90"];
 /// A tail that rose by this many percent is named even if noise can explain it.
 const SUSPICIOUS_PERCENT: f64 = 100.0;
+/// Ruling out only a hundredfold change is no answer. Two unequal rounds can give a far wider interval.
+const USELESS_PERCENT: f64 = 9900.0;
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Verdict {
@@ -80,6 +82,11 @@ fn answer(median: Figure<'_>, others: &[Figure<'_>]) -> (Finding, String) {
         (None, None) => {
             let difference = median.typical.difference;
             let bound = difference.high.max(-difference.low).max(difference.threshold());
+            if bound >= USELESS_PERCENT {
+                let reason = "the runs are too few for how much they vary";
+                let sentence = format!("No verdict: {reason}; median latency went {}", median.values());
+                return (Finding::Unknown, sentence);
+            }
             let bound = size(bound.ceil().max(1.0));
             (
                 Finding::NotSeen,

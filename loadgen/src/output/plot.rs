@@ -127,6 +127,10 @@ where
         for (place, line) in lines.iter().enumerate() {
             let colour = SERIES[place % SERIES_MAX];
             chart.draw_series(LineSeries::new(line.points.iter().copied(), colour.stroke_width(width)))?;
+            // A run of one second has a single point, which no line shows.
+            if let [only] = line.points[..] {
+                chart.draw_series([Circle::new(only, 4, colour.filled())])?;
+            }
         }
         root.present()?;
         drop(chart);
@@ -184,7 +188,7 @@ impl Ranged for Plain {
 
 impl plotters::coord::ranged1d::ValueFormatter<f64> for Plain {
     fn format(value: &f64) -> String {
-        format!("{value}")
+        format!("{}", (value * 1e3).round() / 1e3)
     }
 }
 

@@ -88,7 +88,7 @@ fn single_runs_find_what_exceeds_the_size_that_they_state() {
         [(139.0, "No change larger than"), (145.0, "Worse: median"), (65.0, "Better: median")]
     {
         let groups = alternating(1, |side, _| ([100.0, after][side], 500.0));
-        assert_verdict(&groups, start, "rise below 42 % or a fall below 30 %, so use `ringbolt-loadgen ab`");
+        assert_verdict(&groups, start, "rise below 42 % or a fall below 29 %, so use `ringbolt-loadgen ab`");
     }
 }
 
@@ -102,6 +102,13 @@ fn single_run_with_unsteady_seconds_proves_less() {
     };
     groups[1].runs[0].intervals = [90.0, 200.0, 600.0].map(second).into();
     assert_verdict(&groups, "No change larger than a factor of", "");
+}
+
+#[test]
+fn two_unequal_pairs_give_no_verdict() {
+    let groups = alternating(2, |_, place| ([100.0, 100.0, 900.0, 101.0][place], 5000.0));
+    let comparison = assert_verdict(&groups, "No verdict: the runs are too few", "median latency went");
+    assert!(comparison.table().contains(">×999999"));
 }
 
 #[test]
