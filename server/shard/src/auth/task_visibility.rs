@@ -2,12 +2,14 @@
 //! list, as children, in events, and in the answer to a wait that has outlasted a reload.
 
 use super::permissions::{Permissions, Rule, Rules};
-use crate::base::reserved::{DEAD_LETTERS, denies_subject_or_original};
+use crate::base::reserved::{
+    ACKNOWLEDGEMENT_PATTERN, DEAD_LETTERS, denies_subject_or_original, is_task_input,
+};
 use crate::base::task_requests::{GET_RECORD, is_task_request, split_request};
 use ringbolt_protocol::headers;
 use ringbolt_protocol::subject::{matches, overlap};
 use ringbolt_streams::task_protocol::{
-    CAPABILITY, CURSOR, DENIED, EVENT_PATTERN, EVENTS, JOBS, REQUESTS, STATE, Verb,
+    CAPABILITY, CURSOR, DENIED, EVENT_PATTERN, EVENTS, JOBS, RECORD_PATTERN, REQUESTS, STATE, Verb,
 };
 use std::collections::BTreeSet;
 
@@ -125,11 +127,25 @@ impl<'a> TaskObserver<'a> {
         (is_own || !self.is_confined()) && !self.is_denied(capability)
     }
 
-    /// Whether a subscription may match a message that [`TaskObserver::may_see`] refuses.
+    /// Records and acknowledgements need not name their capability, so a user that is denied one sees none.
+    /// A user that may read the stored records could learn nothing more from them.
+    fn hides_inputs(self) -> bool {
+        self.denied().next().is_some() && !self.publish.permits(GET_RECORD)
+    }
+
+    /// Whether a client may watch this message on its way to the server. A link may have to carry it there.
+    pub fn may_watch(self, subject: &str) -> bool {
+        !(is_task_input(subject) && self.hides_inputs())
+    }
+
+    /// Whether a subscription may match a message that this user may not see or watch.
     pub fn filters(self, pattern: &str) -> bool {
         let has_letters_of = |denied: &str| overlap(&format!("{DEAD_LETTERS}*.{JOBS}{denied}"), pattern);
+        let has_inputs = || overlap(RECORD_PATTERN, pattern) || overlap(ACKNOWLEDGEMENT_PATTERN, pattern);
         pattern.starts_with(['$', '*', '>'])
-            && (overlap(EVENT_PATTERN, pattern) && self.is_restricted() || self.denied().any(has_letters_of))
+            && (overlap(EVENT_PATTERN, pattern) && self.is_restricted()
+                || has_inputs() && self.hides_inputs()
+                || self.denied().any(has_letters_of))
     }
 
     /// Whether a message is neither an event nor a dead letter of a hidden task. The events of older servers

@@ -24,6 +24,9 @@ pub const CALLOUT: &str = "$SYS.REQ.USER.AUTH";
 pub const SERVER_INBOX: &str = "$SYS._INBOX.";
 /// The prefix of ack subjects. A responder must not be tricked into acknowledging by replying.
 pub const ACKNOWLEDGEMENTS: &[u8] = b"$JS.ACK.";
+pub const ACKNOWLEDGEMENT_PATTERN: &str = "$JS.ACK.>";
+/// How the name of a capability's queue begins, within the subject of an acknowledgement.
+const TASK_QUEUE_TOKEN: &str = ".GROUP_task-";
 /// The prefix of service reply subjects. Clients may publish to them but not use them as replies.
 pub const SERVICE_REPLIES: &str = "_R_.";
 /// The prefix of the subjects by which leaf nodes detect loops.
@@ -50,7 +53,13 @@ pub fn is_stream_request(subject: &str) -> bool {
 /// Whether a subject is that of a task's event or of a dead letter.
 #[inline]
 pub fn may_show_task(subject: &str) -> bool {
-    subject.starts_with(task_protocol::EVENTS) || subject.starts_with(DEAD_LETTERS)
+    subject.starts_with(task_protocol::EVENTS) || subject.starts_with(DEAD_LETTERS) || is_task_input(subject)
+}
+
+/// Whether a message writes a task's record or answers its job. Both kinds carry results.
+pub fn is_task_input(subject: &str) -> bool {
+    subject.starts_with(task_protocol::RECORDS)
+        || subject.as_bytes().starts_with(ACKNOWLEDGEMENTS) && subject.contains(TASK_QUEUE_TOKEN)
 }
 
 /// Whether publishing to a subject is refused, or the server may listen there.

@@ -216,17 +216,15 @@ impl Subscription {
         !self.needs_check || self.details.filter.as_ref().is_none_or(|filter| self.sees_task(message, filter))
     }
 
-    /// Whether these permissions show the task behind a message, if that is an event or a dead letter.
+    /// Whether these permissions show the task behind a message, if the message is about one.
     #[inline]
     pub fn sees_task(&self, message: &Message<'_>, permissions: &Permissions) -> bool {
         let subject = message.permission_subject();
         let names_id = || self.details.pattern.split('.').nth(2).is_some_and(|id| !matches!(id, "*" | ">"));
+        let observer = permissions.task_observer();
         !may_show_task(subject)
-            || permissions.task_observer().may_see(
-                subject,
-                parsed_prefix(message.publication.parts().0),
-                names_id(),
-            )
+            || observer.may_watch(subject)
+                && observer.may_see(subject, parsed_prefix(message.publication.parts().0), names_id())
     }
 
     /// Whether these permissions allow receiving a matching subject.

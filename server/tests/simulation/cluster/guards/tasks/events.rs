@@ -1,7 +1,7 @@
 //! Events and dead letters show a task only to those who have a right to its capability.
 
 use super::operations::permissions;
-use super::support::{FIRST, ask, start_hub_and_leaf, worlds};
+use super::support::{FIRST, ask, start_hub_and_leaf, submit, worker, worlds};
 use crate::simulation::cluster::guards::site::{A, FAR, Hop, Site, add_user};
 use crate::simulation::cluster::world::{SECOND, World, publish};
 use ringbolt_server::sim::cluster::{Host, Socket};
@@ -61,6 +61,29 @@ fn a_user_sees_the_events_of_its_own_capabilities() {
         }
         assert_eq!(subjects(&mut site, by_id), events_of(&["own"]));
         assert_eq!(Vec::from_iter(subjects(&mut site, letters)), ["$DLQ.rejected.$TASK.job.own"]);
+    }
+}
+
+#[test]
+fn a_denied_user_cannot_watch_results_on_their_way_to_the_server() {
+    let prepare = |world: &mut World| {
+        add_user(world, "denied", A, permissions("$TASKAPI.>", "$TASKAPI.*.echo", ""));
+        add_user(world, "reader", A, permissions("$TASKAPI.>", "", ""));
+    };
+    for mut site in Site::each(&Hop::ALL, prepare) {
+        let watches = "SUB $TASK.state.> 1\r\nSUB $JS.ACK.> 2\r\nSUB > 3\r\n";
+        let clients = ["denied", "reader"].map(|user| site.near_client(user, watches));
+        site.run(SECOND);
+        submit(&mut site, (FAR, "A"), "one");
+        let member = worker(&mut site, (FAR, "A"));
+        let job = site.exactly(1, member).remove(0);
+        site.say(member, &publish(&job.reply, "Ringbolt-Ack: result", "secret"));
+        site.run(SECOND);
+        let has_result = |client| site.messages(client).iter().any(|message| message.body == "secret");
+        let [denied, reader] = clients.map(has_result);
+        assert!(!denied, "{:?}", site.hop);
+        // Some hops carry neither kind of message.
+        assert!(reader || ![Hop::Shard, Hop::Route].contains(&site.hop), "{:?}", site.hop);
     }
 }
 
