@@ -4,7 +4,7 @@
 use super::file::{Reader, Section};
 use super::session::{Observer, Selection, Server, StreamKey, call, error_message};
 use crate::api::backup::{Answer, FINISH, Request};
-use crate::base::error::{NO_LEADER, NO_STREAM, REPLICAS_NEED_CLUSTER};
+use crate::base::error::{ACCOUNT_FULL, NO_LEADER, NO_STREAM, REPLICAS_NEED_CLUSTER};
 use crate::base::frame;
 use crate::base::group_protocol::GROUP_STREAM;
 use crate::base::mqtt_protocol::{COPIES, QUEUED, RETAINED};
@@ -34,6 +34,9 @@ const TRIAL_STREAM: &str = "_ringbolt-restore-trial";
 /// How often a stream is deleted, if clients create it again before the restore does. They can if the
 /// metadata leader changes, or is older than version 0.5.0.
 const REPLACEMENTS_MAX: usize = 20;
+/// How often a batch is repeated while its account is full. A deleted stream counts against the account until
+/// every node has reported its usage again.
+const FULL_REPEATS_MAX: usize = 500;
 
 /// The label of each stream that the restore has asked to delete, and whether the server has confirmed that.
 type Deletions = BTreeMap<String, bool>;
@@ -434,10 +437,15 @@ fn rewind(position: &mut Position, key: &str, section: &Section, sections: &[Sec
 
 /// Sends a batch of records, and retries while the stream is busy.
 fn import(server: &mut dyn Server, section: &Section, batch: &[u8]) -> Result<(), String> {
+    let mut repeats = 0;
     loop {
         match call(server, stream_key(section), Request::Import(batch.into()), &mut Vec::new())? {
             Ok(Answer::Done) => return Ok(()),
             Ok(Answer::Busy) => server.back_off(),
+            Err(error) if error.err_code == ACCOUNT_FULL.err_code && repeats < FULL_REPEATS_MAX => {
+                repeats += 1;
+                server.back_off();
+            }
             other => return Err(error_message(other)),
         }
     }

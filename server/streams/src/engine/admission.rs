@@ -5,9 +5,10 @@
 
 use super::state::Engine;
 use super::usage::Amount;
-use crate::base::error::{DISK_FULL, Result, SERVER_FULL, TOO_MANY_REQUESTS};
+use crate::base::error::{ACCOUNT_FULL, DISK_FULL, Result, SERVER_FULL, TOO_MANY_REQUESTS};
 use crate::base::features::Features;
 use crate::base::members::METADATA;
+use crate::base::task_protocol;
 use crate::base::task_protocol::STREAM;
 use crate::config::metadata_records::Phase;
 use crate::config::stream::{Retention, Storage};
@@ -267,6 +268,23 @@ impl Engine {
     /// log.
     pub fn check_capacity(&self, id: StreamId, bytes: usize, turn: &mut Turn<'_>) -> Result<()> {
         self.admit(id, bytes, false, turn)
+    }
+
+    /// Like [`Engine::check_capacity`], for the records of a backup. Those may include the overrun of the
+    /// account's tasks, and a restore that refused it would have deleted the streams for nothing.
+    pub fn check_restored_capacity(&self, id: StreamId, bytes: usize, turn: &mut Turn<'_>) -> Result<()> {
+        let (stream, amounts) = &self.streams[&id];
+        let size = amounts.stored()[stream.machine.config.storage as usize] + bytes as u64;
+        match self.check_capacity(id, bytes, turn) {
+            Err(error)
+                if error.err_code == ACCOUNT_FULL.err_code
+                    && self.directory.get(stream.account(), task_protocol::STREAM).is_some()
+                    && self.task_bytes_max(id, turn).is_some_and(|most| size <= most) =>
+            {
+                Ok(())
+            }
+            admitted => admitted,
+        }
     }
 
     /// Like [`Engine::check_capacity`], for one message. In a file stream, a message that adds no subject and

@@ -54,7 +54,9 @@ impl Engine {
                 Ok(Some(Answer::Done))
             }
             Request::Import(_) if self.is_backlogged(id.clone()?, turn.common) => Ok(Some(Answer::Busy)),
-            Request::Import(records) => self.propose_import(id?, records, input.reply(), turn).map(|()| None),
+            Request::Import(records) => self
+                .propose_import(id?, records, input.reply(), Engine::check_restored_capacity, turn)
+                .map(|()| None),
         }
     }
 
@@ -64,6 +66,7 @@ impl Engine {
         id: StreamId,
         records: &[u8],
         reply: Reply,
+        check_capacity: fn(&Engine, StreamId, usize, &mut Turn<'_>) -> Result<()>,
         turn: &mut Turn<'_>,
     ) -> Result<()> {
         let conditions = self.conditions(id, turn);
@@ -71,7 +74,7 @@ impl Engine {
         let (records, bytes) = stream.validate_import(records, conditions, turn)?;
         if bytes > 0 {
             // `check_capacity` adds the overhead of one message.
-            self.check_capacity(id, (bytes - stream.machine.messages.size("", false, 0)) as usize, turn)?;
+            check_capacity(self, id, (bytes - stream.machine.messages.size("", false, 0)) as usize, turn)?;
         }
         let command = Command::Import(records[..].into());
         let waiter = Waiter::Importer(reply);

@@ -42,7 +42,8 @@ impl Engine {
             return Some(session.deadline);
         };
         if !records.is_empty()
-            && let Err(error) = self.propose_import(id, &records, Reply::default(), turn)
+            && let Err(error) =
+                self.propose_import(id, &records, Reply::default(), Engine::check_capacity, turn)
         {
             let (stream, _) = self.streams.get_mut(&id)?;
             stream.restore.as_mut()?.fail(&error.description);

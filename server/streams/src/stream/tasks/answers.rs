@@ -108,8 +108,8 @@ pub fn send_awaited(to: Destination<'_>, id: &str, signal: &str, existed: bool, 
     send(to, block, existed, b"", turn);
 }
 
-/// Sends the headers and the payload of a final record. The capability lets the client's server check that its
-/// user still has the right to them.
+/// Sends the headers and the payload of a final record. The capability lets the client's server check that
+/// its user still has the right to them.
 pub fn send_end(
     to: Destination<'_>,
     (id, capability): (&str, &str),

@@ -3,8 +3,11 @@
 use super::agents::{ANY_SIGNAL, CHILDREN};
 use super::fleet::Version::{Current, Released};
 use super::fleet::{DAY, Fleet, MINUTE, QUEUE};
-use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
+use crate::simulation::cluster::world::{MILLISECOND, SECOND, World, member};
+use ringbolt_shard::cluster::LinkSettings;
+use ringbolt_streams::AccountLimits;
 use ringbolt_streams::backup::{self, Observer, Reader, RestoreOptions, Selection, Server};
+use serde_json::json;
 use std::time::Duration;
 
 /// Runs before each request, with its subject. An error stands for a lost connection.
@@ -138,6 +141,29 @@ fn a_restore_replaces_the_streams_that_a_waiting_worker_has_created() {
             fleet.ends("new", "completed");
             fleet.ends("old", "completed");
         }
+    }
+}
+
+#[test]
+fn a_backup_replaces_the_streams_of_an_account_that_is_in_its_overrun() {
+    for mut fleet in Fleet::each(2) {
+        for number in 0..32 {
+            fleet.submit(&number.to_string(), &[], &format!("echo 0 {}", "x".repeat(20_000)));
+        }
+        fleet.pass(5 * SECOND);
+        let file = fleet.save(&mut |_| ()).expect("a backup");
+        let used = fleet.api("INFO", &json!({}))["storage"].as_i64().expect("the account's usage");
+        let limits = AccountLimits { max_storage: used / 10 * 9, ..AccountLimits::NONE };
+        fleet.site.access.allow_streams(1, Some(limits));
+        let (access, nodes) = (fleet.site.access.clone(), fleet.site.nodes);
+        let settings =
+            |host| if nodes == 1 { LinkSettings::default() } else { member(host, "c", &[0, 1, 2]) };
+        (0..nodes).for_each(|host| fleet.site.reload(host, &access, &settings(host)));
+        fleet.pass(5 * SECOND);
+        assert_eq!(fleet.verb("submit", "refused", &[], "echo").task_status(), 507);
+        fleet.restore_while(&file, &[], &replacing(), &mut |_, _| Ok(())).expect("a restore");
+        fleet.add_worker(Current, 4);
+        fleet.ends("31", "completed");
     }
 }
 
