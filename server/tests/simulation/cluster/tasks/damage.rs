@@ -303,16 +303,17 @@ fn a_damaged_job_is_replaced_from_the_records() {
 fn a_damaged_schedule_is_listed_as_stopped_until_it_is_created_again() {
     for mut fleet in servers() {
         let times = ["Task-Schedule: s", "Task-Cron: @yearly"];
-        fleet.request("$TASKAPI.schedule.c", &times, "input");
-        let plan = fleet.last_message("TASK_SCHEDULES", "$TASKDATA.schedule.plan.s.c");
+        fleet.request("$TASKAPI.schedule.c", &times, "spoilt");
         // Each shard has its own volume, which only its own writes bring to a checkpoint.
         for number in 0..8 {
             let name = format!("Task-Schedule: {number}");
             fleet.request("$TASKAPI.schedule.filler", &[&name, times[1]], &"x".repeat(30_000));
         }
         fleet.pass(3 * SECOND);
-        fleet.flip_before(&plan, HEAD_BYTES);
+        fleet.flip_before_bytes(b"spoilt", 0);
         fleet.crash(0, SECOND);
+        let plan = fleet.last_message("TASK_SCHEDULES", "$TASKDATA.schedule.plan.s.c");
+        assert_eq!(plan["error"]["err_code"], 10077, "the plan is intact");
         let listed = fleet.request("$TASKAPI.schedules.c", &[], "").task_json();
         assert!(listed["schedules"][0]["stopped"].is_string(), "{listed}");
         assert!(fleet.request("$TASKAPI.schedule.c", &times, "input").task_json()["next"].is_string());

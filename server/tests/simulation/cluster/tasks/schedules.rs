@@ -57,7 +57,7 @@ fn a_schedule_submits_its_options_until_it_is_replaced_or_removed() {
         let daily = [name, "Task-Cron: 30 9 * * *", "Task-Time-Zone: Europe/Berlin"];
         let expected = json!({
             "name": "a b", "capability": "c", "cron": "30 9 * * *", "time_zone": "Europe/Berlin",
-            "next": "2027-01-15T08:30:00Z",
+            "next": "2027-01-15T08:30:00Z", "author": "A",
         });
         for _ in 0..2 {
             assert_eq!(ask(fleet, "schedule.c", &daily, "echo"), expected);
