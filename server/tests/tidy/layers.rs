@@ -84,8 +84,7 @@ fn violations(folder: &str, rows: &[&[&str]], imports: &Imports<'_>) -> Vec<Stri
 #[test]
 fn modules_import_only_from_lower_layers() {
     let sources = sources();
-    let imports: Imports<'_> =
-        CRATES.iter().flat_map(|root| Modules::new(&sources, root).imports()).collect();
+    let imports: Imports<'_> = CRATES.iter().flat_map(|root| Modules::new(sources, root).imports()).collect();
     for (folder, rows) in LAYERS {
         assert!(imports.keys().any(|file| file.starts_with(folder)), "{folder} has no sources");
         assert_none(&violations(folder, rows, &imports));

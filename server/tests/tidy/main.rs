@@ -12,6 +12,7 @@ mod source;
 use modules::Modules;
 use source::Source;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 const FILE_LINES_MAX: usize = 1000;
 const FUNCTION_LINES_MAX: usize = 100;
@@ -177,11 +178,13 @@ fn files() -> Vec<String> {
     found
 }
 
-fn sources() -> Vec<Source> {
-    let names = files().into_iter().filter(|name| name.ends_with(".rs") && !is_in(name, GENERATED));
-    let sources: Vec<Source> = names.map(|name| Source::read(&root(), &name)).collect();
-    assert!(sources.len() > 50, "the sources are where they were");
-    sources
+fn sources() -> &'static [Source] {
+    static SOURCES: LazyLock<Vec<Source>> = LazyLock::new(|| {
+        let names = files().into_iter().filter(|name| name.ends_with(".rs") && !is_in(name, GENERATED));
+        names.map(|name| Source::read(&root(), &name)).collect()
+    });
+    assert!(SOURCES.len() > 50, "the sources are where they were");
+    &SOURCES
 }
 
 fn is_in(name: &str, folders: &[&str]) -> bool {
@@ -199,8 +202,8 @@ fn assert_none(found: &[String]) {
 
 #[test]
 fn every_file_says_what_it_is() {
-    let silent = |source: &Source| !source.text.starts_with("//! ") || source.text.starts_with("//! \n");
-    let found: Vec<String> = sources().into_iter().filter(silent).map(|source| source.name).collect();
+    let silent = |source: &&Source| !source.text.starts_with("//! ") || source.text.starts_with("//! \n");
+    let found: Vec<String> = sources().iter().filter(silent).map(|source| source.name.clone()).collect();
     assert_none(&found);
 }
 
@@ -487,6 +490,6 @@ fn paths_and_links_in_documents_lead_somewhere() {
 #[test]
 fn no_files_import_each_other_in_a_circle() {
     let sources = sources();
-    let imports = CRATES.iter().flat_map(|folder| Modules::new(&sources, folder).imports()).collect();
+    let imports = CRATES.iter().flat_map(|folder| Modules::new(sources, folder).imports()).collect();
     assert_none(&circles::complaints(&imports));
 }
