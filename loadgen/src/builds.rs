@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 /// The build of this program.
-pub const OWN: &str = if cfg!(debug_assertions) { DEMO } else { RELEASE };
+pub const OWN: &str = if ringbolt_commands::IS_DEMO_BUILD { DEMO } else { RELEASE };
 const DEMO: &str = "demo";
 const RELEASE: &str = "release";
 const UNKNOWN: &str = "unknown";

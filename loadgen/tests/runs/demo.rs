@@ -1,4 +1,4 @@
-//! `ringbolt-loadgen demo`, and how an installed load generator finds the other programs. The tuner is always a mock.
+//! The demo, and how an installed load generator finds the other programs. The tuner is always a mock.
 
 use crate::fake_host::FakeHost;
 use crate::support::{command, server_program};

@@ -4,3 +4,7 @@ pub mod dlq;
 pub mod error_patterns;
 pub mod manual;
 pub mod nodes;
+
+/// Whether this is the build of `cargo demo` or of `cargo test`. Both are slower than a release build, so
+/// their figures are marked. The profile `demo` turns on the assertions of this crate alone.
+pub const IS_DEMO_BUILD: bool = cfg!(debug_assertions);

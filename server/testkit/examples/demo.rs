@@ -14,7 +14,7 @@ fn main() -> std::io::Result<ExitCode> {
         std::env::args_os().skip(1).partition(|argument| argument == "--release");
     let launcher = std::env::current_exe()?;
     let target = launcher.ancestors().nth(3).unwrap_or(Path::new("target"));
-    let profile = target.join(if release.is_empty() { "debug" } else { "release" });
+    let profile = target.join(if release.is_empty() { "demo" } else { "release" });
     if !build_command(&DEMO_PROGRAMS, &profile).status()?.success() {
         return Ok(ExitCode::from(EXIT_NOT_RUN));
     }

@@ -69,10 +69,11 @@ fn modified(path: &Path) -> Option<SystemTime> {
 pub fn build_command(names: &[&str], profile: &Path) -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or(env!("CARGO").into()));
     cargo.args(["build", "--workspace"]).args(names.iter().map(|name| format!("--bin={name}")));
-    if profile.ends_with("debug") {
-        // With an example, the dependencies get the features of `cargo test`, so the two share a build.
+    if !profile.ends_with("release") {
+        // With an example, the dependencies get the features that the tests and the launcher have built.
         cargo.arg("--example=demo");
-    } else {
+    }
+    if !profile.ends_with("debug") {
         cargo.arg("--profile").args(profile.file_name());
     }
     cargo.arg("--target-dir").arg(profile.parent().expect("the target directory"));
@@ -113,14 +114,19 @@ mod tests {
     }
 
     #[test]
-    fn cargo_demo_compiles_only_what_cargo_test_reuses() {
+    fn cargo_demo_compiles_nothing_twice() {
         let config = include_str!("../../../.cargo/config.toml");
         let alias = config.split_once("demo = \"run ").expect("the alias").1;
         let launcher = units(cargo(&format!("build {}", alias.split_once(" --\"").expect("its end").0)));
-        let demo = units(build_command(&DEMO_PROGRAMS, Path::new("target/debug")));
+        let demo = units(build_command(&DEMO_PROGRAMS, Path::new("target/demo")));
         assert!(demo.iter().any(|unit| unit.contains("protocol/cli/src/main.rs")));
         assert_eq!(launcher.difference(&demo).next(), None);
-        assert_eq!(demo.difference(&units(cargo("test"))).next(), None);
+    }
+
+    #[test]
+    fn programs_for_tests_reuse_the_test_build() {
+        let programs = units(build_command(&DEMO_PROGRAMS, Path::new("target/debug")));
+        assert_eq!(programs.difference(&units(cargo("test"))).next(), None);
     }
 
     #[test]

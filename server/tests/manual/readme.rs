@@ -8,21 +8,21 @@ use super::page::{blocks, read, run_in, shell};
 /// Makes the directory look like a checkout after `cargo demo`. The tuner gets a fake host, so `sudo` needs
 /// no root. The runs are short, and a run with a count is not judged by the rate that the host allowed it.
 const SETUP: &str = r#"
-mkdir -p target/debug host/proc/sys/vm host/sys/devices/system/cpu
+mkdir -p target/demo host/proc/sys/vm host/sys/devices/system/cpu
 echo 60 >host/proc/sys/vm/swappiness
 cp /sys/devices/system/cpu/online host/sys/devices/system/cpu
-ln -s "$SERVER" "$CLIENT" target/debug
-cat >target/debug/ringbolt-tune <<'END'
+ln -s "$SERVER" "$CLIENT" target/demo
+cat >target/demo/ringbolt-tune <<'END'
 #!/bin/sh
 exec "$TUNER" --root "$PWD/host" "$@"
 END
-cat >target/debug/ringbolt-loadgen <<'END'
+cat >target/demo/ringbolt-loadgen <<'END'
 #!/bin/sh
 short='--rate 1k --duration 200ms --warm-up 50ms --count 100000000'
 case $1 in compare) short= ;; ab) short="$short --rounds 2" ;; esac
-RINGBOLT_TUNE=$PWD/target/debug/ringbolt-tune exec "$GENERATOR" "$@" $short
+RINGBOLT_TUNE=$PWD/target/demo/ringbolt-tune exec "$GENERATOR" "$@" $short
 END
-chmod +x target/debug/ringbolt-{tune,loadgen}
+chmod +x target/demo/ringbolt-{tune,loadgen}
 # sudo has a PATH of its own, so the README must give it a path.
 sudo() { [[ $1 == */* ]] && "$@"; }
 "#;

@@ -44,7 +44,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 
 /// The version in greetings. Load generators mark the figures of a server that announces the demo build.
-const ANNOUNCED_VERSION: &str = if cfg!(debug_assertions) {
+const ANNOUNCED_VERSION: &str = if ringbolt_commands::IS_DEMO_BUILD {
     concat!(env!("CARGO_PKG_VERSION"), "+demo")
 } else {
     env!("CARGO_PKG_VERSION")
