@@ -57,9 +57,10 @@ fn every_message_is_accounted_for_across_nodes() {
         format!("--prefix a --workload pubsub --dialect nats --address {nats} {password}"),
         format!("--prefix b --workload queue --dialect nats --address {nats} {seed}"),
         format!("--prefix c --workload request --address {native} {seed}"),
-        format!("--prefix d --workload fanout --address {native} {password} --server-pid {pids}"),
+        format!("--prefix d --workload fanout --address {native} {password}"),
     ] {
-        let flags = format!("{flags} --rate 1k");
+        // These nodes hold a password, so only root can see which of them has a socket.
+        let flags = format!("{flags} --server-pid {pids} --rate 1k");
         let (run, finished) = brief_run(&flags.split(' ').collect::<Vec<_>>());
         assert!(run.verdict.pass, "{flags}: {}", finished.stdout);
         assert!(run.counts.sent > 0 && run.counts.delivered == run.counts.expected);
