@@ -3,6 +3,7 @@
 use super::nats::{Nats, PATIENCE, give_way};
 use crate::harness::server::{Server, await_some};
 use core_affinity::CoreId;
+use rustix::time::{ClockId, clock_gettime};
 use std::fmt;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -169,11 +170,15 @@ impl Victims {
     /// Asks while the attack goes on. Returns also how the attack ended.
     pub fn attacked(&mut self, attack: impl FnOnce() + Send) -> (Times, thread::Result<()>) {
         let (over, ready) = (AtomicBool::new(false), Barrier::new(2));
+        let has_idle_time = has_idle_time();
         thread::scope(|scope| {
             let attacking = scope.spawn(|| {
                 let _over = Over(&over);
                 // As if from another machine: it is the server's time that it takes, not the victims'.
-                step_back();
+                // Beside other busy programs it would then hardly run, and the attack would never end.
+                if has_idle_time {
+                    step_back();
+                }
                 ready.wait();
                 attack();
             });
@@ -345,6 +350,19 @@ fn step_forward() {
 fn step_back() {
     rustix::process::setpriority_process(None, NICE).expect("everyone may step back");
     schedule("--idle", "0");
+}
+
+/// Whether a thread that has stepped back gets at least a tenth of a core.
+fn has_idle_time() -> bool {
+    const PROBE: Duration = Duration::from_millis(100);
+    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("it is positive");
+    let probe = thread::spawn(move || {
+        step_back();
+        let (since, before) = (Instant::now(), cpu_time());
+        while since.elapsed() < PROBE {}
+        10 * (cpu_time() - before) > since.elapsed()
+    });
+    probe.join().expect("the probe ends")
 }
 
 /// Keeps a core from halting, as `idle=poll` does: a busy host takes milliseconds to run one of a virtual
