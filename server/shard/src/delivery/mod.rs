@@ -19,6 +19,7 @@ pub(crate) mod outbox;
 mod payload_cache;
 mod priority_queues;
 pub(crate) mod receiver;
+mod refused_answers;
 pub(crate) mod response_permissions;
 pub(crate) mod run;
 mod segment;

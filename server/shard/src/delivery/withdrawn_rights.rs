@@ -3,16 +3,12 @@
 //! A wait is checked when it arrives, and may then stay open for days on another server. Its answer names the
 //! capability, so the client's own shard can check it again.
 
-use super::Delivery;
 use crate::auth::Permissions;
 use crate::budget::steps::steps_of_rules;
 use crate::event::turn::Turn;
-use crate::message::{HeaderOptions, Message, Payload, Publication, parsed_prefix};
-use crate::metrics::Counter;
-use crate::router::Target;
-use ringbolt_protocol::command::Flags;
+use crate::message::{Message, parsed_prefix};
 use ringbolt_protocol::headers;
-use ringbolt_streams::task_protocol::{CAPABILITY, refusal};
+use ringbolt_streams::task_protocol::CAPABILITY;
 use std::rc::Rc;
 
 /// A connection remembers its first permissions and the latest ones, up to this many.
@@ -45,29 +41,5 @@ impl WithdrawnRights {
             && headers::find(block, CAPABILITY).is_some()
             && !permits(&self.current)
             && self.earlier.iter().any(permits)
-    }
-}
-
-impl Delivery {
-    /// Delivers status 403 in place of an answer, so that the client does not go on waiting.
-    #[cold]
-    #[inline(never)]
-    pub(super) fn refuse_task_answer(
-        &mut self,
-        target: Target,
-        answer: &Message<'_>,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        turn.counters.add(Counter::PermissionViolations, 1);
-        let (whole, header_bytes) = refusal(403, 0, "this user may no longer read this task");
-        let publication = &Publication {
-            flags: Flags::default(),
-            header_options: &HeaderOptions::PLAIN,
-            header_bytes: header_bytes as u32,
-            payload: Payload::Copied(&whole),
-            backing: None,
-            ..*answer.publication
-        };
-        self.deliver(target, &Message { publication, ..*answer }, turn)
     }
 }
