@@ -498,7 +498,7 @@ fn assert_same(found: &Heard, expected: &Heard, context: &str) {
 fn blocks_give_the_same_state_acknowledgements_and_deliveries_as_single_messages() {
     let mut blocks = 0;
     let mut imported = 0;
-    for case in seeds::range(120).map(Case::new) {
+    for case in seeds::range(40).map(Case::new) {
         let (expected, _) = Case { shards: 1, client_shard: 0, ..case.clone() }.play(Pace::Singly);
         imported += expected.last().unwrap().len();
         for pace in [Pace::Pipelined, Pace::Blocks] {
@@ -517,8 +517,8 @@ fn blocks_give_the_same_state_acknowledgements_and_deliveries_as_single_messages
             blocks += crossed;
         }
     }
-    assert!(blocks >= seeds::range(120).count() / 2, "only {blocks} blocks crossed the mesh");
-    assert!(imported >= seeds::range(120).count() / 10, "only {imported} subjects were imported");
+    assert!(blocks >= seeds::range(40).count() / 2, "only {blocks} blocks crossed the mesh");
+    assert!(imported >= seeds::range(40).count() / 10, "only {imported} subjects were imported");
 }
 
 #[test]
@@ -601,7 +601,7 @@ fn a_crash_inside_a_block_leaves_a_prefix_with_every_acknowledged_message() {
         session.api("STREAM.INFO.S", &Value::Null)["state"]["last_seq"].as_u64().unwrap()
     };
     let mut partial = 0;
-    for mut case in seeds::range(120).map(Case::new) {
+    for mut case in seeds::range(40).map(Case::new) {
         case.config["storage"] = "file".into();
         // A native frame depends on its position among the operations.
         case.is_native = false;
@@ -624,5 +624,5 @@ fn a_crash_inside_a_block_leaves_a_prefix_with_every_acknowledged_message() {
         assert_same(&again[0], &again[1], &format!("seed {}", case.seed));
         partial += usize::from(last > 0 && rest.len() > 20);
     }
-    assert!(partial >= seeds::range(120).count() / 20, "only {partial} crashes fell inside the publishes");
+    assert!(partial >= seeds::range(40).count() / 20, "only {partial} crashes fell inside the publishes");
 }

@@ -59,7 +59,7 @@ impl Queues {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1000))]
+    #![proptest_config(ProptestConfig::with_cases(if ringbolt_testkit::is_long() { 4000 } else { 200 }))]
 
     #[test]
     fn a_lane_that_waits_gets_its_share(

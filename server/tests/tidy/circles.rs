@@ -5,8 +5,21 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The imports that close a circle, each as the shortest way that begins with it and comes back.
 fn closing<'a>(imports: &Imports<'a>) -> Vec<Vec<&'a str>> {
+    let imports = &without_dead_ends(imports.clone());
     let each = imports.iter().flat_map(|(&file, named)| named.iter().map(move |&to| (file, to)));
     each.filter_map(|(file, to)| Some([vec![file], way(imports, to, file)?].concat())).collect()
+}
+
+/// Removes the files from which no way leads into a circle. These are all, unless there is a complaint.
+fn without_dead_ends(mut imports: Imports<'_>) -> Imports<'_> {
+    loop {
+        let leads_on = |file: &&str| imports[file].iter().any(|to| imports.contains_key(to));
+        let dead_ends: Vec<&str> = imports.keys().copied().filter(|file| !leads_on(file)).collect();
+        if dead_ends.is_empty() {
+            return imports;
+        }
+        imports.retain(|file, _| dead_ends.binary_search(file).is_err());
+    }
 }
 
 /// The shortest way from one file to another by imports, both included.

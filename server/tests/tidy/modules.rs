@@ -1,6 +1,7 @@
 //! The modules of a crate as names see them: what each defines and imports, and where a path leads.
 
 use super::source::{Source, Token, is_word, tokens};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Files, and those of which each names something.
@@ -22,6 +23,8 @@ struct Module {
     imports: BTreeMap<String, Path>,
     /// Modules of which everything is imported.
     globs: Vec<Path>,
+    /// The names that are being looked for in the globs. A glob's own path may lead back here.
+    searched: RefCell<BTreeSet<String>>,
 }
 
 /// Where a path leads.
@@ -35,6 +38,7 @@ enum Target {
 }
 
 /// What a file names, and in which of its modules.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Mention {
     file: usize,
     module: Path,
@@ -45,13 +49,14 @@ struct Mention {
 pub struct Modules<'a> {
     sources: Vec<&'a Source>,
     modules: BTreeMap<Path, Module>,
-    mentions: Vec<Mention>,
+    mentions: BTreeSet<Mention>,
 }
 
 impl<'a> Modules<'a> {
     /// Of the sources in `folder`, which ends with `/`.
     pub fn new(sources: &'a [Source], folder: &str) -> Modules<'a> {
-        let mut modules = Modules { sources: Vec::new(), modules: BTreeMap::new(), mentions: Vec::new() };
+        let mut modules =
+            Modules { sources: Vec::new(), modules: BTreeMap::new(), mentions: BTreeSet::new() };
         for source in sources {
             let Some(path) = source.name.strip_prefix(folder).and_then(module_of) else { continue };
             modules.sources.push(source);
@@ -114,7 +119,7 @@ impl<'a> Modules<'a> {
                         place += 2;
                         path.push(text(place).to_owned());
                     }
-                    self.mentions.push(Mention { file, module, path });
+                    self.mentions.insert(Mention { file, module, path });
                 }
                 _ => {}
             }
@@ -170,7 +175,7 @@ impl<'a> Modules<'a> {
         }
         let name = alias.or_else(|| path.last().cloned()).expect("an import has a name");
         own.imports.insert(name, path.clone());
-        self.mentions.push(Mention { file, module: module.clone(), path });
+        self.mentions.insert(Mention { file, module: module.clone(), path });
     }
 
     /// Where a path in a module leads; `None` if its first name is not known there.
@@ -220,10 +225,15 @@ impl<'a> Modules<'a> {
             let target = if itself { None } else { self.resolve(module, path, steps + 1) };
             return Some(target.unwrap_or(Target::Outside));
         }
-        own.globs.iter().find_map(|glob| match self.resolve(module, glob, steps + 1)? {
-            Target::Module(from) if from != *module => self.look_up(&from, name, steps + 1),
+        if own.globs.is_empty() || !own.searched.borrow_mut().insert(name.clone()) {
+            return None;
+        }
+        let found = own.globs.iter().find_map(|glob| match self.resolve(module, glob, steps + 1)? {
+            Target::Module(from) => self.look_up(&from, name, steps + 1),
             _ => None,
-        })
+        });
+        own.searched.borrow_mut().remove(name);
+        found
     }
 }
 
