@@ -165,10 +165,11 @@ ringbolt-tune irq revert --nic NAME [--keep-drift]
 
 Assigns the card's queue interrupts to the cores in LIST round-robin. Also sets the cores that send (XPS)
 and, with fewer queues than cores, those that receive (RPS and RFS). Interrupts managed by the driver are
-reported and left unchanged.
+reported and left unchanged. The last note gives the flags of ringbolt-server that go with the plan.
 
   --rps auto|on|off  spread received packets in software: auto enables it with fewer queues than cores
-  --busy-poll        prepare the card for NAPI busy polling: napi_defer_hard_irqs 2, gro_flush_timeout 200000
+  --busy-poll        defer interrupts for a program that polls the card, which ringbolt-server does not do:
+                     napi_defer_hard_irqs 2, gro_flush_timeout 200000
   --rx-usecs N       fixed interrupt coalescing delay in microseconds (needs ethtool); 0 is the fastest
 END
 }

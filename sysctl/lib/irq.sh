@@ -22,8 +22,31 @@ irq_items() {
     if ((BUSY_POLL)); then
         add_item "/sys/class/net/$NIC/napi_defer_hard_irqs" "nic:$NIC/napi_defer_hard_irqs" set 2
         add_item "/sys/class/net/$NIC/gro_flush_timeout" "nic:$NIC/gro_flush_timeout" set 200000
+        IRQ_NOTES+=("warning: ringbolt-server does not poll the card, so --busy-poll can only delay its \
+packets: use it for another program that polls")
     fi
     [[ -z $RX_USECS ]] || coalesce_items
+    server_note "${cores[@]}"
+}
+
+# The setting of the server that goes with the plan.
+server_note() {
+    local placement=balanced why
+    local -a queues=("$ROOT/sys/class/net/$NIC/queues"/rx-*)
+    if ((${#queues[@]})) && uses_rps ${#queues[@]} $#; then
+        why="RFS takes each connection's packets to the core of its shard"
+    elif ((${#QUEUE_NAME[@]} == 0 || ${#queues[@]} < $#)); then
+        why="not every core gets the interrupts of a queue"
+    else
+        placement=interrupt
+        why="each connection then gets the shard on the core of its queue"
+    fi
+    IRQ_NOTES+=("start ringbolt-server with \"--cores $CORES --connection-placement $placement\": $why")
+}
+
+# Whether a card with $1 queues for $2 cores gets RPS and RFS.
+uses_rps() {
+    [[ $RPS == on || ($RPS == auto && $1 -lt $2) ]]
 }
 
 # Queue interrupts go round the cores by queue number, so that both directions of a queue share a core.
@@ -102,7 +125,7 @@ receive_items() {
     local queue mask=0 flows
     local -a queues=("$ROOT/sys/class/net/$NIC/queues"/rx-*)
     ((${#queues[@]})) || return 0
-    if [[ $RPS == on || ($RPS == auto && ${#queues[@]} -lt $#) ]]; then
+    if uses_rps ${#queues[@]} $#; then
         cpu_mask "$@"
         mask=$REPLY
         flows=$((RFS_FLOWS / ${#queues[@]}))

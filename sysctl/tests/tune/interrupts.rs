@@ -84,6 +84,25 @@ fn with_few_queues_the_kernel_spreads_packets_and_masks_have_commas() {
 }
 
 #[test]
+fn a_plan_names_the_placement_that_goes_with_it_and_warns_of_busy_polling() {
+    let host = multi_queue_host(8, 4);
+    for (options, placement) in [
+        ("--cores 0-3", "--cores 0-3 --connection-placement interrupt"),
+        ("--cores 0-3 --rps on", "--cores 0-3 --connection-placement balanced"),
+        ("--cores 0-7", "--cores 0-7 --connection-placement balanced"),
+        ("--cores 0-7 --rps off --busy-poll", "--cores 0-7 --connection-placement balanced"),
+    ] {
+        for verb in ["plan", "apply"] {
+            let words: Vec<&str> =
+                ["irq", verb, "--nic", "eth2"].into_iter().chain(options.split(' ')).collect();
+            let text = host.run(&words).expect(0).text;
+            assert!(text.contains(placement), "{options}: {text}");
+            assert_eq!(text.contains("does not poll the card"), options.contains("--busy-poll"), "{text}");
+        }
+    }
+}
+
+#[test]
 fn a_virtio_card_finds_its_interrupts_at_the_pci_function_above() {
     let host = FakeHost::plain();
     host.put("proc/sys/net/core/rps_sock_flow_entries", "65536");
