@@ -23,7 +23,8 @@ pub struct Case {
 
 pub type Make = fn() -> Case;
 
-const LISTS: &[&[(&str, Make)]] = &[CASES, crate::stream_cases::CASES, crate::traffic_cases::CASES];
+const LISTS: &[&[(&str, Make)]] =
+    &[CASES, crate::shard_cases::CASES, crate::stream_cases::CASES, crate::traffic_cases::CASES];
 
 pub fn all() -> impl Iterator<Item = &'static (&'static str, Make)> {
     LISTS.iter().copied().flatten()

@@ -18,6 +18,7 @@ mod cases;
 #[path = "../benches/core/mod.rs"]
 mod core;
 mod gate;
+mod shard_cases;
 mod stream_cases;
 mod traffic_cases;
 

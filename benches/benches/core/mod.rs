@@ -13,8 +13,8 @@ pub struct Core {
     pub shard: Shard,
     pub effects: Effects,
     segments: Vec<Segment>,
-    /// There are batches for another shard.
-    has_batches: bool,
+    /// A bit for each shard for which there are batches.
+    ready_links: u128,
 }
 
 impl Core {
@@ -88,7 +88,7 @@ impl Core {
             websocket: None,
         };
         let shard = Shard::new(id, &limits, access, identity, 1, 2);
-        Core { shard, effects: Effects::default(), segments: Vec::new(), has_batches: false }
+        Core { shard, effects: Effects::default(), segments: Vec::new(), ready_links: 0 }
     }
 
     /// The two shards of a server, which have yet to [`Core::meet`].
@@ -140,11 +140,15 @@ impl Core {
 
     /// Takes the batches for another shard.
     pub fn take_batches(&mut self, to: ShardId, mut take: impl FnMut(MeshBatch)) {
-        if !std::mem::take(&mut self.has_batches) {
+        if self.ready_links >> to & 1 == 0 {
             return;
         }
+        self.ready_links &= !(1 << to);
         while let Some(batch) = self.shard.take_batch(to) {
             take(batch);
+            if self.shard.settle_link(to) {
+                return;
+            }
         }
         self.handle(Event::MeshRoom(to));
     }
@@ -175,8 +179,9 @@ impl Core {
         } else {
             self.shard.handle(Nanos(1), event, &mut self.effects);
         }
-        self.has_batches |= !self.effects.mesh.is_empty();
-        self.effects.mesh.clear();
+        for shard in self.effects.mesh.drain(..) {
+            self.ready_links |= 1 << shard;
+        }
     }
 
     pub fn connect_native(&mut self, slot: u32, batches: bool) -> ConnectionId {

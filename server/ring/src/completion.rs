@@ -55,7 +55,7 @@ pub enum Completion<B = ReceivedBuffer> {
         ticket: u32,
         outcome: FileOutcome,
     },
-    /// Another thread rang the [`crate::Doorbell`].
+    /// Another thread rang the [`crate::Doorbell`], or [`crate::Ring::next_backlog`] has a listener.
     Doorbell,
 }
 

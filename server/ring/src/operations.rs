@@ -41,6 +41,24 @@ impl Ring {
         dispatch!(self.cancel(Kind::Accept, listener))
     }
 
+    /// Waits once for a connection in a listener's backlog, for a caller that accepts it as an ordinary
+    /// descriptor. The ring then reports [`Completion::Doorbell`], and [`Ring::next_backlog`] returns
+    /// `listener`. The descriptor must stay open until then, or until [`Ring::cancel_backlog`].
+    pub fn watch_backlog(&mut self, listener: u32, descriptor: BorrowedFd<'_>) -> io::Result<()> {
+        dispatch!(self.watch_backlog(listener, descriptor))
+    }
+
+    /// Cancels [`Ring::watch_backlog`]. The listener may still be reported once.
+    pub fn cancel_backlog(&mut self, listener: u32) -> io::Result<()> {
+        dispatch!(self.cancel(Kind::Backlog, listener))
+    }
+
+    /// The next listener for which [`Ring::watch_backlog`] has completed.
+    #[inline]
+    pub fn next_backlog(&mut self) -> Option<u32> {
+        self.backlogs.pop_front()
+    }
+
     /// Looks up the peer address of an accepted connection, and completes with [`Completion::Peer`]. A slot
     /// has at most one look-up in flight. The peer of a Unix socket has no address.
     pub fn look_up_peer(&mut self, slot: Slot) -> io::Result<()> {
@@ -221,6 +239,11 @@ impl Ring {
                 if !raw.more {
                     self.arm_doorbell().expect("the submission queue takes an entry after an enter");
                 }
+                Some(Completion::Doorbell)
+            }
+            Kind::Backlog if result == -libc::ECANCELED => None,
+            Kind::Backlog => {
+                self.backlogs.push_back(index);
                 Some(Completion::Doorbell)
             }
             Kind::Cancel | Kind::Release => None,

@@ -11,7 +11,7 @@ use crate::raw::Wait;
 use crate::send::{Chunk, SendOperation};
 use crate::slot::Slot;
 use crate::uring::Uring;
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 
 /// The sizes of a ring's queues, descriptor table and buffers.
@@ -63,6 +63,8 @@ pub struct Ring {
     pub(crate) connects: Vec<Option<Box<ConnectOperation>>>,
     pub(crate) idle_stagings: Vec<Vec<u8>>,
     pub(crate) doorbell: Option<Doorbell>,
+    /// See [`Ring::next_backlog`].
+    pub(crate) backlogs: VecDeque<u32>,
     pub(crate) shutting: HashMap<Slot, Shutting>,
     /// The byte limit of one multishot receive, or 0 for no limit.
     pub(crate) receive_bytes_max: u32,
@@ -97,6 +99,7 @@ impl Ring {
             idle_stagings: Vec::new(),
 
             doorbell: None,
+            backlogs: VecDeque::new(),
             shutting: HashMap::new(),
 
             receive_bytes_max: 0,

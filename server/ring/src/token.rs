@@ -16,6 +16,7 @@ pub(crate) enum Kind {
     LinkedSync,
     Release,
     Adopt,
+    Backlog,
 }
 
 impl Kind {
@@ -38,6 +39,7 @@ impl Kind {
             11 => Kind::LinkedSync,
             12 => Kind::Release,
             13 => Kind::Adopt,
+            14 => Kind::Backlog,
             other => unreachable!("the kernel returned a token that was never issued: kind {other}"),
         };
         (kind, token as u32)

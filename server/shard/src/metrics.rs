@@ -66,6 +66,15 @@ macro_rules! counters {
 counters! {
     "Connections" {
         Gauge "connections", "Open client connections." => Connections;
+        Gauge "connections_on_packet_cpu",
+            "Open TCP connections whose first packets were received on the core of their shard. A server \
+             with one shard, or with `connection_placement = \"hash\"`, counts none."
+            => ConnectionsOnPacketCpu;
+        Gauge "connections_off_packet_cpu",
+            "The same for connections whose first packets were received on another CPU."
+            => ConnectionsOffPacketCpu;
+        Counter "connections_handed_over",
+            "Connections that the shard accepted and gave to another shard." => ConnectionsHandedOver;
         Gauge "mqtt_connections", "Open MQTT connections." => MqttConnections;
         Counter "mqtt_takeovers", "MQTT connections closed by a login with their client id." => MqttTakeovers;
         Counter "mqtt_store_failures",

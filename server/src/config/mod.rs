@@ -45,7 +45,7 @@ pub use link_url::LinkUrl;
 pub use links::{DialOptions, Discovery, LeafKey, LeafSigner, Links, Multicast};
 pub use listener::Listener;
 pub use otlp::Otlp;
-pub use placement::Placement;
+pub use placement::{ConnectionPlacement, Placement};
 pub(crate) use read_keys::key_in_file;
 pub use resources::{Resources, allowed_cores};
 pub use sections::Section;

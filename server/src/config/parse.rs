@@ -1,7 +1,7 @@
 //! Parses text into sizes, times, addresses and choices, and collects every error.
 
 use super::cores::parse_cores;
-use super::placement::Placement;
+use super::placement::{ConnectionPlacement, Placement};
 use super::resources::Resources;
 use super::sections::Section;
 use super::{Capture, Config, ConfigError, Sources};
@@ -328,7 +328,8 @@ impl<'s> Reader<'s> {
             (shards, limited_by) = Resources::of_host().default_shards(uses_uring);
             cores.truncate(shards);
         }
-        (cores, Placement { io, is_fixed, limited_by })
+        let connections = self.choice("connection_placement", &ConnectionPlacement::CHOICES);
+        (cores, Placement { io, connections, is_fixed, limited_by })
     }
 
     /// Cores from `cores` and `shards`, which must agree.

@@ -28,11 +28,33 @@ pub(super) fn default_connections_max(memory_bytes_max: usize, shards: usize) ->
     total.div_ceil(shards.max(1)).max(CONNECTIONS_PER_SHARD_MIN)
 }
 
+/// Which shard gets a new connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum ConnectionPlacement {
+    #[default]
+    Balanced,
+    /// The shard on the CPU that receives the connection's packets.
+    Interrupt,
+    /// The shard whose listener the kernel has chosen.
+    Hash,
+}
+
+impl ConnectionPlacement {
+    pub(super) const CHOICES: [(&'static str, ConnectionPlacement); 3] =
+        [("balanced", Self::Balanced), ("interrupt", Self::Interrupt), ("hash", Self::Hash)];
+
+    /// Whether shards give each other the sockets that they accept.
+    pub fn hands_over(self, shards: usize) -> bool {
+        self != ConnectionPlacement::Hash && shards > 1
+    }
+}
+
 /// What the settings and the host decide about the shards' threads, apart from their cores.
 #[derive(Clone, Debug, Default)]
 pub struct Placement {
     /// `None`: io_uring if it is available.
     pub io: Option<Backend>,
+    pub connections: ConnectionPlacement,
     /// The `cores` setting was given, so shards never release their pins.
     pub is_fixed: bool,
     /// The host limit that made the default shard count lower than the number of allowed cores.

@@ -107,6 +107,10 @@ settings! {
         oversubscribe: "yes|no" = "no", Normal Restart Public,
             "Allow more `shards` than cores, which then share the cores in turn. This is for tests and \
              capacity planning: it adds milliseconds of latency. Use it with `wait = \"efficient\"`.";
+        connection_placement: "POLICY" = "balanced", Normal Restart Public,
+            "Which shard gets a new connection. `balanced` spreads connections evenly and spares busy \
+             shards. `interrupt` prefers the shard on the CPU that receives the connection's packets, as \
+             `ringbolt-tune irq` arranges them. `hash` leaves the choice to the kernel.";
         io: "BACKEND" = "auto", Normal Restart Public,
             "Kernel interface for network and disk I/O: `uring`, `epoll` or `auto`. `auto` uses io_uring if \
              it is available, and otherwise uses epoll and logs why.";

@@ -7,6 +7,7 @@ use super::os::thread_times::{ThreadStatistics, ThreadTimes};
 use super::platform::{Platform, Ring, Transport};
 use super::storage::Disk;
 use super::transport::shm::{Buffer, Sessions, map_buffer};
+use super::transport::sockets;
 use super::workers::verification_pool::PoolEndpoint;
 use ringbolt_ring::{Chunk, Completion, Doorbell, FileOutcome, Slot, Wait};
 use ringbolt_shard::Nanos;
@@ -183,6 +184,8 @@ impl Transport for LinuxRing {
 }
 
 impl Ring for LinuxRing {
+    type Socket = OwnedFd;
+
     #[inline]
     fn turn(&mut self, wait: Wait) -> io::Result<bool> {
         match &mut self.shm {
@@ -228,13 +231,38 @@ impl Ring for LinuxRing {
         }
     }
 
+    fn watch_backlog(&mut self, listener: u32) -> io::Result<()> {
+        match &self.listeners[listener as usize] {
+            Some(descriptor) => self.ring.watch_backlog(listener, descriptor.as_fd()),
+            None => Ok(()),
+        }
+    }
+
+    #[inline]
+    fn next_backlog(&mut self) -> Option<u32> {
+        self.ring.next_backlog()
+    }
+
+    fn accept_socket(&mut self, listener: u32) -> io::Result<Option<(OwnedFd, Option<usize>)>> {
+        self.listeners[listener as usize].as_ref().map_or(Ok(None), sockets::accept)
+    }
+
+    fn adopt_accepted(&mut self, number: u32, socket: OwnedFd) -> io::Result<()> {
+        self.ring.adopt(number, socket)
+    }
+
+    fn allow_shm(&mut self, slot: Slot) {
+        self.shm.iter_mut().for_each(|shm| shm.expect_preamble(slot));
+    }
+
     fn adopt(&mut self, number: u32, socket: OwnedFd) -> io::Result<()> {
         self.ring.adopt(number, socket)
     }
 
     fn close_listener(&mut self, listener: u32) -> io::Result<()> {
-        // Closing refuses the backlog, but an accept in flight keeps the socket open until it is cancelled.
+        // Closing refuses the backlog, but an operation in flight keeps the socket open until its cancel.
         self.listeners[listener as usize] = None;
+        self.ring.cancel_backlog(listener)?;
         self.ring.cancel_accept(listener)
     }
 

@@ -33,8 +33,9 @@ pub use transport::connection::{ConnectionKind, ListenerSpec};
 pub use transport::layer::{Layer, LayerFactory, Next, Unpacked};
 pub use transport::tls;
 
-pub(crate) use channels::control;
+pub(crate) use channels::{control, hand_overs, placer};
 pub(crate) use os::{files, huge_pages, secrets};
+pub(crate) use transport::connection_limiter::ConnectionLimiter;
 
 // The names of version 0.1.0.
 #[doc(hidden)]

@@ -15,6 +15,9 @@ use std::os::fd::OwnedFd;
 /// A receive buffer of a platform's transport.
 pub type Buffer<P> = <<P as Platform>::Ring as Transport>::Buffer;
 
+/// An accepted connection of a platform that has no slot yet.
+pub type Socket<P> = <<P as Platform>::Ring as Ring>::Socket;
+
 pub trait Platform {
     type Ring: Ring;
     type Mesh: Mesh;
@@ -40,6 +43,9 @@ pub trait Platform {
 
 /// A shard's I/O driver: a [`Transport`] plus waiting, the receive buffer pool, listeners and the disk.
 pub trait Ring: Transport {
+    /// An accepted connection without a slot, which any shard can adopt. Dropping it closes it.
+    type Socket;
+
     /// Submits the queued operations and waits as requested. Returns whether completions are available.
     fn turn(&mut self, wait: Wait) -> io::Result<bool>;
     /// Periodic work of the platform, called at every tick.
@@ -57,7 +63,18 @@ pub trait Ring: Transport {
     /// Limits how far buffers are filled, including those already provided.
     fn set_fill(&mut self, bytes: u32);
 
+    /// Accepts connections into this shard's slots.
     fn accept(&mut self, listener: u32) -> io::Result<()>;
+    /// Waits once for a connection in the backlog. After the next doorbell completion, [`Ring::next_backlog`]
+    /// returns the listener.
+    fn watch_backlog(&mut self, listener: u32) -> io::Result<()>;
+    fn next_backlog(&mut self) -> Option<u32>;
+    /// Takes a connection from the backlog, if there is one, with the CPU that has received its packets.
+    fn accept_socket(&mut self, listener: u32) -> io::Result<Option<(Self::Socket, Option<usize>)>>;
+    /// Like [`Ring::adopt`], for a socket that any shard has accepted.
+    fn adopt_accepted(&mut self, number: u32, socket: Self::Socket) -> io::Result<()>;
+    /// Lets a new connection on a Unix socket ask for shared memory with its first bytes.
+    fn allow_shm(&mut self, _: Slot) {}
     /// Gives a connected socket a slot. It completes like an accept on the listener `number`.
     fn adopt(&mut self, _number: u32, _socket: OwnedFd) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())

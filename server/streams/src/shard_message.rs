@@ -50,6 +50,7 @@ pub struct Listing {
     pub(crate) config_bytes: usize,
     /// The id of the `STREAM.RESTORE` that is filling the stream.
     pub(crate) restore: Option<String>,
+    pub(crate) holds_tasks: bool,
     /// The stream holds the task records of its own cluster only.
     pub(crate) stays_in_cluster: bool,
 }
@@ -87,6 +88,7 @@ impl Listing {
             reserved: (config.max_bytes.max(0) as u64).saturating_mul(config.num_replicas.max(1) as u64),
             tier: Tier::of(config.num_replicas),
             restore: Marker::of(config).map(|marker| marker.id),
+            holds_tasks: config.holds_tasks(),
             stays_in_cluster: config.holds_tasks()
                 && config
                     .metadata

@@ -9,7 +9,7 @@ mod jetstream;
 mod local;
 mod migration;
 mod monitoring;
-mod namespaces;
+pub mod namespaces;
 mod partitions;
 mod regions;
 mod registry;

@@ -19,6 +19,7 @@ mod live_page;
 mod nats_async;
 mod nats_foreign;
 mod nats_interoperation;
+mod placement;
 mod printing;
 mod released_api;
 mod released_interface;

@@ -129,7 +129,7 @@ impl Server {
         Client::connect(&self.native)
     }
 
-    /// A client of that shard: the kernel deals connections out, so some are tried.
+    /// A client of that shard. The server chooses the shard, so several connections are tried.
     pub fn connect_to_shard(&self, shard: u16) -> Client {
         for _ in 0..200 {
             let client = self.connect();

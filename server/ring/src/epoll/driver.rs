@@ -124,6 +124,16 @@ impl Epoll {
         watched.or_else(|error| self.complete(Kind::Accept, number, negated(&error)))
     }
 
+    pub fn watch_backlog(&mut self, number: u32, descriptor: BorrowedFd<'_>) -> io::Result<()> {
+        let (events, token) = (libc::EPOLLIN | libc::EPOLLONESHOT, Kind::Backlog.token(number));
+        match self.poller.control(libc::EPOLL_CTL_MOD, descriptor, events, token) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.poller.control(libc::EPOLL_CTL_ADD, descriptor, events, token)
+            }
+            rearmed => rearmed,
+        }
+    }
+
     pub fn look_up_peer(&mut self, slot: Slot) -> io::Result<()> {
         self.complete(Kind::Peer, slot.0, 0)
     }
@@ -180,7 +190,7 @@ impl Epoll {
         match (kind, at(&mut self.sockets, Slot(index))) {
             (Kind::Accept, _) => self.end_accept(index, Some(-libc::ECANCELED))?,
             (Kind::Receive, Some(socket)) => socket.end_receive(-libc::ECANCELED, &mut self.done),
-            // Other operations have completed already.
+            // Other operations have completed already, and a backlog's watch ends with its socket.
             _ => {}
         }
         Ok(())
@@ -215,6 +225,7 @@ impl Epoll {
         let ((kind, index), events) = (Kind::of(event.u64), event.events as i32);
         match kind {
             Kind::Accept => self.accept_waiting(index)?,
+            Kind::Backlog => self.complete(kind, index, 0)?,
             Kind::Doorbell => self.done.push(RawCompletion { more: true, ..RawCompletion::last(kind, 0, 0) }),
             Kind::File => {
                 for (ticket, operation, outcome) in self.workers.take_finished() {

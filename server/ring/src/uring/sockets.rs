@@ -45,6 +45,11 @@ impl Uring {
         self.queue(&accept.build().user_data(Kind::Accept.token(listener)))
     }
 
+    pub fn watch_backlog(&mut self, listener: u32, descriptor: BorrowedFd<'_>) -> io::Result<()> {
+        let poll = opcode::PollAdd::new(Fd(descriptor.as_raw_fd()), libc::POLLIN as u32);
+        self.queue(&poll.build().user_data(Kind::Backlog.token(listener)))
+    }
+
     pub fn look_up_peer(&mut self, slot: Slot) -> io::Result<()> {
         let entry = match self.plain_accepts {
             Some(_) => opcode::Nop::new().build().user_data(Kind::Peer.token(slot.0)),

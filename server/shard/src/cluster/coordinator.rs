@@ -57,6 +57,8 @@ pub struct Coordinator {
     /// When the next reminder is due, and a count that selects its recipient.
     reminder: (Nanos, usize),
     last_shard: ShardId,
+    /// A bit for each shard that is much busier than the others.
+    pub busy_shards: u128,
     pub is_leaving: bool,
     /// The output, which the shard takes after each call.
     pub orders: Vec<(ShardId, Order)>,
@@ -78,6 +80,7 @@ impl Coordinator {
             now: Nanos(0),
             reminder: (Nanos(0), usize::from(seed as u16)),
             last_shard: 0,
+            busy_shards: 0,
             is_leaving: false,
             orders: Vec::new(),
         }
@@ -168,7 +171,8 @@ impl Coordinator {
         }
         for ticket in due {
             let target = self.dialler.targets.get_mut(&ticket).expect("the target was just found");
-            self.last_shard = (self.last_shard + 1) % self.shards;
+            let in_turn = (1..=self.shards).map(|step| (self.last_shard + step) % self.shards);
+            self.last_shard = in_turn.min_by_key(|shard| self.busy_shards >> shard & 1).unwrap_or(0);
             self.orders
                 .push((self.last_shard, Order::Dial(target.begin_attempt(ticket, &self.settings).into())));
         }

@@ -28,6 +28,9 @@ const THROTTLE_NANOS: u64 = 20_000_000;
 /// The control backlog of a link at which subscribing clients are paused.
 const CONTROL_BYTES_MAX: usize = 32 << 10;
 
+/// A link keeps one buffer up to this size. Beside a larger batch, its allocation costs little.
+const SPARE_BYTES_MAX: usize = 2 << 10;
+
 /// The sending ends of a shard's links.
 #[derive(Debug)]
 pub struct Mesh {
@@ -363,10 +366,31 @@ impl Mesh {
     }
 
     /// The next batch for another shard.
+    #[inline]
     pub fn take(&mut self, shard: ShardId) -> Option<MeshBatch> {
         let batch = self.links[usize::from(shard)].take(self.limits.lane_shares)?;
         debug_assert!(!batch.is_empty(), "empty batch");
         Some(batch)
+    }
+
+    /// Does what [`Mesh::room`] would, if the link is empty and holds nobody back. Returns whether it did.
+    #[inline]
+    pub fn settle(&mut self, shard: ShardId) -> bool {
+        debug_assert_ne!(shard, self.own, "expected another shard");
+        let link = &mut self.links[usize::from(shard)];
+        let is_idle = link.pending_bytes == 0 && link.quota.is_none() && link.paused.is_empty();
+        link.announced &= !is_idle;
+        is_idle
+    }
+
+    /// Keeps the buffer of a batch from `shard` for the next batch to it. That saves an allocation here, and
+    /// a free into the other thread's heap.
+    #[inline]
+    pub fn recycle(&mut self, shard: ShardId, batch: MeshBatch) {
+        let (buffer, spare) = (batch.into_buffer(), &mut self.links[usize::from(shard)].spare);
+        if (spare.capacity()..=SPARE_BYTES_MAX).contains(&buffer.capacity()) {
+            *spare = buffer;
+        }
     }
 
     /// Handles free space on a link. Returns the publishers to resume.
@@ -429,6 +453,8 @@ pub struct Link {
     batch_bytes: usize,
     /// The size of the last batch, as a capacity hint for the next.
     last_bytes: usize,
+    /// An empty buffer for the next batch.
+    spare: Vec<u8>,
     /// The I/O layer was notified and has not taken the data yet.
     announced: bool,
     /// Allocated when a message is added to a backlog.
@@ -541,7 +567,11 @@ impl Link {
                 } else {
                     2 * batch_bytes
                 };
-                let mut batch = MeshBatch::with_capacity(capacity);
+                let mut batch = if self.spare.capacity() > self.last_bytes {
+                    MeshBatch::in_buffer(std::mem::take(&mut self.spare))
+                } else {
+                    MeshBatch::with_capacity(capacity)
+                };
                 batch.received = ShortTime::of(received);
                 queue.push_back(batch);
                 queue.back_mut().expect("pushed above")
@@ -555,6 +585,7 @@ impl Link {
     }
 
     /// Takes the next batch. The I/O layer sends `Event::MeshRoom` once it has passed the batch on.
+    #[inline]
     pub fn take(&mut self, shares: Shares) -> Option<MeshBatch> {
         let control = self.control.pop_front();
         let batch = match (control, &mut self.priority_queues) {

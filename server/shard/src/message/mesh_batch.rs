@@ -245,6 +245,17 @@ impl MeshBatch {
         MeshBatch { bytes: Vec::with_capacity(bytes), ..MeshBatch::default() }
     }
 
+    /// An empty batch in a buffer that [`MeshBatch::into_buffer`] has returned.
+    pub(crate) fn in_buffer(bytes: Vec<u8>) -> MeshBatch {
+        debug_assert!(bytes.is_empty(), "the buffer holds old records");
+        MeshBatch { bytes, ..MeshBatch::default() }
+    }
+
+    pub(crate) fn into_buffer(mut self) -> Vec<u8> {
+        self.bytes.clear();
+        self.bytes
+    }
+
     pub fn push(&mut self, record: &Record<'_>) {
         match *record {
             Record::Interest { sequence, account, count, pattern, group } => {

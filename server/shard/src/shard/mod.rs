@@ -265,10 +265,38 @@ impl Shard {
     }
 
     /// The next batch for another shard.
+    #[inline]
     pub fn take_batch(&mut self, shard: ShardId) -> Option<MeshBatch> {
         let batch = self.state.bus.sinks.mesh.take(shard)?;
         self.counters.add(Counter::MeshBatchesOut, 1);
         Some(batch)
+    }
+
+    /// Returns true if the last batch for `shard` was taken and no publisher waits for that link. The caller
+    /// then needs no [`Event::MeshRoom`], which would cost as much as a small batch.
+    #[doc(hidden)]
+    #[inline]
+    pub fn settle_link(&mut self, shard: ShardId) -> bool {
+        self.state.bus.sinks.mesh.settle(shard)
+    }
+
+    /// Takes a batch that was handled, to reuse its buffer.
+    #[doc(hidden)]
+    #[inline]
+    pub fn recycle_batch(&mut self, from: ShardId, batch: MeshBatch) {
+        self.state.bus.sinks.mesh.recycle(from, batch);
+    }
+
+    /// Tells shard 0, with a bit for each, which shards should get no new streams and dial no new links. This
+    /// is no event, because a server with streams or links cannot be captured.
+    #[doc(hidden)]
+    pub fn set_busy_shards(&mut self, shards: u128) {
+        if let Some(bridge) = &mut self.state.streams {
+            bridge.streams.set_busy_shards(shards);
+        }
+        if let Some(coordinator) = &mut self.state.coordinator {
+            coordinator.busy_shards = shards;
+        }
     }
 
     /// Returns a sent segment's buffer to the pool.

@@ -33,12 +33,16 @@ pub(super) fn page(state: &AdminState, path: &str, query: &Query<'_>) -> Respons
 }
 
 fn shards(window: Window<'_>) -> Value {
-    let shards: Vec<Value> = window.shards().enumerate().map(|(number, own)| shard(number, own)).collect();
-    let latency = percentiles(&window.latency(0..LANES));
-    json!({ "window_seconds": window.seconds, "latency": latency, "shards": shards })
+    let shard = |(number, own)| shard(number, own, window.work_nanos());
+    json!({
+        "window_seconds": window.seconds,
+        "latency": percentiles(&window.latency(0..LANES)),
+        "on_packet_cpu": window.on_packet_cpu(),
+        "shards": window.shards().enumerate().map(shard).collect::<Value>(),
+    })
 }
 
-fn shard(number: usize, window: Window<'_>) -> Value {
+fn shard(number: usize, window: Window<'_>, all_work_nanos: u64) -> Value {
     let lanes = LANE_NAMES.into_iter().enumerate().map(|(lane, name)| {
         let mut latency = percentiles(&window.latency(lane..lane + 1));
         latency["lane"] = name.into();
@@ -54,6 +58,8 @@ fn shard(number: usize, window: Window<'_>) -> Value {
         "bytes_out_per_second": window.rate(Counter::BytesOut),
         "drops_per_second": family("messages_dropped").map(|reason| window.rate(reason)).sum::<f64>(),
         "busy": window.busy(),
+        "work_share": window.work_nanos() as f64 / all_work_nanos.max(1) as f64,
+        "on_packet_cpu": window.on_packet_cpu(),
         "spin": window.share(|times| times.spin_nanos),
         "sleep": window.share(|times| times.sleep_nanos),
         "run_queue": window.share(|times| times.run_queue_nanos),

@@ -1,6 +1,7 @@
 //! Commands for all shards (reload, shutdown), admin queries, and the little state that shards share.
 
 use super::interactivity::Interactivity;
+use super::loads::ShardLoads;
 use crate::config::Links;
 use crate::io::transport::dial::DialResult;
 use ringbolt_shard::DeadLetterReport;
@@ -38,6 +39,7 @@ pub struct Commands {
     query_count: AtomicU64,
     nats_clients: NatsClients,
     interactivity: Interactivity,
+    loads: ShardLoads,
 }
 
 /// The NATS clients of all shards, as tickets in order of arrival. A shard takes the lock when a client
@@ -276,6 +278,10 @@ impl CommandReceiver {
 
     pub fn nats_clients(&self) -> &NatsClients {
         &self.shared.nats_clients
+    }
+
+    pub fn loads(&self) -> &ShardLoads {
+        &self.shared.loads
     }
 
     #[inline]

@@ -44,7 +44,7 @@ pub struct QueueReceiver<T> {
     length: Arc<AtomicUsize>,
 }
 
-fn queue<T>() -> (QueueSender<T>, QueueReceiver<T>) {
+pub(super) fn queue<T>() -> (QueueSender<T>, QueueReceiver<T>) {
     let ((sender, receiver), length) = (mpsc::channel(), Arc::<AtomicUsize>::default());
     (QueueSender { sender, length: Arc::clone(&length) }, QueueReceiver { receiver, length })
 }

@@ -3,6 +3,9 @@
 mod atomic;
 pub mod commands;
 pub mod control;
+pub mod hand_overs;
 pub mod interactivity;
+pub mod loads;
 pub mod mesh;
+pub mod placer;
 pub mod wakeup;

@@ -67,6 +67,11 @@ impl Node {
         NODES.iter().find(|node| node.cores.contains(&core)).unwrap_or(&NODES[0])
     }
 
+    /// All its CPUs, including those that the process may not use.
+    pub fn cpus(&self) -> Vec<usize> {
+        read_list(&format!("node{}/cpulist", self.number))
+    }
+
     /// Makes the calling thread allocate on this node.
     pub fn enter(&self) {
         self.heap.iter().for_each(NodeHeap::enter);

@@ -10,6 +10,8 @@ const BASE: usize = 32;
 const PER_SHARD: usize = 16;
 /// Cached files in each of their three open modes, plus write-ahead logs and unsynced files.
 const STORE_PER_SHARD: usize = 3 * storage::FILES_MAX + 32;
+/// Accepted sockets that may wait for one shard: as many as it starts in two turns.
+const IN_TRANSIT_MAX: u64 = 64;
 
 #[derive(Clone, Copy)]
 pub(super) struct OpenFiles {
@@ -37,6 +39,12 @@ impl OpenFiles {
             // Clients get at least a quarter, since the reserve is rarely used in full.
             Backend::Epoll => limit.saturating_sub(self.reserved).max(limit / 4) / self.shards,
         }
+    }
+
+    /// The accepted sockets that may wait for one shard. They are ordinary descriptors also with io_uring, so
+    /// all of them get a sixteenth of `limit`, and a flood cannot keep the store from opening its files.
+    pub fn in_transit_max(self, limit: u64) -> usize {
+        (limit / 16 / self.shards).clamp(1, IN_TRANSIT_MAX) as usize
     }
 
     /// Describes the capacity if it is below `connections_max`.

@@ -4,6 +4,7 @@ pub use crate::io::error::RunError;
 
 use super::announce;
 use super::notify::Notifier;
+use super::open_files::OpenFiles;
 use super::shard_thread::{ShardOptions, ShardSetup, await_shards, spawn_shard};
 use super::signals::{Reload, SIGNALS, Supervisor, apply_security};
 use crate::auth::ServerKeys;
@@ -11,12 +12,15 @@ use crate::config::{Config, Links, Listener, Resources};
 use crate::io::admin::{self, AdminState, Hosts, QueryShards, ServerInfo};
 use crate::io::channels::commands::{Commands, ShardQuery};
 use crate::io::channels::control::{self, ControlChannels};
+use crate::io::channels::hand_overs::{self, HandOverEndpoint};
 use crate::io::channels::mesh::{self, ShardWakers};
+use crate::io::channels::placer::{Capacity, Location, Placer};
 use crate::io::control_plane;
 use crate::io::error::failed;
 use crate::io::os::clock::unix_nanos;
 use crate::io::os::files::named;
 use crate::io::os::memory_purge;
+use crate::io::os::numa::Node;
 use crate::io::os::pinning::{self, Pin};
 use crate::io::storage::{ShardStore, Store};
 use crate::io::telemetry::capture_file::CaptureFile;
@@ -29,7 +33,7 @@ use crate::io::workers::dialler::Dialler;
 use crate::io::workers::discovery;
 use crate::io::workers::handshake_pool::{self, HandshakePool};
 use crate::io::workers::verification_pool::{self, PoolEndpoint};
-use ringbolt_ring::Doorbell;
+use ringbolt_ring::{Backend, Doorbell, descriptor_limit};
 use ringbolt_shard::auth::Verification;
 use ringbolt_shard::cluster::LinkEvent;
 use ringbolt_shard::internal::router::SharedIndex;
@@ -39,6 +43,7 @@ use signal_hook::iterator::Signals;
 use std::cell::RefCell;
 use std::hash::{BuildHasher, RandomState};
 use std::net::{SocketAddr, TcpListener};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
@@ -77,7 +82,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     let (offloads, handshakes) = start_threads(config, &wakers, verified, &acceptors, control)?;
     let (mut handshakes, captures) = (handshakes.into_iter(), captures(config, limits.shards)?);
     let ((report, reports), (ended, stopped), pins) = (mpsc::channel(), mpsc::channel(), pins(config)?);
-    let interest = SharedIndex::new(seeds.hash);
+    let (interest, mut hand_overs) = (SharedIndex::new(seeds.hash), hand_overs(config, limits).into_iter());
     let parts = ends.into_iter().zip(listeners).zip(offloads).zip(captures).zip(endpoints);
     for (id, ((((end, listeners), offload), capture), control)) in parts.enumerate() {
         let setup = ShardSetup {
@@ -85,6 +90,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
             id: id as ShardId,
             mesh: end,
             listeners,
+            hand_overs: hand_overs.next(),
             offload,
             capture,
             dialler: dialler.clone(),
@@ -148,6 +154,20 @@ fn start_links(
 fn ring_doorbell(wakers: &ShardWakers<Doorbell>) -> impl Fn(ShardId) + use<> {
     let wakers = Arc::clone(wakers);
     move |shard| wakers[usize::from(shard)].doorbell.ring()
+}
+
+/// Returns each shard's endpoint for hand-overs, or none if shards keep what they accept.
+fn hand_overs(config: &Config, limits: &Limits) -> Vec<HandOverEndpoint<OwnedFd>> {
+    let policy = config.placement.connections;
+    if !policy.hands_over(limits.shards) {
+        return Vec::new();
+    }
+    let locations = config.cores.iter().map(|&core| Location { core, node: Node::of_core(core).cpus() });
+    let (open_files, limit) = (OpenFiles::new(config), u64::from(descriptor_limit()));
+    // A shard corrects this once it has its ring.
+    let slots = limits.connections_max.min(open_files.capacity(Backend::current(), limit) as usize);
+    let capacity = Capacity { connections: slots, slots };
+    hand_overs::connect(Placer::new(policy, locations.collect(), capacity, open_files.in_transit_max(limit)))
 }
 
 /// Returns each shard's pin, and starts their monitor if shards may move.

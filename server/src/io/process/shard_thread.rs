@@ -5,7 +5,9 @@ use crate::capture::{Header, Payloads, Recorder};
 use crate::config::{Config, Resources, WaitMode};
 use crate::io::channels::commands::Commands;
 use crate::io::channels::control::ControlEndpoint;
+use crate::io::channels::hand_overs::HandOverEndpoint;
 use crate::io::channels::mesh::MeshEndpoint;
+use crate::io::channels::placer::Capacity;
 use crate::io::error::{RunError, failed};
 use crate::io::linux::{Linux, LinuxRing};
 use crate::io::os::clock::{Clock, unix_nanos};
@@ -31,6 +33,7 @@ use ringbolt_shard::internal::router::SharedIndex;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{ServerIdentity, ShardId, Transport, TurnLength};
+use std::os::fd::OwnedFd;
 use std::sync::{Arc, mpsc};
 use std::{io, thread};
 
@@ -55,6 +58,7 @@ pub(super) struct ShardSetup {
     pub id: ShardId,
     pub mesh: MeshEndpoint<Doorbell>,
     pub listeners: ShardListeners,
+    pub hand_overs: Option<HandOverEndpoint<OwnedFd>>,
     pub dialler: Option<Dialler>,
     pub offload: PoolEndpoint,
     pub control: ControlEndpoint,
@@ -205,9 +209,13 @@ fn serve(setup: ShardSetup) -> io::Result<usize> {
         shard.counters_mut().set(Counter::MemoryHugePages, u64::from(memory.0 == RegionBacking::HugePages));
         ring.listen_to(&setup.mesh.wakers[usize::from(id)].doorbell)?;
         let ShardListeners { of_clients, of_links, sockets } = setup.listeners;
-        let unix = of_clients.iter().position(|listener| listener.kind.transport == Transport::Unix);
-        let shm = unix.map(|number| shm::Sessions::new(number as u32, setup.options.shm, &limits));
+        let has_unix = of_clients.iter().any(|listener| listener.kind.transport == Transport::Unix);
+        let shm = has_unix.then(|| shm::Sessions::new(setup.options.shm, &limits));
         let disk = setup.streams.map(|share| share.start(&mut shard, &mut ring)).transpose()?;
+        // The store's lock takes a slot.
+        let slots = ring.slots() as usize - usize::from(disk.is_some());
+        let capacity = Capacity { connections: limits.connections_max.min(slots), slots };
+        setup.hand_overs.iter().for_each(|endpoint| endpoint.set_capacity(capacity));
         setup.acceptors.warm_up();
         let parts = LoopSetup::<Linux> {
             platform: Linux::new(clock),
@@ -218,6 +226,7 @@ fn serve(setup: ShardSetup) -> io::Result<usize> {
             offload: setup.offload,
             control: setup.control,
             listeners: of_clients,
+            hand_overs: setup.hand_overs,
             limiter: setup.limiter,
             acceptors: setup.acceptors,
             handshakes: setup.handshakes,

@@ -39,8 +39,11 @@ impl<P: Platform> ShardLoop<P> {
                         self.admission.push(connection.id, self.listeners.spec(listener).wrap.is_some());
                         Ok(())
                     }
-                    // A Unix socket has no peer address.
-                    Transport::Unix => self.check_and_start(now, slot, None),
+                    Transport::Unix => {
+                        self.ring.allow_shm(slot);
+                        // A Unix socket has no peer address.
+                        self.check_and_start(now, slot, None)
+                    }
                 }
             }
             AcceptOutcome::Ended(error) => {
@@ -163,6 +166,7 @@ impl<P: Platform> ShardLoop<P> {
     ) -> io::Result<ConnectionId> {
         self.closed(slot);
         let id = self.connections.open(slot, None, kind, now).id;
+        self.count_attached(now);
         self.start(now, slot, layer, peer).map(|()| id)
     }
 

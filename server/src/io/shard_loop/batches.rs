@@ -23,6 +23,7 @@ impl<P: Platform> ShardLoop<P> {
                 self.handle(now, Event::Mesh(from, &batch))?;
                 taken += 1;
                 had_messages |= batch.messages() > 0;
+                self.shard.recycle_batch(from, batch);
             }
             if taken > 0 {
                 self.mesh.endpoint().notify_capacity(from);
@@ -33,7 +34,8 @@ impl<P: Platform> ShardLoop<P> {
     }
 
     pub(super) fn send_batches(&mut self, now: Nanos) -> io::Result<()> {
-        for shard in self.mesh.take_pending() {
+        let mut shards = self.mesh.take_pending();
+        for shard in shards.drain(..) {
             let mesh = self.mesh.endpoint();
             let mut sent = mesh.retry_overflow(shard);
             while mesh.has_capacity(shard) {
@@ -48,11 +50,15 @@ impl<P: Platform> ShardLoop<P> {
             if sent && mesh.wake(shard) {
                 self.shard.counters_mut().add(Counter::Doorbells, 1);
             }
-            if sent || mesh.has_capacity(shard) {
+            // A replay knows only events, so a capture needs this one even for an idle link.
+            if (sent || mesh.has_capacity(shard))
+                && (self.capture.is_some() || !self.shard.settle_link(shard))
+            {
                 self.handle(now, Event::MeshRoom(shard))?;
             }
             self.mesh.retry_if_full(shard);
         }
+        self.mesh.recycle_list(shards);
         Ok(())
     }
 }

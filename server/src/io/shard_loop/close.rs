@@ -167,6 +167,7 @@ impl<P: Platform> ShardLoop<P> {
             return;
         }
         let Some(connection) = self.connections.remove(slot) else { return };
+        self.count_closed(&connection);
         self.log.forget(connection.id);
         self.links.signers.remove(&connection.id);
         self.admission.forget(connection.id, connection.accepted);

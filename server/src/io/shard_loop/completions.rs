@@ -3,6 +3,7 @@
 use super::ShardLoop;
 use super::effects::run_core;
 use super::state::client_log::is_traced;
+use super::state::hand_overs::FIRST_HAND_OVER;
 use super::state::link_io::FIRST_ADOPTION;
 use super::state::turn_mode::{INTERACTIVE_NANOS, SMALL_READ_BYTES_MAX};
 use crate::io::platform::{Buffer, Platform, Transport};
@@ -30,6 +31,9 @@ impl<P: Platform> ShardLoop<P> {
                         self.handle(now, Event::SentPart(id))?;
                     }
                 }
+                Completion::Accepted { listener: number @ FIRST_HAND_OVER.., outcome, .. } => {
+                    self.placed(now, number, outcome)?;
+                }
                 Completion::Accepted { listener: number @ FIRST_ADOPTION.., outcome, .. } => {
                     self.adopted(now, number, outcome)?;
                 }
@@ -44,9 +48,10 @@ impl<P: Platform> ShardLoop<P> {
                     }
                 }
                 Completion::Closed { slot } => self.closed(slot),
-                // Other sources find the work behind a doorbell. Operations ended by a shutdown complete
-                // separately.
-                Completion::Doorbell | Completion::ShutDown { .. } => {}
+                // Other sources find the work behind a doorbell.
+                Completion::Doorbell => self.note_backlogs(),
+                // Operations ended by a shutdown complete separately.
+                Completion::ShutDown { .. } => {}
                 Completion::Connected { slot, error } => self.shm_changed(now, slot, error)?,
             }
         }

@@ -15,6 +15,7 @@ mod completions;
 mod effects;
 mod layered;
 mod links;
+mod placement;
 mod send;
 mod shm;
 mod sources;
@@ -26,7 +27,8 @@ mod verify;
 
 use super::channels::commands::{CommandReceiver, Commands};
 use super::channels::control::ControlEndpoint;
-use super::platform::{Platform, Ring};
+use super::channels::hand_overs::HandOverEndpoint;
+use super::platform::{Platform, Ring, Socket};
 use super::telemetry::metrics::SharedCounters;
 use super::transport::connection::{Connections, ListenerSpec};
 use super::transport::connection_limiter::ConnectionLimiter;
@@ -42,6 +44,7 @@ use ringbolt_shard::{Effects, Event, Nanos, Shard, TurnLength};
 use state::admission::Admission;
 use state::client_log::ClientLog;
 use state::close_queue::CloseQueue;
+use state::hand_overs::HandOvers;
 use state::idle_strategy::Waiter;
 use state::layers::Layers;
 use state::link_io::LinkIo;
@@ -74,6 +77,8 @@ pub struct ShardLoop<P: Platform> {
     // Connections, from accept to close.
     connections: Connections,
     listeners: Listeners,
+    /// `None` if each shard keeps what it accepts.
+    hand_overs: Option<HandOvers<Socket<P>>>,
     admission: Admission,
     layers: Layers,
     quotas: ReceiveQuotas,
@@ -106,6 +111,8 @@ pub struct LoopSetup<P: Platform> {
     pub offload: P::Offload,
     pub control: ControlEndpoint,
     pub listeners: Vec<ListenerSpec>,
+    /// All shards have one, or each keeps the connections that it accepts.
+    pub hand_overs: Option<HandOverEndpoint<Socket<P>>>,
     pub limiter: Arc<ConnectionLimiter>,
     pub acceptors: TlsAcceptors,
     /// Without a pool, the shard does its own handshakes.
@@ -151,7 +158,8 @@ impl<P: Platform> ShardLoop<P> {
             capture: setup.capture,
             drained: false,
             connections: Connections::default(),
-            listeners: Listeners::new(setup.listeners),
+            listeners: Listeners::new(setup.listeners, setup.hand_overs.is_some()),
+            hand_overs: setup.hand_overs.map(HandOvers::new),
             admission: Admission::new(setup.limiter, setup.connections_max, &limits),
             layers,
             quotas: ReceiveQuotas::new(buffer_bytes),
@@ -194,7 +202,10 @@ impl<P: Platform> ShardLoop<P> {
         self.stopwatch.lap(started, || (platform.thread_times(), platform.unix_epoch_nanos() + started.0));
         let worked = self.turn(started)?;
         // The core can be drained while a connection in peer lookup has yet to be refused.
-        let over = self.drained && self.connections.is_empty() && !self.mesh.has_pending();
+        let over = self.drained
+            && self.connections.is_empty()
+            && !self.mesh.has_pending()
+            && !self.hand_overs.as_ref().is_some_and(HandOvers::has_arriving);
         if over || self.commands.must_stop() {
             self.publish_counters();
             return Ok(Step::Over(self.connections.len()));

@@ -13,7 +13,7 @@ macro_rules! for_each_source {
     (|$source:ident| $body:expr) => {
         for_each_source!($source, $body;
             Commands ControlPlane DeferredWork LayerTimeouts LayerInput EarlyMeshInput Completions
-            NewConnections MeshInput Credentials Tick TlsHandshakes Closes
+            Backlogs HandOvers NewConnections MeshInput Credentials Tick TlsHandshakes Closes
             Dials
             Streams MeshOutput Outboxes DiskOperations Receives
         )
@@ -173,6 +173,34 @@ impl<P: Platform> Source<P> for Completions {
 
     fn run(&self, state: &mut ShardLoop<P>, now: Nanos, _: bool) -> io::Result<bool> {
         state.completions(now)
+    }
+}
+
+/// Connections that wait in the kernel, if shards give each other what they accept.
+struct Backlogs;
+
+impl<P: Platform> Source<P> for Backlogs {
+    fn deadline(&self, state: &ShardLoop<P>) -> Option<Nanos> {
+        state.hand_overs.as_ref().filter(|own| !own.backlogs.is_empty()).map(|own| own.accepts_from)
+    }
+
+    fn run(&self, state: &mut ShardLoop<P>, now: Nanos, _: bool) -> io::Result<bool> {
+        state.accept_backlog(now).map(|()| true)
+    }
+}
+
+/// Sockets that other shards have accepted for this one.
+struct HandOvers;
+
+impl<P: Platform> Source<P> for HandOvers {
+    fn is_ready(&self, state: &ShardLoop<P>) -> bool {
+        state.hand_overs.as_ref().is_some_and(|own| {
+            own.endpoint.has_inbound() || !own.held.is_empty() && !state.listeners.accepts_only_routes
+        })
+    }
+
+    fn run(&self, state: &mut ShardLoop<P>, _: Nanos, _: bool) -> io::Result<bool> {
+        state.receive_hand_overs().map(|()| true)
     }
 }
 

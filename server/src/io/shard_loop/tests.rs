@@ -18,6 +18,7 @@ use ringbolt_streams::{Done, Operation};
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
 const DIALLED: Slot = Slot(7);
@@ -148,6 +149,8 @@ macro_rules! forward_to_sockets {
 }
 
 impl Ring for Mixed {
+    type Socket = OwnedFd;
+
     fn turn(&mut self, _: Wait) -> io::Result<bool> {
         self.pipe.poll();
         Ok(self.sockets.turn(Wait::Poll)? || !self.pipe.completions.is_empty())
@@ -161,6 +164,10 @@ impl Ring for Mixed {
         fn set_fill(&mut Self, bytes: u32);
         fn set_transfer_sizes(&mut Self, receive_bytes: u32, send_bytes: u32);
         fn accept(&mut Self, listener: u32) -> io::Result<()>;
+        fn watch_backlog(&mut Self, listener: u32) -> io::Result<()>;
+        fn next_backlog(&mut Self) -> Option<u32>;
+        fn accept_socket(&mut Self, listener: u32) -> io::Result<Option<(OwnedFd, Option<usize>)>>;
+        fn adopt_accepted(&mut Self, number: u32, socket: OwnedFd) -> io::Result<()>;
         fn close_listener(&mut Self, listener: u32) -> io::Result<()>;
         fn look_up_peer(&mut Self, slot: Slot) -> io::Result<()>;
         fn cancel_look_up(&mut Self, slot: Slot) -> io::Result<()>;
@@ -223,6 +230,7 @@ fn start(listener: TcpListener, dialled: TcpStream) -> io::Result<ShardLoop<Test
         mesh,
         control: control::connect(1, |_| {}).1.remove(0),
         listeners: vec![ListenerSpec { kind: NATS, wrap: None, proxied: false, is_local: true }],
+        hand_overs: None,
         limiter: Default::default(),
         acceptors: Default::default(),
         handshakes: None,

@@ -26,6 +26,7 @@ impl<P: Platform> ShardLoop<P> {
         self.listeners.arm(&mut self.ring)?;
         self.fit_window();
         self.publish_counters();
+        self.publish_load(now);
         self.publish_profile();
         self.usage.trim_memory(self.shard.memory_bytes() + self.layers.bytes(), self.shard.is_behind());
         self.close_revoked(now)?;
@@ -36,6 +37,8 @@ impl<P: Platform> ShardLoop<P> {
     #[cold]
     pub(super) fn recover_from_stall(&mut self, now: Nanos, stall_nanos: u64) -> io::Result<()> {
         self.layers.extend_deadlines(stall_nanos);
+        // The tick is postponed, and until then the other shards would pass this one over.
+        self.commands.loads().publish(self.shard.id(), now, self.usage.load);
         if self.timers.try_postpone_tick(now) {
             self.read_wall_clock(now)?;
             self.ring.turn(Wait::Poll)?;
@@ -55,13 +58,24 @@ impl<P: Platform> ShardLoop<P> {
         Ok(())
     }
 
-    fn publish_profile(&mut self) {
+    /// Tells the other shards how busy this one is. Shard 0 places streams and dials by that.
+    fn publish_load(&mut self, now: Nanos) {
         self.stopwatch.set_thread_times(self.platform.thread_times());
+        self.usage.measure_load(now, &self.stopwatch.times);
+        let (loads, own) = (self.commands.loads(), self.shard.id());
+        loads.publish(own, now, self.usage.load);
+        if own == 0 {
+            self.shard.set_busy_shards(loads.strained(now, own, self.shard.limits().shards).busy);
+        }
+    }
+
+    fn publish_profile(&mut self) {
         let Some(mut report) = self.usage.shared.try_report() else { return };
         let limits = self.shard.limits();
         report.profile = Profile {
             latency: *self.shard.latency(),
             times: self.stopwatch.times,
+            load: self.usage.load,
             memory_bytes_max: limits.memory_bytes_max as u64,
             connections_max: self.admission.connections_limit(limits.shards) as u64,
         };
@@ -82,6 +96,9 @@ impl<P: Platform> ShardLoop<P> {
         counters.set(Counter::TlsHandshakesWaiting, self.layers.handshakes_waiting() as u64);
         counters.set(Counter::Unadmitted, self.admission.unadmitted() as u64);
         counters.set(Counter::LayersBytes, self.layers.bytes() as u64);
+        let [off, on] = self.hand_overs.as_ref().map_or([0; 2], |own| own.by_packet_cpu);
+        counters.set(Counter::ConnectionsOffPacketCpu, off);
+        counters.set(Counter::ConnectionsOnPacketCpu, on);
         self.ring.report(counters);
         for kind in WorkKind::ALL {
             counters.set(kind.waiting(), self.verifications.waiting(kind) as u64);

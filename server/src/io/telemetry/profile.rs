@@ -62,6 +62,8 @@ pub struct LoopTimes {
 pub struct Profile {
     pub latency: [LatencyHistogram; LANES],
     pub times: LoopTimes,
+    /// The work of the last few ticks, in thousandths of a core.
+    pub load: u32,
     pub memory_bytes_max: u64,
     pub connections_max: u64,
 }
@@ -92,6 +94,10 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, shards: &[Profile]) ->
     families.add("cpu_seconds", help, [None], |shard| [time(shard.times.cpu_nanos)])?;
     let help = "Time that the shard's thread waited for a CPU";
     families.add("run_queue_seconds", help, [None], |shard| [time(shard.times.run_queue_nanos)])?;
+    let total: u32 = shards.iter().map(|shard| shard.load).sum();
+    let help = "The shard's share of the work of all shards in the last half second, or 0 if all are idle";
+    let share = |shard: &Profile| [ConstGauge::new(f64::from(shard.load) / f64::from(total.max(1)))];
+    families.add("work_share_ratio", help, [None], share)?;
     let causes = StallCause::ALL.map(|cause| Some(("cause", cause.name())));
     let help = "Times the event loop was held up for 20 ms or more";
     families.add("stalls", help, causes, |shard| shard.times.stalls.map(ConstCounter::new))?;

@@ -113,6 +113,8 @@ pub struct Connection {
     classified_until: Nanos,
     /// It is waiting for a receive quota.
     pub queued: bool,
+    /// Whether its first packets were received on the shard's core, if that is known.
+    pub is_on_packet_cpu: Option<bool>,
     /// Its position among the NATS clients of all shards.
     pub ticket: Option<NonZeroU64>,
 }
@@ -150,6 +152,7 @@ impl Connection {
             is_bulk: false,
             classified_until: Nanos(0),
             queued: false,
+            is_on_packet_cpu: None,
             ticket: None,
         }
     }

@@ -11,6 +11,7 @@ use crate::io::error::{RunError, failed};
 use ringbolt_shard::Transport;
 use ringbolt_shard::auth::Protocol;
 use ringbolt_shard::cluster::{Endpoint, LinkOpening};
+use socket2::SockRef;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -148,6 +149,12 @@ pub fn bind(config: &Config, acceptors: &TlsAcceptors) -> Result<(Vec<ShardListe
         }
         Ok(Some(bound))
     });
+    if config.placement.connections.hands_over(shards) {
+        // A shard then calls accept(2) itself, and another may have emptied the backlog.
+        for socket in all.iter().flat_map(|own| &own.sockets) {
+            SockRef::from(socket).set_nonblocking(true).map_err(|error| failed("a listener", &error))?;
+        }
+    }
     Ok((
         all,
         Bound {

@@ -1,8 +1,8 @@
-//! Listening sockets. Each shard binds the same address, and the kernel spreads the connections.
+//! Listening sockets. Each shard binds the same address, and the kernel chooses by hash which one accepts.
 
-use socket2::{Domain, Protocol, SockAddr, Socket, Type};
+use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
 use std::fs::Permissions;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
@@ -47,7 +47,7 @@ fn bind_socket(address: SocketAddr, shared: bool) -> io::Result<Socket> {
         return bind_to(address, shared);
     }
     match bind_to((Ipv6Addr::UNSPECIFIED, address.port()).into(), shared) {
-        Err(error) if error.kind() != io::ErrorKind::AddrInUse => bind_to(address, shared),
+        Err(error) if error.kind() != ErrorKind::AddrInUse => bind_to(address, shared),
         bound => bound,
     }
 }
@@ -67,6 +67,22 @@ fn bind_to(address: SocketAddr, shared: bool) -> io::Result<Socket> {
     Ok(socket)
 }
 
+/// Takes a connection from a non-blocking listener, if one waits. Also returns the CPU that has received its
+/// packets, which a Unix socket lacks.
+pub fn accept(listener: &OwnedFd) -> io::Result<Option<(OwnedFd, Option<usize>)>> {
+    match SockRef::from(listener).accept() {
+        Ok((socket, peer)) => {
+            let cpu = peer.as_socket().and_then(|_| socket.cpu_affinity().ok());
+            // The kernel says -1 if it does not know.
+            Ok(Some((socket.into(), cpu.filter(|&cpu| i32::try_from(cpu).is_ok()))))
+        }
+        Err(error) => match error.kind() {
+            ErrorKind::WouldBlock | ErrorKind::ConnectionAborted | ErrorKind::Interrupted => Ok(None),
+            _ => Err(error),
+        },
+    }
+}
+
 /// Connects a socket that has the options of an accepted one.
 pub fn connect(address: SocketAddr, timeout: std::time::Duration) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
@@ -75,7 +91,7 @@ pub fn connect(address: SocketAddr, timeout: std::time::Duration) -> io::Result<
     socket.connect_timeout(&address.into(), timeout)?;
     // Dialling an unused ephemeral port on this host can connect a socket to itself.
     if socket.local_addr()? == socket.peer_addr()? {
-        return Err(io::ErrorKind::ConnectionRefused.into());
+        return Err(ErrorKind::ConnectionRefused.into());
     }
     Ok(socket.into())
 }
@@ -110,7 +126,7 @@ pub fn is_abandoned(path: &Path) -> bool {
     // Connecting to any other kind of file is refused as well.
     let is_socket = std::fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket());
     is_socket
-        && matches!(UnixStream::connect(path), Err(error) if error.kind() == io::ErrorKind::ConnectionRefused)
+        && matches!(UnixStream::connect(path), Err(error) if error.kind() == ErrorKind::ConnectionRefused)
 }
 
 #[cfg(test)]

@@ -8,16 +8,19 @@ mod network;
 mod platform;
 
 pub use network::{Kernel, Move, Network, Whim, Wire};
-pub use platform::{Sabotage, SimBell, SimMesh, SimOffload, SimRing, Simulated};
+pub use platform::{Sabotage, SimBell, SimMesh, SimOffload, SimRing, SimSocket, Simulated};
 
 use crate::capture::{Header, Payloads, Recorder, Refused, Sink};
-use crate::config::WaitMode;
-use crate::io::control;
+use crate::config::{ConnectionPlacement, GateSettings, WaitMode};
+use crate::io::control::{self, EventMessage, QueueReceiver};
+use crate::io::hand_overs::{self, HandOverEndpoint};
 use crate::io::mesh::{self, ShardWakers};
+use crate::io::placer::{Capacity, Location, Placer};
 use crate::io::platform::WorkKind;
 use crate::io::tls::TlsAcceptors;
 use crate::io::{
-    Commands, ConnectionKind, LayerFactory, ListenerSpec, LoopSetup, ReloadedSettings, ShardLoop, Step,
+    Commands, ConnectionKind, ConnectionLimiter, LayerFactory, ListenerSpec, LoopSetup, ReloadedSettings,
+    ShardLoop, Step,
 };
 use ringbolt_ring::{Completion, FileOutcome};
 use ringbolt_shard::auth::{Access, Protocol, Verdict, Verification};
@@ -32,6 +35,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 pub const NATIVE: ConnectionKind = ConnectionKind { protocol: Protocol::Native, transport: Transport::Tcp };
 pub const NATS: ConnectionKind = ConnectionKind { protocol: Protocol::Nats, transport: Transport::Tcp };
@@ -69,6 +73,20 @@ pub struct Shape {
     pub seed: u64,
 }
 
+/// Accepted sockets that may wait for one shard. Few, so that runs reach the limit.
+pub const IN_TRANSIT_MAX: usize = 3;
+
+/// What a server has beyond its shape.
+#[derive(Default)]
+struct Extras {
+    unix_epoch_nanos: u64,
+    wrap: Option<LayerFactory>,
+    /// Without one, a connection stays on the shard that the test has named.
+    placement: Option<ConnectionPlacement>,
+    /// With these limits, the audit log is on too.
+    gate: Option<GateSettings>,
+}
+
 struct Seat {
     /// None once it is over.
     shard_loop: Option<ShardLoop<Simulated>>,
@@ -82,6 +100,16 @@ pub struct Server {
     wakers: ShardWakers<SimBell>,
     commands: Arc<Commands>,
     sabotage: Rc<Cell<Option<Sabotage>>>,
+    events: QueueReceiver<EventMessage>,
+}
+
+/// Shard n runs on core n.
+fn hand_overs(shape: &Shape, policy: Option<ConnectionPlacement>) -> Vec<HandOverEndpoint<SimSocket>> {
+    let Shape { limits, slots, .. } = shape;
+    let Some(policy) = policy.filter(|policy| policy.hands_over(limits.shards)) else { return Vec::new() };
+    let locations = (0..limits.shards).map(|core| Location { core, node: Vec::new() }).collect();
+    let capacity = Capacity { connections: limits.connections_max.min(*slots), slots: *slots };
+    hand_overs::connect(Placer::new(policy, locations, capacity, IN_TRANSIT_MAX))
 }
 
 fn identity(seed: u64, unix_epoch_nanos: u64) -> ServerIdentity {
@@ -98,7 +126,12 @@ fn identity(seed: u64, unix_epoch_nanos: u64) -> ServerIdentity {
 
 impl Server {
     pub fn new(shape: &Shape) -> Server {
-        Server::build(shape, 0, None, |_| None)
+        Server::build(shape, Extras::default(), |_| None)
+    }
+
+    /// The shard that a client connects to only accepts it, and `policy` chooses the one that serves it.
+    pub fn placing(shape: &Shape, policy: ConnectionPlacement, gate: Option<GateSettings>) -> Server {
+        Server::build(shape, Extras { placement: Some(policy), gate, ..Extras::default() }, |_| None)
     }
 
     /// Starts a server with streams on the store in `disk`, at the given wall-clock time. The caller keeps
@@ -110,7 +143,8 @@ impl Server {
         unix_nanos: u64,
     ) -> Result<Server, String> {
         let engines = ringbolt_streams::sim::start(disk, settings, shape.limits.shards as u16, shape.seed)?;
-        let mut server = Server::build(shape, unix_nanos, None, |_| None);
+        let extras = Extras { unix_epoch_nanos: unix_nanos, ..Extras::default() };
+        let mut server = Server::build(shape, extras, |_| None);
         for (shard_loop, engine) in server.seats.iter_mut().flat_map(|seat| &mut seat.shard_loop).zip(engines)
         {
             shard_loop.shard_mut().start_streams(engine);
@@ -120,32 +154,32 @@ impl Server {
 
     /// Connections have layers between them and the shards.
     pub fn layered(shape: &Shape, wrap: LayerFactory) -> Server {
-        Server::build(shape, 0, Some(wrap), |_| None)
+        Server::build(shape, Extras { wrap: Some(wrap), ..Extras::default() }, |_| None)
     }
 
-    /// Shards that record themselves to files in memory.
+    /// Shards that record themselves to files in memory, and balance their connections.
     pub fn captured(shape: &Shape, payloads: Payloads, bytes_max: u64) -> (Server, Vec<File>) {
         let files: Vec<File> = (0..shape.limits.shards).map(|_| File::default()).collect();
-        let server = Server::build(shape, 0, None, |header| {
+        let extras = Extras { placement: Some(ConnectionPlacement::Balanced), ..Extras::default() };
+        let server = Server::build(shape, extras, |header| {
             let file = files[usize::from(header.shard)].clone();
             Some(Box::new(Recorder::new(Header { payloads, ..header }, bytes_max, Box::new(file))))
         });
         (server, files)
     }
 
-    fn build(
-        shape: &Shape,
-        unix_epoch_nanos: u64,
-        wrap: Option<LayerFactory>,
-        capture: impl Fn(Header) -> Option<Box<Recorder>>,
-    ) -> Server {
+    fn build(shape: &Shape, extras: Extras, capture: impl Fn(Header) -> Option<Box<Recorder>>) -> Server {
         let Shape { limits, access, wait, turns, slots, proofs_waiting_max, seed } = shape;
-        let entrance =
-            |listening| ListenerSpec { kind: listening, wrap: wrap.clone(), proxied: false, is_local: false };
-        let limiter = Arc::default();
+        let Extras { unix_epoch_nanos, wrap, placement, gate } = extras;
+        let proxied = gate.as_ref().is_some_and(|gate| !gate.proxy_protocol.is_empty());
+        let entrance = |kind| ListenerSpec { kind, wrap: wrap.clone(), proxied, is_local: false };
         let bell = || Ok(SimBell::default());
         // There is no office: only leases are answered.
-        let mut endpoints = control::connect(limits.shards, |_| {}).1.into_iter();
+        let (control, endpoints, receivers) = control::connect(limits.shards, |_| {});
+        control.is_audited.store(gate.is_some(), Ordering::Relaxed);
+        let limiter = Arc::new(gate.map_or_else(ConnectionLimiter::default, ConnectionLimiter::new));
+        let (mut endpoints, mut hand_overs) =
+            (endpoints.into_iter(), hand_overs(shape, placement).into_iter());
         let ends = mesh::connect(limits, bell).expect("nothing of the system's is asked for");
         let wakers = Arc::clone(&ends[0].wakers);
         let buffer_bytes = limits.receive_buffer_bytes as usize;
@@ -177,6 +211,7 @@ impl Server {
                 offload: offload.clone(),
                 control: endpoints.next().expect("one for each shard"),
                 listeners: LISTENERS.map(entrance).to_vec(),
+                hand_overs: hand_overs.next(),
                 limiter: Arc::clone(&limiter),
                 acceptors: TlsAcceptors::default(),
                 handshakes: None,
@@ -195,7 +230,7 @@ impl Server {
             Seat { shard_loop, offload, left_open: 0 }
         });
         let seats = seats.collect();
-        Server { network, seats, wakers, commands, sabotage }
+        Server { network, seats, wakers, commands, sabotage, events: receivers.events }
     }
 
     pub fn shards(&self) -> usize {
@@ -343,6 +378,26 @@ impl Server {
                 shard_loop.shard_mut().counters().get(counter)
             })
             .sum()
+    }
+
+    /// For each shard that is not over and places connections: those that it has, and the placer's count of
+    /// them without those in transit.
+    pub fn placed_connections(&self) -> Vec<(usize, usize)> {
+        let loops = self.seats.iter().filter_map(|seat| seat.shard_loop.as_ref());
+        let both = |shard_loop: &ShardLoop<Simulated>| {
+            let (counted, in_transit) = shard_loop.placed_connections()?;
+            Some((shard_loop.connections(), counted - in_transit))
+        };
+        loops.filter_map(both).collect()
+    }
+
+    /// Takes the events that the loops have written for the audit log, as their kinds and data.
+    pub fn audit_events(&self) -> Vec<(&'static str, serde_json::Value)> {
+        let audited = |message| match message {
+            EventMessage::Event(event) => Some((event.kind, event.data)),
+            _ => None,
+        };
+        std::iter::from_fn(|| self.events.take(Duration::ZERO)).filter_map(audited).collect()
     }
 
     /// Connections that the loops know, whatever their shards do.

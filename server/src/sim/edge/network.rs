@@ -19,6 +19,10 @@ pub struct Buffer(pub(super) Vec<u8>);
 pub struct Wire {
     /// Which of several hosts the client is on.
     pub host: u8,
+    /// The CPU that receives its packets.
+    pub cpu: Option<usize>,
+    /// The shard that has given it a slot.
+    pub shard: Option<usize>,
     to_server: VecDeque<u8>,
     pub(super) to_client: VecDeque<u8>,
     /// The client sends no more.
@@ -52,6 +56,10 @@ struct Sending {
 struct Listener {
     open: bool,
     accepting: bool,
+    /// The shard waits to hear of a backlog.
+    watched: bool,
+    /// The shard's next call of accept(2) fails.
+    fails: bool,
     backlog: VecDeque<usize>,
 }
 
@@ -66,6 +74,8 @@ enum Operation {
     ReportClosed(Slot),
     LookUpPeer(Slot),
     CancelLookUp(Slot),
+    /// The number of the adoption, and the wire.
+    Adopt(u32, usize),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -101,6 +111,8 @@ pub struct Kernel {
     sockets: Vec<Option<Socket>>,
     slots: usize,
     listeners: Vec<Listener>,
+    /// Watched listeners that have got a connection.
+    pub(super) backlogs: VecDeque<u32>,
     operations: Vec<Operation>,
     receives: u64,
     /// As many had been asked for when the last send was.
@@ -129,6 +141,7 @@ impl Kernel {
             sockets: Vec::new(),
             slots,
             listeners: (0..listeners).map(|_| listener()).collect(),
+            backlogs: VecDeque::new(),
             operations: Vec::new(),
             receives: 0,
             receives_before_send: 0,
@@ -153,6 +166,23 @@ impl Kernel {
     pub(super) fn accept(&mut self, listener: u32) {
         let listener = &mut self.listeners[listener as usize];
         assert!(!std::mem::replace(&mut listener.accepting, true), "it accepts already");
+    }
+
+    pub(super) fn watch_backlog(&mut self, listener: u32) {
+        let listener = &mut self.listeners[listener as usize];
+        assert!(!std::mem::replace(&mut listener.watched, true), "it is watched already");
+    }
+
+    pub(super) fn accept_wire(&mut self, listener: u32) -> io::Result<Option<usize>> {
+        let listener = &mut self.listeners[listener as usize];
+        if std::mem::take(&mut listener.fails) {
+            return Err(io::Error::from_raw_os_error(libc::EMFILE));
+        }
+        Ok(listener.backlog.pop_front())
+    }
+
+    pub(super) fn adopt(&mut self, number: u32, wire: usize) {
+        self.operations.push(Operation::Adopt(number, wire));
     }
 
     /// Returns the wires that waited to be accepted.
@@ -316,7 +346,7 @@ impl Network {
             }
         }
         for (number, listener) in kernel.listeners.iter().enumerate() {
-            if listener.open && listener.accepting && !listener.backlog.is_empty() {
+            if listener.open && (listener.accepting || listener.watched) && !listener.backlog.is_empty() {
                 moves.push(Move::Accept(number as u32));
             }
         }
@@ -386,6 +416,13 @@ impl Network {
                 let address = (whim != Whim::Contrary).then(|| SocketAddr::from(([127, 0, host, 1], 40_000)));
                 kernel.completions.push_back(Completion::Peer { slot, address });
             }
+            Operation::Adopt(number, wire) => match kernel.free_slot() {
+                Some(slot) => self.install(shard, slot, wire, (number, false)),
+                None => {
+                    self.wires[wire].server_ended = true;
+                    kernel.accept_ended(number, libc::ENFILE);
+                }
+            },
             Operation::CancelLookUp(slot) => {
                 let own = |other: &Operation| *other == Operation::LookUpPeer(slot);
                 if let Some(place) = kernel.operations.iter().position(own) {
@@ -457,9 +494,12 @@ impl Network {
 
     fn accept(&mut self, shard: usize, listener: u32, whim: Whim) {
         let kernel = &mut self.kernels[shard];
-        let taken = |slot: &usize| kernel.sockets.get(*slot).is_some_and(Option::is_some);
-        let free = (0..kernel.slots).find(|slot| !taken(slot));
-        let (Some(slot), false) = (free, whim == Whim::Contrary) else {
+        if std::mem::take(&mut kernel.listeners[listener as usize].watched) {
+            kernel.listeners[listener as usize].fails = whim == Whim::Contrary;
+            kernel.backlogs.push_back(listener);
+            return kernel.completions.push_back(Completion::Doorbell);
+        }
+        let (Some(slot), false) = (kernel.free_slot(), whim == Whim::Contrary) else {
             kernel.listeners[listener as usize].accepting = false;
             return kernel.accept_ended(listener, libc::ENFILE);
         };
@@ -467,6 +507,13 @@ impl Network {
         let wire = listener_of.backlog.pop_front().expect("one of the moves");
         let armed = whim == Whim::Plain;
         listener_of.accepting = armed;
+        self.install(shard, slot, wire, (listener, armed));
+    }
+
+    /// Gives a wire a slot, and completes the accept or adoption with that number.
+    fn install(&mut self, shard: usize, slot: usize, wire: usize, (listener, armed): (u32, bool)) {
+        assert!(self.wires[wire].shard.replace(shard).is_none(), "a connection has two slots");
+        let kernel = &mut self.kernels[shard];
         if kernel.sockets.len() <= slot {
             kernel.sockets.resize_with(slot + 1, || None);
         }
@@ -484,6 +531,10 @@ impl Network {
 }
 
 impl Kernel {
+    fn free_slot(&self) -> Option<usize> {
+        (0..self.slots).find(|&slot| self.sockets.get(slot).is_none_or(Option::is_none))
+    }
+
     fn looks_up(&self, place: usize) -> bool {
         matches!(self.operations[place], Operation::LookUpPeer(_))
     }

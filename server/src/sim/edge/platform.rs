@@ -46,6 +46,22 @@ pub struct SimRing {
     pub(super) shard: usize,
 }
 
+/// An accepted connection without a slot.
+#[derive(Debug)]
+pub struct SimSocket {
+    network: Rc<RefCell<Network>>,
+    /// `None` once a ring has it.
+    wire: Option<usize>,
+}
+
+impl Drop for SimSocket {
+    fn drop(&mut self) {
+        if let Some(wire) = self.wire {
+            self.network.borrow_mut().wires[wire].server_ended = true;
+        }
+    }
+}
+
 impl SimRing {
     fn kernel(&self) -> RefMut<'_, Kernel> {
         RefMut::map(self.network.borrow_mut(), |network| &mut network.kernels[self.shard])
@@ -109,6 +125,8 @@ impl Transport for SimRing {
 }
 
 impl Ring for SimRing {
+    type Socket = SimSocket;
+
     fn turn(&mut self, wait: Wait) -> io::Result<bool> {
         let Network { now, call_nanos, .. } = *self.network.borrow();
         if matches!(wait, Wait::Poll) {
@@ -156,6 +174,26 @@ impl Ring for SimRing {
 
     fn accept(&mut self, listener: u32) -> io::Result<()> {
         self.kernel().accept(listener);
+        Ok(())
+    }
+
+    fn watch_backlog(&mut self, listener: u32) -> io::Result<()> {
+        self.kernel().watch_backlog(listener);
+        Ok(())
+    }
+
+    fn next_backlog(&mut self) -> Option<u32> {
+        self.kernel().backlogs.pop_front()
+    }
+
+    fn accept_socket(&mut self, listener: u32) -> io::Result<Option<(SimSocket, Option<usize>)>> {
+        let Some(wire) = self.kernel().accept_wire(listener)? else { return Ok(None) };
+        let socket = SimSocket { network: Rc::clone(&self.network), wire: Some(wire) };
+        Ok(Some((socket, self.network.borrow().wires[wire].cpu)))
+    }
+
+    fn adopt_accepted(&mut self, number: u32, mut socket: SimSocket) -> io::Result<()> {
+        self.kernel().adopt(number, socket.wire.take().expect("a socket is adopted once"));
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 
 use super::account_info;
 use super::directory::Directory;
+use super::stream_placer::StreamPlacer;
 use crate::api::requests::{Call, INFOS_PER_PAGE, NAMES_PER_PAGE, Page};
 use crate::api::restore;
 use crate::api::subjects::Verb;
@@ -74,6 +75,7 @@ pub struct Catalogue {
     pub last_number: u64,
     /// The shards that have a failed volume. Such a volume may hold a stream that is in no directory.
     pub failed: BTreeSet<u16>,
+    pub placer: StreamPlacer,
     /// The size of the calls of all accounts.
     pub bytes: usize,
 }
@@ -276,15 +278,13 @@ impl Catalogue {
                 is_narrower => 10046, "stream source must have max message size >= target";
             }
         }
-        let load = |&volume: &u16| directory.streams_in(volume) + self.changing.streams_in(volume);
-        let volume = (0..turn.common.shards).min_by_key(load).expect("there is a shard");
         self.last_number += 1;
+        let id = known.unwrap_or_else(|| {
+            let volume = self.placer.place([directory, &self.changing], self.last_number, turn);
+            StreamId { volume, number: self.last_number }
+        });
         call.payload = config.to_json().to_string().into_bytes();
-        Ok(Listing::new(
-            known.unwrap_or(StreamId { volume, number: self.last_number }),
-            &call.account,
-            &config,
-        ))
+        Ok(Listing::new(id, &call.account, &config))
     }
 
     /// Keeps the name of a replaced stream for `streams restore`. Tasks, groups and devices create a missing

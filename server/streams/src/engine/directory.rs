@@ -19,8 +19,8 @@ pub struct Directory {
     direct_mirrors: BTreeSet<[String; 3]>,
     /// The account, origin and name of every mirror.
     mirrors: BTreeSet<[String; 3]>,
-    /// The number of streams on each volume.
-    stream_counts: BTreeMap<u16, u64>,
+    /// The streams on each volume, and how many of them hold task records.
+    stream_counts: BTreeMap<u16, [u64; 2]>,
     /// The sum of `max_bytes`, in memory and in files.
     reserved: [u128; 2],
     /// The estimated memory of all listings.
@@ -103,8 +103,13 @@ impl Directory {
         orphans
     }
 
-    pub fn streams_in(&self, volume: u16) -> u64 {
-        self.stream_counts.get(&volume).copied().unwrap_or(0)
+    /// Adds the work to expect of each shard's streams to `weights`, which has a place for every shard. All
+    /// tasks of an account pass through its task records, so these count as many streams as there are shards.
+    pub fn add_weights(&self, weights: &mut [u64]) {
+        let shards = weights.len();
+        for (&volume, [streams, of_tasks]) in &self.stream_counts {
+            weights[usize::from(volume) % shards] += streams + of_tasks * (shards as u64 - 1);
+        }
     }
 
     /// The sum of all streams' `max_bytes` for one kind of storage.
@@ -113,7 +118,9 @@ impl Directory {
     }
 
     pub fn insert(&mut self, listing: Listing) {
-        *self.stream_counts.entry(listing.id.volume).or_default() += 1;
+        let [streams, of_tasks] = self.stream_counts.entry(listing.id.volume).or_default();
+        *streams += 1;
+        *of_tasks += u64::from(listing.holds_tasks);
         self.reserved[listing.storage as usize] += u128::from(listing.reserved);
         self.bytes += listing.bytes();
         if let Some(key) = mirror_key(&listing, listing.stands_in_for.as_ref()) {
@@ -127,7 +134,9 @@ impl Directory {
 
     pub fn remove(&mut self, account: &str, name: &str) -> Option<Listing> {
         let listing = self.accounts.get_mut(account)?.remove(name)?;
-        *self.stream_counts.entry(listing.id.volume).or_default() -= 1;
+        let [streams, of_tasks] = self.stream_counts.entry(listing.id.volume).or_default();
+        *streams -= 1;
+        *of_tasks -= u64::from(listing.holds_tasks);
         self.reserved[listing.storage as usize] -= u128::from(listing.reserved);
         self.bytes -= listing.bytes();
         if let Some(key) = mirror_key(&listing, listing.stands_in_for.as_ref()) {

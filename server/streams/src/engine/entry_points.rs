@@ -98,6 +98,12 @@ impl Streams {
         self.common.local_zone = Some(zone);
     }
 
+    /// Tells the engine of shard 0, with a bit for each, which shards should get no new streams.
+    #[doc(hidden)]
+    pub fn set_busy_shards(&mut self, shards: u128) {
+        self.engine.catalogue.placer.busy_shards = shards;
+    }
+
     /// The configured JetStream domain.
     pub fn domain(&self) -> &str {
         &self.common.settings.domain

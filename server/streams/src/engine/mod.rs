@@ -24,6 +24,7 @@ mod replica_details;
 mod replica_reports;
 mod shard_messages;
 mod state;
+mod stream_placer;
 mod task_overrun;
 mod task_reports;
 mod tasks;

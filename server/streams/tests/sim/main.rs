@@ -23,6 +23,7 @@ mod memory;
 mod model;
 mod nats_bugs;
 mod paging;
+mod placement;
 mod publishing;
 mod random;
 mod releases;

@@ -105,6 +105,9 @@ impl Run {
             if (over, left_open) != (self.server.shards(), 0) {
                 return Err(format!("{over} shards ended, and cut {left_open} connections"));
             }
+            if !self.server.network.borrow().wires.iter().all(|wire| wire.server_ended) {
+                return Err("a client of the stopped server was left waiting".to_owned());
+            }
             self.outcome.drained += 1;
             return Ok(());
         }

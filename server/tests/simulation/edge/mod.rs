@@ -17,6 +17,7 @@ mod log;
 mod offload;
 mod opening;
 mod oracle;
+mod placement;
 mod run;
 mod streams;
 mod tempo;

@@ -5,7 +5,7 @@ use super::ending::Outcome;
 use super::hostile;
 use super::oracle::{self, Published, Subscription};
 use ringbolt_protocol::native::control::SlowConsumer;
-use ringbolt_server::config::WaitMode;
+use ringbolt_server::config::{ConnectionPlacement, WaitMode};
 use ringbolt_server::io::ConnectionKind;
 use ringbolt_server::io::platform::WorkKind;
 use ringbolt_server::sim::edge::{NATIVE, NATIVE_UNIX, NATS, Sabotage, Server, Shape, Whim};
@@ -59,7 +59,9 @@ pub struct Run {
 
 impl Run {
     pub fn new(seed: u64, several_shards: bool) -> Run {
-        Run::on(seed, several_shards, Server::new)
+        use ConnectionPlacement::{Balanced, Hash, Interrupt};
+        let policy = [Balanced, Hash, Interrupt][(seed % 3) as usize];
+        Run::on(seed, several_shards, |shape| Server::placing(shape, policy, None))
     }
 
     /// A run on the server that is made of a shape.
@@ -164,6 +166,10 @@ impl Run {
             if let Some(shard) = self.server.sleeps_on_work() {
                 return Err(format!("step {}: shard {shard} sleeps although it has work", self.step));
             }
+            let placed = self.server.placed_connections();
+            if placed.iter().any(|(has, counted)| has != counted) {
+                return Err(format!("step {}: the placer has miscounted: {placed:?}", self.step));
+            }
         }
         self.finish()?;
         Ok(self.outcome)
@@ -260,6 +266,7 @@ impl Run {
         };
         let listener = if native { self.one_of(&[NATIVE, NATIVE_UNIX]) } else { NATS };
         let wire = self.server.connect(shard, listener);
+        self.server.network.borrow_mut().wires[wire].cpu = Some(wire % 3);
         let speaker = match native {
             true => Speaker::Native(SimClient::default()),
             false => Speaker::Nats(NatsClient::default()),

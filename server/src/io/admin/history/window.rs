@@ -64,6 +64,22 @@ impl<'a> Window<'a> {
         self.share(|times| times.busy_nanos)
     }
 
+    /// The time in busy turns. A shard that was preempted in them has worked no longer than it had a CPU.
+    pub fn work_nanos(self) -> u64 {
+        let work = |own: Window<'_>| {
+            let busy = own.growth(|shard| shard.profile.times.busy_nanos);
+            busy.min(own.growth(|shard| shard.profile.times.cpu_nanos))
+        };
+        self.shards().map(work).sum()
+    }
+
+    /// The share of connections that are on the CPU of their packets, if that is known of any.
+    pub fn on_packet_cpu(self) -> Option<f64> {
+        let on = self.gauge(Counter::ConnectionsOnPacketCpu);
+        let all = on + self.gauge(Counter::ConnectionsOffPacketCpu);
+        (all > 0).then(|| on as f64 / all as f64)
+    }
+
     pub fn latency(self, lanes: Range<usize>) -> Distribution {
         let growth = |value: &dyn Fn(&LatencyHistogram) -> u64| {
             self.growth(|shard| shard.profile.latency[lanes.clone()].iter().map(value).sum())

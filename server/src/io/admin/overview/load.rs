@@ -13,12 +13,15 @@ pub const SHARDS: Layout = Layout {
     name: "shards",
     title: "Shards",
     sort: "shard",
-    note: "The last 10 s. Percentiles are the time that messages spend in the server.",
+    note: "The last 10 s. Work: share of all shards. On IRQ: clients on their packets' CPU. \
+           p50: time in server.",
     empty: "The shards are starting.",
     columns: &[
         Column("shard", "Shard", Id),
         Column("busy", "Busy", Share),
+        Column("work_share", "Work", Share),
         Column("connections", "Clients", Count),
+        Column("on_packet_cpu", "On IRQ", Share),
         Column("messages_in_per_second", "In/s", Count),
         Column("messages_out_per_second", "Out/s", Count),
         Column("p50_seconds", "p50", Latency),

@@ -21,16 +21,19 @@ pub struct Listeners {
     of_links: Vec<LinkListener>,
     /// Other connections wait in the kernel's backlog.
     pub accepts_only_routes: bool,
+    /// The loop accepts connections itself, to give them to other shards, so the ring only watches for them.
+    hands_over: bool,
     states: Vec<State>,
 }
 
 impl Listeners {
-    pub fn new(of_clients: Vec<ListenerSpec>) -> Listeners {
+    pub fn new(of_clients: Vec<ListenerSpec>, hands_over: bool) -> Listeners {
         Listeners {
             states: vec![State::Idle; of_clients.len()],
             of_clients,
             of_links: Vec::new(),
             accepts_only_routes: false,
+            hands_over,
         }
     }
 
@@ -74,17 +77,19 @@ impl Listeners {
         }
     }
 
+    /// Whether the shard does not serve this listener's connections yet.
+    pub fn must_wait(&self, number: u32) -> bool {
+        let is_route = self.link(number).is_some_and(|link| link.opening == LinkOpening::AcceptedRoute);
+        self.accepts_only_routes && !is_route
+    }
+
     /// Arms an accept on every open listener that has none.
     pub fn arm(&mut self, ring: &mut impl Ring) -> io::Result<()> {
-        for (number, state) in (0..).zip(&mut self.states).filter(|(_, state)| **state == State::Idle) {
-            let link = (number as usize)
-                .checked_sub(self.of_clients.len())
-                .map(|index| self.of_links[index].opening);
-            if self.accepts_only_routes && link != Some(LinkOpening::AcceptedRoute) {
-                continue;
+        for number in 0..self.states.len() as u32 {
+            if self.states[number as usize] == State::Idle && !self.must_wait(number) {
+                if self.hands_over { ring.watch_backlog(number) } else { ring.accept(number) }?;
+                self.states[number as usize] = State::Armed;
             }
-            ring.accept(number)?;
-            *state = State::Armed;
         }
         Ok(())
     }

@@ -7,13 +7,15 @@ pub struct MeshLinks<M> {
     endpoint: M,
     /// Shards for which the core has batches.
     pending: Vec<ShardId>,
+    /// An empty list that takes the place of `pending`, so that no turn allocates one.
+    spare: Vec<ShardId>,
     polled_first: ShardId,
     is_asleep: bool,
 }
 
 impl<M: Mesh> MeshLinks<M> {
     pub fn new(endpoint: M) -> MeshLinks<M> {
-        MeshLinks { endpoint, pending: Vec::new(), polled_first: 0, is_asleep: false }
+        MeshLinks { endpoint, pending: Vec::new(), spare: Vec::new(), polled_first: 0, is_asleep: false }
     }
 
     #[inline]
@@ -48,7 +50,12 @@ impl<M: Mesh> MeshLinks<M> {
     }
 
     pub fn take_pending(&mut self) -> Vec<ShardId> {
-        std::mem::take(&mut self.pending)
+        std::mem::replace(&mut self.pending, std::mem::take(&mut self.spare))
+    }
+
+    /// Takes back the emptied list of [`MeshLinks::take_pending`].
+    pub fn recycle_list(&mut self, shards: Vec<ShardId>) {
+        self.spare = shards;
     }
 
     /// Keeps a full link pending, so that the next turn tries it again.

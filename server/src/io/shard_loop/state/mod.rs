@@ -3,6 +3,7 @@
 pub mod admission;
 pub mod client_log;
 pub mod close_queue;
+pub mod hand_overs;
 pub mod idle_strategy;
 pub mod layers;
 pub mod link_io;

@@ -1,6 +1,7 @@
-//! Publishes a shard's counters, and returns memory after a peak.
+//! Publishes a shard's counters, measures its load, and returns memory after a peak.
 
 use crate::io::telemetry::metrics::SharedCounters;
+use crate::io::telemetry::profile::LoopTimes;
 use ringbolt_ring::collect_free_pages;
 use ringbolt_shard::Nanos;
 use ringbolt_shard::metrics::Counters;
@@ -16,11 +17,24 @@ pub struct Usage {
     published_at: Nanos,
     /// The most memory held for clients since memory was last returned.
     peak_bytes: usize,
+    /// The work of the last few ticks, in thousandths of a core.
+    pub load: u32,
+    /// When the load was last measured, and the loop's times then.
+    measured: (Nanos, LoopTimes),
 }
 
 impl Usage {
     pub fn new(shared: Arc<SharedCounters>) -> Usage {
-        Usage { shared, published_at: Nanos(0), peak_bytes: 0 }
+        Usage { shared, published_at: Nanos(0), peak_bytes: 0, load: 0, measured: Default::default() }
+    }
+
+    /// Call at each tick. Waiting for a CPU is not work, and neither is spinning.
+    pub fn measure_load(&mut self, now: Nanos, times: &LoopTimes) {
+        let (then, before) = std::mem::replace(&mut self.measured, (now, *times));
+        let waited = times.run_queue_nanos.saturating_sub(before.run_queue_nanos);
+        let worked = (times.busy_nanos - before.busy_nanos).saturating_sub(waited);
+        let latest = (worked.saturating_mul(1000) / now.since(then).max(1)).min(1000) as u32;
+        self.load = (3 * self.load + latest) / 4;
     }
 
     /// Returns true once per publishing interval.

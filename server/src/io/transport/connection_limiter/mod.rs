@@ -1,6 +1,6 @@
 //! Per-address limits that apply before authentication (docs/decisions/0023).
 //!
-//! The kernel spreads an address's connections over all shards, so they share one table. Its lock is taken
+//! An address's connections are spread over all shards, so they share one table. Its lock is taken
 //! before admission and at close, never for a message or a trusted address. The table uses the latest time
 //! that any thread has passed in; their clocks start almost together.
 

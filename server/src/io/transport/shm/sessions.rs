@@ -6,7 +6,7 @@
 use super::budget::Budget;
 use super::completion::{Buffer, Done, map_buffer};
 use super::session::{Phase, Session};
-use ringbolt_ring::{AcceptOutcome, Chunk, Completion, ReceiveOutcome, Ring, Slot, Wait};
+use ringbolt_ring::{Chunk, Completion, ReceiveOutcome, Ring, Slot, Wait};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::{Counter, Counters};
 use ringbolt_shm::Preamble;
@@ -32,8 +32,6 @@ enum Entry {
 
 #[derive(Debug)]
 pub struct Sessions {
-    /// The number of the Unix listener.
-    listener: u32,
     budget: Budget,
     /// By slot.
     entries: Vec<Entry>,
@@ -59,10 +57,9 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    pub fn new(listener: u32, budget: Budget, limits: &Limits) -> Sessions {
+    pub fn new(budget: Budget, limits: &Limits) -> Sessions {
         let fill_bytes = limits.receive_buffer_bytes as usize;
         Sessions {
-            listener,
             budget,
             entries: Vec::new(),
             polled: VecDeque::new(),
@@ -86,6 +83,13 @@ impl Sessions {
 
     pub fn set_send_bytes(&mut self, bytes: u32) {
         self.send_bytes = bytes.min(SEND_BYTES_MAX) as usize;
+    }
+
+    /// Call for a new Unix socket, before its first receive.
+    pub fn expect_preamble(&mut self, slot: Slot) {
+        let index = slot.0 as usize;
+        self.entries.resize_with(self.entries.len().max(index + 1), Entry::default);
+        self.entries[index] = Entry::Undecided;
     }
 
     #[inline]
@@ -221,14 +225,6 @@ impl Sessions {
     #[inline]
     fn intercept(&mut self, ring: &mut Ring, completion: Completion) -> Option<Completion> {
         match completion {
-            Completion::Accepted { listener, outcome: AcceptOutcome::Connection(slot), .. }
-                if listener == self.listener =>
-            {
-                let index = slot.0 as usize;
-                self.entries.resize_with(self.entries.len().max(index + 1), Entry::default);
-                self.entries[index] = Entry::Undecided;
-                return Some(completion);
-            }
             Completion::Received { slot, outcome } if self.contains(slot) => {
                 self.socket_received(ring, slot, outcome);
             }

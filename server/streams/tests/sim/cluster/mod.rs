@@ -20,6 +20,7 @@ mod membership;
 mod network;
 mod operations;
 mod outages;
+mod placement;
 mod progress;
 mod publishing;
 mod random;

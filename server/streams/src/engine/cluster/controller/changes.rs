@@ -33,12 +33,15 @@ const PUBLISHING_NANOS: u64 = SECOND;
 /// A creation fails if its founder, or most of its nodes, have been silent for this long.
 const SILENCE_NANOS: u64 = 2 * SECOND;
 const LOADING_BYTES_MAX: usize = 256 << 10;
-/// Common numbers of shards divide this, so consecutive streams get different shards on each node.
+/// Common numbers of shards divide this, so consecutive streams also get different shards on a node that has
+/// more shards than this one.
 const SPREAD: u64 = 2_882_880;
 
-/// Returns a random group id whose shard is determined by `number`.
-fn draw_group(number: u64, turn: &mut Turn<'_>) -> GroupId {
-    METADATA + ((turn.random() >> 2) / SPREAD + 1) * SPREAD + number % SPREAD
+/// Returns a random group id that has this shard on every node with as many shards as this one. On other
+/// nodes, `number` decides.
+fn draw_group(number: u64, shard: u16, turn: &mut Turn<'_>) -> GroupId {
+    let drawn = ((turn.random() >> 2) / SPREAD + 1) * SPREAD + number % SPREAD;
+    METADATA + drawn - drawn % u64::from(turn.common.shards) + u64::from(shard)
 }
 
 impl Controller<'_> {
@@ -95,7 +98,7 @@ impl Controller<'_> {
         let record = self.stream_record(group).filter(|record| record.phase == Phase::Active).cloned();
         match (change.call.verb, record) {
             _ if is_new => {
-                change.group = draw_group(id.number, turn);
+                change.group = draw_group(id.number, id.volume, turn);
                 self.advance(change, turn);
             }
             (_, None) => self.fail(&change, NO_STREAM, turn),
@@ -237,7 +240,7 @@ impl Controller<'_> {
         let can_found = |record: &StreamRecord| self.founder_of(record).is_some_and(Peer::can_store);
         let is_stuck = |record: &&StreamRecord| record.phase == Phase::Creating && !can_found(record);
         let Some(stuck) = self.stream_record(change.group).filter(is_stuck).cloned() else { return false };
-        let group = draw_group(change.group - METADATA, turn);
+        let group = draw_group(change.group - METADATA, self.homes.shard(change.group), turn);
         let Some(record) = self.new_record(&change.call, group, turn).ok().filter(can_found) else {
             return false;
         };
