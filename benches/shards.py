@@ -1,4 +1,4 @@
-"""The sections of benches/measure that vary the number of shards: `shards`, `scaling` and `many-connections`."""
+"""The sections of benches/measure that vary the number of shards: `shards` and `many-connections`."""
 
 import argparse
 import json
@@ -21,8 +21,6 @@ from pathlib import Path
 Figures = dict[str, list[float]]
 
 SECTIONS = ["shards", "many-connections"]
-# It needs a larger machine.
-ONLY_IF_NAMED = ["scaling"]
 CORES = sorted(os.sched_getaffinity(0))
 SHARD_COUNTS = [1, 2, 4, 8, 16]
 CLOSED = "--dialect nats --closed --quiet"
@@ -159,19 +157,6 @@ def measure_shards(options: argparse.Namespace, folder: Path) -> tuple[dict[str,
     return figures, f"Rounds: {options.rounds} of {options.seconds:g} s; the last three rows are one run."
 
 
-def measure_scaling(options: argparse.Namespace, folder: Path) -> tuple[dict[str, Figures], str]:
-    """Each shard has its own core, and the generator has at least as many."""
-    counts = [1 << power for power in range(8) if 2 << power <= len(CORES)] or [1]
-    figures: dict[str, Figures] = {str(shards): defaultdict(list) for shards in counts}
-    for number in range(options.rounds):
-        for title, flags in WORKLOADS.items():
-            for shards in counts[:: -1 if number % 2 else 1]:
-                rate, cpu = drive(options, folder, (CORES[:shards], shards), flags)
-                figures[str(shards)][f"{title}: messages per second"].append(rate)
-                figures[str(shards)][f"{title}: CPU per message, ns"].append(cpu)
-    return figures, f"CPUs: {len(CORES)}; rounds: {options.rounds} of {options.seconds:g} s."
-
-
 def hold_connections(address: tuple[str, int], source: str, count: int, parent: Connection) -> None:
     """Runs in its own process, because one process may not open enough sockets."""
     clients = [connect(address, source) for _ in range(count)]
@@ -221,7 +206,7 @@ def measure_connections(options: argparse.Namespace, folder: Path) -> tuple[dict
 
 def measure(options: argparse.Namespace, section: str, folder: Path) -> bool:
     """Writes figures.json."""
-    run = {"shards": measure_shards, "scaling": measure_scaling, "many-connections": measure_connections}
+    run = {"shards": measure_shards, "many-connections": measure_connections}
     figures, note = run[section](options, folder.resolve())
     (folder / "figures.json").write_text(json.dumps({"figures": figures, "notes": [note]}))
     return True

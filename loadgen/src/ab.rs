@@ -174,6 +174,7 @@ pub(crate) fn once(trial: &Trial, variant: &Variant, reporter: &mut Reporter) ->
     };
     // As with --unix, a side that has no Unix socket uses TCP.
     trial.workload.transport.shm &= matches!(server.address, ringbolt_ring::Address::Unix(_));
+    trial.workload.admin = server.admin();
     trial.workload.name = variant.label.clone();
     trial.measure_at(&server.address, Some(server.pid()), reporter)
 }
@@ -187,6 +188,9 @@ pub(crate) fn conclude(groups: &[Group], skipped: &[String]) -> Vec<Comparison> 
     let mut comparisons = compare(groups);
     for comparison in &mut comparisons {
         comparison.notes.extend(skipped_notes(skipped));
+        if interrupts::caught() {
+            comparison.warnings.push("the comparison was interrupted before its last round".to_owned());
+        }
         say(comparison.table());
     }
     comparisons

@@ -3,7 +3,7 @@
 use crate::host::serving_threads;
 use crate::parse::parse_cores;
 use crate::words::tell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Once;
 
 /// The cores that this process may use, in ascending order. There is at least one.
@@ -26,6 +26,18 @@ pub fn divide(server: Option<&str>, drivers: Option<Vec<usize>>) -> (String, Vec
     let drivers = drivers.unwrap_or_else(|| vec![spare(&taken)[0]]);
     let first_spare = || spare(&drivers).pop().unwrap_or_default().to_string();
     (server.map_or_else(first_spare, str::to_owned), drivers)
+}
+
+/// The allowed CPUs by physical core, in ascending order.
+pub fn physical() -> Vec<Vec<usize>> {
+    let mut by_first_sibling: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    for cpu in allowed() {
+        let file = format!("/sys/devices/system/cpu/cpu{cpu}/topology/thread_siblings_list");
+        let siblings = std::fs::read_to_string(file).ok().and_then(|list| parse_cores(list.trim()).ok());
+        let first = siblings.and_then(|siblings| siblings.into_iter().min()).unwrap_or(cpu);
+        by_first_sibling.entry(first).or_default().push(cpu);
+    }
+    by_first_sibling.into_values().collect()
 }
 
 /// The cores on which running servers may serve their clients.

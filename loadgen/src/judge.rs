@@ -1,5 +1,6 @@
 //! From what was measured to a result: counts, rates, verdict.
 
+use crate::balance::Balance;
 use crate::builds::Builds;
 use crate::engine::Outcome;
 use crate::histogram::{LatencySet, quantile};
@@ -58,6 +59,7 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets:
         interrupted: false,
         workload: summary(workload, address),
         other_nodes: outcome.other_nodes.iter().map(|node| server_usage(node, outcome)).collect(),
+        shards: outcome.shards.clone().ok().flatten(),
         counts,
         rates,
         verdict,
@@ -121,6 +123,10 @@ fn verdict(
     }
     verdict.pass = verdict.reasons.is_empty();
     verdict.warnings = warnings(total, outcome.recorder.busy_share_max);
+    verdict.warnings.extend(match &outcome.shards {
+        Ok(balance) => balance.as_ref().and_then(Balance::limit),
+        Err(error) => Some(format!("the work of the shards is unknown: {error}")),
+    });
     verdict
 }
 

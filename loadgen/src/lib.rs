@@ -1,6 +1,7 @@
 //! The load generator: thread-per-core on io_uring, open-loop, every delivery checked.
 
 pub mod ab;
+pub mod balance;
 pub mod builds;
 pub mod check;
 pub mod cli;
@@ -19,6 +20,7 @@ pub mod interrupts;
 pub mod judge;
 pub mod limit;
 mod local_server;
+mod metrics;
 pub mod output;
 pub mod parse;
 pub mod payload;
@@ -27,6 +29,7 @@ mod production;
 mod programs;
 pub mod progress;
 pub mod result;
+mod scaling;
 pub mod sequence;
 pub mod server_process;
 mod shards;

@@ -1,5 +1,6 @@
 //! What a run found, whole enough to be merged and compared later: counts, verdict, histograms, host.
 
+use crate::balance::Balance;
 use crate::builds::Builds;
 use crate::dialect::Dialect;
 use crate::histogram::LatencySet;
@@ -39,6 +40,9 @@ pub struct RunResult {
     /// The servers after the first, in the order of `--address`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_nodes: Vec<ServerUsage>,
+    /// Of the first server, if it is ringbolt-server with several shards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<Balance>,
     pub host: crate::host::Fingerprint,
     #[serde(default)]
     pub builds: Builds,

@@ -94,7 +94,9 @@ impl ServerProcess {
         let ports_file = std::env::temp_dir().join(format!("ringbolt-{}-{number}.ports", std::process::id()));
         let _ = std::fs::remove_file(&ports_file);
         let mut command = server_command(program);
-        let mut defaults = vec![["--admin", "off"]];
+        // The metrics show how several shards have shared the work.
+        let has_shards = cores.contains([',', '-']) || flags.iter().any(|flag| flag.starts_with("--shards"));
+        let mut defaults = vec![["--admin", if has_shards { "127.0.0.1:0" } else { "off" }]];
         if transport.production {
             let file = ports_file.with_extension("conf");
             command.args(with_file(Path::new("nats"), &file, production::CONFIG)?);
@@ -188,7 +190,7 @@ impl ServerProcess {
         let _ = self.child.wait();
     }
 
-    /// Where ringbolt-server shows its metrics, if its flags asked for that.
+    /// Where ringbolt-server shows its metrics, if it has several shards or its flags asked for that.
     pub fn admin(&self) -> Option<SocketAddr> {
         read_port(self.ports_file.as_ref()?, "admin")
     }

@@ -8,7 +8,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The kernel assigns connections at random, so these attempts all miss a shard once in 10^13 runs.
+/// A server that balances its connections needs at most six. Where the kernel assigns them at random, these
+/// all miss a shard once in 10^13 runs.
 const ATTEMPTS_PER_SHARD: usize = 30;
 const INFO_BYTES_MAX: u64 = 1 << 20;
 

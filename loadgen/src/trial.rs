@@ -83,7 +83,9 @@ impl Trial {
     /// Starts the server, or finds the processes of the running nodes and moves the driver off their cores.
     pub(crate) fn reach(&mut self) -> Result<Reached, String> {
         let Some(address) = self.server.address.clone() else {
-            return self.server.reach(self.workload.dialect, &self.workload.transport);
+            let reached = self.server.reach(self.workload.dialect, &self.workload.transport)?;
+            self.workload.admin = reached.0.as_ref().and_then(ServerProcess::admin);
+            return Ok(reached);
         };
         let others = self.workload.other_nodes.iter().map(|node| node.address.clone());
         let addresses: Vec<Address> = [address.clone()].into_iter().chain(others).collect();

@@ -213,6 +213,8 @@ pub struct Workload {
     pub transport: Transport,
     /// The servers after the first.
     pub other_nodes: Vec<Node>,
+    /// Where the first server shows its metrics.
+    pub admin: Option<std::net::SocketAddr>,
     pub publishers: u32,
     pub subscribers: u32,
     /// Of the subscribers, the last so many never read.
@@ -410,6 +412,7 @@ mod tests {
             dialect: Dialect::Native,
             transport: Transport::default(),
             other_nodes: Vec::new(),
+            admin: None,
             publishers,
             subscribers,
             stalled: 0,

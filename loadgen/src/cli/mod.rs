@@ -7,6 +7,7 @@ mod fleet;
 mod io;
 mod phases;
 mod run;
+mod scaling;
 mod streams;
 mod sweep;
 mod tasks;
@@ -77,6 +78,11 @@ enum Sub {
     Phases(phases::PhasesArgs),
     /// Measure a range of rates and plot the knee of the latency curve
     Sweep(sweep::SweepArgs),
+    /// Measure rate and latency from one core up to those that this host can spare
+    ///
+    /// Starts ringbolt-server on 1, 2, 4 and more cores, and keeps the others for the generator. Each step
+    /// has one run at the highest rate, and one at --rate for the latency. With --out, a page plots both.
+    Scaling(scaling::ScalingArgs),
     /// Generate load from several processes or hosts, and merge the histograms
     Fleet(fleet::FleetArgs),
     /// Show histograms of messages and tasks, then compare host tuning
@@ -123,7 +129,9 @@ pub fn command() -> Command {
     };
     shorten(Cli::command(), COMMON_OPTIONS).mut_subcommands(|sub| match sub.get_name() {
         "ab" => shorten(sub, "Also accepts the options of a run, such as --rate; --help lists them."),
-        "sweep" => shorten(sub, "Also accepts the options of a run, such as --out; --help lists them."),
+        "sweep" | "scaling" => {
+            shorten(sub, "Also accepts the options of a run, such as --out; --help lists them.")
+        }
         _ => sub,
     })
 }
@@ -146,6 +154,7 @@ pub fn main() -> ExitCode {
         Some(Sub::Ab(args)) => ab::run(&args.plan()?),
         Some(Sub::Phases(args)) => args.run(&cli.io.io),
         Some(Sub::Sweep(args)) => crate::sweep::run(&args.plan()?),
+        Some(Sub::Scaling(args)) => crate::scaling::run(&args.plan()?),
         Some(Sub::Fleet(args)) => args.run(&cli.io.io),
         Some(Sub::Demo(args)) => demo::run(&args.plan()?, read),
         Some(Sub::Crowd(args)) => crate::crowd::run(&args.plan()?),

@@ -12,7 +12,7 @@ use crate::{cores, production};
 use clap::builder::PossibleValue;
 use clap::{Args, CommandFactory, Parser, ValueEnum};
 use ringbolt_ring::Address;
-use std::net::ToSocketAddrs;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -61,6 +61,10 @@ pub struct RunArgs {
     /// if it runs on this host]
     #[arg(long, value_name = "PID", value_delimiter = ',', help_heading = "Server")]
     pub server_pid: Vec<u32>,
+    /// Admin listener of the server at --address, whose metrics show the work of each shard and where its
+    /// connections are [default: the CPU time of each shard, if the server runs on this host]
+    #[arg(long, value_name = "IP:PORT", requires = "address", help_heading = "Server")]
+    pub admin: Option<SocketAddr>,
     /// Connect to the started server over a Unix socket
     #[arg(long, conflicts_with = "address", help_heading = "Server")]
     pub unix: bool,
@@ -291,6 +295,7 @@ impl RunArgs {
             dialect: args.transport.dialect(),
             transport: args.first_transport()?,
             other_nodes: args.other_nodes()?,
+            admin: args.admin,
             publishers: args.publishers,
             subscribers: args.subscribers,
             stalled: args.stalled,

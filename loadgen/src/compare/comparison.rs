@@ -140,6 +140,10 @@ fn notes(rows: &[Row], before: &Side, after: &Side) -> Vec<String> {
     let mut notes: Vec<String> = rounds().flat_map(|round| round.notes.clone()).collect();
     notes.dedup();
     notes.extend(before.first_run().map(|run| format!("{}, {}", run.workload.kind, workload(run))));
+    let dialect = |side: &Side| Some(format!("{:?}", side.first_run()?.workload.dialect).to_lowercase());
+    if let Some((one, other)) = dialect(before).zip(dialect(after)).filter(|(one, other)| one != other) {
+        notes.push(format!("the dialects differ: {one} → {other}"));
+    }
     notes.push(method([before, after]));
     if rounds().all(|round| round.run.is_some() && !round.has_failed()) {
         notes.push("every run passed its checks".to_owned());

@@ -18,6 +18,7 @@ mod state;
 mod strangers;
 mod work;
 
+use crate::balance::{Balance, Reading};
 use crate::host::{Activity, ProcessUsage};
 use crate::interrupts;
 use crate::payload::Pattern;
@@ -43,6 +44,8 @@ pub(crate) use strangers::find_strangers;
 /// A run's intervals: a second, or more so that there are never more than this many.
 const INTERVALS_MAX: u64 = 200;
 const LOOK_FOR_SIGNALS: Duration = Duration::from_millis(50);
+/// The metrics are read this long before the measured part, so that their cost is not the messages'.
+const SCRAPE_NANOS: u64 = 200_000_000;
 const SECOND_NANOS: u64 = 1_000_000_000;
 
 /// Everything measured by one run, before it is judged.
@@ -55,6 +58,7 @@ pub struct Outcome {
     pub server: Option<(ProcessUsage, ProcessUsage)>,
     /// The same for the other nodes whose processes are known.
     pub other_nodes: Vec<(ProcessUsage, ProcessUsage)>,
+    pub shards: Result<Option<Balance>, String>,
     pub generator: (ProcessUsage, ProcessUsage),
     /// When the measured part began.
     pub started_unix_millis: u64,
@@ -183,6 +187,8 @@ fn supervise(
     let own = || ProcessUsage::read(std::process::id()).unwrap_or_default();
     let others = || workload.other_nodes.iter().map(|node| node.pid.and_then(usage)).collect::<Vec<_>>();
     reporter.begin(workload);
+    until(window.start.saturating_sub(SCRAPE_NANOS));
+    let shards_before = Reading::take(workload.admin, server_pid);
     if until(window.start) < window.start {
         shared.stop.store(true, Ordering::Relaxed);
         return Err("interrupted before anything was measured".to_owned());
@@ -210,6 +216,8 @@ fn supervise(
     shared.ends_at.store(at, Ordering::Relaxed);
     let (server_after, own_after) = (server_pid.and_then(usage), own());
     let other_nodes = others_before.into_iter().zip(others()).filter_map(|(before, after)| before.zip(after));
+    let shards =
+        shards_before.and_then(|before| Ok(Reading::take(workload.admin, server_pid)?.since(&before)));
     reporter.end();
     Ok(Outcome {
         recorder: Recorder::new(Window { start: 0, stop: 1, interval: 1 }),
@@ -217,6 +225,7 @@ fn supervise(
         activity,
         server: server_before.zip(server_after),
         other_nodes: other_nodes.collect(),
+        shards,
         generator: (own_before, own_after),
         started_unix_millis: (unix + Duration::from_nanos(window.start)).as_millis() as u64,
         interrupted,

@@ -9,5 +9,5 @@ mod usage;
 pub use disk::SyncTime;
 pub use fingerprint::Fingerprint;
 pub(crate) use listeners::listeners;
-pub(crate) use processes::{Process, serving_threads};
+pub(crate) use processes::{Process, serving_threads, shard_cpu_seconds};
 pub use usage::{Activity, ProcessUsage};

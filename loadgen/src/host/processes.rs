@@ -1,6 +1,7 @@
 //! The processes of this host, as far as /proc shows them to this user.
 
 use crate::parse::parse_cores;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -50,6 +51,18 @@ pub fn serving_threads(pid: u32) -> Vec<Vec<usize>> {
         threads.extend(fs::read_to_string(format!("/proc/{pid}/status")));
     }
     threads.iter().filter_map(|status| parse_cores(field(status, "Cpus_allowed_list:")?).ok()).collect()
+}
+
+/// The CPU time of each shard of ringbolt-server, in the order of their numbers.
+pub fn shard_cpu_seconds(pid: u32) -> Vec<f64> {
+    let read = |status: &String| {
+        let number: usize = field(status, "Name:")?.strip_prefix("shard-")?.parse().ok()?;
+        let times = fs::read_to_string(format!("/proc/{pid}/task/{}/schedstat", field(status, "Pid:")?));
+        Some((number, times.ok()?.split(' ').next()?.parse::<f64>().ok()? / 1e9))
+    };
+    // A thread that a shard has started may bear its name for a moment.
+    let by_number: BTreeMap<usize, f64> = shards(pid).iter().rev().filter_map(read).collect();
+    by_number.into_values().collect()
 }
 
 /// The status file of each shard.

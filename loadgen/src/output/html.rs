@@ -2,6 +2,7 @@
 
 use super::plot::{self, Line};
 use super::table::{grouped, micros};
+use crate::balance::Balance;
 use crate::builds::Builds;
 use crate::histogram::{QUANTILES, quantile};
 use crate::result::{Lane, RunResult, decode};
@@ -197,6 +198,18 @@ fn verdicts(runs: &[&RunResult], body: &mut String) {
     rows += &row("server CPU per message, ns", &|run| {
         run.usage.server.map_or("-".to_owned(), |server| format!("{:.0}", server.cpu_nanos_per_message))
     });
+    if runs.iter().any(|run| run.shards.is_some()) {
+        let of_shards = |run: &RunResult, cell: fn(&Balance) -> Option<String>| {
+            run.shards.as_ref().and_then(cell).unwrap_or("-".to_owned())
+        };
+        rows += &row("shards used", &|run| {
+            of_shards(run, |own| Some(format!("{:.1} of {}", own.shards_used(), own.busy.len())))
+        });
+        rows += &row("", &|run| of_shards(run, |own| Some(own.shares())));
+        rows += &row("connections on their packets' CPU", &|run| {
+            of_shards(run, |own| Some(format!("{:.0} %", 100.0 * own.on_packet_cpu?)))
+        });
+    }
     for (name, share) in QUANTILES {
         rows += &row(&format!("response {name}, µs"), &|run| {
             let histogram = decode(&run.latency.response).ok();

@@ -70,6 +70,13 @@ pub fn over_rate(lines: &[Line]) -> Result<String, Fault> {
     draw(lines, &[], rates, latencies, "offered rate, msg/s", "latency, µs")
 }
 
+/// Values over numbers of cores, both on logarithmic axes. Perfect scaling is a straight line.
+pub fn over_cores(lines: &[Line], x_label: &str, y_label: &str) -> Result<String, Fault> {
+    let (least, most) = span(lines, |point| point.1);
+    let values = Log { low: least.max(0.1), high: most.max(1.0) };
+    draw(lines, &[], Doublings(span(lines, |point| point.0).1.max(2.0)), values, x_label, y_label)
+}
+
 /// Pairs of the number of nines and the latency, for each quantile that `micros_at` knows.
 pub fn tail_points(micros_at: impl Fn(f64) -> Option<f64>) -> Vec<(f64, f64)> {
     let steps = (0..=400).map(|step| f64::from(step) * 0.015);
@@ -157,6 +164,9 @@ struct Plain(f64, f64);
 /// Quantiles by their nines.
 #[derive(Clone, Copy)]
 struct Nines(f64);
+/// Counts from 1 to this one, with a mark at each power of two.
+#[derive(Clone, Copy)]
+struct Doublings(f64);
 /// Decades.
 #[derive(Clone, Copy)]
 struct Log {
@@ -166,7 +176,31 @@ struct Log {
 
 impl Axis for Plain {}
 impl Axis for Nines {}
+impl Axis for Doublings {}
 impl Axis for Log {}
+
+impl Ranged for Doublings {
+    type FormatOption = plotters::coord::ranged1d::NoDefaultFormatting;
+    type ValueType = f64;
+
+    fn map(&self, value: &f64, limit: (i32, i32)) -> i32 {
+        place(value.log2() / self.0.log2(), limit)
+    }
+
+    fn key_points<H: KeyPointHint>(&self, _hint: H) -> Vec<f64> {
+        (0..8).map(|power| 2f64.powi(power)).filter(|&at| at <= self.0).collect()
+    }
+
+    fn range(&self) -> Range<f64> {
+        1.0..self.0
+    }
+}
+
+impl plotters::coord::ranged1d::ValueFormatter<f64> for Doublings {
+    fn format(value: &f64) -> String {
+        format!("{value:.0}")
+    }
+}
 
 impl Ranged for Plain {
     type FormatOption = plotters::coord::ranged1d::NoDefaultFormatting;

@@ -43,6 +43,13 @@ fn write(run: &RunResult, out: &mut String) -> std::fmt::Result {
             server.resident_bytes_growth as f64 / 1048576.0
         )?;
     }
+    if let Some(balance) = &run.shards {
+        let (used, shards) = (balance.shards_used(), balance.busy.len());
+        writeln!(out, "  shards     {used:>14.1} of {shards} used; {}", balance.shares())?;
+        if let Some(share) = balance.on_packet_cpu {
+            writeln!(out, "  placement  {:>14.0} % of connections on their packets' CPU", 100.0 * share)?;
+        }
+    }
     let busy = 100.0 * run.usage.generator_busy_share;
     writeln!(out, "  generator  {busy:>14.0} % busy")?;
     members(run, out)?;

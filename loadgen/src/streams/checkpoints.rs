@@ -1,12 +1,12 @@
 //! Synchronous publishes during ringbolt's checkpoints and outside them, told apart by its metrics.
 
-use super::client::{Client, PATIENCE};
+use super::client::Client;
 use super::publish::Publisher;
 use crate::histogram::{new_histogram, quantile};
+use crate::metrics::Metrics;
 use hdrhistogram::Histogram;
 use std::fmt;
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// Between two readings of the metrics, which are at most this old.
@@ -82,23 +82,9 @@ pub fn completed(admin: SocketAddr) -> Result<u64, String> {
 }
 
 fn read(admin: SocketAddr) -> Result<Reading, String> {
-    let page = metrics(admin).map_err(|error| format!("{admin}/metrics: {error}"))?;
-    let sum = |name: &str| {
-        let lines = page.lines().filter(|line| line.split([' ', '{']).next() == Some(name));
-        let values = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
-        values.reduce(|sum, value| sum + value).ok_or_else(|| format!("/metrics has no {name}"))
-    };
-    Ok((sum("ringbolt_stream_checkpoints_total")? as u64, sum("ringbolt_stream_checkpointing")? > 0.0))
-}
-
-fn metrics(admin: SocketAddr) -> io::Result<String> {
-    let (mut socket, mut page) = (TcpStream::connect(admin)?, String::new());
-    socket.set_read_timeout(Some(PATIENCE))?;
-    socket.write_all(
-        format!("GET /metrics HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n\r\n").as_bytes(),
-    )?;
-    socket.read_to_string(&mut page)?;
-    Ok(page)
+    let metrics = Metrics::read(admin)?;
+    let checkpoints = metrics.sum("ringbolt_stream_checkpoints_total")?;
+    Ok((checkpoints as u64, metrics.sum("ringbolt_stream_checkpointing")? > 0.0))
 }
 
 #[cfg(test)]

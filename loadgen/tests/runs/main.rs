@@ -21,6 +21,7 @@ mod printing;
 mod production;
 mod released_data;
 mod released_interface;
+mod scaling;
 mod series;
 mod shm;
 mod streams;
