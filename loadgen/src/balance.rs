@@ -36,17 +36,23 @@ impl Reading {
     }
 
     /// `None` for a server with one shard, or of another kind.
-    pub fn since(&self, before: &Reading) -> Option<Balance> {
+    pub fn since(&self, before: &Reading) -> Result<Option<Balance>, String> {
+        const MESSAGES: &str = "ringbolt_messages_in_total";
         let balance = match (before, self) {
+            (Reading::Metrics(before), Reading::Metrics(after))
+                if before.sum(MESSAGES)? >= after.sum(MESSAGES)? =>
+            {
+                return Err("the metrics show none of the run's messages: check --admin".to_owned());
+            }
             (Reading::Metrics(before), Reading::Metrics(after)) => of_metrics(before, after),
             (Reading::Threads(began, before), Reading::Threads(ended, after)) => {
                 let seconds = (*ended - *began).as_secs_f64();
                 let busy = growth(before, after).iter().map(|cpu| share(*cpu, seconds)).collect();
                 Balance { busy, includes_spinning: true, on_packet_cpu: None }
             }
-            _ => return None,
+            _ => return Ok(None),
         };
-        (balance.busy.len() > 1 && balance.total() > 0.0).then_some(balance)
+        Ok((balance.busy.len() > 1 && balance.total() > 0.0).then_some(balance))
     }
 }
 

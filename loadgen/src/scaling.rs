@@ -2,6 +2,7 @@
 
 use crate::balance::Balance;
 use crate::builds::Builds;
+use crate::check::check;
 use crate::output::plot::{self, Line};
 use crate::output::series::{self, response};
 use crate::output::{grouped, html, micros};
@@ -52,6 +53,7 @@ struct Step {
 }
 
 pub fn run(plan: &Plan) -> Result<ExitCode, String> {
+    check(&plan.trial.workload)?;
     let unwritable = |directory: &Path, error: &dyn std::fmt::Display| {
         format!("cannot write to {}: {error}", directory.display())
     };
@@ -73,7 +75,7 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
         return ended.map(|()| ExitCode::FAILURE);
     }
     let runs = || all.iter().flat_map(|runs| runs.at_full_rate.iter().chain(&runs.at_fixed_rate));
-    let mut notes = notes(plan, &shown);
+    let mut notes = notes(plan, &shown, all.iter().map(|runs| runs.at_fixed_rate.len()).max().unwrap_or(0));
     notes.extend(ended.as_ref().err().map(|error| format!("Not all rounds were run: {error}.")));
     let failures = runs().flat_map(|run| run.verdict.reasons.iter().map(move |why| (&run.name, why)));
     notes.extend(failures.map(|(name, why)| format!("A round of {name} failed: {why}.")));
@@ -175,7 +177,7 @@ fn table(steps: &[Step]) -> String {
 }
 
 /// The method, and what limits the figures. `shown` has the two median runs of each step.
-fn notes(plan: &Plan, shown: &[RunResult]) -> Vec<String> {
+fn notes(plan: &Plan, shown: &[RunResult], rounds: usize) -> Vec<String> {
     let mut notes = Vec::new();
     if plan.is_oversubscribed() {
         notes.push(format!(
@@ -194,7 +196,7 @@ fn notes(plan: &Plan, shown: &[RunResult]) -> Vec<String> {
         let limit = run.shards.as_ref().and_then(Balance::limit);
         notes.extend(limit.map(|limit| format!("{}: {limit}.", run.name)));
     }
-    let (workload, rounds) = (&shown[1].workload, plan.rounds);
+    let workload = &shown[1].workload;
     notes.push(format!(
         "Medians of {rounds} × {} s of {} with {} connections. Rate: {} in flight per publisher. \
          Latency: at {} msg/s.",

@@ -41,7 +41,8 @@ server_note() {
         placement=interrupt
         why="each connection then gets the shard on the core of its queue"
     fi
-    IRQ_NOTES+=("start ringbolt-server with \"--cores $CORES --connection-placement $placement\": $why")
+    cpu_ranges "$@"
+    IRQ_NOTES+=("start ringbolt-server with \"--cores $REPLY --connection-placement $placement\": $why")
 }
 
 # Whether a card with $1 queues for $2 cores gets RPS and RFS.

@@ -171,6 +171,22 @@ parse_cpu_list() {
     ((${#CPU_LIST[@]}))
 }
 
+# The CPUs given as a list in their order, such as 0-3,8.
+cpu_ranges() {
+    local first last
+    REPLY=''
+    while (($#)); do
+        first=$1 last=$1
+        shift
+        while (($#)) && (($1 == last + 1)); do
+            last=$1
+            shift
+        done
+        REPLY+=${REPLY:+,}$first
+        ((last == first)) || REPLY+=-$last
+    done
+}
+
 # The mask of the CPUs given, in the kernel's form: groups of 32 CPUs, commas between.
 cpu_mask() {
     local -a groups=()

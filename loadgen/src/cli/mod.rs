@@ -49,6 +49,7 @@ and reports the results so far. A second signal exits immediately.";
 /// avoids coordinated omission. Every delivery is checked for loss, duplication, reordering and corruption.
 #[derive(Parser, Debug)]
 #[command(version, name = "ringbolt-loadgen", args_conflicts_with_subcommands = true)]
+#[command(override_usage = "ringbolt-loadgen [OPTIONS | COMMAND]")]
 struct Cli {
     #[command(subcommand)]
     command: Option<Sub>,

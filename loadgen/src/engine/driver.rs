@@ -394,12 +394,14 @@ impl Driver {
                 let mut worked = false;
                 while pacer.next() <= now.min(stop - 1) && self.budget > 0 {
                     let intended = pacer.next();
-                    let Some(sender) = self.free_sender() else { break };
-                    if pacer.advance() {
+                    // A step between two messages must not use up a sender's turn.
+                    if pacer.is_message() {
+                        let Some(sender) = self.free_sender() else { break };
                         worked = true;
                         self.budget -= 1;
                         self.start_message(sender, intended, now);
                     }
+                    pacer.advance();
                     looked += 1;
                     if looked % MESSAGES_A_LOOK == 0 {
                         now = self.now();

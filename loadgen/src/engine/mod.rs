@@ -216,8 +216,7 @@ fn supervise(
     shared.ends_at.store(at, Ordering::Relaxed);
     let (server_after, own_after) = (server_pid.and_then(usage), own());
     let other_nodes = others_before.into_iter().zip(others()).filter_map(|(before, after)| before.zip(after));
-    let shards =
-        shards_before.and_then(|before| Ok(Reading::take(workload.admin, server_pid)?.since(&before)));
+    let shards = shards_before.and_then(|before| Reading::take(workload.admin, server_pid)?.since(&before));
     reporter.end();
     Ok(Outcome {
         recorder: Recorder::new(Window { start: 0, stop: 1, interval: 1 }),

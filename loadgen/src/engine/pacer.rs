@@ -38,6 +38,12 @@ impl Pacer {
         self.next_nanos as u64
     }
 
+    /// Whether a message is due at [`Pacer::next`], and not only a step on the way to one.
+    #[inline]
+    pub fn is_message(&self) -> bool {
+        self.is_message
+    }
+
     /// Moves on. Returns whether the moment left behind is a message's: while the rate is low the
     /// schedule goes in steps between messages, so that a rising rate is not overslept.
     #[inline]

@@ -73,7 +73,8 @@ pub fn over_rate(lines: &[Line]) -> Result<String, Fault> {
 /// Values over numbers of cores, both on logarithmic axes. Perfect scaling is a straight line.
 pub fn over_cores(lines: &[Line], x_label: &str, y_label: &str) -> Result<String, Fault> {
     let (least, most) = span(lines, |point| point.1);
-    let values = Log { low: least.max(0.1), high: most.max(1.0) };
+    // Flat lines need a range with several marks.
+    let values = Log { low: (least / 1.5).max(0.1), high: (most * 1.5).max(1.0) };
     draw(lines, &[], Doublings(span(lines, |point| point.0).1.max(2.0)), values, x_label, y_label)
 }
 

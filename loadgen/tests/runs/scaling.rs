@@ -4,6 +4,8 @@ use super::support::{WHATEVER_RATE, loadgen};
 use ringbolt_loadgen::result::RunResult;
 use ringbolt_testkit::Server;
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
 const FOUR_SHARDS: [&str; 4] = ["--shards", "4", "--oversubscribe", "yes"];
 
@@ -22,8 +24,27 @@ fn a_report_shows_the_shards_from_their_threads_or_from_the_metrics() {
     assert_eq!(shards.expect("a balance").busy.len(), 4);
     let (report, _) = run(&["--admin", &server.admin]);
     assert!(report.contains("of 4 used; work by shard") && report.contains("packets' CPU"), "{report}");
-    let (report, shards) = run(&["--admin", &server.native]);
-    assert!(report.contains("the work of the shards is unknown") && shards.is_none(), "{report}");
+    let other = Server::start(&FOUR_SHARDS);
+    for wrong in [&server.native, &other.admin] {
+        let (report, shards) = run(&["--admin", wrong]);
+        assert!(report.contains("the work of the shards is unknown") && shards.is_none(), "{report}");
+    }
+}
+
+#[test]
+fn every_publisher_sends_at_a_rate_below_one_message_per_millisecond() {
+    let server = Server::start(&[]);
+    let options =
+        ["--address", &server.native, "-p", "4", "-s", "4", "-r", "250", "-d", "1s", "--warm-up=0s"];
+    assert_eq!(loadgen(&[&options[..], &WHATEVER_RATE].concat()).code, Some(0));
+    let (mut admin, mut page) = (TcpStream::connect(&server.admin).expect("it listens"), String::new());
+    write!(admin, "GET /connz?state=any HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", server.admin)
+        .and_then(|()| admin.read_to_string(&mut page))
+        .expect("an answer");
+    let body = page.split_once("\r\n\r\n").expect("a body").1;
+    let connz: serde_json::Value = serde_json::from_str(body).expect("JSON");
+    let connections = connz["connections"].as_array().expect("a list").iter();
+    assert_eq!(connections.filter(|own| own["in_msgs"].as_u64() > Some(10)).count(), 4, "{body}");
 }
 
 #[test]
@@ -55,6 +76,7 @@ fn scaling_refuses_what_it_cannot_measure_or_would_ignore() {
         ("--server-flags=--shards=2", "sets --shards=2 itself"),
         ("--address 127.0.0.1:1", "--address"),
         ("--closed", "--closed"),
+        ("--oversubscribe 100 --server-cores 0 --workload sink", "sink requires"),
     ] {
         let finished = loadgen(&["scaling"].into_iter().chain(options.split(' ')).collect::<Vec<_>>());
         assert!(

@@ -88,6 +88,7 @@ fn a_plan_names_the_placement_that_goes_with_it_and_warns_of_busy_polling() {
     let host = multi_queue_host(8, 4);
     for (options, placement) in [
         ("--cores 0-3", "--cores 0-3 --connection-placement interrupt"),
+        ("--cores 3,1,1,2", "--cores 3,1-2 --connection-placement interrupt"),
         ("--cores 0-3 --rps on", "--cores 0-3 --connection-placement balanced"),
         ("--cores 0-7", "--cores 0-7 --connection-placement balanced"),
         ("--cores 0-7 --rps off --busy-poll", "--cores 0-7 --connection-placement balanced"),

@@ -206,9 +206,10 @@ impl Subscription {
             return true;
         };
         turn.charge(steps_of_id + steps_of_rules(filter.subscribe.count(), subject.len()));
-        if may_show_task(subject) {
-            turn.charge(4 * steps_of_rules(filter.publish.count(), subject.len()));
+        if !may_show_task(subject) {
+            return self.reaches(subject, filter);
         }
+        turn.charge(4 * steps_of_rules(filter.publish.count(), subject.len()));
         self.reaches(subject, filter) && self.sees_task(message, filter)
     }
 

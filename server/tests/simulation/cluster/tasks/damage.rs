@@ -32,6 +32,8 @@ fn servers() -> impl Iterator<Item = Fleet> {
 /// another signal for the fourth.
 fn await_approval(fleet: &mut Fleet) {
     fleet.submit("t", &[], "hold");
+    // No record may come between that of the output and the next, by which it is found.
+    fleet.eventually("the record of the run", |fleet| !fleet.records("t.working.1").is_empty());
     Writer::of_start(fleet, "t", 0).write(fleet, &["draft"]);
     fleet.eventually("the record of output", |fleet| !fleet.records("t.output").is_empty());
     fleet.request("$TASK.state.t.claimed", &["Task-Capability: c"], "");
