@@ -83,6 +83,7 @@ enum Sub {
     ///
     /// Starts ringbolt-server on 1, 2, 4 and more cores, and keeps the others for the generator. Each step
     /// has one run at the highest rate, and one at --rate for the latency. With --out, a page plots both.
+    /// The options for a running server and for other pacing do not apply.
     Scaling(scaling::ScalingArgs),
     /// Generate load from several processes or hosts, and merge the histograms
     Fleet(fleet::FleetArgs),

@@ -8,9 +8,6 @@ use crate::scaling::Plan;
 const SHARDS_MAX: usize = 128;
 /// The flags of the server that each step sets itself.
 const OWN_FLAGS: [&str; 3] = ["--cores", "--shards", "--oversubscribe"];
-/// The options of a run that the help leaves out, because `scaling` refuses them or one that they require.
-const UNUSABLE: [&str; 9] =
-    ["address", "admin", "server_pid", "name", "closed", "window", "batch", "ramp", "find_max"];
 
 #[derive(clap::Args, Debug)]
 #[command(mut_arg("duration", |flag| flag.default_value("3s")))]
@@ -24,7 +21,6 @@ const UNUSABLE: [&str; 9] =
 #[command(mut_arg("driver_cores", |flag| flag.help(
     "Cores for the generator, one thread each [default: those that the server leaves]"
 )))]
-#[command(mut_args(|flag| if UNUSABLE.contains(&flag.get_id().as_str()) { flag.hide(true) } else { flag }))]
 pub struct ScalingArgs {
     /// Runs of each number of cores; the median is shown
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]

@@ -34,8 +34,20 @@ fn a_report_shows_the_shards_from_their_threads_or_from_the_metrics() {
 #[test]
 fn every_publisher_sends_at_a_rate_below_one_message_per_millisecond() {
     let server = Server::start(&[]);
-    let options =
-        ["--address", &server.native, "-p", "4", "-s", "4", "-r", "250", "-d", "1s", "--warm-up=0s"];
+    let options = [
+        "--address",
+        &server.nats,
+        "--dialect=nats",
+        "-p",
+        "4",
+        "-s",
+        "4",
+        "-r",
+        "250",
+        "-d",
+        "1s",
+        "--warm-up=0s",
+    ];
     assert_eq!(loadgen(&[&options[..], &WHATEVER_RATE].concat()).code, Some(0));
     let (mut admin, mut page) = (TcpStream::connect(&server.admin).expect("it listens"), String::new());
     write!(admin, "GET /connz?state=any HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", server.admin)
