@@ -91,7 +91,8 @@ fn failures_have_a_reason_and_an_exit_status() {
         ("ringbolt sub a -n 1 --idle 10ms", 4, "only 0 of 1"),
         ("ringbolt request nobody x --json", 5, r#""status":5"#),
         ("ringbolt pub a x >/dev/full", 1, "cannot write"),
-        ("exec 3> >(true); wait $!; ringbolt pub a x >&3", 141, ""),
+        // bash's `wait` can fail if the reader has ended already, so the loop waits for the pipe to break.
+        ("exec 3> >(true); while (echo >&3) 2>&-; do sleep 0.01; done; ringbolt pub a x >&3", 141, ""),
     ] {
         shell.fails(line, status, reason);
     }
