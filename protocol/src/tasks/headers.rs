@@ -50,6 +50,27 @@ pub const CONCURRENCY: &str = "Task-Concurrency";
 pub const TENANT_RATE: &str = "Task-Tenant-Rate";
 pub const TENANT_CONCURRENCY: &str = "Task-Tenant-Concurrency";
 pub const TENANT_TASKS: &str = "Task-Tenant-Tasks";
+/// Names one wait of a task for a signal. A signal with it is an answer, which no other wait takes.
+pub const QUESTION: &str = "Task-Question";
+/// With `delete`, cancels the unfinished tasks instead of refusing.
+pub const CANCEL: &str = "Task-Cancel";
+/// With `retry`, refuses a child for which its parent does not wait.
+pub const ONLY_AWAITED: &str = "Task-Only-Awaited";
+/// With `configure`, keeps the input, the state and the signals of completed tasks.
+pub const KEEP: &str = "Task-Keep";
+/// With `schedule`, says what happens to a time at which the last task is unfinished.
+pub const OVERLAP: &str = "Task-Overlap";
+/// With `-NAK`, returns the job without using an attempt.
+pub const HAND_BACK: &str = "Task-Hand-Back";
+/// With `-NAK` and [`PAUSE`], the value `tenant` pauses only the job's tenant.
+pub const PAUSE_SCOPE: &str = "Task-Pause-Scope";
+/// In the answer that begins a run's output, the number of earlier chunks of its step that remain valid.
+pub const KEPT: &str = "Task-Kept";
+/// A worker names that number with `checkpoint` and `write`. This header and the next begin with `Nats-`,
+/// because version 0.4.0 ignores those, and would refuse an unknown `Task-` header.
+pub const WORKER_KEPT: &str = "Nats-Task-Kept";
+/// The [`RUN`] of the job that submits a child. A run that is over then adds no child.
+pub const PARENT_RUN: &str = "Nats-Task-Parent-Run";
 /// Marks the job of a task that has kept its key through a suspension.
 pub const HOLDS_KEY: &str = "Task-Holds-Key";
 /// Marks a caller's deadline, in the record `submitted` and in a job with a key.

@@ -14,6 +14,10 @@ pub enum Effect {
     Change,
     /// It acts for one run of a task, and so needs the rights of a worker.
     Work,
+    /// It shows what callers have sent, which may be more private than a result.
+    Inspect,
+    /// It removes tasks for good.
+    Delete,
 }
 
 impl Effect {
@@ -23,7 +27,9 @@ impl Effect {
         match self {
             Effect::Create => &[Verb::Submit],
             Effect::Read => &[Verb::Get, Verb::Wait],
-            Effect::Change | Effect::Work => &[],
+            // A deletion ends tasks, and removes the schedules and the limits of a tenant.
+            Effect::Delete => &[Verb::Cancel, Verb::Unschedule, Verb::Configure],
+            Effect::Change | Effect::Work | Effect::Inspect => &[],
         }
     }
 }
@@ -93,6 +99,8 @@ verbs! {
     Write: "write", [Work], OUTPUT_STREAM;
     /// A write whose chunks were dropped, because the stream of output cannot be created.
     Cut: "cut", [Work], STREAM;
+    Inspect: "inspect", [Read, Inspect], STREAM;
+    Delete: "delete", [Delete], STREAM;
 }
 
 impl Verb {
@@ -120,10 +128,21 @@ impl Verb {
         std::iter::once(self).chain(others.filter(move |&other| other != self))
     }
 
-    /// Only such a request may omit the capability.
     #[inline]
     pub fn only_reads(self) -> bool {
         self.effects() == [Effect::Read]
+    }
+
+    #[inline]
+    pub fn may_omit_capability(self) -> bool {
+        self.only_reads() || self == Verb::Delete
+    }
+
+    /// Whether a rule or an export with a wildcard in place of the verb leaves this one out. Such rules were
+    /// written for callers, and before the verb existed.
+    #[inline]
+    pub fn needs_own_rule(self) -> bool {
+        self.has(Effect::Inspect) || self.has(Effect::Delete)
     }
 
     #[inline]

@@ -42,6 +42,7 @@ fn equivalents(verb: Verb, capability: &str) -> Option<Vec<String>> {
         Verb::Schedule => &[DESCRIBE_RECORDS, GET_RECORD, ENDS, SUBMISSIONS, &job, DELETE_SCHEDULE],
         Verb::Unschedule => &[DELETE_SCHEDULE],
         Verb::Configure => &[DESCRIBE_RECORDS, &change],
+        Verb::Inspect | Verb::Delete => &[GET_RECORD],
         Verb::Resume | Verb::Checkpoint | Verb::Children | Verb::Write | Verb::Cut => return None,
     };
     Some(subjects.iter().map(|&subject| subject.to_owned()).collect())

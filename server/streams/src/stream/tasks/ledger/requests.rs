@@ -268,6 +268,7 @@ impl Ledger {
                 Decision::Repeated
             }
             Verb::Cancel => Decision::Cancel(place),
+            Verb::Inspect | Verb::Delete => Decision::Read,
             Verb::Configure | Verb::Schedule | Verb::Unschedule | Verb::Schedules | Verb::Write => {
                 unreachable!("the ledger's parser refuses this verb")
             }
