@@ -112,6 +112,8 @@ pub struct Network {
     pub stored_bytes_max: Option<u64>,
     /// From their next start on, the streams of these hosts advertise no version and no features.
     pub older_hosts: BTreeSet<Host>,
+    /// Those hosts advertise the features of version 0.4.0, instead of none.
+    pub older_hosts_have_tasks: bool,
     /// The JetStream domains of the hosts that have one.
     pub domains: BTreeMap<Host, String>,
     /// The versions that hosts announce on their links, if not the current one.
@@ -163,6 +165,7 @@ impl Network {
             store_sizes: Sizes { wal_bytes: 64 << 10, ..Sizes::default() },
             stored_bytes_max: None,
             older_hosts: BTreeSet::new(),
+            older_hosts_have_tasks: false,
             domains: BTreeMap::new(),
             versions: BTreeMap::new(),
             answers: BTreeMap::new(),
@@ -214,8 +217,12 @@ impl Network {
                 sizes: self.store_sizes,
                 ..Settings::default()
             };
-            let is_older = self.older_hosts.contains(&host);
-            start_streams(&mut shards, disk, &store, (settings, is_older), seed);
+            let age: fn(&mut Streams) = match self.older_hosts.contains(&host) {
+                true if self.older_hosts_have_tasks => ringbolt_streams::sim::show_previous_release,
+                true => ringbolt_streams::sim::hide_release,
+                false => |_| (),
+            };
+            start_streams(&mut shards, disk, &store, (settings, age), seed);
         }
         self.servers.push(Server { host, shards, drained: BTreeSet::new(), limits: limits.clone() });
         assert!(self.running.insert(host, server).is_none(), "host {host} is in use");
@@ -727,7 +734,7 @@ fn start_streams(
     shards: &mut [Shard],
     disk: &mut Disk,
     settings: &Settings,
-    (links, is_older): (&LinkSettings, bool),
+    (links, age): (&LinkSettings, fn(&mut Streams)),
     seed: u64,
 ) {
     let (count, mut cluster) = (shards.len() as u16, ClusterSettings::default());
@@ -747,9 +754,7 @@ fn start_streams(
         } else {
             Streams::clustered((settings, cluster.clone()), (id, count), seed, own, all.clone())
         };
-        if is_older {
-            ringbolt_streams::sim::hide_release(&mut streams);
-        }
+        age(&mut streams);
         shard.start_streams(streams);
     }
 }

@@ -18,6 +18,8 @@ use ringbolt_streams::task_protocol::{
 
 const DESCRIBE_RECORDS: &str = "$JS.API.STREAM.INFO.TASKS";
 const DELETE_RECORD: &str = "$JS.API.STREAM.MSG.DELETE.TASKS";
+const PURGE_RECORDS: &str = "$JS.API.STREAM.PURGE.TASKS";
+const ALL_JOBS: &str = "$TASK.job.>";
 const GET_OUTPUT: &str = "$JS.API.STREAM.MSG.GET.TASK_OUTPUT";
 const GET_SCHEDULE: &str = "$JS.API.STREAM.MSG.GET.TASK_SCHEDULES";
 const DELETE_SCHEDULE: &str = "$JS.API.STREAM.MSG.DELETE.TASK_SCHEDULES";
@@ -30,7 +32,9 @@ fn equivalents(verb: Verb, capability: &str) -> Option<Vec<String>> {
     let job = format!("{JOBS}{capability}");
     let change = format!("$JS.API.CONSUMER.CREATE.{}.{GROUP_CONSUMER}", queue_stream(capability));
     let subjects: &[&str] = match verb {
-        Verb::Get | Verb::Wait => &[GET_RECORD],
+        Verb::Get | Verb::Wait | Verb::Inspect => &[GET_RECORD],
+        Verb::Delete if capability.is_empty() => &[GET_RECORD, ENDS, DELETE_RECORD, PURGE_RECORDS, ALL_JOBS],
+        Verb::Delete => &[GET_RECORD, ENDS, DELETE_RECORD, PURGE_RECORDS],
         Verb::List => &[DESCRIBE_RECORDS, GET_RECORD],
         Verb::Output => &[GET_RECORD, GET_OUTPUT],
         Verb::Schedules => &[GET_RECORD, GET_SCHEDULE],
@@ -42,7 +46,6 @@ fn equivalents(verb: Verb, capability: &str) -> Option<Vec<String>> {
         Verb::Schedule => &[DESCRIBE_RECORDS, GET_RECORD, ENDS, SUBMISSIONS, &job, DELETE_SCHEDULE],
         Verb::Unschedule => &[DELETE_SCHEDULE],
         Verb::Configure => &[DESCRIBE_RECORDS, &change],
-        Verb::Inspect | Verb::Delete => &[GET_RECORD],
         Verb::Resume | Verb::Checkpoint | Verb::Children | Verb::Write | Verb::Cut => return None,
     };
     Some(subjects.iter().map(|&subject| subject.to_owned()).collect())
@@ -78,6 +81,8 @@ impl Rules {
     fn implies(&self, subject: &str, verb: Verb, capability: &str) -> bool {
         let is_allowed = |other: &String| self.allows_subject(other);
         match equivalents(verb, capability) {
+            // No allow list that was written before this verb may come to grant it.
+            _ if verb == Verb::Delete => self.allow.is_none(),
             // A user that may read all inputs and results needs no further rule for these.
             Some(subjects) if matches!(verb, Verb::Output | Verb::Schedules) => {
                 subjects.iter().any(is_allowed)
@@ -94,6 +99,11 @@ impl Rules {
         self.allow.iter().flatten().any(|rule| has_verb(rule) && names(rule, request))
     }
 
+    /// Whether an allow rule under `$TASKAPI.` grants a caller's request.
+    fn grants(&self, request: &str, verb: Verb) -> bool {
+        if verb.needs_own_rule() { self.grants_verb(request, verb) } else { self.grants_by_name(request) }
+    }
+
     /// Whether the subject is a task request that a deny rule for another subject forbids.
     #[cold]
     pub(crate) fn bars_task_request(&self, subject: &str) -> bool {
@@ -107,7 +117,7 @@ impl Rules {
         {
             return true;
         }
-        !self.grants_by_name(subject)
+        !self.grants(subject, verb)
             && equivalents(verb, capability).iter().flatten().any(|other| self.denies_any_of(other))
     }
 }
@@ -119,7 +129,7 @@ impl Permissions {
         let rules = &self.publish;
         let Some((verb, capability)) = Verb::of(subject) else { return rules.permits(subject) };
         let is_granted = if !verb.is_of_worker() || !is_capability(capability) {
-            rules.grants_by_name(subject) || rules.implies(subject, verb, capability)
+            rules.grants(subject, verb) || rules.implies(subject, verb, capability)
         } else if self.may_work_on(capability) {
             // Like its acks, a worker's requests need no publish permission.
             return !rules.denies_by_name(subject);

@@ -9,7 +9,8 @@ use crate::base::task_requests::{GET_RECORD, is_task_request, split_request};
 use ringbolt_protocol::headers;
 use ringbolt_protocol::subject::{matches, overlap};
 use ringbolt_streams::task_protocol::{
-    CAPABILITY, CURSOR, DENIED, EVENT_PATTERN, EVENTS, JOBS, RECORD_PATTERN, REQUESTS, STATE, Verb,
+    CAPABILITY, CURSOR, DENIED, EVENT_PATTERN, EVENTS, JOBS, QUEUES, RECORD_PATTERN, RECORDS, REQUESTS,
+    STATE, Verb,
 };
 use std::collections::BTreeSet;
 
@@ -55,7 +56,7 @@ impl Rules {
 
     /// Whether any request may need the header [`DENIED`].
     pub(crate) fn hides_tasks(&self) -> bool {
-        let reads = Verb::ALL.iter().filter(|verb| verb.only_reads());
+        let reads = Verb::ALL.iter().filter(|verb| verb.may_omit_capability());
         reads.flat_map(|&verb| self.denied_capabilities(verb)).chain(self.denied_jobs()).next().is_some()
     }
 
@@ -65,6 +66,8 @@ impl Rules {
         let mut unreadable = self.denied_capabilities(Verb::Get);
         let patterns: BTreeSet<&str> = match verb {
             _ if capability.is_empty() => self.denied_capabilities(verb).chain(self.denied_jobs()).collect(),
+            // Its descendants may be of other capabilities.
+            Verb::Delete => self.denied_capabilities(verb).chain(self.denied_jobs()).collect(),
             Verb::Children => unreadable.filter(singles_out).collect(),
             // These answer with the task's status.
             Verb::Cancel | Verb::Retry | Verb::Signal => {
@@ -133,9 +136,17 @@ impl<'a> TaskObserver<'a> {
         self.denied().next().is_some() && !self.publish.permits(GET_RECORD)
     }
 
-    /// Whether a client may watch this message on its way to the server. A link may have to carry it there.
+    /// Whether a client may watch this message on its way to the server.
     pub fn may_watch(self, subject: &str) -> bool {
         !(is_task_input(subject) && self.hides_inputs())
+    }
+
+    /// Like [`TaskObserver::may_watch`], for a leaf link. The queues of other capabilities may be behind it.
+    pub fn may_carry(self, subject: &str) -> bool {
+        let queue = || subject.split('.').find_map(|token| token.strip_prefix(QUEUES));
+        self.may_watch(subject)
+            || !subject.starts_with(RECORDS)
+                && queue().is_some_and(|name| !self.is_denied(&name.replace('~', ".")))
     }
 
     /// Whether a subscription may match a message that this user may not see or watch.

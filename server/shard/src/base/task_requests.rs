@@ -21,13 +21,13 @@ pub fn parent_capability(subject: &str, block: &[u8]) -> Option<String> {
     Some(first.map_or("", |(value, _)| value.trim_ascii()).to_owned())
 }
 
-/// Whether a request needs the rights of a worker.
-pub fn is_worker_request(subject: &str, block: &[u8]) -> bool {
-    Verb::of(subject).is_some_and(|(verb, _)| verb.is_of_worker())
+/// Whether a request needs a right that no wildcard grants, such as that of a worker.
+pub fn is_privileged_request(subject: &str, block: &[u8]) -> bool {
+    Verb::of(subject).is_some_and(|(verb, _)| verb.is_of_worker() || verb.needs_own_rule())
         || parent_capability(subject, block).is_some()
 }
 
-/// Whether a request has crossed a service import. Nobody has checked that its sender is a worker here.
+/// Whether a request has crossed a service import. Nobody has checked that its sender has such a right here.
 pub fn has_crossed_import(block: &[u8]) -> bool {
     headers::find(block, headers::REQUEST_INFO).is_some()
 }

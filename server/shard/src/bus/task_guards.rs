@@ -36,6 +36,7 @@ pub fn is_hidden_from(link: &Link, message: &Message<'_>, turn: &mut Turn<'_>) -
     let observer = TaskObserver { publish: &link.incoming.0, subscribe: &link.outgoing.0 };
     // The hub cannot tell whether the subscriber behind the link has named the task.
     !observer.may_see(message.subject, parsed_prefix(message.publication.parts().0), true)
+        || !observer.may_carry(message.subject)
 }
 
 impl Bus {

@@ -17,7 +17,7 @@ use crate::auth::Delegation;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::base::reserved::ACKNOWLEDGEMENTS;
 use crate::base::task_requests::{
-    GET_RECORD, RECORD_PATTERN, has_crossed_import, is_task_request, is_worker_request,
+    GET_RECORD, RECORD_PATTERN, has_crossed_import, is_privileged_request, is_task_request,
 };
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
@@ -578,8 +578,8 @@ impl Dispatcher<'_, '_> {
 
     #[inline(never)]
     fn dispatch_task_request(&mut self, account: AccountId, incoming: Incoming<'_>) {
-        if has_crossed_import(incoming.headers) && is_worker_request(incoming.subject, incoming.headers) {
-            let text = "children and the requests of workers cannot pass through an import";
+        if has_crossed_import(incoming.headers) && is_privileged_request(incoming.subject, incoming.headers) {
+            let text = "children, inspect, delete and the requests of workers cannot pass through an import";
             Failure::new(403, text).answer(&incoming, &mut self.host);
         } else if !self.internal_client.tasks.takes(account, &incoming, self.streams, &mut self.host) {
             self.dispatch(StreamTarget::Api, incoming);

@@ -33,8 +33,11 @@ impl Features {
     pub const MQTT_OUTBOXES: Features = Features(1 << 9);
     /// The leader of `TASKS` names the run that has ended a step to the leader of the stored output.
     pub const WINNING_RUNS: Features = Features(1 << 10);
+    /// The streams of tasks remove what belongs to deleted and expired tasks. The ledger serves answers and
+    /// `inspect`, and queues report whether they keep inputs.
+    pub const TASK_DELETION: Features = Features(1 << 11);
 
-    const NAMES: [(Features, &str); 11] = [
+    const NAMES: [(Features, &str); 12] = [
         (Features::CLOCKS, "clocks"),
         (Features::CURRENT_REPLICAS, "current_replicas"),
         (Features::LOCAL_ZONE, "local_zone"),
@@ -46,8 +49,11 @@ impl Features {
         (Features::TASK_PAGES, "task_pages"),
         (Features::MQTT_OUTBOXES, "mqtt_outboxes"),
         (Features::WINNING_RUNS, "winning_runs"),
+        (Features::TASK_DELETION, "task_deletion"),
     ];
     pub const ALL: Features = Features((1 << Features::NAMES.len()) - 1);
+
+    pub const OF_0_4_0: Features = Features((1 << 10) - 1);
 
     pub fn has(self, feature: Features) -> bool {
         self.0 & feature.0 == feature.0

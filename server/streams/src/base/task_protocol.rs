@@ -12,6 +12,25 @@ pub use crate::base::task_access::{AUTHORS, Author, AuthorRight, DENIED, Denied,
 /// The keys of a queue's options in the metadata of its consumer: a range such as `1s..5m`, and a duration.
 pub const BACKOFF_KEY: &str = "ringbolt.task_backoff";
 pub const TIMEOUT_KEY: &str = "ringbolt.task_timeout";
+/// With the value `true`, completed tasks keep their input, state and signals.
+pub const KEEP_KEY: &str = "ringbolt.task_keep";
+/// The time at which an operator has last resumed the queue. Its change ends the pauses of tenants.
+pub const RESUMED_KEY: &str = "ringbolt.task_resumed";
+
+/// The stream of an account's dead letters.
+pub const LETTER_STREAM: &str = "DEAD_LETTERS";
+/// The record with which a client of version 0.3.0 reserves an id.
+pub const CLAIMED: &str = "claimed";
+/// Marks a parent's link to a deleted child.
+pub const DELETED: &str = "Task-Deleted";
+/// Only the server sends this header. It names the schedule of a submission that must not overlap with the
+/// schedule's earlier tasks. The record `submitted` has the hash of that name.
+pub const SERIES: &str = "Task-Series";
+/// With this bookmark, the leader of the stream of output applies `max_age`, and the replicas do not.
+pub const OWN_EXPIRY: &str = " own expiry";
+
+/// The refusal of what only a cluster with `Features::TASK_DELETION` can do.
+pub const NEEDS_DELETION: &str = "this request needs version 0.5.0 on every server of the cluster";
 
 /// How much output one run and one task may store.
 #[derive(Clone, Copy, Debug)]

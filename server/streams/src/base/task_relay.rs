@@ -44,6 +44,52 @@ pub enum Body {
     Mark(Vec<CompactString>),
     /// Replaces `Tell` once all nodes have `Features::WINNING_RUNS`.
     TellWinners(Vec<ToldTask>),
+    /// This and the following need `Features::TASK_DELETION`. Their `session` is the number of a question.
+    Erase(Box<Erasure>),
+    /// The stream with this name has carried out the erasure.
+    Erased(CompactString),
+    /// The stream with this name asks how long the tasks with these ids have been over.
+    AskAges(CompactString, Vec<CompactString>),
+    TellAges(CompactString, TaskAges),
+}
+
+/// What a stream must no longer hold.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Erasure {
+    pub stream: CompactString,
+    pub tasks: Vec<ErasedTask>,
+    /// Unless it is empty, also what this tenant has in this capability, or in all if that is empty.
+    pub tenant: CompactString,
+    pub capability: CompactString,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ErasedTask {
+    pub id: CompactString,
+    /// Empty if no record names it.
+    pub capability: CompactString,
+    /// As in [`TaskView`].
+    pub origin: u64,
+}
+
+impl Erasure {
+    pub fn bytes(&self) -> usize {
+        self.tasks.iter().map(|task| size_of::<ErasedTask>() + task.id.len()).sum()
+    }
+
+    pub fn has_task(&self, id: &str) -> bool {
+        self.tasks.iter().any(|task| task.id == id)
+    }
+}
+
+/// Durations in nanoseconds.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct TaskAges {
+    /// How long the records of an ended task are kept, or 0 for no limit.
+    pub max_age: u64,
+    /// For each id, the time since its task's end. That is 0 for an unfinished task, and the greatest number
+    /// for an unknown one.
+    pub ended_for: Vec<u64>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -118,6 +164,8 @@ pub enum Report {
     Listed,
     /// An administrator is about to remove the jobs with these sequences.
     Removing(Range<u64>),
+    /// Whether completed tasks keep their input. A session begins without. Needs `Features::TASK_DELETION`.
+    Keeps(bool),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use crate::base::balance::Balance;
 use crate::base::codes;
 use crate::base::error::{Error, Result, refuse};
 use crate::base::group_protocol::{GROUP_CONSUMER, GROUP_STREAM};
-use crate::base::task_protocol::{BACKOFF_KEY, JOBS, TIMEOUT_KEY};
+use crate::base::task_protocol::{BACKOFF_KEY, JOBS, KEEP_KEY, TIMEOUT_KEY};
 use crate::base::time::{SECOND, duration_text, parse_duration};
 
 const PREFETCH: &str = "ringbolt.prefetch";
@@ -139,6 +139,8 @@ pub struct TaskOptions {
     pub backoff: Option<(u64, u64)>,
     /// The limit on the time of one attempt.
     pub timeout: Option<u64>,
+    /// Completed tasks keep their input, state and signals.
+    pub keeps: bool,
 }
 
 impl ConsumerConfig {
@@ -155,6 +157,7 @@ impl ConsumerConfig {
                 .get(TIMEOUT_KEY)
                 .and_then(|text| parse_duration(text))
                 .filter(|&nanos| nanos > 0),
+            keeps: self.metadata.get(KEEP_KEY).is_some_and(|text| text == "true"),
         }
     }
 

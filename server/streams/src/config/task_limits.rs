@@ -8,7 +8,7 @@ use super::consumer::ConsumerConfig;
 use crate::base::codes;
 use crate::base::error::{Error, Result, refuse};
 use crate::base::group_protocol::{LIMIT_KEYS, QueuePatch, Rate};
-use crate::base::task_protocol::is_token;
+use crate::base::task_protocol::{RESUMED_KEY, is_token};
 use crate::base::time::Time;
 
 /// The limits on starting jobs, of a queue or of one tenant.
@@ -41,6 +41,11 @@ impl TaskLimits {
         Some(())
     }
 
+    /// Whether a tenant has limits of its own.
+    pub fn has_tenant(&self, name: &str) -> bool {
+        !name.is_empty() && (self.tenants.contains_key(name) || self.tenant_tasks.contains_key(name))
+    }
+
     fn tenant(&mut self, name: &str) -> &mut StartLimits {
         self.tenants.entry(name.into()).or_default()
     }
@@ -62,6 +67,12 @@ impl ConsumerConfig {
             limits.set(name, text);
         }
         limits
+    }
+
+    pub fn remove_tenant_limits(&mut self, tenant: &str) {
+        let is_own =
+            |key: &str| key.strip_prefix(LIMIT_KEYS)?.split_once('.').map(|(_, name)| name == tenant);
+        self.metadata.retain(|key, _| is_own(key) != Some(true));
     }
 
     pub(super) fn check_task_limits(&self) -> Result<()> {
@@ -100,6 +111,9 @@ impl ConsumerConfig {
                 Some(text) => self.metadata.insert(key, text),
                 None => self.metadata.remove(&key),
             };
+        }
+        if patch.pause == Some(0) {
+            self.metadata.insert(RESUMED_KEY.to_owned(), Time(unix).to_string());
         }
         let pause = patch.pause.unwrap_or(old.pause_remaining(unix));
         self.set_pause((pause > 0).then(|| Time(unix.saturating_add(pause))));

@@ -3,8 +3,8 @@
 use crate::base::codes;
 use crate::base::error::{Result, refuse};
 use crate::base::task_protocol::{
-    JOBS, OUTPUT_PATTERN, OUTPUT_STREAM, OutputLimits, QUEUES, RECORD_PATTERN, SCHEDULE_PATTERN,
-    SCHEDULE_STREAM, STREAM, is_capability, queue_stream,
+    JOBS, LETTER_STREAM, OUTPUT_PATTERN, OUTPUT_STREAM, OutputLimits, QUEUES, RECORD_PATTERN,
+    SCHEDULE_PATTERN, SCHEDULE_STREAM, STREAM, is_capability, queue_stream,
 };
 use crate::config::stream::{Discard, Retention, StreamConfig};
 
@@ -28,6 +28,10 @@ impl StreamConfig {
 
     pub fn holds_task_schedules(&self) -> bool {
         self.name == SCHEDULE_STREAM && self.subjects == [SCHEDULE_PATTERN]
+    }
+
+    pub fn holds_dead_letters(&self) -> bool {
+        self.name == LETTER_STREAM
     }
 
     pub fn serves_task_requests(&self) -> bool {

@@ -3,6 +3,7 @@
 use std::task::{Poll, ready};
 
 use ringbolt_protocol::ack::{ACK_BYTES_MAX, AckKind, is_result, nak_reason, parse_ack};
+use ringbolt_protocol::headers;
 
 use super::delivery::StreamView;
 use super::job_failures::Failure;
@@ -11,6 +12,7 @@ use super::state::Consumer;
 use super::task_attempts::STOPPED;
 use super::task_pauses::INVALID_PAUSE;
 use crate::base::delivery::Delivery;
+use crate::base::task_protocol::HAND_BACK;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
 
@@ -30,6 +32,16 @@ fn reported_load(argument: &[u8]) -> Option<u8> {
     let text = Some(argument.trim_ascii()).filter(|text| text.starts_with(b"{"))?;
     let value: serde_json::Value = serde_json::from_slice(text).ok()?;
     value.get("load")?.as_u64().map(|percent| percent.min(100) as u8)
+}
+
+/// The reason of a `-NAK`, after which `words` follow.
+fn reason_of(nak: Input<'_>, words: &[u8]) -> String {
+    nak_reason(nak.payload).map_or_else(|| String::from_utf8_lossy(words).into_owned(), Into::into)
+}
+
+/// Whether a `-NAK` comes from a worker that is closing, and so says nothing about the task.
+fn hands_back(nak: Input<'_>) -> bool {
+    headers::find(nak.headers, HAND_BACK) == Some(b"true")
 }
 
 impl Consumer {
@@ -115,8 +127,15 @@ impl Consumer {
             members.release_stray(key, sequence);
         }
         // The provider's refusal counts even if the attempt no longer does.
-        let is_nak = matches!(verb, Some((AckKind::Nak(_), _)));
-        let has_valid_pause = if is_nak { self.request_pause(input.headers, turn.clock.unix) } else { None };
+        let has_valid_pause = match verb {
+            Some((AckKind::Nak(_), words)) => self.request_pause(
+                sequence,
+                (input.headers, || reason_of(input, words)),
+                origin,
+                turn.clock.unix,
+            ),
+            _ => None,
+        };
         let Some(pending) = self.progress.pending.get(&sequence).copied() else {
             return self.has_settled(sequence);
         };
@@ -138,12 +157,13 @@ impl Consumer {
                 let end = self.attempt_end(sequence, origin, turn.clock.now).unwrap_or(due);
                 self.progress.reschedule(sequence, Next::Timer(due.min(end)));
             }
-            Some((AckKind::Nak(_), _)) if has_valid_pause == Some(true) => self.recall(sequence),
+            Some((AckKind::Nak(_), _)) if has_valid_pause.unwrap_or_else(|| is_task && hands_back(input)) => {
+                self.recall(sequence);
+            }
             Some((AckKind::Nak(delay), words)) => {
                 self.advise("MSG_NAKED", "nak", delivery.fields(), origin.stream_name(), turn);
                 let reason =
-                    has_valid_pause.map(|_| INVALID_PAUSE.into()).or_else(|| nak_reason(input.payload));
-                let reason = reason.map_or_else(|| String::from_utf8_lossy(words), Into::into);
+                    has_valid_pause.map_or_else(|| reason_of(input, words), |_| INVALID_PAUSE.into());
                 self.set_error(sequence, &reason);
                 self.note_attempt_error(sequence, ("failed", &reason), input.headers, turn);
                 self.fail(sequence, Failure::Nak(delay), origin, turn);

@@ -207,7 +207,7 @@ impl Lanes {
         let deadline = urgency.deadline.filter(|_| !is_retry);
         lane.by_deadline.extend(deadline.map(|deadline| (deadline, sequence)));
         if let Some((rotation, tasks)) = lane.rotation.as_mut().zip(self.tasks.as_ref()) {
-            rotation.insert(tasks.traits(sequence).tenant, sequence, deadline, is_retry);
+            rotation.insert(tasks.traits(sequence), sequence, deadline, is_retry);
         } else if deadline.is_none() {
             lane.without_deadline.insert(sequence);
         }

@@ -39,6 +39,7 @@ mod task_ends;
 pub mod task_jobs;
 mod task_lanes;
 mod task_limits;
-mod task_pauses;
+pub mod task_pauses;
+mod task_pausing;
 mod task_regions;
 mod task_workers;

@@ -1,12 +1,16 @@
 //! The order of the tasks in one priority lane. Tenants take turns. Each has a *line*, in which its retries
-//! come first and its other jobs follow in the order of their arrival.
+//! come first. Then the steps of woken tasks alternate with its new tasks, each in the order of their
+//! arrival. So an approved task does not wait behind a backlog, and woken tasks cannot starve new ones.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::job_headers::Tenant;
+use super::task_lanes::Traits;
 
-/// Added to the sequence of a job that is no retry, which gives its place in its line.
+/// One of these is added to the sequence of a job that is no retry, which gives its place in its line.
+const WOKEN: u64 = 1 << 62;
 const FRESH: u64 = 1 << 63;
+const SEQUENCE: u64 = WOKEN - 1;
 const NO_DEADLINE: u64 = u64::MAX;
 const JOB_BYTES: usize = 48;
 const TENANT_BYTES: usize = 24;
@@ -19,6 +23,8 @@ pub struct Rotation {
     /// Each tenant with a job is in one of these.
     turns: VecDeque<Tenant>,
     pub blocked: BTreeSet<Tenant>,
+    /// The tenants with a job whose last start was that of a woken task.
+    owe_fresh: BTreeSet<Tenant>,
 }
 
 impl Rotation {
@@ -27,13 +33,22 @@ impl Rotation {
     }
 
     pub fn bytes(&self) -> usize {
-        self.jobs.len() * JOB_BYTES + (self.turns.len() + self.blocked.len()) * TENANT_BYTES
+        self.jobs.len() * JOB_BYTES
+            + (self.turns.len() + self.blocked.len() + self.owe_fresh.len()) * TENANT_BYTES
     }
 
     /// The place and the deadline of a tenant's first job.
     fn head(&self, tenant: Tenant) -> Option<(u64, u64)> {
         let lowest = self.jobs.first_key_value().filter(|&(&(own, _), _)| own >= tenant);
         let (&(own, place), &deadline) = lowest.or_else(|| self.jobs.range((tenant, 0)..).next())?;
+        if own == tenant
+            && place & WOKEN != 0
+            && self.owe_fresh.contains(&tenant)
+            && let Some((&(_, fresh), &deadline)) =
+                self.jobs.range((tenant, FRESH)..=(tenant, u64::MAX)).next()
+        {
+            return Some((fresh, deadline));
+        }
         (own == tenant).then_some((place, deadline))
     }
 
@@ -41,14 +56,16 @@ impl Rotation {
     #[inline]
     pub fn first(&self) -> Option<(u64, Option<u64>)> {
         let (place, deadline) = self.head(*self.turns.front()?)?;
-        Some((place & !FRESH, (deadline != NO_DEADLINE).then_some(deadline)))
+        Some((place & SEQUENCE, (deadline != NO_DEADLINE).then_some(deadline)))
     }
 
-    pub fn insert(&mut self, tenant: Tenant, sequence: u64, deadline: Option<u64>, is_retry: bool) {
+    pub fn insert(&mut self, traits: Traits, sequence: u64, deadline: Option<u64>, is_retry: bool) {
+        let Traits { tenant, is_step, .. } = traits;
         if self.head(tenant).is_none() {
             self.turns.push_back(tenant);
         }
-        let place = if is_retry { sequence } else { sequence | FRESH };
+        let kind = if is_step { WOKEN } else { FRESH };
+        let place = if is_retry { sequence } else { sequence | kind };
         if self.jobs.insert((tenant, place), deadline.unwrap_or(NO_DEADLINE)).is_none() && is_retry {
             self.retries += 1;
             self.unblock(tenant);
@@ -58,12 +75,18 @@ impl Rotation {
     /// Removes a job if it is the [`Rotation::first`]. Its tenant keeps its turn unless the job has started.
     pub fn remove(&mut self, sequence: u64, has_started: bool) {
         let Some(&tenant) = self.turns.front() else { return };
-        let Some((place, _)) = self.head(tenant).filter(|(place, _)| place & !FRESH == sequence) else {
+        let Some((place, _)) = self.head(tenant).filter(|(place, _)| place & SEQUENCE == sequence) else {
             return;
         };
         self.jobs.remove(&(tenant, place));
-        self.retries -= usize::from(place < FRESH);
+        self.retries -= usize::from(place < WOKEN);
+        if has_started && place & WOKEN != 0 {
+            self.owe_fresh.insert(tenant);
+        } else if has_started && place & FRESH != 0 && !self.owe_fresh.is_empty() {
+            self.owe_fresh.remove(&tenant);
+        }
         if self.head(tenant).is_none() {
+            self.owe_fresh.remove(&tenant);
             self.turns.pop_front();
         } else if has_started {
             self.turns.rotate_left(1);

@@ -19,6 +19,7 @@ use super::relay::Relay;
 use crate::base::budget::Budget;
 use crate::base::filter::Filter;
 use crate::base::json::{parse_stored, without_empty};
+use crate::base::task_protocol::RESUMED_KEY;
 use crate::base::time::Time;
 use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::context::content::Status;
@@ -198,11 +199,16 @@ impl Consumer {
         if let Some(tasks) = self.tasks_mut() {
             tasks.options = config.task_options();
             if tasks.limiter.configure(config.task_limits()) {
+                let limits = &tasks.limiter.limits;
+                tasks.deleted_tenants.retain(|tenant, _| limits.has_tenant(tenant));
                 self.task_lanes_mut().aside.unblocks_all = true;
             }
         }
         if config.pause_until != self.config.pause_until {
             self.on_pause_configured(config.pause_until.map(|Time(until)| until));
+        }
+        if config.metadata.get(RESUMED_KEY) != self.config.metadata.get(RESUMED_KEY) {
+            self.end_pauses();
         }
         self.is_unsaved = true;
         if config.priority_policy != self.config.priority_policy {
@@ -414,7 +420,7 @@ impl Consumer {
             "num_waiting": self.pulls.count(),
             "num_pending": self.backlog.count() + self.parked() + unsent as u64,
             "paused": pause > 0, "pause_remaining": pause, "priority_groups": self.priority_info(),
-            "push_bound": self.is_bound, "ts": Time(unix),
+            "task_pauses": self.describe_pauses(unix), "push_bound": self.is_bound, "ts": Time(unix),
         });
         without_empty(info, "num_ack_pending num_redelivered num_waiting num_pending")
     }

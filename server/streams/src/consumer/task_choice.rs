@@ -159,6 +159,11 @@ impl Consumer {
         slots > staged || self.lanes().staged.iter().take(staged).filter(is_step).take(slots).count() < slots
     }
 
+    fn is_paused_for(&self, sequence: u64) -> bool {
+        let pauses = self.tasks().map(|tasks| &tasks.pauses).filter(|pauses| !pauses.is_idle());
+        pauses.is_some_and(|pauses| pauses.holds(self.task_lanes().traits(sequence).tenant))
+    }
+
     /// `room` is the number of further jobs that may become pending.
     fn obstacle(&self, sequence: u64, room: usize) -> Option<Obstacle> {
         let traits = self.task_lanes().traits(sequence);
@@ -167,7 +172,9 @@ impl Consumer {
         let retries = limiter.map_or(0, |limiter| limiter.usage(traits.tenant).retries);
         if let Some(key) = self.held_key_of(sequence) {
             Some(Obstacle::HeldKey(key))
-        } else if limiter.is_some_and(|limiter| limiter.holds_tenant(traits.tenant)) {
+        } else if limiter.is_some_and(|limiter| limiter.holds_tenant(traits.tenant))
+            || self.is_paused_for(sequence)
+        {
             Some(Obstacle::TenantLimit)
         } else if room <= retries && !self.progress.pending.contains_key(&sequence) {
             Some(Obstacle::NoRoom(retries + 1, traits.tenant))
@@ -285,7 +292,7 @@ impl Consumer {
         }
         let lacks_worker = self.task_lanes().traits(sequence).is_step && !self.has_slot_for_step(0);
         match self.tasks() {
-            _ if lacks_worker || self.held_key_of(sequence).is_some() => None,
+            _ if lacks_worker || self.held_key_of(sequence).is_some() || self.is_paused_for(sequence) => None,
             Some(tasks) if tasks.limiter.has_limits() => tasks.limiter.is_permit_saved(sequence),
             _ => Some(true),
         }

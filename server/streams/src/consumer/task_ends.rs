@@ -79,6 +79,11 @@ impl Consumer {
             || history.is_some_and(|history| history.dead_letter_attempts.is_some())
     }
 
+    /// Whether a job that is still in the stream will never start again.
+    pub fn is_job_leaving(&self, sequence: u64) -> bool {
+        self.has_settled(sequence) || self.has_task_ended(sequence) || self.is_job_dropped(sequence)
+    }
+
     /// Call this before a job is removed from the stream.
     #[inline(never)]
     pub(super) fn on_removing_job(&mut self, sequence: u64) {

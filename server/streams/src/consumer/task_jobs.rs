@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use compact_str::CompactString;
 
 use super::task_limits::Limiter;
+use super::task_pauses::Pauses;
 use crate::base::task_relay::AttemptError;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::config::group_options::TaskOptions;
@@ -57,7 +58,7 @@ pub struct RequestedPause {
 
 #[derive(Debug, Default)]
 pub struct TaskJobs {
-    pub(super) options: TaskOptions,
+    pub options: TaskOptions,
     /// Each note with the sequence of its job, until the records have it.
     notes: VecDeque<(u64, Note)>,
     note_bytes: usize,
@@ -92,6 +93,11 @@ pub struct TaskJobs {
     pub(super) knows_held_keys: bool,
     pub limiter: Limiter,
     pub(super) pause: Option<RequestedPause>,
+    pub pauses: Pauses,
+    /// The tenants whose limits are to be removed, each with the monotonic time of the next attempt, and
+    /// whether an attempt is due.
+    pub deleted_tenants: BTreeMap<CompactString, u64>,
+    pub must_log_limits: bool,
     /// The first starts by the time that their jobs have waited, and the sum of those times.
     pub start_waits: [u64; START_WAIT_BOUNDS.len() + 1],
     pub start_wait_micros: u64,
@@ -116,6 +122,7 @@ impl TaskJobs {
         size_of::<TaskJobs>()
             + self.note_bytes
             + self.limiter.bytes()
+            + self.pauses.bytes()
             + self.timeouts.len() * TIMEOUT_BYTES
             + sets.iter().sum::<usize>()
     }

@@ -7,7 +7,7 @@ use crate::api::subjects::first;
 use crate::base::error::{NO_LEADER, NOT_ENABLED};
 use crate::base::features::Features;
 use crate::base::task_protocol::{
-    OUTPUT_STREAM, SCHEDULE_STREAM, STREAM, ScheduledTask, queue_stream, stream_of,
+    OUTPUT_STREAM, QUEUES, SCHEDULE_STREAM, STREAM, ScheduledTask, queue_stream, stream_of,
 };
 use crate::base::task_relay::{Body, Relay};
 use crate::cluster::wire::{self, Message};
@@ -29,6 +29,12 @@ impl Streams {
     #[doc(hidden)]
     pub fn has_tasks(&self) -> bool {
         self.common.network.has(Features::TASKS)
+    }
+
+    /// Whether every node can delete tasks, and keep their inputs.
+    #[doc(hidden)]
+    pub fn has_task_deletion(&self) -> bool {
+        self.common.network.has(Features::TASK_DELETION)
     }
 
     /// This server's limit on the bytes of file streams.
@@ -69,6 +75,10 @@ fn read_request<'a>(tokens: &str, input: Input<'a>, turn: &mut Turn<'_>) -> Resu
     }
 }
 
+fn is_stream_of_tasks(name: &str) -> bool {
+    name.starts_with(QUEUES) || [OUTPUT_STREAM, SCHEDULE_STREAM].contains(&name)
+}
+
 fn check_served(account: &str, has_records: bool, turn: &mut Turn<'_>) -> Result<(), Refusal> {
     NOT_ENABLED.when(turn.host.allowance(account).is_none())?;
     let network = &turn.common.network;
@@ -93,6 +103,11 @@ impl Engine {
         let id = id.filter(|&id| self.has_stream(id));
         let served = check_served(input.account, id.is_some(), turn).and_then(|()| {
             let mut request = read_request(tokens, input, turn)?;
+            if let RoleRequest::Ledger(request) = &mut request
+                && request.verb == Verb::Delete
+            {
+                self.list_queues(request, input.account, turn)?;
+            }
             let Some(id) = id else {
                 let text = self.answer_without_stream(&request, input.account)?;
                 send_json(input.reply().within(input.account), &text, false, turn);
@@ -116,6 +131,22 @@ impl Engine {
         }
     }
 
+    /// Notes the queues in which a deleted tenant may have limits.
+    fn list_queues(&self, request: &mut Request, account: &str, turn: &mut Turn<'_>) -> Result<(), Refusal> {
+        // A deletion skips the streams that this node does not know.
+        check_served(account, false, turn)?;
+        let listings = self.directory.of(account).filter(|_| !request.tenant.is_empty());
+        for name in listings.map(|listing| &listing.name) {
+            turn.budget.charge(1);
+            let is_selected = match &*request.capability {
+                "" => name.starts_with(QUEUES),
+                capability => *name == queue_stream(capability),
+            };
+            request.queues.extend(is_selected.then(|| name.into()));
+        }
+        Ok(())
+    }
+
     pub(super) fn is_ledger(&self, id: StreamId) -> bool {
         self.streams.get(&id).is_some_and(|(stream, _)| stream.machine.config.name == STREAM)
     }
@@ -126,6 +157,11 @@ impl Engine {
             RoleRequest::Ledger(request) => match request.verb {
                 Verb::List => Ok(r#"{"tasks":[]}"#.to_owned()),
                 Verb::Submit | Verb::Call => not_yet(STREAM),
+                // A restore may be about to bring the tasks back, and these streams have their inputs.
+                Verb::Delete if self.directory.of(account).any(|it| is_stream_of_tasks(&it.name)) => Err(
+                    Refusal::new(503, format!("stream {STREAM} is missing; the next submission creates it")),
+                ),
+                Verb::Delete => Ok(r#"{"deleted":0}"#.to_owned()),
                 _ => Err(Refusal::no_task(&request.id)),
             },
             RoleRequest::Output(..) if self.directory.get(account, STREAM).is_some() => {
@@ -166,8 +202,11 @@ impl Engine {
     #[inline(never)]
     pub(super) fn send_relays(&mut self, sender: StreamId, turn: &mut Turn<'_>) {
         for relay in std::mem::take(&mut turn.common.relays) {
-            let name = match relay.body {
+            let name = match &relay.body {
                 Body::Knock | Body::Reports(_) | Body::Ask(_) | Body::Mark(_) => STREAM,
+                Body::Erased(_) | Body::AskAges(..) => STREAM,
+                Body::Erase(erasure) => &erasure.stream,
+                Body::TellAges(stream, _) => stream,
                 Body::Tell(_) | Body::TellWinners(_) | Body::Ended(_) => OUTPUT_STREAM,
                 Body::Open | Body::Orders(_) => &queue_stream(&relay.capability),
             };

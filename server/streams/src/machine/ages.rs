@@ -90,7 +90,7 @@ impl Machine {
     }
 
     /// The time at which the message with this sequence and timestamp is `age` nanoseconds old.
-    pub(super) fn time_at_age(&self, sequence: u64, time: u64, age: i64) -> u64 {
+    pub fn time_at_age(&self, sequence: u64, time: u64, age: i64) -> u64 {
         let (stepped_sequence, _) = self.counters.stepped;
         let start = if sequence > stepped_sequence { time } else { self.ages().start(sequence, time) };
         start.saturating_add(age as u64)

@@ -127,6 +127,13 @@ impl Machine {
                 self.remove(entry, budget);
             }
         }
+        // A client of version 0.3.0 sends its task's id as the message id, and a deletion must leave none.
+        if !self.counters.last_id.is_empty()
+            && self.config.task_capability().is_some()
+            && sequences.contains(&self.counters.last)
+        {
+            self.counters.last_id.clear();
+        }
         Poll::Ready(())
     }
 

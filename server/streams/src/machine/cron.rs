@@ -64,6 +64,11 @@ pub fn normalise(pattern: &str) -> String {
     expanded.collect::<Vec<_>>().join(" ")
 }
 
+/// Whether a pattern of six fields names its minutes and its hours.
+pub fn has_fixed_times(pattern: &str) -> bool {
+    pattern.split_whitespace().skip(1).take(2).all(|field| !field.starts_with(['*', '?']))
+}
+
 #[cfg(test)]
 mod tests {
     use super::normalise;

@@ -6,6 +6,7 @@ use super::command::Outcome;
 use super::state::{Cleanup, Derived, Machine};
 use crate::base::budget::Budget;
 use crate::base::scheduler::earliest;
+use crate::base::task_protocol::OWN_EXPIRY;
 use crate::base::time::{SECOND, duration_text};
 use crate::config::stream::Discard;
 use crate::index::messages::NewMessage;
@@ -128,11 +129,20 @@ impl Machine {
         Poll::Ready(())
     }
 
+    /// Whether the leader removes old messages itself, as that of the output of tasks does.
+    pub fn has_own_expiry(&self) -> bool {
+        self.counters.positions.contains_key(OWN_EXPIRY) && self.config.holds_task_output()
+    }
+
+    fn applies_max_age(&self) -> bool {
+        self.config.max_age > 0 && !self.has_own_expiry()
+    }
+
     /// The next message that `max_age` reaches, with its due time. An exempt message is due at once, so that
     /// the caller skips it.
     fn next_by_age(&self) -> Poll<Option<(u64, Entry)>> {
         let next =
-            if self.config.max_age > 0 { ready!(self.messages.at_least(self.max_age_cursor)) } else { None };
+            if self.applies_max_age() { ready!(self.messages.at_least(self.max_age_cursor)) } else { None };
         Poll::Ready(next.map(|entry| {
             let is_ageless = entry.flags & IS_AGELESS != 0;
             let due = if is_ageless {
@@ -147,7 +157,7 @@ impl Machine {
     /// When `max_age` may next remove a message. `None` also while an index page is being read; the completed
     /// read wakes the stream.
     fn max_age_due(&self) -> Option<u64> {
-        let (sequence, time) = self.messages.first().filter(|_| self.config.max_age > 0)?;
+        let (sequence, time) = self.messages.first().filter(|_| self.applies_max_age())?;
         if self.max_age_cursor <= sequence {
             return Some(self.time_at_age(sequence, time, self.config.max_age));
         }

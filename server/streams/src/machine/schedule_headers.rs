@@ -6,11 +6,12 @@ use crate::base::codes;
 use crate::base::error::{Error, Result, refuse};
 use crate::base::filter::{self, covers};
 use crate::base::headers::{with_header, without_headers};
+use crate::base::task_protocol::CRON;
 use crate::base::time::{SECOND, Time, parse_duration};
 use crate::config::stream::StreamConfig;
 use croner::parser::CronParser;
-use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp, ZonedDateTime as Zoned};
 use ringbolt_protocol::{decimal, headers};
 
 const PATTERN_BYTES_MAX: usize = 1024;
@@ -24,6 +25,8 @@ enum Pattern<'a> {
     /// At this interval in nanoseconds.
     Every(u64),
     Cron(&'a str, TimeZone),
+    /// A task's pattern with fixed times of day, each of which is due once when the clocks change.
+    TimesOfDay(&'a str, TimeZone),
 }
 
 #[derive(Debug)]
@@ -71,6 +74,31 @@ fn is_ttl(text: &str) -> bool {
         || parse_duration(text).is_some_and(|nanos| nanos >= SECOND)
 }
 
+fn second_of(unix: u64) -> Option<Timestamp> {
+    Timestamp::from_second((unix / SECOND) as i64).ok()
+}
+
+fn next_occurrence(fields: &str, start: &Zoned) -> Option<Zoned> {
+    let pattern = format!("{} {}-{}", cron::normalise(fields), start.year(), start.year() + HORIZON_YEARS);
+    let cron = CronParser::builder().sloppy_ranges(true).build().parse(&pattern);
+    cron.ok()?.find_next_occurrence(start, false).ok()
+}
+
+/// Follows Debian's cron: a time that the clocks pass twice is due the first time, and one that they skip is
+/// due when they change. So the search runs on the wall clock's readings, as if those were UTC.
+fn next_time_of_day(fields: &str, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
+    let second = SignedDuration::from_secs(1);
+    let last_change = zone.preceding(after.checked_add(second).ok()?).next();
+    let before_change = last_change.and_then(|change| change.timestamp().checked_sub(second).ok());
+    let reached = before_change.into_iter().chain([after]).map(|time| zone.to_datetime(time)).max()?;
+    let next = next_occurrence(fields, &reached.to_zoned_datetime(TimeZone::UTC).ok()?)?.datetime();
+    let earlier = zone.to_ambiguous_timestamp(next).earlier().ok()?;
+    if zone.to_datetime(earlier) == next {
+        return Some(earlier);
+    }
+    zone.following(earlier).next().map(|change| change.timestamp())
+}
+
 impl<'a> Pattern<'a> {
     fn read(text: &'a str, zone: Option<TimeZone>) -> Option<Pattern<'a>> {
         if let Some(time) = text.strip_prefix("@at ").filter(|_| zone.is_none()) {
@@ -104,8 +132,14 @@ impl<'a> Schedule<'a> {
     fn read_in(block: &'a [u8], local: Option<&TimeZone>) -> Result<Option<Schedule<'a>>> {
         let Some(pattern) = header(block, "Nats-Schedule") else { return Ok(None) };
         let zone = header(block, "Nats-Schedule-Time-Zone").map(|name| time_zone(name, local)).transpose()?;
+        let pattern = match Pattern::read(pattern, zone).ok_or_else(bad_pattern)? {
+            Pattern::Cron(fields, zone) if header(block, CRON).is_some() && cron::has_fixed_times(fields) => {
+                Pattern::TimesOfDay(fields, zone)
+            }
+            pattern => pattern,
+        };
         Ok(Some(Schedule {
-            pattern: Pattern::read(pattern, zone).ok_or_else(bad_pattern)?,
+            pattern,
             target: header(block, "Nats-Schedule-Target").unwrap_or_default(),
             source: header(block, "Nats-Schedule-Source"),
             ttl: header(block, "Nats-Schedule-TTL"),
@@ -124,7 +158,7 @@ impl<'a> Schedule<'a> {
 
     /// The cost, in budget steps, of parsing the schedule and computing one due time.
     pub fn steps(&self) -> usize {
-        if matches!(self.pattern, Pattern::Cron(..)) { 512 } else { 16 }
+        if matches!(self.pattern, Pattern::Cron(..) | Pattern::TimesOfDay(..)) { 512 } else { 16 }
     }
 
     /// The first due time after `after`, for a schedule that was stored at `stored`. An `@at` schedule always
@@ -137,13 +171,12 @@ impl<'a> Schedule<'a> {
                 start.checked_add((after.saturating_sub(start) / interval + 1).checked_mul(*interval)?)
             }
             Pattern::Cron(fields, zone) => {
-                let start =
-                    Timestamp::from_second((after / SECOND) as i64).ok()?.to_zoned_datetime(zone.clone());
-                let fields = cron::normalise(fields);
-                let pattern = format!("{fields} {}-{}", start.year(), start.year() + HORIZON_YEARS);
-                let cron = CronParser::builder().sloppy_ranges(true).build().parse(&pattern);
-                let next = cron.ok()?.find_next_occurrence(&start, false).ok()?;
+                let next = next_occurrence(fields, &second_of(after)?.to_zoned_datetime(zone.clone()))?;
                 u64::try_from(next.timestamp().as_nanosecond()).ok().filter(|&next| next > after)
+            }
+            Pattern::TimesOfDay(fields, zone) => {
+                let next = next_time_of_day(fields, second_of(after)?, zone)?;
+                u64::try_from(next.as_nanosecond()).ok().filter(|&next| next > after)
             }
         }
     }
@@ -212,6 +245,29 @@ pub fn check_cancellation(subject: &str, block: &[u8]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_of_day_gets_one_task_when_the_clocks_change() {
+        for (pattern, after, expected) in [
+            ("0 0 2,14 * * *", "2027-10-30T12:00:00Z", ["10-31T00:00", "10-31T13:00", "11-01T01:00"]),
+            ("0 0 2,14 * * *", "2027-03-27T13:00:00Z", ["03-28T01:00", "03-28T12:00", "03-29T00:00"]),
+            ("0 15,45 2 * * *", "2027-10-31T00:20:00Z", ["10-31T00:45", "11-01T01:15", "11-01T01:45"]),
+            ("0 15,45 2 * * *", "2027-10-31T01:00:00Z", ["11-01T01:15", "11-01T01:45", "11-02T01:15"]),
+            ("0 15,45 2,3 * * *", "2027-03-28T00:00:00Z", ["03-28T01:00", "03-28T01:15", "03-28T01:45"]),
+            // A pattern for every hour follows the time that passes.
+            ("0 0 * * * *", "2027-10-30T23:00:00Z", ["10-31T00:00", "10-31T01:00", "10-31T02:00"]),
+        ] {
+            let block = format!(
+                "NATS/1.0\r\nNats-Schedule: {pattern}\r\nNats-Schedule-Time-Zone: Europe/Berlin\r\n{CRON}: x\r\n"
+            );
+            let schedule = Schedule::read(block.as_bytes()).expect("it is valid").expect("a schedule");
+            let mut time = after.parse::<Timestamp>().expect("a time").as_nanosecond() as u64;
+            for due in expected {
+                time = schedule.next(time, time).expect("it repeats");
+                assert_eq!(Time(time).to_string(), format!("2027-{due}:00Z"), "{pattern} after {after}");
+            }
+        }
+    }
 
     #[test]
     fn patterns_give_their_next_time() {

@@ -110,6 +110,10 @@ impl Machine {
         for kind in &change.removed {
             while let Some(entry) = ready!(self.task_entry(id, kind, budget)) {
                 self.remove(entry, budget);
+                // Only this series is too long for one turn.
+                if *kind == CHILD_LINKS {
+                    ready!(budget.take(1));
+                }
             }
         }
         self.task_step = None;

@@ -1,5 +1,6 @@
 //! Lets tests inspect replicas and the frames between nodes.
 
+use crate::base::features::{Features, Release};
 use crate::base::node::NodeId;
 use crate::cluster::wire::Message;
 use crate::context::host::StreamId;
@@ -60,6 +61,12 @@ pub fn replica(streams: &Streams, id: StreamId) -> Option<ReplicaView> {
 /// Makes a node advertise no release, like a node of version 0.2.0.
 pub fn hide_release(streams: &mut Streams) {
     streams.common.network.release = None;
+}
+
+/// Makes a node advertise the features of version 0.4.0.
+pub fn show_previous_release(streams: &mut Streams) {
+    streams.common.network.release =
+        Some(Release { version: "0.4.0".to_owned(), features: Features::OF_0_4_0 });
 }
 
 /// Describes a frame between nodes, with a line per item.

@@ -38,6 +38,9 @@ impl Stream {
                 } else if let remaining @ 1.. = consumer.pause_remaining(turn.clock.unix) {
                     config.set_pause(Some(Time(turn.clock.unix + remaining)));
                 }
+                for tenant in consumer.tasks().into_iter().flat_map(|tasks| tasks.deleted_tenants.keys()) {
+                    config.remove_tenant_limits(tenant);
+                }
                 let definition = Definition { config: config.to_json().to_string(), ..consumer.definition };
                 if config == consumer.config {
                     self.answer_pause(key, turn);
@@ -59,7 +62,8 @@ impl Stream {
         Ok(())
     }
 
-    /// Queues an internal call that logs the pause that a task's handler has requested.
+    /// Queues an internal call that logs the pause that a task's handler has requested, and removes the
+    /// limits of deleted tenants.
     pub(super) fn log_requested_pause(&mut self, key: usize) {
         self.call(Call {
             account: self.account().to_owned(),

@@ -127,6 +127,8 @@ pub struct Stream {
     pub publishing: Option<Box<Publishing>>,
     /// The stream holds records, jobs, output or schedules of tasks, or has yet to give up that role.
     pub is_for_tasks: bool,
+    /// It has a role for tasks too, but no share in their reserves.
+    pub holds_dead_letters: bool,
     pub(super) tasks: Option<Role>,
     pub(super) sessions: Option<Box<Sessions>>,
     /// The backup in ringbolt's format that a client is pulling.
@@ -191,6 +193,7 @@ impl Stream {
             copies: Copies::default(),
             publishing: None,
             is_for_tasks: false,
+            holds_dead_letters: false,
             tasks: None,
             sessions: machine.traits.has_sessions.then(Box::default),
             export: None,
@@ -229,8 +232,10 @@ impl Stream {
         self.republish =
             config.republish.as_ref().and_then(|rule| Transform::new(&rule.src, &rule.dest).ok());
         self.copies.configure(config);
-        self.is_for_tasks =
-            config.serves_task_requests() || config.task_capability().is_some() || self.tasks.is_some();
+        self.holds_dead_letters = config.holds_dead_letters();
+        self.is_for_tasks = config.serves_task_requests()
+            || config.task_capability().is_some()
+            || self.tasks.is_some() && !self.holds_dead_letters;
         self.releases.restart_sweep();
         self.configure_publishing();
     }

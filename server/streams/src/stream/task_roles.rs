@@ -13,6 +13,7 @@ use super::tasks::output::state::Output;
 use super::tasks::role::{Role, RoleRequest};
 use super::tasks::schedules::firings::Verdict;
 use super::tasks::schedules::state::Schedules;
+use super::tasks::session::post;
 use super::tasks::site::Site;
 use crate::api::requests::StepDown;
 use crate::base::codes;
@@ -22,7 +23,7 @@ use crate::base::filter::Filter;
 use crate::base::group_protocol::GROUP_CONSUMER;
 use crate::base::node::NodeId;
 use crate::base::task_protocol::{FINAL, RUNS, STREAM, SUBMITTED, split_record};
-use crate::base::task_relay::{Body, Relay};
+use crate::base::task_relay::{Body, Relay, TaskAges};
 use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome};
@@ -93,7 +94,7 @@ impl Stream {
             Some(Role::Ledger(ledger)) => ledger.resign(self.account(), turn),
             Some(Role::Output(output)) => output.resign(self.account(), turn),
             Some(Role::Schedules(schedules)) => schedules.resign(self.account(), turn),
-            Some(Role::Feed(_)) | None => {}
+            Some(Role::Feed(_) | Role::Letters(_)) | None => {}
         }
     }
 
@@ -110,6 +111,7 @@ impl Stream {
             Some(Role::Feed(feed)) => feed.is_current(machine),
             Some(Role::Output(_)) => machine.config.holds_task_output(),
             Some(Role::Schedules(_)) => machine.config.holds_task_schedules(),
+            Some(Role::Letters(_)) => turn.common.network.has(Features::TASK_DELETION),
             None => false,
         };
         if !is_able || !is_current {
@@ -126,6 +128,8 @@ impl Stream {
             return Some(Role::Output(Box::new(Output::new(machine.end(), turn))));
         } else if machine.config.holds_task_schedules() {
             return Some(Role::Schedules(Box::<Schedules>::default()));
+        } else if self.holds_dead_letters {
+            return turn.common.network.has(Features::TASK_DELETION).then(|| Role::Letters(Box::default()));
         }
         let key = machine.consumers.find(GROUP_CONSUMER)?;
         let group = machine.consumers.all[key].dispatch.as_ref().filter(|group| group.tasks.is_some())?;
@@ -140,6 +144,7 @@ impl Stream {
             Role::Ledger(ledger) => ledger.work(site),
             Role::Feed(feed) => feed.obey(site).then_some(0),
             Role::Output(output) => output.work(site),
+            Role::Letters(letters) => letters.work(site),
             Role::Schedules(schedules) => {
                 let due = schedules.work(site);
                 if let Some(node) = schedules.firings.take_successor(turn) {
@@ -224,14 +229,36 @@ impl Stream {
             Some(Role::Ledger(ledger)) => ledger.receive(relay, turn),
             Some(Role::Feed(feed)) => feed.receive(relay, &self.log, turn),
             Some(Role::Output(output)) => output.receive(relay, turn),
-            Some(Role::Schedules(_)) | None => {}
+            Some(Role::Schedules(schedules)) => schedules.receive(relay, turn.clock.now),
+            Some(Role::Letters(letters)) => letters.receive(relay, turn.clock.now),
+            None => self.on_relay_without_role(relay, turn),
+        }
+    }
+
+    /// A stream that only has the name of one of tasks holds none. Neither does an empty one.
+    fn on_relay_without_role(&self, Relay { session, via, body, .. }: Relay, turn: &mut Turn<'_>) {
+        let is_unrelated = !self.is_for_tasks && !self.holds_dead_letters;
+        if let Body::Erase(erasure) = body
+            && self.is_serving()
+            && !self.machine.is_restoring
+            && (is_unrelated || self.machine.messages.count == 0 && self.machine.consumers.all.is_empty())
+        {
+            post("", session, via, Body::Erased(erasure.stream), turn);
         }
     }
 
     /// The stream for a message of this one does not exist.
     pub fn on_absent_relay_target(&mut self, relay: Relay, turn: &mut Turn<'_>) {
+        let network = &turn.common.network;
+        let knows_streams = !network.is_enabled || network.view.is_current;
         match (&mut self.tasks, relay.body) {
             (Some(Role::Feed(feed)), _) => feed.on_absent_ledger(),
+            (Some(Role::Ledger(ledger)), Body::Erase(erasure)) if knows_streams => {
+                ledger.receive(Relay { body: Body::Erased(erasure.stream), ..relay }, turn);
+            }
+            (Some(_), Body::AskAges(stream, _)) if knows_streams => {
+                self.on_relay(Relay { body: Body::TellAges(stream, TaskAges::default()), ..relay }, turn);
+            }
             (Some(Role::Output(output)), Body::Ask(ids)) => {
                 let body = Body::Tell(ids.into_iter().map(|id| (id, None)).collect());
                 output.receive(Relay { body, ..relay }, turn);
@@ -256,7 +283,7 @@ impl Stream {
     pub(super) fn on_removed_task_messages(&mut self, turn: &mut Turn<'_>) {
         match &mut self.tasks {
             Some(Role::Feed(feed)) => feed.restart(),
-            Some(Role::Output(_) | Role::Schedules(_)) => {}
+            Some(Role::Output(_) | Role::Schedules(_) | Role::Letters(_)) => {}
             _ if std::mem::take(&mut self.machine.has_removed_open_task) => self.end_task_role(turn),
             _ => {}
         }

@@ -46,7 +46,7 @@ impl Stream {
             queues_due = turn.share(SHARE_STEPS / 4, |turn| self.limit_queues(conditions, turn));
         }
         let mut tasks_due = None;
-        if self.is_for_tasks {
+        if self.is_for_tasks || self.holds_dead_letters {
             self.update_task_role(turn);
             tasks_due = self.serve_tasks(conditions, turn);
             can_apply_more |= awaits_ledger && !self.awaits_ledger();

@@ -167,11 +167,14 @@ impl FanOut<'_> {
     fn frame(&mut self, link: &Link, queues: &[u8], message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         match message.subject.as_bytes() {
             [b'$', b'T' | b'D', ..] => self.frame_for_tasks(link, queues, message, turn),
+            [b'$', b'J', b'S', b'.', b'A', b'C', ..] if !link.is_trusted => {
+                self.frame_for_tasks(link, queues, message, turn)
+            }
             _ => self.write_frame(link, queues, message, turn),
         }
     }
 
-    /// Applies the link's rules to the task behind a request, an event or a dead letter.
+    /// Applies the link's rules to the task behind a request, a result, an event or a dead letter.
     #[inline(never)]
     fn frame_for_tasks(
         &mut self,

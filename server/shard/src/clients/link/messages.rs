@@ -5,7 +5,7 @@ use super::{ADDED_HEADER_BYTES, LinkClient};
 use crate::ack_groups::ack_format::task_of;
 use crate::base::ids::AccountId;
 use crate::base::reserved;
-use crate::base::task_requests::{has_crossed_import, is_worker_request};
+use crate::base::task_requests::{has_crossed_import, is_privileged_request};
 use crate::budget::steps::steps_of_text;
 use crate::bus::{Bus, system_requests};
 use crate::clients::jobs::denied_result;
@@ -176,7 +176,7 @@ impl LinkClient {
             return false;
         }
         if hides_denied_subject((link, &self.sender), head.subject, &bus.sinks.links, turn)
-            || self.lacks_worker_rights(head.subject, block, turn)
+            || self.lacks_privilege(head.subject, block, turn)
         {
             self.sender.deny_publish("Subject", head.subject, bus, turn);
             return false;
@@ -192,12 +192,12 @@ impl LinkClient {
         !is_refused
     }
 
-    /// Whether a leaf node sends a worker's request, which its user could not send as a client.
+    /// Whether a leaf node sends a privileged request that its user could not send as a client.
     #[inline]
-    pub(super) fn lacks_worker_rights(&self, subject: &[u8], block: &[u8], turn: &mut Turn<'_>) -> bool {
+    pub(super) fn lacks_privilege(&self, subject: &[u8], block: &[u8], turn: &mut Turn<'_>) -> bool {
         let subject = without_prefixes(subject);
         subject.starts_with(task_protocol::REQUESTS.as_bytes())
-            && str::from_utf8(subject).is_ok_and(|text| is_worker_request(text, block))
+            && str::from_utf8(subject).is_ok_and(|text| is_privileged_request(text, block))
             && (has_crossed_import(block)
                 || !self.sender.may_publish_to(subject, turn)
                 || self.sender.denies_child(subject, block, turn))

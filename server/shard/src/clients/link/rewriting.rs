@@ -37,7 +37,7 @@ impl LinkClient {
             if is_changed
                 && !link.is_trusted
                 && (!may_map(link, head.subject, subject, turn)
-                    || self.lacks_worker_rights(subject, &payload[..header_bytes], turn))
+                    || self.lacks_privilege(subject, &payload[..header_bytes], turn))
             {
                 turn.counters.add(Counter::DropsLink, 1);
                 let line = || {

@@ -4,8 +4,8 @@ use crate::base::task_requests::option_lines;
 use ringbolt_protocol::headers;
 use ringbolt_streams::group_protocol::{LIMIT_KEYS, PAUSE, QueuePatch, Rate};
 use ringbolt_streams::task_protocol::{
-    ACK_WAIT, ATTEMPTS, BACKOFF, BACKOFF_KEY, CONCURRENCY, CREATE, RATE, TENANT, TENANT_CONCURRENCY,
-    TENANT_RATE, TENANT_TASKS, TIMEOUT, TIMEOUT_KEY, decode, is_token,
+    ACK_WAIT, ATTEMPTS, BACKOFF, BACKOFF_KEY, CONCURRENCY, CREATE, KEEP, KEEP_KEY, RATE, TENANT,
+    TENANT_CONCURRENCY, TENANT_RATE, TENANT_TASKS, TIMEOUT, TIMEOUT_KEY, decode, is_token,
 };
 use ringbolt_streams::{duration_text, parse_duration};
 use serde_json::{Value, json};
@@ -98,6 +98,10 @@ impl QueueChange {
                 let pause = parse_duration(text).filter(|&pause| pause <= 365 * DAY);
                 patch.pause = Some(pause.ok_or("a duration up to 8760h, or 0s to resume")?);
             }
+            KEEP => {
+                let keeps: bool = text.parse().map_err(|_| "true or false")?;
+                patch.metadata.insert(KEEP_KEY.into(), keeps.then(|| text.to_owned()));
+            }
             CREATE => return Err("false, after one space"),
             TENANT if tenant == Some(text) => {}
             TENANT => return Err("one percent-encoded name of at most 200 bytes"),
@@ -113,6 +117,10 @@ impl QueueChange {
             }
         }
         Ok(true)
+    }
+
+    pub fn keeps_inputs(&self) -> bool {
+        self.0.metadata.get(KEEP_KEY).is_some_and(Option::is_some)
     }
 
     /// The configuration with which to update the consumer, unless it is known to stay the same. Only the
@@ -132,9 +140,16 @@ impl QueueChange {
     }
 }
 
-/// The answer to `configure`, from the consumer's configuration.
-pub fn describe(config: &Value) -> String {
+/// The answer to `configure`, from the consumer's info.
+pub fn describe(info: &Value) -> String {
+    let config = &info["config"];
     let mut answer = json!({ "attempts": config["max_deliver"], "ack_wait": config["ack_wait"] });
+    if config["metadata"][KEEP_KEY] == "true" {
+        answer["keep"] = true.into();
+    }
+    if info["task_pauses"].is_array() {
+        answer["pauses"] = info["task_pauses"].clone();
+    }
     if let Some(range) = config["metadata"][BACKOFF_KEY].as_str() {
         answer["backoff"] = range.into();
     }

@@ -11,7 +11,9 @@ use crate::bus::stream_hooks::DurableJoin;
 use crate::clients::Client;
 use crate::streams::envelope::publisher_of;
 use crate::streams::host::ShardHost;
-use ringbolt_streams::task_protocol::{JOBS, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, is_capability};
+use ringbolt_streams::task_protocol::{
+    JOBS, NEEDS_DELETION, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, is_capability,
+};
 use ringbolt_streams::{Host, Incident, Incoming, Outgoing, Response, Streams};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -116,6 +118,9 @@ impl TaskIntake {
                 return Err(Failure::new(400, format!("\"{capability:.64}\" is not a valid capability")));
             }
             let change = QueueChange::read(request.headers).map_err(|text| Failure::new(400, text))?;
+            if change.keeps_inputs() && !streams.has_task_deletion() && !streams.lacks_metadata_leader() {
+                return Err(Failure::new(501, NEEDS_DELETION));
+            }
             let key = (account, capability.to_owned());
             if !creates_queue(request.headers) && !self.queues.contains_key(&key) {
                 check_queue_exists(request.account, capability, streams)?;
@@ -264,7 +269,7 @@ impl TaskIntake {
             queue.bytes -= held.bytes();
             self.bytes -= held.bytes();
             match queue.setup.on_updated(&answer) {
-                Ok(()) => answer_configure(&held, &answer["config"], host),
+                Ok(()) => answer_configure(&held, &answer, host),
                 Err(failure) => failure.answer(&held.incoming(), host),
             }
         } else {
@@ -328,7 +333,7 @@ impl TaskIntake {
             let verdict = refusal.map_or(Ok(()), |failure| Err(failure.description.clone()));
             self.actions.push_back(Action::Join(Box::new(join), verdict));
         } else if let (Ok(found), Some((_, Some(change)))) = (outcome, queue.requests.front())
-            && let Some(config) = change.apply(found)
+            && let Some(config) = change.apply(&found["config"])
         {
             let request = queue.setup.update(&config);
             queue.is_asking = true;
@@ -339,7 +344,7 @@ impl TaskIntake {
             self.bytes -= held.bytes();
             let verb = split_request(held.incoming().subject).unwrap_or_default().0;
             match outcome {
-                Ok(config) if change.is_some() => answer_configure(&held, config, host),
+                Ok(info) if change.is_some() => answer_configure(&held, info, host),
                 Err(Failure { status: 507, .. }) if (verb, &*key.1) == ("write", OUTPUT_PATTERN) => {
                     self.actions.push_back(Action::Dispatch(held.into_cut()));
                 }
@@ -417,8 +422,8 @@ fn needs_target(verb: &str, target: &str) -> bool {
     }
 }
 
-fn answer_configure(held: &HeldRequest, config: &Value, host: &mut ShardHost<'_, '_>) {
-    let body = describe(config);
+fn answer_configure(held: &HeldRequest, info: &Value, host: &mut ShardHost<'_, '_>) {
+    let body = describe(info);
     let message = Outgoing { whole: body.as_bytes(), ..Outgoing::default() };
     answer(&held.incoming(), message, Response::default(), host);
 }

@@ -46,8 +46,9 @@ pub(super) fn id_to_look_up(request: &Incoming<'_>, host: &mut ShardHost<'_, '_>
         // A task that is only claimed is not known yet.
         (kind != "claimed").then(|| id.to_owned())?
     } else {
-        split_request(request.subject)
-            .filter(|(verb, _)| matches!(*verb, "get" | "wait" | "cancel" | "signal" | "output"))?;
+        split_request(request.subject).filter(|(verb, _)| {
+            matches!(*verb, "get" | "wait" | "cancel" | "signal" | "output" | "inspect" | "delete")
+        })?;
         str::from_utf8(headers::find(request.headers, ID)?).ok()?.to_owned()
     };
     is_token(&id).then_some(id)

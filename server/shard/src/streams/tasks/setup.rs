@@ -49,7 +49,7 @@ enum Stage {
     CreateConsumer,
     LookAtStream,
     CreateStream,
-    /// The consumer or the stream has this configuration.
+    /// The consumer or the stream has this info.
     Found(Value),
     Failed(Failure),
 }
@@ -58,7 +58,7 @@ enum Stage {
 pub enum Progress<'a> {
     Ask((String, Value)),
     Pause,
-    /// The configuration of the queue's consumer.
+    /// The info of the queue's consumer.
     Ended(Result<&'a Value, &'a Failure>),
 }
 
@@ -169,7 +169,7 @@ impl Setup {
             }
             Stage::LookAtStream => (format!("$JS.API.STREAM.INFO.{}", self.stream()), json!({})),
             Stage::CreateStream => self.stream_creation(streams, host),
-            Stage::Found(ref config) => return Progress::Ended(Ok(config)),
+            Stage::Found(ref info) => return Progress::Ended(Ok(info)),
             Stage::Failed(ref failure) => return Progress::Ended(Err(failure)),
         })
     }
@@ -179,7 +179,7 @@ impl Setup {
         let is_about_records = matches!(self.stage, Stage::LookAtRecords | Stage::CreateRecords);
         let stream = if is_about_records { STREAM } else { &self.stream() };
         let Some(failure) = failure_of(answer, stream) else {
-            self.stage = self.after_success(&answer["config"], host);
+            self.stage = self.after_success(answer, host);
             return;
         };
         let code = u64::from(failure.error);
@@ -213,7 +213,8 @@ impl Setup {
         };
     }
 
-    fn after_success(&mut self, config: &Value, host: &mut ShardHost<'_, '_>) -> Stage {
+    fn after_success(&mut self, answer: &Value, host: &mut ShardHost<'_, '_>) -> Stage {
+        let config = &answer["config"];
         match self.stage {
             Stage::LookAtRecords | Stage::CreateRecords if holds_records(config) => {
                 self.replicas = config["num_replicas"].as_u64().unwrap_or(1).max(1) as u8;
@@ -225,7 +226,7 @@ impl Setup {
                  {RECORD_PATTERN}"
             )),
             Stage::LookAtStream | Stage::CreateStream if config["subjects"] == json!([self.target]) => {
-                Stage::Found(config.clone())
+                Stage::Found(answer.clone())
             }
             Stage::LookAtStream | Stage::CreateStream => {
                 conflict(format!("stream {} exists, but its subjects are not {}", self.stream(), self.target))
@@ -236,7 +237,7 @@ impl Setup {
                 Stage::CreateConsumer
             }
             _ if config["filter_subject"] == self.jobs() && config["deliver_group"] == self.group() => {
-                Stage::Found(config.clone())
+                Stage::Found(answer.clone())
             }
             _ => conflict(format!("stream {} belongs to a group with another pattern", self.stream())),
         }
@@ -255,7 +256,7 @@ impl Setup {
             self.stage = Stage::LookAtConsumer;
             return Err(failure);
         }
-        self.stage = Stage::Found(answer["config"].clone());
+        self.stage = Stage::Found(answer.clone());
         Ok(())
     }
 

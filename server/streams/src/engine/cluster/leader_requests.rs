@@ -40,7 +40,7 @@ impl Engine {
                 kind => matches!(kind, Some(RequestKind::Direct | RequestKind::Next)),
             },
             Request::Relay(relay) => {
-                matches!(relay.body, Body::Ask(_) | Body::Tell(_) | Body::TellWinners(_))
+                matches!(relay.body, Body::Ask(_) | Body::AskAges(..) | Body::Tell(_) | Body::TellWinners(_))
             }
             request => matches!(request, Request::Call(..)),
         };

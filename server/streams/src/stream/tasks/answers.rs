@@ -2,13 +2,16 @@
 
 use std::borrow::Cow;
 
+use compact_str::CompactString;
 use ringbolt_protocol::headers::{DELIVERIES, ERROR, PRIORITY, REASON};
 
 use super::damage::Damage;
 use super::records::{Block, State, Submission, is_passed_on};
 use crate::base::codes;
 use crate::base::error::Error;
-use crate::base::task_protocol::{CAPABILITY, EXISTED, ID, SIGNAL, STATE, decode, refusal};
+use crate::base::task_protocol::{
+    CAPABILITY, EXISTED, ID, NOTE, QUESTION, SIGNAL, STATE, STEP, decode, refusal,
+};
 use crate::context::content::{Content, Response, Status};
 use crate::context::host::Outgoing;
 use crate::context::reply::Destination;
@@ -102,9 +105,29 @@ pub fn send_state(to: Destination<'_>, id: &str, state: State, existed: bool, tu
     send(to, Block::new(0).text(ID, id).text(STATE, state.name()), existed, b"", turn);
 }
 
-/// Says that a task is suspended until it gets this signal.
-pub fn send_awaited(to: Destination<'_>, id: &str, signal: &str, existed: bool, turn: &mut Turn<'_>) {
-    let block = Block::new(0).text(ID, id).text(STATE, State::Working.name()).text(SIGNAL, signal);
+/// What a task that is suspended for a signal asks. Names and the note are percent-encoded.
+pub struct Asking<'a> {
+    pub signal: &'a str,
+    pub question: Option<CompactString>,
+    pub step: u32,
+    pub note: &'a str,
+}
+
+pub fn send_awaited(
+    to: Destination<'_>,
+    (id, capability): (&str, &str),
+    asking: &Asking<'_>,
+    existed: bool,
+    turn: &mut Turn<'_>,
+) {
+    let block = Block::new(asking.note.len())
+        .text(ID, id)
+        .text(STATE, State::Working.name())
+        .text(CAPABILITY, capability)
+        .text(SIGNAL, asking.signal)
+        .text_if_any(QUESTION, asking.question.as_deref().unwrap_or_default())
+        .number(STEP, asking.step.into())
+        .text_if_any(NOTE, asking.note);
     send(to, block, existed, b"", turn);
 }
 

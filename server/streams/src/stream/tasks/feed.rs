@@ -1,6 +1,8 @@
 //! The queue's side of a session: it stores and drops jobs as the ledger orders, and reports what happens to
 //! them. Times are monotonic, in nanoseconds.
 
+mod erasure;
+mod pause_log;
 mod start_log;
 
 use std::collections::VecDeque;
@@ -10,9 +12,12 @@ use std::task::{Poll, ready};
 use compact_str::CompactString;
 use ringbolt_protocol::headers;
 
+use self::pause_log::PauseLog;
 use self::start_log::StartLog;
+use super::erasures::Erasures;
 use super::session::{Session, detour, next_second, post};
 use super::site::{Site, read, read_in_order};
+use crate::base::features::Features;
 use crate::base::scheduler::earliest;
 use crate::base::task_relay::{Body, JobEvent, JobName, Order, Parts, QueueLimits, Relay, Report};
 use crate::base::time::{MILLISECOND, SECOND};
@@ -41,6 +46,8 @@ struct Reporter {
     session: Session<Order, Report>,
     /// The limits as last reported, with a version in place of those of the tenants.
     limits: Option<(QueueLimits, u64)>,
+    /// Whether completed tasks keep their input, as last reported.
+    keeps: bool,
     /// The next sequence to list.
     next_job: u64,
     /// The last command that was proposed before the session, which its first listing must cover.
@@ -82,6 +89,8 @@ pub struct Feed {
     /// The held keys are those of an earlier session, or of records that no longer exist.
     has_stale_keys: bool,
     starts: StartLog,
+    pauses: PauseLog,
+    erasures: Erasures<erasure::Progress>,
 }
 
 impl Feed {
@@ -100,12 +109,14 @@ impl Feed {
             removal: None,
             has_stale_keys: false,
             starts: StartLog::default(),
+            pauses: PauseLog::default(),
+            erasures: Erasures::default(),
         }
     }
 
     pub fn bytes(&self) -> usize {
         let relayed = self.reporter.as_ref().map_or(0, |reporter| reporter.session.bytes());
-        size_of::<Feed>() + relayed + self.settled.len() * size_of::<u64>()
+        size_of::<Feed>() + relayed + self.erasures.bytes() + self.settled.len() * size_of::<u64>()
     }
 
     /// Whether the consumer still has the state that this feed has reported on.
@@ -148,6 +159,7 @@ impl Feed {
                 self.reporter = Some(Reporter {
                     session: Session::new(relay.session, relay.via, now),
                     limits: None,
+                    keeps: false,
                     next_job: 0,
                     earlier_command: log.proposed,
                     listed_in: None,
@@ -155,6 +167,7 @@ impl Feed {
                     removal_in: None,
                 });
             }
+            Body::Erase(erasure) => self.erasures.receive((relay.session, relay.via), erasure, now),
             Body::Orders(batch) => {
                 let own = self.reporter.as_mut().filter(|reporter| reporter.session.id() == relay.session);
                 if !own.is_some_and(|reporter| reporter.session.receive(batch, now)) {
@@ -192,6 +205,7 @@ impl Feed {
     /// Carries out the ledger's orders. Returns whether more are waiting.
     pub fn obey(&mut self, site: &mut Site<'_, '_>) -> bool {
         self.starts.confirm(self.consumer, site);
+        self.pauses.load(self.consumer, site);
         if std::mem::take(&mut self.has_stale_keys) {
             self.change_keys(site, Consumer::forget_held_keys);
             if self.lacks_ledger {
@@ -269,6 +283,12 @@ impl Feed {
         if has_lost_job || self.reporter.as_ref().is_some_and(|reporter| reporter.session.is_silent(now)) {
             self.restart();
         }
+        let mut erasures_due = None;
+        if !self.erasures.is_empty() {
+            erasures_due = self.erasures.serve(site, |erasure, progress, site| {
+                erasure::erase(erasure, progress, (self.reporter.as_mut(), self.consumer), site)
+            });
+        }
         let is_needed = site.machine.messages.count > 0 || self.removal.is_some();
         let due = match self.reporter.take() {
             Some(mut reporter) => {
@@ -291,7 +311,7 @@ impl Feed {
         } else {
             self.starts.serve(self.consumer, site)
         };
-        earliest([due, self.release_at, starts_due])
+        earliest([due, self.release_at, starts_due, erasures_due, self.pauses.serve(self.consumer, site)])
     }
 
     fn change_jobs<R>(&self, machine: &mut Machine, change: impl FnOnce(&mut TaskJobs) -> R) -> R {
@@ -325,8 +345,12 @@ impl Feed {
                 || site.conditions.is_node_full
                 || site.machine.messages.bytes >= config.max_bytes as u64,
         };
-        let limiter =
-            &site.machine.consumers.all[self.consumer].tasks().expect("the feed is current").limiter;
+        let TaskJobs { limiter, options, .. } =
+            site.machine.consumers.all[self.consumer].tasks().expect("the feed is current");
+        if options.keeps != reporter.keeps && site.turn.common.network.has(Features::TASK_DELETION) {
+            reporter.keeps = options.keeps;
+            reporter.session.push(Report::Keeps(options.keeps), 0);
+        }
         if reporter
             .limits
             .as_ref()

@@ -9,13 +9,37 @@
 //! job with a new ticket when that has happened.
 //!
 //! Besides a few bookmarks, the two sides store only the records and the jobs. [`output`] and [`schedules`]
-//! have streams of their own.
+//! have streams of their own, and [`letters`] looks after the dead letters of tasks.
+//!
+//! ```text
+//!   delayed ──► queued ──► running ──► completed
+//!                 ▲  ▲       │  │
+//!                 │  └───────┘  ├────► failed or canceled ──► queued, by a retry
+//!                 │  next       │
+//!                 │  attempt    ▼
+//!                 └──────── suspended
+//!                   next step
+//! ```
+//!
+//! | term | meaning |
+//! |---|---|
+//! | generation | one submission or retry of a task |
+//! | step | the part of a task between two suspensions |
+//! | ticket | a random number that ties a job to one step of one generation |
+//! | attempt | a delivery of that job which counts against its limit |
+//! | run | any delivery. An attempt that is interrupted or handed back has several. |
+//! | tenure | the time for which one node leads a queue's consumer |
+//! | epoch | the number of the ledger's session with a queue. A report about a job holds only within it. |
 
+mod age_inquiry;
 pub mod answers;
 mod clock_lag;
 mod damage;
+mod erasures;
 pub mod feed;
+mod inspection;
 pub mod ledger;
+pub mod letters;
 mod options;
 pub mod output;
 mod reading;
@@ -23,7 +47,7 @@ mod records;
 pub mod request;
 pub mod role;
 pub mod schedules;
-mod session;
+pub mod session;
 pub mod site;
 mod status;
 mod step;

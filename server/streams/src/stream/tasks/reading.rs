@@ -10,7 +10,7 @@ use super::answers::{Refusal, send_json};
 use super::damage::Damage;
 use super::request::{Request, Verb};
 use super::site::{Site, read};
-use super::status::{StatusRead, submission_of};
+use super::status::{FindBlock, StatusRead, submission_of};
 use super::step_reads::{ResumeRead, awaited_links, read_child};
 use crate::base::filter::Filter;
 use crate::base::task_protocol::{CHILD_LINKS, ID, SUBMISSION_PATTERN, split_record};
@@ -68,12 +68,12 @@ impl Reading {
     }
 
     /// Continues until the request is answered. Returns the damage for which it was refused.
-    pub fn advance(&mut self, site: &mut Site<'_, '_>) -> Poll<Option<Damage>> {
+    pub fn advance(&mut self, find_block: FindBlock<'_>, site: &mut Site<'_, '_>) -> Poll<Option<Damage>> {
         let answer = match self.request.verb {
-            Verb::List => Ok(ready!(self.list(site))),
+            Verb::List => Ok(ready!(self.list(find_block, site))),
             Verb::Children => ready!(self.children(site)),
             Verb::Resume => ready!(self.resume.advance(&self.request, site)),
-            _ => ready!(self.status(site)),
+            _ => ready!(self.status(find_block, site)),
         };
         let to = self.request.reply.within(&site.machine.birth.account);
         match &answer {
@@ -83,17 +83,20 @@ impl Reading {
         Poll::Ready(answer.err().and_then(|refusal| refusal.damage))
     }
 
-    fn status(&mut self, site: &mut Site<'_, '_>) -> Poll<Result<String, Refusal>> {
+    fn status(
+        &mut self,
+        find_block: FindBlock<'_>,
+        site: &mut Site<'_, '_>,
+    ) -> Poll<Result<String, Refusal>> {
         let id = &self.request.id;
-        let status =
-            ready!(self.current.get_or_insert_with(|| StatusRead::new(id)).advance(&self.request, site))?;
-        match status {
+        let current = self.current.get_or_insert_with(|| StatusRead::new(id));
+        match ready!(current.advance(&self.request, find_block, site))? {
             Some(status) => Poll::Ready(Ok(status.to_string())),
             None => submission_of(id, site.machine).map(|found| Err(Refusal::unselected(id, &found))),
         }
     }
 
-    fn list(&mut self, site: &mut Site<'_, '_>) -> Poll<String> {
+    fn list(&mut self, find_block: FindBlock<'_>, site: &mut Site<'_, '_>) -> Poll<String> {
         let filter = Filter::new([SUBMISSION_PATTERN]);
         let parent = &self.request.parent;
         let end = match &self.range {
@@ -105,7 +108,7 @@ impl Reading {
         while self.page.tasks.len() < self.request.limit && self.page.has_room(site) {
             let messages = &mut site.machine.messages;
             if let Some(current) = &mut self.current {
-                if let Ok(Some(status)) = ready!(current.advance(&self.request, site)) {
+                if let Ok(Some(status)) = ready!(current.advance(&self.request, find_block, site)) {
                     self.page.push(&status);
                 }
                 self.current = None;

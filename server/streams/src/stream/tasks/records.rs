@@ -7,7 +7,7 @@ use ringbolt_protocol::headers::{self, CLASS, ERROR, REASON, RESULT, VERSION_LIN
 use super::damage::Damage;
 use crate::base::task_protocol::{
     CANCELED, CAPABILITY, CHILD, DEADLINE, FINAL, FIXED_DEADLINE, GENERATION, ID, KEY, PARENT, RETRY_INPUT,
-    RUN, STATE, TENANT, TICKET, TIMEOUT, is_token, record_subject,
+    RUN, SERIES, STATE, TENANT, TICKET, TIMEOUT, is_token, record_subject,
 };
 use crate::base::task_relay::header_number;
 use crate::base::task_run::Run;
@@ -175,6 +175,8 @@ pub struct Submission {
     /// The caller has chosen the deadline, so it also runs while the task waits.
     pub has_fixed_deadline: bool,
     pub key: Option<u64>,
+    /// See [`SERIES`].
+    pub series: Option<u64>,
     /// These two may be empty.
     pub tenant: CompactString,
     pub parent: CompactString,
@@ -199,6 +201,7 @@ impl Submission {
                 GENERATION => found.generation = number().unwrap_or(1).min(u32::MAX.into()),
                 FIXED_DEADLINE => found.has_fixed_deadline = true,
                 KEY_HASH => found.key = number(),
+                SERIES => found.series = number(),
                 TENANT if is_token(value) => found.tenant = value.into(),
                 PARENT if is_token(value) => found.parent = value.into(),
                 CHILD => found.child = number().unwrap_or(0),
@@ -229,6 +232,7 @@ impl Submission {
         block
             .flag(FIXED_DEADLINE, self.has_fixed_deadline)
             .number_above(KEY_HASH, self.key.unwrap_or(0), 0)
+            .number_above(SERIES, self.series.unwrap_or(0), 0)
             .number_above(CHILD, self.child, 0)
             .number_above(ORIGIN, self.origin, 0)
             .finish()

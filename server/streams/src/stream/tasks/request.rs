@@ -10,12 +10,14 @@ use super::answers::Refusal;
 use super::output::cursor::Cursor;
 use super::records::{HEADER_BYTES_MAX, State, fields, has_prefix, is_passed_on};
 use crate::base::error::Error;
+use crate::base::features::Features;
 use crate::base::headers::put;
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
-    CHUNK, CURSOR, DEADLINE, DELAY, Denied, GENERATION, ID, KEY, LAST_ERROR, LENGTHS, LIMIT, PARENT,
-    PARENT_CAPABILITY, RETRY_INPUT, RUN, SIGNAL, SIGNAL_ID, START, STATE, STEP, STREAM, TENANT, TIMEOUT,
-    TOKEN_BYTES_MAX, UNTIL, WAIT, is_capability, is_token,
+    CANCEL, CHUNK, CURSOR, DEADLINE, DELAY, Denied, GENERATION, ID, KEY, LAST_ERROR, LENGTHS, LIMIT,
+    NEEDS_DELETION, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN, QUESTION, RETRY_INPUT, RUN, SERIES,
+    SIGNAL, SIGNAL_ID, START, STATE, STEP, STREAM, TENANT, TIMEOUT, TOKEN_BYTES_MAX, UNTIL, WAIT,
+    WORKER_KEPT, is_capability, is_token,
 };
 use crate::base::task_run::Run;
 use crate::base::time::{CENTURY, MILLISECOND, parse_duration};
@@ -26,6 +28,7 @@ use crate::context::turn::Turn;
 
 const LISTED_DEFAULT: usize = 100;
 const LISTED_MAX: usize = 1000;
+const QUEUE_NAME_BYTES: usize = 96;
 
 #[derive(Debug, Default)]
 pub struct Request {
@@ -54,6 +57,8 @@ pub struct Request {
     pub state: Option<State>,
     /// A list selects only those tasks in that state that are delayed or suspended.
     pub only_waiting: bool,
+    /// Of those, it selects only the ones that wait for a signal.
+    pub only_asking: bool,
     /// A list includes the last of each task's `errors`.
     pub wants_last_error: bool,
     pub until_signal: bool,
@@ -70,7 +75,19 @@ pub struct Request {
     pub signal_id: Option<u64>,
     /// A signal is refused unless it starts this step.
     pub step: Option<u64>,
+    /// The signal is the answer to this question.
+    pub question: Option<CompactString>,
+    /// The run of a worker's request, or of the parent that submits a child.
     pub run: Option<Run>,
+    /// With a checkpoint, the chunks of the step's output that later attempts do not write again.
+    pub kept: u64,
+    /// The hash of the name of a schedule whose tasks must not overlap.
+    pub series: Option<u64>,
+    /// A retry is refused for a child that its parent does not wait for.
+    pub only_awaited: bool,
+    /// A deletion cancels unfinished tasks, and removes its tenant's limits from the queues with these names.
+    pub cancels: bool,
+    pub queues: Vec<CompactString>,
     pub limit: usize,
     pub cursor: Option<u64>,
     /// The position of a viewer.
@@ -130,13 +147,30 @@ pub fn number(name: &str, value: &str) -> Result<u64, Refusal> {
     value.parse().ok().filter(|&number| number > 0).ok_or_else(|| wrong(name, "a number above 0", value))
 }
 
+pub fn kept(value: &str) -> Result<u64, Refusal> {
+    value.parse().map_err(|_| wrong(WORKER_KEPT, "a number", value))
+}
+
+fn run(name: &str, value: &str) -> Result<Run, Refusal> {
+    Run::parse(value).ok_or_else(|| wrong(name, "that of the job", value))
+}
+
+fn flag(name: &str, value: &str) -> Result<bool, Refusal> {
+    value.parse().map_err(|_| wrong(name, "true or false", value))
+}
+
+pub fn check_deletion_feature(turn: &Turn<'_>) -> Result<(), Refusal> {
+    let has_feature = turn.common.network.has(Features::TASK_DELETION);
+    if has_feature { Ok(()) } else { Err(Refusal::new(501, NEEDS_DELETION)) }
+}
+
 impl Request {
     /// `tokens` are those of the subject after the prefix of requests.
     pub fn read(tokens: &str, input: Input<'_>, turn: &mut Turn<'_>) -> Result<Box<Request>, Refusal> {
         let (name, capability) = tokens.split_once('.').unwrap_or((tokens, ""));
         let is_served = |verb: &Verb| verb.stream() == STREAM && *verb != Verb::Configure;
         let verb = Verb::parse(name).filter(is_served).ok_or_else(|| unknown_verb(name))?;
-        check_capability(capability, verb.only_reads())?;
+        check_capability(capability, verb.may_omit_capability())?;
         if input.headers.len() > HEADER_BYTES_MAX {
             return Err(Refusal::invalid(format!("the headers have more than {HEADER_BYTES_MAX} bytes")));
         }
@@ -150,9 +184,21 @@ impl Request {
             ..Request::default()
         });
         request.read_headers(input, turn)?;
+        if verb.needs_own_rule() || request.question.is_some() || request.only_awaited || request.only_asking
+        {
+            check_deletion_feature(turn)?;
+        }
+        if let Some((id, question)) = request.signal_id.as_mut().zip(request.question.as_ref()) {
+            // A caller may give its answers to several questions one id.
+            *id ^= XxHash3_64::oneshot(question.as_bytes()).rotate_left(1);
+        }
         if verb.submits() {
             request.complete_submission(input, turn)?;
-        } else if request.id.is_empty() && verb != Verb::List {
+        } else if verb == Verb::Delete && request.id.is_empty() == request.tenant.is_empty() {
+            return Err(Refusal::invalid(format!("{name} needs either the header {ID} or {TENANT}")));
+        } else if request.id.is_empty() && request.generation.is_some() {
+            return Err(Refusal::invalid(format!("the header {GENERATION} needs {ID}")));
+        } else if request.id.is_empty() && !matches!(verb, Verb::List | Verb::Delete) {
             return Err(Refusal::invalid(format!("{name} needs the header {ID}")));
         } else if request.run.is_none() && verb.is_of_worker() {
             return Err(Refusal::invalid(format!("{name} needs the job's header {RUN}")));
@@ -176,6 +222,7 @@ impl Request {
             + self.denied.bytes()
             + self.tenant.len()
             + self.parent.len()
+            + self.queues.len() * QUEUE_NAME_BYTES
             + self.headers.len()
             + self.input.len()
     }
@@ -197,6 +244,8 @@ impl Request {
                 self.headers = block.to_vec();
                 self.input = payload.to_vec();
                 self.is_replay = true;
+            } else if name == SERIES && self.verb.submits() && turn.is_internal(input.client) {
+                self.series = Some(XxHash3_64::oneshot(value.as_bytes()) >> 1 | 1);
             } else {
                 self.read_header(name, value, turn.clock.unix)?;
             }
@@ -225,13 +274,15 @@ impl Request {
                 put(self.job_headers(), format_args!("{TIMEOUT}: {millis}ms\r\n"));
             }
             WAIT if matches!(verb, Verb::Call | Verb::Wait) => self.wait = Some(duration(name, value)?),
-            GENERATION if matches!(verb, Verb::Retry | Verb::Cancel) => {
+            GENERATION if matches!(verb, Verb::Retry | Verb::Cancel | Verb::Delete) => {
                 self.generation = Some(number(name, value)?);
             }
             STATE if verb == Verb::List => self.select_state(value)?,
-            LAST_ERROR if verb == Verb::List => {
-                self.wants_last_error = value.parse().map_err(|_| wrong(name, "true or false", value))?;
-            }
+            LAST_ERROR if verb == Verb::List => self.wants_last_error = flag(name, value)?,
+            ONLY_AWAITED if verb == Verb::Retry => self.only_awaited = flag(name, value)?,
+            CANCEL if verb == Verb::Delete => self.cancels = flag(name, value)?,
+            QUESTION if verb == Verb::Signal => self.question = Some(token(name, value)?.into()),
+            WORKER_KEPT if verb == Verb::Checkpoint => self.kept = kept(value)?,
             UNTIL if matches!(verb, Verb::Call | Verb::Wait) => match value {
                 "signal" => self.until_signal = true,
                 _ => return Err(wrong(name, "signal", value)),
@@ -244,7 +295,9 @@ impl Request {
                 self.start = Some(start);
                 self.delay = (name == DELAY).then(|| start - unix);
             }
-            TENANT if verb.submits() || verb == Verb::List => self.tenant = token(name, value)?.into(),
+            TENANT if verb.submits() || matches!(verb, Verb::List | Verb::Delete) => {
+                self.tenant = token(name, value)?.into()
+            }
             PARENT if verb.submits() || verb == Verb::List => self.parent = token(name, value)?.into(),
             PARENT_CAPABILITY if !is_capability(value) => return Err(wrong(name, "a capability", value)),
             PARENT_CAPABILITY if verb.submits() => self.parent_capability = value.into(),
@@ -254,14 +307,15 @@ impl Request {
             }
             STEP if verb == Verb::Signal => self.step = Some(number(name, value)?),
             CHUNK | LENGTHS if verb == Verb::Cut => {}
-            RUN if verb.is_of_worker() => {
-                self.run = Some(Run::parse(value).ok_or_else(|| wrong(name, "that of the job", value))?);
-            }
+            RUN if verb.is_of_worker() => self.run = Some(run(name, value)?),
+            PARENT_RUN if verb.submits() => self.run = Some(run(name, value)?),
             LIMIT if verb == Verb::List => {
                 let limit = value.parse().ok().filter(|limit| (1..=LISTED_MAX).contains(limit));
                 self.limit = limit.ok_or_else(|| wrong(name, &format!("from 1 to {LISTED_MAX}"), value))?;
             }
-            CURSOR if matches!(verb, Verb::List | Verb::Children) => self.cursor = Some(number(name, value)?),
+            CURSOR if matches!(verb, Verb::List | Verb::Children | Verb::Delete) => {
+                self.cursor = Some(number(name, value)?)
+            }
             PRIORITY if !matches!(value, "critical" | "high" | "normal" | "low" | "background") => {
                 return Err(wrong(name, "critical, high, normal, low or background", value));
             }
@@ -279,12 +333,13 @@ impl Request {
     fn select_state(&mut self, name: &str) -> Result<(), Refusal> {
         let waiting = match name {
             "delayed" => Some(State::Submitted),
-            "suspended" => Some(State::Working),
+            "suspended" | "asking" => Some(State::Working),
             _ => None,
         };
-        let states = "submitted, delayed, working, suspended, completed, failed or canceled";
+        let states = "submitted, delayed, working, suspended, asking, completed, failed or canceled";
         self.state = Some(waiting.or(State::parse(name)).ok_or_else(|| wrong(STATE, states, name))?);
         self.only_waiting = waiting.is_some();
+        self.only_asking = name == "asking";
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 
 use super::feed::Feed;
 use super::ledger::state::Ledger;
+use super::letters::Letters;
 use super::output::{self, state::Output};
 use super::request::Request;
 use super::schedules::{self, state::Schedules};
@@ -20,6 +21,7 @@ pub enum Role {
     Feed(Box<Feed>),
     Output(Box<Output>),
     Schedules(Box<Schedules>),
+    Letters(Box<Letters>),
 }
 
 impl Role {
@@ -29,6 +31,7 @@ impl Role {
             Role::Feed(feed) => feed.bytes(),
             Role::Output(output) => output.bytes(),
             Role::Schedules(schedules) => schedules.bytes(),
+            Role::Letters(letters) => letters.bytes(),
         }
     }
 
@@ -36,7 +39,7 @@ impl Role {
     pub fn request_bytes(&self) -> usize {
         match self {
             Role::Ledger(ledger) => ledger.request_bytes(),
-            Role::Feed(_) => 0,
+            Role::Feed(_) | Role::Letters(_) => 0,
             Role::Output(output) => output.write_bytes(),
             Role::Schedules(schedules) => schedules.request_bytes(),
         }
@@ -48,6 +51,7 @@ impl Role {
             Role::Feed(feed) => feed.check(),
             Role::Output(output) => output.check(),
             Role::Schedules(schedules) => schedules.check(),
+            Role::Letters(_) => {}
         }
     }
 }

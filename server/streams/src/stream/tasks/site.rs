@@ -4,6 +4,7 @@ use std::task::Poll;
 
 use crate::context::turn::Turn;
 use crate::index::messages::{Messages, ReadError, Stored};
+use crate::index::page::Entry;
 use crate::machine::state::Machine;
 use crate::stream::conditions::Conditions;
 use crate::stream::log::Log;
@@ -16,6 +17,13 @@ pub struct Site<'a, 't> {
 }
 
 impl Site<'_, '_> {
+    /// The time until a message has this age. It stays above 0 while the node cannot trust its clock.
+    pub fn nanos_to_age(&self, entry: Entry, age: u64) -> u64 {
+        self.machine
+            .time_at_age(entry.sequence, entry.time, age as i64)
+            .saturating_sub(self.turn.expiry_time())
+    }
+
     /// Runs resumable work with a budget of its own. Returns `None` if the work is done, and otherwise
     /// whether it can continue at once, as opposed to waiting for the disk or the log.
     pub fn run(&mut self, steps: i64, work: impl FnOnce(&mut Site<'_, '_>) -> Poll<()>) -> Option<bool> {

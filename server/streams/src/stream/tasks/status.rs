@@ -9,13 +9,16 @@ use serde_json::{Value, json};
 
 use super::answers::Refusal;
 use super::damage::{Damage, read_end, read_record};
-use super::records::{State, Submission};
+use super::inspection::Inspection;
+use super::records::{State, Submission, job_in};
 use super::request::{Request, Verb};
 use super::site::{Site, read};
 use super::step::Step;
+use crate::base::budget::Budget;
 use crate::base::json::without_empty;
 use crate::base::task_protocol::{
-    ATTEMPT, CAPABILITY, CHILD_LINKS, DEADLINE, ERRORS, FINAL, INPUT, RUNS, STEP, SUBMITTED, WORKER, decode,
+    ATTEMPT, CAPABILITY, CHILD_LINKS, DEADLINE, ERRORS, FINAL, INPUT, KEY, RUNS, STEP, SUBMITTED, WORKER,
+    decode,
 };
 use crate::base::task_relay::{header_number, header_text};
 use crate::base::time::Time;
@@ -60,7 +63,18 @@ pub fn copy_headers(fields: &mut Value, block: &[u8], members: &[(&str, &str)]) 
     }
 }
 
-/// Whether the answer omits the result, the note, and the attempts with their errors.
+/// Why a task does not start.
+pub struct Blocked {
+    /// The id of the task that has its key, or else of its parent, which has a slot that it needs.
+    pub holder: CompactString,
+    pub is_for_key: bool,
+    pub is_deadlock: bool,
+}
+
+/// Finds that out for an id.
+pub type FindBlock<'a> = &'a dyn Fn(&str, &mut Budget) -> Option<Blocked>;
+
+/// Whether the answer omits the result, and the attempts with their errors.
 fn is_brief(request: &Request) -> bool {
     matches!(request.verb, Verb::List | Verb::Signal) || is_unreadable(request)
 }
@@ -77,9 +91,11 @@ enum Stage {
     End,
     Run,
     Step,
+    Blocked,
     Children,
     Attempt(u64),
     Error(u64),
+    Inspection,
 }
 
 #[derive(Debug, Default)]
@@ -93,6 +109,7 @@ pub struct StatusRead {
     ticket: u64,
     attempts: Vec<Value>,
     errors: Vec<Value>,
+    inspection: Inspection,
 }
 
 impl StatusRead {
@@ -104,6 +121,7 @@ impl StatusRead {
     pub fn advance(
         &mut self,
         request: &Request,
+        find_block: FindBlock<'_>,
         site: &mut Site<'_, '_>,
     ) -> Poll<Result<Option<Value>, Refusal>> {
         let submitted = ready!(site.machine.task_record(&self.id, SUBMITTED));
@@ -132,6 +150,12 @@ impl StatusRead {
                 }
                 Stage::Step => {
                     ready!(self.read_step(request, site))?;
+                    Stage::Blocked
+                }
+                Stage::Blocked => {
+                    if let Some(blocked) = find_block(&self.id, &mut site.turn.budget) {
+                        ready!(self.read_block(&blocked, request, site.machine));
+                    }
                     Stage::Children
                 }
                 Stage::Children => {
@@ -153,12 +177,18 @@ impl StatusRead {
                 }
                 Stage::Attempt(_) => Stage::Error(1),
                 Stage::Error(number) if ready!(self.read_error(number, site)) => Stage::Error(number + 1),
+                Stage::Error(_) if request.verb == Verb::Inspect => Stage::Inspection,
                 Stage::Error(_) => break,
+                Stage::Inspection => {
+                    ready!(self.inspection.advance(&self.id, self.ticket, &mut self.fields, site));
+                    break;
+                }
             };
             ready!(site.turn.budget.take(32));
         }
         let is_selected = request.state.is_none_or(|state| self.fields["state"] == state.name())
-            && (!request.only_waiting || self.fields.get("waiting").is_some());
+            && (!request.only_waiting || self.fields.get("waiting").is_some())
+            && (!request.only_asking || self.fields["waiting"]["signal"].is_string());
         Poll::Ready(Ok(is_selected.then(|| self.finish())))
     }
 
@@ -201,7 +231,8 @@ impl StatusRead {
         if !is_unreadable(request) {
             copy_headers(&mut self.fields, block, &[("error", ERROR)]);
         }
-        if state == State::Completed && !is_brief(request) {
+        // With the input and the state, the result would make too large an answer.
+        if state == State::Completed && !is_brief(request) && request.verb != Verb::Inspect {
             site.turn.budget.charge_bytes(8 * result.len());
             self.fields["result"] = BASE64_STANDARD.encode(result).into();
             copy_headers(&mut self.fields, block, &[("compression", COMPRESSION)]);
@@ -238,14 +269,28 @@ impl StatusRead {
         if step.number > 1 && is_open {
             self.fields["state"] = State::Working.name().into();
         }
-        if let Some(condition) = step.waiting.filter(|_| is_open) {
-            self.fields["waiting"] = condition.describe(!is_brief(request));
+        if let Some(condition) = step.waiting.as_ref().filter(|_| is_open) {
+            let has_note = request.verb == Verb::List || !is_brief(request);
+            self.fields["waiting"] = condition.describe(step.shown_question(site.turn), has_note);
         }
         if !step.signals.is_empty() {
             self.fields["signals"] =
                 step.signals.iter().map(|signal| decode(signal.name.as_bytes())).collect();
         }
         Poll::Ready(Ok(()))
+    }
+
+    fn read_block(&mut self, blocked: &Blocked, request: &Request, machine: &mut Machine) -> Poll<()> {
+        if request.verb == Verb::Signal || is_unreadable(request) {
+            return Poll::Ready(());
+        }
+        let input = if blocked.is_for_key { ready!(machine.task_record(&self.id, INPUT)) } else { None };
+        let job = ready!(read(&mut machine.messages, input)).and_then(job_in);
+        let key = job.and_then(|(block, _)| header_text(block, KEY)).map(|key| decode(key.as_bytes()));
+        let holder = decode(blocked.holder.as_bytes());
+        self.fields["blocked"] =
+            without_empty(json!({ "key": key, "holder": holder, "deadlock": blocked.is_deadlock }), "");
+        Poll::Ready(())
     }
 
     /// Returns whether the task has a run with this number.

@@ -7,17 +7,19 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::task::{Poll, ready};
 
-use compact_str::CompactString;
+use compact_str::{CompactString, format_compact};
 use ringbolt_protocol::headers::{self, COMPRESSION};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use twox_hash::XxHash3_64;
 
-use super::answers::Refusal;
+use super::answers::{Asking, Refusal};
 use super::clock_lag::{EarlyDeadline, LaterClock};
 use super::damage::{Damage, Found, read_record, read_record_in_order};
 use super::records::{Block, Submission, fields, has_prefix};
 use super::request::{start_time, token, wrong};
 use super::site::Site;
+use crate::base::features::Features;
 use crate::base::json::{self, without_empty};
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
@@ -27,14 +29,19 @@ use crate::base::task_protocol::{
 use crate::base::task_run::Run;
 use crate::base::time::Time;
 use crate::consumer::lanes::parse_deadline;
+use crate::context::turn::Turn;
+use crate::machine::task_records::SERIES_MAX;
 
 /// The signals that a task has not taken. With the one that it has received, they fit into one series.
 pub const SIGNALS_MAX: usize = 100;
+/// The data of so many taken signals stays, for `inspect`. It has its slots in the same series.
+const TAKEN_MAX: usize = 24;
+const _: () = assert!(SIGNALS_MAX + TAKEN_MAX + 2 < SERIES_MAX as usize);
 /// A repeated signal is recognised among this many.
 const SIGNAL_IDS_MAX: usize = 256;
 const NOTE_BYTES_MAX: usize = 2048;
 const RECORD_BYTES_MAX: usize = 64 << 10;
-const ANY_SIGNAL: &str = "*";
+pub const ANY_SIGNAL: &str = "*";
 
 /// What a task waits for. The first of these events wakes it.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -45,6 +52,9 @@ pub struct Condition {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub later_clock: Option<LaterClock>,
     pub note: String,
+    /// The length of a wait for a signal, which begins anew if its task is retried after it has run out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -55,13 +65,20 @@ pub enum Cause {
     Time,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Signal {
     pub name: CompactString,
     /// Counts the task's signals from 1.
     pub number: u64,
     /// The number of the record with its data. Slots are used again.
     pub slot: u64,
+}
+
+/// A signal that has started this step.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Taken {
+    pub signal: Signal,
+    pub step: u32,
 }
 
 /// The children that a retried parent has yet to retry.
@@ -100,6 +117,12 @@ pub struct Step {
     pub received: Option<Signal>,
     /// The signals that are not taken, oldest first.
     pub signals: Vec<Signal>,
+    /// The latest that are, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub taken: Vec<Taken>,
+    /// The chunks of this step's output that its checkpoint covers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept: Option<u64>,
     signal_count: u64,
     /// The hashes of the latest signals' ids.
     signal_ids: VecDeque<u64>,
@@ -107,7 +130,8 @@ pub struct Step {
     pub children: Option<Range<u64>>,
     /// That wait has ended with the children, so the next one covers only later links.
     has_joined: bool,
-    /// The wait that the received signal has ended, until a checkpoint replaces the state of that time.
+    /// The wait for a signal that has ended with that signal or its timeout, until a checkpoint replaces the
+    /// state of that time.
     answered: Option<Condition>,
     pub revival: Option<Revival>,
 }
@@ -142,13 +166,15 @@ impl Condition {
         if condition.signal.is_none() && condition.until.is_none() && !condition.children {
             return Err(Refusal::invalid(format!("it needs {SIGNAL}, {CHILDREN}, {DELAY} or {START}")));
         }
+        condition.timeout = condition.signal.as_ref().and(condition.until).map(|it| it.saturating_sub(unix));
         Ok(condition)
     }
 
     /// The member `waiting` of a status.
-    pub fn describe(&self, with_note: bool) -> Value {
+    pub fn describe(&self, question: Option<CompactString>, with_note: bool) -> Value {
         let fields = json!({
             "signal": self.signal.as_ref().map(|name| decode(name.as_bytes())),
+            "question": question,
             "children": self.children,
             "until": self.until.map(Time),
             "note": with_note.then(|| decode(self.note.as_bytes())),
@@ -202,10 +228,13 @@ impl Step {
     }
 
     /// Prepares the retry of a task whose final record has the sequence `end`. A task that has rejected its
-    /// signal waits for another, and a parent waits again for the children that are retried with it.
-    pub fn reopen(&mut self, end: u64, is_rejected: bool, has_children: bool) {
+    /// signal or the lack of one asks again, and a parent waits again for the children that are retried with
+    /// it.
+    pub fn reopen(&mut self, end: u64, is_rejected: bool, has_children: bool, unix: u64) {
         if let Some(condition) = self.answered.take_if(|_| is_rejected) {
-            self.waiting = Some(Condition { until: None, later_clock: None, ..condition });
+            let timeout = condition.timeout.filter(|&nanos| nanos > 0 && self.woken == Some(Cause::Time));
+            let until = timeout.map(|nanos| unix.saturating_add(nanos));
+            self.waiting = Some(Condition { until, later_clock: None, ..condition });
             self.woken = None;
             self.received = None;
         } else if self.woken.take_if(|cause| *cause == Cause::Children).is_some() {
@@ -217,7 +246,8 @@ impl Step {
         self.revival = has_children.then_some(Revival { end, awaited });
     }
 
-    pub fn on_checkpoint(&mut self) {
+    pub fn on_checkpoint(&mut self, kept: u64) {
+        self.kept = (kept > 0).then_some(kept);
         self.has_checkpoint = true;
         self.answered = None;
     }
@@ -268,6 +298,29 @@ impl Step {
         self.waiting.as_ref()?.signal.as_deref()
     }
 
+    /// The token of the wait for a signal. The step's number alone would fit a retry, or a later task with
+    /// this id, so a hash of the ticket follows.
+    pub fn question(&self) -> Option<CompactString> {
+        let hash = XxHash3_64::oneshot(&self.ticket.to_le_bytes()) as u32;
+        self.awaited_signal().map(|_| format_compact!("{}-{hash:08x}", self.number))
+    }
+
+    /// While an older node is present, no answer would be accepted. So callers are given no token, as by an
+    /// older server.
+    pub fn shown_question(&self, turn: &Turn<'_>) -> Option<CompactString> {
+        self.question().filter(|_| turn.common.network.has(Features::TASK_DELETION))
+    }
+
+    pub fn asking(&self, turn: &Turn<'_>) -> Option<Asking<'_>> {
+        let Condition { signal, note, .. } = self.waiting.as_ref()?;
+        Some(Asking {
+            signal: signal.as_ref()?,
+            question: self.shown_question(turn),
+            step: self.number,
+            note,
+        })
+    }
+
     /// Begins the next step, which waits. The task has `links` children by now.
     pub fn suspend(&mut self, condition: Condition, ticket: u64, links: u64) {
         if condition.children {
@@ -278,7 +331,7 @@ impl Step {
         self.number = self.number.saturating_add(1);
         self.ticket = ticket;
         self.is_extended = false;
-        self.on_checkpoint();
+        self.on_checkpoint(0);
         self.run = None;
         self.waiting = Some(condition);
         self.woken = None;
@@ -310,10 +363,12 @@ impl Step {
             None => return false,
         };
         self.received = awaited.map(|index| self.signals.remove(index));
+        self.taken.extend(self.received.clone().map(|signal| Taken { signal, step: self.number }));
+        self.taken.drain(..self.taken.len().saturating_sub(TAKEN_MAX));
         self.has_joined |= cause == Cause::Children;
         // The end of a delay begins the first step, which no suspension precedes.
         self.woken = (self.number > 1).then_some(cause);
-        self.answered = self.waiting.take().filter(|_| cause == Cause::Signal);
+        self.answered = self.waiting.take().filter(|it| it.signal.is_some() && cause != Cause::Children);
         if !self.has_fixed_deadline {
             self.deadline = Some(unix.saturating_add(lifetime));
         }
@@ -326,8 +381,8 @@ impl Step {
 
     /// Adds a signal, and returns its slot. That is the lowest free one, so the series has no gaps.
     pub fn add_signal(&mut self, name: CompactString, id: Option<u64>) -> u64 {
-        let taken = self.signals.iter().chain(&self.received);
-        let slots = taken.fold(1_u128, |slots, signal| slots | 1 << (signal.slot % 128));
+        let stored = self.signals.iter().chain(&self.received).chain(self.taken.iter().map(|it| &it.signal));
+        let slots = stored.fold(1_u128, |slots, signal| slots | 1 << (signal.slot % 128));
         let slot = slots.trailing_ones().into();
         self.signal_count = self.signal_count.saturating_add(1);
         self.signals.push(Signal { name, number: self.signal_count, slot });
@@ -336,5 +391,24 @@ impl Step {
             self.signal_ids.pop_front();
         }
         slot
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An answer that is on its way during an upgrade must still fit its question.
+    #[test]
+    fn the_members_that_version_0_5_0_stores_stay_readable() {
+        let stored = concat!(
+            r#"{"number":3,"ticket":7,"kept":2,"taken":[{"signal":{"name":"a","number":1,"slot":1},"step":2}],"#,
+            r#""waiting":{"signal":"a","children":false,"until":9,"note":"","timeout":5}}"#,
+        );
+        let mut step: Step = serde_json::from_str(stored).expect("it is readable");
+        assert_eq!((step.kept, step.taken[0].step), (Some(2), 2));
+        assert_eq!(step.waiting.as_ref().and_then(|condition| condition.timeout), Some(5));
+        assert_eq!(step.question().as_deref(), Some("3-00000000"));
+        assert_eq!(step.add_signal("a".into(), None), 2);
     }
 }

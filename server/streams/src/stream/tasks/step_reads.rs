@@ -15,7 +15,7 @@ use super::site::{Site, read};
 use super::status::{copy_headers, unfinished_state};
 use super::step::Step;
 use crate::base::task_protocol::{
-    CAPABILITY, CHECKPOINT, CHILD_LINKS, FINAL, ID, SIGNALS, STATE, SUBMITTED, decode,
+    CAPABILITY, CHECKPOINT, CHILD_LINKS, DELETED, FINAL, ID, SIGNALS, STATE, SUBMITTED, decode,
 };
 use crate::base::task_relay::header_text;
 use crate::machine::state::Machine;
@@ -47,6 +47,9 @@ impl ResumeRead {
             let data = ready!(encoded(sequence, site)).ok_or(Damage(SIGNALS))?;
             let name = decode(signal.name.as_bytes());
             fields["signal"] = json!({ "name": name, "number": signal.number, "data": data });
+        }
+        if let Some(kept) = step.kept {
+            fields["kept"] = kept.into();
         }
         if let Some(cause) = step.woken {
             fields["woken"] = json!(cause);
@@ -85,7 +88,9 @@ pub fn read_child(parent: &str, number: u64, site: &mut Site<'_, '_>) -> Poll<Re
     let mut fields = json!({ "id": decode(id.as_bytes()) });
     copy_headers(&mut fields, block, &[("capability", CAPABILITY), ("reason", REASON), ("error", ERROR)]);
     let end = header_text(block, STATE).and_then(State::parse);
-    if end == Some(State::Completed) {
+    if header_text(block, DELETED).is_some() {
+        fields["deleted"] = true.into();
+    } else if end == Some(State::Completed) {
         site.turn.budget.charge_bytes(8 * result.len());
         fields["result"] = BASE64_STANDARD.encode(result).into();
         copy_headers(&mut fields, block, &[("compression", COMPRESSION)]);

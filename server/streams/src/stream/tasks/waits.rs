@@ -90,6 +90,11 @@ impl Waits {
         self.remove(key)
     }
 
+    /// Whether a client waits for the end of this task.
+    pub fn has_any(&self, position: u64) -> bool {
+        self.all.range((position, Awaited::End, 0)..(position, Awaited::Output, 0)).next().is_some()
+    }
+
     pub fn pop_awaiting(&mut self, position: u64, awaited: Awaited) -> Option<Box<Wait>> {
         let (&key, _) = self.all.range((position, awaited, 0)..=(position, awaited, u64::MAX)).next()?;
         self.remove(key)

@@ -69,7 +69,8 @@ fn a_feature_is_used_only_while_every_node_has_it() {
                 "tasks",
                 "task_pages",
                 "mqtt_outboxes",
-                "winning_runs"
+                "winning_runs",
+                "task_deletion"
             ])
         );
         restart_as(&mut cluster, 2, true);

@@ -7,7 +7,7 @@ use ringbolt_testkit::seeds;
 use std::time::{Duration, Instant};
 
 const VERBS: &str = "submit submit submit call wait get cancel retry retry list configure signal signal \
-    resume checkpoint children write write output schedule unschedule schedules";
+    resume checkpoint children write write output schedule unschedule schedules inspect delete delete";
 const IDS: &str = "a b c d e f g h %C3%A9";
 const RECORDS: &str = "claimed submitted input final working.1 working.0 working.x error.1 error.4294967295 \
     x step checkpoint signal.1 signal.0 child output";
@@ -19,11 +19,13 @@ const NAMES: &str = "Task-Id Task-Key Task-Deadline Task-Timeout Task-Wait Task-
     Task-Resume Task-Suspend Task-Children Task-Child Task-Note Task-Holds-Key Task-Key-Hash Task-Origin \
     Task-Pause Task-Chunk Task-Lengths Task-Rate Task-Concurrency Task-Tenant-Concurrency Task-Tenant-Rate \
     Task-Tenant-Tasks Task-Schedule Task-Cron Task-Time-Zone Ringbolt-Compression Nats-Task-Denied \
-    Nats-Task-Author";
+    Nats-Task-Author Task-Question Task-Cancel Task-Only-Awaited Task-Keep Task-Overlap Task-Hand-Back \
+    Task-Pause-Scope Task-Series Task-Deleted Nats-Task-Kept Nats-Task-Parent-Run";
 const VALUES: &str = " 0 1 2 -1 4294967295 18446744073709551615 99999999999999999999 0s 1ns 50ms 2s 2562047h \
     1ms..1s 1h..2562047h .. f a.b * > % %FF é true failed result critical 1970-01-01T00:00:00Z \
     9999-12-30T00:00:00Z $TASK.state.a.final a signal suspended 1.1.1 0.0.9999999999999999999 1,0,3 , +1 \
-    1+18446744073709551615 4294967295,1 5/1s 1/0s 4294967295/1ns @daily @every_1ns 0_0_30_2_* Europe/Berlin";
+    1+18446744073709551615 4294967295,1 5/1s 1/0s 4294967295/1ns @daily @every_1ns 0_0_30_2_* Europe/Berlin \
+    tenant skip asking @every_1e308d 0_2_*_*_?";
 /// Payloads for a forged record `step`.
 const STEPS: &str = r#"{} {"number":4294967295,"waiting":{"children":true,"until":1,"note":"%"}}
     {"number":2,"key":1,"has_checkpoint":true,"children":{"start":0,"end":18446744073709551615}}
@@ -47,6 +49,7 @@ fn usual_headers(world: &mut World, verb: &str, id: &str, job: Option<&Message>)
         "schedule" => {
             "Task-Schedule:ID;Task-Cron:@every_1s Task-Schedule:ID;Task-Cron:@daily;Task-Time-Zone:UTC"
         }
+        "delete" => "Task-Id:ID Task-Id:JOB;Task-Cancel:true Task-Tenant:a;Task-Cancel:true",
         "unschedule" => "Task-Schedule:ID",
         "submit" => {
             "Task-Id:ID Task-Id:ID;Task-Delay:40ms Task-Tenant:a;Task-Key:ID \
@@ -57,7 +60,10 @@ fn usual_headers(world: &mut World, verb: &str, id: &str, job: Option<&Message>)
             "Task-Id:JOB;Task-Run:RUN;Task-Chunk:0 Task-Id:JOB;Task-Run:RUN;Task-Chunk:1;Task-Lengths:1,3"
         }
         "resume" | "checkpoint" | "children" => "Task-Id:JOB;Task-Run:RUN",
-        "ack" => "Other:x Other:x Task-Pause:9ms END;Task-Signal:* END;Task-Children:true END;Task-Delay:9ms",
+        "ack" => {
+            "Other:x Other:x Task-Pause:9ms END;Task-Signal:* END;Task-Children:true END;Task-Delay:9ms \
+             Task-Pause:9ms;Task-Pause-Scope:tenant Task-Hand-Back:true"
+        }
         _ => "Task-Id:ID",
     };
     let chosen = word(world, choices).replace("END", "Ringbolt-Ack:result;Task-Suspend:true");

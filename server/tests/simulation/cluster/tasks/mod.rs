@@ -1,12 +1,14 @@
 //! Tasks on whole servers, with simulated clients of this version and of version 0.3.0.
 
 mod agents;
+mod answers;
 mod attempts;
 mod backups;
 mod callers;
 mod children;
 mod clock_steps;
 mod damage;
+mod deletion;
 mod fleet;
 mod full_stores;
 mod fuzz;
@@ -22,6 +24,7 @@ mod queues;
 mod random;
 mod records;
 mod repairs;
+mod rules;
 mod schedules;
 mod steps;
 mod sweep;

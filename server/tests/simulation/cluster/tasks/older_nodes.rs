@@ -24,6 +24,8 @@ const REQUESTS: &[(&str, &[&str])] = &[
     ("schedule.c", &["Task-Schedule: s", "Task-Cron: @daily"]),
     ("unschedule.c", &["Task-Schedule: s"]),
     ("schedules", &[]),
+    ("inspect.c", &["Task-Id: t"]),
+    ("delete", &["Task-Tenant: nobody"]),
 ];
 
 fn restart_as(fleet: &mut Fleet, host: Host, is_older: bool) {
@@ -72,5 +74,35 @@ fn a_suspension_does_not_complete_its_task_while_an_older_node_is_present() {
         fleet.stop_workers();
         restart_as(&mut fleet, follower, false);
         fleet.eventually("the suspension", |fleet| fleet.get("t")["waiting"].is_object());
+    }
+}
+
+#[test]
+fn answers_inspection_and_deletion_wait_for_the_last_node_of_version_0_4_0() {
+    const LATER: &[(&str, &[&str])] = &[
+        ("signal.c", &["Task-Id: t", "Task-Question: 2-0"]),
+        ("list", &["Task-State: asking"]),
+        ("inspect.c", &["Task-Id: t"]),
+        ("retry.c", &["Task-Id: t", "Task-Only-Awaited: true"]),
+        ("configure.c", &["Task-Keep: true"]),
+        ("schedule.c", &["Task-Schedule: s", "Task-Cron: @daily", "Task-Overlap: skip"]),
+        ("delete.c", &["Task-Id: other"]),
+    ];
+    for mut world in World::each(1) {
+        world.older_hosts.insert(2);
+        world.older_hosts_have_tasks = true;
+        let mut fleet = Fleet::new(world, 3);
+        fleet.add_worker(Current, 1);
+        fleet.submit("t", &[], "agent 0 signal");
+        for is_older in [true, false] {
+            restart_as(&mut fleet, 2, is_older);
+            let asked = fleet.verb("wait", "t", &["Task-Until: signal"], "");
+            assert_eq!(asked.header("Task-Question").is_none(), is_older, "{asked:?}");
+            for (verb, headers) in LATER {
+                let answer = fleet.request(&format!("$TASKAPI.{verb}"), headers, "");
+                let names_version = answer.task_status() == 501 && answer.body.contains("0.5.0");
+                assert_eq!(names_version, is_older, "{verb}: {answer:?}");
+            }
+        }
     }
 }

@@ -57,7 +57,8 @@ fn a_suspended_task_has_no_job_and_tells_callers_what_it_waits_for() {
             let headers = ["Task-State", "Task-Signal"].map(|name| answer.header(name));
             assert_eq!(headers, [Some("working"), Some("a%20b")]);
         }
-        assert_eq!(fleet.get("t")["waiting"], json!({ "signal": "a b", "note": "Pay?" }));
+        let waiting = fleet.get("t")["waiting"].take();
+        assert_eq!(waiting, json!({ "signal": "a b", "note": "Pay?", "question": waiting["question"] }));
         assert!(fleet.check_jobs_match().is_empty());
         assert_eq!(fleet.verb("call", "other", &[], "echo").header("Task-State"), Some("completed"));
     }

@@ -3,15 +3,16 @@
 use std::task::{Poll, ready};
 
 use super::state::{Ledger, Place};
-use super::task::Task;
+use super::task::{Phase, Task};
 use crate::base::task_protocol::{CHILD_LINKS, FINAL, ID, SUBMITTED, decode};
 use crate::base::task_relay::{header_text, key_of};
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::damage::read_record;
-use crate::stream::tasks::records::State;
+use crate::stream::tasks::records::{State, Submission};
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::tasks::status::submission_of;
+use crate::stream::tasks::step::Step;
 
 /// The unfinished ancestors of one task.
 const ANCESTORS_MAX: usize = 256;
@@ -50,10 +51,52 @@ impl Ledger {
         Some(Place { queue, position })
     }
 
-    pub(super) fn has_open_children(&self, place: Place) -> bool {
+    pub(super) fn open_children(&self, place: Place) -> impl Iterator<Item = Place> {
         let task = self.task(place);
-        let first = (self.places.hash(&task.id), first_child(task.generation.into(), place.position));
-        self.is_reviving(place) || self.next_child(first).is_some()
+        let parent = self.places.hash(&task.id);
+        let first = first_child(task.generation.into(), place.position);
+        let children = self.children.range((parent, first)..=(parent, u64::MAX));
+        children.map(|(&(_, position), &queue)| Place { queue, position })
+    }
+
+    pub(super) fn has_open_children(&self, place: Place) -> bool {
+        let has_retry = || self.retried_children.values().any(|parent| *parent == self.task(place).id);
+        self.is_reviving(place) || self.open_children(place).next().is_some() || has_retry()
+    }
+
+    /// Refuses the retry of a child whose result nobody would take. Its parent has seen the failure, and may
+    /// have done the work another way.
+    pub(super) fn check_awaited(
+        &self,
+        child: &Submission,
+        site: &mut Site<'_, '_>,
+    ) -> Poll<Result<(), Refusal>> {
+        let parent = &child.parent;
+        if self.locked.contains_key(parent) {
+            return Poll::Ready(Err(Refusal::new(503, "the task's parent is changing")));
+        }
+        let why = match self.places.get(parent).map(|&place| self.task(place).phase) {
+            _ if parent.is_empty() => return Poll::Ready(Ok(())),
+            Some(Phase::Waiting { for_children: true, .. }) if child.child > 0 => {
+                let links = ready!(Step::of(parent, site)).ok().and_then(|step| step.children);
+                if links.is_some_and(|links| links.contains(&child.child)) {
+                    return Poll::Ready(Ok(()));
+                }
+                "has moved on"
+            }
+            Some(_) if child.child > 0 => "does not wait for it",
+            _ => "has ended",
+        };
+        let text = format!("the task's parent {:?} {why}", decode(parent.as_bytes()));
+        Poll::Ready(Err(Refusal::new(412, text)))
+    }
+
+    pub(super) fn on_retry_decided(&mut self, proposal: u64) {
+        if let Some(parent) = self.retried_children.remove(&proposal)
+            && let Some(&parent) = self.places.get(&parent)
+        {
+            self.queue_review(parent);
+        }
     }
 
     pub(super) fn review_children(&mut self, parent: &str) {
@@ -141,8 +184,13 @@ impl Ledger {
         let Some(parent) = self.places.get(id).copied().filter(is_named) else {
             let has_ended = ready!(submission_of(id, site.machine)).capability == request.parent_capability;
             let ended = Refusal::new(412, format!("the parent {:?} has ended", decode(id.as_bytes())));
-            return Poll::Ready(Err(if has_ended { ended } else { Refusal::no_task(id) }));
+            let absent = if request.run.is_some() { Refusal::superseded() } else { Refusal::no_task(id) };
+            return Poll::Ready(Err(if has_ended { ended } else { absent }));
         };
+        // The parent may have been deleted, and its id have gone to another task.
+        if request.run.is_some_and(|run| run.ticket != self.task(parent).ticket) {
+            return Poll::Ready(Err(Refusal::superseded()));
+        }
         let key = key_of(&request.headers);
         let above = |&place: &Place| self.places.get(self.task(place).parent()?.0).copied();
         for (depth, ancestor) in std::iter::successors(Some(parent), above).enumerate() {

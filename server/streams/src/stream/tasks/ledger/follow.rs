@@ -39,6 +39,9 @@ impl Ledger {
         self.next_record = site.machine.end();
         while let Some((number, outcome)) = self.decided.pop_front() {
             let proposal = self.proposals.remove(&number).expect("a command is decided once");
+            if !self.retried_children.is_empty() {
+                self.on_retry_decided(number);
+            }
             self.on_decided(proposal, outcome, site);
             site.turn.budget.charge(4);
         }
@@ -111,11 +114,18 @@ impl Ledger {
     fn on_step(&mut self, place: Place, site: &mut Site<'_, '_>) -> Poll<()> {
         let step = ready!(Step::of(&self.task(place).id, site));
         let Some(step) = self.intact(place, step, site) else { return Poll::Ready(()) };
-        while let Some(signal) = step.awaited_signal()
+        let asking = step.asking(site.turn);
+        while let Some(asking) = &asking
             && let Some(wait) = self.waits.pop_awaiting(place.position, Awaited::Signal)
         {
             let to = wait.reply.within(&site.machine.birth.account);
-            send_awaited(to, &wait.id, signal, wait.existed, site.turn);
+            send_awaited(
+                to,
+                (&wait.id, &self.queues[place.queue].capability),
+                asking,
+                wait.existed,
+                site.turn,
+            );
             ready!(site.turn.budget.take(4));
         }
         let was_holder = self.queues[place.queue].held_keys.contains_key(&place.position);
@@ -123,6 +133,9 @@ impl Ledger {
         // The ledger also marks the key before it ends the holder, but a purge or a client may do that first.
         if !was_holder {
             self.mark_key(place, site);
+        }
+        if step.key.is_some() && step.waiting.as_ref().is_some_and(|condition| condition.children) {
+            self.report_cycle(place, site);
         }
         self.scheduler.wake(place.queue);
         Poll::Ready(())

@@ -4,7 +4,10 @@
 //! own. It decides nothing until it has read all applied records, and each of its commands names the records
 //! that it expects.
 
+mod ages;
 mod children;
+mod deadlocks;
+mod deletion;
 mod follow;
 mod id_map;
 mod jobs;

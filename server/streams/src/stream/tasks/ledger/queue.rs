@@ -77,6 +77,8 @@ pub struct Link {
     pub elsewhere: BTreeSet<(u64, u64, u64)>,
     /// The next task that a purge may cancel.
     pub next_canceled: u64,
+    /// Completed tasks keep their input, state and signals.
+    pub keeps: bool,
 }
 
 #[derive(Debug, Default)]
@@ -105,6 +107,16 @@ pub struct Queue {
     pub owed: BTreeSet<(u64, u64)>,
     /// The keys with a [mark](super::key_marks), oldest first.
     pub marked_keys: VecDeque<u64>,
+    /// The tasks of schedules that skip overlaps, each after the hash of its schedule's name.
+    pub series: BTreeSet<(u64, u64)>,
+    /// The number of tasks that are running, and of all starts under this leader.
+    pub running: usize,
+    pub starts: u64,
+    /// The children for which a client has waited while their parent was in this queue too.
+    pub awaited_children: BTreeSet<u64>,
+    /// When to look whether those are [starved](super::deadlocks), with `starts` at the time before.
+    pub starvation_check: Option<(u64, u64)>,
+    pub is_starved: bool,
     /// The commands for its tasks that are not decided, and how many of those add a task.
     pub proposed: usize,
     pub reserved: usize,
@@ -126,6 +138,22 @@ pub struct Queue {
 impl Queue {
     pub fn is_needed(&self) -> bool {
         !self.tasks.is_empty() || !self.held.is_empty() || self.proposed > 0
+    }
+
+    pub fn has_task_of(&self, series: u64) -> bool {
+        self.series.range((series, 0)..=(series, u64::MAX)).next().is_some()
+    }
+
+    pub fn keeps_inputs(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.keeps)
+    }
+
+    pub fn set_running(&mut self, position: u64, is_running: bool) {
+        let task = self.tasks.get_mut(&position).expect("the task is unfinished");
+        self.running -= usize::from(std::mem::replace(&mut task.is_running, is_running));
+        self.running += usize::from(is_running);
+        self.starts += u64::from(is_running);
+        self.is_starved = false;
     }
 
     pub fn is_key_held(&self, key: Option<u64>) -> bool {
@@ -231,6 +259,7 @@ impl Queue {
         let phase = Phase::of(step);
         let earlier_phase = std::mem::replace(&mut task.phase, phase);
         task.ticket = step.ticket;
+        self.running -= usize::from(std::mem::take(&mut task.is_running));
         self.leave(position, earlier_phase, earlier_step);
         if let Some(sequence) = job {
             self.order(Order::Drop { sequence, has_outcome: false });
@@ -271,6 +300,13 @@ impl Queue {
         let task = self.tasks.remove(&position)?;
         self.leave(position, task.phase, task.step);
         self.reviews.remove(&position);
+        self.running -= usize::from(task.is_running);
+        if task.parent().is_some() {
+            self.awaited_children.remove(&position);
+        }
+        if let Some(series) = task.series() {
+            self.series.remove(&(series, position));
+        }
         if let Some(deadline) = self.early_deadlines.remove(&position) {
             self.timers.remove(&(deadline.due, position));
         }

@@ -3,7 +3,7 @@
 use std::task::{Poll, ready};
 
 use super::queue::{Deferred, Knock, Link};
-use super::state::{Ledger, Question};
+use super::state::{AgeQuestion, Ledger, Question};
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
 use crate::base::task_relay::{Body, Relay};
@@ -20,27 +20,36 @@ const REOPEN_NANOS: u64 = 10 * MILLISECOND;
 
 impl Ledger {
     pub fn receive(&mut self, Relay { capability, session, via, body, .. }: Relay, turn: &mut Turn<'_>) {
-        if let Body::Ask(ids) | Body::Mark(ids) = body {
-            return self.on_question(Question { session, via, ids, views: Vec::new() });
+        match body {
+            Body::Ask(ids) | Body::Mark(ids) => {
+                return self.on_question(Question { session, via, ids, views: Vec::new() });
+            }
+            Body::AskAges(stream, ids) => {
+                // Each stream has one question, and a new leader's replaces it.
+                self.age_questions.retain(|it| it.stream != stream || it.session == session);
+                if self.age_questions.iter().all(|it| it.session != session) {
+                    self.age_questions.push_back(AgeQuestion {
+                        session,
+                        via,
+                        stream,
+                        ids,
+                        ended_for: Vec::new(),
+                    });
+                }
+                return;
+            }
+            Body::Erased(stream) => return self.on_erased(session, &stream),
+            _ => {}
         }
         let key = self.wake_queue(&capability);
         let queue = &mut self.queues[key];
         let is_over = match (&mut queue.link, body) {
-            (
-                _,
-                Body::Open
-                | Body::Orders(_)
-                | Body::Ask(_)
-                | Body::Mark(_)
-                | Body::Tell(_)
-                | Body::TellWinners(_)
-                | Body::Ended(_),
-            ) => false,
-            (None, _) => true,
+            (None, Body::Knock | Body::Reports(_)) => true,
             (Some(link), Body::Knock) => session == 0 || session == link.session.id(),
             (Some(link), Body::Reports(batch)) => {
                 session == link.session.id() && !link.session.receive(batch, turn.clock.now)
             }
+            _ => false,
         };
         if is_over {
             queue.close();
@@ -68,7 +77,11 @@ impl Ledger {
             site.run(STEPS, |site| self.add_jobs(key, site)),
             site.run(STEPS, |site| self.fail_jobless(key, site)),
         ];
-        let own_due = earliest([self.release_requests(key, site), self.serve_reviews(key, site)]);
+        let own_due = earliest([
+            self.release_requests(key, site),
+            self.serve_reviews(key, site),
+            self.check_starvation(key, site),
+        ]);
         let queue = &mut self.queues[key];
         let is_needed = queue.is_needed();
         let Some(link) = &mut queue.link else {
@@ -125,6 +138,7 @@ impl Ledger {
             jobless: Default::default(),
             elsewhere: Default::default(),
             next_canceled: 0,
+            keeps: false,
         });
         post(&queue.capability, id, via, Body::Open, turn);
     }

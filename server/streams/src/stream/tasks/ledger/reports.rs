@@ -12,7 +12,7 @@ use super::task::Task;
 use crate::base::headers::without_headers;
 use crate::base::json::without_empty;
 use crate::base::task_protocol::{
-    ATTEMPT, CAPABILITY, CHECKPOINT, ERRORS, FINAL, INPUT, RUNS, STEP, SUBMITTED, WORKER,
+    ATTEMPT, CAPABILITY, CHECKPOINT, ERRORS, FINAL, INPUT, RUNS, SIGNALS, STEP, SUBMITTED, WORKER,
 };
 use crate::base::task_relay::{AttemptError, JobEvent, JobName, Parts, Report};
 use crate::base::task_run::Run;
@@ -54,6 +54,7 @@ impl Ledger {
                 link.next_task = Some(0);
                 link.session.confirm_promptly();
             }
+            Report::Keeps(keeps) => link.keeps = *keeps,
             Report::Removing(jobs) => return self.cancel_jobs(key, jobs, site),
             Report::Job(job, event) => return self.on_job_event(key, job, event, site),
         }
@@ -81,6 +82,9 @@ impl Ledger {
             return Poll::Pending;
         }
         let Some(place) = self.bind_or_drop(key, job) else { return Poll::Ready(()) };
+        if matches!(event, JobEvent::Started { .. } | JobEvent::AttemptFailed(_)) {
+            self.queues[key].set_running(place.position, matches!(event, JobEvent::Started { .. }));
+        }
         let capability = &self.queues[key].capability;
         let expected = TaskRecords { id: &job.id, submitted: place.position, ..TaskRecords::default() };
         match event {
@@ -155,7 +159,9 @@ impl Ledger {
         let task = self.task(place);
         // A parent keeps a copy of the result. The input is freed twice, because the job goes too.
         let copies = if task.parent().is_some() { 2 } else { 1 };
-        overrun::fails(&task.id, copies * result.bytes(), &[INPUT, INPUT, CHECKPOINT], site)
+        let freed: &[&str] =
+            if self.queues[place.queue].keeps_inputs() { &[INPUT] } else { &[INPUT, INPUT, CHECKPOINT] };
+        overrun::fails(&task.id, copies * result.bytes(), freed, site)
     }
 
     fn complete(&mut self, place: Place, expected: TaskRecords<'_>, result: &Parts, site: &mut Site<'_, '_>) {
@@ -170,7 +176,11 @@ impl Ledger {
         let headers =
             &Block::new(result.headers.len()).copy(&result.headers, is_passed_on).run(winner).finish();
         let stored = vec![Message { subject: FINAL, headers, payload: &result.payload }];
-        let removed = if self.task(place).has_step_record { vec![INPUT, CHECKPOINT] } else { vec![INPUT] };
+        let removed = match self.task(place).has_step_record {
+            _ if self.queues[place.queue].keeps_inputs() => Vec::new(),
+            true => vec![INPUT, CHECKPOINT, SIGNALS],
+            false => vec![INPUT],
+        };
         self.propose(place.queue, TaskRecords { stored, removed, ..expected }, Purpose::Outcome, site);
     }
 

@@ -5,7 +5,7 @@ use std::task::{Poll, ready};
 use ringbolt_protocol::headers::{self, REASON};
 
 use super::overrun;
-use super::queue::Deferred;
+use super::queue::{Deferred, Queue};
 use super::state::{Ledger, Place, Purpose};
 use super::steps::StepChange;
 use super::submissions::{Earlier, Start};
@@ -60,6 +60,11 @@ impl Ledger {
                 self.queues[key].held.extend(self.requests.pop_front().map(|request| (until, request)));
                 continue;
             }
+            if first.verb == Verb::Delete {
+                let request = self.requests.pop_front().expect("there is a first");
+                self.delete(request, site);
+                continue;
+            }
             if first.has_derived_id && ready!(self.substitute_id(site)) {
                 continue;
             }
@@ -103,7 +108,7 @@ impl Ledger {
         if let Some(&place) = self.places.get(id) {
             return self.decide_unfinished(request, place, site);
         }
-        if matches!(request.verb, Verb::Get | Verb::List | Verb::Cancel) {
+        if matches!(request.verb, Verb::Get | Verb::Inspect | Verb::List | Verb::Cancel) {
             return Poll::Ready(Ok(Decision::Read));
         }
         let submitted = ready!(site.machine.task_record(id, SUBMITTED)).unwrap_or(0);
@@ -136,6 +141,7 @@ impl Ledger {
             "" => return Poll::Ready(Err(Refusal::unselected(id, &submission))),
             capability => check_capability(request, capability)?,
         }
+        check_tenant(request, &submission.tenant)?;
         if submission.damage.is_none() {
             ready!(self.check_parent(request, (&submission.parent, submission.child), site))?;
         }
@@ -154,8 +160,11 @@ impl Ledger {
             }
             verb if verb == Verb::Retry || is_needed_again => {
                 let parent = ready!(self.parent_for(request, site))?;
-                let earlier = Some(Box::new(ready!(self.read_earlier(request, submission, end, site))?));
-                return Poll::Ready(Ok(Decision::Start(Start { submitted, parent, earlier })));
+                let earlier = Box::new(ready!(self.read_earlier(request, submission, end, site))?);
+                if request.only_awaited {
+                    ready!(self.check_awaited(&earlier.submission, site))?;
+                }
+                return Poll::Ready(Ok(Decision::Start(Start { submitted, parent, earlier: Some(earlier) })));
             }
             Verb::Signal => {
                 let is_repeated =
@@ -194,7 +203,7 @@ impl Ledger {
         let has_children = ready!(site.machine.series_record(id, CHILD_LINKS, 1)).is_some();
         let mut step = ready!(Step::kept(id, &submission, site))?.or(has_children.then(Step::default));
         if let Some(step) = &mut step {
-            step.reopen(end, is_rejected, has_children);
+            step.reopen(end, is_rejected, has_children, site.turn.clock.unix);
         }
         let job =
             if request.verb.submits() { None } else { ready!(job_for_retry(request, state, site.machine))? };
@@ -228,8 +237,10 @@ impl Ledger {
         site: &mut Site<'_, '_>,
     ) -> Poll<Result<Decision, Refusal>> {
         let id = &request.id;
-        check_capability(request, &self.queues[place.queue].capability)?;
+        let Queue { capability, tenants, .. } = &self.queues[place.queue];
+        check_capability(request, capability)?;
         let task = self.task(place);
+        check_tenant(request, tenants.name(task.tenant))?;
         ready!(self.check_parent(request, task.parent().unwrap_or_default(), site))?;
         let run = request.run.unwrap_or_default();
         if request.verb.is_of_worker() && (run.ticket != task.ticket || task.is_waiting()) {
@@ -237,10 +248,10 @@ impl Ledger {
         }
         if request.until_signal
             && task.is_waiting()
-            && let Some(signal) = ready!(Step::of(id, site))?.awaited_signal()
+            && let Some(asking) = ready!(Step::of(id, site))?.asking(site.turn)
         {
             let to = request.reply.within(&site.machine.birth.account);
-            send_awaited(to, id, signal, request.verb == Verb::Call, site.turn);
+            send_awaited(to, (id, capability), &asking, request.verb == Verb::Call, site.turn);
             return Poll::Ready(Ok(Decision::Answered));
         }
         Poll::Ready(Ok(match request.verb {
@@ -268,11 +279,11 @@ impl Ledger {
                 Decision::Repeated
             }
             Verb::Cancel => Decision::Cancel(place),
-            Verb::Inspect | Verb::Delete => Decision::Read,
+            Verb::Delete => unreachable!("a deletion reads its tasks itself"),
             Verb::Configure | Verb::Schedule | Verb::Unschedule | Verb::Schedules | Verb::Write => {
                 unreachable!("the ledger's parser refuses this verb")
             }
-            Verb::Get => Decision::Flush(place),
+            Verb::Get | Verb::Inspect => Decision::Flush(place),
             Verb::Retry | Verb::List | Verb::Children => Decision::Read,
             Verb::Resume | Verb::Checkpoint | Verb::Cut => {
                 let change = ready!(self.change_for_run(request, run, place, site))?;
@@ -326,6 +337,7 @@ impl Ledger {
                 Box::new(Wait { id, reply, existed, until_signal, viewer, until }),
                 now,
             );
+            self.watch_for_starvation(place, now);
         }
     }
 
@@ -402,6 +414,15 @@ fn check_capability(request: &Request, capability: &str) -> Result<(), Refusal> 
     } else {
         Err(Refusal::no_task(&request.id))
     }
+}
+
+/// Tenants choose their ids without knowing of each other, so one must not get the other's task for its own.
+fn check_tenant(request: &Request, tenant: &str) -> Result<(), Refusal> {
+    if !request.verb.submits() || request.tenant.is_empty() || tenant.is_empty() || request.tenant == tenant {
+        return Ok(());
+    }
+    let id = decode(request.id.as_bytes());
+    Err(Refusal::new(422, format!("task {id:?} exists for another tenant; put the tenant into its ids")))
 }
 
 /// The job that a task has kept. `None` if the request has brought it.

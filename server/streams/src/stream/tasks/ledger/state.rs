@@ -6,6 +6,7 @@ use std::ops::Range;
 use compact_str::CompactString;
 use slab::Slab;
 
+use super::deletion::state::Deletion;
 use super::id_map::IdMap;
 use super::lost_tasks::Losses;
 use super::queue::{Queue, TaskCounts};
@@ -71,6 +72,16 @@ pub(super) struct Question {
     pub views: Vec<ToldTask>,
 }
 
+/// A question about the ages of tasks, and its answer so far.
+#[derive(Debug)]
+pub(super) struct AgeQuestion {
+    pub session: u64,
+    pub via: Option<NodeId>,
+    pub stream: CompactString,
+    pub ids: Vec<CompactString>,
+    pub ended_for: Vec<u64>,
+}
+
 #[derive(Debug, Default)]
 pub struct Ledger {
     /// The records from before this tenure that are not searched for unfinished tasks yet.
@@ -87,6 +98,11 @@ pub struct Ledger {
     /// For each parent that has failed, or was canceled or retried, the next of those keys to review.
     pub(super) orphans: VecDeque<(u128, u64)>,
     pub(super) questions: VecDeque<Question>,
+    pub(super) age_questions: VecDeque<AgeQuestion>,
+    pub(super) deletions: VecDeque<Deletion>,
+    /// By proposal number, the parent of each awaited child whose retry is in the log. That parent does not
+    /// wake meanwhile.
+    pub(super) retried_children: BTreeMap<u64, CompactString>,
     /// The watched tasks that have ended in this turn.
     pub(super) ended: Vec<CompactString>,
     pub(super) queues: Slab<Queue>,
@@ -125,6 +141,7 @@ impl Ledger {
             + self.request_bytes
             + self.waits.bytes()
             + self.losses.bytes()
+            + self.deletions.iter().map(Deletion::bytes).sum::<usize>()
             + self.queues.len() * QUEUE_BYTES
             + self.proposals.len() * PROPOSAL_BYTES
     }
@@ -168,7 +185,8 @@ impl Ledger {
             send_repeat(wait.reply.within(account), &wait.id, turn);
         }
         let proposed = self.proposals.values().filter_map(Proposal::request);
-        for request in proposed.chain(self.queued_requests()) {
+        let deletions = self.deletions.iter().filter(|it| it.answer_at.is_some()).map(|it| &*it.request);
+        for request in proposed.chain(self.queued_requests()).chain(deletions) {
             send_repeat(request.reply.within(account), &request.id, turn);
         }
     }
@@ -202,6 +220,7 @@ impl Ledger {
             self.review_children(&task.id);
         }
         self.queues[place.queue].follow_key(place.position, task.awaited_key());
+        self.queues[place.queue].series.extend(task.series().map(|series| (series, place.position)));
         self.queues[place.queue].tasks.insert(place.position, task);
     }
 
@@ -280,6 +299,12 @@ impl Ledger {
         assert_eq!(purposes().filter_map(Purpose::locked_id).count(), self.locked.len(), "locks");
         let requests = self.proposals.values().filter_map(Proposal::request).chain(self.queued_requests());
         assert_eq!(requests.map(Request::bytes).sum::<usize>(), self.request_bytes, "requests");
+        for queue in queues() {
+            assert_eq!(queue.tasks.values().filter(|task| task.is_running).count(), queue.running, "runs");
+        }
+        let task_bytes = queues().flat_map(|queue| queue.tasks.values()).map(Task::bytes).sum::<usize>();
+        let tenant_bytes = queues().map(|queue| queue.tenants.bytes()).sum::<usize>();
+        assert_eq!(task_bytes + tenant_bytes, self.task_bytes, "the memory of tasks");
         queues().flat_map(|queue| &queue.link).for_each(|link| link.session.check());
         self.waits.check();
     }

@@ -21,7 +21,7 @@ use crate::stream::tasks::clock_lag::Lag;
 use crate::stream::tasks::records::{HEADER_BYTES_MAX, failure, input_headers};
 use crate::stream::tasks::request::{Request, Verb};
 use crate::stream::tasks::site::{Site, read};
-use crate::stream::tasks::step::{Condition, SIGNALS_MAX, Step};
+use crate::stream::tasks::step::{ANY_SIGNAL, Condition, SIGNALS_MAX, Step};
 
 const DEFAULT_SIGNAL: &str = "signal";
 
@@ -73,7 +73,7 @@ impl Ledger {
         };
         step.run = Some(run);
         if request.verb == Verb::Checkpoint {
-            step.on_checkpoint();
+            step.on_checkpoint(request.kept);
         }
         Poll::Ready(Ok(StepChange { place, step, content }))
     }
@@ -87,8 +87,16 @@ impl Ledger {
         site: &Site<'_, '_>,
     ) -> Result<StepChange, Refusal> {
         check_size(&request.input, site)?;
-        let slot =
-            step.add_signal(request.signal.clone().unwrap_or(DEFAULT_SIGNAL.into()), request.signal_id);
+        if let Some(question) = request.question.as_ref().filter(|&it| step.question().as_ref() != Some(it)) {
+            let text = format!("the task does not ask {question}: it was answered, or its time has run out");
+            return Err(Refusal::new(412, text));
+        }
+        let awaited = step.awaited_signal().filter(|&name| request.question.is_some() && name != ANY_SIGNAL);
+        if let Some(name) = awaited.filter(|&name| request.signal.as_ref().is_some_and(|own| own != name)) {
+            return Err(Refusal::invalid(format!("this question waits for the signal {name}")));
+        }
+        let name = request.signal.as_deref().or(awaited).unwrap_or(DEFAULT_SIGNAL).into();
+        let slot = step.add_signal(name, request.signal_id);
         let is_taken = self.wake(place, &mut step, agreed_time(site)?, site) && step.received.is_some();
         if let Some(number) = request.step.filter(|&number| !is_taken || number != u64::from(step.number)) {
             return Err(Refusal::new(412, format!("step {number} is not waiting for this signal")));

@@ -60,6 +60,9 @@ impl Ledger {
         let Some(limits) = &queue.limits else {
             return self.queues[key].held.push_back((site.turn.clock.now + HELD_NANOS, request));
         };
+        if request.series.is_some_and(|series| queue.has_task_of(series)) {
+            return self.refuse(&request, &Refusal::new(422, "its last task is unfinished"), site);
+        }
         let id = &request.id.clone();
         let kept_step = start.earlier.as_mut().and_then(|earlier| earlier.step.take());
         let (block, payload): (&[u8], &[u8]) =
@@ -116,6 +119,9 @@ impl Ledger {
             }),
         };
         let tenant = self.queues[key].tenants.add(&submission.tenant, &mut self.task_bytes);
+        if request.only_awaited {
+            self.retried_children.insert(site.log.proposed + 1, submission.parent.clone());
+        }
         self.propose(key, records, Purpose::Start(request, tenant), site);
     }
 
@@ -143,6 +149,7 @@ impl Ledger {
             generation: submission.generation + 1,
             has_fixed_deadline: request.lifetime.is_some(),
             key: key_of(block),
+            series: request.series.or(submission.series),
             ..submission
         }
     }

@@ -56,6 +56,7 @@ struct Ties {
     parent: CompactString,
     child: u64,
     key: Option<u64>,
+    series: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -70,6 +71,8 @@ pub struct Task {
     pub deadline: Deadline,
     ties: Option<Box<Ties>>,
     pub has_step_record: bool,
+    /// Under this leader, an attempt has started and not failed.
+    pub is_running: bool,
     /// Its final record is the outcome of its job.
     pub has_outcome: bool,
     /// The leader of the stored output has asked about it.
@@ -82,7 +85,9 @@ fn heap_bytes(text: &CompactString) -> usize {
 
 impl Task {
     pub fn new(id: CompactString, submission: Submission, tenant: Option<Tenant>) -> Task {
-        let Submission { ticket, generation, parent, child, key, has_fixed_deadline, .. } = submission;
+        let Submission { ticket, generation, parent, child, key, series, has_fixed_deadline, .. } =
+            submission;
+        let has_ties = child > 0 || key.or(series).is_some() || ticket == 0;
         Task {
             id,
             ticket,
@@ -91,7 +96,8 @@ impl Task {
             tenant,
             phase: Phase::Ready,
             deadline: if has_fixed_deadline { Deadline::Stays } else { Deadline::Extendable },
-            ties: (child > 0 || key.is_some() || ticket == 0).then(|| Box::new(Ties { parent, child, key })),
+            ties: has_ties.then(|| Box::new(Ties { parent, child, key, series })),
+            is_running: false,
             has_step_record: false,
             has_outcome: false,
             is_watched: false,
@@ -111,6 +117,10 @@ impl Task {
 
     pub fn key(&self) -> Option<u64> {
         self.ties.as_ref()?.key
+    }
+
+    pub fn series(&self) -> Option<u64> {
+        self.ties.as_ref()?.series
     }
 
     /// The key behind which the task would get a later deadline.

@@ -30,6 +30,11 @@ impl Tenants {
         self.keys.get(name).map_or(0, |&key| self.counts[key].1)
     }
 
+    /// Recounts what [`Tenants::add`] has added.
+    pub fn bytes(&self) -> usize {
+        self.keys.keys().map(|name| TENANT_BYTES + 2 * name.len()).sum()
+    }
+
     pub fn name(&self, tenant: Option<Tenant>) -> &str {
         tenant.map_or("", |tenant| &self.counts[tenant.key()].0)
     }

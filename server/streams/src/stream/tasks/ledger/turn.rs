@@ -30,8 +30,12 @@ impl Ledger {
         }
         let losses = site.run(STEPS, |site| self.check_losses(site));
         let orphans = site.run(STEPS, |site| self.find_orphans(site));
-        let questions = site.run(STEPS, |site| self.answer_questions(site));
+        let questions = site.run(STEPS, |site| {
+            ready!(self.answer_questions(site));
+            self.tell_ages(site)
+        });
         let requests = site.run(STEPS, |site| self.serve_requests(site));
+        let deletions = self.serve_deletions(site);
         let queued = self.requests.len();
         let queues = site.run(2 * STEPS, |site| self.serve_queues(site));
         let readings = site.run(STEPS, |site| self.serve_readings(|ledger| &mut ledger.readings, site));
@@ -47,6 +51,7 @@ impl Ledger {
             self.waits.first().map(|(due, _)| due).filter(|_| waits.is_none()),
             self.losses.due().filter(|_| losses.is_none()),
             self.scheduler.due(),
+            deletions,
         ])
     }
 
@@ -78,11 +83,13 @@ impl Ledger {
         readings: fn(&mut Ledger) -> &mut VecDeque<Reading>,
         site: &mut Site<'_, '_>,
     ) -> Poll<()> {
-        while let Some(reading) =
-            readings(self).front_mut().filter(|reading| site.log.has_applied(reading.after_command))
-        {
-            let damage = ready!(reading.advance(site));
-            let request = readings(self).pop_front().expect("there is a first").request;
+        while readings(self).front().is_some_and(|reading| site.log.has_applied(reading.after_command)) {
+            let mut reading = readings(self).pop_front().expect("there is a first");
+            let Poll::Ready(damage) = reading.advance(&|id, budget| self.blocked(id, budget), site) else {
+                readings(self).push_front(reading);
+                return Poll::Pending;
+            };
+            let request = reading.request;
             self.request_bytes -= request.bytes();
             if let Some(damage) = damage {
                 self.lose_id(&request.id, damage, site);

@@ -104,7 +104,7 @@ impl Channel {
             return;
         }
         if is_other_task {
-            self.filter = Filter::only(&format!("{OUTPUT_SUBJECTS}{}.{}", self.id, origin.unwrap_or(0)));
+            self.filter = Filter::only(&subject_of(&self.id, origin.unwrap_or(0)));
             self.tail = None;
             self.is_tail_read = false;
             self.page = None;
@@ -153,4 +153,9 @@ impl Channel {
 
 pub fn silent_ledger() -> Refusal {
     Refusal::new(503, format!("stream {STREAM} does not answer"))
+}
+
+/// The subject of a task's output. The origin tells apart the tasks that have had one id.
+pub fn subject_of(id: &str, origin: u64) -> String {
+    format!("{OUTPUT_SUBJECTS}{id}.{origin}")
 }

@@ -20,6 +20,8 @@ pub struct Cursor {
 impl Cursor {
     /// Reads the text of [`Cursor::put`] or an empty one, optionally with `+` and a number of chunks to skip.
     pub fn parse(text: &str) -> Option<Cursor> {
+        // ringbolt's clients append the start of a split character, for themselves.
+        let text = text.split_once('~').map_or(text, |(own, _)| own);
         let (own, more) = text.split_once('+').unwrap_or((text, "0"));
         let mut numbers = [0; 6];
         let mut parts = own.split_terminator('-');

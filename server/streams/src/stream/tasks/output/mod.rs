@@ -6,6 +6,8 @@
 
 mod channel;
 pub(super) mod cursor;
+mod erasure;
+mod expiry;
 pub(super) mod page;
 mod record;
 mod replay;

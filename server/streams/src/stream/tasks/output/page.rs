@@ -12,7 +12,9 @@ use ringbolt_protocol::decimal;
 use super::cursor::Cursor;
 use super::record::{CHUNKS_MAX, Chunks, Cut, Head, Place, Tail, decode};
 use crate::base::filter::Filter;
-use crate::base::task_protocol::{ATTEMPT, CAPABILITY, CHUNK, CURSOR, CUT, GENERATION, LENGTHS, STATE, STEP};
+use crate::base::task_protocol::{
+    ATTEMPT, CAPABILITY, CHUNK, CURSOR, CUT, GENERATION, KEPT, LENGTHS, STATE, STEP,
+};
 use crate::context::reply::Destination;
 use crate::context::turn::Turn;
 use crate::stream::tasks::answers::send;
@@ -159,6 +161,7 @@ impl Page {
             block = block
                 .text_if_any(CAPABILITY, &self.capability)
                 .number(CHUNK, head.first)
+                .number_above(KEPT, if head.first == 0 { head.kept } else { 0 }, 0)
                 .number(GENERATION, head.generation)
                 .number(STEP, head.step)
                 .number(ATTEMPT, head.run.attempt)

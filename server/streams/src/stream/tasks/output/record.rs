@@ -55,6 +55,10 @@ pub struct Head {
     pub run_bytes: u64,
     pub task_bytes: u64,
     pub cut: Option<Cut>,
+    /// The chunks of the step's earlier runs that remain valid. Unless it is 0, it follows the chunks, where
+    /// version 0.4.0 does not look.
+    #[serde(skip)]
+    pub kept: u64,
 }
 
 impl Head {
@@ -121,10 +125,14 @@ impl<'a> Chunks<'a> {
 
 pub fn encode(head: &Head, chunks: Chunks<'_>, out: &mut Vec<u8>) {
     frame::append(&(FORMAT, head, chunks), out);
+    if head.kept > 0 {
+        frame::append(&head.kept, out);
+    }
 }
 
 pub fn decode(payload: &[u8]) -> Option<(Head, Chunks<'_>)> {
-    postcard::from_bytes(payload.strip_prefix(&[FORMAT])?).ok()
+    let ((head, chunks), rest) = postcard::take_from_bytes(payload.strip_prefix(&[FORMAT])?).ok()?;
+    Some((Head { kept: postcard::from_bytes(rest).unwrap_or(0), ..head }, chunks))
 }
 
 #[cfg(test)]
@@ -144,7 +152,10 @@ mod tests {
             run_bytes: 9,
             task_bytes: 10,
             cut: Some(Cut::Limit),
+            kept: 0,
         };
-        assert_eq!(decode(STORED), Some((head, Chunks { lengths: b"2,1", data: b"abc" })));
+        let chunks = Chunks { lengths: b"2,1", data: b"abc" };
+        assert_eq!(decode(STORED), Some((head, chunks)));
+        assert_eq!(decode(&[STORED, b"\xac\x02"].concat()), Some((Head { kept: 300, ..head }, chunks)));
     }
 }

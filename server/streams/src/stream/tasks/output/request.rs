@@ -8,7 +8,7 @@ use ringbolt_protocol::headers::COMPRESSION;
 use super::cursor::Cursor;
 use super::record::{CHUNKS_MAX, Chunks};
 use crate::base::error::Error;
-use crate::base::task_protocol::{CHUNK, CURSOR, Denied, ID, LENGTHS, RUN, WAIT};
+use crate::base::task_protocol::{CHUNK, CURSOR, Denied, ID, LENGTHS, RUN, WAIT, WORKER_KEPT};
 use crate::base::task_relay::header_text;
 use crate::base::task_run::Run;
 use crate::base::time::SECOND;
@@ -43,6 +43,7 @@ pub struct Write {
     pub(super) run: Run,
     pub(super) first: u64,
     pub(super) count: u16,
+    pub(super) kept: u64,
     /// What the chunks count against the limits.
     pub(super) size: u64,
     /// The data, followed by the lengths.
@@ -122,7 +123,8 @@ impl Write {
             let expected = format!("1 to {CHUNKS_MAX} lengths such as 3,5,2, whose sum is {data_bytes}");
             return Err(wrong(LENGTHS, &expected, lengths.unwrap_or_default()));
         }
-        Ok((id, Write { caller, run, first, count, size, content, data_bytes, shortage: None }))
+        let kept = header_text(input.headers, WORKER_KEPT).map_or(Ok(0), request::kept)?;
+        Ok((id, Write { caller, run, first, count, kept, size, content, data_bytes, shortage: None }))
     }
 
     pub(super) fn chunks(&self) -> Chunks<'_> {

@@ -7,6 +7,8 @@ use compact_str::CompactString;
 use slab::Slab;
 
 use super::channel::Channel;
+use super::erasure;
+use super::expiry::Expiry;
 use super::request::Request;
 use super::writes::{RESULT_NANOS, Rules};
 use crate::base::error::TOO_MANY_REQUESTS;
@@ -18,6 +20,7 @@ use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome, Purge};
 use crate::machine::state::Machine;
 use crate::stream::tasks::answers::{Refusal, send_repeat};
+use crate::stream::tasks::erasures::Erasures;
 use crate::stream::tasks::session::{detour, next_second, post};
 use crate::stream::tasks::site::Site;
 use crate::stream::waiters::Waiter;
@@ -57,6 +60,8 @@ pub struct Output {
     unanswered_since: Option<u64>,
     /// The proposal number of the last purge.
     purge: u64,
+    erasures: Erasures<erasure::Progress>,
+    expiry: Expiry,
     bytes: usize,
     write_bytes: usize,
 }
@@ -69,7 +74,7 @@ impl Output {
     }
 
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.erasures.bytes() + self.expiry.bytes()
     }
 
     pub fn write_bytes(&self) -> usize {
@@ -116,6 +121,15 @@ impl Output {
                 self.on_answer(session, via, tasks.collect(), turn);
             }
             Body::TellWinners(tasks) => self.on_answer(session, via, tasks, turn),
+            Body::Erase(erasure) => {
+                for task in &erasure.tasks {
+                    self.wake(&task.id, turn, |channel| {
+                        channel.needs_view |= channel.may_write_for(task.origin)
+                    });
+                }
+                self.erasures.receive((session, via), erasure, turn.clock.now);
+            }
+            Body::TellAges(_, ages) => self.expiry.inquiry.on_answer(session, ages),
             Body::Ended(ids) => {
                 for id in ids {
                     self.wake(&id, turn, |channel| channel.needs_view = true);
@@ -160,7 +174,9 @@ impl Output {
         });
         self.ask(site.turn);
         self.limit_subjects(site);
-        self.scheduler.due()
+        let channel_of = |id: &str| self.keys.get(id).map(|&key| &self.channels[key]);
+        let erasures = self.erasures.serve(site, |it, done, site| erasure::erase(it, done, channel_of, site));
+        earliest([self.scheduler.due(), erasures, self.expiry.work(site)])
     }
 
     /// Tells all clients to repeat their requests.

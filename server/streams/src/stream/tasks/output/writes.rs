@@ -82,8 +82,9 @@ impl Channel {
         turn: &Turn<'_>,
     ) -> Result<Decision, Refusal> {
         let Clock { now, unix } = turn.clock;
-        let Write { run, first, .. } = *write;
-        let start = Head { run, first, generation: view.generation, step: view.step, ..Head::default() };
+        let Write { run, first, kept, .. } = *write;
+        let start =
+            Head { run, first, kept, generation: view.generation, step: view.step, ..Head::default() };
         let (head, expected) = match self.tail.map(|tail| tail.head) {
             None if view.has_output => (Head { previous: Place::UNKNOWN, ..start }, first),
             None => (start, 0),

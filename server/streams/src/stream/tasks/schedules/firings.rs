@@ -111,6 +111,11 @@ impl Firings {
         self.waiting.first().filter(|_| self.submitted.len() < WINDOW).map(|&(due, _)| due)
     }
 
+    /// Whether the schedule with this key may have a submission under way.
+    pub fn is_busy_with(&self, key: &str) -> bool {
+        self.keys.contains(key)
+    }
+
     pub fn on_verdict(&mut self, verdict: Verdict) {
         self.verdicts.push_back(verdict);
     }

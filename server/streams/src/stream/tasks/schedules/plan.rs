@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::base::task_protocol::{Author, CRON, SCHEDULE_SUBJECTS, TENANT, decode};
+use crate::base::task_protocol::{Author, CRON, SCHEDULE_SUBJECTS, SERIES, TENANT, decode};
 use crate::base::task_relay::header_text;
 use crate::base::time::Time;
 use crate::context::turn::Turn;
@@ -37,6 +37,10 @@ pub fn capability_of(subject: &str) -> &str {
     split(subject).and_then(|(_, key)| key.split_once('.')).map_or("", |(_, capability)| capability)
 }
 
+pub fn tenant_of(plan: Stored<'_>) -> Option<&str> {
+    header_text(job_in(plan)?.0, TENANT)
+}
+
 pub fn describe(plan: Stored<'_>, ages: Ages, account: &str, turn: &mut Turn<'_>) -> Option<Value> {
     let (block, _) = plan.parts();
     let (name, capability) = split(plan.subject)?.1.split_once('.')?;
@@ -49,7 +53,10 @@ pub fn describe(plan: Stored<'_>, ages: Ages, account: &str, turn: &mut Turn<'_>
     if let Some(zone) = header_text(block, ZONE) {
         fields["time_zone"] = zone.into();
     }
-    if let Some(tenant) = job_in(plan).and_then(|(options, _)| header_text(options, TENANT)) {
+    if job_in(plan).is_some_and(|(options, _)| header_text(options, SERIES).is_some()) {
+        fields["overlap"] = "skip".into();
+    }
+    if let Some(tenant) = tenant_of(plan) {
         fields["tenant"] = decode(tenant.as_bytes()).into();
     }
     let authors = Vec::from_iter(Author::read_all(block).into_iter().map(|author| author.user));

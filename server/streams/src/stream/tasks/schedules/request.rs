@@ -8,7 +8,8 @@ use crate::base::error::Error;
 use crate::base::filter::Filter;
 use crate::base::headers::without_headers;
 use crate::base::task_protocol::{
-    AUTHORS, Author, CRON, CURSOR, DEADLINE, Denied, KEY, RETRY_INPUT, SCHEDULE, TENANT, TIME_ZONE, TIMEOUT,
+    AUTHORS, Author, CRON, CURSOR, DEADLINE, Denied, KEY, OVERLAP, RETRY_INPUT, SCHEDULE, SERIES, TENANT,
+    TIME_ZONE, TIMEOUT,
 };
 use crate::base::task_relay::Parts;
 use crate::context::input::Input;
@@ -18,7 +19,9 @@ use crate::machine::schedule_headers::Schedule;
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::options::{check_no_payload, read_options, required};
 use crate::stream::tasks::records::{Block, HEADER_BYTES_MAX};
-use crate::stream::tasks::request::{Request as Submission, check_capability, number, token, wrong};
+use crate::stream::tasks::request::{
+    Request as Submission, check_capability, check_deletion_feature, number, token, wrong,
+};
 
 /// A name must leave room for the capability and the time in a task's id.
 const NAME_BYTES_MAX: usize = 100;
@@ -98,19 +101,25 @@ fn key_of(name: Option<&str>, capability: &str) -> Result<String, Refusal> {
 }
 
 fn read_plan(capability: &str, input: Input<'_>, turn: &mut Turn<'_>) -> Result<Operation, Refusal> {
-    let [name, cron, zone, deadline, ..] =
-        read_options(input.headers, [SCHEDULE, CRON, TIME_ZONE, DEADLINE, TENANT, KEY, TIMEOUT])?;
+    let [name, cron, zone, overlap, deadline, ..] =
+        read_options(input.headers, [SCHEDULE, CRON, TIME_ZONE, OVERLAP, DEADLINE, TENANT, KEY, TIMEOUT])?;
     let key = key_of(name, capability)?;
+    let series = match overlap {
+        None | Some("allow") => None,
+        Some("skip") => check_deletion_feature(turn).map(|()| name)?,
+        Some(other) => return Err(wrong(OVERLAP, "allow or skip", other)),
+    };
     let cron = required(CRON, cron)?;
     if headers::find(input.headers, headers::DEADLINE).is_some() {
         return Err(Refusal::invalid(format!("a schedule takes {DEADLINE}, not {}", headers::DEADLINE)));
     }
-    let headers = &without_headers(input.headers, &[SCHEDULE, CRON, TIME_ZONE]);
+    let headers = &without_headers(input.headers, &[SCHEDULE, CRON, TIME_ZONE, OVERLAP]);
     let submission = Submission::read(&format!("submit.{capability}"), Input { headers, ..input }, turn)?;
     let options = Block::new(headers.len())
         .copy(&submission.headers, |_| true)
         .text_if_any(TENANT, &submission.tenant)
         .text_if_any(DEADLINE, deadline.unwrap_or_default())
+        .text_if_any(SERIES, series.unwrap_or_default())
         .finish();
     let payload = [&options, input.payload].concat();
     for (part, bytes, limit) in [
@@ -122,7 +131,7 @@ fn read_plan(capability: &str, input: Input<'_>, turn: &mut Turn<'_>) -> Result<
             return Err(Refusal::invalid(format!("a schedule's {part} may have {most} bytes, not {bytes}")));
         }
     }
-    let pattern = if cron.split_whitespace().count() == 5 { &format!("0 {cron}") } else { cron };
+    let pattern = &pattern_of(cron)?;
     let block = Block::new(0)
         .text("Nats-Schedule", pattern)
         .text("Nats-Schedule-Target", &subject(FIRING, &key))
@@ -137,6 +146,23 @@ fn read_plan(capability: &str, input: Input<'_>, turn: &mut Turn<'_>) -> Result<
         return Err(Refusal::new(403, format!("on the node that runs the schedules, {why}")));
     }
     Ok(Operation::Schedule { key, plan: Parts { headers: block.into(), payload: payload.into() } })
+}
+
+/// The pattern of a message schedule that means the same.
+fn pattern_of(cron: &str) -> Result<String, Refusal> {
+    if let Some((days, rest)) = cron.strip_prefix("@every ").and_then(|interval| interval.split_once('d'))
+        && let Ok(days) = days.parse::<f64>()
+    {
+        return Ok(format!("@every {}h{rest}", 24.0 * days));
+    }
+    let pattern = if cron.split_whitespace().count() == 5 { format!("0 {cron}") } else { cron.to_owned() };
+    // Such a pattern comes from a dialect whose sixth field is the year, and would be due far too often here.
+    let is_misplaced = |(place, field): (usize, &str)| field.contains('?') && place != 3 && place != 5;
+    if pattern.split_whitespace().enumerate().any(is_misplaced) {
+        let expected = "a pattern with ? only for days (six fields begin with the second, and have no year)";
+        return Err(wrong(CRON, expected, cron));
+    }
+    Ok(pattern)
 }
 
 /// `block` has the headers of the plan.
@@ -155,8 +181,6 @@ fn check_times(block: &[u8], cron: &str, zone: Option<&str>, turn: &mut Turn<'_>
         parsed.ok().flatten().filter(|schedule| schedule.repeats() && cron.len() <= CRON_BYTES_MAX);
     turn.budget.charge(schedule.as_ref().map_or(0, Schedule::steps));
     let expected = "five or six cron fields, a name such as @daily, or @every and a duration of at least 1s";
-    schedule
-        .and_then(|schedule| schedule.next(unix, unix))
-        .map(drop)
-        .ok_or_else(|| wrong(CRON, expected, cron))
+    let next = schedule.ok_or_else(|| wrong(CRON, expected, cron))?.next(unix, unix);
+    next.map(drop).ok_or_else(|| wrong(CRON, "a pattern with valid fields, of a date that exists", cron))
 }

@@ -5,6 +5,7 @@ use std::task::{Poll, ready};
 
 use serde_json::json;
 
+use super::erasure;
 use super::firings::Firings;
 use super::plan::{PLAN, capability_of, describe, describe_unreadable, subject};
 use super::request::{Operation, Request};
@@ -13,12 +14,13 @@ use crate::base::error::{Error, LOST, SEALED, TOO_MANY_REQUESTS};
 use crate::base::filter::Filter;
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{Denied, SCHEDULE_STREAM};
-use crate::base::task_relay::Parts;
+use crate::base::task_relay::{Body, Parts, Relay};
 use crate::base::time::SECOND;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message, Outcome, Purge};
 use crate::stream::tasks::answers::{Refusal, send_json, send_repeat};
 use crate::stream::tasks::damage::read_record;
+use crate::stream::tasks::erasures::Erasures;
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::waiters::Waiter;
 
@@ -36,11 +38,12 @@ pub struct Schedules {
     proposal: Option<u64>,
     outcome: Option<Outcome>,
     pub firings: Firings,
+    erasures: Erasures<erasure::Progress>,
 }
 
 impl Schedules {
     pub fn bytes(&self) -> usize {
-        self.request_bytes + self.firings.bytes()
+        self.request_bytes + self.firings.bytes() + self.erasures.bytes()
     }
 
     pub fn request_bytes(&self) -> usize {
@@ -52,6 +55,12 @@ impl Schedules {
         self.request_bytes += request.bytes;
         self.requests.push_back(request);
         Ok(())
+    }
+
+    pub fn receive(&mut self, Relay { session, via, body, .. }: Relay, now: u64) {
+        if let Body::Erase(erasure) = body {
+            self.erasures.receive((session, via), erasure, now);
+        }
     }
 
     pub fn on_outcome(&mut self, number: u64, outcome: Outcome, now: u64) {
@@ -68,6 +77,7 @@ impl Schedules {
         earliest([
             site.run(STEPS, |site| self.serve_requests(site)).map(due),
             site.run(STEPS, |site| self.firings.work(site)).map(due).or(self.firings.due()),
+            self.erasures.serve(site, |it, done, site| erasure::erase(it, done, &self.firings, site)),
         ])
     }
 

@@ -1,7 +1,7 @@
 //! Events and dead letters show a task only to those who have a right to its capability.
 
 use super::operations::permissions;
-use super::support::{FIRST, ask, start_hub_and_leaf, submit, worker, worlds};
+use super::support::{FIRST, ask, finish, start_hub_and_leaf, submit, worker, worlds};
 use crate::simulation::cluster::guards::site::{A, FAR, Hop, Site, add_user};
 use crate::simulation::cluster::world::{SECOND, World, publish};
 use ringbolt_server::sim::cluster::{Host, Socket};
@@ -106,5 +106,21 @@ fn a_leaf_node_gets_the_events_that_its_user_may_see() {
         let client = world.client(1, "", EVENTS);
         run_tasks(&mut world, FIRST);
         assert_eq!(subjects(&mut world, client), events_of(&["own"]));
+    }
+}
+
+#[test]
+fn a_leaf_node_cannot_watch_the_results_that_its_user_is_denied() {
+    for (denied, is_hidden) in [("$TASKAPI.*.echo", true), ("$TASKAPI.*.other", false)] {
+        for mut world in worlds(1, AccountLimits::NONE) {
+            start_hub_and_leaf(&mut world, &permissions("$TASKAPI.>", denied, ""), &[]);
+            let clients =
+                ["$JS.ACK.>", "$TASK.state.>"].map(|it| world.client(1, "", &format!("SUB {it} 1\r\n")));
+            world.run(SECOND);
+            finish(&mut world, FIRST, "one");
+            let has_result = |client| world.messages(client).iter().any(|message| message.body == "done");
+            // A record does not name its capability.
+            assert_eq!(clients.map(has_result), [!is_hidden, false]);
+        }
     }
 }

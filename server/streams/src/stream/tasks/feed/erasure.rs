@@ -1,0 +1,88 @@
+//! Confirms that a queue has nothing left of deleted tasks.
+//!
+//! Their jobs leave by the ledger's ordinary orders, so this only waits. A job with a key stays until its
+//! handler has stopped, and a failed one until its dead letter is stored.
+
+use std::task::{Poll, ready};
+
+use super::Reporter;
+use crate::base::task_relay::{Erasure, JobName, Report};
+use crate::stream::tasks::site::{Site, read};
+
+/// The first exchange with the ledger brings the jobs that were on their way. The second brings the orders
+/// to drop them.
+const EXCHANGES: u8 = 2;
+
+#[derive(Debug, Default)]
+pub struct Progress {
+    /// The session of these exchanges, and how many have begun.
+    session: u64,
+    exchanges: u8,
+    /// The batch of the last, and the proposal number of the last command at its confirmation.
+    batch: u64,
+    command: Option<u64>,
+    next_job: u64,
+}
+
+impl Progress {
+    fn exchange(&mut self, reporter: &mut Reporter, site: &Site<'_, '_>) -> Poll<()> {
+        if self.session != reporter.session.id() {
+            *self = Progress { session: reporter.session.id(), ..Progress::default() };
+        }
+        if reporter.listed_in.is_none() || !reporter.session.is_confirmed(self.batch) {
+            return Poll::Pending;
+        }
+        if self.exchanges == EXCHANGES {
+            return Poll::Ready(());
+        }
+        let command = *self.command.get_or_insert(site.log.proposed);
+        if site.log.has_applied(command) && reporter.next_job > site.machine.counters.last {
+            self.batch = reporter.session.push(Report::Ping, 0);
+            self.exchanges += 1;
+            self.command = None;
+        }
+        Poll::Pending
+    }
+
+    fn await_jobs(&mut self, erasure: &Erasure, consumer: usize, site: &mut Site<'_, '_>) -> Poll<()> {
+        while let Some(entry) = ready!(site.machine.messages.at_least(self.next_job)) {
+            let leaving = site.machine.consumers.all[consumer].is_job_leaving(entry.sequence);
+            if let Some(job) = ready!(read(&mut site.machine.messages, leaving.then_some(entry.sequence))) {
+                site.turn.budget.charge(8 + erasure.tasks.len() / 16);
+                if JobName::read(entry.sequence, job.parts().0).is_some_and(|job| erasure.has_task(&job.id)) {
+                    return Poll::Pending;
+                }
+            }
+            self.next_job = entry.sequence + 1;
+            ready!(site.turn.budget.take(1));
+        }
+        Poll::Ready(())
+    }
+}
+
+pub(super) fn erase(
+    erasure: &Erasure,
+    progress: &mut Progress,
+    (reporter, consumer): (Option<&mut Reporter>, usize),
+    site: &mut Site<'_, '_>,
+) -> Poll<()> {
+    match reporter {
+        _ if erasure.tasks.is_empty() => {}
+        Some(reporter) => {
+            ready!(progress.exchange(reporter, site));
+            ready!(progress.await_jobs(erasure, consumer, site));
+        }
+        // A queue with jobs asks for a session.
+        None if site.machine.messages.count > 0 || !site.log.has_applied(site.log.proposed) => {
+            return Poll::Pending;
+        }
+        None => {}
+    }
+    site.turn.budget.charge(erasure.tasks.len());
+    let now = site.turn.clock.now;
+    let is_clean = site.machine.consumers.change(consumer, |consumer| consumer.forget_deleted(erasure, now));
+    if site.machine.consumers.all[consumer].tasks().is_some_and(|tasks| tasks.must_log_limits) {
+        site.machine.consumers.scheduler.wake(consumer);
+    }
+    if is_clean { Poll::Ready(()) } else { Poll::Pending }
+}

@@ -1,0 +1,36 @@
+//! Tells the leaders of output and of dead letters how long tasks have been over. Only the index is read.
+
+use std::task::{Poll, ready};
+
+use super::state::Ledger;
+use crate::base::task_protocol::{FINAL, SUBMITTED};
+use crate::base::task_relay::{Body, TaskAges};
+use crate::stream::tasks::session::post;
+use crate::stream::tasks::site::Site;
+
+impl Ledger {
+    pub(super) fn tell_ages(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+        while let Some(question) = self.age_questions.front_mut() {
+            if let Some(id) = question.ids.get(question.ended_for.len()) {
+                question.ended_for.push(ready!(ended_for(id, site)));
+            } else if let Some(question) = self.age_questions.pop_front() {
+                let max_age = site.machine.config.max_age.max(0) as u64;
+                let ages = TaskAges { max_age, ended_for: question.ended_for };
+                post("", question.session, question.via, Body::TellAges(question.stream, ages), site.turn);
+            }
+            ready!(site.turn.budget.take(8));
+        }
+        Poll::Ready(())
+    }
+}
+
+fn ended_for(id: &str, site: &Site<'_, '_>) -> Poll<u64> {
+    let machine = &*site.machine;
+    if let Some(end) = ready!(machine.task_record(id, FINAL))
+        && let Some(entry) = ready!(machine.messages.get(end))
+    {
+        let ended = machine.time_at_age(entry.sequence, entry.time, 0);
+        return Poll::Ready(site.turn.expiry_time().saturating_sub(ended));
+    }
+    machine.task_record(id, SUBMITTED).map(|submitted| submitted.map_or(u64::MAX, |_| 0))
+}

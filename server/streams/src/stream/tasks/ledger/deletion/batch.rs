@@ -1,0 +1,172 @@
+//! Removes one batch of ended tasks from the other streams, and then from the records.
+
+use std::collections::BTreeSet;
+use std::task::{Poll, ready};
+
+use compact_str::CompactString;
+
+use super::state::{Deletion, Stage};
+use crate::base::task_protocol::{
+    CAPABILITY, CHECKPOINT, CHILD_LINKS, CLAIMED, CURRENT_STEP, DELETED, ERRORS, FINAL, INPUT, LETTER_STREAM,
+    OUTPUT, OUTPUT_STREAM, QUEUES, RUNS, SIGNALS, STATE, SUBMITTED, decode, is_capability, queue_stream,
+};
+use crate::base::task_relay::{Body, Erasure};
+use crate::base::time::SECOND;
+use crate::machine::command::{ChildLink, Command, Message, TaskRecords};
+use crate::stream::tasks::damage::read_end;
+use crate::stream::tasks::ledger::state::Ledger;
+use crate::stream::tasks::records::{Block, State};
+use crate::stream::tasks::session::{detour, post};
+use crate::stream::tasks::site::Site;
+use crate::stream::tasks::status::submission_of;
+use crate::stream::tasks::step::Step;
+use crate::stream::waiters::Waiter;
+
+pub(super) const STORE_IS_FULL: &str = "the disk has no room to log the deletion";
+/// With the last two at the end, a backup that ends between these has a task that has ended.
+const KINDS: [&str; 11] =
+    [CHILD_LINKS, RUNS, ERRORS, SIGNALS, INPUT, CHECKPOINT, OUTPUT, CURRENT_STEP, CLAIMED, SUBMITTED, FINAL];
+
+fn records_of(id: &str, site: &Site<'_, '_>) -> Poll<(u64, u64)> {
+    let submitted = ready!(site.machine.task_record(id, SUBMITTED)).unwrap_or(0);
+    site.machine.task_record(id, FINAL).map(|end| (submitted, end.unwrap_or(0)))
+}
+
+impl Deletion {
+    pub(super) fn ask_queues(&mut self, site: &mut Site<'_, '_>) {
+        if self.batch.is_empty() {
+            return self.ask(self.request.queues.clone(), site);
+        }
+        site.turn.budget.charge(self.batch.len());
+        let capabilities = BTreeSet::from_iter(self.batch.iter().map(|task| &task.name.capability));
+        let queues = capabilities.into_iter().filter(|name| is_capability(name));
+        self.ask(queues.map(|name| queue_stream(name).into()).collect(), site);
+    }
+
+    pub(super) fn ask_others(&mut self, site: &mut Site<'_, '_>) {
+        self.ask(vec![OUTPUT_STREAM.into(), LETTER_STREAM.into()], site);
+    }
+
+    fn ask(&mut self, streams: Vec<CompactString>, site: &mut Site<'_, '_>) {
+        self.streams = streams;
+        self.question = site.turn.random() | 1;
+        self.attempts = 0;
+        self.repeat_at = 0;
+    }
+
+    /// Repeats the question until each stream has confirmed it.
+    pub(super) fn await_streams(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+        let now = site.turn.clock.now;
+        let Some(first) = self.streams.first() else {
+            self.repeat_at = 0;
+            return Poll::Ready(());
+        };
+        if self.attempts > 1 {
+            let advice = if first.starts_with(QUEUES) { "; a handler may not have stopped yet" } else { "" };
+            self.obstacle = format!("stream {first} has not confirmed the deletion{advice}");
+        }
+        if self.repeat_at <= now {
+            for stream in &self.streams {
+                let body = Body::Erase(Box::new(self.erasure_for(stream)));
+                site.turn.budget.charge(self.batch.len());
+                post("", self.question, detour(self.attempts, site.turn), body, site.turn);
+            }
+            self.attempts += 1;
+            self.repeat_at = now + SECOND / 2;
+        }
+        Poll::Pending
+    }
+
+    fn erasure_for(&self, stream: &CompactString) -> Erasure {
+        let is_queue = stream.starts_with(QUEUES);
+        let is_here = |capability: &str| !is_queue || queue_stream(capability) == *stream;
+        let tasks = self.batch.iter().map(|task| &task.name).filter(|task| is_here(&task.capability));
+        let capability = self.request.capability.clone();
+        let tenant =
+            if self.batch.is_empty() { self.request.tenant.clone() } else { CompactString::default() };
+        Erasure { stream: stream.clone(), tasks: tasks.cloned().collect(), tenant, capability }
+    }
+
+    /// Drops the removed tasks from the batch. Those that a full disk has refused stay.
+    pub(super) fn count_removed(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+        if !site.log.has_applied(self.command) {
+            return Poll::Pending;
+        }
+        while let Stage::Counting(index) = self.stage
+            && let Some(task) = self.batch.get(index)
+        {
+            let records = ready!(records_of(&task.name.id, site));
+            if records == task.records {
+                self.stage = Stage::Counting(index + 1);
+                self.repeat_at = site.turn.clock.now + SECOND;
+            } else {
+                // No retry was in the log before the removal, so other records are those of a new task.
+                self.batch.remove(index);
+                self.deleted += 1;
+            }
+            ready!(site.turn.budget.take(8));
+        }
+        Poll::Ready(())
+    }
+}
+
+impl Ledger {
+    pub(super) fn remove_batch(&mut self, deletion: &mut Deletion, site: &mut Site<'_, '_>) -> Poll<()> {
+        if site.conditions.lacks_log_space() || site.turn.clock.now < deletion.repeat_at {
+            STORE_IS_FULL.clone_into(&mut deletion.obstacle);
+            return Poll::Pending;
+        }
+        while let Stage::Removing(index) = deletion.stage
+            && let Some(task) = deletion.batch.get(index)
+        {
+            let id = &task.name.id;
+            if self.locked.contains_key(id) {
+                return Poll::Pending;
+            }
+            let records = ready!(records_of(id, site));
+            if records != task.records {
+                // A retry has come first. Otherwise the task is gone, and its id may be another's.
+                let is_retried = ready!(submission_of(id, site.machine)).origin == task.name.origin;
+                let task = deletion.batch.remove(index);
+                deletion.roots.extend(is_retried.then_some(task.name.id));
+                continue;
+            }
+            let mut headers = Vec::new();
+            if let Some((parent, number)) = &task.link {
+                if ready!(self.may_submit_again(parent, *number, site)) {
+                    let [id, parent] = [id, parent].map(|id| decode(id.as_bytes()));
+                    deletion.obstacle = format!("the running step of {parent:?} could submit {id:?} again");
+                    return Poll::Pending;
+                }
+                // The parent keeps the state, because one that saw a failure might do the work another way.
+                let (end, _) = ready!(read_end(&mut site.machine.messages, task.records.1));
+                let block = Block::new(0).text(CAPABILITY, &task.name.capability).flag(DELETED, true);
+                headers = block.text(STATE, State::of_end(end).name()).finish();
+            }
+            let link = task.link.as_ref().map(|(subject, number)| ChildLink {
+                number: *number,
+                record: Message { subject, headers: &headers, payload: b"" },
+            });
+            let (submitted, end) = records;
+            let removal =
+                TaskRecords { id, submitted, end, removed: KINDS.into(), link, ..Default::default() };
+            let waiter = Waiter::Tasks { number: 0, is_new: false };
+            deletion.command = site.log.propose(site.turn.clock.unix, &Command::TaskRecords(removal), waiter);
+            site.log.require_sync();
+            deletion.stage = Stage::Removing(index + 1);
+            ready!(site.turn.budget.take(32));
+        }
+        Poll::Ready(())
+    }
+
+    /// Whether a parent may still be in the step that has submitted the child of this link. Another attempt
+    /// at that step would find the id free, and run the child a second time.
+    fn may_submit_again(&self, parent: &str, number: u64, site: &mut Site<'_, '_>) -> Poll<bool> {
+        let task = self.places.get(parent).map(|&place| self.task(place));
+        if task.is_none_or(|task| task.is_waiting()) {
+            return Poll::Ready(false);
+        }
+        let awaited = ready!(Step::of(parent, site)).ok().and_then(|step| step.children);
+        Poll::Ready(awaited.is_none_or(|links| links.end <= number))
+    }
+}

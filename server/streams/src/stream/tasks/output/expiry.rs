@@ -1,0 +1,140 @@
+//! Applies the stream's `max_age` to tasks instead of messages: output expires that long after its task has
+//! ended. So the draft for which a task awaits an approval stays. Times are monotonic.
+
+use std::task::{Poll, ready};
+
+use compact_str::CompactString;
+
+use crate::base::features::Features;
+use crate::base::task_protocol::{OUTPUT_SUBJECTS, OWN_EXPIRY};
+use crate::base::time::{MILLISECOND, SECOND};
+use crate::machine::command::{Command, Position};
+use crate::stream::tasks::age_inquiry::AgeInquiry;
+use crate::stream::tasks::erasures::release;
+use crate::stream::tasks::site::Site;
+use crate::stream::waiters::Waiter;
+
+const STEPS: i64 = 4096;
+/// The messages and the tasks of one question to the ledger.
+const MESSAGES_MAX: usize = 4096;
+const IDS_MAX: usize = 512;
+const PAUSE_NANOS_MIN: u64 = 100 * MILLISECOND;
+const PAUSE_NANOS_MAX: u64 = 60 * SECOND;
+/// Each pass looks at all spared messages again, so each lengthens the pause.
+const SPARED_NANOS: u64 = MILLISECOND / 10;
+
+#[derive(Debug, Default)]
+pub struct Expiry {
+    pub inquiry: AgeInquiry,
+    /// The sequence at which this pass continues, and the messages that it has spared.
+    next: u64,
+    spared: u64,
+    /// Old messages, each with the index of its task's id. They are complete once the ledger is asked.
+    messages: Vec<(u64, usize)>,
+    ids: Vec<CompactString>,
+    is_asking: bool,
+    command: u64,
+    /// The time of the next pass, and the age for which that was computed.
+    pass_at: u64,
+    max_age: u64,
+}
+
+impl Expiry {
+    pub fn bytes(&self) -> usize {
+        self.messages.len() * size_of::<(u64, usize)>()
+            + self.ids.iter().map(|id| 32 + id.len()).sum::<usize>()
+    }
+
+    /// Returns when to run again.
+    pub fn work(&mut self, site: &mut Site<'_, '_>) -> Option<u64> {
+        let now = site.turn.clock.now;
+        let max_age = site.machine.config.max_age.max(0) as u64;
+        if std::mem::replace(&mut self.max_age, max_age) != max_age {
+            self.pass_at = 0;
+        }
+        if !site.log.has_applied(self.command) {
+            return None;
+        }
+        let is_wanted = site.turn.common.network.has(Features::TASK_DELETION);
+        if is_wanted != site.machine.has_own_expiry() {
+            return Some(self.mark(is_wanted, site));
+        }
+        if !is_wanted || max_age == 0 || site.machine.messages.count == 0 {
+            return None;
+        }
+        if self.pass_at <= now
+            && let Some(can_continue) = site.run(STEPS, |site| self.continue_pass(site))
+        {
+            return Some(if can_continue { 0 } else { now + SECOND });
+        }
+        Some(self.pass_at)
+    }
+
+    /// Tells the replicas who removes old messages. Returns when to try again.
+    fn mark(&mut self, has_own_expiry: bool, site: &mut Site<'_, '_>) -> u64 {
+        let now = site.turn.clock.now;
+        // After a refusal, the pause keeps the command from being repeated in each turn.
+        if self.pass_at <= now {
+            let change = (OWN_EXPIRY.to_owned(), has_own_expiry.then(Position::default));
+            let waiter = Waiter::Tasks { number: 0, is_new: false };
+            self.command = site.log.propose(site.turn.clock.unix, &Command::Bookmarks(vec![change]), waiter);
+            self.pass_at = now + SECOND;
+        }
+        self.pass_at
+    }
+
+    fn continue_pass(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+        while site.log.has_applied(self.command) {
+            if !self.is_asking {
+                let wait = ready!(self.collect(site));
+                if self.messages.is_empty() {
+                    self.end_pass(wait, site.turn.clock.now);
+                    return Poll::Ready(());
+                }
+                self.is_asking = true;
+            }
+            let Some(ages) = self.inquiry.poll(&self.ids, site) else { break };
+            let is_over = |task: usize| ages.ended_for.get(task).is_none_or(|&nanos| nanos >= self.max_age);
+            let expired = self.messages.iter().filter(|&&(_, task)| is_over(task));
+            let expired = Vec::from_iter(expired.map(|&(sequence, _)| sequence));
+            self.spared += (self.messages.len() - expired.len()) as u64;
+            self.messages.clear();
+            self.ids.clear();
+            self.is_asking = false;
+            if !expired.is_empty() {
+                self.command = release(expired, site);
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Collects old messages. Returns the time until the next one is old enough.
+    fn collect(&mut self, site: &mut Site<'_, '_>) -> Poll<u64> {
+        while self.messages.len() < MESSAGES_MAX && self.ids.len() < IDS_MAX {
+            let Some(entry) = ready!(site.machine.messages.at_least(self.next)) else {
+                return Poll::Ready(self.max_age);
+            };
+            let wait = site.nanos_to_age(entry, self.max_age);
+            if wait > 0 {
+                return Poll::Ready(wait);
+            }
+            let name = site.machine.messages.subject(entry).strip_prefix(OUTPUT_SUBJECTS);
+            let id = name.and_then(|name| name.split('.').next()).unwrap_or_default();
+            let task = self.ids.iter().rposition(|known| known == id).unwrap_or_else(|| {
+                self.ids.push(id.into());
+                self.ids.len() - 1
+            });
+            self.messages.push((entry.sequence, task));
+            self.next = entry.sequence + 1;
+            ready!(site.turn.budget.take(2 + (self.ids.len() - task) / 16));
+        }
+        Poll::Ready(0)
+    }
+
+    fn end_pass(&mut self, wait: u64, now: u64) {
+        let wait = if self.spared > 0 { self.max_age / 16 } else { wait };
+        self.pass_at = now + wait.clamp(PAUSE_NANOS_MIN, PAUSE_NANOS_MAX) + self.spared * SPARED_NANOS;
+        self.next = 0;
+        self.spared = 0;
+    }
+}
