@@ -39,6 +39,8 @@ pub enum Error {
     TaskFailed { reason: String, error: String },
     /// The task has no result, because it was canceled.
     TaskCanceled,
+    /// The question was answered before or has timed out, or its task has ended. Nothing was stored.
+    StaleAnswer(String),
 }
 
 /// The error code of a stream whose nodes are all down.
@@ -124,6 +126,7 @@ impl fmt::Display for Error {
             }
             Error::TaskFailed { reason, error } => write!(out, "the task failed ({reason}): {error}"),
             Error::TaskCanceled => out.write_str("the task was canceled"),
+            Error::StaleAnswer(reason) => write!(out, "the answer was not taken: {reason}"),
         }
     }
 }

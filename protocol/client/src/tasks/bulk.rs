@@ -1,9 +1,12 @@
-//! Retries or cancels many tasks: a list, and then one request for each task, several at a time.
+//! Retries, cancels or deletes many tasks: a list, and then one request for each task, several at a time.
 
+use super::deletion::Deletion;
 use super::list::Filter;
 use super::names;
+use super::request::{OLDER_NODE, PRECONDITION_FAILED};
 use super::setup::Tasks;
 use super::status::{State, Status};
+use super::task::RETRYING;
 use crate::client::{FutureSet, lock};
 use crate::error::{Error, Result};
 use ringbolt_protocol::tasks::Verb;
@@ -26,6 +29,21 @@ pub struct Changes {
     /// Something else has become of these since they were listed.
     pub unchanged: Vec<String>,
     pub refused: Vec<(String, Error)>,
+    /// The children that a retry has left alone, each with the reason.
+    pub skipped: Vec<(String, String)>,
+}
+
+#[derive(Clone)]
+enum Change {
+    Made,
+    Overtaken,
+    Skipped(String),
+}
+
+impl Change {
+    fn made_if(is_made: bool) -> Change {
+        if is_made { Change::Made } else { Change::Overtaken }
+    }
 }
 
 impl Tasks {
@@ -37,6 +55,18 @@ impl Tasks {
     /// Cancels the tasks that [`cancelable`](Self::cancelable) finds.
     pub async fn cancel_all(&self, filter: &Filter) -> Result<Changes> {
         Ok(self.cancel_each(&self.cancelable(filter).await?).await)
+    }
+
+    /// Deletes the tasks that [`deletable`](Self::deletable) finds. Unlike
+    /// [`delete_tenant`](Self::delete_tenant), this leaves schedules and limits.
+    pub async fn delete_all(&self, filter: &Filter, options: &Deletion) -> Result<Changes> {
+        Ok(self.delete_each(&self.deletable(filter).await?, options).await)
+    }
+
+    /// All tasks that match, in any state. An empty filter is refused.
+    pub async fn deletable(&self, filter: &Filter) -> Result<Vec<Status>> {
+        check_selects(filter)?;
+        self.list_with(usize::MAX, filter).await
     }
 
     /// All failed tasks that match, or the canceled ones if the filter says so. An empty filter is refused.
@@ -66,29 +96,51 @@ impl Tasks {
         Ok(found)
     }
 
-    /// Retries listed tasks in their order, unless they have been retried since.
+    /// Retries listed tasks in their order and parents first, unless they have been retried since. It skips
+    /// a child for which its parent does not wait, because the parent may have had the work done otherwise.
     pub async fn retry_each(&self, tasks: &[Status], deadline: Option<Duration>) -> Changes {
-        change_each(&[Vec::from_iter(tasks)], |listed| self.retry_listed(listed, deadline)).await
+        change_each(&rounds(tasks, tasks.iter()), |listed| self.retry_listed(listed, deadline)).await
     }
 
     /// Cancels listed tasks: parents before their children, whose end would wake them. Otherwise the last
     /// goes first, so that no freed slot starts another of them.
     pub async fn cancel_each(&self, tasks: &[Status]) -> Changes {
-        change_each(&cancellation_rounds(tasks), |listed| self.cancel_listed(listed)).await
+        change_each(&rounds(tasks, tasks.iter().rev()), |listed| self.cancel_listed(listed)).await
     }
 
-    async fn retry_listed(&self, listed: &Status, deadline: Option<Duration>) -> Result<bool> {
+    /// [Deletes](super::Task::delete) listed tasks with their descendants, in the order of `cancel_each`. A
+    /// task that has been retried since is refused. The timeout applies to each task.
+    pub async fn delete_each(&self, tasks: &[Status], options: &Deletion) -> Changes {
+        change_each(&rounds(tasks, tasks.iter().rev()), |listed| self.delete_listed(listed, options)).await
+    }
+
+    async fn retry_listed(&self, listed: &Status, deadline: Option<Duration>) -> Result<Change> {
         let task = self.task(&listed.id, listed.capability.as_deref())?;
-        let answer = task.restart_generation(listed.generation, deadline).await?;
+        let is_child = listed.parent.is_some();
+        let request = task
+            .retry_request(listed.generation, deadline)?
+            .with_optional(names::ONLY_AWAITED, is_child.then_some(true))?
+            .recent(is_child.then_some("retrying a selected child"));
+        let answer = match self.ask_for(RETRYING, &request).await {
+            Err(Error::Api { code: PRECONDITION_FAILED | OLDER_NODE, description, .. }) if is_child => {
+                return Ok(Change::Skipped(description));
+            }
+            answer => answer?,
+        };
         let is_next = Status::from_answer(&answer)?.generation == listed.generation + 1;
-        Ok(is_next || answer.headers.get(names::EXISTED).is_none())
+        Ok(Change::made_if(is_next || answer.headers.get(names::EXISTED).is_none()))
     }
 
-    async fn cancel_listed(&self, listed: &Status) -> Result<bool> {
+    async fn cancel_listed(&self, listed: &Status) -> Result<Change> {
         let task = self.task(&listed.id, listed.capability.as_deref())?;
         let request = task.write(Verb::Cancel)?.with(names::GENERATION, &listed.generation.to_string())?;
         let answer = self.ask_for("cancelling many tasks", &request).await?;
-        Ok(Status::from_answer(&answer)?.state == State::Canceled)
+        Ok(Change::made_if(Status::from_answer(&answer)?.state == State::Canceled))
+    }
+
+    async fn delete_listed(&self, listed: &Status, options: &Deletion) -> Result<Change> {
+        let task = self.task(&listed.id, listed.capability.as_deref())?;
+        task.delete_generation(Some(listed.generation), options).await.map(|_| Change::Made)
     }
 }
 
@@ -101,12 +153,12 @@ fn check_selects(filter: &Filter) -> Result<()> {
     Ok(())
 }
 
-/// Groups tasks by the number of their known ancestors, each group in reverse order.
-fn cancellation_rounds(tasks: &[Status]) -> Vec<Vec<&Status>> {
+/// Groups tasks by the number of their known ancestors, each group in the given order.
+fn rounds<'a>(tasks: &[Status], order: impl Iterator<Item = &'a Status>) -> Vec<Vec<&'a Status>> {
     let parents =
         BTreeMap::from_iter(tasks.iter().filter_map(|task| Some((&task.id, task.parent.as_ref()?))));
     let mut rounds: BTreeMap<usize, Vec<&Status>> = BTreeMap::new();
-    for task in tasks.iter().rev() {
+    for task in order {
         let ancestors = std::iter::successors(task.parent.as_ref(), |id| parents.get(id).copied());
         rounds.entry(ancestors.take(ANCESTORS_MAX).count()).or_default().push(task);
     }
@@ -116,7 +168,7 @@ fn cancellation_rounds(tasks: &[Status]) -> Vec<Vec<&Status>> {
 /// A round starts when the one before it has all its answers, because requests can overtake each other.
 async fn change_each<'a, F>(rounds: &[Vec<&'a Status>], change: impl Fn(&'a Status) -> F) -> Changes
 where
-    F: Future<Output = Result<bool>>,
+    F: Future<Output = Result<Change>>,
 {
     let mut changes = Changes::default();
     let mut outage: Option<Error> = None;
@@ -131,8 +183,9 @@ where
         }
         for (task, answer) in group.iter().zip(answers) {
             match answer {
-                Ok(true) => changes.changed.push(task.id.clone()),
-                Ok(false) => changes.unchanged.push(task.id.clone()),
+                Ok(Change::Made) => changes.changed.push(task.id.clone()),
+                Ok(Change::Overtaken) => changes.unchanged.push(task.id.clone()),
+                Ok(Change::Skipped(reason)) => changes.skipped.push((task.id.clone(), reason)),
                 Err(error) => changes.refused.push((task.id.clone(), error)),
             }
         }

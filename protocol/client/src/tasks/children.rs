@@ -50,7 +50,11 @@ impl Job {
         let (mut task, request, span) =
             crew.tasks.prepare(Verb::Submit, capability, data.as_ref(), &options)?;
         let _turn = self.0.turns.take(&crew.tasks.client).await?;
-        let answer = span.record(delivery.ask(crew, |_| Ok(request.clone())).await)?;
+        // With the run, a handler that has been replaced or deleted adds no child.
+        let of_run = |latest: &Message| {
+            request.clone().with_optional(names::PARENT_RUN, latest.headers.get(names::RUN))
+        };
+        let answer = span.record(delivery.ask(crew, of_run).await)?;
         task.adopt_id(&answer);
         task.existing_state = existing_state(&answer)?;
         Ok(task)

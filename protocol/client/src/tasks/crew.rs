@@ -123,6 +123,10 @@ impl Roster {
         self.deliveries.is_empty()
     }
 
+    pub fn has_ended(&self) -> bool {
+        self.is_drained && self.is_empty()
+    }
+
     pub fn should_end(&self) -> bool {
         self.is_stopping || self.failure.is_some()
     }

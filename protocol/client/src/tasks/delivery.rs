@@ -15,7 +15,6 @@ use crate::api::{ATTEMPT_TIME, RETRY_DELAY, check_status};
 use crate::client::{lock, race};
 use crate::error::{Error, Result};
 use crate::message::{Message, Publish, term_payload};
-use ringbolt_protocol::tasks::Verb;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -135,16 +134,26 @@ impl Delivery {
         }
     }
 
+    /// Returns a job whose handler has not started.
+    pub fn hand_back(&self, crew: &Crew) {
+        self.stop(crew, Stop::Interrupted);
+        self.abandon(crew);
+    }
+
     pub async fn verdict(&self, crew: &Crew) -> Result<()> {
         until(&crew.tasks.client, &self.hold, |hold| hold.verdict.clone()).await?
     }
 
-    /// Tells the handler to stop. The first reason counts.
+    /// Tells the handler to stop.
     pub fn stop(&self, crew: &Crew, stop: Stop) {
-        if lock(&self.hold).stop.is_some() {
+        if !lock(&self.hold).takes(stop) {
             return;
         }
-        change(&crew.tasks.client, &self.hold, |hold| hold.stop = hold.stop.or(Some(stop)));
+        change(&crew.tasks.client, &self.hold, |hold| {
+            if hold.takes(stop) {
+                hold.stop = Some(stop);
+            }
+        });
         // The handler may hang, and the server decides when the next job of its key starts.
         if stop == Stop::Ended {
             crew.change(|roster| roster.free_key(self));
@@ -211,7 +220,9 @@ impl Delivery {
         let is_decided = |hold: &mut Hold| (hold.has_slot || hold.stop.is_some()).then_some(());
         until(&crew.tasks.client, &self.hold, is_decided).await?;
         let may_have_state = !self.terms.is_released && self.message.headers.get(names::RESUME).is_some();
-        let is_offered = !self.is_canceled(crew)
+        let is_abandoned = lock(&crew.roster).is_abandoned;
+        let is_offered = !is_abandoned
+            && !self.is_canceled(crew)
             && (!self.terms.is_released || Box::pin(self.record_run(crew)).await?)
             && (!may_have_state || Box::pin(self.resume(crew)).await)
             && crew.change(|roster| {
@@ -219,15 +230,15 @@ impl Delivery {
                 !roster.is_abandoned
             });
         if !is_offered {
-            self.abandon(crew);
+            self.hand_back(crew);
         }
         Ok(())
     }
 
     /// Sends the outcome until the server confirms it, or the job must have passed to another worker.
-    async fn settle(&self, crew: &Crew, mut outcome: Outcome) -> Result<()> {
+    async fn settle(self: &Arc<Self>, crew: &Arc<Crew>, mut outcome: Outcome) -> Result<()> {
         let mut verdict = Ok(());
-        if let Some(error) = self.finish_output(crew).await?
+        if let Some(error) = self.finish_output(crew, &outcome).await?
             && error != Error::TaskCanceled
             && !matches!(outcome, Outcome::Failure(_))
         {
@@ -292,6 +303,10 @@ impl Delivery {
             _ if !is_held => return Ok(()),
             (Some(Stop::Ended), _) if self.terms.is_released => Publish::new(subject, b"+ACK"),
             (Some(Stop::Ended), _) => Publish::new(subject, b"-NAK"),
+            (Some(Stop::Interrupted), _) => {
+                headers = names::headers(&[(names::HAND_BACK, "true")])?;
+                Publish::new(subject, b"-NAK the worker has closed").headers(&headers)
+            }
             (None, Outcome::Failure(failure)) => {
                 payload = failure.payload();
                 headers = failure.headers()?;
@@ -305,8 +320,8 @@ impl Delivery {
     async fn is_overwritten(&self, crew: &Crew, connection: Option<u64>) -> Result<bool> {
         let last_chunk = lock(&self.writer).last_chunk.clone();
         let Some((number, chunk)) = last_chunk.filter(|_| !self.is_canceled(crew)) else { return Ok(false) };
-        let request = self.request(crew, Verb::Write, &self.message)?.payload(&chunk);
-        let request = request.with(names::CHUNK, &number.to_string())?;
+        let request =
+            self.write_request(crew, number, &chunk)?.with(names::LENGTHS, &chunk.len().to_string())?;
         let answer = Box::pin(confirm(crew, connection, request.to_publish(), ATTEMPT_TIME)).await;
         let hold = lock(&self.hold);
         // If the job has returned to this worker, no other run would finish it.

@@ -1,8 +1,7 @@
 //! The outcome of an attempt that has no result.
 
 use super::names;
-use super::released::needs_upgrade;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::headers::Headers;
 use crate::message::{REASON_CHARS_MAX, nak_payload, term_payload};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -24,12 +23,20 @@ pub struct Failure {
     is_permanent: bool,
     delay: Option<Duration>,
     pause: Option<Duration>,
+    is_tenant_only: bool,
     detail: String,
 }
 
 /// A provider has asked for a pause of this length. It converts to a failure with [`Failure::pause`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RateLimited(pub Duration);
+
+impl RateLimited {
+    /// The failure for a limit that the provider applies to this job's tenant alone.
+    pub fn tenant_only(self) -> Failure {
+        Failure::from(self).pause_tenant(self.0)
+    }
+}
 
 impl Failure {
     /// The task runs again if it has attempts left. Its error is the first 200 characters of the reason.
@@ -40,6 +47,7 @@ impl Failure {
             is_permanent: false,
             delay: None,
             pause: None,
+            is_tenant_only: false,
             detail: String::new(),
         };
         failure.with_detail("")
@@ -61,7 +69,13 @@ impl Failure {
     /// to its queue without using an attempt.
     #[must_use]
     pub fn pause(self, time: Duration) -> Failure {
-        Failure { pause: Some(time.min(PAUSE_MAX)), is_permanent: false, ..self }
+        Failure { pause: Some(time.min(PAUSE_MAX)), is_tenant_only: false, is_permanent: false, ..self }
+    }
+
+    /// Like `pause`, but the tasks of other tenants go on. The tasks without a tenant count as one tenant.
+    #[must_use]
+    pub fn pause_tenant(self, time: Duration) -> Failure {
+        Failure { is_tenant_only: true, ..self.pause(time) }
     }
 
     /// Adds a longer text to the task's `errors`, such as a stack. One of over 8 KiB loses its middle.
@@ -79,10 +93,20 @@ impl Failure {
         Failure { detail, ..self }
     }
 
+    pub(super) fn pauses_tenant(&self) -> bool {
+        self.pause.is_some() && self.is_tenant_only
+    }
+
+    /// Rejects the task if this failure reports an error that no retry can cure.
+    pub(super) fn final_if_caused_by(self, error: &str) -> Failure {
+        let is_caused = self.pause.is_none() && (self.reason.contains(error) || self.detail.contains(error));
+        Failure { is_permanent: self.is_permanent || is_caused, ..self }
+    }
+
     /// An older server cannot pause, so only this task waits, and its error says so.
-    pub(super) fn for_older_server(self) -> Failure {
+    pub(super) fn for_older_server(self, refusal: &Error) -> Failure {
         let Some(time) = self.pause else { return self };
-        let reason = format!("{}: {}", needs_upgrade("a pause"), self.reason);
+        let reason = format!("{refusal}: {}", self.reason);
         Failure { reason, pause: None, ..self }.after(time)
     }
 
@@ -109,6 +133,9 @@ impl Failure {
         }
         if let Some(time) = self.pause {
             headers.append(names::PAUSE, &names::positive_duration(time))?;
+        }
+        if self.pauses_tenant() {
+            headers.append(names::PAUSE_SCOPE, "tenant")?;
         }
         Ok(headers)
     }

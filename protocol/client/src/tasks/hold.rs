@@ -29,6 +29,8 @@ pub enum Stop {
     Ended,
     /// The job has a key and may be with another worker, which a message about it could disturb.
     Lost,
+    /// The worker closes, and hands the job back when the handler has returned.
+    Interrupted,
 }
 
 #[derive(Clone)]
@@ -68,6 +70,15 @@ pub struct Hold {
 impl Hold {
     pub fn is_on(&self, connection: Option<u64>) -> bool {
         connection.is_some() && self.connection == connection
+    }
+
+    /// The first reason to stop counts, except that a job which the server has taken cannot be handed back.
+    /// A handler that has finished in time keeps its outcome.
+    pub fn takes(&self, stop: Stop) -> bool {
+        match stop {
+            Stop::Interrupted => self.stop.is_none() && self.outcome.is_none(),
+            Stop::Ended | Stop::Lost => matches!(self.stop, None | Some(Stop::Interrupted)),
+        }
     }
 
     pub fn is_running(&self, delivery: &Arc<Message>) -> bool {

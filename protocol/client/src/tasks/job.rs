@@ -2,11 +2,13 @@
 
 use super::crew::Crew;
 use super::failure::Failure;
-use super::hold::{Delivery, Outcome};
+use super::hold::{Delivery, Outcome, Stop};
 use super::names::{self, headers};
+use super::released::needs_upgrade;
+use super::request::needs_newer;
 use super::trace::Span;
 use super::turns::Turns;
-use crate::client::race;
+use crate::client::{lock, race};
 use crate::error::Result;
 use crate::headers::Headers;
 use crate::message::Publish;
@@ -27,6 +29,8 @@ pub(super) struct Handle {
     pub span: Span,
     pub turns: Turns,
     pub spawned: Mutex<Spawned>,
+    /// The last error that a later attempt would get too. A handler may catch it and go on.
+    pub incurable: Mutex<Option<String>>,
     headers: OnceLock<Headers>,
     tenant: OnceLock<Option<String>>,
     parent: OnceLock<Option<String>>,
@@ -64,6 +68,7 @@ impl Job {
             span,
             turns: Turns::default(),
             spawned: Mutex::default(),
+            incurable: Mutex::default(),
             headers: OnceLock::new(),
             tenant: OnceLock::new(),
             parent: OnceLock::new(),
@@ -154,8 +159,9 @@ impl Job {
     }
 
     /// Whether the handler should stop, because its outcome no longer counts: the task was canceled, has
-    /// expired or was finished elsewhere, the attempt has timed out, the client has closed, or the job has a
-    /// key and may have passed to another worker. The job keeps its slot until it is ended or dropped.
+    /// expired or was finished elsewhere, the attempt has timed out, the client has closed, the worker's
+    /// [time to close](super::Worker::close) is over, or the job has a key and may have passed to another
+    /// worker. The job keeps its slot until it is ended or dropped.
     pub fn is_canceled(&self) -> bool {
         self.0.delivery.is_canceled(&self.0.crew)
     }
@@ -175,6 +181,13 @@ impl Job {
     /// Like `complete`, for an attempt without a result.
     pub async fn fail(&self, failure: Failure) -> Result<()> {
         self.finish(Outcome::Failure(failure)).await
+    }
+
+    /// Returns the job to its queue without using an attempt. Call it only once the handler has stopped,
+    /// because another worker may start the task at once. A server older than 0.5.0 counts the attempt.
+    pub async fn hand_back(&self) -> Result<()> {
+        self.0.delivery.stop(&self.0.crew, Stop::Interrupted);
+        self.fail(Failure::retry("the job was handed back")).await
     }
 
     /// Ends the job with the outcome of its handler. If that cannot be sent, the job is delivered again.
@@ -199,7 +212,12 @@ impl Job {
             return delivery.conclude(crew, outcome);
         };
         if delivery.terms.is_released {
-            failure = failure.for_older_server();
+            failure = failure.for_older_server(&needs_upgrade("a pause"));
+        } else if failure.pauses_tenant() && crew.tasks.has_server_of_0_4() {
+            failure = failure.for_older_server(&needs_newer("a tenant's pause"));
+        }
+        if let Some(error) = lock(&self.0.incurable).as_deref() {
+            failure = failure.final_if_caused_by(error);
         }
         span.end(Some(failure.reason()));
         delivery.conclude(crew, Outcome::Failure(failure));

@@ -36,6 +36,8 @@ pub struct Limits {
     pub tenant_concurrency: Option<u64>,
     /// How many unfinished tasks a tenant may have.
     pub tenant_tasks: Option<u64>,
+    /// Whether completed tasks keep what [`Task::inspect`](super::Task::inspect) shows.
+    pub keep: Option<bool>,
 }
 
 /// The options and limits that a capability has.
@@ -56,6 +58,24 @@ pub struct Settings {
     /// The limits of each tenant, unless `tenants` has others.
     pub tenant: TenantLimits,
     pub tenants: BTreeMap<String, TenantLimits>,
+    pub keep: bool,
+    /// Up to 100 of the pauses that are in effect.
+    pub pauses: Vec<Pause>,
+}
+
+/// A time in which no task of a capability, or of one of its tenants, starts.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Pause {
+    #[serde(deserialize_with = "from_rfc3339")]
+    pub until: Option<SystemTime>,
+    /// `capability` or `tenant`. The tasks without a tenant count as one tenant.
+    pub scope: String,
+    pub tenant: Option<String>,
+    /// The task whose handler has asked for the pause, and its error. A pause by hand has neither.
+    pub task: Option<String>,
+    pub error: Option<String>,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Debug, Deserialize)]
@@ -139,6 +159,16 @@ impl Limits {
     pub fn tenant_tasks(self, tenant_tasks: u64) -> Self {
         Self { tenant_tasks: Some(tenant_tasks), ..self }
     }
+
+    pub fn keep(self, keep: bool) -> Self {
+        Self { keep: Some(keep), ..self }
+    }
+}
+
+impl Request<'_> {
+    pub fn keeping(self, keep: Option<bool>) -> Result<Self> {
+        self.recent(keep.map(|_| "the option keep")).with_optional(names::KEEP, keep)
+    }
 }
 
 impl Tasks {
@@ -159,7 +189,8 @@ impl Tasks {
             .with_name(names::TENANT, "tenant", limits.tenant.as_deref())?
             .with_optional(names::TENANT_RATE, limits.tenant_rate)?
             .with_optional(names::TENANT_CONCURRENCY, limits.tenant_concurrency)?
-            .with_optional(names::TENANT_TASKS, limits.tenant_tasks)?;
+            .with_optional(names::TENANT_TASKS, limits.tenant_tasks)?
+            .keeping(limits.keep)?;
         let mut settings: Settings = parse_json(&self.ask_for("limiting a capability", &request).await?)?;
         settings.timeout.take_if(|timeout| timeout.is_zero());
         Ok(settings)

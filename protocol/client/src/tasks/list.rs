@@ -11,6 +11,7 @@ use serde::Deserialize;
 use std::time::SystemTime;
 
 const PAGE_TASKS_MAX: usize = 1000;
+const ASKING: &str = "asking";
 
 /// Selects tasks. The default selects all.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -29,6 +30,8 @@ pub struct Filter {
     pub error: Option<String>,
     /// Only tasks that were submitted or have ended since this time.
     pub since: Option<SystemTime>,
+    /// Only tasks that are suspended for a signal.
+    is_asking: bool,
 }
 
 impl Filter {
@@ -60,17 +63,23 @@ impl Filter {
         Self { since: Some(since), ..self }
     }
 
-    /// Selects a state by its name, or `delayed` or `suspended`.
+    /// Selects the tasks that have a [question](Status::question).
+    pub fn asking(self) -> Self {
+        Self { state: Some(State::Working), is_waiting: true, is_asking: true, ..self }
+    }
+
+    /// Selects a state by its name, or `delayed`, `suspended` or `asking`.
     pub fn label(self, label: &str) -> Result<Self> {
         let (state, is_waiting) = match label {
+            ASKING => return Ok(self.asking()),
             "delayed" => (Ok(State::Submitted), true),
             "suspended" => (Ok(State::Working), true),
             _ => (label.parse(), false),
         };
-        let labels = "submitted, delayed, working, suspended, completed, failed or canceled";
+        let labels = "submitted, delayed, working, suspended, asking, completed, failed or canceled";
         let state =
             state.map_err(|_| Error::Invalid(format!("a task's state is {labels}, not {label:?}")))?;
-        Ok(Self { state: Some(state), is_waiting, ..self })
+        Ok(Self { state: Some(state), is_waiting, is_asking: false, ..self })
     }
 
     /// Checks what the server does not.
@@ -78,6 +87,7 @@ impl Filter {
         self.error.as_ref().is_none_or(|part| has_error(task, &part.to_lowercase()))
             && task.finished.or(task.submitted) >= self.since
             && (!self.is_waiting || task.waiting.is_some())
+            && (!self.is_asking || task.awaited_signal().is_some())
     }
 
     fn request(&self, wanted: usize, cursor: Option<String>) -> Result<Request<'static>> {
@@ -89,9 +99,12 @@ impl Filter {
         let state = self.state.or(self.error.as_ref().map(|_| State::Failed));
         let drops_some = self.error.is_some() || self.since.is_some();
         let limit = if drops_some { PAGE_TASKS_MAX } else { wanted.min(PAGE_TASKS_MAX) };
+        let is_asking = self.is_asking && state == Some(State::Working);
+        let label = if is_asking { Some(ASKING) } else { state.map(|state| state.label(self.is_waiting)) };
         Request::read(Verb::List, capability)
+            .recent(is_asking.then_some("listing questions"))
             .with(names::LIMIT, &limit.to_string())?
-            .with_optional(names::STATE, state.map(|state| state.label(self.is_waiting)))?
+            .with_optional(names::STATE, label)?
             .with_optional(names::LAST_ERROR, self.error.as_ref().map(|_| true))?
             .with_name(names::TENANT, "tenant", self.tenant.as_deref())?
             .with_name(names::PARENT, "id", self.parent.as_deref())?

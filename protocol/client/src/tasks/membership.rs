@@ -55,7 +55,8 @@ impl Crew {
             .with_optional(names::ATTEMPTS, worker.attempts)?
             .with_optional(names::ACK_WAIT, worker.wait.map(names::duration))?
             .with_optional(names::BACKOFF, options.backoff.map(range))?
-            .with_optional(names::TIMEOUT, options.timeout.map(names::duration))?;
+            .with_optional(names::TIMEOUT, options.timeout.map(names::duration))?
+            .keeping(options.keep)?;
         match self.tasks.ask(&request).await {
             // A worker that changes nothing needs only its subscription.
             Err(error) if is_denied(&error) && request.headers.is_empty() => Ok(true),

@@ -191,6 +191,8 @@ pub struct QueueOptions {
     pub backoff: Option<(Duration, Duration)>,
     /// An attempt fails if it runs for longer. A new queue has no timeout, and zero removes it.
     pub timeout: Option<Duration>,
+    /// Whether completed tasks keep what [`Task::inspect`](super::Task::inspect) shows. At first they do not.
+    pub keep: Option<bool>,
 }
 
 impl QueueOptions {
@@ -200,6 +202,10 @@ impl QueueOptions {
 
     pub fn backoff(self, first: Duration, longest: Duration) -> Self {
         Self { backoff: Some((first, longest)), ..self }
+    }
+
+    pub fn keep(self, keep: bool) -> Self {
+        Self { keep: Some(keep), ..self }
     }
 
     pub fn timeout(self, timeout: Duration) -> Self {

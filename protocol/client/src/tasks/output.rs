@@ -19,13 +19,15 @@ use std::sync::Mutex;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+const PARTIAL_MARK: char = '~';
+
 type Answer = Pin<Box<dyn Future<Output = Result<Message>> + Send>>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum OutputEvent {
     /// The following chunks belong to this attempt. If the step is that of the previous start, the handler
-    /// has begun it again, from its last checkpoint.
+    /// has begun it again, from its last checkpoint, and [`Output::kept`] says which chunks remain valid.
     Start {
         generation: u64,
         step: u64,
@@ -76,6 +78,7 @@ struct Reader {
     follows_gap: bool,
     /// The start of a character at the end of the latest chunk.
     partial: Bytes,
+    kept: u64,
     state: Option<State>,
     /// The request in flight, which outlasts the calls of `next`, and how long the server may keep it.
     pending: Option<(Duration, Answer)>,
@@ -113,8 +116,9 @@ impl Task {
     /// chunk comes once and in order, across reconnects and elections.
     pub fn output(&self, cursor: Option<&str>) -> Result<Output> {
         let cursor = cursor.unwrap_or_default().to_owned();
-        split_cursor(&cursor)?;
-        let reader = Reader { returned: cursor.clone(), received: cursor, ..Reader::default() };
+        let (position, partial) = split_partial(&cursor)?;
+        split_cursor(position)?;
+        let reader = Reader { received: position.to_owned(), partial, returned: cursor, ..Reader::default() };
         Ok(Output { task: self.clone(), reader: Mutex::new(reader) })
     }
 
@@ -172,7 +176,17 @@ impl Output {
     /// The position after the chunks that have been returned.
     pub fn cursor(&self) -> String {
         let reader = lock(&self.reader);
-        if reader.events.is_empty() { reader.received.clone() } else { reader.returned.clone() }
+        if reader.events.is_empty() {
+            with_partial(&reader.received, &reader.partial)
+        } else {
+            reader.returned.clone()
+        }
+    }
+
+    /// After an [`OutputEvent::Start`], how many of that step's chunks remain valid, from its first on. The
+    /// viewer should discard the others, which the attempt writes again. Earlier steps always remain.
+    pub fn kept(&self) -> u64 {
+        lock(&self.reader).kept
     }
 
     /// The final state of the task, once the last event has been returned.
@@ -209,6 +223,7 @@ impl Reader {
         let (base, skipped) = split_cursor(&self.received)?;
         self.state = answer.headers.get(names::STATE).map(|_| state_of(answer)).transpose()?;
         let cut = Cut::of(answer);
+        self.returned = with_partial(&self.received, &self.partial);
         if let Some(first) = answer.headers.get(names::CHUNK) {
             let start = OutputEvent::Start {
                 generation: names::ordinal(answer, names::GENERATION),
@@ -217,6 +232,7 @@ impl Reader {
             };
             if first == "0" || (self.follows_gap && self.run.as_ref() != Some(&start)) {
                 self.events.push_back(start.clone());
+                self.kept = answer.headers.get(names::KEPT).and_then(|text| text.parse().ok()).unwrap_or(0);
                 self.partial.clear();
             }
             self.run = Some(start);
@@ -229,6 +245,7 @@ impl Reader {
             let cursor =
                 if is_last { end.clone() } else { format!("{base}+{}", u64::from(skipped) + number) };
             let characters = whole_characters(&mut self.partial, &data);
+            let cursor = with_partial(&cursor, &self.partial);
             self.events.push_back(OutputEvent::Chunk(Chunk { data, cursor, characters }));
         }
         if let Some(cut) = cut {
@@ -236,16 +253,33 @@ impl Reader {
             self.partial.clear();
         }
         self.follows_gap |= cut == Some(Cut::Expired);
-        self.returned = std::mem::replace(&mut self.received, end);
+        self.received = end;
         Ok(())
     }
+}
+
+/// A cursor within a character carries the start of it, so that a viewer who resumes there gets all of it.
+fn with_partial(position: &str, partial: &[u8]) -> String {
+    let digits = String::from_iter(partial.iter().map(|byte| format!("{byte:02x}")));
+    if digits.is_empty() { position.to_owned() } else { format!("{position}{PARTIAL_MARK}{digits}") }
+}
+
+/// The reverse of `with_partial`.
+fn split_partial(cursor: &str) -> Result<(&str, Bytes)> {
+    let (position, digits) = cursor.split_once(PARTIAL_MARK).unwrap_or((cursor, ""));
+    let byte = |start| u8::from_str_radix(digits.get(start..start + 2)?, 16).ok();
+    let partial: Option<Bytes> = (0..digits.len()).step_by(2).map(byte).collect();
+    Ok((position, partial.filter(|bytes| bytes.len() < 4).ok_or_else(|| invalid_cursor(cursor))?))
+}
+
+fn invalid_cursor(cursor: &str) -> Error {
+    Error::Invalid(format!("{cursor:?} is not a cursor of a task's output"))
 }
 
 /// A cursor of the server, and the number of chunks to skip after it.
 fn split_cursor(cursor: &str) -> Result<(&str, u32)> {
     let (base, skipped) = cursor.split_once('+').unwrap_or((cursor, "0"));
-    let invalid = |_| Error::Invalid(format!("{cursor:?} is not a cursor of a task's output"));
-    Ok((base, skipped.parse().map_err(invalid)?))
+    Ok((base, skipped.parse().map_err(|_| invalid_cursor(cursor))?))
 }
 
 fn split_payload(answer: &Message) -> Result<Vec<Bytes>> {

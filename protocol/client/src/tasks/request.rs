@@ -24,11 +24,16 @@ const LEAF_WAIT_TIME: Duration = Duration::from_secs(5);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 const ACCOUNT_LACKS_STREAMS: u32 = 10039;
 
+/// How a server of version 0.4.0 begins its refusal of a later header, verb or state.
+const UNKNOWN_TO_SERVER: [&str; 3] =
+    ["this request takes no header", "the verb must be", "Task-State must be"];
+
 /// The statuses of answers.
 pub const NOT_FOUND: u16 = 404;
 const LEADER_CHANGED: u16 = 409;
 /// The job should stop.
 pub const GONE: u16 = 410;
+pub const PRECONDITION_FAILED: u16 = 412;
 const OTHER_CAPABILITY: u16 = 422;
 const BUSY: u16 = 429;
 pub const OLDER_NODE: u16 = 501;
@@ -43,6 +48,8 @@ pub struct Request<'a> {
     /// How long the server may delay its answer.
     wait: Duration,
     is_write: bool,
+    /// The feature of version 0.5.0 that the request uses.
+    recent: Option<&'static str>,
 }
 
 impl<'a> Request<'a> {
@@ -54,6 +61,7 @@ impl<'a> Request<'a> {
             priority: Priority::Normal,
             wait: Duration::ZERO,
             is_write: false,
+            recent: None,
         }
     }
 
@@ -88,7 +96,27 @@ impl<'a> Request<'a> {
     }
 
     pub fn waiting(self, wait: Duration) -> Result<Self> {
-        Request { wait, ..self }.with(names::WAIT, &names::duration(wait))
+        self.slow(wait).with(names::WAIT, &names::duration(wait))
+    }
+
+    /// For a request that the server may answer only after this time.
+    pub fn slow(self, wait: Duration) -> Self {
+        Request { wait, ..self }
+    }
+
+    /// For a request that needs a capability, but changes nothing.
+    pub fn harmless(self) -> Self {
+        Request { is_write: false, ..self }
+    }
+
+    /// For a request that needs version 0.5.0. An older server makes it fail with the feature's name.
+    pub fn recent(self, feature: impl Into<Option<&'static str>>) -> Self {
+        Request { recent: feature.into(), ..self }
+    }
+
+    /// The answer from a server that is too old.
+    fn unsupported(&self) -> Result<Option<Message>> {
+        self.recent.map_or(Ok(None), |feature| Err(needs_newer(feature)))
     }
 }
 
@@ -171,18 +199,23 @@ impl Tasks {
         // The request is tied to this connection, because the next one may lead to an older server.
         let connection = self.client.statistics().connects;
         if self.has_older_server() {
-            return Ok(None);
+            return request.unsupported();
         }
         let publish = request.to_publish();
         let pending = self.client.start(|session| session.request_on(connection, publish)).await?;
         let answer = pending.answer().await?.expect("only a reply completes a request");
         self.was_answered.store(true, Relaxed);
         match answer.headers.status() {
+            // The node may have version 0.4.0, for which other requests need not fall back.
+            Some((OLDER_NODE, _)) if request.recent.is_some() => request.unsupported(),
             Some((OLDER_NODE, _)) => {
                 self.note_older_node();
                 Ok(None)
             }
-            Some((status @ 400.., text)) => Err(refusal(status, text, &answer.payload)),
+            Some((status @ 400.., text)) => match refusal(status, text, &answer.payload) {
+                error if request.recent.is_some() && is_unknown_to_server(&error) => request.unsupported(),
+                error => Err(error),
+            },
             _ => Ok(Some(answer)),
         }
     }
@@ -228,6 +261,15 @@ fn refusal(status: u16, text: &str, body: &[u8]) -> Error {
         BUSY | UNAVAILABLE => unavailable(description),
         _ => Error::Api { code, error_code, description },
     }
+}
+
+fn is_unknown_to_server(error: &Error) -> bool {
+    matches!(error, Error::Invalid(text) if UNKNOWN_TO_SERVER.iter().any(|start| text.starts_with(start)))
+}
+
+pub fn needs_newer(feature: &str) -> Error {
+    let description = format!("{feature} needs ringbolt 0.5.0 or later on every node");
+    Error::Api { code: OLDER_NODE, error_code: 0, description }
 }
 
 fn unavailable(description: String) -> Error {

@@ -9,6 +9,8 @@ use super::submit::submission;
 use crate::error::{Error, Result};
 use ringbolt_protocol::tasks::Verb;
 use serde::Deserialize;
+use std::fmt;
+use std::str::FromStr;
 use std::time::SystemTime;
 
 const FEATURE: &str = "scheduling tasks";
@@ -23,6 +25,19 @@ pub struct Recurrence {
     pub cron: String,
     /// A name such as `Europe/Oslo`. The default is UTC.
     pub time_zone: Option<String>,
+    pub overlap: Overlap,
+}
+
+/// What happens at a time when an earlier task of the schedule is unfinished.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Overlap {
+    /// The time gets its task.
+    #[default]
+    Allow,
+    /// The time gets no task.
+    Skip,
 }
 
 /// A schedule that the server has stored.
@@ -40,6 +55,8 @@ pub struct Schedule {
     pub author: Option<String>,
     /// Why the schedule submits nothing: its author was removed, or has lost the permission.
     pub stopped: Option<String>,
+    #[serde(default)]
+    pub overlap: Overlap,
 }
 
 #[derive(Deserialize)]
@@ -55,11 +72,36 @@ struct Removal {
 
 impl Recurrence {
     pub fn new(name: impl Into<String>, cron: impl Into<String>) -> Self {
-        Self { name: name.into(), cron: cron.into(), time_zone: None }
+        Self { name: name.into(), cron: cron.into(), time_zone: None, overlap: Overlap::Allow }
     }
 
     pub fn time_zone(self, time_zone: impl Into<String>) -> Self {
         Self { time_zone: Some(time_zone.into()), ..self }
+    }
+
+    pub fn overlap(self, overlap: Overlap) -> Self {
+        Self { overlap, ..self }
+    }
+}
+
+impl FromStr for Overlap {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Overlap> {
+        match text {
+            "allow" => Ok(Overlap::Allow),
+            "skip" => Ok(Overlap::Skip),
+            _ => Err(Error::Invalid(format!("a schedule's overlap is allow or skip, not {text:?}"))),
+        }
+    }
+}
+
+impl fmt::Display for Overlap {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Overlap::Allow => "allow",
+            Overlap::Skip => "skip",
+        })
     }
 }
 
@@ -76,10 +118,14 @@ impl Tasks {
         if options.id.is_some() || options.parent.is_some() || options.is_delayed() {
             return Err(Error::Invalid("a schedule takes no id, parent, delay or start".into()));
         }
+        // Version 0.4.0 refuses the header, even with the default.
+        let overlap = Some(recurrence.overlap).filter(|&overlap| overlap != Overlap::Allow);
         let request = submission(Verb::Schedule, capability, data.as_ref(), options)?
             .with_name(names::SCHEDULE, "schedule", Some(&recurrence.name))?
             .with(names::CRON, &recurrence.cron)?
-            .with_optional(names::TIME_ZONE, recurrence.time_zone.as_ref())?;
+            .with_optional(names::TIME_ZONE, recurrence.time_zone.as_ref())?
+            .with_optional(names::OVERLAP, overlap)?
+            .recent(overlap.map(|_| "the option overlap"));
         parse_json(&self.ask_for(FEATURE, &request).await?)
     }
 

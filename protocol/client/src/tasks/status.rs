@@ -99,6 +99,23 @@ pub struct Status {
     pub waiting: Option<Waiting>,
     /// The names of the signals that no suspension has taken yet.
     pub signals: Vec<String>,
+    /// Present while another task keeps this one from starting.
+    pub blocked: Option<Blocked>,
+    /// Marks one of a job's [children](super::Job::children) that was deleted. Only its state is left.
+    pub deleted: bool,
+}
+
+/// Why a task cannot start.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Blocked {
+    /// The key that the holder has. `None` if handlers that await their children have all slots.
+    pub key: Option<String>,
+    /// The id of the task that is in the way.
+    pub holder: String,
+    /// The holder in turn waits for this task, so only a cancellation or a timeout ends the wait.
+    pub deadlock: bool,
 }
 
 /// What a task waits for. The first of these that occurs wakes it.
@@ -110,8 +127,10 @@ pub struct Waiting {
     pub children: bool,
     #[serde(deserialize_with = "from_rfc3339")]
     pub until: Option<SystemTime>,
-    /// The handler's text. Lists omit it.
+    /// The handler's text.
     pub note: Option<String>,
+    /// The token that an [answer](super::Task::answer) names.
+    pub question: Option<String>,
 }
 
 /// The start of one attempt.
@@ -148,6 +167,11 @@ impl Status {
         let text = |field: &Option<String>| field.clone().unwrap_or_default();
         match self.state {
             State::Submitted | State::Working => None,
+            // An empty result would pass for the child's own.
+            State::Completed if self.deleted => {
+                let description = "the task was deleted with its result".to_owned();
+                Some(Err(Error::Api { code: 404, error_code: 0, description }))
+            }
             State::Completed => Some(Ok(self.result.clone().unwrap_or_default())),
             State::Failed => {
                 Some(Err(Error::TaskFailed { reason: text(&self.reason), error: text(&self.error) }))
@@ -209,6 +233,9 @@ pub(super) struct StatusJson {
     waiting: Option<Waiting>,
     #[serde(default)]
     signals: Vec<String>,
+    blocked: Option<Blocked>,
+    #[serde(default)]
+    deleted: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -248,6 +275,8 @@ impl StatusJson {
             children: self.children.unwrap_or(0),
             waiting: self.waiting,
             signals: self.signals,
+            blocked: self.blocked,
+            deleted: self.deleted,
         })
     }
 }
@@ -285,8 +314,14 @@ pub(super) fn from_rfc3339<'de, D: Deserializer<'de>>(input: D) -> Result<Option
 }
 
 pub(super) fn from_base64<'de, D: Deserializer<'de>>(input: D) -> Result<Bytes, D::Error> {
-    let text = Option::<String>::deserialize(input)?.unwrap_or_default();
-    BASE64_STANDARD.decode(text).map(Bytes::from).map_err(serde::de::Error::custom)
+    from_optional_base64(input).map(Option::unwrap_or_default)
+}
+
+pub(super) fn from_optional_base64<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Bytes>, D::Error> {
+    let text = Option::<String>::deserialize(input)?;
+    text.map(|text| BASE64_STANDARD.decode(text).map(Bytes::from))
+        .transpose()
+        .map_err(serde::de::Error::custom)
 }
 
 fn first() -> u64 {

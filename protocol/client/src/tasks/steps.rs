@@ -8,7 +8,7 @@ use super::names;
 use super::released::needs_upgrade;
 use super::wake::{Signal, Wake, Woken};
 use crate::client::lock;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::message::Message;
 use bytes::Bytes;
 use ringbolt_protocol::tasks::Verb;
@@ -35,14 +35,32 @@ impl Job {
     }
 
     /// Stores the output so far, and then the [state](Self::state) that later attempts start with.
+    ///
+    /// A state that is too large fails with [`Error::Invalid`]. If the handler passes that error on, the task
+    /// fails without another attempt.
     pub async fn checkpoint(&self, state: impl AsRef<[u8]>) -> Result<()> {
         let (crew, delivery) = self.running("a checkpoint")?;
         lock(&self.0.spawned).on_checkpoint();
+        let written = lock(&delivery.writer).accepted;
         let _turn = self.0.turns.take(&crew.tasks.client).await?;
         self.flush().await?;
         let state = state.as_ref();
-        let request = |latest: &Message| Ok(delivery.request(crew, Verb::Checkpoint, latest)?.payload(state));
-        delivery.ask(crew, request).await.map(drop)
+        // The state does not cover the chunks that were written while this call has waited.
+        let kept = delivery.kept() + lock(&delivery.writer).stored.min(written);
+        let request = |latest: &Message| {
+            delivery
+                .request(crew, Verb::Checkpoint, latest)?
+                .payload(state)
+                .with(names::WORKER_KEPT, &kept.to_string())
+        };
+        match delivery.ask(crew, request).await {
+            Err(Error::Invalid(reason)) => {
+                let reason = format!("cannot store the checkpoint: {reason}");
+                *lock(&self.0.incurable) = Some(reason.clone());
+                Err(Error::Invalid(reason))
+            }
+            answer => answer.map(drop),
+        }
     }
 
     /// Ends this step, for a handler of [`Worker::run`](super::Worker::run): `return job.suspend(..)`. The

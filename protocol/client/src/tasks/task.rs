@@ -6,12 +6,15 @@ use super::request::{Request, WAIT_TIME, pause_after};
 use super::setup::Tasks;
 use super::status::{State, Status, outcome_of};
 use crate::error::{Error, Result};
-use crate::message::Message;
 use crate::session::Session;
 use bytes::Bytes;
 use ringbolt_protocol::tasks::Verb;
 use std::sync::OnceLock;
 use std::time::Duration;
+
+pub const RETRYING: &str = "retrying a task";
+/// No task is retried this often.
+const NO_GENERATION: u64 = u32::MAX as u64;
 
 #[derive(Clone, Debug)]
 pub struct Task {
@@ -110,16 +113,14 @@ impl Task {
     }
 
     /// Stores a signal, which wakes the task as soon as it is suspended for that name. Fails with status 412
-    /// if the task has ended.
+    /// if the task has ended. For an approval, use [`answer`](Self::answer), which no later wait can take.
     pub async fn signal(&self, name: &str, data: impl AsRef<[u8]>) -> Result<Status> {
         self.signal_with_id(name, data, &self.tasks.client.session(Session::unique_name)).await
     }
 
     /// Like `signal`. A second signal with the same id has no effect, which makes a retry safe.
     pub async fn signal_with_id(&self, name: &str, data: impl AsRef<[u8]>, id: &str) -> Result<Status> {
-        if self.known_capability().is_none() {
-            self.status().await?;
-        }
+        self.learn_capability().await?;
         let request = self
             .write(Verb::Signal)?
             .payload(data.as_ref())
@@ -145,22 +146,28 @@ impl Task {
     }
 
     async fn restart(&self, deadline: Option<Duration>) -> Result<Status> {
-        let generation = self.status().await?.generation;
-        Status::from_answer(&self.restart_generation(generation, deadline).await?)
+        let status = match self.scope {
+            // A retry of another generation only returns the status, and needs no permission to read.
+            Some(_) => self.send_retry(&self.retry_request(NO_GENERATION, None)?.harmless()).await?,
+            None => self.status().await?,
+        };
+        self.send_retry(&self.retry_request(status.generation, deadline)?).await
+    }
+
+    async fn send_retry(&self, request: &Request<'_>) -> Result<Status> {
+        Status::from_answer(&self.tasks.ask_for(RETRYING, request).await?)
     }
 
     /// With the generation, a repeated request cannot start the task twice.
-    pub(super) async fn restart_generation(
+    pub(super) fn retry_request(
         &self,
         generation: u64,
         deadline: Option<Duration>,
-    ) -> Result<Message> {
+    ) -> Result<Request<'static>> {
         let deadline = deadline.map(|deadline| deadline.min(names::CENTURY));
-        let request = self
-            .write(Verb::Retry)?
+        self.write(Verb::Retry)?
             .with(names::GENERATION, &generation.to_string())?
-            .with_optional(names::DEADLINE, deadline.map(names::duration))?;
-        self.tasks.ask_for("retrying a task", &request).await
+            .with_optional(names::DEADLINE, deadline.map(names::duration))
     }
 
     /// The outer error is that of waiting. Each request stays with the server for up to `wait`.
@@ -178,6 +185,14 @@ impl Task {
                 Err(error) => pause_after(&self.tasks.client, error).await?,
             }
         }
+    }
+
+    /// Reads the status, unless the capability is known already.
+    pub(super) async fn learn_capability(&self) -> Result<()> {
+        if self.known_capability().is_none() {
+            self.status().await?;
+        }
+        Ok(())
     }
 
     pub(super) fn known_capability(&self) -> Option<&str> {

@@ -56,6 +56,9 @@ pub struct Resumed {
     pub state: Bytes,
     pub woken: Option<Woken>,
     pub signal: Option<Signal>,
+    /// How many chunks of this step's output the state covers.
+    #[serde(default)]
+    pub kept: u64,
 }
 
 impl Wake {

@@ -2,6 +2,7 @@
 
 use super::crew::Crew;
 use super::failure::Failure;
+use super::hold::Stop;
 use super::job::Job;
 use super::names;
 use super::options::{QueueOptions, WorkerOptions};
@@ -20,8 +21,8 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// For the registry of a hub, which accepts the agents of leaf nodes only with a TTL.
 const LEAF_TTL: Duration = Duration::from_secs(30);
 
-/// Receives the jobs of one capability, across reconnects and elections. Dropping it fails the jobs that it
-/// has not handed out; [`stop`](Self::stop) it instead.
+/// Receives the jobs of one capability, across reconnects and elections. Dropping it hands back the jobs
+/// that it has not handed out. [`close`](Self::close) also waits for the others.
 pub struct Worker {
     crew: Arc<Crew>,
 }
@@ -32,7 +33,7 @@ impl Tasks {
         self.worker_with(capability, options, &QueueOptions::new()).await
     }
 
-    /// Like `worker`, and sets the backoff or the timeout of the queue.
+    /// Like `worker`, and sets further options of the queue.
     pub async fn worker_with(
         &self,
         capability: &str,
@@ -79,9 +80,7 @@ impl Worker {
         loop {
             let next = self.crew.until(|roster| match roster.ready.pop_front() {
                 Some(delivery) => Some(Ok(Some(delivery))),
-                None if roster.is_drained && roster.is_empty() => {
-                    Some(roster.failure.clone().map_or(Ok(None), Err))
-                }
+                None if roster.has_ended() => Some(roster.failure.clone().map_or(Ok(None), Err)),
                 None => None,
             });
             let Some(delivery) = next.await?? else { return Ok(None) };
@@ -116,16 +115,44 @@ impl Worker {
         self.crew.change(|roster| roster.is_stopping = true);
         self.crew.unsubscribe();
     }
-}
 
-impl Drop for Worker {
-    fn drop(&mut self) {
+    /// Like `stop`, but starts no more handlers, and [cancels](Job::is_canceled) those that run for longer
+    /// than `timeout`. Their jobs are [handed back](Job::hand_back) as each is ended or dropped, whatever its
+    /// outcome. Another call can shorten the time.
+    pub fn stop_within(&self, timeout: Duration) {
+        self.abandon();
+        let crew = self.crew.clone();
+        let interrupt = async move {
+            let ended = crew.until(|roster| roster.has_ended().then_some(()));
+            if crew.tasks.client.timeout(timeout, ended).await.is_err() {
+                crew.deliveries().iter().for_each(|delivery| delivery.stop(&crew, Stop::Interrupted));
+            }
+        };
+        // A client that has closed has canceled its jobs already.
+        self.crew.tasks.client.spawn(interrupt).ok();
+    }
+
+    /// Calls [`stop_within`](Self::stop_within), and waits until every job has ended. The future of
+    /// [`run`](Self::run) must be polled meanwhile.
+    pub async fn close(&self, timeout: Duration) -> Result<()> {
+        self.stop_within(timeout);
+        self.crew.until(|roster| roster.has_ended().then_some(())).await
+    }
+
+    /// Stops, and hands back the jobs that the program has not taken.
+    fn abandon(&self) {
         self.stop();
         let ready = self.crew.change(|roster| {
             roster.is_abandoned = true;
             std::mem::take(&mut roster.ready)
         });
-        ready.iter().for_each(|delivery| delivery.abandon(&self.crew));
+        ready.iter().for_each(|delivery| delivery.hand_back(&self.crew));
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        self.abandon();
     }
 }
 

@@ -32,6 +32,14 @@ pub struct Batch {
 }
 
 impl Writer {
+    /// Adds an empty chunk if the handler has written none. Returns whether it has, and the caller must send.
+    pub fn add_empty_start(&mut self) -> bool {
+        let is_added = self.accepted == 0 && self.next.add(&[], 0);
+        self.accepted += u64::from(is_added);
+        self.is_sending |= is_added;
+        is_added
+    }
+
     pub fn check(&mut self) -> Result<()> {
         self.is_reported = self.error.is_some();
         self.error.clone().map_or(Ok(()), Err)

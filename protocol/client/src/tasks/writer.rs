@@ -2,10 +2,11 @@
 //! handler produces meanwhile.
 
 use super::crew::{Crew, change, until};
-use super::hold::Delivery;
+use super::hold::{Delivery, Outcome};
 use super::job::Job;
 use super::names;
 use super::output::Cut;
+use super::request::Request;
 use super::write_buffer::Writer;
 use crate::client::lock;
 use crate::error::{Error, Result};
@@ -74,9 +75,32 @@ impl Job {
 }
 
 impl Delivery {
+    /// How many chunks of earlier attempts at this step remain valid.
+    pub fn kept(&self) -> u64 {
+        self.resumed.get().map_or(0, |resumed| resumed.kept)
+    }
+
+    /// A write that begins with this chunk. The numbers belong to the first run, even if the job has returned
+    /// to this worker since.
+    pub fn write_request<'a>(&self, crew: &Crew, first: u64, payload: &'a [u8]) -> Result<Request<'a>> {
+        self.request(crew, Verb::Write, &self.message)?
+            .payload(payload)
+            .with(names::CHUNK, &first.to_string())?
+            .with_optional(names::WORKER_KEPT, Some(self.kept()).filter(|&kept| first == 0 && kept > 0))
+    }
+
     /// Waits for the last write. Returns an error of writing that the handler has not seen.
-    pub async fn finish_output(&self, crew: &Crew) -> Result<Option<Error>> {
+    pub async fn finish_output(
+        self: &Arc<Self>,
+        crew: &Arc<Crew>,
+        outcome: &Outcome,
+    ) -> Result<Option<Error>> {
         let client = &crew.tasks.client;
+        // Only the start of a run tells viewers to discard what a failed attempt wrote after the checkpoint.
+        if self.kept() > 0 && !matches!(outcome, Outcome::Failure(_)) && lock(&self.writer).add_empty_start()
+        {
+            client.spawn(self.clone().send_output(crew.clone()))?;
+        }
         while lock(&self.writer).is_sending {
             let sent = until(client, &self.writer, |writer| (!writer.is_sending).then_some(()));
             match Box::pin(client.timeout(self.terms.wait, sent)).await {
@@ -95,11 +119,8 @@ impl Delivery {
             writer.is_sending.then_some((writer.stored, batch))
         };
         while let Some((first, batch)) = change(&crew.tasks.client, &self.writer, take) {
-            // The numbers belong to the first run, even if the job has returned to this worker since.
             let request = |_: &Message| {
-                self.request(&crew, Verb::Write, &self.message)?
-                    .payload(&batch.payload)
-                    .with(names::CHUNK, &first.to_string())?
+                self.write_request(&crew, first, &batch.payload)?
                     .with(names::LENGTHS, batch.lengths.trim_end_matches(','))
             };
             let answer = self.ask(&crew, request).await;

@@ -24,6 +24,12 @@ impl Tasks {
             || lock(&self.released).older_node_seen.is_some_and(|time| time.elapsed() < RECHECK_TIME)
     }
 
+    /// Such a server ignores the headers of a `-NAK` that it does not know.
+    pub(super) fn has_server_of_0_4(&self) -> bool {
+        self.client
+            .session(|session| session.server_info().is_some_and(|server| server.version.starts_with("0.4.")))
+    }
+
     pub(super) fn note_older_node(&self) {
         lock(&self.released).older_node_seen = Some(Instant::now());
     }

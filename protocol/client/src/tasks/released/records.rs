@@ -73,6 +73,8 @@ impl Status {
             children: 0,
             waiting: None,
             signals: Vec::new(),
+            blocked: None,
+            deleted: false,
         }
     }
 }

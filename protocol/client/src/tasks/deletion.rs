@@ -1,0 +1,121 @@
+//! Deletes a task or a tenant. The server works in slices, and each answer says where to go on.
+
+use super::names;
+use super::request::{Request, needs_newer};
+use super::setup::Tasks;
+use super::status::parse_json;
+use super::task::Task;
+use crate::api::RETRY_DELAY;
+use crate::error::{Error, Result};
+use crate::options::after;
+use ringbolt_protocol::tasks::Verb;
+use serde::Deserialize;
+use std::time::{Duration, Instant};
+
+const FEATURE: &str = "deleting tasks";
+/// How long the server works on one request.
+const SLICE_TIME: Duration = Duration::from_secs(2);
+/// How long a deletion without a timeout may make no progress.
+const STALL_TIME_MAX: Duration = Duration::from_secs(300);
+
+/// The options of a deletion.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+#[must_use]
+pub struct Deletion {
+    /// Cancels unfinished tasks first. Otherwise they make the deletion fail with status 412.
+    pub cancel: bool,
+    /// After this time, the deletion fails with [`Error::Uncertain`], and can be repeated. By default it does
+    /// so after five minutes without progress.
+    pub timeout: Option<Duration>,
+}
+
+#[derive(Deserialize)]
+struct Slice {
+    deleted: u64,
+    cursor: Option<String>,
+    waiting: Option<String>,
+}
+
+impl Deletion {
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    pub fn cancel(self, cancel: bool) -> Self {
+        Self { cancel, ..self }
+    }
+
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout: Some(timeout), ..self }
+    }
+}
+
+impl Task {
+    /// Removes the task and its descendants for good, with their input, output and dead letters, and frees
+    /// their ids. Returns how many tasks that were, which is 0 for an unknown id.
+    pub async fn delete(&self, options: &Deletion) -> Result<u64> {
+        self.delete_generation(None, options).await
+    }
+
+    pub(super) async fn delete_generation(&self, generation: Option<u64>, options: &Deletion) -> Result<u64> {
+        let request = Request::write(Verb::Delete, self.known_capability().unwrap_or_default())
+            .with(names::ID, &self.id.token)?
+            .with_optional(names::GENERATION, generation)?;
+        self.tasks.delete(request, options).await
+    }
+}
+
+impl Tasks {
+    /// [Deletes](Task::delete) all tasks of a tenant, and its schedules, its own limits and its pauses, in one
+    /// capability or in all. Returns the number of tasks.
+    pub async fn delete_tenant(
+        &self,
+        tenant: &str,
+        capability: Option<&str>,
+        options: &Deletion,
+    ) -> Result<u64> {
+        let capability = capability.map(names::check_capability).transpose()?;
+        let request = Request::write(Verb::Delete, capability.unwrap_or_default());
+        self.delete(request.with_name(names::TENANT, "tenant", Some(tenant))?, options).await
+    }
+
+    async fn delete(&self, request: Request<'_>, options: &Deletion) -> Result<u64> {
+        let request = request.with_optional(names::CANCEL, options.cancel.then_some(true))?;
+        let request = request.slow(SLICE_TIME).recent(FEATURE);
+        let mut deadline = after(Instant::now(), options.timeout.unwrap_or(STALL_TIME_MAX));
+        let mut total = Slice { deleted: 0, cursor: None, waiting: None };
+        loop {
+            let next = request.clone().with_optional(names::CURSOR, total.cursor.as_ref())?;
+            let left = deadline.saturating_duration_since(Instant::now());
+            // A missing server is reported as for any request, but a deletion that has begun outlasts it.
+            let asking = async {
+                if total.cursor.is_some() { self.keep_asking(&next).await } else { self.ask(&next).await }
+            };
+            let answer = match self.client.timeout(left, Box::pin(asking)).await {
+                Err(Error::TimedOut) => return Err(total.unfinished()),
+                answer => answer??.ok_or_else(|| needs_newer(FEATURE))?,
+            };
+            let slice: Slice = parse_json(&answer)?;
+            let has_progressed = slice.deleted > 0 || slice.waiting.is_none() && slice.cursor != total.cursor;
+            total = Slice { deleted: total.deleted + slice.deleted, ..slice };
+            if total.cursor.is_none() {
+                return Ok(total.deleted);
+            } else if !has_progressed {
+                self.client.sleep(RETRY_DELAY).await;
+            } else if options.timeout.is_none() {
+                deadline = after(Instant::now(), STALL_TIME_MAX);
+            }
+        }
+    }
+}
+
+impl Slice {
+    fn unfinished(&self) -> Error {
+        let cause = self.waiting.as_ref().map(|text| format!("; waiting: {text}")).unwrap_or_default();
+        Error::Uncertain(format!(
+            "the deletion is not finished, so repeat it ({} deleted{cause})",
+            self.deleted
+        ))
+    }
+}
