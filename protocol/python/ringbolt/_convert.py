@@ -79,6 +79,15 @@ def stack(error: BaseException) -> str:
     return printable("".join(traceback.format_exception(error)).rstrip())
 
 
+def causes(error: BaseException) -> list[BaseException]:
+    """An exception, the ones that it was raised from, and the members of groups among them."""
+    found = [error]
+    for own in found:
+        members = own.exceptions if isinstance(own, BaseExceptionGroup) else ()
+        found += [cause for cause in (own.__cause__, *members) if cause is not None and cause not in found]
+    return found
+
+
 def _nanoseconds(name: str, seconds: object) -> int:
     if not isinstance(seconds, int | float) or not 0 <= seconds < math.inf:
         raise InvalidError(f"{name} must be 0 or more seconds, not {seconds!r}")

@@ -9,7 +9,7 @@ import warnings
 from contextlib import suppress
 
 from . import _native
-from .errors import Error
+from .errors import Error, UnsupportedError
 
 LOG = logging.getLogger("ringbolt")
 
@@ -66,6 +66,16 @@ class Connection:
     def forget(self) -> None:
         """Leaves the client alone at exits and forks."""
         _connections.discard(self)
+
+
+def check_threads() -> None:
+    """The extension waits in native code, where no other greenlet can run, so a handler would never start."""
+    gevent = sys.modules.get("gevent.monkey")
+    if gevent and gevent.is_module_patched("threading") and "ringbolt._portable" not in sys.modules:
+        raise UnsupportedError(
+            "the native wheel of ringbolt would block all greenlets after gevent's patch_all(); "
+            "install the portable wheel, ringbolt-VERSION-py3-none-any.whl"
+        )
 
 
 def log_loss(error: BaseException) -> None:

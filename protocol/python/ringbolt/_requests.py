@@ -3,8 +3,8 @@
 from datetime import datetime
 from typing import NamedTuple, Self
 
-from ._values import duration, lifetime, unix_time
-from .types import Headers, ListedState, Priority
+from ._values import duration, flag, lifetime, unix_time
+from .types import Headers, ListedState, Overlap, Priority
 
 
 class Submission(NamedTuple):
@@ -49,3 +49,21 @@ class Limits(NamedTuple):
     tenant_rate: str | None
     tenant_concurrency: int | None
     tenant_tasks: int | None
+    keep: bool | None
+
+
+class Recurrence(NamedTuple):
+    name: str
+    cron: str
+    time_zone: str | None
+    overlap: Overlap
+
+
+class Deletion(NamedTuple):
+    cancel: bool
+    timeout: float | None
+
+    def checked(self) -> Self:
+        flag("cancel", self.cancel)
+        duration("timeout", self.timeout)
+        return self

@@ -71,6 +71,12 @@ def lifetime(deadline: float | None) -> float | None:
     return _CENTURY if deadline == math.inf else duration("deadline", deadline)
 
 
+def flag(name: str, value: object) -> None:
+    """Rejects a value such as "false", which would count as true."""
+    if not isinstance(value, bool):
+        raise TypeError(f"{name} must be True or False, not {value!r}")
+
+
 def _scalar_type(value: Any) -> type | None:
     """The Python type for a number or boolean of NumPy."""
     if hasattr(type(value), "dtype") and getattr(value, "ndim", None) == 0:

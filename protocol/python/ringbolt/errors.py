@@ -14,7 +14,7 @@ class InvalidError(Error, ValueError):
 
 
 class UnsupportedError(Error, NotImplementedError):
-    """The call or option needs the native extension, which the portable wheel lacks."""
+    """The call or option needs the other wheel, usually the one with the native extension."""
 
 
 class ConnectError(Error, ConnectionError):
@@ -86,6 +86,10 @@ class WrongRevisionError(ApiError):
     """A conditional write found another revision."""
 
 
+class StaleAnswerError(ApiError):
+    """The question has been answered or has timed out, or its task has ended. Nothing was stored."""
+
+
 class TaskFailedError(Error):
     """The task has no result. `reason` is that of its dead letter, and `error` is its worker's text."""
 
@@ -97,6 +101,10 @@ class TaskFailedError(Error):
 
 class TaskCanceledError(Error):
     """The task has no result, because it was canceled. The calls of a canceled job raise this too."""
+
+
+class _Interrupted(TaskCanceledError):
+    """A worker that closes has stopped waiting for a handler."""
 
 
 class RejectTask(Error):
@@ -114,11 +122,14 @@ class RetryTask(Error):
 class RateLimited(Error):
     """A handler raises this to pause its capability for `duration` seconds, at most a day.
 
-    It uses up no attempt.
+    It uses up no attempt. With `tenant_only`, the tasks of other tenants go on.
     """
 
-    def __init__(self, duration: float, description: str = "rate limited") -> None:
+    def __init__(
+        self, duration: float, description: str = "rate limited", *, tenant_only: bool = False
+    ) -> None:
         super().__init__(duration, description)
+        self.tenant_only = tenant_only
         self.duration = _time_left("duration", min(float(duration), _DAY), _DAY)
 
     def __str__(self) -> str:

@@ -1,13 +1,13 @@
 """Options and results. Durations are seconds unless noted. A newer server may return more keys."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from os import PathLike
 from typing import Any, ClassVar, Literal, NotRequired, Protocol, Required, TypedDict
 
 from ._values import decode
-from .errors import Error, InvalidError, TaskCanceledError, TaskFailedError
+from .errors import Error, InvalidError, NotFoundError, TaskCanceledError, TaskFailedError
 
 Payload = bytes | bytearray | memoryview | str
 Headers = Mapping[str, str] | Sequence[tuple[str, str]]
@@ -17,9 +17,10 @@ SlowConsumerPolicy = Literal["disconnect", "drop-oldest", "drop-newest", "pause-
 Storage = Literal["file", "memory"]
 EntryOperation = Literal["put", "delete", "purge"]
 TaskState = Literal["submitted", "working", "completed", "failed", "canceled"]
-ListedState = TaskState | Literal["delayed", "suspended"]
+ListedState = TaskState | Literal["delayed", "suspended", "asking"]
 Woken = Literal["signal", "children", "time"]
 CutReason = Literal["limit", "full", "expired"]
+Overlap = Literal["allow", "skip"]
 
 
 class _Dataclass(Protocol):
@@ -397,6 +398,7 @@ class ConsumerInfo(TypedDict):
     """In nanoseconds."""
     priority_groups: NotRequired[list[PriorityGroupInfo]]
     push_bound: NotRequired[bool]
+    task_pauses: NotRequired[list[dict[str, str]]]
     type: NotRequired[str]
 
 
@@ -560,6 +562,28 @@ class Waiting:
     children: bool
     until: float | None
     note: str | None
+    question: str | None = None
+    """The token for Task.answer(), if the task waits for a signal."""
+
+
+@dataclass(frozen=True, slots=True)
+class Question:
+    """One wait of a task for a signal. No other wait has its `token`. An answer starts `step`."""
+
+    token: str
+    signal: str
+    note: str | None
+    step: int
+
+
+@dataclass(frozen=True, slots=True)
+class Blocked:
+    """Why a task cannot start: the task `holder` has its `key`, or the slot that it needs."""
+
+    key: str | None
+    holder: str
+    deadlock: bool
+    """The holder waits for this task in turn."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -609,9 +633,14 @@ class TaskStatus:
     waiting: Waiting | None = None
     signals: tuple[str, ...] = ()
     """The names of the signals that no suspension has taken yet."""
+    blocked: Blocked | None = None
+    deleted: bool = False
+    """Marks a deleted child in Job.children(). Only its `state` is left."""
 
     def json(self) -> Any:
         """Parses the result. Raises TaskFailedError or TaskCanceledError if the task ended without one."""
+        if self.deleted:
+            raise NotFoundError("the task was deleted", 404)
         if self.state == "failed":
             description = f"task {self.id!r} failed: {self.error or self.reason}"
             raise TaskFailedError(description, self.reason or "", self.error or "")
@@ -646,6 +675,42 @@ class Signal:
 
 
 @dataclass(frozen=True, slots=True)
+class TakenSignal:
+    """A signal that has started `step`. Its `data` is None if that did not fit into the server's answer."""
+
+    name: str
+    number: int
+    step: int
+    data: bytes | None
+
+    def json(self) -> Any:
+        return decode("signal", self.data)
+
+
+@dataclass(frozen=True, slots=True)
+class Inspection:
+    """What a task was given and has stored. A completed task has only its `status`, unless `keep` is set."""
+
+    status: TaskStatus
+    """It has no `result`."""
+    input: bytes | None
+    input_compression: str | None
+    headers: dict[str, str]
+    """The server masks secrets as "***"."""
+    key: str | None
+    checkpoint: bytes | None
+    """The state of the last checkpoint or suspension."""
+    taken: tuple[TakenSignal, ...]
+    """The last 24, oldest first."""
+
+    def input_json(self) -> Any:
+        return decode("input", self.input)
+
+    def checkpoint_json(self) -> Any:
+        return decode("state", self.checkpoint)
+
+
+@dataclass(frozen=True, slots=True)
 class Suspension:
     """What Job.suspend() gives a handler to return."""
 
@@ -664,6 +729,8 @@ class OutputStart:
     generation: int
     step: int
     attempt: int
+    kept: int = 0
+    """So many chunks of this step remain valid, because a checkpoint follows them. Discard its others."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -691,11 +758,13 @@ OutputEvent = OutputStart | OutputChunk | OutputCut
 
 @dataclass(frozen=True, slots=True)
 class TaskChanges:
-    """The ids of the tasks that Tasks.retry_all() or Tasks.cancel_all() has selected."""
+    """The ids of the tasks that Tasks.retry_all(), cancel_all() or delete_all() has selected."""
 
     changed: list[str]
     unchanged: list[str]
     refused: dict[str, Error]
+    skipped: dict[str, str] = field(default_factory=dict)
+    """The children that were not retried, because their parent does not wait for them, with the reason."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -703,6 +772,17 @@ class TenantLimits:
     rate: str | None
     concurrency: int | None
     tasks: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class Pause:
+    """`task` and `error` are those of the handler that has raised RateLimited. A pause by hand has none."""
+
+    until: float | None
+    scope: Literal["capability", "tenant"]
+    tenant: str | None
+    task: str | None
+    error: str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -719,6 +799,8 @@ class QueueSettings:
     tenant: TenantLimits
     """The limits for each tenant that has none of its own in `tenants`."""
     tenants: dict[str, TenantLimits]
+    keep: bool = False
+    pauses: tuple[Pause, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -734,3 +816,4 @@ class Schedule:
     """The user that has created or last replaced it."""
     stopped: str | None = None
     """Why it submits nothing: its author was removed, or has lost the permission."""
+    overlap: Overlap = "allow"

@@ -6,11 +6,11 @@ import secrets
 from collections.abc import Mapping
 from typing import Any, NoReturn
 
+from .._fields import check_subject, check_subject_token, choice, format_time, pairs, payload, unsupported
 from ..errors import Error, InvalidError, NotFoundError
 from ..types import Compression, Payload, Priority, RequestOptions
-from .fields import check_subject, check_subject_token, choice, format_time, payload, unsupported
 from .link import Link, within
-from .message import Message, header_block, pairs
+from .message import Message, header_block
 from .options import Options, parse_address
 from .registry import Agent, Keeper, Mailbox, Source, check_load
 from .requests import call, checked

@@ -10,14 +10,15 @@ import json
 import math
 import re
 import string
+from collections.abc import Callable
 from typing import NamedTuple, Protocol
 from urllib.parse import quote
 
+from .._fields import CONTROL, Fields, parse_millis
 from ..errors import Error, InvalidError, NoRespondersError, NotFoundError, TaskCanceledError
 from .alarms import Alarms
-from .fields import CONTROL, parse_millis
 from .link import ATTEMPT_SECONDS, LOG, Link
-from .message import Fields, Message, header_block, ordinal
+from .message import Message, header_block, ordinal
 from .requests import GONE, RETRY_SECONDS, Request, ask, checked, has_status, is_transient
 
 ACK_PREFIX = "$JS.ACK."
@@ -42,6 +43,7 @@ class Outcome(NamedTuple):
 
 # Only frees the slot of a job that the server has stopped.
 STOPPED = Outcome(False, b"-NAK")
+HANDED_BACK = Outcome(False, b"-NAK", header_block({"Task-Hand-Back": "true"}))
 
 
 def failure(reason: str, detail: str = "", delay: float | None = None) -> Outcome:
@@ -103,6 +105,10 @@ class Delivery:
         self.canceled = asyncio.Event()
         # The number and the content of the last chunk of output that the server has confirmed.
         self.last_chunk: tuple[int, bytes] | None = None
+        # How many chunks of earlier attempts at this step precede the checkpoint that this one starts from.
+        self.kept = 0
+        # Replaces the outcome of a canceled handler.
+        self._release = STOPPED
         # The latest delivery of the job to this worker, and the connection that it came on.
         self._latest = message
         self._session = link.session
@@ -136,6 +142,12 @@ class Delivery:
         if name == _names(self._latest)[0]:
             self._stop(reason)
 
+    def interrupt(self) -> None:
+        """Cancels the job, and hands it back when its handler has stopped."""
+        if self._outcome is None and not self.is_canceled():
+            self._release = HANDED_BACK
+            self._cancel()
+
     def adopt(self, message: Message) -> bool:
         """Continues this run, or sends its result, under a new delivery of the job. Otherwise gives way."""
         name, job = _names(message)
@@ -155,47 +167,30 @@ class Delivery:
         return True
 
     async def ask(self, verb: str, fields: Fields, data: bytes = b"") -> Message:
-        def run() -> str | None:
-            # Chunks are numbered within the run that wrote the first.
-            return (self.message if verb == "write" else self._latest).headers.get("Task-Run")
+        named = {**fields, "Task-Id": self.token}
+        return await self.ask_in_run(
+            lambda run: Request(verb, self.owner.capability, {**named, "Task-Run": run}, data)
+        )
 
+    async def ask_in_run(self, build: Callable[[str | None], Request]) -> Message:
+        """Sends a request that names the job's run, and again if the job has returned with another since."""
         while True:
-            named = {**fields, "Task-Id": self.token, "Task-Run": run()}
+            run = self._latest.headers.get("Task-Run")
             try:
-                return await self.persist(Request(verb, self.owner.capability, named, data))
+                return await self._persist(build(run))
             except Error as error:
                 if not has_status(error, GONE):
                     raise
-            if named["Task-Run"] == run():
+            if run == self._latest.headers.get("Task-Run"):
                 self._stop_as_gone()
 
-    async def persist(self, request: Request) -> Message:
-        """Repeats a request while the server is away, unless the job is canceled or the worker stops."""
-        start = self.link.loop.time()
-        while True:
-            self.check_running()
-            limit = asyncio.timeout(None)
-            try:
-                async with limit:
-                    self._requests.add(limit)
-                    return await ask(self.link, request, is_patient=True)
-            except Error as error:
-                waited = self.link.loop.time() - start
-                may_pass = (
-                    waited < RECORD_SECONDS if isinstance(error, NotFoundError) else is_transient(error)
-                )
-                if not may_pass or (self.owner.is_stopping and waited > self._lease):
-                    raise
-            except TimeoutError:
-                continue
-            finally:
-                self._requests.discard(limit)
-            await asyncio.sleep(RETRY_SECONDS)
+    async def write(self, first: int, chunks: list[bytes]) -> Message:
+        return await self.ask_in_run(lambda _: self._write_request(first, chunks))
 
     async def settle(self, outcome: Outcome) -> None:
         """Sends the outcome until the server confirms it, or the job must have passed to another worker."""
         if self.canceled.is_set():
-            outcome = STOPPED
+            outcome = self._release
         elif self.last_chunk and outcome.block == RESULT:
             # The reply subject does not tell the server which run's output belongs to the result.
             block = header_block({"Ringbolt-Ack": "result", "Task-Run": self.message.headers["Task-Run"]})
@@ -243,13 +238,46 @@ class Delivery:
         if self._extender:
             self._extender.cancel()
 
+    async def _persist(self, request: Request) -> Message:
+        """Repeats a request while the server is away, unless the job is canceled or the worker stops."""
+        start = self.link.loop.time()
+        while True:
+            self.check_running()
+            limit = asyncio.timeout(None)
+            try:
+                async with limit:
+                    self._requests.add(limit)
+                    return await ask(self.link, request, is_patient=True)
+            except Error as error:
+                waited = self.link.loop.time() - start
+                may_pass = (
+                    waited < RECORD_SECONDS if isinstance(error, NotFoundError) else is_transient(error)
+                )
+                if not may_pass or (self.owner.is_stopping and waited > self._lease):
+                    raise
+            except TimeoutError:
+                continue
+            finally:
+                self._requests.discard(limit)
+            await asyncio.sleep(RETRY_SECONDS)
+
+    def _write_request(self, first: int, chunks: list[bytes]) -> Request:
+        fields = {
+            "Task-Id": self.token,
+            # Chunks are numbered within the run that wrote the first.
+            "Task-Run": self.message.headers.get("Task-Run"),
+            "Task-Chunk": first,
+            "Task-Lengths": ",".join(str(len(chunk)) for chunk in chunks),
+            "Nats-Task-Kept": self.kept if self.kept and first == 0 else None,
+        }
+        return Request("write", self.owner.capability, fields, b"".join(chunks))
+
     async def _exchange(self, subject: str, data: bytes, block: bytes) -> None:
         checked(await self.link.exchange(subject, data, block, ATTEMPT_SECONDS, grace=math.inf))
 
     async def _is_overwritten(self, number: int, chunk: bytes) -> bool:
         """Repeats a write, to learn whether viewers follow a later run, which a result would cut short."""
-        fields = {"Task-Id": self.token, "Task-Run": self.message.headers["Task-Run"], "Task-Chunk": number}
-        request = Request("write", self.owner.capability, fields, chunk)
+        request = self._write_request(number, [chunk])
         try:
             await self._exchange(request.subject, request.data, request.block)
         except Error as error:
@@ -284,6 +312,7 @@ class Delivery:
         self.dispose()
 
     def _stop(self, reason: str) -> None:
+        self._release = STOPPED
         self._cancel()
         self.owner.on_stopped(self, reason)
 

@@ -6,22 +6,18 @@ from functools import partial
 from typing import cast
 from urllib.parse import unquote
 
+from .._children import NEEDS_NAME, ChildNames, child_id, inherit
+from .._fields import RESERVED_HEADERS, millis, payload, suspension_fields
 from .._requests import Submission
 from ..errors import Error, InvalidError, RefusedError
 from ..types import Payload, Priority, Signal, Suspension, TaskStatus
 from . import records
-from .children import ChildNames, child_id
-from .delivery import RESULT, Delivery, Outcome, failure, rejection
-from .fields import RESERVED_HEADERS, check_length, encode, format_time, millis, payload, token
-from .message import header_block, ordinal, pairs
-from .requests import has_status, parse
+from .delivery import HANDED_BACK, RESULT, Delivery, Outcome, failure, rejection
+from .message import header_block, ordinal
+from .requests import Request, has_status, needs_upgrade, parse
 from .runtime import Operation, operation
 from .task import Task, submission
 from .writer import Writer
-
-NOTE_BYTES_MAX = 2048
-TRACE_HEADERS = ("traceparent", "tracestate", "baggage")
-NEEDS_NAME = "give this child a name: an equal one was spawned before the last checkpoint"
 
 
 class Job:
@@ -40,6 +36,7 @@ class Job:
     async def resume(self) -> None:
         try:
             self._resumed = parse(await self._delivery.ask("resume", {}))
+            self._delivery.kept = self._resumed.get("kept", 0)
         except Error as error:
             # A worker that cannot resume cannot have stored a checkpoint either.
             if self.step() > 1 or not (isinstance(error, RefusedError) or has_status(error, 501)):
@@ -131,13 +128,12 @@ class Job:
         if self._names:
             self._names.on_checkpoint()
         async with self._turn:
-            await self._output().flush()
-            await self._delivery.ask("checkpoint", {}, data)
+            kept = self._delivery.kept + await self._output().flush()
+            await self._delivery.ask("checkpoint", {"Nats-Task-Kept": kept}, data)
 
     @operation
     async def spawn(self, name: str | None, capability: str, data: Payload, options: Submission) -> Task:
-        if options.id is not None:
-            raise InvalidError("a child takes a name instead of an id")
+        options = inherit(options, self.headers(), cast(Priority, self._message.priority))
         if name is None:
             self._names = self._names or ChildNames()
             name = self._names.next(capability, options.key, payload(data))
@@ -150,9 +146,15 @@ class Job:
             "Task-Parent": self._delivery.token,
             "Task-Parent-Capability": self.capability(),
         }
-        request = submission("submit", capability, data, self._inherit(options), fields)
+        child_input = payload(data)
+
+        def request(run: str | None) -> Request:
+            return submission(
+                "submit", capability, child_input, options, {**fields, "Nats-Task-Parent-Run": run}
+            )
+
         async with self._turn:
-            answer = await self._delivery.persist(request)
+            answer = await self._delivery.ask_in_run(request)
         # The server chooses another id if a task of another capability has this one.
         child = Task(self.link, unquote(answer.headers["Task-Id"]), capability)
         child.on_submitted(answer)
@@ -172,21 +174,9 @@ class Job:
         return self._end(Outcome(True, payload(data), RESULT))
 
     def suspend(self, state: Payload, wake: Suspension) -> Operation[None]:
-        if not wake.children and (wake.signal, wake.timeout, wake.until) == (None, None, None):
-            raise InvalidError("a suspension must wait for a signal, children or a time")
-        if wake.timeout is not None and wake.until is not None:
-            raise InvalidError("a suspension takes either a timeout or a time to wait until")
+        fields = {"Ringbolt-Ack": "result", **suspension_fields(wake)}
         if "Task-Run" not in self._message.headers:
             raise InvalidError("suspending a task needs ringbolt 0.4.0 or later on every node")
-        fields = {
-            "Ringbolt-Ack": "result",
-            "Task-Suspend": "true",
-            "Task-Signal": "*" if wake.signal == "*" else token("signal", wake.signal),
-            "Task-Children": "true" if wake.children else None,
-            "Task-Delay": millis(wake.timeout, 1),
-            "Task-Start": format_time(wake.until),
-            "Task-Note": check_length("note", encode(wake.note), NOTE_BYTES_MAX) if wake.note else None,
-        }
         return self._end(Outcome(True, payload(state), header_block(fields)))
 
     def fail(self, reason: str, detail: str, delay: float | None) -> Operation[None]:
@@ -195,11 +185,22 @@ class Job:
     def reject(self, reason: str, detail: str) -> Operation[None]:
         return self._end(rejection(reason, detail))
 
-    def pause(self, reason: str, duration: float) -> Operation[None]:
-        return self._end(failure(reason)._replace(block=header_block({"Task-Pause": millis(duration, 1)})))
+    def pause(self, reason: str, duration: float, tenant_only: bool) -> Operation[None]:
+        if tenant_only and str(self.link.info.get("ringbolt")).startswith("0.4."):
+            # That server would pause all tenants. So only this task waits, and its error says why.
+            return self.fail(f"{needs_upgrade('pausing a tenant')}: {reason}", "", duration)
+        fields = {"Task-Pause": millis(duration, 1), "Task-Pause-Scope": "tenant" if tenant_only else None}
+        return self._end(failure(reason)._replace(block=header_block(fields)))
+
+    @operation
+    async def hand_back(self) -> None:
+        self._delivery.interrupt()
+        await self._delivery.owner.finish(self._delivery, HANDED_BACK)
 
     @operation
     async def _end(self, outcome: Outcome) -> None:
+        if outcome.is_success and self._delivery.kept and not self._verdict:
+            self._output().begin()
         try:
             if self._writer or self._turn.locked():
                 async with self._turn:
@@ -226,11 +227,3 @@ class Job:
         session = self.link.session
         if session and not session.is_congested:
             session.send(f"$TASK.event.{self._delivery.token}.progress", report, block)
-
-    def _inherit(self, options: Submission) -> Submission:
-        headers = pairs(options.headers)
-        missing = set(TRACE_HEADERS) - {name.lower() for name, _ in headers}
-        if "traceparent" in missing:
-            headers += [(name, value) for name, value in self.headers() if name.lower() in missing]
-        priority = cast(Priority, self._message.priority) if options.priority is None else options.priority
-        return options._replace(headers=headers, priority=priority)

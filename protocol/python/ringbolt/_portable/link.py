@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any, TypeVar
 
+from .._fields import check_timeout
 from ..errors import (
     ClosedError,
     ConnectError,
@@ -18,7 +19,6 @@ from ..errors import (
     UnauthorizedError,
     UncertainError,
 )
-from .fields import check_timeout
 from .message import Message
 from .options import Address, Options, parse_address
 from .session import Receiver, Session

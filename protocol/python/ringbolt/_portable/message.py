@@ -1,14 +1,10 @@
 """Messages and their header blocks. nats-py would drop repeated headers, and mix the status with them."""
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
+from .._fields import Fields, parse_time
 from ..errors import InvalidError
-from ..types import Headers
-from .fields import parse_time
-
-# A header whose value is None is left out.
-Fields = Mapping[str, object]
 
 HEADER_NAME = re.compile("[!-9;-~]+")
 
@@ -68,13 +64,6 @@ class Message:
 def ordinal(message: Message, header: str) -> int:
     """Reads a number that the server omits if it is 1."""
     return int(message.headers.get(header, 1))
-
-
-def pairs(headers: Headers | None) -> list[tuple[str, str]]:
-    found = list(headers.items() if isinstance(headers, Mapping) else headers or ())
-    if not all(isinstance(name, str) and isinstance(value, str) for name, value in found):
-        raise TypeError("the names and values of headers must be of type str")
-    return found
 
 
 def header_block(fields: Fields, more: Iterable[tuple[str, str]] = ()) -> bytes:

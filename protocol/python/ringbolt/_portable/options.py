@@ -5,12 +5,13 @@ import importlib
 import math
 import re
 import ssl
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
+from .._fields import check_subject, unsupported
 from ..errors import InvalidError
-from .fields import check_subject, unsupported
 
 NATS_PORT = 4222
 LOGINS = ["user", "password", "token", "token_file", "nkey", "jwt", "credentials", "credentials_file"]
@@ -116,7 +117,12 @@ class Options:
 
 def _read(path: str) -> str:
     try:
-        text = Path(path).read_text("utf-8-sig").strip()
+        data = Path(path).read_bytes()
+        # PowerShell writes UTF-16.
+        text = data.decode("utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig").strip()
+    except UnicodeError:
+        # The codec's message would show a part of the secret.
+        raise InvalidError(f"{path}: save the file as UTF-8") from None
     except (OSError, ValueError) as error:
         raise InvalidError(f"{path}: {error}") from error
     if not text:

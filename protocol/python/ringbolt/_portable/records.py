@@ -3,8 +3,20 @@
 from base64 import b64decode
 from typing import Any
 
-from ..types import Attempt, FailedAttempt, QueueSettings, Schedule, TaskStatus, TenantLimits, Waiting
-from .fields import parse_time
+from .._fields import parse_time
+from ..types import (
+    Attempt,
+    Blocked,
+    FailedAttempt,
+    Inspection,
+    Pause,
+    QueueSettings,
+    Schedule,
+    TakenSignal,
+    TaskStatus,
+    TenantLimits,
+    Waiting,
+)
 
 Document = dict[str, Any]
 
@@ -21,7 +33,7 @@ def status(task: Document) -> TaskStatus:
         submitted=parse_time(task.get("submitted")),
         deadline=parse_time(task.get("deadline")),
         finished=parse_time(task.get("finished")),
-        result=None if task.get("result") is None else b64decode(task["result"]),
+        result=_bytes(task.get("result")),
         reason=task.get("reason"),
         error=task.get("error") or None,
         generation=task.get("generation", 1),
@@ -33,6 +45,20 @@ def status(task: Document) -> TaskStatus:
         children=task.get("children", 0),
         waiting=None if task.get("waiting") is None else _waiting(task["waiting"]),
         signals=tuple(task.get("signals", ())),
+        blocked=None if task.get("blocked") is None else _blocked(task["blocked"]),
+        deleted=task.get("deleted", False),
+    )
+
+
+def inspection(task: Document) -> Inspection:
+    return Inspection(
+        status=status(task),
+        input=_bytes(task.get("input")),
+        input_compression=task.get("input_compression"),
+        headers=task.get("headers", {}),
+        key=task.get("key"),
+        checkpoint=_bytes(task.get("checkpoint")),
+        taken=tuple(map(_taken_signal, task.get("taken", ()))),
     )
 
 
@@ -47,6 +73,8 @@ def settings(queue: Document) -> QueueSettings:
         paused_until=parse_time(queue.get("paused_until")),
         tenant=_tenant(queue.get("tenant", {})),
         tenants={name: _tenant(limits) for name, limits in queue.get("tenants", {}).items()},
+        keep=queue.get("keep", False),
+        pauses=tuple(map(_pause, queue.get("pauses", ()))),
     )
 
 
@@ -61,7 +89,25 @@ def schedule(found: Document) -> Schedule:
         tenant=found.get("tenant"),
         author=found.get("author"),
         stopped=found.get("stopped"),
+        overlap=found.get("overlap", "allow"),
     )
+
+
+def _bytes(text: str | None) -> bytes | None:
+    return None if text is None else b64decode(text)
+
+
+def _blocked(cause: Document) -> Blocked:
+    return Blocked(cause.get("key"), cause["holder"], cause.get("deadlock", False))
+
+
+def _taken_signal(signal: Document) -> TakenSignal:
+    return TakenSignal(signal["name"], signal["number"], signal["step"], _bytes(signal.get("data")))
+
+
+def _pause(pause: Document) -> Pause:
+    until = parse_time(pause.get("until"))
+    return Pause(until, pause["scope"], pause.get("tenant"), pause.get("task"), pause.get("error"))
 
 
 def _attempt(run: Document) -> Attempt:
@@ -82,8 +128,13 @@ def _failed_attempt(run: Document) -> FailedAttempt:
 
 
 def _waiting(condition: Document) -> Waiting:
-    until = parse_time(condition.get("until"))
-    return Waiting(condition.get("signal"), condition.get("children", False), until, condition.get("note"))
+    return Waiting(
+        signal=condition.get("signal"),
+        children=condition.get("children", False),
+        until=parse_time(condition.get("until")),
+        note=condition.get("note"),
+        question=condition.get("question"),
+    )
 
 
 def _tenant(limits: Document) -> TenantLimits:

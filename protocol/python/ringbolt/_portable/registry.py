@@ -8,8 +8,8 @@ from collections import deque
 from contextlib import suppress
 from typing import NamedTuple
 
+from .._fields import count
 from ..errors import ClosedError, Error, InvalidError, NotFoundError, SlowConsumerError
-from .fields import count
 from .link import Link, Subscription, wait_for
 from .message import Message
 from .records import Document

@@ -3,10 +3,12 @@
 import asyncio
 import json
 import math
+import re
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from typing import Any, TypeVar
 
+from .._fields import Fields, check_capability, millis
 from ..errors import (
     ApiError,
     Error,
@@ -18,9 +20,8 @@ from ..errors import (
     TimedOutError,
     UncertainError,
 )
-from .fields import check_capability, millis
 from .link import ATTEMPT_SECONDS, Link, within
-from .message import Fields, Message, header_block
+from .message import Message, header_block
 
 T = TypeVar("T")
 
@@ -30,10 +31,18 @@ NO_RESPONDERS_MAX = 5
 # How long the server keeps a wait. A leaf node does not notify its clients when it loses its hub.
 WAIT_SECONDS = 30
 LEAF_WAIT_SECONDS = 5
-READS = {"wait", "get", "list", "output", "schedules"}
+READS = {"wait", "get", "inspect", "list", "output", "schedules"}
 
 # The status of an answer about a run that is over.
 GONE = 410
+# The status of a change that does not fit the state of its task.
+PRECONDITION_FAILED = 412
+# How version 0.4.0 refuses a verb, a header or a state that it does not know.
+UNKNOWN = re.compile(
+    r'the verb must be .* not "(?P<verb>\w+)"'
+    r"|takes no header (?P<header>Task-(?:Question|Only-Awaited|Keep|Overlap))"
+    r'|Task-State must be .* not "(?P<state>asking)"'
+)
 # JetStream's error codes.
 NO_LEADER = 10008
 ACCOUNT_LACKS_STREAMS = 10039
@@ -88,6 +97,10 @@ def needs_streams() -> ApiError:
     return api_error("tasks need streams: start the server with --streams-directory", 503, NOT_ENABLED)
 
 
+def needs_upgrade(feature: str) -> ApiError:
+    return api_error(f"{feature} needs ringbolt 0.5.0 or later on every node", 501)
+
+
 def api_error(description: str, code: int, error_code: int = 0) -> ApiError:
     number = f"error {error_code}" if error_code else f"status {code}"
     return (NotFoundError if code == 404 else ApiError)(f"{description} ({number})", code, error_code)
@@ -113,6 +126,8 @@ def checked(answer: Message) -> Message:
     description = error.get("description", answer.status_text or "")
     match status:
         case 400 if not error.get("err_code"):
+            if unknown := UNKNOWN.search(description):
+                raise needs_upgrade(f"the {unknown.lastgroup} {unknown[unknown.lastindex or 0]}")
             raise InvalidError(description)
         case 403:
             raise RefusedError(f"refused: {description}", "NotPermitted")

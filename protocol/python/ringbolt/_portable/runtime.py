@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
 
+from .._fields import check_timeout
 from ..errors import Error
-from .fields import check_timeout
 from .link import LOG, Link, within
 
 # On Windows, Ctrl-C does not interrupt the wait for a lock.

@@ -1,4 +1,4 @@
-"""Lists tasks, and retries or cancels those that a filter selects."""
+"""Lists tasks, and retries, cancels or deletes those that a filter selects."""
 
 import asyncio
 import re
@@ -7,13 +7,14 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
-from .._requests import Filter
+from .._fields import token
+from .._requests import Deletion, Filter
 from ..errors import Error, InvalidError
 from ..types import TaskChanges, TaskStatus
 from . import records
-from .fields import token
+from .deletion import delete
 from .link import Link
-from .requests import Request, ask, is_transient, parse
+from .requests import PRECONDITION_FAILED, Request, ask, has_status, is_transient, parse
 from .task import Task
 
 PAGE_TASKS_MAX = 1000
@@ -51,17 +52,33 @@ async def select(link: Link, filter: Filter, limit: int = sys.maxsize) -> list[T
 
 async def retry_all(link: Link, filter: Filter) -> TaskChanges:
     async def retry(listed: TaskStatus) -> bool:
-        return (await _change(link, "retry", listed)).generation == listed.generation + 1
+        # A parent that no longer waits for a child may have done its work in another way.
+        fields = {
+            "Task-Generation": listed.generation,
+            "Task-Only-Awaited": "true" if listed.parent else None,
+        }
+        status = await Task(link, listed.id, listed.capability).change("retry", fields)
+        return status.generation == listed.generation + 1
 
     _check_selects(filter)
     if filter.state not in (None, "failed", "canceled"):
         raise InvalidError("only failed and canceled tasks can be retried")
-    return await _change_each([await select(link, filter._replace(state=filter.state or "failed"))], retry)
+    found = await select(link, filter._replace(state=filter.state or "failed"))
+    changes = await _change_each(_rounds(found), retry)
+    for task in found:
+        if (
+            task.parent
+            and task.id in changes.refused
+            and has_status(changes.refused[task.id], PRECONDITION_FAILED, 501)
+        ):
+            changes.skipped[task.id] = str(changes.refused.pop(task.id))
+    return changes
 
 
 async def cancel_all(link: Link, filter: Filter) -> TaskChanges:
     async def cancel(listed: TaskStatus) -> bool:
-        return (await _change(link, "cancel", listed)).state == "canceled"
+        fields = {"Task-Generation": listed.generation}
+        return (await Task(link, listed.id, listed.capability).change("cancel", fields)).state == "canceled"
 
     _check_selects(filter)
     if filter.state in records.FINAL_STATES:
@@ -72,17 +89,32 @@ async def cancel_all(link: Link, filter: Filter) -> TaskChanges:
         # In this order, a task that starts meanwhile is in at least one list.
         submitted = await select(link, filter._replace(state="submitted"))
         found = await select(link, filter._replace(state="working")) + submitted
-    # Parents go before their children, whose end would wake them. Otherwise the last goes first, so that no
-    # freed slot starts another.
+    # The last goes first, so that no freed slot starts another.
+    return await _change_each(_rounds(found[::-1]), cancel)
+
+
+async def delete_all(link: Link, filter: Filter, deletion: Deletion) -> TaskChanges:
+    async def remove(listed: TaskStatus) -> bool:
+        target = {"Task-Id": token("id", listed.id), "Task-Generation": listed.generation}
+        # The count is 0 for a child that has gone with its parent.
+        await delete(link, listed.capability, target, deletion)
+        return True
+
+    _check_selects(filter)
+    return await _change_each(_rounds((await select(link, filter))[::-1]), remove)
+
+
+def _rounds(found: list[TaskStatus]) -> list[list[TaskStatus]]:
+    """Puts parents before their children, whose end would wake them."""
     tasks = {task.id: task for task in found}
     rounds = defaultdict(list)
-    for task in reversed(tasks.values()):
+    for task in tasks.values():
         ancestor, depth = task, 0
         while ancestor.parent in tasks and depth < ANCESTORS_MAX:
             ancestor = tasks[ancestor.parent]
             depth += 1
         rounds[depth].append(task)
-    return await _change_each([rounds[depth] for depth in sorted(rounds)], cancel)
+    return [rounds[depth] for depth in sorted(rounds)]
 
 
 def _has_error(task: TaskStatus, part: str) -> bool:
@@ -112,10 +144,6 @@ def _without_frames(detail: str) -> str:
 def _check_selects(filter: Filter) -> None:
     if filter == Filter():
         raise InvalidError("select the tasks by state, capability, tenant, parent, error or time")
-
-
-async def _change(link: Link, verb: str, listed: TaskStatus) -> TaskStatus:
-    return await Task(link, listed.id, listed.capability).change(verb, {"Task-Generation": listed.generation})
 
 
 async def _change_each(

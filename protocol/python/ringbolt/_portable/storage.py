@@ -1,7 +1,7 @@
 """Creates or changes the streams that store tasks and their output. The defaults are the server's."""
 
+from .._fields import count
 from ..errors import ApiError, InvalidError, NotFoundError
-from .fields import count
 from .link import Link
 from .records import Document
 from .requests import api_error, call, has_streams, needs_streams

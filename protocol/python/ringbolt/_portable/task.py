@@ -3,37 +3,53 @@
 import asyncio
 import codecs
 import math
+import re
 import secrets
 import weakref
 from collections import deque
+from dataclasses import replace
 from typing import cast
+from urllib.parse import unquote
 
-from .._requests import Submission
-from ..errors import Error, InvalidError, TaskCanceledError, TaskFailedError, TimedOutError, UncertainError
+from .._fields import Fields, check_text, check_timeout, millis, pairs, payload, submission_fields, token
+from .._requests import Deletion, Submission
+from ..errors import (
+    Error,
+    InvalidError,
+    StaleAnswerError,
+    TaskCanceledError,
+    TaskFailedError,
+    TimedOutError,
+    UncertainError,
+)
 from ..types import (
     CutReason,
+    Inspection,
     OutputChunk,
     OutputCut,
     OutputEvent,
     OutputStart,
     Payload,
-    Priority,
+    Question,
     TaskState,
     TaskStatus,
 )
 from . import records
-from .fields import RESERVED_HEADERS, check_timeout, choice, format_time, millis, payload, token
+from .deletion import delete
 from .link import Link, Subscription, within
-from .message import Fields, Message, ordinal, pairs
+from .message import Message, ordinal
 from .records import FINAL_STATES
 from .requests import (
+    PRECONDITION_FAILED,
     RETRY_SECONDS,
     Request,
     api_error,
     ask,
+    has_status,
     is_transient,
     keep_asking,
     longest_wait,
+    needs_upgrade,
     parse,
     persist,
 )
@@ -43,6 +59,10 @@ from .session import Receiver
 # The state, attempt, report and step, and whether the task waits.
 Update = tuple[TaskState, int, bytes | None, int, bool]
 
+# A cursor within a character carries the start of it, so that a viewer who resumes there gets all of it.
+CURSOR = re.compile(r"(?P<position>[^~]*)(~(?P<partial>([0-9a-f]{2}){1,3}))?")
+# No task is retried this often.
+NO_GENERATION = 2**32 - 1
 # A slow watcher loses the oldest.
 UPDATES_MAX = 4096
 
@@ -50,24 +70,8 @@ UPDATES_MAX = 4096
 def submission(
     verb: str, capability: str, data: Payload, options: Submission, more: Fields, wait: float | None = None
 ) -> Request:
-    headers = pairs(options.headers)
-    for name, _ in headers:
-        if name.lower().startswith(RESERVED_HEADERS):
-            raise InvalidError(f"a task's header must not start with Task-, Nats- or Ringbolt-: {name}")
-    if options.delay is not None and options.start is not None:
-        raise InvalidError("a task takes either a delay or a start")
-    priority = choice("priority", options.priority, Priority)
-    fields = {
-        "Task-Key": token("key", options.key),
-        "Task-Tenant": token("tenant", options.tenant),
-        "Task-Deadline": millis(options.deadline),
-        "Task-Timeout": millis(options.attempt_timeout),
-        "Task-Delay": millis(options.delay or None),
-        "Task-Start": format_time(options.start_time),
-        "Ringbolt-Priority": None if priority == "normal" else priority,
-        **more,
-    }
-    return Request(verb, capability, fields, payload(data), headers=headers, wait=wait)
+    fields = {**submission_fields(options), **more}
+    return Request(verb, capability, fields, payload(data), headers=pairs(options.headers), wait=wait)
 
 
 def outcome(answer: Message) -> bytes | None:
@@ -109,7 +113,7 @@ class Task:
 
     async def change(self, verb: str, fields: Fields, data: bytes = b"") -> TaskStatus:
         if self._capability is None:
-            raise api_error(f"the submission of task {self._id!r} has aged out", 412)
+            raise api_error(f"the submission of task {self._id!r} has aged out", PRECONDITION_FAILED)
         request = Request(verb, self._capability, {"Task-Id": self.token, **fields}, data)
         return records.status(parse(await ask(self.link, request)))
 
@@ -138,7 +142,11 @@ class Task:
 
     @operation
     async def retry(self, deadline: float | None) -> TaskStatus:
-        generation = (await self.read_status()).generation
+        # A retry of another generation only returns the status, and needs no permission to read.
+        probe = (
+            self.change("retry", {"Task-Generation": NO_GENERATION}) if self._scope else self.read_status()
+        )
+        generation = (await probe).generation
         return await self.change("retry", {"Task-Generation": generation, "Task-Deadline": millis(deadline)})
 
     @operation
@@ -148,6 +156,43 @@ class Task:
             "Task-Signal-Id": token("signal's id", id) or secrets.token_hex(12),
         }
         return await self.change("signal", fields, payload(data))
+
+    @operation
+    async def question(self) -> Question | None:
+        request = self.read("wait", {"Task-Until": "signal"}, longest_wait(self.link))
+        while True:
+            answer = await keep_asking(self.link, request)
+            headers = answer.headers
+            if headers.get("Task-State") in FINAL_STATES:
+                return None
+            if "Task-Question" in headers:
+                note = unquote(headers.get("Task-Note", "")) or None
+                signal = unquote(headers["Task-Signal"])
+                return Question(headers["Task-Question"], signal, note, ordinal(answer, "Task-Step"))
+            if "Task-Signal" in headers:
+                raise needs_upgrade("a question")
+
+    @operation
+    async def answer(self, question: str, data: Payload, id: str | None) -> TaskStatus:
+        fields = {
+            "Task-Question": check_text("question", question),
+            "Task-Signal-Id": token("signal's id", id) or secrets.token_hex(12),
+        }
+        try:
+            return await self.change("signal", fields, payload(data))
+        except Error as error:
+            if has_status(error, PRECONDITION_FAILED):
+                raise StaleAnswerError(f"the answer was not taken: {error}", PRECONDITION_FAILED) from None
+            raise
+
+    @operation
+    async def inspect(self) -> Inspection:
+        request = Request("inspect", self._capability, {"Task-Id": self.token})
+        return records.inspection(parse(await ask(self.link, request)))
+
+    @operation
+    async def delete(self, deletion: Deletion) -> int:
+        return await delete(self.link, self._capability, {"Task-Id": self.token}, deletion)
 
     @operation
     async def wait_for_signal(self) -> TaskStatus:
@@ -173,9 +218,12 @@ class Output:
     def __init__(self, task: Task, cursor: str) -> None:
         self.link = task.link
         self._task = task
-        self._cursor = cursor
+        if not (parts := CURSOR.fullmatch(cursor)):
+            raise InvalidError(f"{cursor!r} is not a cursor of a task's output")
+        self._cursor = parts["position"]
         self._events: deque[OutputEvent] = deque()
         self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
+        self._decoder.setstate((bytes.fromhex(parts["partial"] or ""), 0))
         self._run: OutputStart | None = None
         self._follows_gap = False
         self._has_ended = False
@@ -220,7 +268,7 @@ class Output:
                 *(ordinal(answer, f"Task-{name}") for name in ("Generation", "Step", "Attempt"))
             )
             if headers["Task-Chunk"] == "0" or (self._follows_gap and run != self._run):
-                self._events.append(run)
+                self._events.append(replace(run, kept=int(headers.get("Task-Kept", 0))))
                 self._decoder.reset()
             self._run = run
             self._follows_gap = False
@@ -234,7 +282,10 @@ class Output:
             # The answer's own cursor lies beyond its cut.
             is_last = number == len(lengths) and not cut
             cursor = self._cursor if is_last else f"{base}+{int(skipped or 0) + number}"
-            self._events.append(OutputChunk(data, cursor, self._decoder.decode(data)))
+            text = self._decoder.decode(data)
+            if partial := self._decoder.getstate()[0]:
+                cursor += f"~{partial.hex()}"
+            self._events.append(OutputChunk(data, cursor, text))
         if cut:
             self._events.append(OutputCut(cast(CutReason, cut)))
             self._decoder.reset()

@@ -1,10 +1,11 @@
 """The tasks of an account: submitting, limits, schedules and starting workers."""
 
-from .._requests import Filter, Limits, Submission
+from .._fields import check_text, choice, count, millis, token
+from .._requests import Deletion, Filter, Limits, Recurrence, Submission
 from ..errors import InvalidError, RefusedError
-from ..types import Payload, QueueSettings, Schedule, TaskChanges, TaskStatus
+from ..types import Overlap, Payload, QueueSettings, Schedule, TaskChanges, TaskStatus
 from . import records, selection, storage
-from .fields import check_text, count, millis, token
+from .deletion import delete
 from .link import Link
 from .requests import Request, ask, keep_asking, longest_wait, parse
 from .runtime import operation
@@ -66,6 +67,15 @@ class Tasks:
         return await selection.cancel_all(self.link, filter)
 
     @operation
+    async def delete_all(self, filter: Filter, deletion: Deletion) -> TaskChanges:
+        return await selection.delete_all(self.link, filter, deletion)
+
+    @operation
+    async def delete_tenant(self, tenant: str, capability: str | None, deletion: Deletion) -> int:
+        target = {"Task-Tenant": token("tenant", check_text("tenant", tenant))}
+        return await delete(self.link, capability, target, deletion)
+
+    @operation
     async def configure(self, capability: str, limits: Limits) -> QueueSettings:
         for_tenants = {
             "Task-Tenant-Rate": _rate(limits.tenant_rate),
@@ -79,6 +89,7 @@ class Tasks:
             "Task-Concurrency": count("concurrency", limits.concurrency),
             "Task-Pause": millis(limits.pause),
             "Task-Tenant": token("tenant", limits.tenant),
+            "Task-Keep": None if limits.keep is None else str(limits.keep).lower(),
             **for_tenants,
         }
         # Reading the settings, or ending a pause, must not create the queue of a misspelled capability.
@@ -88,12 +99,17 @@ class Tasks:
 
     @operation
     async def schedule(
-        self, capability: str, times: tuple[str, str, str | None], data: Payload, options: Submission
+        self, capability: str, recurrence: Recurrence, data: Payload, options: Submission
     ) -> Schedule:
         if (options.id, options.delay, options.start) != (None, None, None):
             raise InvalidError("a schedule takes no id, delay or start")
-        name, cron, time_zone = times
-        fields = {"Task-Schedule": token("schedule", name), "Task-Cron": cron, "Task-Time-Zone": time_zone}
+        overlap = choice("overlap", recurrence.overlap, Overlap)
+        fields = {
+            "Task-Schedule": token("schedule", recurrence.name),
+            "Task-Cron": recurrence.cron,
+            "Task-Time-Zone": recurrence.time_zone,
+            "Task-Overlap": None if overlap == "allow" else overlap,
+        }
         request = submission("schedule", capability, data, options, fields)
         return records.schedule(parse(await ask(self.link, request)))
 

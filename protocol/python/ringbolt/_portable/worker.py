@@ -7,11 +7,12 @@ taken back still has its slot, id or key.
 import asyncio
 from collections import deque
 from contextlib import suppress
+from functools import partial
 
+from .._fields import check_capability, check_text, count, encode
 from ..errors import Error, InvalidError, NoRespondersError, ProtocolError, RefusedError
 from .alarms import Alarms
-from .delivery import ACK_PREFIX, STOPPED, Delivery, Outcome, failure, rejection
-from .fields import check_capability, check_text, count, encode
+from .delivery import ACK_PREFIX, HANDED_BACK, STOPPED, Delivery, Outcome, failure, rejection
 from .job import Job
 from .link import ATTEMPT_SECONDS, Link, Subscription, within
 from .message import Message
@@ -42,9 +43,11 @@ class Worker:
         # The deliveries that are running or sending their outcome by id, and the running ones by key.
         self._ids: dict[str, Delivery] = {}
         self._keys: dict[str | None, Delivery] = {}
-        self._ready: deque[Job] = deque()
+        self._ready: deque[tuple[Delivery, Job]] = deque()
         self._changed = asyncio.Event()
         self._is_drained = False
+        # No more handlers start, and their jobs are handed back.
+        self._is_closing = False
         self._failure: Error | None = None
 
     async def start(self) -> None:
@@ -74,10 +77,13 @@ class Worker:
                 return None
             self._changed.clear()
             await self._changed.wait()
-        return self._ready.popleft()
+        return self._ready.popleft()[1]
 
     def stop(self) -> None:
         self.link.call(self._stop)
+
+    def stop_within(self, timeout: float) -> None:
+        self.link.call(partial(self._stop_within, timeout))
 
     async def finish(self, delivery: Delivery, outcome: Outcome) -> None:
         self._running.discard(delivery)
@@ -130,6 +136,8 @@ class Worker:
                 return
             self._all.add(delivery)
             self._waiting.append(delivery)
+            if self._is_closing:
+                delivery.interrupt()
             self._schedule()
 
     def _adopt(self, message: Message) -> bool:
@@ -156,7 +164,7 @@ class Worker:
         if "Task-Resume" in delivery.message.headers:
             self.link.spawn(self._resume(delivery))
         else:
-            self._offer(Job(delivery))
+            self._offer(delivery, Job(delivery))
 
     async def _resume(self, delivery: Delivery) -> None:
         job = Job(delivery)
@@ -165,11 +173,18 @@ class Worker:
         except Error as error:
             await self.give_up(delivery, failure(f"cannot resume the task: {error}"))
         else:
-            self._offer(job)
+            self._offer(delivery, job)
 
-    def _offer(self, job: Job) -> None:
-        self._ready.append(job)
-        self._changed.set()
+    def _offer(self, delivery: Delivery, job: Job) -> None:
+        if self._is_closing:
+            self._hand_back(delivery)
+        else:
+            self._ready.append((delivery, job))
+            self._changed.set()
+
+    def _hand_back(self, unstarted: Delivery) -> None:
+        unstarted.interrupt()
+        self.link.spawn(self.give_up(unstarted, HANDED_BACK))
 
     def _release_id(self, delivery: Delivery) -> None:
         if self._ids.get(delivery.token) is delivery:
@@ -192,6 +207,19 @@ class Worker:
         if not self.is_stopping:
             self.is_stopping = True
             self.link.spawn(self._leave())
+
+    def _stop_within(self, timeout: float) -> None:
+        self._stop()
+        self._is_closing = True
+        for delivery in self._waiting[:]:
+            delivery.interrupt()
+        while self._ready:
+            self._hand_back(self._ready.popleft()[0])
+        self.link.loop.call_later(timeout, self._interrupt)
+
+    def _interrupt(self) -> None:
+        for delivery in list(self._all):
+            delivery.interrupt()
 
     async def _leave(self) -> None:
         await self._jobs.drain()

@@ -34,19 +34,29 @@ class Writer:
         if self._backlog > BACKLOG_BYTES:
             return False
         if chunk and not self.cut:
-            if self._confirmed == self._written:
-                self._delivery.link.spawn(self._store()).add_done_callback(lambda _: self._advanced.set())
-            self._chunks.append(chunk)
-            self._backlog += len(chunk) + LENGTH_BYTES
-            self._written += 1
+            self._add(chunk)
         return True
 
-    async def flush(self) -> None:
+    def begin(self) -> None:
+        """Gives the run a chunk, without which viewers would not learn which earlier ones remain valid."""
+        if not self._written:
+            self._add(b"")
+
+    async def flush(self) -> int:
+        """Returns the number of the chunks that it has waited for."""
         written = self._written
         while self._confirmed < written:
             self._check()
             self._advanced.clear()
             await self._advanced.wait()
+        return written
+
+    def _add(self, chunk: bytes) -> None:
+        if self._confirmed == self._written:
+            self._delivery.link.spawn(self._store()).add_done_callback(lambda _: self._advanced.set())
+        self._chunks.append(chunk)
+        self._backlog += len(chunk) + LENGTH_BYTES
+        self._written += 1
 
     def _check(self) -> None:
         self._delivery.check_running()
@@ -69,9 +79,7 @@ class Writer:
         try:
             while batch := self._take():
                 if not self.cut:
-                    lengths = ",".join(str(len(chunk)) for chunk in batch)
-                    fields = {"Task-Chunk": self._confirmed, "Task-Lengths": lengths}
-                    answer = await self._delivery.ask("write", fields, b"".join(batch))
+                    answer = await self._delivery.write(self._confirmed, batch)
                     self.cut = answer.headers.get("Task-Cut")
                     last_chunk = self._confirmed + len(batch) - 1, batch[-1]
                     self._delivery.last_chunk = None if self.cut else last_chunk

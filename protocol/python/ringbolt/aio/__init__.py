@@ -1,6 +1,7 @@
 """The asyncio client. Messages, exceptions and other shared types are in the package ringbolt."""
 
 from ._client import Client, connect
+from ._job import Job
 from ._kv import Bucket, KeyValue
 from ._objects import Download, Objects, ObjectStore, Upload
 from ._pipeline import PendingAck, Pipeline
@@ -10,7 +11,7 @@ from ._streams import Consumer, Streams
 from ._task import Task
 from ._tasks import Tasks
 from ._transfers import Receiver, Sender, Transfers
-from ._worker import Job, Worker
+from ._worker import Worker
 
 __all__ = [
     "Agent",

@@ -1,6 +1,7 @@
 """Runs operations and the client's I/O on an asyncio event loop, without a thread."""
 
 import asyncio
+import inspect
 import threading
 import time
 import weakref
@@ -10,7 +11,7 @@ from typing import ClassVar, Protocol, TypeVar, runtime_checkable
 
 from .. import _native
 from .._lifetime import Connection, log_loss, warn_of_loss
-from ..errors import Error, InvalidError, TaskCanceledError, TimedOutError
+from ..errors import Error, InvalidError, RejectTask, TaskCanceledError, TimedOutError, _Interrupted
 from ..types import Suspension, Value
 
 T = TypeVar("T")
@@ -222,6 +223,43 @@ class _LoopDriver:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+
+
+def call_handler(handler: Handler[T], job: T) -> Awaitable[Value | Suspension]:
+    """Only its result tells a plain function from one that returns a coroutine, such as a lambda."""
+    result = handler(job)
+    if not inspect.isawaitable(result):
+        kind = type(result).__name__
+        raise RejectTask(
+            f"an asyncio worker needs a handler with async def, but this one has returned {kind}"
+        )
+    return result
+
+
+class Interrupts:
+    """Cancels the tasks that are within a `with` block of this object. The block raises _Interrupted."""
+
+    def __init__(self) -> None:
+        self._tasks: set[asyncio.Task[object] | None] = set()
+        self._is_sent = False
+
+    def send(self) -> None:
+        if not self._is_sent:
+            self._is_sent = True
+            for task in filter(None, self._tasks):
+                task.cancel()
+
+    def __enter__(self) -> None:
+        if self._is_sent:
+            raise _Interrupted
+        self._tasks.add(asyncio.current_task())
+
+    def __exit__(self, _type: object, cause: BaseException | None, _traceback: object) -> None:
+        task = asyncio.current_task()
+        self._tasks.discard(task)
+        # Ctrl-C passes, also as a further cancellation.
+        if self._is_sent and task and task.uncancel() == 0 and not isinstance(cause, KeyboardInterrupt):
+            raise _Interrupted
 
 
 class Activity:

@@ -4,10 +4,10 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any, TypeVar
 
 from .. import _native, _tracing
-from .._requests import Submission
+from .._requests import Deletion, Submission
 from .._values import decode, encode, lifetime
 from ..errors import ApiError
-from ..types import Headers, OutputEvent, TaskStatus, TaskUpdate, Value
+from ..types import Headers, Inspection, OutputChunk, OutputEvent, Question, TaskStatus, TaskUpdate, Value
 from ._runner import Runner
 
 T = TypeVar("T")
@@ -32,6 +32,10 @@ class Task:
     async def status(self) -> TaskStatus:
         return await self._runner.run(self._task.status())
 
+    async def inspect(self) -> Inspection:
+        """Returns the input, the key, the state and the signals taken. It needs a permission of its own."""
+        return await self._runner.run(self._task.inspect())
+
     async def result(self, timeout: float | None = None) -> bytes:
         """Waits for the final state. Raises TaskFailedError or TaskCanceledError if it has no result."""
         return await self._runner.run(self._task.result(timeout))
@@ -43,6 +47,22 @@ class Task:
     async def wait_for_signal(self, timeout: float | None = None) -> TaskStatus:
         """Waits until the task is suspended for a signal, which `waiting` then names, or has ended."""
         return await self._runner.run(self._task.wait_for_signal(), timeout)
+
+    async def question(self, timeout: float | None = None) -> Question | None:
+        """Waits until the task is suspended for a signal. Returns None if it has ended."""
+        return await self._runner.run(self._task.question(), timeout)
+
+    async def answer(
+        self, question: Question | str, data: Value = None, *, id: str | None = None
+    ) -> TaskStatus:
+        """Sends the signal that a question waits for. Unlike signal(), it never reaches a later question.
+
+        Raises StaleAnswerError if that wait is over, unless an answer with this `id` has ended it.
+        """
+        token = question.token if isinstance(question, Question) else question
+        if not isinstance(token, str):
+            raise TypeError(f"the question must be a Question or its token, not {type(token).__name__}")
+        return await self._runner.run(self._task.answer(token, encode(data), id))
 
     async def signal(self, name: str = "signal", data: Value = None, *, id: str | None = None) -> TaskStatus:
         """Stores a signal, which wakes the task now or when a suspension asks for it.
@@ -60,7 +80,9 @@ class Task:
         """
         output = self._task.output(cursor)
         while event := output.try_next() or await self._runner.run(output.next(timeout)):
-            yield event
+            # A worker writes an empty chunk only to begin its run.
+            if not isinstance(event, OutputChunk) or event.data:
+                yield event
 
     async def progress(self) -> AsyncIterator[TaskUpdate]:
         """Yields the current state, and then each change and report until the task has ended."""
@@ -78,6 +100,14 @@ class Task:
         An unfinished task is unchanged, and a completed one raises ApiError.
         """
         return await self._runner.run(self._task.retry(lifetime(deadline)))
+
+    async def delete(self, *, cancel: bool = False, timeout: float | None = None) -> int:
+        """Removes the task and its descendants with all their data, and returns how many there were.
+
+        Unfinished tasks raise ApiError, unless `cancel` is set. UncertainError follows the `timeout`, or by
+        default five minutes without progress. Repeating the call is safe.
+        """
+        return await self._runner.run(self._task.delete(Deletion(cancel, timeout).checked()))
 
 
 async def submit_traced(

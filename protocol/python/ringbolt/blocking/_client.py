@@ -9,7 +9,7 @@ from typing import Self, Unpack, cast
 
 from .. import _native
 from .._convert import option_texts
-from .._lifetime import Connection, is_interrupt, log_loss
+from .._lifetime import Connection, check_threads, is_interrupt, log_loss
 from .._native import Message
 from ..errors import Error, TimedOutError
 from ..types import (
@@ -198,6 +198,8 @@ class Client:
 
 def connect(servers: str | Sequence[str] = "127.0.0.1:7700", **options: Unpack[ConnectOptions]) -> Client:
     """Connects to one of the servers: HOST:PORT, tls://HOST:PORT, unix://PATH or shm://PATH."""
+    if Runner.has_thread:
+        check_threads()
     addresses = servers if isinstance(servers, str) else ",".join(servers)
     client, driver = _native.open(addresses, list(option_texts(options)))
     runner = Runner(Connection(client, driver))

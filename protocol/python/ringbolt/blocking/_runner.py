@@ -2,13 +2,13 @@
 
 import threading
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext
 from typing import ClassVar, TypeVar
 
 from .. import _native
 from .._lifetime import Connection, log_loss
-from ..errors import Error
+from ..errors import Error, RejectTask, _Interrupted
 from ..types import Suspension, Value
 
 T = TypeVar("T")
@@ -47,6 +47,32 @@ class Runner:
             self.run(self.connection.client.close())
         except Error as error:
             log_loss(error)
+
+
+def call_handler(handler: Handler[T], job: T) -> Value | Suspension:
+    result = handler(job)
+    if isinstance(result, Coroutine):
+        result.close()
+        raise RejectTask("a handler with async def needs a worker of ringbolt.aio")
+    return result
+
+
+class Interrupts:
+    """Makes the `with` blocks of this object raise _Interrupted, but only at their start or end."""
+
+    def __init__(self) -> None:
+        self._is_sent = False
+
+    def send(self) -> None:
+        self._is_sent = True
+
+    def __enter__(self) -> None:
+        if self._is_sent:
+            raise _Interrupted
+
+    def __exit__(self, *_: object) -> None:
+        if self._is_sent:
+            raise _Interrupted
 
 
 class Activity:

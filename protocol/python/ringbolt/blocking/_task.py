@@ -5,10 +5,10 @@ from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
 from .. import _native, _tracing
-from .._requests import Submission
+from .._requests import Deletion, Submission
 from .._values import decode, encode, lifetime
 from ..errors import ApiError
-from ..types import Headers, OutputEvent, TaskStatus, TaskUpdate, Value
+from ..types import Headers, Inspection, OutputChunk, OutputEvent, Question, TaskStatus, TaskUpdate, Value
 from ._runner import Runner
 
 T = TypeVar("T")
@@ -33,6 +33,10 @@ class Task:
     def status(self) -> TaskStatus:
         return self._runner.run(self._task.status())
 
+    def inspect(self) -> Inspection:
+        """Returns the input, the key, the state and the signals taken. It needs a permission of its own."""
+        return self._runner.run(self._task.inspect())
+
     def result(self, timeout: float | None = None) -> bytes:
         """Waits for the final state. Raises TaskFailedError or TaskCanceledError if it has no result."""
         return self._runner.run(self._task.result(timeout))
@@ -44,6 +48,20 @@ class Task:
     def wait_for_signal(self, timeout: float | None = None) -> TaskStatus:
         """Waits until the task is suspended for a signal, which `waiting` then names, or has ended."""
         return self._runner.run(self._task.wait_for_signal(), timeout)
+
+    def question(self, timeout: float | None = None) -> Question | None:
+        """Waits until the task is suspended for a signal. Returns None if it has ended."""
+        return self._runner.run(self._task.question(), timeout)
+
+    def answer(self, question: Question | str, data: Value = None, *, id: str | None = None) -> TaskStatus:
+        """Sends the signal that a question waits for. Unlike signal(), it never reaches a later question.
+
+        Raises StaleAnswerError if that wait is over, unless an answer with this `id` has ended it.
+        """
+        token = question.token if isinstance(question, Question) else question
+        if not isinstance(token, str):
+            raise TypeError(f"the question must be a Question or its token, not {type(token).__name__}")
+        return self._runner.run(self._task.answer(token, encode(data), id))
 
     def signal(self, name: str = "signal", data: Value = None, *, id: str | None = None) -> TaskStatus:
         """Stores a signal, which wakes the task now or when a suspension asks for it.
@@ -59,7 +77,9 @@ class Task:
         """
         output = self._task.output(cursor)
         while event := output.try_next() or self._runner.run(output.next(timeout)):
-            yield event
+            # A worker writes an empty chunk only to begin its run.
+            if not isinstance(event, OutputChunk) or event.data:
+                yield event
 
     def progress(self) -> Iterator[TaskUpdate]:
         """Yields the current state, and then each change and report until the task has ended."""
@@ -77,6 +97,14 @@ class Task:
         An unfinished task is unchanged, and a completed one raises ApiError.
         """
         return self._runner.run(self._task.retry(lifetime(deadline)))
+
+    def delete(self, *, cancel: bool = False, timeout: float | None = None) -> int:
+        """Removes the task and its descendants with all their data, and returns how many there were.
+
+        Unfinished tasks raise ApiError, unless `cancel` is set. UncertainError follows the `timeout`, or by
+        default five minutes without progress. Repeating the call is safe.
+        """
+        return self._runner.run(self._task.delete(Deletion(cancel, timeout).checked()))
 
 
 def submit_traced(

@@ -6,11 +6,12 @@ from functools import partial
 from typing import Any, Literal, Unpack
 
 from .. import _native
-from .._requests import Filter, Limits, Submission
-from .._values import decode, duration, encode
+from .._requests import Deletion, Filter, Limits, Recurrence, Submission
+from .._values import decode, duration, encode, flag
 from ..errors import InvalidError
 from ..types import (
     Headers,
+    Overlap,
     Priority,
     QueueSettings,
     Schedule,
@@ -21,9 +22,10 @@ from ..types import (
     TaskStatus,
     Value,
 )
+from ._job import Job
 from ._runner import Handler, Runner
 from ._task import Task, submit_traced
-from ._worker import Job, Worker
+from ._worker import Worker
 
 
 class Tasks:
@@ -93,12 +95,32 @@ class Tasks:
         return self._runner.run(self._tasks.list_tasks(limit, Filter(**selection)))
 
     def retry_all(self, **selection: Unpack[TaskFilter]) -> TaskChanges:
-        """Retries the selected tasks. The selection must not be empty, and its default state is "failed"."""
+        """Retries the selected tasks. The selection must not be empty, and its default state is "failed".
+
+        A child is `skipped` unless its parent waits for it, which may have had the work done otherwise.
+        """
         return self._runner.run(self._tasks.retry_all(Filter(**selection)))
 
     def cancel_all(self, **selection: Unpack[TaskFilter]) -> TaskChanges:
         """Cancels the selected tasks. The selection must not be empty."""
         return self._runner.run(self._tasks.cancel_all(Filter(**selection)))
+
+    def delete_all(self, *, cancel: bool = False, **selection: Unpack[TaskFilter]) -> TaskChanges:
+        """Deletes each selected task as Task.delete() does. The selection must not be empty."""
+        deletion = Deletion(cancel, None).checked()
+        return self._runner.run(self._tasks.delete_all(Filter(**selection), deletion))
+
+    def delete_tenant(
+        self,
+        tenant: str,
+        *,
+        cancel: bool = False,
+        capability: str | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Like Task.delete(), for all tasks of a tenant. It also removes its schedules, limits and pauses."""
+        deletion = Deletion(cancel, timeout).checked()
+        return self._runner.run(self._tasks.delete_tenant(tenant, capability, deletion))
 
     def configure(
         self,
@@ -111,16 +133,20 @@ class Tasks:
         tenant_rate: str | Literal[0] | None = None,
         tenant_concurrency: int | None = None,
         tenant_tasks: int | None = None,
+        keep: bool | None = None,
     ) -> QueueSettings:
         """Changes limits that hold for all workers together. None keeps a limit, and 0 removes it.
 
-        A `rate` such as "100/1m" counts starts, and nothing starts for `pause` seconds. The last three limits
-        apply to each tenant, or only to the named `tenant`. `tenant_tasks` counts unfinished tasks.
+        A `rate` such as "100/1m" counts starts, and nothing starts for `pause` seconds. The limits for
+        tenants apply to each, or only to the named `tenant`. `tenant_tasks` counts unfinished tasks.
+        With `keep`, completed tasks keep what Task.inspect() returns.
         """
         rate = None if rate is None else str(rate)
         tenant_rate = None if tenant_rate is None else str(tenant_rate)
         duration("pause", pause)
-        limits = Limits(rate, concurrency, pause, tenant, tenant_rate, tenant_concurrency, tenant_tasks)
+        if keep is not None:
+            flag("keep", keep)
+        limits = Limits(rate, concurrency, pause, tenant, tenant_rate, tenant_concurrency, tenant_tasks, keep)
         return self._runner.run(self._tasks.configure(capability, limits))
 
     def schedule(
@@ -131,11 +157,16 @@ class Tasks:
         name: str,
         cron: str,
         time_zone: str | None = None,
+        overlap: Overlap = "allow",
         **options: Unpack[ScheduleOptions],
     ) -> Schedule:
-        """Creates or replaces a schedule that submits a task at each time, such as "0 9 * * *"."""
+        """Creates or replaces a schedule that submits a task at each time, such as "0 9 * * *".
+
+        With the `overlap` "skip", it leaves out a time at which one of its earlier tasks is unfinished.
+        """
+        recurrence = Recurrence(name, cron, time_zone, overlap)
         operation = self._tasks.schedule(
-            capability, (name, cron, time_zone), encode(data), Submission(**options).checked()
+            capability, recurrence, encode(data), Submission(**options).checked()
         )
         return self._runner.run(operation)
 

@@ -1,4 +1,4 @@
-"""The ids of children. The clients of all languages derive the same, so any worker can repeat an attempt."""
+"""The ids and options of children. All languages derive the same ids, so any worker can repeat an attempt."""
 
 import hashlib
 import json
@@ -6,8 +6,13 @@ import struct
 from collections import Counter
 from contextlib import suppress
 
-from .fields import TOKEN_BYTES_MAX, check_text, encode
+from ._fields import TOKEN_BYTES_MAX, check_text, encode, pairs
+from ._requests import Submission
+from .errors import InvalidError
+from .types import Priority
 
+TRACE_HEADERS = ("traceparent", "tracestate", "baggage")
+NEEDS_NAME = "give this child a name: an equal one was spawned before the last checkpoint"
 # From here on, different integers can have one floating-point value.
 INEXACT = 2**53
 # The Rust client parses no deeper JSON.
@@ -35,6 +40,19 @@ class ChildNames:
 def child_id(parent: str, step: int, name: str) -> str:
     id = f"{parent}-{step}-{check_text('name', name)}"
     return id if len(encode(id)) <= TOKEN_BYTES_MAX else hashlib.sha256(id.encode()).hexdigest()[:32]
+
+
+def inherit(options: Submission, parent_headers: list[tuple[str, str]], priority: Priority) -> Submission:
+    """Adds the parent's priority and trace context, unless the child has its own."""
+    if options.id is not None:
+        raise InvalidError("a child takes a name instead of an id")
+    headers = pairs(options.headers)
+    missing = set(TRACE_HEADERS) - {name.lower() for name, _ in headers}
+    if "traceparent" in missing:
+        headers += [(name, value) for name, value in parent_headers if name.lower() in missing]
+    return options._replace(
+        headers=headers, priority=priority if options.priority is None else options.priority
+    )
 
 
 def _canonical(data: bytes) -> bytes:

@@ -1,14 +1,20 @@
-"""Checks arguments, and converts them to and from the values of headers."""
+"""Checks arguments, and converts them to and from headers, for the portable wheel and the fake job."""
 
 import math
 import re
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import get_args
 from urllib.parse import quote
 
-from ..errors import InvalidError, UnsupportedError
-from ..types import Payload
+from ._requests import Submission
+from .errors import InvalidError, UnsupportedError
+from .types import Headers, Payload, Priority, Suspension
 
+# A header whose value is None is left out.
+Fields = Mapping[str, object]
+
+NOTE_BYTES_MAX = 2048
 TOKEN_BYTES_MAX = 200
 CAPABILITY = re.compile(r"(?=.{1,47}\Z)[\w-]+(\.[\w-]+){0,7}", re.ASCII)
 CONTROL = re.compile("[\0-\x1f\x7f-\x9f]")
@@ -28,6 +34,13 @@ def payload(data: Payload) -> bytes:
     if isinstance(data, bytes):
         return data
     return data.encode() if isinstance(data, str) else memoryview(data).tobytes()
+
+
+def pairs(headers: Headers | None) -> list[tuple[str, str]]:
+    found = list(headers.items() if isinstance(headers, Mapping) else headers or ())
+    if not all(isinstance(name, str) and isinstance(value, str) for name, value in found):
+        raise TypeError("the names and values of headers must be of type str")
+    return found
 
 
 def encode(text: str) -> str:
@@ -112,3 +125,36 @@ def parse_time(text: str | None) -> float | None:
         return datetime.fromisoformat(text).timestamp() if text else None
     except ValueError:
         return None
+
+
+def submission_fields(options: Submission) -> Fields:
+    for name, _ in pairs(options.headers):
+        if name.lower().startswith(RESERVED_HEADERS):
+            raise InvalidError(f"a task's header must not start with Task-, Nats- or Ringbolt-: {name}")
+    if options.delay is not None and options.start is not None:
+        raise InvalidError("a task takes either a delay or a start")
+    priority = choice("priority", options.priority, Priority)
+    return {
+        "Task-Key": token("key", options.key),
+        "Task-Tenant": token("tenant", options.tenant),
+        "Task-Deadline": millis(options.deadline),
+        "Task-Timeout": millis(options.attempt_timeout),
+        "Task-Delay": millis(options.delay or None),
+        "Task-Start": format_time(options.start_time),
+        "Ringbolt-Priority": None if priority == "normal" else priority,
+    }
+
+
+def suspension_fields(wake: Suspension) -> Fields:
+    if not wake.children and (wake.signal, wake.timeout, wake.until) == (None, None, None):
+        raise InvalidError("a suspension must wait for a signal, children or a time")
+    if wake.timeout is not None and wake.until is not None:
+        raise InvalidError("a suspension takes either a timeout or a time to wait until")
+    return {
+        "Task-Suspend": "true",
+        "Task-Signal": "*" if wake.signal == "*" else token("signal", wake.signal),
+        "Task-Children": "true" if wake.children else None,
+        "Task-Delay": millis(wake.timeout, 1),
+        "Task-Start": format_time(wake.until),
+        "Task-Note": check_length("note", encode(wake.note), NOTE_BYTES_MAX) if wake.note else None,
+    }
