@@ -54,6 +54,7 @@ pub fn exception<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'py, PyA
         Error::TaskFailed { ref reason, ref error } => {
             return errors.call_method1("TaskFailedError", (text, reason, error));
         }
+        Error::StaleAnswer(_) => return errors.call_method1("StaleAnswerError", (text, 412)),
         Error::Refused { code, .. } => {
             return errors.call_method1("RefusedError", (text, format!("{code:?}")));
         }

@@ -10,10 +10,8 @@ use crate::convert::{optional_seconds, payload, raise, seconds};
 use crate::fork::ProcessLocal;
 use crate::operation::Operation;
 use pyo3::prelude::*;
-use records::PyRecord;
-use ringbolt_client::tasks::{
-    self, Config, OutputConfig, OutputEvent, QueueOptions, Recurrence, WorkerOptions,
-};
+use records::{PyRecord, Viewed};
+use ringbolt_client::tasks::{self, Config, OutputConfig, QueueOptions, WorkerOptions};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -104,6 +102,27 @@ impl Tasks {
         Operation::on(&self.0, |tasks| async move { tasks.cancel_all(&filter).await.map(PyRecord) })
     }
 
+    fn delete_all(&self, filter: &Bound<'_, PyAny>, deletion: &Bound<'_, PyAny>) -> PyResult<Operation> {
+        let filter = options::filter(filter)?;
+        let deletion = options::deletion(deletion)?;
+        Operation::on(
+            &self.0,
+            |tasks| async move { tasks.delete_all(&filter, &deletion).await.map(PyRecord) },
+        )
+    }
+
+    fn delete_tenant(
+        &self,
+        tenant: String,
+        capability: Text,
+        deletion: &Bound<'_, PyAny>,
+    ) -> PyResult<Operation> {
+        let deletion = options::deletion(deletion)?;
+        Operation::on(&self.0, |tasks| async move {
+            tasks.delete_tenant(&tenant, capability.as_deref(), &deletion).await
+        })
+    }
+
     fn configure(&self, capability: String, limits: &Bound<'_, PyAny>) -> PyResult<Operation> {
         let limits = options::limits(limits)?;
         Operation::on(
@@ -115,13 +134,11 @@ impl Tasks {
     fn schedule(
         &self,
         capability: String,
-        times: (String, String, Text),
+        recurrence: &Bound<'_, PyAny>,
         data: &Bound<'_, PyAny>,
         options: &Bound<'_, PyAny>,
     ) -> PyResult<Operation> {
-        let (name, cron, time_zone) = times;
-        let mut recurrence = Recurrence::new(&name, &cron);
-        recurrence.time_zone = time_zone;
+        let recurrence = options::recurrence(recurrence)?;
         let data = payload(data)?.into_owned();
         let options = options::submission(options)?;
         Operation::on(&self.0, |tasks| async move {
@@ -203,6 +220,29 @@ impl Task {
         })
     }
 
+    fn question(&self) -> PyResult<Operation> {
+        Operation::on(&self.0, |task| async move { Ok(task.question().await?.map(PyRecord)) })
+    }
+
+    fn answer(&self, question: String, data: &Bound<'_, PyAny>, id: Text) -> PyResult<Operation> {
+        let data = payload(data)?.into_owned();
+        Operation::on(&self.0, |task| async move {
+            match id {
+                Some(id) => task.answer_with_id(&question, data, &id).await.map(PyRecord),
+                None => task.answer(&question, data).await.map(PyRecord),
+            }
+        })
+    }
+
+    fn inspect(&self) -> PyResult<Operation> {
+        Operation::on(&self.0, |task| async move { task.inspect().await.map(PyRecord) })
+    }
+
+    fn delete(&self, deletion: &Bound<'_, PyAny>) -> PyResult<Operation> {
+        let deletion = options::deletion(deletion)?;
+        Operation::on(&self.0, |task| async move { task.delete(&deletion).await })
+    }
+
     fn wait_for_signal(&self) -> PyResult<Operation> {
         Operation::on(&self.0, |task| async move { task.wait_for_signal().await.map(PyRecord) })
     }
@@ -233,8 +273,9 @@ impl TaskWatch {
 #[pymethods]
 impl TaskOutput {
     /// Takes an event that has arrived, without a future.
-    fn try_next(&self) -> PyResult<Option<PyRecord<OutputEvent>>> {
-        Ok(self.0.get()?.try_next().map(PyRecord))
+    fn try_next(&self) -> PyResult<Option<PyRecord<Viewed>>> {
+        let output = self.0.get()?;
+        Ok(output.try_next().map(|event| PyRecord(Viewed { event, kept: output.kept() })))
     }
 
     fn next(&self, timeout: Time) -> PyResult<Operation> {
@@ -244,7 +285,7 @@ impl TaskOutput {
                 Some(time) => output.next_within(time).await?,
                 None => output.next().await?,
             };
-            Ok(event.map(PyRecord))
+            Ok(event.map(|event| PyRecord(Viewed { event, kept: output.kept() })))
         })
     }
 }

@@ -8,7 +8,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyString;
 use ringbolt_bindings::choose;
 use ringbolt_client::Error;
-use ringbolt_client::tasks::{Filter, Limits, Rate, TaskOptions, Wake};
+use ringbolt_client::tasks::{Deletion, Filter, Limits, Rate, Recurrence, TaskOptions, Wake};
 use std::time::{Duration, SystemTime};
 
 type Object<'py> = Bound<'py, PyAny>;
@@ -55,7 +55,26 @@ pub fn limits(object: &Object<'_>) -> PyResult<Limits> {
     limits.tenant_rate = rate(object, intern!(py, "tenant_rate"))?;
     limits.tenant_concurrency = field(object, intern!(py, "tenant_concurrency"))?;
     limits.tenant_tasks = field(object, intern!(py, "tenant_tasks"))?;
+    limits.keep = field(object, intern!(py, "keep"))?;
     Ok(limits)
+}
+
+pub fn recurrence(object: &Object<'_>) -> PyResult<Recurrence> {
+    let py = object.py();
+    let name: String = field(object, intern!(py, "name"))?;
+    let cron: String = field(object, intern!(py, "cron"))?;
+    let mut recurrence = Recurrence::new(&name, &cron);
+    recurrence.time_zone = field(object, intern!(py, "time_zone"))?;
+    recurrence.overlap = field::<String>(object, intern!(py, "overlap"))?.parse().map_err(raise)?;
+    Ok(recurrence)
+}
+
+pub fn deletion(object: &Object<'_>) -> PyResult<Deletion> {
+    let py = object.py();
+    let mut deletion = Deletion::new();
+    deletion.cancel = field(object, intern!(py, "cancel"))?;
+    deletion.timeout = duration(object, intern!(py, "timeout"))?;
+    Ok(deletion)
 }
 
 pub fn wake(object: &Object<'_>) -> PyResult<Wake> {

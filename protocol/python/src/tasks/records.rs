@@ -5,7 +5,8 @@ use pyo3::prelude::*;
 use pyo3::types::{IntoPyDict, PyDict, PyList, PyTuple};
 use ringbolt_client::Error;
 use ringbolt_client::tasks::{
-    Attempt, AttemptError, Changes, OutputEvent, Schedule, Settings, Signal, Status, TenantLimits, Waiting,
+    Attempt, AttemptError, Blocked, Changes, Inspection, OutputEvent, Pause, Question, Schedule, Settings,
+    Signal, Status, TakenSignal, TenantLimits, Waiting,
 };
 use std::time::SystemTime;
 
@@ -26,6 +27,12 @@ impl<'py, T: Record> IntoPyObject<'py> for PyRecord<T> {
     fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
         self.0.build(&py.import("ringbolt.types")?)
     }
+}
+
+/// An event of a task's output, and the number of chunks that its run keeps.
+pub struct Viewed {
+    pub event: OutputEvent,
+    pub kept: u64,
 }
 
 pub fn unix_seconds(time: Option<SystemTime>) -> Option<f64> {
@@ -51,6 +58,8 @@ impl Record for Status {
         keywords.set_item("children", self.children)?;
         keywords.set_item("waiting", self.waiting.map(PyRecord))?;
         keywords.set_item("signals", PyTuple::new(py, self.signals)?)?;
+        keywords.set_item("blocked", self.blocked.map(PyRecord))?;
+        keywords.set_item("deleted", self.deleted)?;
         let fields = (
             self.id,
             self.capability,
@@ -84,7 +93,41 @@ impl Record for Attempt {
 
 impl Record for Waiting {
     fn build<'py>(self, types: &Types<'py>) -> PyResult<Bound<'py, PyAny>> {
-        types.call_method1("Waiting", (self.signal, self.children, unix_seconds(self.until), self.note))
+        let fields = (self.signal, self.children, unix_seconds(self.until), self.note, self.question);
+        types.call_method1("Waiting", fields)
+    }
+}
+
+impl Record for Question {
+    fn build<'py>(self, types: &Types<'py>) -> PyResult<Bound<'py, PyAny>> {
+        types.call_method1("Question", (self.token, self.signal, self.note, self.step))
+    }
+}
+
+impl Record for Blocked {
+    fn build<'py>(self, types: &Types<'py>) -> PyResult<Bound<'py, PyAny>> {
+        types.call_method1("Blocked", (self.key, self.holder, self.deadlock))
+    }
+}
+
+impl Record for Inspection {
+    fn build<'py>(self, types: &Types<'py>) -> PyResult<Bound<'py, PyAny>> {
+        let fields = (
+            PyRecord(self.status),
+            self.input.map(Vec::from),
+            self.input_compression,
+            self.headers,
+            self.key,
+            self.checkpoint.map(Vec::from),
+            PyTuple::new(types.py(), self.taken.into_iter().map(PyRecord))?,
+        );
+        types.call_method1("Inspection", fields)
+    }
+}
+
+impl Record for TakenSignal {
+    fn build<'py>(self, types: &Types<'py>) -> PyResult<Bound<'py, PyAny>> {
+        types.call_method1("TakenSignal", (self.name, self.number, self.step, self.data.map(Vec::from)))
     }
 }
 
@@ -94,16 +137,16 @@ impl Record for &Signal {
     }
 }
 
-impl Record for OutputEvent {
+impl Record for Viewed {
     fn build<'py>(self, types: &Types<'py>) -> PyResult<Bound<'py, PyAny>> {
-        match self {
-            Self::Start { generation, step, attempt, .. } => {
-                types.call_method1("OutputStart", (generation, step, attempt))
+        match self.event {
+            OutputEvent::Start { generation, step, attempt, .. } => {
+                types.call_method1("OutputStart", (generation, step, attempt, self.kept))
             }
-            Self::Chunk(chunk) => {
+            OutputEvent::Chunk(chunk) => {
                 types.call_method1("OutputChunk", (&chunk.data[..], &chunk.cursor, chunk.text()))
             }
-            Self::Cut(reason) => types.call_method1("OutputCut", (reason.to_string(),)),
+            OutputEvent::Cut(reason) => types.call_method1("OutputCut", (reason.to_string(),)),
             other => Err(raise(Error::Protocol(format!("unknown output event {other:?}")))),
         }
     }
@@ -115,7 +158,8 @@ impl Record for Changes {
         for (id, error) in self.refused {
             refused.set_item(id, exception(types.py(), &error)?)?;
         }
-        types.call_method1("TaskChanges", (self.changed, self.unchanged, refused))
+        let skipped = self.skipped.into_py_dict(types.py())?;
+        types.call_method1("TaskChanges", (self.changed, self.unchanged, refused, skipped))
     }
 }
 
@@ -132,8 +176,17 @@ impl Record for Settings {
             unix_seconds(self.paused_until),
             PyRecord(self.tenant),
             tenants.into_py_dict(types.py())?,
+            self.keep,
+            PyTuple::new(types.py(), self.pauses.into_iter().map(PyRecord))?,
         );
         types.call_method1("QueueSettings", fields)
+    }
+}
+
+impl Record for Pause {
+    fn build<'py>(self, types: &Types<'py>) -> PyResult<Bound<'py, PyAny>> {
+        types
+            .call_method1("Pause", (unix_seconds(self.until), self.scope, self.tenant, self.task, self.error))
     }
 }
 
@@ -155,6 +208,7 @@ impl Record for Schedule {
             self.tenant,
             self.author,
             self.stopped,
+            self.overlap.to_string(),
         );
         types.call_method1("Schedule", fields)
     }

@@ -28,6 +28,11 @@ impl Worker {
     fn stop(&self) -> PyResult<()> {
         self.0.get().map(|worker| worker.stop())
     }
+
+    fn stop_within(&self, timeout: f64) -> PyResult<()> {
+        let timeout = seconds("timeout", timeout)?;
+        self.0.get().map(|worker| worker.stop_within(timeout))
+    }
 }
 
 #[pymethods]
@@ -164,9 +169,14 @@ impl Job {
         })
     }
 
-    fn pause(&self, reason: &str, duration: f64) -> PyResult<Operation> {
-        let failure = Failure::retry(reason).pause(seconds("duration", duration)?);
+    fn pause(&self, reason: &str, duration: f64, tenant_only: bool) -> PyResult<Operation> {
+        let pause = if tenant_only { Failure::pause_tenant } else { Failure::pause };
+        let failure = pause(Failure::retry(reason), seconds("duration", duration)?);
         Operation::on(&self.0, |job| async move { job.fail(failure).await })
+    }
+
+    fn hand_back(&self) -> PyResult<Operation> {
+        Operation::on(&self.0, |job| async move { job.hand_back().await })
     }
 
     fn complete(&self, data: &Bound<'_, PyAny>) -> PyResult<Operation> {
