@@ -15,6 +15,7 @@ from .types import Headers, Payload, Priority, Suspension
 Fields = Mapping[str, object]
 
 NOTE_BYTES_MAX = 2048
+REASON_CHARACTERS_MAX = 200
 TOKEN_BYTES_MAX = 200
 CAPABILITY = re.compile(r"(?=.{1,47}\Z)[\w-]+(\.[\w-]+){0,7}", re.ASCII)
 CONTROL = re.compile("[\0-\x1f\x7f-\x9f]")
@@ -45,6 +46,10 @@ def pairs(headers: Headers | None) -> list[tuple[str, str]]:
 
 def encode(text: str) -> str:
     return quote(text, safe="").replace(".", "%2E").replace("~", "%7E")
+
+
+def one_line(reason: str) -> str:
+    return CONTROL.sub(" ", reason[:REASON_CHARACTERS_MAX])
 
 
 def check_text(kind: str, text: str) -> str:

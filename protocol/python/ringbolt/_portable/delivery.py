@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import NamedTuple, Protocol
 from urllib.parse import quote
 
-from .._fields import CONTROL, Fields, parse_millis
+from .._fields import Fields, one_line, parse_millis
 from ..errors import Error, InvalidError, NoRespondersError, NotFoundError, TaskCanceledError
 from .alarms import Alarms
 from .link import ATTEMPT_SECONDS, LOG, Link
@@ -28,7 +28,6 @@ LEASE_SECONDS = 30
 UNSUBSCRIBED_SECONDS = 1
 # A client of 0.3.0 stores the record of a task after its job.
 RECORD_SECONDS = 2
-REASON_CHARACTERS_MAX = 200
 DETAIL_BYTES_MAX = 8192
 OMISSION = b"\n[...]\n"
 UNESCAPED = string.punctuation.replace("%", " ")
@@ -48,18 +47,14 @@ HANDED_BACK = Outcome(False, b"-NAK", header_block({"Task-Hand-Back": "true"}))
 
 def failure(reason: str, detail: str = "", delay: float | None = None) -> Outcome:
     # The JSON form keeps a reason such as "5s" from passing for a delay. A delay of 0 would mean the backoff.
-    fields: dict[str, object] = {"reason": _line(reason)}
+    fields: dict[str, object] = {"reason": one_line(reason)}
     if delay is not None:
         fields["delay"] = round(max(delay, 0.001) * 1e9)
     return Outcome(False, f"-NAK {json.dumps(fields, ensure_ascii=False)}".encode(), _detail_block(detail))
 
 
 def rejection(reason: str, detail: str = "") -> Outcome:
-    return Outcome(False, f"+TERM {_line(reason)}".encode(), _detail_block(detail))
-
-
-def _line(reason: str) -> str:
-    return CONTROL.sub(" ", reason[:REASON_CHARACTERS_MAX])
+    return Outcome(False, f"+TERM {one_line(reason)}".encode(), _detail_block(detail))
 
 
 def _detail_block(detail: str) -> bytes:
