@@ -187,6 +187,6 @@ def guide_examples(page: str, language: str, server: Server) -> list[tuple[str, 
     """Returns each program of a guide, pointed at the server, with the output that follows it."""
     blocks = [block.split("\n", 1) for block in (ROOT / "docs/guides" / page).read_text().split("```")[1::2]]
     programs = [body for kind, body in blocks if kind == language]
-    assert programs and all("127.0.0.1:7700" in program for program in programs)
+    assert programs and all(re.search("127.0.0.1:7700|ringbolt.testing", program) for program in programs)
     programs = [program.replace("127.0.0.1:7700", server.address) for program in programs]
     return list(zip(programs, [body for kind, body in blocks if kind == "text"], strict=True))

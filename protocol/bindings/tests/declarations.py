@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
-PUBLIC_MODULES = ["", "aio", "blocking", "errors", "messages", "types"]
+PUBLIC_MODULES = ["", "aio", "blocking", "errors", "messages", "testing", "types"]
 PRINT_CARD = """
 from google.protobuf.json_format import MessageToJson
 from ringbolt.a2a import _server, _settings

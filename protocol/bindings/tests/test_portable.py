@@ -2,6 +2,7 @@
 
 import ast
 import inspect
+import json
 import re
 import sys
 from pathlib import Path
@@ -114,6 +115,24 @@ def test_arguments_cannot_break_the_protocol(client: Client) -> None:
     assert client.tasks.list_tasks() == []
 
 
+@pytest.mark.parametrize(
+    ("description", "code"),
+    [
+        ('the verb must be one of submit, call, not "delete"', 501),
+        ("this request takes no header Task-Question", 501),
+        ('Task-State must be the state of a task, not "asking"', 501),
+        ('Task-State must be the state of a task, not "asleep"', None),
+    ],
+)
+def test_refusal_of_version_0_4_0_asks_for_an_upgrade(description: str, code: int | None) -> None:
+    from ringbolt._portable import Message, requests
+
+    body = json.dumps({"error": {"code": 400, "description": description}}).encode()
+    with pytest.raises(ringbolt.Error, match="needs ringbolt 0.5.0" if code else "asleep") as refusal:
+        requests.checked(Message("inbox", "", body, b"NATS/1.0 400\r\n\r\n"))
+    assert getattr(refusal.value, "code", None) == code
+
+
 def test_token_file_is_read_again_at_a_reconnect(unstarted: Server, tmp_path: Path) -> None:
     unstarted.start_with_access("token: first")
     (tmp_path / "token").write_bytes("\ufefffirst\r\n".encode())
@@ -122,6 +141,18 @@ def test_token_file_is_read_again_at_a_reconnect(unstarted: Server, tmp_path: Pa
         unstarted.kill()
         unstarted.start_with_access("token: second")
         assert client.tasks.list_tasks() == []
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_token_file_may_be_utf16(unstarted: Server, tmp_path: Path, encoding: str) -> None:
+    unstarted.start_with_access("token: first")
+    file = tmp_path / "token"
+    file.write_bytes("\ufefffirst\r\n".encode(encoding))
+    with ringbolt.connect(unstarted.address, token_file=file) as client:
+        assert client.is_connected
+    file.write_bytes(b"Gr\xf6\xdfe")
+    with pytest.raises(ringbolt.InvalidError, match="token: save the file as UTF-8"):
+        ringbolt.connect(unstarted.address, token_file=file)
 
 
 def test_forked_child_must_connect_again(server: Server) -> None:

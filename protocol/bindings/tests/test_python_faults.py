@@ -5,40 +5,14 @@ import signal
 import subprocess
 import sys
 import threading
+from types import SimpleNamespace
 
 import pytest
 import ringbolt
-from conftest import ROOT, Server, in_flavor, run, stream_info, wait_until
+from conftest import IS_PORTABLE, ROOT, Server, in_flavor, run, stream_info, wait_until
 from ringbolt import Client, Job, aio
 
 pytestmark = pytest.mark.both_wheels
-
-
-def test_job_outlasts_its_lease(client: Client) -> None:
-    with client.tasks.work("work", lambda job: job.wait_canceled(6), wait=4, attempts=1):
-        assert client.tasks.call_json("work", key="k") is False
-
-
-def test_restart_cancels_only_the_job_with_a_key(server: Server, client: Client) -> None:
-    jobs, go = [], threading.Event()
-
-    def handle(job: Job) -> int:
-        jobs.append(job)
-        assert go.wait(60)
-        return sum(other.id == job.id for other in jobs)
-
-    with client.tasks.work("work", handle, concurrency=4):
-        tasks = [client.tasks.submit("work", id="free"), client.tasks.submit("work", id="keyed", key="k")]
-        wait_until(lambda: len(jobs) == 2)
-        server.kill()
-        server.start()
-        # The two jobs have been delivered again when a later one starts.
-        client.tasks.submit("work", id="later")
-        wait_until(lambda: len(jobs) == 3)
-        canceled = {job.id: job.canceled for job in jobs}
-        go.set()
-        assert canceled == {"free": False, "keyed": True, "later": False}
-        assert [task.result_json() for task in tasks] == [1, 2]
 
 
 def test_closing_worker_notices_a_cancellation(client: Client) -> None:
@@ -128,6 +102,16 @@ def test_tasks_run_over_tls_with_a_verified_server(unstarted: Server) -> None:
         ringbolt.connect(address, **options | {"tls_server_name": "other.invalid"})
     with ringbolt.connect(address, **options) as client, client.tasks.work("work", lambda job: job.data):
         assert client.tasks.call("work", bytes(500_000)) == bytes(500_000)
+
+
+def test_only_the_portable_wheel_blocks_under_gevent(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "gevent.monkey", SimpleNamespace(is_module_patched=lambda _: True))
+    if IS_PORTABLE:
+        with ringbolt.connect(server.address) as client:
+            assert client.is_connected
+    else:
+        with pytest.raises(ringbolt.UnsupportedError, match="gevent.*portable wheel"):
+            ringbolt.connect(server.address)
 
 
 def test_tls_address_never_falls_back_to_plain_text(server: Server) -> None:

@@ -5,7 +5,6 @@ import base64
 import ctypes
 import json
 import signal
-import threading
 import time
 from array import array
 from dataclasses import dataclass
@@ -140,68 +139,47 @@ def test_handler_and_viewer_see_that_output_is_cut(client: Client) -> None:
     assert list(task.output())[-1] == ringbolt.OutputCut("limit")
 
 
-def test_checkpoint_and_signal_reach_later_attempts_and_a_retry(client: Client) -> None:
-    runs = []
-
+def test_status_and_job_follow_a_suspension_and_a_retry(client: Client) -> None:
     def handle(job: Job) -> object:
-        answer = job.received and (job.received.name, job.received.json())
-        runs.append((job.generation, job.step, job.attempt, job.woken, job.state_json(), answer))
         if job.step == 1:
-            return job.suspend([1], signal="go on", timeout=30 * 86400, note="Größe?\n")
+            return job.suspend(signal="go on", timeout=30 * 86400, note="Größe?\n")
+        job.checkpoint(job.received.json())
         if job.generation == 1:
-            job.checkpoint([2, job.attempt])
-            raise ringbolt.RetryTask(delay=0.01)
-        return job.suspend([3], timeout=0.01) if job.step == 2 else job.state
+            raise ringbolt.RejectTask
+        return job.state
 
-    with client.tasks.work("work", handle, attempts=2):
+    with client.tasks.work("work", handle):
         task = client.tasks.submit("work")
         waiting = task.wait_for_signal().waiting
         assert (waiting.signal, waiting.note) == ("go on", "Größe?\n")
         assert waiting.until > time.time() + 29 * 86400
         assert [status.id for status in client.tasks.list_tasks(state="suspended")] == [task.id]
         assert next(task.progress()).waiting
-        assert [task.signal("other", id="once").signals for _ in range(2)] == [("other",)] * 2
+        assert task.signal("other").signals == ("other",)
         task.signal("go on", True)
         with pytest.raises(ringbolt.TaskFailedError):
             task.result()
-        assert [(run.step, run.attempt) for run in task.status().attempts] == [(1, 1), (2, 1), (2, 2)]
+        assert [(run.step, run.attempt) for run in task.status().attempts] == [(1, 1), (2, 1)]
         task.retry()
-        assert task.result_json() == [3]
-    assert runs == [
-        (1, 1, 1, None, None, None),
-        (1, 2, 1, "signal", [1], ("go on", True)),
-        (1, 2, 2, "signal", [2, 1], ("go on", True)),
-        (2, 2, 1, "signal", [2, 2], ("go on", True)),
-        (2, 3, 1, "time", [3], None),
-    ]
+        assert task.result_json() is True
     with pytest.raises(ringbolt.ApiError) as refusal:
         task.signal()
     assert refusal.value.code == 412
 
 
-def test_parents_and_children_share_one_slot(client: Client) -> None:
+def test_child_inherits_the_tenant_and_the_trace(client: Client) -> None:
     def handle(job: Job) -> object:
         if job.parent:
-            return [job.json(), job.parent, job.tenant, job.headers["traceparent"]]
-        if job.woken == "children":
-            *good, bad = job.children()
-            with pytest.raises(ringbolt.TaskFailedError):
-                bad.json()
-            return [child.json() for child in good]
-        for number in 7, 7, 8:
-            assert job.spawn("work", number).existed == (job.attempt == 2)
-        assert job.spawn("work", "no JSON", name="bad").id == f"{job.id}-1-bad"
-        if job.attempt == 1:
-            raise ringbolt.RetryTask(delay=0.01)
+            return [job.parent, job.tenant, job.headers["traceparent"]]
+        if job.woken:
+            return job.children()[0].json()
+        assert [job.spawn("work", name="only").existed for _ in range(2)] == [False, True]
         return job.suspend(children=True)
 
-    with client.tasks.work("work", handle, attempts=2):
-        tasks = [
-            client.tasks.submit("work", id=id, tenant="a b", headers={"traceparent": "t"}) for id in "pq"
-        ]
-        for task in tasks:
-            assert task.result_json() == [[number, task.id, "a b", "t"] for number in (7, 7, 8)]
-            assert task.status().children == len(client.tasks.list_tasks(parent=task.id)) == 4
+    with client.tasks.work("work", handle, attempts=1):
+        task = client.tasks.submit("work", id="p", tenant="a b", headers={"traceparent": "t"})
+        assert task.result_json() == ["p", "a b", "t"]
+    assert task.status().children == len(client.tasks.list_tasks(parent="p")) == 1
 
 
 def test_equal_children_around_a_checkpoint_need_names(client: Client) -> None:
@@ -301,24 +279,6 @@ def test_cancelling_a_parent_interrupts_only_children_that_opted_in(
     assert not caplog.records
 
 
-def test_rate_limited_pauses_the_capability_and_uses_no_attempt(client: Client) -> None:
-    limited = threading.Event()
-
-    def handle(job: Job) -> int:
-        if not limited.is_set():
-            limited.set()
-            raise ringbolt.RateLimited(7 * 86_400)
-        return job.attempt
-
-    with client.tasks.work("work", handle, attempts=1):
-        task = client.tasks.submit("work")
-        wait_until(lambda: client.tasks.configure("work").paused_until)
-        with pytest.raises(TimeoutError):
-            task.result(0.1)
-        assert client.tasks.configure("work", pause=0).paused_until is None
-        assert task.result_json() == 1
-
-
 def test_rate_limited_for_over_a_day_is_the_longest_pause() -> None:
     assert [ringbolt.RateLimited(time).duration for time in (5, 86_401, float("inf"))] == [5, 86_400, 86_400]
     with pytest.raises(ringbolt.InvalidError):
@@ -411,8 +371,15 @@ def test_character_that_is_split_between_chunks_arrives_whole(client: Client) ->
             job.write(part)
 
     with client.tasks.work("work", handle):
-        _, *chunks = client.tasks.submit("work").output()
+        task = client.tasks.submit("work")
+        _, *chunks = task.output()
     assert [chunk.text for chunk in chunks] == ["a", "", "\U0001f600b\ufffd"]
+    for index, chunk in enumerate(chunks, 1):
+        assert [later.text for later in task.output(chunk.cursor)] == [later.text for later in chunks[index:]]
+    # The other clients write and read the same suffix.
+    assert chunks[1].cursor.endswith("~f09f")
+    with pytest.raises(ringbolt.InvalidError, match="cursor"):
+        next(task.output(f"{chunks[2].cursor}~zz"))
 
 
 def test_error_filter_searches_the_whole_last_error_except_its_stack_frames(client: Client) -> None:

@@ -145,14 +145,6 @@ def test_asyncio_worker_finishes_its_jobs_when_it_closes(server: Server) -> None
     asyncio.run(main())
 
 
-def test_worker_and_waiting_submitter_survive_a_restart(server: Server, client: Client) -> None:
-    with client.tasks.work("work", lambda job: job.data):
-        assert client.tasks.submit("work", "before").result() == b"before"
-        server.kill()
-        server.start()
-        assert client.tasks.submit("work", "after").result() == b"after"
-
-
 def test_bad_arguments_are_refused(client: Client) -> None:
     client.tasks.setup(max_age=3600)
     with pytest.raises(ringbolt.InvalidError, match="deadline"):

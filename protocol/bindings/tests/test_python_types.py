@@ -14,6 +14,7 @@ PROGRAM = """
 import pydantic
 import ringbolt
 from ringbolt import aio
+from ringbolt.testing import FakeTask
 
 async def handle(job: aio.Job) -> dict[str, int] | ringbolt.Suspension:
     await job.spawn("a", pydantic.BaseModel(), delay=1)
@@ -30,6 +31,8 @@ def blocking(client: ringbolt.Client) -> float | None:
 
 async def concurrent(client: aio.Client) -> int:
     await client.tasks.work("a", handle, interrupt=True)
+    await FakeTask({"a": 1}, tenant="t").run_async(handle)
+    FakeTask().run(handle)  # type: ignore[arg-type]
     await client.streams.create_consumer("S", max_waiting=1, priority_policy="overflow")
     return (await client.streams.consumer_info("S", "c"))["num_waiting"]
 """

@@ -1,0 +1,356 @@
+"""Plays the handler and the caller of a file in protocol/scenarios, whose README has the format.
+
+Each operation is a method, so an unknown operation or member is an error. The methods are coroutines for
+both flavors. With the blocking client they never suspend, and `finish` runs them without an event loop.
+"""
+
+import asyncio
+import inspect
+import time
+from collections import deque
+from collections.abc import Callable, Coroutine
+from contextlib import nullcontext, suppress
+from typing import Any
+
+import pytest
+import ringbolt
+from conftest import Server
+from ringbolt import OutputStart, Question, TaskStatus, aio
+from ringbolt.testing import FakeTask
+
+CAPABILITY = "scenario"
+WAIT_SECONDS = 60
+
+
+async def get(value: Any) -> Any:
+    """The result of a call in either flavor."""
+    return await value if inspect.isawaitable(value) else value
+
+
+def finish(coroutine: Coroutine[None, None, Any]) -> Any:
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        return end.value
+    raise AssertionError("a blocking scenario has suspended")
+
+
+def seconds(milliseconds: int | None) -> float | None:
+    return None if milliseconds is None else milliseconds / 1000
+
+
+def operation(player: object, op: str, **members: object) -> Callable[[], Coroutine[None, None, Any]]:
+    method = getattr(player, f"op_{op}", None)
+    assert method, f"{type(player).__name__} has no operation {op}"
+    try:
+        inspect.signature(method).bind(**members)
+    except TypeError as error:
+        raise AssertionError(f"{op}: {error}") from None
+    return lambda: method(**members)
+
+
+def check_end(
+    status: TaskStatus,
+    state: str,
+    result: str | None = None,
+    reason: str | None = None,
+    error: str | None = None,
+    causes: list[str] | None = None,
+) -> None:
+    assert status.state == state, status
+    assert result is None or status.result == result.encode(), status
+    assert reason is None or status.reason == reason, status
+    assert error is None or error in status.error, status
+    assert causes is None or [failure.cause for failure in status.errors] == causes, status
+
+
+class Stage:
+    """What the caller and the handlers of a scenario share."""
+
+    def __init__(self, runs: dict[str, list[dict]], flavor: str) -> None:
+        self.is_async = flavor == "aio"
+        self.handler = self._handle if self.is_async else lambda job: finish(self._handle(job))
+        self.marks: set[str] = set()
+        self._runs = {name: deque(own) for name, own in runs.items()}
+        # A worker would take an unmet expectation for a failed attempt.
+        self._unmet: list[AssertionError] = []
+
+    def play(self, script: Coroutine[None, None, None]) -> None:
+        try:
+            asyncio.run(script) if self.is_async else finish(script)
+        finally:
+            if self._unmet:
+                raise self._unmet[0]
+        assert not any(self._runs.values()), f"these runs were not played: {self._runs}"
+
+    async def sleep(self, duration: float) -> None:
+        await asyncio.sleep(duration) if self.is_async else time.sleep(duration)  # noqa: ASYNC251
+
+    async def until(self, check: Callable[[], Any], awaited: str) -> Any:
+        deadline = time.monotonic() + WAIT_SECONDS
+        while not (found := await get(check())):
+            assert time.monotonic() < deadline and not self._unmet, f"still waiting for {awaited}"
+            await self.sleep(0.01)
+        return found
+
+    async def _handle(self, job: aio.Job) -> object:
+        try:
+            runs = self._runs.get(job.data.decode())
+            assert runs, f"no run is left for {job.data}"
+            run = dict(runs.popleft())
+            handler = Handler(self, job)
+            *steps, last = [operation(handler, **step) for step in run.pop("do")]
+            assert handler.seen() == run, f"the handler has seen {handler.seen()} instead of {run}"
+            for step in steps:
+                await step()
+            return await last()
+        except AssertionError as error:
+            self._unmet.append(error)
+            raise ringbolt.RejectTask(str(error)) from error
+
+
+class Player:
+    def __init__(self, stage: Stage) -> None:
+        self.stage = stage
+
+    async def op_mark(self, name: str) -> None:
+        self.stage.marks.add(name)
+
+    async def op_await(self, name: str) -> None:
+        await self.stage.until(lambda: name in self.stage.marks, f"the mark {name}")
+
+
+class Handler(Player):
+    def __init__(self, stage: Stage, job: aio.Job) -> None:
+        super().__init__(stage)
+        self.job = job
+
+    def seen(self) -> dict[str, object]:
+        job = self.job
+        facts = {"step": job.step, "attempt": job.attempt, "woken": job.woken}
+        if job.state is not None:
+            facts["state"] = job.state.decode()
+        if job.received:
+            facts |= {"signal": job.received.name, "data": job.received.data.decode()}
+        return {name: value for name, value in facts.items() if value is not None}
+
+    async def op_write(self, text: str) -> None:
+        await get(self.job.write(text))
+
+    async def op_checkpoint(self, text: str = "", bytes: int = 0) -> None:
+        await get(self.job.checkpoint(text or "x" * bytes))
+
+    async def op_spawn(self, input: str, name: str | None = None, id: str | None = None) -> None:
+        child = await get(self.job.spawn(CAPABILITY, input, name=name))
+        assert id in (None, child.id), child.id
+
+    async def op_children(self, ends: list[dict]) -> None:
+        children = await get(self.job.children())
+        assert len(children) == len(ends), children
+        for child, end in zip(children, ends, strict=True):
+            check_end(child, **end)
+
+    async def op_sleep(self, time: int) -> None:
+        await self.stage.sleep(seconds(time))
+
+    async def op_return(self, text: str = "", bytes: int = 0) -> str:
+        return text or "x" * bytes
+
+    async def op_fail(self, error: str, delay: int | None = None) -> None:
+        raise RuntimeError(error) if delay is None else ringbolt.RetryTask(error, seconds(delay))
+
+    async def op_reject(self, error: str) -> None:
+        raise ringbolt.RejectTask(error)
+
+    async def op_pause(self, time: int, tenant_only: bool = False) -> None:
+        raise ringbolt.RateLimited(seconds(time), tenant_only=tenant_only)
+
+    async def op_suspend(
+        self,
+        text: str = "",
+        bytes: int = 0,
+        signal: str | None = None,
+        children: bool = False,
+        timeout: int | None = None,
+        note: str | None = None,
+    ) -> ringbolt.Suspension:
+        state = text or "x" * bytes
+        return self.job.suspend(state, signal=signal, children=children, timeout=seconds(timeout), note=note)
+
+    async def op_hang(self) -> str:
+        await self.op_mark("hanging")
+        try:
+            assert await get(self.job.wait_canceled(WAIT_SECONDS)), "the handler was not interrupted"
+        finally:
+            await self.op_mark("stopped")
+        return "stale"
+
+
+class Caller(Player):
+    """The operations that are the same for a real task and a fake one."""
+
+    def __init__(self, stage: Stage) -> None:
+        super().__init__(stage)
+        self.questions: dict[str, Question] = {}
+
+    async def perform(self, steps: list[dict]) -> None:
+        for step in [operation(self, **step) for step in steps]:
+            await step()
+
+    async def find(self, id: str) -> Any:
+        raise NotImplementedError
+
+    async def next_question(self, id: str) -> Question | None:
+        raise NotImplementedError
+
+    async def op_question(
+        self, task: str, name: str, signal: str, step: int, note: str | None = None
+    ) -> None:
+        self.questions[name] = question = await self.next_question(task)
+        assert question and (question.signal, question.step, question.note) == (signal, step, note), question
+
+    async def op_answer(self, task: str, question: str, text: str, stale: bool = False) -> None:
+        found = await self.find(task)
+        with pytest.raises(ringbolt.StaleAnswerError) if stale else nullcontext():
+            await get(found.answer(self.questions[question], text))
+
+
+class RealCaller(Caller):
+    def __init__(self, stage: Stage, server: Server) -> None:
+        super().__init__(stage)
+        self.server = server
+        self.worker: aio.Worker | None = None
+
+    async def perform(self, steps: list[dict]) -> None:
+        connect = aio.connect if self.stage.is_async else ringbolt.connect
+        client = await get(
+            connect(self.server.stable, reconnect_delay_max=0.05, request_timeout=WAIT_SECONDS)
+        )
+        self.tasks: aio.Tasks = client.tasks
+        try:
+            await super().perform(steps)
+            if self.worker:
+                await self.op_close(WAIT_SECONDS * 1000)
+        finally:
+            await get(client.close())
+
+    async def find(self, id: str) -> aio.Task:
+        return await get(self.tasks.get(id))
+
+    async def next_question(self, id: str) -> Question | None:
+        return await get((await self.find(id)).question(WAIT_SECONDS))
+
+    async def op_work(self, attempts: int = 5, concurrency: int = 1, lease: int | None = None) -> None:
+        options = {"attempts": attempts, "concurrency": concurrency, "wait": seconds(lease), "backoff": 0.01}
+        self.worker = await get(self.tasks.work(CAPABILITY, self.stage.handler, **options))
+
+    async def op_close(self, timeout: int) -> None:
+        await get(self.worker.close(seconds(timeout)))
+        self.worker = None
+
+    async def op_submit(
+        self,
+        task: str,
+        key: str | None = None,
+        tenant: str | None = None,
+        deadline: int | None = None,
+        timeout: int | None = None,
+    ) -> None:
+        times = {"deadline": seconds(deadline), "attempt_timeout": seconds(timeout)}
+        await get(self.tasks.submit(CAPABILITY, task, id=task, key=key, tenant=tenant, **times))
+
+    async def op_ends(self, task: str, **end: Any) -> None:
+        found = await self.find(task)
+        with suppress(ringbolt.TaskFailedError, ringbolt.TaskCanceledError):
+            await get(found.result(WAIT_SECONDS))
+        check_end(await get(found.status()), **end)
+
+    async def op_signal(self, task: str, name: str, text: str, id: str | None = None) -> None:
+        await get((await self.find(task)).signal(name, text, id=id))
+
+    async def op_cancel(self, task: str) -> None:
+        await get((await self.find(task)).cancel())
+
+    async def op_retry(self, task: str) -> None:
+        await get((await self.find(task)).retry())
+
+    async def op_delete(self, task: str, count: int) -> None:
+        assert await get((await self.find(task)).delete(cancel=True, timeout=WAIT_SECONDS)) == count
+        with pytest.raises(ringbolt.NotFoundError):
+            await self.find(task)
+
+    async def op_output(self, task: str, runs: list[dict], text: str) -> None:
+        output = (await self.find(task)).output(timeout=WAIT_SECONDS)
+        seen = []
+        for event in [event async for event in output] if self.stage.is_async else output:
+            if isinstance(event, OutputStart):
+                seen.append({"step": event.step, "attempt": event.attempt, "kept": event.kept, "chunks": []})
+            else:
+                seen[-1]["chunks"].append(event.text)
+        assert seen == runs, seen
+
+    async def op_paused(self, task: str, scope: str, tenant: str | None = None) -> None:
+        async def read() -> tuple[ringbolt.types.Pause, ...]:
+            return (await get(self.tasks.configure(CAPABILITY))).pauses
+
+        pauses = await self.stage.until(read, "a pause")
+        assert [(pause.task, pause.scope, pause.tenant) for pause in pauses] == [(task, scope, tenant)], (
+            pauses
+        )
+
+    async def op_unpause(self) -> None:
+        await get(self.tasks.configure(CAPABILITY, pause=0))
+
+    async def op_kill(self) -> None:
+        self.server.kill()
+
+    async def op_start(self) -> None:
+        self.server.start()
+
+
+class FakeCaller(Caller):
+    def __init__(self, stage: Stage) -> None:
+        super().__init__(stage)
+        self.attempts = 5
+        self.tasks: dict[str, FakeTask] = {}
+
+    async def find(self, id: str) -> FakeTask:
+        return self.tasks[id]
+
+    async def next_question(self, id: str) -> Question | None:
+        await self._advance(self.tasks[id], stops_to_ask=True)
+        return self.tasks[id].question()
+
+    async def op_work(self, attempts: int = 5) -> None:
+        self.attempts = attempts
+
+    async def op_submit(self, task: str, key: str | None = None, tenant: str | None = None) -> None:
+        options = {"id": task, "key": key, "tenant": tenant}
+        self.tasks[task] = FakeTask(task, capability=CAPABILITY, attempts=self.attempts, **options)
+
+    async def op_ends(self, task: str, **end: Any) -> None:
+        await self._advance(self.tasks[task], stops_to_ask=False)
+        check_end(self.tasks[task].status(), **end)
+
+    async def op_signal(self, task: str, name: str, text: str) -> None:
+        self.tasks[task].signal(name, text)
+
+    async def op_output(self, task: str, runs: list[dict], text: str) -> None:
+        found = self.tasks[task]
+        written = [(run.step, run.attempt, list(map(bytes.decode, run.writes))) for run in found.runs]
+        expected = [(run["step"], run["attempt"], run["chunks"]) for run in runs]
+        assert [run for run in written if run[2]] == [run for run in expected if run[2]], written
+        assert b"".join(found.output).decode() == text, found.output
+
+    async def _advance(self, task: FakeTask, stops_to_ask: bool) -> None:
+        while (status := task.status()).state in ("submitted", "working"):
+            if status.waiting is None:
+                await get((task.run_async if self.stage.is_async else task.run)(self.stage.handler))
+            elif status.waiting.children:
+                for child in task.children:
+                    self.tasks[child.id] = child
+                    await self._advance(child, stops_to_ask=False)
+            elif status.waiting.signal and stops_to_ask:
+                return
+            else:
+                task.time_out()
