@@ -73,7 +73,7 @@ pub use context::host::{PubAcks, Requester};
 #[doc(hidden)]
 pub use engine::{ConsumerReport, GroupReport, ReplicaCursor, ReplicaPage, ReplicaQuery, ReplicaReport};
 #[doc(hidden)]
-pub use engine::{Refusal, TaskReport, Unresolved, WantedNodes};
+pub use engine::{Refusal, StreamFigures, TaskReport, Unresolved, WantedNodes};
 pub use engine::{RequestQueue, Streams};
 pub use shard_message::Listing;
 pub use store::encryption::{Cipher, Keys};

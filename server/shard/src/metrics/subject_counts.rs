@@ -3,8 +3,10 @@
 /// Further subjects are not counted until the table is emptied. Frequent subjects tend to arrive first.
 const ROWS_MAX: usize = 128;
 const SUBJECT_BYTES_MAX: usize = 128;
-/// Subjects under these prefixes are used once, and knowing one allows forging a reply.
-const COLLAPSED: [&str; 5] = ["_INBOX.>", "_R_.>", "$JS.ACK.>", "$JS.FC.>", "$SYS._INBOX.>"];
+/// Subjects under these prefixes are used once, and knowing one allows forging a reply. Those of tasks
+/// have an id, which must not outlast the task's deletion.
+const COLLAPSED: [&str; 7] =
+    ["_INBOX.>", "_R_.>", "$JS.ACK.>", "$JS.FC.>", "$SYS._INBOX.>", "$TASK.event.>", "$TASK.state.>"];
 
 /// An account and a subject, of which only the beginning is kept.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

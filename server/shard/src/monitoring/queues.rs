@@ -12,6 +12,32 @@ pub struct QueueReport {
     pub figures: QueueFigures,
 }
 
+impl From<GroupReport> for QueueReport {
+    fn from(group: GroupReport) -> QueueReport {
+        let figures = QueueFigures {
+            waiting: group.waiting - group.in_backoff,
+            in_backoff: group.in_backoff,
+            in_flight: group.in_flight,
+            oldest_nanos: group.oldest_waiting_nanos,
+            members: group.members,
+            free_slots: group.free_slots,
+            open_breakers: group.open_breakers,
+            is_paused: group.is_paused,
+            is_limited: group.is_limited,
+            start_waits: group.start_waits,
+            start_wait_micros: group.start_wait_micros,
+            progress: group.progress,
+            wait_nanos: group.wait_nanos,
+        };
+        QueueReport {
+            account: QueueAccount::Name(group.account),
+            name: group.name,
+            is_durable: true,
+            figures,
+        }
+    }
+}
+
 /// Streams know their account by name, and keep it after the account is removed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum QueueAccount {

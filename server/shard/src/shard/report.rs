@@ -22,8 +22,8 @@ use crate::monitoring::connections::{
     AgentCursor, AgentPage, ConnectionReport, Ended, PatternReport, Traffic,
 };
 use crate::monitoring::latency::LatencyHistogram;
-use crate::monitoring::queues::{QueueAccount, QueueFigures, QueueReport};
-use ringbolt_streams::{GroupReport, StreamId, TaskReport};
+use crate::monitoring::queues::QueueReport;
+use ringbolt_streams::{StreamId, TaskReport};
 
 /// Where the next page of [`Shard::report_queues`] starts.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ impl Shard {
                     self.state.streams.as_ref().map(|own| own.streams.group_reports(after, unix_nanos));
                 let (reports, last) = page.unwrap_or_default();
                 let next = last.map(|last| QueuePlace::Durable(Some(last)));
-                (reports.into_iter().map(durable_queue).collect(), next)
+                (reports.into_iter().map(QueueReport::from).collect(), next)
             }
         };
         (reports, next.map(QueueCursor))
@@ -123,25 +123,6 @@ impl Shard {
         let (places, next) = delivery.subscriptions.part(from, most);
         (places.filter_map(report).collect(), next)
     }
-}
-
-fn durable_queue(group: GroupReport) -> QueueReport {
-    let figures = QueueFigures {
-        waiting: group.waiting - group.in_backoff,
-        in_backoff: group.in_backoff,
-        in_flight: group.in_flight,
-        oldest_nanos: group.oldest_waiting_nanos,
-        members: group.members,
-        free_slots: group.free_slots,
-        open_breakers: group.open_breakers,
-        is_paused: group.is_paused,
-        is_limited: group.is_limited,
-        start_waits: group.start_waits,
-        start_wait_micros: group.start_wait_micros,
-        progress: group.progress,
-        wait_nanos: group.wait_nanos,
-    };
-    QueueReport { account: QueueAccount::Name(group.account), name: group.name, is_durable: true, figures }
 }
 
 impl ShardState {

@@ -226,7 +226,10 @@ impl Bridge {
                     let incoming = Incoming { account, asker, subject, reply, headers: b"", payload };
                     match dispatcher.host.state.accounts.get(account) {
                         Some(&number) if is_task_request(subject) => {
-                            let request = Incoming { headers: payload, payload: b"", ..incoming };
+                            // The header block comes first.
+                            let end = payload.windows(4).position(|window| window == b"\r\n\r\n");
+                            let (headers, payload) = payload.split_at(end.map_or(payload.len(), |at| at + 4));
+                            let request = Incoming { headers, payload, ..incoming };
                             dispatcher.dispatch_task_request(number, request);
                         }
                         _ => dispatcher.dispatch(StreamTarget::Api, incoming),

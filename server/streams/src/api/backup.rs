@@ -1,4 +1,4 @@
-//! The requests of `streams backup` and `streams restore`, encoded with postcard.
+//! The requests of `streams backup`, `streams restore` and the admin API, encoded with postcard.
 //!
 //! Their subjects are outside [`crate::is_request`], so no client's message is routed to them.
 
@@ -32,6 +32,10 @@ pub enum Request<'a> {
     Import(&'a Bytes),
     /// Fails if a volume is damaged or has failed, or else with `NO_LEADER` if the metadata is not current.
     Health,
+    /// Asks the node that leads the stream for its [`Capacity`]. This and the next need version 0.5.0.
+    Capacity,
+    /// Asks the leader of the stream for its figures.
+    Figures,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,6 +46,25 @@ pub enum Answer<'a> {
     Streams(Vec<Listed>),
     /// Exported records, and the number of messages that the stream has now.
     Records(#[serde(borrow)] &'a Bytes, u64),
+    Capacity(Capacity),
+    /// In JSON, so that later versions can add members.
+    Figures(String),
+}
+
+/// The storage of one node. The arrays have the bytes of memory streams and those of file streams.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Capacity {
+    pub node: String,
+    /// The nodes that can take replicas. A stream with as many replicas has one on this node.
+    pub nodes: usize,
+    pub is_clustered: bool,
+    pub limits: [Option<u64>; 2],
+    pub stored: [u64; 2],
+    /// The part of `stored` that the limits do not count, because it is the overrun of accounts.
+    pub overruns: [u64; 2],
+    /// The sums of the `max_bytes` of all streams in the cluster.
+    pub reserved: [u128; 2],
+    pub payload_bytes_max: u64,
 }
 
 /// A stream of a running server.

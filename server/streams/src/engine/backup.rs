@@ -1,7 +1,8 @@
 //! Routes backup requests, and admits imported records under the same limits as published messages.
 
+use super::figures::StreamFigures;
 use super::state::Engine;
-use crate::api::backup::{Answer, Listed, Request, answer};
+use crate::api::backup::{Answer, Capacity, Listed, Request, answer};
 use crate::base::error::{BAD_REQUEST, NO_LEADER, NO_STREAM, READ_ONLY, Result};
 use crate::context::host::StreamId;
 use crate::context::input::Input;
@@ -53,10 +54,35 @@ impl Engine {
                 NO_LEADER.when(network.is_enabled && !network.view.is_current)?;
                 Ok(Some(Answer::Done))
             }
+            Request::Capacity => Ok(Some(Answer::Capacity(self.capacity(turn)))),
+            Request::Figures => {
+                let figures = StreamFigures::of(&self.streams[&id?].0, turn);
+                Ok(Some(Answer::Figures(serde_json::json!(figures).to_string())))
+            }
             Request::Import(_) if self.is_backlogged(id.clone()?, turn.common) => Ok(Some(Answer::Busy)),
             Request::Import(records) => self
                 .propose_import(id?, records, input.reply(), Engine::check_restored_capacity, turn)
                 .map(|()| None),
+        }
+    }
+
+    fn capacity(&self, turn: &mut Turn<'_>) -> Capacity {
+        let limits = turn.common.settings.stored_bytes_max;
+        let overruns = [0, 1].map(|kind| {
+            let Some(limit) = limits[kind] else { return 0 };
+            // No store has room for more than its limit, so this one includes the overruns.
+            self.storage_limit(kind, limit + 1, turn).map_or(0, |extended| extended - limit)
+        });
+        let network = &turn.common.network;
+        Capacity {
+            node: turn.common.settings.server_name.clone(),
+            nodes: network.view.available_nodes.max(1),
+            is_clustered: network.is_enabled,
+            limits,
+            stored: self.usage.all.stored(),
+            overruns,
+            reserved: [0, 1].map(|kind| self.directory.reserved_bytes(kind)),
+            payload_bytes_max: turn.host.payload_bytes_max() as u64,
         }
     }
 

@@ -7,6 +7,7 @@ use crate::base::scheduler::earliest;
 use crate::consumer::task_jobs::START_WAIT_BOUNDS;
 use crate::context::host::StreamId;
 use crate::stream::state::Stream;
+use serde::{Deserialize, Serialize};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::task::Poll;
 
@@ -14,7 +15,8 @@ use std::task::Poll;
 const VISITED_MAX: usize = 1024;
 
 /// One durable group.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct GroupReport {
     pub account: String,
     /// The group's name without options.
@@ -86,7 +88,7 @@ impl Streams {
     }
 }
 
-fn report_of(stream: &Stream, unix: u64) -> Option<GroupReport> {
+pub(super) fn report_of(stream: &Stream, unix: u64) -> Option<GroupReport> {
     let machine = &stream.machine;
     let name = machine.config.name.strip_prefix(GROUP_STREAM)?;
     let consumer = &machine.consumers.all[machine.consumers.find(GROUP_CONSUMER)?];

@@ -109,7 +109,7 @@ pub struct Messages {
 
 /// See [`Messages::size`].
 #[inline]
-pub(super) fn record_bytes(storage: Storage, subject: &str, has_headers: bool, bytes: usize) -> u64 {
+pub fn record_bytes(storage: Storage, subject: &str, has_headers: bool, bytes: usize) -> u64 {
     let overhead = if storage == Storage::Memory { 16 } else { 30 + 4 * usize::from(has_headers) };
     (overhead + subject.len() + bytes) as u64
 }
