@@ -56,7 +56,10 @@ pub fn commands() -> [Command; 2] {
             arg!(--"placement-tag" <TAG> "Replace each stream's placement with this tag; may be repeated")
                 .action(ArgAction::Append),
         )
-        .arg(arg!(--"no-placement" "Remove each stream's placement").conflicts_with("placement-tag")),
+        .arg(arg!(--"no-placement" "Remove each stream's placement").conflicts_with("placement-tag"))
+        .arg(
+            arg!(--"allow-damaged-tasks" "Restore tasks that may run again, because records were unreadable"),
+        ),
     ]
 }
 
@@ -71,6 +74,7 @@ pub fn main((action, matches): (&str, &ArgMatches), config: &Config) -> Result<S
             replaces_existing: matches.get_flag("replace-existing"),
             replicas: matches.get_one("replicas").copied(),
             tags: replaces_placement.then(|| names("placement-tag")),
+            allows_damaged_tasks: matches.get_flag("allow-damaged-tasks"),
         };
         let sections = restore(path, &selection, &options, config)?;
         report(&sections, print);
@@ -108,6 +112,9 @@ fn report(sections: &[Section], print: fn(&str)) {
         }
         if lost > 0 {
             complain(format_args!("{label}: unreadable or lost messages that are not in the backup: {lost}"));
+        }
+        for id in &section.doubtful_tasks {
+            complain(format_args!("{label}: this task may run again or before its time: {id:?}"));
         }
     }
 }

@@ -25,7 +25,7 @@ fn streams_command(admin: &str, directory: &Path, arguments: &str) -> Command {
 }
 
 #[track_caller]
-fn assert_run(server: &Server, directory: &Path, arguments: &str, code: i32, words: &str) {
+pub(super) fn assert_run(server: &Server, directory: &Path, arguments: &str, code: i32, words: &str) {
     assert_outcome(&mut streams_command(&server.admin, directory, arguments), code, words);
 }
 

@@ -14,6 +14,7 @@ mod publishing;
 pub mod released_data;
 pub mod released_fleet;
 pub mod released_tasks;
+mod restore_refusals;
 pub mod snapshots;
 mod unserved;
 mod volumes;

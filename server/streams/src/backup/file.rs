@@ -4,8 +4,9 @@
 use super::session::label;
 use crate::base::frame::{self, HEAD_BYTES};
 use crate::base::json::parse_stored;
-use crate::config::stream::StreamConfig;
-use crate::machine::command::Position;
+use crate::config::stream::{Storage, StreamConfig};
+use crate::index::messages::record_bytes;
+use crate::machine::command::{Message, Position};
 use crate::machine::snapshot::{BATCH_BYTES_MAX, Record};
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -95,6 +96,27 @@ impl<'a> Reader<'a> {
         let records = self.read_bytes(length.ok_or_else(damaged)? - HEAD_BYTES)?;
         if head == frame::head(seed(offset), &records) { Ok(records) } else { Err(damaged()) }
     }
+
+    /// Reads the records of a verified stream again.
+    pub(super) fn visit(
+        &mut self,
+        section: &Section,
+        mut visit: impl FnMut(Record<'_>),
+    ) -> Result<(), String> {
+        self.offset = section.bytes.start;
+        while self.offset < section.bytes.end {
+            let mut rest = &self.frame()?[..];
+            while !rest.is_empty() {
+                visit(Record::take(&mut rest).map_err(|error| error.description)?);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The size that counts against limits.
+pub(super) fn size_of_message(storage: Storage, Message { subject, headers, payload }: Message<'_>) -> u64 {
+    record_bytes(storage, subject, !headers.is_empty(), headers.len() + payload.len())
 }
 
 /// How far the records of a stream have been read.
@@ -123,6 +145,12 @@ pub struct Section {
     pub lost: u64,
     /// The number of replicas in the backup. A restore may change the number in `config`.
     pub saved_replicas: i64,
+    /// The tasks that a restore may run again or too early, because the backup may lack one of their records.
+    pub doubtful_tasks: Vec<String>,
+    /// The size of all message records for the purpose of limits, in a memory stream and in a file stream.
+    pub(super) copied_bytes: [u64; 2],
+    /// No later message is removed by a record that follows it.
+    pub(super) last_removed: u64,
     /// The number of message records, including those that later records remove.
     pub(super) copied: u64,
     pub(super) config: StreamConfig,
@@ -152,12 +180,20 @@ impl Section {
                     self.last.created = birth.created;
                     self.stage = Stage::Messages;
                 }
-                (Stage::Messages, Record::Message { sequence, .. }) if sequence > self.last.sequence => {
+                (Stage::Messages, Record::Message { sequence, message, .. })
+                    if sequence > self.last.sequence =>
+                {
                     self.last.sequence = sequence;
                     self.copied += 1;
+                    for storage in [Storage::Memory, Storage::File] {
+                        self.copied_bytes[storage as usize] += size_of_message(storage, message);
+                    }
                 }
                 (Stage::Messages, Record::Unreadable(_)) => self.unreadable += 1,
-                (Stage::Messages, Record::Remove(_) | Record::Trim(_) | Record::Ids(_)) => {}
+                (Stage::Messages, Record::Remove(sequence) | Record::Trim(sequence)) => {
+                    self.last_removed = self.last_removed.max(sequence.min(self.last.sequence));
+                }
+                (Stage::Messages, Record::Ids(_)) => {}
                 (Stage::Messages, Record::State { config, counters, messages, .. }) => {
                     self.config = parse_stored(config)
                         .map_err(|_| "invalid backup: a stream's configuration is malformed")?;

@@ -1,6 +1,8 @@
 //! The client side of online backup and restore. The caller supplies the file and the connection, so the
 //! command line and the simulator run the same code. This module is not part of the supported API.
 
+mod capacity;
+mod damaged_tasks;
 mod file;
 mod restore;
 mod save;

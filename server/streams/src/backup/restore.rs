@@ -3,6 +3,7 @@
 
 use super::file::{Reader, Section};
 use super::session::{Observer, Selection, Server, StreamKey, call, error_message};
+use super::{capacity, damaged_tasks};
 use crate::api::backup::{Answer, FINISH, Request};
 use crate::base::error::{ACCOUNT_FULL, NO_LEADER, NO_STREAM, REPLICAS_NEED_CLUSTER};
 use crate::base::frame;
@@ -52,6 +53,8 @@ pub struct RestoreOptions {
     pub replicas: Option<u8>,
     /// Placement tags that replace each stream's whole placement.
     pub tags: Option<Vec<String>>,
+    /// Restores tasks although the backup may lack their ends or their waits, instead of failing.
+    pub allows_damaged_tasks: bool,
 }
 
 impl RestoreOptions {
@@ -83,7 +86,11 @@ pub fn restore(
     let selected = selection.select(all, stream_key)?;
     let mut sections = missing_streams(server, selected, options, observer)?;
     check_copiers(server, all, &sections)?;
-    check_replacements(server, &sections, options)?;
+    damaged_tasks::check(reader, &mut sections, options.allows_damaged_tasks)?;
+    for section in &mut sections {
+        options.apply(section);
+    }
+    check_replacements(server, reader, &sections, options)?;
     let mut deletions = Deletions::new();
     if let Err(why) = replace(server, reader, &mut sections, options, &mut deletions, observer) {
         let notes = deletions.iter().map(|(label, &is_confirmed)| {
@@ -251,16 +258,20 @@ fn check_copiers(server: &mut dyn Server, all: &[Section], sections: &[Section])
     Ok(())
 }
 
-/// Fails if the server could not place a replaced stream again.
+/// Fails if the server could not place or fill a replaced stream again.
 fn check_replacements(
     server: &mut dyn Server,
+    reader: &mut Reader<'_>,
     sections: &[Section],
     options: &RestoreOptions,
 ) -> Result<(), String> {
+    let mut replaced = Vec::new();
     for section in sections.iter().filter(|_| options.replaces_existing) {
-        if api_request(server, INFO, section, &json!({}))?.is_null() {
+        let info = api_request(server, INFO, section, &json!({}))?;
+        if info.is_null() {
             continue;
         }
+        replaced.push((section, info));
         let mut config = StreamConfig::default();
         TRIAL_STREAM.clone_into(&mut config.name);
         config.storage = section.config.storage;
@@ -277,7 +288,7 @@ fn check_replacements(
             Err(_) => {}
         }
     }
-    Ok(())
+    if replaced.is_empty() { Ok(()) } else { capacity::check(server, reader, sections, &replaced) }
 }
 
 /// Deletes a stream if its restore is unfinished.
@@ -288,14 +299,13 @@ fn discard(server: &mut dyn Server, section: &Section) -> Result<(), String> {
     Ok(())
 }
 
-/// Creates a stream with the replicas and the placement that suit the options and the server.
+/// Creates a stream with the number of replicas that suits the options and the server.
 fn create_with_options(
     server: &mut dyn Server,
     section: &mut Section,
     options: &RestoreOptions,
     deletions: &mut Deletions,
 ) -> Result<(), String> {
-    options.apply(section);
     match create(server, section, options, deletions) {
         Err(why) if options.replicas.is_none() && why.ends_with(&*REPLICAS_NEED_CLUSTER.description) => {
             section.config.num_replicas = 1;
