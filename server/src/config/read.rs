@@ -59,6 +59,7 @@ impl Config {
             shm: Default::default(),
             nats,
             nats_advertise: Some(read.text("nats_advertise")).filter(|text| !text.is_empty()),
+            listener_names: listener_names(sources),
             websocket,
             mqtt,
             tls,
@@ -132,4 +133,12 @@ fn listeners(read: &mut Reader<'_>, sources: &Sources, mqtt: Option<SocketAddr>)
     let by_websocket = websocket.as_ref().map(|websocket| websocket.address);
     read.reachable([native, nats, by_websocket, mqtt, admin], native_unix.is_some());
     ([native, nats, admin], native_unix, websocket, read.links(&tls, &sources.link_warnings), tls)
+}
+
+fn listener_names(sources: &Sources) -> BTreeMap<Listener, String> {
+    let name_of = |listener: Listener| {
+        let address = sources.value(listener.key()).filter(|text| text.parse::<SocketAddr>().is_err())?;
+        Some((listener, address.rsplit_once(':')?.0.to_owned()))
+    };
+    Listener::OF_CLIENTS.into_iter().filter_map(name_of).collect()
 }

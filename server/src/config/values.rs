@@ -60,6 +60,8 @@ pub struct Config {
     pub shm: ShmSettings,
     pub nats: Option<SocketAddr>,
     pub nats_advertise: Option<String>,
+    /// The hosts of the client listeners whose address has a name in place of an IP address.
+    pub listener_names: BTreeMap<Listener, String>,
     pub websocket: Option<WebSocket>,
     pub mqtt: Mqtt,
     pub links: super::links::Links,

@@ -5,6 +5,7 @@ use crate::harness::cluster::{Kind, Node, await_interest, cluster, cluster_block
 use crate::harness::nats::Nats;
 use crate::harness::raw_nats::RawNats;
 use crate::harness::server::await_some;
+use std::net::TcpStream;
 
 fn mixed_cluster_with_leaves(other: Kind) -> Option<()> {
     let nodes = cluster(&[other, RINGBOLT, other], &format!("leafnodes {{ {LISTEN} }}"))?;
@@ -156,4 +157,17 @@ fn a_reload_cuts_off_a_dialled_node_that_lacks_the_new_password() {
     second.await_peers(0);
     assert!(first.reload(&cluster_block(&[], &login("new"))));
     assert_connected(&first, &second, "");
+}
+
+#[test]
+fn a_node_advertises_the_name_in_its_listen_address() {
+    let configuration = cluster_block(&[], "") + "websocket { listen: \"localhost:-1\", no_tls: true }";
+    for command in [Kind::Nats, RINGBOLT].into_iter().filter_map(Kind::command) {
+        let node = Node::start_with(command, ("localhost", -1), &configuration);
+        let greeting = RawNats::over(TcpStream::connect(node.route_address()).unwrap()).read_past("\r\n");
+        for (member, address) in [("connect_urls", &node.nats), ("ws_connect_urls", &node.websocket)] {
+            let (_, port) = address.rsplit_once(':').expect("a port");
+            assert!(greeting.contains(&format!(r#""{member}":["localhost:{port}"]"#)), "{greeting}");
+        }
+    }
 }

@@ -61,20 +61,25 @@ impl Bound {
         };
         let advertised =
             |text: Option<&String>| Some(crate::config::LinkUrl::parse(text?, 0).ok()?.url.endpoint);
-        let urls = |text, bound: Option<SocketAddr>| {
+        let urls = |listener, text, bound: Option<SocketAddr>| {
+            // A certificate may have only the name, so a client that reconnects must not get the address.
+            let named = |bound: SocketAddr| {
+                let host = config.listener_names.get(&listener).filter(|_| !bound.ip().is_unspecified())?;
+                Some(Endpoint { host: host.clone(), port: bound.port() })
+            };
             bound
                 .into_iter()
-                .flat_map(|bound| announced(advertised(text), bound))
+                .flat_map(|bound| announced(advertised(text).or_else(|| named(bound)), bound))
                 .map(|url| url.to_string())
                 .collect()
         };
         if let Some((routes, bound)) = links.settings.routes.as_mut().zip(self.cluster) {
             routes.listen = endpoint(bound);
             routes.advertise = routes.advertise.take().and_then(|own| announced(Some(own), bound).pop());
-            routes.connect_urls = urls(config.nats_advertise.as_ref(), self.nats);
-            routes.native_urls = urls(None, self.native);
-            routes.websocket_urls =
-                urls(config.websocket.as_ref().and_then(|own| own.advertise.as_ref()), self.websocket);
+            routes.connect_urls = urls(Listener::Nats, config.nats_advertise.as_ref(), self.nats);
+            routes.native_urls = urls(Listener::Native, None, self.native);
+            let by_websocket = config.websocket.as_ref().and_then(|own| own.advertise.as_ref());
+            routes.websocket_urls = urls(Listener::WebSocket, by_websocket, self.websocket);
         }
         let leaf = links.settings.leaf_listener.as_mut().map(|own| &mut own.advertise).zip(self.leaf);
         let gateway = links.settings.gateways.as_mut().map(|own| &mut own.advertise).zip(self.gateway);
