@@ -211,6 +211,9 @@ impl Sources {
 const NOT_SETTINGS: &[&str] = &[
     "CONFIG",
     "URL",
+    "USER",
+    "PASSWORD",
+    "TOKEN",
     "CREDS",
     "CONTEXT",
     "DOMAIN",
@@ -327,6 +330,16 @@ mod tests {
         let variables = [("RINGBOLT_TUNEX".into(), "1".into())];
         let unknown = Sources::defaults().add_environment(variables.into_iter()).expect("nothing is wrong");
         assert_eq!(unknown.len(), 1);
+    }
+
+    #[test]
+    fn every_variable_of_the_command_is_let_be() {
+        let reference = include_str!("../../../docs/reference/ringbolt.md");
+        let words = reference.split(|letter: char| !letter.is_ascii_uppercase() && letter != '_');
+        let names = Vec::from_iter(words.filter(|word| word.starts_with("RINGBOLT_")));
+        assert!(names.contains(&"RINGBOLT_PASSWORD"));
+        let variables = names.into_iter().map(|name| (name.into(), "x".into()));
+        assert_eq!(Sources::defaults().add_environment(variables), Ok(Vec::new()));
     }
 
     #[test]
