@@ -45,7 +45,7 @@ pub enum Action {
         body: OptionalPayload,
         #[command(flatten)]
         wake: Wake,
-        /// A text for 'task get', such as the question that a person should answer
+        /// A text for 'task question' and 'task get', such as the question that a person should answer
         #[arg(long, value_name = "TEXT")]
         note: Option<String>,
     },
@@ -71,6 +71,10 @@ pub enum Action {
         /// The length of the pause, up to 24h
         #[arg(value_parser = duration)]
         time: Duration,
+        /// Pause only the tasks of this task's tenant
+        #[arg(long)]
+        #[serde(default)]
+        tenant_only: bool,
     },
 }
 

@@ -38,7 +38,7 @@ pub struct Run {
 
 pub enum Ending {
     Suspend(Bytes, Wake),
-    Pause(Duration),
+    Pause { time: Duration, tenant_only: bool },
 }
 
 enum Answer {
@@ -158,7 +158,9 @@ impl Run {
                 let state = data.unwrap_or_else(|| lock(&self.state).clone());
                 return Ok(Answer::End(Ending::Suspend(state, wake)));
             }
-            Action::Pause { time } => return Ok(Answer::End(Ending::Pause(time))),
+            Action::Pause { time, tenant_only } => {
+                return Ok(Answer::End(Ending::Pause { time, tenant_only }));
+            }
         };
         Ok(Answer::Print(if json { json_line(&object).into() } else { text.into() }))
     }
@@ -174,6 +176,7 @@ impl Run {
                     members.retain(|name, _| name != "attempt" && name != "generation");
                     lines.extend(json_line(&object).bytes());
                 }
+                _ if child.deleted => return Err(Status::NotFound.because("a child has been deleted")),
                 Some(Ok(result)) => {
                     lines.extend(result.strip_suffix(b"\n").unwrap_or(&result));
                     lines.push(b'\n');

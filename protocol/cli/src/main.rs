@@ -6,6 +6,7 @@ mod consumer;
 mod context;
 mod handover;
 mod info;
+mod init;
 mod job;
 mod job_socket;
 mod kv;
@@ -20,10 +21,12 @@ mod stream;
 mod stream_edit;
 mod stream_pub;
 mod task;
+mod task_deletion;
 mod task_options;
 mod task_output;
 mod task_selection;
 mod task_settings;
+mod task_status;
 mod task_worker;
 mod top;
 
@@ -181,6 +184,7 @@ fn run(matches: &ArgMatches, out: Output) -> Result {
     match arguments.action {
         Action::Top(top) => top.run(admin(flags, out)?, out),
         Action::Job(action) => action.run(out),
+        Action::Task(task::Action::Work(_)) if init::is_process_1() => init::supervise(),
         Action::Migrate(migrate) => migrate.run(matches, out),
         Action::Context(action) => action.run(flags.subcommand().expect("clap requires it").1, out),
         _ => run_with_client(arguments, matches, out),

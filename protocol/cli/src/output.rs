@@ -133,6 +133,8 @@ pub fn task_json(status: &tasks::Status) -> Value {
         "children": (status.children > 0).then_some(status.children),
         "waiting": status.waiting.as_ref().map(waiting_json),
         "signals": (!status.signals.is_empty()).then_some(&status.signals),
+        "blocked": status.blocked.as_ref().map(blocked_json),
+        "deleted": status.deleted.then_some(true),
     }))
 }
 
@@ -150,6 +152,15 @@ fn waiting_json(waiting: &tasks::Waiting) -> Value {
         "children": waiting.children.then_some(true),
         "until": waiting.until.map(time),
         "note": waiting.note,
+        "question": waiting.question,
+    }))
+}
+
+fn blocked_json(blocked: &tasks::Blocked) -> Value {
+    without_nulls(json!({
+        "key": blocked.key,
+        "holder": blocked.holder,
+        "deadlock": blocked.deadlock.then_some(true),
     }))
 }
 

@@ -2,19 +2,18 @@
 
 use crate::failure::{Result, Status};
 use crate::input::{OptionalPayload, Payload, duration};
-use crate::output::{Output, result_json, task_json, time, with_bytes};
+use crate::output::{Output, task_json, with_bytes};
+use crate::task_deletion::{Delete, DeleteTenant};
 use crate::task_options::{Delay, Options};
 use crate::task_output::Reading;
-use crate::task_selection::{List, Targets, print_table};
-use crate::task_settings;
+use crate::task_selection::{List, Targets};
 use crate::task_worker::Work;
+use crate::{task_settings, task_status};
 use clap::{Args, Subcommand};
-use ringbolt_client::tasks::{Attempt, AttemptError, Filter, State, Task, TaskOptions, Tasks};
+use ringbolt_client::tasks::{Question, State, Task, TaskOptions};
 use ringbolt_client::{Client, Error};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::time::Duration;
-
-const CHILDREN_SHOWN_MAX: usize = 20;
 
 #[derive(Subcommand)]
 pub enum Action {
@@ -29,7 +28,13 @@ pub enum Action {
     /// Submit a task and print its result, with one request
     Call(NewTask),
     /// Show a task with its attempts, its errors, what it waits for, and its children
-    Get(Id),
+    Get {
+        #[command(flatten)]
+        task: Id,
+        /// Show its input, key, headers, state and the signals that it has taken, instead of its result
+        #[arg(long)]
+        inspect: bool,
+    },
     /// Wait for the result of a task and print it
     Result {
         #[command(flatten)]
@@ -47,6 +52,23 @@ pub enum Action {
         #[command(flatten)]
         reading: Reading,
     },
+    /// Wait until a task is suspended for a signal, and print the token of that question
+    Question {
+        #[command(flatten)]
+        task: Id,
+        /// Give up after this long [default: never]
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        within: Option<Duration>,
+    },
+    /// Answer one question of a task; this fails if the task no longer waits for it
+    Answer {
+        #[command(flatten)]
+        task: Id,
+        /// The token from 'task question' or 'task list --state asking'
+        question: String,
+        #[command(flatten)]
+        signal: SignalData,
+    },
     /// Send a signal, which wakes the task when it is suspended for that name
     Signal {
         #[command(flatten)]
@@ -54,10 +76,7 @@ pub enum Action {
         /// The name of the signal, such as approval
         name: String,
         #[command(flatten)]
-        body: OptionalPayload,
-        /// Sending an id again has no effect [default: random]
-        #[arg(long, value_name = "ID")]
-        signal_id: Option<String>,
+        signal: SignalData,
     },
     /// Cancel a task, or the selected ones, with their children
     Cancel(Targets),
@@ -69,6 +88,10 @@ pub enum Action {
         #[arg(long, value_name = "TIME", value_parser = duration)]
         deadline: Option<Duration>,
     },
+    /// Delete tasks for good, or the selected ones, with their descendants and data
+    Delete(Delete),
+    /// Delete all tasks of a tenant for good, and its schedules, limits and pauses
+    DeleteTenant(DeleteTenant),
     /// List the tasks that were submitted last
     #[command(alias = "ls")]
     List(List),
@@ -106,6 +129,21 @@ pub struct Id {
     /// The task's capability, for a user whose permissions name it
     #[arg(long)]
     capability: Option<String>,
+}
+
+#[derive(Args)]
+pub struct SignalData {
+    #[command(flatten)]
+    body: OptionalPayload,
+    /// Sending an id again has no effect [default: random]
+    #[arg(long, value_name = "ID")]
+    signal_id: Option<String>,
+}
+
+impl SignalData {
+    fn read(&self, client: &Client, out: Output) -> Result<Vec<u8>> {
+        Ok(self.body.given().map(|body| body.read(client, out)).transpose()?.unwrap_or_default())
+    }
 }
 
 impl NewTask {
@@ -152,7 +190,7 @@ impl Action {
                 let result = tasks.call(&task.capability, task.body.read(client, out)?, &options).await?;
                 print_result(task.id.as_deref(), &result, out)
             }
-            Self::Get(task) => print_status(&open(&task)?, &tasks, out).await,
+            Self::Get { task, inspect } => task_status::print(&open(&task)?, inspect, &tasks, out).await,
             Self::Result { task, within } => {
                 match open(&task)?.result_within(within.unwrap_or(Duration::MAX)).await {
                     Err(Error::TimedOut) => {
@@ -163,9 +201,18 @@ impl Action {
             }
             Self::Watch(task) => watch(&open(&task)?, out).await,
             Self::Output { task, reading } => reading.run(&open(&task)?, out).await,
-            Self::Signal { task, name, body, signal_id } => {
-                let data = body.given().map(|body| body.read(client, out)).transpose()?.unwrap_or_default();
-                let status = match signal_id {
+            Self::Question { task, within } => print_question(&open(&task)?, within, out).await,
+            Self::Answer { task, question, signal } => {
+                let data = signal.read(client, out)?;
+                let status = match signal.signal_id {
+                    Some(id) => open(&task)?.answer_with_id(question, data, &id).await?,
+                    None => open(&task)?.answer(question, data).await?,
+                };
+                out.line(&task_json(&status), "Answered")
+            }
+            Self::Signal { task, name, signal } => {
+                let data = signal.read(client, out)?;
+                let status = match signal.signal_id {
                     Some(id) => open(&task)?.signal_with_id(&name, data, &id).await?,
                     None => open(&task)?.signal(&name, data).await?,
                 };
@@ -176,6 +223,8 @@ impl Action {
             }
             Self::Cancel(targets) => targets.cancel(&tasks, out).await,
             Self::Retry { targets, deadline } => targets.retry(deadline, &tasks, out).await,
+            Self::Delete(delete) => delete.run(&tasks, out).await,
+            Self::DeleteTenant(delete) => delete.run(&tasks, out).await,
             Self::List(list) => list.run(&tasks, out).await,
             Self::Work(work) => work.run(client, out).await,
             Self::Settings(action) => action.run(client, out).await,
@@ -187,42 +236,21 @@ fn print_result(id: Option<&str>, result: &[u8], out: Output) -> Result {
     out.payload(&with_bytes(json!({ "id": id }), "result", result), result, b"")
 }
 
-async fn print_status(task: &Task, tasks: &Tasks, out: Output) -> Result {
-    let mut status = task.status().await?;
-    if out.json {
-        return out.fields(&result_json(&status));
-    }
-    // As text, these need lines of their own.
-    let attempts = std::mem::take(&mut status.attempts);
-    let errors = std::mem::take(&mut status.errors);
-    let mut fields = result_json(&status);
-    fields["state"] = status.label().into();
-    out.fields(&fields)?;
-    let name = |step, attempt, worker: Option<String>| {
-        let step = if status.step > 1 { format!("step {step}, ") } else { String::new() };
-        format!("{step}attempt {attempt}{}", worker.map(|name| format!(" on {name}")).unwrap_or_default())
+/// Only the token goes to standard output, so that a script can capture it while a person reads the note.
+async fn print_question(task: &Task, within: Option<Duration>, out: Output) -> Result {
+    let question = match task.question_within(within.unwrap_or(Duration::MAX)).await {
+        Err(Error::TimedOut) => {
+            return Err(Status::Timeout.because(format!("task {} has no question yet", task.id())));
+        }
+        question => question?,
     };
-    for Attempt { step, attempt, worker, time: start, .. } in attempts {
-        let start = start.map(time).unwrap_or_default();
-        out.line(&Value::Null, format!("{} started: {start}", name(step, attempt, worker)))?;
+    let Some(Question { token, signal, note, step, .. }) = question else {
+        return Err(Status::Failed.because(format!("task {} has ended, and has no question", task.id())));
+    };
+    if let Some(note) = note.as_ref().filter(|_| !out.json) {
+        out.note(note);
     }
-    for AttemptError { generation, step, attempt, worker, cause, error, detail, .. } in errors {
-        let name = name(step, attempt, worker);
-        out.line(&Value::Null, format!("generation {generation}, {name} ({cause}): {error}"))?;
-        for line in detail.unwrap_or_default().lines() {
-            out.line(&Value::Null, format!("  {}", line.replace('\t', "    ")))?;
-        }
-    }
-    if status.children > 0 {
-        match tasks.list_with(CHILDREN_SHOWN_MAX, &Filter::new().parent(task.id())).await {
-            Ok(children) => print_table(&children, out)?,
-            Err(error) => out.note(format!("Cannot list the children: {error}")),
-        }
-    }
-    if status.children > CHILDREN_SHOWN_MAX as u64 {
-        out.note("See all children with 'task list --parent ID --limit N'");
-    }
-    Ok(())
+    out.line(&json!({ "token": token, "signal": signal, "note": note, "step": step }), &token)
 }
 
 async fn watch(task: &Task, out: Output) -> Result {

@@ -1,4 +1,4 @@
-//! The flags that submissions, schedules and children share.
+//! The flags that several commands for tasks share.
 
 use crate::failure::Result;
 use crate::input::{Lane, duration, headers, timestamp};
@@ -38,6 +38,15 @@ pub struct Options {
     /// Add a header for the worker, such as traceparent; may be repeated
     #[arg(short = 'H', long, value_name = "NAME:VALUE")]
     header: Vec<String>,
+}
+
+#[derive(Args)]
+#[group(skip)]
+pub struct Keep {
+    /// Set whether completed tasks keep their input, state and signals for 'task get --inspect'
+    /// [at first: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub keep: Option<bool>,
 }
 
 impl Options {

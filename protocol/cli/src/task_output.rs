@@ -35,8 +35,7 @@ pub struct Chunker {
 
 struct Printer {
     out: Output,
-    /// Present if standard output is a terminal.
-    terminal: Option<Characters>,
+    is_terminal: bool,
     is_inside_line: bool,
 }
 
@@ -79,12 +78,11 @@ fn unstored(error: Error) -> io::Error {
 impl Reading {
     pub async fn run(self, task: &Task, out: Output) -> Result {
         let output = task.output(self.cursor.as_deref())?;
-        let terminal = io::stdout().is_terminal().then(Characters::default);
-        let mut printer = Printer { out, terminal, is_inside_line: false };
+        let mut printer = Printer { out, is_terminal: io::stdout().is_terminal(), is_inside_line: false };
         let time = if self.no_follow { Duration::ZERO } else { Duration::MAX };
         let ended = loop {
             match output.next_within(time).await {
-                Ok(Some(event)) => printer.print(event)?,
+                Ok(Some(event)) => printer.print(event, output.kept())?,
                 Ok(None) | Err(Error::TimedOut) => break Ok(()),
                 Err(error) => break Err(error),
             }
@@ -105,21 +103,29 @@ impl Reading {
 }
 
 impl Printer {
-    fn print(&mut self, event: OutputEvent) -> Result {
+    fn print(&mut self, event: OutputEvent, kept: u64) -> Result {
         let (object, note) = match event {
             OutputEvent::Chunk(chunk) if self.out.json => {
                 let object = json!({ "event": "chunk", "cursor": chunk.cursor });
                 return self.out.line(&with_bytes(object, "data", &chunk.data), "");
             }
-            OutputEvent::Chunk(chunk) => {
-                let Some(characters) = &mut self.terminal else { return output::write(chunk.data) };
-                self.is_inside_line = !chunk.data.ends_with(b"\n");
-                return output::write(text::lines(characters.push(&chunk.data)));
+            OutputEvent::Chunk(chunk) if !self.is_terminal || chunk.data.is_empty() => {
+                return output::write(chunk.data);
             }
-            OutputEvent::Start { generation, step, attempt } => (
-                json!({ "event": "start", "generation": generation, "step": step, "attempt": attempt }),
-                format!("Generation {generation}, step {step}, attempt {attempt}"),
-            ),
+            OutputEvent::Chunk(chunk) => {
+                self.is_inside_line = !chunk.data.ends_with(b"\n");
+                return output::write(text::lines(chunk.text().as_bytes()));
+            }
+            OutputEvent::Start { generation, step, attempt } => {
+                let mut object =
+                    json!({ "event": "start", "generation": generation, "step": step, "attempt": attempt });
+                object["kept"] = kept.into();
+                let mut note = format!("Generation {generation}, step {step}, attempt {attempt}");
+                if kept > 0 {
+                    note += &format!(", continuing after chunk {kept} of this step");
+                }
+                (object, note)
+            }
             OutputEvent::Cut(cut) => {
                 let why = match cut {
                     Cut::Expired => "it has expired",
@@ -142,12 +148,6 @@ impl Printer {
     }
 
     fn end_line(&mut self) -> Result {
-        match &mut self.terminal {
-            Some(characters) if self.is_inside_line => {
-                self.is_inside_line = false;
-                output::write(text::lines(characters.finish()) + "\n")
-            }
-            _ => Ok(()),
-        }
+        if std::mem::take(&mut self.is_inside_line) { output::write("\n") } else { Ok(()) }
     }
 }

@@ -1,10 +1,10 @@
-//! `ringbolt task list`, `retry` and `cancel`, which select tasks with the same flags.
+//! `ringbolt task list`, `retry` and `cancel`, and the flags with which these and `delete` select tasks.
 
 use crate::failure::{Failure, Result, Status};
 use crate::input::past_time;
 use crate::output::{Output, task_json};
 use clap::Args;
-use ringbolt_client::tasks::{self, Changes, Filter, State, Tasks, Waiting};
+use ringbolt_client::tasks::{self, Blocked, Changes, Filter, State, Tasks, Waiting};
 use ringbolt_commands::error_patterns::{pattern, shared};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -15,12 +15,13 @@ const REFUSALS_SHOWN_MAX: usize = 10;
 
 #[derive(Args)]
 pub struct Selectors {
-    /// Only tasks in this state: submitted, delayed, working, suspended, completed, failed or canceled
+    /// Only tasks in this state: submitted, delayed, working, suspended, asking, completed, failed or
+    /// canceled
     #[arg(long)]
     state: Option<String>,
     /// Only tasks of this capability
     #[arg(long)]
-    capability: Option<String>,
+    pub capability: Option<String>,
     /// Only tasks of this tenant
     #[arg(long)]
     tenant: Option<String>,
@@ -73,7 +74,7 @@ impl Selectors {
         Ok(filter)
     }
 
-    fn required_filter(self) -> Result<Filter> {
+    pub fn required_filter(self) -> Result<Filter> {
         let flags = "--state, --capability, --tenant, --parent, --error or --since";
         let filter = Some(self.filter()?).filter(|filter| *filter != Filter::new());
         filter.ok_or_else(|| Status::Usage.because(format!("give a task's id, or select tasks with {flags}")))
@@ -82,13 +83,19 @@ impl Selectors {
 
 impl List {
     pub async fn run(self, tasks: &Tasks, out: Output) -> Result {
+        let shows_questions = self.selectors.state.as_deref() == Some("asking");
         let filter = self.selectors.filter()?;
         if self.count {
             return print_counts(&tasks.list_with(usize::MAX, &filter).await?, out);
         }
         let found = tasks.list_with(self.limit.saturating_add(1), &filter).await?;
         let has_more = found.len() > self.limit;
-        print_table(&found[usize::from(has_more)..], out)?;
+        let shown = &found[usize::from(has_more)..];
+        if shows_questions {
+            print_questions(shown, out)?;
+        } else {
+            print_table(shown, out)?;
+        }
         if has_more && !out.json {
             out.note(format!("These are the latest {}; see more with --limit or --count", self.limit));
         }
@@ -109,7 +116,11 @@ impl Targets {
         }
         let selected = tasks.retryable(&self.selectors.required_filter()?).await?;
         if self.dry_run {
-            return print_plan("retry", &selected, out);
+            print_plan("retry", &selected, out)?;
+            if selected.iter().any(|task| task.parent.is_some()) {
+                out.note("A child is skipped unless its parent waits for it");
+            }
+            return Ok(());
         }
         print_changes("Retried", &tasks.retry_each(&selected, deadline).await, out)
     }
@@ -134,16 +145,38 @@ pub fn print_table(found: &[tasks::Status], out: Output) -> Result {
     let mut columns = vec!["/id", "/capability", "/state", "/attempt", "/worker"];
     columns.extend(found.iter().any(|task| task.tenant.is_some()).then_some("/tenant"));
     columns.extend(found.iter().any(|task| task.waiting.is_some()).then_some("/waiting"));
+    columns.extend(found.iter().any(|task| task.blocked.is_some()).then_some("/blocked"));
     columns.push("/error");
-    out.table(&columns, &Vec::from_iter(found.iter().map(if out.json { task_json } else { text_row })))
+    print_rows(&columns, found, out)
+}
+
+fn print_questions(found: &[tasks::Status], out: Output) -> Result {
+    let mut columns = vec!["/id", "/capability"];
+    columns.extend(found.iter().any(|task| task.tenant.is_some()).then_some("/tenant"));
+    columns.extend(["/question", "/waiting", "/note"]);
+    print_rows(&columns, found, out)
+}
+
+fn print_rows(columns: &[&str], found: &[tasks::Status], out: Output) -> Result {
+    out.table(columns, &Vec::from_iter(found.iter().map(if out.json { task_json } else { text_row })))
 }
 
 fn text_row(task: &tasks::Status) -> Value {
     let mut row = task_json(task);
     row["state"] = task.label().into();
     row["waiting"] = task.waiting.as_ref().map(describe).into();
+    row["blocked"] = task.blocked.as_ref().map(describe_blocked).into();
     row["error"] = task.why().into();
+    if let Some(question) = task.question() {
+        row["question"] = question.token.into();
+        row["note"] = question.note.into();
+    }
     row
+}
+
+fn describe_blocked(Blocked { key, holder, deadlock, .. }: &Blocked) -> String {
+    let held = key.as_ref().map_or("the slot".to_owned(), |key| format!("the key {key}"));
+    format!("{}{holder} has {held}", if *deadlock { "deadlock: " } else { "" })
 }
 
 fn describe(waiting: &Waiting) -> String {
@@ -169,20 +202,31 @@ fn print_counts(found: &[tasks::Status], out: Output) -> Result {
     out.table(&["/count", "/capability", "/state", "/error"], &rows)
 }
 
-fn print_plan(verb: &str, selected: &[tasks::Status], out: Output) -> Result {
+pub fn print_plan(verb: &str, selected: &[tasks::Status], out: Output) -> Result {
     print_table(selected, out)?;
     out.note(format!("Would {verb} {}", counted(selected.len())));
     Ok(())
 }
 
-fn print_changes(verb: &str, changes: &Changes, out: Output) -> Result {
-    let Changes { changed, unchanged, refused, .. } = changes;
+pub fn print_changes(verb: &str, changes: &Changes, out: Output) -> Result {
+    let Changes { changed, unchanged, refused, skipped, .. } = changes;
     let mut text = format!("{verb} {}", counted(changed.len()));
     if !unchanged.is_empty() {
         text += &format!("; {} had changed meanwhile", unchanged.len());
     }
-    let counts = json!({ "changed": changed.len(), "unchanged": unchanged.len(), "refused": refused.len() });
+    if !skipped.is_empty() {
+        text += &format!("; skipped {}, which only a retry by id starts again", skipped.len());
+    }
+    let counts = json!({
+        "changed": changed.len(),
+        "unchanged": unchanged.len(),
+        "refused": refused.len(),
+        "skipped": skipped.len(),
+    });
     out.line(&counts, text)?;
+    for (id, reason) in skipped.iter().take(REFUSALS_SHOWN_MAX) {
+        out.note(format!("Skipped task {id}: {reason}"));
+    }
     for (id, error) in refused.iter().take(REFUSALS_SHOWN_MAX) {
         out.note(format!("Task {id}: {error}"));
     }
@@ -191,6 +235,6 @@ fn print_changes(verb: &str, changes: &Changes, out: Output) -> Result {
     Err(status.because(format!("the request failed for {}", counted(refused.len()))))
 }
 
-fn counted(tasks: usize) -> String {
+pub fn counted(tasks: usize) -> String {
     if tasks == 1 { "1 task".to_owned() } else { format!("{tasks} tasks") }
 }

@@ -3,16 +3,18 @@
 use crate::failure::{Result, Status};
 use crate::input::{Payload, duration, size};
 use crate::output::{Output, time};
-use crate::task_options::Options;
+use crate::task_options::{Keep, Options};
 use clap::{Args, Subcommand};
 use ringbolt_client::Client;
-use ringbolt_client::tasks::{Config, Limits, OutputConfig, Rate, Recurrence, Schedule, Tasks, TenantLimits};
+use ringbolt_client::tasks::{
+    Config, Limits, OutputConfig, Overlap, Pause, Rate, Recurrence, Schedule, Tasks, TenantLimits,
+};
 use serde_json::{Value, json};
 use std::time::Duration;
 
 #[derive(Subcommand)]
 pub enum Action {
-    /// Show or change the limits of a capability and its tenants; 0 removes a limit
+    /// Show the limits and pauses of a capability, or change its limits; 0 removes one
     Limits(LimitFlags),
     /// Start no tasks of a capability for a time; running ones continue
     Pause {
@@ -22,7 +24,7 @@ pub enum Action {
         #[arg(value_parser = duration)]
         time: Duration,
     },
-    /// End the pause of a capability
+    /// End the pauses of a capability and its tenants
     Resume {
         /// The capability, such as summarize
         capability: String,
@@ -38,6 +40,9 @@ pub enum Action {
         /// The zone of the cron fields, such as Europe/Oslo [default: UTC]
         #[arg(long, value_name = "ZONE")]
         time_zone: Option<String>,
+        /// With skip, a time gets no task while an earlier task of the schedule is unfinished
+        #[arg(long, value_name = "allow|skip", default_value = "allow")]
+        overlap: Overlap,
         #[command(flatten)]
         options: Options,
     },
@@ -80,8 +85,10 @@ pub struct LimitFlags {
     #[arg(long, value_name = "N")]
     tenant_tasks: Option<u64>,
     /// Apply the --tenant-* flags to this tenant only, and show no other
-    #[arg(long, conflicts_with_all = ["rate", "concurrency"])]
+    #[arg(long, conflicts_with_all = ["rate", "concurrency", "keep"])]
     tenant: Option<String>,
+    #[command(flatten)]
+    keep: Keep,
 }
 
 #[derive(Args)]
@@ -110,8 +117,15 @@ impl Action {
             Self::Limits(flags) => flags.run(tasks, out).await,
             Self::Pause { capability, time } => pause(&capability, time, tasks, out).await,
             Self::Resume { capability } => pause(&capability, Duration::ZERO, tasks, out).await,
-            Self::Schedule { schedule: Named { capability, name }, cron, body, time_zone, options } => {
-                let mut recurrence = Recurrence::new(name, cron);
+            Self::Schedule {
+                schedule: Named { capability, name },
+                cron,
+                body,
+                time_zone,
+                overlap,
+                options,
+            } => {
+                let mut recurrence = Recurrence::new(name, cron).overlap(overlap);
                 recurrence.time_zone = time_zone;
                 let options = options.build()?;
                 let stored =
@@ -134,6 +148,7 @@ impl Action {
                         "/cron",
                         "/time_zone",
                         "/next",
+                        "/overlap",
                         "/tenant",
                         "/author",
                         "/stopped",
@@ -157,9 +172,13 @@ impl LimitFlags {
         if limits != Limits::new() {
             limits.tenant.clone_from(&self.tenant);
         }
+        limits.keep = self.keep.keep;
         let mut settings = tasks.configure(&self.capability, &limits).await?;
         settings.tenants.retain(|name, _| self.tenant.as_ref().is_none_or(|wanted| wanted == name));
-        out.fields(&json!({
+        let is_shown =
+            |pause: &Pause| self.tenant.is_none() || pause.scope != "tenant" || pause.tenant == self.tenant;
+        settings.pauses.retain(is_shown);
+        let mut fields = json!({
             "attempts": settings.attempts,
             "backoff": settings.backoff,
             "ack_wait": duration_text(settings.ack_wait),
@@ -169,7 +188,14 @@ impl LimitFlags {
             "paused_until": settings.paused_until.map(time),
             "tenant": tenant_json(&settings.tenant),
             "tenants": Value::from_iter(settings.tenants.iter().map(|(name, own)| (name, tenant_json(own)))),
-        }))
+            "keep": settings.keep,
+        });
+        if out.json {
+            fields["pauses"] = settings.pauses.iter().map(pause_json).collect();
+            return out.fields(&fields);
+        }
+        out.fields(&fields)?;
+        settings.pauses.iter().try_for_each(|pause| out.line(&Value::Null, describe_pause(pause)))
     }
 }
 
@@ -196,6 +222,23 @@ async fn pause(capability: &str, length: Duration, tasks: &Tasks, out: Output) -
     out.line(&json!({ "paused_until": until }), text)
 }
 
+fn pause_json(Pause { until, scope, tenant, task, error, .. }: &Pause) -> Value {
+    json!({ "until": until.map(time), "scope": scope, "tenant": tenant, "task": task, "error": error })
+}
+
+fn describe_pause(Pause { until, scope, tenant, task, error, .. }: &Pause) -> String {
+    let paused = match tenant {
+        _ if scope != "tenant" => "all tasks".to_owned(),
+        Some(tenant) => format!("tenant {tenant}"),
+        None => "the tasks without a tenant".to_owned(),
+    };
+    let cause = match task {
+        Some(task) => format!("task {task}: {}", error.as_deref().unwrap_or_default()),
+        None => "hand".to_owned(),
+    };
+    format!("pause of {paused} until {}, by {cause}", until.map(time).unwrap_or_default())
+}
+
 fn tenant_json(limits: &TenantLimits) -> Value {
     let rate = limits.rate.map(|rate| rate.to_string());
     json!({ "rate": rate, "concurrency": limits.concurrency, "tasks": limits.tasks })
@@ -208,6 +251,7 @@ fn schedule_json(schedule: &Schedule) -> Value {
         "cron": schedule.cron,
         "time_zone": schedule.time_zone,
         "next": schedule.next.map(time),
+        "overlap": schedule.overlap.to_string(),
         "tenant": schedule.tenant,
         "author": schedule.author,
         "stopped": schedule.stopped,

@@ -5,6 +5,7 @@ use crate::input::duration;
 use crate::job_socket::{Ending, JobSocket};
 use crate::output::Output;
 use crate::program::{self, Failed};
+use crate::task_options::Keep;
 use crate::task_output::Chunker;
 use clap::Args;
 use ringbolt_client::tasks::{Failure, Job, QueueOptions, RateLimited, Worker, WorkerOptions};
@@ -52,6 +53,12 @@ pub struct Work {
     /// Set how long an attempt may run, for all workers of the capability; 0 is unlimited [at first: 0]
     #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
     attempt_timeout: Option<Duration>,
+    #[command(flatten)]
+    keep: Keep,
+    /// After SIGTERM or Ctrl-C, let the programs run for this long. Then end them, and hand their tasks
+    /// back without using an attempt [default: until they end]
+    #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
+    stop_timeout: Option<Duration>,
 }
 
 fn backoff(text: &str) -> std::result::Result<(Duration, Duration), &'static str> {
@@ -72,6 +79,7 @@ impl Work {
         let mut queue = QueueOptions::new();
         queue.backoff = self.backoff;
         queue.timeout = self.attempt_timeout;
+        queue.keep = self.keep.keep;
         let worker = loop {
             let has_streams = client.server_info().is_some_and(|server| server.streams);
             match client.tasks().worker_with(&self.capability, &options, &queue).await {
@@ -92,7 +100,7 @@ impl Work {
         out.note(format!("Listening on the queue of {}", self.capability));
         let (work, worker, handle) = (&self, &worker, signals.handle());
         thread::scope(|scope| {
-            let interrupts = scope.spawn(move || obey(signals.forever(), worker, client, out));
+            let interrupts = scope.spawn(move || work.obey(signals.forever(), worker, client, out));
             let ended = loop {
                 match worker.next().wait() {
                     Ok(Some(job)) => drop(scope.spawn(move || work.handle(&job, socket, client, out))),
@@ -106,6 +114,21 @@ impl Work {
                 _ => Err(Status::Failed.because("the running jobs were aborted")),
             }
         })
+    }
+
+    /// The first signal lets the running jobs finish. The second closes the client, which cancels them.
+    /// Returns whether there was a second.
+    fn obey(&self, mut signals: impl Iterator, worker: &Worker, client: &Client, out: Output) -> bool {
+        if signals.next().is_some() {
+            worker.stop_within(self.stop_timeout.unwrap_or(Duration::MAX));
+            out.note("Finishing the running jobs; interrupt again to abort them");
+        }
+        let aborts = signals.next().is_some();
+        if aborts {
+            // Whatever is lost here, the server delivers again.
+            _ = client.close().wait();
+        }
+        aborts
     }
 
     fn handle(&self, job: &Job, socket: &JobSocket, client: &Client, out: Output) {
@@ -129,7 +152,7 @@ impl Work {
         socket.remove(&run);
         let (note, sent) = match (run.ending(), outcome) {
             _ if job.is_canceled() => {
-                // This only frees the job's slot. If it fails, the server does so later.
+                // This frees the job's slot, or hands the job back. If it fails, the server does so later.
                 _ = job.fail(Failure::retry("stopped")).wait();
                 ("stopped".to_owned(), Ok(()))
             }
@@ -139,7 +162,10 @@ impl Work {
                 }
                 sent => ("suspended".to_owned(), sent),
             },
-            (Some(Ending::Pause(time)), _) => {
+            (Some(Ending::Pause { time, tenant_only: true }), _) => {
+                ("paused its tenant".to_owned(), job.fail(RateLimited(*time).tenant_only()).wait())
+            }
+            (Some(Ending::Pause { time, .. }), _) => {
                 ("paused".to_owned(), job.fail(RateLimited(*time).into()).wait())
             }
             (None, Ok(output)) => ("completed".to_owned(), job.complete(output).wait()),
@@ -177,19 +203,4 @@ fn export_headers(job: &Job, shell: &mut Command) {
         }
     }
     shell.env("TASK_HEADERS", lines.trim_end());
-}
-
-/// The first signal lets the running jobs finish. The second closes the client, which cancels them.
-/// Returns whether there was a second.
-fn obey(mut signals: impl Iterator, worker: &Worker, client: &Client, out: Output) -> bool {
-    if signals.next().is_some() {
-        worker.stop();
-        out.note("Finishing the running jobs; interrupt again to abort them");
-    }
-    let aborts = signals.next().is_some();
-    if aborts {
-        // Whatever is lost here, the server delivers again.
-        _ = client.close().wait();
-    }
-    aborts
 }

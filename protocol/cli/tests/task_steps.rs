@@ -145,3 +145,76 @@ fn refused_permissions_name_their_subject() {
         prints 1 'may not subscribe to $TASK.job.work' ringbolt task work work --command cat"#,
     );
 }
+
+#[test]
+fn answer_reaches_only_its_question_and_the_task_can_be_inspected() {
+    let program = r#"test $TASK_STEP = 3 && exec echo done
+        note=$(printf "Pay $TASK_STEP?\033[2J")
+        ringbolt job suspend "asked $TASK_STEP" --signal approval --note "$note""#;
+    let lines = r#"ringbolt task submit work $'in\e' --id a --order-key k -H Authorization:secret
+        first=$(ringbolt task question a 2>note); [[ $(<note) = 'Pay 1?\u{1b}[2J' ]]
+        prints 0 "a  *work  *$first  *signal approval  Pay 1" ringbolt task list --state asking
+        ringbolt task submit work x --id b --order-key k
+        await prints 0 'b  *a has the key k' ringbolt task list
+        prints 4 'no question yet' ringbolt task question b --within 50ms
+        ringbolt task cancel b; ringbolt task answer a $first yes
+        second=$(ringbolt task question a)
+        prints 1 'not taken' ringbolt task answer a $first yes
+        prints 2 'is empty' ringbolt task answer a '' yes
+        ringbolt task answer a $second no; ringbolt task result a
+        prints 1 'has ended' ringbolt task question a
+        ringbolt task get a --inspect >seen; [[ $(<seen) != *$'\e'* && $(<seen) != *secret* ]]
+        prints 0 'checkpoint: asked 2*input: in*key: k*step 2 took the signal approval: yes' cat seen"#;
+    assert_eq!(with_worker("--keep", program, lines), "a\nb\nCanceled\nAnswered\nAnswered\ndone\n");
+}
+
+#[test]
+fn deleting_needs_a_selection_and_spares_unfinished_tasks() {
+    Shell::start(&[]).run(
+        "for id in a b c d; do ringbolt task submit work x --id $id --tenant t; done
+        ringbolt task submit work x --id other --tenant u
+        prints 0 'overlap: skip' ringbolt task schedule work yearly @yearly x --tenant t --overlap skip
+        prints 2 'select tasks' ringbolt task delete --cancel
+        prints 2 'cannot be used' ringbolt task delete a --dry-run
+        prints 2 'is empty' ringbolt task delete a '' --cancel
+        prints 2 'is empty' ringbolt task delete-tenant '' --cancel
+        prints 1 'stopped at task a' ringbolt task delete a
+        prints 0 'Would delete 4 tasks' ringbolt task delete --tenant t --cancel --dry-run
+        prints 0 'Would delete 4 tasks*schedule yearly' ringbolt task delete-tenant t --cancel --dry-run
+        prints 0 'Deleted 2 tasks' ringbolt task delete a b unknown --cancel
+        ringbolt task cancel c; prints 0 'Deleted 1 task' ringbolt task delete --state canceled
+        prints 1 412 ringbolt task delete-tenant t
+        prints 0 'Deleted 1 task' ringbolt task delete-tenant t --cancel
+        [[ -z $(ringbolt task schedules --json) && $(ringbolt task list --json | wc -l) = 1 ]]",
+    );
+}
+
+#[test]
+fn pauses_skipped_children_and_oversized_checkpoints_are_explained() {
+    let program = r#"case $(cat)$TASK_WOKEN in
+        limited) ringbolt job pause 1h --tenant-only ;;
+        large) head -c 1200000 /dev/zero | ringbolt job checkpoint ;;
+        order) ringbolt job spawn work card --name card; ringbolt job suspend --children ;;
+        card) echo HTTP 502 >&2; exit 65 ;;
+        esac"#;
+    let lines = "ringbolt task submit work limited --id a --tenant t
+        await prints 0 'pause of tenant t until *, by task a: rate limited' ringbolt task limits work
+        ringbolt task call work order --id b
+        prints 0 'Retried 0 tasks; skipped 1*Skipped task b-1-card: ' ringbolt task retry --error 'HTTP 502'
+        prints 1 'rejected*cannot store the checkpoint' ringbolt task call work large";
+    with_worker("", program, lines);
+}
+
+#[test]
+fn retry_with_a_capability_needs_no_permission_to_read() {
+    isolated(
+        r#"rules='{ publish: ["$TASKAPI.submit.work", "$TASKAPI.cancel.work", "$TASKAPI.retry.work"] }'
+        echo "authorization { users: [{ user: a, password: b, permissions: $rules }] }" >access
+        serve --access-file access --streams-directory data; export RINGBOLT_USER=a RINGBOLT_PASSWORD=b
+        ringbolt task submit work x --id a
+        for generation in 2 3; do
+            ringbolt task cancel a --capability work
+            prints 0 "generation $generation" ringbolt task retry a --capability work
+        done"#,
+    );
+}

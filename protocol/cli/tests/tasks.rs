@@ -176,3 +176,29 @@ fn worker_starts_once_a_stalled_cluster_answers_again() {
         await prints 0 ahoy ringbolt task submit b ahoy --id second --wait"#,
     );
 }
+
+#[test]
+fn stop_timeout_hands_the_task_back_without_using_an_attempt() {
+    let shell = shell();
+    let program = r#"trap "echo half; exit 0" TERM; echo x >started; sleep 100 & wait"#;
+    let worker = work(&shell, &format!("--attempts 1 --stop-timeout 50ms --command '{program}'"));
+    shell.run("ringbolt task submit work x --id a");
+    await_file(&shell, "started");
+    stop(&shell, worker);
+    let worker = work(&shell, "--command 'printf $TASK_ATTEMPT'");
+    assert_eq!(shell.run("ringbolt task result a"), "1");
+    stop(&shell, worker);
+}
+
+#[test]
+fn worker_as_process_1_reaps_orphans_and_stops_in_order() {
+    // A zombie keeps its entry in /proc.
+    isolated(
+        r#"serve --streams-directory data
+        program='orphan=$(sleep 0.1 >/dev/null & echo $!)
+            while test -e /proc/$orphan; do sleep 0.02; done; kill -TERM 1; echo reaped'
+        unshare --pid --fork --mount-proc "$PROGRAM" --timeout 60s task work work --command "$program" &
+        prints 0 reaped ringbolt task call work x
+        wait $!"#,
+    );
+}
