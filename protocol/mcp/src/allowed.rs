@@ -12,9 +12,12 @@ pub struct Allowed {
     /// 'translate' or '>'
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     allow_call: Vec<String>,
-    /// Allow sending signals, such as approvals, to the tasks of these capabilities
+    /// Allow sending answers, such as approvals, and other signals to the tasks of these capabilities
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     allow_signal: Vec<String>,
+    /// Allow deleting the tasks of these capabilities for good, with their descendants in any capability
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    allow_delete: Vec<String>,
     /// Allow requests and prompts to these subjects, such as the endpoints of NATS services
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     allow_request: Vec<String>,
@@ -35,7 +38,8 @@ impl Allowed {
     pub fn scope(&self, tool: &str) -> Option<&[String]> {
         match tool {
             "agent_call" | "task_submit" | "task_cancel" | "task_retry" => Some(&self.allow_call),
-            "task_signal" => Some(&self.allow_signal),
+            "task_signal" | "task_answer" => Some(&self.allow_signal),
+            "task_delete" => Some(&self.allow_delete),
             "request" | "agent_prompt" => Some(&self.allow_request),
             "publish" => Some(&self.allow_publish),
             "dead_letter_replay" => Some(&self.allow_replay),

@@ -1,10 +1,10 @@
 //! The tools that read the admin API.
 
+use crate::arguments::Parameters;
 use crate::bus::Bus;
 use crate::reply::{self, Outcome, Problem, Reply};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ringbolt_cli::admin::TABLES;
-use rmcp::handler::server::wrapper::Parameters;
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};
 use serde::Deserialize;

@@ -2,6 +2,7 @@
 
 mod allowed;
 mod answers;
+mod arguments;
 mod bus;
 mod diagnosis;
 mod prompting;

@@ -1,6 +1,7 @@
 //! Prompts an agent of the Synadia Agent Protocol, and collects its streamed answer in the background.
 
 use crate::answers::{Answer, Answers, Shared, State};
+use crate::arguments::Parameters;
 use crate::bus::Bus;
 use crate::replies::Replies;
 use crate::reply::{self, Outcome, Problem, Reply};
@@ -8,7 +9,6 @@ use crate::services::Endpoint;
 use crate::writing::{Content, check_service_error};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ringbolt_cli::failure::unanswered;
-use rmcp::handler::server::wrapper::Parameters;
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};
 use serde::Deserialize;

@@ -1,5 +1,6 @@
 //! The tools that read from the bus as a client. None of them consumes or acknowledges a message.
 
+use crate::arguments::Parameters;
 use crate::bus::Bus;
 use crate::reply::{self, Outcome, Problem, Reply};
 use ringbolt_cli::failure::unanswered;
@@ -9,7 +10,6 @@ use ringbolt_client::registry::{Health, Query};
 use ringbolt_client::streams::AckPolicy;
 use ringbolt_client::{Client, Error, Message, SlowConsumer, Subscribe};
 use ringbolt_protocol::subject::matches;
-use rmcp::handler::server::wrapper::Parameters;
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};
 use serde::Deserialize;

@@ -2,12 +2,12 @@
 //! informs the model: the tools that send take a subject, and check it like any other.
 
 use crate::allowed::Allowed;
+use crate::arguments::Parameters;
 use crate::bus::Bus;
 use crate::replies::Replies;
 use crate::reply::{self, Outcome, Problem, Reply};
 use ringbolt_client::Error;
 use ringbolt_protocol::subject::{Pattern, matches};
-use rmcp::handler::server::wrapper::Parameters;
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};
 use serde::Deserialize;

@@ -1,11 +1,11 @@
 //! The tool that reads the stored output of a task, one part at a time.
 
+use crate::arguments::Parameters;
 use crate::bus::Bus;
 use crate::reply::{Outcome, PAYLOAD_BYTES, Reply};
 use crate::tasks::waiting_time;
 use ringbolt_client::Error;
 use ringbolt_client::tasks::{Cut, OutputEvent};
-use rmcp::handler::server::wrapper::Parameters;
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};
 use serde::Deserialize;
@@ -31,7 +31,8 @@ struct Read {
 impl Bus {
     /// Returns the next part of what a task's worker has written. Repeat with `cursor` until the result has
     /// the task's final `state`; `more` means that there is more already. `start` marks the first part of an
-    /// attempt, and `cuts` says why output is missing.
+    /// attempt, which replaces the earlier output of its step except for the first `kept` chunks. `cuts` says
+    /// why output is missing.
     #[tool]
     async fn task_output(&self, Parameters(wanted): Parameters<Read>) -> Outcome {
         let deadline = Instant::now() + waiting_time(wanted.seconds)?.unwrap_or_default();
@@ -39,6 +40,7 @@ impl Bus {
         let output = task.output(wanted.cursor.as_deref())?;
         let mut fields = json!({});
         let mut payload = Vec::new();
+        let mut text = String::new();
         let mut cuts = Vec::new();
         let mut cursor = output.cursor();
         let has_more = loop {
@@ -54,8 +56,12 @@ impl Bus {
             match event {
                 OutputEvent::Start { generation, step, attempt } => {
                     fields["start"] = json!({ "generation": generation, "step": step, "attempt": attempt });
+                    fields["start"]["kept"] = output.kept().into();
                 }
-                OutputEvent::Chunk(chunk) => payload.extend_from_slice(&chunk.data),
+                OutputEvent::Chunk(chunk) => {
+                    payload.extend_from_slice(&chunk.data);
+                    text += &chunk.text();
+                }
                 OutputEvent::Cut(cut) => cuts.push(cut.to_string()),
                 _ => {}
             }
@@ -68,6 +74,10 @@ impl Bus {
         }
         if !cuts.is_empty() {
             fields["cuts"] = cuts.into();
+        }
+        // A part that begins or ends within a character is still text, and must not become base64.
+        if !text.contains(char::REPLACEMENT_CHARACTER) {
+            payload = text.into_bytes();
         }
         Ok(Reply(self.answers.first_page(fields, &payload)))
     }

@@ -1,13 +1,13 @@
 //! The tools for tasks. Each change must be allowed for the capability.
 
 use crate::answers::Answers;
+use crate::arguments::Parameters;
 use crate::bus::Bus;
 use crate::reply::{self, Outcome, PREVIEW_BYTES, Problem, Reply};
 use crate::writing::{Content, Lane};
 use ringbolt_cli::output::task_json;
 use ringbolt_client::Error;
-use ringbolt_client::tasks::{Filter, Status, Submission, Task, TaskOptions};
-use rmcp::handler::server::wrapper::Parameters;
+use ringbolt_client::tasks::{Deletion, Filter, Status, Submission, Task, TaskOptions};
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};
 use serde::Deserialize;
@@ -51,7 +51,7 @@ struct Submit {
 struct Get {
     /// Without an id, lists the 20 tasks that were submitted last.
     id: Option<String>,
-    /// Lists only tasks in this state, such as failed or suspended.
+    /// Lists only tasks in this state, such as failed, suspended, or asking for those with a question.
     state: Option<String>,
     /// Lists only tasks of this tenant.
     tenant: Option<String>,
@@ -88,6 +88,34 @@ struct Signal {
     signal_id: Option<String>,
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Answer {
+    id: String,
+    /// Needed only if the bus permits reading tasks by capability.
+    capability: Option<String>,
+    /// The task's `waiting.question`, from the same result as the note that this answers.
+    question: String,
+    /// The answer, as text.
+    #[serde(default)]
+    payload: String,
+    /// Sending an id again has no effect, so give one to make a retry safe. Random by default.
+    signal_id: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Delete {
+    id: String,
+    /// Needed only if the bus permits reading tasks by capability.
+    capability: Option<String>,
+    /// Cancels the task and its descendants if they are unfinished. Otherwise that is an error.
+    #[serde(default)]
+    cancel: bool,
+    /// How long the deletion may take: 30 by default, at most 600.
+    seconds: Option<usize>,
+}
+
 #[tool_router(router = task_tools, vis = "pub")]
 impl Bus {
     /// Stores a task for the workers of a capability, and returns its id and state. Unlike a call, it
@@ -115,7 +143,8 @@ impl Bus {
 
     /// Returns the state of a task: submitted, working, completed, failed or canceled. The payload of a
     /// completed task is its result, and `errors` explains its failed attempts. A delayed or suspended task
-    /// has `waiting`, and a wait ends as soon as the task needs a signal.
+    /// has `waiting`, and a wait ends as soon as the task has a question: `waiting.note` is its text, and
+    /// `waiting.question` its token. `blocked` names another task that keeps this one from starting.
     #[tool]
     async fn task_get(&self, Parameters(wanted): Parameters<Get>) -> Outcome {
         let Get { id, state, tenant, parent, error, capability, seconds } = wanted;
@@ -152,8 +181,31 @@ impl Bus {
         Ok(status_reply(task.retry().await?, &self.answers))
     }
 
-    /// Sends a signal to a task, such as the answer to the question in its `waiting.note`, and returns its
-    /// state. The signal is kept until the task waits for that name.
+    /// Answers the question in a task's `waiting.note`, and returns its state. It fails if that question has
+    /// been answered or has timed out. Then read the task again: its next question needs its own decision.
+    #[tool]
+    async fn task_answer(&self, Parameters(answer): Parameters<Answer>) -> Outcome {
+        let Answer { id, capability, question, payload, signal_id } = answer;
+        let task = self.allowed_task("task_answer", Target { id, capability }).await?;
+        let status = match signal_id {
+            Some(signal_id) => task.answer_with_id(question, payload, &signal_id).await?,
+            None => task.answer(question, payload).await?,
+        };
+        Ok(status_reply(status, &self.answers))
+    }
+
+    /// Deletes a task and its descendants for good, with their input, output and results, and returns how
+    /// many tasks that were.
+    #[tool]
+    async fn task_delete(&self, Parameters(wanted): Parameters<Delete>) -> Outcome {
+        let Delete { id, capability, cancel, seconds } = wanted;
+        let options = Deletion::new().cancel(cancel).timeout(reply::wait(seconds)?);
+        let task = self.allowed_task("task_delete", Target { id, capability }).await?;
+        Ok(Reply(json!({ "deleted": task.delete(&options).await? })))
+    }
+
+    /// Sends a signal to a task, and returns its state. The signal is kept until the task waits for that
+    /// name, so a later question may take it. To answer a question, use task_answer.
     #[tool]
     async fn task_signal(&self, Parameters(signal): Parameters<Signal>) -> Outcome {
         let Signal { id, capability, name, payload, signal_id } = signal;
@@ -166,12 +218,17 @@ impl Bus {
     }
 
     async fn allowed_task(&self, tool: &str, Target { id, capability }: Target) -> Outcome<Task> {
-        let task = self.client().await?.tasks().task(&id, capability.as_deref())?;
-        let Some(capability) = task.status().await?.capability else {
+        let tasks = self.client().await?.tasks();
+        let capability = match capability {
+            None => tasks.task(&id, None)?.status().await?.capability,
+            given => given,
+        };
+        let Some(capability) = capability else {
             return Err(Problem(format!("task {id} has ended, and its capability is unknown")));
         };
         self.authorize(tool, &capability, &Content::default())?;
-        Ok(task)
+        // With the capability in each request, the server changes no task of another.
+        Ok(tasks.task(&id, Some(&capability))?)
     }
 }
 

@@ -1,12 +1,12 @@
 //! The tools that send messages. Each use is checked against the operator's patterns, and logged.
 
 use crate::allowed::Allowed;
+use crate::arguments::Parameters;
 use crate::bus::{Bus, log};
 use crate::reply::{self, Outcome, PREVIEW_BYTES, Problem, Reply};
 use ringbolt_cli::failure::unanswered;
 use ringbolt_cli::output::time;
 use ringbolt_client::{Error, Headers, Message, Priority, Publish};
-use rmcp::handler::server::wrapper::Parameters;
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};
 use serde::Deserialize;

@@ -30,15 +30,35 @@ async def output_and_signals(bus: Bus, mcp: Client) -> None:
 
     assert (await call(mcp, "task_output", id="c"))["payload"] == ""
     await step(["a" * 9000, "b" * 9000, "c"], {"Task-Suspend": "true", "Task-Signal": "approval"})
-    assert (await call(mcp, "task_get", id="c", seconds=600))["waiting"] == {"signal": "approval"}
-    assert len((await call(mcp, "task_get", state="suspended", tenant="t"))["tasks"]) == 1
-    await call(mcp, "task_signal", id="c", name="approval", payload="yes")
+    waiting = (await call(mcp, "task_get", id="c", seconds=600))["waiting"]
+    [listed] = (await call(mcp, "task_get", state="asking", tenant="t"))["tasks"]
+    assert waiting["signal"] == "approval" and listed["waiting"] == waiting
+    await call(mcp, "task_answer", id="c", question=waiting["question"], payload="yes")
+    await fails("not taken", mcp, "task_answer", id="c", question=waiting["question"], payload="yes")
+    assert (await call(mcp, "task_signal", id="c", name="hint"))["signals"] == ["hint"]
     await step(["\x1b"], {})
     parts = [await call(mcp, "task_output", id="c")]
     while "state" not in parts[-1]:
         parts.append(await call(mcp, "task_output", id="c", cursor=parts[-1]["cursor"], seconds=PATIENCE))
     assert [part["payload"] for part in parts] == ["a" * 9000, "b" * 9000 + "c", "\\u{1b}"]
     assert [part.get("start", {}).get("step") for part in parts] == [1, None, 2]
+
+
+async def arguments_as_models_write_them(mcp: Client) -> None:
+    await call(mcp, "task_submit", capability="ask", deadline_seconds=600.0, headers=None, payload=None)
+    for name, value in [("seconds", 1.5), ("seconds", -1), ("headers", []), ("priority", "top"), ("id", 7)]:
+        await fails(f": {name}: ", mcp, "task_submit", capability="ask", **{name: value})
+    await fails(": capability: ", mcp, "task_submit", capability=7, id="x")
+    await fails("missing field `capability`", mcp, "task_submit", capability=None)
+    await fails(": headers: ", mcp, "agent_call", capability="ask", headers={"a": 1}, payload="x")
+
+
+async def deletion(mcp: Client) -> None:
+    await fails("not allowed", mcp, "task_delete", id="a")
+    assert await call(mcp, "task_delete", id="a", capability="deploy") == {"deleted": 0}
+    await fails("412", mcp, "task_delete", id="b")
+    assert await call(mcp, "task_delete", id="b", cancel=True) == {"deleted": 1}
+    assert (await call(mcp, "task_get", id="a"))["payload"] == "AHOY"
 
 
 async def main() -> None:
@@ -49,6 +69,7 @@ async def main() -> None:
         connect(PROGRAM, NATIVE, "--allow-call=shout") as writer,
         connect(PROGRAM, NATIVE, "--allow-call=deploy") as deployer,
         connect(PROGRAM, NATIVE, "--allow-call=ask", "--allow-signal=ask") as approver,
+        connect(PROGRAM, NATIVE, "--allow-delete=deploy") as deleter,
     ):
         assert {tool.name for tool in (await reader.list_tools()).tools if "task" in tool.name} == {
             "task_get",
@@ -90,9 +111,12 @@ async def main() -> None:
         headers = [(await jobs.next_msg(PATIENCE)).headers for _ in range(2)]
         assert ("t", "99000ms") in [(own.get("traceparent"), own.get("Task-Timeout")) for own in headers]
 
-        assert "task_signal" not in {tool.name for tool in (await deployer.list_tools()).tools}
+        offered = {tool.name for tool in (await deployer.list_tools()).tools}
+        assert not offered & {"task_signal", "task_answer", "task_delete"}
         await fails("not allowed", approver, "task_signal", id="b", name="approval")
         await output_and_signals(bus, approver)
+        await arguments_as_models_write_them(approver)
+        await deletion(deleter)
 
 
 asyncio.run(main())
