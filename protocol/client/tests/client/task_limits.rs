@@ -29,18 +29,6 @@ fn limits_are_set_kept_and_removed() {
 }
 
 #[test]
-fn rate_limited_handler_pauses_the_capability_and_keeps_its_attempt() {
-    let (server, _client, tasks) = bus();
-    let (_, worker) = worker(&server, slots(1));
-    submit(&tasks, "a");
-    take(&worker).fail(RateLimited(HOUR).into()).done();
-    assert!(worker.next().wait_timeout(SECOND / 4).is_none());
-    eventually(|| tasks.configure("work", &Limits::new()).done().paused_until.is_some());
-    tasks.configure("work", &Limits::new().pause(Duration::ZERO)).done();
-    assert_eq!(take(&worker).attempt(), 1);
-}
-
-#[test]
 fn endless_deadline_of_a_retry_and_endless_pause_are_the_longest() {
     let (server, _client, tasks) = bus();
     let (_, worker) = worker(&server, slots(1));

@@ -138,3 +138,24 @@ fn a_result_names_the_run_that_has_written_its_output() {
     let end = reader.next_stored().done().unwrap();
     assert!(end.headers.get("Task-Run").is_some(), "{end:?}");
 }
+
+#[test]
+fn viewer_that_resumes_within_a_character_gets_all_of_it() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    let task = submit(&tasks, "a");
+    let job = take(&worker);
+    "a🙂é".bytes().for_each(|byte| job.write([byte]).done());
+    job.complete("").done();
+    let mut cursor = String::new();
+    let mut text = String::new();
+    loop {
+        let output = task.output(Some(&cursor)).unwrap();
+        let Some(chunk) = chunks(&output).next() else { break };
+        text += &chunk.text();
+        assert_eq!(output.cursor(), chunk.cursor);
+        cursor = chunk.cursor;
+    }
+    assert_eq!(text, "a🙂é");
+    assert!(["~e", "~xy", "~é", "~f09f9982"].iter().all(|cursor| task.output(Some(cursor)).is_err()));
+}

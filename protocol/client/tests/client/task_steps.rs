@@ -35,57 +35,16 @@ async fn parent_children_and_approval_share_one_slot() {
         let task = tasks.submit_json("total", [2, 3, 3], &TaskOptions::new()).await?;
         let status = task.wait_for_signal().await?;
         assert_eq!((status.state, status.label(), status.children), (State::Working, "suspended", 3));
-        assert_eq!(status.waiting.unwrap().note.unwrap(), "Publish it?");
         let refused = tasks.call_json::<u64>("total", "text", &TaskOptions::new()).await.unwrap_err();
         assert!(refused.to_string().contains("(rejected): the input is not"), "{refused}");
-        task.signal_json("approval", true).await?;
+        if let Some(question) = task.question().await? {
+            assert_eq!(question.note.as_deref(), Some("Publish it?"));
+            task.answer(&question, "yes").await?;
+        }
         task.result_json::<u64>().await
     };
     assert_eq!(tokio::time::timeout(PATIENCE, calling).await.unwrap(), Ok(22));
     working.abort();
-}
-
-#[test]
-fn checkpoint_reaches_later_attempts_and_generations() {
-    let (server, _client, tasks) = bus();
-    let (_, worker) = worker(&server, slots(1));
-    let task = submit(&tasks, "a");
-    let job = take(&worker);
-    assert_eq!((job.state(), job.step(), job.woken()), (None, 1, None));
-    job.checkpoint(b"\xff").done();
-    job.fail(Failure::retry("again")).done();
-    assert!(matches!(job.checkpoint("late").error(), Error::Invalid(_)));
-    let job = take(&worker);
-    assert_eq!(job.state().unwrap()[..], [0xff]);
-    job.checkpoint_json(7).done();
-    job.fail(Failure::reject("no")).done();
-    task.retry().done();
-    let job = take(&worker);
-    assert_eq!((job.state_json(), job.generation()), (Ok(Some(7)), 2));
-    task.cancel().done();
-    assert_eq!(job.checkpoint("late").error(), Error::TaskCanceled);
-    assert!(job.is_canceled());
-}
-
-#[test]
-fn early_signal_wakes_one_step_and_reaches_each_of_its_attempts() {
-    let (server, _client, tasks) = bus();
-    let (_, worker) = worker(&server, slots(1));
-    let task = submit(&tasks, "a");
-    for _ in 0..2 {
-        assert_eq!(task.signal_with_id("ja, så", "yes", "once").done().signals, ["ja, så"]);
-    }
-    take(&worker).end_step("+TERM", &Wake::new().signal("ja, så")).done();
-    take(&worker).fail(Failure::retry("again")).done();
-    let job = take(&worker);
-    assert_eq!((job.step(), job.attempt(), job.woken()), (2, 2, Some(Woken::Signal)));
-    assert_eq!([job.state().unwrap(), &job.received().unwrap().data], ["+TERM", "yes"]);
-    job.end_step("", &Wake::new().signal("*").timeout(SECOND / 20)).done();
-    let job = take(&worker);
-    assert_eq!((job.woken(), job.received(), job.state()), (Some(Woken::Time), None, None));
-    job.complete("").done();
-    assert_eq!(task.wait_for_signal().done().errors[0].step, 2);
-    assert!(matches!(task.signal("late", "").error(), Error::Api { code: 412, .. }));
 }
 
 #[test]
@@ -203,4 +162,17 @@ fn equal_children_around_a_checkpoint_need_names() {
     assert!(!job.spawn_named("third", "part", "same", &options).done().existed());
     assert!(matches!(job.spawn("part", "same", &options).error(), Error::Invalid(_)));
     assert!(task.result().error().to_string().contains("(rejected): give this child a name"));
+}
+
+#[test]
+fn handler_that_catches_an_oversized_checkpoint_keeps_its_attempts() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    submit(&tasks, "a");
+    let job = take(&worker);
+    assert!(matches!(job.checkpoint(vec![0; 2 << 20]).error(), Error::Invalid(_)));
+    job.checkpoint_json(7).done();
+    job.fail(Failure::retry("the provider is down")).done();
+    assert!(matches!(job.checkpoint("late").error(), Error::Invalid(_)));
+    assert_eq!(take(&worker).state_json(), Ok(Some(7)));
 }

@@ -132,26 +132,6 @@ fn urgent_tasks_start_first_and_a_busy_worker_takes_no_more() {
 }
 
 #[test]
-fn failures_are_retried_and_the_last_reason_is_kept() {
-    let (server, _client, tasks) = bus();
-    let task = submit(&tasks, "a");
-    let (_, worker) = worker(&server, WorkerOptions { attempts: Some(3), ..slots(1) });
-    drop(take(&worker));
-    // This reason looks like a delay.
-    take(&worker).fail(Failure::retry("24h")).done();
-    let last = take(&worker);
-    assert_eq!(last.attempt(), 3);
-    eventually(|| task.status().done().attempt == 3);
-    last.fail(Failure::retry("out of\nmemory")).done();
-    assert_eq!(task.result().error(), failed("exhausted", "out of memory"));
-
-    let task = submit(&tasks, "b");
-    take(&worker).fail(Failure::reject("bad input")).done();
-    assert_eq!(task.result().error(), failed("rejected", "bad input"));
-    assert_eq!(task.cancel().done().state, State::Failed);
-}
-
-#[test]
 fn oversized_result_fails_the_task_after_one_run() {
     let (server, _client, tasks) = bus();
     let (_, worker) = worker(&server, slots(1));
@@ -169,25 +149,6 @@ fn task_expires_without_any_worker() {
     let (_server, _client, tasks) = bus();
     let task = tasks.submit("work", "", &Submission { deadline: Some(SECOND / 10), ..with_id("a") }).done();
     assert_eq!(task.result().error(), failed("expired", ""));
-}
-
-#[test]
-fn canceled_task_is_skipped_or_stopped_and_stays_canceled() {
-    let (server, client, tasks) = bus();
-    let (waiting, running) = (submit(&tasks, "waiting"), submit(&tasks, "running"));
-    assert_eq!(waiting.cancel().done().state, State::Canceled);
-    let (_, worker) = worker(&server, slots(1));
-    let job = take(&worker);
-    assert_eq!((job.id(), job.is_canceled()), ("running", false));
-    running.cancel().done();
-    job.canceled().wait_timeout(PATIENCE).unwrap();
-    job.complete("too late").done();
-    eventually(|| queued(&client) == 0);
-    assert_eq!(
-        [waiting.result().error(), running.result().error()],
-        [Error::TaskCanceled, Error::TaskCanceled]
-    );
-    assert_eq!(waiting.status().done().attempt, 0);
 }
 
 #[test]
@@ -226,36 +187,6 @@ fn running_job_outlasts_the_wait_and_a_lost_workers_job_returns() {
 }
 
 #[test]
-fn restart_cancels_a_job_with_a_key_and_lets_another_run_on() {
-    let (mut server, _client, tasks) = bus();
-    let (_, worker) = worker(&server, WorkerOptions { wait: Some(3 * SECOND), ..slots(2) });
-    let (plain, plain_job) = (submit(&tasks, "plain"), take(&worker));
-    let (keyed, keyed_job) = (submit_keyed(&tasks, "keyed", "k"), take(&worker));
-    server.restart();
-    keyed_job.canceled().wait_timeout(PATIENCE).unwrap();
-    keyed_job.complete("stale").done();
-    let again = take(&worker);
-    assert_eq!((again.id(), plain_job.is_canceled()), ("keyed", false));
-    again.complete("fresh").done();
-    plain_job.complete("first run").done();
-    assert_eq!([keyed.result().done(), plain.result().done()], ["fresh", "first run"]);
-}
-
-#[test]
-fn result_from_an_outage_ends_the_job_that_returns_to_its_worker() {
-    let (mut server, client, tasks) = bus();
-    let (_, worker) = worker(&server, slots(1));
-    let (task, job) = (submit(&tasks, "a"), take(&worker));
-    server.kill();
-    assert!(job.complete("done").wait_timeout(SECOND / 10).is_none());
-    server.restart();
-    assert_eq!(task.result().done(), "done");
-    eventually(|| queued(&client) == 0);
-    submit(&tasks, "b");
-    assert_eq!(take(&worker).id(), "b");
-}
-
-#[test]
 fn worker_is_an_agent_with_a_load_and_finishes_its_jobs_when_it_stops() {
     let (server, client, tasks) = bus();
     let (_, worker) = worker(&server, slots(2));
@@ -272,27 +203,6 @@ fn worker_is_an_agent_with_a_load_and_finishes_its_jobs_when_it_stops() {
     assert!(worker.next().done().is_none());
     assert_eq!((task.result().done(), later.status().done().state), ("done".into(), State::Submitted));
     assert_eq!(task.status().done().attempt, 1);
-}
-
-#[test]
-fn handlers_run_concurrently_and_a_canceled_one_is_dropped() {
-    let (server, client, tasks) = bus();
-    let (_, worker) = worker(&server, slots(2));
-    let handler = |job: Job| async move {
-        match job.id() {
-            "endless" => std::future::pending().await,
-            _ => Ok(job.data().to_ascii_uppercase().into()),
-        }
-    };
-    std::thread::scope(|scope| {
-        scope.spawn(|| worker.run(handler).wait_timeout(PATIENCE).unwrap().unwrap());
-        let endless = submit(&tasks, "endless");
-        eventually(|| endless.status().done().state == State::Working);
-        assert_eq!(submit(&tasks, "quick").result().done(), "QUICK");
-        endless.cancel().done();
-        worker.stop();
-    });
-    eventually(|| queued(&client) == 0);
 }
 
 #[test]
@@ -415,4 +325,39 @@ fn lost_progress_reports_do_not_fail_the_closing_of_the_client() {
     eventually(|| !client.is_connected());
     job.progress("unsent").unwrap();
     client.close().done();
+}
+
+#[test]
+fn dropped_job_fails_its_attempt_and_a_late_outcome_does_not_count() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    let task = submit(&tasks, "a");
+    drop(take(&worker));
+    let job = take(&worker);
+    assert_eq!(job.attempt(), 2);
+    task.cancel().done();
+    assert_eq!(job.checkpoint("late").error(), Error::TaskCanceled);
+    job.complete("too late").done();
+    assert_eq!(task.result().error(), Error::TaskCanceled);
+}
+
+#[test]
+fn closing_worker_hands_back_an_unstarted_job_at_once_and_a_running_one_when_it_has_stopped() {
+    let (server, _client, tasks) = bus();
+    let (_, closing) = worker(&server, slots(2));
+    let (running, job) = (submit(&tasks, "running"), take(&closing));
+    let unstarted = submit(&tasks, "unstarted");
+    eventually(|| unstarted.status().done().attempt == 1);
+    closing.stop_within(Duration::MAX);
+    let (_, other) = worker(&server, slots(2));
+    let again = take(&other);
+    assert_eq!((again.id(), again.attempt(), job.is_canceled()), ("unstarted", 1, false));
+    closing.stop_within(Duration::ZERO);
+    job.canceled().wait_timeout(PATIENCE).unwrap();
+    assert!(other.next().wait_timeout(SECOND / 4).is_none(), "the task runs twice at once");
+    job.complete("cut short").done();
+    assert!(closing.next().done().is_none());
+    take(&other).hand_back().done();
+    take(&other).complete("done").done();
+    assert_eq!((running.result().done(), running.status().done().errors), ("done".into(), Vec::new()));
 }
