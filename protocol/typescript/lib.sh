@@ -16,6 +16,9 @@ build_package() {
         cp "$BUILD/package-lock.json" "$BUILD/node_modules/.installed"
     fi
     tsc --project "$BUILD"
+    # For `require`, which jest and Node.js before 20.19 cannot use on an ES module.
+    tsc --project "$BUILD/tsconfig.commonjs.json"
+    echo '{ "type": "commonjs", "sideEffects": false }' >"$BUILD/dist/commonjs/package.json"
 }
 
 # Writes the archive to a directory, given as an absolute path, and prints its name.

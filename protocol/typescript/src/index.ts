@@ -14,6 +14,7 @@ export {
   Reject,
   Retry,
   RingboltError,
+  StaleAnswer,
   TaskCanceledError,
   TaskFailedError,
 } from "./core/errors.js";
@@ -35,14 +36,17 @@ export type {
 export type { GatherOptions, RequestOptions } from "./requests.js";
 export type { Capability, TypedHandler } from "./tasks/capability.js";
 export type { Child, SpawnOptions } from "./tasks/children.js";
+export type { DeleteOptions } from "./tasks/deletion.js";
 export type { TaskCodecs } from "./tasks/format.js";
+export type { Inspection, TakenSignal } from "./tasks/inspection.js";
 export type { Job, Received, TypedJob } from "./tasks/job.js";
-export type { LimitOptions, Limits, TenantLimits } from "./tasks/limits.js";
+export type { LimitOptions, Limits, Pause, TenantLimits } from "./tasks/limits.js";
 export type { RetryStatus } from "./tasks/operations.js";
 export type { OutputEvent, OutputOptions } from "./tasks/output.js";
+export type { Question } from "./tasks/question.js";
 export type { Schedule, ScheduleOptions } from "./tasks/schedules.js";
 export type { BulkOutcome, Filter } from "./tasks/selection.js";
-export type { Attempt, AttemptError, TaskState, TaskStatus, Waiting } from "./tasks/status.js";
+export type { Attempt, AttemptError, Blocked, TaskState, TaskStatus, Waiting } from "./tasks/status.js";
 export type { TaskStorage } from "./tasks/storage.js";
 export type { SubmitOptions } from "./tasks/submission.js";
 export type { SuspendOptions, Suspension } from "./tasks/suspension.js";

@@ -15,7 +15,13 @@ function print(line) {
 
 function printChoices(name, type) {
   for (const choice of type.isUnion() ? type.types : [type]) {
-    print(`${name}: ${checker.typeToString(choice, undefined, ts.TypeFormatFlags.NoTruncation)}`);
+    const text = checker.typeToString(choice, undefined, ts.TypeFormatFlags.NoTruncation);
+    print(`${name}: ${text}`);
+    // An object type without a name can gain members at its end, so each of its beginnings is a line too.
+    const members = /^\{ ([^{}]+); \}$/.exec(text)?.[1].split("; ") ?? [];
+    for (let count = 1; count < members.length; count++) {
+      print(`${name}: { ${members.slice(0, count).join("; ")}; }`);
+    }
   }
 }
 

@@ -15,14 +15,16 @@ void test("the package installs on any system, and reaches the host only through
   const packages = new Set<string | undefined>();
   for (const file of files.filter((name) => name.includes("."))) {
     // Other file systems ignore case, and forbid some characters.
-    assert.match(file, /^[a-z/-]+\.(js|d\.ts)$/);
+    assert.match(file, /^[a-z/-]+\.(js|d\.ts|json)$/);
     const source = readFileSync(`${ROOT}/dist/${file}`, "utf8");
     assert.doesNotMatch(
       source,
       /\b(process|Buffer|Bun|Deno)\??\.\w|\brequire\("node:|\/(proc|dev|sys)\//,
       file,
     );
-    for (const [, name] of source.matchAll(/\b(?:from |import |import\()"([^."][^"]*)"/g)) packages.add(name);
+    for (const [, name] of source.matchAll(/(?:\bfrom |\bimport |\bimport\(|= require\()"([^."][^"]*)"/g)) {
+      packages.add(name);
+    }
   }
   assert.deepEqual([...packages], ["@nats-io/nats-core"]);
 });

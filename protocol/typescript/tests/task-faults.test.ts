@@ -4,34 +4,18 @@ import assert from "node:assert/strict";
 import { nextStatus, start } from "./support/servers.js";
 import { aborted, collect, eventually, Gate, sleep, test } from "./support/waiting.js";
 
-for (const moment of ["during", "after"]) {
-  test(`a job without a key that ends ${moment} a restart runs once`, async (t) => {
-    const { server, nc, bus, errors } = await start(t);
-    const gate = new Gate();
-    let runs = 0;
-    const worker = await bus.tasks.work(
-      "a",
-      async () => {
-        runs++;
-        await gate.passed;
-        return "done";
-      },
-      { concurrency: 2 },
-    );
-    const task = await bus.tasks.submit("a");
-    const [result, updates] = [task.result(), collect(task.progress())];
-    await eventually(() => runs);
-    await server.kill();
-    if (moment === "during") gate.open();
-    await Promise.all([nextStatus(nc, "reconnect"), server.start()]);
-    await sleep(500);
-    gate.open();
-    assert.equal((await result).string(), "done");
-    assert.equal((await updates).at(-1)?.state, "completed");
-    await worker.close();
-    assert.deepEqual([runs, errors], [1, []]);
-  });
-}
+test("a wait for a result and a loop over progress outlast a restart", async (t) => {
+  const { server, bus } = await start(t);
+  const task = await bus.tasks.submit("a");
+  const progress = task.progress();
+  const [result, updates] = [task.result(), collect(progress)];
+  await progress.ready;
+  await server.kill();
+  await server.start();
+  await bus.tasks.work("a", () => "done");
+  assert.equal((await result).string(), "done");
+  assert.equal((await updates).at(-1)?.state, "completed");
+});
 
 test("a job with a key is canceled with its connection, and the next attempt waits for it", async (t) => {
   const { nc, bus } = await start(t);

@@ -23,24 +23,43 @@ test("limits are set, read and removed", async (t) => {
   }
 });
 
-test("RateLimited pauses the capability, and uses no attempt", async (t) => {
+test("a pause lasts at most a day, and shows its end and its cause", async (t) => {
   const { bus, errors } = await start(t);
-  let runs = 0;
-  await bus.tasks.work(
-    "a",
-    (job) => {
-      if (++runs === 1) throw new RateLimited(7 * 86_400_000);
-      return String(job.attempt);
-    },
-    { attempts: 1 },
-  );
-  const task = await bus.tasks.submit("a");
+  await bus.tasks.work("a", () => Promise.reject(new RateLimited(Infinity)));
+  await bus.tasks.submit("a", "", { id: "é" });
   await eventually(async () => (await bus.tasks.configure("a")).pausedUntil);
-  await assert.rejects(bus.tasks.call("a", "", { timeout: 300 }), { code: "timeout" });
-  await bus.tasks.configure("a", { pause: 0 });
-  assert.deepEqual([(await task.result({ timeout: 30_000 })).json(), errors], [1, []]);
+  const { pausedUntil: until, pauses } = await bus.tasks.configure("a");
+  const pause = { scope: "capability", tenant: undefined, until, task: "é", error: "rate limited" };
+  assert.deepEqual([pauses, errors], [[pause], []]);
   assert.equal(new RateLimited(Infinity).delay, 86_400_000);
   assert.throws(() => new RateLimited(NaN), { code: "invalid" });
+  assert.throws(() => new RateLimited(1, { tenantOnly: "acme" as never }), { code: "invalid" });
+});
+
+test("a schedule can skip its times while its last task is unfinished", async (t) => {
+  const { tasks } = (await start(t)).bus;
+  const options = { name: "n", cron: "* * * * * *" };
+  assert.equal((await tasks.schedule("skips", "", { ...options, overlap: "skip" })).overlap, "skip");
+  assert.equal((await tasks.schedule("piles", "", { ...options, overlap: "allow" })).overlap, undefined);
+  await eventually(async () => (await tasks.list({ capability: "piles" })).length >= 3);
+  assert.equal((await tasks.list({ capability: "skips" })).length, 1);
+  await assert.rejects(tasks.schedule("a", "", { ...options, overlap: "no" as never }), { code: "invalid" });
+});
+
+test("retryAll skips a child whose parent has moved on, and says why", async (t) => {
+  const { tasks } = (await start(t)).bus;
+  await tasks.work("card", () => Promise.reject(new Reject("HTTP 502")));
+  await tasks.work("order", async (job) => {
+    if (job.woken) return "paid by bank";
+    await job.spawn("card", "", { name: "card" });
+    return job.suspend("", { children: true });
+  });
+  await tasks.call("order", "", { id: "o" });
+  await (await tasks.submit("card", "", { id: "alone" })).wait();
+  const { changed, skipped, reasons } = await tasks.retryAll({ capability: "card" });
+  assert.deepEqual([changed, skipped], [["alone"], ["o-1-card"]]);
+  assert.match(reasons["o-1-card"] ?? "", /parent/);
+  assert.equal((await (await tasks.get("o-1-card")).retry()).restarted, true);
 });
 
 test("a delayed task waits for its time", async (t) => {

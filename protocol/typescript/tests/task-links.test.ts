@@ -1,39 +1,9 @@
 // Workers behind a slow or broken link.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import { type AddressInfo, connect, createServer, type Socket } from "node:net";
-import { type Client, type Server, start } from "./support/servers.js";
+import { Link } from "./support/link.js";
+import { start } from "./support/servers.js";
 import { eventually, Gate, test } from "./support/waiting.js";
-
-class Link {
-  sentBytes = 0;
-  readonly #sockets: Socket[] = [];
-
-  async connect(server: Server, bytesPerMilli = Infinity): Promise<Client> {
-    const listener = createServer((near) => {
-      const far = connect(Number(server.nats.split(":")[1]), "127.0.0.1");
-      for (const socket of [near, far]) this.#sockets.push(socket.on("error", () => near.destroy()));
-      far.pipe(near);
-      near.on("data", (data) => {
-        this.sentBytes += data.length;
-        near.pause();
-        setTimeout(() => far.write(data, () => near.resume()), data.length / bytesPerMilli);
-      });
-    });
-    await once(listener.listen(0, "127.0.0.1"), "listening");
-    server.scope.after(() => {
-      listener.close();
-      this.cut();
-    });
-    const { port } = listener.address() as AddressInfo;
-    return server.connect({ servers: `127.0.0.1:${port}`, ignoreClusterUpdates: true });
-  }
-
-  cut(): void {
-    for (const socket of this.#sockets.splice(0)) socket.destroy();
-  }
-}
 
 for (const kind of ["result", "suspension", "checkpoint", "write", "spawn"]) {
   test(`a ${kind} is not repeated while it is on its way`, async (t) => {

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import type { OutputEvent } from "ringbolt";
 import { start } from "./support/servers.js";
-import { collect, Gate, test } from "./support/waiting.js";
+import { collect, eventually, Gate, test } from "./support/waiting.js";
 
 function show(event: OutputEvent): string {
   if (event.type === "chunk") return event.text;
@@ -57,6 +57,51 @@ test("chunks are copied and gathered, and a character may span them", async (t) 
   assert.ok(nc.stats().outMsgs < 100);
   const events = await collect(task.output());
   assert.deepEqual([events.length, events.map(show).join("")], [60_001, `[1.1]${text}`]);
+});
+
+test("a viewer that resumes within a character gets all of it", async (t) => {
+  const { bus } = await start(t);
+  const text = "a😀é€b";
+  const task = await bus.tasks.submit("talk");
+  const live: OutputEvent[] = [];
+  await bus.tasks.work("talk", async (job) => {
+    for (const [index, byte] of Buffer.from(text).entries()) {
+      await job.write(Uint8Array.of(byte));
+      // This viewer gets each chunk in an answer of its own.
+      await eventually(() => live.length === index + 2);
+    }
+  });
+  for await (const event of task.output()) live.push(event);
+  const rest = async (cursor: string): Promise<string> =>
+    (await collect(task.output({ cursor }))).map(show).join("");
+  for (const events of [live, await collect(task.output())]) {
+    let seen = "";
+    for (const event of events.filter((own) => own.type === "chunk")) {
+      seen += event.text;
+      assert.equal(seen + (await rest(event.cursor)), text);
+    }
+  }
+  let [resumed, cursor] = ["", ""];
+  while (resumed.length < text.length) {
+    const events = await collect(task.output({ cursor }));
+    const chunk = events.find((own) => own.type === "chunk") ?? assert.fail();
+    [resumed, cursor] = [resumed + chunk.text, chunk.cursor];
+  }
+  assert.equal(resumed, text);
+});
+
+test("a character whose start is gone is left out", async (t) => {
+  const { bus } = await start(t);
+  const bytes = Buffer.from("😀b");
+  await bus.tasks.work("talk", async (job) => {
+    await job.write(bytes.subarray(0, 2));
+    await job.checkpoint("");
+    await bus.request("$JS.API.STREAM.PURGE.TASK_OUTPUT");
+    await job.write(bytes.subarray(2));
+  });
+  const task = await bus.tasks.submit("talk");
+  await task.result();
+  assert.deepEqual((await collect(task.output())).map(show), ["[expired]", "[1.1]", "b"]);
 });
 
 test("a writer and a viewer continue across a restart of the server", async (t) => {

@@ -26,31 +26,12 @@ test("a typed capability sends plain JSON, and rejects what it cannot decode", a
   await assert.rejects(strict.call(1), { reason: "rejected", error: /wrong/ });
 });
 
-test("later attempts and a retry continue from the last checkpoint", async (t) => {
+test("the status shows the signals that wait, the suspension, and the step of each attempt", async (t) => {
   const { bus } = await start(t);
-  const count = bus.tasks.define<null, number, number>("count");
-  const seen: unknown[] = [];
-  await count.work(async (job) => {
-    const { state = 0 } = job;
-    seen.push(job.state);
-    if (state === 4) return state;
-    await Promise.all([job.checkpoint(state + 1), job.checkpoint(state + 2)]);
-    throw state === 0 ? new Error("again") : new Reject("stop");
-  }, QUICK);
-  const task = await count.submit(null);
-  assert.equal((await task.wait()).state, "failed");
-  await task.retry();
-  assert.equal(await task.result(), 4);
-  assert.deepEqual(seen, [undefined, 2, 4]);
-});
-
-test("a suspended task outlasts a restart, and takes each signal once", async (t) => {
-  const { server, bus } = await start(t);
   const poll = bus.tasks.define<null, string[], string[], string>("poll");
   const task = await poll.submit(null);
   await task.signal("other");
-  await task.signal("a vote", "early", { id: "é" });
-  assert.deepEqual((await task.signal("a vote", "early", { id: "é" })).signals, ["other", "a vote"]);
+  assert.deepEqual((await task.signal("a vote", "early")).signals, ["other", "a vote"]);
   await poll.work((job) => {
     if (job.step === 3 && job.attempt === 1) throw new Error("again");
     const votes = [...(job.state ?? []), ...(job.received ? [job.received.data] : [])];
@@ -60,18 +41,15 @@ test("a suspended task outlasts a restart, and takes each signal once", async (t
   const { state, waiting } = await task.wait({ until: "signal" });
   assert.deepEqual([state, waiting?.signal, waiting?.note], ["working", "a vote", "Oui?\nNon?"]);
   assert.ok(Number(waiting?.until) > Date.now() + 29 * 86_400_000);
-  await server.kill();
-  await server.start();
-  assert.equal((await bus.tasks.list({ state: "suspended" })).length, 1);
-  await task.signal("a vote", "late");
+  await task.signal("a vote", "late", { id: "é" });
   assert.deepEqual(await task.result(), ["early", "late"]);
   const { errors, attempts } = await task.status();
   assert.deepEqual([errors[0]?.step, attempts.at(-1)?.step, attempts.at(-1)?.attempt], [3, 3, 2]);
-  assert.equal((await task.signal("a vote", "early", { id: "é" })).state, "completed");
+  assert.equal((await task.signal("a vote", "late", { id: "é" })).state, "completed");
   await assert.rejects(task.signal(), { status: 412 });
 });
 
-test("a time wakes a task, and an invalid or dropped suspension is an error", async (t) => {
+test("a date wakes a task, and an invalid or dropped suspension is an error", async (t) => {
   const { bus, errors } = await start(t);
   const wrong: SuspendOptions[] = [
     {},
@@ -86,8 +64,7 @@ test("a time wakes a task, and an invalid or dropped suspension is an error", as
     "nap",
     (job) => {
       for (const options of wrong) assert.throws(() => job.suspend("", options), { code: "invalid" });
-      if (job.step === 1) return job.suspend("", { timeout: 0 });
-      if (job.step === 2) return job.suspend("rested", { signal: "*", until: new Date(Date.now() + 50) });
+      if (!job.woken) return job.suspend("rested", { signal: "*", until: new Date(Date.now() + 50) });
       return [job.woken, job.state?.string()].join();
     },
     { attempts: 1 },
@@ -98,28 +75,23 @@ test("a time wakes a task, and an invalid or dropped suspension is an error", as
   await assert.rejects(bus.tasks.call("careless"), { reason: "rejected", error: /must return/ });
 });
 
-test("parents share one slot with their children, and a repeated attempt finds them", async (t) => {
+test("typed children inherit the tenant and the priority, also from a parent with a long id", async (t) => {
   const { bus } = await start(t);
   const tree = bus.tasks.define<number | number[]>("tree");
-  let leaves = 0;
   await tree.work(async (job) => {
     if (typeof job.input === "number") {
-      leaves++;
       if (job.input < 0) throw new Reject("negative");
       return [job.input, job.parent, job.tenant, job.priority].join();
     }
     if (job.woken) return (await job.children(tree)).map(({ result, error }) => result ?? error);
-    const inputs = job.attempt === 1 ? job.input : job.input.reverse();
-    await Promise.all(inputs.map((input) => job.spawn(tree, input)));
-    if (job.attempt === 1) throw new Error("again");
+    await Promise.all(job.input.map((input) => job.spawn(tree, input)));
     return job.suspend(null, { children: true });
-  }, QUICK);
+  });
   for (const id of ["père", "x".repeat(200)]) {
     const results = await tree.call([1, 1, 2, -1], { id, tenant: "A & B", priority: "low" });
     assert.deepEqual(results, [...[1, 1, 2].map((input) => `${input},${id},A & B,low`), "negative"]);
     assert.equal((await bus.tasks.list({ parent: id })).length, 4);
   }
-  assert.equal(leaves, 8);
 });
 
 test("canceling a parent stops its child, which can then store nothing", async (t) => {

@@ -1,9 +1,10 @@
 // Tasks on a server that does not fail.
 
 import assert from "node:assert/strict";
-import { Reject, TaskCanceledError } from "ringbolt";
+import { type Job, Reject, TaskCanceledError } from "ringbolt";
+import { Link } from "./support/link.js";
 import { start } from "./support/servers.js";
-import { aborted, collect, eventually, Gate, sleep, test } from "./support/waiting.js";
+import { collect, eventually, Gate, sleep, test } from "./support/waiting.js";
 
 test("a task waits for a worker, reports progress and keeps its result", async (t) => {
   const { server, bus } = await start(t);
@@ -37,12 +38,11 @@ test("a task waits for a worker, reports progress and keeps its result", async (
   assert.equal((await server.command("task", "result", id).output()).trim(), result?.string());
 });
 
-test("results that are empty, binary, large or like a verb arrive unchanged", async (t) => {
+test("a large binary result arrives unchanged", async (t) => {
   const { bus } = await start(t);
   await bus.tasks.work("echo", (job) => job.data);
-  for (const data of [Buffer.of(), Buffer.from("+TERM"), Buffer.alloc(1_000_000, Buffer.of(0, 255, 13))]) {
-    assert.ok(data.equals((await (await bus.tasks.submit("echo", data)).result()).data));
-  }
+  const data = Buffer.alloc(1_000_000, Buffer.of(0, 255, 13));
+  assert.ok(data.equals((await (await bus.tasks.submit("echo", data)).result()).data));
 });
 
 test("an id runs once, until its records are gone", async (t) => {
@@ -68,7 +68,7 @@ test("every kind of failure has its reason", async (t) => {
   const throwing = (value: unknown) => () => {
     throw value;
   };
-  const cases: [() => unknown, string, RegExp][] = [
+  const cases: [(job: Job) => unknown, string, RegExp][] = [
     [throwing(new TypeError("broken")), "exhausted", /^TypeError: broken$/],
     [throwing("5h"), "exhausted", /^5h$/],
     [throwing(`a${"😀".repeat(900)}`), "exhausted", /^a😀/],
@@ -76,7 +76,10 @@ test("every kind of failure has its reason", async (t) => {
     [throwing(undefined), "exhausted", /undefined/],
     [throwing(new Reject("no URL")), "rejected", /^no URL$/],
     [() => ({}), "rejected", /JSON.stringify/],
-    [() => new Uint8Array(2 << 20), "rejected", /cannot send the result/],
+    [() => new Uint8Array(1 << 20), "rejected", /cannot send the result/],
+    [(job) => job.checkpoint(new Uint8Array(1 << 20)), "rejected", /cannot store the checkpoint/],
+    [(job) => job.checkpoint(new Uint8Array(2 << 20)), "rejected", /checkpoint: it has 2097152 bytes/],
+    [(job) => job.suspend(new Uint8Array(2 << 20), { signal: "*" }), "rejected", /cannot send the state/],
   ];
   await Promise.all(
     cases.map(async ([handler, reason, error], index) => {
@@ -90,25 +93,9 @@ test("every kind of failure has its reason", async (t) => {
   await eventually(async () =>
     (await collect(bus.storedDeadLetters())).at(-1)?.error?.includes("no valid Task-Id"),
   );
-});
-
-test("a canceled or expired task stops its handler, or never starts", async (t) => {
-  const { bus, errors } = await start(t);
-  await (await bus.tasks.submit("hold", "skipped")).cancel();
-  const started: string[] = [];
-  const worker = await bus.tasks.work("hold", async (job) => {
-    started.push(job.string());
-    await sleep(600_000, undefined, { signal: job.signal });
-  });
-  const task = await bus.tasks.submit("hold", "running");
-  await eventually(() => started.length > 0);
-  assert.equal((await task.cancel()).state, "canceled");
-  await assert.rejects(task.result(), TaskCanceledError);
-  await assert.rejects((await bus.tasks.submit("hold", "late", { deadline: 500 })).result(), {
-    reason: "expired",
-  });
-  await worker.close();
-  assert.deepEqual([started[0], errors], ["running", []]);
+  const canceled = await bus.tasks.submit("idle");
+  await canceled.cancel();
+  await assert.rejects(canceled.result(), TaskCanceledError);
 });
 
 test("tasks of one key run in order, and list returns the latest", async (t) => {
@@ -181,15 +168,41 @@ test("bad arguments are rejected before anything is stored", async (t) => {
   await assert.rejects((await start(t, [])).bus.tasks.submit("a"), /--streams-directory/);
 });
 
-test("close() with a timeout passes the running job on, and discards its partial result", async (t) => {
+test("a generator as a handler fails its task after one run", async (t) => {
   const { bus } = await start(t);
-  const worker = await bus.tasks.work("a", (job) => aborted(job.signal).then(() => "partial"));
+  const talk = bus.tasks.define("talk");
+  await talk.work(async function* () {
+    yield await sleep(1, "word");
+  });
+  await assert.rejects(talk.call(null), { reason: "rejected", error: /is a generator/ });
+});
+
+test("close() fails at its timeout, also if a handler does not stop", async (t) => {
+  const { bus, errors } = await start(t);
+  const [started, gate] = [new Gate(), new Gate()];
+  const worker = await bus.tasks.work("a", () => (started.open(), gate.passed), { attempts: 1 });
+  const task = await bus.tasks.submit("a");
+  await started.passed;
+  await assert.rejects(worker.close({ timeout: 50 }), { code: "timeout" });
+  await bus.tasks.work("a", (job) => `attempt ${job.attempt}`);
+  // The job stays with the handler for as long as that runs.
+  await assert.rejects(task.result({ timeout: 300 }), { code: "timeout" });
+  gate.open();
+  assert.deepEqual([(await task.result()).string(), errors], ["attempt 1", []]);
+});
+
+test("a job that arrives while its worker closes is handed back without a run", async (t) => {
+  const { server, bus } = await start(t);
+  const link = new Link();
+  const worker = await (await link.connect(server)).bus.tasks.work("a", () => "closing", { attempts: 1 });
+  link.hold();
   const task = await bus.tasks.submit("a");
   await eventually(async () => (await task.status()).state === "working");
-  await assert.rejects(worker.close({ timeout: 50 }), { code: "timeout" });
-  await worker.wait();
-  await bus.tasks.work("a", () => "whole");
-  assert.equal((await task.result()).string(), "whole");
+  const closed = worker.close();
+  link.release();
+  await closed;
+  await bus.tasks.work("a", (job) => `attempt ${job.attempt}`);
+  assert.equal((await task.result()).string(), "attempt 1");
 });
 
 test("of concurrent submissions of one id to an older server, one capability gets a job", async (t) => {

@@ -4,6 +4,7 @@
 // hide the headers of a status reply.
 
 import {
+  type ConnectionOptions,
   createInbox,
   type Msg,
   type MsgHdrs,
@@ -46,10 +47,10 @@ export interface Subscriber {
   fail: (error: Error) => void;
 }
 
-/** A request that waits for its reply. */
 /** On a slow link, requests of this size can take longer to send than to answer. */
 const LARGE_BYTES = 4096;
 
+/** A request that waits for its reply. */
 interface Pending extends Settler<Msg> {
   readonly number: number;
   readonly message: Outgoing;
@@ -59,11 +60,14 @@ interface Pending extends Settler<Msg> {
 
 /** What the package uses of nats.js beyond its declared interface. */
 interface Internals {
-  options?: { inboxPrefix?: string; reconnect?: boolean };
-  protocol?: { transport?: { discard?(): void } };
+  options?: Partial<ConnectionOptions>;
+  protocol?: { transport?: { discard?(): void; socket?: { encrypted?: boolean } } };
 }
 
 const SUBSCRIPTION_ERROR = /^(invalid (durable group|queue group)|maximum subscriptions)/i;
+const PLAIN_GREETING =
+  "ringbolt: nats.js takes addresses from the greeting before TLS, and may send its login to them. " +
+  "Connect with ignoreClusterUpdates: true and all nodes in servers, or with tls: { handshakeFirst: true }.";
 const connections = new WeakMap<NatsConnection, Connection>();
 
 export class Connection {
@@ -90,6 +94,8 @@ export class Connection {
   private constructor(readonly nc: NatsConnection) {
     this.#payloadBytesMax = nc.info?.max_payload ?? 0;
     if (!nc.info) this.epoch = undefined;
+    // Not through `onError`, on which a program may exit.
+    if (trustsPlainGreeting(nc as Internals)) console.warn(PLAIN_GREETING);
     void this.#follow();
   }
 
@@ -101,6 +107,12 @@ export class Connection {
   /** With the headers. nats.js forgets it during a reconnect. */
   get payloadBytesMax(): number {
     return this.nc.info?.max_payload ?? this.#payloadBytesMax;
+  }
+
+  /** Whether the server says that it is ringbolt, and older than 0.MINOR.0. */
+  isOlderThan(minor: number): boolean {
+    const { ringbolt = "" } = (this.nc.info ?? {}) as { ringbolt?: string };
+    return ringbolt.startsWith("0.") && Number.parseInt(ringbolt.slice(2)) < minor;
   }
 
   /** Returns the function that removes the listener. */
@@ -333,6 +345,12 @@ export class Connection {
     if (this.closure) this.#timeouts.stop();
     for (const listener of [...this.#listeners]) listener(event);
   }
+}
+
+/** Only a TCP socket is `encrypted`. Over a WebSocket, TLS always precedes the greeting. */
+function trustsPlainGreeting({ options = {}, protocol }: Internals): boolean {
+  if (options.ignoreClusterUpdates || options.reconnect === false) return false;
+  return protocol?.transport?.socket?.encrypted === true && !options.tls?.handshakeFirst;
 }
 
 /** The error for a request, if the event means that no reply will come. */

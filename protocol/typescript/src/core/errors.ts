@@ -21,8 +21,27 @@ export type ErrorCode =
 /** Why a message became a dead letter, or a task failed. */
 export type FailureReason = "exhausted" | "expired" | "rejected" | "poison" | "unroutable" | "lost";
 
+/** The status with which the server refuses what the task's state does not allow. */
+export const PRECONDITION_FAILED = 412;
+
 /** Receives the errors that no call can throw, such as a handler's exception. */
 export type Reporter = (context: string, cause: unknown) => void;
+
+/**
+ * Makes `instanceof` accept the errors of every copy of the package. A program has several if a library
+ * brings its own, or if it both imports and requires the package.
+ */
+function share(type: { prototype: object }, name: string): void {
+  const mark = Symbol.for(`ringbolt.${name}`);
+  Object.defineProperty(type.prototype, mark, { value: true });
+  Object.defineProperty(type, Symbol.hasInstance, {
+    value(this: object, value: unknown): boolean {
+      // A program's own subclass inherits this method, and must not match its siblings.
+      if (this !== type) return Function.prototype[Symbol.hasInstance].call(this, value);
+      return mark in Object(value);
+    },
+  });
+}
 
 export class RingboltError extends Error {
   override name = "RingboltError";
@@ -31,6 +50,10 @@ export class RingboltError extends Error {
   readonly status: number | undefined;
   /** The error code of the JetStream API. */
   readonly apiCode: number | undefined;
+
+  static {
+    share(this, "RingboltError");
+  }
 
   constructor(
     code: ErrorCode,
@@ -48,6 +71,10 @@ export class RingboltError extends Error {
 export class TaskFailedError extends RingboltError {
   override name = "TaskFailedError";
 
+  static {
+    share(this, "TaskFailedError");
+  }
+
   constructor(
     readonly reason: FailureReason,
     /** What the last worker reported. */
@@ -62,14 +89,35 @@ export class TaskFailedError extends RingboltError {
 export class TaskCanceledError extends RingboltError {
   override name = "TaskCanceledError";
 
+  static {
+    share(this, "TaskCanceledError");
+  }
+
   constructor() {
     super("canceled", "the task was canceled");
+  }
+}
+
+/** An answer was not stored, because its question was answered before, or the task no longer waits for it. */
+export class StaleAnswer extends RingboltError {
+  override name = "StaleAnswer";
+
+  static {
+    share(this, "StaleAnswer");
+  }
+
+  constructor(message: string) {
+    super("api", message, { status: PRECONDITION_FAILED });
   }
 }
 
 /** Thrown by a handler to fail its job without further attempts. */
 export class Reject extends Error {
   override name = "Reject";
+
+  static {
+    share(this, "Reject");
+  }
 }
 
 const RETRY_DELAY_MAX = 365 * 86_400_000;
@@ -79,6 +127,10 @@ export class Retry extends Error {
   override name = "Retry";
   /** In milliseconds. */
   readonly delay: number;
+
+  static {
+    share(this, "Retry");
+  }
 
   constructor(message: string, options: { delay: number; cause?: unknown }) {
     super(message, options);
@@ -98,12 +150,21 @@ export const PAUSE_MAX = 86_400_000;
  */
 export class RateLimited extends Retry {
   override name = "RateLimited";
+  /** Only the tasks of the job's tenant pause. Those without a tenant count as one tenant. */
+  readonly tenantOnly: boolean;
 
-  constructor(duration: number, options: { cause?: unknown } = {}) {
+  static {
+    share(this, "RateLimited");
+  }
+
+  constructor(duration: number, options: { cause?: unknown; tenantOnly?: boolean | undefined } = {}) {
+    const { tenantOnly = false } = options;
+    if (typeof tenantOnly !== "boolean") throw invalid("tenantOnly of RateLimited must be true or false");
     if (!(typeof duration === "number" && duration >= 0)) {
       throw invalid(`the duration of RateLimited must be 0 or more milliseconds, not ${duration}`);
     }
     super("rate limited", { ...options, delay: Math.min(duration, PAUSE_MAX) });
+    this.tenantOnly = tenantOnly;
   }
 }
 
@@ -127,6 +188,10 @@ export const API = {
 
 export function invalid(message: string): RingboltError {
   return new RingboltError("invalid", message);
+}
+
+export function needsUpgrade(feature: string, version = "0.4.0"): RingboltError {
+  return new RingboltError("unsupported", `${feature} needs ringbolt ${version} or later on every node`);
 }
 
 export function hasCode(error: unknown, ...codes: ErrorCode[]): boolean {
@@ -155,6 +220,11 @@ export function isTransient(error: unknown): boolean {
 /** Compares the name, because the program's transport may have its own copy of the class. */
 export function isDenial(error: unknown): error is Error & { operation: string; subject: string } {
   return error instanceof Error && error.name === "PermissionViolationError";
+}
+
+/** The refusal of nats.js to send a message above the server's limit. */
+export function isTooLarge(error: unknown): boolean {
+  return error instanceof Error && error.name === "InvalidArgumentError";
 }
 
 /** Anything that can be thrown, as one short line that is safe in a header or a log. */

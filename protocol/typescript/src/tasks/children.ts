@@ -26,13 +26,16 @@ export interface Child<Result = Content> extends Pick<
   TaskStatus,
   "id" | "capability" | "state" | "reason" | "error"
 > {
-  /** Present if the child is completed. */
+  /** Present if the child is completed, and not deleted. */
   result: Result | undefined;
+  /** A deleted child keeps only its place and its state. Its `id` is empty. */
+  deleted: boolean;
 }
 
-export function parseChild(json: StatusJson): Child {
+export function parseChild(json: StatusJson & { deleted?: boolean }): Child {
   const { id, capability, state, result, reason, error } = parseStatus(json);
-  return { id, capability, state, result, reason, error };
+  const { deleted = false } = json;
+  return { id, capability, state, result: deleted ? undefined : result, reason, error, deleted };
 }
 
 /** The clients of all languages derive the same ids, because any of them may run the next attempt. */

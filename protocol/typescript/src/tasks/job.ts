@@ -11,7 +11,7 @@ import { type SuspendOptions, Suspension } from "./suspension.js";
 import { type Task, TypedTask } from "./task.js";
 
 /** What a job needs of a capability from `tasks.define`. */
-interface Capability<Input = unknown, Result = unknown, State = unknown, Signal = unknown> {
+export interface Capability<Input = unknown, Result = unknown, State = unknown, Signal = unknown> {
   readonly name: string;
   readonly formats: Formats<Input, Result, State, Signal>;
 }
@@ -128,7 +128,10 @@ export class BaseJob<Saved, State, Signal> extends Content {
     return this.#run.write(chunk instanceof Uint8Array ? new Uint8Array(chunk) : toBytes(chunk));
   }
 
-  /** Returns once the state and the output so far are stored. Later attempts and retries get the state. */
+  /**
+   * Returns once the state and the output so far are stored. Later attempts and retries get the state, and
+   * that output remains valid for viewers. It throws `Reject` if the state is too large.
+   */
   async checkpoint(state: Saved): Promise<void> {
     await this.#run.checkpoint(this.#stateFormat.encode(state));
   }
@@ -187,6 +190,6 @@ export class TypedJob<Input, State = unknown, Signal = unknown> extends BaseJob<
   }
 }
 
-function describe(capability: string | Capability): Capability {
+export function describe(capability: string | Capability): Capability {
   return typeof capability === "object" ? capability : { name: capability, formats: RAW_FORMATS };
 }

@@ -1,6 +1,6 @@
 // The limits of a capability, as options, headers and the server's answer.
 
-import { checkBackoff, checkInteger, checkText, DAY } from "../core/checks.js";
+import { checkBackoff, checkChoice, checkInteger, checkText, DAY } from "../core/checks.js";
 import { invalid, PAUSE_MAX } from "../core/errors.js";
 import { OutgoingHeaders } from "../core/header-block.js";
 import { DURATION_MAX, parseTime } from "../core/headers.js";
@@ -22,6 +22,8 @@ export interface QueueLimits {
   backoff?: { min: number; max: number } | undefined;
   /** Sets, for the whole queue, how long an attempt may run. A new queue has no limit, and 0 removes it. */
   attemptTimeout?: number | undefined;
+  /** Sets, for the whole queue, whether completed tasks keep their input, state and signals for `inspect`. */
+  keep?: boolean | undefined;
 }
 
 /** These hold for all workers together. An option that is absent stays as it is, and 0 removes a limit. */
@@ -40,7 +42,7 @@ export interface LimitOptions extends QueueLimits {
   tenant?: string | undefined;
 }
 
-export const QUEUE_OPTIONS = ["attempts", "wait", "backoff", "attemptTimeout"] as const;
+export const QUEUE_OPTIONS = ["attempts", "wait", "backoff", "attemptTimeout", "keep"] as const;
 const TENANT_OPTIONS = ["tenantRate", "tenantConcurrency", "tenantTasks"] as const;
 export const LIMIT_OPTIONS = [
   ...QUEUE_OPTIONS,
@@ -57,6 +59,17 @@ export interface TenantLimits {
   tasks?: number;
 }
 
+/** A time in which a capability, or one of its tenants, starts no task. */
+export interface Pause {
+  scope: "capability" | "tenant";
+  /** Absent in the scope `tenant` for the tasks that have none. */
+  tenant: string | undefined;
+  until: Date | undefined;
+  /** The id of the task whose handler has asked for the pause, unless `configure` has. */
+  task: string | undefined;
+  error: string | undefined;
+}
+
 /** The limits in effect. */
 export interface Limits {
   attempts: number;
@@ -64,7 +77,10 @@ export interface Limits {
   attemptTimeout: number | undefined;
   rate: string | undefined;
   concurrency: number | undefined;
+  keep: boolean;
   pausedUntil: Date | undefined;
+  /** Up to 100. */
+  pauses: Pause[];
   /** Those of each tenant that has none of its own. */
   tenant: TenantLimits;
   tenants: Record<string, TenantLimits>;
@@ -74,10 +90,24 @@ interface LimitsJson extends Partial<Pick<Limits, "rate" | "concurrency" | "tena
   attempts: number;
   ack_wait: number;
   timeout?: number;
+  keep?: boolean;
   paused_until?: string;
+  pauses?: (Omit<Pause, "until"> & { until?: string })[];
 }
 
-export function queueHeaders({ attempts, wait, backoff, attemptTimeout }: QueueLimits): OutgoingHeaders {
+/** What these limits need of version 0.5.0. */
+export function additionOf({ keep }: QueueLimits): string | undefined {
+  return keep === undefined ? undefined : "the option keep";
+}
+
+export function queueHeaders({
+  attempts,
+  wait,
+  backoff,
+  attemptTimeout,
+  keep,
+}: QueueLimits): OutgoingHeaders {
+  checkChoice("keep", keep, [true, false]);
   checkInteger("attempts", attempts, 1, 100);
   checkInteger("wait, in milliseconds,", wait, 1000, DAY);
   checkInteger("attemptTimeout", attemptTimeout, 0, DURATION_MAX);
@@ -85,6 +115,7 @@ export function queueHeaders({ attempts, wait, backoff, attemptTimeout }: QueueL
   return new OutgoingHeaders()
     .put("Task-Attempts", attempts?.toString())
     .put("Task-Backoff", backoff && `${backoff.min}ms..${backoff.max}ms`)
+    .put("Task-Keep", keep?.toString())
     .putDuration("Task-Ack-Wait", wait)
     .putDuration("Task-Timeout", attemptTimeout);
 }
@@ -121,7 +152,15 @@ export function parseLimits(json: LimitsJson): Limits {
     attemptTimeout: json.timeout ? json.timeout / NANOS_PER_MILLI : undefined,
     rate: json.rate,
     concurrency: json.concurrency,
+    keep: json.keep ?? false,
     pausedUntil: parseTime(json.paused_until),
+    pauses: (json.pauses ?? []).map(({ scope, tenant, until, task, error }) => ({
+      scope,
+      tenant,
+      until: parseTime(until),
+      task,
+      error,
+    })),
     tenant: json.tenant ?? {},
     tenants: json.tenants ?? {},
   };

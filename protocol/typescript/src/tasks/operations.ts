@@ -15,7 +15,7 @@ import { OutgoingHeaders } from "../core/header-block.js";
 import { buildHeaders, type Deadline, timeUntil } from "../core/headers.js";
 import { Content } from "../core/payload.js";
 import type { Limit } from "../core/time.js";
-import { type Limits, parseLimits, queueHeaders, type QueueLimits } from "./limits.js";
+import { additionOf, type Limits, parseLimits, queueHeaders, type QueueLimits } from "./limits.js";
 import type { Name } from "./names.js";
 import { ReleasedSteps } from "./released/steps.js";
 import { type Reply, type Request, Requester } from "./requester.js";
@@ -45,12 +45,13 @@ export interface RetryStatus extends TaskStatus {
 export class Operations {
   readonly storage: Storage;
   readonly released: ReleasedSteps;
-  readonly requester: Requester;
 
-  constructor(readonly connection: Connection) {
+  constructor(
+    readonly connection: Connection,
+    readonly requester = new Requester(connection),
+  ) {
     this.storage = new Storage(connection);
     this.released = new ReleasedSteps(this.storage);
-    this.requester = new Requester(connection);
   }
 
   submit(submission: Submission): Promise<Receipt> {
@@ -104,15 +105,22 @@ export class Operations {
 
   /** Returns the status once the task has ended, or is suspended for a signal. */
   async waitForSignal(target: Target, limit: Limit): Promise<TaskStatus> {
-    const { id, capability } = target;
+    for (;;) {
+      await this.untilAsking(target, limit);
+      const status = await persist(this.connection, target.id.label, limit, () => this.status(target, limit));
+      if (status.finished ?? status.waiting?.signal) return status;
+    }
+  }
+
+  /** Returns the answer which says that the task is suspended for a signal, or undefined at its end. */
+  async untilAsking({ id, capability }: Target, limit: Limit, addition?: string): Promise<Reply | undefined> {
     const headers = (): OutgoingHeaders =>
       new OutgoingHeaders().put("Task-Id", id.token).put("Task-Until", "signal");
-    const request: Request = { verb: "wait", capability, headers, retry: "always" };
+    const request: Request = { verb: "wait", capability, headers, retry: "always", addition };
     for (;;) {
       const reply = await this.requester.require("the option until", request, limit);
-      if (!endingOf(reply) && !reply.headers.get("Task-Signal")) continue;
-      const status = await persist(this.connection, id.label, limit, () => this.status(target, limit));
-      if (status.finished ?? status.waiting?.signal) return status;
+      if (endingOf(reply)) return undefined;
+      if (reply.headers.get("Task-Signal")) return reply;
     }
   }
 
@@ -132,16 +140,18 @@ export class Operations {
 
   async retry(
     { id, capability }: Target,
-    { generation, deadline }: Restart,
+    { generation, deadline, onlyAwaited }: Restart & { onlyAwaited?: boolean },
     limit: Limit,
   ): Promise<RetryStatus> {
     const headers = (): OutgoingHeaders =>
       new OutgoingHeaders()
         .put("Task-Id", id.token)
         .put("Task-Generation", generation?.toString())
+        .put("Task-Only-Awaited", onlyAwaited ? "true" : undefined)
         .putDuration("Task-Deadline", deadline === undefined ? undefined : timeUntil(deadline));
     const retry = generation === undefined ? "unapplied" : "write";
-    const request: Request = { verb: "retry", capability, headers, retry };
+    const addition = onlyAwaited ? "retrying a child in a selection" : undefined;
+    const request: Request = { verb: "retry", capability, headers, retry, addition };
     const reply = await this.requester.require("retrying a task", request, limit);
     return { ...parseStatus(reply.message.json()), restarted: !reply.headers.get("Task-Existed") };
   }
@@ -149,7 +159,13 @@ export class Operations {
   /** Creates a queue or changes its limits. Returns false if the server is older. */
   async configure(capability: string, wanted: QueueLimits, limit: Limit): Promise<boolean> {
     const headers = queueHeaders(wanted);
-    const request: Request = { verb: "configure", capability, headers: () => headers, retry: "always" };
+    const request: Request = {
+      verb: "configure",
+      capability,
+      headers: () => headers,
+      retry: "always",
+      addition: additionOf(wanted),
+    };
     try {
       return (await this.requester.ask(request, limit)) !== undefined;
     } catch (error) {
@@ -194,9 +210,13 @@ function traced<T>(submission: Submission, send: () => Promise<T>): Promise<T> {
   return tracer.submit({ capability: submission.capability, id: submission.id.text, headers }, send);
 }
 
-function hasLimits({ attempts, wait }: Limits, wanted: QueueLimits): boolean {
+function hasLimits({ attempts, wait, keep }: Limits, wanted: QueueLimits): boolean {
   if (wanted.backoff !== undefined || wanted.attemptTimeout !== undefined) return false;
-  return (wanted.attempts ?? attempts) === attempts && (wanted.wait ?? wait) === wait;
+  return (
+    (wanted.attempts ?? attempts) === attempts &&
+    (wanted.wait ?? wait) === wait &&
+    (wanted.keep ?? keep) === keep
+  );
 }
 
 /** Undefined if the task has not ended. */

@@ -1,12 +1,11 @@
 // Sends a request to `$TASKAPI.`, repeats it across reconnects and elections, and turns refusals into errors.
 
-import type { Msg, ServerInfo } from "@nats-io/nats-core";
+import type { Msg } from "@nats-io/nats-core";
 import { NO_RESPONDERS_MAX, type Retry, uncertain } from "../core/api.js";
 import type { Connection } from "../core/connection.js";
-import { API, isTransient, RingboltError } from "../core/errors.js";
+import { API, describe, hasStatus, isTransient, needsUpgrade, RingboltError } from "../core/errors.js";
 import { HeaderBlock, type OutgoingHeaders } from "../core/header-block.js";
 import { ATTEMPT_TIME, bounded, type Limit, REQUEST_TIMEOUT, RETRY_DELAY, timeLeft } from "../core/time.js";
-import { needsUpgrade } from "./released/steps.js";
 import { needsStreams, tooFewNodes } from "./storage.js";
 
 /** How long the server holds a request that waits for a task. */
@@ -16,6 +15,10 @@ const LEAF_WAIT_TIME = 5000;
 /** How long a cluster that had an older node is not asked again. */
 const OLDER_TIME = 3000;
 
+/** How version 0.4.0 refuses a verb, a header or a state that it does not know. */
+const UNKNOWN = /^(the verb|Task-State) must be |^this request takes no header /;
+
+const INVALID = 400;
 const LEADER_CHANGED = 409;
 const OTHER_CAPABILITY = 422;
 export const BUSY = 429;
@@ -31,6 +34,8 @@ export interface Request {
     | "cancel"
     | "retry"
     | "list"
+    | "inspect"
+    | "delete"
     | "configure"
     | "signal"
     | "output"
@@ -48,6 +53,8 @@ export interface Request {
   retry: Retry;
   /** Sending may take longer than the default timeout. It is for callers that would ask again. */
   isPatient?: boolean;
+  /** Names what the request needs of version 0.5.0, if anything. An older server then makes it fail. */
+  addition?: string | undefined;
 }
 
 export interface Reply {
@@ -64,8 +71,7 @@ export class Requester {
 
   /** The server, or a node of its cluster, is older than 0.4.0. */
   get isServerOlder(): boolean {
-    const info: (ServerInfo & { ringbolt?: string }) | undefined = this.connection.nc.info;
-    if (/^0\.[0-3]\./.test(info?.ringbolt ?? "")) return true;
+    if (this.connection.isOlderThan(4)) return true;
     return this.#olderUntil > 0 && performance.now() < this.#olderUntil;
   }
 
@@ -77,7 +83,22 @@ export class Requester {
   }
 
   /** Undefined if the server is older. `call`, `wait` and `output` have no default timeout. */
-  async ask(request: Request, callerLimit: Limit): Promise<Reply | undefined> {
+  ask(request: Request, limit: Limit): Promise<Reply | undefined> {
+    const { addition } = request;
+    return addition === undefined ? this.#send(request, limit) : this.#sendAddition(addition, request, limit);
+  }
+
+  async #sendAddition(addition: string, request: Request, limit: Limit): Promise<Reply> {
+    try {
+      const reply = await this.#send(request, limit);
+      if (reply) return reply;
+    } catch (error) {
+      if (!hasStatus(error, INVALID) || !UNKNOWN.test(describe(error))) throw error;
+    }
+    throw needsUpgrade(addition, "0.5.0");
+  }
+
+  async #send(request: Request, callerLimit: Limit): Promise<Reply | undefined> {
     const { connection } = this;
     const { verb, capability, data, retry } = request;
     const subject = capability === undefined ? `$TASKAPI.${verb}` : `$TASKAPI.${verb}.${capability}`;
@@ -85,6 +106,8 @@ export class Requester {
     const waits = watches || verb === "call";
     const limit = waits ? callerLimit : bounded(callerLimit);
     let attemptTime = retry === "unapplied" ? Infinity : ATTEMPT_TIME;
+    // The server holds a deletion for about 2 s, and a repeat would lose the count of the first answer.
+    if (verb === "delete") attemptTime = REQUEST_TIMEOUT;
     let unanswered: Error | undefined;
     let patience: Limit | undefined;
     for (let repeats = 0; ; repeats++) {
@@ -109,7 +132,8 @@ export class Requester {
       this.#wasServed ||= status < 400;
       if (status < 400) return { message, headers };
       if (status === OLDER_NODE) {
-        this.#olderUntil = performance.now() + OLDER_TIME;
+        // A node that lacks an addition may still serve all other requests.
+        if (request.addition === undefined) this.#olderUntil = performance.now() + OLDER_TIME;
         return undefined;
       }
       if (status === LEADER_CHANGED) {
@@ -156,7 +180,7 @@ function refusal(subject: string, status: number, answer: Msg): RingboltError {
   const apiCode = body?.err_code === 0 ? undefined : body?.err_code;
   if (status === OTHER_CAPABILITY) return new RingboltError("api", text, { status: 409 });
   if (status === 404) return new RingboltError("not_found", text, { status });
-  if (status === 400 && !apiCode) return new RingboltError("invalid", text, { status });
+  if (status === INVALID && !apiCode) return new RingboltError("invalid", text, { status });
   const error = new RingboltError("api", text, { status: body?.code ?? status, apiCode });
   return apiCode === API.noPeers ? tooFewNodes(error) : error;
 }

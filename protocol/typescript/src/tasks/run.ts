@@ -3,7 +3,18 @@
 import type { MsgHdrs } from "@nats-io/nats-core";
 import { checkOptions } from "../core/checks.js";
 import type { Outgoing } from "../core/connection.js";
-import { hasCode, hasStatus, invalid, isDenial, isTransient, type RingboltError } from "../core/errors.js";
+import {
+  describe,
+  hasCode,
+  hasStatus,
+  invalid,
+  isDenial,
+  isTooLarge,
+  isTransient,
+  needsUpgrade,
+  Reject,
+  type RingboltError,
+} from "../core/errors.js";
 import { type HeaderBlock, OutgoingHeaders } from "../core/header-block.js";
 import { buildHeaders, parseHeaders, parsePriority } from "../core/headers.js";
 import { ignore, type Limit, RETRY_DELAY } from "../core/time.js";
@@ -11,7 +22,6 @@ import { type Delivery, GONE } from "../workers/delivery.js";
 import { type Child, ChildIds, parseChild, SPAWN_OPTIONS, type SpawnOptions } from "./children.js";
 import { isReservedHeader, Name } from "./names.js";
 import type { Operations, Target } from "./operations.js";
-import { needsUpgrade } from "./released/steps.js";
 import { BUSY, type Reply, type Request } from "./requester.js";
 import type { StatusJson } from "./status.js";
 import { type Receipt, Submission } from "./submission.js";
@@ -25,8 +35,10 @@ const HEADER_BYTES = 512;
 
 export type Woken = "signal" | "children" | "time";
 
-interface Resumed {
+export interface Resumed {
   state?: string;
+  /** How many chunks of this step precede its last checkpoint. */
+  kept?: number;
   woken?: Woken;
   signal?: { name: string; number: number; data?: string };
 }
@@ -77,11 +89,7 @@ export class Run {
   }
 
   write(chunk: Uint8Array): Promise<void> {
-    if (!this.writer) {
-      this.requireToken("job.write");
-      const bytesMax = this.operations.connection.payloadBytesMax - HEADER_BYTES;
-      this.writer = new Writer((headers, data) => this.#ask("write", headers, data), bytesMax);
-    }
+    this.writer ??= this.#newWriter();
     if (chunk.length > this.writer.payloadBytesMax) {
       throw invalid(`a chunk has at most ${this.writer.payloadBytesMax} bytes, not ${chunk.length}`);
     }
@@ -93,23 +101,46 @@ export class Run {
     return refusal;
   }
 
+  /** Call this before a result or a suspension. Without a write, viewers would keep a failed run's output. */
+  withdrawOutput(): Promise<void> | undefined {
+    if (!this.resumed?.kept || this.writer?.count || this.delivery.isCanceled()) return undefined;
+    this.writer ??= this.#newWriter();
+    return this.writer.writeEmpty();
+  }
+
+  /** Throws if the bytes cannot fit into a message, even without its headers. */
+  checkSize(data: Uint8Array): Uint8Array {
+    const { payloadBytesMax } = this.operations.connection;
+    if (data.length <= payloadBytesMax) return data;
+    throw invalid(`it has ${data.length} bytes, and the server's max_payload is ${payloadBytesMax}`);
+  }
+
   /** The request that repeats the last stored chunk. */
   lastWrite(): Outgoing | undefined {
     const chunk = this.writer?.lastChunk;
-    if (!chunk) return undefined;
-    const headers = new OutgoingHeaders()
+    if (!this.writer || !chunk) return undefined;
+    const headers = this.writer
+      .headersAt(chunk.number)
       .put("Task-Id", this.task.id.token)
-      .put("Task-Run", this.delivery.assignment.runToken)
-      .put("Task-Chunk", String(chunk.number));
+      .put("Task-Run", this.delivery.assignment.runToken);
     return { subject: `$TASKAPI.write.${this.task.capability}`, data: chunk.data, headers };
   }
 
   /** Waits for the earlier requests, so that the state never claims more than is stored. */
   checkpoint(state: Uint8Array): Promise<Reply> {
+    // Counted now, because the state knows nothing of the chunks that are written while it waits.
+    const kept = (this.resumed?.kept ?? 0) + (this.writer?.count ?? 0);
+    const headers = new OutgoingHeaders().put("Nats-Task-Kept", kept > 0 ? String(kept) : undefined);
     return this.#inOrder(async () => {
       this.#childIds?.onCheckpoint();
       await this.writer?.stored;
-      return this.#ask("checkpoint", new OutgoingHeaders(), state);
+      try {
+        return await this.#ask("checkpoint", headers, this.checkSize(state));
+      } catch (cause) {
+        if (!hasCode(cause, "invalid") && !isTooLarge(cause)) throw cause;
+        // Another attempt would repeat the work, only to fail here again.
+        throw new Reject(`cannot store the checkpoint: ${describe(cause)}`, { cause });
+      }
     });
   }
 
@@ -127,13 +158,10 @@ export class Run {
       this.#childIds ??= new ChildIds(this.task.id, this.step);
       const id = await this.#childIds.next(capability, input, options.key, name);
       const { signal } = this.delivery;
-      const submission = new Submission(
-        capability,
-        input,
-        { ...rest, id, priority, headers, signal },
-        this.task,
-      );
-      const receipt = await this.#persist(() => this.operations.submit(submission));
+      const runToken = (): string | undefined => this.delivery.latest.runToken;
+      const submitOptions = { ...rest, id, priority, headers, signal };
+      const submission = new Submission(capability, input, submitOptions, { ...this.task, runToken });
+      const receipt = await this.#whileHeld(runToken, () => this.operations.submit(submission));
       return { target: { id: Name.fromToken(receipt.token) ?? submission.id, capability }, receipt };
     });
   }
@@ -154,6 +182,16 @@ export class Run {
   finish(): Promise<void> | undefined {
     this.#isFinished = true;
     return this.#pending?.then(() => this.writer?.stored) ?? this.writer?.stored;
+  }
+
+  #newWriter(): Writer {
+    this.requireToken("job.write");
+    const bytesMax = this.operations.connection.payloadBytesMax - HEADER_BYTES;
+    return new Writer(
+      (headers, data) => this.#ask("write", headers, data),
+      bytesMax,
+      this.resumed?.kept ?? 0,
+    );
   }
 
   #endError(): Error | undefined {
@@ -180,13 +218,19 @@ export class Run {
       (verb === "write" ? delivery.assignment : delivery.latest).runToken;
     const headers = (): OutgoingHeaders => given.put("Task-Id", id.token).put("Task-Run", token());
     const request: Request = { verb, capability, headers, data, retry: "always", isPatient: true };
+    return this.#whileHeld(token, (limit) => this.operations.requester.require(feature, request, limit));
+  }
+
+  /** Stops the handler if the server says that the run is over, unless the job has returned as a new run. */
+  async #whileHeld<T>(token: () => string | undefined, action: (limit: Limit) => Promise<T>): Promise<T> {
     for (;;) {
+      const first = token();
       try {
-        return await this.#persist((limit) => this.operations.requester.require(feature, request, limit));
+        return await this.#persist(action);
       } catch (error) {
         if (!hasStatus(error, GONE)) throw error;
-        if (given.get("Task-Run") !== token()) continue;
-        delivery.stopAsGone();
+        if (first !== token()) continue;
+        this.delivery.stopAsGone();
         throw this.#endError() ?? error;
       }
     }

@@ -1,7 +1,7 @@
 // Recurring tasks.
 
 import type { Payload } from "@nats-io/nats-core";
-import { checkInteger, checkOptions, checkText } from "../core/checks.js";
+import { checkChoice, checkInteger, checkOptions, checkText } from "../core/checks.js";
 import { OutgoingHeaders } from "../core/header-block.js";
 import { DURATION_MAX, parseTime } from "../core/headers.js";
 import type { Limit } from "../core/time.js";
@@ -18,6 +18,8 @@ export interface ScheduleOptions extends Omit<SubmitOptions, "id" | "delay" | "s
   cron: string;
   /** Such as `Europe/Berlin`. The default is UTC. */
   timeZone?: string | undefined;
+  /** `skip` skips a time while an earlier task of the schedule is unfinished. The default is `allow`. */
+  overlap?: "allow" | "skip" | undefined;
   /** Milliseconds from each submission. */
   deadline?: number | undefined;
 }
@@ -29,6 +31,7 @@ export interface Schedule {
   timeZone: string | undefined;
   next: Date | undefined;
   tenant?: string;
+  overlap?: "skip";
   /** The user that has created or last replaced the schedule. */
   author?: string;
   /** Why the schedule submits nothing: its author was removed, or has lost the permission. */
@@ -46,8 +49,10 @@ export async function schedule(
   input: Payload,
   options: ScheduleOptions,
 ): Promise<Schedule> {
-  checkOptions(options, ["name", "cron", "timeZone", ...TASK_OPTIONS, "timeout", "signal"]);
-  const { name, cron, timeZone, ...submitOptions } = options;
+  checkOptions(options, ["name", "cron", "timeZone", "overlap", ...TASK_OPTIONS, "timeout", "signal"]);
+  const { name, cron, timeZone, overlap, ...submitOptions } = options;
+  checkChoice("overlap", overlap, ["allow", "skip"]);
+  const skips = overlap === "skip";
   checkText("cron", cron, /^[ -~]+$/, "such as '0 9 * * *' or '@every 10m'");
   checkText("timeZone", timeZone ?? "UTC", /^[!-~]+$/, "such as Europe/Berlin");
   checkInteger("the deadline of a schedule", options.deadline, 1, DURATION_MAX);
@@ -56,10 +61,19 @@ export async function schedule(
     .prepare()
     .put("Task-Schedule", new Name("schedule", name).token)
     .put("Task-Cron", cron)
+    .put("Task-Overlap", skips ? overlap : undefined)
     .put("Task-Time-Zone", timeZone);
   headers.delete("Task-Id");
   const { data, limit } = submission;
-  const request: Request = { verb: "schedule", capability, headers: () => headers, data, retry: "write" };
+  const addition = skips ? "the option overlap" : undefined;
+  const request: Request = {
+    verb: "schedule",
+    capability,
+    headers: () => headers,
+    data,
+    retry: "write",
+    addition,
+  };
   return parse((await requester.require(FEATURE, request, limit)).message.json());
 }
 

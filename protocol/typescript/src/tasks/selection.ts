@@ -1,9 +1,10 @@
-// Lists, retries or cancels the tasks that match a filter.
+// Lists, retries, cancels or deletes the tasks that match a filter.
 
 import { checkChoice } from "../core/checks.js";
-import { hasCode, hasStatus, invalid } from "../core/errors.js";
+import { describe, hasCode, hasStatus, invalid, PRECONDITION_FAILED } from "../core/errors.js";
 import { OutgoingHeaders } from "../core/header-block.js";
 import type { Limit } from "../core/time.js";
+import { deleteTasks } from "./deletion.js";
 import { checkCapability, Name, tokenOf } from "./names.js";
 import type { Operations, Target } from "./operations.js";
 import type { Request } from "./requester.js";
@@ -12,14 +13,18 @@ import { parseStatus, STATES, type StatusJson, type TaskState, type TaskStatus }
 const PAGE_TASKS_MAX = 1000;
 /** How many tasks are changed at a time. */
 const WINDOW = 128;
-const NOT_RETRYABLE = 412;
+const WAITS = ["delayed", "suspended", "asking"] as const;
+const CHANGED = "the task has changed since it was listed";
 /** An id that is used again can make a task its own ancestor. */
 const ANCESTORS_MAX = 256;
 
 /** A task must match all that is given. */
 export interface Filter {
-  /** A `delayed` task is also `submitted`, and a `suspended` one also `working`. */
-  state?: TaskState | "delayed" | "suspended" | undefined;
+  /**
+   * A `delayed` task is also `submitted`, and a `suspended` one also `working`. One that is suspended for a
+   * signal is also `asking`.
+   */
+  state?: TaskState | "delayed" | "suspended" | "asking" | undefined;
   capability?: string | undefined;
   tenant?: string | undefined;
   /** The id of a task, for its children. */
@@ -32,8 +37,10 @@ export const FILTERS = ["state", "capability", "tenant", "parent"] as const;
 export interface BulkOutcome {
   /** Includes those that the same change has reached in another way, such as through their parent. */
   changed: string[];
-  /** These had changed or aged out in the meantime, or cannot be retried. */
+  /** These had changed or aged out in the meantime, or the server has refused the change. */
   skipped: string[];
+  /** Why each of these was skipped, by its id. */
+  reasons: Record<string, string>;
 }
 
 /** Returns whether it has changed the task. */
@@ -45,7 +52,7 @@ export class Selection {
     readonly filter: Filter,
     readonly limit: Limit,
   ) {
-    checkChoice("state", filter.state, [...STATES, "delayed", "suspended"]);
+    checkChoice("state", filter.state, [...STATES, ...WAITS]);
     if (filter.capability !== undefined) checkCapability(filter.capability);
   }
 
@@ -67,15 +74,18 @@ export class Selection {
     checkChoice("the state of tasks to retry", state, ["failed", "canceled"]);
     // Oldest first, which keeps the order within a key.
     const listed = (await this.#select([state])).reverse();
-    return this.#change([listed], async (target, { generation }) => {
-      const status = await this.operations.retry(target, { generation }, this.limit);
+    const retry: Change = async (target, { generation, parent }) => {
+      const restart = { generation, onlyAwaited: parent !== undefined };
+      const status = await this.operations.retry(target, restart, this.limit);
       return status.restarted || status.generation === generation + 1;
-    });
+    };
+    // Parents go first, because they retry the children that they need. Only children need version 0.5.0.
+    return this.#change(byDepth(listed), retry, (error) => isRefusal(error) || hasCode(error, "unsupported"));
   }
 
   async cancel(): Promise<BulkOutcome> {
     const { state } = this.filter;
-    checkChoice("the state of tasks to cancel", state, ["submitted", "working", "delayed", "suspended"]);
+    checkChoice("the state of tasks to cancel", state, ["submitted", "working", ...WAITS]);
     // In this order, a freed slot starts no task that is about to be canceled.
     const listed = await this.#select(state ? [state] : ["submitted", "working"]);
     // Parents go before their children, whose end would wake them.
@@ -86,6 +96,16 @@ export class Selection {
       const request: Request = { verb: "cancel", capability, headers: () => headers, retry: "always" };
       const reply = await this.operations.requester.require("canceling many tasks", request, this.limit);
       return reply.message.json<StatusJson>().state === "canceled";
+    });
+  }
+
+  async delete(cancel: boolean | undefined): Promise<BulkOutcome> {
+    checkChoice("cancel", cancel, [true, false]);
+    const listed = await this.#select([this.filter.state]);
+    // Parents go first, and take their descendants along.
+    return this.#change(byDepth(listed), async (target, { generation }) => {
+      await deleteTasks(this.operations.requester, { ...target, generation, cancel }, this.limit);
+      return true;
     });
   }
 
@@ -106,25 +126,26 @@ export class Selection {
   }
 
   /** A round starts when the one before it has all its replies, because requests can overtake each other. */
-  async #change(rounds: TaskStatus[][], change: Change): Promise<BulkOutcome> {
-    const outcome: BulkOutcome = { changed: [], skipped: [] };
+  async #change(rounds: TaskStatus[][], change: Change, skips = isRefusal): Promise<BulkOutcome> {
+    const changed: string[] = [];
+    const reasons = new Map<string, string>();
     const apply = async (listed: TaskStatus): Promise<void> => {
       const { id, capability } = listed;
-      let isChanged = false;
       try {
-        isChanged =
-          capability !== undefined && (await change({ id: new Name("id", id), capability }, listed));
+        if (capability === undefined) reasons.set(id, "the record of the task's capability has aged out");
+        else if (await change({ id: new Name("id", id), capability }, listed)) changed.push(id);
+        else reasons.set(id, CHANGED);
       } catch (error) {
-        if (!hasCode(error, "not_found") && !hasStatus(error, NOT_RETRYABLE)) throw error;
+        if (!skips(error)) throw error;
+        reasons.set(id, describe(error));
       }
-      (isChanged ? outcome.changed : outcome.skipped).push(id);
     };
     for (const round of rounds) {
       for (let start = 0; start < round.length; start += WINDOW) {
         await Promise.all(round.slice(start, start + WINDOW).map(apply));
       }
     }
-    return outcome;
+    return { changed, skipped: [...reasons.keys()], reasons: Object.fromEntries(reasons) };
   }
 
   /** Newest first. */
@@ -134,7 +155,8 @@ export class Selection {
       .put("Task-State", state)
       .put("Task-Tenant", tokenOf("tenant", tenant))
       .put("Task-Parent", tokenOf("parent", parent));
-    const request: Request = { verb: "list", capability, headers: () => headers, retry: "always" };
+    const addition = state === "asking" ? "the state asking" : undefined;
+    const request: Request = { verb: "list", capability, headers: () => headers, retry: "always", addition };
     for (let left = count; left > 0;) {
       headers.put("Task-Limit", String(Math.min(left, PAGE_TASKS_MAX)));
       const reply = await this.operations.requester.require("selecting tasks", request, this.limit);
@@ -145,6 +167,11 @@ export class Selection {
       left -= tasks.length;
     }
   }
+}
+
+/** Whether an error concerns only its own task. */
+function isRefusal(error: unknown): boolean {
+  return hasCode(error, "not_found") || hasStatus(error, PRECONDITION_FAILED);
 }
 
 /** Groups tasks by the number of their known ancestors. */

@@ -30,6 +30,18 @@ export interface Waiting {
   children: boolean;
   until: Date | undefined;
   note: string | undefined;
+  /** The token with which `answer` reaches this wait for a signal, and no other. */
+  question: string | undefined;
+}
+
+/** Why a task cannot start. */
+export interface Blocked {
+  /** The key that the holder has. Without one, the holder awaits children in a slot that they need. */
+  key: string | undefined;
+  /** The id of a task. */
+  holder: string;
+  /** The wait is circular, so it ends only with a cancellation, a timeout or a deadline. */
+  deadlock: boolean;
 }
 
 /** When and where an attempt started. */
@@ -50,6 +62,7 @@ export interface TaskStatus {
   children: number;
   /** Present while a `submitted` task is delayed, or a `working` one is suspended. */
   waiting: Waiting | undefined;
+  blocked: Blocked | undefined;
   /** The names of the signals that no suspension has taken yet. */
   signals: string[];
   attempts: Attempt[];
@@ -75,12 +88,13 @@ export type Ending = Partial<Pick<TaskStatus, "result" | "reason" | "error">>;
 
 type Json<T> = { [K in keyof T]?: NonNullable<T[K]> extends Date | Content ? string : T[K] };
 
-export interface StatusJson extends Json<Omit<TaskStatus, "errors" | "attempts" | "waiting">> {
+export interface StatusJson extends Json<Omit<TaskStatus, "errors" | "attempts" | "waiting" | "blocked">> {
   id: string;
   state: TaskState;
   errors?: Json<AttemptError>[];
   attempts?: Json<Attempt>[];
   waiting?: Json<Waiting>;
+  blocked?: Json<Blocked>;
 }
 
 export function parseStatus(json: StatusJson): TaskStatus {
@@ -94,6 +108,7 @@ export function parseStatus(json: StatusJson): TaskStatus {
     step: json.step ?? 1,
     children: json.children ?? 0,
     waiting: json.waiting && parseWaiting(json.waiting),
+    blocked: json.blocked && parseBlocked(json.blocked),
     signals: json.signals ?? [],
     attempts: json.attempts?.map(parseAttempt) ?? [],
     attempt: json.attempt ?? 0,
@@ -108,8 +123,12 @@ export function parseStatus(json: StatusJson): TaskStatus {
   };
 }
 
-function parseWaiting({ signal, children = false, until, note }: Json<Waiting>): Waiting {
-  return { signal, children, until: parseTime(until), note };
+function parseWaiting({ signal, children = false, until, note, question }: Json<Waiting>): Waiting {
+  return { signal, children, until: parseTime(until), note, question };
+}
+
+function parseBlocked({ key, holder = "", deadlock = false }: Json<Blocked>): Blocked {
+  return { key, holder, deadlock };
 }
 
 function parseAttempt({ step = 1, attempt = 0, worker, time }: Json<Attempt>): Attempt {

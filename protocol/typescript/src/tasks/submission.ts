@@ -82,7 +82,7 @@ export class Submission {
     readonly capability: string,
     data: Payload,
     options: SubmitOptions,
-    readonly parent?: { id: Name; capability: string },
+    readonly parent?: { id: Name; capability: string; runToken: () => string | undefined },
   ) {
     this.limit = limitOf(options, OPTIONS);
     checkCapability(capability);
@@ -117,6 +117,7 @@ export class Submission {
       .put("Task-Tenant", this.tenant)
       .put("Task-Parent", this.parent?.id.token)
       .put("Task-Parent-Capability", this.parent?.capability)
+      .put("Nats-Task-Parent-Run", this.parent?.runToken())
       .put("Task-Start", this.start?.toISOString())
       .putDuration("Task-Delay", this.delay)
       .put("Ringbolt-Priority", this.priority)

@@ -3,16 +3,20 @@
 import { type Msg, nuid, type Payload } from "@nats-io/nats-core";
 import { persist } from "../core/api.js";
 import { checkChoice, checkInteger } from "../core/checks.js";
+import { describe, hasStatus, PRECONDITION_FAILED, StaleAnswer } from "../core/errors.js";
 import { type Feed, openFeed } from "../core/feed.js";
 import { OutgoingHeaders } from "../core/header-block.js";
 import { numberHeader } from "../core/headers.js";
 import { Mailbox } from "../core/mailbox.js";
 import { Content } from "../core/payload.js";
 import { ignore, type Limit, limitOf, type WaitOptions } from "../core/time.js";
+import { type DeleteOptions, deleteTasks } from "./deletion.js";
 import type { Format } from "./format.js";
+import { inspect, type Inspection } from "./inspection.js";
 import { Name, tokenOf } from "./names.js";
 import { type Operations, type Restart, resultOf, type RetryStatus, type Target } from "./operations.js";
 import { type OutputEvent, type OutputOptions, readOutput } from "./output.js";
+import { awaitQuestion, type Question, tokenOfQuestion } from "./question.js";
 import type { Request } from "./requester.js";
 import { parseStatus, type TaskState, type TaskStatus } from "./status.js";
 import type { Receipt } from "./submission.js";
@@ -103,20 +107,41 @@ export class TypedTask<Result, Signal = unknown> {
    * ended is an error with status 412.
    */
   async signal(name = "signal", data?: Signal, options: SignalOptions = {}): Promise<TaskStatus> {
-    const limit = limitOf(options, ["id"]);
-    const headers = new OutgoingHeaders()
-      .put("Task-Id", this.#target.id.token)
-      .put("Task-Signal", tokenOf("signal", name))
-      .put("Task-Signal-Id", new Name("signal's id", options.id ?? nuid.next()).token);
-    const request: Request = {
-      verb: "signal",
-      capability: this.#capability,
-      headers: () => headers,
-      data: data === undefined ? undefined : this.#formats.signal.encode(data),
-      retry: "write",
-    };
-    const reply = await this.#operations.requester.require("sending a signal", request, limit);
-    return parseStatus(reply.message.json());
+    return this.#signal(new OutgoingHeaders().put("Task-Signal", tokenOf("signal", name)), data, options);
+  }
+
+  /** Waits as `result` does until the task is suspended for a signal. Undefined if it has ended instead. */
+  async question(options: WaitOptions = {}): Promise<Question | undefined> {
+    return awaitQuestion(this.#operations, this.#target, limitOf(options));
+  }
+
+  /**
+   * Sends the signal that a question waits for. Unlike `signal`, it never reaches a later question: it throws
+   * `StaleAnswer` if this one was answered before or has timed out, or if the task has ended.
+   */
+  async answer(question: Question | string, data?: Signal, options: SignalOptions = {}): Promise<TaskStatus> {
+    const headers = new OutgoingHeaders().put("Task-Question", tokenOfQuestion(question));
+    try {
+      return await this.#signal(headers, data, options, "answering a question");
+    } catch (error) {
+      throw hasStatus(error, PRECONDITION_FAILED) ? new StaleAnswer(describe(error)) : error;
+    }
+  }
+
+  /** The status with the input, the state and the signals taken. It needs a permission of its own. */
+  async inspect(options: WaitOptions = {}): Promise<Inspection> {
+    const target = { id: this.#target.id, capability: this.#capability };
+    return inspect(this.#operations.requester, target, limitOf(options));
+  }
+
+  /**
+   * Removes the task and its descendants for good, with their input, output and dead letters, and frees their
+   * ids. Returns how many there were. It waits as long as the deletion makes progress, and 5 minutes without.
+   */
+  async delete(options: DeleteOptions = {}): Promise<number> {
+    const limit = limitOf(options, ["cancel"]);
+    const deletion = { id: this.#target.id, capability: this.#capability, cancel: options.cancel };
+    return deleteTasks(this.#operations.requester, deletion, limit);
   }
 
   /**
@@ -144,6 +169,28 @@ export class TypedTask<Result, Signal = unknown> {
     const limit = limitOf(options, ["generation", "deadline"]);
     checkInteger("generation", options.generation, 1, Number.MAX_SAFE_INTEGER);
     return this.#operations.retry({ id: this.#target.id, capability: this.#capability }, options, limit);
+  }
+
+  async #signal(
+    headers: OutgoingHeaders,
+    data: Signal | undefined,
+    options: SignalOptions,
+    addition?: string,
+  ): Promise<TaskStatus> {
+    const limit = limitOf(options, ["id"]);
+    headers
+      .put("Task-Id", this.#target.id.token)
+      .put("Task-Signal-Id", new Name("signal's id", options.id ?? nuid.next()).token);
+    const request: Request = {
+      verb: "signal",
+      capability: this.#capability,
+      headers: () => headers,
+      data: data === undefined ? undefined : this.#formats.signal.encode(data),
+      retry: "write",
+      addition,
+    };
+    const reply = await this.#operations.requester.require("sending a signal", request, limit);
+    return parseStatus(reply.message.json());
   }
 
   /** Events say when to read the status. They can be lost, so a request also waits for the end. */

@@ -8,9 +8,17 @@ import type { Content } from "../core/payload.js";
 import { limitOf, type WaitOptions } from "../core/time.js";
 import type { Worker } from "../workers/member.js";
 import { Capability } from "./capability.js";
+import { type DeleteOptions, deleteTasks } from "./deletion.js";
 import { formatsOf, RAW_FORMATS, type TaskCodecs } from "./format.js";
 import { Job } from "./job.js";
-import { LIMIT_OPTIONS, limitHeaders, type LimitOptions, type Limits, parseLimits } from "./limits.js";
+import {
+  additionOf,
+  LIMIT_OPTIONS,
+  limitHeaders,
+  type LimitOptions,
+  type Limits,
+  parseLimits,
+} from "./limits.js";
 import { checkCapability, Name, TaskQueue } from "./names.js";
 import { Operations } from "./operations.js";
 import type { Request } from "./requester.js";
@@ -80,7 +88,10 @@ export class Tasks {
     return new Selection(this.#operations, options, limit).latest(options.limit ?? 20);
   }
 
-  /** Starts each matching task again. The `state` is `failed`, which is the default, or `canceled`. */
+  /**
+   * Starts each matching task again. The `state` is `failed`, which is the default, or `canceled`. It skips a
+   * child unless its parent waits for it, because that parent may have done the work in another way.
+   */
   async retryAll(options: Filter & WaitOptions): Promise<BulkOutcome> {
     return new Selection(this.#operations, options, limitOf(options, FILTERS)).retry();
   }
@@ -88,6 +99,21 @@ export class Tasks {
   /** Cancels each matching task that is unfinished. */
   async cancelAll(options: Filter & WaitOptions): Promise<BulkOutcome> {
     return new Selection(this.#operations, options, limitOf(options, FILTERS)).cancel();
+  }
+
+  /** Deletes each matching task as `Task.delete` does, and skips those for which that is refused. */
+  async deleteAll(options: Filter & DeleteOptions): Promise<BulkOutcome> {
+    const limit = limitOf(options, [...FILTERS, "cancel"]);
+    return new Selection(this.#operations, options, limit).delete(options.cancel);
+  }
+
+  /** Deletes a tenant's tasks as `Task.delete` does, and also its schedules, limits and pauses. */
+  async deleteTenant(tenant: string, options: DeleteOptions & GetOptions = {}): Promise<number> {
+    const limit = limitOf(options, ["cancel", "capability"]);
+    const { capability, cancel } = options;
+    if (capability !== undefined) checkCapability(capability);
+    const deletion = { tenant: new Name("tenant", tenant), capability, cancel };
+    return deleteTasks(this.#operations.requester, deletion, limit);
   }
 
   /**
@@ -98,7 +124,13 @@ export class Tasks {
     const limit = limitOf(options, LIMIT_OPTIONS);
     checkCapability(capability);
     const headers = limitHeaders(options);
-    const request: Request = { verb: "configure", capability, headers: () => headers, retry: "always" };
+    const request: Request = {
+      verb: "configure",
+      capability,
+      headers: () => headers,
+      retry: "always",
+      addition: additionOf(options),
+    };
     const reply = await this.#operations.requester.require("tasks.configure", request, limit);
     return parseLimits(reply.message.json());
   }

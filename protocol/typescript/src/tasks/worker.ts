@@ -81,7 +81,7 @@ export async function startWorker(
   return Member.join(role, limit);
 }
 
-class TaskAssignment implements Assignment {
+export class TaskAssignment implements Assignment {
   readonly name: Name;
   readonly id: string;
   readonly key: string | undefined;
@@ -140,14 +140,30 @@ class TaskAssignment implements Assignment {
       throw error;
     }
     await run.finish();
+    const outcome = this.#encode(run, answer);
+    await run.withdrawOutput();
     run.delivery.lastWrite = run.lastWrite();
-    if (answer instanceof Suspension) return Suspension.outcomeOf(answer);
+    if ("isSuccess" in outcome || !run.delivery.lastWrite) return outcome;
+    return resultOfRun(outcome, run.delivery.assignment.runToken);
+  }
+
+  #encode(run: Run, answer: unknown): Uint8Array | Outcome {
     try {
+      if (answer instanceof Suspension) {
+        const outcome = Suspension.outcomeOf(answer);
+        run.checkSize(toBytes(outcome.data));
+        return outcome;
+      }
       if (run.hasSuspension && answer === undefined) throw invalid("the handler must return job.suspend(…)");
-      const result = this.handling.result.encode(answer);
-      return run.delivery.lastWrite ? resultOfRun(result, run.delivery.assignment.runToken) : result;
+      // Its body has not run, and JSON would turn it into `{}`.
+      if (isGenerator(answer)) throw invalid("the handler is a generator; send output with job.write");
+      return run.checkSize(this.handling.result.encode(answer));
     } catch (error) {
-      throw run.delivery.refuseResult(error);
+      throw run.delivery.refuseResult(error, answer instanceof Suspension ? "state" : "result");
     }
   }
+}
+
+function isGenerator(value: unknown): boolean {
+  return Object.prototype.toString.call(value).endsWith("Generator]");
 }

@@ -29,6 +29,8 @@ export class Writer {
   stored = ACCEPTED;
   /** The last stored chunk, unless the output is cut. */
   lastChunk: { number: number; data: Uint8Array | undefined } | undefined;
+  /** How many chunks the run has written, also those that are not yet stored. */
+  count = 0;
   /** The last write, until it is sent. */
   #open: Batch | undefined;
   #backlog = 0;
@@ -38,7 +40,22 @@ export class Writer {
   constructor(
     readonly send: Send,
     readonly payloadBytesMax: number,
+    /** How many chunks of the step's earlier runs remain valid. */
+    readonly kept: number,
   ) {}
+
+  /** The headers of a write that starts with this chunk. */
+  headersAt(number: number): OutgoingHeaders {
+    return new OutgoingHeaders()
+      .put("Task-Chunk", String(number))
+      .put("Nats-Task-Kept", number === 0 && this.kept > 0 ? String(this.kept) : undefined);
+  }
+
+  /** Starts a run without output, from which viewers learn what remains of the earlier ones. */
+  writeEmpty(): Promise<void> {
+    this.#add(new Uint8Array());
+    return this.stored;
+  }
 
   write(chunk: Uint8Array): Promise<void> {
     if (!this.#hasFailed && this.#backlog > BACKLOG_BYTES_MAX) {
@@ -48,12 +65,17 @@ export class Writer {
     }
     if (this.#hasFailed) return this.stored;
     if (this.cut || chunk.length === 0) return ACCEPTED;
+    this.#add(chunk);
+    return this.#backlog > BACKLOG_BYTES ? this.stored : ACCEPTED;
+  }
+
+  #add(chunk: Uint8Array): void {
     const bytes = chunk.length + LENGTH_BYTES;
     const batch = this.#batchFor(bytes);
     batch.chunks.push(chunk);
     batch.bytes += bytes;
     this.#backlog += bytes;
-    return this.#backlog > BACKLOG_BYTES ? this.stored : ACCEPTED;
+    this.count++;
   }
 
   #batchFor(bytes: number): Batch {
@@ -75,9 +97,8 @@ export class Writer {
     const { chunks, bytes } = batch;
     if (this.#open === batch) this.#open = undefined;
     if (!this.cut) {
-      const headers = new OutgoingHeaders()
-        .put("Task-Chunk", String(this.#confirmed))
-        .put("Task-Lengths", chunks.length > 1 ? chunks.map(({ length }) => length).join() : undefined);
+      const lengths = chunks.length > 1 ? chunks.map(({ length }) => length).join() : undefined;
+      const headers = this.headersAt(this.#confirmed).put("Task-Lengths", lengths);
       const reply = await this.send(headers, concat(chunks));
       this.cut = reply.headers.get("Task-Cut") as Writer["cut"];
       this.#confirmed += chunks.length;

@@ -14,6 +14,12 @@ const DETAIL_BYTES_MAX = 8 << 10;
 /** Only frees the slot of a delivery that the server has stopped. */
 export const STOPPED: Outcome = { isSuccess: false, data: "-NAK" };
 
+/** Returns a task's job without using an attempt. A server older than 0.5.0 takes it for a failure. */
+export const HANDED_BACK: Outcome = {
+  ...failure("the worker was closed"),
+  headers: new OutgoingHeaders().put("Task-Hand-Back", "true"),
+};
+
 export interface AckSubject {
   subject: string;
   attempt: number;
@@ -65,7 +71,10 @@ export function failure(error: unknown, delayNanos?: number): Outcome {
 export function detailedFailure(error: unknown): Outcome {
   if (error instanceof RateLimited) {
     // An older server ignores the header, and delays only this job.
-    return { ...failure(error), headers: new OutgoingHeaders().putDuration("Task-Pause", error.delay || 1) };
+    const headers = new OutgoingHeaders()
+      .putDuration("Task-Pause", error.delay || 1)
+      .put("Task-Pause-Scope", error.tenantOnly ? "tenant" : undefined);
+    return { ...failure(error), headers };
   }
   // The way through UTF-8 also replaces lone surrogates, which cannot be percent-encoded.
   const detail = new Content(toBytes(describeFully(error)).subarray(0, DETAIL_BYTES_MAX)).string();

@@ -14,13 +14,25 @@ import {
   hasStatus,
   isDeliberate,
   isDenial,
+  isTooLarge,
   isTransient,
+  needsUpgrade,
+  RateLimited,
   Reject,
+  Retry,
   type Reporter,
   RingboltError,
 } from "../core/errors.js";
 import { after, ATTEMPT_TIME, ignore, type Limit, RETRY_DELAY, within } from "../core/time.js";
-import { type AckSubject, detailedFailure, failure, type Outcome, STOPPED, success } from "./acks.js";
+import {
+  type AckSubject,
+  detailedFailure,
+  failure,
+  HANDED_BACK,
+  type Outcome,
+  STOPPED,
+  success,
+} from "./acks.js";
 
 export const DEFAULT_WAIT = 30_000;
 /** The server's answer to a message about a delivery that it has stopped. */
@@ -145,6 +157,11 @@ export class Delivery {
     this.#controller?.abort(this.#cancellation);
   }
 
+  /** Cancels the job for a worker that closes. It returns to its queue once the handler has stopped. */
+  handBack(): void {
+    this.cancel("the worker was closed", this.#context.hasTasks ? HANDED_BACK : undefined);
+  }
+
   /** Obeys the server, if it names this delivery. */
   stop(name: string, reason: string): void {
     if (name !== this.#ack.delivery) return;
@@ -158,9 +175,11 @@ export class Delivery {
   }
 
   /** Reports a result that cannot be sent, and returns the job's error. A task does not run again for it. */
-  refuseResult(cause: unknown): unknown {
-    const text = `cannot send the result: ${describe(cause)}`;
-    if (!this.isCanceled()) this.#context.report(`cannot send the result of ${this.assignment.label}`, cause);
+  refuseResult(cause: unknown, what = "result"): unknown {
+    const text = `cannot send the ${what}: ${describe(cause)}`;
+    if (!this.isCanceled()) {
+      this.#context.report(`cannot send the ${what} of ${this.assignment.label}`, cause);
+    }
     return this.#context.hasTasks ? new Reject(text, { cause }) : text;
   }
 
@@ -230,8 +249,8 @@ export class Delivery {
           if (subject === this.#ack.subject) return;
           continue;
         }
-        if (headers && error instanceof Error && error.name === "InvalidArgumentError") {
-          // The message is too large. A failure can do without its detail.
+        if (headers && isTooLarge(error)) {
+          // A failure can do without its detail.
           outcome = outcome.isSuccess ? this.#failure(this.refuseResult(error)) : { isSuccess: false, data };
           this.#outcome = outcome;
           continue;
@@ -303,7 +322,15 @@ export class Delivery {
   }
 
   #failure(error: unknown): Outcome {
-    return this.#context.hasTasks ? detailedFailure(error) : failure(error);
+    const { connection, hasTasks, report } = this.#context;
+    if (!hasTasks) return failure(error);
+    if (error instanceof RateLimited && error.tenantOnly && connection.isOlderThan(5)) {
+      // Such a server would ignore the scope, and pause all tenants.
+      const cause = needsUpgrade("the option tenantOnly", "0.5.0");
+      report(`attempt ${this.attempt} of ${this.assignment.label} failed`, cause);
+      return failure(new Retry(cause.message, { delay: error.delay }));
+    }
+    return detailedFailure(error);
   }
 
   /** Restarts the server's timer, again and again. */

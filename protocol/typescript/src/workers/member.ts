@@ -4,13 +4,15 @@ import { deferred, type Msg, type Subscription } from "@nats-io/nats-core";
 import type { ConnectionEvent } from "../core/connection.js";
 import { describe, isDenial, RingboltError } from "../core/errors.js";
 import { header } from "../core/headers.js";
-import { ignore, type Limit, limitOf, until, type WaitOptions } from "../core/time.js";
+import { ignore, type Limit, limitOf, until, type WaitOptions, within } from "../core/time.js";
 import { type AckSubject, failure, parseAckSubject } from "./acks.js";
 import type { Assignment, Context } from "./delivery.js";
 import { Slots } from "./slots.js";
 
 export const CONCURRENCY_MAX = 4096;
 const REJOIN_DELAY = 1000;
+/** How long `close` waits for the handlers of tasks that it has canceled. */
+const HAND_BACK_TIME = 1000;
 
 /** Runs a handler for each job, in the background. Close it before its connection. */
 export interface Worker extends AsyncDisposable {
@@ -18,7 +20,8 @@ export interface Worker extends AsyncDisposable {
   wait(options?: WaitOptions): Promise<void>;
   /**
    * Takes no more jobs, and waits for the running ones. If the timeout or the signal ends the wait, they are
-   * canceled, and go to other workers once their handlers return or the connection closes.
+   * canceled, and go to other workers once their handlers return or the connection closes. A task loses no
+   * attempt if its handler returns first, so the call waits up to a second for that before it fails.
    */
   close(options?: WaitOptions): Promise<void>;
 }
@@ -91,8 +94,11 @@ export class Member implements Worker {
     void this.#stop();
     try {
       await this.wait(options);
-    } finally {
-      this.#slots.forEach((delivery) => delivery.cancel("the worker was closed"));
+    } catch (error) {
+      this.#slots.forEach((delivery) => delivery.handBack());
+      // The program is about to close the connection, which would fail the attempts.
+      if (this.#role.hasTasks) await until("the handlers", within(HAND_BACK_TIME), this.#ended).catch(ignore);
+      throw error;
     }
   }
 
@@ -178,6 +184,7 @@ export class Member implements Worker {
   async #stop(): Promise<void> {
     if (this.#stopping.signal.aborted) return;
     this.#stopping.abort();
+    this.#slots.onClosing();
     await Promise.all([
       this.#subscription && this.#role.connection.drain(this.#subscription),
       this.#role.onStop?.(),

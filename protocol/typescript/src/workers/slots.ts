@@ -47,6 +47,11 @@ export class Slots {
     const delivery = new Delivery(this.context, assignment, ack, this.#onStop);
     this.#all.add(delivery);
     this.#assists.expect(delivery.due);
+    if (this.#handsBack) {
+      delivery.handBack();
+      void this.#finish(delivery, delivery.run());
+      return;
+    }
     this.#waiting.add(delivery);
     this.#schedule();
     if (this.#waiting.has(delivery)) {
@@ -57,12 +62,23 @@ export class Slots {
     }
   }
 
+  /** Call this when the worker starts to close. */
+  onClosing(): void {
+    if (this.#handsBack) this.#waiting.forEach((delivery) => delivery.handBack());
+  }
+
   forEach(action: (delivery: Delivery) => void): void {
     this.#all.forEach(action);
   }
 
   dispose(): void {
     this.#assists.stop();
+  }
+
+  /** Whether jobs return instead of starting. They do only where that costs them no attempt. */
+  get #handsBack(): boolean {
+    const { connection, hasTasks, stopping } = this.context;
+    return stopping.aborted && hasTasks && !connection.isOlderThan(5);
   }
 
   #releaseId(delivery: Delivery): void {

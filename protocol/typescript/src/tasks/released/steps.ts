@@ -3,7 +3,7 @@
 // This folder is used only with such a server, or while a cluster has such a node. It gains no features.
 
 import { persist } from "../../core/api.js";
-import { describe, hasCode, isDenial, RingboltError } from "../../core/errors.js";
+import { describe, hasCode, isDenial, needsUpgrade, RingboltError } from "../../core/errors.js";
 import type { Fields } from "../../core/headers.js";
 import { Mailbox } from "../../core/mailbox.js";
 import { ignore, type Limit, RETRY_DELAY } from "../../core/time.js";
@@ -24,10 +24,6 @@ const POLL_INTERVAL = 2000;
 export interface Duties {
   group: string;
   of(id: Name): Pick<Assignment, "wait" | "admit" | "watch">;
-}
-
-export function needsUpgrade(feature: string): RingboltError {
-  return new RingboltError("unsupported", `${feature} needs ringbolt 0.4.0 or later on every node`);
 }
 
 export class ReleasedSteps {

@@ -1,0 +1,67 @@
+// What a task was given and has stored, beyond its status.
+
+import { OutgoingHeaders } from "../core/header-block.js";
+import { Content, fromBase64 } from "../core/payload.js";
+import type { Limit } from "../core/time.js";
+import type { Target } from "./operations.js";
+import type { Request, Requester } from "./requester.js";
+import { parseStatus, type StatusJson, type TaskStatus } from "./status.js";
+
+const FEATURE = "inspecting a task";
+
+/** A signal that has woken a task. */
+export interface TakenSignal {
+  name: string;
+  number: number;
+  step: number;
+  /** Absent if it did not fit into the server's answer. */
+  data: Content | undefined;
+}
+
+/** A completed task has more than its status only if its capability has the option `keep`. */
+export interface Inspection extends Omit<TaskStatus, "result"> {
+  input: Content | undefined;
+  /** How another client has compressed the input, such as `zstd`. */
+  inputCompression: string | undefined;
+  /** The caller's. The server replaces secrets such as `Authorization` with `***`. */
+  headers: Record<string, string>;
+  key: string | undefined;
+  /** The state of the last checkpoint or suspension. */
+  checkpoint: Content | undefined;
+  /** The last 24, oldest first. */
+  taken: TakenSignal[];
+}
+
+interface InspectionJson extends StatusJson {
+  input?: string;
+  input_compression?: string;
+  headers?: Record<string, string>;
+  key?: string;
+  checkpoint?: string;
+  taken?: (Omit<TakenSignal, "data"> & { data?: string })[];
+}
+
+export async function inspect(
+  requester: Requester,
+  { id, capability }: Target,
+  limit: Limit,
+): Promise<Inspection> {
+  const headers = (): OutgoingHeaders => new OutgoingHeaders().put("Task-Id", id.token);
+  const request: Request = { verb: "inspect", capability, headers, retry: "always", addition: FEATURE };
+  const json = (await requester.require(FEATURE, request, limit)).message.json<InspectionJson>();
+  const status: Omit<TaskStatus, "result"> & Partial<TaskStatus> = parseStatus(json);
+  delete status.result;
+  return {
+    ...status,
+    input: contentOf(json.input),
+    inputCompression: json.input_compression,
+    headers: json.headers ?? {},
+    key: json.key,
+    checkpoint: contentOf(json.checkpoint),
+    taken: json.taken?.map((signal) => ({ ...signal, data: contentOf(signal.data) })) ?? [],
+  };
+}
+
+function contentOf(base64: string | undefined): Content | undefined {
+  return base64 === undefined ? undefined : new Content(fromBase64(base64));
+}
