@@ -113,3 +113,20 @@ fn tasks_are_listed_with_their_causes_and_one_is_shown_with_its_output() {
     assert_eq!(shell.json("ringbolt top tasks --capability ocr")[0]["causes"][0]["count"], 1);
     shell.fails("ringbolt top queues --state failed", 2, "top tasks");
 }
+
+#[test]
+fn tasks_have_their_counts_and_pauses_and_a_deleted_one_leaves_the_screen() {
+    let Some(_) = ringbolt_testkit::tool("tmux") else { return };
+    let shell = Shell::start(&[]);
+    let session = r#"
+        ringbolt task submit ocr 'page 1' --id a
+        ringbolt request '$TASKAPI.configure.ocr' '' -H Task-Pause:1h
+        t new -d -x 120 -y 30 '"$PROGRAM" top tasks --timeout 60s; sleep 100'
+        see '1 queued, 0 running*Paused  *ocr  all tasks until*by hand'
+        [[ $(ringbolt top tasks) = *'1 queued'*'by hand'* && $(ringbolt top queues) = *'by hand until'* ]]
+        t send Enter; see 'Input*page 1'
+        ringbolt request '$TASKAPI.delete.ocr' '' -H Task-Id:a -H Task-Cancel:true
+        see 'there is no task'
+        [[ $(t capture-pane -p) != *'page 1'* ]]"#;
+    shell.run(&(TERMINAL.to_owned() + session));
+}

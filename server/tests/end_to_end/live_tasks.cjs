@@ -1,5 +1,5 @@
-// Finds out on the live page why 50 tasks have failed, and runs them again. live_page.rs runs this in a
-// network namespace. A third argument names a directory for screenshots.
+// Finds out on the live page why 50 tasks have failed, runs them again, and answers questions. live_page.rs
+// runs this in a network namespace. A third argument names a directory for screenshots.
 
 const assert = require("node:assert/strict");
 const { spawn } = require("node:child_process");
@@ -79,6 +79,8 @@ async function repairFailures() {
     ask("call.summarize", { Id: `doc-${number}`, Tenant: tenantOf(number) }, `{"number":${number}}`);
   await Promise.all(numbers.map(call));
   await see("#causes a:first-child", "38summarizeHTTP 429 from the model for request …");
+  await see("#failures", "50 tasks failed in the last hour");
+  await see("#counts", "250Completed50Failed");
   await see("#causes a:last-child", `12summarizerejected: document … contains ${MARKUP}`);
   await inspect("list");
   await page.click("#causes a");
@@ -113,7 +115,10 @@ async function cancelFamily() {
   await confirm("Cancel 3 tasks", "Canceled 3 of 3");
   assert.deepEqual(rounds, [["1:plan:root"], ["1:plan:branch"], ["1:plan:leaf"]]);
   await page.selectOption("#state", "canceled");
-  await confirm("Retry 3 tasks", "Retried 3 of 3");
+  rounds.length = 0;
+  await confirm("Retry 3 tasks", "Retried");
+  assert.deepEqual(rounds, [["1:plan:root"], ["1:plan:branch", "1:plan:leaf"]]);
+  await see("#counts", "3Queued");
 }
 
 async function changeMoreThanOnePage() {
@@ -152,6 +157,54 @@ async function followParent() {
   await confirm("Cancel", "Canceled 1 of 1");
   await page.click("#fields a[href]");
   await see("#rows", /chart-2submitted.*chart-1canceled/);
+}
+
+async function answerQuestions() {
+  const jobs = work("refund")[Symbol.asyncIterator]();
+  const suspend = async (note) => {
+    const { value: job } = await jobs.next();
+    const Note = encodeURIComponent(note);
+    job.respond("state", block({ Ack: "result", Suspend: "true", Signal: "approval", Note }));
+  };
+  const open = (note) => page.locator("#questions > div", { hasText: note }).locator("button").click();
+  await ask("submit.refund", { Id: "refund-1", Tenant: "acme" }, "order 7");
+  await suspend(`Refund 5 EUR?\n${MARKUP}`);
+  await ask("schedule.digest", { Schedule: encodeURIComponent(MARKUP), Cron: "@every 1000h" });
+  await ask("configure.digest", { Pause: "1h" });
+  await page.goto(`${ADMIN}/live`);
+  await see("#questions", `Refund 5 EUR? ${MARKUP}`);
+  await see("#schedules", `${MARKUP}runs digest`);
+  await see("#pauses", /digestall tasks until .* by hand/);
+  await inspect("board");
+  await open("5 EUR");
+  await page.fill("#answer-data", "yes / é");
+  await inspect("answer");
+  await page.click("#send");
+  await see("#outcome", "taken the answer");
+  await suspend("Refund 50 EUR?");
+  await open("50 EUR");
+  await ask("signal.refund", { Id: "refund-1", Signal: "approval" }, "by someone else");
+  await suspend("Refund 500 EUR?");
+  await see("#questions", "500 EUR");
+  await page.click("#send");
+  await see("#answer-error", "no longer open");
+  await inspect("stale");
+  await page.click("#dismiss");
+  await page.fill("#jump-id", "refund-1");
+  await page.keyboard.press("Enter");
+  await see("#sections", /500 EUR.*order 7.*yes \/ é.*by someone else/s);
+  await see("#answer");
+  await inspect("asking");
+  while ((await ask("delete.refund", { Id: "refund-1", Cancel: "true" })).json().cursor) await sleep(50);
+  await see("#empty", "there is no task");
+  assert.doesNotMatch(await page.textContent("main"), /EUR|order 7|acme/);
+}
+
+async function skipChildThatNoParentAwaits() {
+  await ask("submit.pay", { Id: "order", Tenant: "shop" });
+  await ask("call.charge", { Id: "charge", Parent: "order", "Parent-Capability": "pay", Deadline: "1ms" });
+  await page.goto(`${ADMIN}/live#/tasks?tenant=shop`);
+  await confirm("Retry 1 task", "Retried 0 of 1 task. Skipped 1, first charge:");
 }
 
 async function visitOtherSite(browser) {
@@ -197,6 +250,8 @@ async function main() {
   await repairFailures();
   await cancelFamily();
   await changeMoreThanOnePage();
+  await skipChildThatNoParentAwaits();
+  await answerQuestions();
   await followParent();
   await visitOtherSite(browser);
   await bus.close();

@@ -3,4 +3,5 @@
 mod diagnostics;
 mod prometheus;
 mod queues;
+mod task_board;
 mod tasks;

@@ -178,7 +178,7 @@ fn accounts_keep_their_groups_apart() {
 }
 
 #[test]
-fn a_node_shows_its_own_jobs_and_the_durable_groups_that_it_leads() {
+fn a_node_shows_its_own_jobs_and_every_durable_group() {
     let cluster = Cluster::start(3, "");
     let mut client = Nats::connect(cluster.node(0), "");
     await_some("all nodes", || {
@@ -193,12 +193,17 @@ fn a_node_shows_its_own_jobs_and_the_durable_groups_that_it_leads() {
         member
     });
     (0..10).for_each(|_| drop(members[0].request("stored", "job")));
-    await_some("one report of the durable group", || {
+    await_some("the durable group on each node", || {
         let all: Vec<Value> = (0..3).flat_map(|node| rows(cluster.node(node))).collect();
         let figures = |name: &str| -> Value {
             let own = all.iter().filter(|row| row["name"] == name);
             own.map(|row| json!([row["members"], row["waiting"]])).collect()
         };
-        (figures("d") == json!([[3, 7]]) && figures("m") == json!([[1, 0], [1, 0], [1, 0]])).then_some(())
+        let expected = [json!([[3, 7], [3, 7], [3, 7]]), json!([[1, 0], [1, 0], [1, 0]])];
+        (["d", "m"].map(figures) == expected).then_some(())
     });
+    drop(members);
+    for node in 0..3 {
+        await_queue(cluster.node(node), json!({ "name": "d", "state": "stuck: no members" }));
+    }
 }

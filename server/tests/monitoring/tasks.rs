@@ -14,15 +14,19 @@ use std::os::unix::fs::PermissionsExt;
 const INTENT: &str = "Ringbolt-Admin: 1";
 const ADMINISTRATOR: &str = "administrator-0123456789abcdef";
 const READER: &str = "reader-0123456789abcdefghijklm";
-const ROUTES: [&str; 5] = [
+const ROUTES: [&str; 7] = [
     "GET /overview/tasks",
     "GET /overview/tasks/show?id=a",
     "GET /overview/tasks/output?id=a",
     "POST /overview/tasks/retry?key=1:ocr:a",
     "POST /overview/tasks/cancel?key=1:ocr:a",
+    "GET /overview/tasks/board",
+    "POST /overview/tasks/answer?key=1:ocr:a&question=1-00000000&data=confidential",
 ];
+/// The task asks nothing.
+const SERVED: [u16; 7] = [200, 200, 200, 200, 200, 200, 412];
 
-fn start(flags: &str, access: &str) -> Server {
+pub(super) fn start(flags: &str, access: &str) -> Server {
     let folder = scratch();
     for (name, text) in [("administrator", ADMINISTRATOR), ("reader", READER), ("access", access)] {
         let path = folder.path().join(name);
@@ -35,20 +39,20 @@ fn start(flags: &str, access: &str) -> Server {
     Server::start_in(folder, command, &Vec::from_iter(flags.split_whitespace()))
 }
 
-fn statuses(server: &Server, headers: &[&str]) -> [u16; 5] {
+fn statuses(server: &Server, headers: &[&str]) -> [u16; 7] {
     ROUTES.map(|line| http::request(&server.admin, line, headers).status)
 }
 
-fn ask(server: &Server, method: &str, rest: &str) -> Response {
+pub(super) fn ask(server: &Server, method: &str, rest: &str) -> Response {
     http::request(&server.admin, &format!("{method} /overview/tasks{rest}"), &[INTENT])
 }
 
-fn ids(page: &Value) -> Vec<&Value> {
+pub(super) fn ids(page: &Value) -> Vec<&Value> {
     page["rows"].as_array().expect("rows").iter().map(|row| &row["values"]["id"]).collect()
 }
 
 /// Repeats a request until the cluster serves it.
-fn send(client: &mut Nats, verb: &str, headers: &[&str], payload: &[u8]) {
+pub(super) fn send(client: &mut Nats, verb: &str, headers: &[&str], payload: &[u8]) {
     client.subscribe("answers");
     await_some(verb, || {
         client.publish_bytes(&format!("$TASKAPI.{verb}"), "answers", headers, payload);
@@ -57,13 +61,13 @@ fn send(client: &mut Nats, verb: &str, headers: &[&str], payload: &[u8]) {
 }
 
 /// Submits the task `a`, and takes its job.
-fn start_task(client: &mut Nats) -> Message {
+pub(super) fn start_task(client: &mut Nats) -> Message {
     send(client, "submit.ocr", &["Task-Id: a"], b"page 1");
     client.subscribe("$TASK.job.ocr task-ocr;ack;durable;task");
     client.message("$TASK.job.ocr")
 }
 
-fn reject(client: &mut Nats, job: &Message) {
+pub(super) fn reject(client: &mut Nats, job: &Message) {
     client.publish(&job.reply, "", &[], "+TERM unreadable");
     send(client, "wait", &["Task-Id: a"], b"");
 }
@@ -72,7 +76,7 @@ fn reject(client: &mut Nats, job: &Message) {
 fn an_open_server_serves_tasks_to_its_own_page_and_to_no_other_site_or_proxy() {
     let server = start("--admin-hosts * --admin-origins *", "");
     start_task(&mut Nats::connect(&server, ""));
-    assert_eq!(statuses(&server, &[]), [403; 5]);
+    assert_eq!(statuses(&server, &[]), [403; 7]);
     for (header, status) in [
         ("Origin: http://localhost:3000", 403),
         ("Origin: null", 403),
@@ -80,7 +84,7 @@ fn an_open_server_serves_tasks_to_its_own_page_and_to_no_other_site_or_proxy() {
         ("Sec-Fetch-Site: cross-site", 403),
         ("X-Forwarded-For: 127.0.0.2", 401),
     ] {
-        assert_eq!(statuses(&server, &[INTENT, header]), [status; 5], "{header}");
+        assert_eq!(statuses(&server, &[INTENT, header]), [status; 7], "{header}");
     }
     let mut rebound = TcpStream::connect(&server.admin).unwrap();
     write!(rebound, "{} HTTP/1.0\r\nHost: rebound.example\r\n{INTENT}\r\n\r\n", ROUTES[4]).unwrap();
@@ -89,7 +93,7 @@ fn an_open_server_serves_tasks_to_its_own_page_and_to_no_other_site_or_proxy() {
     assert_eq!(&start, b"HTTP/1.1 401");
     assert_eq!(ask(&server, "GET", "/cancel?key=1:ocr:a").status, 405);
     assert_ne!(ask(&server, "GET", "/show?id=a").json()["state"], "canceled");
-    assert_eq!(statuses(&server, &[INTENT, "Origin: http://localhost"]), [200; 5]);
+    assert_eq!(statuses(&server, &[INTENT, "Origin: http://localhost"]), SERVED);
     assert_eq!(ask(&server, "GET", "?account=B").status, 403);
     assert_eq!(http::request(&server.admin, "GET /overview/tasks/../../dead-letters", &[INTENT]).status, 401);
 }
@@ -107,7 +111,7 @@ fn tasks_need_a_token_wherever_clients_or_readers_are_restricted() {
         ("--admin-reader-token-file reader", ""),
         (&(tls.concat() + "--tls-verify yes"), ""),
     ] {
-        assert_eq!(statuses(&start(flags, access), &[INTENT]), [401; 5], "{flags} {access}");
+        assert_eq!(statuses(&start(flags, access), &[INTENT]), [401; 7], "{flags} {access}");
     }
 }
 
@@ -123,8 +127,8 @@ fn only_an_administrator_uses_the_tasks_of_accounts_and_each_has_its_own() {
     }
     let [reader, administrator] =
         [READER, ADMINISTRATOR].map(|token| format!("Authorization: Bearer {token}"));
-    assert_eq!(statuses(&server, &[INTENT, &reader]), [403; 5]);
-    assert_eq!(statuses(&server, &[INTENT, &administrator]), [200; 5]);
+    assert_eq!(statuses(&server, &[INTENT, &reader]), [403; 7]);
+    assert_eq!(statuses(&server, &[INTENT, &administrator]), SERVED);
     let get =
         |rest| http::request(&server.admin, &format!("GET /overview/tasks{rest}"), &[INTENT, &administrator]);
     let page = get("?account=B").json();
@@ -140,11 +144,12 @@ fn the_audit_log_has_each_change_and_a_repeated_read_once() {
     assert!(program().args(["keys", "new", "audit"]).arg(&key).output().unwrap().status.success());
     let mut server = start(&format!("--audit-file audit --audit-key-file {}", key.display()), "");
     start_task(&mut Nats::connect(&server, ""));
-    assert_eq!([statuses(&server, &[INTENT]), statuses(&server, &[INTENT])], [[200; 5]; 2]);
+    assert_eq!([statuses(&server, &[INTENT]), statuses(&server, &[INTENT])], [SERVED; 2]);
     server.signal("TERM");
     server.await_exit();
     let log = fs::read_to_string(server.folder.path().join("audit")).unwrap();
-    assert_eq!(["/show", "/output", "/cancel"].map(|route| log.matches(route).count()), [1, 1, 2], "{log}");
+    let words = ["/show", "/output", "/board", "/cancel", "/answer", "confidential"];
+    assert_eq!(words.map(|word| log.matches(word).count()), [1, 1, 1, 2, 2, 0], "{log}");
 }
 
 #[test]

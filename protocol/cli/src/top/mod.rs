@@ -1,5 +1,6 @@
 //! `ringbolt top`: a live view of one server. The server selects and formats the rows.
 
+mod board;
 mod model;
 mod poll;
 mod screen;
@@ -11,6 +12,7 @@ mod view;
 use crate::failure::{Result, Status};
 use crate::input::duration;
 use crate::output::{self, Output};
+use board::Board;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use model::{Summary, Table, parse};
@@ -74,7 +76,11 @@ impl Top {
                 let (value, text) = task.read_once(&admin)?;
                 return if out.json { out.line(&value, "") } else { output::write(text + "\n") };
             }
-            return print(summary, admin.get(&selection.path(), &selection.query())?, out);
+            let table = admin.get(&selection.path(), &selection.query())?;
+            // A server older than version 0.5.0 has no board.
+            let has_board = selection.table == tasks::TABLE && summary.get("tasks").is_some();
+            let board = has_board.then(|| admin.get(board::PATH, &json!({ "account": table["account"] })));
+            return print(summary, table, board.transpose()?, out);
         }
         let mut view = View::new(admin.url.clone(), selection, task);
         view.set_summary(Ok(parse(summary)?));
@@ -97,7 +103,7 @@ fn watch(
     }
     // The summary needs no reply from the shards, so it stays current while a table is stuck.
     let (mut summaries, mut tables) = (Poll::new(admin, interval), Poll::new(admin, interval));
-    let mut outputs = Poll::new(admin, interval);
+    let (mut outputs, mut boards) = (Poll::new(admin, interval), Poll::new(admin, interval));
     let mut has_changed = true;
     while !view.has_quit && !is_stopped.load(Ordering::Relaxed) {
         if let Some(summary) = summaries.next(SUMMARY.into(), Value::Null, view.is_paused) {
@@ -120,6 +126,12 @@ fn watch(
             view.set_table(table.and_then(parse));
             has_changed = true;
         }
+        if let Some(query) = view.board_query()
+            && let Some(response) = boards.next(board::PATH.into(), query, view.is_paused)
+        {
+            view.board = response.and_then(parse).unwrap_or_default();
+            has_changed = true;
+        }
         if has_changed {
             terminal.draw(|frame| screen::draw(frame, &mut view))?;
         }
@@ -131,8 +143,8 @@ fn watch(
     Ok(())
 }
 
-fn print(mut summary: Value, table: Value, out: Output) -> Result {
-    let (Summary { server, version, uptime, status, figures, hints, .. }, rows): (_, Table) =
+fn print(mut summary: Value, table: Value, board: Option<Value>, out: Output) -> Result {
+    let (Summary { server, version, uptime, status, figures, hints, tasks, .. }, rows): (_, Table) =
         (parse(summary.clone())?, parse(table.clone())?);
     if out.json {
         summary["rows"] =
@@ -141,10 +153,17 @@ fn print(mut summary: Value, table: Value, out: Output) -> Result {
         if let Some(causes) = table.get("causes") {
             summary["causes"] = causes.clone();
         }
+        if let Some(board) = board {
+            summary["board"] = board;
+        }
         return out.line(&summary, "");
     }
-    let mut text = format!("{server}: {status}, ringbolt {version}, up {uptime}\n");
+    let failures = tasks.failures().map(|failures| format!(", {failures}")).unwrap_or_default();
+    let mut text = format!("{server}: {status}, ringbolt {version}, up {uptime}{failures}\n");
     text.extend(figures.iter().map(|one| format!("{:<14}{:>10}  {}\n", one.title, one.text, one.detail)));
     text.extend(hints.iter().map(|hint| format!("{}: {} {}\n", hint.severity, hint.summary, hint.advice)));
-    output::write(text + "\n" + &text::plain(&rows))
+    text += "\n";
+    let board: Board = board.map(parse).transpose()?.unwrap_or_default();
+    text.extend(board.lines().into_iter().map(|line| line + "\n"));
+    output::write(text + &text::plain(&rows))
 }

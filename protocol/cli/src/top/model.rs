@@ -17,6 +17,23 @@ pub struct Summary {
     pub busy: Vec<f64>,
     pub hints: Vec<Hint>,
     pub tables: Vec<Tab>,
+    #[serde(default)]
+    pub tasks: TaskSummary,
+}
+
+#[derive(Default, Deserialize)]
+pub struct TaskSummary {
+    failed_in_last_hour: u64,
+}
+
+impl TaskSummary {
+    pub fn failures(&self) -> Option<String> {
+        match self.failed_in_last_hour {
+            0 => None,
+            1 => Some("1 task failed in the last hour".to_owned()),
+            count => Some(format!("{count} tasks failed in the last hour")),
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -83,6 +100,7 @@ pub struct Row {
 pub struct Task {
     pub id: String,
     pub state: String,
+    pub submitted: Option<String>,
     pub fields: Vec<Field>,
     pub sections: Vec<Section>,
     pub children: Table,

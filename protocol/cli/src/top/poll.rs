@@ -1,5 +1,6 @@
 //! Repeats a request in the background, so that a slow server never delays a key press.
 
+use super::board;
 use crate::failure::{Result, Status};
 use ringbolt_cli::admin::{Admin, TASKS};
 use serde_json::Value;
@@ -44,7 +45,9 @@ impl Poll {
         }
         let response = self.running.take_if(|thread| thread.is_finished())?.join().ok()?;
         self.gap = match &response {
-            Ok(_) if self.request.0 == TASKS => self.interval.max(elapsed * TASK_LIST_BACKOFF),
+            Ok(_) if [TASKS, board::PATH].contains(&&*self.request.0) => {
+                self.interval.max(elapsed * TASK_LIST_BACKOFF)
+            }
             Ok(_) => self.interval.max(elapsed * BACKOFF),
             Err(failure)
                 if matches!(failure.status, Status::Connection) && self.request.0.starts_with(TASKS) =>

@@ -59,6 +59,7 @@ fn heading(view: &View) -> Line<'static> {
         format!(" {} ", status.to_uppercase()).fg(colour(status)).reversed().bold(),
         if view.is_paused { " PAUSED ".reversed() } else { "".into() },
         format!(" {}  ", shorten(&summary.server, 24)).bold(),
+        summary.tasks.failures().map(|failures| failures + "  ").unwrap_or_default().red(),
         format!("up {} · {} · ringbolt {}", summary.uptime, view.url, summary.version).dim(),
     ])
 }

@@ -13,8 +13,11 @@ const TEXT_WIDTH: u16 = 24;
 pub fn draw(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
     let table = &view.table;
     let causes = Text::from_iter(causes(table).take(usize::from(area.height / 3))).red();
-    let [cause_area, area] =
-        Layout::vertical([Constraint::Length(causes.height() as u16), Constraint::Fill(1)]).areas(area);
+    let board = Text::from_iter(view.board.lines().into_iter().take(usize::from(area.height / 3)));
+    let heights = [&board, &causes].map(|text| Constraint::Length(text.height() as u16));
+    let [board_area, cause_area, area] =
+        Layout::vertical(heights.into_iter().chain([Constraint::Fill(1)])).areas(area);
+    frame.render_widget(board, board_area);
     frame.render_widget(causes, cause_area);
     let selectors =
         view.selection.selectors().map(|(name, value)| format!(" {name} {} ", cell(&value.into())));

@@ -2,7 +2,7 @@
 
 use super::model::{Output, Part, Task, parse};
 use super::text::{describe, panel, plain};
-use crate::failure::Result;
+use crate::failure::{Result, Status};
 use clap::Args;
 use ratatui::crossterm::event::KeyCode;
 use ratatui::prelude::*;
@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 pub const TABLE: &str = "tasks";
 pub const SHOW: &str = "/overview/tasks/show";
 pub const OUTPUT: &str = "/overview/tasks/output";
-const STATES: [&str; 7] = ["failed", "submitted", "delayed", "working", "suspended", "completed", "canceled"];
+const STATES: [&str; 8] =
+    ["failed", "submitted", "delayed", "working", "suspended", "asking", "completed", "canceled"];
 /// The screen keeps only the end of the output.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 const PAGE_LINES: usize = 10;
@@ -98,9 +99,17 @@ impl TaskView {
 
     pub fn set_task(&mut self, task: Result<Task>) {
         self.task_error = task.as_ref().err().map(describe);
-        if let Ok(task) = task {
-            self.task = task;
+        let task = match task {
+            Ok(task) => task,
+            // Nothing of a deleted task may stay on the screen.
+            Err(failure) if matches!(failure.status, Status::NotFound) => Task::default(),
+            Err(_) => return,
+        };
+        // The id may name a new task now.
+        if task.submitted != self.task.submitted {
+            (self.output, self.cursor) = Default::default();
         }
+        self.task = task;
     }
 
     pub fn add_output(&mut self, output: Result<Output>) {
@@ -166,7 +175,7 @@ impl TaskView {
     }
 
     fn lines(&self) -> Vec<Line<'static>> {
-        let Task { id, state, fields, sections, children } = &self.task;
+        let Task { id, state, fields, sections, children, .. } = &self.task;
         let mut lines = vec![Line::from(format!("{id}  {state}")).bold()];
         lines.extend(fields.iter().map(|field| Line::from(format!("{:<16}{}", field.title, field.text))));
         let mut add_section = |title: &str, text: &str| {

@@ -1,5 +1,6 @@
 //! What `top` shows, and how keys change it.
 
+use super::board::Board;
 use super::model::{Row, Summary, Table};
 use super::tasks::{self, Selectors, TaskView};
 use super::text::describe;
@@ -64,6 +65,7 @@ pub struct View {
     /// By figure, newest first.
     pub history: Vec<VecDeque<f64>>,
     pub table: Table,
+    pub board: Board,
     /// Columns only grow, so that they do not jump with each update.
     pub widths: Vec<u16>,
     pub cursor: TableState,
@@ -100,6 +102,12 @@ impl View {
         self.cursor.select(position);
         self.shows_details &= position.is_some();
         self.table = table;
+    }
+
+    /// The board is requested only after the table of tasks, because each refusal counts as a failed login.
+    pub fn board_query(&self) -> Option<Value> {
+        let account = self.table.account.as_ref()?;
+        (self.task.is_none() && self.table_error.is_none()).then(|| json!({ "account": account }))
     }
 
     pub fn selected(&self) -> Option<&Row> {
@@ -174,7 +182,7 @@ impl View {
     fn move_table(&mut self, step: isize) {
         if let Some(tab) = neighbour(&self.summary.tables, step, |tab| tab.name == self.selection.table) {
             self.selection.table = tab.name.clone();
-            (self.table, self.table_error, self.widths) = Default::default();
+            (self.table, self.board, self.table_error, self.widths) = Default::default();
             self.clear();
         }
     }

@@ -62,9 +62,7 @@ pub(super) fn is_admin_path(path: &str) -> bool {
 pub(super) fn is_guest(state: &AdminState, caller: Caller, request: &Request) -> bool {
     matches!(caller, Caller::Remote(address) if address.is_loopback())
         && request.is_direct
-        && !state.info.is_exposed
-        && !state.credentials().exist()
-        && state.admits_anyone.load(Ordering::Relaxed)
+        && state.admits_guests()
 }
 
 /// Applies rate limits and access rules to callers.

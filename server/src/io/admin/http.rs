@@ -159,6 +159,7 @@ pub(super) fn response(
         403 => "Forbidden",
         404 => "Not Found",
         405 => "Method Not Allowed",
+        412 => "Precondition Failed",
         413 => "Content Too Large",
         421 => "Misdirected Request",
         429 => "Too Many Requests",

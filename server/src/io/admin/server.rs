@@ -161,6 +161,7 @@ async fn serve(
     });
     spawn_local(accept(listener, Rc::clone(&context)));
     spawn_local(survey_queues(Rc::clone(&context)));
+    spawn_local(watch_tasks(Rc::clone(&context)));
     while !context.state.stop.load(Ordering::Relaxed) {
         context.state.observe(&mut context.liveness.borrow_mut());
         // A previous server may have held the name until now.
@@ -178,6 +179,11 @@ async fn serve(
 async fn survey_queues(context: Rc<Context>) {
     let is_responsive = || context.liveness.borrow().unresponsive(Instant::now()).is_none();
     queues::keep_surveying(&context.state, is_responsive).await;
+}
+
+async fn watch_tasks(context: Rc<Context>) {
+    let is_responsive = || context.liveness.borrow().unresponsive(Instant::now()).is_none();
+    queues::keep_watching_tasks(&context.state, is_responsive).await;
 }
 
 async fn accept(listener: TcpListener, context: Rc<Context>) {
@@ -331,7 +337,8 @@ async fn answer(request: &Request, caller: Caller, names: &[String], context: &C
         let address = if let Caller::Remote(address) = caller { Some(address) } else { None };
         let about = match cluster::OPERATIONS.contains(&path) {
             true => Some(query.0.into()),
-            false if is_for_tasks => Some(query.only(|name| name != "cursor").into()),
+            // The data of an answer is a payload, and the log cannot forget it when its task is deleted.
+            false if is_for_tasks => Some(query.only(|name| !["cursor", "data"].contains(&name)).into()),
             false => ["id", "cid"].iter().find_map(|key| query.get(key)),
         };
         let (user, status) = (names.first(), answer.0);

@@ -141,6 +141,11 @@ impl AdminState {
         self.credentials.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether local callers may use the tasks of the default account without credentials.
+    pub(super) fn admits_guests(&self) -> bool {
+        !self.info.is_exposed && !self.credentials().exist() && self.admits_anyone.load(Ordering::Relaxed)
+    }
+
     pub fn reload_waiters(&self) -> MutexGuard<'_, Vec<Sender<Result<(), String>>>> {
         self.reload_waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }

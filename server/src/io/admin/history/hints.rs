@@ -124,6 +124,14 @@ pub const RULES: &[Rule] = &[
         check: stuck_queue,
     },
     Rule {
+        id: "failed_tasks",
+        severity: Severity::Warning,
+        kind: Kind::Fault,
+        advice: "See their errors with `ringbolt top tasks`.",
+        runbook: "docs/operating/troubleshooting.md#jobs-fail-or-pile-up",
+        check: failed_tasks,
+    },
+    Rule {
         id: "slow_consumer",
         severity: Severity::Warning,
         kind: Kind::Bottleneck,
@@ -326,6 +334,10 @@ fn stuck_queue(facts: &Facts<'_>) -> Option<String> {
         summary += &format!(" Stuck queues in total: {}.", survey.stuck_count);
     }
     Some(summary)
+}
+
+fn failed_tasks(facts: &Facts<'_>) -> Option<String> {
+    list("Tasks in the last minute", [(facts.queues?.failed_tasks, "failed")])
 }
 
 fn slow_consumer(facts: &Facts<'_>) -> Option<String> {

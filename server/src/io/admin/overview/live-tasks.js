@@ -18,12 +18,17 @@ const ACTIONS = {
   cancel: {
     title: "Cancel",
     done: "Canceled",
-    states: ["submitted", "delayed", "working", "suspended"],
+    states: ["submitted", "delayed", "working", "suspended", "asking"],
     searched: ["submitted", "working"],
   },
 };
 
+// In a frame, another site could trick the user into a click.
+const isFramed = window.top !== window;
+
 let outputCursor = "";
+// The time of the open task's submission. Another time means that its id may name a new task.
+let shownSubmission;
 // Identifies the search for all tasks to change, while one runs.
 let search = null;
 
@@ -46,16 +51,39 @@ function taskListUrl() {
 function resetTasks() {
   const isTasks = selection.table === "tasks";
   for (const name of SELECTORS) $(name).value = selection[name] ?? "";
-  for (const name of ["task", "task-login", "causes", "older", "transcript"]) $(name).hidden = true;
+  for (const name of ["task-login", "causes", "older"]) $(name).hidden = true;
+  $("jump").hidden = !isTasks;
   $("selectors").hidden = !isTasks || Boolean(selection.id);
   $("filter").hidden = isTasks && Boolean(selection.id);
   $("back").hidden = !$("filter").hidden;
-  $("output").replaceChildren();
+  $("cause-list").replaceChildren();
   $("confirm").close();
+  $("answer-dialog").close();
   setText($("outcome"), "");
+  boardPoll.stop();
+  drawBoard(EMPTY_BOARD);
+  clearTask();
+}
+
+// Hiding is not enough, because the task may have been deleted.
+function clearTask() {
+  $("task").hidden = true;
+  for (const name of ["task-id", "task-state", "fields", "sections"]) $(name).replaceChildren();
+  clearOutput();
+  offerAnswer($("answer"), null);
+  drawActions([]);
+}
+
+function clearOutput() {
+  $("transcript").hidden = true;
+  $("output").replaceChildren();
   outputCursor = "";
   outputPoll.stop();
-  drawActions([]);
+}
+
+function refreshTasks() {
+  tablePoll.start();
+  if (boardPoll.isActive) boardPoll.start();
 }
 
 function drawTaskList(page) {
@@ -81,6 +109,7 @@ function drawTaskList(page) {
   // Someone has stopped a canceled task on purpose, so a list retries those only if it selects them.
   const isMeant = ({ state }) => state !== "canceled" || selection.state === state;
   drawActions(rows.map(taskOf).filter(isMeant), Boolean(cursor || selection.cursor));
+  if (!boardPoll.isActive) boardPoll.start();
 }
 
 function drawTask(task) {
@@ -89,7 +118,11 @@ function drawTask(task) {
   setText($("task-id"), task.id);
   setText($("task-state"), task.state);
   $("task-state").className = task.state;
-  const links = { Parent: { id: decodeURIComponent(task.parent) }, Children: { parent: selection.id } };
+  const links = {
+    Parent: { id: decodeURIComponent(task.parent) },
+    Blocked: { id: decodeURIComponent(task.holder) },
+    Children: { parent: selection.id },
+  };
   drawEach($("fields"), "field", task.fields, (field, { title, text }) => {
     setText(field.firstChild, title);
     setLink(field.querySelector("a"), text, links[title] && taskLink(links[title]));
@@ -103,21 +136,24 @@ function drawTask(task) {
   $("empty").hidden = true;
   $("children").hidden = !task.children.rows.length;
   drawActions([task]);
+  offerAnswer($("answer"), task.question);
+  if (task.submitted !== shownSubmission) clearOutput();
+  shownSubmission = task.submitted;
   if (!outputPoll.isActive) outputPoll.start();
 }
 
 function drawOutput({ parts, cursor }) {
   const output = $("output");
   const isAtEnd = output.scrollHeight - output.scrollTop - output.clientHeight < 8;
-  const noteOf = (textContent) => Object.assign(document.createElement("b"), { textContent });
+  const remark = (textContent) => Object.assign(document.createElement("b"), { textContent });
   outputCursor = cursor;
-  output.append(...parts.map(({ note, lines }) => (note ? noteOf(note) : lines.join("\n"))));
+  output.append(...parts.map(({ note, lines }) => (note ? remark(note) : lines.join("\n"))));
   let excess = output.textContent.length - OUTPUT_CHARACTERS_MAX;
   if (parts.length && excess > 0 && output.childNodes.length > 2) {
     while (excess > 0 && output.childNodes.length > 1) {
       excess -= output.removeChild(output.firstChild).textContent.length;
     }
-    output.prepend(noteOf("earlier output is not shown"));
+    output.prepend(remark("earlier output is not shown"));
   }
   setText($("output-error"), "");
   $("transcript").hidden = !output.firstChild;
@@ -134,8 +170,7 @@ function drawActions(tasks, isPartial = false) {
   for (const [verb, { title, states }] of Object.entries(ACTIONS)) {
     const chosen = tasks.filter(({ state }) => states.includes(state));
     const mayHaveMore = isPartial && (!selection.state || states.includes(selection.state));
-    // In a frame, another site could trick the user into a click.
-    $(verb).hidden = !(chosen.length || mayHaveMore) || window.top !== window;
+    $(verb).hidden = !(chosen.length || mayHaveMore) || isFramed;
     setText($(verb), selection.id ? title : `${title} ${isPartial ? "all…" : counted(chosen.length)}`);
     $(verb).onclick = () => (isPartial ? confirmForAllPages(verb) : confirmChange(verb, chosen));
   }
@@ -144,7 +179,7 @@ function drawActions(tasks, isPartial = false) {
 function confirmChange(verb, tasks) {
   const effect = verb === "cancel" ? " Any children are canceled too." : "";
   setText($("question"), `${ACTIONS[verb].title} ${counted(tasks.length)}?${effect}`);
-  $("yes").onclick = () => change(verb, selection.account, tasks);
+  $("yes").onclick = () => change(verb, selection.account, tasks, !selection.id);
   $("confirm").showModal();
 }
 
@@ -187,36 +222,49 @@ function byDepth(tasks) {
 }
 
 // Parents are canceled before their children, whose end would wake them. Retries go from the last row to the
-// first, which by default is the order of submission.
-function* changeQueries(verb, account, tasks) {
-  for (const round of verb === "cancel" ? byDepth(tasks) : [[...tasks].reverse()]) {
+// first, which by default is the order of submission. A selection retries a child only if its parent waits for
+// it: any other parent may have done the child's work in another way.
+function rounds(verb, tasks, isSelection) {
+  if (verb === "cancel") return byDepth(tasks).map((level) => [level, {}]);
+  const oldestFirst = [...tasks].reverse();
+  const isGuarded = ({ parent }) => isSelection && Boolean(parent);
+  return [
+    [oldestFirst.filter((task) => !isGuarded(task)), {}],
+    [oldestFirst.filter(isGuarded), { only_awaited: true }],
+  ];
+}
+
+function* changeQueries(verb, account, tasks, isSelection) {
+  for (const [round, options] of rounds(verb, tasks, isSelection)) {
     while (round.length) {
-      const query = new URLSearchParams({ account });
+      const query = new URLSearchParams({ account, ...options });
       while (round.length && `${query}`.length < QUERY_BYTES_MAX) query.append("key", round.shift().key);
       yield query;
     }
   }
 }
 
-async function change(verb, account, tasks) {
+async function change(verb, account, tasks, isSelection) {
   const total = tasks.length;
-  const errors = [];
+  const refusals = [];
+  let stop = "";
   let changed = 0;
   $("confirm").close();
   drawOutcome("Working…");
-  for (const query of changeQueries(verb, account, tasks)) {
+  for (const query of changeQueries(verb, account, tasks, isSelection)) {
     const { data, problem } = await request(`${TASKS}/${verb}?${query}`, "POST");
     if (!data) {
-      errors.unshift(`Stopped: ${problem}`);
+      stop = `Stopped: ${problem}`;
       break;
     }
     changed += data.changed;
-    errors.push(...data.refused.map(({ id, error }) => `${id}: ${error}`));
+    refusals.push(...data.refused.map(({ id, error }) => `${id}: ${error}`));
   }
-  const why = errors[0] ?? (changed < total ? "The others had changed meanwhile." : "");
-  const className = errors.length ? "critical" : "healthy";
+  const skipped = refusals.length ? `Skipped ${refusals.length}, first ${refusals[0]}` : "";
+  const why = stop || skipped || (changed < total ? "The others had changed meanwhile." : "");
+  const className = stop || skipped ? "critical" : "healthy";
   drawOutcome(`${ACTIONS[verb].done} ${changed} of ${counted(total)}. ${why}`, className);
-  tablePoll.start();
+  refreshTasks();
 }
 
 // The other tabs keep working with a reader's token, or with none.
@@ -225,7 +273,7 @@ function askForTaskToken() {
   drawTable({ columns: [], rows: [], note: "" });
   $("task-refused").hidden = !sessionStorage.getItem(TASK_TOKEN);
   sessionStorage.removeItem(TASK_TOKEN);
-  $("selectors").hidden = $("filter").hidden = $("empty").hidden = true;
+  $("selectors").hidden = $("filter").hidden = $("jump").hidden = $("empty").hidden = true;
   $("task-login").hidden = false;
 }
 
@@ -233,6 +281,11 @@ function listenForTasks() {
   for (const name of [...SELECTORS, "account"]) {
     $(name).oninput = () => select({ [name]: $(name).value, cause: "", cursor: "" }, TYPING_MS);
   }
+  $("jump").onsubmit = (event) => {
+    event.preventDefault();
+    location.hash = taskLink({ id: $("jump-id").value });
+    $("jump").reset();
+  };
   $("no").onclick = () => $("confirm").close();
   $("task-login").onsubmit = (event) => {
     event.preventDefault();

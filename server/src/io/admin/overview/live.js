@@ -13,6 +13,8 @@ const $ = (id) => document.getElementById(id);
 let samples = [];
 let isPaused = false;
 let selection;
+// The table for an address that names none.
+let firstTable = "connections";
 
 // Leaves unchanged text alone, so that it stays selected.
 function setText(element, text) {
@@ -86,8 +88,14 @@ function markCurrentTab() {
   for (const tab of $("tabs").children) tab.ariaCurrent = tab.hash === `#/${selection.table}`;
 }
 
-function drawSummary({ server, version, uptime, status, figures, busy, hints, tables }) {
+function chooseFirstTable({ exist, need_token }) {
+  firstTable = exist && (!need_token || sessionStorage.getItem(TASK_TOKEN)) ? "tasks" : "connections";
+  readAddress();
+}
+
+function drawSummary({ server, version, uptime, status, figures, busy, hints, tables, tasks }) {
   const time = Date.now();
+  if (!tablePoll.isActive) chooseFirstTable(tasks);
   samples = [...samples.filter((sample) => time - sample.time < HISTORY_MS.max), { time, figures }];
   $("outage").hidden = true;
   $("main").hidden = false;
@@ -95,6 +103,8 @@ function drawSummary({ server, version, uptime, status, figures, busy, hints, ta
   setText($("server"), server);
   setText($("about"), `up ${uptime} · version ${version}`);
   drawStatus(status);
+  $("failures").hidden = !tasks.failed_in_last_hour;
+  setText($("failures"), `${counted(tasks.failed_in_last_hour)} failed in the last hour`);
   drawEach($("figures"), "figure", figures, drawFigure);
   drawEach($("shards"), "shard", busy, drawShard);
   drawEach($("hints"), "hint", hints.slice(0, HINTS_MAX), drawHint);
@@ -144,7 +154,11 @@ function drawTable({ columns, rows, sort, descending, total, note }) {
   setText($("count"), rows.length ? `${rows.length} of ${total.toLocaleString()}` : "");
 }
 
-function drawTableError(problem) {
+function drawTableError(problem, status) {
+  if (selection.id && status === 404) {
+    clearTask();
+    return drawTable({ columns: [], rows: [], note: problem });
+  }
   setText($("note"), problem);
   $("note").className = "alert";
   $("scroller").className = "stale";
@@ -156,6 +170,7 @@ function askForToken() {
   summaryPoll.stop();
   tablePoll.stop();
   outputPoll.stop();
+  boardPoll.stop();
   $("refused").hidden = !sessionStorage.getItem(TOKEN);
   sessionStorage.removeItem(TOKEN);
   $("main").hidden = $("outage").hidden = $("pause").hidden = true;
@@ -197,7 +212,7 @@ function poll(url, draw, drawError, isWanted, interval = () => INTERVAL_MS) {
         if ([401, 403].includes(status) && url().startsWith(TASKS)) return askForTaskToken();
         if (status === 401) return askForToken();
         if (data) draw(data);
-        else drawError(problem);
+        else drawError(problem, status);
         await sleep(data ? Math.max(interval(data, elapsed), BACKOFF * elapsed) - elapsed : INTERVAL_MS);
         while (current === own && !isWanted()) await sleep(INTERVAL_MS / 4);
       }
@@ -228,11 +243,14 @@ function select(change, delay) {
   Object.assign(selection, change);
   history.replaceState(null, "", `#${selectionPath()}`);
   drawActions([]);
+  // The table starts the poll again. The questions of one account must not be answered in another.
+  if (change.account) boardPoll.stop();
+  drawBoard(change.account ? EMPTY_BOARD : shownBoard);
   tablePoll.start(delay);
 }
 
 function readAddress() {
-  const [, table = "connections", query] = location.hash.match(/^#\/([a-z-]+)(\?.*)?$/) ?? [];
+  const [, table = firstTable, query] = location.hash.match(/^#\/([a-z-]+)(\?.*)?$/) ?? [];
   selection = { ...Object.fromEntries(new URLSearchParams(query)), table };
   $("filter").value = selection.filter ?? "";
   markCurrentTab();
@@ -247,6 +265,7 @@ const summaryPoll = poll(() => "overview", drawSummary, drawOutage, () => !isPau
 const tablePoll = poll(tableUrl, drawSelection, drawTableError, isWatched, tablePause);
 const outputUrl = () => taskUrl("output", outputCursor);
 const outputPoll = poll(outputUrl, drawOutput, drawOutputError, isWatched, outputPause);
+const boardPoll = poll(boardUrl, drawBoard, drawBoardError, isWatched, boardPause);
 
 $("filter").oninput = () => select({ filter: $("filter").value }, TYPING_MS);
 $("pause").onclick = () => {
@@ -268,11 +287,12 @@ $("login").onsubmit = (event) => {
   summaryPoll.start();
 };
 addEventListener("keydown", (event) => {
-  if (event.key !== "/" || event.target.matches("input")) return;
+  if (event.key !== "/" || event.target.matches("input, textarea")) return;
   event.preventDefault();
   $("filter").focus();
 });
 addEventListener("hashchange", readAddress);
 listenForTasks();
+listenForAnswers();
 readAddress();
 summaryPoll.start();

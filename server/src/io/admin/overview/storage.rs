@@ -72,7 +72,7 @@ pub const DEAD_LETTERS: Layout = Layout {
 };
 
 /// The accounts that have streams.
-async fn accounts(state: &AdminState) -> Result<Vec<String>, Response> {
+pub async fn accounts(state: &AdminState) -> Result<Vec<String>, Response> {
     if state.metadata_problem().is_some() {
         return Err((
             503,

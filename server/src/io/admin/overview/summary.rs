@@ -7,6 +7,7 @@ use crate::io::admin::state::{AdminState, Response};
 use ringbolt_shard::metrics::Counter;
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 pub const TABLES: [&Layout; 14] = [
     &clients::CONNECTIONS,
@@ -54,14 +55,27 @@ pub fn summary(state: &AdminState, stuck: Option<usize>) -> Result<Value, Respon
         _ => false,
     };
     let tab = |one: &Layout| json!({ "name": one.name, "title": one.title, "alert": has_alert(one.name) });
+    let tasks = task_summary(state);
+    let mut tables = TABLES;
+    if tasks["exist"] == true {
+        tables.sort_by_key(|one| one.name != tasks::TASKS.name);
+    }
     Ok(json!({
         "server": state.info.server_name, "version": env!("CARGO_PKG_VERSION"),
         "uptime": Seconds.format(&state.running_since.elapsed().as_secs().into()),
         "status": states.iter().find(|(applies, _)| *applies).map_or("healthy", |found| found.1),
         "figures": figures(&load, has_hint("id", "latency"), sum.get(Counter::EmergencyLevel) > 0),
         "busy": items(&load["shards"]).map(|shard| shard["busy"].as_f64().unwrap_or(0.0)).collect::<Value>(),
-        "hints": hints, "tables": TABLES.map(tab),
+        "hints": hints, "tables": tables.map(tab), "tasks": tasks,
     }))
+}
+
+/// The page opens with tasks only if it can read them, because a refusal counts as a failed login.
+fn task_summary(state: &AdminState) -> Value {
+    let needs_token = !state.admits_guests();
+    let watch = state.queues.watch();
+    let failed = watch.failed_in_hour(Instant::now());
+    json!({ "exist": watch.has_tasks(), "need_token": needs_token, "failed_in_last_hour": failed })
 }
 
 /// Adds the table that has the details of a problem, if there is one.
@@ -73,6 +87,7 @@ fn with_table(mut hint: Value) -> Value {
         "stalls" => load::STALLS,
         "storage" | "storage_limit" => storage::STREAMS,
         "stuck_queue" => queues::QUEUES,
+        "failed_tasks" => tasks::TASKS,
         "dead_letters" => storage::DEAD_LETTERS,
         "no_leader" | "replication" => peers::NODES,
         _ => return hint,

@@ -1,15 +1,19 @@
 //! The ack groups of the whole server. A task surveys the shards about once per second, and the table, the
 //! hint and the metrics all show its latest result.
 
+mod leaders;
 mod metrics;
 mod monitor;
 mod survey;
 mod surveyor;
 mod task_metrics;
+mod task_watch;
 #[cfg(test)]
 mod tests;
 
+pub(super) use leaders::{figures, groups, led_elsewhere, pauses};
 pub use monitor::QueueMonitor;
 pub use survey::Census;
 pub(super) use survey::{Queue, Survey};
 pub(super) use surveyor::{fresh_survey, keep_surveying};
+pub(super) use task_watch::keep_watching_tasks;

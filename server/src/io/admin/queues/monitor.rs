@@ -2,14 +2,18 @@
 
 use super::survey::{Census, Survey};
 use super::task_metrics::TaskMetrics;
+use super::task_watch::TaskWatch;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
 pub struct QueueMonitor {
     latest: Mutex<Option<Arc<Survey>>>,
+    /// The groups that other nodes lead, as of the last request for them.
+    of_others: Mutex<Option<Arc<Survey>>>,
     tasks: Mutex<TaskMetrics>,
+    watch: Mutex<TaskWatch>,
     /// A request waits for the next survey.
     pub(super) is_wanted: AtomicBool,
 }
@@ -18,9 +22,27 @@ impl QueueMonitor {
     /// Completes a survey of all shards.
     pub fn record(&self, mut census: Census, started: Instant) {
         let reports = std::mem::take(&mut census.tasks);
-        let survey = Survey::new(census, started, self.latest().as_deref());
+        let mut survey = Survey::new(census, started, self.latest().as_deref());
+        survey.failed_tasks = self.watch().failed_in_minute(started);
         self.tasks().record(reports, &survey);
         *self.slot() = Some(Arc::new(survey));
+    }
+
+    /// Completes a survey of the groups that other nodes lead.
+    pub(super) fn record_of_others(&self, census: Census, now: Instant) -> Arc<Survey> {
+        let mut slot = self.of_others.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut survey = Survey::new(census, now, slot.as_deref());
+        // This may be the only look, and even that must show a queue that nobody serves.
+        for queue in survey.queues.iter_mut().filter(|queue| queue.figures.members == 0) {
+            if !queue.figures.is_paused && queue.figures.waiting > 0 {
+                queue.stalled = queue.stalled.max(Duration::from_nanos(queue.figures.oldest_nanos));
+            }
+        }
+        Arc::clone(slot.insert(Arc::new(survey)))
+    }
+
+    pub(in crate::io::admin) fn watch(&self) -> MutexGuard<'_, TaskWatch> {
+        self.watch.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Discards the figures when they cannot be renewed, so that they do not pass for current ones.

@@ -22,6 +22,13 @@ pub struct QueueId {
 }
 
 impl QueueId {
+    pub fn new(account: String, mut name: String, is_durable: bool) -> QueueId {
+        if name.len() > NAME_BYTES_MAX {
+            name = format!("{}…{}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)], suffix(&name));
+        }
+        QueueId { account, name, is_durable }
+    }
+
     pub fn storage(&self) -> &'static str {
         if self.is_durable { "durable" } else { "memory" }
     }
@@ -103,15 +110,12 @@ pub struct Census {
 
 impl Census {
     pub fn add(&mut self, report: QueueReport, name_of_account: impl Fn(u16) -> String) {
-        let QueueReport { account, mut name, is_durable, figures } = report;
+        let QueueReport { account, name, is_durable, figures } = report;
         let account = match account {
             QueueAccount::Number(number) => name_of_account(number),
             QueueAccount::Name(name) => name,
         };
-        if name.len() > NAME_BYTES_MAX {
-            name = format!("{}…{}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)], suffix(&name));
-        }
-        self.queues.entry(QueueId { account, name, is_durable }).or_default().add(&figures);
+        self.queues.entry(QueueId::new(account, name, is_durable)).or_default().add(&figures);
     }
 }
 
@@ -127,6 +131,8 @@ pub struct Survey {
     /// Ordered by id.
     pub queues: Vec<Queue>,
     pub stuck_count: usize,
+    /// The tasks that have failed in the minute before, on any node.
+    pub failed_tasks: u64,
     /// Indexes of the queues that are stuck longest, deepest and oldest, in turn.
     featured: Vec<usize>,
 }
@@ -142,7 +148,7 @@ impl Survey {
         });
         let queues: Vec<Queue> = queues.collect();
         let stuck_count = queues.iter().filter(|queue| queue.stuck().is_some()).count();
-        Survey { started, stuck_count, featured: feature(&queues), queues }
+        Survey { started, stuck_count, failed_tasks: 0, featured: feature(&queues), queues }
     }
 
     /// Up to [`FEATURED_MAX`] queues, which include those that most need attention.

@@ -76,6 +76,16 @@ impl<'s> Account<'s> {
 
     /// The capability may be empty. Options with an empty value are left out.
     pub fn send(&self, verb: &str, capability: &str, options: &[(&str, &str)]) -> Result<Pending, Response> {
+        self.send_data(verb, capability, options, b"")
+    }
+
+    pub fn send_data(
+        &self,
+        verb: &str,
+        capability: &str,
+        options: &[(&str, &str)],
+        data: &[u8],
+    ) -> Result<Pending, Response> {
         if self.state.info.streams.is_none() {
             return Err(problem(404, "this server has no tasks: start it with --streams-directory"));
         }
@@ -90,6 +100,7 @@ impl<'s> Account<'s> {
         let lines: Vec<_> = options.iter().map(|(name, value)| (*name, value.as_bytes())).collect();
         let mut block = Vec::new();
         headers::with(b"", &lines, &mut block);
+        block.extend_from_slice(data);
         Ok(Pending(send_request(self.state, &self.name, subject, block)))
     }
 
@@ -103,6 +114,14 @@ pub struct Pending(Receiver<Vec<u8>>);
 impl Pending {
     /// The answer, or a refusal with its description.
     pub async fn answer(self) -> Result<Answer, Response> {
+        self.conditional_answer().await.map_err(|refusal| match refusal {
+            (412, kind, text) => (400, kind, text),
+            other => other,
+        })
+    }
+
+    /// Like [`Pending::answer`], but a condition that does not hold keeps its status 412.
+    pub async fn conditional_answer(self) -> Result<Answer, Response> {
         const END: &[u8] = b"\r\n\r\n";
         let late = || problem(503, "the leader of the tasks did not respond in time: try again");
         let mut block = await_reply(&self.0).await.ok_or_else(late)?;
@@ -116,8 +135,9 @@ impl Pending {
             {
                 return Ok(answer);
             }
-            Some(b"400" | b"412" | b"422") => 400,
+            Some(b"400" | b"422") => 400,
             Some(b"404") => 404,
+            Some(b"412") => 412,
             _ => 503,
         };
         let error = answer.json();

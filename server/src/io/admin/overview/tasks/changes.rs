@@ -5,7 +5,7 @@ use super::account::{Account, Pending, encode, problem, text_of};
 use crate::io::admin::query::Query;
 use crate::io::admin::shard_queries::REQUEST_TIME_MAX;
 use crate::io::admin::state::Response;
-use ringbolt_streams::task_protocol::{EXISTED, GENERATION, ID, decode};
+use ringbolt_streams::task_protocol::{EXISTED, GENERATION, ID, ONLY_AWAITED, decode};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
@@ -14,15 +14,21 @@ pub fn key(status: &Value) -> String {
     format!("{}:{}:{}", status["generation"], text_of(status, "capability"), encode(text_of(status, "id")))
 }
 
+/// The generation, the capability and the encoded id.
+pub fn split_key(key: &str) -> Option<[&str; 3]> {
+    Vec::from_iter(key.split(':')).try_into().ok()
+}
+
 /// The limit on a request's head bounds the number of keys.
 pub async fn apply(account: &Account<'_>, verb: &str, query: &Query<'_>) -> Result<Value, Response> {
     let keys: Vec<_> = form_urlencoded::parse(query.0.as_bytes()).filter(|(name, _)| name == "key").collect();
-    let tasks: Option<Vec<[&str; 3]>> =
-        keys.iter().map(|(_, key)| Vec::from_iter(key.split(':')).try_into().ok()).collect();
+    let tasks: Option<Vec<[&str; 3]>> = keys.iter().map(|(_, key)| split_key(key)).collect();
     let tasks = tasks.filter(|tasks| !tasks.is_empty());
     let tasks = tasks.ok_or_else(|| problem(400, "select each task with key=GENERATION:CAPABILITY:ID"))?;
+    // A parent that has gone on without its failed child may have done the child's work in another way.
+    let only_awaited = if query.boolean("only_awaited")? { "true" } else { "" };
     let send = |&[generation, capability, id]: &[&str; 3]| {
-        account.send(verb, capability, &[(ID, id), (GENERATION, generation)])
+        account.send(verb, capability, &[(ID, id), (GENERATION, generation), (ONLY_AWAITED, only_awaited)])
     };
     let requests: Vec<_> = tasks.iter().map(send).collect();
     let deadline = Instant::now() + REQUEST_TIME_MAX;

@@ -1,16 +1,14 @@
 //! One task, as fields and sections of text, so that the page and `top` show the same.
 
 use super::account::{Account, encode, text_of};
-use super::list::{self, TASKS, awaited, label, time};
-use super::{causes, changes};
+use super::list::{self, TASKS, awaited, blocked, label, time};
+use super::{causes, changes, questions};
 use crate::io::admin::overview::table::{Table, items, joined};
 use crate::io::admin::query::Query;
-use crate::io::admin::shard_queries::{request, response};
 use crate::io::admin::state::Response;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use ringbolt_protocol::headers::{self, COMPRESSION};
 use ringbolt_protocol::text;
-use ringbolt_streams::task_protocol::{ID, INPUT, RETRY_INPUT, STREAM, record_subject};
+use ringbolt_streams::task_protocol::ID;
 use serde_json::{Value, json};
 
 const PAYLOAD_BYTES_MAX: usize = 64 << 10;
@@ -19,11 +17,15 @@ pub async fn show(account: &Account<'_>, id: &str) -> Result<Value, Response> {
     let token = encode(id);
     let status = account.send("get", "", &[(ID, &token)])?.answer().await?.json();
     let result = payload(&bytes_of(&status, "result"), status["compression"].is_string());
+    let inspected = inspect(account, &status, &token).await?;
     let sections = [
         ("Note", text_of(&status["waiting"], "note").to_owned()),
         ("Errors", items(&status["errors"]).map(error).collect()),
         ("Result", result),
-        ("Input", input(account, &token).await?),
+        ("Input", input(&inspected)),
+        ("Headers", headers(&inspected["headers"])),
+        ("State", payload(&bytes_of(&inspected, "checkpoint"), false)),
+        ("Signals taken", items(&inspected["taken"]).map(signal).collect()),
         ("Attempts", items(&status["attempts"]).map(|one| attempt(one) + "\n").collect()),
     ];
     let sections = sections.into_iter().filter(|(_, text)| !text.is_empty());
@@ -36,7 +38,9 @@ pub async fn show(account: &Account<'_>, id: &str) -> Result<Value, Response> {
     }
     Ok(json!({
         "id": id, "state": label(&status), "key": changes::key(&status), "account": account.name,
-        "parent": status["parent"].as_str().map(encode), "fields": fields(&status),
+        "parent": status["parent"].as_str().map(encode), "fields": fields(&status, &inspected),
+        "holder": status["blocked"]["holder"].as_str().map(encode), "submitted": status["submitted"],
+        "question": questions::describe(&status),
         "sections": sections.collect::<Value>(), "children": children.finish(),
     }))
 }
@@ -46,7 +50,7 @@ pub fn lines(bytes: impl AsRef<[u8]>) -> Value {
     text::lines(bytes).replace('\t', "    ").split('\n').collect()
 }
 
-fn fields(status: &Value) -> Value {
+fn fields(status: &Value, inspected: &Value) -> Value {
     let plain = |member| text_of(status, member).to_owned();
     let number = |member: &str, least| {
         let value = status[member].as_u64().filter(|value| *value >= least);
@@ -54,9 +58,11 @@ fn fields(status: &Value) -> Value {
     };
     let fields = [
         ("Error", causes::why(status)),
+        ("Blocked", blocked(status)),
         ("Waits for", awaited(status)),
         ("Capability", plain("capability")),
         ("Tenant", plain("tenant")),
+        ("Key", text_of(inspected, "key").to_owned()),
         ("Parent", plain("parent")),
         ("Children", number("children", 1)),
         ("Generation", number("generation", 2)),
@@ -95,16 +101,41 @@ fn error(record: &Value) -> String {
     text
 }
 
-/// A task keeps its input until it has completed.
-async fn input(account: &Account<'_>, token: &str) -> Result<String, Response> {
-    let body = json!({ "last_by_subj": record_subject(token, INPUT) }).to_string();
-    let found =
-        response(request(account.state, &account.name, &format!("STREAM.MSG.GET.{STREAM}"), body)).await?;
-    let [block, job] = ["hdrs", "data"].map(|member| bytes_of(&found["message"], member));
-    let header_bytes =
-        headers::find(&block, RETRY_INPUT).and_then(|text| str::from_utf8(text).ok()?.parse().ok());
-    let (job_headers, input) = job.split_at_checked(header_bytes.unwrap_or(0)).unwrap_or_default();
-    Ok(payload(input, headers::find(job_headers, COMPRESSION).is_some()))
+/// Whoever may use these routes may also read the stream of records, which has all of this. A refusal, as by
+/// an older node, must not hide the status.
+async fn inspect(account: &Account<'_>, status: &Value, token: &str) -> Result<Value, Response> {
+    match account.send("inspect", text_of(status, "capability"), &[(ID, token)])?.answer().await {
+        Ok(answer) => Ok(answer.json()),
+        Err(deleted @ (404, ..)) => Err(deleted),
+        Err((.., why)) => Ok(json!({ "refusal": why.trim() })),
+    }
+}
+
+fn input(inspected: &Value) -> String {
+    match inspected["refusal"].as_str() {
+        Some(why) => format!("(not available: {why})"),
+        None => payload(&bytes_of(inspected, "input"), inspected["input_compression"].is_string()),
+    }
+}
+
+fn headers(headers: &Value) -> String {
+    let line = |(name, value): (&String, &Value)| {
+        let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        text::line(format!("{name}: {value}")) + "\n"
+    };
+    headers.as_object().into_iter().flatten().map(line).collect()
+}
+
+fn signal(taken: &Value) -> String {
+    let mut text = format!("step {}: {}\n", taken["step"], text::line(text_of(taken, "name")));
+    let data = match taken.get("data") {
+        Some(_) => payload(&bytes_of(taken, "data"), false),
+        None => "(too large to show)".to_owned(),
+    };
+    for line in data.lines() {
+        text.extend(["    ", line, "\n"]);
+    }
+    text
 }
 
 fn bytes_of(object: &Value, member: &str) -> Vec<u8> {

@@ -7,7 +7,7 @@ use crate::io::admin::overview::table::{self, Layout, ROWS_MAX, Table, items};
 use crate::io::admin::query::Query;
 use crate::io::admin::state::Response;
 use jiff::Timestamp;
-use ringbolt_streams::task_protocol::{CURSOR, LIMIT, PARENT, STATE, TENANT};
+use ringbolt_streams::task_protocol::{CURSOR, ID, LIMIT, PARENT, STATE, TENANT, is_token};
 use serde_json::{Value, json};
 
 pub const PARAMETERS: [&str; 6] = ["state", "capability", "tenant", "parent", "cause", "cursor"];
@@ -57,7 +57,9 @@ pub async fn page(account: &Account<'_>, query: &Query<'_>) -> Result<Value, Res
         causes::summarize(&listing.tasks)
     };
     let cause = query.text("cause");
-    for task in &listing.tasks {
+    let is_complete = listing.cursor.is_empty() || query.text("cursor").is_some();
+    let older = if is_complete { None } else { named_by_filter(account, query, &listing).await? };
+    for task in older.iter().chain(&listing.tasks) {
         if cause.is_none() || cause.as_deref() == causes::key(task).as_deref() {
             push(task, &mut table);
         }
@@ -74,6 +76,31 @@ pub async fn page(account: &Account<'_>, query: &Query<'_>) -> Result<Value, Res
     page["account"] = account.name.as_str().into();
     page["causes"] = causes.into();
     Ok(page)
+}
+
+/// The selected task whose id is the text of the filter, if the listing has not reached it.
+async fn named_by_filter(
+    account: &Account<'_>,
+    query: &Query<'_>,
+    listing: &Listing,
+) -> Result<Option<Value>, Response> {
+    let id = query.text("filter").unwrap_or_default();
+    let token = encode(&id);
+    if !is_token(&token) || listing.tasks.iter().any(|task| task["id"] == *id) {
+        return Ok(None);
+    }
+    let status = match account.send("get", "", &[(ID, &token)])?.answer().await {
+        Ok(answer) => answer.json(),
+        Err((404, ..)) => return Ok(None),
+        Err(refusal) => return Err(refusal),
+    };
+    let has = |member| query.text(member).is_none_or(|wanted| status[member] == *wanted);
+    let has_state = match query.text("state").as_deref() {
+        Some("asking") => status["waiting"]["signal"].is_string(),
+        wanted => has("state") || wanted == Some(label(&status)),
+    };
+    let is_selected = has_state && ["capability", "tenant", "parent"].into_iter().all(has);
+    Ok(is_selected.then_some(status))
 }
 
 /// Reads the tasks in a state that the query's other selectors match.
@@ -107,9 +134,34 @@ pub fn push(status: &Value, table: &mut Table) {
     let mut row = status.clone();
     row["key"] = changes::key(status).into();
     row["state"] = label(status).into();
-    row["detail"] = (causes::why(status) + &awaited(status)).into();
+    row["detail"] = detail(status).into();
     row["age_seconds"] = age.into();
-    table.push(text_of(status, "id"), status["state"] == "failed", row);
+    table.push(
+        text_of(status, "id"),
+        status["state"] == "failed" || status["blocked"]["deadlock"] == true,
+        row,
+    );
+}
+
+fn detail(status: &Value) -> String {
+    let note = text_of(&status["waiting"], "note").lines().next().unwrap_or_default();
+    let parts = [&*causes::why(status), &blocked(status), &awaited(status), note].map(str::to_owned);
+    Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(": ")
+}
+
+/// Why a task cannot start, or nothing.
+pub fn blocked(status: &Value) -> String {
+    let blocked = &status["blocked"];
+    let Some(holder) = blocked["holder"].as_str() else { return String::new() };
+    match (blocked["key"].as_str(), blocked["deadlock"] == true) {
+        (Some(key), false) => format!("task \"{holder}\" is suspended and holds the key \"{key}\""),
+        (Some(key), true) => {
+            format!("deadlock: task \"{holder}\" holds the key \"{key}\" and waits for this task")
+        }
+        (None, _) => {
+            format!("deadlock: all handlers, such as that of \"{holder}\", await children that need a slot")
+        }
+    }
 }
 
 /// The state as people see it.

@@ -1,14 +1,17 @@
-//! `/overview/tasks`: lists, shows, retries and cancels tasks, with the requests that a client would send.
+//! `/overview/tasks`: shows and changes tasks, with the requests that a client would send. Nothing is
+//! cached, so a deleted task is gone from the next response.
 //!
 //! Unlike the other tables, these routes expose payloads and change state, so readers may not use them.
 
 mod account;
+mod board;
 mod causes;
 mod changes;
 mod detail;
 mod list;
 mod output;
+mod questions;
 mod routes;
 
-pub(super) use list::TASKS;
+pub(super) use list::{TASKS, time};
 pub use routes::{answer, is_path};

@@ -1,7 +1,7 @@
 //! Checks a request's method and parameters, and passes it on.
 
 use super::account::{Account, problem};
-use super::{changes, detail, list, output};
+use super::{board, changes, detail, list, output, questions};
 use crate::io::admin::http::Method;
 use crate::io::admin::overview::table;
 use crate::io::admin::query::Query;
@@ -38,16 +38,22 @@ async fn route(
         "" => (false, [&list::PARAMETERS[..], &table::PARAMETERS].concat()),
         "/show" => (false, vec!["id"]),
         "/output" => (false, vec!["id", "cursor"]),
-        "/retry" | "/cancel" => (true, vec!["key"]),
-        _ => return Err(problem(404, "not found: tasks have the routes show, output, retry and cancel")),
+        "/board" => (false, vec![]),
+        "/retry" => (true, vec!["key", "only_awaited"]),
+        "/cancel" => (true, vec!["key"]),
+        "/answer" => (true, vec!["key", "question", "data"]),
+        _ => {
+            let routes = "board, show, output, retry, cancel and answer";
+            return Err(problem(404, format!("not found: tasks have the routes {routes}")));
+        }
     };
     if is_change != (method == Method::Post) {
-        return Err(problem(405, "method not allowed: use POST to retry or cancel, and otherwise GET"));
+        return Err(problem(405, "method not allowed: use POST to change a task, and otherwise GET"));
     }
     let unknown = query.only(|name| name != "account" && !parameters.contains(&name));
     if !unknown.is_empty() {
-        let known = parameters.join(", ");
-        return Err(problem(400, format!("unknown parameter in {unknown:?}: use {known} or account")));
+        let known = [&parameters[..], &["account"]].concat().join(", ");
+        return Err(problem(400, format!("unknown parameter in {unknown:?}: use {known}")));
     }
     if !state.ready.load(Ordering::Relaxed) {
         return Err(problem(503, "the server is starting"));
@@ -56,6 +62,8 @@ async fn route(
     let id = || query.text("id").ok_or_else(|| problem(400, "select a task with ?id=ID"));
     match name {
         "" => list::page(account, query).await,
+        "/board" => board::show(account).await,
+        "/answer" => questions::answer(account, query).await,
         "/show" => detail::show(account, &id()?).await,
         "/output" => output::read(account, &id()?, query.text("cursor").as_deref()).await,
         _ => changes::apply(account, &name[1..], query).await,

@@ -1,0 +1,37 @@
+//! Describes and answers the questions of tasks. An answer names the question that its viewer has seen, so a
+//! second click or a stale page cannot answer the task's next question.
+
+use super::account::{Account, problem, text_of};
+use super::changes::{self, split_key};
+use super::detail::lines;
+use crate::io::admin::query::Query;
+use crate::io::admin::state::Response;
+use ringbolt_streams::task_protocol::{ID, QUESTION};
+use serde_json::{Value, json};
+
+/// Returns `None` unless the task waits for a signal.
+pub fn describe(status: &Value) -> Option<Value> {
+    let waiting = &status["waiting"];
+    Some(json!({
+        "key": changes::key(status), "question": waiting["question"].as_str()?, "id": status["id"],
+        "capability": status["capability"], "tenant": text_of(status, "tenant"), "signal": waiting["signal"],
+        "note": lines(text_of(waiting, "note")),
+    }))
+}
+
+pub async fn answer(account: &Account<'_>, query: &Query<'_>) -> Result<Value, Response> {
+    let [key, data] = ["key", "data"].map(|name| query.text(name).unwrap_or_default());
+    let [_, capability, id] =
+        split_key(&key).ok_or_else(|| problem(400, "select the task with key=GENERATION:CAPABILITY:ID"))?;
+    let question =
+        query.text("question").ok_or_else(|| problem(400, "name the question with question=TOKEN"))?;
+    let sent =
+        account.send_data("signal", capability, &[(ID, id), (QUESTION, &question)], data.as_bytes())?;
+    match sent.conditional_answer().await {
+        Ok(_) => Ok(json!({ "changed": 1 })),
+        Err((412, _, why)) => {
+            Err(problem(412, format!("the question is no longer open, so nothing was sent: {}", why.trim())))
+        }
+        Err(refusal) => Err(refusal),
+    }
+}
