@@ -26,13 +26,15 @@ async function follow(events, announcement) {
       console.log(announcement);
       announcement = undefined;
     }
+    if (task.status.state === TaskState.TASK_STATE_INPUT_REQUIRED) break;
   }
   const { state, message } = task.status;
   console.log(TaskState[state] + (message ? ` ${textOf(message)}` : ""));
 }
 
 function request(text) {
-  const message = { messageId: text, taskId: task?.id, role: "ROLE_USER", parts: [{ text }] };
+  const metadata = task?.status.message.metadata;
+  const message = { messageId: text, taskId: task?.id, role: "ROLE_USER", parts: [{ text }], metadata };
   return SendMessageRequest.fromJSON({ message });
 }
 

@@ -30,11 +30,14 @@ async def follow(events: AsyncIterator[proto.StreamResponse], announcement: str 
         if artifacts and announcement:
             print(announcement, flush=True)
             announcement = ""
+        if task.status.state == proto.TASK_STATE_INPUT_REQUIRED:
+            break
     print(proto.TaskState.Name(task.status.state), *(part.text for part in task.status.message.parts))
 
 
 def request(text: str) -> proto.SendMessageRequest:
     message = proto.Message(message_id=text, task_id=task.id, role=proto.ROLE_USER, parts=[{"text": text}])
+    message.metadata.MergeFrom(task.status.message.metadata)
     return proto.SendMessageRequest(message=message)
 
 

@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from importlib.metadata import distribution
@@ -34,12 +35,14 @@ def texts(task: dict) -> dict[str, str]:
     return {artifact["artifactId"]: artifact["parts"][0]["text"] for artifact in task["artifacts"]}
 
 
-def test_guide(server: Server) -> None:
+def test_guide_with_a_worker_that_is_silent_for_longer_than_the_clients_timeout(server: Server) -> None:
     assert distribution("ringbolt").entry_points["ringbolt-a2a"].load() is ringbolt.a2a.main
-    with serving(
-        server, "--description=Greets you by name", capability="greet", signals="--allow-signal=name"
-    ) as agent:
+    flags = "--description=Greets you by name", "--require-question"
+    with serving(server, *flags, capability="greet", signals="--allow-signal=name") as agent:
         [(program, output)] = guide_examples("a2a.md", "python", server)
+        before, suspend, after = program.partition("return job.suspend(")
+        assert suspend
+        program = f"{before}await asyncio.sleep(6); {suspend}{after}"
         assert run(sys.executable, "-c", program.replace("http://127.0.0.1:9999", agent.url)) == output
 
 
@@ -73,7 +76,7 @@ def test_official_client_finishes_a_task_while_the_agent_is_replaced(
             stack.callback(caller.kill)
             assert caller.stdout.readline() == "streaming\n"
         go.release()
-        with serving(server, listen):
+        with serving(server, listen, "--require-question"):
             print(file=caller.stdin, flush=True)
             assert caller.stdout.readline() == "resubscribed\n"
             go.release()
@@ -149,11 +152,65 @@ def test_stream_outlasts_the_server_and_a_new_attempt_replaces_its_output(
         seen.set()
         *updates, end = [next(iter(event.values())) for event in events]
     chunks = [(update.get("append", False), update["artifact"]["parts"][0]["text"]) for update in updates]
-    assert chunks == [(False, "1"), (True, "é"), (False, "2"), (True, "é")]
+    assert chunks == [(False, "1"), (True, "é"), (False, ""), (True, "2"), (True, "é")]
     assert end["status"]["state"] == "TASK_STATE_COMPLETED"
     assert texts(agent.call("GetTask", id=id)) == {"output-1": "2é"}
     client.request("$JS.API.STREAM.PURGE.TASK_OUTPUT")
     assert agent.call("GetTask", id=id)["artifacts"][0]["metadata"]["cut"] == "expired"
+
+
+def test_new_attempt_keeps_the_output_from_before_its_checkpoint(client: Client, agent: Agent) -> None:
+    def handle(job: Job) -> None:
+        if not job.state:
+            job.write(b"Plan \xc3")
+            job.checkpoint("planned")
+        job.write(b"\xa9 %d" % job.attempt)
+        if job.attempt < 3:
+            raise ringbolt.RetryTask(delay=0.01)
+
+    events = agent.stream("SendStreamingMessage", message=message("a"))
+    id = next(events)["task"]["id"]
+    shown = ""
+    with client.tasks.work("work", handle):
+        for update in (event["artifactUpdate"] for event in events if "artifactUpdate" in event):
+            shown = (shown if update.get("append") else "") + update["artifact"]["parts"][0]["text"]
+    assert texts(agent.call("GetTask", id=id)) == {"output-1": shown} == {"output-1": "Plan é 3"}
+
+
+def test_subscription_stays_open_through_questions_until_the_end(client: Client, agent: Agent) -> None:
+    def handle(job: Job) -> object:
+        if job.step == 3:
+            job.write("thanks")
+        return "done" if job.step == 4 else job.suspend(signal="go", note=f"question {job.step}")
+
+    seen = []
+    with client.tasks.work("work", handle):
+        id = agent.send(message("a"))["id"]
+        for event in agent.stream("SubscribeToTask", id=id):
+            if update := event.get("artifactUpdate"):
+                seen.append(update["artifact"]["parts"][0]["text"])
+            elif question := event.get("statusUpdate", {}).get("status", {}).get("message"):
+                seen.append(question["parts"][0]["text"])
+                client.tasks.get(id).signal("go")
+    assert seen == ["question 1", "question 2", "thanks", "question 3", "done"]
+    assert event["statusUpdate"]["status"]["state"] == "TASK_STATE_COMPLETED"
+
+
+def test_list_is_ordered_by_the_last_update(client: Client, agent: Agent) -> None:
+    with client.tasks.work("work", lambda job: job.suspend(signal="go")):
+        older, newer = (agent.send(message("a")) for _ in range(2))
+        # Timestamps count milliseconds.
+        time.sleep(0.002)
+        answered = agent.send(message("b", taskId=older["id"]))
+    assert agent.call("ListTasks")["tasks"] == [answered, newer]
+    recent = agent.call("ListTasks", statusTimestampAfter=answered["status"]["timestamp"])
+    assert recent["tasks"] == [answered]
+
+
+def test_card_can_be_cached(agent: Agent) -> None:
+    headers = agent.http.get(CARD).headers
+    assert "max-age=" in headers["Cache-Control"]
+    assert agent.http.get(CARD, headers={"If-None-Match": headers["ETag"]}).status_code == 304
 
 
 def test_parts_results_and_failures_are_converted(client: Client, agent: Agent) -> None:
@@ -228,6 +285,8 @@ def test_malformed_requests_get_the_protocols_errors(client: Client, agent: Agen
             request("ListTasks", status="failed"),
             request("ListTasks", status=99),
             send("a", messageId=""),
+            send("a", taskId="a", metadata={"ringbolt.question": 7}),
+            send("a", taskId="a", metadata={"ringbolt.question": ""}),
             send("a", role="ROLE_AGENT"),
             send("a", contextId="é" * 30),
             send("a" * 3_000_000),
@@ -252,6 +311,8 @@ def test_malformed_requests_get_the_protocols_errors(client: Client, agent: Agen
     assert (
         agent.http.post("/", json=send("a"), headers={"A2A-Version": "0.3"}).json()["error"]["code"] == -32009
     )
+    as_text = agent.http.post("/", json=send("a"), headers={"Content-Type": "text/plain"})
+    assert as_text.json()["error"]["code"] == -32005
     assert client.tasks.list_tasks() == []
 
 

@@ -20,6 +20,34 @@ def address_of(agent: Agent) -> tuple[str, int]:
     return agent.http.base_url.host, agent.http.base_url.port
 
 
+def answer_to(task: dict, text: str, **fields: object) -> dict:
+    return message(text, taskId=task["id"], metadata=task["status"]["message"]["metadata"], **fields)
+
+
+@pytest.mark.parametrize("flags", [[], ["--require-question"]], ids=["optional", "required"])
+def test_answer_is_taken_only_by_the_question_that_it_names(
+    server: Server, client: Client, flags: list[str]
+) -> None:
+    def handle(job: Job) -> object:
+        answers = (job.state or b"") + (job.received.data if job.received else b"")
+        return answers if job.step == 3 else job.suspend(answers, signal="approval")
+
+    with serving(server, *flags) as agent, client.tasks.work("work", handle):
+        mail = agent.send(message("start"))
+        refund = agent.send(first := answer_to(mail, "yes", messageId="1"))
+        assert agent.send(first) == refund
+        with pytest.raises(RpcError, match="-32004.*no longer open"):
+            agent.send(answer_to(mail, "yes"))
+        if flags:
+            with pytest.raises(RpcError, match="-32602.*ringbolt.question"):
+                agent.send(message("yes", taskId=mail["id"]))
+        assert agent.call("GetTask", id=mail["id"]) == refund
+        # An equal message for another question is no repeat.
+        done = agent.send(answer_to(refund, "yes", messageId="1"))
+        assert done["artifacts"][0]["parts"][0]["text"] == "yesyes"
+        assert agent.send(first) == done
+
+
 @pytest.mark.parametrize("awaited", ["approval", "*"])
 def test_caller_sends_only_the_allowed_signals(server: Server, client: Client, awaited: str) -> None:
     def handle(job: Job) -> object:
@@ -31,6 +59,8 @@ def test_caller_sends_only_the_allowed_signals(server: Server, client: Client, a
         waiting = agent.send(answer)
         with pytest.raises(RpcError, match="-32004.*may not send"):
             agent.send(message("true", taskId=id))
+        with pytest.raises(RpcError, match="-32004.*may not send"):
+            agent.send(answer_to(waiting, "true"))
         assert agent.send(answer) == waiting
         task = client.tasks.get(id)
         task.signal("approval", "false")

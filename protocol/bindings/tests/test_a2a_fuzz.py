@@ -5,6 +5,7 @@ import os
 import random
 import time
 
+import httpx
 import pytest
 from a2a_support import message, request, serving
 from conftest import Server
@@ -66,6 +67,8 @@ def mutate(rng: random.Random, value: object) -> object:
 def random_body(rng: random.Random, task: str) -> bytes:
     part = rng.choice(["a", {"data": random_value(rng)}, {"raw": "/w=="}, {"url": "urn:a"}])
     target = rng.choice([{"taskId": task}, {"contextId": "c"}])
+    if rng.random() < 0.3:
+        target["metadata"] = {"ringbolt.question": "2-00000000"}
     method = rng.choice(METHODS)
     params = {"id": task, "historyLength": 1}
     if method.startswith("Send"):
@@ -89,6 +92,17 @@ def random_body(rng: random.Random, task: str) -> bytes:
     return bytes(body)
 
 
+def read_answers(response: httpx.Response) -> list[dict]:
+    """Stops at a question, where a subscription would stay open."""
+    body = b""
+    for piece in response.iter_bytes():
+        body += piece
+        if body.endswith(b"\r\n\r\n") and b'"statusUpdate"' in body and b"_INPUT_REQUIRED" in body:
+            break
+    lines = [line for line in body.splitlines() if line.startswith((b"data:", b"{"))]
+    return [json.loads(line.removeprefix(b"data:")) for line in lines]
+
+
 def test_fuzzed_requests(server: Server, client: Client) -> None:
     def handle(job: Job) -> object:
         job.write(job.data)
@@ -102,10 +116,10 @@ def test_fuzzed_requests(server: Server, client: Client) -> None:
         while seed < first + 200 or time.monotonic() < end:
             if (seed - first) % 20 == 0:
                 task = agent.send(message("ask"))["id"]
-            response = agent.http.post("/", content=random_body(random.Random(seed), task))
-            lines = [line for line in response.content.splitlines() if line.startswith((b"data:", b"{"))]
-            assert response.status_code == 200 and lines, seed
-            for answer in (json.loads(line.removeprefix(b"data:")) for line in lines):
+            with agent.http.stream("POST", "/", content=random_body(random.Random(seed), task)) as response:
+                answers = read_answers(response)
+            assert response.status_code == 200 and answers, seed
+            for answer in answers:
                 assert "result" in answer or answer["error"]["code"] != -32603, (seed, answer)
                 results += "result" in answer
             seed += 1

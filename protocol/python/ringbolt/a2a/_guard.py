@@ -27,10 +27,11 @@ BASE64 = re.compile(r"[A-Za-z0-9+/_\r\n-]*+={0,2}[\r\n]*")
 # In the state of a request: a function to call once the request is known to be a permitted call.
 ON_ADMISSION = "ringbolt.on_admission"
 
-# The error codes of JSON-RPC.
+# The error codes of JSON-RPC and A2A.
 PARSE_ERROR = -32700
 INVALID_REQUEST = -32600
 INVALID_PARAMS = -32602
+CONTENT_TYPE_NOT_SUPPORTED = -32005
 
 
 class Refusal(Exception):
@@ -99,7 +100,7 @@ async def _disconnect(receive: Receive) -> None:
 async def _read_json(request: Request) -> bytes:
     media_type = request.headers.get("content-type", "").partition(";")[0].strip().lower()
     if media_type not in ("application/json", "application/a2a+json"):
-        raise Refusal(415, "the Content-Type must be application/json")
+        raise Refusal(415, "the Content-Type must be application/json", CONTENT_TYPE_NOT_SUPPORTED)
     body = bytearray()
     try:
         async with asyncio.timeout(BODY_SECONDS):

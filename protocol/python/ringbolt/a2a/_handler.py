@@ -30,6 +30,7 @@ LOG = logging.getLogger("ringbolt")
 
 # A list is counted and sorted, so it reads this many of the latest tasks for each page.
 LISTED_MAX = 10_000
+REQUESTS_IN_FLIGHT = 64
 PAGE_TASKS = 50
 PAGE_BYTES = 16 << 20
 LISTED_STATES: dict[int, ListedState] = {
@@ -48,10 +49,13 @@ RETRY_SECONDS = 0.2
 
 
 class Handler(RequestHandler):
-    def __init__(self, bus: aio.Client, capability: str, signals: tuple[str, ...]) -> None:
+    def __init__(
+        self, bus: aio.Client, capability: str, signals: tuple[str, ...], requires_question: bool = False
+    ) -> None:
         self._bus = bus
         self._capability = capability
         self._signals = signals
+        self._requires_question = requires_question
         # Gets the error once the client has stopped reconnecting.
         self.closure: asyncio.Future[errors.Error] = asyncio.get_running_loop().create_future()
 
@@ -81,7 +85,7 @@ class Handler(RequestHandler):
             task, status = await self._find(params.id)
             if mapping.has_ended(status):
                 raise a2a.UnsupportedOperationError("the task has ended; read it with GetTask")
-            async with aclosing(Viewer(task, status).follow()) as events:
+            async with aclosing(Viewer(task, status).follow(past_questions=True)) as events:
                 async for event in events:
                     yield event
 
@@ -168,17 +172,34 @@ class Handler(RequestHandler):
 
     async def _select(self, params: proto.ListTasksRequest) -> list[TaskStatus]:
         state = LISTED_STATES.get(params.status)
-        found = [
+        listed = [
             status
             for status in await self._bus.tasks.list_tasks(
                 LISTED_MAX, capability=self._capability, state=state
             )
-            if mapping.is_visible(status)
-            and params.context_id in ("", mapping.context_of(status.id))
-            and params.status in (proto.TASK_STATE_UNSPECIFIED, mapping.state_of(status))
+            if mapping.is_visible(status) and params.context_id in ("", mapping.context_of(status.id))
+        ]
+        found = [
+            status
+            for status in await self._with_attempts(listed)
+            if params.status in (proto.TASK_STATE_UNSPECIFIED, mapping.state_of(status))
             and mapping.millis_of(status) >= params.status_timestamp_after.ToMilliseconds()
         ]
         return sorted(found, key=lambda status: _place(status).sort_key(), reverse=True)
+
+    async def _with_attempts(self, listed: list[TaskStatus]) -> list[TaskStatus]:
+        """A list omits the attempts, whose times are the only sign of a working task's last update."""
+
+        async def read(status: TaskStatus) -> TaskStatus:
+            with suppress(a2a.TaskNotFoundError, errors.NotFoundError):
+                _, status = await self._find(status.id)
+            return status
+
+        found = [status for status in listed if status.state != "working"]
+        working = [status for status in listed if status.state == "working"]
+        for start in range(0, len(working), REQUESTS_IN_FLIGHT):
+            found += await asyncio.gather(*map(read, working[start : start + REQUESTS_IN_FLIGHT]))
+        return found
 
     async def _deliver(self, params: proto.SendMessageRequest, context: ServerCallContext) -> aio.Task:
         """Starts a task with the message, or answers the task that it names."""
@@ -190,28 +211,37 @@ class Handler(RequestHandler):
             raise a2a.InvalidParamsError("the message's role must be ROLE_USER")
         data, media_type = mapping.content_of(message)
         if message.task_id:
+            question = mapping.named_question(message)
             task, status = await self._find(message.task_id)
             if message.context_id not in ("", mapping.context_of(task.id)):
                 raise a2a.InvalidParamsError("the task belongs to another contextId")
-            await self._answer(status, mapping.message_digest(self._capability, message), data)
+            if self._requires_question and question is None:
+                raise a2a.InvalidParamsError(
+                    f"an answer must repeat the metadata {mapping.QUESTION} of the task's status message"
+                )
+            id = mapping.message_digest(self._capability, message, *([question] if question else []))
+            await self._answer(status, question, id, data)
             return task
         id = mapping.new_task_id(self._capability, params)
         headers = {name: text for name, text in context.state["headers"].items() if name in TRACE_HEADERS}
         headers |= {"Content-Type": media_type, "A2A-Request": mapping.envelope(params, id)}
         return await self._bus.tasks.submit(self._capability, data, id=id, headers=headers)
 
-    async def _answer(self, status: TaskStatus, id: str, data: bytes) -> None:
-        """Unlike Task.signal(), this names the step, so no answer is ever kept for a later question."""
+    async def _answer(self, status: TaskStatus, question: str | None, id: str, data: bytes) -> None:
+        """Answers the named question, or else the open one. No answer is ever kept for a later question."""
         awaited = mapping.awaited_signal(status)
         name = "signal" if awaited is None or awaited == "*" else awaited
         is_allowed = name in self._signals or "*" in self._signals
+        is_stale = question not in (None, mapping.open_question(status))
         headers = {
             "Task-Id": _encode(status.id),
             "Task-Signal": _encode(name),
             "Task-Signal-Id": id,
             # No signal starts step 1, so the server then accepts only the repeat of an earlier answer.
-            "Task-Step": str(status.step if is_allowed else 1),
+            "Task-Step": str(status.step if is_allowed and not is_stale else 1),
         }
+        if question:
+            headers["Task-Question"] = _encode(question)
         subject = f"$TASKAPI.signal.{self._capability}"
         async with asyncio.timeout(ANSWER_SECONDS):
             while True:
@@ -223,8 +253,10 @@ class Handler(RequestHandler):
         match answer.status:
             case 404:
                 raise a2a.TaskNotFoundError
-            case 412 if awaited and not is_allowed:
+            case 412 if awaited and not is_allowed and not is_stale:
                 raise a2a.UnsupportedOperationError("the task waits for a signal that callers may not send")
+            case 412 if question:
+                raise a2a.UnsupportedOperationError("the question is no longer open; read the task again")
             case 412:
                 raise a2a.UnsupportedOperationError("the task is not waiting for input")
             case 400:

@@ -16,6 +16,9 @@ TEXT = "text/plain"
 JSON = "application/json"
 BINARY = "application/octet-stream"
 
+# A2A has no field that says what a message answers, so a question and its answer have this metadata.
+QUESTION = "ringbolt.question"
+
 # A task's id holds its context, which therefore needs no other storage.
 TASK_ID = re.compile(r"a2a-([0-9a-f]{32})(?:_(.+))?")
 CONTEXT_BYTES_MAX = 160
@@ -97,6 +100,18 @@ def awaited_signal(status: TaskStatus) -> str | None:
     return status.waiting.signal if status.waiting else None
 
 
+def open_question(status: TaskStatus) -> str | None:
+    return status.waiting.question if status.waiting else None
+
+
+def named_question(message: proto.Message) -> str | None:
+    if QUESTION not in message.metadata:
+        return None
+    if question := message.metadata.fields[QUESTION].string_value:
+        return question
+    raise InvalidParamsError(f"the metadata {QUESTION} must be the string from the question's metadata")
+
+
 def is_settled(status: TaskStatus) -> bool:
     """Whether the task has ended or needs input."""
     return has_ended(status) or awaited_signal(status) is not None
@@ -117,14 +132,19 @@ def state_of(status: TaskStatus) -> proto.TaskState:
 
 
 def millis_of(status: TaskStatus) -> int:
-    return round((status.finished or status.submitted or 0) * 1000)
+    """The time of the last update. The status has no time for a suspension, so its attempt's start counts."""
+    starts = (attempt.time or 0 for attempt in status.attempts)
+    return round((status.finished or max([status.submitted or 0, *starts])) * 1000)
 
 
 def status_of(status: TaskStatus) -> proto.TaskStatus:
     converted = proto.TaskStatus(state=state_of(status))
     converted.timestamp.FromMilliseconds(millis_of(status))
     text = status.waiting.note if status.waiting else None
-    if status.state == "failed":
+    if awaited_signal(status):
+        # The message carries the question's token, so a question without a note needs one too.
+        text = text or "The task needs input."
+    elif status.state == "failed":
         # Only a rejection is written for the caller. The text of an exception may hold secrets.
         text = status.error if status.reason == "rejected" else f"The task has failed ({status.reason})."
     if text:
@@ -135,6 +155,8 @@ def status_of(status: TaskStatus) -> proto.TaskStatus:
             role=proto.ROLE_AGENT,
             parts=[proto.Part(text=text)],
         )
+        if question := open_question(status):
+            message.metadata[QUESTION] = question
         converted.message.CopyFrom(message)
     return converted
 

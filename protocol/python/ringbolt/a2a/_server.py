@@ -6,6 +6,7 @@ from urllib.parse import urlsplit
 import uvicorn
 from a2a.server.routes import create_agent_card_routes, create_jsonrpc_routes
 from a2a.types import a2a_pb2 as proto
+from sse_starlette import EventSourceResponse
 from starlette.applications import Starlette
 
 from .. import aio
@@ -17,6 +18,9 @@ from ._settings import Settings
 
 # Callers lose nothing with a request, because any copy can continue their task.
 SHUTDOWN_SECONDS = 2
+# The official Python client gives up on a stream after 5 s of silence.
+PING_SECONDS = 1
+CARD_CACHING = "public, max-age=300"
 
 
 def agent_card(settings: Settings, url: str) -> proto.AgentCard:
@@ -45,6 +49,8 @@ def agent_card(settings: Settings, url: str) -> proto.AgentCard:
 
 
 async def serve(settings: Settings) -> None:
+    # The SDK creates its streams with this default, and has no option for it.
+    EventSourceResponse.DEFAULT_PING_INTERVAL = PING_SECONDS
     servers = [] if settings.server is None else [settings.server]
     async with await aio.connect(*servers, **settings.options) as bus:
         # A wrong capability, a missing permission or a server without streams fails here.
@@ -55,8 +61,9 @@ async def serve(settings: Settings) -> None:
             host = f"[{settings.host}]" if family == socket.AF_INET6 else settings.host
             local = f"http://{host}:{listener.getsockname()[1]}/"
             url = settings.url or local
-            handler = Handler(bus, settings.capability, settings.signals)
-            routes = create_agent_card_routes(agent_card(settings, url)) + create_jsonrpc_routes(handler, "/")
+            handler = Handler(bus, settings.capability, settings.signals, settings.requires_question)
+            routes = create_agent_card_routes(agent_card(settings, url), cache_control=CARD_CACHING)
+            routes += create_jsonrpc_routes(handler, "/")
             config = uvicorn.Config(
                 Guard(Starlette(routes=routes), settings.token, urlsplit(url).hostname),
                 http=Connection,

@@ -30,6 +30,7 @@ class Settings:
     token: str | None
     # The names that callers may send. "*" stands for all.
     signals: tuple[str, ...]
+    requires_question: bool
     server: str | None
     options: ConnectOptions
 
@@ -65,6 +66,7 @@ def parse_settings() -> Settings:
         help="a signal that callers may send, or * for all; repeatable (default: all, with a warning)",
     )
     signals.add_argument("--no-signals", action="store_true", help="callers may send no signal")
+    add("--require-question", action="store_true", help="refuse an answer that does not name its question")
     add("--server", metavar="ADDRESS", help="ringbolt servers, separated by commas (default: this host's)")
     add(
         "--option",
@@ -100,6 +102,7 @@ def parse_settings() -> Settings:
         url=flags.url,
         token=token,
         signals=tuple(flags.allow_signal),
+        requires_question=flags.require_question,
         server=flags.server,
         options=cast(ConnectOptions, dict(flags.option)),
     )
