@@ -72,6 +72,7 @@ pub struct Pause {
     pub until: Option<SystemTime>,
     /// `capability` or `tenant`. The tasks without a tenant count as one tenant.
     pub scope: String,
+    /// The tenant of `task`, in either scope.
     pub tenant: Option<String>,
     /// The task whose handler has asked for the pause, and its error. A pause by hand has neither.
     pub task: Option<String>,

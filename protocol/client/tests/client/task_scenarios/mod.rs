@@ -114,8 +114,9 @@ impl Caller {
             CallerOperation::Paused { task, scope, tenant } => {
                 let pauses = || self.tasks.configure(CAPABILITY, &Limits::new()).done().pauses;
                 eventually(|| !pauses().is_empty());
-                let found = Vec::from_iter(pauses().into_iter().map(|own| (own.task, own.scope, own.tenant)));
-                assert_eq!(found, [(Some(task), scope, tenant)]);
+                let [pause] = &pauses()[..] else { panic!("{:?}", pauses()) };
+                assert_eq!((&pause.task, &pause.scope), (&Some(task), &scope));
+                assert!(tenant.is_none() || pause.tenant == tenant, "{pause:?}");
             }
             CallerOperation::Unpause {} => {
                 self.tasks.configure(CAPABILITY, &Limits::new().pause(Duration::ZERO)).done();
