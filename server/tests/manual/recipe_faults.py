@@ -30,11 +30,12 @@ async def converse(bus, builder):
     graph.builder = builder
     task = await bus.tasks.submit("hard", {"answers": []})
     questions = []
-    while (status := await task.wait_for_signal()).waiting:
-        assert status.waiting.note not in questions
-        questions.append(status.waiting.note)
-        await task.signal("answer", f'"{status.waiting.note.upper()}"')
-    return sorted(questions), sorted((await task.result_json())["answers"]), len(status.errors)
+    while question := await task.question():
+        assert question.note not in questions
+        questions.append(question.note)
+        await task.answer(question, f'"{question.note.upper()}"')
+    status = await task.status()
+    return sorted(questions), sorted(status.json()["answers"]), len(status.errors)
 
 
 async def failed_attempt_repeats_no_node_and_no_answer(bus):
