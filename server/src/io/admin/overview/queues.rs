@@ -4,7 +4,7 @@ use super::columns::{Column, Unit::*};
 use super::storage::accounts;
 use super::table::{Layout, Table};
 use super::tasks::time;
-use crate::io::admin::queues::{Queue, fresh_survey, led_elsewhere, pauses};
+use crate::io::admin::queues::{Queue, fresh_survey, is_by_handler, led_elsewhere, pauses};
 use crate::io::admin::state::{AdminState, Response};
 use crate::io::telemetry::profile::seconds;
 use ringbolt_streams::task_protocol::GROUP_PREFIX;
@@ -77,7 +77,7 @@ fn may_have_pauses(Queue { id, figures, .. }: &Queue) -> bool {
 fn describe_pauses(pauses: &[Value]) -> String {
     let (of_tenants, of_all): (Vec<_>, Vec<_>) = pauses.iter().partition(|pause| pause["scope"] == "tenant");
     let whole = of_all.iter().map(|pause| {
-        let cause = if pause.get("task").is_some() { "by a handler" } else { "by hand" };
+        let cause = if is_by_handler(pause) { "by a handler" } else { "by hand" };
         format!("{cause} until {}", time(&pause["until"]))
     });
     let tenants = match of_tenants.len() {

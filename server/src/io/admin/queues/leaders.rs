@@ -95,3 +95,8 @@ pub async fn pauses(state: &AdminState, queues: &[(&str, &str)]) -> Vec<Vec<Valu
     };
     ask_all(queues, ask).await.iter().map(read).collect()
 }
+
+/// A handler's pause may lack its task, as after that task's deletion.
+pub fn is_by_handler(pause: &Value) -> bool {
+    pause["scope"] == "tenant" || ["task", "error", "tenant"].iter().any(|member| pause[member].is_string())
+}

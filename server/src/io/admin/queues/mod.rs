@@ -11,7 +11,7 @@ mod task_watch;
 #[cfg(test)]
 mod tests;
 
-pub(super) use leaders::{figures, groups, led_elsewhere, pauses};
+pub(super) use leaders::{figures, groups, is_by_handler, led_elsewhere, pauses};
 pub use monitor::QueueMonitor;
 pub use survey::Census;
 pub(super) use survey::{Queue, Survey};

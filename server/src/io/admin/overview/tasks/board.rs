@@ -111,6 +111,7 @@ fn describe_pause(capability: &str, pause: &Value) -> Value {
         _ => "all tasks".to_owned(),
     };
     let cause = match (text_of(pause, "task"), text_of(pause, "error")) {
+        ("", _) if queues::is_by_handler(pause) => "by a handler".to_owned(),
         ("", _) => "by hand".to_owned(),
         (task, "") => format!("by task {task}"),
         (task, error) => format!("by task {task}: {error}"),

@@ -158,7 +158,8 @@ pub fn blocked(status: &Value) -> String {
         (Some(key), true) => {
             format!("deadlock: task \"{holder}\" holds the key \"{key}\" and waits for this task")
         }
-        (None, _) => {
+        (None, false) => format!("task \"{holder}\" is suspended and holds the key"),
+        (None, true) => {
             format!("deadlock: all handlers, such as that of \"{holder}\", await children that need a slot")
         }
     }
