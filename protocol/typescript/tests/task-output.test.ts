@@ -35,7 +35,7 @@ test("a viewer sees where attempts start, and can resume after any chunk", async
       assert.deepEqual((await collect(task.output({ cursor: from }))).map(show), expected.slice(index + 1));
     }
   }
-  for (const wrong of ["nonsense", "1\r\n"]) {
+  for (const wrong of ["nonsense", "1\r\n", "+1~f", "+1~f09f9880"]) {
     await assert.rejects(collect(task.output({ cursor: wrong })), { code: "invalid" });
   }
 });
@@ -88,6 +88,8 @@ test("a viewer that resumes within a character gets all of it", async (t) => {
     [resumed, cursor] = [resumed + chunk.text, chunk.cursor];
   }
   assert.equal(resumed, text);
+  // The clients of all languages use this form.
+  assert.equal(await rest("+3~f09f"), text.slice(1));
 });
 
 test("a character whose start is gone is left out", async (t) => {

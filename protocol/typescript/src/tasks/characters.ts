@@ -3,7 +3,7 @@
 import { concat } from "../core/payload.js";
 
 /** The most bytes of a character that can precede its last. */
-export const UNFINISHED_BYTES_MAX = 3;
+const UNFINISHED_BYTES_MAX = 3;
 const NONE = new Uint8Array();
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
@@ -15,15 +15,10 @@ export class Characters {
   /** `isMidway` says that the run has earlier chunks. */
   constructor(private isMidway: boolean) {}
 
-  /** Whether a chunk continues a character whose start is missing. */
-  lacksStartOf(chunk: Uint8Array): boolean {
-    return this.isMidway && isContinuation(chunk[0]);
-  }
-
   /** Returns the characters that this chunk finishes. One whose start is missing is left out. */
   add(chunk: Uint8Array): string {
     let data = this.unfinished.length > 0 ? concat([this.unfinished, chunk]) : chunk;
-    while (this.lacksStartOf(data)) data = data.subarray(1);
+    while (this.isMidway && isContinuation(data[0])) data = data.subarray(1);
     this.isMidway &&= data.length === 0;
     const end = endOfCharacters(data);
     this.unfinished = end < data.length ? data.slice(end) : NONE;

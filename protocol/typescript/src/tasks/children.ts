@@ -2,7 +2,7 @@
 
 import { checkText } from "../core/checks.js";
 import { Reject, RingboltError } from "../core/errors.js";
-import { concat, type Content, toBytes } from "../core/payload.js";
+import { concat, type Content, toBytes, toHex } from "../core/payload.js";
 import { canonical } from "./canonical.js";
 import { type Name, percentEncode, TOKEN_BYTES_MAX } from "./names.js";
 import { parseStatus, type StatusJson, type TaskStatus } from "./status.js";
@@ -76,5 +76,5 @@ async function hash(parts: Uint8Array[], bytes: number): Promise<string> {
   const { subtle } = crypto as Partial<Crypto>;
   if (!subtle) throw new RingboltError("unsupported", "in a page without HTTPS, a child needs a short name");
   const digest = new Uint8Array(await subtle.digest("SHA-256", concat(parts)), 0, bytes);
-  return Array.from(digest, (byte) => byte.toString(16).padStart(2, "0")).join("");
+  return toHex(digest);
 }

@@ -2,10 +2,17 @@
 
 import { checkText } from "../core/checks.js";
 import { type HeaderBlock, OutgoingHeaders } from "../core/header-block.js";
+import { fromHex, toHex } from "../core/payload.js";
 import type { Limit, WaitOptions } from "../core/time.js";
-import { Characters, UNFINISHED_BYTES_MAX } from "./characters.js";
+import { Characters } from "./characters.js";
 import type { Target } from "./operations.js";
 import type { Request, Requester } from "./requester.js";
+
+/**
+ * That of the server. If its chunk ends within a character, `~` and the start of that character follow, as in
+ * the clients of the other languages.
+ */
+const CURSOR = /^[!-}]*(~([0-9a-f]{2}){1,3})?$/;
 
 export interface OutputOptions extends WaitOptions {
   /** Continues after the chunk that had this cursor, also in another program. */
@@ -29,43 +36,20 @@ interface Page {
   chunks: Uint8Array[];
 }
 
-type Read = (cursor: string) => Promise<Page>;
-
-/** A cursor of the server, and a number of chunks after it. */
-class Position {
-  static parse(cursor: string): Position {
-    const [base = "", skipped = 0] = cursor.split("+");
-    return new Position(base, Number(skipped));
-  }
-
-  constructor(
-    readonly base: string,
-    readonly skipped: number,
-  ) {}
-
-  plus(count: number): Position {
-    return new Position(this.base, this.skipped + count);
-  }
-
-  get cursor(): string {
-    return `${this.base}+${this.skipped}`;
-  }
-}
-
 export async function* readOutput(
   requester: Requester,
   target: Target,
   limit: Limit,
-  cursor = "",
+  from = "",
 ): AsyncGenerator<OutputEvent> {
-  checkText("the cursor", cursor, /^[!-~]*$/, "that of a chunk");
-  const read: Read = (from) => readPage(requester, target, from, limit);
+  checkText("the cursor", from, CURSOR, "that of a chunk");
+  const [position = "", unfinished = ""] = from.split("~");
+  let cursor = position;
   let characters = new Characters(true);
-  let position = Position.parse(cursor);
-  let isResuming = cursor !== "";
+  characters.add(fromHex(unfinished));
   let hasGap = false;
   for (;;) {
-    const { headers, chunks } = await read(cursor);
+    const { headers, chunks } = await readPage(requester, target, cursor, limit);
     const next = headers.get("Task-Cursor") ?? cursor;
     const cut = headers.get("Task-Cut");
     const endsInCut = cut === "limit" || cut === "full";
@@ -79,20 +63,16 @@ export async function* readOutput(
       // Drops an unfinished character of the attempt before.
       characters = new Characters(!beginsRun);
       yield startOf(headers);
-    } else if (isResuming && chunks[0] && characters.lacksStartOf(chunks[0])) {
-      for (const chunk of await readBefore(read, position)) characters.add(chunk);
     }
-    isResuming &&= chunks.length === 0;
-    const first = Position.parse(cursor);
+    const [base = "", skipped = 0] = cursor.split("+");
     for (const [index, data] of chunks.entries()) {
       limit.signal?.throwIfAborted();
       const text = characters.add(data);
-      // Within a character, a cursor counts from before its start, so that `readBefore` can find that.
-      const { length: unfinished } = characters.unfinished;
-      position = unfinished > data.length ? position.plus(1) : first.plus(index + 1);
-      const isNext = index === chunks.length - 1 && !endsInCut && unfinished === 0;
+      const isLast = index === chunks.length - 1 && !endsInCut;
+      let own = isLast ? next : `${base}+${Number(skipped) + index + 1}`;
+      if (characters.unfinished.length > 0) own += `~${toHex(characters.unfinished)}`;
       // An empty chunk is no write of a handler, and only begins its run.
-      if (data.length > 0) yield { type: "chunk", data, text, cursor: isNext ? next : position.cursor };
+      if (data.length > 0) yield { type: "chunk", data, text, cursor: own };
     }
     if (endsInCut) yield { type: "cut", reason: cut };
     if (headers.get("Task-State")) return;
@@ -121,18 +101,6 @@ async function readPage(
 export function splitChunks(data: Uint8Array, lengths: string | undefined): Uint8Array[] {
   let end = 0;
   return lengths?.split(",").map((length) => data.subarray(end, (end += Number(length)))) ?? [];
-}
-
-/** The chunks before a position that can hold the start of a character, or none if they are gone. */
-async function readBefore(read: Read, position: Position): Promise<Uint8Array[]> {
-  const count = Math.min(position.skipped, UNFINISHED_BYTES_MAX);
-  const found: Uint8Array[] = [];
-  while (found.length < count) {
-    const { chunks } = await read(position.plus(found.length - count).cursor);
-    if (chunks.length === 0) return [];
-    found.push(...chunks.slice(0, count - found.length));
-  }
-  return found;
 }
 
 function startOf(headers: HeaderBlock): OutputEvent {
