@@ -291,7 +291,9 @@ class RealCaller(Caller):
 
     async def op_paused(self, task: str, scope: str, tenant: str | None = None) -> None:
         async def read() -> tuple[ringbolt.types.Pause, ...]:
-            return (await get(self.tasks.configure(CAPABILITY))).pauses
+            pauses = (await get(self.tasks.configure(CAPABILITY))).pauses
+            # A pause takes effect before the server has read which task has asked for it.
+            return pauses if all(pause.task for pause in pauses) else ()
 
         pauses = await self.stage.until(read, "a pause")
         assert [(pause.task, pause.scope, pause.tenant) for pause in pauses] == [(task, scope, tenant)], (

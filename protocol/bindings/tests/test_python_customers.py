@@ -84,6 +84,24 @@ def test_unfinished_family_is_deleted_only_with_cancel(client: Client) -> None:
     assert not client.tasks.submit("work", id="a").existed
 
 
+def test_parent_sees_only_the_state_of_a_deleted_child(client: Client) -> None:
+    def handle(job: Job) -> object:
+        if job.step == 1:
+            job.spawn("part", name="only").result(60)
+            return job.suspend(signal="go")
+        [child] = job.children()
+        with pytest.raises(ringbolt.NotFoundError):
+            child.json()
+        return [child.deleted, child.id, child.state, child.result]
+
+    with client.tasks.work("work", handle, attempts=1), client.tasks.work("part", lambda _: "secret"):
+        task = client.tasks.submit("work", id="a")
+        question = task.question(60)
+        assert client.tasks.get("a-1-only").delete(cancel=True) == 1
+        task.answer(question)
+        assert task.result_json(60) == [True, "", "completed", None]
+
+
 def test_deletion_names_what_it_waits_for(client: Client) -> None:
     started, go = threading.Event(), threading.Event()
 
@@ -194,6 +212,21 @@ def test_close_interrupts_an_asyncio_handler_and_waits_for_its_cleanup(
 
     asyncio.run(main())
     assert not caplog.records
+
+
+def test_deploys_cost_no_attempt_wherever_they_find_a_job(client: Client) -> None:
+    def hang(job: Job) -> str:
+        job.checkpoint("begun")
+        job.wait_canceled(60)
+        return "half"
+
+    tasks = [client.tasks.submit("work", key=str(number % 12)) for number in range(16)]
+    for deploy in range(12):
+        # The jobs are in transit, resuming or running.
+        client.tasks.work("work", hang, concurrency=8, attempts=1, wait=3600).close(deploy % 3 / 100)
+    with client.tasks.work("work", lambda job: job.attempt, concurrency=8):
+        assert [task.result_json(60) for task in tasks] == [1] * 16
+    assert not any(task.status().errors for task in tasks)
 
 
 def test_handler_of_the_wrong_kind_runs_once(server: Server, client: Client) -> None:
