@@ -2,7 +2,7 @@
 
 import { checkText } from "../core/checks.js";
 import { Reject, RingboltError } from "../core/errors.js";
-import { concat, type Content, toBytes } from "../core/payload.js";
+import { concat, type Content, toBytes, toHex } from "../core/payload.js";
 import { canonical } from "./canonical.js";
 import { type Name, percentEncode, TOKEN_BYTES_MAX } from "./names.js";
 import { parseStatus, type StatusJson, type TaskStatus } from "./status.js";
@@ -26,13 +26,16 @@ export interface Child<Result = Content> extends Pick<
   TaskStatus,
   "id" | "capability" | "state" | "reason" | "error"
 > {
-  /** Present if the child is completed. */
+  /** Present if the child is completed, and not deleted. */
   result: Result | undefined;
+  /** A deleted child keeps only its place and its state. Its `id` is empty. */
+  deleted: boolean;
 }
 
-export function parseChild(json: StatusJson): Child {
+export function parseChild(json: StatusJson & { deleted?: boolean }): Child {
   const { id, capability, state, result, reason, error } = parseStatus(json);
-  return { id, capability, state, result, reason, error };
+  const { deleted = false } = json;
+  return { id, capability, state, result: deleted ? undefined : result, reason, error, deleted };
 }
 
 /** The clients of all languages derive the same ids, because any of them may run the next attempt. */
@@ -73,5 +76,5 @@ async function hash(parts: Uint8Array[], bytes: number): Promise<string> {
   const { subtle } = crypto as Partial<Crypto>;
   if (!subtle) throw new RingboltError("unsupported", "in a page without HTTPS, a child needs a short name");
   const digest = new Uint8Array(await subtle.digest("SHA-256", concat(parts)), 0, bytes);
-  return Array.from(digest, (byte) => byte.toString(16).padStart(2, "0")).join("");
+  return toHex(digest);
 }
