@@ -1,7 +1,15 @@
 // Plays the scenarios that all workers share against a server.
 
 import assert from "node:assert/strict";
-import { type Question, RingboltError, StaleAnswer, type Task, type Tasks, type Worker } from "ringbolt";
+import {
+  type Pause,
+  type Question,
+  RingboltError,
+  StaleAnswer,
+  type Task,
+  type Tasks,
+  type Worker,
+} from "ringbolt";
 import {
   CAPABILITY,
   checkEnd,
@@ -97,12 +105,13 @@ class Caller {
   }
 
   async #checkPause({ task, scope, tenant }: Operation): Promise<void> {
-    const read = async (): Promise<unknown[]> => {
+    const read = async (): Promise<Pause[]> => {
       const { pauses } = await this.tasks.configure(CAPABILITY, PATIENCE);
-      return pauses.map((pause) => [pause.task, pause.scope, tenant && pause.tenant]);
+      return pauses;
     };
-    await eventually(async () => (await read()).length);
-    assert.deepEqual(await read(), [[task, scope, tenant]]);
+    await eventually(async () => (await read())[0]?.task);
+    const pauses = (await read()).map((pause) => [pause.task, pause.scope, pause.tenant]);
+    assert.deepEqual(pauses, [[task, scope, tenant]]);
   }
 }
 

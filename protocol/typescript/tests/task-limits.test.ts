@@ -27,7 +27,7 @@ test("a pause lasts at most a day, and shows its end and its cause", async (t) =
   const { bus, errors } = await start(t);
   await bus.tasks.work("a", () => Promise.reject(new RateLimited(Infinity)));
   await bus.tasks.submit("a", "", { id: "é" });
-  await eventually(async () => (await bus.tasks.configure("a")).pausedUntil);
+  await eventually(async () => (await bus.tasks.configure("a")).pauses[0]?.task);
   const { pausedUntil: until, pauses } = await bus.tasks.configure("a");
   const pause = { scope: "capability", tenant: undefined, until, task: "é", error: "rate limited" };
   assert.deepEqual([pauses, errors], [[pause], []]);

@@ -62,7 +62,7 @@ export interface TenantLimits {
 /** A time in which a capability, or one of its tenants, starts no task. */
 export interface Pause {
   scope: "capability" | "tenant";
-  /** Absent in the scope `tenant` for the tasks that have none. */
+  /** That of `task`, in either scope. Tasks without a tenant pause as one tenant. */
   tenant: string | undefined;
   until: Date | undefined;
   /** The id of the task whose handler has asked for the pause, unless `configure` has. */
