@@ -113,10 +113,9 @@ impl Caller {
             CallerOperation::Output { task, runs, .. } => assert_eq!(read_output(&self.task(&task)), runs),
             CallerOperation::Paused { task, scope, tenant } => {
                 let pauses = || self.tasks.configure(CAPABILITY, &Limits::new()).done().pauses;
-                eventually(|| !pauses().is_empty());
+                eventually(|| pauses().iter().any(|pause| pause.task.is_some()));
                 let [pause] = &pauses()[..] else { panic!("{:?}", pauses()) };
-                assert_eq!((&pause.task, &pause.scope), (&Some(task), &scope));
-                assert!(tenant.is_none() || pause.tenant == tenant, "{pause:?}");
+                assert_eq!((&pause.task, &pause.scope, &pause.tenant), (&Some(task), &scope, &tenant));
             }
             CallerOperation::Unpause {} => {
                 self.tasks.configure(CAPABILITY, &Limits::new().pause(Duration::ZERO)).done();
