@@ -67,8 +67,8 @@ impl Task {
 }
 
 impl Tasks {
-    /// [Deletes](Task::delete) all tasks of a tenant, and its schedules, its own limits and its pauses, in one
-    /// capability or in all. Returns the number of tasks.
+    /// [Deletes](Task::delete) all tasks of a tenant, and its schedules, its own limits and its pauses, in
+    /// one capability or in all. Returns the number of tasks.
     pub async fn delete_tenant(
         &self,
         tenant: &str,
