@@ -45,8 +45,9 @@ fn exists(root: &Path, path: &str) -> bool {
     }
     let Some(number) = path.strip_prefix("docs/decisions/") else { return false };
     let Ok(decisions) = root.join("docs/decisions").read_dir() else { return false };
-    number.len() == 4
-        && decisions.flatten().any(|entry| entry.file_name().to_string_lossy().starts_with(number))
+    let heading = format!("# {number}: ");
+    let mut pages = decisions.flatten().filter_map(|entry| std::fs::read_to_string(entry.path()).ok());
+    number.len() == 4 && pages.any(|page| page.contains(&heading))
 }
 
 /// Targets of `[text](target)` that are no web addresses.
@@ -88,4 +89,5 @@ fn broken_paths_and_links_are_found() {
     assert_eq!(broken(root, "docs/page.md", good), [""; 0]);
     let bad = "`server/src/nothing.rs`, [gone](gone.md) and [a](#b-d)\n# B c\n";
     assert_eq!(broken(root, "docs/page.md", bad).len(), 3);
+    assert_eq!(broken(root, "docs/page.md", "docs/decisions/0024 and docs/decisions/0030").len(), 1);
 }
