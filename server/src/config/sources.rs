@@ -334,7 +334,8 @@ mod tests {
 
     #[test]
     fn every_variable_of_the_command_is_let_be() {
-        let reference = include_str!("../../../docs/reference/ringbolt.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/ringbolt.md");
+        let reference = std::fs::read_to_string(path).expect(path);
         let words = reference.split(|letter: char| !letter.is_ascii_uppercase() && letter != '_');
         let names = Vec::from_iter(words.filter(|word| word.starts_with("RINGBOLT_")));
         assert!(names.contains(&"RINGBOLT_PASSWORD"));

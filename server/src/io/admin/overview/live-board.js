@@ -58,6 +58,7 @@ function offerAnswer(button, question) {
 
 // The dialog keeps the question that it has shown, whatever the page draws behind it.
 function askForAnswer(account, question) {
+  drawOutcome("");
   setText($("answer-title"), `Answer ${question.id}`);
   setText($("answer-note"), noteOf(question));
   $("answer-form").onsubmit = (event) => {

@@ -15,5 +15,4 @@ pub(super) use leaders::{figures, groups, is_by_handler, led_elsewhere, pauses};
 pub use monitor::QueueMonitor;
 pub use survey::Census;
 pub(super) use survey::{Queue, Survey};
-pub(super) use surveyor::{fresh_survey, keep_surveying};
-pub(super) use task_watch::keep_watching_tasks;
+pub(super) use surveyor::{fresh_survey, keep_surveying, keep_watching_tasks};

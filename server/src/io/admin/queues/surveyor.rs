@@ -1,9 +1,11 @@
 //! Queries the shards for their groups, one page at a time, and paces the surveys.
 
+use super::leaders::figures;
 use super::survey::{Census, Survey};
 use crate::io::admin::shard_queries::query_shard;
 use crate::io::admin::state::{AdminState, Response, TEXT};
 use crate::io::channels::commands::ShardQuery;
+use ringbolt_streams::task_protocol::STREAM;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -36,6 +38,22 @@ pub async fn keep_surveying(state: &AdminState, is_responsive: impl Fn() -> bool
         while ended.elapsed() < INTERVAL && !monitor.is_wanted.load(Ordering::Relaxed) {
             sleep(POLL).await;
         }
+    }
+}
+
+/// Asks for the figures of each account's tasks, until the server drains.
+pub async fn keep_watching_tasks(state: &AdminState, is_responsive: impl Fn() -> bool) {
+    while state.info.streams.is_some() && !state.draining.load(Ordering::Relaxed) {
+        if !state.ready.load(Ordering::Relaxed) || !is_responsive() || state.metadata_problem().is_some() {
+            sleep(POLL).await;
+            continue;
+        }
+        let started = Instant::now();
+        let accounts = state.settings().account_names();
+        let streams = Vec::from_iter(accounts.iter().map(|account| (account.as_str(), STREAM)));
+        let round = figures(state, &streams).await;
+        state.queues.watch().record(accounts.into_iter().zip(round), Instant::now());
+        sleep((PAUSE_FACTOR * started.elapsed()).clamp(INTERVAL, PAUSE_MAX)).await;
     }
 }
 

@@ -1,19 +1,10 @@
 //! Follows whether the cluster has tasks, and how many have failed lately. The summary shows both, and cannot
 //! ask for them, because it must answer while a shard is stuck.
 
-use super::leaders::figures;
-use crate::io::admin::state::AdminState;
 use ringbolt_streams::StreamFigures;
-use ringbolt_streams::task_protocol::STREAM;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use tokio::time::sleep;
 
-const INTERVAL: Duration = Duration::from_secs(1);
-/// Each account costs a request, so a pause lasts this many times as long as the round before it.
-const PAUSE_FACTOR: u32 = 20;
-const PAUSE_MAX: Duration = Duration::from_secs(15);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -27,7 +18,11 @@ pub struct TaskWatch {
 
 impl TaskWatch {
     /// An account without figures keeps its last ones.
-    fn record(&mut self, round: impl Iterator<Item = (String, Option<StreamFigures>)>, now: Instant) {
+    pub(super) fn record(
+        &mut self,
+        round: impl Iterator<Item = (String, Option<StreamFigures>)>,
+        now: Instant,
+    ) {
         let mut earlier = std::mem::take(&mut self.accounts);
         let mut count = 0;
         for (account, figures) in round {
@@ -65,23 +60,6 @@ fn new_failures(before: &StreamFigures, now: &StreamFigures) -> u64 {
         count.checked_sub(*before.failed_tasks.get(capability).unwrap_or(&0)).unwrap_or(count)
     };
     now.failed_tasks.iter().map(increase).sum()
-}
-
-/// Runs as long as the admin thread.
-pub async fn keep_watching_tasks(state: &AdminState, is_responsive: impl Fn() -> bool) {
-    const START_POLL: Duration = Duration::from_millis(50);
-    while state.info.streams.is_some() && !state.draining.load(Ordering::Relaxed) {
-        if !state.ready.load(Ordering::Relaxed) || !is_responsive() || state.metadata_problem().is_some() {
-            sleep(START_POLL).await;
-            continue;
-        }
-        let started = Instant::now();
-        let accounts = state.settings().account_names();
-        let streams = Vec::from_iter(accounts.iter().map(|account| (account.as_str(), STREAM)));
-        let round = figures(state, &streams).await;
-        state.queues.watch().record(accounts.into_iter().zip(round), Instant::now());
-        sleep((PAUSE_FACTOR * started.elapsed()).clamp(INTERVAL, PAUSE_MAX)).await;
-    }
 }
 
 #[cfg(test)]

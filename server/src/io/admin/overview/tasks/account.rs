@@ -3,7 +3,7 @@
 use crate::io::admin::shard_queries::{await_reply, request, response, send_request};
 use crate::io::admin::state::{AdminState, Response, TEXT};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use ringbolt_protocol::headers;
+use ringbolt_protocol::{headers, text};
 use ringbolt_shard::auth::GLOBAL_ACCOUNT;
 use ringbolt_streams::task_protocol::{RECORDS, REQUESTS, is_capability};
 use serde_json::{Value, json};
@@ -26,6 +26,11 @@ pub fn encode(text: &str) -> String {
 /// A string member, or nothing.
 pub fn text_of<'v>(object: &'v Value, member: &str) -> &'v str {
     object[member].as_str().unwrap_or_default()
+}
+
+/// The views spell out every control character in a string, so line ends and tabs must not be in one.
+pub fn lines(bytes: impl AsRef<[u8]>) -> Value {
+    text::lines(bytes).replace('\t', "    ").split('\n').collect()
 }
 
 pub struct Account<'s> {

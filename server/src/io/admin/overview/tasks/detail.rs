@@ -1,6 +1,6 @@
 //! One task, as fields and sections of text, so that the page and `top` show the same.
 
-use super::account::{Account, encode, text_of};
+use super::account::{Account, encode, lines, text_of};
 use super::list::{self, TASKS, awaited, blocked, label, time};
 use super::{causes, changes, questions};
 use crate::io::admin::overview::table::{Table, items, joined};
@@ -43,11 +43,6 @@ pub async fn show(account: &Account<'_>, id: &str) -> Result<Value, Response> {
         "question": questions::describe(&status),
         "sections": sections.collect::<Value>(), "children": children.finish(),
     }))
-}
-
-/// The views spell out every control character in a string, so line ends and tabs must not be in one.
-pub fn lines(bytes: impl AsRef<[u8]>) -> Value {
-    text::lines(bytes).replace('\t', "    ").split('\n').collect()
 }
 
 fn fields(status: &Value, inspected: &Value) -> Value {

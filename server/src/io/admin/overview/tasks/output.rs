@@ -1,7 +1,7 @@
 //! A task's stored output as text, with a note where a run starts or output is missing.
 
-use super::account::{Account, encode, problem};
-use super::detail::{lines, run_name};
+use super::account::{Account, encode, lines, problem};
+use super::detail::run_name;
 use crate::io::admin::state::Response;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use ringbolt_streams::task_protocol::{ATTEMPT, CHUNK, CURSOR, CUT, GENERATION, ID, STATE, STEP, WAIT};

@@ -1,9 +1,8 @@
 //! Describes and answers the questions of tasks. An answer names the question that its viewer has seen, so a
 //! second click or a stale page cannot answer the task's next question.
 
-use super::account::{Account, problem, text_of};
+use super::account::{Account, lines, problem, text_of};
 use super::changes::{self, split_key};
-use super::detail::lines;
 use crate::io::admin::query::Query;
 use crate::io::admin::state::Response;
 use ringbolt_streams::task_protocol::{ID, QUESTION};
