@@ -20,6 +20,7 @@ const DESCRIBE_RECORDS: &str = "$JS.API.STREAM.INFO.TASKS";
 const DELETE_RECORD: &str = "$JS.API.STREAM.MSG.DELETE.TASKS";
 const PURGE_RECORDS: &str = "$JS.API.STREAM.PURGE.TASKS";
 const ALL_JOBS: &str = "$TASK.job.>";
+const CHANGE_ANY_QUEUE: &str = "$JS.API.CONSUMER.CREATE.*.members";
 const GET_OUTPUT: &str = "$JS.API.STREAM.MSG.GET.TASK_OUTPUT";
 const GET_SCHEDULE: &str = "$JS.API.STREAM.MSG.GET.TASK_SCHEDULES";
 const DELETE_SCHEDULE: &str = "$JS.API.STREAM.MSG.DELETE.TASK_SCHEDULES";
@@ -33,8 +34,10 @@ fn equivalents(verb: Verb, capability: &str) -> Option<Vec<String>> {
     let change = format!("$JS.API.CONSUMER.CREATE.{}.{GROUP_CONSUMER}", queue_stream(capability));
     let subjects: &[&str] = match verb {
         Verb::Get | Verb::Wait | Verb::Inspect => &[GET_RECORD],
-        Verb::Delete if capability.is_empty() => &[GET_RECORD, ENDS, DELETE_RECORD, PURGE_RECORDS, ALL_JOBS],
-        Verb::Delete => &[GET_RECORD, ENDS, DELETE_RECORD, PURGE_RECORDS],
+        Verb::Delete if capability.is_empty() => {
+            &[GET_RECORD, ENDS, DELETE_RECORD, PURGE_RECORDS, DELETE_SCHEDULE, ALL_JOBS, CHANGE_ANY_QUEUE]
+        }
+        Verb::Delete => &[GET_RECORD, ENDS, DELETE_RECORD, PURGE_RECORDS, DELETE_SCHEDULE, &change],
         Verb::List => &[DESCRIBE_RECORDS, GET_RECORD],
         Verb::Output => &[GET_RECORD, GET_OUTPUT],
         Verb::Schedules => &[GET_RECORD, GET_SCHEDULE],

@@ -69,8 +69,8 @@ impl Rules {
             // Its descendants may be of other capabilities.
             Verb::Delete => self.denied_capabilities(verb).chain(self.denied_jobs()).collect(),
             Verb::Children => unreadable.filter(singles_out).collect(),
-            // These answer with the task's status.
-            Verb::Cancel | Verb::Retry | Verb::Signal => {
+            // These answer with a task's status, or with the task that has caused a pause.
+            Verb::Cancel | Verb::Retry | Verb::Signal | Verb::Configure => {
                 [unreadable.find(|own| matches(own, capability))?].into()
             }
             _ => return None,

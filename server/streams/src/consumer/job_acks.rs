@@ -82,6 +82,37 @@ impl Consumer {
         Poll::Ready(if stored_at.is_some() { named != stored_at } else { sequence >= origin.end })
     }
 
+    /// Handles a message that is, or may be, for a job of a replaced stream. Returns whether it is confirmed.
+    #[inline]
+    fn turn_away_stale(
+        &mut self,
+        sequence: u64,
+        verb: Option<(AckKind, &[u8])>,
+        input: Input<'_>,
+        origin: &StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Option<bool> {
+        let is_progress = matches!(verb, Some((AckKind::Progress, _)));
+        let is_replaced = self.is_of_replaced_stream(sequence, input.subject, origin);
+        // The member repeats its result, by when the job's index page has been read. If it does not, a task
+        // runs again rather than end with another's outcome.
+        let is_repeated_result = verb.is_none() && !input.reply.is_empty();
+        let may_end_task =
+            self.tasks().is_some() && !matches!(verb, Some((AckKind::Nak(_) | AckKind::Progress, _)));
+        if is_replaced.is_pending() && (is_repeated_result || may_end_task && self.progress.is_open(sequence))
+        {
+            return Some(false);
+        }
+        if is_replaced == Poll::Ready(true) {
+            if is_progress && self.group().members.is_worker(input.client, turn) {
+                turn.status(input.reply().within(input.account), &STOPPED);
+            }
+            // Without a confirmation, the member would keep repeating its result.
+            return Some(!is_progress);
+        }
+        None
+    }
+
     /// Whether the message is parked, or was sent again after this delivery.
     fn is_superseded(&self, delivery: Delivery) -> bool {
         self.progress.exhausted.contains(delivery.sequence)
@@ -100,22 +131,8 @@ impl Consumer {
         let verb = job_verb(input.headers, input.payload);
         self.times.active = Some(turn.clock.now);
         let is_progress = matches!(verb, Some((AckKind::Progress, _)));
-        let is_replaced = self.is_of_replaced_stream(sequence, input.subject, origin);
-        // The member repeats its result, by when the job's index page has been read. If it does not, a task
-        // runs again rather than end with another's outcome.
-        let is_repeated_result = verb.is_none() && !input.reply.is_empty();
-        let may_end_task =
-            self.tasks().is_some() && !matches!(verb, Some((AckKind::Nak(_) | AckKind::Progress, _)));
-        if is_replaced.is_pending() && (is_repeated_result || may_end_task && self.progress.is_open(sequence))
-        {
-            return false;
-        }
-        if is_replaced == Poll::Ready(true) {
-            if is_progress && self.group().members.is_worker(input.client, turn) {
-                turn.status(input.reply().within(input.account), &STOPPED);
-            }
-            // Without a confirmation, the member would keep repeating its result.
-            return !is_progress;
+        if let Some(is_confirmed) = self.turn_away_stale(sequence, verb, input, origin, turn) {
+            return is_confirmed;
         }
         let is_task = self.tasks().is_some();
         if is_task && self.on_attempt_message(delivery, is_progress, input, turn) {

@@ -257,9 +257,8 @@ mod tests {
             // A pattern for every hour follows the time that passes.
             ("0 0 * * * *", "2027-10-30T23:00:00Z", ["10-31T00:00", "10-31T01:00", "10-31T02:00"]),
         ] {
-            let block = format!(
-                "NATS/1.0\r\nNats-Schedule: {pattern}\r\nNats-Schedule-Time-Zone: Europe/Berlin\r\n{CRON}: x\r\n"
-            );
+            let zone = "Nats-Schedule-Time-Zone: Europe/Berlin";
+            let block = format!("NATS/1.0\r\nNats-Schedule: {pattern}\r\n{zone}\r\n{CRON}: x\r\n");
             let schedule = Schedule::read(block.as_bytes()).expect("it is valid").expect("a schedule");
             let mut time = after.parse::<Timestamp>().expect("a time").as_nanosecond() as u64;
             for due in expected {

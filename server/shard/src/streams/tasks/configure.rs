@@ -141,14 +141,16 @@ impl QueueChange {
 }
 
 /// The answer to `configure`, from the consumer's info.
-pub fn describe(info: &Value) -> String {
+pub fn describe(info: &Value, may_read_tasks: bool) -> String {
     let config = &info["config"];
     let mut answer = json!({ "attempts": config["max_deliver"], "ack_wait": config["ack_wait"] });
     if config["metadata"][KEEP_KEY] == "true" {
         answer["keep"] = true.into();
     }
-    if info["task_pauses"].is_array() {
-        answer["pauses"] = info["task_pauses"].clone();
+    if let Some(pauses) = info["task_pauses"].as_array() {
+        let without_cause = |pause: &Value| json!({ "scope": pause["scope"], "until": pause["until"] });
+        let shown = |pause: &Value| if may_read_tasks { pause.clone() } else { without_cause(pause) };
+        answer["pauses"] = pauses.iter().map(shown).collect();
     }
     if let Some(range) = config["metadata"][BACKOFF_KEY].as_str() {
         answer["backoff"] = range.into();

@@ -12,7 +12,7 @@ use crate::clients::Client;
 use crate::streams::envelope::publisher_of;
 use crate::streams::host::ShardHost;
 use ringbolt_streams::task_protocol::{
-    JOBS, NEEDS_DELETION, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, is_capability,
+    Denied, JOBS, NEEDS_DELETION, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, is_capability,
 };
 use ringbolt_streams::{Host, Incident, Incoming, Outgoing, Response, Streams};
 use serde_json::Value;
@@ -423,7 +423,9 @@ fn needs_target(verb: &str, target: &str) -> bool {
 }
 
 fn answer_configure(held: &HeldRequest, info: &Value, host: &mut ShardHost<'_, '_>) {
-    let body = describe(info);
+    let Incoming { subject, headers, .. } = held.incoming();
+    let (_, capability) = split_request(subject).unwrap_or_default();
+    let body = describe(info, !Denied::read(headers).covers(capability));
     let message = Outgoing { whole: body.as_bytes(), ..Outgoing::default() };
     answer(&held.incoming(), message, Response::default(), host);
 }

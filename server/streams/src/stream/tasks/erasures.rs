@@ -3,24 +3,21 @@
 //! The ledger repeats each request until it is answered, and removes the records last. So nothing here is
 //! stored: after a failure, the repeated deletion finds the tasks again. Times are monotonic.
 
-use std::collections::VecDeque;
 use std::task::{Poll, ready};
 
+use super::rounds::Rounds;
 use super::session::post;
 use super::site::Site;
 use crate::base::node::NodeId;
 use crate::base::task_relay::{Body, Erasure};
-use crate::base::time::{MILLISECOND, SECOND};
+use crate::base::time::SECOND;
 use crate::machine::command::Command;
 use crate::stream::waiters::Waiter;
 
-const STEPS: i64 = 4096;
 /// Further requests are dropped, like any message between leaders may be.
 const WAITING_MAX: usize = 256;
 /// A request that the ledger has not repeated for so long belongs to a deletion that was given up.
 const FORGOTTEN_NANOS: u64 = 5 * SECOND;
-/// How soon work that waits is looked at again, if nothing wakes the stream.
-pub const REVIEW_NANOS: u64 = 100 * MILLISECOND;
 
 #[derive(Debug)]
 struct Request<P> {
@@ -36,7 +33,7 @@ struct Request<P> {
 /// `P` is the progress of one request.
 #[derive(Debug, Default)]
 pub struct Erasures<P> {
-    requests: VecDeque<Request<P>>,
+    requests: Rounds<Request<P>>,
 }
 
 /// Proposes the removal of messages, and returns the number of that proposal.
@@ -52,20 +49,20 @@ pub fn is_protected(site: &Site<'_, '_>) -> bool {
 
 impl<P: Default> Erasures<P> {
     pub fn is_empty(&self) -> bool {
-        self.requests.is_empty()
+        self.requests.items.is_empty()
     }
 
     pub fn bytes(&self) -> usize {
-        self.requests.iter().map(|request| size_of::<Request<P>>() + request.erasure.bytes()).sum()
+        self.requests.items.iter().map(|request| size_of::<Request<P>>() + request.erasure.bytes()).sum()
     }
 
     pub fn receive(&mut self, (question, via): (u64, Option<NodeId>), erasure: Box<Erasure>, now: u64) {
-        if let Some(known) = self.requests.iter_mut().find(|request| request.question == question) {
+        if let Some(known) = self.requests.items.iter_mut().find(|request| request.question == question) {
             known.asked_at = now;
             known.via = via;
-        } else if self.requests.len() < WAITING_MAX {
+        } else if self.requests.items.len() < WAITING_MAX {
             let progress = P::default();
-            self.requests.push_back(Request {
+            self.requests.items.push_back(Request {
                 question,
                 via,
                 asked_at: now,
@@ -84,18 +81,13 @@ impl<P: Default> Erasures<P> {
         mut erase: impl FnMut(&Erasure, &mut P, &mut Site<'_, '_>) -> Poll<()>,
     ) -> Option<u64> {
         let now = site.turn.clock.now;
-        let can_continue = site.run(STEPS, |site| {
-            for _ in 0..self.requests.len() {
-                let mut request = self.requests.pop_front().expect("it was counted");
-                if now < request.asked_at + FORGOTTEN_NANOS && request.advance(site, &mut erase).is_pending()
-                {
-                    self.requests.push_back(request);
-                }
-                ready!(site.turn.budget.take(4));
+        self.requests.serve(site, |request, site| {
+            if now < request.asked_at + FORGOTTEN_NANOS {
+                request.advance(site, &mut erase)
+            } else {
+                Poll::Ready(())
             }
-            Poll::Ready(())
-        });
-        (!self.is_empty()).then_some(if can_continue == Some(true) { 0 } else { now + REVIEW_NANOS })
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod erasure;
 mod pause_log;
+mod reporter;
 mod start_log;
 
 use std::collections::VecDeque;
@@ -13,6 +14,7 @@ use compact_str::CompactString;
 use ringbolt_protocol::headers;
 
 use self::pause_log::PauseLog;
+use self::reporter::Reporter;
 use self::start_log::StartLog;
 use super::erasures::Erasures;
 use super::session::{Session, detour, next_second, post};
@@ -39,25 +41,6 @@ const REMOVAL_NANOS: u64 = 4 * SECOND;
 const REMOVAL_SESSIONS_MAX: u8 = 3;
 /// How much longer it waits for a ledger that answers.
 const CANCELLATION_NANOS: u64 = 60 * SECOND;
-
-/// The progress of one session.
-#[derive(Debug)]
-struct Reporter {
-    session: Session<Order, Report>,
-    /// The limits as last reported, with a version in place of those of the tenants.
-    limits: Option<(QueueLimits, u64)>,
-    /// Whether completed tasks keep their input, as last reported.
-    keeps: bool,
-    /// The next sequence to list.
-    next_job: u64,
-    /// The last command that was proposed before the session, which its first listing must cover.
-    earlier_command: u64,
-    /// The batch that has completed the first listing.
-    listed_in: Option<u64>,
-    /// The batch of each note that was sent, or 0 if it needed no report.
-    notes: VecDeque<u64>,
-    removal_in: Option<u64>,
-}
 
 /// A purge or a deletion that waits until its tasks are canceled.
 #[derive(Debug)]

@@ -43,6 +43,8 @@ struct Progress {
     /// The sequence at which the search continues.
     next: u64,
     command: u64,
+    /// The stream has such letters, but is protected.
+    is_refused: bool,
 }
 
 #[derive(Debug, Default)]
@@ -80,12 +82,15 @@ impl Index {
     }
 
     fn erase(&mut self, erasure: &Erasure, progress: &mut Progress, site: &mut Site<'_, '_>) -> Poll<()> {
+        if progress.is_refused && is_protected(site) {
+            return Poll::Pending;
+        }
         ready!(self.update(site));
         let mut found = Vec::new();
         let search = self.search(erasure, progress, &mut found, site);
         if !found.is_empty() {
             if is_protected(site) {
-                *progress = Progress::default();
+                *progress = Progress { is_refused: true, ..Progress::default() };
                 return Poll::Pending;
             }
             progress.command = release(found, site);
@@ -148,7 +153,10 @@ impl Letters {
     pub fn work(&mut self, site: &mut Site<'_, '_>) -> Option<u64> {
         let now = site.turn.clock.now;
         let erasures = self.erasures.serve(site, |erasure, done, site| self.index.erase(erasure, done, site));
-        if self.erasures.is_empty() && self.index.drop_at.is_some_and(|due| due <= now) {
+        // A letter has up to two entries, which stay when it is removed.
+        let is_stale =
+            self.index.letters.len() as u64 > 4 * site.machine.messages.count + RELEASED_MAX as u64;
+        if is_stale || self.erasures.is_empty() && self.index.drop_at.is_some_and(|due| due <= now) {
             self.index = Index::default();
         }
         let expiry = if self.review_at > now {

@@ -46,6 +46,7 @@ mod reading;
 mod records;
 pub mod request;
 pub mod role;
+mod rounds;
 pub mod schedules;
 pub mod session;
 pub mod site;

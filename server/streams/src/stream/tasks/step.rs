@@ -402,7 +402,8 @@ mod tests {
     #[test]
     fn the_members_that_version_0_5_0_stores_stay_readable() {
         let stored = concat!(
-            r#"{"number":3,"ticket":7,"kept":2,"taken":[{"signal":{"name":"a","number":1,"slot":1},"step":2}],"#,
+            r#"{"number":3,"ticket":7,"kept":2,"#,
+            r#""taken":[{"signal":{"name":"a","number":1,"slot":1},"step":2}],"#,
             r#""waiting":{"signal":"a","children":false,"until":9,"note":"","timeout":5}}"#,
         );
         let mut step: Step = serde_json::from_str(stored).expect("it is readable");

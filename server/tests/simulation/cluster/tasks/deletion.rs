@@ -326,3 +326,27 @@ fn output_ages_from_the_end_of_its_task() {
         fleet.eventually("the second expiry", |fleet| fleet.count_in(OUTPUT) == 0);
     }
 }
+
+#[test]
+fn a_completed_child_stays_while_a_retry_of_its_parent_would_run_it_again() {
+    for mut fleet in Fleet::each_with_worker(2) {
+        fleet.submit("order", &[], "hold");
+        fleet.add_child("order", "pay", "echo");
+        fleet.ends("pay", "completed");
+        fleet.verb("cancel", "order", &[], "");
+        assert_eq!(fleet.verb("delete", "pay", &[CANCEL], "").task_status(), 412);
+        assert_eq!(fleet.delete(&["Task-Id: order"]), 2);
+    }
+}
+
+#[test]
+fn output_does_not_outlast_the_records_of_its_task() {
+    for mut fleet in Fleet::each_with_worker(1) {
+        fleet.submit("t", &[], "hold");
+        Writer::of_start(&mut fleet, "t", 0).write(&mut fleet, &["secret"]);
+        fleet.end_run("t", &[], "");
+        fleet.update("TASKS", &[("max_age", 60 * MINUTE)]);
+        fleet.put_clocks_ahead(61 * MINUTE);
+        fleet.eventually("the expiry", |fleet| fleet.count_in(OUTPUT) == 0);
+    }
+}

@@ -189,7 +189,10 @@ fn a_configured_pause_ends_by_itself_and_an_invalid_one_fails_its_attempt() {
         worker.gets(&mut fleet, 2, []);
         let [job] = worker.gets(&mut fleet, 2, ["t"]);
         worker.answers(&mut fleet, &job, "Task-Pause: 25h", "-NAK");
-        assert_eq!(fleet.ends("t", "failed")["error"], "the header Task-Pause must be a duration up to 24h");
+        assert_eq!(
+            fleet.ends("t", "failed")["error"],
+            "the header Task-Pause must be a duration up to 24h, and Task-Pause-Scope tenant or capability"
+        );
         assert_eq!(fleet.configure(&[]).get("paused_until"), None);
     }
 }

@@ -5,7 +5,7 @@
 
 use std::task::{Poll, ready};
 
-use super::Reporter;
+use super::reporter::Reporter;
 use crate::base::task_relay::{Erasure, JobName, Report};
 use crate::stream::tasks::site::{Site, read};
 
@@ -21,6 +21,8 @@ pub struct Progress {
     /// The batch of the last, and the proposal number of the last command at its confirmation.
     batch: u64,
     command: Option<u64>,
+    /// The stream's last sequence once that command was applied.
+    last_job: Option<u64>,
     next_job: u64,
 }
 
@@ -36,10 +38,13 @@ impl Progress {
             return Poll::Ready(());
         }
         let command = *self.command.get_or_insert(site.log.proposed);
-        if site.log.has_applied(command) && reporter.next_job > site.machine.counters.last {
+        if site.log.has_applied(command)
+            && reporter.next_job > *self.last_job.get_or_insert(site.machine.counters.last)
+        {
             self.batch = reporter.session.push(Report::Ping, 0);
             self.exchanges += 1;
             self.command = None;
+            self.last_job = None;
         }
         Poll::Pending
     }

@@ -112,8 +112,8 @@ impl Ledger {
         if is_starved && !queue.is_starved {
             let (account, capability) = (&site.machine.birth.account, &queue.capability);
             let text = format_args!(
-                "deadlock in account {account:?}: all running handlers of {capability} wait for children that \
-                 have not started; suspend the parents for their children, or add slots"
+                "deadlock in account {account:?}: all running handlers of {capability} wait for children \
+                 that have not started; suspend the parents for their children, or add slots"
             );
             site.turn.host.report(Incident::Refused, text);
         }

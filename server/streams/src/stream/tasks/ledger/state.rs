@@ -23,6 +23,7 @@ use crate::stream::tasks::answers::send_repeat;
 use crate::stream::tasks::reading::Reading;
 use crate::stream::tasks::records::link_headers;
 use crate::stream::tasks::request::Request;
+use crate::stream::tasks::rounds::Rounds;
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::waits::Waits;
 use crate::stream::waiters::Waiter;
@@ -99,7 +100,7 @@ pub struct Ledger {
     pub(super) orphans: VecDeque<(u128, u64)>,
     pub(super) questions: VecDeque<Question>,
     pub(super) age_questions: VecDeque<AgeQuestion>,
-    pub(super) deletions: VecDeque<Deletion>,
+    pub(super) deletions: Rounds<Deletion>,
     /// By proposal number, the parent of each awaited child whose retry is in the log. That parent does not
     /// wake meanwhile.
     pub(super) retried_children: BTreeMap<u64, CompactString>,
@@ -141,7 +142,7 @@ impl Ledger {
             + self.request_bytes
             + self.waits.bytes()
             + self.losses.bytes()
-            + self.deletions.iter().map(Deletion::bytes).sum::<usize>()
+            + self.deletions.items.iter().map(Deletion::bytes).sum::<usize>()
             + self.queues.len() * QUEUE_BYTES
             + self.proposals.len() * PROPOSAL_BYTES
     }
@@ -185,7 +186,8 @@ impl Ledger {
             send_repeat(wait.reply.within(account), &wait.id, turn);
         }
         let proposed = self.proposals.values().filter_map(Proposal::request);
-        let deletions = self.deletions.iter().filter(|it| it.answer_at.is_some()).map(|it| &*it.request);
+        let deletions =
+            self.deletions.items.iter().filter(|it| it.answer_at.is_some()).map(|it| &*it.request);
         for request in proposed.chain(self.queued_requests()).chain(deletions) {
             send_repeat(request.reply.within(account), &request.id, turn);
         }

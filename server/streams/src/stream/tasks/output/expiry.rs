@@ -37,6 +37,13 @@ pub struct Expiry {
     /// The time of the next pass, and the age for which that was computed.
     pass_at: u64,
     max_age: u64,
+    /// The age of the records, once this pass has asked for it. Output that outlasted its task could not be
+    /// read or deleted.
+    records_age: Option<u64>,
+}
+
+fn unlimited_if_zero(age: u64) -> u64 {
+    if age == 0 { i64::MAX as u64 } else { age }
 }
 
 impl Expiry {
@@ -48,7 +55,7 @@ impl Expiry {
     /// Returns when to run again.
     pub fn work(&mut self, site: &mut Site<'_, '_>) -> Option<u64> {
         let now = site.turn.clock.now;
-        let max_age = site.machine.config.max_age.max(0) as u64;
+        let max_age = unlimited_if_zero(site.machine.config.max_age.max(0) as u64);
         if std::mem::replace(&mut self.max_age, max_age) != max_age {
             self.pass_at = 0;
         }
@@ -59,7 +66,7 @@ impl Expiry {
         if is_wanted != site.machine.has_own_expiry() {
             return Some(self.mark(is_wanted, site));
         }
-        if !is_wanted || max_age == 0 || site.machine.messages.count == 0 {
+        if !is_wanted || site.machine.messages.count == 0 {
             return None;
         }
         if self.pass_at <= now
@@ -85,15 +92,17 @@ impl Expiry {
 
     fn continue_pass(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
         while site.log.has_applied(self.command) {
-            if !self.is_asking {
-                let wait = ready!(self.collect(site));
+            if let Some(records_age) = self.records_age.filter(|_| !self.is_asking) {
+                let age = records_age.min(self.max_age);
+                let wait = ready!(self.collect(age, site));
                 if self.messages.is_empty() {
-                    self.end_pass(wait, site.turn.clock.now);
+                    self.end_pass(if self.spared > 0 { age / 16 } else { wait }, site.turn.clock.now);
                     return Poll::Ready(());
                 }
                 self.is_asking = true;
             }
             let Some(ages) = self.inquiry.poll(&self.ids, site) else { break };
+            self.records_age = Some(unlimited_if_zero(ages.max_age));
             let is_over = |task: usize| ages.ended_for.get(task).is_none_or(|&nanos| nanos >= self.max_age);
             let expired = self.messages.iter().filter(|&&(_, task)| is_over(task));
             let expired = Vec::from_iter(expired.map(|&(sequence, _)| sequence));
@@ -109,12 +118,12 @@ impl Expiry {
     }
 
     /// Collects old messages. Returns the time until the next one is old enough.
-    fn collect(&mut self, site: &mut Site<'_, '_>) -> Poll<u64> {
+    fn collect(&mut self, age: u64, site: &mut Site<'_, '_>) -> Poll<u64> {
         while self.messages.len() < MESSAGES_MAX && self.ids.len() < IDS_MAX {
             let Some(entry) = ready!(site.machine.messages.at_least(self.next)) else {
-                return Poll::Ready(self.max_age);
+                return Poll::Ready(age);
             };
-            let wait = site.nanos_to_age(entry, self.max_age);
+            let wait = site.nanos_to_age(entry, age);
             if wait > 0 {
                 return Poll::Ready(wait);
             }
@@ -132,7 +141,7 @@ impl Expiry {
     }
 
     fn end_pass(&mut self, wait: u64, now: u64) {
-        let wait = if self.spared > 0 { self.max_age / 16 } else { wait };
+        self.records_age = None;
         self.pass_at = now + wait.clamp(PAUSE_NANOS_MIN, PAUSE_NANOS_MAX) + self.spared * SPARED_NANOS;
         self.next = 0;
         self.spared = 0;

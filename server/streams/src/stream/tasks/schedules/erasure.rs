@@ -36,6 +36,12 @@ pub fn erase(
         let Some(entry) = ready!(site.machine.messages.at_least(progress.next)) else {
             return Poll::Ready(());
         };
+        // Its plan may have been removed for this deletion before a leader changed.
+        if let Some((FIRING, key)) = split(site.machine.messages.subject(entry))
+            && site.machine.messages.count_of(&subject(PLAN, key)) == 0
+        {
+            return Poll::Pending;
+        }
         let is_selected = |key: &str| {
             erasure.capability.is_empty()
                 || key.split_once('.').is_some_and(|(_, own)| own == erasure.capability)

@@ -3,7 +3,7 @@
 
 use super::operations::{CHILD, RUN, WRITE, perform, permissions, start_run};
 use super::support::{
-    FIRST, ask, finish, json_of, request, start_hub_and_leaf, status, submit, task_count, worlds,
+    FIRST, ask, finish, json_of, request, start_hub_and_leaf, status, submit, task_count, worker, worlds,
 };
 use crate::simulation::cluster::guards::site::{A, B, FAR, Hop, Site, add_import, add_user};
 use crate::simulation::cluster::world::{Message, SECOND, World, publish};
@@ -269,4 +269,21 @@ fn the_reference_page_has_the_effects_of_each_verb() {
         );
     }
     ringbolt_testkit::reference::check_page("tasks.md", "ringbolt-protocol", &format!("\n{table}\n"));
+}
+
+#[test]
+fn a_user_that_is_denied_reading_does_not_learn_the_cause_of_a_pause() {
+    let prepare =
+        |world: &mut World| add_user(world, "u", A, permissions(EVERYTHING, "$TASKAPI.get.echo", ""));
+    for mut site in Site::each(&Hop::ALL, prepare) {
+        submit(&mut site, ADMIN, "one");
+        let member = worker(&mut site, ADMIN);
+        let job = site.exactly(1, member).remove(0);
+        site.say(member, &publish(&job.reply, "Task-Pause: 1h", "-NAK secret"));
+        site.run(SECOND);
+        for (at, has_cause) in [(ADMIN, true), ((site.near, "u"), false)] {
+            let answer = ask(&mut site, at, "configure.echo", "").body;
+            assert!(answer.contains("pauses") && answer.contains("secret") == has_cause, "{answer}");
+        }
+    }
 }

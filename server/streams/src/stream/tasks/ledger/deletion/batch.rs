@@ -32,6 +32,12 @@ fn records_of(id: &str, site: &Site<'_, '_>) -> Poll<(u64, u64)> {
     site.machine.task_record(id, FINAL).map(|end| (submitted, end.unwrap_or(0)))
 }
 
+/// Whether a parent has suspended for the child of this link, and so will not submit it again.
+pub(super) fn has_left_step_of(parent: &str, number: u64, site: &mut Site<'_, '_>) -> Poll<bool> {
+    let awaited = ready!(Step::of(parent, site)).ok().and_then(|step| step.children);
+    Poll::Ready(awaited.is_some_and(|links| number < links.end))
+}
+
 impl Deletion {
     pub(super) fn ask_queues(&mut self, site: &mut Site<'_, '_>) {
         if self.batch.is_empty() {
@@ -166,7 +172,6 @@ impl Ledger {
         if task.is_none_or(|task| task.is_waiting()) {
             return Poll::Ready(false);
         }
-        let awaited = ready!(Step::of(parent, site)).ok().and_then(|step| step.children);
-        Poll::Ready(awaited.is_none_or(|links| links.end <= number))
+        has_left_step_of(parent, number, site).map(|has_left| !has_left)
     }
 }

@@ -6,16 +6,14 @@ use serde_json::json;
 
 use super::state::{Deletion, Stage};
 use crate::base::error::TOO_MANY_REQUESTS;
-use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{CANCEL, SCHEDULE_STREAM, STREAM, decode};
 use crate::base::time::SECOND;
 use crate::stream::tasks::answers::{Refusal, send_json};
-use crate::stream::tasks::erasures::{REVIEW_NANOS, is_protected};
+use crate::stream::tasks::erasures::is_protected;
 use crate::stream::tasks::ledger::state::Ledger;
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::Site;
 
-const STEPS: i64 = 8192;
 const DELETIONS_MAX: usize = 128;
 /// A client gets a cursor after this long, well before its request times out.
 const ANSWER_NANOS: u64 = 2 * SECOND;
@@ -35,7 +33,7 @@ impl Ledger {
         let is_continued = |it: &&mut Deletion| {
             Some(it.cursor) == request.cursor && is_same_selection(&it.request, &request)
         };
-        if let Some(deletion) = self.deletions.iter_mut().find(is_continued) {
+        if let Some(deletion) = self.deletions.items.iter_mut().find(is_continued) {
             self.request_bytes -= request.bytes();
             deletion.request = request;
             deletion.answer_at = Some(now + ANSWER_NANOS);
@@ -50,7 +48,7 @@ impl Ledger {
             id if request.cancels => (Stage::Collecting, vec![id]),
             id => (Stage::Checking, vec![id]),
         };
-        self.deletions.push_back(Deletion {
+        self.deletions.items.push_back(Deletion {
             cursor: site.turn.random() >> 12 | 1,
             has_tenant_left: request.id.is_empty(),
             request,
@@ -72,7 +70,7 @@ impl Ledger {
     }
 
     fn check_deletion(&self, request: &Request, site: &mut Site<'_, '_>) -> Result<(), Refusal> {
-        TOO_MANY_REQUESTS.when(self.deletions.len() >= DELETIONS_MAX)?;
+        TOO_MANY_REQUESTS.when(self.deletions.items.len() >= DELETIONS_MAX)?;
         if is_protected(site) {
             return Err(Refusal::new(412, format!("stream {STREAM} is sealed, or has deny_delete")));
         }
@@ -97,27 +95,16 @@ impl Ledger {
 
     /// Returns when the next turn is due.
     pub(in super::super) fn serve_deletions(&mut self, site: &mut Site<'_, '_>) -> Option<u64> {
-        if self.deletions.is_empty() {
-            return None;
-        }
-        let now = site.turn.clock.now;
-        let can_continue = site.run(STEPS, |site| {
-            for _ in 0..self.deletions.len() {
-                let mut deletion = self.deletions.pop_front().expect("it was counted");
-                if let Poll::Ready(outcome) = self.advance_deletion(&mut deletion, site) {
-                    deletion.stage = Stage::Ended(outcome);
-                }
-                if deletion.answer(site) {
-                    self.deletions.push_back(deletion);
-                }
-                ready!(site.turn.budget.take(8));
+        self.deletions.items.front()?;
+        let mut deletions = std::mem::take(&mut self.deletions);
+        let due = deletions.serve(site, |deletion, site| {
+            if let Poll::Ready(outcome) = self.advance_deletion(deletion, site) {
+                deletion.stage = Stage::Ended(outcome);
             }
-            Poll::Ready(())
+            if deletion.answer(site) { Poll::Pending } else { Poll::Ready(()) }
         });
-        earliest([
-            (can_continue == Some(true)).then_some(0),
-            self.deletions.front().map(|_| now + REVIEW_NANOS),
-        ])
+        self.deletions = deletions;
+        due
     }
 
     fn advance_deletion(
@@ -173,7 +160,8 @@ impl Ledger {
 
     /// A stream has nothing left of a deletion's batch.
     pub(in super::super) fn on_erased(&mut self, question: u64, stream: &str) {
-        if let Some(deletion) = self.deletions.iter_mut().find(|deletion| deletion.question == question) {
+        if let Some(deletion) = self.deletions.items.iter_mut().find(|deletion| deletion.question == question)
+        {
             deletion.streams.retain(|name| name != stream);
         }
     }

@@ -4,18 +4,19 @@ use std::task::{Poll, ready};
 
 use compact_str::CompactString;
 
-use super::batch::STORE_IS_FULL;
+use super::batch::{STORE_IS_FULL, has_left_step_of};
 use super::state::{Deletion, Doomed, Stage};
 use crate::base::filter::Filter;
 use crate::base::task_protocol::{
-    CANCEL, CHILD_LINKS, FINAL, ID, SUBMISSION_PATTERN, SUBMITTED, decode, split_record,
+    CANCEL, CHILD_LINKS, FINAL, ID, INPUT, SUBMISSION_PATTERN, SUBMITTED, TENANT, decode, split_record,
 };
 use crate::base::task_relay::{ErasedTask, header_text};
 use crate::base::time::SECOND;
 use crate::stream::tasks::answers::Refusal;
+use crate::stream::tasks::damage::read_end;
 use crate::stream::tasks::ledger::reports::PROPOSED_MAX;
 use crate::stream::tasks::ledger::state::{Ledger, Place, Purpose};
-use crate::stream::tasks::records::{Submission, cancellation};
+use crate::stream::tasks::records::{State, Submission, cancellation, job_in};
 use crate::stream::tasks::site::{Site, read, read_in_order};
 use crate::stream::tasks::status::submission_of;
 
@@ -26,6 +27,32 @@ const PATH_MAX: usize = 8192;
 fn unfinished(what: &str, id: &str) -> Refusal {
     let id = decode(id.as_bytes());
     Refusal::new(412, format!("{what} {id:?} is unfinished: wait for its end, or send {CANCEL}: true"))
+}
+
+fn end_of(id: &str, site: &mut Site<'_, '_>) -> Poll<Option<State>> {
+    let Some(end) = ready!(site.machine.task_record(id, FINAL)) else { return Poll::Ready(None) };
+    read_end(&mut site.machine.messages, end).map(|(block, _)| Some(State::of_end(block)))
+}
+
+/// Whether a child has completed, and its parent has failed or was canceled in the step that submits it.
+fn would_run_again(child: &str, (parent, number): (&str, u64), site: &mut Site<'_, '_>) -> Poll<bool> {
+    let may_be_retried = ready!(end_of(parent, site)).is_some_and(|state| state != State::Completed);
+    Poll::Ready(
+        may_be_retried
+            && ready!(end_of(child, site)) == Some(State::Completed)
+            && !ready!(has_left_step_of(parent, number, site)),
+    )
+}
+
+/// Like [`submission_of`]. If that record is damaged, the tenant comes from the stored job.
+fn owner_of(id: &str, site: &mut Site<'_, '_>) -> Poll<Submission> {
+    let mut submission = ready!(submission_of(id, site.machine));
+    if submission.damage.is_some() {
+        let input = ready!(site.machine.task_record(id, INPUT));
+        let job = ready!(read(&mut site.machine.messages, input)).and_then(job_in);
+        submission.tenant = job.and_then(|(block, _)| header_text(block, TENANT)).unwrap_or_default().into();
+    }
+    Poll::Ready(submission)
 }
 
 impl Ledger {
@@ -88,7 +115,7 @@ impl Ledger {
         deletion: &mut Deletion,
         site: &mut Site<'_, '_>,
     ) -> Poll<Result<Option<Doomed>, Refusal>> {
-        let submission = ready!(submission_of(id, site.machine));
+        let submission = ready!(owner_of(id, site));
         let request = &deletion.request;
         let is_named = *id == request.id;
         if is_named && !request.reaches(&submission.capability) {
@@ -108,6 +135,12 @@ impl Ledger {
         let has_parent = link.1 > 0 && !ready!(self.is_parent_replaced(id, (&link.0, link.1), site));
         if has_parent && !request.cancels && self.places.contains_key(&link.0) {
             return Poll::Ready(Err(unfinished("the parent", &link.0)));
+        }
+        if has_parent && is_named && ready!(would_run_again(id, (&link.0, link.1), site)) {
+            let parent = decode(link.0.as_bytes());
+            let text =
+                format!("a retry of the parent {parent:?} would run this task again: delete the parent");
+            return Poll::Ready(Err(Refusal::new(412, text)));
         }
         let root = ready!(self.enter(id, submission, deletion, site))?;
         Poll::Ready(Ok(root.map(|root| Doomed { link: has_parent.then_some(link), ..root })))
@@ -138,7 +171,10 @@ impl Ledger {
         deletion.path.last_mut().expect("the path has a task").children = number;
         deletion.path.extend(child);
         if deletion.path.len() > PATH_MAX {
-            deletion.roots.push(deletion.path[0].name.id.clone());
+            // A check removes nothing, so it would come just as deep again.
+            if !matches!(deletion.stage, Stage::Checking) {
+                deletion.roots.push(deletion.path[0].name.id.clone());
+            }
             deletion.path.drain(..PATH_MAX / 2);
         }
         Poll::Ready(Ok(()))
@@ -199,11 +235,14 @@ impl Deletion {
         self.next_record = range.start;
         let Some(entry) = ready!(found) else { return Poll::Ready(false) };
         self.next_record = entry.sequence;
-        let record = ready!(read_in_order(&mut site.machine.messages, Some(entry.sequence)));
-        let submission = Submission::read(record);
+        let id =
+            CompactString::from(split_record(site.machine.messages.subject(entry)).map_or("", |(id, _)| id));
+        let submission = match ready!(read_in_order(&mut site.machine.messages, Some(entry.sequence))) {
+            None => ready!(owner_of(&id, site)),
+            record => Submission::read(record),
+        };
         if submission.tenant == self.request.tenant && self.request.reaches(&submission.capability) {
-            self.roots
-                .extend(record.and_then(|record| split_record(record.subject)).map(|(id, _)| id.into()));
+            self.roots.push(id);
         }
         self.next_record += 1;
         Poll::Ready(true)
