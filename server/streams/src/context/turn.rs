@@ -63,6 +63,8 @@ pub struct Common {
     pub network: Network,
     pub wall_clock: WallClock,
     pub batch_limits: BatchLimits,
+    /// Simulations narrow the marks of new task directories, so that a short history makes them ambiguous.
+    pub task_slot_bits: Option<u32>,
     /// The time zone `Local` of schedules. `None` is UTC.
     pub local_zone: Option<jiff::tz::TimeZone>,
     /// Each open batch holds a clone of one of these, so their reference counts give the number of open

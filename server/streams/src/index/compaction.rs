@@ -35,9 +35,7 @@ impl Messages {
             {
                 new.name_next_row(name);
                 if new_key != key {
-                    let fingerprint = tasks.fingerprint(name);
-                    tasks.remove(key, fingerprint);
-                    tasks.add(new_key, fingerprint);
+                    tasks.relocate(tasks.fingerprint(name), key, new_key);
                     budget.charge(4);
                 }
             }

@@ -11,19 +11,23 @@ pub const HASH_BITS: u32 = 64 - SLOT_BITS - KIND_BITS;
 const PART_MARKS: usize = 128;
 /// A full part grows by this many marks.
 const GROWTH: usize = 8;
+const PILES: usize = 256;
 
 /// From the highest bits to the lowest: the hash of a task's id, a chunk's slot, and the kinds of records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Mark(u64);
 
 impl Mark {
-    /// Keeps only the low [`SLOT_BITS`] of `slot`.
+    /// `slot` must fit into [`SLOT_BITS`].
     pub fn new(hash: u64, slot: usize, kinds: u8) -> Mark {
-        let slot = slot as u64 % (1 << SLOT_BITS);
-        Mark(hash << (SLOT_BITS + KIND_BITS) | slot << KIND_BITS | u64::from(kinds))
+        Mark(hash << (SLOT_BITS + KIND_BITS) | (slot as u64) << KIND_BITS | u64::from(kinds))
     }
 
-    fn hash(self) -> u64 {
+    pub fn with_kinds(self, kinds: u8) -> Mark {
+        Mark(self.0 >> KIND_BITS << KIND_BITS | u64::from(kinds))
+    }
+
+    pub fn hash(self) -> u64 {
         self.0 >> (SLOT_BITS + KIND_BITS)
     }
 
@@ -54,7 +58,47 @@ fn positions(part: &[Mark], hash: u64) -> Range<usize> {
     start..start + part[start..].iter().take_while(|mark| mark.hash() == hash).count()
 }
 
+/// Collects marks for [`Marks::from_piles`]. The marks of a pile share the low bits of their hashes, so they
+/// go to few parts, which fit into the processor's cache.
+#[derive(Debug)]
+pub struct Piles(Vec<Vec<Mark>>);
+
+impl Default for Piles {
+    fn default() -> Piles {
+        Piles(vec![Vec::new(); PILES])
+    }
+}
+
+impl Piles {
+    pub fn push(&mut self, mark: Mark) {
+        self.0[mark.hash() as usize % PILES].push(mark);
+    }
+}
+
 impl Marks {
+    /// Several times faster than inserting each mark. Frees each pile as soon as its marks are copied.
+    pub fn from_piles(Piles(piles): Piles) -> Marks {
+        let count = piles.iter().map(Vec::len).sum::<usize>();
+        let mut marks = Marks { parts: vec![Vec::new(); count.div_ceil(PART_MARKS)], count, capacity: 0 };
+        let mut lengths = vec![0; marks.parts.len()];
+        for mark in piles.iter().flatten() {
+            lengths[marks.part_of(mark.hash())] += 1;
+        }
+        for mark in piles.into_iter().flatten() {
+            let number = marks.part_of(mark.hash());
+            let part = &mut marks.parts[number];
+            if part.is_empty() {
+                part.reserve_exact(lengths[number]);
+                marks.capacity += part.capacity();
+            }
+            part.push(mark);
+            if part.len() == lengths[number] {
+                part.sort_unstable_by_key(|mark| mark.0);
+            }
+        }
+        marks
+    }
+
     pub fn bytes(&self) -> usize {
         self.capacity * size_of::<Mark>() + self.parts.capacity() * size_of::<Vec<Mark>>()
     }
@@ -105,7 +149,7 @@ impl Marks {
         let part = &mut self.parts[number];
         let position = positions(part, mark.hash()).find(|&at| part[at] == mark).expect("the mark exists");
         if kinds != 0 {
-            part[position] = Mark::new(mark.hash(), mark.slot(), kinds);
+            part[position] = mark.with_kinds(kinds);
             return;
         }
         part.remove(position);

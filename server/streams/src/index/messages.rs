@@ -352,7 +352,7 @@ impl Messages {
                 tasks.purge();
             }
         }
-        while self.tasks.as_mut().is_some_and(|tasks| tasks.purged.free_part()) {
+        while self.tasks.as_mut().is_some_and(|tasks| tasks.free_purged()) {
             ready!(budget.take(2));
         }
         while self.chunks.free_purged() {

@@ -6,9 +6,11 @@
 
 use super::chunk::Chunk;
 use super::messages::{Messages, NewMessage};
+use super::names::split;
 use super::page::{Entry, IS_SCHEDULE, NAMED, Page};
 use super::task_directory::{Fingerprint, TaskDirectory};
 use crate::base::budget::Budget;
+use crate::base::task_protocol::{FINAL, RECORDS, SUBMITTED};
 use std::task::{Poll, ready};
 
 /// Names make a row several times as large, and a lookup reads a whole page.
@@ -25,18 +27,12 @@ impl Messages {
     }
 
     /// Names new rows from now on. [`Messages::move_names`] converts the existing ones.
-    pub fn use_named_rows(&mut self, seed: u64) {
-        self.tasks = Some(Box::new(TaskDirectory::new(seed)));
+    pub fn use_named_rows(&mut self, seed: u64, slot_bits: Option<u32>) {
+        let mut tasks = TaskDirectory::new(seed, slot_bits);
+        let mut names = (0..self.subjects.numbers()).filter_map(|number| self.subjects.name(number));
+        tasks.has_unmoved_tasks = names.any(|name| split(name).1 == SUBMITTED);
+        self.tasks = Some(Box::new(tasks));
         self.rows_max = NAMED_ROWS_MAX;
-    }
-
-    /// Adds the named rows of a loaded page to the directory, during recovery.
-    pub fn restore_names(&mut self, key: u64) {
-        let Some(tasks) = &mut self.tasks else { return };
-        let chunk = &self.chunks.all()[&key];
-        for name in chunk.summary.live().filter_map(|row| chunk.loaded().page.name(row)) {
-            tasks.add(key, tasks.fingerprint(name));
-        }
     }
 
     /// The number of subjects that have messages.
@@ -110,6 +106,7 @@ impl Messages {
         let is_in_table = self.subjects.count() > 0 && self.subjects.number(name).is_some();
         // Schedules are tracked by the numbers of their subjects.
         if is_in_table || message.flags & IS_SCHEDULE != 0 || !self.directory().admits(name, fingerprint) {
+            self.directory().has_numbered_tasks |= fingerprint.is_submitted();
             return false;
         }
         self.directory().add(key, fingerprint);
@@ -127,7 +124,7 @@ impl Messages {
         }
     }
 
-    fn directory(&mut self) -> &mut TaskDirectory {
+    pub(super) fn directory(&mut self) -> &mut TaskDirectory {
         self.tasks.as_mut().expect("the stream has named rows")
     }
 
@@ -155,13 +152,14 @@ impl Messages {
         {
             ready!(budget.take(2));
             let end = chunk.summary.end;
-            if tasks.slot(key).rows < chunk.summary.live_rows {
+            if tasks.rows_of(key) < chunk.summary.live_rows {
                 budget.charge(4 * ready!(self.pager.page(key, chunk)).rows());
                 self.move_names_of(key);
             }
             self.directory().moving_from = Some(end);
         }
         self.directory().moving_from = None;
+        self.directory().has_unmoved_tasks = false;
         Poll::Ready(())
     }
 
@@ -175,14 +173,17 @@ impl Messages {
             let mut entry = old.entry(row);
             if let Some(name) = old.name(row) {
                 new.name_next_row(name);
-            } else if chunk.summary.is_live(row) && entry.flags & IS_SCHEDULE == 0 {
+            } else if chunk.summary.is_live(row) {
                 let subject = subjects.at(entry.subject);
                 let fingerprint = tasks.fingerprint(&subject.name);
-                if subject.occurrences.count() == 1 && tasks.admits(&subject.name, fingerprint) {
+                let may_move = entry.flags & IS_SCHEDULE == 0 && subject.occurrences.count() == 1;
+                if may_move && tasks.admits(&subject.name, fingerprint) {
                     tasks.add(key, fingerprint);
                     new.name_next_row(&subject.name);
                     subjects.remove(entry.subject, entry.sequence);
                     entry.subject = NAMED;
+                } else {
+                    tasks.has_numbered_tasks |= fingerprint.is_submitted();
                 }
             }
             new.push(entry);
@@ -194,7 +195,7 @@ impl Messages {
         }
     }
 
-    /// Asserts that the directory lists exactly the named ones of all live messages.
+    /// Asserts that the directory lists exactly the named ones of all live messages, and every open task.
     pub(super) fn check_names<'a>(&self, entries: &[Entry], name_of: impl Fn(Entry) -> &'a str) {
         let Some(tasks) = &self.tasks else { return };
         let mut names = std::collections::BTreeSet::new();
@@ -205,5 +206,15 @@ impl Messages {
             assert!(tasks.chunks_with(tasks.fingerprint(name)).any(|found| found == key), "{name} is listed");
         }
         assert_eq!(tasks.rows, names.len() as u64, "named rows");
+        for &entry in entries {
+            let (id, SUBMITTED) = split(name_of(entry)) else { continue };
+            let (key, _) = self.chunks.around(entry.sequence).expect("the message exists");
+            let is_found = if entry.is_named() {
+                tasks.may_be_open(id, key) || names.contains(format!("{RECORDS}{id}.{FINAL}").as_str())
+            } else {
+                tasks.has_unmoved_tasks || tasks.has_numbered_tasks
+            };
+            assert!(is_found, "a new leader finds the task {id}");
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! Finds the unfinished tasks in a stream of task records.
 
+use super::chunk::Summary;
 use super::messages::Messages;
 use super::names::split;
 use super::page::Page;
@@ -17,26 +18,40 @@ impl Messages {
         {
             ready!(budget.take(2));
             let summary = &chunk.summary;
-            if !self.tasks.as_ref().is_some_and(|tasks| tasks.has_only_finished(key, summary.live_rows)) {
+            let next = self.next_to_search(key, summary);
+            if next == key {
                 let page = ready!(self.pager.page(key, chunk));
                 let rows = page.rank(range.start)..page.rank(range.end);
                 for row in rows.filter(|&row| summary.is_live(row)) {
                     range.start = page.sequence(row) + 1;
-                    if self.may_be_open(page, row) {
+                    if self.may_be_open(key, page, row) {
                         return Poll::Ready(Some(page.sequence(row)));
                     }
                     ready!(budget.take(2));
                 }
             }
-            range.start = summary.end.min(range.end);
+            range.start = summary.end.max(next).min(range.end);
         }
         Poll::Ready(None)
     }
 
-    fn may_be_open(&self, page: &Page, row: usize) -> bool {
+    /// The key of this chunk if it may have an open task. Otherwise, a sequence before which none follows.
+    fn next_to_search(&self, key: u64, summary: &Summary) -> u64 {
+        let Some(tasks) = &self.tasks else { return key };
+        let next = tasks.unfinished.chunk_from(key).unwrap_or(u64::MAX);
+        if self.subjects.count() == 0 || !(tasks.has_unmoved_tasks || tasks.has_numbered_tasks) {
+            next
+        } else if tasks.rows_of(key) < summary.live_rows {
+            key
+        } else {
+            next.min(summary.end)
+        }
+    }
+
+    fn may_be_open(&self, key: u64, page: &Page, row: usize) -> bool {
         let (id, "submitted") = split(self.subjects.name_of(page, row)) else { return false };
         match &self.tasks {
-            Some(tasks) if page.name(row).is_some() => !tasks.is_finished(id),
+            Some(tasks) if page.name(row).is_some() => tasks.may_be_open(id, key),
             _ => self.subjects.number(&format!("{RECORDS}{id}.final")).is_none(),
         }
     }
@@ -73,7 +88,7 @@ mod tests {
         let mut stored = BTreeMap::new();
         for step in 1..3000 {
             match step {
-                200 => messages.use_named_rows(1),
+                200 => messages.use_named_rows(1, Some(2)),
                 220.. => _ = messages.move_names(&mut Budget(1)),
                 _ => {}
             }
@@ -94,7 +109,7 @@ mod tests {
     #[test]
     fn chunks_of_finished_tasks_are_skipped() {
         let mut messages = Messages::new(Storage::File, 0, 64 << 10);
-        messages.use_named_rows(1);
+        messages.use_named_rows(1, Some(3));
         for id in 1..=50_000 {
             push(&mut messages, id, &format!("{RECORDS}{id}.submitted"));
         }
@@ -102,6 +117,6 @@ mod tests {
             push(&mut messages, 50_000 + id, &format!("{RECORDS}{id}.final"));
         }
         let (found, steps) = open_tasks(&messages);
-        assert!(found == [777] && steps < 3000, "{found:?} in {steps} steps");
+        assert!(found == [777] && steps < 2100, "{found:?} in {steps} steps");
     }
 }

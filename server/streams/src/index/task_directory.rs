@@ -1,8 +1,9 @@
 //! Finds the chunks that may hold a task's records, by a keyed hash of its id. The directory covers the live
-//! named rows. It is not stored: a start builds it from the pages.
+//! named rows. A start builds it with [`super::directory_loader`].
 
 use super::marks::{HASH_BITS, Mark, Marks, SLOT_BITS};
 use super::names::{split, tag_of};
+use super::unfinished::Unfinished;
 use slab::Slab;
 use std::collections::{BTreeMap, VecDeque};
 use twox_hash::XxHash3_64;
@@ -19,66 +20,18 @@ const NAME_BYTES_MAX: usize = 512;
 /// One command may need this many pages at once, however small the cache is.
 const RECENT_PAGES_MAX: usize = 32;
 
-/// What the directory keeps of a subject.
+/// What the directory knows of a subject.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fingerprint {
-    hash: u64,
-    kind: u8,
+    /// The keyed hash of the task's id.
+    pub(super) hash: u64,
+    /// Never 0.
+    pub(super) kind: u8,
 }
 
-fn has_kind(mark: Mark, kind: u8) -> bool {
-    if (mark.kinds() | kind) & RARE == 0 { mark.kinds() & kind != 0 } else { mark.kinds() == kind }
-}
-
-/// A chunk that has named rows.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Slot {
-    key: u64,
-    /// The number of live named rows.
-    pub rows: u32,
-    /// How many of these rows are `submitted` records.
-    submitted: u32,
-    /// How many of these records belong to tasks that are known to have finished.
-    finished: u32,
-}
-
-#[derive(Debug, Default)]
-pub struct TaskDirectory {
-    seed: u64,
-    marks: Marks,
-    /// Purged marks whose memory is not freed yet.
-    pub purged: Marks,
-    slots: Slab<Slot>,
-    slots_by_key: BTreeMap<u64, usize>,
-    /// Some slot numbers have not fitted into a mark, so a mark may refer to several slots.
-    has_wrapped: bool,
-    /// The number of live named rows.
-    pub rows: u64,
-    /// While names are moved from the subject table to the pages: the next sequence to examine.
-    pub moving_from: Option<u64>,
-    /// The keys of the chunks whose pages were loaded last.
-    recent_pages: VecDeque<u64>,
-}
-
-impl TaskDirectory {
-    pub fn new(seed: u64) -> TaskDirectory {
-        TaskDirectory { seed, moving_from: Some(0), ..TaskDirectory::default() }
-    }
-
-    pub fn bytes(&self) -> usize {
-        // A slot and its entry in the map take about 32 bytes each.
-        self.marks.bytes() + self.purged.bytes() + 32 * (self.slots.capacity() + self.slots.len())
-    }
-
-    pub fn purge(&mut self) {
-        *self = TaskDirectory { purged: std::mem::take(&mut self.marks), ..TaskDirectory::new(self.seed) };
-    }
-
-    fn hash(&self, id: &str) -> u64 {
-        XxHash3_64::oneshot_with_seed(self.seed, id.as_bytes()) >> (64 - HASH_BITS)
-    }
-
-    pub fn fingerprint(&self, name: &str) -> Fingerprint {
+impl Fingerprint {
+    /// Index files store fingerprints, so this function is part of their format.
+    pub fn of(seed: u64, name: &str) -> Fingerprint {
         let (id, kind) = split(name);
         let kind = match kind {
             "submitted" => SUBMITTED,
@@ -90,101 +43,212 @@ impl TaskDirectory {
             "error.1" => 64,
             _ => RARE | tag_of(kind) as u8,
         };
-        Fingerprint { hash: self.hash(id), kind }
+        Fingerprint { hash: hash_of(seed, id), kind }
     }
 
-    /// Whether a row may be given this name.
-    pub fn admits(&self, name: &str, fingerprint: Fingerprint) -> bool {
-        name.len() <= NAME_BYTES_MAX && self.marks.with_hash(fingerprint.hash).len() < MARKS_PER_TASK_MAX
+    pub fn is_rare(self) -> bool {
+        self.kind & RARE != 0
+    }
+
+    pub fn is_submitted(self) -> bool {
+        self.kind == SUBMITTED
+    }
+
+    pub fn is_final(self) -> bool {
+        self.kind == FINAL
+    }
+
+    pub(super) fn mark(self, slot: usize) -> Mark {
+        Mark::new(short(self.hash), slot, self.kind)
+    }
+}
+
+fn hash_of(seed: u64, id: &str) -> u64 {
+    XxHash3_64::oneshot_with_seed(seed, id.as_bytes())
+}
+
+/// The part of a hash that a mark has.
+fn short(hash: u64) -> u64 {
+    hash >> (64 - HASH_BITS)
+}
+
+fn has_kind(mark: Mark, kind: u8) -> bool {
+    if (mark.kinds() | kind) & RARE == 0 { mark.kinds() & kind != 0 } else { mark.kinds() == kind }
+}
+
+/// Whether one mark can stand for both.
+pub(super) fn can_share(mark: Mark, new: Mark) -> bool {
+    let [kinds, added] = [mark.kinds(), new.kinds()];
+    mark.with_kinds(added) == new && (kinds | added) & RARE == 0 && kinds & added == 0
+}
+
+/// A chunk that has named rows.
+#[derive(Clone, Copy, Debug)]
+struct Slot {
+    key: u64,
+    /// The number of live named rows.
+    rows: u32,
+}
+
+#[derive(Debug, Default)]
+pub struct TaskDirectory {
+    seed: u64,
+    pub(super) marks: Marks,
+    pub(super) unfinished: Unfinished,
+    /// Some `final` record lies in an earlier chunk than the `submitted` record that it finishes.
+    pub(super) has_early_finals: bool,
+    /// What a purge has left, until its memory is freed.
+    purged: (Marks, Unfinished),
+    slots: Slab<Slot>,
+    slots_by_key: BTreeMap<u64, usize>,
+    /// A mark has this many bits of a slot's number. With more slots than that, it refers to several.
+    slot_bits: u32,
+    /// The number of live named rows.
+    pub rows: u64,
+    /// While names are moved from the subject table to the pages: the next sequence to examine.
+    pub moving_from: Option<u64>,
+    /// The subject table may hold `submitted` records that have yet to be moved.
+    pub has_unmoved_tasks: bool,
+    /// A `submitted` record has had to stay in the subject table.
+    pub has_numbered_tasks: bool,
+    /// The keys of the chunks whose pages were loaded last.
+    recent_pages: VecDeque<u64>,
+}
+
+impl TaskDirectory {
+    /// Only simulations use fewer `slot_bits` than a mark has.
+    pub fn new(seed: u64, slot_bits: Option<u32>) -> TaskDirectory {
+        let slot_bits = slot_bits.map_or(SLOT_BITS, |bits| bits.min(SLOT_BITS));
+        TaskDirectory { seed, slot_bits, moving_from: Some(0), ..TaskDirectory::default() }
+    }
+
+    pub fn bytes(&self) -> usize {
+        let (purged_marks, purged_tasks) = &self.purged;
+        let marks = self.marks.bytes() + purged_marks.bytes();
+        let tasks = self.unfinished.bytes() + purged_tasks.bytes();
+        // A slot and its entry in the map take about 32 bytes each.
+        marks + tasks + 32 * (self.slots.capacity() + self.slots.len())
+    }
+
+    pub fn purge(&mut self) {
+        let purged = (std::mem::take(&mut self.marks), std::mem::take(&mut self.unfinished));
+        *self = TaskDirectory { purged, ..TaskDirectory::new(self.seed, Some(self.slot_bits)) };
+    }
+
+    /// Frees a part of what a purge has left. Returns whether there was one.
+    pub fn free_purged(&mut self) -> bool {
+        self.purged.0.free_part() || self.purged.1.free_part()
+    }
+
+    pub fn fingerprint(&self, name: &str) -> Fingerprint {
+        Fingerprint::of(self.seed, name)
+    }
+
+    fn marks_of(&self, hash: u64) -> &[Mark] {
+        self.marks.with_hash(short(hash))
+    }
+
+    /// Whether a row may be given this name. A task's first and last records always may, because they tell
+    /// whether it has finished.
+    pub fn admits(&self, name: &str, Fingerprint { hash, kind }: Fingerprint) -> bool {
+        name.len() <= NAME_BYTES_MAX
+            && (matches!(kind, SUBMITTED | FINAL) || self.marks_of(hash).len() < MARKS_PER_TASK_MAX)
     }
 
     fn keys_of(&self, mark: Mark) -> impl Iterator<Item = u64> {
-        let numbers = (mark.slot()..self.slots.capacity()).step_by(1 << SLOT_BITS);
+        let numbers = (mark.slot()..self.slots.capacity()).step_by(1 << self.slot_bits);
         numbers.filter_map(|number| Some(self.slots.get(number)?.key))
     }
 
     /// The keys of the chunks that may have a subject.
     pub fn chunks_with(&self, Fingerprint { hash, kind }: Fingerprint) -> impl Iterator<Item = u64> {
-        let marks = self.marks.with_hash(hash).iter().filter(move |&&mark| has_kind(mark, kind));
+        let marks = self.marks_of(hash).iter().filter(move |&&mark| has_kind(mark, kind));
         marks.flat_map(|&mark| self.keys_of(mark))
     }
 
     /// The keys of the chunks that may have any record of a task.
     pub fn chunks_of_task(&self, id: &str) -> impl Iterator<Item = u64> {
-        self.marks.with_hash(self.hash(id)).iter().flat_map(|&mark| self.keys_of(mark))
+        self.marks_of(hash_of(self.seed, id)).iter().flat_map(|&mark| self.keys_of(mark))
     }
 
-    pub fn slot(&self, key: u64) -> Slot {
-        self.slots_by_key.get(&key).map_or_else(Slot::default, |&number| self.slots[number])
+    /// The number of live named rows of a chunk.
+    pub fn rows_of(&self, key: u64) -> u32 {
+        self.slots_by_key.get(&key).map_or(0, |&number| self.slots[number].rows)
     }
 
-    /// Adds a named row of the chunk `key`.
-    pub fn add(&mut self, key: u64, fingerprint @ Fingerprint { hash, kind }: Fingerprint) {
-        let new_slot = || self.slots.insert(Slot { key, ..Slot::default() });
-        let number = *self.slots_by_key.entry(key).or_insert_with(new_slot);
-        self.has_wrapped |= number >= 1 << SLOT_BITS;
-        self.count_finished(fingerprint, -1);
-        let new = Mark::new(hash, number, kind);
-        let can_share = |mark: &&Mark| {
-            mark.slot() == new.slot() && (mark.kinds() | kind) & RARE == 0 && mark.kinds() & kind == 0
-        };
-        match self.marks.with_hash(hash).iter().find(can_share) {
-            Some(&mark) => self.marks.set_kinds(mark, mark.kinds() | kind),
+    /// Counts named rows of the chunk `key`. Returns the slot that their marks must have.
+    pub(super) fn add_rows(&mut self, key: u64, rows: u32) -> usize {
+        let number = *self.slots_by_key.entry(key).or_insert_with(|| self.slots.insert(Slot { key, rows: 0 }));
+        self.slots[number].rows += rows;
+        self.rows += u64::from(rows);
+        number % (1 << self.slot_bits)
+    }
+
+    fn add_mark(&mut self, key: u64, fingerprint: Fingerprint) {
+        let new = fingerprint.mark(self.add_rows(key, 1));
+        match self.marks_of(fingerprint.hash).iter().find(|&&mark| can_share(mark, new)) {
+            Some(&mark) => self.marks.set_kinds(mark, mark.kinds() | new.kinds()),
             None => self.marks.insert(new),
         }
-        self.count_finished(fingerprint, 1);
-        self.rows += 1;
-        self.slots[number].rows += 1;
-        self.slots[number].submitted += u32::from(kind == SUBMITTED);
     }
 
-    /// Removes a named row of the chunk `key`.
-    pub fn remove(&mut self, key: u64, fingerprint @ Fingerprint { hash, kind }: Fingerprint) {
+    fn remove_mark(&mut self, key: u64, Fingerprint { hash, kind }: Fingerprint) {
         let number = self.slots_by_key[&key];
-        self.count_finished(fingerprint, -1);
-        let is_own = |mark: &&Mark| mark.slot() == number % (1 << SLOT_BITS) && has_kind(**mark, kind);
-        let mark = *self.marks.with_hash(hash).iter().find(is_own).expect("a named row has a mark");
+        let is_own = |mark: &&Mark| mark.slot() == number % (1 << self.slot_bits) && has_kind(**mark, kind);
+        let mark = *self.marks_of(hash).iter().find(is_own).expect("a named row has a mark");
         self.marks.set_kinds(mark, mark.kinds() & !kind);
-        self.count_finished(fingerprint, 1);
         self.rows -= 1;
         self.slots[number].rows -= 1;
-        self.slots[number].submitted -= u32::from(kind == SUBMITTED);
         if self.slots[number].rows == 0 {
             self.slots.remove(number);
             self.slots_by_key.remove(&key);
         }
     }
 
-    /// The slot of a task's `submitted` record, if its hash has one such record and one `final` record, in
-    /// this order. Tasks that share a hash therefore do not count as finished. The order rules out the
-    /// `final` record of an older task whose `submitted` record has expired.
-    fn slot_if_finished(&self, hash: u64) -> Option<usize> {
-        let marks = self.marks.with_hash(hash);
-        let only = |kind: u8| {
-            let mut found = marks.iter().filter(|&&mark| has_kind(mark, kind));
-            found.next().filter(|_| found.next().is_none()).map(|mark| mark.slot())
-        };
-        let (start, end) = only(SUBMITTED).zip(only(FINAL)).filter(|_| !self.has_wrapped)?;
-        (self.slots[start].key <= self.slots[end].key).then_some(start)
-    }
-
-    /// Takes a task out of [`Slot::finished`] before its marks change, or adds it afterwards.
-    fn count_finished(&mut self, Fingerprint { hash, kind }: Fingerprint, change: i32) {
-        if matches!(kind, SUBMITTED | FINAL)
-            && let Some(number) = self.slot_if_finished(hash)
-        {
-            self.slots[number].finished = self.slots[number].finished.strict_add_signed(change);
+    /// Adds a named row of the chunk `key`.
+    pub fn add(&mut self, key: u64, fingerprint @ Fingerprint { hash, kind }: Fingerprint) {
+        self.add_mark(key, fingerprint);
+        match kind {
+            SUBMITTED => self.unfinished.insert(hash, key),
+            FINAL => _ = self.unfinished.remove((hash, 0)..=(hash, key)),
+            _ => {}
         }
     }
 
-    pub fn is_finished(&self, id: &str) -> bool {
-        self.slot_if_finished(self.hash(id)).is_some()
+    /// Removes a named row of the chunk `key`.
+    pub fn remove(&mut self, key: u64, fingerprint @ Fingerprint { hash, kind }: Fingerprint) {
+        self.remove_mark(key, fingerprint);
+        let submitted = Fingerprint { hash, kind: SUBMITTED };
+        match kind {
+            SUBMITTED => {
+                // With the last such mark, the entries go that the other arm has added for another id.
+                let is_last = self.chunks_with(submitted).next().is_none();
+                let others = if is_last { u64::MAX >> HASH_BITS } else { 0 };
+                self.unfinished.remove((hash & !others, 0)..=(hash | others, u64::MAX));
+            }
+            // The task is open again, as after a retry. Marks name its chunk, and perhaps others.
+            FINAL => {
+                let may_precede = |&start: &u64| start <= key || self.has_early_finals;
+                for start in self.chunks_with(submitted).filter(may_precede).collect::<Vec<u64>>() {
+                    self.unfinished.insert(hash, start);
+                }
+            }
+            _ => {}
+        }
     }
 
-    /// Whether a chunk's live rows are all named, and all tasks that they submit have finished.
-    pub fn has_only_finished(&self, key: u64, live_rows: u32) -> bool {
-        let slot = self.slot(key);
-        slot.rows == live_rows && slot.finished == slot.submitted && !self.has_wrapped
+    /// Moves a named row from the chunk `from` to the chunk `to`.
+    pub fn relocate(&mut self, fingerprint @ Fingerprint { hash, kind }: Fingerprint, from: u64, to: u64) {
+        self.remove_mark(from, fingerprint);
+        self.add_mark(to, fingerprint);
+        if kind == SUBMITTED && self.unfinished.remove((hash, from)..=(hash, from)) {
+            self.unfinished.insert(hash, to);
+        }
+    }
+
+    /// Whether the task whose named `submitted` record is in the chunk `key` may lack a `final` record.
+    pub fn may_be_open(&self, id: &str, key: u64) -> bool {
+        self.unfinished.contains(hash_of(self.seed, id), key)
     }
 
     pub fn on_page_loaded(&mut self, key: u64) {
@@ -205,10 +269,10 @@ mod tests {
     #[test]
     fn records_with_equal_hashes_are_counted_separately() {
         let mut dice = Dice(1);
-        let mut directory = TaskDirectory::new(0);
+        let mut directory = TaskDirectory::new(0, None);
         let mut rows: Vec<(u64, Fingerprint)> = Vec::new();
         for _ in 0..3000 {
-            let hash = directory.hash(&dice.below(200).to_string());
+            let hash = hash_of(0, &dice.below(200).to_string());
             let kind = dice.pick(&[SUBMITTED, FINAL, 4, RARE, RARE | SUBMITTED]);
             let key = dice.below(4) as u64;
             directory.add(key, Fingerprint { hash, kind });
@@ -224,15 +288,20 @@ mod tests {
     }
 
     #[test]
-    fn a_finished_task_does_not_hide_an_open_one_with_the_same_hash() {
-        let mut directory = TaskDirectory::new(0);
-        let [start, end] = [SUBMITTED, FINAL].map(|kind| Fingerprint { hash: 7, kind });
-        directory.add(1, start);
-        directory.add(2, end);
-        assert!(directory.has_only_finished(1, 1));
-        directory.add(3, start);
-        assert!(!directory.has_only_finished(3, 1));
-        directory.remove(1, start);
-        assert!(!directory.has_only_finished(3, 1));
+    fn tasks_whose_marks_are_equal_finish_separately() {
+        let mut directory = TaskDirectory::new(0, None);
+        let record = |hash, kind| Fingerprint { hash, kind };
+        directory.add(1, record(7, SUBMITTED));
+        directory.add(2, record(8, SUBMITTED));
+        directory.add(3, record(7, FINAL));
+        assert_eq!(directory.unfinished.chunk_from(0), Some(2));
+        directory.add(4, record(8, FINAL));
+        assert_eq!(directory.unfinished.chunk_from(0), None);
+
+        // The first task expires. Its marks cannot tell that chunk 2 has another id.
+        directory.remove(1, record(7, SUBMITTED));
+        directory.remove(3, record(7, FINAL));
+        directory.remove(2, record(8, SUBMITTED));
+        assert_eq!(directory.unfinished.bytes(), 0);
     }
 }

@@ -57,6 +57,7 @@ pub struct Disk {
     pub written_bytes: BTreeMap<FileKind, usize>,
     pub syncs: u64,
     pub segment_reads: u64,
+    pub read_bytes: BTreeMap<FileKind, usize>,
 }
 
 impl Disk {
@@ -197,6 +198,7 @@ impl Files for Disk {
             }
             let rest =
                 self.files.get(&name).ok_or_else(io_error)?.seen.get(offset as usize..).unwrap_or_default();
+            *self.read_bytes.entry(name.kind).or_default() += bytes.min(rest.len());
             return Ok(rest[..bytes.min(rest.len())].to_vec());
         }
         if self.fuse == Some(0) {

@@ -69,6 +69,11 @@ pub fn show_previous_release(streams: &mut Streams) {
         Some(Release { version: "0.4.0".to_owned(), features: Features::OF_0_4_0 });
 }
 
+/// Makes the directories of new streams of tasks tell only 2 to the power of `bits` chunks apart.
+pub fn narrow_task_slots(streams: &mut Streams, bits: u32) {
+    streams.common.task_slot_bits = Some(bits);
+}
+
 /// Describes a frame between nodes, with a line per item.
 pub fn describe_frame(frame: &[u8]) -> String {
     let (_cluster, mut items) = open_frame(frame).unwrap_or_default();

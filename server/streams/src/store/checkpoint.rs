@@ -7,6 +7,7 @@
 
 use super::background_io::{Appender, FileSet};
 use super::bodies::{self, Blocks};
+use super::fingerprints::Table;
 use super::flush::Mark;
 use super::pages;
 use super::replica::Replica;
@@ -75,6 +76,8 @@ pub struct Checkpoint {
     stream: Option<u64>,
     /// The name in the last subject item. The next name is prefix-compressed against it.
     subject: String,
+    /// What follows the pages in the index file.
+    fingerprints: Table,
     is_complete: bool,
     pub written: Vec<Written>,
     /// The chunks that first passes have compressed, by stream.
@@ -103,6 +106,7 @@ impl Checkpoint {
             frame: vec![0; HEAD_BYTES],
             stream: None,
             subject: String::new(),
+            fingerprints: Table::default(),
             is_complete: false,
             written: Vec::new(),
             compressed: BTreeMap::new(),
@@ -282,9 +286,16 @@ impl Checkpoint {
                 messages.rewrite(key, None, budget);
                 return;
             }
-            Some(summary) if !summary.is_written() => Some(
-                messages.chunks.change(key, |chunk| self.write_chunk(stream, key, chunk, compresses, budget)),
-            ),
+            Some(summary) if !summary.is_written() => {
+                if messages.has_named_rows() {
+                    let [.., index] = &self.files.files;
+                    let page = &messages.chunks.all()[&key].loaded().page;
+                    self.fingerprints.add(index.length, machine.birth.seed, page);
+                    budget.charge(page.rows());
+                }
+                let write = |chunk: &mut Chunk| self.write_chunk(stream, key, chunk, compresses, budget);
+                Some(messages.chunks.change(key, write))
+            }
             summary => summary.cloned(),
         };
         self.put(stream, &Item::Chunk(key, summary), budget);
@@ -371,6 +382,11 @@ impl Checkpoint {
             return;
         }
         self.is_complete = true;
+        let [.., index] = &mut self.files.files;
+        let table = std::mem::take(&mut self.fingerprints);
+        if let Some(bytes) = table.finish(&self.root, self.root.checkpoint, index.length) {
+            index.push(&bytes.into());
+        }
         if let Some(needed) = self.needed.as_mut().filter(|_| self.root.has_named_rows()) {
             for &number in segments.0.keys() {
                 needed.entry(number).or_default().may_have_names = true;

@@ -8,6 +8,7 @@ pub mod background_io;
 pub mod bodies;
 pub mod checkpoint;
 pub mod encryption;
+pub mod fingerprints;
 pub mod flush;
 pub mod headroom;
 pub mod pages;

@@ -68,7 +68,7 @@ fn name_rows(stream: &mut Stream, volume: &mut Volume, has_memory: bool, turn: &
         {
             return false;
         }
-        messages.use_named_rows(machine.birth.seed);
+        messages.use_named_rows(machine.birth.seed, turn.common.task_slot_bits);
         machine.consumers.change_all(|consumer| consumer.backlog.tally.stop_counting_subjects());
         return true;
     }

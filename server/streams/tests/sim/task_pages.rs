@@ -3,7 +3,7 @@
 use crate::at_rest::files_with;
 use crate::world::{SECOND, World};
 use ringbolt_streams::sim::Dice;
-use ringbolt_streams::{FileKind, Keys, Mode, Sizes};
+use ringbolt_streams::{BLOCK_BYTES, FileKind, Keys, Mode, Sizes};
 use ringbolt_testkit::seeds;
 use serde_json::{Value, json};
 
@@ -316,4 +316,54 @@ fn a_repair_keeps_the_records_of_all_readable_pages() {
     assert_eq!(world.publish(&subject, "", ""), 6001);
     assert_eq!(world.publish(&record(7, "final"), "", ""), 10077);
     world.check();
+}
+
+/// Starts after a power loss, and returns the bytes that this reads from index files.
+fn index_bytes_of_start(world: &mut World) -> usize {
+    world.disk.read_bytes.clear();
+    world.crash();
+    world.disk.read_bytes[&FileKind::Index]
+}
+
+#[test]
+fn a_start_reads_no_pages_and_replaces_unusable_fingerprints() {
+    type Damage = fn(&mut Vec<u8>, usize);
+    let damages: [Damage; 5] = [
+        // As version 0.4.0 writes the file.
+        |bytes, table| {
+            bytes.truncate(table);
+            bytes.resize(table.next_multiple_of(BLOCK_BYTES), 0);
+        },
+        // As a scrub leaves it.
+        |bytes, table| bytes[table..].fill(0),
+        |bytes, table| bytes[table + 40] ^= 1,
+        |bytes, _| *bytes.last_mut().expect("a table") = 0xff,
+        // An interrupted replacement.
+        |bytes, _| bytes.extend([7; BLOCK_BYTES]),
+    ];
+    for (number, damage) in damages.into_iter().enumerate() {
+        let mut world = World::new(0);
+        world.keys = (number % 2 == 1).then(|| Keys { current: "a key".into(), ..Keys::default() });
+        world.settings.sizes = Sizes::default();
+        world.start(1);
+        world.must("STREAM.CREATE.TASKS", config());
+        store_tasks(&mut world, 4000);
+        world.must("STREAM.MSG.DELETE.TASKS", json!({ "seq": 8, "no_erase": true }));
+        world.checkpoint();
+        let quick = index_bytes_of_start(&mut world);
+        assert!(quick < 10 * 3 * 4000, "{quick} bytes");
+
+        for file in world.disk.of(FileKind::Index) {
+            world.disk.spoil(file, |bytes| {
+                let table = u64::from_le_bytes(*bytes.last_chunk().expect("an offset"));
+                damage(bytes, table as usize);
+            });
+        }
+        for is_slow in [true, false] {
+            assert_eq!(index_bytes_of_start(&mut world) > 2 * quick, is_slow, "damage {number}");
+            world.check();
+            assert!(!has_record(&mut world, 7) && has_record(&mut world, 8));
+            assert_eq!(world.publish(&record(3999, "final"), "", ""), 10077);
+        }
+    }
 }

@@ -4,6 +4,7 @@ use super::format1;
 use crate::base::disk::{Action, FileKind, FileName, Files};
 use crate::base::settings::Sizes;
 use crate::context::host::StreamId;
+use crate::index::chunk::PagePlace;
 use crate::index::messages::Messages;
 use crate::index::pager::Load;
 use crate::machine::state::Machine;
@@ -76,6 +77,8 @@ pub struct Recovery<'a> {
     pub format1: format1::Leftovers,
     /// The pages that were loaded for the replay, with their streams, oldest first.
     pub pages: VecDeque<(u64, Load)>,
+    /// By segment whose index file lacks fingerprints: the pages that need them, with their streams' seeds.
+    pub without_fingerprints: BTreeMap<u64, Vec<(u64, PagePlace)>>,
 }
 
 /// The error for data that has a valid checksum and does not decode.

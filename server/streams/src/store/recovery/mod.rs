@@ -6,6 +6,7 @@ mod format1;
 mod log;
 mod replay;
 mod state;
+mod task_directories;
 mod upgrade;
 mod verify;
 
@@ -79,6 +80,7 @@ impl<'a> Recovery<'a> {
             recovered,
             format1: format1::Leftovers::default(),
             pages: VecDeque::new(),
+            without_fingerprints: BTreeMap::new(),
         })
     }
 
@@ -114,6 +116,7 @@ impl<'a> Recovery<'a> {
             && store.root.log_encryptor(store.root.epoch).is_some();
         store.is_converting = store.has_plain_files() || is_newly_encrypted;
         self.remove_unreferenced_files();
+        self.append_fingerprints();
         Ok(())
     }
 

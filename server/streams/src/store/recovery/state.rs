@@ -186,7 +186,7 @@ impl Recovery<'_> {
         machine.duplicates = partial.duplicates;
         machine.messages.subjects = partial.subjects;
         if partial.has_named_rows {
-            machine.messages.use_named_rows(seed);
+            machine.messages.use_named_rows(seed, None);
         }
         machine.saved_index = machine.counters.index;
         machine.messages.bytes = header.bytes;

@@ -1,5 +1,5 @@
 //! Detects damaged index pages and message bodies. A normal start only checks that their files are long
-//! enough; a check or a repair reads them all. Pages with subject names are read at every start.
+//! enough; a check or a repair reads them all.
 
 use super::context::{Mode, Recovery};
 use crate::base::disk::FileKind;
@@ -65,17 +65,13 @@ impl Recovery<'_> {
         for stream in self.recovered.machines.keys().copied().collect::<Vec<u64>>() {
             for page in self.all_chunks(stream) {
                 let location = self.messages(stream).locate(page);
-                if self.messages(stream).has_named_rows() {
-                    if self.load_page(stream, page) {
-                        self.messages(stream).restore_names(page.key);
-                    }
-                    self.evict_pages(0);
-                } else if location
-                    .is_some_and(|location| self.mode != Mode::Serve || self.is_truncated(location))
-                {
+                if location.is_some_and(|location| self.mode != Mode::Serve || self.is_truncated(location)) {
                     self.load_page(stream, page);
                 }
             }
+        }
+        self.load_task_directories();
+        for stream in self.recovered.machines.keys().copied().collect::<Vec<u64>>() {
             if self.recovered.machines[&stream].is_broken {
                 self.recount(stream);
             }
