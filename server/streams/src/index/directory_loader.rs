@@ -49,7 +49,9 @@ impl DirectoryLoader {
         let Messages { tasks: Some(tasks), chunks, .. } = messages else { return };
         let summary = &chunks.all()[&key].summary;
         let mut rows = 0;
-        for (row, &[ref hash @ .., kind]) in fingerprints.as_chunks::<FINGERPRINT_BYTES>().0.iter().enumerate() {
+        for (row, &[ref hash @ .., kind]) in
+            fingerprints.as_chunks::<FINGERPRINT_BYTES>().0.iter().enumerate()
+        {
             if kind != 0 && summary.is_live(row) {
                 self.add_row(key, Fingerprint { hash: u64::from_le_bytes(*hash), kind });
                 rows += 1;
@@ -83,7 +85,8 @@ impl DirectoryLoader {
         match self.unpaired.find_entry(hash, is_other) {
             Ok(entry) => {
                 let (other, _) = entry.remove();
-                self.has_early_finals |= if fingerprint.is_final() { key < other.key } else { other.key < key };
+                self.has_early_finals |=
+                    if fingerprint.is_final() { key < other.key } else { other.key < key };
             }
             Err(_) => {
                 self.unpaired.insert_unique(hash, Unpaired { fingerprint, key }, |row| row.fingerprint.hash);

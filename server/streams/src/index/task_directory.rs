@@ -178,7 +178,8 @@ impl TaskDirectory {
 
     /// Counts named rows of the chunk `key`. Returns the slot that their marks must have.
     pub(super) fn add_rows(&mut self, key: u64, rows: u32) -> usize {
-        let number = *self.slots_by_key.entry(key).or_insert_with(|| self.slots.insert(Slot { key, rows: 0 }));
+        let number =
+            *self.slots_by_key.entry(key).or_insert_with(|| self.slots.insert(Slot { key, rows: 0 }));
         self.slots[number].rows += rows;
         self.rows += u64::from(rows);
         number % (1 << self.slot_bits)

@@ -65,3 +65,37 @@ pub fn decode(content: &[u8]) -> Option<BTreeMap<(u64, u64), &[u8]>> {
     }
     Some(by_page)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::index::page::{Entry, NAMED};
+
+    /// A table whose rows had another meaning would make a start lose track of stored tasks.
+    #[test]
+    fn the_table_of_a_page_equals_the_stored_one() {
+        const STORED: &str = concat!(
+            "ff88213ce245baaf3d7a2bf6a1afcad701ac02092ddb682d832ea12c1301db68",
+            "2d832ea12c1320000000000000000000db682d832ea12c13b0db682d832ea12c",
+            "130200000000000000000000000000000000000000000000a00f000000000000",
+        );
+        let mut page = Page::default();
+        for (kind, sequence) in ["submitted", "working.2", "", "step", "final"].into_iter().zip(1..) {
+            if !kind.is_empty() {
+                page.name_next_row(&format!("$TASK.state.order-7.{kind}"));
+            }
+            page.push(Entry {
+                sequence,
+                subject: if kind.is_empty() { 0 } else { NAMED },
+                ..Entry::default()
+            });
+        }
+        let mut table = Table::default();
+        table.add(300, 9, &page);
+        let root = Root::default();
+        let bytes = table.finish(&root, 2, 4000).expect("a table");
+        assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), STORED);
+        let content = unseal(&root, 2, 4000, &bytes).expect("an intact frame");
+        assert_eq!(decode(&content).expect("a table")[&(300, 9)], fingerprints_of(9, &page));
+    }
+}

@@ -24,7 +24,9 @@ impl Recovery<'_> {
     /// The chunks by the segment of their page, and otherwise under 0, which is no segment.
     fn task_chunks(&self) -> BTreeMap<u64, Vec<TaskChunk>> {
         let mut by_segment = BTreeMap::<u64, Vec<TaskChunk>>::new();
-        for (&stream, machine) in self.recovered.machines.iter().filter(|(_, it)| it.messages.has_named_rows()) {
+        for (&stream, machine) in
+            self.recovered.machines.iter().filter(|(_, it)| it.messages.has_named_rows())
+        {
             for (&key, chunk) in machine.messages.chunks.all() {
                 let place = chunk.summary.page_at;
                 let page = Load::new(key, chunk, Part::Page);
