@@ -74,7 +74,7 @@ impl Inspection {
                     match ready!(read_record(&mut site.machine.messages, CHECKPOINT, sequence)) {
                         Ok(None) => {}
                         Ok(Some(state)) => {
-                            status["checkpoint"] = encode(state.parts().1, &mut site.turn.budget)
+                            status["checkpoint"] = encode(state.parts().1, &mut site.turn.budget);
                         }
                         Err(_) => note_damage(status, "checkpoint"),
                     }

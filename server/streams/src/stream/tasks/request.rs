@@ -296,7 +296,7 @@ impl Request {
                 self.delay = (name == DELAY).then(|| start - unix);
             }
             TENANT if verb.submits() || matches!(verb, Verb::List | Verb::Delete) => {
-                self.tenant = token(name, value)?.into()
+                self.tenant = token(name, value)?.into();
             }
             PARENT if verb.submits() || verb == Verb::List => self.parent = token(name, value)?.into(),
             PARENT_CAPABILITY if !is_capability(value) => return Err(wrong(name, "a capability", value)),
@@ -314,7 +314,7 @@ impl Request {
                 self.limit = limit.ok_or_else(|| wrong(name, &format!("from 1 to {LISTED_MAX}"), value))?;
             }
             CURSOR if matches!(verb, Verb::List | Verb::Children | Verb::Delete) => {
-                self.cursor = Some(number(name, value)?)
+                self.cursor = Some(number(name, value)?);
             }
             PRIORITY if !matches!(value, "critical" | "high" | "normal" | "low" | "background") => {
                 return Err(wrong(name, "critical, high, normal, low or background", value));

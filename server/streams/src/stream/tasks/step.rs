@@ -130,6 +130,9 @@ pub struct Step {
     pub children: Option<Range<u64>>,
     /// That wait has ended with the children, so the next one covers only later links.
     has_joined: bool,
+    /// The handler has saved a checkpoint in this step, which that wait has preceded.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_past_children: bool,
     /// The wait for a signal that has ended with that signal or its timeout, until a checkpoint replaces the
     /// state of that time.
     answered: Option<Condition>,
@@ -228,28 +231,32 @@ impl Step {
     }
 
     /// Prepares the retry of a task whose final record has the sequence `end`. A task that has rejected its
-    /// signal or the lack of one asks again, and a parent waits again for the children that are retried with
-    /// it.
-    pub fn reopen(&mut self, end: u64, is_rejected: bool, has_children: bool, unix: u64) {
+    /// signal or the lack of one asks again. A parent with this many `links` waits again for the children
+    /// that are retried with it, unless it has dealt with their failures: a checkpoint or a later child may
+    /// stand for doing their work another way.
+    pub fn reopen(&mut self, end: u64, is_rejected: bool, links: u64, unix: u64) {
+        let has_later_child = self.children.as_ref().is_some_and(|awaited| links >= awaited.end);
+        let has_moved_on = self.is_past_children || has_later_child;
         if let Some(condition) = self.answered.take_if(|_| is_rejected) {
             let timeout = condition.timeout.filter(|&nanos| nanos > 0 && self.woken == Some(Cause::Time));
             let until = timeout.map(|nanos| unix.saturating_add(nanos));
             self.waiting = Some(Condition { until, later_clock: None, ..condition });
             self.woken = None;
             self.received = None;
-        } else if self.woken.take_if(|cause| *cause == Cause::Children).is_some() {
+        } else if self.woken.take_if(|cause| *cause == Cause::Children && !has_moved_on).is_some() {
             self.waiting = Some(Condition { children: true, ..Condition::default() });
         }
         let awaits_children = self.waiting.as_ref().is_some_and(|condition| condition.children);
         let awaited = self.children.clone().filter(|_| awaits_children).unwrap_or_default();
         let end = self.revival.take().map_or(end, |unfinished| unfinished.end);
-        self.revival = has_children.then_some(Revival { end, awaited });
+        self.revival = (links > 0).then_some(Revival { end, awaited });
     }
 
     pub fn on_checkpoint(&mut self, kept: u64) {
         self.kept = (kept > 0).then_some(kept);
         self.has_checkpoint = true;
         self.answered = None;
+        self.is_past_children = self.woken == Some(Cause::Children);
     }
 
     /// The step with which a generation begins.
@@ -331,10 +338,10 @@ impl Step {
         self.number = self.number.saturating_add(1);
         self.ticket = ticket;
         self.is_extended = false;
+        self.woken = None;
         self.on_checkpoint(0);
         self.run = None;
         self.waiting = Some(condition);
-        self.woken = None;
         self.received = None;
     }
 
@@ -409,7 +416,7 @@ mod tests {
         let mut step: Step = serde_json::from_str(stored).expect("it is readable");
         assert_eq!((step.kept, step.taken[0].step), (Some(2), 2));
         assert_eq!(step.waiting.as_ref().and_then(|condition| condition.timeout), Some(5));
-        assert_eq!(step.question().as_deref(), Some("3-00000000"));
+        assert_eq!(step.question().as_deref(), Some("3-d6b596af"));
         assert_eq!(step.add_signal("a".into(), None), 2);
     }
 }

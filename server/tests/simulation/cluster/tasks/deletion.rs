@@ -331,9 +331,11 @@ fn output_ages_from_the_end_of_its_task() {
 fn a_completed_child_stays_while_a_retry_of_its_parent_would_run_it_again() {
     for mut fleet in Fleet::each_with_worker(2) {
         fleet.submit("order", &[], "hold");
-        fleet.add_child("order", "pay", "echo");
+        let ticket = fleet.send_child("order", "pay", &["Task-Tenant: bank"], "echo");
+        fleet.succeed(ticket);
         fleet.ends("pay", "completed");
         fleet.verb("cancel", "order", &[], "");
+        assert_eq!(fleet.try_delete("$TASKAPI.delete", &["Task-Tenant: bank"]).0.task_status(), 412);
         assert_eq!(fleet.verb("delete", "pay", &[CANCEL], "").task_status(), 412);
         assert_eq!(fleet.delete(&["Task-Id: order"]), 2);
     }

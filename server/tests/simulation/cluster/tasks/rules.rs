@@ -44,6 +44,43 @@ fn a_selection_retries_a_child_only_while_its_parent_waits_for_it() {
 }
 
 #[test]
+fn a_retried_parent_that_has_dealt_with_a_failed_child_does_not_run_it_again() {
+    for mut fleet in Fleet::each_with_worker(3) {
+        let fleet = &mut fleet;
+        for (order, card) in [("saves", "card-1"), ("spawns", "card-2"), ("gives-up", "card-3")] {
+            fleet.submit(order, &[], "hold");
+            fleet.add_child(order, card, "reject");
+            fleet.end_step(order, &[CHILDREN], "");
+            fleet.ends(card, "failed");
+            let job = fleet.running_job(order);
+            match order {
+                "saves" => assert_eq!(fleet.ask_for_run("checkpoint", &job, "paid").task_status(), 200),
+                "spawns" => _ = fleet.add_child(order, "bank", "echo"),
+                _ => {}
+            }
+            fleet.end_step(order, &[], "an invalid suspension");
+            fleet.ends(order, "failed");
+            fleet.verb("retry", order, &[], "");
+            if order != "gives-up" {
+                assert_eq!(fleet.verb("retry", card, &[ONLY_AWAITED], "").task_status(), 412);
+            }
+            assert!(fleet.end_run(order, &[], ""));
+            assert_eq!(fleet.starts_of(card).len(), if order == "gives-up" { 2 } else { 1 }, "{order}");
+        }
+    }
+}
+
+#[test]
+fn a_tenant_does_not_replace_the_schedule_of_another() {
+    for mut fleet in Fleet::each_with_worker(1) {
+        for (tenant, input, status) in [("acme", "a", 200), ("globex", "b", 422), ("acme", "c", 200)] {
+            let headers = ["Task-Schedule: daily", "Task-Cron: @daily", &format!("Task-Tenant: {tenant}")];
+            assert_eq!(fleet.request("$TASKAPI.schedule.c", &headers, input).task_status(), status);
+        }
+    }
+}
+
+#[test]
 fn a_tenant_does_not_get_the_task_of_another_with_its_id() {
     for mut fleet in Fleet::each_with_worker(1) {
         fleet.submit("order-7", &["Task-Tenant: acme"], "hold");

@@ -13,11 +13,14 @@ use crate::stream::waiters::Waiter;
 const STEPS: i64 = 4096;
 const SAVED_MAX: usize = 128;
 
+/// A pause's cause, and its end unless it is removed.
+type Change = (String, Option<u64>);
+
 #[derive(Debug, Default)]
 pub struct PauseLog {
     is_loaded: bool,
     /// The proposal number and the changes of the command that is not decided.
-    command: Option<(u64, Vec<(String, Option<u64>)>)>,
+    command: Option<(u64, Vec<Change>)>,
 }
 
 fn change<R>(machine: &mut Machine, consumer: usize, change: impl FnOnce(&mut Pauses) -> R) -> R {

@@ -200,10 +200,10 @@ impl Ledger {
         {
             submission.child = 0;
         }
-        let has_children = ready!(site.machine.series_record(id, CHILD_LINKS, 1)).is_some();
-        let mut step = ready!(Step::kept(id, &submission, site))?.or(has_children.then(Step::default));
+        let (links, _) = ready!(site.machine.task_series(id, CHILD_LINKS, &mut site.turn.budget));
+        let mut step = ready!(Step::kept(id, &submission, site))?.or((links > 0).then(Step::default));
         if let Some(step) = &mut step {
-            step.reopen(end, is_rejected, has_children, site.turn.clock.unix);
+            step.reopen(end, is_rejected, links, site.turn.clock.unix);
         }
         let job =
             if request.verb.submits() { None } else { ready!(job_for_retry(request, state, site.machine))? };

@@ -124,7 +124,7 @@ impl Output {
             Body::Erase(erasure) => {
                 for task in &erasure.tasks {
                     self.wake(&task.id, turn, |channel| {
-                        channel.needs_view |= channel.may_write_for(task.origin)
+                        channel.needs_view |= channel.may_write_for(task.origin);
                     });
                 }
                 self.erasures.receive((session, via), erasure, turn.clock.now);

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::erasure;
 use super::firings::Firings;
-use super::plan::{PLAN, capability_of, describe, describe_unreadable, subject};
+use super::plan::{PLAN, capability_of, describe, describe_unreadable, subject, tenant_of};
 use super::request::{Operation, Request};
 use crate::base::codes;
 use crate::base::error::{Error, LOST, SEALED, TOO_MANY_REQUESTS};
@@ -17,6 +17,7 @@ use crate::base::task_protocol::{Denied, SCHEDULE_STREAM};
 use crate::base::task_relay::{Body, Parts, Relay};
 use crate::base::time::SECOND;
 use crate::context::turn::Turn;
+use crate::index::messages::Stored;
 use crate::machine::command::{Command, Message, Outcome, Purge};
 use crate::stream::tasks::answers::{Refusal, send_json, send_repeat};
 use crate::stream::tasks::damage::read_record;
@@ -153,6 +154,15 @@ fn store(key: &str, plan: &Parts, shortage: Option<&Error>, site: &mut Site<'_, 
     site.turn.budget.charge_bytes(2 * plan.bytes());
     if stored.is_some_and(|stored| stored.parts() == (&plan.headers[..], &plan.payload[..])) {
         return confirm(last, site);
+    }
+    // Tenants choose their names without knowing of each other.
+    let whole = &[&plan.headers[..], &plan.payload].concat();
+    let new = stored.map(|old| Stored { header_bytes: plan.headers.len(), whole, ..old });
+    if let [Some(old), Some(new)] = [stored, new].map(|plan| plan.and_then(tenant_of))
+        && old != new
+    {
+        let text = "the schedule exists for another tenant; put the tenant into its name";
+        return Poll::Ready(Err(Refusal::new(422, text)));
     }
     shortage.cloned().map_or(Ok(()), Err)?;
     // At `max_bytes` the stream would discard other plans. The second half is for firings.

@@ -17,6 +17,7 @@ use crate::stream::tasks::damage::read_end;
 use crate::stream::tasks::ledger::reports::PROPOSED_MAX;
 use crate::stream::tasks::ledger::state::{Ledger, Place, Purpose};
 use crate::stream::tasks::records::{State, Submission, cancellation, job_in};
+use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::{Site, read, read_in_order};
 use crate::stream::tasks::status::submission_of;
 
@@ -53,6 +54,12 @@ fn owner_of(id: &str, site: &mut Site<'_, '_>) -> Poll<Submission> {
         submission.tenant = job.and_then(|(block, _)| header_text(block, TENANT)).unwrap_or_default().into();
     }
     Poll::Ready(submission)
+}
+
+/// Whether a task is outside the deletion of a tenant.
+fn is_spared(id: &str, request: &Request, site: &mut Site<'_, '_>) -> Poll<bool> {
+    let Submission { tenant, capability, .. } = ready!(owner_of(id, site));
+    Poll::Ready(!request.tenant.is_empty() && (tenant != request.tenant || !request.reaches(&capability)))
 }
 
 impl Ledger {
@@ -136,10 +143,13 @@ impl Ledger {
         if has_parent && !request.cancels && self.places.contains_key(&link.0) {
             return Poll::Ready(Err(unfinished("the parent", &link.0)));
         }
-        if has_parent && is_named && ready!(would_run_again(id, (&link.0, link.1), site)) {
+        if has_parent
+            && ready!(would_run_again(id, (&link.0, link.1), site))
+            && (is_named || ready!(is_spared(&link.0, request, site)))
+        {
             let parent = decode(link.0.as_bytes());
-            let text =
-                format!("a retry of the parent {parent:?} would run this task again: delete the parent");
+            let id = decode(id.as_bytes());
+            let text = format!("a retry of the parent {parent:?} would run {id:?} again: delete the parent");
             return Poll::Ready(Err(Refusal::new(412, text)));
         }
         let root = ready!(self.enter(id, submission, deletion, site))?;
