@@ -1,13 +1,15 @@
 //! The messages between the leader of an account's task records and the leader of a queue. They pass between
 //! nodes, so these types are part of the wire format. Any of them may be lost, but none arrives twice.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use bytes::Bytes;
 use compact_str::CompactString;
 use ringbolt_protocol::decimal;
 use ringbolt_protocol::headers::{self, RESULT};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_bytes::ByteBuf;
 use twox_hash::XxHash3_64;
 
@@ -206,19 +208,49 @@ pub struct AttemptError {
 }
 
 /// A header block, which may be empty, and a payload.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug)]
 pub struct Parts {
-    pub headers: ByteBuf,
-    pub payload: ByteBuf,
+    /// Both in one buffer, which a stream may share.
+    pub whole: Bytes,
+    pub header_bytes: usize,
 }
 
 impl Parts {
     pub fn new((headers, payload): (&[u8], &[u8])) -> Parts {
-        Parts { headers: headers.to_vec().into(), payload: payload.to_vec().into() }
+        Parts { whole: [headers, payload].concat().into(), header_bytes: headers.len() }
+    }
+
+    pub fn headers(&self) -> &[u8] {
+        &self.whole[..self.header_bytes]
+    }
+
+    pub fn payload(&self) -> &[u8] {
+        &self.whole[self.header_bytes..]
     }
 
     pub fn bytes(&self) -> usize {
-        self.headers.len() + self.payload.len()
+        self.whole.len()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct WireParts<'a> {
+    #[serde(borrow, with = "serde_bytes")]
+    headers: Cow<'a, [u8]>,
+    #[serde(borrow, with = "serde_bytes")]
+    payload: Cow<'a, [u8]>,
+}
+
+impl Serialize for Parts {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        WireParts { headers: self.headers().into(), payload: self.payload().into() }.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Parts {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Parts, D::Error> {
+        let WireParts { headers, payload } = WireParts::deserialize(deserializer)?;
+        Ok(Parts::new((&headers, &payload)))
     }
 }
 

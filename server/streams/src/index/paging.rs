@@ -6,6 +6,7 @@ use super::page::Page;
 use super::pager::{Load, Location, Part};
 use super::subject_filter::SubjectFilter;
 use crate::base::budget::Budget;
+use bytes::Bytes;
 use std::cell::Cell;
 use std::ops::Range;
 use std::task::Poll;
@@ -55,6 +56,12 @@ impl Messages {
         let whole = shared.map_or(whole, |message| message);
         let subject = self.subjects.name_of(page, row);
         Ok(Stored { sequence, time: entry.time, subject, header_bytes, whole })
+    }
+
+    /// The headers and the payload of a message, if they are in memory in a shared buffer.
+    pub fn shared_buffer(&self, sequence: u64) -> Option<Bytes> {
+        let resident = self.chunks.around(sequence)?.1.resident.as_deref()?;
+        resident.body(resident.page.rank(sequence), self.block_size)?.1.cloned()
     }
 
     /// The messages after this one in its block, if that is in memory. The list ends before a body that is

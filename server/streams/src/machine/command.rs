@@ -216,6 +216,15 @@ impl<'a> Command<'a> {
         }
     }
 
+    /// The message whose payload may stay in a shared buffer while the command is in the log.
+    pub fn first_message(&mut self) -> Option<&mut Message<'a>> {
+        match self {
+            Command::Publish(message) | Command::TaskJob(message) => Some(message),
+            Command::TaskRecords(records) => records.stored.first_mut(),
+            _ => None,
+        }
+    }
+
     pub fn stores_messages(&self) -> bool {
         self.message().is_some() || matches!(self, Command::Batch(_) | Command::Fire { .. })
     }

@@ -15,7 +15,9 @@ pub use dice::Dice;
 pub use disk::{Disk, Fault, File, SECTOR};
 pub use inspect::{check, check_replication, describe, log_bounds, records, reseal_flush};
 pub use log_feed::feed_record;
-pub use replicas::{ReplicaView, describe_frame, hide_release, narrow_task_slots, replica, show_previous_release};
+pub use replicas::{
+    ReplicaView, describe_frame, hide_release, narrow_task_slots, replica, show_previous_release,
+};
 
 use crate::base::settings::Settings;
 use crate::engine::Streams;

@@ -4,15 +4,15 @@
 //! empty payload, and the payload is inserted when the entry is written or replicated.
 
 use crate::base::disk::BLOCK_BYTES;
-use crate::base::varint;
-use crate::machine::command::{self, Message};
+use crate::base::{frame, varint};
+use crate::machine::command::{self, Command, Message};
 use bytes::Bytes;
 use std::ops::Range;
 
-/// A publish whose payload is not in the outline.
+/// A command whose first message has its payload outside the outline.
 #[derive(Debug)]
 pub struct SharedPublish {
-    /// The position of the command in the outline.
+    /// The part of the outline from the start of the command to the place of the payload.
     pub range: Range<usize>,
     /// The headers followed by the payload.
     pub whole: Bytes,
@@ -61,14 +61,33 @@ impl Commands {
     pub fn push_shared(&mut self, time: u64, message: Message<'_>, whole: Bytes) {
         let start = self.copied.len();
         command::write_publish(time, Message { payload: &[], ..message }, &mut self.copied);
-        let payload = whole.slice(message.headers.len()..);
+        self.add_shared(start..self.copied.len(), message.headers.len(), whole);
+    }
+
+    /// Appends any command that has a message. `whole` holds the headers and the payload of its first.
+    pub fn push_shared_command(&mut self, time: u64, command: &mut Command<'_>, whole: Bytes) {
+        let mut encode_with = |payload| {
+            command.first_message().expect("the command has a message").payload = payload;
+            frame::encode(&(time, &*command))
+        };
+        // Two encodings first differ in the length of the payload.
+        let [other, encoded] = [encode_with(&[0]), encode_with(&[])];
+        let place = 1 + encoded.iter().zip(&other).take_while(|(byte, other)| byte == other).count();
+        let start = self.copied.len();
+        self.copied.extend_from_slice(&encoded);
+        let header_bytes = command.first_message().map_or(0, |message| message.headers.len());
+        self.add_shared(start..start + place, header_bytes, whole);
+    }
+
+    fn add_shared(&mut self, range: Range<usize>, header_bytes: usize, whole: Bytes) {
+        let payload = whole.slice(header_bytes..);
         // The outline has one byte of the payload's length.
         self.shared_bytes += varint::length(payload.len() as u64) - 1 + payload.len();
         let shared = self.shared.get_or_insert_with(|| Box::new(Shared::Publishes(Vec::new())));
         let Shared::Publishes(publishes) = &mut **shared else {
             unreachable!("a Raft entry takes no more commands")
         };
-        publishes.push(SharedPublish { range: start..self.copied.len(), whole, payload });
+        publishes.push(SharedPublish { range, whole, payload });
     }
 
     /// The length of the full encoding.
@@ -131,8 +150,7 @@ impl Commands {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::frame;
-    use crate::machine::command::Command;
+    use crate::machine::command::TaskRecords;
 
     #[test]
     fn sharing_does_not_change_the_encoding() {
@@ -143,6 +161,10 @@ mod tests {
             let message = Message { subject: "a", headers: b"head", payload: &whole[4..] };
             commands.push_shared(5, message, whole.clone());
             frame::append(&(5_u64, Command::Publish(message)), &mut expected);
+            let stored = vec![message, Message { payload: b"later", ..message }];
+            let mut records = Command::TaskRecords(TaskRecords { stored, ..TaskRecords::default() });
+            frame::append(&(5_u64, &records), &mut expected);
+            commands.push_shared_command(5, &mut records, whole.clone());
             if length % 2 == 0 {
                 frame::append(&(6_u64, Command::Expire), commands.end());
                 frame::append(&(6_u64, Command::Expire), &mut expected);

@@ -485,6 +485,20 @@ impl Log {
         self.spare_bytes += spare_bytes;
     }
 
+    /// Like [`Log::propose`], without a copy. `whole` holds the headers and the payload of the command's
+    /// first message.
+    pub fn propose_sharing(&mut self, time: u64, mut command: Command<'_>, whole: Bytes, waiter: Waiter) {
+        let spare_bytes = shared_buffer::counted_bytes(whole.len()) - whole.len();
+        self.proposed += 1;
+        self.open_entry();
+        let batch = self.batches.back_mut().expect("one is open");
+        let before = batch.commands.length();
+        batch.commands.push_shared_command(time, &mut command, whole);
+        batch.spare_bytes += spare_bytes;
+        self.spare_bytes += spare_bytes;
+        self.count_added(self.proposed, before, &command, waiter);
+    }
+
     /// `write` appends the command, and returns the memory that it takes.
     #[inline(always)]
     fn add_publish(&mut self, client: Client, reply: &str, write: impl FnOnce(&mut Commands) -> usize) {
@@ -564,6 +578,12 @@ impl Log {
         let batch = self.batches.back_mut().expect("one is open");
         let before = batch.commands.length();
         frame::append(&(time, command), batch.commands.end());
+        self.count_added(number, before, command, waiter);
+    }
+
+    /// `before` is the length of the open entry without this command.
+    fn count_added(&mut self, number: u64, before: usize, command: &Command<'_>, waiter: Waiter) {
+        let batch = self.batches.back_mut().expect("one is open");
         let bytes = batch.commands.length() - before + waiter.bytes();
         batch.need = batch.need.max(match command {
             // A task whose job is lost gets another from its records.

@@ -20,7 +20,7 @@ use crate::context::host::{Incident, PubAcks};
 use crate::context::reply::{Destination, Reply};
 use crate::context::turn::Turn;
 use crate::index::messages::Stored;
-use crate::machine::command::{self, Command, Message, Outcome};
+use crate::machine::command::{self, Message, Outcome};
 use crate::machine::state::Derived;
 
 /// The budget of each part of a turn.
@@ -258,7 +258,9 @@ impl Stream {
         // Only the node that proposed an entry has its waiters, and only that node republishes.
         let is_proposer = !waiters.is_empty();
         let ((time, mut command), rest) = command::read(commands);
-        if let (Some(shared), Command::Publish(message)) = (shared, &mut command) {
+        if let Some(shared) = shared
+            && let Some(message) = command.first_message()
+        {
             message.payload = &shared.payload;
             self.machine.messages.command_buffer = Some(shared.whole.clone());
         }

@@ -211,7 +211,8 @@ impl Feed {
     }
 
     fn carry_out(&mut self, order: Order, site: &mut Site<'_, '_>) {
-        let command = match &order {
+        let waiter = Waiter::Tasks { number: 0, is_new: false };
+        match &order {
             Order::Ping | Order::Flush => return,
             &Order::HoldKey { key, task } => {
                 return self.change_keys(site, |consumer| consumer.task_lanes_mut().hold_key(key, task));
@@ -222,14 +223,14 @@ impl Feed {
             &Order::Extend(sequence) => return self.change_keys(site, |consumer| consumer.extend(sequence)),
             Order::KeysListed => return self.change_keys(site, Consumer::on_keys_listed),
             &Order::Drop { sequence, has_outcome } => return self.drop_job(sequence, has_outcome, site),
-            Order::Commit => Command::Release(Vec::new()),
+            Order::Commit => site.propose(Command::Release(Vec::new()), None, waiter),
             Order::Add(job) => {
                 site.turn.budget.charge_bytes(job.bytes());
-                let subject = &site.machine.config.subjects[0];
-                Command::TaskJob(Message { subject, headers: &job.headers, payload: &job.payload })
+                let subject = &CompactString::from(&site.machine.config.subjects[0]);
+                let message = Message { subject, headers: job.headers(), payload: job.payload() };
+                site.propose(Command::TaskJob(message), Some(&job.whole), waiter);
             }
-        };
-        site.log.propose(site.turn.clock.unix, &command, Waiter::Tasks { number: 0, is_new: false });
+        }
         self.release_at = Some(0);
     }
 

@@ -9,7 +9,7 @@ use crate::base::task_protocol::{
     CANCELED, CAPABILITY, CHILD, DEADLINE, FINAL, FIXED_DEADLINE, GENERATION, ID, KEY, PARENT, RETRY_INPUT,
     RUN, SERIES, STATE, TENANT, TICKET, TIMEOUT, is_token, record_subject,
 };
-use crate::base::task_relay::header_number;
+use crate::base::task_relay::{Parts, header_number};
 use crate::base::task_run::Run;
 use crate::base::time::Time;
 use crate::index::messages::Stored;
@@ -238,17 +238,14 @@ impl Submission {
             .finish()
     }
 
-    /// The job, and the length of its header block. `block` is that of a request or of an earlier job.
-    pub fn job(&self, id: &str, deadline: u64, (block, input): (&[u8], &[u8])) -> (Vec<u8>, usize) {
-        let job = Block::new(block.len() + input.len()).text(ID, id).text(RESULT, &record_subject(id, FINAL));
-        let job = self
-            .describe(job)
+    /// `block` is that of a request or of an earlier job.
+    pub fn job_headers(&self, id: &str, deadline: u64, block: &[u8]) -> Vec<u8> {
+        let job = Block::new(block.len()).text(ID, id).text(RESULT, &record_subject(id, FINAL));
+        self.describe(job)
             .time(headers::DEADLINE, deadline)
-            .flag(FIXED_DEADLINE, self.has_fixed_deadline && self.key.is_some());
-        let mut whole = job.copy(block, |name| matches!(name, KEY | TIMEOUT) || is_passed_on(name)).finish();
-        let header_bytes = whole.len();
-        whole.extend_from_slice(input);
-        (whole, header_bytes)
+            .flag(FIXED_DEADLINE, self.has_fixed_deadline && self.key.is_some())
+            .copy(block, |name| matches!(name, KEY | TIMEOUT) || is_passed_on(name))
+            .finish()
     }
 }
 
@@ -266,6 +263,12 @@ pub fn link_headers(id: &str, capability: &str, end: Option<&[u8]>) -> Vec<u8> {
 /// headers.
 pub fn input_headers(capability: &str, job_header_bytes: usize) -> Vec<u8> {
     Block::new(0).text(CAPABILITY, capability).number(RETRY_INPUT, job_header_bytes as u64).finish()
+}
+
+/// The record `input`. Its buffer ends with the job, so the queue can share it.
+pub fn input_record(capability: &str, job_headers: &[u8], input: &[u8]) -> Parts {
+    let headers = input_headers(capability, job_headers.len());
+    Parts { whole: [&headers, job_headers, input].concat().into(), header_bytes: headers.len() }
 }
 
 /// The headers and the input of the job in a record `input`.

@@ -2,12 +2,17 @@
 
 use std::task::Poll;
 
+use bytes::Bytes;
+
+use crate::base::shared_buffer;
 use crate::context::turn::Turn;
 use crate::index::messages::{Messages, ReadError, Stored};
 use crate::index::page::Entry;
+use crate::machine::command::{Command, Message};
 use crate::machine::state::Machine;
 use crate::stream::conditions::Conditions;
 use crate::stream::log::Log;
+use crate::stream::waiters::Waiter;
 
 pub struct Site<'a, 't> {
     pub machine: &'a mut Machine,
@@ -22,6 +27,20 @@ impl Site<'_, '_> {
         self.machine
             .time_at_age(entry.sequence, entry.time, age as i64)
             .saturating_sub(self.turn.expiry_time())
+    }
+
+    /// Proposes a command. If its first message is large, the log and the stream share one buffer for it:
+    /// `buffer` if that ends with the message, and otherwise a copy.
+    pub fn propose(&mut self, mut command: Command<'_>, buffer: Option<&Bytes>, waiter: Waiter) {
+        let time = self.turn.clock.unix;
+        match command.first_message().filter(|message| self.machine.messages.shares(message.payload)) {
+            Some(&mut Message { headers, payload, .. }) => {
+                let shared = buffer.and_then(|buffer| shared_buffer::share(buffer, headers, payload));
+                let whole = shared.unwrap_or_else(|| [headers, payload].concat().into());
+                self.log.propose_sharing(time, command, whole, waiter);
+            }
+            None => _ = self.log.propose(time, &command, waiter),
+        }
     }
 
     /// Runs resumable work with a budget of its own. Returns `None` if the work is done, and otherwise

@@ -8,6 +8,7 @@ use super::queue::{Link, Queue};
 use super::reports::PROPOSED_MAX;
 use super::state::{Ledger, Place, Purpose};
 use super::task::Task;
+use crate::base::shared_buffer;
 use crate::base::task_protocol::{CURRENT_STEP, DEADLINE, INPUT};
 use crate::base::task_relay::{JobName, Order, Parts};
 use crate::base::time::SECOND;
@@ -99,11 +100,16 @@ fn add_job(link: &mut Link, position: u64, task: &Task, site: &mut Site<'_, '_>)
     let is_own = |(block, _): &(&[u8], &[u8])| {
         JobName::read(0, block).is_some_and(|job| job.id == task.id && job.ticket == ticket)
     };
+    let buffer = input.and_then(|sequence| site.machine.messages.shared_buffer(sequence));
     let record = ready!(read_record_in_order(&mut site.machine.messages, INPUT, input))?;
     match record.and_then(job_in).filter(is_own) {
         Some((block, input)) => {
             let renewed = step.map(|step| step.job_headers(block));
-            let job = Parts::new((renewed.as_deref().unwrap_or(block), input));
+            let headers = renewed.as_deref().unwrap_or(block);
+            let job = match buffer.and_then(|buffer| shared_buffer::share(&buffer, headers, input)) {
+                Some(whole) => Parts { whole, header_bytes: headers.len() },
+                None => Parts::new((headers, input)),
+            };
             site.turn.budget.charge_bytes(2048 + input.len());
             link.session.push(Order::Add(job), block.len() + input.len());
         }

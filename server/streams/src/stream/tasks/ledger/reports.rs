@@ -121,9 +121,8 @@ impl Ledger {
             JobEvent::Suspended(parts) => return self.suspend(place, parts, site),
             JobEvent::Failed(end, kept) => {
                 let has_input = ready!(site.machine.task_record(&job.id, INPUT)).is_some();
-                let headers = &input_headers(capability, kept.headers.len());
-                let payload =
-                    &if has_input { Vec::new() } else { [&kept.headers[..], &kept.payload].concat() };
+                let headers = &input_headers(capability, kept.headers().len());
+                let payload = &kept.whole;
                 let end = &without_headers(end, &[MESSAGE_ID]);
                 let mut stored =
                     Vec::from_iter((!has_input).then_some(Message { subject: INPUT, headers, payload }));
@@ -165,17 +164,17 @@ impl Ledger {
     }
 
     fn complete(&mut self, place: Place, expected: TaskRecords<'_>, result: &Parts, site: &mut Site<'_, '_>) {
-        if result.headers.len() > HEADER_BYTES_MAX
+        if result.headers().len() > HEADER_BYTES_MAX
             || result.bytes() > site.machine.config.max_msg_size as usize
         {
             let end =
                 failure("rejected", "the result cannot be stored: message size exceeds maximum allowed");
             return self.end(place, &end, Purpose::Record, site);
         }
-        let winner = Run::of_result(&result.headers, self.task(place).ticket);
+        let winner = Run::of_result(result.headers(), self.task(place).ticket);
         let headers =
-            &Block::new(result.headers.len()).copy(&result.headers, is_passed_on).run(winner).finish();
-        let stored = vec![Message { subject: FINAL, headers, payload: &result.payload }];
+            &Block::new(result.headers().len()).copy(result.headers(), is_passed_on).run(winner).finish();
+        let stored = vec![Message { subject: FINAL, headers, payload: result.payload() }];
         let removed = match self.task(place).has_step_record {
             _ if self.queues[place.queue].keeps_inputs() => Vec::new(),
             true => vec![INPUT, CHECKPOINT, SIGNALS],

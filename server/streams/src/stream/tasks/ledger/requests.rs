@@ -441,7 +441,7 @@ fn job_for_retry(
     };
     Poll::Ready(match job {
         _ if state == State::Completed => Err(refusal("it has completed")),
-        Some(job) if request.is_replay && job.payload != request.input => {
+        Some(job) if request.is_replay && job.payload() != request.input => {
             Err(refusal("the dead letter is of an earlier task with this id"))
         }
         None if !request.is_replay => {

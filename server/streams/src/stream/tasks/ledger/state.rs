@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use bytes::Bytes;
 use compact_str::CompactString;
 use slab::Slab;
 
@@ -255,6 +256,18 @@ impl Ledger {
         purpose: Purpose,
         site: &mut Site<'_, '_>,
     ) {
+        self.propose_from(None, queue, records, purpose, site);
+    }
+
+    /// `buffer` may hold the first record. See [`Site::propose`].
+    pub(super) fn propose_from(
+        &mut self,
+        buffer: Option<&Bytes>,
+        queue: usize,
+        records: TaskRecords<'_>,
+        purpose: Purpose,
+        site: &mut Site<'_, '_>,
+    ) {
         let place = Place { queue, position: records.submitted };
         let end = records.stored.last().copied().filter(|last| last.subject == FINAL && !purpose.adds_task());
         if end.is_some() {
@@ -287,7 +300,7 @@ impl Ledger {
             records.link = Some(ChildLink { number, record: Message { subject, headers: &headers, ..end } });
         }
         let waiter = Waiter::Tasks { number, is_new: records.is_new };
-        site.log.propose(site.turn.clock.unix, &Command::TaskRecords(records), waiter);
+        site.propose(Command::TaskRecords(records), buffer, waiter);
     }
 
     pub fn check(&self) {

@@ -164,8 +164,8 @@ impl Ledger {
             }
         };
         let id = &self.task(place).id;
-        let note_bytes = header_text(&result.headers, NOTE).map_or(0, str::len);
-        if ready!(overrun::fails(id, result.payload.len() + note_bytes, &[CHECKPOINT], site)) {
+        let note_bytes = header_text(result.headers(), NOTE).map_or(0, str::len);
+        if ready!(overrun::fails(id, result.payload().len() + note_bytes, &[CHECKPOINT], site)) {
             self.end(place, &overrun::no_room_for("state"), Purpose::Record, site);
             return Poll::Ready(());
         }
@@ -173,29 +173,28 @@ impl Ledger {
         let (links, _) = ready!(site.machine.task_series(id, CHILD_LINKS, &mut site.turn.budget));
         let step = ready!(Step::of(id, site));
         let Some(mut step) = self.intact(place, step, site) else { return Poll::Ready(()) };
-        step.winner = Run::of_result(&result.headers, step.ticket).or(step.winner);
+        step.winner = Run::of_result(result.headers(), step.ticket).or(step.winner);
         step.suspend(condition, new_ticket(site), links);
-        step.key = key_of(&job.headers);
+        step.key = key_of(job.headers());
         self.wake(place, &mut step, unix, site);
         // A client of version 0.3.0 has stored the input only in the job, which now leaves its queue.
-        let headers = &input_headers(&self.queues[place.queue].capability, job.headers.len());
-        let input = (!has_input).then(|| [&job.headers[..], &job.payload].concat());
+        let headers = &input_headers(&self.queues[place.queue].capability, job.headers().len());
         let mut contents =
-            Vec::from_iter(input.as_ref().map(|payload| Message { subject: INPUT, headers, payload }));
-        contents.push(Message { subject: CHECKPOINT, headers: b"", payload: &result.payload });
+            Vec::from_iter((!has_input).then_some(Message { subject: INPUT, headers, payload: &job.whole }));
+        contents.push(Message { subject: CHECKPOINT, headers: b"", payload: result.payload() });
         self.propose_step(place, &step, &contents, None, site);
         Poll::Ready(())
     }
 }
 
 fn read_suspension(result: &Parts, unix: u64, site: &Site<'_, '_>) -> Result<Condition, Refusal> {
-    if result.headers.len() > HEADER_BYTES_MAX {
+    if result.headers().len() > HEADER_BYTES_MAX {
         return Err(Refusal::invalid(format!("the headers have more than {HEADER_BYTES_MAX} bytes")));
     }
-    check_size(&result.payload, site)?;
-    let mut condition = Condition::read(&result.headers, unix)?;
+    check_size(result.payload(), site)?;
+    let mut condition = Condition::read(result.headers(), unix)?;
     if let Some(lag) = Lag::of(site) {
-        let until = Condition::read(&result.headers, unix.saturating_add(lag.most))?.until;
+        let until = Condition::read(result.headers(), unix.saturating_add(lag.most))?.until;
         condition.later_clock = until.map(|until| lag.later_clock(unix, until));
     }
     Ok(condition)

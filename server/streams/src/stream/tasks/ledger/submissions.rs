@@ -12,7 +12,7 @@ use crate::base::time::{CENTURY, SECOND};
 use crate::machine::command::{ChildLink, Message, TaskRecords};
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::clock_lag::{EarlyDeadline, Lag, open_step_back};
-use crate::stream::tasks::records::{Submission, failure, input_headers, link_headers};
+use crate::stream::tasks::records::{Submission, failure, input_record, link_headers};
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::step::{Condition, Step};
@@ -67,14 +67,14 @@ impl Ledger {
         let kept_step = start.earlier.as_mut().and_then(|earlier| earlier.step.take());
         let (block, payload): (&[u8], &[u8]) =
             match start.earlier.as_ref().and_then(|earlier| earlier.job.as_ref()) {
-                Some(job) => (&job.headers, &job.payload),
+                Some(job) => (job.headers(), job.payload()),
                 None => (&request.headers, &request.input),
             };
         let submission = self.submission_for(&request, &start, block, site);
         let lifetime = default_lifetime(queue.is_key_held(submission.key), site);
         let deadline = times.deadline.unwrap_or(times.begin.saturating_add(lifetime));
-        let (job, header_bytes) = submission.job(id, deadline, (block, payload));
-        let room = check_room(queue, limits, job.len() as u64, site)
+        let input = input_record(&request.capability, &submission.job_headers(id, deadline, block), payload);
+        let room = check_room(queue, limits, input.payload().len() as u64, site)
             .and_then(|()| check_share(queue, limits, &submission));
         let end = match request.shortage.clone().map_or(room, Err) {
             Ok(()) => None,
@@ -89,12 +89,11 @@ impl Ledger {
         };
         let step = first_step(kept_step, &submission, deadline, times).map(|step| step.record());
         let submitted = submission.record(Some(deadline));
-        let input = input_headers(&request.capability, header_bytes);
         let link =
             (!submission.parent.is_empty()).then(|| link_headers(id, &request.capability, end.as_deref()));
         // With `submitted` last, a backup that ends between these records has no part of a task.
         let mut stored = vec![
-            Message { subject: INPUT, headers: &input, payload: &job },
+            Message { subject: INPUT, headers: input.headers(), payload: input.payload() },
             Message { subject: SUBMITTED, headers: &submitted, payload: b"" },
         ];
         if let Some((headers, payload)) = &step {
@@ -122,7 +121,7 @@ impl Ledger {
         if request.only_awaited {
             self.retried_children.insert(site.log.proposed + 1, submission.parent.clone());
         }
-        self.propose(key, records, Purpose::Start(request, tenant), site);
+        self.propose_from(Some(&input.whole), key, records, Purpose::Start(request, tenant), site);
     }
 
     /// `block` has the headers for the job.

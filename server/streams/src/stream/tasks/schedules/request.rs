@@ -145,7 +145,7 @@ fn read_plan(capability: &str, input: Input<'_>, turn: &mut Turn<'_>) -> Result<
     if let Some(why) = stop_reason(&block, input.account, turn) {
         return Err(Refusal::new(403, format!("on the node that runs the schedules, {why}")));
     }
-    Ok(Operation::Schedule { key, plan: Parts { headers: block.into(), payload: payload.into() } })
+    Ok(Operation::Schedule { key, plan: Parts::new((&block, &payload)) })
 }
 
 /// The pattern of a message schedule that means the same.

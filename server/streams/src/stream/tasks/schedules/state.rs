@@ -152,12 +152,11 @@ fn store(key: &str, plan: &Parts, shortage: Option<&Error>, site: &mut Site<'_, 
     let last = ready!(messages.last_of(subject, &mut site.turn.budget));
     let stored = ready!(read(messages, last));
     site.turn.budget.charge_bytes(2 * plan.bytes());
-    if stored.is_some_and(|stored| stored.parts() == (&plan.headers[..], &plan.payload[..])) {
+    if stored.is_some_and(|stored| stored.parts() == (plan.headers(), plan.payload())) {
         return confirm(last, site);
     }
     // Tenants choose their names without knowing of each other.
-    let whole = &[&plan.headers[..], &plan.payload].concat();
-    let new = stored.map(|old| Stored { header_bytes: plan.headers.len(), whole, ..old });
+    let new = stored.map(|old| Stored { header_bytes: plan.header_bytes, whole: &plan.whole, ..old });
     if let [Some(old), Some(new)] = [stored, new].map(|plan| plan.and_then(tenant_of))
         && old != new
     {
@@ -171,7 +170,7 @@ fn store(key: &str, plan: &Parts, shortage: Option<&Error>, site: &mut Site<'_, 
         let text = format!("stream {SCHEDULE_STREAM} has no room for the schedule: raise its max_bytes");
         return Poll::Ready(Err(Error::new(codes::STORE_FAILED, text).into()));
     }
-    propose(&Command::Publish(Message { subject, headers: &plan.headers, payload: &plan.payload }), site)
+    propose(&Command::Publish(Message { subject, headers: plan.headers(), payload: plan.payload() }), site)
 }
 
 fn remove(key: &str, site: &mut Site<'_, '_>) -> Progress {
