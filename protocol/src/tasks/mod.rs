@@ -1,5 +1,5 @@
 //! The contract of tasks, which the server, the Rust client and the load generator share.
-//! `docs/reference/tasks.md` describes it.
+//! `docs/reference/task-protocol.md` describes it.
 
 pub mod headers;
 pub mod subjects;
