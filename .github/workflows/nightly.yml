@@ -25,7 +25,7 @@ jobs:
     outputs:
       steps: ${{ steps.list.outputs.steps }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with: {persist-credentials: false}
       - id: list
         run: .ci/long --list | jq -Rnr '"steps=\([inputs] - ["tools"])"' >>"$GITHUB_OUTPUT"
@@ -43,10 +43,10 @@ jobs:
       options: --init --privileged --cgroupns host --volume /tmp
     steps:
       # The upgrade tests build the releases from the history.
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: ./.github/actions/toolchain
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         if: contains(fromJSON('["aarch64", "container", "node-versions", "workflows"]'), matrix.step)
         with: {init-shell: none}
       - run: .ci/long tools "$STEP"
@@ -60,10 +60,10 @@ jobs:
       image: node:22-bookworm
       options: --init --security-opt seccomp=unconfined --ulimit memlock=-1
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with: {persist-credentials: false}
       - uses: ./.github/actions/toolchain
-      - uses: actions/cache/restore@v4
+      - uses: actions/cache/restore@v5
         with:
           path: target/nightly
           key: nightly-${{ github.run_id }}-${{ github.run_attempt }}
@@ -76,7 +76,7 @@ jobs:
         env:
           ACCEPT: ${{ inputs.accept || '' }}
       # A regression fails the job, and belongs in the history too.
-      - uses: actions/cache/save@v4
+      - uses: actions/cache/save@v5
         if: ${{ !cancelled() }}
         with:
           path: target/nightly

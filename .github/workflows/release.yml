@@ -26,7 +26,7 @@ jobs:
       image: node:22-bookworm
       options: --init --security-opt seccomp=unconfined
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with: {persist-credentials: false}
       - name: Compare the tag with the version
         if: github.ref_type == 'tag'
@@ -37,7 +37,7 @@ jobs:
       - run: deploy/build-packages --arch ${{ matrix.arch }} --binaries target/optimized --out target/packages
       - name: Follow the guide with the packages
         run: RINGBOLT_PACKAGES=$PWD/target/packages cargo test --locked --test process -- manual::packages --ignored
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.arch }}
           path: target/packages
@@ -50,7 +50,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
       # Both jobs have built the portable wheel and the npm archive. The release takes those from x86-64.
       - name: Merge the packages
         run: |
