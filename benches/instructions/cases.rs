@@ -1,5 +1,6 @@
-//! What is counted: shards, who says what, and the deliveries (or messages, if nobody listens) that makes.
+//! Plain messages, queue groups and routes, in the NATS and the native dialect.
 
+use crate::case::{Case, Make};
 use crate::core::Core;
 use crate::stream_cases::acknowledge;
 use ringbolt_protocol::command::{Flags, Publish, SubjectRef};
@@ -10,25 +11,6 @@ use ringbolt_shard::cluster::{LinkEvent, LinkOpening, LinkSettings, RouteSetting
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{ConnectionId, Dialect, Event, Nanos, Opening, StreamsEvent};
 use ringbolt_streams::{AccountLimits, Settings, sim};
-
-/// One round of a case is what is said again and again.
-pub struct Case {
-    pub core: Core,
-    pub round: Box<dyn FnMut(&mut Core)>,
-    /// In a round.
-    pub messages: u64,
-    /// What counts the messages.
-    pub counter: Counter,
-}
-
-pub type Make = fn() -> Case;
-
-const LISTS: &[&[(&str, Make)]] =
-    &[CASES, crate::shard_cases::CASES, crate::stream_cases::CASES, crate::traffic_cases::CASES];
-
-pub fn all() -> impl Iterator<Item = &'static (&'static str, Make)> {
-    LISTS.iter().copied().flatten()
-}
 
 pub const CASES: &[(&str, Make)] = &[
     ("nats publish, nobody, 16 B", || nats(Core::new(), 0, 64, |_| "orders.eu".into(), 16)),
@@ -69,30 +51,6 @@ pub const CASES: &[(&str, Make)] = &[
     }),
     ("denial within a wildcard: nats subjects in turn", || in_turn(permitted("orders.secret"))),
 ];
-
-impl Case {
-    pub fn named(name: &str) -> Case {
-        let (_, make) = all().find(|(known, _)| *known == name).expect("a case");
-        make()
-    }
-
-    pub fn run(&mut self, rounds: u64) {
-        for _ in 0..rounds {
-            (self.round)(&mut self.core);
-        }
-    }
-
-    /// Messages so far, as the shard counts them.
-    pub fn counted(&self) -> u64 {
-        self.core.shard.counters().get(self.counter)
-    }
-
-    /// `publisher` says `input`, which makes so many deliveries.
-    pub fn says(core: Core, publisher: ConnectionId, input: Vec<u8>, messages: u64) -> Case {
-        let round = Box::new(move |core: &mut Core| core.say(publisher, &input));
-        Case { core, round, messages, counter: Counter::MessagesOut }
-    }
-}
 
 /// Its clients have six rules that allow and two that deny, to publish and to subscribe alike.
 fn permitted(denied: &str) -> Core {

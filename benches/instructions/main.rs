@@ -14,6 +14,7 @@
 
 mod baseline;
 mod callgrind;
+mod case;
 mod cases;
 #[path = "../benches/core/mod.rs"]
 mod core;
@@ -23,7 +24,7 @@ mod stream_cases;
 mod traffic_cases;
 
 use baseline::{Baseline, Counts};
-use cases::Case;
+use case::{Case, Make};
 use gate::Verdict;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -37,7 +38,7 @@ fn main() -> ExitCode {
     if let [run, name, rounds] = &arguments[..]
         && run == "--run"
     {
-        Case::named(name).run(rounds.parse().expect("a count"));
+        case_named(name).run(rounds.parse().expect("a count"));
         return ExitCode::SUCCESS;
     }
     // A case that stops delivering would otherwise look like a gain.
@@ -73,9 +74,18 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
+fn all_cases() -> impl Iterator<Item = &'static (&'static str, Make)> {
+    [cases::CASES, shard_cases::CASES, stream_cases::CASES, traffic_cases::CASES].into_iter().flatten()
+}
+
+fn case_named(name: &str) -> Case {
+    let (_, make) = all_cases().find(|(known, _)| *known == name).expect("a case");
+    make()
+}
+
 /// That each case still does what it is to be counted for.
 fn try_each() {
-    for &(name, make) in cases::all() {
+    for &(name, make) in all_cases() {
         let mut case = make();
         let before = case.counted();
         case.run(WARM_UP_ROUNDS);
@@ -87,7 +97,7 @@ fn try_each() {
 fn count_all(baseline: Option<&Baseline>) -> (Counts, u32) {
     let (mut counts, mut failures) = (Counts::new(), 0);
     println!("{:<48} {:>14} {:>10} {:>8}", "instructions a delivery", "now", "baseline", "");
-    for &(name, make) in cases::all() {
+    for &(name, make) in all_cases() {
         let each = count(name, make().messages);
         let before = baseline.and_then(|baseline| baseline.counts.get(name)).copied();
         let change = before.map(|before| each / before - 1.0);
@@ -105,7 +115,7 @@ fn count_all(baseline: Option<&Baseline>) -> (Counts, u32) {
 
 /// Prints which of our source files the instructions of a case come from, the most first.
 fn print_files(name: &str) {
-    let messages = Case::named(name).messages;
+    let messages = case_named(name).messages;
     let rounds = DELIVERIES.div_ceil(messages).max(WARM_UP_ROUNDS);
     let run = |rounds: u64| callgrind::count_by_file(&["--run", name, &rounds.to_string()]);
     let (few, many) = (run(WARM_UP_ROUNDS), run(WARM_UP_ROUNDS + rounds));

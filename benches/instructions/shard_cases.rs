@@ -1,6 +1,7 @@
 //! All-to-all traffic, in which a batch between two of many shards carries only a few messages.
 
-use crate::cases::{Case, Make, publishes};
+use crate::case::{Case, Make};
+use crate::cases::publishes;
 use crate::core::Core;
 use ringbolt_shard::auth::Access;
 use ringbolt_shard::internal::router::SharedIndex;

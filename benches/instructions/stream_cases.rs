@@ -1,6 +1,6 @@
 //! File streams on a simulated disk, with the client on the stream's shard or on another one.
 
-use crate::cases::{Case, Make};
+use crate::case::{Case, Make};
 use crate::core::Core;
 use Condition::{Export, Gateway, Mapped, Native, RateLimit, Remote, Spans, Watched};
 use ringbolt_protocol::command::{Flags, Publish, SubjectRef};

@@ -1,6 +1,7 @@
 //! Pub/sub with the settings and the messages of real deployments.
 
-use crate::cases::{Case, Make, permitted_access, publishes};
+use crate::case::{Case, Make};
+use crate::cases::{permitted_access, publishes};
 use crate::core::Core;
 use ringbolt_protocol::command::{Flags, Publish, SubjectRef};
 use ringbolt_protocol::native::control::{Control, SlowConsumer, Subscribe, encode_control};

@@ -222,7 +222,7 @@ pub fn during<T>(name: &str, flags: &[&str], attack: impl Fn(&Server) -> T + Syn
     during_on(Server::start(&[&["--cores", "0,1"], flags].concat()), name, attack)
 }
 
-/// Likewise, on a server with so much memory, which it must keep to.
+/// Likewise, on a server with this memory limit, whose resident memory may grow by 1.5 times the limit.
 pub fn during_within<T>(
     name: &str,
     bytes_max: u64,
@@ -230,7 +230,7 @@ pub fn during_within<T>(
     attack: impl Fn(&Server) -> T + Sync,
 ) -> Taken {
     let taken = during(name, &[&["--memory-bytes-max", &bytes_max.to_string()], flags].concat(), attack);
-    // What is said is a tenth; how the allocator is used by threads that run at once differs by more.
+    // The limit covers the counted bytes. docs/internals/memory.md allows the rest for the allocator.
     assert!(taken.most < bytes_max + bytes_max / 2, "{name}: took {} MiB", taken.most >> 20);
     taken
 }

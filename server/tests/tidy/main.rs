@@ -29,6 +29,7 @@ const CRATES: &[&str] = &[
     "server/shard/src/",
     "server/src/",
     "loadgen/src/",
+    "benches/instructions/",
 ];
 
 /// Written by a program, not by us.
