@@ -141,9 +141,10 @@ def measure(options: argparse.Namespace, folder: Path) -> bool:
                     figures[system][title].append(value)
         except (OSError, ValueError) as error:
             failures.append(f"{system}, {part.__name__}: {error}.")
-    return report(
-        folder, figures, f"rounds of publishing: {options.rounds} of {options.seconds:g} s", failures
-    )
+    rounds = f"rounds of publishing: {options.rounds} of {options.seconds:g} s"
+    has_rounds = any(part is publishing for part, _ in runs)
+    columns = {system: figures[system] for system in SYSTEMS if any(system == used for _, used in runs)}
+    return report(folder, columns, rounds if has_rounds else "one run", failures)
 
 
 def report(folder: Path, figures: dict[str, Figures], rounds: str, failures: list[str]) -> bool:
