@@ -30,7 +30,8 @@ macro_rules! pages {
 }
 
 pages! {
-    quick_start_keeps_messages_through_a_crash: "docs/quick-start.md",
+    quick_start_keeps_a_task_through_a_crash: "docs/quick-start.md",
+    first_messages_guide_keeps_a_stream_through_a_crash: "docs/guides/first-messages.md",
     command_line_guide_reads_streams_and_buckets: "docs/guides/command-line.md",
     shared_memory_guide_publishes_over_shared_memory: "docs/guides/shared-memory.md",
     messaging_guide_prioritises_expires_and_gathers: "docs/guides/messaging.md",
@@ -67,7 +68,7 @@ fn python_and_curl() -> Option<std::ffi::OsString> {
 
 #[test]
 fn first_pages_exempt_only_builds_and_installs() {
-    let text = read("README.md") + &read("docs/quick-start.md");
+    let text = ["README.md", "docs/quick-start.md", "docs/guides/first-messages.md"].map(read).concat();
     let allowed =
         ["cargo install --locked --path", "cargo test", "cargo demo", "python3 -m venv", "pip install"];
     for block in blocks(&text).iter().filter(|block| !["sh", "python", "text"].contains(&block.language)) {

@@ -42,7 +42,7 @@ pub struct Block<'a> {
 }
 
 impl Block<'_> {
-    fn file_name(&self) -> Option<&str> {
+    pub fn file_name(&self) -> Option<&str> {
         let line = self.body.lines().next()?;
         let comment = line.strip_prefix("# ").or_else(|| line.strip_prefix("// "))?;
         (comment.contains('.') && !comment.contains([' ', '/'])).then_some(comment)
@@ -94,7 +94,10 @@ fn free_port() -> u32 {
 
 /// Moves the default listeners to free ports, both in the page and in the server's environment.
 fn use_free_ports(text: &str, shell: &mut Command) -> String {
-    let mut text = text.replace(":8080", &format!(":{}", free_port()));
+    let mut text = text.to_owned();
+    for port in [":8080", ":6222"] {
+        text = text.replace(port, &format!(":{}", free_port()));
+    }
     let mqtt = free_port();
     text = text.replace(":1883", &format!(":{mqtt}"));
     for program in ["mosquitto_pub", "mosquitto_sub", "mosquitto_rr"] {

@@ -1,10 +1,10 @@
-//! Follows the pages of recipes with the real frameworks, which it installs from PyPI.
+//! Follows the recipes and the way to production, with the real frameworks and clients from PyPI and npm.
 
 use ringbolt_testkit::{command_program, server_program};
 use std::env;
 use std::time::Duration;
 
-use super::page::{read, run_in, shell};
+use super::page::{blocks, read, run_in, shell};
 
 const SETUP: &str = r#"
 PATH=${SERVER%/*}:${CLIENT%/*}:$PATH
@@ -13,7 +13,7 @@ python3 -m venv venv
 "#;
 
 fn follow(page: &str) {
-    let packages = env::var_os("RINGBOLT_PACKAGES").expect("RINGBOLT_PACKAGES names the wheel's directory");
+    let packages = env::var_os("RINGBOLT_PACKAGES").expect("RINGBOLT_PACKAGES names the clients' directory");
     let mut shell = shell(Duration::from_secs(600));
     shell.env("DIST", packages).env("SERVER", server_program()).env("CLIENT", command_program());
     shell.env("PIP_CONSTRAINT", concat!(env!("CARGO_MANIFEST_DIR"), "/manual/recipes.txt"));
@@ -32,4 +32,24 @@ fn recipes_stream_suspend_and_resume() {
 #[ignore = "run by `.ci/long recipes`"]
 fn product_recipes_upgrade_store_stream_and_share_a_limit() {
     follow(&read("docs/guides/product-recipes.md"));
+}
+
+/// Installs the clients and saves the programs of the agent guide, with the connections of the page.
+#[test]
+#[ignore = "run by `.ci/long recipes`"]
+fn agent_system_goes_to_production_on_three_nodes() {
+    let (guide, production) = (read("docs/guides/agent-system.md"), read("docs/production.md"));
+    let (_, guide) = guide.split_once("Install the Python client").expect("the guide's first client");
+    let mut page = String::new();
+    for block in blocks(guide).iter().filter(|block| block.file_name().is_some() || block.body.contains("$DIST")) {
+        let mut body = block.body.to_owned();
+        if block.file_name().is_some_and(|name| name.starts_with("worker.")) {
+            let language = if block.language == "python" { "py" } else { block.language };
+            let new = blocks(&production).into_iter().find(|one| one.language == language);
+            let old = block.body.split_inclusive('\n').find(|line| line.contains("connect("));
+            body = body.replace(old.expect("a connection"), new.expect("its replacement").body);
+        }
+        page += &format!("```{}\n{body}```\n", block.language);
+    }
+    follow(&(page + &production));
 }
