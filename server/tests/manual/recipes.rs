@@ -41,7 +41,9 @@ fn agent_system_goes_to_production_on_three_nodes() {
     let (guide, production) = (read("docs/guides/agent-system.md"), read("docs/production.md"));
     let (_, guide) = guide.split_once("Install the Python client").expect("the guide's first client");
     let mut page = String::new();
-    for block in blocks(guide).iter().filter(|block| block.file_name().is_some() || block.body.contains("$DIST")) {
+    for block in
+        blocks(guide).iter().filter(|block| block.file_name().is_some() || block.body.contains("$DIST"))
+    {
         let mut body = block.body.to_owned();
         if block.file_name().is_some_and(|name| name.starts_with("worker.")) {
             let language = if block.language == "python" { "py" } else { block.language };
