@@ -26,7 +26,8 @@ impl Job {
     /// priority and the trace context. Another attempt at this step gets the same child for the same
     /// capability, input and key. Concurrent calls submit one at a time, in the order in which they began.
     ///
-    /// Equal children on both sides of a checkpoint need [names](Self::spawn_named), or the task fails.
+    /// If the handler spawns a child, checkpoints, and spawns an equal one, the task fails: an attempt that
+    /// resumes there would take the first for the second. Give such children [names](Self::spawn_named).
     pub async fn spawn(
         &self,
         capability: &str,

@@ -159,8 +159,10 @@ class Job:
         """Submits a child, which is canceled if this task is canceled or fails.
 
         Another attempt at this step finds the child again by its `name`, or else by its capability, input
-        and key. Equal children on both sides of a checkpoint need names, or the task fails. The child
-        inherits the tenant, the priority and the trace.
+        and key. The child inherits the tenant, the priority and the trace.
+
+        If the handler spawns a child, checkpoints, and spawns an equal one, the task fails: an attempt that
+        resumes there would take the first for the second. Give such children names.
         """
         send = partial(self._job.spawn, name, capability, encode(data))
         submission = Submission(**options)

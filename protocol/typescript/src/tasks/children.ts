@@ -14,8 +14,10 @@ const ID_HASH_BYTES = 16;
 export interface SpawnOptions extends Omit<SubmitOptions, "id" | "timeout" | "signal"> {
   /**
    * The child's id is `PARENT-STEP-NAME`. The default name derives from the capability, the input and the
-   * key, so give one if the input can differ between attempts. Equal children on both sides of a checkpoint
-   * need names too, or `spawn` throws `Reject`.
+   * key, so give one if the input can differ between attempts.
+   *
+   * If the handler spawns a child, checkpoints, and spawns an equal one, `spawn` throws `Reject`: an attempt
+   * that resumes there would take the first for the second. Give such children names too.
    */
   name?: string | undefined;
 }
