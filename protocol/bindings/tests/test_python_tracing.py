@@ -85,6 +85,9 @@ def test_one_trace_covers_a_task_its_steps_and_its_children(server: Server, flav
     }
     failed = [label(span) for span in spans if span["status"]["status_code"] == "ERROR"]
     assert failed == ["run child p-1-c 1 1"]
+    keys = ["messaging.operation.name", "messaging.operation.type"]
+    operations = {(span["kind"], *map(span["attributes"].get, keys)) for span in spans if span["attributes"]}
+    assert operations == {("SpanKind.PRODUCER", "submit", "send"), ("SpanKind.CONSUMER", "run", "process")}
 
 
 def test_given_trace_reaches_a_child_that_another_thread_spawns(server: Server) -> None:

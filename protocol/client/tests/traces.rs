@@ -40,6 +40,17 @@ impl Tracer for Recorder {
     type Span = NoopSpan;
 
     fn build_with_context(&self, builder: SpanBuilder, parent: &Context) -> NoopSpan {
+        let attribute = |key: &str| {
+            let found = builder.attributes.iter().flatten().find(|one| one.key.as_str() == key);
+            found.map(|one| one.value.to_string())
+        };
+        let operation = attribute("messaging.operation.name").zip(attribute("messaging.operation.type"));
+        let expected = match &*builder.name {
+            "submit work" => Some(("submit".to_owned(), "send".to_owned())),
+            "run work" => Some(("run".to_owned(), "process".to_owned())),
+            _ => None,
+        };
+        assert_eq!(operation, expected);
         let mut spans = SPANS.lock().unwrap();
         spans.push((builder.name.to_string(), span_id(parent)));
         NoopTracer::new().build_with_context(builder, &context_of(spans.len() as u64))

@@ -41,7 +41,7 @@ def submit_span(
     elif inherited and not trace.get_current_span().get_span_context().is_valid:
         parent = propagate.extract(_carrier(inherited))
     with trace.get_tracer("ringbolt").start_as_current_span(
-        f"submit {capability}", parent, trace.SpanKind.PRODUCER, _attributes(capability)
+        f"submit {capability}", parent, trace.SpanKind.PRODUCER, _attributes("submit", "send", capability)
     ) as span:
         added: dict[str, str] = {}
         propagate.inject(added, trace.set_span_in_context(span, parent))
@@ -53,7 +53,7 @@ def run_span(capability: str, id: str, step: int, attempt: int, headers: Headers
     """Continues the submitter's trace, with its baggage."""
     from opentelemetry import context, propagate, trace
 
-    attributes = _attributes(capability)
+    attributes = _attributes("run", "process", capability)
     attributes.update({TASK_ID: id, "ringbolt.task.step": step, "ringbolt.task.attempt": attempt})
     token = context.attach(propagate.extract(_carrier(headers)))
     try:
@@ -65,8 +65,13 @@ def run_span(capability: str, id: str, step: int, attempt: int, headers: Headers
         context.detach(token)
 
 
-def _attributes(capability: str) -> dict[str, str | int]:
-    return {"messaging.system": "ringbolt", "messaging.destination.name": capability}
+def _attributes(operation: str, operation_type: str, capability: str) -> dict[str, str | int]:
+    return {
+        "messaging.system": "ringbolt",
+        "messaging.operation.name": operation,
+        "messaging.operation.type": operation_type,
+        "messaging.destination.name": capability,
+    }
 
 
 def _pairs(headers: Headers | None) -> list[tuple[str, str]]:

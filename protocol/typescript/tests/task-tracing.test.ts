@@ -46,6 +46,12 @@ test("one trace covers a task, its runs, its children and their own spans", asyn
     `${run}/submit child/run child (failed)`,
     `${run}/submit child/run child/model`,
   ]);
+  const operationOf = (name: string) => {
+    const attributes = exporter.getFinishedSpans().find((span) => span.name === name)?.attributes;
+    return [attributes?.["messaging.operation.name"], attributes?.["messaging.operation.type"]];
+  };
+  assert.deepEqual(operationOf("submit child"), ["submit", "send"]);
+  assert.deepEqual(operationOf("run child"), ["run", "process"]);
 });
 
 test("a traced program still submits to an older server", async (t) => {

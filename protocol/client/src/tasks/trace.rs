@@ -34,10 +34,13 @@ impl Span {
     }
 
     fn start(operation: &str, kind: SpanKind, capability: &str, id: &str, parent: &Context) -> Span {
+        let operation_type = if kind == SpanKind::Producer { "send" } else { "process" };
         let tracer = global::tracer("ringbolt");
         let builder = tracer.span_builder(format!("{operation} {capability}")).with_kind(kind);
         let builder = builder.with_attributes([
             KeyValue::new("messaging.system", "ringbolt"),
+            KeyValue::new("messaging.operation.name", operation.to_owned()),
+            KeyValue::new("messaging.operation.type", operation_type),
             KeyValue::new("messaging.destination.name", capability.to_owned()),
             KeyValue::new("messaging.message.id", id.to_owned()),
         ]);

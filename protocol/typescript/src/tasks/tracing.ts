@@ -91,6 +91,8 @@ export class Tracer {
     const parent = this.#api.propagation.extract(base, task.headers, GETTER);
     const attributes = {
       "messaging.system": "ringbolt",
+      "messaging.operation.name": verb,
+      "messaging.operation.type": verb === "submit" ? "send" : "process",
       "messaging.destination.name": task.capability,
       "messaging.message.id": task.id,
       "ringbolt.task.step": task.step,
