@@ -5,7 +5,7 @@ use super::dead_letters::{self, DEAD_LETTERS_STREAM, Returned};
 use super::durable_groups::{NO_LEADER, Setup, Stage};
 use super::host::ShardHost;
 use super::tasks::intake::{Action, Purpose, TaskIntake};
-use super::tasks::replay::{FailedJob, TaskRequest, get_request, has_started};
+use super::tasks::replay::{FailedJob, TaskRequest, get_request, has_started, is_unknown};
 use super::tasks::request::{HeldRequest, refusal_in};
 use super::tickets::{CLUSTER_TIMEOUT_NANOS, Tickets};
 use crate::base::ids::{AccountId, Nanos};
@@ -48,6 +48,9 @@ enum Pending {
     Delete(Replay),
     /// For the dead letter of a task, these replace `Publish`.
     FindTask(Replay, FailedJob),
+    /// Reading the letter again before this request submits a task that has no records. The task may have
+    /// been deleted since the first reading, and a deletion removes the letter before the records.
+    Reread(Replay, FailedJob, TaskRequest),
     RetryTask(Replay),
     Intake(Purpose),
     /// Submitting the task of a schedule: the name of its account, and the engine's ticket.
@@ -181,8 +184,7 @@ impl InternalClient {
         if !self.replaying.insert((account, replay.1["seq"].as_u64())) {
             return answer_replay(replay.0, false, host);
         }
-        let request = (format!("$JS.API.STREAM.MSG.GET.{DEAD_LETTERS_STREAM}"), replay.1.clone());
-        self.ask(account, request, Pending::Read(replay), host);
+        self.ask(account, read_request(&replay), Pending::Read(replay), host);
     }
 
     fn begin(&mut self, account: AccountId, pending: Pending, host: &mut ShardHost<'_, '_>) -> u64 {
@@ -251,17 +253,27 @@ impl InternalClient {
             // Storing failed, so the dead letter stays in memory.
             Pending::File(_) => {}
             Pending::Read(replay) => self.return_letter(account, replay, &answer["message"], streams, host),
-            Pending::FindTask(replay, job) => match job.retry_request(response) {
-                Some(request) => self.ask_tasks(account, request, Pending::RetryTask(replay), host),
-                None => self.end_replay(account, &replay, false, host),
-            },
+            Pending::FindTask(replay, job) => {
+                match job.retry_request(response, streams.has_task_deletion()) {
+                    Some(request) if is_unknown(response) => {
+                        self.ask(account, read_request(&replay), Pending::Reread(replay, job, request), host);
+                    }
+                    Some(request) => self.ask_tasks(account, request, Pending::RetryTask(replay), host),
+                    None => self.end_replay(account, &replay, false, host),
+                }
+            }
+            Pending::Reread(replay, job, request)
+                if FailedJob::of(&answer["message"]).as_ref() == Some(&job) =>
+            {
+                self.ask_tasks(account, request, Pending::RetryTask(replay), host);
+            }
             Pending::RetryTask(replay) if has_started(response) => {
                 self.delete_letter(account, replay, true, host);
             }
             Pending::Publish(replay) if is_done => {
                 self.delete_letter(account, replay, answer["duplicate"] != true, host);
             }
-            Pending::Publish(replay) | Pending::RetryTask(replay) => {
+            Pending::Publish(replay) | Pending::Reread(replay, ..) | Pending::RetryTask(replay) => {
                 self.end_replay(account, &replay, false, host);
             }
             Pending::Delete(replay) => self.end_replay(account, &replay, is_done, host),
@@ -419,6 +431,10 @@ impl InternalClient {
             self.ask(account, request.clone(), Pending::Provide(request, Some(number)), host);
         }
     }
+}
+
+fn read_request((_, which): &Replay) -> (String, Value) {
+    (format!("$JS.API.STREAM.MSG.GET.{DEAD_LETTERS_STREAM}"), which.clone())
 }
 
 fn answer_replay(ticket: u64, success: bool, host: &mut ShardHost<'_, '_>) {

@@ -5,7 +5,7 @@ use super::request::status_of;
 use crate::streams::dead_letters::part;
 use ringbolt_protocol::headers::{self, DELIVERED, MESSAGE_ID, UNROUTABLE};
 use ringbolt_streams::task_protocol::{
-    EXISTED, GENERATION, ID, JOBS, REQUESTS, RETRY_INPUT, is_capability, queue_stream,
+    EXISTED, GENERATION, ID, JOBS, ONLY_AWAITED, PARENT, REQUESTS, RETRY_INPUT, is_capability, queue_stream,
 };
 use ringbolt_streams::without_headers;
 use serde_json::Value;
@@ -20,7 +20,7 @@ pub fn get_request(id: &str) -> TaskRequest {
 }
 
 /// The job in the dead letter of a task.
-#[derive(Debug)]
+#[derive(PartialEq, Eq, Debug)]
 pub struct FailedJob {
     pub id: String,
     capability: String,
@@ -47,20 +47,39 @@ impl FailedJob {
 
     /// The retry, from the answer to `get`. Only a task that has failed or has no records runs again: one
     /// that a client has canceled or retried since stays as it is.
-    pub fn retry_request(&self, answer: &[u8]) -> Option<TaskRequest> {
-        let generation = if status_of(answer) == Some(404) {
-            String::new()
+    ///
+    /// With `guards_children`, so does a child for which its parent does not wait, because the parent may
+    /// have had the work done another way. A cluster with an older node cannot check that.
+    pub fn retry_request(&self, answer: &[u8], guards_children: bool) -> Option<TaskRequest> {
+        let (generation, has_parent) = if is_unknown(answer) {
+            (String::new(), false)
         } else {
             let status: Value = serde_json::from_slice(split(answer).1).ok()?;
-            (status["state"] == "failed").then(|| status["generation"].as_u64().unwrap_or(1).to_string())?
+            let generation = status["generation"].as_u64().unwrap_or(1).to_string();
+            (status["state"] == "failed").then_some((generation, status["parent"].is_string()))?
         };
+        // A child that has lost its records would run as a task of its own, for which no parent waits.
+        if guards_children && !has_parent && headers::find(&self.headers, PARENT).is_some() {
+            return None;
+        }
         let header_bytes = self.headers.len().to_string();
-        let lines = [(ID, &self.id), (GENERATION, &generation), (RETRY_INPUT, &header_bytes)];
+        let only_awaited = if guards_children && has_parent { "true" } else { "" };
+        let lines = [
+            (ID, &*self.id),
+            (GENERATION, &generation),
+            (RETRY_INPUT, &header_bytes),
+            (ONLY_AWAITED, only_awaited),
+        ];
         let mut block = Vec::new();
         headers::with(b"", &lines.map(|(name, value)| (name, value.as_bytes())), &mut block);
         let payload = [&self.headers[..], &self.input].concat();
         Some((format!("{REQUESTS}retry.{}", self.capability), block, payload))
     }
+}
+
+/// Whether the answer to `get` says that the task has no records.
+pub fn is_unknown(answer: &[u8]) -> bool {
+    status_of(answer) == Some(404)
 }
 
 /// Whether the answer to a retry shows that it has started the task. It is empty after a timeout.

@@ -24,6 +24,7 @@ mod queues;
 mod random;
 mod records;
 mod repairs;
+mod replays;
 mod rules;
 mod schedules;
 mod steps;
