@@ -26,11 +26,16 @@ pub fn get(address: impl ToSocketAddrs, path: &str) -> Response {
 
 /// Sends a request such as `POST /reload`, with headers such as `Ringbolt-Admin: 1`.
 pub fn request(address: impl ToSocketAddrs, line: &str, headers: &[&str]) -> Response {
+    request_with_body(address, line, headers, "")
+}
+
+pub fn request_with_body(address: impl ToSocketAddrs, line: &str, headers: &[&str], body: &str) -> Response {
     let mut stream = TcpStream::connect(address).expect("the HTTP listener accepts");
     stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
     // HTTP/1.0 responses are never chunked and end with the connection.
     let first = format!("{line} HTTP/1.0");
-    let lines = [&[first.as_str(), "Host: localhost"], headers, &["\r\n"]].concat();
+    let length = (!body.is_empty()).then(|| format!("Content-Length: {}", body.len()));
+    let lines = [&[&first, "Host: localhost"], headers, length.as_deref().as_slice(), &["", body]].concat();
     stream.write_all(lines.join("\r\n").as_bytes()).expect("the request is sent");
     let mut text = String::new();
     stream.read_to_string(&mut text).expect("a response");

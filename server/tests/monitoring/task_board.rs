@@ -1,6 +1,6 @@
 //! What the live views show of tasks beyond their list: counts, questions, pauses, blocks and failures.
 
-use super::tasks::{ask, ids, reject, send, start, start_task};
+use super::tasks::{answer, ask, ids, reject, send, start, start_task};
 use crate::harness::http;
 use crate::harness::nats::Nats;
 use crate::harness::raw_nats::Message;
@@ -94,23 +94,26 @@ fn an_answer_reaches_only_the_question_that_the_view_has_shown() {
         assert_eq!(counts(&board), json!({ "Suspended": "1", "Asking": "1" }));
         board["questions"][0].clone()
     };
-    let answer = |question: &Value, data: &str| {
+    let reply = |question: &Value, data: &str| {
         let [key, token] = ["key", "question"].map(|member| question[member].as_str().expect("text"));
-        ask(&server, "POST", &format!("/answer?key={key}&question={token}&data={data}"))
+        answer(&server, &format!("key={key}&question={token}"), data)
     };
     let first = asked(json!(["Pay?", "5 EUR"]));
-    assert_eq!(ask(&server, "POST", "/answer?key=1:ocr:a&data=yes").status, 400);
-    assert_eq!(answer(&first, "yes%0D%0A%0D%0Aplease").status, 200);
+    assert_eq!(answer(&server, "key=1:ocr:a", "yes").status, 400);
+    let text = &*format!("yes\r\n\r\nplease{}", " ".repeat(10_000));
+    assert_eq!([(); 2].map(|()| reply(&first, text).json()["changed"].take()), [1, 0]);
     let job = next_job(&mut client);
     suspend(&mut client, &job, "Again%3F");
     let second = asked(json!(["Again?"]));
-    let stale = answer(&first, "yes");
+    assert_eq!(reply(&first, text).json()["changed"], 0);
+    let stale = reply(&first, "no");
     assert!(stale.status == 412 && stale.body.contains("no longer open"), "{}", stale.body);
     let task = ask(&server, "GET", "/show?id=a").json();
     assert_eq!((&task["question"], part(&task, "Unread signals")), (&second, &Value::Null));
     assert_eq!([part(&task, "Input"), part(&task, "State")], [&json!(["page 1"]), &json!(["draft"])]);
     let taken = part(&task, "Signals taken").to_string();
     assert!(["approval", "yes", "please"].iter().all(|word| taken.contains(word)), "{task}");
+    assert_eq!(reply(&second, text).json()["changed"], 1);
 }
 
 #[test]

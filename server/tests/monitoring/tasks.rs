@@ -21,7 +21,7 @@ const ROUTES: [&str; 7] = [
     "POST /overview/tasks/retry?key=1:ocr:a",
     "POST /overview/tasks/cancel?key=1:ocr:a",
     "GET /overview/tasks/board",
-    "POST /overview/tasks/answer?key=1:ocr:a&question=1-00000000&data=confidential",
+    "POST /overview/tasks/answer?key=1:ocr:a&question=1-00000000",
 ];
 /// The task asks nothing.
 const SERVED: [u16; 7] = [200, 200, 200, 200, 200, 200, 412];
@@ -45,6 +45,10 @@ fn statuses(server: &Server, headers: &[&str]) -> [u16; 7] {
 
 pub(super) fn ask(server: &Server, method: &str, rest: &str) -> Response {
     http::request(&server.admin, &format!("{method} /overview/tasks{rest}"), &[INTENT])
+}
+
+pub(super) fn answer(server: &Server, query: &str, text: &str) -> Response {
+    http::request_with_body(&server.admin, &format!("POST /overview/tasks/answer?{query}"), &[INTENT], text)
 }
 
 pub(super) fn ids(page: &Value) -> Vec<&Value> {
@@ -145,11 +149,12 @@ fn the_audit_log_has_each_change_and_a_repeated_read_once() {
     let mut server = start(&format!("--audit-file audit --audit-key-file {}", key.display()), "");
     start_task(&mut Nats::connect(&server, ""));
     assert_eq!([statuses(&server, &[INTENT]), statuses(&server, &[INTENT])], [SERVED; 2]);
+    assert_eq!(answer(&server, "key=1:ocr:a&question=1-00000000", "confidential").status, 412);
     server.signal("TERM");
     server.await_exit();
     let log = fs::read_to_string(server.folder.path().join("audit")).unwrap();
     let words = ["/show", "/output", "/board", "/cancel", "/answer", "confidential"];
-    assert_eq!(words.map(|word| log.matches(word).count()), [1, 1, 1, 2, 2, 0], "{log}");
+    assert_eq!(words.map(|word| log.matches(word).count()), [1, 1, 1, 2, 3, 0], "{log}");
 }
 
 #[test]

@@ -1,12 +1,15 @@
-//! Minimal HTTP/1.1 for requests without bodies, on top of httparse.
+//! Minimal HTTP/1.1 on top of httparse. Only the answer to a task's question may have a body.
 
 use super::hosts;
 use super::state::{JSON, TEXT};
-use ringbolt_protocol::text;
+use ringbolt_protocol::{decimal, text};
 use std::borrow::Cow;
 
 /// The limit on the request line and headers.
 pub(super) const HEAD_BYTES_MAX: usize = 8192;
+const BODY_BYTES_MAX: usize = 64 << 10;
+/// It may follow a base path.
+const PATH_WITH_BODY: &str = "/overview/tasks/answer";
 const HEADERS_MAX: usize = 64;
 const PROXY_HEADERS: [&str; 5] = ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
 const BEARER: &[u8] = b"Bearer ";
@@ -29,6 +32,7 @@ pub(super) struct Request {
     pub query: String,
     pub keep_alive: bool,
     pub head_bytes: usize,
+    pub body: Vec<u8>,
     pub host: Option<Vec<u8>>,
     pub origin: Option<String>,
     /// The request may come from a web page: it lacks a header that needs a CORS preflight, or has one that
@@ -64,15 +68,11 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
         let header = request.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
         header.map(|header| header.value)
     };
-    let is_host = |header: &&httparse::Header<'_>| header.name.eq_ignore_ascii_case("host");
-    if request.headers.iter().filter(is_host).count() > 1 {
+    let count = |name| request.headers.iter().filter(|header| header.name.eq_ignore_ascii_case(name)).count();
+    if count("host") > 1 || count("content-length") > 1 {
         return Parsed::Bad(400);
     }
     let host = value("host").map(<[u8]>::to_vec);
-    let has_body = value("transfer-encoding").is_some() || value("content-length").is_some_and(|v| v != b"0");
-    if has_body {
-        return Parsed::Bad(413);
-    }
     let method = match request.method {
         // HAProxy's health checks default to OPTIONS, which nats-server treats like GET.
         Some("GET" | "OPTIONS") => Method::Get,
@@ -89,6 +89,12 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
     };
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let (path, query) = (clean(path), query.to_owned());
+    let room = if method == Method::Post && path.ends_with(PATH_WITH_BODY) { BODY_BYTES_MAX } else { 0 };
+    let body_bytes = match value("content-length").map_or(Some(0), |digits| decimal::parse(digits, 9)) {
+        Some(bytes) if bytes <= room as u64 && value("transfer-encoding").is_none() => bytes as usize,
+        _ => return Parsed::Bad(413),
+    };
+    let Some(body) = buffer.get(head_bytes..head_bytes + body_bytes) else { return Parsed::Incomplete };
     let connection = value("connection").unwrap_or(b"");
     let asks_for = |token: &str| {
         let mut tokens = connection.split(|&byte| byte == b',');
@@ -122,6 +128,7 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
         query,
         keep_alive,
         head_bytes,
+        body: body.to_vec(),
         host,
         origin,
         from_browser,
@@ -215,6 +222,7 @@ mod tests {
             query,
             keep_alive,
             head_bytes,
+            body: Vec::new(),
             host,
             origin,
             from_browser,
@@ -224,6 +232,23 @@ mod tests {
             accept: Vec::new(),
         });
         assert_eq!(parse(request), whole);
+    }
+
+    #[test]
+    fn an_answer_has_a_body_of_a_known_and_bounded_length() {
+        let post =
+            |rest: &str| parse(format!("POST /base{PATH_WITH_BODY}?key=k HTTP/1.1\r\n{rest}").as_bytes());
+        assert_eq!(post("Content-Length: 3\r\n\r\nye"), Parsed::Incomplete);
+        let parsed = post("Content-Length: 3\r\n\r\nyesGET");
+        assert!(matches!(&parsed, Parsed::Request(request) if request.body == b"yes"), "{parsed:?}");
+        for (headers, status) in [
+            (&*format!("Content-Length: {}", BODY_BYTES_MAX + 1), 413),
+            ("Content-Length: +3", 413),
+            ("Transfer-Encoding: chunked", 413),
+            ("Content-Length: 0\r\nContent-Length: 3", 400),
+        ] {
+            assert_eq!(post(&format!("{headers}\r\n\r\nyes")), Parsed::Bad(status), "{headers}");
+        }
     }
 
     #[test]

@@ -256,7 +256,7 @@ async fn serve_connection(
             Parsed::Incomplete => return,
             Parsed::Bad(status) => {
                 let problem = match status {
-                    413 => "request bodies are not accepted: use query parameters",
+                    413 => "only the answer to a task takes a body, of up to 64 KiB with a Content-Length",
                     431 => "the request has too many or too long headers",
                     _ => "malformed HTTP request",
                 };
@@ -268,7 +268,7 @@ async fn serve_connection(
                 (http::response(&answer, Method::Get, false, None), false)
             }
             Parsed::Request(request) => {
-                buffer.drain(..request.head_bytes);
+                buffer.drain(..request.head_bytes + request.body.len());
                 let answer = answer(&request, caller, connection.names(), context).await;
                 if answer.0 == 200 && backup::is_path(&request.path) {
                     session = context.backups.open();
@@ -322,7 +322,7 @@ async fn answer(request: &Request, caller: Caller, names: &[String], context: &C
     let mut answer = if backup::is_path(&request.path) {
         context.backups.admit(state, caller)
     } else if is_for_tasks {
-        tasks::answer(state, request.method, path, &query, is_guest).await
+        tasks::answer(state, request, path, &query, is_guest).await
     } else {
         route(request.method, path, &query, context).await
     };
@@ -337,8 +337,7 @@ async fn answer(request: &Request, caller: Caller, names: &[String], context: &C
         let address = if let Caller::Remote(address) = caller { Some(address) } else { None };
         let about = match cluster::OPERATIONS.contains(&path) {
             true => Some(query.0.into()),
-            // The data of an answer is a payload, and the log cannot forget it when its task is deleted.
-            false if is_for_tasks => Some(query.only(|name| !["cursor", "data"].contains(&name)).into()),
+            false if is_for_tasks => Some(query.only(|name| name != "cursor").into()),
             false => ["id", "cid"].iter().find_map(|key| query.get(key)),
         };
         let (user, status) = (names.first(), answer.0);

@@ -1,5 +1,6 @@
 // The board above the table of tasks, and the dialog that answers a question.
 
+const ANSWER_BYTES_MAX = 64 << 10;
 const EMPTY_BOARD = { counts: [], questions: [], pauses: [], schedules: [], notes: [] };
 
 let shownBoard = EMPTY_BOARD;
@@ -64,17 +65,17 @@ function askForAnswer(account, question) {
   $("answer-form").onsubmit = (event) => {
     event.preventDefault();
     const query = queryOf({ account, key: question.key, question: question.question });
-    const data = new URLSearchParams({ data: $("answer-data").value }).toString();
-    if (data.length <= QUERY_BYTES_MAX) sendAnswer(`${TASKS}/answer${query}&${data}`);
+    const text = new TextEncoder().encode($("answer-data").value);
+    if (text.length <= ANSWER_BYTES_MAX) sendAnswer(`${TASKS}/answer${query}`, text);
     else setText($("answer-error"), "This is too long for the page. Use ringbolt task answer.");
   };
   $("answer-dialog").showModal();
 }
 
 // A failure leaves the dialog open, so that the text is not lost. Sending it again is safe.
-async function sendAnswer(url) {
+async function sendAnswer(url, text) {
   $("send").disabled = true;
-  const { data, problem } = await request(url, "POST");
+  const { data, problem } = await request(url, "POST", text);
   $("send").disabled = false;
   if (data) {
     $("answer-dialog").close();

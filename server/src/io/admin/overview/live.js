@@ -179,13 +179,13 @@ function askForToken() {
   drawStatus("locked");
 }
 
-async function request(url, method = "GET") {
+async function request(url, method = "GET", body = null) {
   const taskToken = url.startsWith(TASKS) && sessionStorage.getItem(TASK_TOKEN);
   const token = taskToken || sessionStorage.getItem(TOKEN);
   const headers = { "Ringbolt-Admin": "1", ...(token && { Authorization: `Bearer ${token}` }) };
   const signal = AbortSignal.timeout(TIMEOUT_MS);
   try {
-    const answer = await fetch(url, { method, headers, signal, cache: "no-store" });
+    const answer = await fetch(url, { method, headers, body, signal, cache: "no-store" });
     if (answer.ok) return { data: parseVisibly(await answer.text()) };
     return { status: answer.status, problem: (await answer.text()).trim().slice(0, 300) };
   } catch {

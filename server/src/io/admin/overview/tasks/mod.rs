@@ -14,4 +14,4 @@ mod questions;
 mod routes;
 
 pub(super) use list::{TASKS, time};
-pub use routes::{answer, is_path};
+pub(in crate::io::admin) use routes::{answer, is_path};

@@ -2,7 +2,7 @@
 
 use super::account::{Account, problem};
 use super::{board, changes, detail, list, output, questions};
-use crate::io::admin::http::Method;
+use crate::io::admin::http::{Method, Request};
 use crate::io::admin::overview::table;
 use crate::io::admin::query::Query;
 use crate::io::admin::state::{AdminState, JSON, Response};
@@ -16,20 +16,20 @@ pub fn is_path(path: &str) -> bool {
 }
 
 /// A guest has only the default account.
-pub async fn answer(
+pub(in crate::io::admin) async fn answer(
     state: &AdminState,
-    method: Method,
+    request: &Request,
     path: &str,
     query: &Query<'_>,
     is_guest: bool,
 ) -> Response {
-    let page = route(state, method, &path[PATH.len()..], query, is_guest).await;
+    let page = route(state, request, &path[PATH.len()..], query, is_guest).await;
     page.map_or_else(|refusal| refusal, |page| (200, JSON, page.to_string()))
 }
 
 async fn route(
     state: &AdminState,
-    method: Method,
+    request: &Request,
     name: &str,
     query: &Query<'_>,
     is_guest: bool,
@@ -41,13 +41,13 @@ async fn route(
         "/board" => (false, vec![]),
         "/retry" => (true, vec!["key", "only_awaited"]),
         "/cancel" => (true, vec!["key"]),
-        "/answer" => (true, vec!["key", "question", "data"]),
+        "/answer" => (true, vec!["key", "question"]),
         _ => {
             let routes = "board, show, output, retry, cancel and answer";
             return Err(problem(404, format!("not found: tasks have the routes {routes}")));
         }
     };
-    if is_change != (method == Method::Post) {
+    if is_change != (request.method == Method::Post) {
         return Err(problem(405, "method not allowed: use POST to change a task, and otherwise GET"));
     }
     let unknown = query.only(|name| name != "account" && !parameters.contains(&name));
@@ -63,7 +63,7 @@ async fn route(
     match name {
         "" => list::page(account, query).await,
         "/board" => board::show(account).await,
-        "/answer" => questions::answer(account, query).await,
+        "/answer" => questions::answer(account, query, &request.body).await,
         "/show" => detail::show(account, &id()?).await,
         "/output" => output::read(account, &id()?, query.text("cursor").as_deref()).await,
         _ => changes::apply(account, &name[1..], query).await,
