@@ -5,7 +5,7 @@ use crate::bus::Bus;
 use crate::reply::{Outcome, PAYLOAD_BYTES, Reply};
 use crate::tasks::waiting_time;
 use ringbolt_client::Error;
-use ringbolt_client::tasks::{Cut, OutputEvent};
+use ringbolt_client::tasks::{Cut, Output, OutputEvent};
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};
 use serde::Deserialize;
@@ -40,7 +40,6 @@ impl Bus {
         let output = task.output(wanted.cursor.as_deref())?;
         let mut fields = json!({});
         let mut payload = Vec::new();
-        let mut text = String::new();
         let mut cuts = Vec::new();
         let mut cursor = output.cursor();
         let has_more = loop {
@@ -58,15 +57,18 @@ impl Bus {
                     fields["start"] = json!({ "generation": generation, "step": step, "attempt": attempt });
                     fields["start"]["kept"] = output.kept().into();
                 }
-                OutputEvent::Chunk(chunk) => {
-                    payload.extend_from_slice(&chunk.data);
-                    text += &chunk.text();
-                }
+                OutputEvent::Chunk(chunk) => payload.extend_from_slice(chunk.characters()),
                 OutputEvent::Cut(cut) => cuts.push(cut.to_string()),
                 _ => {}
             }
             cursor = output.cursor();
         };
+        // Text leaves a split character to the next part. Other data may end with what looks like one.
+        if str::from_utf8(&payload).is_err() {
+            let (position, rest) = Output::split_character(&cursor)?;
+            payload.extend_from_slice(&rest);
+            cursor = position.to_owned();
+        }
         fields["cursor"] = cursor.into();
         fields["more"] = has_more.into();
         if let Some(state) = output.state().filter(|_| !has_more) {
@@ -75,17 +77,13 @@ impl Bus {
         if !cuts.is_empty() {
             fields["cuts"] = cuts.into();
         }
-        // A part that begins or ends within a character is still text, and must not become base64.
-        if !text.contains(char::REPLACEMENT_CHARACTER) {
-            payload = text.into_bytes();
-        }
         Ok(Reply(self.answers.first_page(fields, &payload)))
     }
 }
 
 fn starts_part(event: &OutputEvent, payload: &[u8]) -> bool {
     match event {
-        OutputEvent::Chunk(chunk) => payload.len() + chunk.data.len() > PAYLOAD_BYTES,
+        OutputEvent::Chunk(chunk) => payload.len() + chunk.characters().len() > PAYLOAD_BYTES,
         OutputEvent::Cut(cut) => *cut == Cut::Expired,
         _ => true,
     }

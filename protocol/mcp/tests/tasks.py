@@ -7,7 +7,7 @@ import nats
 from mcp import Client
 from nats.aio.client import Client as Bus
 from nats.aio.msg import Msg
-from support import PATIENCE, call, connect, fails
+from support import PATIENCE, call, connect, fails, whole
 
 PROGRAM, NATS, NATIVE = sys.argv[1:]
 
@@ -44,6 +44,26 @@ async def output_and_signals(bus: Bus, mcp: Client) -> None:
     assert [part.get("start", {}).get("step") for part in parts] == [1, None, 2]
 
 
+async def characters_between_parts(bus: Bus, mcp: Client) -> None:
+    """Each chunk fills a part, and all but the last end within a character."""
+    jobs = await bus.subscribe("$TASK.job.shout.loud", queue="task-shout~loud;ack;durable;task")
+    euro, filler = "€".encode(), b"x" * 9000
+    for id, odd in ("text", "\ufffd".encode()), ("binary", b"\xff"):
+        chunks = [filler + euro[:1], euro[1:] + odd + filler + euro[:2], euro[2:] + filler]
+        await bus.request("$TASKAPI.submit.shout.loud", b"", PATIENCE, headers={"Task-Id": id})
+        job = await jobs.next_msg(PATIENCE)
+        assert job.headers
+        headers = {"Task-Id": id, "Task-Run": job.headers["Task-Run"], "Task-Chunk": "0"}
+        headers["Task-Lengths"] = ",".join(str(len(chunk)) for chunk in chunks)
+        await bus.request("$TASKAPI.write.shout.loud", b"".join(chunks), PATIENCE, headers=headers)
+        await bus.request(job.reply, b"+ACK", PATIENCE)
+        parts = [await call(mcp, "task_output", id=id)]
+        while "state" not in parts[-1]:
+            parts.append(await call(mcp, "task_output", id=id, cursor=parts[-1]["cursor"], seconds=PATIENCE))
+        assert b"".join([await whole(mcp, part) for part in parts]) == b"".join(chunks)
+        assert id == "binary" or all("payload" in part for part in parts)
+
+
 async def arguments_as_models_write_them(mcp: Client) -> None:
     await call(mcp, "task_submit", capability="ask", deadline_seconds=600.0, headers=None, payload=None)
     for name, value in [("seconds", 1.5), ("seconds", -1), ("headers", []), ("priority", "top"), ("id", 7)]:
@@ -56,6 +76,9 @@ async def arguments_as_models_write_them(mcp: Client) -> None:
 async def deletion(mcp: Client) -> None:
     await fails("not allowed", mcp, "task_delete", id="a")
     assert await call(mcp, "task_delete", id="a", capability="deploy") == {"deleted": 0}
+    await fails("is empty", mcp, "task_delete", id="", capability="deploy", cancel=True)
+    for name in "id", "tenant", "parent", "error":
+        await fails("is empty", mcp, "task_get", capability="deploy", **{name: ""})
     await fails("412", mcp, "task_delete", id="b")
     assert await call(mcp, "task_delete", id="b", cancel=True) == {"deleted": 1}
     assert (await call(mcp, "task_get", id="a"))["payload"] == "AHOY"
@@ -115,6 +138,7 @@ async def main() -> None:
         assert not offered & {"task_signal", "task_answer", "task_delete"}
         await fails("not allowed", approver, "task_signal", id="b", name="approval")
         await output_and_signals(bus, approver)
+        await characters_between_parts(bus, reader)
         await arguments_as_models_write_them(approver)
         await deletion(deleter)
 

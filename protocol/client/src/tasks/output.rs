@@ -89,6 +89,12 @@ impl Chunk {
     pub fn text(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.characters)
     }
+
+    /// The bytes that [`text`](Self::text) decodes.
+    #[doc(hidden)]
+    pub fn characters(&self) -> &[u8] {
+        &self.characters
+    }
 }
 
 impl Cut {
@@ -181,6 +187,12 @@ impl Output {
         } else {
             reader.returned.clone()
         }
+    }
+
+    /// Splits a cursor into one that carries no start of a character, and the bytes of that start.
+    #[doc(hidden)]
+    pub fn split_character(cursor: &str) -> Result<(&str, Bytes)> {
+        split_partial(cursor)
     }
 
     /// After an [`OutputEvent::Start`], how many of that step's chunks remain valid, from its first on. The
