@@ -1,6 +1,6 @@
 //! `ringbolt task delete` and `delete-tenant`.
 
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, Status};
 use crate::input::duration;
 use crate::output::Output;
 use crate::task_selection::{Selectors, counted, print_changes, print_plan};
@@ -14,6 +14,9 @@ pub struct Delete {
     /// The ids of the tasks [default: all tasks that the flags select]
     #[arg(value_name = "ID", conflicts_with_all = ["state", "tenant", "parent", "error", "since", "dry_run"])]
     ids: Vec<String>,
+    /// Delete every task of the capability. Without it, --capability only says where the ids are
+    #[arg(long, requires = "capability", conflicts_with = "ids")]
+    all: bool,
     #[command(flatten)]
     selectors: Selectors,
     #[command(flatten)]
@@ -55,7 +58,15 @@ impl Flags {
 impl Delete {
     pub async fn run(self, tasks: &Tasks, out: Output) -> Result {
         if self.ids.is_empty() {
-            let selected = tasks.deletable(&self.selectors.required_filter()?).await?;
+            let filter = self.selectors.required_filter()?;
+            // In `task delete $ID --capability NAME`, the shell drops an empty variable.
+            if let Some(name) = filter.capability.as_ref().filter(|_| !self.all)
+                && filter == Filter::new().capability(name)
+            {
+                let advice = format!("give a task's id, or --all to delete every task of {name:?}");
+                return Err(Status::Usage.because(advice));
+            }
+            let selected = tasks.deletable(&filter).await?;
             if self.flags.dry_run {
                 return print_plan("delete", &selected, out);
             }

@@ -178,6 +178,18 @@ fn deleting_needs_a_selection_and_spares_unfinished_tasks() {
         prints 2 'cannot be used' ringbolt task delete a --dry-run
         prints 2 'is empty' ringbolt task delete a '' --cancel
         prints 2 'is empty' ringbolt task delete-tenant '' --cancel
+        prints 2 'give a task*--all' ringbolt task delete $UNSET --capability work --cancel
+        for verb in 'delete --cancel' cancel retry; do
+            prints 2 'is empty' ringbolt task $verb '' --capability work
+            for flag in tenant parent error; do
+                prints 2 'is empty' ringbolt task $verb --$flag '' --capability work
+            done
+            for flag in state capability since; do
+                prints 2 $flag ringbolt task $verb --$flag '' --tenant t
+            done
+        done
+        prints 2 'is empty' ringbolt task submit work x --order-key ''
+        prints 0 'Would delete 5 tasks' ringbolt task delete --all --capability work --dry-run
         prints 1 'stopped at task a' ringbolt task delete a
         prints 0 'Would delete 4 tasks' ringbolt task delete --tenant t --cancel --dry-run
         prints 0 'Would delete 4 tasks*schedule yearly' ringbolt task delete-tenant t --cancel --dry-run

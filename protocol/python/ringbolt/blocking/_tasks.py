@@ -108,6 +108,10 @@ class Tasks:
     def delete_all(self, *, cancel: bool = False, **selection: Unpack[TaskFilter]) -> TaskChanges:
         """Deletes each selected task as Task.delete() does. The selection must not be empty."""
         deletion = Deletion(cancel, None).checked()
+        # Otherwise a tenant that the caller has failed to look up would select the tasks of all tenants.
+        for name, value in selection.items():
+            if value is None:
+                raise InvalidError(f"cannot select tasks to delete by {name}=None; give a value or omit it")
         return self._runner.run(self._tasks.delete_all(Filter(**selection), deletion))
 
     def delete_tenant(

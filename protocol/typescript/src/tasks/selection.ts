@@ -101,6 +101,9 @@ export class Selection {
 
   async delete(cancel: boolean | undefined): Promise<BulkOutcome> {
     checkChoice("cancel", cancel, [true, false]);
+    // Otherwise a tenant that the caller has failed to look up would select the tasks of all tenants.
+    const unset = FILTERS.find((name) => name in this.filter && this.filter[name] === undefined);
+    if (unset) throw invalid(`cannot select tasks to delete by an undefined ${unset}; give or omit it`);
     const listed = await this.#select([this.filter.state]);
     // Parents go first, and take their descendants along.
     return this.#change(byDepth(listed), async (target, { generation }) => {
