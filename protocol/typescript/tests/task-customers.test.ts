@@ -118,7 +118,14 @@ test("a selection deletes only tasks, and a tenant's deletion also its schedules
   ]);
   assert.equal((await tasks.schedules()).length, 1);
   await assert.rejects(tasks.deleteAll({ cancel: true }), { code: "invalid" });
-  await assert.rejects(tasks.deleteTenant(undefined as never), { code: "invalid" });
+  for (const empty of ["", null, undefined] as never[]) {
+    await assert.rejects(tasks.deleteTenant(empty), { code: "invalid" });
+    await assert.rejects(tasks.get(empty, { capability: "a" }), { code: "invalid" });
+    for (const name of ["state", "capability", "tenant", "parent"]) {
+      const options = { state: "submitted", capability: "a", cancel: true, [name]: empty } as const;
+      await assert.rejects(tasks.deleteAll(options), { code: "invalid", message: RegExp(name) });
+    }
+  }
 
   assert.equal(await tasks.deleteTenant("é", { capability: "b", cancel: true }), 0);
   await assert.rejects(tasks.deleteTenant("é"), { status: 412 });
@@ -148,6 +155,25 @@ test("a deletion follows its cursor, adds up the counts, and says what it waits 
     code: "timeout",
     message: /a handler with the key k/,
   });
+});
+
+test("a deletion outlasts a long search, but not a long wait", async (t) => {
+  const { nc, bus } = await start(t, []);
+  const now = performance.now.bind(performance);
+  let skipped = 0;
+  t.mock.method(performance, "now", () => now() + skipped);
+  let page: object = { deleted: 0, cursor: "a" };
+  let requests = 0;
+  // Ten minutes pass, in which the cursor stays the same.
+  nc.subscribe("$TASKAPI.delete", {
+    callback: (_, request) => {
+      skipped += 9000;
+      request.respond(JSON.stringify(++requests % 67 === 0 ? { deleted: 1 } : page));
+    },
+  });
+  assert.equal(await bus.tasks.deleteTenant("t"), 1);
+  page = { ...page, waiting: "a handler" };
+  await assert.rejects(bus.tasks.deleteTenant("t"), { code: "timeout", message: /a handler/ });
 });
 
 test("a spawn names its run, and stops the handler if that is over", async (t) => {
@@ -198,7 +224,8 @@ for (const status of [400, 501]) {
         const headers = natsHeaders();
         headers.set("Task-State", "working");
         headers.set("Task-Signal", "ok");
-        if (header) refuse(request, status, `this request takes no header ${header}`);
+        const what = verb === "configure" ? verb : "this request";
+        if (header) refuse(request, status, `${what} takes no header ${header}`);
         else if (/inspect|delete/.test(verb)) refuse(request, status, "the verb must be one of submit");
         else if (request.headers?.get("Task-State") === "asking") {
           refuse(request, status, "Task-State must be a state");

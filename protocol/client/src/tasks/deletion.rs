@@ -97,7 +97,7 @@ impl Tasks {
                 answer => answer??.ok_or_else(|| needs_newer(FEATURE))?,
             };
             let slice: Slice = parse_json(&answer)?;
-            let has_progressed = slice.deleted > 0 || slice.waiting.is_none() && slice.cursor != total.cursor;
+            let has_progressed = slice.has_progressed();
             total = Slice { deleted: total.deleted + slice.deleted, ..slice };
             if total.cursor.is_none() {
                 return Ok(total.deleted);
@@ -111,11 +111,33 @@ impl Tasks {
 }
 
 impl Slice {
+    /// The cursor names the deletion, and so never changes. A server that waits for nothing is searching.
+    fn has_progressed(&self) -> bool {
+        self.deleted > 0 || self.waiting.is_none()
+    }
+
     fn unfinished(&self) -> Error {
         let cause = self.waiting.as_ref().map(|text| format!("; waiting: {text}")).unwrap_or_default();
         Error::Uncertain(format!(
             "the deletion is not finished, so repeat it ({} deleted{cause})",
             self.deleted
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_deletion_that_waits_and_removes_nothing_is_stalled() {
+        for (answer, has_progressed) in [
+            (r#"{"deleted": 0, "cursor": "1"}"#, true),
+            (r#"{"deleted": 1, "cursor": "1", "waiting": "a handler"}"#, true),
+            (r#"{"deleted": 0, "cursor": "1", "waiting": "a handler"}"#, false),
+        ] {
+            let slice: Slice = serde_json::from_str(answer).expect("a slice");
+            assert_eq!(slice.has_progressed(), has_progressed, "{answer}");
+        }
     }
 }

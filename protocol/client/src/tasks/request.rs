@@ -25,8 +25,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 const ACCOUNT_LACKS_STREAMS: u32 = 10039;
 
 /// How a server of version 0.4.0 begins its refusal of a later header, verb or state.
-const UNKNOWN_TO_SERVER: [&str; 3] =
-    ["this request takes no header", "the verb must be", "Task-State must be"];
+const UNKNOWN_TO_SERVER: [&str; 4] =
+    ["this request takes no header", "configure takes no header", "the verb must be", "Task-State must be"];
 
 /// The statuses of answers.
 pub const NOT_FOUND: u16 = 404;

@@ -167,6 +167,7 @@ fn new_operations_name_the_version_that_they_need_and_disturb_no_others() {
                 task.question().error(),
                 task.delete(&Deletion::new()).error(),
                 tasks.list_with(1, &Filter::new().asking()).error(),
+                tasks.configure("work", &Limits::new().keep(true)).error(),
             ] {
                 assert!(error.to_string().contains("needs ringbolt 0.5.0"), "{error}");
             }
@@ -176,5 +177,6 @@ fn new_operations_name_the_version_that_they_need_and_disturb_no_others() {
         answer("\r\nTask-State: working\r\nTask-Signal: approval", "");
         answer(" 501", "");
         answer(" 400 Task-State must be submitted", "");
+        answer(" 400 configure takes no header Task-Keep", "");
     });
 }

@@ -56,10 +56,10 @@ export async function deleteTasks(requester: Requester, deletion: Deletion, limi
       const page = (await requester.require(FEATURE, request, patience)).message.json<Page>();
       count += page.deleted;
       if (page.cursor === undefined) return count;
-      const hasProgressed = page.deleted > 0 || (page.waiting === undefined && page.cursor !== last?.cursor);
       last = page;
       headers.put("Task-Cursor", page.cursor);
-      if (hasProgressed) patience = renew();
+      // The cursor names the deletion, and so never changes. A server that waits for nothing is searching.
+      if (page.deleted > 0 || page.waiting === undefined) patience = renew();
       else await requester.connection.sleep(RETRY_DELAY, patience);
     }
   } catch (cause) {

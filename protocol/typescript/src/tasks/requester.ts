@@ -16,7 +16,7 @@ const LEAF_WAIT_TIME = 5000;
 const OLDER_TIME = 3000;
 
 /** How version 0.4.0 refuses a verb, a header or a state that it does not know. */
-const UNKNOWN = /^(the verb|Task-State) must be |^this request takes no header /;
+const UNKNOWN = /^(the verb|Task-State) must be |^(this request|configure) takes no header /;
 
 const INVALID = 400;
 const LEADER_CHANGED = 409;
