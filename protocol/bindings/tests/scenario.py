@@ -6,10 +6,12 @@ both flavors. With the blocking client they never suspend, and `finish` runs the
 
 import asyncio
 import inspect
+import threading
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import nullcontext, suppress
+from signal import SIGCONT, SIGSTOP
 from typing import Any
 
 import pytest
@@ -308,6 +310,10 @@ class RealCaller(Caller):
 
     async def op_start(self) -> None:
         self.server.start()
+
+    async def op_freeze(self, time: int) -> None:
+        self.server.process.send_signal(SIGSTOP)
+        threading.Timer(seconds(time), self.server.process.send_signal, [SIGCONT]).start()
 
 
 class FakeCaller(Caller):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 import ringbolt
-from conftest import PROGRAM, ROOT, Server, in_flavor, run
+from conftest import PROGRAM, ROOT, Server, in_flavor, run, wait_until
 from ringbolt import Client
 from ringbolt.messages import Codec
 
@@ -120,6 +120,7 @@ def test_arguments_cannot_break_the_protocol(client: Client) -> None:
     [
         ('the verb must be one of submit, call, not "delete"', 501),
         ("this request takes no header Task-Question", 501),
+        ("configure takes no header Task-Keep", 501),
         ('Task-State must be the state of a task, not "asking"', 501),
         ('Task-State must be the state of a task, not "asleep"', None),
     ],
@@ -131,6 +132,25 @@ def test_refusal_of_version_0_4_0_asks_for_an_upgrade(description: str, code: in
     with pytest.raises(ringbolt.Error, match="needs ringbolt 0.5.0" if code else "asleep") as refusal:
         requests.checked(Message("inbox", "", body, b"NATS/1.0 400\r\n\r\n"))
     assert getattr(refusal.value, "code", None) == code
+
+
+@pytest.mark.parametrize(("version", "starts"), [("0.4.0", True), ("0.5.0", False)])
+def test_closing_worker_starts_a_job_only_if_the_server_would_count_its_return(
+    client: Client, version: str, starts: bool
+) -> None:
+    backend = client.tasks._tasks
+    backend.link.info["ringbolt"] = version
+    worker = backend.worker("work", None, 2, (None,) * 4).wait(60)
+    for task in client.tasks.submit("work"), client.tasks.submit("work"):
+        wait_until(lambda task=task: task.status().attempt)
+    worker.stop_within(60)
+    job = worker.next().wait(60)
+    assert bool(job) == starts
+    worker.stop_within(0)
+    if job:
+        job.canceled().wait(60)
+        job.hand_back().wait(60)
+    assert worker.next().wait(60) is None
 
 
 def test_token_file_is_read_again_at_a_reconnect(unstarted: Server, tmp_path: Path) -> None:

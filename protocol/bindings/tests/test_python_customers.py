@@ -168,6 +168,14 @@ def test_bad_arguments_delete_and_answer_nothing(client: Client) -> None:
         (lambda: task.delete(cancel=True, timeout=-1), "timeout"),
         (lambda: tasks.delete_all(cancel=True), "select"),
         (lambda: tasks.delete_all(cancel=True, tenant=None), "select"),
+        (lambda: tasks.delete_all(cancel=True, capability="work", tenant=None), "tenant"),
+        (lambda: tasks.delete_all(cancel=True, capability="work", tenant=""), "tenant"),
+        (lambda: tasks.delete_all(cancel=True, capability="work", parent=""), "empty"),
+        (lambda: tasks.delete_all(cancel=True, capability="work", error=""), "empty"),
+        (lambda: tasks.delete_all(cancel=True, capability="work", state=""), "(?i)state"),
+        (lambda: tasks.delete_all(cancel=True, state="submitted", capability=""), "capability"),
+        (lambda: tasks.get("", capability="work"), "empty"),
+        (lambda: tasks.submit("work", key=""), "empty"),
         (lambda: tasks.delete_tenant("", cancel=True), "tenant"),
         (lambda: tasks.delete_tenant(None, cancel=True), "str"),
         (lambda: tasks.delete_tenant("x", capability=""), "capability"),
@@ -227,6 +235,24 @@ def test_deploys_cost_no_attempt_wherever_they_find_a_job(client: Client) -> Non
     with client.tasks.work("work", lambda job: job.attempt, concurrency=8):
         assert [task.result_json(60) for task in tasks] == [1] * 16
     assert not any(task.status().errors for task in tasks)
+
+
+def test_checkpoint_does_not_cover_output_that_is_written_while_it_waits(server: Server) -> None:
+    async def handle(job: aio.Job) -> None:
+        if job.attempt == 1:
+            await job.write("covered")
+            await asyncio.gather(job.checkpoint("one"), job.checkpoint("two"), job.write("later"))
+            raise ringbolt.RetryTask("again", 0.01)
+
+    async def main() -> None:
+        async with (
+            await aio.connect(server.stable, request_timeout=30) as bus,
+            await bus.tasks.work("work", handle),
+        ):
+            output = (await bus.tasks.submit("work")).output(timeout=60)
+            assert [event.kept async for event in output if isinstance(event, ringbolt.OutputStart)] == [0, 1]
+
+    asyncio.run(main())
 
 
 def test_handler_of_the_wrong_kind_runs_once(server: Server, client: Client) -> None:

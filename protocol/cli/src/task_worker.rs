@@ -120,7 +120,10 @@ impl Work {
     /// Returns whether there was a second.
     fn obey(&self, mut signals: impl Iterator, worker: &Worker, client: &Client, out: Output) -> bool {
         if signals.next().is_some() {
-            worker.stop_within(self.stop_timeout.unwrap_or(Duration::MAX));
+            match self.stop_timeout {
+                Some(timeout) => worker.stop_within(timeout),
+                None => worker.stop(),
+            }
             out.note("Finishing the running jobs; interrupt again to abort them");
         }
         let aborts = signals.next().is_some();

@@ -64,6 +64,11 @@ class Caller {
         return server.kill();
       case "start":
         return server.start();
+      case "freeze": {
+        const { child } = server.program ?? assert.fail("the server has not started");
+        child.kill("SIGSTOP");
+        return setTimeout(() => child.kill("SIGCONT"), operation.time);
+      }
       default:
         return this.#performOn(await tasks.get(id, PATIENCE), operation);
     }

@@ -191,19 +191,28 @@ test("close() fails at its timeout, also if a handler does not stop", async (t) 
   assert.deepEqual([(await task.result()).string(), errors], ["attempt 1", []]);
 });
 
-test("a job that arrives while its worker closes is handed back without a run", async (t) => {
-  const { server, bus } = await start(t);
-  const link = new Link();
-  const worker = await (await link.connect(server)).bus.tasks.work("a", () => "closing", { attempts: 1 });
-  link.hold();
-  const task = await bus.tasks.submit("a");
-  await eventually(async () => (await task.status()).state === "working");
-  const closed = worker.close();
-  link.release();
-  await closed;
-  await bus.tasks.work("a", (job) => `attempt ${job.attempt}`);
-  assert.equal((await task.result()).string(), "attempt 1");
-});
+for (const [version, timeout, result] of [
+  ["0.5.0", 60_000, "attempt 1"],
+  ["0.5.0", undefined, "closing"],
+  ["0.4.0", 60_000, "closing"],
+] as const) {
+  const fate = result === "closing" ? "runs" : "is handed back";
+  test(`a job from ${version} that arrives during a close with the timeout ${timeout} ${fate}`, async (t) => {
+    const { server, bus } = await start(t);
+    const link = new Link();
+    const { nc, bus: own } = await link.connect(server);
+    Object.assign(nc.info ?? {}, { ringbolt: version });
+    const worker = await own.tasks.work("a", () => "closing", { attempts: 1 });
+    link.hold();
+    const task = await bus.tasks.submit("a");
+    await eventually(async () => (await task.status()).state === "working");
+    const closed = worker.close({ timeout });
+    link.release();
+    await closed;
+    await bus.tasks.work("a", (job) => `attempt ${job.attempt}`);
+    assert.equal((await task.result()).string(), result);
+  });
+}
 
 test("of concurrent submissions of one id to an older server, one capability gets a job", async (t) => {
   const { nc, bus } = await start(t);

@@ -45,6 +45,20 @@ impl Server {
         }
     }
 
+    /// Stops the process with SIGSTOP, and returns. It continues after this time.
+    pub fn freeze(&self, time: Duration) {
+        let id = self.process.as_ref().expect("the server runs").id();
+        let send = move |signal: &str| {
+            let kill = Command::new("sh").args(["-c", &format!("kill -{signal} {id}")]).status();
+            kill.is_ok_and(|status| status.success())
+        };
+        assert!(send("STOP"), "the server has ended");
+        std::thread::spawn(move || {
+            std::thread::sleep(time);
+            send("CONT")
+        });
+    }
+
     /// Kills the server, and starts it with the same data and the same native address.
     pub fn restart(&mut self) {
         self.kill();

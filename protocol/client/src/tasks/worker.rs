@@ -119,12 +119,19 @@ impl Worker {
     /// Like `stop`, but starts no more handlers, and [cancels](Job::is_canceled) those that run for longer
     /// than `timeout`. Their jobs are [handed back](Job::hand_back) as each is ended or dropped, whatever its
     /// outcome. Another call can shorten the time.
+    ///
+    /// A server older than 0.5.0 counts a job that is handed back as an attempt. With such a server, the jobs
+    /// that the worker has received still start until the timeout.
     pub fn stop_within(&self, timeout: Duration) {
-        self.abandon();
+        self.stop();
         let crew = self.crew.clone();
+        if !crew.tasks.has_older_server() && !crew.tasks.has_server_of_0_4() {
+            hand_back_unstarted(&crew);
+        }
         let interrupt = async move {
             let ended = crew.until(|roster| roster.has_ended().then_some(()));
             if crew.tasks.client.timeout(timeout, ended).await.is_err() {
+                hand_back_unstarted(&crew);
                 crew.deliveries().iter().for_each(|delivery| delivery.stop(&crew, Stop::Interrupted));
             }
         };
@@ -138,22 +145,22 @@ impl Worker {
         self.stop_within(timeout);
         self.crew.until(|roster| roster.has_ended().then_some(())).await
     }
-
-    /// Stops, and hands back the jobs that the program has not taken.
-    fn abandon(&self) {
-        self.stop();
-        let ready = self.crew.change(|roster| {
-            roster.is_abandoned = true;
-            std::mem::take(&mut roster.ready)
-        });
-        ready.iter().for_each(|delivery| delivery.hand_back(&self.crew));
-    }
 }
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        self.abandon();
+        self.stop();
+        hand_back_unstarted(&self.crew);
     }
+}
+
+/// Hands back the jobs that the program has not taken, and those that still arrive.
+fn hand_back_unstarted(crew: &Crew) {
+    let ready = crew.change(|roster| {
+        roster.is_abandoned = true;
+        std::mem::take(&mut roster.ready)
+    });
+    ready.iter().for_each(|delivery| delivery.hand_back(crew));
 }
 
 /// Reports the share of busy slots, until the worker stops.

@@ -195,8 +195,8 @@ fn leaf_without_streams_uses_the_tasks_of_its_hub() {
     assert!(tasks.worker("work", &slots(1)).error().to_string().contains("connect to its hub"));
 }
 
-/// Forwards connections. While the flag is set, the server appears to have version 0.3.0.
-fn older_proxy(target: &str, is_older: Arc<AtomicBool>) -> String {
+/// Forwards connections. While the flag is set, the server's version appears to begin with `older`.
+fn older_proxy(target: &str, older: &'static [u8; 4], is_older: Arc<AtomicBool>) -> String {
     let (listener, target) = (TcpListener::bind("127.0.0.1:0").unwrap(), target.to_owned());
     let address = listener.local_addr().unwrap().to_string();
     let forward = move |client: &TcpStream, mut server: &TcpStream| {
@@ -208,7 +208,7 @@ fn older_proxy(target: &str, is_older: Arc<AtomicBool>) -> String {
         }
         if is_older.load(SeqCst) {
             let start = welcome.len() - version.len();
-            welcome[start..][..4].copy_from_slice(b"0.3.");
+            welcome[start..][..4].copy_from_slice(older);
         }
         { client }.write_all(&welcome)?;
         std::io::copy(&mut server, &mut { client })
@@ -231,7 +231,7 @@ fn older_proxy(target: &str, is_older: Arc<AtomicBool>) -> String {
 fn concurrent_submissions_of_one_id_to_two_capabilities_store_one_job() {
     for is_older in [false, true] {
         let (server, direct, _) = bus();
-        let client = client_of(&older_proxy(&server.native, Arc::new(AtomicBool::new(is_older))));
+        let client = client_of(&older_proxy(&server.native, b"0.3.", Arc::new(AtomicBool::new(is_older))));
         let tasks = &client.tasks();
         let names = ["work", "other"];
         for name in names {
@@ -254,7 +254,7 @@ fn concurrent_submissions_of_one_id_to_two_capabilities_store_one_job() {
 fn released_steps_are_used_until_the_server_is_upgraded() {
     let (mut server, direct, _) = bus();
     let is_older = Arc::new(AtomicBool::new(true));
-    let client = client_of(&older_proxy(&server.native, is_older.clone()));
+    let client = client_of(&older_proxy(&server.native, b"0.3.", is_older.clone()));
     let tasks = client.tasks();
     let task = submit(&tasks, "a");
     assert_eq!((task.existed(), submit(&tasks, "a").existing_state()), (false, Some(State::Submitted)));
@@ -332,4 +332,23 @@ fn requests_are_repeated_after_an_election_and_not_sent_to_a_cluster_with_an_old
         answer("wait", "\r\nTask-State: canceled");
         answer("call", " 501 older");
     });
+}
+
+#[test]
+fn closing_worker_starts_its_jobs_until_the_timeout_if_the_server_would_count_their_return() {
+    for version in [b"0.3.", b"0.4."] {
+        let (server, _client, tasks) = bus();
+        let client = client_of(&older_proxy(&server.native, version, Arc::new(AtomicBool::new(true))));
+        let closing = client.tasks().worker("work", &slots(2)).done();
+        for id in ["started", "left"] {
+            let task = submit(&tasks, id);
+            eventually(|| task.status().done().attempt == 1);
+        }
+        closing.stop_within(PATIENCE);
+        let job = take(&closing);
+        job.complete("done").done();
+        closing.close(SECOND / 100).done();
+        assert!(closing.next().done().is_none());
+        assert_eq!(tasks.task(job.id(), None).unwrap().result().done(), "done");
+    }
 }

@@ -102,6 +102,8 @@ class Delivery:
         self.last_chunk: tuple[int, bytes] | None = None
         # How many chunks of earlier attempts at this step precede the checkpoint that this one starts from.
         self.kept = 0
+        # The handler has ended, though its outcome may still wait for its output to be stored.
+        self.has_handler_ended = False
         # Replaces the outcome of a canceled handler.
         self._release = STOPPED
         # The latest delivery of the job to this worker, and the connection that it came on.
@@ -138,8 +140,8 @@ class Delivery:
             self._stop(reason)
 
     def interrupt(self) -> None:
-        """Cancels the job, and hands it back when its handler has stopped."""
-        if self._outcome is None and not self.is_canceled():
+        """Cancels the job, and hands it back when its handler has stopped, unless that has ended in time."""
+        if self._outcome is None and not self.has_handler_ended and not self.is_canceled():
             self._release = HANDED_BACK
             self._cancel()
 

@@ -14,7 +14,7 @@ from ..types import Payload, Priority, Signal, Suspension, TaskStatus
 from . import records
 from .delivery import HANDED_BACK, RESULT, Delivery, Outcome, failure, rejection
 from .message import header_block, ordinal
-from .requests import Request, has_status, needs_upgrade, parse
+from .requests import Request, has_server_of_0_4, has_status, needs_upgrade, parse
 from .runtime import Operation, operation
 from .task import Task, submission
 from .writer import Writer
@@ -127,8 +127,12 @@ class Job:
         data = payload(state)
         if self._names:
             self._names.on_checkpoint()
+        writer = self._output()
+        written = writer.written
         async with self._turn:
-            kept = self._delivery.kept + await self._output().flush()
+            await writer.flush()
+            # The state does not cover the chunks that were written while this call has waited.
+            kept = self._delivery.kept + min(writer.stored, written)
             await self._delivery.ask("checkpoint", {"Nats-Task-Kept": kept}, data)
 
     @operation
@@ -186,7 +190,7 @@ class Job:
         return self._end(rejection(reason, detail))
 
     def pause(self, reason: str, duration: float, tenant_only: bool) -> Operation[None]:
-        if tenant_only and str(self.link.info.get("ringbolt")).startswith("0.4."):
+        if tenant_only and has_server_of_0_4(self.link):
             # That server would pause all tenants. So only this task waits, and its error says why.
             return self.fail(f"{needs_upgrade('pausing a tenant')}: {reason}", "", duration)
         fields = {"Task-Pause": millis(duration, 1), "Task-Pause-Scope": "tenant" if tenant_only else None}
@@ -197,8 +201,12 @@ class Job:
         self._delivery.interrupt()
         await self._delivery.owner.finish(self._delivery, HANDED_BACK)
 
+    def _end(self, outcome: Outcome) -> Operation[None]:
+        self._delivery.has_handler_ended = True
+        return self._settle(outcome)
+
     @operation
-    async def _end(self, outcome: Outcome) -> None:
+    async def _settle(self, outcome: Outcome) -> None:
         if outcome.is_success and self._delivery.kept and not self._verdict:
             self._output().begin()
         try:

@@ -89,6 +89,11 @@ def has_streams(link: Link) -> bool:
     return "ringbolt" in link.info and bool(link.info.get("jetstream"))
 
 
+def has_server_of_0_4(link: Link) -> bool:
+    """Such a server ignores the headers of a -NAK that it does not know."""
+    return str(link.info.get("ringbolt")).startswith("0.4.")
+
+
 def longest_wait(link: Link) -> float:
     return WAIT_SECONDS if has_streams(link) else LEAF_WAIT_SECONDS
 

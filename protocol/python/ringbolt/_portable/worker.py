@@ -17,6 +17,7 @@ from .job import Job
 from .link import ATTEMPT_SECONDS, Link, Subscription, within
 from .message import Message
 from .registry import Keeper
+from .requests import has_server_of_0_4
 from .runtime import operation
 from .session import Receiver
 
@@ -210,14 +211,20 @@ class Worker:
 
     def _stop_within(self, timeout: float) -> None:
         self._stop()
+        # That server counts a job that is handed back as an attempt, so the job gets its chance to run.
+        if not has_server_of_0_4(self.link):
+            self._hand_back_unstarted()
+        self.link.loop.call_later(timeout, self._interrupt)
+
+    def _hand_back_unstarted(self) -> None:
         self._is_closing = True
         for delivery in self._waiting[:]:
             delivery.interrupt()
         while self._ready:
             self._hand_back(self._ready.popleft()[0])
-        self.link.loop.call_later(timeout, self._interrupt)
 
     def _interrupt(self) -> None:
+        self._hand_back_unstarted()
         for delivery in list(self._all):
             delivery.interrupt()
 

@@ -18,11 +18,13 @@ BACKLOG_BYTES = 256 << 10
 class Writer:
     def __init__(self, delivery: Delivery) -> None:
         self.cut: str | None = None
+        # How many chunks have been accepted, and how many of them the server has taken before any cut.
+        self.written = 0
+        self.stored = 0
         self._delivery = delivery
         self._bytes_max = delivery.link.info["max_payload"] - HEADER_BYTES
         self._chunks: deque[bytes] = deque()
         self._backlog = 0
-        self._written = 0
         self._confirmed = 0
         self._failure: Error | None = None
         self._advanced = asyncio.Event()
@@ -39,24 +41,22 @@ class Writer:
 
     def begin(self) -> None:
         """Gives the run a chunk, without which viewers would not learn which earlier ones remain valid."""
-        if not self._written:
+        if not self.written:
             self._add(b"")
 
-    async def flush(self) -> int:
-        """Returns the number of the chunks that it has waited for."""
-        written = self._written
+    async def flush(self) -> None:
+        written = self.written
         while self._confirmed < written:
             self._check()
             self._advanced.clear()
             await self._advanced.wait()
-        return written
 
     def _add(self, chunk: bytes) -> None:
-        if self._confirmed == self._written:
+        if self._confirmed == self.written:
             self._delivery.link.spawn(self._store()).add_done_callback(lambda _: self._advanced.set())
         self._chunks.append(chunk)
         self._backlog += len(chunk) + LENGTH_BYTES
-        self._written += 1
+        self.written += 1
 
     def _check(self) -> None:
         self._delivery.check_running()
@@ -81,8 +81,8 @@ class Writer:
                 if not self.cut:
                     answer = await self._delivery.write(self._confirmed, batch)
                     self.cut = answer.headers.get("Task-Cut")
-                    last_chunk = self._confirmed + len(batch) - 1, batch[-1]
-                    self._delivery.last_chunk = None if self.cut else last_chunk
+                    self.stored += len(batch)
+                    self._delivery.last_chunk = None if self.cut else (self.stored - 1, batch[-1])
                 self._confirmed += len(batch)
                 self._advanced.set()
         except Error as error:

@@ -47,7 +47,6 @@ export class Run {
   resumed: Resumed | undefined;
   writer: Writer | undefined;
   hasSuspension = false;
-  #isFinished = false;
   #headers: MsgHdrs | undefined;
   #childIds: ChildIds | undefined;
   /** Resolves when the checkpoints and spawns so far have ended. Their callers get the errors. */
@@ -180,7 +179,7 @@ export class Run {
 
   /** Call this when the handler has returned. The outcome must wait for the promise, if there is one. */
   finish(): Promise<void> | undefined {
-    this.#isFinished = true;
+    this.delivery.hasHandlerEnded = true;
     return this.#pending?.then(() => this.writer?.stored) ?? this.writer?.stored;
   }
 
@@ -196,7 +195,8 @@ export class Run {
 
   #endError(): Error | undefined {
     if (this.delivery.isCanceled()) return this.delivery.signal.reason as RingboltError;
-    return this.#isFinished ? invalid(`the handler of ${this.task.id.label} has returned`) : undefined;
+    if (!this.delivery.hasHandlerEnded) return undefined;
+    return invalid(`the handler of ${this.task.id.label} has returned`);
   }
 
   /** One at a time, because repeated requests can overtake each other, which would reorder children. */

@@ -84,6 +84,8 @@ export class Delivery {
   latest: Assignment;
   /** Repeats the last chunk of the output that this run has stored. */
   lastWrite: Outgoing | undefined;
+  /** The handler has ended, though its outcome may still wait for its output to be stored. */
+  hasHandlerEnded = false;
   readonly #arrival = performance.now();
   readonly #context: Context;
   /** Receives the value of `Task-Stop`. */
@@ -157,8 +159,12 @@ export class Delivery {
     this.#controller?.abort(this.#cancellation);
   }
 
-  /** Cancels the job for a worker that closes. It returns to its queue once the handler has stopped. */
+  /**
+   * Cancels the job for a worker that closes. It returns to its queue once the handler has stopped. A handler
+   * that has ended in time keeps its outcome.
+   */
   handBack(): void {
+    if (this.hasHandlerEnded) return;
     this.cancel("the worker was closed", this.#context.hasTasks ? HANDED_BACK : undefined);
   }
 

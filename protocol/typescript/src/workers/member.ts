@@ -22,6 +22,7 @@ export interface Worker extends AsyncDisposable {
    * Takes no more jobs, and waits for the running ones. If the timeout or the signal ends the wait, they are
    * canceled, and go to other workers once their handlers return or the connection closes. A task loses no
    * attempt if its handler returns first, so the call waits up to a second for that before it fails.
+   * With a timeout or a signal, tasks that have not started go back at once, from server version 0.5.0.
    */
   close(options?: WaitOptions): Promise<void>;
 }
@@ -91,13 +92,18 @@ export class Member implements Worker {
   }
 
   async close(options: WaitOptions = {}): Promise<void> {
+    const { connection, hasTasks } = this.#role;
     void this.#stop();
     try {
+      const isLimited = options.timeout !== undefined || options.signal !== undefined;
+      // An older server counts a job that is handed back as an attempt, so the job gets its chance to run.
+      if (isLimited && hasTasks && !connection.isOlderThan(5)) this.#slots.handBackUnstarted();
       await this.wait(options);
     } catch (error) {
+      if (hasTasks) this.#slots.handBackUnstarted();
       this.#slots.forEach((delivery) => delivery.handBack());
       // The program is about to close the connection, which would fail the attempts.
-      if (this.#role.hasTasks) await until("the handlers", within(HAND_BACK_TIME), this.#ended).catch(ignore);
+      if (hasTasks) await until("the handlers", within(HAND_BACK_TIME), this.#ended).catch(ignore);
       throw error;
     }
   }
@@ -184,7 +190,6 @@ export class Member implements Worker {
   async #stop(): Promise<void> {
     if (this.#stopping.signal.aborted) return;
     this.#stopping.abort();
-    this.#slots.onClosing();
     await Promise.all([
       this.#subscription && this.#role.connection.drain(this.#subscription),
       this.#role.onStop?.(),

@@ -17,6 +17,8 @@ export interface SlotEvents {
 export class Slots {
   /** How many handlers are running. */
   busy = 0;
+  /** Jobs return to their queue instead of starting. */
+  #handsBack = false;
   readonly #waiting = new Set<Delivery>();
   /** The deliveries that are running or sending their outcome, by id. */
   readonly #started = new Map<string, Delivery>();
@@ -62,9 +64,10 @@ export class Slots {
     }
   }
 
-  /** Call this when the worker starts to close. */
-  onClosing(): void {
-    if (this.#handsBack) this.#waiting.forEach((delivery) => delivery.handBack());
+  /** Hands back the jobs that have not started, and those that still arrive. */
+  handBackUnstarted(): void {
+    this.#handsBack = true;
+    this.#waiting.forEach((delivery) => delivery.handBack());
   }
 
   forEach(action: (delivery: Delivery) => void): void {
@@ -73,12 +76,6 @@ export class Slots {
 
   dispose(): void {
     this.#assists.stop();
-  }
-
-  /** Whether jobs return instead of starting. They do only where that costs them no attempt. */
-  get #handsBack(): boolean {
-    const { connection, hasTasks, stopping } = this.context;
-    return stopping.aborted && hasTasks && !connection.isOlderThan(5);
   }
 
   #releaseId(delivery: Delivery): void {

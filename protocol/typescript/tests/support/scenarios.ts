@@ -92,6 +92,7 @@ const MEMBERS: Record<string, string> = {
   delete: "task count",
   output: "task runs text",
   paused: "task scope tenant",
+  freeze: "time",
 };
 
 function checkMembers(value: object, known: string): void {

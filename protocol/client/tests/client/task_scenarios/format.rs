@@ -150,6 +150,9 @@ pub enum CallerOperation {
     },
     Kill {},
     Start {},
+    Freeze {
+        time: u64,
+    },
 }
 
 #[derive(Deserialize, Debug)]

@@ -124,6 +124,7 @@ impl Caller {
             CallerOperation::Await { name } => eventually(|| self.handler.has_mark(&name)),
             CallerOperation::Kill {} => self.server.kill(),
             CallerOperation::Start {} => self.server.restart(),
+            CallerOperation::Freeze { time } => self.server.freeze(millis(time)),
         }
     }
 
