@@ -5,7 +5,6 @@ use super::fleet::Version::Current;
 use super::fleet::{Fleet, MINUTE, QUEUE};
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
 use ringbolt_server::sim::cluster::Host;
-use ringbolt_shard::auth::GLOBAL_ACCOUNT;
 use ringbolt_shard::{DEAD_LETTERS_STREAM as LETTERS, REPLAY_DEAD_LETTER};
 use serde_json::{Value, json};
 
@@ -20,7 +19,7 @@ fn await_letter(fleet: &mut Fleet, id: &str, sequence: u64) {
 
 fn start_replay(fleet: &mut Fleet, host: Host, sequence: u64) -> u64 {
     let (subject, which) = (format!("$JS.API.{REPLAY_DEAD_LETTER}"), json!({ "seq": sequence }).to_string());
-    fleet.site.administer(host, GLOBAL_ACCOUNT, &subject, which.as_bytes())
+    fleet.site.administer(host, "A", &subject, which.as_bytes())
 }
 
 /// The JSON in the answer to an administrator, after any headers.
@@ -104,7 +103,7 @@ fn delete_during_replay(world: World, slow_stream: &str) {
     let replay = start_replay(fleet, REPLAYER, 1);
     fleet.pass(20 * MILLISECOND);
     let headers = b"NATS/1.0\r\nTask-Id: t\r\n\r\n";
-    let deletion = fleet.site.administer(ledger, GLOBAL_ACCOUNT, "$TASKAPI.delete", headers);
+    let deletion = fleet.site.administer(ledger, "A", "$TASKAPI.delete", headers);
     assert_eq!(await_answer(fleet, deletion), json!({ "deleted": 1 }));
     assert!(!fleet.site.answers.contains_key(&replay));
     fleet.site.heal();
