@@ -118,7 +118,7 @@ test("a selection deletes only tasks, and a tenant's deletion also its schedules
   ]);
   assert.equal((await tasks.schedules()).length, 1);
   await assert.rejects(tasks.deleteAll({ cancel: true }), { code: "invalid" });
-  for (const empty of ["", null, undefined] as never[]) {
+  for (const empty of ["", null, undefined] as string[]) {
     await assert.rejects(tasks.deleteTenant(empty), { code: "invalid" });
     await assert.rejects(tasks.get(empty, { capability: "a" }), { code: "invalid" });
     for (const name of ["state", "capability", "tenant", "parent"]) {
