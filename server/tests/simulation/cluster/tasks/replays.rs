@@ -115,3 +115,8 @@ fn delete_during_replay(world: World, slow_stream: &str) {
 fn a_replay_does_not_bring_back_a_task_that_is_deleted_after_its_letter_was_read() {
     World::each(2).for_each(|world| delete_during_replay(world, LETTERS));
 }
+
+#[test]
+fn a_replay_does_not_bring_back_a_task_that_is_deleted_after_its_status_was_read() {
+    World::each(2).for_each(|world| delete_during_replay(world, "TASKS"));
+}

@@ -117,7 +117,8 @@ impl Ledger {
             None if self.losses.contains(submitted) => {
                 Poll::Ready(Err(Refusal::new(503, Damage(SUBMITTED).to_string())))
             }
-            None if request.verb.submits() || request.is_replay => {
+            // A replay that names a generation has seen the task, which has been deleted since.
+            None if request.verb.submits() || request.is_replay && request.generation.is_none() => {
                 let parent = ready!(self.parent_for(request, site))?;
                 Poll::Ready(Ok(Decision::Start(Start { submitted, parent, earlier: None })))
             }
