@@ -5,7 +5,9 @@ use crate::input::duration;
 use crate::output::Output;
 use crate::task_selection::{Selectors, counted, print_changes, print_plan};
 use clap::Args;
+use ringbolt_client::Error;
 use ringbolt_client::tasks::{Deletion, Filter, Tasks};
+use ringbolt_protocol::tasks::headers::CANCEL;
 use serde_json::json;
 use std::time::Duration;
 
@@ -68,9 +70,11 @@ impl Delete {
             }
             let selected = tasks.deletable(&filter).await?;
             if self.flags.dry_run {
-                return print_plan("delete", &selected, out);
+                return print_plan("delete", with_descendants, &selected, out);
             }
-            return print_changes("Deleted", &tasks.delete_each(&selected, &self.flags.options()).await, out);
+            let mut changes = tasks.delete_each(&selected, &self.flags.options()).await;
+            changes.refused = changes.refused.into_iter().map(|(id, error)| (id, with_flag(error))).collect();
+            return print_changes("Deleted", with_descendants, &changes, out);
         }
         // An invalid id is refused before anything is gone.
         let open = |id: &String| tasks.task(id, self.selectors.capability.as_deref());
@@ -81,7 +85,9 @@ impl Delete {
                 Ok(count) => deleted += count,
                 Err(error) => {
                     print_count(deleted, out)?;
-                    return Err(Failure::from(error).about(format!("stopped at task {}", task.id())));
+                    return Err(
+                        Failure::from(with_flag(error)).about(format!("stopped at task {}", task.id()))
+                    );
                 }
             }
         }
@@ -93,14 +99,12 @@ impl DeleteTenant {
     pub async fn run(self, tasks: &Tasks, out: Output) -> Result {
         let capability = self.capability.as_deref();
         if !self.flags.dry_run {
-            return print_count(
-                tasks.delete_tenant(&self.name, capability, &self.flags.options()).await?,
-                out,
-            );
+            let deleted = tasks.delete_tenant(&self.name, capability, &self.flags.options()).await;
+            return print_count(deleted.map_err(with_flag)?, out);
         }
         let mut filter = Filter::new().tenant(&self.name);
         filter.capability.clone_from(&self.capability);
-        print_plan("delete", &tasks.deletable(&filter).await?, out)?;
+        print_plan("delete", with_descendants, &tasks.deletable(&filter).await?, out)?;
         for schedule in tasks.schedules(capability).await? {
             if schedule.tenant.as_ref() == Some(&self.name) {
                 out.note(format!("Would delete the schedule {} of {}", schedule.name, schedule.capability));
@@ -108,6 +112,25 @@ impl DeleteTenant {
         }
         Ok(())
     }
+}
+
+/// A selection counts only the tasks that match it, but more go with them.
+fn with_descendants(tasks: usize) -> String {
+    match tasks {
+        0 => counted(0),
+        1 => format!("{} and its descendants in any tenant", counted(1)),
+        _ => format!("{} and their descendants in any tenant", counted(tasks)),
+    }
+}
+
+/// The server's refusal advises a header, for which this command has a flag.
+fn with_flag(mut error: Error) -> Error {
+    if let Error::Api { description, .. } = &mut error
+        && let Some(start) = description.strip_suffix(&format!("send {CANCEL}: true"))
+    {
+        *description = format!("{start}add --cancel");
+    }
+    error
 }
 
 fn print_count(deleted: u64, out: Output) -> Result {

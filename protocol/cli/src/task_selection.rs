@@ -116,13 +116,13 @@ impl Targets {
         }
         let selected = tasks.retryable(&self.selectors.required_filter()?).await?;
         if self.dry_run {
-            print_plan("retry", &selected, out)?;
+            print_plan("retry", counted, &selected, out)?;
             if selected.iter().any(|task| task.parent.is_some()) {
                 out.note("A child is skipped unless its parent waits for it");
             }
             return Ok(());
         }
-        print_changes("Retried", &tasks.retry_each(&selected, deadline).await, out)
+        print_changes("Retried", counted, &tasks.retry_each(&selected, deadline).await, out)
     }
 
     pub async fn cancel(self, tasks: &Tasks, out: Output) -> Result {
@@ -135,9 +135,9 @@ impl Targets {
         }
         let selected = tasks.cancelable(&self.selectors.required_filter()?).await?;
         if self.dry_run {
-            return print_plan("cancel", &selected, out);
+            return print_plan("cancel", counted, &selected, out);
         }
-        print_changes("Canceled", &tasks.cancel_each(&selected).await, out)
+        print_changes("Canceled", counted, &tasks.cancel_each(&selected).await, out)
     }
 }
 
@@ -202,15 +202,20 @@ fn print_counts(found: &[tasks::Status], out: Output) -> Result {
     out.table(&["/count", "/capability", "/state", "/error"], &rows)
 }
 
-pub fn print_plan(verb: &str, selected: &[tasks::Status], out: Output) -> Result {
+pub fn print_plan(
+    verb: &str,
+    object: fn(usize) -> String,
+    selected: &[tasks::Status],
+    out: Output,
+) -> Result {
     print_table(selected, out)?;
-    out.note(format!("Would {verb} {}", counted(selected.len())));
+    out.note(format!("Would {verb} {}", object(selected.len())));
     Ok(())
 }
 
-pub fn print_changes(verb: &str, changes: &Changes, out: Output) -> Result {
+pub fn print_changes(verb: &str, object: fn(usize) -> String, changes: &Changes, out: Output) -> Result {
     let Changes { changed, unchanged, refused, skipped, .. } = changes;
-    let mut text = format!("{verb} {}", counted(changed.len()));
+    let mut text = format!("{verb} {}", object(changed.len()));
     if !unchanged.is_empty() {
         text += &format!("; {} had changed meanwhile", unchanged.len());
     }

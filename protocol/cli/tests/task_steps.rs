@@ -190,12 +190,15 @@ fn deleting_needs_a_selection_and_spares_unfinished_tasks() {
         done
         prints 2 'is empty' ringbolt task submit work x --order-key ''
         prints 0 'Would delete 5 tasks' ringbolt task delete --all --capability work --dry-run
-        prints 1 'stopped at task a' ringbolt task delete a
-        prints 0 'Would delete 4 tasks' ringbolt task delete --tenant t --cancel --dry-run
-        prints 0 'Would delete 4 tasks*schedule yearly' ringbolt task delete-tenant t --cancel --dry-run
+        prints 1 'stopped at task a*or add --cancel' ringbolt task delete a
+        prints 1 'Deleted 0 tasks*Task a: *or add --cancel' ringbolt task delete --tenant t
+        prints 0 'Would delete 4*descendants' ringbolt task delete --tenant t --cancel --dry-run
+        prints 0 '4 tasks and their desc*schedule yearly' ringbolt task delete-tenant t --cancel --dry-run
         prints 0 'Deleted 2 tasks' ringbolt task delete a b unknown --cancel
-        ringbolt task cancel c; prints 0 'Deleted 1 task' ringbolt task delete --state canceled
+        ringbolt task cancel c
+        prints 0 'Deleted 1 task and its descendants' ringbolt task delete --state canceled
         prints 1 412 ringbolt task delete-tenant t
+        prints 1 'or add --cancel' ringbolt task delete-tenant t
         prints 0 'Deleted 1 task' ringbolt task delete-tenant t --cancel
         [[ -z $(ringbolt task schedules --json) && $(ringbolt task list --json | wc -l) = 1 ]]",
     );
