@@ -162,7 +162,8 @@ class Backend:
             raise InvalidError(NEEDS_NAME)
         options = options._replace(id=child_id(self.id(), self.step(), name))
         child, existed = self._task._add_child(capability, child_input, options)
-        self.run.spawns.append(child)
+        if child not in self.run.spawns:
+            self.run.spawns.append(child)
         return done(Child(child, existed))
 
     def children(self) -> Future[list[TaskStatus]]:

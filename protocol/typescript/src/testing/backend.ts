@@ -2,7 +2,7 @@
 //
 // Everything above these requests is the code of a real worker, so a fake job cannot drift from it.
 
-import type { Msg, MsgHdrs, NatsConnection } from "@nats-io/nats-core";
+import { InvalidArgumentError, type Msg, type MsgHdrs, type NatsConnection } from "@nats-io/nats-core";
 import { Connection } from "../core/connection.js";
 import { RingboltError } from "../core/errors.js";
 import { HeaderBlock, OutgoingHeaders } from "../core/header-block.js";
@@ -47,6 +47,10 @@ export class Backend {
     const headers = request.headers();
     // A copy, because the handler may reuse its buffer.
     const data = new Uint8Array(request.data ?? []);
+    if (data.length + headers.encode().length > PAYLOAD_BYTES_MAX) {
+      // As nats.js refuses it.
+      throw InvalidArgumentError.format("payload", "max_payload size exceeded");
+    }
     const kept = Number(headers.get("Nats-Task-Kept"));
     if (request.verb === "resume") return jsonMessage(this.resumed);
     if (request.verb === "children") {
