@@ -139,6 +139,20 @@ def test_handler_and_viewer_see_that_output_is_cut(client: Client) -> None:
     assert list(task.output())[-1] == ringbolt.OutputCut("limit")
 
 
+def test_answer_that_is_not_json_rejects_the_task_and_a_retry_asks_again(client: Client) -> None:
+    def handle(job: Job) -> object:
+        return job.received.json() if job.received else job.suspend(signal="approval")
+
+    with client.tasks.work("work", handle):
+        task = client.tasks.submit("work")
+        task.answer(task.question(), "yes")
+        with pytest.raises(ringbolt.TaskFailedError, match=r"rejected.*the signal is not JSON"):
+            task.result()
+        task.retry()
+        task.answer(task.question(), True)
+        assert task.result_json() is True
+
+
 def test_status_and_job_follow_a_suspension_and_a_retry(client: Client) -> None:
     def handle(job: Job) -> object:
         if job.step == 1:

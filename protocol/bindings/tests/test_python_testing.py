@@ -66,6 +66,39 @@ def test_answer_reaches_only_its_question_and_an_early_signal_waits() -> None:
     assert task.state_json() is True
 
 
+def test_answer_that_is_not_json_rejects_the_task_unless_the_handler_catches_that() -> None:
+    def catch(job: Job) -> None:
+        with pytest.raises(ringbolt.CodecError):
+            job.received.json()
+        job.state_json()
+
+    async def parse(job: aio.Job) -> object:
+        return job.received.json()
+
+    for finish in (
+        lambda task: task.run(lambda job: job.received.json()),
+        lambda task: asyncio.run(task.run_async(parse)),
+    ):
+        task = FakeTask()
+        task.run(lambda job: job.suspend("no JSON either", signal="vote"))
+        task.signal("vote", "yes")
+        assert task.run(catch).outcome == "failed"
+        run = finish(task)
+        assert (run.outcome, type(run.error)) == ("rejected", ringbolt.CodecError)
+        assert run.reason.startswith("the signal is not JSON")
+
+
+def test_each_run_lists_a_child_once() -> None:
+    def handle(job: Job) -> None:
+        for number in range(2):
+            job.spawn("part", number, name="same")
+        raise ringbolt.RetryTask
+
+    task = FakeTask()
+    assert task.run(handle).spawns == task.run(handle).spawns == task.children
+    assert [child.json() for child in task.children] == [0]
+
+
 def raising(error: BaseException) -> None:
     raise error
 
@@ -76,6 +109,8 @@ def raising(error: BaseException) -> None:
         (lambda job: 1 / 0, "failed", "ZeroDivisionError", 2),
         (lambda job: raising(ringbolt.RateLimited(60, tenant_only=True)), "paused", "rate limited", 1),
         (lambda job: job.suspend(), "rejected", "must wait", None),
+        (lambda job: job.suspend(object(), signal="a"), "rejected", "cannot suspend", None),
+        (lambda job: job.suspend(until="soon"), "rejected", "cannot suspend", None),
         (lambda job: job.suspend(signal="a") and None, "rejected", "must return", None),
         (lambda job: job.checkpoint(bytes(1_200_000)), "rejected", "checkpoint", None),
         (lambda job: bytes(1_200_000), "rejected", "bytes", None),

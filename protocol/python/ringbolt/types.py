@@ -671,6 +671,7 @@ class Signal:
     data: bytes
 
     def json(self) -> Any:
+        """Parses the data. A CodecError that the handler does not catch rejects the task."""
         return decode("signal", self.data)
 
 

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { type Job, jsonCodec, Reject, type SuspendOptions } from "ringbolt";
+import { fakeJob } from "ringbolt/testing";
 import { start } from "./support/servers.js";
 import { aborted, eventually, Gate, test } from "./support/waiting.js";
 
@@ -73,6 +74,42 @@ test("a date wakes a task, and an invalid or dropped suspension is an error", as
   assert.deepEqual(errors, []);
   await bus.tasks.work("careless", (job) => void job.suspend("", { signal: "*" }));
   await assert.rejects(bus.tasks.call("careless"), { reason: "rejected", error: /must return/ });
+});
+
+test("an answer that is not JSON rejects the task, and a retry asks again", async (t) => {
+  const { bus } = await start(t);
+  await bus.tasks.work(
+    "ask",
+    (job) => job.received?.data.json<string>() ?? job.suspend("", { signal: "ok" }),
+  );
+  const task = await bus.tasks.submit("ask");
+  const answer = async (data: string): Promise<void> => {
+    const question = await task.question();
+    assert.ok(question);
+    await task.answer(question, data);
+  };
+  await answer("yes");
+  await assert.rejects(task.result(), { reason: "rejected", error: /cannot decode the signal/ });
+  await task.retry();
+  await answer('"yes"');
+  assert.equal((await task.result()).string(), "yes");
+});
+
+test("a worker and a fake job agree on an invalid suspension and an oversized child", async (t) => {
+  const { bus } = await start(t);
+  const cases: [(job: Job) => ReturnType<Job["suspend"]> | Promise<string>, string, string, RegExp][] = [
+    [(job) => job.suspend("", {}), "rejected", "rejected", /cannot suspend: a suspension needs/],
+    // Only its headers make the request too large.
+    [async (job) => (await job.spawn("b", new Uint8Array(1 << 20))).id, "exhausted", "failed", /max_payload/],
+  ];
+  for (const [handler, reason, type, error] of cases) {
+    await bus.tasks.work(type, handler, { attempts: 1 });
+    await assert.rejects(bus.tasks.call(type), { reason, error });
+    const job = fakeJob("a", handler);
+    const outcome = await job.run();
+    assert.deepEqual([outcome.type, job.spawned()], [type, []]);
+    assert.match(String(outcome.error), error);
+  }
 });
 
 test("typed children inherit the tenant and the priority, also from a parent with a long id", async (t) => {

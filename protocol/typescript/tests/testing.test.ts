@@ -97,11 +97,29 @@ test("a pause uses no attempt, and what a worker rejects ends the task", async (
     (own: Job) => own.checkpoint(large),
     (own: Job) => own.suspend(large, { signal: "*" }),
     (own: Job) => void own.suspend("", { signal: "*" }),
+    (own: Job) => own.suspend("", {}),
+    (own: Job) => own.suspend("", { timeout: -1 }),
+    (own: Job) => own.suspend(7 as never, { signal: "*" }),
   ]) {
     const job = fakeJob("a", handler);
     assert.ok((await job.run()).error instanceof Reject, String(handler));
     await assert.rejects(job.run(), /the task is rejected/);
   }
+});
+
+test("an answer that is not JSON rejects the task, unless the handler catches that", async () => {
+  const job = fakeJob("a", (own) => {
+    const { received, attempt } = own;
+    if (!received) return own.suspend("", { signal: "ok" });
+    if (attempt > 1) return received.data.json<string>();
+    assert.throws(() => received.data.json(), SyntaxError);
+    return JSON.parse("another text") as string;
+  });
+  await job.run();
+  job.answer("yes");
+  const { type, error } = await job.run();
+  assert.deepEqual([type, error instanceof SyntaxError], ["failed", true]);
+  assert.equal((await job.run()).type, "rejected");
 });
 
 test("a cancellation reaches the running handler", async () => {

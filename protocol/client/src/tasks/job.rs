@@ -216,7 +216,8 @@ impl Job {
         } else if failure.pauses_tenant() && crew.tasks.has_server_of_0_4() {
             failure = failure.for_older_server(&needs_newer("a tenant's pause"));
         }
-        if let Some(error) = lock(&self.0.incurable).as_deref() {
+        let undecoded = self.received().and_then(|signal| lock(&signal.decode_error.0).clone());
+        for error in lock(&self.0.incurable).iter().chain(&undecoded) {
             failure = failure.final_if_caused_by(error);
         }
         span.end(Some(failure.reason()));

@@ -1,6 +1,7 @@
 //! Inputs, results, states and signals as serde types. They travel as plain JSON, so languages can mix.
 
 use super::{Failure, Job, Signal, Status, Task, TaskOptions, Tasks, Wake, Worker};
+use crate::client::lock;
 use crate::error::{Error, Result};
 use bytes::Bytes;
 use serde::Serialize;
@@ -56,8 +57,10 @@ impl Status {
 }
 
 impl Signal {
+    /// If the handler passes an error on, the task is rejected, because each attempt gets the same signal.
     pub fn data_json<T: DeserializeOwned>(&self) -> Result<T> {
         decode("signal", &self.data)
+            .inspect_err(|error| *lock(&self.decode_error.0) = Some(error.to_string()))
     }
 }
 

@@ -8,6 +8,7 @@ use crate::message::format_time;
 use bytes::Bytes;
 use serde::Deserialize;
 use std::fmt;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 const NOTE_BYTES_MAX: usize = 2048;
@@ -47,7 +48,21 @@ pub struct Signal {
     pub number: u64,
     #[serde(default, deserialize_with = "from_base64")]
     pub data: Bytes,
+    #[serde(skip)]
+    pub(super) decode_error: DecodeError,
 }
+
+/// The text of the last failure to decode a signal or one of its clones. It is no part of the signal's value.
+#[derive(Clone, Default, Debug)]
+pub(super) struct DecodeError(pub Arc<Mutex<Option<String>>>);
+
+impl PartialEq for DecodeError {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for DecodeError {}
 
 /// The answer to `resume`.
 #[derive(Deserialize)]

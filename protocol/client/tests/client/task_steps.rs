@@ -176,3 +176,22 @@ fn handler_that_catches_an_oversized_checkpoint_keeps_its_attempts() {
     assert!(matches!(job.checkpoint("late").error(), Error::Invalid(_)));
     assert_eq!(take(&worker).state_json(), Ok(Some(7)));
 }
+
+#[test]
+fn answer_that_does_not_decode_rejects_the_task_unless_the_handler_catches_that() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    let task = submit(&tasks, "a");
+    let decode = |job: &Job| job.received().unwrap().data_json::<bool>();
+    take(&worker).end_step("", &Wake::new().signal("approval")).done();
+    task.signal("approval", "yes").done();
+    let job = take(&worker);
+    assert!(matches!(decode(&job), Err(Error::Invalid(_))));
+    job.fail(Failure::retry("the provider is down")).done();
+    let job = take(&worker);
+    job.fail(Failure::from(decode(&job).unwrap_err())).done();
+    assert!(task.result().error().to_string().contains("(rejected): the signal is not"));
+    task.retry().done();
+    task.answer(&task.question().done().unwrap(), "true").done();
+    assert_eq!(decode(&take(&worker)), Ok(true));
+}

@@ -37,7 +37,8 @@ class Job:
         self._runner = runner
         self._job = job
         self._is_suspending = False
-        self._incurable: Exception | None = None
+        # The last error that a later attempt would get too, and the start of the task's reason.
+        self._incurable: tuple[Exception | None, str] = (None, "")
         self.id = job.id()
         self.key = job.key()
         self.data = job.data()
@@ -132,7 +133,7 @@ class Job:
             self._runner.run(self._job.checkpoint(encode(state)))
         except (TypeError, InvalidError) as error:
             # Another attempt would pay for the same work, and end here again.
-            self._incurable = error
+            self._incurable = (error, NO_CHECKPOINT)
             raise
 
     def suspend(
@@ -150,7 +151,11 @@ class Job:
         The handler is called again for the next step at the first of these: a `signal` of this name ("*" for
         any), the end of all `children`, `timeout` seconds, or the time `until`. The status shows the `note`.
         """
-        suspension = Suspension(encode(state), signal, children, timeout, unix_time("until", until), note)
+        try:
+            suspension = Suspension(encode(state), signal, children, timeout, unix_time("until", until), note)
+        except (TypeError, InvalidError) as error:
+            self._incurable = (error, "cannot suspend: ")
+            raise
         self._is_suspending = True
         return suspension
 
@@ -200,8 +205,20 @@ class Job:
             return job.pause(printable(str(error)), error.duration, bool(error.tenant_only))
         if not (isinstance(error, TaskCanceledError) and job.is_canceled()):
             LOG.warning("attempt %d of task %r failed", self.attempt, self.id, exc_info=error)
+        incurable, prefix = self._incurable
         for cause in causes(error):
-            if cause is self._incurable:
-                reason = NO_CHECKPOINT + str(cause).removeprefix(NO_CHECKPOINT)
+            if cause is incurable:
+                reason = prefix + str(cause).removeprefix(prefix)
                 return job.reject(printable(reason), stack(error))
+            if self._is_unparsed_signal(cause):
+                return job.reject(printable(str(cause)), stack(error))
         return job.fail(describe(error), stack(error), None)
+
+    def _is_unparsed_signal(self, error: BaseException) -> bool:
+        """Each attempt would get the same signal, whereas the retry of a rejected task asks again."""
+        if isinstance(error, CodecError) and self.received:
+            try:
+                self.received.json()
+            except CodecError as own:
+                return own.args == error.args
+        return False

@@ -4,6 +4,7 @@ import type { Payload } from "@nats-io/nats-core";
 import { checkOptions } from "../core/checks.js";
 import { describe, invalid, Reject } from "../core/errors.js";
 import { type Codec, Content, jsonCodec, toBytes } from "../core/payload.js";
+import { markingIncurable } from "./incurable.js";
 
 export interface Format<Sent, Received = Sent> {
   encode(value: Sent): Uint8Array;
@@ -30,7 +31,15 @@ const RAW: Format<Payload | undefined, Content> = {
   decode: (content) => content,
 };
 
-export const RAW_FORMATS = { input: RAW, result: RAW, state: RAW, signal: RAW };
+class SignalContent extends Content {
+  override json<T = unknown>(): T {
+    return markingIncurable("decode the signal", () => super.json<T>());
+  }
+}
+
+const RAW_SIGNAL: typeof RAW = { ...RAW, decode: ({ data }) => new SignalContent(data) };
+
+export const RAW_FORMATS = { input: RAW, result: RAW, state: RAW, signal: RAW_SIGNAL };
 
 export function formatsOf<Input, Result, State, Signal>(
   codecs: TaskCodecs<Input, Result, State, Signal>,

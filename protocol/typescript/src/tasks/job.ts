@@ -5,6 +5,7 @@ import { buildHeaders, parsePriority, parseTime, type Priority } from "../core/h
 import { Content, fromBase64, toBytes } from "../core/payload.js";
 import type { Child, SpawnOptions } from "./children.js";
 import { decodeOrReject, type Format, type Formats, RAW_FORMATS } from "./format.js";
+import { markingIncurable } from "./incurable.js";
 import { textOf } from "./names.js";
 import type { Run, Woken } from "./run.js";
 import { type SuspendOptions, Suspension } from "./suspension.js";
@@ -21,7 +22,10 @@ export interface Received<Signal = Content> {
   name: string;
   /** Rises with each signal to the task. */
   number: number;
-  /** Reading this throws `Reject` if the sender's bytes cannot be decoded. */
+  /**
+   * Reading this throws `Reject` if the sender's bytes cannot be decoded. An uncaught error of an untyped
+   * signal's `json()` rejects the task too.
+   */
   readonly data: Signal;
 }
 
@@ -136,10 +140,14 @@ export class BaseJob<Saved, State, Signal> extends Content {
     await this.#run.checkpoint(this.#stateFormat.encode(state));
   }
 
-  /** Return this to wait without a slot. The handler then starts again from its top, with the state. */
+  /**
+   * Return this to wait without a slot. The handler then starts again from its top, with the state. Invalid
+   * arguments throw, and reject the task unless the handler catches that.
+   */
   suspend(state: Saved, options: SuspendOptions): Suspension {
     this.#run.requireToken("suspending");
-    const suspension = new Suspension(this.#stateFormat.encode(state), options);
+    const build = (): Suspension => new Suspension(this.#stateFormat.encode(state), options);
+    const suspension = markingIncurable("suspend", build);
     this.#run.hasSuspension = true;
     return suspension;
   }

@@ -10,6 +10,7 @@ import { type Outcome, resultOfRun } from "../workers/acks.js";
 import { type Assignment, DEFAULT_WAIT, type Delivery } from "../workers/delivery.js";
 import { CONCURRENCY_MAX, Member, type Role, type Worker } from "../workers/member.js";
 import type { Format } from "./format.js";
+import { rejectingIncurable } from "./incurable.js";
 import type { Job } from "./job.js";
 import { QUEUE_OPTIONS, type QueueLimits } from "./limits.js";
 import { Name, percentEncode, type TaskQueue } from "./names.js";
@@ -137,7 +138,7 @@ export class TaskAssignment implements Assignment {
       answer = await this.handling.handle(run);
     } catch (error) {
       await run.finish()?.catch(ignore);
-      throw error;
+      throw rejectingIncurable(error);
     }
     await run.finish();
     const outcome = this.#encode(run, answer);
