@@ -292,6 +292,7 @@ def test_limits_are_set_kept_and_removed(client: Client) -> None:
     settings = client.tasks.configure("work", tenant="small", tenant_tasks=1)
     assert (settings.rate, settings.concurrency, settings.wait) == ("100/1m", 4, 30)
     assert (settings.tenant, settings.tenants["small"].tasks) == (TenantLimits("5/1s", 2, None), 1)
+    assert client.tasks.configure("work", tenant="small") == settings
     client.tasks.submit("work", tenant="small")
     with pytest.raises(ringbolt.ApiError, match="tenant"):
         client.tasks.submit("work", tenant="small")

@@ -174,6 +174,12 @@ impl LimitFlags {
         }
         limits.keep = self.keep.keep;
         let mut settings = tasks.configure(&self.capability, &limits).await?;
+        // Version 0.4.0 lists all tenants, and refuses this request.
+        if let Some(tenant) = self.tenant.as_ref().filter(|_| limits.tenant.is_none())
+            && settings.unlisted_tenants > 0
+        {
+            settings = tasks.configure(&self.capability, &Limits::new().tenant(tenant)).await?;
+        }
         settings.tenants.retain(|name, _| self.tenant.as_ref().is_none_or(|wanted| wanted == name));
         let is_shown =
             |pause: &Pause| self.tenant.is_none() || pause.scope != "tenant" || pause.tenant == self.tenant;
@@ -190,6 +196,9 @@ impl LimitFlags {
             "tenants": Value::from_iter(settings.tenants.iter().map(|(name, own)| (name, tenant_json(own)))),
             "keep": settings.keep,
         });
+        if self.tenant.is_none() && settings.unlisted_tenants > 0 {
+            fields["unlisted_tenants"] = settings.unlisted_tenants.into();
+        }
         if out.json {
             fields["pauses"] = settings.pauses.iter().map(pause_json).collect();
             return out.fields(&fields);

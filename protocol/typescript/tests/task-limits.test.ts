@@ -14,6 +14,8 @@ test("limits are set, read and removed", async (t) => {
     [rate, concurrency, tenant.rate, tenant.concurrency, tenants.é?.tasks],
     ["100/1s", 3, "5/1s", 2, 1],
   );
+  assert.deepEqual((await tasks.configure("a", { tenant: "é" })).tenants, tenants);
+  await assert.rejects(tasks.configure("a", { tenant: "é", concurrency: 1 }), { code: "invalid" });
   await tasks.submit("a", "", { tenant: "é" });
   await assert.rejects(tasks.submit("a", "", { tenant: "é" }), { code: "api", message: /tenant/ });
   const removed = await tasks.configure("a", { rate: 0, concurrency: 0 });

@@ -296,6 +296,9 @@ counters! {
             "Volumes that reject messages because the disk is full." => StreamVolumesFull;
         Gauge "stream_volumes_failed",
             "Volumes that are read-only after a disk error or corruption." => StreamVolumesFailed;
+        Gauge "stream_task_memory_full",
+            "1 while the shard refuses new tasks, because unfinished ones need the rest of the memory."
+            => StreamTaskMemoryFull;
         Counter "stream_refusals",
             "Stream publishes and API requests rejected by a server or account limit, or by permissions on \
              a transformed subject." => StreamRefusals;

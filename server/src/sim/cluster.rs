@@ -110,6 +110,8 @@ pub struct Network {
     pub store_sizes: Sizes,
     /// The limit on the file streams of servers that start later, as `max_file_store` sets it.
     pub stored_bytes_max: Option<u64>,
+    /// The memory for streams of each shard of servers that start later.
+    pub stream_memory_bytes_max: usize,
     /// From their next start on, the streams of these hosts advertise no version and no features.
     pub older_hosts: BTreeSet<Host>,
     /// Those hosts advertise the features of version 0.4.0, instead of none.
@@ -122,6 +124,9 @@ pub struct Network {
     pub answers: BTreeMap<u64, Vec<u8>>,
     /// The number of sends, mesh batches and disk operations so far.
     pub transfers: u64,
+    /// The steps of all events so far, and the most that one has taken. Only debug builds count them.
+    pub steps: usize,
+    pub event_steps_max: usize,
     /// The number of times that a disk operation has failed or was held back.
     pub disk_faults_hit: u64,
     /// The number of blocks that have passed from a client's shard to another.
@@ -164,12 +169,15 @@ impl Network {
             disks: BTreeMap::new(),
             store_sizes: Sizes { wal_bytes: 64 << 10, ..Sizes::default() },
             stored_bytes_max: None,
+            stream_memory_bytes_max: 256 << 20,
             older_hosts: BTreeSet::new(),
             older_hosts_have_tasks: false,
             domains: BTreeMap::new(),
             versions: BTreeMap::new(),
             answers: BTreeMap::new(),
             transfers: 0,
+            steps: 0,
+            event_steps_max: 0,
             disk_faults_hit: 0,
             blocks_passed: 0,
             unix_epoch_nanos: 0,
@@ -211,7 +219,7 @@ impl Network {
         if let Some(disk) = self.disks.get_mut(&host) {
             let store = Settings {
                 server_name: identity.server_name.clone(),
-                memory_bytes_max: 256 << 20,
+                memory_bytes_max: self.stream_memory_bytes_max,
                 stored_bytes_max: [None, self.stored_bytes_max],
                 domain: self.domains.get(&host).cloned().unwrap_or_default(),
                 sizes: self.store_sizes,
@@ -658,6 +666,8 @@ impl Network {
         let (mut effects, server) = (Effects::default(), &mut self.servers[core.server]);
         let Some(shard) = server.shards.get_mut(usize::from(core.shard)) else { return };
         shard.handle(self.now, event, &mut effects);
+        self.steps += step_check::charged_for_event();
+        self.event_steps_max = self.event_steps_max.max(step_check::charged_for_event());
         if self.random.below(self.events_per_check) == 0 {
             shard.check();
         }

@@ -30,7 +30,8 @@ pub struct Limits {
     pub concurrency: Option<u64>,
     /// No task starts for this long.
     pub pause: Option<Duration>,
-    /// The tenant that the following limits are for. By default they apply to each tenant.
+    /// The tenant that the following limits are for. By default they apply to each tenant. By itself, it
+    /// reads that tenant's limits.
     pub tenant: Option<String>,
     pub tenant_rate: Option<Rate>,
     pub tenant_concurrency: Option<u64>,
@@ -58,6 +59,8 @@ pub struct Settings {
     /// The limits of each tenant, unless `tenants` has others.
     pub tenant: TenantLimits,
     pub tenants: BTreeMap<String, TenantLimits>,
+    /// How many tenants have limits that `tenants` omits. It always has the one that the request names.
+    pub unlisted_tenants: u64,
     pub keep: bool,
     /// Up to 100 of the pauses that are in effect.
     pub pauses: Vec<Pause>,
@@ -178,10 +181,11 @@ impl Tasks {
     pub async fn configure(&self, capability: &str, limits: &Limits) -> Result<Settings> {
         let limits_tenants =
             limits.tenant_rate.is_some() || limits.tenant_concurrency.or(limits.tenant_tasks).is_some();
-        if let Some(tenant) = limits.tenant.as_ref().filter(|_| !limits_tenants) {
+        let only_reads = Limits { tenant: None, ..limits.clone() } == Limits::new();
+        if let Some(tenant) = limits.tenant.as_ref().filter(|_| !limits_tenants && !only_reads) {
             return Err(Error::Invalid(format!("tenant {tenant:?} is named without a limit for tenants")));
         }
-        let sets_none = [Limits::new(), Limits::new().pause(Duration::ZERO)].contains(limits);
+        let sets_none = only_reads || *limits == Limits::new().pause(Duration::ZERO);
         let request = Request::write(Verb::Configure, names::check_capability(capability)?)
             .with_optional(names::CREATE, sets_none.then_some(false))?
             .with_optional(names::RATE, limits.rate)?

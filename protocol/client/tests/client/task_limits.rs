@@ -16,6 +16,7 @@ fn limits_are_set_kept_and_removed() {
     let settings = tasks.configure("work", &Limits::new().tenant("a b").tenant_tasks(1)).done();
     assert_eq!((settings.rate, settings.concurrency, settings.timeout), (Some(rate), Some(3), None));
     assert_eq!((settings.tenant.concurrency, settings.tenants["a b"].tasks), (Some(2), Some(1)));
+    assert_eq!(tasks.configure("work", &Limits::new().tenant("a b")).done(), settings);
     let options = TaskOptions::new().tenant("a b");
     tasks.submit_with("work", "", &options).done();
     assert!(tasks.submit_with("work", "", &options).error().to_string().contains("tenant"));

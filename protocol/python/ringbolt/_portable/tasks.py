@@ -82,7 +82,8 @@ class Tasks:
             "Task-Tenant-Concurrency": count("tenant_concurrency", limits.tenant_concurrency),
             "Task-Tenant-Tasks": count("tenant_tasks", limits.tenant_tasks),
         }
-        if limits.tenant is not None and set(for_tenants.values()) == {None}:
+        only_reads = set(limits._replace(tenant=None)) == {None}
+        if limits.tenant is not None and not only_reads and set(for_tenants.values()) == {None}:
             raise InvalidError(f"tenant {limits.tenant!r} is named without a limit for tenants")
         fields = {
             "Task-Rate": _rate(limits.rate),
@@ -93,7 +94,7 @@ class Tasks:
             **for_tenants,
         }
         # Reading the settings, or ending a pause, must not create the queue of a misspelled capability.
-        if set(limits._replace(pause=limits.pause or None)) == {None}:
+        if only_reads or set(limits._replace(pause=limits.pause or None)) == {None}:
             fields["Task-Create"] = "false"
         return records.settings(parse(await ask(self.link, Request("configure", capability, fields))))
 

@@ -139,7 +139,8 @@ class Tasks:
 
         A `rate` such as "100/1m" counts starts, and nothing starts for `pause` seconds. The limits for
         tenants apply to each, or only to the named `tenant`. `tenant_tasks` counts unfinished tasks.
-        With `keep`, completed tasks keep what Task.inspect() returns.
+        With `keep`, completed tasks keep what Task.inspect() returns. The answer lists only some of many
+        tenants, so name a `tenant` by itself to read its limits.
         """
         rate = None if rate is None else str(rate)
         tenant_rate = None if tenant_rate is None else str(tenant_rate)

@@ -38,7 +38,7 @@ export interface LimitOptions extends QueueLimits {
   tenantConcurrency?: number | undefined;
   /** The most unfinished tasks of a tenant. Further submissions are refused. */
   tenantTasks?: number | undefined;
-  /** Sets the three limits above for this tenant alone, instead of for each. */
+  /** Sets the three limits above for this tenant alone, instead of for each. By itself, it reads them. */
   tenant?: string | undefined;
 }
 
@@ -83,6 +83,7 @@ export interface Limits {
   pauses: Pause[];
   /** Those of each tenant that has none of its own. */
   tenant: TenantLimits;
+  /** Among many, only some. The one that the request names is never left out. */
   tenants: Record<string, TenantLimits>;
 }
 
@@ -128,12 +129,12 @@ export function limitHeaders(options: LimitOptions): OutgoingHeaders {
   for (const name of ["rate", "tenantRate"] as const) {
     checkText(name, String(options[name] ?? 0), /^(0|\d+\/[\w.]+)$/, "0, or starts per time such as 100/1m");
   }
-  if (options.tenant !== undefined && TENANT_OPTIONS.every((name) => options[name] === undefined)) {
+  const given = LIMIT_OPTIONS.filter((name) => name !== "tenant" && options[name] !== undefined);
+  const limitsTenants = TENANT_OPTIONS.some((name) => options[name] !== undefined);
+  if (options.tenant !== undefined && given.length > 0 && !limitsTenants) {
     throw invalid(`the option tenant needs one of ${TENANT_OPTIONS.join(", ")}`);
   }
-  const setsAny = LIMIT_OPTIONS.some((name) =>
-    name === "pause" ? options.pause : options[name] !== undefined,
-  );
+  const setsAny = given.some((name) => name !== "pause" || options.pause);
   return queueHeaders(options)
     .put("Task-Create", setsAny ? undefined : "false")
     .put("Task-Rate", options.rate?.toString())

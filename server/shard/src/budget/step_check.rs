@@ -48,6 +48,11 @@ pub fn charged(steps: usize) {
     }
 }
 
+/// The steps that the last event was charged.
+pub fn charged_for_event() -> usize {
+    CHARGED.get()
+}
+
 /// Starts counting for an event.
 #[inline(always)]
 pub fn begin() {

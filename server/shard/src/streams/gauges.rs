@@ -36,6 +36,7 @@ pub fn refresh(streams: &Streams, counters: &mut Counters) {
         (Counter::StreamColdReads, gauges.cold_reads),
         (Counter::StreamVolumesFull, gauges.volumes_full),
         (Counter::StreamVolumesFailed, gauges.volumes_failed),
+        (Counter::StreamTaskMemoryFull, streams.lacks_task_memory().into()),
         (Counter::ClusterNodes, cluster.nodes),
         (Counter::ClusterNodesDown, cluster.nodes_down),
         (Counter::ClusterNodesUnhealthy, cluster.nodes_unhealthy),

@@ -31,13 +31,14 @@ use std::time::{Instant, SystemTime};
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 pub(super) const JSON: &str = "application/json";
 
-const STREAM_PROBLEMS: [(Counter, &str); 6] = [
+const STREAM_PROBLEMS: [(Counter, &str); 7] = [
     (Counter::StreamVolumesFailed, "stream volumes that are damaged or on a failed disk"),
     (Counter::StreamVolumesFull, "stream volumes whose disk is full"),
     (Counter::StreamMessagesLost, "lost stream messages"),
     (Counter::ClusterUnsupported, "records and frames of other nodes that this version cannot decode"),
     (Counter::ClusterLeaderless, "stream replicas without a leader"),
     (Counter::ClusterCatchingUp, "stream replicas that are catching up"),
+    (Counter::StreamTaskMemoryFull, "shards that refuse new tasks, because their memory is nearly full"),
 ];
 
 /// Status, content type and body.

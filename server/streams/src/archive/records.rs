@@ -13,6 +13,7 @@ use crate::index::sequences::Sequences;
 use crate::machine::command::{Birth, Message, Position};
 use crate::machine::snapshot::{ITEMS_MAX, NUMBER_MAX, Record};
 use crate::machine::state::Counters;
+use crate::machine::tenant_limits::is_bookmark_of_limits;
 use crate::machine::{SCHEDULES, flags_and_ttl};
 use ringbolt_protocol::headers;
 use serde::{Deserialize, Serialize};
@@ -99,6 +100,9 @@ impl Records {
                     .positions
                     .insert(SCHEDULES.to_owned(), positions.remove(SCHEDULES).unwrap_or_default());
             }
+            self.counters
+                .positions
+                .extend(positions.into_iter().filter(|(name, _)| is_bookmark_of_limits(name)));
         }
         self.state = state;
     }
@@ -252,5 +256,20 @@ impl Records {
         let counters = self.counters.clone();
         let messages = self.present.count();
         frame::append(&Record::State { config: "", counters, messages, ids: usize::MAX }, &mut self.out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_restores_the_limits_of_tenants_and_no_other_bookmark() {
+        let names = [" clock", " limits", " limits acme 5/1m", "origin"];
+        let positions = names.iter().map(|&name| (name.to_owned(), Position::default())).collect();
+        let birth = Birth { account: "A".to_owned(), created: 1, seed: 1 };
+        let mut records = Records::new(StreamConfig::default(), birth, State::default(), 2);
+        records.begin(State { ringbolt: Some(Lineage { created: 1, positions }), ..State::default() });
+        assert!(records.counters.positions.keys().eq(&names[1..3]));
     }
 }

@@ -34,7 +34,8 @@ impl Features {
     /// The leader of `TASKS` names the run that has ended a step to the leader of the stored output.
     pub const WINNING_RUNS: Features = Features(1 << 10);
     /// The streams of tasks remove what belongs to deleted and expired tasks. The ledger serves answers and
-    /// `inspect`, and queues report whether they keep inputs.
+    /// `inspect`, and queues report whether they keep inputs. Tasks expire in portions, and queues keep the
+    /// limits of tenants in bookmarks.
     pub const TASK_DELETION: Features = Features(1 << 11);
 
     const NAMES: [(Features, &str); 12] = [

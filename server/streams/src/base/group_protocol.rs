@@ -118,6 +118,10 @@ pub enum StoreAnswer {
 /// The prefix of a capability's limits in the metadata of its consumer. A dot and a tenant may follow the
 /// name of the limit.
 pub const LIMIT_KEYS: &str = "ringbolt.task_limit.";
+/// The members of a consumer's info with the number of the tenants whose limits are not in its metadata, and
+/// with some of those limits by encoded name. Only the answer to a [`QueuePatch`] has the second.
+pub const STORED_TENANTS: &str = "task_tenant_count";
+pub const SHOWN_TENANTS: &str = "task_tenants";
 /// The header with which `configure` or a worker pauses a capability.
 pub use ringbolt_protocol::tasks::headers::PAUSE;
 
@@ -130,6 +134,8 @@ pub struct QueuePatch {
     pub pause: Option<u64>,
     /// Here `None` removes the key.
     pub metadata: BTreeMap<String, Option<String>>,
+    /// The encoded name of the tenant whose limits the answer must show. Version 0.4.0 omits it.
+    pub tenant: Option<String>,
 }
 
 impl QueuePatch {

@@ -166,6 +166,9 @@ pub enum Report {
     Removing(Range<u64>),
     /// Whether completed tasks keep their input. A session begins without. Needs `Features::TASK_DELETION`.
     Keeps(bool),
+    /// The hash of a tenant that `Limits` does not name, and the limit on its unfinished tasks, or 0. A
+    /// session reports all of these before its first `Limits`. Needs `Features::TASK_DELETION`.
+    TenantTasks(u64, u64),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -211,7 +211,8 @@ impl Consumer {
                     }
                 }
                 deadlines.pop_first();
-                if lanes.tasks.as_ref().is_some_and(|tasks| tasks.may_outlast_deadline(sequence)) {
+                if let Some(tasks) = lanes.tasks.as_mut().filter(|it| it.may_outlast_deadline(sequence)) {
+                    tasks.aside.spare(sequence);
                     continue;
                 }
                 if self.progress.exhausted.contains(sequence) {

@@ -48,6 +48,10 @@ impl Consumer {
                 return self.update_lanes(origin, turn).map(|()| None);
             }
         }
+        // The feed wakes the consumer.
+        if self.tasks().is_some_and(|tasks| tasks.limiter.unread_from.is_some()) {
+            return Poll::Ready(Some(StopReason::Blocked));
+        }
         let halt = self.run_lanes(origin, turn);
         let lanes = self.lanes_mut();
         if lanes.order.as_mut().is_some_and(|order| std::mem::take(&mut order.is_stalled)) {

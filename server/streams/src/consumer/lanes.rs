@@ -307,14 +307,7 @@ impl Lanes {
             return Poll::Ready(unparked);
         }
         let unix = turn.expiry_time();
-        for lane in &mut self.parked {
-            while let Some((stale, deadline)) =
-                lane.first(unix).filter(|&(sequence, _)| !progress.is_in_lanes(sequence))
-            {
-                lane.remove(stale, deadline, false);
-                ready!(turn.budget.take(2));
-            }
-        }
+        ready!(self.skip_unstartable(progress, unix, &mut turn.budget));
         let is_live = |&(sequence, deadline): &(u64, Option<u64>)| {
             deadline.is_none_or(|deadline| deadline > unix)
                 || self.tasks.as_ref().is_some_and(|tasks| tasks.may_outlast_deadline(sequence))
@@ -333,6 +326,29 @@ impl Lanes {
             Choice { sequence, urgency: Urgency { lane, deadline }, credits }
         });
         Poll::Ready(self.chosen.map(|chosen| chosen.sequence))
+    }
+
+    /// Drops the settled messages at the head of each lane, and sets the expired jobs of tasks aside.
+    fn skip_unstartable(&mut self, progress: &Progress, unix: u64, budget: &mut Budget) -> Poll<()> {
+        for (index, lane) in self.parked.iter_mut().enumerate() {
+            while let Some((sequence, deadline)) = lane.first(unix) {
+                if !progress.is_in_lanes(sequence) {
+                    lane.remove(sequence, deadline, false);
+                } else if let Some(deadline) = deadline.filter(|&deadline| deadline <= unix)
+                    && let Some((rotation, tasks)) = lane.rotation.as_mut().zip(self.tasks.as_mut())
+                    && progress.exhausted.contains(sequence)
+                    && !tasks.may_outlast_deadline(sequence)
+                {
+                    rotation.remove(sequence, false);
+                    tasks.aside.expired.insert(sequence, (index, deadline));
+                    tasks.aside.expired_until = tasks.aside.expired_until.max(deadline);
+                } else {
+                    break;
+                }
+                ready!(budget.take(2));
+            }
+        }
+        Poll::Ready(())
     }
 
     /// Takes the chosen message out of its lane, once it is delivered.
@@ -379,10 +395,16 @@ impl Lanes {
     }
 
     /// Returns to the rotations the jobs and the tenants that may no longer have to wait.
-    pub fn readmit(&mut self, progress: &Progress, budget: &mut Budget) -> Poll<()> {
+    pub fn readmit(&mut self, progress: &Progress, unix: u64, budget: &mut Budget) -> Poll<()> {
         while let Some(TaskLanes { aside, .. }) = self.tasks.as_deref_mut() {
             let job = if let Some(key) = aside.freed_keys.pop() {
                 aside.for_key.remove(&key)
+            } else if let Some(job) = aside.spared.pop() {
+                Some(job)
+            } else if aside.expired_until > unix {
+                let job = aside.expired.pop_first();
+                aside.expired_until = if job.is_some() { aside.expired_until } else { 0 };
+                job.map(|(sequence, (lane, deadline))| (sequence, lane, Some(deadline)))
             } else if aside.frees_all_keys {
                 aside.frees_all_keys = aside.for_key.len() > 1;
                 aside.for_key.pop_first().map(|(_, job)| job)

@@ -124,6 +124,14 @@ impl StartWindows {
         self.review_from = Some(0);
     }
 
+    /// Call this when the period of one window may have changed.
+    pub fn review_one(&mut self, owner: Tenant) {
+        if let Some(due) = self.windows.get_mut(&owner).and_then(|window| window.due.as_mut()) {
+            self.expiries.remove(&(std::mem::take(due), owner));
+            self.expiries.insert((0, owner));
+        }
+    }
+
     /// Drops the old starts of one window that is due, and returns its owner. A window without a period is
     /// emptied.
     pub fn expire_next(&mut self, now: u64, period_of: impl Fn(Tenant) -> Option<u64>) -> Option<Tenant> {

@@ -7,13 +7,15 @@
 use std::task::{Poll, ready};
 
 use super::delivery::{StopReason, StreamView};
-use super::job_headers::Tenant;
+use super::job_headers::{Tenant, tenant_of};
 use super::key_order::Key;
 use super::lanes::{Urgency, urgency_of};
 use super::progress::{DEFERRED, Pending, Standing};
 use super::state::Consumer;
 use super::task_lanes::TaskLanes;
 use super::task_limits::Usage;
+use crate::base::budget::Budget;
+use crate::config::task_limits::OwnLimits;
 use crate::context::host::Incident;
 use crate::context::turn::Turn;
 
@@ -45,7 +47,15 @@ impl Consumer {
     }
 
     pub(super) fn limits_concurrency(&self) -> bool {
-        self.tasks().is_some_and(|tasks| tasks.limiter.has_concurrency)
+        self.tasks().is_some_and(|tasks| tasks.limiter.has_concurrency || tasks.limiter.unread_from.is_some())
+    }
+
+    /// Call this when a tenant's bookmark has changed.
+    pub fn on_tenant_limits(&mut self, name: &str, limits: &OwnLimits, budget: &mut Budget) {
+        let Some(tasks) = self.tasks_mut() else { return };
+        let tenant = tenant_of(name.as_bytes());
+        budget.charge(tasks.limiter.change(tenant, limits));
+        self.lanes_mut().unblock(tenant);
     }
 
     /// Whether a limit or the key of a suspended task keeps jobs from free slots.
@@ -88,7 +98,7 @@ impl Consumer {
     /// Brings the rotations up to date with all that has happened since the last turn.
     pub(super) fn update_rotations(&mut self, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) -> Poll<()> {
         let lanes = self.lanes.as_deref_mut().expect("the consumer has lanes");
-        ready!(lanes.readmit(&self.progress, &mut turn.budget));
+        ready!(lanes.readmit(&self.progress, turn.expiry_time(), &mut turn.budget));
         while let Some(tenant) = self.tasks_mut().and_then(|tasks| tasks.limiter.expire_next(turn.clock.now))
         {
             self.lanes_mut().unblock(tenant);

@@ -49,17 +49,26 @@ impl Consumer {
         let held_until = (origin.messages.count > 0).then_some(turn.clock.now + HOLD_NANOS);
         let mut tasks = Box::new(TaskJobs::new(self.config.task_options(), origin.end, held_until));
         tasks.limiter.configure(self.config.task_limits());
+        tasks.limiter.unread_from = Some(Default::default());
         if turn.common.network.is_enabled && self.progress.delivered.consumer_seq > 0 {
             tasks.roll_call_sweeps = ROLL_CALL_SWEEPS;
         }
         let group = self.group();
+        group.members.changed = None;
+        group.tasks = Some(tasks);
+    }
+
+    /// Lets jobs start, because the feed has read the limits in the bookmarks.
+    pub fn on_limits_read(&mut self) {
+        let group = self.group();
+        let Some(tasks) = &mut group.tasks else { return };
+        tasks.limiter.unread_from = None;
+        tasks.limiter.find_kinds();
         if tasks.limiter.has_concurrency {
             // Handlers outlive their connections, so even a standalone server waits for them.
             group.orphan_sweeps = group.orphan_sweeps.and(Some(ORPHAN_SWEEPS));
             group.keyless_sweeps = None;
         }
-        group.members.changed = None;
-        group.tasks = Some(tasks);
     }
 
     /// Whether the consumer is done with a message that the stream may still have.

@@ -33,13 +33,27 @@ pub struct Aside {
     pub for_room: BTreeSet<(usize, Tenant)>,
     /// Jobs with a key whose default deadline has passed, until the ledger has said whether it is extended.
     pub overdue: Sequences,
+    /// The lane and the deadline of each job whose turn came after its deadline. Jobs expire only as fast as
+    /// their failures are stored.
+    pub expired: BTreeMap<u64, (usize, u64)>,
+    /// The latest of those deadlines. The jobs return if the clock steps back beyond it.
+    pub expired_until: u64,
+    /// The sequences, lanes and deadlines of such jobs that have turned out to outlast their deadline.
+    pub spared: Vec<(u64, usize, Option<u64>)>,
     /// The limits have changed.
     pub unblocks_all: bool,
 }
 
 impl Aside {
     pub fn count(&self) -> usize {
-        self.for_key.len() + self.for_worker.len()
+        self.for_key.len() + self.for_worker.len() + self.expired.len()
+    }
+
+    /// Has a job return to its rotation, if it is among the expired ones.
+    pub fn spare(&mut self, sequence: u64) {
+        if let Some((lane, deadline)) = self.expired.remove(&sequence) {
+            self.spared.push((sequence, lane, Some(deadline)));
+        }
     }
 }
 
@@ -94,6 +108,7 @@ impl TaskLanes {
     /// Drops a settled job, which was the head of `key` if there is one.
     pub fn forget(&mut self, sequence: u64, key: Option<&Key>) {
         self.extended.remove(sequence);
+        self.aside.expired.remove(&sequence);
         if let Some(key) = key {
             self.aside.for_key.remove(key);
         }

@@ -5,11 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use compact_str::CompactString;
+
 use super::job_headers::{NO_TENANT, Tenant, tenant_of};
 use super::start_windows::{StartWindows, WHOLE_QUEUE};
-use crate::config::task_limits::{StartLimits, TaskLimits};
+use crate::config::task_limits::{OwnLimits, StartLimits, TaskLimits};
 
 const ENTRY_BYTES: usize = 80;
+const STORED_BYTES: usize = 128;
 
 /// What one job or one tenant occupies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -22,8 +25,9 @@ pub struct Usage {
 
 #[derive(Debug)]
 struct Permit {
-    /// The [`Limiter::version`] under which it was granted.
-    version: u64,
+    tenant: Tenant,
+    /// The [`Limiter::version`] under which it was granted, until the limits of its tenant change.
+    version: Option<u64>,
     /// The windows in which it has reservations, and the revision that saves them.
     windows: [Option<Tenant>; 2],
     revision: u64,
@@ -34,7 +38,13 @@ pub struct Limiter {
     pub limits: TaskLimits,
     /// Counts the changes of `limits`.
     pub version: u64,
-    tenant_limits: BTreeMap<Tenant, StartLimits>,
+    tenant_limits: TenantLimits,
+    /// How many of the limits in bookmarks are rates, and how many are concurrencies.
+    stored_counts: [usize; 2],
+    /// The encoded name from which the bookmarks are not read yet. No job starts until all are.
+    pub unread_from: Option<CompactString>,
+    /// The limits on unfinished tasks that have changed in the bookmarks, until the feed reports them.
+    pub unreported: BTreeMap<Tenant, u64>,
     /// Whether the queue or any tenant has such a limit.
     pub has_rate: bool,
     pub has_concurrency: bool,
@@ -44,11 +54,27 @@ pub struct Limiter {
     tenants: BTreeMap<Tenant, Usage>,
 }
 
-/// The limits of a tenant, which are its own or else the defaults. Jobs without a tenant have none.
-fn limits_of(all: &BTreeMap<Tenant, StartLimits>, tenant: Tenant) -> StartLimits {
-    let find = |owner| all.get(&owner).copied().filter(|_| tenant != NO_TENANT).unwrap_or_default();
-    let [own, default] = [tenant, NO_TENANT].map(find);
-    StartLimits { rate: own.rate.or(default.rate), concurrency: own.concurrency.or(default.concurrency) }
+#[derive(Debug, Default)]
+struct TenantLimits {
+    /// Those in the consumer's metadata, with the defaults.
+    configured: BTreeMap<Tenant, StartLimits>,
+    /// Those in bookmarks, each with the limit on unfinished tasks.
+    stored: BTreeMap<Tenant, (StartLimits, u64)>,
+}
+
+impl TenantLimits {
+    /// The limits of a tenant, which are its own or else the defaults. Jobs without a tenant have none.
+    fn of(&self, tenant: Tenant) -> StartLimits {
+        if tenant == NO_TENANT {
+            return StartLimits::default();
+        }
+        let stored = self.stored.get(&tenant).map(|(limits, _)| limits);
+        let all = [self.configured.get(&tenant), stored, self.configured.get(&NO_TENANT)];
+        StartLimits {
+            rate: all.iter().flatten().find_map(|limits| limits.rate),
+            concurrency: all.iter().flatten().find_map(|limits| limits.concurrency),
+        }
+    }
 }
 
 impl Limiter {
@@ -57,21 +83,58 @@ impl Limiter {
         if limits == self.limits {
             return false;
         }
-        let all = || limits.tenants.values().chain([&limits.queue]);
-        self.has_rate = all().any(|limits| limits.rate.is_some());
-        self.has_concurrency = all().any(|limits| limits.concurrency.is_some());
-        self.tenant_limits =
+        self.tenant_limits.configured =
             limits.tenants.iter().map(|(name, &own)| (tenant_of(name.as_bytes()), own)).collect();
         self.limits = limits;
         self.version += 1;
+        self.find_kinds();
         if self.windows.is_loaded {
             self.windows.review();
         }
         true
     }
 
+    pub fn find_kinds(&mut self) {
+        let all = || self.limits.tenants.values().chain([&self.limits.queue]);
+        let [rates, concurrencies] = self.stored_counts;
+        self.has_rate = rates > 0 || all().any(|limits| limits.rate.is_some());
+        self.has_concurrency = concurrencies > 0 || all().any(|limits| limits.concurrency.is_some());
+    }
+
+    /// Takes over a tenant's bookmark. [`Limiter::find_kinds`] must follow before the next start.
+    pub fn load(&mut self, tenant: Tenant, limits: &OwnLimits) {
+        let stored = &mut self.tenant_limits.stored;
+        let starts = limits.starts();
+        let before = match limits.is_empty() {
+            true => stored.remove(&tenant),
+            false => stored.insert(tenant, (starts, limits.tasks)),
+        };
+        let kinds =
+            |limits: StartLimits| [limits.rate.is_some(), limits.concurrency.is_some()].map(usize::from);
+        let [added, removed] = [starts, before.unwrap_or_default().0].map(kinds);
+        self.stored_counts = [0, 1].map(|kind| self.stored_counts[kind] + added[kind] - removed[kind]);
+    }
+
+    /// Applies a change of one tenant's bookmark, which disturbs no other tenant. Returns the steps taken.
+    pub fn change(&mut self, tenant: Tenant, limits: &OwnLimits) -> usize {
+        self.load(tenant, limits);
+        self.find_kinds();
+        self.unreported.insert(tenant, limits.tasks);
+        self.windows.review_one(tenant);
+        for permit in self.permits.values_mut().filter(|permit| permit.tenant == tenant) {
+            permit.version = None;
+        }
+        16 + self.permits.len() / 8
+    }
+
+    /// The first tenant with a bookmark from this one on, and its limit on unfinished tasks.
+    pub fn stored_from(&self, first: Tenant) -> Option<(Tenant, u64)> {
+        self.tenant_limits.stored.range(first..).next().map(|(&tenant, &(_, tasks))| (tenant, tasks))
+    }
+
     pub fn bytes(&self) -> usize {
-        (self.permits.len() + self.jobs.len() + self.tenants.len()) * ENTRY_BYTES + self.windows.bytes()
+        let entries = self.permits.len() + self.jobs.len() + self.tenants.len() + self.unreported.len();
+        entries * ENTRY_BYTES + self.tenant_limits.stored.len() * STORED_BYTES + self.windows.bytes()
     }
 
     pub fn has_limits(&self) -> bool {
@@ -90,7 +153,7 @@ impl Limiter {
     }
 
     pub fn holds_tenant(&self, tenant: Tenant) -> bool {
-        self.is_reached(limits_of(&self.tenant_limits, tenant), tenant, self.usage(tenant).runs)
+        self.is_reached(self.tenant_limits.of(tenant), tenant, self.usage(tenant).runs)
     }
 
     pub fn usage(&self, tenant: Tenant) -> Usage {
@@ -115,7 +178,7 @@ impl Limiter {
 
     /// The owner and the period of each window in which a tenant's start counts.
     fn windows_of(&self, tenant: Tenant) -> [Option<(Tenant, u64)>; 2] {
-        [(WHOLE_QUEUE, self.limits.queue), (tenant, limits_of(&self.tenant_limits, tenant))]
+        [(WHOLE_QUEUE, self.limits.queue), (tenant, self.tenant_limits.of(tenant))]
             .map(|(owner, limits)| Some((owner, limits.rate?.period)))
     }
 
@@ -123,13 +186,15 @@ impl Limiter {
         self.revoke(sequence);
         let windows = self.windows_of(tenant).map(|window| window.map(|(owner, _)| owner));
         let revision = windows.into_iter().flatten().map(|owner| self.windows.reserve(owner)).max();
-        self.permits
-            .insert(sequence, Permit { version: self.version, windows, revision: revision.unwrap_or(0) });
+        self.permits.insert(
+            sequence,
+            Permit { tenant, version: Some(self.version), windows, revision: revision.unwrap_or(0) },
+        );
     }
 
     /// Whether a job's permit is saved. `None` if it has none under the current limits.
     pub fn is_permit_saved(&self, sequence: u64) -> Option<bool> {
-        let permit = self.permits.get(&sequence).filter(|permit| permit.version == self.version)?;
+        let permit = self.permits.get(&sequence).filter(|permit| permit.version == Some(self.version))?;
         Some(permit.revision <= self.windows.saved_revision)
     }
 
@@ -152,8 +217,7 @@ impl Limiter {
     /// See [`StartWindows::expire_next`].
     pub fn expire_next(&mut self, now: u64) -> Option<Tenant> {
         self.windows.expire_next(now, |owner| {
-            let limits =
-                if owner == WHOLE_QUEUE { self.limits.queue } else { limits_of(&self.tenant_limits, owner) };
+            let limits = if owner == WHOLE_QUEUE { self.limits.queue } else { self.tenant_limits.of(owner) };
             limits.rate.map(|rate| rate.period)
         })
     }

@@ -5,7 +5,8 @@
 
 use super::state::Engine;
 use super::usage::Amount;
-use crate::base::error::{ACCOUNT_FULL, DISK_FULL, Result, SERVER_FULL, TOO_MANY_REQUESTS};
+use crate::base::codes;
+use crate::base::error::{ACCOUNT_FULL, DISK_FULL, Result, SERVER_FULL, TOO_MANY_REQUESTS, refuse};
 use crate::base::features::Features;
 use crate::base::members::METADATA;
 use crate::base::task_protocol;
@@ -27,6 +28,9 @@ const LOG_BACKLOG_BYTES_MAX: usize = 16 << 20;
 const PENDING_BYTES_MAX: usize = 512 << 20;
 /// This close to a storage limit, acknowledged messages are removed without delay.
 const RELEASE_MARGIN_BYTES: usize = 8 << 20;
+/// The memory that new tasks leave free for each unfinished one. A task that wakes needs most of it for its
+/// job.
+const TASK_HEADROOM_BYTES: usize = 128;
 
 /// The memory that an account may still retain.
 #[derive(Clone, Copy, Debug)]
@@ -142,6 +146,23 @@ impl Engine {
             left = left.min(allowed.saturating_sub(used));
         }
         AccountMemory { bytes_left: left.saturating_sub(reserve), is_exhausted: left == 0 }
+    }
+
+    /// Whether the unfinished tasks of this shard need the rest of the memory that messages may retain.
+    pub fn lacks_task_memory(&self, common: &Common) -> bool {
+        let limit = common.retained_bytes_max() - 3 * reserve_bytes(common);
+        let headroom = self.usage.all.here[Amount::OpenTasks] as usize * TASK_HEADROOM_BYTES;
+        limit.saturating_sub(self.retained_bytes()) < headroom
+    }
+
+    /// Refuses a new task before memory is too full for other streams. Small accounts have their reserve.
+    pub fn check_task_memory(&self, account: &str, common: &Common) -> Result<()> {
+        let used = || self.usage.accounts.get(account).map_or(0, |usage| usage.retained());
+        refuse! {
+            self.lacks_task_memory(common) && used() >= reserve_bytes(common) => codes::NO_RESOURCES,
+                "unfinished tasks need the rest of the memory: cancel some, or raise memory_bytes_max";
+        }
+        Ok(())
     }
 
     /// Whether this node's limit for a kind of storage is about to refuse messages.

@@ -37,6 +37,12 @@ impl Streams {
         self.common.network.has(Features::TASK_DELETION)
     }
 
+    /// Whether this shard refuses new tasks, because the unfinished ones need the rest of the memory.
+    #[doc(hidden)]
+    pub fn lacks_task_memory(&self) -> bool {
+        self.engine.lacks_task_memory(&self.common)
+    }
+
     /// This server's limit on the bytes of file streams.
     #[doc(hidden)]
     pub fn file_bytes_max(&self) -> Option<u64> {
@@ -186,6 +192,10 @@ impl Engine {
                 if request.verb.adds_work() || request.verb == Verb::Signal {
                     // The input is stored with the task and in its queue.
                     request.shortage = self.check_capacity(id, 2 * request.bytes() + queued, turn).err();
+                }
+                // A running task may need its children in order to end.
+                if request.verb.adds_work() && request.parent.is_empty() && request.shortage.is_none() {
+                    request.shortage = self.check_task_memory(stream.account(), turn.common).err();
                 }
             }
             RoleRequest::Output(_, OutputRequest::Write(write)) => {

@@ -9,6 +9,7 @@ use super::state::{Cleanup, Counters, ERASURES, Machine};
 use crate::base::budget::Budget;
 use crate::base::error::Error;
 use crate::base::filter::Filter;
+use crate::base::group_protocol::GROUP_CONSUMER;
 use crate::base::{codes, json};
 use crate::config::source::Source;
 use crate::config::stream::{Storage, StreamConfig};
@@ -51,6 +52,7 @@ impl Machine {
             Command::TaskRecords(ref records) => return self.change_task(time, records, budget),
             Command::TaskJob(job) => return self.store_task_job(time, job, budget),
             Command::Bookmarks(ref changes) => self.set_bookmarks(changes, budget),
+            Command::TenantLimits(tenant, ref limits) => self.set_tenant_limits(tenant, limits, budget),
             Command::ForgetBatch(batch) => self.forget_batch(batch),
             Command::Totals(ref totals) => self.set_totals(totals, budget),
             Command::Fire { schedule, fired_to, message } => {
@@ -64,7 +66,8 @@ impl Machine {
             Command::Erase(sequence) => return self.erase(sequence, budget),
             Command::Release(ref sequences) => ready!(self.release(sequences, budget)),
             Command::Purge(ref purge) => return Poll::Ready(self.purge(purge)),
-            Command::Expire => self.cleanup = Some(Cleanup::Expire(time)),
+            Command::Expire => self.cleanup = Some(self.begin_expiry(time)),
+            Command::LimitExpiry(end) => self.limit_expiry(end),
             Command::Clock { reached } => self.apply_clock(time, reached),
             Command::Create(..) => {}
             Command::Cluster(ref command) => ready!(self.apply_cluster_command(time, command, budget)),
@@ -76,6 +79,9 @@ impl Machine {
                 return Poll::Ready(Outcome::Defined(self.consumers.define(definition.clone(), true)));
             }
             Command::Dismiss(name) => {
+                if name == GROUP_CONSUMER {
+                    ready!(self.remove_tenant_limits(budget));
+                }
                 return Poll::Ready(self.consumers.remove(name).map_or(Outcome::Done, Outcome::Dismissed));
             }
             Command::Progress(name, ref update) => {
@@ -226,7 +232,7 @@ impl Machine {
         self.cleanup = Some(if lowers_subject_limit {
             Cleanup::LimitSubjects { next_subject: 0 }
         } else {
-            Cleanup::Expire(time)
+            self.begin_expiry(time)
         });
         let origins: BTreeSet<String> = config.origins().map(Source::key).collect();
         self.counters.positions.retain(|origin, _| origin.starts_with(' ') || origins.contains(origin));

@@ -15,6 +15,7 @@ use crate::base::members::{Assignment, Base, Members};
 use crate::base::varint;
 use crate::config::consumer::ConsumerConfig;
 use crate::config::stream::StreamConfig;
+use crate::config::task_limits::OwnLimits;
 use crate::consumer::progress::Update;
 use crate::consumer::state::{Consumer, Definition};
 use crate::context::host::StreamId;
@@ -135,6 +136,12 @@ pub enum Command<'a> {
     TaskJob(Message<'a>),
     /// Sets or removes bookmarks. Needs `Features::TASKS`.
     Bookmarks(Vec<(String, Option<Position>)>),
+    /// The next command that applies `max_age` does so only below this sequence. Needs
+    /// `Features::TASK_DELETION`.
+    LimitExpiry(u64),
+    /// Replaces the bookmark with the limits of the tenant with this encoded name. Needs
+    /// `Features::TASK_DELETION`.
+    TenantLimits(&'a str, OwnLimits),
 }
 
 /// A record is named by its *kind*, which is the end of its subject. A kind that ends with a dot stands for

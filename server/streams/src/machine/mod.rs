@@ -20,6 +20,7 @@ pub mod schedule_headers;
 pub mod snapshot;
 pub mod state;
 pub mod supported;
+pub mod tenant_limits;
 
 pub use derived::SCHEDULES;
 pub use publish::{HeaderOptions, Validation, flags_and_ttl};

@@ -2,7 +2,7 @@
 
 use std::task::{Poll, ready};
 
-use super::command::Outcome;
+use super::command::{Outcome, Position};
 use super::state::{Cleanup, Derived, Machine};
 use crate::base::budget::Budget;
 use crate::base::scheduler::earliest;
@@ -15,6 +15,8 @@ use crate::index::page::{Entry, IS_AGELESS, IS_MARKER};
 /// Message ids outside the duplicate window only use memory, so their removal waits this long and handles
 /// many at once.
 const IDS_GRACE_NANOS: u64 = 10 * SECOND;
+/// The bookmark with the sequence of a `Command::LimitExpiry`, until that has had its effect.
+const EXPIRY_END: &str = " expiry end";
 
 impl Machine {
     /// Finishes the removals that the current command has started, and enforces the stream's limits.
@@ -82,7 +84,7 @@ impl Machine {
                     }
                 }
             }
-            Cleanup::Expire(time) => return self.expire(*time, budget),
+            Cleanup::Expire { time, end } => return self.expire(*time, *end, budget),
         }
         Poll::Ready(())
     }
@@ -180,11 +182,33 @@ impl Machine {
         ])
     }
 
-    fn expire(&mut self, time: u64, budget: &mut Budget) -> Poll<()> {
+    /// The end of the next `length` sequences that `max_age` has to examine, if messages beyond it may be due
+    /// at `time` too. This reads no page.
+    pub fn expiry_portion(&self, length: u64, max_age: i64, time: u64) -> Option<u64> {
+        let end = self.max_age_cursor.max(self.first()) + length;
+        let (_, chunk) = self.messages.chunks.at_least(end).filter(|_| max_age > 0)?;
+        let (sequence, stored_at) = chunk.summary.first;
+        (self.time_at_age(sequence, stored_at, max_age) <= time).then_some(end)
+    }
+
+    pub(super) fn limit_expiry(&mut self, end: u64) {
+        let bookmark = Position { sequence: end, ..Position::default() };
+        self.counters.positions.insert(EXPIRY_END.to_owned(), bookmark);
+    }
+
+    pub(super) fn begin_expiry(&mut self, time: u64) -> Cleanup {
+        let end = self.counters.positions.remove(EXPIRY_END).map_or(u64::MAX, |end| end.sequence);
+        Cleanup::Expire { time, end }
+    }
+
+    fn expire(&mut self, time: u64, end: u64, budget: &mut Budget) -> Poll<()> {
         let ages = self.ages();
         loop {
             ready!(budget.take(2));
-            if let Some((_, entry)) = ready!(self.next_by_age()).filter(|&(due, _)| due <= time) {
+            let next = ready!(self.next_by_age()).filter(|&(due, _)| due <= time).map(|(_, entry)| entry);
+            // The next portion begins behind any gap.
+            self.max_age_cursor = next.map_or(self.max_age_cursor, |entry| entry.sequence);
+            if let Some(entry) = next.filter(|entry| entry.sequence < end) {
                 if entry.flags & IS_AGELESS == 0 && ready!(self.remove_dependent_record(entry, budget)) {
                     continue;
                 }
@@ -236,5 +260,70 @@ impl Machine {
                 });
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::command::{Birth, Command, Message, TaskRecords};
+
+    const KINDS: [&str; 5] = ["input", "submitted", "working.", "error.", "final"];
+    const TASKS: usize = 300;
+    const NOW: u64 = 100 * SECOND;
+
+    /// Every third task is unfinished, and the middle of the stream was deleted.
+    fn records() -> Machine {
+        let config = r#"{"name":"TASKS","subjects":["$TASK.state.>"],"max_msgs":-1,"max_bytes":-1,
+            "max_msgs_per_subject":1,"discard":"new","discard_new_per_subject":true,"max_age":1000}"#;
+        let mut machine = Machine::new(Birth { account: "A".to_owned(), created: 1, seed: 1 }, config, 4096);
+        let mut apply = |command: &Command<'_>| {
+            assert!(machine.apply(SECOND, command, &mut Budget::unbounded()).is_ready());
+        };
+        for number in 0..TASKS {
+            let kinds = &KINDS[..if number % 3 == 0 { 2 } else { 5 }];
+            let stored =
+                kinds.iter().map(|subject| Message { subject, headers: b"", payload: b"" }).collect();
+            let id = number.to_string();
+            let records = TaskRecords { id: &id, stored, ..TaskRecords::default() };
+            apply(&Command::TaskRecords(records));
+        }
+        apply(&Command::Release(Vec::from_iter(241..=720)));
+        machine
+    }
+
+    fn record_counts(machine: &Machine) -> Vec<u64> {
+        let count = |id: usize, kind: &str| {
+            machine.messages.count_of(&format!("$TASK.state.{id}.{}", kind.replace('.', ".1")))
+        };
+        (0..TASKS).map(|id| KINDS.iter().map(|kind| count(id, kind)).sum()).collect()
+    }
+
+    #[test]
+    fn a_portion_removes_the_same_whole_tasks_on_each_replica() {
+        let [mut leader, mut follower] = [records(), records()];
+        let mut portions = 0;
+        while leader.expiry().is_some() {
+            let limit = leader.expiry_portion(100, 1000, NOW).map(Command::LimitExpiry);
+            let before = leader.messages.count;
+            // A restart forgets the cursor.
+            follower.max_age_cursor = 0;
+            for command in limit.iter().chain([&Command::Expire]) {
+                assert!(leader.apply(NOW, command, &mut Budget::unbounded()).is_ready());
+                while follower.apply(NOW, command, &mut Budget(200)).is_pending() {
+                    let is_whole =
+                        |(id, count): (usize, &u64)| [0, if id % 3 == 0 { 2 } else { 5 }].contains(count);
+                    assert!(
+                        follower.is_changing_task()
+                            || record_counts(&follower).iter().enumerate().all(is_whole)
+                    );
+                }
+            }
+            assert!(before - leader.messages.count < 105 && !follower.is_changing_task());
+            assert_eq!(record_counts(&leader), record_counts(&follower));
+            portions += 1;
+            assert!(portions < 10, "a gap takes at most one portion");
+        }
+        assert_eq!(leader.messages.count, 2 * 60);
     }
 }

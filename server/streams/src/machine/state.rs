@@ -27,6 +27,8 @@ use crate::index::tally::Tally;
 
 /// The limit on the lost sequences that a stream's info lists.
 const LOST_SHOWN_MAX: usize = 1024;
+/// An entry of [`Counters::positions`], with a name of the usual length.
+const BOOKMARK_BYTES: usize = 160;
 /// The bookmark whose sequence counts the secure erases of a replicated stream.
 pub(super) const ERASURES: &str = " erasures";
 /// The bookmark that stands in for [`Handover::examined`] in a restored work queue, whose copiers have new
@@ -113,8 +115,8 @@ pub enum Cleanup {
     Clear { end: u64, next_consumer: usize },
     /// Enforces a lowered `max_msgs_per_subject` on the subjects from this number on.
     LimitSubjects { next_subject: u32 },
-    /// Removes the messages and ids that have expired at this Unix time.
-    Expire(u64),
+    /// Removes the messages and ids that have expired at this Unix time. `max_age` applies below `end`.
+    Expire { time: u64, end: u64 },
 }
 
 /// Messages removed behind an export's cursor, other than from the front of the stream.
@@ -159,6 +161,8 @@ pub struct Machine {
     pub(super) cursor: Option<u64>,
     /// The records that the current `Command::TaskRecords` has stored, once it has passed its check.
     pub(super) task_step: Option<usize>,
+    /// Some records of a task are removed, and the others are about to be.
+    pub(super) is_removing_task: bool,
     /// The number of the link that this command has added.
     pub(super) added_link: Option<u64>,
     /// The record `submitted` of an unfinished task may have been removed. The leader clears this.
@@ -194,6 +198,7 @@ impl Machine {
             cleanup: None,
             cursor: None,
             task_step: None,
+            is_removing_task: false,
             added_link: None,
             has_removed_open_task: false,
             overfull_subject: None,
@@ -266,6 +271,7 @@ impl Machine {
     pub fn resident_bytes(&self) -> usize {
         16 * self.config_text.len()
             + self.messages.resident_bytes()
+            + self.counters.positions.len() * BOOKMARK_BYTES
             + self.duplicates.bytes()
             + self.handover.held.heap_bytes()
             + self.consumers.bytes

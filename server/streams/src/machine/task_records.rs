@@ -53,9 +53,9 @@ impl Machine {
         Poll::Ready((length, last))
     }
 
-    /// Whether a command waits for the disk after it has changed some of a task's records.
+    /// Whether a command waits for the disk or its next turn after it has changed some of a task's records.
     pub fn is_changing_task(&self) -> bool {
-        self.task_step.is_some()
+        self.task_step.is_some() || self.is_removing_task
     }
 
     /// The record of a kind, or the last of a series.
@@ -244,7 +244,8 @@ impl Machine {
     #[inline]
     pub(super) fn remove_dependent_record(&mut self, removed: Entry, budget: &mut Budget) -> Poll<bool> {
         if self.config.holds_tasks() {
-            self.remove_record_before(removed, budget)
+            self.is_removing_task = ready!(self.remove_record_before(removed, budget));
+            Poll::Ready(self.is_removing_task)
         } else {
             Poll::Ready(false)
         }

@@ -15,6 +15,7 @@ use crate::api::subjects::Verb;
 use crate::base::error::{
     DISK_FULL, NO_CONSUMER, NO_STREAM, READ_ONLY, RESTORING, Result, SEALED, SERVER_FULL, refuse,
 };
+use crate::base::group_protocol::GROUP_CONSUMER;
 use crate::base::{codes, json};
 use crate::config::stream::{Retention, StreamConfig};
 use crate::context::turn::Turn;
@@ -25,7 +26,7 @@ impl Stream {
     /// Queues an API call.
     pub fn call(&mut self, call: Call) {
         self.calls_bytes += call.bytes();
-        self.calls.push_back(QueuedCall { after_command: self.log.proposed, call });
+        self.calls.push_back(QueuedCall { after_command: self.log.proposed, call, shown_tenant: None });
     }
 
     /// The call in progress.
@@ -82,7 +83,10 @@ impl Stream {
             Step::Resetting(key, sequence) => ready!(self.reset_to(*key, *sequence, conditions, turn))?,
             Step::RemovingJobs(removal) => ready!(self.remove_jobs(removal, conditions, turn))?,
             Step::ConsumerInfo(key) => {
-                let info = ready!(self.consumer_info(*key, turn));
+                let mut info = ready!(self.consumer_info(*key, turn));
+                if self.is_for_tasks {
+                    self.add_tenant_limits(&mut info, turn);
+                }
                 self.answer(Ok(self.with_cluster(info, turn)), turn);
             }
             Step::Listing(page) => {
@@ -213,13 +217,14 @@ impl Stream {
         self.propose_for_call(&Command::Configure(&text), conditions, turn)
     }
 
-    /// Logs the state that decides which messages a new configuration keeps: the clock and, unless the
-    /// retention is by limits, the consumers that are not yet logged.
+    /// Logs the state that decides which messages a new configuration keeps: the clock, how many tasks
+    /// expire at once and, unless the retention is by limits, the consumers that are not yet logged.
     pub fn prepare_to_configure(&mut self, config: &StreamConfig, turn: &Turn<'_>) {
         // The backup may have been taken while the clock was behind.
         if self.machine.is_restoring {
             self.log_clock(super::clock_steps::ClockEvent::Step, turn);
         }
+        self.limit_expiry(Some(config), turn);
         let all = self.machine.consumers.names.values().map(|&key| &self.machine.consumers.all[key]);
         for consumer in all.filter(|consumer| !consumer.is_logged && config.retention != Retention::Limits) {
             self.log.propose(turn.clock.unix, &Command::Define(consumer.definition.clone()), Waiter::Nobody);
@@ -236,6 +241,14 @@ impl Stream {
             (Outcome::Refused(error), _) => return self.answer(Err(error), turn),
             (Outcome::Purged(count), _) => answer["purged"] = count.into(),
             (Outcome::Defined(key), _) => return self.on_consumer_defined(key, turn),
+            // The call has changed only the bookmark of a tenant.
+            (Outcome::Done, _) if self.calls[0].shown_tenant.is_some() => {
+                let Some(key) = self.machine.consumers.find(GROUP_CONSUMER) else {
+                    return self.answer(Err(NO_CONSUMER), turn);
+                };
+                self.step = Step::ConsumerInfo(key);
+                return;
+            }
             (Outcome::Dismissed(mut consumer), _) => self.on_consumer_deleted(&mut consumer, turn),
             (_, verb @ (Verb::Create | Verb::Update | Verb::Delete)) => {
                 self.configured();

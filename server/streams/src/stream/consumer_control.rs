@@ -2,6 +2,7 @@
 
 use super::conditions::Conditions;
 use super::state::{Step, Stream};
+use super::tenant_limits::TenantChange;
 use crate::api::consumer_control::{Control, Pause, Reset, STREAM_IDENTITY, Unpin};
 use crate::api::requests::{Call, Define};
 use crate::api::subjects::{Verb, first};
@@ -143,8 +144,12 @@ impl Stream {
     }
 
     /// Fills in the parts of a request that depend on this stream and on the consumer's earlier
-    /// configuration.
-    pub(super) fn complete_definition(&self, define: &mut Define, turn: &mut Turn<'_>) -> Result<()> {
+    /// configuration. Returns what it changes outside that.
+    pub(super) fn complete_definition(
+        &mut self,
+        define: &mut Define,
+        turn: &mut Turn<'_>,
+    ) -> Result<Option<TenantChange>> {
         let Define { config, identity, .. } = define;
         let actual = self.identity();
         refuse! {
@@ -160,11 +165,19 @@ impl Stream {
                 _ => config.make_reliable(),
             }
         }
+        let mut change = None;
         if let Some(key) = self.machine.consumers.find(&config.name) {
+            let mut patch = None;
+            if self.machine.consumers.all[key].config.delivers_tasks() {
+                patch = config.take_queue_patch()?;
+            }
+            if let Some(patch) = &mut patch {
+                change = self.divert_tenant_limits(key, patch, turn)?;
+            }
             let old = &self.machine.consumers.all[key].config;
             config.pause_until = old.pause_until;
             if old.delivers_tasks() {
-                config.complete_queue_update(old, turn.clock.unix)?;
+                config.complete_queue_update(old, patch, turn.clock.unix)?;
             }
             if config.sourcing && !config.durable_name.is_empty() {
                 config.deliver_policy = old.deliver_policy;
@@ -172,7 +185,7 @@ impl Stream {
                 config.opt_start_time = old.opt_start_time;
             }
         }
-        Ok(())
+        Ok(change)
     }
 
     /// Replies to a consumer create or reset. Mirrors and sources also get the stream's identity in a header.

@@ -2,6 +2,7 @@
 
 use super::conditions::Conditions;
 use super::state::{Step, Stream};
+use super::waiters::Waiter;
 use crate::api::requests::{Action, Call, Define, INFOS_PER_PAGE, NAMES_PER_PAGE, Page};
 use crate::api::subjects::Verb;
 use crate::base::codes;
@@ -51,7 +52,8 @@ impl Stream {
         conditions: Conditions,
         turn: &mut Turn<'_>,
     ) -> Result<()> {
-        self.complete_definition(&mut define, turn)?;
+        let change = self.complete_definition(&mut define, turn)?;
+        let change = change.as_ref().map(|(tenant, limits)| Command::TenantLimits(tenant, limits.clone()));
         let TierLimits { limits, .. } =
             TierLimits::of(self.account(), Tier::of(self.machine.config.num_replicas), turn)?;
         let config = &mut define.config;
@@ -61,7 +63,7 @@ impl Stream {
         let old = consumers.find(&config.name).map(|key| (key, &consumers.all[key]));
         if let Some((key, _)) = old.filter(|(_, old)| old.config == *config && !config.sourcing) {
             self.step = Step::ConsumerInfo(key);
-            return Ok(());
+            return change.map_or(Ok(()), |command| self.propose_for_call(&command, conditions, turn));
         }
         let consumers_max = [self.machine.config.max_consumers, limits.max_consumers]
             .into_iter()
@@ -118,7 +120,11 @@ impl Stream {
                 turn,
             );
         }
-        self.install_definition(definition, old.is_logged || config.wants_dead_letters(), conditions, turn)
+        self.install_definition(definition, old.is_logged || config.wants_dead_letters(), conditions, turn)?;
+        if let Some(command) = change {
+            self.calls[0].after_command = self.log.propose(turn.clock.unix, &command, Waiter::Nobody);
+        }
+        Ok(())
     }
 
     /// A work queue's consumers must acknowledge their messages, and their filters must not overlap.

@@ -4,11 +4,12 @@ use super::conditions::{Conditions, LOG_MARGIN_BYTES};
 use super::state::Stream;
 use super::waiters::Waiter;
 use crate::base::error::{DISK_FULL, READ_ONLY};
+use crate::base::features::Features;
 use crate::base::mqtt_protocol::RENEWAL_NANOS;
 use crate::base::scheduler::earliest;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::config::metadata_records::Phase;
-use crate::config::stream::Retention;
+use crate::config::stream::{Retention, StreamConfig};
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome};
 use std::task::{Poll, ready};
@@ -20,6 +21,8 @@ const UNCONFIRMED_MAX: usize = 256;
 const PROGRESS_NANOS: u64 = 50 * MILLISECOND;
 /// The minimum interval between expiry commands, so that each removes many messages.
 const EXPIRY_NANOS: u64 = 10 * MILLISECOND;
+/// One command expires the task records among this many sequences, because submissions wait behind it.
+const EXPIRY_PORTION: u64 = 2048;
 
 impl Stream {
     /// Whether the commands in the log, which end accepted tasks, can be written and replicated.
@@ -95,10 +98,30 @@ impl Stream {
         let mut expiry =
             expiry.map(|time| (now + time.saturating_sub(unix).min(60 * SECOND)).max(not_before));
         if expiry.take_if(|due| *due <= now).is_some() {
+            // A full disk takes one command per second, and no submissions.
+            if !conditions.is_disk_full {
+                self.limit_expiry(None, turn);
+            }
             self.expiry_command = self.log.propose(unix, &Command::Expire, Waiter::Nobody);
             self.expiry_proposed_at = now;
+            self.end_at_expiry = self.machine.end();
         }
         earliest([expiry, clock, progress_due, releases, self.request_copies(conditions, turn)])
+    }
+
+    /// Keeps the next command from expiring too many tasks. `update` is the configuration that it brings.
+    pub(super) fn limit_expiry(&mut self, update: Option<&StreamConfig>, turn: &Turn<'_>) {
+        let config = update.unwrap_or(&self.machine.config);
+        if !config.holds_tasks() || !turn.common.network.has(Features::TASK_DELETION) {
+            return;
+        }
+        // A run of portions advances faster than records are stored, or it might never end.
+        let is_in_run = turn.clock.now < self.expiry_proposed_at + SECOND;
+        let stored = if is_in_run { self.machine.end().saturating_sub(self.end_at_expiry) } else { 0 };
+        let length = EXPIRY_PORTION + 2 * stored;
+        if let Some(end) = self.machine.expiry_portion(length, config.max_age, turn.clock.unix) {
+            self.log.propose(turn.clock.unix, &Command::LimitExpiry(end), Waiter::Nobody);
+        }
     }
 
     /// Whether a client or background work may wait until the proposed commands are applied.

@@ -22,5 +22,6 @@ pub mod requests;
 pub mod state;
 mod task_roles;
 pub mod tasks;
+mod tenant_limits;
 pub mod waiters;
 mod work;

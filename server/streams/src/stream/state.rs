@@ -88,6 +88,8 @@ pub(super) struct QueuedCall {
     /// The number of the last command proposed before the call arrived. The call waits until it is applied.
     pub after_command: u64,
     pub call: Call,
+    /// For the patch of a queue: the tenant whose limits the answer shows, or the empty name for any.
+    pub shown_tenant: Option<compact_str::CompactString>,
 }
 
 /// The state of a stream whose consumers are the queues of sessions.
@@ -163,6 +165,8 @@ pub struct Stream {
     pub(super) expiry_command: u64,
     /// When that command was proposed, in monotonic nanoseconds.
     pub(super) expiry_proposed_at: u64,
+    /// The stream's next sequence at that time.
+    pub(super) end_at_expiry: u64,
     /// Tracks the steps of the wall clock.
     pub(super) clock: ClockState,
     /// The keys of the consumers that wait for a disk read.
@@ -212,6 +216,7 @@ impl Stream {
             progress_due: None,
             expiry_command: 0,
             expiry_proposed_at: 0,
+            end_at_expiry: u64::MAX,
             clock: ClockState::default(),
             cold_consumers: BTreeSet::new(),
             is_read_only: false,

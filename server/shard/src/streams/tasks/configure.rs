@@ -1,8 +1,8 @@
 //! The options of the verb `configure`, which are stored in the configuration of a queue's consumer.
 
-use crate::base::task_requests::option_lines;
+use crate::base::task_requests::{creates_queue, option_lines};
 use ringbolt_protocol::headers;
-use ringbolt_streams::group_protocol::{LIMIT_KEYS, PAUSE, QueuePatch, Rate};
+use ringbolt_streams::group_protocol::{LIMIT_KEYS, PAUSE, QueuePatch, Rate, SHOWN_TENANTS, STORED_TENANTS};
 use ringbolt_streams::task_protocol::{
     ACK_WAIT, ATTEMPTS, BACKOFF, BACKOFF_KEY, CONCURRENCY, CREATE, KEEP, KEEP_KEY, RATE, TENANT,
     TENANT_CONCURRENCY, TENANT_RATE, TENANT_TASKS, TIMEOUT, TIMEOUT_KEY, decode, is_token,
@@ -63,7 +63,10 @@ impl QueueChange {
                 return Err(format!("configure takes no header {name:.64}"));
             }
         }
-        if tenant.is_some() && !change.0.metadata.keys().any(|key| key.contains(OF_TENANT)) {
+        let QueuePatch { attempts, ack_wait, pause, metadata, .. } = &*change.0;
+        let only_reads = !creates_queue(block)
+            && (attempts.is_none() && ack_wait.is_none() && pause.is_none() && metadata.is_empty());
+        if tenant.is_some() && !only_reads && !metadata.keys().any(|key| key.contains(OF_TENANT)) {
             return Err(format!(
                 "the header {TENANT} needs {TENANT}-Rate, {TENANT}-Concurrency or {TENANT}-Tasks"
             ));
@@ -103,7 +106,7 @@ impl QueueChange {
                 patch.metadata.insert(KEEP_KEY.into(), keeps.then(|| text.to_owned()));
             }
             CREATE => return Err("false, after one space"),
-            TENANT if tenant == Some(text) => {}
+            TENANT if tenant == Some(text) => patch.tenant = Some(text.to_owned()),
             TENANT => return Err("one percent-encoded name of at most 200 bytes"),
             _ => {
                 let Some((_, limit)) = LIMITS.into_iter().find(|&(header, _)| header == name) else {
@@ -124,12 +127,13 @@ impl QueueChange {
     }
 
     /// The configuration with which to update the consumer, unless it is known to stay the same. Only the
-    /// consumer's leader knows whether a pause is over.
+    /// consumer's leader knows whether a pause is over, and the limits that the metadata lacks.
     pub fn apply(&self, found: &Value) -> Option<Value> {
-        let QueuePatch { attempts, ack_wait, pause, metadata } = &*self.0;
+        let QueuePatch { attempts, ack_wait, pause, metadata, .. } = &*self.0;
         let may_differ = attempts.is_some_and(|attempts| found["max_deliver"] != attempts)
             || ack_wait.is_some_and(|wait| found["ack_wait"] != wait)
             || pause.is_some()
+            || found[STORED_TENANTS].is_number()
             || found["pause_until"].is_string()
             || metadata.iter().any(|(key, text)| found["metadata"][key].as_str() != text.as_deref());
         may_differ.then(|| {
@@ -160,6 +164,14 @@ pub fn describe(info: &Value, may_read_tasks: bool) -> String {
     }
     if let Some(time) = config["pause_until"].as_str() {
         answer["paused_until"] = time.into();
+    }
+    let shown = info[SHOWN_TENANTS].as_object();
+    for (tenant, limits) in shown.into_iter().flatten() {
+        answer["tenants"][decode(tenant.as_bytes())] = limits.clone();
+    }
+    let stored = info[STORED_TENANTS].as_u64().unwrap_or(0);
+    if let unlisted @ 1.. = stored.saturating_sub(shown.map_or(0, |shown| shown.len() as u64)) {
+        answer["unlisted_tenants"] = unlisted.into();
     }
     for (key, text) in config["metadata"].as_object().into_iter().flatten() {
         let Some((name, text)) = key.strip_prefix(LIMIT_KEYS).zip(text.as_str()) else { continue };

@@ -35,7 +35,7 @@ fn only_advances_tasks(commands: &[u8]) -> bool {
             record.payload.is_empty() && (kind == FINAL || kind.starts_with(RUNS))
         }
         Command::TaskRecords(records) => !records.is_new,
-        command => matches!(command, Command::Expire),
+        command => matches!(command, Command::Expire | Command::LimitExpiry(_)),
     })
 }
 

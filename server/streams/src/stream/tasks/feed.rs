@@ -2,6 +2,7 @@
 //! them. Times are monotonic, in nanoseconds.
 
 mod erasure;
+mod limits;
 mod pause_log;
 mod reporter;
 mod start_log;
@@ -21,7 +22,7 @@ use super::session::{Session, detour, next_second, post};
 use super::site::{Site, read, read_in_order};
 use crate::base::features::Features;
 use crate::base::scheduler::earliest;
-use crate::base::task_relay::{Body, JobEvent, JobName, Order, Parts, QueueLimits, Relay, Report};
+use crate::base::task_relay::{Body, JobEvent, JobName, Order, Parts, Relay, Report};
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::consumer::delivery::StreamView;
 use crate::consumer::lanes::parse_deadline;
@@ -142,6 +143,7 @@ impl Feed {
                 self.reporter = Some(Reporter {
                     session: Session::new(relay.session, relay.via, now),
                     limits: None,
+                    next_tenant: Some(0),
                     keeps: false,
                     next_job: 0,
                     earlier_command: log.proposed,
@@ -261,6 +263,11 @@ impl Feed {
 
     /// Reports jobs and their events, and passes finished jobs on to `released`. Returns when to run again.
     pub fn report(&mut self, released: &mut Vec<u64>, site: &mut Site<'_, '_>) -> Option<u64> {
+        if !limits::are_read(site.machine, self.consumer)
+            && site.run(STEPS, |site| limits::read(self.consumer, site)).is_some()
+        {
+            return Some(0);
+        }
         let now = site.turn.clock.now;
         let has_lost_job = self.change_jobs(site.machine, |jobs| std::mem::take(&mut jobs.has_lost_job));
         if has_lost_job || self.reporter.as_ref().is_some_and(|reporter| reporter.session.is_silent(now)) {
@@ -280,7 +287,10 @@ impl Feed {
                 self.reporter = Some(reporter);
                 earliest([due, more.then_some(0)])
             }
-            None => self.knock(is_needed, site.turn),
+            None => {
+                limits::forget_changes(site.machine, self.consumer);
+                self.knock(is_needed, site.turn)
+            }
         };
         let release_at = self.release_at.take().unwrap_or(now + RELEASE_NANOS);
         if !self.settled.is_empty() && self.removal.is_none() {
@@ -319,31 +329,13 @@ impl Feed {
     /// Fills the next batch. Returns whether more can be done at once.
     fn fill(&mut self, reporter: &mut Reporter, site: &mut Site<'_, '_>) -> bool {
         self.on_confirmations(reporter, site);
-        let config = &site.machine.config;
-        let limits = QueueLimits {
-            jobs_max: config.max_msgs as u64,
-            tenant_tasks: Default::default(),
-            job_bytes_max: config.max_msg_size as u64,
-            is_full: config.sealed
-                || site.conditions.is_node_full
-                || site.machine.messages.bytes >= config.max_bytes as u64,
-        };
-        let TaskJobs { limiter, options, .. } =
+        let TaskJobs { options, .. } =
             site.machine.consumers.all[self.consumer].tasks().expect("the feed is current");
         if options.keeps != reporter.keeps && site.turn.common.network.has(Features::TASK_DELETION) {
             reporter.keeps = options.keeps;
             reporter.session.push(Report::Keeps(options.keeps), 0);
         }
-        if reporter
-            .limits
-            .as_ref()
-            .is_none_or(|(last, version)| *last != limits || *version != limiter.version)
-        {
-            let tenant_tasks = limiter.limits.tenant_tasks.clone();
-            site.turn.budget.charge(tenant_tasks.len());
-            reporter.session.push(Report::Limits(QueueLimits { tenant_tasks, ..limits }), 0);
-            reporter.limits = Some((limits, limiter.version));
-        }
+        let limited = site.run(STEPS, |site| limits::report(reporter, self.consumer, site));
         let noted = site.run(STEPS, |site| self.report_notes(reporter, site));
         let listed = site.run(STEPS, |site| self.list(reporter, site));
         let session = &mut reporter.session;
@@ -359,7 +351,7 @@ impl Feed {
             let batch = *reporter.removal_in.get_or_insert_with(report);
             has_removal_ended = session.is_confirmed(batch);
         }
-        noted == Some(true) || listed == Some(true) || has_removal_ended
+        [limited, noted, listed].contains(&Some(true)) || has_removal_ended
     }
 
     fn on_confirmations(&self, reporter: &mut Reporter, site: &mut Site<'_, '_>) {

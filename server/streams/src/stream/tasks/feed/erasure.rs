@@ -7,7 +7,9 @@ use std::task::{Poll, ready};
 
 use super::reporter::Reporter;
 use crate::base::task_relay::{Erasure, JobName, Report};
+use crate::machine::command::Command;
 use crate::stream::tasks::site::{Site, read};
+use crate::stream::waiters::Waiter;
 
 /// The first exchange with the ledger brings the jobs that were on their way. The second brings the orders
 /// to drop them.
@@ -24,6 +26,8 @@ pub struct Progress {
     /// The stream's last sequence once that command was applied.
     last_job: Option<u64>,
     next_job: u64,
+    /// The proposal number of the removal of the tenant's bookmark.
+    limits_command: u64,
 }
 
 impl Progress {
@@ -84,6 +88,13 @@ pub(super) fn erase(
         None => {}
     }
     site.turn.budget.charge(erasure.tasks.len());
+    if !site.machine.tenant_limits(&erasure.tenant).is_empty() {
+        if site.log.has_applied(progress.limits_command) {
+            let command = Command::TenantLimits(&erasure.tenant, Default::default());
+            progress.limits_command = site.log.propose(site.turn.clock.unix, &command, Waiter::Nobody);
+        }
+        return Poll::Pending;
+    }
     let now = site.turn.clock.now;
     let is_clean = site.machine.consumers.change(consumer, |consumer| consumer.forget_deleted(erasure, now));
     if site.machine.consumers.all[consumer].tasks().is_some_and(|tasks| tasks.must_log_limits) {

@@ -79,6 +79,8 @@ pub struct Link {
     pub next_canceled: u64,
     /// Completed tasks keep their input, state and signals.
     pub keeps: bool,
+    /// The queue has reported its limits.
+    pub has_limits: bool,
 }
 
 #[derive(Debug, Default)]

@@ -88,6 +88,7 @@ impl Ledger {
             if is_needed || queue.knock.is_some() {
                 return earliest([Some(queue.open_at), own_due]);
             }
+            self.task_bytes -= queue.tenants.bytes();
             self.capabilities.remove(&self.queues.remove(key).capability);
             self.scheduler.forget(key);
             return None;
@@ -139,6 +140,7 @@ impl Ledger {
             elsewhere: Default::default(),
             next_canceled: 0,
             keeps: false,
+            has_limits: false,
         });
         post(&queue.capability, id, via, Body::Open, turn);
     }

@@ -44,6 +44,9 @@ impl Ledger {
         match report {
             Report::Ping => {}
             Report::Limits(limits) => {
+                if !std::mem::replace(&mut link.has_limits, true) {
+                    site.turn.budget.charge(queue.tenants.keep_limits_of(queue.epoch, &mut self.task_bytes));
+                }
                 queue.limits = Some(limits.clone());
                 queue.failures = 0;
                 for (_, request) in queue.held.drain(..).rev() {
@@ -55,6 +58,9 @@ impl Ledger {
                 link.session.confirm_promptly();
             }
             Report::Keeps(keeps) => link.keeps = *keeps,
+            &Report::TenantTasks(tenant, tasks) => {
+                queue.tenants.set_limit(tenant, tasks, queue.epoch, &mut self.task_bytes);
+            }
             Report::Removing(jobs) => return self.cancel_jobs(key, jobs, site),
             Report::Job(job, event) => return self.on_job_event(key, job, event, site),
         }

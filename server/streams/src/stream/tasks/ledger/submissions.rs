@@ -231,7 +231,8 @@ fn check_share(queue: &Queue, limits: &QueueLimits, submission: &Submission) -> 
         return Ok(());
     }
     let free = limits.jobs_max.saturating_sub((queue.tasks.len() + queue.reserved) as u64);
-    let own = *limits.tenant_tasks.get(tenant).or(limits.tenant_tasks.get("")).unwrap_or(&free);
+    let own = limits.tenant_tasks.get(tenant).or(queue.tenants.limit(tenant));
+    let own = *own.or(limits.tenant_tasks.get("")).unwrap_or(&free);
     let most = if parent.is_empty() { own } else { own.max(free.saturating_mul(CHILDREN_PER_FREE_PLACE)) };
     let count = queue.tenants.count(tenant);
     if count < most {

@@ -1,4 +1,5 @@
-//! Counts the unfinished and the proposed tasks of each tenant in one queue.
+//! Counts the unfinished and the proposed tasks of each tenant in one queue, and keeps the limits that the
+//! queue reports for single tenants.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -6,8 +7,11 @@ use std::num::NonZeroU32;
 use compact_str::CompactString;
 use slab::Slab;
 
+use crate::consumer::job_headers::tenant_of;
+
 /// A tenant's entries, with a name of the usual length.
 const TENANT_BYTES: usize = 192;
+const LIMIT_BYTES: usize = 48;
 
 /// Stands for a name as long as one of its tasks is counted.
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +27,8 @@ impl Tenant {
 pub struct Tenants {
     keys: BTreeMap<CompactString, usize>,
     counts: Slab<(CompactString, u64)>,
+    /// By the hash of the name: the limit on unfinished tasks, and the epoch in which it was reported.
+    limits: BTreeMap<u64, (u64, u32)>,
 }
 
 impl Tenants {
@@ -30,9 +36,31 @@ impl Tenants {
         self.keys.get(name).map_or(0, |&key| self.counts[key].1)
     }
 
-    /// Recounts what [`Tenants::add`] has added.
+    /// Recounts what the other methods have added to their `bytes`.
     pub fn bytes(&self) -> usize {
-        self.keys.keys().map(|name| TENANT_BYTES + 2 * name.len()).sum()
+        let counted: usize = self.keys.keys().map(|name| TENANT_BYTES + 2 * name.len()).sum();
+        counted + self.limits.len() * LIMIT_BYTES
+    }
+
+    pub fn limit(&self, name: &str) -> Option<&u64> {
+        self.limits.get(&tenant_of(name.as_bytes())).map(|(tasks, _)| tasks)
+    }
+
+    /// 0 removes the limit.
+    pub fn set_limit(&mut self, hash: u64, tasks: u64, epoch: u32, bytes: &mut usize) {
+        *bytes -= self.limits.remove(&hash).map_or(0, |_| LIMIT_BYTES);
+        if tasks > 0 {
+            self.limits.insert(hash, (tasks, epoch));
+            *bytes += LIMIT_BYTES;
+        }
+    }
+
+    /// Drops the limits that only earlier sessions have reported. Returns the steps taken.
+    pub fn keep_limits_of(&mut self, epoch: u32, bytes: &mut usize) -> usize {
+        let before = self.limits.len();
+        self.limits.retain(|_, &mut (_, reported_in)| reported_in == epoch);
+        *bytes -= (before - self.limits.len()) * LIMIT_BYTES;
+        before / 8
     }
 
     pub fn name(&self, tenant: Option<Tenant>) -> &str {

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::erasure;
 use super::firings::Firings;
-use super::plan::{PLAN, capability_of, describe, describe_unreadable, subject};
+use super::plan::{FIRING, PLAN, capability_of, describe, describe_unreadable, subject};
 use super::request::{Operation, Request};
 use crate::base::codes;
 use crate::base::error::{Error, LOST, SEALED, TOO_MANY_REQUESTS};
@@ -168,7 +168,10 @@ fn remove(key: &str, site: &mut Site<'_, '_>) -> Progress {
     if site.machine.messages.count_of(&subject(PLAN, key)) == 0 {
         return Poll::Ready(Ok(Some(removal(false))));
     }
-    propose(&Command::Purge(Purge { filter: subject("*", key), ..Purge::default() }), site)
+    // A wildcard for both would be compared with every schedule. Firings without a plan submit nothing.
+    let purge = |kind| Command::Purge(Purge { filter: subject(kind, key), ..Purge::default() });
+    ready!(propose(&purge(PLAN), site))?;
+    propose(&purge(FIRING), site)
 }
 
 fn list(
