@@ -128,12 +128,13 @@ impl QueueChange {
 
     /// The configuration with which to update the consumer, unless it is known to stay the same. Only the
     /// consumer's leader knows whether a pause is over, and the limits that the metadata lacks.
-    pub fn apply(&self, found: &Value) -> Option<Value> {
+    pub fn apply(&self, info: &Value) -> Option<Value> {
+        let found = &info["config"];
         let QueuePatch { attempts, ack_wait, pause, metadata, .. } = &*self.0;
         let may_differ = attempts.is_some_and(|attempts| found["max_deliver"] != attempts)
             || ack_wait.is_some_and(|wait| found["ack_wait"] != wait)
             || pause.is_some()
-            || found[STORED_TENANTS].is_number()
+            || info[STORED_TENANTS].is_number()
             || found["pause_until"].is_string()
             || metadata.iter().any(|(key, text)| found["metadata"][key].as_str() != text.as_deref());
         may_differ.then(|| {

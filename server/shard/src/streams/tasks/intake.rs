@@ -333,7 +333,7 @@ impl TaskIntake {
             let verdict = refusal.map_or(Ok(()), |failure| Err(failure.description.clone()));
             self.actions.push_back(Action::Join(Box::new(join), verdict));
         } else if let (Ok(found), Some((_, Some(change)))) = (outcome, queue.requests.front())
-            && let Some(config) = change.apply(&found["config"])
+            && let Some(config) = change.apply(found)
         {
             let request = queue.setup.update(&config);
             queue.is_asking = true;

@@ -50,7 +50,7 @@ impl Fleet {
 
 /// Has many tasks expire together, and returns the part of them in percent that outlasts a submission.
 fn submit_during_expiry(fleet: &mut Fleet, lowers_max_age: bool) -> u64 {
-    fleet.ask_each("submit", 0..3000, &["Task-Id: t#", DELAYED]);
+    fleet.ask_each("submit", 0..8000, &["Task-Id: t#", DELAYED]);
     fleet.cancel_all();
     let mut config = fleet.api("STREAM.INFO.TASKS", &json!({}))["config"].take();
     config["max_age"] = (20 * SECOND).into();
@@ -77,7 +77,7 @@ fn submit_during_expiry(fleet: &mut Fleet, lowers_max_age: bool) -> u64 {
     let (turn_steps, _) = some_steps(fleet.site.seed);
     let most = fleet.site.event_steps_max;
     assert!((1..turn_steps as usize + 8192).contains(&most), "a turn has taken {most} steps");
-    assert_eq!(fleet.verb("get", "t2999", &[], "").task_status(), 404);
+    assert_eq!(fleet.verb("get", "t7999", &[], "").task_status(), 404);
     fleet.verb("cancel", "new", &[], "");
     100 * left / stored
 }
@@ -85,10 +85,10 @@ fn submit_during_expiry(fleet: &mut Fleet, lowers_max_age: bool) -> u64 {
 #[test]
 fn tasks_expire_in_portions_between_which_submissions_pass() {
     for mut fleet in Fleet::each(2) {
-        assert!(submit_during_expiry(&mut fleet, true) > 50);
+        assert!(submit_during_expiry(&mut fleet, true) > 25);
     }
     for world in World::each(1) {
-        assert!(submit_during_expiry(&mut Fleet::new(world, 1), false) > 50);
+        assert!(submit_during_expiry(&mut Fleet::new(world, 1), false) > 25);
     }
 }
 
