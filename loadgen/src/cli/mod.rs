@@ -10,6 +10,7 @@ mod run;
 mod scaling;
 mod streams;
 mod sweep;
+mod task_mix;
 mod tasks;
 mod transport;
 mod workload_file;

@@ -1,6 +1,7 @@
 //! The flags of `tasks`.
 
 use super::run::{resolve, words};
+use super::task_mix::MixArgs;
 use crate::cores;
 use crate::dialect::Dialect;
 use crate::parse::{parse_cores, parse_share, parse_time};
@@ -35,6 +36,8 @@ enum Workload {
     Viewing,
     /// The memory and idle CPU time of suspended tasks
     Suspended,
+    /// Tasks of many capabilities, tenants, sizes and kinds, with memory and disk over time
+    Mixed,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -61,7 +64,7 @@ pub struct TasksArgs {
     /// Selects the arrival times, for waiting [default: 0]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Unfinished jobs at a time, except for waiting [default: 4096]
+    /// Unfinished jobs at a time, except for waiting; for mixed in place of --rate [default: 4096]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=65_536))]
     window: Option<u64>,
     /// Jobs that a worker may hold [default: 1 for waiting, otherwise 256]
@@ -74,13 +77,13 @@ pub struct TasksArgs {
     /// More options of the group, such as 'balance=latency;breaker=off'
     #[arg(long, value_name = "OPTIONS")]
     group_options: Option<String>,
-    /// Number of tasks [default: 1000 for output, 1000000 for suspended]
+    /// Number of tasks; calls ends early after so many [default: 1000 for output, 1000000 for suspended]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=100_000_000))]
     tasks: Option<u32>,
     /// Chunks in each write, for output [default: 1]
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=4096))]
     gather: Option<u16>,
-    /// Payload size of a job, or of a chunk of output [default: 128; 20 for a chunk]
+    /// Payload size of a job, or of a chunk of output [default: 128; 20 for a chunk; 200 to 65536 for mixed]
     #[arg(long, value_name = "BYTES")]
     #[arg(value_parser = value_parser!(u32).range(16..=1 << 16))]
     payload: Option<u32>,
@@ -96,6 +99,8 @@ pub struct TasksArgs {
     /// Core for the generator [default: the last free core]
     #[arg(long, value_name = "N")]
     driver_core: Option<usize>,
+    #[command(flatten)]
+    mix: MixArgs,
     /// Shards of each started node
     #[arg(long, value_name = "N", default_value_t = 1, help_heading = "Server")]
     #[arg(value_parser = value_parser!(u8).range(1..=128), conflicts_with = "nats_server")]
@@ -150,7 +155,6 @@ impl TasksArgs {
         let has_chunks = matches!(self.workload, Workload::Output | Workload::Viewing);
         let agent_load = self.agent_load()?;
         let plan = Plan {
-            agent_load,
             arrivals: match is_open {
                 true => Arrivals::Poisson { load: self.load.unwrap_or(0.8), seed: self.seed.unwrap_or(0) },
                 false => Arrivals::Window(self.window.unwrap_or(4096)),
@@ -178,31 +182,39 @@ impl TasksArgs {
             payload_bytes: self.payload.unwrap_or(if has_chunks { 20 } else { 128 }) as usize,
             warm_up: self.warm_up,
             duration: self.duration,
+            jobs_max: self.tasks.filter(|_| self.workload == Workload::Calls).map(u64::from),
             out: self.out.clone(),
+            agent_load,
         };
         self.mistake(&plan).map_or(Ok(plan), |mistake| Err(mistake.to_owned()))
     }
 
     fn agent_load(&self) -> Result<Option<AgentLoad>, String> {
         let tasks = |default| self.tasks.unwrap_or(default) as usize;
+        let is_mixed = self.workload == Workload::Mixed;
+        if let Some(flag) = self.mix.first_given().filter(|_| !is_mixed) {
+            return Err(format!("--{flag} requires the workload mixed"));
+        }
         let load = match self.workload {
             Workload::Output => {
                 AgentLoad::Output { tasks: tasks(1000), gather: self.gather.unwrap_or(1).into() }
             }
             Workload::Viewing => AgentLoad::Viewing,
             Workload::Suspended => AgentLoad::Suspended { tasks: tasks(1_000_000) },
+            Workload::Mixed => AgentLoad::Mixed(self.mix.mix(self.window.is_some(), self.payload)?),
             _ => return Ok(None),
         };
         let others = [
             ("queue", self.queue.is_some()),
             ("workers", self.workers.is_some()),
-            ("window", self.window.is_some()),
-            ("prefetch", self.prefetch.is_some()),
+            ("window", self.window.is_some() && !is_mixed),
+            ("prefetch", self.prefetch.is_some() && !is_mixed),
             ("group-options", self.group_options.is_some()),
-            ("nodes", self.nodes > 1),
+            ("nodes", self.nodes > 1 && !is_mixed),
             ("address", !self.address.is_empty()),
         ];
         match others.into_iter().find(|&(_, is_given)| is_given) {
+            Some((flag, _)) if is_mixed => Err(format!("--{flag} does not apply to the workload mixed")),
             Some((flag, _)) => Err(format!("--{flag} does not apply to output, viewing and suspended")),
             None => Ok(Some(load)),
         }
@@ -216,8 +228,8 @@ impl TasksArgs {
         let is_output = self.workload == Workload::Output;
         let mistakes = [
             (
-                !is_output && self.workload != Workload::Suspended && self.tasks.is_some(),
-                "--tasks requires the workload output or suspended",
+                !is_output && !is_calls && self.workload != Workload::Suspended && self.tasks.is_some(),
+                "--tasks requires the workload calls, output or suspended",
             ),
             (is_output && self.tasks > Some(WRITERS_MAX), "--tasks must not exceed 4096 for output"),
             (!is_output && self.gather.is_some(), "--gather requires the workload output"),
@@ -227,7 +239,7 @@ impl TasksArgs {
             ),
             (!is_open && self.load.is_some(), "--load requires the workload waiting"),
             (!is_open && self.seed.is_some(), "--seed requires the workload waiting"),
-            (is_open && self.window.is_some(), "--window requires the workload saturated, results or calls"),
+            (is_open && self.window.is_some(), "--window does not apply to the workload waiting"),
             (self.load == Some(0.0), "--load must be greater than 0"),
             (self.duration.is_zero(), "--duration must be greater than 0"),
             (
@@ -363,6 +375,15 @@ mod tests {
             "output --gather 4096",
             "suspended --gather 2",
             "calls --queue durable",
+            "calls --tenants 5",
+            "mixed --rate 5 --window 5",
+            "mixed --mix output=0.6,timer=0.6",
+            "mixed --mix output=0.1,output=0.1",
+            "mixed --mix colour=0.1",
+            "mixed --max-age 1s",
+            "mixed --tasks 5",
+            "mixed --address 127.0.0.1:1",
+            "mixed --nats-server x",
             "calls --nats-server x",
             "calls --replicas 3 --address 127.0.0.1:1",
             "waiting --replicas 3 --nodes 3",

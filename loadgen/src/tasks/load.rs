@@ -38,6 +38,8 @@ pub struct Load<'p> {
     pub figures: Figures,
     /// These count from the start of the warm-up.
     pub published: u64,
+    /// A closed loop ends early once it has published so many.
+    pub last_job: u64,
     pub delivered: Ledger,
     pub results: Ledger,
     /// Jobs that had reached no worker when the run gave up waiting.
@@ -96,6 +98,7 @@ impl<'p> Load<'p> {
             names,
             figures: Figures::new(plan.workers.len()),
             published: 0,
+            last_job: u64::MAX,
             delivered: Ledger::default(),
             results: Ledger::default(),
             lost: 0,
@@ -156,12 +159,12 @@ impl<'p> Load<'p> {
                 self.publish(due, now, connections)?;
             }
             if let Arrivals::Window(window) = self.plan.arrivals {
-                while now < end && self.published - self.finished() < window {
+                while now < end && self.published < self.last_job.min(self.finished() + window) {
                     self.publish(now, now, connections)?;
                 }
             }
             let is_settled = next_done.is_none() && self.shortfall().is_none();
-            if is_settled && now >= end {
+            if is_settled && (now >= end || self.published == self.last_job) {
                 return connections.flush(self);
             }
             if is_settled || next_done.is_some() {

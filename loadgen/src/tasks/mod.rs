@@ -10,19 +10,15 @@ mod report;
 mod servers;
 
 pub use crate::shards::shard_of;
-pub use plan::{AgentLoad, Arrivals, Plan, Queue};
+pub use plan::{AgentLoad, Arrivals, Kind, Mix, Plan, Queue};
 pub(crate) use report::Report;
 
-use crate::dialect::Dialect;
-use crate::engine::await_interest;
 use crate::host::{ProcessUsage, SyncTime};
 use crate::interrupts;
-use crate::transport::Transport;
 use crate::words::say;
 use connections::Connections;
 use load::{Figures, Load};
 use queue::{Names, Streams};
-use ringbolt_ring::Address;
 use servers::Servers;
 use std::num::NonZeroU64;
 use std::process::ExitCode;
@@ -32,7 +28,7 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     if plan.is_stored() && plan.addresses.is_empty() {
         say(format_args!("{}\n", SyncTime::measure(&plan.site.directory)?));
     }
-    if let Some(load) = plan.agent_load {
+    if let Some(load) = &plan.agent_load {
         return agents::run(plan, load, &Servers::of(plan)?);
     }
     let report = run_quietly(plan)?;
@@ -60,19 +56,20 @@ fn measure<'p>(plan: &'p Plan, servers: &Servers) -> Result<Report<'p>, String> 
     // By default the kernel may end a sleep 50 µs late. If it refuses this, the send delay shows it.
     let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
     let (names, addresses) = (Names::new(plan), &servers.addresses);
-    await_cluster(servers, &format!("{}.linked", names.own))?;
+    servers.await_cluster(&format!("{}.linked", names.own))?;
     let streams = plan.is_stored().then(|| Streams::create(plan, &names, addresses)).transpose()?;
     let places = [plan.worker_places(), plan.places()].concat();
     let connections = Connections::open(addresses, plan.shards, &places)?;
     let mut run = Run { load: Load::new(plan, &names), connections, streams };
     run.load.subscribe(&mut run.connections).map_err(|error| format!("cannot subscribe: {error}"))?;
-    await_cluster(servers, &format!("{}.subscribed", names.own))?;
+    servers.await_cluster(&format!("{}.subscribed", names.own))?;
     run.load.begin_pulling(&mut run.connections)?;
 
     // If the warm-up fails, the report is about the warm-up.
     let mut phase = run.measure(plan.warm_up, servers);
     if phase.outcome.is_ok() {
         run.load.figures = Figures::new(plan.workers.len());
+        run.load.last_job = plan.jobs_max.map_or(u64::MAX, |jobs| run.load.published + jobs);
         phase = run.measure(plan.duration, servers);
     }
     let Phase { outcome, jobs, seconds, server, driver } = phase;
@@ -140,14 +137,4 @@ impl Run<'_> {
         }
         self.streams.as_ref().map_or(Ok(()), |streams| streams.await_settled(published))
     }
-}
-
-/// Waits until the nodes are connected and know each other's subscriptions, by probes below `prefix`.
-fn await_cluster(servers: &Servers, prefix: &str) -> Result<(), String> {
-    if servers.addresses.len() == 1 {
-        return Ok(());
-    }
-    let addresses: Vec<Address> = servers.addresses.iter().map(|&address| address.into()).collect();
-    let plain = Transport::default();
-    await_interest(Dialect::Nats, prefix, addresses.iter().map(|address| (address, &plain)))
 }

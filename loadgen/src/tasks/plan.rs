@@ -32,10 +32,12 @@ pub struct Plan {
     pub payload_bytes: usize,
     pub warm_up: Duration,
     pub duration: Duration,
+    /// Ends the measurement of a closed loop early.
+    pub jobs_max: Option<u64>,
     pub out: Option<PathBuf>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub enum AgentLoad {
     /// So many tasks write output, with `gather` chunks in each write.
     Output { tasks: usize, gather: usize },
@@ -43,6 +45,40 @@ pub enum AgentLoad {
     Viewing,
     /// So many tasks wait for a signal.
     Suspended { tasks: usize },
+    /// Tasks of all kinds, while old ones expire.
+    Mixed(Mix),
+}
+
+#[derive(Clone, Debug)]
+pub struct Mix {
+    /// Of the callers' tasks. Without one, the plan's window applies.
+    pub rate: Option<f64>,
+    pub capabilities: u32,
+    pub tenants: u32,
+    /// Without this, the sizes vary.
+    pub input_bytes: Option<usize>,
+    /// The remaining tasks are plain.
+    pub shares: Vec<(f64, Kind)>,
+    /// Of tasks and of output.
+    pub max_age: Duration,
+    /// The share by which memory and disk may change between the last two thirds of the run.
+    pub drift_max: Option<f64>,
+}
+
+/// What a task does before it returns its result.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Kind {
+    Plain,
+    /// It writes to a viewer.
+    Output,
+    /// It spawns children, and suspends until they have ended.
+    Children,
+    /// It suspends until its caller answers, which that does at once.
+    Signal,
+    /// It suspends for a second.
+    Timer,
+    /// Its caller answers only at the end of the run.
+    Lasting,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]

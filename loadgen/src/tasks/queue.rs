@@ -4,7 +4,9 @@ use super::plan::{Plan, Queue};
 use crate::interrupts;
 use crate::streams::{Client, PATIENCE};
 use ringbolt_protocol::tasks::Verb;
-use ringbolt_protocol::tasks::subjects::{EVENT_PATTERN, RECORD_PATTERN, job_subject};
+use ringbolt_protocol::tasks::subjects::{
+    EVENT_PATTERN, OUTPUT_PATTERN, OUTPUT_STREAM, RECORD_PATTERN, STREAM, job_subject,
+};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -84,24 +86,13 @@ impl Names {
 impl<'p> Streams<'p> {
     /// Creates all but the stream of a durable group, which its first member creates.
     pub fn create(plan: &'p Plan, names: &'p Names, addresses: &[SocketAddr]) -> Result<Streams<'p>, String> {
-        let create = |name: &str, mut config: Value| {
-            config["name"] = json!(name);
-            config["storage"] = json!("file");
-            config["num_replicas"] = json!(plan.replicas);
-            insist(addresses[0], &format!("STREAM.CREATE.{name}"), &config)?;
-            let info = format!("STREAM.INFO.{name}");
-            addresses.iter().try_for_each(|&address| insist(address, &info, &Value::Null))
-        };
+        let create = |name: &str, config: Value| create_stream(plan, name, config, addresses);
         if plan.queue == Queue::Tasks {
             // A running server keeps its own settings. A started cluster would choose three replicas.
             if plan.addresses.is_empty() && plan.nodes > 1 {
-                create("TASKS", task_records())?;
+                create(STREAM, task_records(TASK_AGE))?;
             }
-            let subject = Verb::Configure.subject(&names.own);
-            for &address in addresses {
-                repeat(address, |client| client.request(&subject, &Value::Null))
-                    .map_err(|fault| format!("{subject}, which needs ringbolt 0.4.0 or later: {fault}"))?;
-            }
+            create_queue(&names.own, addresses)?;
         } else if plan.has_results {
             let config = json!({
                 "subjects": [format!("{}.>", names.results)],
@@ -153,10 +144,40 @@ impl<'p> Streams<'p> {
     }
 }
 
+/// Sets up new servers for tasks and output that are kept for `max_age`.
+pub fn create_tasks(
+    plan: &Plan,
+    max_age: Duration,
+    capabilities: &[String],
+    addresses: &[SocketAddr],
+) -> Result<(), String> {
+    create_stream(plan, STREAM, task_records(max_age), addresses)?;
+    let output = json!({ "subjects": [OUTPUT_PATTERN], "max_age": max_age.as_nanos() as u64 });
+    create_stream(plan, OUTPUT_STREAM, output, addresses)?;
+    capabilities.iter().try_for_each(|capability| create_queue(capability, addresses))
+}
+
+fn create_stream(plan: &Plan, name: &str, mut config: Value, addresses: &[SocketAddr]) -> Result<(), String> {
+    config["name"] = json!(name);
+    config["storage"] = json!("file");
+    config["num_replicas"] = json!(plan.replicas);
+    insist(addresses[0], &format!("STREAM.CREATE.{name}"), &config)?;
+    let info = format!("STREAM.INFO.{name}");
+    addresses.iter().try_for_each(|&address| insist(address, &info, &Value::Null))
+}
+
+fn create_queue(capability: &str, addresses: &[SocketAddr]) -> Result<(), String> {
+    let subject = Verb::Configure.subject(capability);
+    addresses
+        .iter()
+        .try_for_each(|&address| repeat(address, |client| client.request(&subject, &Value::Null)))
+        .map_err(|fault| format!("{subject}, which needs ringbolt 0.4.0 or later: {fault}"))
+}
+
 /// The configuration that `ringbolt task setup` gives the stream of task records.
-fn task_records() -> Value {
+fn task_records(max_age: Duration) -> Value {
     json!({
-        "subjects": [RECORD_PATTERN], "max_age": TASK_AGE.as_nanos() as u64,
+        "subjects": [RECORD_PATTERN], "max_age": max_age.as_nanos() as u64,
         "max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true,
         "republish": { "src": RECORD_PATTERN, "dest": EVENT_PATTERN, "headers_only": true },
     })

@@ -1,6 +1,8 @@
 //! The server or the local cluster of a run.
 
 use super::plan::Plan;
+use crate::dialect::Dialect;
+use crate::engine::await_interest;
 use crate::host::ProcessUsage;
 use crate::parse::parse_cores;
 use crate::server_process::{Door, ServerProcess, find_ringbolt, free_address};
@@ -8,6 +10,7 @@ use crate::streams::{Program, nats_command};
 use crate::transport::Transport;
 use ringbolt_ring::Address;
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use tempfile::TempDir;
 
@@ -17,7 +20,7 @@ pub struct Servers {
     pub description: String,
     pids: Vec<u32>,
     processes: Vec<ServerProcess>,
-    _folder: Option<TempDir>,
+    folder: Option<TempDir>,
 }
 
 impl Servers {
@@ -27,7 +30,7 @@ impl Servers {
             let listed: Vec<String> = plan.addresses.iter().map(SocketAddr::to_string).collect();
             let (addresses, pids) = (plan.addresses.clone(), plan.pids.clone());
             let description = listed.join(", ");
-            return Ok(Servers { addresses, description, pids, processes: Vec::new(), _folder: None });
+            return Ok(Servers { addresses, description, pids, processes: Vec::new(), folder: None });
         }
         let folder = TempDir::with_prefix_in("ringbolt-tasks-", &plan.site.directory)
             .map_err(|error| format!("--directory: {error}"))?;
@@ -60,13 +63,28 @@ impl Servers {
             description: format!("{program} on cores {}", used.join(" / ")),
             pids,
             processes,
-            _folder: Some(folder),
+            folder: Some(folder),
         })
     }
 
     /// Of all nodes together, if their processes are known.
     pub fn usage(&self) -> Option<ProcessUsage> {
         ProcessUsage::sum(&self.pids)
+    }
+
+    /// What the files of the started nodes take.
+    pub fn disk_bytes(&self) -> u64 {
+        self.folder.as_ref().map_or(0, |folder| allocated_bytes(folder.path()))
+    }
+
+    /// Waits until the nodes are connected and know each other's subscriptions, by probes below `prefix`.
+    pub fn await_cluster(&self, prefix: &str) -> Result<(), String> {
+        if self.addresses.len() == 1 {
+            return Ok(());
+        }
+        let addresses: Vec<Address> = self.addresses.iter().map(|&address| address.into()).collect();
+        let plain = Transport::default();
+        await_interest(Dialect::Nats, prefix, addresses.iter().map(|address| (address, &plain)))
     }
 }
 
@@ -75,6 +93,17 @@ impl Drop for Servers {
     fn drop(&mut self) {
         self.processes.iter_mut().for_each(ServerProcess::kill);
     }
+}
+
+/// A file that is removed meanwhile counts nothing.
+fn allocated_bytes(directory: &Path) -> u64 {
+    const BLOCK_BYTES: u64 = 512;
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let bytes = entries.map(|entry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => allocated_bytes(&entry.path()),
+        metadata => metadata.map_or(0, |metadata| metadata.blocks() * BLOCK_BYTES),
+    });
+    bytes.sum()
 }
 
 fn node_name(node: usize) -> String {

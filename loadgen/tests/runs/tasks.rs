@@ -71,6 +71,37 @@ fn output_is_read_back_and_suspended_tasks_wake() {
 }
 
 #[test]
+fn every_kind_of_task_is_checked_in_the_mixed_load() {
+    let mix = "output=0.2,children=0.2,signal=0.15,timer=0.15,lasting=0.15";
+    for layout in ["--rate 400", "--window 64 --payload 4096 --tenants 0 --nodes 3 --replicas 3"] {
+        let (Finished { code, stdout, stderr }, folder) =
+            run(&format!("mixed --capabilities 5 --mix {mix} {layout}"));
+        assert_eq!(code, Some(0), "{layout}\n{stdout}{stderr}");
+        let figures = figures(&folder);
+        for kind in ["plain", "output", "children", "signal", "timer", "lasting"] {
+            assert!(figures[format!("checked_{kind}")].as_f64() > Some(0.0), "{stdout}");
+        }
+        for amount in ["resident_bytes", "disk_bytes"] {
+            assert!(figures["history"][30][amount].as_u64() > Some(0), "{stdout}");
+        }
+    }
+}
+
+#[test]
+fn a_store_that_still_grows_fails_the_mixed_load() {
+    let line = "tasks mixed --capabilities 2 --warm-up 0s -d 3s --drift 0.01";
+    let Finished { code, stdout, stderr } = loadgen(&line.split(' ').collect::<Vec<_>>());
+    assert!(code == Some(1) && stdout.contains("from the middle third to the last"), "{stdout}{stderr}");
+}
+
+#[test]
+fn calls_end_after_a_number_of_tasks() {
+    let line = "tasks calls --tasks 300 --window 64 --warm-up 0s -d 1h";
+    let Finished { code, stdout, stderr } = loadgen(&line.split(' ').collect::<Vec<_>>());
+    assert!(code == Some(0) && stdout.contains("all 300 results"), "{stdout}{stderr}");
+}
+
+#[test]
 fn every_kind_of_queue_gets_the_same_arrivals() {
     let jobs = ["memory", "durable", "pull"].map(|queue| {
         let figures = passes(&format!("{WAITING} --queue {queue} --seed 5"));

@@ -109,7 +109,7 @@ fn sample(rig: &mut Rig<'_>, task: &mut Task) -> Result<[Duration; 2], String> {
 fn start(rig: &mut Rig<'_>, count: usize, gather: usize) -> Result<Vec<Task>, String> {
     let config = json!({ "name": "PLAIN", "subjects": ["plain.*"], "storage": "file" });
     Client::connect(rig.servers.addresses[0])?.api("STREAM.CREATE.PLAIN", &config)?;
-    rig.join(count);
+    rig.join(count)?;
     for number in 0..count {
         rig.caller(number).submit(number, b"");
     }

@@ -11,20 +11,23 @@ use ringbolt_protocol::headers;
 use ringbolt_protocol::nats::client::encode;
 use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::headers::{ACK_WAIT, ID};
-use ringbolt_protocol::tasks::subjects::job_subject;
+use ringbolt_protocol::tasks::subjects::{group_of, job_subject};
 use std::time::{Duration, Instant};
 
 const CAPABILITY: &str = "agent";
 const ANSWERS: u32 = 1;
+/// That of the first capability. The others follow.
 pub const JOBS: u32 = 2;
 
 /// What a workload has measured, with the names in `tasks.json`.
 pub type Figures = Vec<(String, f64)>;
 
-/// The workers' connections come first. The capability is `agent`, and a task's id is its number.
+/// The workers' connections come first. By default the capability is `agent`, and a task's id is its number.
 pub struct Rig<'p> {
     pub plan: &'p Plan,
     pub servers: &'p Servers,
+    /// As many as callers: one for each shard of each node.
+    pub workers: usize,
     connections: Connections,
     requests: u64,
 }
@@ -49,24 +52,29 @@ impl<'p> Rig<'p> {
         for index in 0..places.len() {
             Dialect::Nats.subscribe(ANSWERS, &format!("_INBOX.{index}.>"), None, connections.out(index));
         }
-        let mut rig = Rig { plan, servers, connections, requests: 0 };
-        // With this lease, a worker needs no heartbeats.
-        rig.sender(0).ask(Verb::Configure, 0, &[(ACK_WAIT, "24h")], b"");
-        rig.receive(1, |_, _| Ok(true))?;
-        Ok(rig)
+        servers.await_cluster("rig.linked")?;
+        Ok(Rig { plan, servers, workers: places.len() / 2, connections, requests: 0 })
     }
 
     /// Starts the workers, which share so many slots.
-    pub fn join(&mut self, slots: usize) {
-        let group = format!("task-agent;ack;durable;task;slots={}", slots.div_ceil(self.plan.shards));
-        for index in 0..self.plan.shards {
-            Dialect::Nats.subscribe(
-                JOBS,
-                &job_subject(CAPABILITY),
-                Some(&group),
-                self.connections.out(index),
-            );
+    pub fn join(&mut self, slots: usize) -> Result<(), String> {
+        // With this lease, a worker needs no heartbeats.
+        self.sender(0).ask(Verb::Configure, 0, &[(ACK_WAIT, "24h")], b"");
+        self.receive(1, |_, _| Ok(true))?;
+        self.serve(&[CAPABILITY.to_owned()], slots.div_ceil(self.workers))
+    }
+
+    /// Gives each worker so many slots for each capability.
+    pub fn serve(&mut self, capabilities: &[String], slots: usize) -> Result<(), String> {
+        for (subscription, capability) in (JOBS..).zip(capabilities) {
+            let subject = job_subject(capability);
+            let group = format!("{};ack;durable;task;slots={slots}", group_of(capability));
+            for index in 0..self.workers {
+                Dialect::Nats.subscribe(subscription, &subject, Some(&group), self.connections.out(index));
+            }
         }
+        self.connections.flush(&mut Receiver::new(refuse, &mut self.requests))?;
+        self.servers.await_cluster("rig.subscribed")
     }
 
     pub fn sender(&mut self, connection: usize) -> Sender<'_> {
@@ -75,7 +83,7 @@ impl<'p> Rig<'p> {
 
     /// Successive numbers take the shards in turn.
     pub fn caller(&mut self, number: usize) -> Sender<'_> {
-        self.sender(self.plan.shards + number % self.plan.shards)
+        self.sender(self.workers + number % self.workers)
     }
 
     /// Passes on messages until `handle` has returned true `count` times. An error status is a fault.
@@ -84,7 +92,7 @@ impl<'p> Rig<'p> {
         count: usize,
         handle: impl FnMut(&Delivery<'_>, Sender<'_>) -> Result<bool, String>,
     ) -> Result<(), String> {
-        let mut receiver = Receiver { handle, requests: &mut self.requests, finished: 0, is_active: false };
+        let mut receiver = Receiver::new(handle, &mut self.requests);
         let mut active_at = Instant::now();
         while receiver.finished < count {
             self.connections.turn(PATIENCE, &mut receiver)?;
@@ -97,10 +105,19 @@ impl<'p> Rig<'p> {
         Ok(())
     }
 
+    /// Sends the queued requests, sleeps for at most `sleep`, and passes on what has come.
+    pub fn turn(
+        &mut self,
+        sleep: Duration,
+        mut handle: impl FnMut(&Delivery<'_>, Sender<'_>) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let handle = |message: &Delivery<'_>, sender: Sender<'_>| handle(message, sender).map(|()| false);
+        self.connections.turn(sleep, &mut Receiver::new(handle, &mut self.requests))
+    }
+
     /// Sends the queued requests, and requires that no message arrives for so long.
     pub fn idle(&mut self, time: Duration) -> Result<(), String> {
-        let handle = |message: &Delivery<'_>, _: Sender<'_>| Err(unexpected("no message", message));
-        let mut receiver = Receiver { handle, requests: &mut self.requests, finished: 0, is_active: false };
+        let mut receiver = Receiver::new(refuse, &mut self.requests);
         let began = Instant::now();
         while let Some(left) = time.checked_sub(began.elapsed()) {
             self.connections.turn(left, &mut receiver)?;
@@ -145,6 +162,16 @@ impl Sender<'_> {
     pub fn submit(&mut self, task: usize, input: &[u8]) {
         self.ask(Verb::Submit, task, &[(ID, &id_of(task))], input);
     }
+}
+
+impl<'a, F> Receiver<'a, F> {
+    fn new(handle: F, requests: &'a mut u64) -> Self {
+        Receiver { handle, requests, finished: 0, is_active: false }
+    }
+}
+
+fn refuse(message: &Delivery<'_>, _: Sender<'_>) -> Result<bool, String> {
+    Err(unexpected("no message", message))
 }
 
 impl<F: FnMut(&Delivery<'_>, Sender<'_>) -> Result<bool, String>> Listener for Receiver<'_, F> {

@@ -15,7 +15,7 @@ const SUSPENSION: [(&str, &str); 4] =
     [("Ringbolt-Ack", "result"), (SUSPEND, "true"), (SIGNAL, "signal"), (DELAY, "720h")];
 
 pub fn measure(rig: &mut Rig<'_>, tasks: usize) -> Result<Figures, String> {
-    rig.join(WINDOW);
+    rig.join(WINDOW)?;
     let empty = resident_bytes(rig)?;
     let empty_cpu = idle_cpu_percent(rig)?;
     suspend(rig, 0..tasks / 2)?;

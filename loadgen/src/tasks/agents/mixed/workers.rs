@@ -1,0 +1,195 @@
+//! The workers of the mixed load: they check each job, and write, spawn or suspend as its script says.
+
+use super::script::{CHILDREN, CHUNK_BYTES, CHUNKS, CHUNKS_PER_WRITE, Content, Member, Script};
+use crate::dialect::nats::Delivery;
+use crate::streams::unexpected;
+use crate::tasks::agents::history::Progress;
+use crate::tasks::agents::rig::{JOBS, Sender, header, task_of};
+use crate::tasks::ledger::Ledger;
+use crate::tasks::plan::Kind;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use ringbolt_protocol::tasks::{Verb, headers as names};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+/// Numbers for the jobs of one caller's task: its first step, its children, and its second step.
+const JOBS_PER_TASK: u32 = CHILDREN as u32 + 2;
+pub const TASKS_MAX: u32 = u32::MAX / JOBS_PER_TASK;
+const RESULT: (&str, &str) = ("Ringbolt-Ack", "result");
+const TIMER: &str = "1s";
+
+pub struct Workers<'s> {
+    script: &'s Script<'s>,
+    progress: &'s Progress,
+    held: BTreeMap<u32, (Job, Awaited)>,
+    delivered: Ledger,
+}
+
+struct Job {
+    number: u32,
+    member: Member,
+    since: Instant,
+    ack_subject: String,
+    run: String,
+}
+
+#[derive(Clone, Copy)]
+enum Awaited {
+    Write { written: u16 },
+    Spawns { left: u16 },
+    Resume,
+    Children,
+    Confirmation,
+}
+
+impl<'s> Workers<'s> {
+    pub fn new(script: &'s Script<'s>, progress: &'s Progress) -> Workers<'s> {
+        Workers { script, progress, held: BTreeMap::new(), delivered: Ledger::default() }
+    }
+
+    pub fn oldest(&self) -> Option<(Member, Instant)> {
+        self.held.first_key_value().map(|(_, (job, _))| (job.member, job.since))
+    }
+
+    pub fn start(&mut self, message: &Delivery<'_>, mut sender: Sender<'_>) -> Result<(), String> {
+        let member = Member::parse(header(message, names::ID)?).filter(|member| member.task < TASKS_MAX);
+        let (Some(member), Some(ack_subject)) = (member, message.reply) else {
+            return Err(unexpected("a job of this run", message));
+        };
+        self.script.check((member, Content::Input), message.payload, message)?;
+        if message.subscription != JOBS + self.script.capability_index(member) as u32
+            || header(message, names::TENANT).unwrap_or_default() != self.script.tenant(member)
+        {
+            return Err(unexpected(&format!("the capability and tenant of task {}", member.id()), message));
+        }
+        let is_woken = header(message, names::STEP).is_ok();
+        let place = if is_woken { JOBS_PER_TASK - 1 } else { member.child.into() };
+        let job = Job {
+            number: member.task * JOBS_PER_TASK + place,
+            member,
+            since: Instant::now(),
+            ack_subject: String::from_utf8_lossy(ack_subject).into_owned(),
+            run: header(message, names::RUN)?.to_owned(),
+        };
+        if !self.delivered.enter(job.number) {
+            return Err(format!("a job of task {} was delivered again", member.id()));
+        }
+        let sender = &mut sender;
+        let awaited = match self.script.kind(member) {
+            _ if is_woken => {
+                self.ask(&job, Verb::Resume, &[], b"", sender);
+                Awaited::Resume
+            }
+            Kind::Plain => self.complete(&job, "", sender),
+            Kind::Output => self.write(&job, 0, sender),
+            Kind::Children => self.spawn(&job, sender),
+            Kind::Signal | Kind::Lasting => self.suspend(&job, (names::SIGNAL, "approval"), sender),
+            Kind::Timer => self.suspend(&job, (names::DELAY, TIMER), sender),
+        };
+        self.progress.add_input(if is_woken { 0 } else { message.payload.len() as u64 });
+        self.held.insert(job.number, (job, awaited));
+        Ok(())
+    }
+
+    pub fn hear(&mut self, answer: &Delivery<'_>, mut sender: Sender<'_>) -> Result<(), String> {
+        let held = self.held.remove(&(task_of(answer)? as u32));
+        let (job, awaited) = held.ok_or_else(|| unexpected("no second answer", answer))?;
+        let sender = &mut sender;
+        let awaited = match awaited {
+            Awaited::Write { written: CHUNKS } => self.complete(&job, &job.run, sender),
+            Awaited::Write { written } => self.write(&job, written, sender),
+            Awaited::Spawns { left: 1 } => self.suspend(&job, (names::CHILDREN, "true"), sender),
+            Awaited::Spawns { left } => Awaited::Spawns { left: left - 1 },
+            Awaited::Resume => self.resume(&job, answer, sender)?,
+            Awaited::Children => {
+                self.check_children(job.member, answer)?;
+                self.complete(&job, "", sender)
+            }
+            Awaited::Confirmation => return Ok(()),
+        };
+        self.held.insert(job.number, (job, awaited));
+        Ok(())
+    }
+
+    fn write(&self, job: &Job, first: u16, sender: &mut Sender<'_>) -> Awaited {
+        let written = first + CHUNKS_PER_WRITE;
+        let chunks = (first..written).flat_map(|chunk| self.script.bytes(job.member, Content::Chunk(chunk)));
+        let lengths = vec![CHUNK_BYTES.to_string(); CHUNKS_PER_WRITE.into()].join(",");
+        let fields = [(names::CHUNK, &*first.to_string()), (names::LENGTHS, &lengths)];
+        self.ask(job, Verb::Write, &fields, &Vec::from_iter(chunks), sender);
+        Awaited::Write { written }
+    }
+
+    fn spawn(&self, job: &Job, sender: &mut Sender<'_>) -> Awaited {
+        for child in job.member.children() {
+            let fields = [
+                (names::ID, &*child.id()),
+                (names::PARENT, &job.member.id()),
+                (names::PARENT_CAPABILITY, self.script.capability(job.member)),
+                (names::PARENT_RUN, &job.run),
+            ];
+            let subject = Verb::Submit.subject(self.script.capability(child));
+            sender.request(&subject, job.number as usize, &fields, &self.script.bytes(child, Content::Input));
+        }
+        Awaited::Spawns { left: CHILDREN }
+    }
+
+    fn suspend(&self, job: &Job, condition: (&str, &str), sender: &mut Sender<'_>) -> Awaited {
+        let fields = [RESULT, (names::SUSPEND, "true"), condition];
+        let state = self.script.bytes(job.member, Content::State);
+        sender.request(&job.ack_subject, job.number as usize, &fields, &state);
+        Awaited::Confirmation
+    }
+
+    fn resume(&self, job: &Job, answer: &Delivery<'_>, sender: &mut Sender<'_>) -> Result<Awaited, String> {
+        let step: Value = serde_json::from_slice(answer.payload).unwrap_or_default();
+        self.script.check((job.member, Content::State), &decoded(&step["state"]), answer)?;
+        match (self.script.kind(job.member), step["woken"].as_str()) {
+            (Kind::Timer, Some("time")) => {}
+            (Kind::Signal | Kind::Lasting, Some("signal")) => {
+                self.script.check(
+                    (job.member, Content::Signal),
+                    &decoded(&step["signal"]["data"]),
+                    answer,
+                )?;
+            }
+            (Kind::Children, Some("children")) => {
+                self.ask(job, Verb::Children, &[], b"", sender);
+                return Ok(Awaited::Children);
+            }
+            _ => return Err(unexpected(&format!("what task {} has waited for", job.member.id()), answer)),
+        }
+        Ok(self.complete(job, "", sender))
+    }
+
+    /// The children were submitted at once, and so may be listed in any order.
+    fn check_children(&self, parent: Member, answer: &Delivery<'_>) -> Result<(), String> {
+        let page: Value = serde_json::from_slice(answer.payload).unwrap_or_default();
+        let listed = page["tasks"].as_array().filter(|listed| listed.len() == usize::from(CHILDREN));
+        parent.children().try_for_each(|child| {
+            let status = listed.into_iter().flatten().find(|status| status["id"] == child.id());
+            let result = status.map(|status| decoded(&status["result"])).unwrap_or_default();
+            self.script.check((child, Content::Result), &result, answer)
+        })
+    }
+
+    /// `run` is that of the job's output, or empty.
+    fn complete(&self, job: &Job, run: &str, sender: &mut Sender<'_>) -> Awaited {
+        let result = self.script.bytes(job.member, Content::Result);
+        sender.request(&job.ack_subject, job.number as usize, &[RESULT, (names::RUN, run)], &result);
+        Awaited::Confirmation
+    }
+
+    fn ask(&self, job: &Job, verb: Verb, more: &[(&str, &str)], payload: &[u8], sender: &mut Sender<'_>) {
+        let id = job.member.id();
+        let fields = [&[(names::ID, id.as_str()), (names::RUN, &job.run)], more].concat();
+        let subject = verb.subject(self.script.capability(job.member));
+        sender.request(&subject, job.number as usize, &fields, payload);
+    }
+}
+
+/// Empty unless the value is base64.
+fn decoded(value: &Value) -> Vec<u8> {
+    value.as_str().and_then(|text| BASE64_STANDARD.decode(text).ok()).unwrap_or_default()
+}
