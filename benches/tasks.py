@@ -13,6 +13,8 @@ Json = dict[str, Any]
 
 SHARDS = {"1 shard": "", "2 shards": "--shards 2"}
 LAYOUTS = {**SHARDS, "3 nodes": "--nodes 3"}
+# Jobs are always waiting, so each worker idles only for the trip from its ack to its next job.
+BUSY = "saturated --workers 6x1ms --prefetch 1 --window 96"
 IDLE = "waiting --workers 4x1ms --load 0.05"
 # The measured time of each section's runs, in multiples of --seconds. A p99 at a low rate needs a long run.
 SECTIONS = {"task-waiting": 2, "task-idle": 3, "task-cost": 1, "task-results": 1}
@@ -42,7 +44,7 @@ def variants(options: argparse.Namespace, section: str, folder: Path) -> list[Va
             found += [replace(one, server=options.baseline) for one in each("baseline", flags, SHARDS)]
         # The two servers of a layout run one after the other.
         return sorted(found, key=lambda variant: variant.flags)
-    flags, layouts = (IDLE.split(), SHARDS) if section == "task-idle" else (["waiting"], LAYOUTS)
+    flags, layouts = (IDLE.split(), SHARDS) if section == "task-idle" else (BUSY.split(), LAYOUTS)
     found = [one for queue, more in queues.items() for one in each(queue, [*flags, *more], layouts)]
     found += each("pull", [*flags, "--queue", "pull", *store], {"1 shard": ""})
     nodes = {"1 node": ""} if section == "task-idle" else {"1 node": "", "3 nodes": "--nodes 3"}
@@ -59,6 +61,9 @@ def figures(section: str, run: Json) -> dict[str, float | None]:
             "jobs per second and server core": 1e9 / run["cpu_nanos_per_job"],
             "generator, cores": run["driver_cores"],
         }
+    if section == "task-waiting":
+        trips = {f"ack to next job {at}, µs": run["trip"][f"{at}_micros"] for at in ("p50", "p99")}
+        return trips | {"jobs per second": run["rate_per_second"]}
     found = {f"waiting {at}, µs": run["waiting"][f"{at}_micros"] for at in ("p50", "p99", "max")}
     for work in sorted({worker["work_micros"] for worker in run["workers"]}):
         shares = [worker["utilisation"] for worker in run["workers"] if worker["work_micros"] == work]

@@ -48,6 +48,8 @@ pub struct Load<'p> {
     acknowledged: u64,
     /// What each worker holds. It works on the first.
     held: Vec<VecDeque<Job>>,
+    /// When each worker has last answered a job.
+    answered_at: Vec<u64>,
     /// The inbox of each connection.
     inboxes: Vec<String>,
     pattern: Pattern,
@@ -64,6 +66,8 @@ pub struct Figures {
     pub waiting: Histogram<u64>,
     /// From the time a job was due to the arrival of its result.
     pub result: Histogram<u64>,
+    /// With one job at a time: from a worker's answer to its next job, if that was due before the answer.
+    pub trip: Histogram<u64>,
     /// From the time a job was due until the generator sent it.
     pub lateness: Histogram<u64>,
     pub workers: Vec<WorkerFigures>,
@@ -86,7 +90,8 @@ struct Job {
 impl Figures {
     pub fn new(workers: usize) -> Figures {
         let workers = vec![WorkerFigures::default(); workers];
-        Figures { waiting: new_histogram(), result: new_histogram(), lateness: new_histogram(), workers }
+        let [waiting, result, trip, lateness] = [(); 4].map(|()| new_histogram());
+        Figures { waiting, result, trip, lateness, workers }
     }
 }
 
@@ -105,6 +110,7 @@ impl<'p> Load<'p> {
             confirmed: 0,
             acknowledged: 0,
             held: plan.workers.iter().map(|_| VecDeque::new()).collect(),
+            answered_at: vec![0; plan.workers.len()],
             inboxes: (0..connections).map(|index| format!("_INBOX.{}.{index}", names.own)).collect(),
             pattern: Pattern::new(plan.payload_bytes),
             epoch: Instant::now(),
@@ -284,7 +290,11 @@ impl<'p> Load<'p> {
         if self.held[worker].is_empty() && is_first_delivery {
             self.figures.waiting.saturating_record(now.saturating_sub(stamp.intended));
         }
+        if prefetch == 1 && stamp.intended < self.answered_at[worker] {
+            self.figures.trip.saturating_record(now.saturating_sub(self.answered_at[worker]));
+        }
         if self.plan.workers[worker].is_zero() {
+            self.answered_at[worker] = now;
             self.answer(worker, stamp, is_first_delivery, ack_subject, out);
         } else {
             let ack_subject = ack_subject.to_vec();
@@ -301,6 +311,7 @@ impl<'p> Load<'p> {
             let is_done = self.held[worker].front().is_some_and(|job| done_at(job) <= now);
             if is_done && let Some(job) = self.held[worker].pop_front() {
                 self.figures.workers[worker].busy_nanos += now - job.started_at;
+                self.answered_at[worker] = now;
                 let out = connections.out(worker);
                 self.answer(worker, job.stamp, job.is_first_delivery, &job.ack_subject, out);
                 if let Some(next) = self.held[worker].front_mut() {

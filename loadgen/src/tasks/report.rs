@@ -65,6 +65,7 @@ impl Report<'_> {
             "cpu_nanos_per_job": self.server.map(|usage| self.nanos_per_job(usage)),
             "driver_cores": self.driver.map(|usage| usage.cpu_seconds / self.seconds),
             "waiting": times(&self.figures.waiting), "result": times(&self.figures.result),
+            "trip": times(&self.figures.trip),
             "lateness": times(&self.figures.lateness), "workers": workers, "builds": Builds::of_command(),
         })
     }
@@ -117,6 +118,9 @@ impl fmt::Display for Report<'_> {
         write!(out, "  jobs     {jobs} in {seconds:.2} s, {rate} per second; ")?;
         writeln!(out, "{lost} lost, {repeated} repeated")?;
         writeln!(out, "  waiting  {}", summary(&self.figures.waiting))?;
+        if !self.figures.trip.is_empty() {
+            writeln!(out, "  trip     {}", summary(&self.figures.trip))?;
+        }
         if self.plan.has_results {
             writeln!(out, "  result   {}", summary(&self.figures.result))?;
         }

@@ -117,6 +117,18 @@ fn every_kind_of_queue_gets_the_same_arrivals() {
 }
 
 #[test]
+fn the_trip_is_measured_only_for_jobs_that_waited_for_an_answer() {
+    let trips = |flags: &str| {
+        let figures = passes(&format!("saturated --workers 1ms {flags}"));
+        [&figures["trip"]["samples"], &figures["jobs"]].map(|count| count.as_u64().expect("a count"))
+    };
+    let [measured, jobs] = trips("--prefetch 1 --window 8");
+    assert_eq!(measured, jobs - 1);
+    assert_eq!(trips("--prefetch 1 --window 1")[0], 0);
+    assert_eq!(trips("--prefetch 2 --window 8")[0], 0);
+}
+
+#[test]
 fn workers_are_spread_over_shards() {
     let Some(cores) = cores(2) else { return };
     let layout = format!("--shards 2 --server-cores {cores}");
