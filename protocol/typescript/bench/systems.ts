@@ -6,12 +6,13 @@ import { Queue, QueueEvents, Worker } from "bullmq";
 import { newDirectory, Program, type Scope } from "../tests/support/processes.js";
 import { freeAddress, Server, startCluster } from "../tests/support/servers.js";
 import { eventually } from "../tests/support/waiting.js";
+import { startGraphile } from "./graphile.js";
 
 const SLOTS = 64;
 
 export interface Variant {
   /** `call` and `submit` are ringbolt's. The latter is followed by `result`. */
-  way: "BullMQ" | "call" | "submit";
+  way: "BullMQ" | "graphile-worker" | "call" | "submit";
   layout: "one server" | "two shards" | "three replicas";
   bytes: number;
   /** Unfinished tasks at a time. */
@@ -27,6 +28,7 @@ export interface System {
 /** The scope must run its cleanups in reverse order. A second core is used only by a second shard. */
 export function startSystem(scope: Scope, variant: Variant, cores: number[]): Promise<System> {
   const own = cores.slice(0, variant.layout === "two shards" ? 2 : 1);
+  if (variant.way === "graphile-worker") return startGraphileWorker(scope, variant, own);
   return variant.way === "BullMQ" ? startBullMq(scope, variant, own) : startRingbolt(scope, variant, own);
 }
 
@@ -59,6 +61,12 @@ async function startRingbolt(
       assert.ok(input.equals(result.data));
     },
   };
+}
+
+async function startGraphileWorker(scope: Scope, { bytes }: Variant, cores: number[]): Promise<System> {
+  const { postgres, call } = await startGraphile(scope, cores, SLOTS);
+  const input = "".padEnd(bytes, "task");
+  return { servers: [postgres], perform: async (id) => assert.ok((await call(id, input)) === input) };
 }
 
 async function startBullMq(scope: Scope, { bytes }: Variant, cores: number[]): Promise<System> {

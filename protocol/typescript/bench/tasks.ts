@@ -1,11 +1,12 @@
-// Measures whole tasks through the package, beside BullMQ on Redis. docs/benchmarks/tasks.md has the method.
+// Measures whole tasks through the package, beside BullMQ on Redis and graphile-worker on PostgreSQL.
+// docs/benchmarks/tasks.md has the method.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
-import { createRequire } from "node:module";
+import { readdirSync, readFileSync } from "node:fs";
 import { cpus } from "node:os";
 import { type Program, setting } from "../tests/support/processes.js";
+import { postgresProgram } from "./graphile.js";
 import { startSystem, type System, type Variant } from "./systems.js";
 
 const ROUNDS = Number(process.env.RINGBOLT_BENCH_ROUNDS ?? 5);
@@ -15,7 +16,9 @@ const INPUT_BYTES_MAX = 256 << 20;
 /** The unit of the times in /proc. */
 const MICROS_PER_TICK = 10_000;
 
-/** Each group starts with the variant that the others are compared with. */
+/** Each group starts with these, and compares the other variants with them. */
+const PEERS: Variant["way"][] = ["BullMQ", "graphile-worker"];
+
 const GROUPS = [
   group(128, 256, [
     ["call", "one server"],
@@ -44,11 +47,7 @@ interface Row extends Variant {
   rounds: Figures[];
 }
 
-function group(
-  bytes: number,
-  window: number,
-  others: [Variant["way"], Variant["layout"]][],
-): [Row, ...Row[]] {
+function group(bytes: number, window: number, others: [Variant["way"], Variant["layout"]][]): Row[] {
   const row = (way: Variant["way"], layout: Variant["layout"]): Row => ({
     way,
     layout,
@@ -56,19 +55,32 @@ function group(
     window,
     rounds: [],
   });
-  return [row("BullMQ", "one server"), ...others.map((other) => row(...other))];
+  return [...PEERS.map((peer) => row(peer, "one server")), ...others.map((other) => row(...other))];
 }
 
 function median(values: number[]): number {
   return Float64Array.from(values).sort()[values.length >> 1] ?? NaN;
 }
 
-/** User and system time of all threads, and of children that have ended. */
+/** The fields behind the name of a process, or none if it has ended. */
+function statOf(pid: string): string[] {
+  try {
+    const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
+    return stat.slice(stat.lastIndexOf(")")).split(" ");
+  } catch {
+    return [];
+  }
+}
+
+/** User and system time of all threads, and of all children. PostgreSQL has one for each connection. */
 function cpuMicros(programs: Program[]): number {
-  const ticks = programs.flatMap(({ child }) => {
-    const stat = readFileSync(`/proc/${String(child.pid)}/stat`, "utf8");
-    return stat.slice(stat.lastIndexOf(")")).split(" ").slice(12, 16);
-  });
+  const pids = programs.map(({ child }) => String(child.pid));
+  const ticks = readdirSync("/proc")
+    .filter((name) => /^\d+$/.test(name))
+    .flatMap((pid) => {
+      const stat = statOf(pid);
+      return pids.includes(pid) || pids.includes(stat[2] ?? "") ? stat.slice(12, 16) : [];
+    });
   return MICROS_PER_TICK * ticks.reduce((sum, field) => sum + Number(field), 0);
 }
 
@@ -118,31 +130,40 @@ function allowedCores(): number[] {
   });
 }
 
-/** The median, half the range, and how many times better that is than the peer's. */
-function cell(column: keyof Figures, row: Row, peer: Row): string {
+/** The median, half the range, and how many times better that is than each peer's. */
+function cell(column: keyof Figures, row: Row, peers: Row[]): string {
   const values = row.rounds.map((figures) => figures[column]);
   const own = median(values);
   const spread = (50 * (Math.max(...values) - Math.min(...values))) / own;
   const text = `${own.toLocaleString("en", { maximumSignificantDigits: 3 })} ±${spread.toFixed(0)}%`;
-  const ratio = own / median(peer.rounds.map((figures) => figures[column]));
-  return row === peer ? text : `${text} (${(column === "rate" ? ratio : 1 / ratio).toFixed(1)} ×)`;
+  const ratios = peers.map((peer) => {
+    const ratio = own / median(peer.rounds.map((figures) => figures[column]));
+    return `${(column === "rate" ? ratio : 1 / ratio).toFixed(1)} ×`;
+  });
+  return peers.includes(row) ? text : `${text} (${ratios.join(", ")})`;
 }
 
-function printTable(rows: [Row, ...Row[]]): void {
-  const [peer] = rows;
-  const names = { BullMQ: "BullMQ", call: "`call`", submit: "`submit`, `result`" };
-  console.log(`| ${peer.bytes} B, ${peer.window} at a time | ${Object.values(COLUMNS).join(" | ")} |`);
+function printTable(rows: Row[]): void {
+  const peers = rows.slice(0, PEERS.length);
+  const { bytes, window } = rows[0] ?? assert.fail();
+  const names: Partial<Record<Variant["way"], string>> = { call: "`call`", submit: "`submit`, `result`" };
+  console.log(`| ${bytes} B, ${window} at a time | ${Object.values(COLUMNS).join(" | ")} |`);
   console.log("|---|--:|--:|--:|--:|");
   for (const row of rows) {
-    const title = names[row.way] + (row.layout === "one server" ? "" : `, ${row.layout}`);
-    const cells = Object.keys(COLUMNS).map((column) => cell(column as keyof Figures, row, peer));
+    const title = (names[row.way] ?? row.way) + (row.layout === "one server" ? "" : `, ${row.layout}`);
+    const cells = Object.keys(COLUMNS).map((column) => cell(column as keyof Figures, row, peers));
     console.log(`| ${title} | ${cells.join(" | ")} |`);
   }
   console.log();
 }
 
 function versionOf(program: string): string {
-  return /\d+\.\d+\.\d+/.exec(execFileSync(program, ["--version"], { encoding: "utf8" }))?.[0] ?? "?";
+  return /\d+(\.\d+)+/.exec(execFileSync(program, ["--version"], { encoding: "utf8" }))?.[0] ?? "?";
+}
+
+function packageVersion(name: string): string {
+  return (JSON.parse(readFileSync(`node_modules/${name}/package.json`, "utf8")) as { version: string })
+    .version;
 }
 
 assert.ok(ROUNDS >= 1 && MILLIS > 0, "RINGBOLT_BENCH_ROUNDS and RINGBOLT_BENCH_SECONDS must be above 0");
@@ -150,15 +171,17 @@ const cores = allowedCores();
 assert.ok(cores.length >= 2, "the benchmark needs two cores");
 const versions = [
   `ringbolt ${versionOf(setting("RINGBOLT_SERVER_PROGRAM"))}`,
-  `BullMQ ${(createRequire(import.meta.url)("bullmq/package.json") as { version: string }).version}`,
+  `BullMQ ${packageVersion("bullmq")}`,
   `Redis ${versionOf("redis-server")}`,
+  `graphile-worker ${packageVersion("graphile-worker")}`,
+  `PostgreSQL ${versionOf(postgresProgram("postgres"))}`,
   `Node.js ${process.versions.node}`,
 ];
 execFileSync("taskset", ["--all-tasks", "--pid", "--cpu-list", String(cores.at(-1)), String(process.pid)]);
 
 const order = GROUPS.flat();
 // The first runs of each way give the compiler of Node.js its time.
-for (const row of order.slice(0, 3)) await run(row, cores);
+for (const row of order.slice(0, PEERS.length + 2)) await run(row, cores);
 for (let round = 1; round <= ROUNDS; round++) {
   console.error(`round ${round} of ${ROUNDS}`);
   for (const row of order) row.rounds.push(await run(row, cores));
