@@ -1,6 +1,7 @@
 // One timer for many things that usually end before they are due, such as requests.
 
 import { after } from "./time.js";
+import type { TransientMap } from "./transient.js";
 
 /** A search of so many items puts off the next by a millisecond, which bounds the time spent searching. */
 const ITEMS_PER_MILLI = 500;
@@ -11,7 +12,7 @@ export class Alarm<T extends { readonly due: number }> {
 
   /** `onDue` must remove its item, or move `due`, which is on the clock of `performance.now()`. */
   constructor(
-    readonly items: ReadonlySet<T> | ReadonlyMap<unknown, T>,
+    readonly items: Pick<TransientMap<unknown, T>, "size" | "forEach">,
     readonly onDue: (item: T) => void,
   ) {}
 
@@ -32,10 +33,10 @@ export class Alarm<T extends { readonly due: number }> {
     const now = performance.now();
     let next = Infinity;
     this.#due = Infinity;
-    for (const item of this.items.values()) {
+    this.items.forEach((item) => {
       if (item.due <= now) this.onDue(item);
       else next = Math.min(next, item.due);
-    }
+    });
     this.expect(Math.max(next, now + this.items.size / ITEMS_PER_MILLI));
   }
 }

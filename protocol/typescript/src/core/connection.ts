@@ -29,6 +29,7 @@ import {
   timeLeft,
   within,
 } from "./time.js";
+import { TransientMap } from "./transient.js";
 
 /** A change of state, or an error that the server sent. */
 export type ConnectionEvent = "connected" | "disconnected" | "closed" | Error;
@@ -76,7 +77,7 @@ export class Connection {
   /** Set once the connection has closed for good. It has a cause unless the program closed it. */
   closure: RingboltError | undefined;
   readonly #listeners = new Set<(event: ConnectionEvent) => void>();
-  readonly #requests = new Map<number, Pending>();
+  readonly #requests = new TransientMap<number, Pending>();
   readonly #timeouts = new Alarm<Pending>(this.#requests, ({ number, message }) => {
     this.#take(number)?.reject(timedOut(`a reply on ${message.subject}`));
   });
@@ -299,7 +300,7 @@ export class Connection {
       receive: (reply) => this.#take(Number(reply.subject.slice(inbox.length + 1)))?.resolve(reply),
       fail: (error) => {
         this.#inbox = undefined;
-        for (const number of this.#requests.keys()) this.#take(number)?.reject(error);
+        this.#requests.forEach(({ number }) => this.#take(number)?.reject(error));
       },
     });
     return inbox;
@@ -338,10 +339,10 @@ export class Connection {
   }
 
   #emit(event: ConnectionEvent): void {
-    for (const { number, message } of this.#requests.values()) {
+    this.#requests.forEach(({ number, message }) => {
       const failure = this.closure ?? requestFailure(message, event);
       if (failure) this.#take(number)?.reject(failure);
-    }
+    });
     if (this.closure) this.#timeouts.stop();
     for (const listener of [...this.#listeners]) listener(event);
   }

@@ -33,7 +33,6 @@ export class BaseJob<Saved, State, Signal> extends Content {
   /** Counts from 1 in each step. An earlier attempt may have done some or all of the work. */
   readonly attempt: number;
   readonly priority: Priority;
-  readonly deadline: Date | undefined;
   /** The state of the last checkpoint or suspension before this attempt. */
   readonly state: State | undefined;
   /** What ended the suspension before this step. */
@@ -42,6 +41,7 @@ export class BaseJob<Saved, State, Signal> extends Content {
   readonly received: Received<Signal> | undefined;
   readonly #run: Run;
   readonly #stateFormat: Format<Saved, State>;
+  #deadline: Date | undefined;
 
   constructor(run: Run, formats: { state: Format<Saved, State>; signal: Format<never, Signal> }) {
     super(run.input);
@@ -50,7 +50,6 @@ export class BaseJob<Saved, State, Signal> extends Content {
     this.key = textOf(run.delivery.assignment.key);
     this.attempt = run.delivery.attempt;
     this.priority = parsePriority(run.block.get("Ringbolt-Priority"));
-    this.deadline = parseTime(run.block.get("Ringbolt-Deadline"));
     this.state =
       state === undefined ? undefined : decodeOrReject("the state", formats.state, fromBase64(state));
     this.woken = woken;
@@ -68,6 +67,10 @@ export class BaseJob<Saved, State, Signal> extends Content {
   /** Counts from 1, and rises with each suspension. */
   get step(): number {
     return this.#run.step;
+  }
+
+  get deadline(): Date | undefined {
+    return (this.#deadline ??= parseTime(this.#run.block.get("Ringbolt-Deadline")));
   }
 
   get tenant(): string | undefined {

@@ -7,7 +7,8 @@ import { OutgoingHeaders } from "../core/header-block.js";
 import { Content, toBytes } from "../core/payload.js";
 import { NANOS_PER_MILLI } from "../core/streams.js";
 
-const PREFIX = "$JS.ACK.";
+/** Captures the attempt, the sequence and the time. The long form starts with a domain and an account. */
+const ACK_SUBJECT = /^\$JS\.ACK\.(?:[^.]*\.[^.]*\.)?[^.]*\.[^.]*\.([^.]*)\.([^.]*)\.[^.]*\.([^.]*)\./;
 const RESULT_HEADERS = new OutgoingHeaders().put("Ringbolt-Ack", "result");
 const DETAIL_BYTES_MAX = 8 << 10;
 
@@ -33,11 +34,10 @@ export interface Outcome extends Omit<Outgoing, "subject"> {
   isSuccess: boolean;
 }
 
-export function parseAckSubject({ reply }: Msg): AckSubject | undefined {
-  if (!reply?.startsWith(PREFIX)) return undefined;
-  const tokens = reply.slice(PREFIX.length).split(".");
-  // The long form starts with a domain and an account.
-  const [attempt = "", sequence = "", , stored = ""] = tokens.slice(tokens.length === 7 ? 2 : 4);
+export function parseAckSubject({ reply = "" }: Msg): AckSubject | undefined {
+  const match = ACK_SUBJECT.exec(reply);
+  if (!match) return undefined;
+  const { 1: attempt = "", 2: sequence = "", 3: stored = "" } = match;
   return {
     subject: reply,
     attempt: Number(attempt),

@@ -4,6 +4,7 @@
 // server has taken back still has its slot, id or key, or if an in-memory group has a larger prefetch.
 
 import { Alarm } from "../core/alarm.js";
+import { TransientMap, TransientSet } from "../core/transient.js";
 import type { AckSubject, Outcome } from "./acks.js";
 import { type Assignment, type Context, Delivery } from "./delivery.js";
 
@@ -19,9 +20,9 @@ export class Slots {
   busy = 0;
   readonly #waiting = new Set<Delivery>();
   /** The deliveries that are running or sending their outcome, by id. */
-  readonly #started = new Map<string, Delivery>();
-  readonly #runningKeys = new Map<string | undefined, Delivery>();
-  readonly #all = new Set<Delivery>();
+  readonly #started = new TransientMap<string, Delivery>();
+  readonly #runningKeys = new TransientMap<string | undefined, Delivery>();
+  readonly #all = new TransientSet<Delivery>();
   readonly #assists = new Alarm<Delivery>(this.#all, (delivery) => delivery.assist());
   /** A stopped handler keeps its slot. One that ran out of time may hang, so its key does not wait for it. */
   readonly #onStop = (delivery: Delivery, reason: string): void => {
@@ -52,7 +53,11 @@ export class Slots {
       void this.#finish(delivery, delivery.run());
       return;
     }
-    this.#waiting.add(delivery);
+    if (this.#waiting.size === 0 && this.#canStart(delivery)) {
+      void this.#finish(delivery, this.#run(delivery));
+    } else {
+      this.#waiting.add(delivery);
+    }
     this.#schedule();
     if (this.#waiting.has(delivery)) {
       // A canceled job needs no slot, and must not pile up behind a handler that never returns.
@@ -91,11 +96,14 @@ export class Slots {
     if (this.#runningKeys.get(key) === delivery) this.#runningKeys.delete(key);
   }
 
+  #canStart({ assignment: { id, key } }: Delivery): boolean {
+    return this.busy < this.concurrency && !this.#started.has(id) && !this.#runningKeys.has(key);
+  }
+
   #schedule(): void {
     for (const delivery of this.#waiting) {
       if (this.busy >= this.concurrency) break;
-      const { id, key } = delivery.assignment;
-      if (this.#started.has(id) || this.#runningKeys.has(key)) continue;
+      if (!this.#canStart(delivery)) continue;
       this.#waiting.delete(delivery);
       void this.#finish(delivery, this.#run(delivery));
     }
