@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 /// The table has so many rows after its first, and a third of the run is a whole number of them.
 const ROWS: u32 = 30;
 const SAMPLES_PER_ROW_MAX: u32 = 12;
+const OVERTIME: Duration = Duration::from_millis(10);
 const MIB: f64 = (1 << 20) as f64;
 const HEADING: &str = "   seconds       tasks  input MiB  CPU s  resident MiB  disk MiB  stored MiB\n";
 
@@ -61,19 +62,23 @@ impl Progress {
 }
 
 impl History {
-    /// Takes and prints samples while `load` runs for so long. Another thread does, to keep the load on time.
+    /// Takes and prints samples for so long, on another thread. `load` applies the load for a given time.
     pub fn record(
         &mut self,
         servers: &Servers,
         progress: &Progress,
         time: Duration,
-        load: impl FnOnce() -> Result<(), String>,
+        mut load: impl FnMut(Duration) -> Result<(), String>,
     ) -> Result<(), String> {
         let (running, stop) = mpsc::channel();
         std::thread::scope(|scope| {
             let sampler = scope.spawn(move || self.sample(servers, progress, time, &stop));
-            let outcome = load();
-            let _running = outcome.is_ok().then_some(running);
+            let mut outcome = load(time);
+            // A sample that is late must not find an idle server.
+            while outcome.is_ok() && !sampler.is_finished() {
+                outcome = load(OVERTIME);
+            }
+            drop(running);
             let sampled = sampler.join().map_err(|_| "the sampler panicked")?;
             outcome.and(sampled)
         })

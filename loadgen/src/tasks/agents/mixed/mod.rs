@@ -43,10 +43,9 @@ pub fn measure(rig: &mut Rig<'_>, mix: &Mix, history: &mut History) -> Result<Fi
         began: Instant::now(),
         pacer: mix.rate.map(|rate| Pacer::new(Ramp::constant(rate), 1.0, true, 0x9e37_79b9_7f4a_7c15)),
     };
-    run.submit_until(plan.warm_up)?;
+    run.submit_for(plan.warm_up)?;
     run.callers.latency.reset();
-    let end = run.began.elapsed().saturating_add(plan.duration);
-    history.record(servers, &progress, plan.duration, || run.submit_until(end))?;
+    history.record(servers, &progress, plan.duration, |time| run.submit_for(time))?;
     run.settle()?;
 
     let mut figures = history.figures();
@@ -62,8 +61,8 @@ pub fn measure(rig: &mut Rig<'_>, mix: &Mix, history: &mut History) -> Result<Fi
 }
 
 impl Run<'_, '_> {
-    /// `end` counts from the start of the warm-up.
-    fn submit_until(&mut self, end: Duration) -> Result<(), String> {
+    fn submit_for(&mut self, time: Duration) -> Result<(), String> {
+        let end = self.began.elapsed().saturating_add(time);
         loop {
             let now = self.began.elapsed().min(end);
             while let Some(due) = self.next_due(now) {
