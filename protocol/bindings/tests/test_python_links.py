@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
@@ -50,6 +51,30 @@ async def proxied(server: Server, bytes_per_second: float = math.inf) -> AsyncIt
         finally:
             proxy.cut()
             await asyncio.gather(*proxy.relays)
+
+
+def test_concurrent_spawns_are_sent_together_and_keep_their_order(server: Server) -> None:
+    async def main() -> None:
+        async with proxied(server) as proxy, await aio.connect(proxy.address, request_timeout=60) as bus:
+
+            async def handle(job: aio.Job) -> object:
+                if job.parent:
+                    return None
+                server.process.send_signal(signal.SIGSTOP)
+                before = proxy.passed_bytes
+                # The first child of a capability waits for its queue, and the next would overtake it.
+                capabilities = ["new" if number == 20 else "work" for number in range(300)]
+                spawns = asyncio.gather(*(job.spawn(name, bytes(1000)) for name in capabilities))
+                while proxy.passed_bytes < before + 256_000:
+                    await asyncio.sleep(0.01)
+                server.process.send_signal(signal.SIGCONT)
+                return [[child.id for child in await spawns], [child.id for child in await job.children()]]
+
+            async with await bus.tasks.work("work", handle):
+                spawned, listed = await bus.tasks.call_json("work")
+            assert (len(listed), listed) == (300, spawned)
+
+    asyncio.run(main())
 
 
 @pytest.mark.parametrize("kind", ["result", "suspension", "checkpoint", "write", "spawn"])

@@ -71,6 +71,8 @@ pub const KEPT: &str = "Task-Kept";
 pub const WORKER_KEPT: &str = "Nats-Task-Kept";
 /// The [`RUN`] of the job that submits a child. A run that is over then adds no child.
 pub const PARENT_RUN: &str = "Nats-Task-Parent-Run";
+/// A new child is refused unless its parent has the child with this id already.
+pub const AFTER: &str = "Task-After";
 /// Marks the job of a task that has kept its key through a suspension.
 pub const HOLDS_KEY: &str = "Task-Holds-Key";
 /// Marks a caller's deadline, in the record `submitted` and in a job with a key.

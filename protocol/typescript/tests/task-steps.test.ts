@@ -167,6 +167,24 @@ test("canceling a family wakes no parent, and retrying it counts every member", 
   assert.equal((await tasks.retryAll({ state: "canceled" })).changed.length, 132);
 });
 
+test("concurrent spawns are sent together, and keep their order", async (t) => {
+  const { bus, nc, server } = await start(t);
+  // The first child of a capability waits for its queue, and the next would overtake it.
+  const capabilities = Array.from({ length: 300 }, (_, index) => (index === 20 ? "new" : "work"));
+  await bus.tasks.work("work", async (job) => {
+    if (job.parent) return;
+    server.program?.child.kill("SIGSTOP");
+    const sent = nc.stats().outMsgs;
+    const spawns = capabilities.map((capability, index) => job.spawn(capability, String(index)));
+    await eventually(() => nc.stats().outMsgs >= sent + 256);
+    server.program?.child.kill("SIGCONT");
+    const ids = (await Promise.all(spawns)).map((child) => child.id);
+    return JSON.stringify([ids, (await job.children()).map((child) => child.id)]);
+  });
+  const [spawned, listed] = (await bus.tasks.call("work")).json<[string[], string[]]>();
+  assert.deepEqual([listed.length, listed], [300, spawned]);
+});
+
 test("equal children around a checkpoint need names", async (t) => {
   const { tasks } = (await start(t)).bus;
   await tasks.work("parent", async (job) => {

@@ -7,6 +7,7 @@ use super::job::Job;
 use super::list::Page;
 use super::names::{self, Name};
 use super::options::TaskOptions;
+use super::request::PRECONDITION_FAILED;
 use super::status::{Status, parse_json};
 use super::submit::existing_state;
 use super::task::Task;
@@ -16,6 +17,8 @@ use crate::message::Message;
 use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::tasks::Verb;
 use sha2::{Digest, Sha256};
+use std::future::poll_fn;
+use std::pin::pin;
 
 const NAME_DIGITS: usize = 16;
 const ID_DIGITS: usize = 32;
@@ -24,7 +27,8 @@ const NEEDS_NAME: &str = "give this child a name: an equal one was spawned befor
 impl Job {
     /// Submits a child, which is canceled if this task is canceled or fails. It inherits the tenant, the
     /// priority and the trace context. Another attempt at this step gets the same child for the same
-    /// capability, input and key. Concurrent calls submit one at a time, in the order in which they began.
+    /// capability, input and key. Concurrent calls keep the order in which they began. They share their
+    /// round trips, except that a child with a key waits for the earlier ones.
     ///
     /// Equal children on both sides of a checkpoint need [names](Self::spawn_named), or the task fails.
     pub async fn spawn(
@@ -49,12 +53,27 @@ impl Job {
         let options = self.child_options(name, options)?;
         let (mut task, request, span) =
             crew.tasks.prepare(Verb::Submit, capability, data.as_ref(), &options)?;
-        let _turn = self.0.turns.take(&crew.tasks.client).await?;
+        let (turn, bytes) = (self.0.turns.join(&crew.tasks.client), data.as_ref().len());
+        if options.key.is_some() {
+            // The server checks only that the child before exists, which it may from an earlier attempt.
+            turn.until_first().await?;
+        }
+        let batch = turn.find_batch(bytes).await?;
         // With the run, a handler that has been replaced or deleted adds no child.
         let of_run = |latest: &Message| {
             request.clone().with_optional(names::PARENT_RUN, latest.headers.get(names::RUN))
         };
-        let answer = span.record(delivery.ask(crew, of_run).await)?;
+        let early = |latest: &Message| of_run(latest)?.with_optional(names::AFTER, batch.last.as_ref());
+        let longer = batch.with(&task.id.token, bytes);
+        let mut answer = after_first_poll(delivery.ask(crew, early), || turn.offer(longer)).await;
+        // The child before has not arrived, or the server is too old to check that.
+        if batch.last.is_some()
+            && matches!(answer, Err(Error::Api { code: PRECONDITION_FAILED, .. } | Error::Invalid(_)))
+        {
+            turn.until_first().await?;
+            answer = Box::pin(delivery.ask(crew, of_run)).await;
+        }
+        let answer = span.record(answer)?;
         task.adopt_id(&answer);
         task.existing_state = existing_state(&answer)?;
         Ok(task)
@@ -118,6 +137,19 @@ impl Job {
         }
         Ok(options)
     }
+}
+
+/// A request has normally been sent once its future has been polled.
+async fn after_first_poll<T>(future: impl Future<Output = T>, action: impl FnOnce()) -> T {
+    let (mut future, mut action) = (pin!(future), Some(action));
+    let poll = poll_fn(|context| {
+        let state = future.as_mut().poll(context);
+        if let Some(action) = action.take() {
+            action();
+        }
+        state
+    });
+    poll.await
 }
 
 /// Only the last part may contain a zero byte.

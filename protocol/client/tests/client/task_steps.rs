@@ -4,8 +4,9 @@ use crate::support::*;
 use crate::tasks::*;
 use ringbolt_client::tasks::{Failure, Filter, Job, State, Status, TaskOptions, Wake, Woken};
 use ringbolt_client::*;
+use rustix::process::Signal;
 use std::collections::HashMap;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// The guide quotes this handler.
 async fn total(job: Job, numbers: Vec<u64>) -> Result<u64, Failure> {
@@ -80,6 +81,27 @@ fn concurrent_spawns_keep_their_order_through_a_restart() {
     server.restart();
     async { tokio::try_join!(last, first) }.done();
     assert_eq!(Vec::from_iter(job.children().done().into_iter().map(|child| child.id)), ["a-1-x", "a-1-z"]);
+}
+
+#[test]
+fn concurrent_spawns_are_sent_together_and_keep_their_order() {
+    let (server, _client, tasks) = bus();
+    let (client, worker) = worker(&server, slots(1));
+    submit(&tasks, "a");
+    let (job, options) = (take(&worker), TaskOptions::new());
+    signal(&server, Signal::STOP);
+    let sent = client.statistics().published;
+    let spawns = Vec::from_iter((0..300).map(|number| {
+        // The first child of a capability waits for its queue, and the next would overtake it.
+        let capability = if number == 20 { "new" } else { "work" };
+        let mut spawn = Box::pin(job.spawn(capability, number.to_string(), &options));
+        assert!(spawn.as_mut().wait_timeout(Duration::ZERO).is_none());
+        spawn
+    }));
+    assert!((256..300).contains(&(client.statistics().published - sent)), "{:?}", client.statistics());
+    signal(&server, Signal::CONT);
+    let spawned = Vec::from_iter(spawns.into_iter().map(|spawn| spawn.done().id().to_owned()));
+    assert_eq!(Vec::from_iter(job.children().done().into_iter().map(|child| child.id)), spawned);
 }
 
 #[test]

@@ -13,10 +13,11 @@ from ..errors import Error, InvalidError, RefusedError
 from ..types import Payload, Priority, Signal, Suspension, TaskStatus
 from . import records
 from .delivery import HANDED_BACK, RESULT, Delivery, Outcome, failure, rejection
-from .message import header_block, ordinal
-from .requests import Request, has_status, needs_upgrade, parse
+from .message import Message, header_block, ordinal
+from .requests import PRECONDITION_FAILED, Request, has_status, needs_upgrade, parse
 from .runtime import Operation, operation
 from .task import Task, submission
+from .turns import Turns
 from .writer import Writer
 
 
@@ -30,8 +31,7 @@ class Job:
         self._names: ChildNames | None = None
         # Replaces the handler's outcome.
         self._verdict: Outcome | None = None
-        # Repeated requests can overtake each other, which would reorder children and checkpoints.
-        self._turn = asyncio.Lock()
+        self._turns = Turns()
 
     async def resume(self) -> None:
         try:
@@ -127,7 +127,7 @@ class Job:
         data = payload(state)
         if self._names:
             self._names.on_checkpoint()
-        async with self._turn:
+        async with self._turns.take():
             kept = self._delivery.kept + await self._output().flush()
             await self._delivery.ask("checkpoint", {"Nats-Task-Kept": kept}, data)
 
@@ -148,13 +148,28 @@ class Job:
         }
         child_input = payload(data)
 
-        def request(run: str | None) -> Request:
-            return submission(
-                "submit", capability, child_input, options, {**fields, "Nats-Task-Parent-Run": run}
-            )
+        async def submit(after: str | None) -> Message:
+            def request(run: str | None) -> Request:
+                more = {"Nats-Task-Parent-Run": run, "Task-After": after}
+                return submission("submit", capability, child_input, options, {**fields, **more})
 
-        async with self._turn:
-            answer = await self._delivery.ask_in_run(request)
+            return await self._delivery.ask_in_run(request)
+
+        with self._turns.join() as turn:
+            if options.key is not None:
+                # The server checks only that the child before exists, which it may from an earlier attempt.
+                await turn.until_first()
+            after = await turn.enter_batch(child.token, len(child_input))
+            try:
+                answer = await submit(after)
+            except Error as error:
+                if not after or not (
+                    has_status(error, PRECONDITION_FAILED) or isinstance(error, InvalidError)
+                ):
+                    raise
+                # The child before has not arrived, or the server is too old to check that.
+                await turn.until_first()
+                answer = await submit(None)
         # The server chooses another id if a task of another capability has this one.
         child = Task(self.link, unquote(answer.headers["Task-Id"]), capability)
         child.on_submitted(answer)
@@ -202,8 +217,8 @@ class Job:
         if outcome.is_success and self._delivery.kept and not self._verdict:
             self._output().begin()
         try:
-            if self._writer or self._turn.locked():
-                async with self._turn:
+            if self._writer or self._turns.is_busy():
+                async with self._turns.take():
                     await self._output().flush()
         except Error as error:
             if outcome.is_success:

@@ -3,6 +3,7 @@
 import { checkText } from "../core/checks.js";
 import { Reject, RingboltError } from "../core/errors.js";
 import { concat, type Content, toBytes, toHex } from "../core/payload.js";
+import { ignore } from "../core/time.js";
 import { canonical } from "./canonical.js";
 import { type Name, percentEncode, TOKEN_BYTES_MAX } from "./names.js";
 import { parseStatus, type StatusJson, type TaskStatus } from "./status.js";
@@ -48,10 +49,14 @@ export class ChildIds {
     readonly step: number,
   ) {}
 
-  async next(capability: string, input: Uint8Array, key = "", name?: string): Promise<string> {
+  /** Starts to hash a child at once. Call the returned functions one at a time, in the children's order. */
+  prepare(capability: string, input: Uint8Array, key = "", name?: string): () => Promise<string> {
     if (name !== undefined) checkText("a child's name", name, /^[^\p{Cc}\p{Cs}]+$/u, "one line of text");
-    const id = `${this.parent.text}-${this.step}-${name ?? (await this.#name(capability, input, key))}`;
-    return percentEncode(id).length > TOKEN_BYTES_MAX ? hash([toBytes(id)], ID_HASH_BYTES) : id;
+    if (name !== undefined) return () => this.#id(name);
+    const digits = hash([toBytes(`${capability}\0${key}\0`), canonical(input)], NAME_HASH_BYTES);
+    // It may fail before it is awaited.
+    digits.catch(ignore);
+    return async () => this.#id(this.#name(await digits));
   }
 
   onCheckpoint(): void {
@@ -59,9 +64,13 @@ export class ChildIds {
     this.#counts.clear();
   }
 
+  async #id(name: string): Promise<string> {
+    const id = `${this.parent.text}-${this.step}-${name}`;
+    return percentEncode(id).length > TOKEN_BYTES_MAX ? hash([toBytes(id)], ID_HASH_BYTES) : id;
+  }
+
   /** A mere counter would give a later attempt the child of another input. */
-  async #name(capability: string, input: Uint8Array, key: string): Promise<string> {
-    const digits = await hash([toBytes(`${capability}\0${key}\0`), canonical(input)], NAME_HASH_BYTES);
+  #name(digits: string): string {
     if (this.#beforeCheckpoint.has(digits)) {
       // Another attempt would start at the checkpoint, and take the earlier child for this one.
       throw new Reject("give this child a name: an equal one was spawned before the last checkpoint");

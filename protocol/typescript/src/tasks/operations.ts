@@ -5,8 +5,10 @@ import type { Connection } from "../core/connection.js";
 import {
   type FailureReason,
   hasCode,
+  hasStatus,
   invalid,
   isDenial,
+  PRECONDITION_FAILED,
   RingboltError,
   TaskCanceledError,
   TaskFailedError,
@@ -64,7 +66,9 @@ export class Operations {
 
   async #submit(submission: Submission): Promise<Receipt> {
     if (submission.isLate) return this.#findLate(submission);
-    const reply = await this.#send("submit", submission);
+    const reply = await (submission.predecessor
+      ? this.#sendEarly(submission)
+      : this.#send("submit", submission));
     if (!reply) return this.released.submit(submission);
     return {
       existed: !submission.hasRandomId && reply.headers.get("Task-Existed") !== undefined,
@@ -185,6 +189,18 @@ export class Operations {
       { verb, capability, headers: () => submission.prepare(), data, retry: "write", isPatient },
       limit,
     );
+  }
+
+  async #sendEarly(child: Submission): Promise<Reply | undefined> {
+    try {
+      return await this.#send("submit", child);
+    } catch (error) {
+      if (!hasStatus(error, PRECONDITION_FAILED) && !hasCode(error, "invalid")) throw error;
+    }
+    // The child before has not arrived, or the server is too old to check that.
+    await child.predecessor?.turn;
+    child.predecessor = undefined;
+    return this.#send("submit", child);
   }
 
   #ask(verb: Request["verb"], { id, capability }: Target, limit: Limit): Promise<Reply | undefined> {

@@ -26,6 +26,7 @@ import { BUSY, type Reply, type Request } from "./requester.js";
 import type { StatusJson } from "./status.js";
 import { type Receipt, Submission } from "./submission.js";
 import { inheritTrace } from "./tracing.js";
+import { Turns } from "./turns.js";
 import { Writer } from "./writer.js";
 
 /** A client of 0.3.0 stores the record of a task after its job. */
@@ -50,8 +51,8 @@ export class Run {
   #isFinished = false;
   #headers: MsgHdrs | undefined;
   #childIds: ChildIds | undefined;
-  /** Resolves when the checkpoints and spawns so far have ended. Their callers get the errors. */
-  #pending: Promise<unknown> | undefined;
+  /** Of checkpoints and spawns. */
+  #turns: Turns | undefined;
 
   constructor(
     readonly operations: Operations,
@@ -131,7 +132,7 @@ export class Run {
     // Counted now, because the state knows nothing of the chunks that are written while it waits.
     const kept = (this.resumed?.kept ?? 0) + (this.writer?.count ?? 0);
     const headers = new OutgoingHeaders().put("Nats-Task-Kept", kept > 0 ? String(kept) : undefined);
-    return this.#inOrder(async () => {
+    return this.#turnsWhileRunning().take(async () => {
       this.#childIds?.onCheckpoint();
       await this.writer?.stored;
       try {
@@ -154,13 +155,19 @@ export class Run {
     const { name, priority = parsePriority(this.block.get("Ringbolt-Priority")), ...rest } = options;
     const headers = buildHeaders({}, { headers: options.headers }) ?? new OutgoingHeaders();
     inheritTrace(this.headers, headers);
-    return this.#inOrder(async () => {
-      this.#childIds ??= new ChildIds(this.task.id, this.step);
-      const id = await this.#childIds.next(capability, input, options.key, name);
+    const turns = this.#turnsWhileRunning();
+    this.#childIds ??= new ChildIds(this.task.id, this.step);
+    const nextId = this.#childIds.prepare(capability, input, options.key, name);
+    return turns.takeForChild(input.length, async (predecessor, onSend) => {
+      // The server checks only that the child before exists, which it may from an earlier attempt.
+      if (options.key !== undefined) await predecessor?.turn;
+      const id = await nextId();
       const { signal } = this.delivery;
       const runToken = (): string | undefined => this.delivery.latest.runToken;
       const submitOptions = { ...rest, id, priority, headers, signal };
       const submission = new Submission(capability, input, submitOptions, { ...this.task, runToken });
+      if (options.key === undefined) submission.predecessor = predecessor;
+      onSend(submission.id.token);
       const receipt = await this.#whileHeld(runToken, () => this.operations.submit(submission));
       return { target: { id: Name.fromToken(receipt.token) ?? submission.id, capability }, receipt };
     });
@@ -181,7 +188,7 @@ export class Run {
   /** Call this when the handler has returned. The outcome must wait for the promise, if there is one. */
   finish(): Promise<void> | undefined {
     this.#isFinished = true;
-    return this.#pending?.then(() => this.writer?.stored) ?? this.writer?.stored;
+    return this.#turns?.ended?.then(() => this.writer?.stored) ?? this.writer?.stored;
   }
 
   #newWriter(): Writer {
@@ -199,13 +206,10 @@ export class Run {
     return this.#isFinished ? invalid(`the handler of ${this.task.id.label} has returned`) : undefined;
   }
 
-  /** One at a time, because repeated requests can overtake each other, which would reorder children. */
-  #inOrder<T>(start: () => Promise<T>): Promise<T> {
+  #turnsWhileRunning(): Turns {
     const ended = this.#endError();
     if (ended) throw ended;
-    const work = this.#pending?.then(start) ?? start();
-    this.#pending = work.then(ignore, ignore);
-    return work;
+    return (this.#turns ??= new Turns());
   }
 
   async #ask(verb: Request["verb"], given = new OutgoingHeaders(), data?: Uint8Array): Promise<Reply> {

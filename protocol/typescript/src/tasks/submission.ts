@@ -16,6 +16,7 @@ import { toBytes } from "../core/payload.js";
 import { type Limit, limitOf, type WaitOptions } from "../core/time.js";
 import { checkCapability, isReservedHeader, Name, tokenOf } from "./names.js";
 import type { TaskState } from "./status.js";
+import type { Predecessor } from "./turns.js";
 
 export interface SubmitOptions extends WaitOptions {
   /** Submitting an id again returns the same task, which makes a retry safe. The default is random. */
@@ -77,6 +78,8 @@ export class Submission {
   readonly limit: Limit;
   /** The server may have a task with this id. */
   mayExist: boolean;
+  /** The server refuses this child unless it has that one. */
+  predecessor: Predecessor | undefined;
 
   constructor(
     readonly capability: string,
@@ -118,6 +121,7 @@ export class Submission {
       .put("Task-Parent", this.parent?.id.token)
       .put("Task-Parent-Capability", this.parent?.capability)
       .put("Nats-Task-Parent-Run", this.parent?.runToken())
+      .put("Task-After", this.predecessor?.token)
       .put("Task-Start", this.start?.toISOString())
       .putDuration("Task-Delay", this.delay)
       .put("Ringbolt-Priority", this.priority)

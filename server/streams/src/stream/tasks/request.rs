@@ -14,7 +14,7 @@ use crate::base::features::Features;
 use crate::base::headers::put;
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
-    CANCEL, CHUNK, CURSOR, DEADLINE, DELAY, Denied, GENERATION, ID, KEY, LAST_ERROR, LENGTHS, LIMIT,
+    AFTER, CANCEL, CHUNK, CURSOR, DEADLINE, DELAY, Denied, GENERATION, ID, KEY, LAST_ERROR, LENGTHS, LIMIT,
     NEEDS_DELETION, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN, QUESTION, RETRY_INPUT, RUN, SERIES,
     SIGNAL, SIGNAL_ID, START, STATE, STEP, STREAM, TENANT, TIMEOUT, TOKEN_BYTES_MAX, UNTIL, WAIT,
     WORKER_KEPT, is_capability, is_token,
@@ -66,10 +66,12 @@ pub struct Request {
     pub start: Option<u64>,
     /// The time from the submission to that start, if the caller has named a duration.
     pub delay: Option<u64>,
-    /// These three may be empty.
+    /// These four may be empty.
     pub tenant: CompactString,
     pub parent: CompactString,
     pub parent_capability: CompactString,
+    /// The child that must precede this one.
+    pub after: CompactString,
     /// The name of a signal, and the hash of its id.
     pub signal: Option<CompactString>,
     pub signal_id: Option<u64>,
@@ -222,6 +224,7 @@ impl Request {
             + self.denied.bytes()
             + self.tenant.len()
             + self.parent.len()
+            + self.after.len()
             + self.queues.len() * QUEUE_NAME_BYTES
             + self.headers.len()
             + self.input.len()
@@ -301,6 +304,7 @@ impl Request {
             PARENT if verb.submits() || verb == Verb::List => self.parent = token(name, value)?.into(),
             PARENT_CAPABILITY if !is_capability(value) => return Err(wrong(name, "a capability", value)),
             PARENT_CAPABILITY if verb.submits() => self.parent_capability = value.into(),
+            AFTER if verb.submits() => self.after = token(name, value)?.into(),
             SIGNAL if verb == Verb::Signal => self.signal = Some(token(name, value)?.into()),
             SIGNAL_ID if verb == Verb::Signal => {
                 self.signal_id = Some(XxHash3_64::oneshot(token(name, value)?.as_bytes()));
@@ -357,6 +361,9 @@ impl Request {
     fn complete_submission(&mut self, input: Input<'_>, turn: &mut Turn<'_>) -> Result<(), Refusal> {
         if self.parent.is_empty() != self.parent_capability.is_empty() {
             return Err(Refusal::invalid(format!("a child needs both {PARENT} and {PARENT_CAPABILITY}")));
+        }
+        if self.parent.is_empty() && !self.after.is_empty() {
+            return Err(Refusal::invalid(format!("the header {AFTER} needs {PARENT}")));
         }
         self.has_derived_id =
             !self.id.is_empty() && (!self.parent.is_empty() || turn.is_internal(input.client));

@@ -65,6 +65,27 @@ fn a_parent_gets_more_children_than_fit_a_page_from_a_released_worker() {
 }
 
 #[test]
+fn a_child_does_not_overtake_the_sibling_that_it_names() {
+    for mut fleet in Fleet::each_with_worker(8) {
+        fleet.submit("t", &[], "hold");
+        fleet.submit("other", &[], "hold");
+        fleet.add_child("t", "a", "echo");
+        fleet.add_child("other", "cousin", "echo");
+        let chain = [("b", "a"), ("c", "b"), ("e", "d"), ("f", "e"), ("g", "cousin"), ("h", "other")];
+        let tickets =
+            chain.map(|(id, after)| fleet.send_child("t", id, &[&format!("Task-After: {after}")], "echo"));
+        let is_refused = tickets.map(|ticket| fleet.answer(ticket).task_status() == 412);
+        assert_eq!(is_refused, [false, false, true, true, true, true]);
+        fleet.add_child("t", "d", "echo");
+        assert_ne!(status_of_child(&mut fleet, "t", "e", "Task-After: d"), 412);
+        let children = fleet.joined("t");
+        assert_eq!(String::from_iter(children.iter().map(|child| &child[..1])), "abcde");
+        let ticket = fleet.send_verb("submit", "alone", &["Task-After: a"], "echo");
+        assert_eq!(fleet.answer(ticket).task_status(), 400);
+    }
+}
+
+#[test]
 fn a_cancellation_or_a_failure_reaches_all_descendants_and_a_completion_none() {
     for mut fleet in Fleet::each_with_worker(8) {
         for end in ["canceled", "released", "failed", "completed"] {

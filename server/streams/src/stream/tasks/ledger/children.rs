@@ -2,7 +2,7 @@
 
 use std::task::{Poll, ready};
 
-use super::state::{Ledger, Place};
+use super::state::{Ledger, Place, Purpose};
 use super::task::{Phase, Task};
 use crate::base::task_protocol::{CHILD_LINKS, FINAL, ID, SUBMITTED, decode};
 use crate::base::task_relay::{header_text, key_of};
@@ -191,6 +191,10 @@ impl Ledger {
         if request.run.is_some_and(|run| run.ticket != self.task(parent).ticket) {
             return Poll::Ready(Err(Refusal::superseded()));
         }
+        if !request.after.is_empty() && ready!(self.is_ahead_of_sibling(request, site)) {
+            let text = format!("the child {:?} has not been submitted", decode(request.after.as_bytes()));
+            return Poll::Ready(Err(Refusal::new(412, text)));
+        }
         let key = key_of(&request.headers);
         let above = |&place: &Place| self.places.get(self.task(place).parent()?.0).copied();
         for (depth, ancestor) in std::iter::successors(Some(parent), above).enumerate() {
@@ -215,5 +219,19 @@ impl Ledger {
             }
         }
         Poll::Ready(Ok(Some(parent)))
+    }
+
+    /// Whether a child would overtake the one that it names, which is neither stored nor in the log.
+    fn is_ahead_of_sibling(&self, request: &Request, site: &mut Site<'_, '_>) -> Poll<bool> {
+        // The request is held until its queue has answered, perhaps behind that sibling, and decided again.
+        if self.capabilities.get(&request.capability).is_none_or(|&key| self.queues[key].limits.is_none()) {
+            return Poll::Ready(false);
+        }
+        let purpose = self.locked.get(&request.after).map(|number| &self.proposals[number].purpose);
+        if matches!(purpose, Some(Purpose::Start(sibling, _)) if sibling.parent == request.parent) {
+            return Poll::Ready(false);
+        }
+        site.turn.budget.charge(16);
+        submission_of(&request.after, site.machine).map(|sibling| sibling.parent != request.parent)
     }
 }
