@@ -48,7 +48,6 @@ export class Run {
   resumed: Resumed | undefined;
   writer: Writer | undefined;
   hasSuspension = false;
-  #isFinished = false;
   #headers: MsgHdrs | undefined;
   #childIds: ChildIds | undefined;
   /** Of checkpoints and spawns. */
@@ -187,7 +186,7 @@ export class Run {
 
   /** Call this when the handler has returned. The outcome must wait for the promise, if there is one. */
   finish(): Promise<void> | undefined {
-    this.#isFinished = true;
+    this.delivery.hasHandlerEnded = true;
     return this.#turns?.ended?.then(() => this.writer?.stored) ?? this.writer?.stored;
   }
 
@@ -203,7 +202,8 @@ export class Run {
 
   #endError(): Error | undefined {
     if (this.delivery.isCanceled()) return this.delivery.signal.reason as RingboltError;
-    return this.#isFinished ? invalid(`the handler of ${this.task.id.label} has returned`) : undefined;
+    if (!this.delivery.hasHandlerEnded) return undefined;
+    return invalid(`the handler of ${this.task.id.label} has returned`);
   }
 
   #turnsWhileRunning(): Turns {

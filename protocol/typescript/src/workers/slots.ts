@@ -18,6 +18,8 @@ export interface SlotEvents {
 export class Slots {
   /** How many handlers are running. */
   busy = 0;
+  /** Jobs return to their queue instead of starting. */
+  #handsBack = false;
   readonly #waiting = new Set<Delivery>();
   /** The deliveries that are running or sending their outcome, by id. */
   readonly #started = new TransientMap<string, Delivery>();
@@ -67,9 +69,10 @@ export class Slots {
     }
   }
 
-  /** Call this when the worker starts to close. */
-  onClosing(): void {
-    if (this.#handsBack) this.#waiting.forEach((delivery) => delivery.handBack());
+  /** Hands back the jobs that have not started, and those that still arrive. */
+  handBackUnstarted(): void {
+    this.#handsBack = true;
+    this.#waiting.forEach((delivery) => delivery.handBack());
   }
 
   forEach(action: (delivery: Delivery) => void): void {
@@ -78,12 +81,6 @@ export class Slots {
 
   dispose(): void {
     this.#assists.stop();
-  }
-
-  /** Whether jobs return instead of starting. They do only where that costs them no attempt. */
-  get #handsBack(): boolean {
-    const { connection, hasTasks, stopping } = this.context;
-    return stopping.aborted && hasTasks && !connection.isOlderThan(5);
   }
 
   #releaseId(delivery: Delivery): void {
