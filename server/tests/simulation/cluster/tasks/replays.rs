@@ -76,47 +76,56 @@ fn a_replay_runs_a_child_while_a_node_has_version_0_4_0() {
     }
 }
 
-/// Moves a stream's leader away from these nodes, and returns it.
-fn leader_other_than(fleet: &mut Fleet, stream: &str, hosts: &[Host]) -> Host {
-    loop {
-        let leader = fleet.leader(stream);
-        if !hosts.contains(&leader) {
-            return leader;
+fn move_leader(fleet: &mut Fleet, stream: &str, host: Host) {
+    let subject = format!("$JS.API.STREAM.LEADER.STEPDOWN.{stream}");
+    let body = json!({ "placement": { "preferred": format!("n{host}") } }).to_string();
+    fleet.eventually("the new leader", |fleet| {
+        let has_moved = fleet.leader(stream) == host;
+        if !has_moved {
+            fleet.request(&subject, &[], &body);
         }
-        fleet.order(&format!("STREAM.LEADER.STEPDOWN.{stream}"));
-        fleet.pass(SECOND);
-    }
+        has_moved
+    });
 }
 
-/// Deletes a task while the answer of this stream is on its way to the node that replays the task's letter.
-fn delete_during_replay(world: World, slow_stream: &str) {
-    const REPLAYER: Host = 0;
-    let fleet = &mut Fleet::new(world, 3);
-    fleet.add_worker(Current, 1);
-    fleet.submit("t", &[], "reject");
-    await_letter(fleet, "t", 1);
-    leader_other_than(fleet, QUEUE, &[REPLAYER]);
-    let ledger = leader_other_than(fleet, "TASKS", &[REPLAYER]);
-    leader_other_than(fleet, LETTERS, &[REPLAYER, ledger]);
-    let slow = fleet.leader(slow_stream);
-    fleet.site.cut(slow, REPLAYER);
-    let replay = start_replay(fleet, REPLAYER, 1);
-    fleet.pass(20 * MILLISECOND);
-    let headers = b"NATS/1.0\r\nTask-Id: t\r\n\r\n";
-    let deletion = fleet.site.administer(ledger, "A", "$TASKAPI.delete", headers);
-    assert_eq!(await_answer(fleet, deletion), json!({ "deleted": 1 }));
-    assert!(!fleet.site.answers.contains_key(&replay));
-    fleet.site.heal();
-    assert_eq!(await_answer(fleet, replay)["success"], false);
-    assert_eq!((fleet.verb("get", "t", &[], "").task_status(), fleet.starts_of("t").len()), (404, 1));
-}
-
+/// The task is deleted while its letter is on the way to the node that replays it.
 #[test]
 fn a_replay_does_not_bring_back_a_task_that_is_deleted_after_its_letter_was_read() {
-    World::each(2).for_each(|world| delete_during_replay(world, LETTERS));
+    let [replayer, ledger, keeper] = [0, 1, 2];
+    for world in World::each(2) {
+        let fleet = &mut Fleet::new(world, 3);
+        fleet.add_worker(Current, 1);
+        fleet.submit("t", &[], "reject");
+        await_letter(fleet, "t", 1);
+        for (stream, host) in [(QUEUE, ledger), ("TASKS", ledger), (LETTERS, keeper)] {
+            move_leader(fleet, stream, host);
+        }
+        fleet.pass(SECOND);
+        fleet.site.cut(keeper, replayer);
+        let replay = start_replay(fleet, replayer, 1);
+        fleet.pass(20 * MILLISECOND);
+        let deletion =
+            fleet.site.administer(ledger, "A", "$TASKAPI.delete", b"NATS/1.0\r\nTask-Id: t\r\n\r\n");
+        assert_eq!(await_answer(fleet, deletion), json!({ "deleted": 1 }));
+        assert!(!fleet.site.answers.contains_key(&replay));
+        fleet.site.heal();
+        assert_eq!(await_answer(fleet, replay)["success"], false);
+        assert_eq!((fleet.verb("get", "t", &[], "").task_status(), fleet.starts_of("t").len()), (404, 1));
+    }
 }
 
 #[test]
 fn a_replay_does_not_bring_back_a_task_that_is_deleted_after_its_status_was_read() {
-    World::each(2).for_each(|world| delete_during_replay(world, "TASKS"));
+    for mut fleet in Fleet::each_with_worker(1) {
+        fleet.submit("other", &[], "hold");
+        // The retry of a replay that has seen generation 1, and that of one which has found no records.
+        for (generation, status) in [("Task-Generation: 1\r\n", 404), ("", 200)] {
+            let job = "NATS/1.0\r\nTask-Id: t\r\n\r\n";
+            let lines = format!("Task-Id: t\r\n{generation}Task-Input-Headers: {}\r\n", job.len());
+            let request = format!("NATS/1.0\r\n{lines}\r\n{job}hold");
+            let ticket = fleet.site.administer(0, "A", "$TASKAPI.retry.c", request.as_bytes());
+            await_answer(&mut fleet, ticket);
+            assert_eq!(fleet.verb("get", "t", &[], "").task_status(), status);
+        }
+    }
 }
