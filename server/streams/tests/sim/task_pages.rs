@@ -359,6 +359,10 @@ fn a_start_reads_no_pages_and_replaces_unusable_fingerprints() {
                 damage(bytes, table as usize);
             });
         }
+        // The table must not take the space that is kept for unfinished tasks.
+        world.disk.capacity = Some(world.disk.used() + (64 << 20));
+        index_bytes_of_start(&mut world);
+        world.disk.capacity = None;
         for is_slow in [true, false] {
             assert_eq!(index_bytes_of_start(&mut world) > 2 * quick, is_slow, "damage {number}");
             world.check();

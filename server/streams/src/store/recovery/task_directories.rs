@@ -10,6 +10,9 @@ use crate::store::fingerprints::{self, OFFSET_BYTES, Table};
 use crate::store::pages;
 use std::collections::BTreeMap;
 
+/// Free space of this many checkpoints is never used for tables. See [`crate::store::headroom`].
+const RESERVED_CHECKPOINTS: u64 = 16;
+
 /// A chunk of a stream with named rows.
 struct TaskChunk {
     stream: u64,
@@ -77,9 +80,20 @@ impl Recovery<'_> {
         }
     }
 
+    /// The disk space that new tables may take. Unfinished tasks and checkpoints need the rest.
+    fn room_for_tables(&mut self) -> u64 {
+        let measured = self.files.run(self.name(FileKind::Root, 0), Action::SyncDirectory);
+        let free = measured.map_or(0, |bytes| bytes.try_into().map_or(u64::MAX, u64::from_le_bytes));
+        free.saturating_sub(RESERVED_CHECKPOINTS * self.sizes.checkpoint_bytes) / 4
+    }
+
     /// Appends a table to each index file that lacks one. The pages are read again, because the tables of a
-    /// long history would not fit into memory together. A failure only leaves the next start as slow.
+    /// long history would not fit into memory together. A lack of space only leaves the next start as slow.
     pub(super) fn append_fingerprints(&mut self) {
+        if self.without_fingerprints.is_empty() {
+            return;
+        }
+        let mut room = self.room_for_tables();
         for (segment, places) in std::mem::take(&mut self.without_fingerprints) {
             let mut table = Table::default();
             for (seed, place) in places {
@@ -90,11 +104,12 @@ impl Recovery<'_> {
             }
             let file = self.name(FileKind::Index, segment);
             let offset = self.length(file).next_multiple_of(BLOCK_BYTES as u64);
-            if let Some(bytes) = table.finish(&self.root, segment, offset)
-                && let Err(failure) = self.files.run(file, Action::Write { offset, bytes, sync: true })
-            {
-                self.report(format!("{file}: {failure}; the next start reads the pages of tasks again"));
-                return;
+            let Some(bytes) = table.finish(&self.root, segment, offset) else { continue };
+            let Some(left) = room.checked_sub(bytes.len() as u64) else { return };
+            room = left;
+            if let Err(failure) = self.files.run(file, Action::Write { offset, bytes, sync: true }) {
+                return self
+                    .report(format!("{file}: {failure}; the next start reads the pages of tasks again"));
             }
         }
     }
