@@ -2,6 +2,7 @@
 
 use super::conditions::{Conditions, LOG_MARGIN_BYTES};
 use super::state::Stream;
+use super::tasks::session::next_period;
 use super::waiters::Waiter;
 use crate::base::error::{DISK_FULL, READ_ONLY};
 use crate::base::features::Features;
@@ -217,7 +218,8 @@ impl Stream {
         let now = turn.clock.now;
         // A full disk leaves the write-ahead log to the commands that free space.
         let may_wait = !is_needed || self.machine.consumers.moved.is_empty() || conditions.is_disk_full;
-        self.progress_due = if may_wait { None } else { self.progress_due.or(Some(now + PROGRESS_NANOS)) };
+        let latest = || if self.is_for_tasks { next_period(now) } else { now + PROGRESS_NANOS };
+        self.progress_due = (!may_wait).then(|| self.progress_due.unwrap_or_else(latest));
         let is_awaited = !self.acknowledgers.is_empty() || turn.common.is_shutting_down;
         if is_needed && is_awaited || self.progress_due.is_some_and(|due| due <= now) {
             self.log_progress(turn);

@@ -7,8 +7,21 @@ use crate::context::turn::Turn;
 
 /// A leader quiesces its group after this many ticks without activity.
 const IDLE_TICKS: u64 = 10;
+/// An account can have thousands of task queues that each get a job now and then. Ticks and heartbeats after
+/// each job would cost more than the job.
+const QUEUE_IDLE_TICKS: u64 = 3;
 
 impl Replicator<'_> {
+    /// A leader that is not the preferred one waits the full time, because it then hands the group back.
+    fn is_idle(&self) -> bool {
+        let consensus = &self.group.consensus;
+        let preferred = self.machine.replication.targets.voters.first().copied();
+        self.group.idle_ticks >= IDLE_TICKS
+            || self.group.idle_ticks >= QUEUE_IDLE_TICKS
+                && self.machine.config.task_capability().is_some()
+                && consensus.members.node_of(consensus.id()) == preferred
+    }
+
     /// On the leader: whether the group is idle, and every reachable member has the whole log.
     pub(super) fn may_quiesce(&self, view: &View, now: u64) -> bool {
         let group = &*self.group;
@@ -22,10 +35,10 @@ impl Replicator<'_> {
                 && group.consensus.matched(replica) == group.consensus.last().index
         };
         self.is_serving
-            && group.idle_ticks >= IDLE_TICKS
+            && self.is_idle()
             && self.log.is_empty()
-// Followers report new space in answer to heartbeats.
-&& group.has_log_space(view)
+            // Followers report new space in answer to heartbeats.
+            && group.has_log_space(view)
             && leading.catch_up.is_none()
             && leading.successor.is_none()
             // An unhealthy leader whose transfer has failed must try again.
@@ -50,6 +63,8 @@ impl Replicator<'_> {
         if group.consensus.leader().is_some_and(|leader| group.is_reachable(leader, view)) {
             self.group.quiesced = Some(self.view_summary(view));
             self.group.leading.recent_commits = [self.group.consensus.commit(); 2];
+            // A short wake may have its only periodic check just after the proposal.
+            self.group.leading.stuck_checks = 0;
             self.exchange(turn);
             self.log.flush_commit();
         }

@@ -18,12 +18,12 @@ use self::pause_log::PauseLog;
 use self::reporter::Reporter;
 use self::start_log::StartLog;
 use super::erasures::Erasures;
-use super::session::{Session, detour, next_second, post};
+use super::session::{Session, detour, next_period, next_second, post};
 use super::site::{Site, read, read_in_order};
 use crate::base::features::Features;
 use crate::base::scheduler::earliest;
 use crate::base::task_relay::{Body, JobEvent, JobName, Order, Parts, Relay, Report};
-use crate::base::time::{MILLISECOND, SECOND};
+use crate::base::time::SECOND;
 use crate::consumer::delivery::StreamView;
 use crate::consumer::lanes::parse_deadline;
 use crate::consumer::state::Consumer;
@@ -35,8 +35,6 @@ use crate::stream::log::Log;
 use crate::stream::waiters::Waiter;
 
 const STEPS: i64 = 4096;
-/// The removal of a finished job waits this long for another write, so that it needs no sync of its own.
-const RELEASE_NANOS: u64 = 5 * MILLISECOND;
 /// How long a purge waits for a session.
 const REMOVAL_NANOS: u64 = 4 * SECOND;
 const REMOVAL_SESSIONS_MAX: u8 = 3;
@@ -293,9 +291,10 @@ impl Feed {
                 self.knock(is_needed, site.turn)
             }
         };
-        let release_at = self.release_at.take().unwrap_or(now + RELEASE_NANOS);
+        // The removal of a finished job waits for another write, so that it needs no sync of its own.
+        let release_at = self.release_at.take().unwrap_or_else(|| next_period(now));
         if !self.settled.is_empty() && self.removal.is_none() {
-            match release_at <= now || site.turn.common.is_shutting_down {
+            match release_at <= now || !self.erasures.is_empty() || site.turn.common.is_shutting_down {
                 true => released.append(&mut self.settled),
                 false => self.release_at = Some(release_at),
             }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
-use crate::base::task_relay::{Batch, Body, Relay};
+use crate::base::task_relay::{Batch, Body, JobEvent, Order, Relay, Report};
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::context::turn::Turn;
 use crate::stream::log::Log;
@@ -15,8 +15,36 @@ const WINDOW_BYTES: usize = 2 << 20;
 const ITEM_BYTES: usize = 256;
 /// What nobody waits for is sent within this time, so that it can join a later batch.
 const LAZY_NANOS: u64 = 2 * MILLISECOND;
+/// See [`next_period`].
+const PERIOD_NANOS: u64 = 50 * MILLISECOND;
+/// Up to this much may wait a whole period for its confirmation. More could fill the sender's window.
+const SPARSE_BYTES_MAX: usize = 16 << 10;
 /// A session ends if the other side does not answer a batch within this time.
 const SILENCE_NANOS: u64 = 3 * SECOND / 2;
+
+/// An order or a report. The default value is the ping.
+pub trait Item: Default {
+    /// The size of the job, result or error that the item carries.
+    fn content_bytes(&self) -> usize;
+}
+
+impl Item for Order {
+    fn content_bytes(&self) -> usize {
+        if let Order::Add(job) = self { job.bytes() } else { 0 }
+    }
+}
+
+impl Item for Report {
+    fn content_bytes(&self) -> usize {
+        let Report::Job(_, event) = self else { return 0 };
+        match event {
+            JobEvent::Stored(_) | JobEvent::Started { .. } => 0,
+            JobEvent::AttemptFailed(failure) => failure.error.len() + failure.detail.len(),
+            JobEvent::Completed(parts) | JobEvent::Failed(_, parts) => parts.bytes(),
+            JobEvent::Suspended(parts) => parts.0.bytes() + parts.1.bytes(),
+        }
+    }
+}
 
 #[derive(Debug)]
 struct Received<T> {
@@ -37,6 +65,8 @@ pub struct Session<In, Out> {
     done: u64,
     /// Confirmations are sent without delay up to this batch.
     prompt_until: u64,
+    /// What has arrived since the other side was last told that all is done.
+    owed_bytes: usize,
     outbox: Vec<Out>,
     outbox_bytes: usize,
     sent: u64,
@@ -69,8 +99,14 @@ pub fn next_second(now: u64) -> u64 {
     (now / SECOND + 1) * SECOND
 }
 
-/// The default value of `Out` is its ping.
-impl<In, Out: Default> Session<In, Out> {
+/// When a queue does the work that nobody waits for: it confirms batches, removes finished jobs and logs its
+/// progress. With many queues, each turn finds the processor's caches cold, so these share one turn and one
+/// log entry.
+pub fn next_period(now: u64) -> u64 {
+    (now / PERIOD_NANOS + 1) * PERIOD_NANOS
+}
+
+impl<In: Item, Out: Item> Session<In, Out> {
     pub fn new(id: u64, via: Option<NodeId>, now: u64) -> Self {
         Session {
             id,
@@ -80,6 +116,7 @@ impl<In, Out: Default> Session<In, Out> {
             committing: VecDeque::new(),
             done: 0,
             prompt_until: 0,
+            owed_bytes: 0,
             outbox: Vec::new(),
             outbox_bytes: 0,
             sent: 0,
@@ -125,8 +162,17 @@ impl<In, Out: Default> Session<In, Out> {
     pub fn push_lazily(&mut self, item: Out, bytes: usize, now: u64) -> u64 {
         self.outbox.push(item);
         self.outbox_bytes += ITEM_BYTES + bytes;
-        self.send_at.get_or_insert(now + LAZY_NANOS);
+        self.send_by(now + LAZY_NANOS);
         self.sent + 1
+    }
+
+    fn send_by(&mut self, due: u64) {
+        self.send_at = earliest([self.send_at, Some(due)]);
+    }
+
+    /// When to answer batches for whose confirmation nobody waits.
+    fn answer_at(&self, now: u64) -> u64 {
+        if self.owed_bytes > SPARSE_BYTES_MAX { now + LAZY_NANOS } else { next_period(now) }
     }
 
     /// Like [`Session::push_lazily`], for an item that is sent in this turn.
@@ -141,7 +187,8 @@ impl<In, Out: Default> Session<In, Out> {
             return false;
         }
         if !items.is_empty() {
-            self.send_at.get_or_insert(now + LAZY_NANOS);
+            self.owed_bytes += items.iter().map(|item| ITEM_BYTES + item.content_bytes()).sum::<usize>();
+            self.send_by(self.answer_at(now));
         }
         self.received = number;
         self.expects_by = None;
@@ -182,8 +229,7 @@ impl<In, Out: Default> Session<In, Out> {
         {
             self.committing.pop_front();
             self.done = number;
-            let due = if number <= self.prompt_until { 0 } else { now + LAZY_NANOS };
-            self.send_at = earliest([self.send_at, Some(due)]);
+            self.send_by(if number <= self.prompt_until { 0 } else { self.answer_at(now) });
         }
     }
 
@@ -207,6 +253,9 @@ impl<In, Out: Default> Session<In, Out> {
                 self.unconfirmed.push_back(std::mem::take(&mut self.outbox_bytes));
                 self.expects_by.get_or_insert(now + SILENCE_NANOS);
                 self.ping_at = next_second(now);
+            }
+            if self.done == self.received {
+                self.owed_bytes = 0;
             }
             let batch = Batch { number: self.sent, done: self.done, items: std::mem::take(&mut self.outbox) };
             post(capability, self.id, self.via, wrap(batch), turn);

@@ -171,3 +171,49 @@ fn delayed_tasks_leave_memory_for_other_streams_and_for_running_tasks() {
         assert_eq!(fleet.total(Counter::StreamTaskMemoryFull), 0);
     }
 }
+
+fn submit_to_queues(fleet: &mut Fleet, queues: usize, round: usize) {
+    let tickets = Vec::from_iter((0..queues).map(|queue| {
+        let id = format!("Task-Id: t{queues}-{round}-{queue}");
+        fleet.send(&format!("$TASKAPI.submit.q{queue}"), &[&id], "")
+    }));
+    for ticket in tickets {
+        fleet.succeed(ticket);
+    }
+}
+
+/// The steps of all servers in a tenth of a second, soon after each of so many queues has got a job.
+fn steps_after_jobs(fleet: &mut Fleet, queues: usize) -> usize {
+    let measure = |round| {
+        submit_to_queues(fleet, queues, round);
+        fleet.pass(130 * MILLISECOND);
+        let before = fleet.site.steps;
+        fleet.pass(100 * MILLISECOND);
+        let steps = fleet.site.steps - before;
+        fleet.pass(SECOND);
+        steps
+    };
+    // Some rounds meet the creation of the queues, or the work of each second.
+    (0..4).map(measure).min().expect("there are rounds")
+}
+
+#[test]
+fn replicated_queues_rest_soon_after_a_job() {
+    for world in World::each(1) {
+        let fleet = &mut Fleet::new(world, 3);
+        let [one, many] = [1, 16].map(|queues| steps_after_jobs(fleet, queues));
+        assert!(many < 2 * one, "{one} steps for one queue, and {many} for 16");
+    }
+}
+
+#[test]
+fn a_leader_whose_queue_rests_between_jobs_does_not_count_as_stuck() {
+    for world in World::each(1) {
+        let fleet = &mut Fleet::new(world, 3);
+        for round in 0..40 {
+            submit_to_queues(fleet, 16, round);
+            fleet.pass(300 * MILLISECOND);
+        }
+        assert_eq!(fleet.site.logged("stops leading"), 0);
+    }
+}

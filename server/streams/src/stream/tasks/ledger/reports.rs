@@ -42,7 +42,8 @@ impl Ledger {
         let queue = &mut self.queues[key];
         let link = queue.link.as_mut().expect("the report is of a session");
         match report {
-            Report::Ping => {}
+            // A deletion waits for this.
+            Report::Ping => link.session.confirm_promptly(),
             Report::Limits(limits) => {
                 if !std::mem::replace(&mut link.has_limits, true) {
                     site.turn.budget.charge(queue.tenants.keep_limits_of(queue.epoch, &mut self.task_bytes));
@@ -62,7 +63,13 @@ impl Ledger {
                 queue.tenants.set_limit(tenant, tasks, queue.epoch, &mut self.task_bytes);
             }
             Report::Removing(jobs) => return self.cancel_jobs(key, jobs, site),
-            Report::Job(job, event) => return self.on_job_event(key, job, event, site),
+            Report::Job(job, event) => {
+                // Until the confirmation, a new leader would get the error again, and store it twice.
+                if matches!(event, JobEvent::AttemptFailed(_)) {
+                    link.session.confirm_promptly();
+                }
+                return self.on_job_event(key, job, event, site);
+            }
         }
         Poll::Ready(())
     }
