@@ -31,7 +31,8 @@ use entry::Entry;
 use foldhash::fast::FixedState;
 use match_cost::GROUP_WIDTH;
 use remote_patterns::RemotePatterns;
-use ringbolt_protocol::subject::{Pattern, Subject};
+use ringbolt_protocol::subject::{Pattern, Subject, overlap};
+use ringbolt_protocol::tasks::subjects::{EVENT_PATTERN, EVENTS};
 use shared_index::{Ending, IndexedPattern};
 use std::hash::BuildHasher;
 use std::rc::Rc;
@@ -51,6 +52,8 @@ pub struct Router {
     remote: Option<RemotePatterns>,
     /// Memory of this shard's patterns in the shared index.
     announced_bytes: usize,
+    /// The patterns that can match an event of a task. One in the shared index counts once for each shard.
+    task_event_patterns: usize,
     rules: Rules,
     /// The server has links, so another one may answer task requests, although it is not connected now.
     has_links: bool,
@@ -79,6 +82,7 @@ impl Router {
             entries_bytes: 0,
             remote: None,
             announced_bytes: 0,
+            task_event_patterns: 0,
             rules: Rules::default(),
             has_links: false,
             state,
@@ -143,6 +147,7 @@ impl Router {
             return self.change(pattern, group, |entry| entry.set_remote(group, shard, count));
         };
         remote.count(kind_of(pattern.as_str(), &self.state), indexed.ending, count > 0);
+        self.count_task_event_pattern(pattern, if count > 0 { 1 } else { -1 });
         if pattern.has_wildcard() {
             self.outdate(pattern.as_str());
         }
@@ -156,6 +161,19 @@ impl Router {
     /// Sets another server's interest. Returns the number of such entries for the pattern.
     pub fn set_peer(&mut self, pattern: Pattern<'_>, interest: PeerInterest) -> usize {
         self.change(pattern, None, |entry| entry.set_peer(interest))
+    }
+
+    /// False if no event of a task has a receiver or a rule.
+    pub fn may_route_task_events(&self) -> bool {
+        self.task_event_patterns > 0 || self.rules.reach_below(EVENTS)
+    }
+
+    #[inline]
+    fn count_task_event_pattern(&mut self, pattern: Pattern<'_>, change: isize) {
+        let text = pattern.as_str();
+        if matches!(text.as_bytes(), [b'$' | b'*' | b'>', ..]) && overlap(text, EVENT_PATTERN) {
+            self.task_event_patterns = self.task_event_patterns.saturating_add_signed(change);
+        }
     }
 
     /// Whether a pattern without wildcards equals the subject.
@@ -341,9 +359,12 @@ impl Router {
         edit: impl FnOnce(&mut Entry) -> R,
     ) -> R {
         let (mut before, mut after) = (0, 0);
+        let mut added_patterns = 0;
         let counted = |entry: &mut Entry| {
             before = entry.heap_bytes(group);
+            added_patterns += isize::from(entry.is_empty());
             let result = edit(entry);
+            added_patterns -= isize::from(entry.is_empty());
             after = entry.heap_bytes(group);
             result
         };
@@ -367,6 +388,7 @@ impl Router {
         };
         debug_assert!(self.entries_bytes + after >= before, "accounting underflow");
         self.entries_bytes = self.entries_bytes + after - before;
+        self.count_task_event_pattern(pattern, added_patterns);
         result
     }
 }

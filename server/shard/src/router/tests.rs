@@ -88,3 +88,23 @@ fn a_reader_of_the_shared_index_finds_exactly_the_interest_that_it_has_received(
         assert_eq!(index.count(), 0, "ended patterns are freed");
     }
 }
+
+#[test]
+fn task_events_are_routed_exactly_while_a_pattern_can_match_one() {
+    const MATCHING: [&str; 6] =
+        [">", "*.event.>", "$TASK.>", "$TASK.*.*.final", "$TASK.event.a.*", "$TASK.event.a.final"];
+    const OTHERS: [&str; 5] = ["*", "a.>", "$TASK.state.>", "$TASK.event", "$TASKAPI.>"];
+    for text in MATCHING.into_iter().chain(OTHERS) {
+        let pattern = Pattern::new(text.as_bytes()).expect("a pattern");
+        let mut router = Router::new(HashSeed::new(1));
+        router.share(Rc::new(IndexView::new(SharedIndex::new(1), 0, 3)), AccountId::GLOBAL);
+        for begins in [true, false] {
+            router.set_remote(pattern, None, 1, begins.into());
+            assert_eq!(router.may_route_task_events(), MATCHING.contains(&text), "{text}");
+            router.set_remote(pattern, Some("group"), 2, begins.into());
+            router.set_remote(pattern, None, 2, begins.into());
+            router.set_stream(pattern, StreamTarget::Api, begins);
+        }
+        assert!(!router.may_route_task_events(), "{text}");
+    }
+}

@@ -595,6 +595,11 @@ impl Host for ShardHost<'_, '_> {
             || with_streams && !found.streams().is_empty()
     }
 
+    fn may_receive_task_events(&mut self, account: &str) -> bool {
+        let Some(&account) = self.state.accounts.get(account) else { return false };
+        self.bus.accounts.known_namespace(account).is_none_or(|known| known.router.may_route_task_events())
+    }
+
     fn lane_shares(&self) -> [u16; 5] {
         self.bus.limits().lane_shares.0
     }

@@ -14,7 +14,9 @@ use serde_bytes::ByteBuf;
 use twox_hash::XxHash3_64;
 
 use crate::base::node::NodeId;
-use crate::base::task_protocol::{ID, KEY, TICKET, is_token, split_record};
+use crate::base::task_protocol::{
+    FINAL, ID, KEY, RECORDS, TICKET, TOKEN_BYTES_MAX, is_token, is_word_byte, split_record,
+};
 use crate::base::task_run::Run;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -273,16 +275,31 @@ impl JobName {
     /// Reads a job's headers. Returns `None` unless its outcome is the final record of the task that it
     /// names.
     pub fn read(sequence: u64, block: &[u8]) -> Option<JobName> {
-        let (id, kind) = split_record(str::from_utf8(headers::find(block, RESULT)?).ok()?)?;
-        let is_task = kind == "final" && headers::find(block, ID)? == id.as_bytes() && is_token(id);
-        let ticket = header_number(block, TICKET).unwrap_or(0);
-        is_task.then(|| JobName {
-            sequence,
-            id: id.into(),
-            ticket,
-            key: if ticket == 0 { key_of(block) } else { None },
-        })
+        let (id, later_lines) = match leading_id(block) {
+            Some(found) => found,
+            None => (find_id(block)?, block),
+        };
+        debug_assert_eq!(Some(id), find_id(block), "both ways find the same id");
+        let ticket = header_number(later_lines, TICKET).unwrap_or(0);
+        Some(JobName { sequence, id: id.into(), ticket, key: if ticket == 0 { key_of(block) } else { None } })
     }
+}
+
+fn find_id(block: &[u8]) -> Option<&str> {
+    let (id, kind) = split_record(header_text(block, RESULT)?)?;
+    (kind == FINAL && headers::find(block, ID)? == id.as_bytes() && is_token(id)).then_some(id)
+}
+
+/// Like [`find_id`], without a search, for a job that begins as the ledger writes it. Also returns the rest
+/// of the block, from the end of those lines.
+fn leading_id(block: &[u8]) -> Option<(&str, &[u8])> {
+    let rest = block.strip_prefix(headers::VERSION_LINE)?.strip_prefix(ID.as_bytes())?.strip_prefix(b": ")?;
+    let (id, rest) = rest.split_at(rest.iter().position(|&byte| !is_word_byte(byte))?);
+    let rest = rest.strip_prefix(b"\r\n")?.strip_prefix(RESULT.as_bytes())?.strip_prefix(b": ")?;
+    let rest = rest.strip_prefix(RECORDS.as_bytes())?.strip_prefix(id)?.strip_prefix(b".")?;
+    let rest = rest.strip_prefix(FINAL.as_bytes())?.strip_prefix(b"\r")?;
+    let is_valid = rest.starts_with(b"\n") && (1..=TOKEN_BYTES_MAX).contains(&id.len());
+    is_valid.then_some((str::from_utf8(id).ok()?, rest))
 }
 
 /// The hash of a job's key, by which its queue orders it.
@@ -296,4 +313,26 @@ pub fn header_number(block: &[u8], name: &str) -> Option<u64> {
 
 pub fn header_text<'a>(block: &'a [u8], name: &str) -> Option<&'a str> {
     str::from_utf8(headers::find(block, name)?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_beginning_of_a_job_names_the_id_that_a_search_finds() {
+        let block =
+            b"NATS/1.0\r\nTask-Id: a-1\r\nRingbolt-Result: $TASK.state.a-1.final\r\nTask-Ticket: 7\r\n\r\n";
+        assert_eq!(leading_id(block).map(|(id, _)| id), Some("a-1"));
+        for place in 0..block.len() {
+            for inserted in [&b""[..], b"a", b".", b" ", b"\r", b"\n", b"%41", b"\xff"] {
+                for removed in 0..2 {
+                    let changed = [&block[..place], inserted, &block[place + removed..]].concat();
+                    let searched = find_id(&changed).map(|id| (id.into(), header_number(&changed, TICKET)));
+                    let read = JobName::read(1, &changed).map(|name| (name.id, name.ticket));
+                    assert_eq!(read, searched.map(|(id, ticket)| (id, ticket.unwrap_or(0))));
+                }
+            }
+        }
+    }
 }

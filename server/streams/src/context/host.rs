@@ -230,6 +230,12 @@ pub trait Host {
         true
     }
 
+    /// False only if [`Host::may_be_received`] is false for every event of tasks.
+    #[doc(hidden)]
+    fn may_receive_task_events(&mut self, _account: &str) -> bool {
+        true
+    }
+
     /// Whether gateways are configured, so that a job of version 0.3.0 may be in another cluster's queue.
     #[doc(hidden)]
     fn has_other_clusters(&self) -> bool {

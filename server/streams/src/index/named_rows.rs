@@ -6,18 +6,20 @@
 
 use super::chunk::Chunk;
 use super::messages::{Messages, NewMessage};
-use super::names::split;
+use super::names::{is_record, split};
 use super::page::{Entry, IS_SCHEDULE, NAMED, Page};
 use super::task_directory::{Fingerprint, TaskDirectory};
 use crate::base::budget::Budget;
-use crate::base::task_protocol::{FINAL, RECORDS, SUBMITTED};
+use crate::base::task_protocol::{FINAL, RECORDS, SUBMITTED, record_subject};
+use ringbolt_protocol::swar;
 use std::task::{Poll, ready};
 
 /// Names make a row several times as large, and a lookup reads a whole page.
 const NAMED_ROWS_MAX: usize = 1024;
 
-fn find_in(chunk: &Chunk, page: &Page, name: &str) -> Option<Entry> {
-    let row = page.names.as_ref()?.find(name, |row| chunk.summary.is_live(row))?;
+fn find_in(chunk: &Chunk, page: &Page, id: &str, is_name: impl Fn(&str) -> bool) -> Option<Entry> {
+    let names = page.names.as_ref()?;
+    let row = names.find(id, |row| is_name(names.at(row)) && chunk.summary.is_live(row))?;
     Some(page.entry(row)).filter(|entry| entry.is_named())
 }
 
@@ -65,17 +67,34 @@ impl Messages {
     #[inline]
     pub fn find_named(&self, name: &str) -> Poll<Option<Entry>> {
         match &self.tasks {
-            Some(tasks) => self.look_up(tasks, name),
+            Some(tasks) => self.look_up(tasks, split(name), |other| other == name),
             None => Poll::Ready(None),
         }
     }
 
+    /// The sequence of a task's record. Usually all subjects are in the pages, so none has to be built.
+    pub fn find_record(&self, id: &str, kind: &str) -> Poll<Option<u64>> {
+        let by_subject = || self.last_of(&record_subject(id, kind), &mut Budget::unbounded());
+        // With a dot in the id, the directory would split the subject elsewhere.
+        let is_direct = self.subjects.count() == 0 && !swar::contains(id.as_bytes(), b'.');
+        let Some(tasks) = self.tasks.as_ref().filter(|_| is_direct) else { return by_subject() };
+        let found = ready!(self.look_up(tasks, (id, kind), |name| is_record(name, id, kind)));
+        let sequence = Poll::Ready(found.map(|entry| entry.sequence));
+        debug_assert_eq!(sequence, by_subject(), "the record {kind} of {id}");
+        sequence
+    }
+
     #[inline(never)]
-    fn look_up(&self, tasks: &TaskDirectory, name: &str) -> Poll<Option<Entry>> {
-        for key in tasks.chunks_with(tasks.fingerprint(name)) {
+    fn look_up(
+        &self,
+        tasks: &TaskDirectory,
+        (id, kind): (&str, &str),
+        is_name: impl Fn(&str) -> bool,
+    ) -> Poll<Option<Entry>> {
+        for key in tasks.chunks_with(tasks.record_fingerprint(id, kind)) {
             // The directory still lists a chunk whose page was lost.
             if let Some(chunk) = self.chunks.all().get(&key)
-                && let Some(entry) = find_in(chunk, ready!(self.pager.page(key, chunk)), name)
+                && let Some(entry) = find_in(chunk, ready!(self.pager.page(key, chunk)), id, &is_name)
             {
                 return Poll::Ready(Some(entry));
             }
@@ -87,7 +106,7 @@ impl Messages {
     fn find_loaded(&self, name: &str, fingerprint: Fingerprint) -> Option<(u64, Entry)> {
         self.tasks.as_ref()?.chunks_with(fingerprint).find_map(|key| {
             let chunk = self.chunks.all().get(&key)?;
-            Some((key, find_in(chunk, &chunk.resident.as_ref()?.page, name)?))
+            Some((key, find_in(chunk, &chunk.resident.as_ref()?.page, split(name).0, |other| other == name)?))
         })
     }
 

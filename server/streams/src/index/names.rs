@@ -12,6 +12,11 @@ pub fn split(name: &str) -> (&str, &str) {
     name.strip_prefix(RECORDS).and_then(|rest| rest.split_once('.')).unwrap_or((name, ""))
 }
 
+/// Whether this is the subject of a task's record.
+pub fn is_record(name: &str, id: &str, kind: &str) -> bool {
+    name.strip_prefix(RECORDS).and_then(|rest| rest.strip_prefix(id)?.strip_prefix('.')) == Some(kind)
+}
+
 /// A short hash of a task's id. It is part of the storage format.
 pub fn tag_of(id: &str) -> u16 {
     XxHash3_64::oneshot(id.as_bytes()) as u16
@@ -50,14 +55,14 @@ impl Names {
         self.tags[row]
     }
 
-    /// The last row with this name for which `is_live` is true.
-    pub fn find(&self, name: &str, is_live: impl Fn(usize) -> bool) -> Option<usize> {
-        let wanted = tag_of(split(name).0);
+    /// The last row with the tag of this id that `is_wanted`.
+    pub fn find(&self, id: &str, is_wanted: impl Fn(usize) -> bool) -> Option<usize> {
+        let wanted = tag_of(id);
         let blocks = self.tags.chunks(TAGS_PER_BLOCK).enumerate().rev();
         blocks.filter(|(_, tags)| tags.contains(&wanted)).find_map(|(number, tags)| {
             let first = number * TAGS_PER_BLOCK;
-            (first..first + tags.len())
-                .rfind(|&row| self.tags[row] == wanted && self.at(row) == name && is_live(row))
+            let mut rows = tags.iter().zip(first..first + tags.len()).rev();
+            rows.find_map(|(&tag, row)| (tag == wanted && is_wanted(row)).then_some(row))
         })
     }
 }

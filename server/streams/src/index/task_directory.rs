@@ -33,6 +33,10 @@ impl Fingerprint {
     /// Index files store fingerprints, so this function is part of their format.
     pub fn of(seed: u64, name: &str) -> Fingerprint {
         let (id, kind) = split(name);
+        Fingerprint::of_record(seed, id, kind)
+    }
+
+    fn of_record(seed: u64, id: &str, kind: &str) -> Fingerprint {
         let kind = match kind {
             "submitted" => SUBMITTED,
             "final" => FINAL,
@@ -142,6 +146,10 @@ impl TaskDirectory {
 
     pub fn fingerprint(&self, name: &str) -> Fingerprint {
         Fingerprint::of(self.seed, name)
+    }
+
+    pub fn record_fingerprint(&self, id: &str, kind: &str) -> Fingerprint {
+        Fingerprint::of_record(self.seed, id, kind)
     }
 
     fn marks_of(&self, hash: u64) -> &[Mark] {

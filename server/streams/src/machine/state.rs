@@ -150,6 +150,8 @@ pub struct Machine {
     pub is_broken: bool,
     /// The derived messages that the last call of [`Machine::apply`] stored, if the stream republishes.
     pub derived: Vec<Derived>,
+    /// The records and jobs of tasks are among those. The caller of [`Machine::apply`] sets this.
+    pub wants_task_events: bool,
     /// The totals of the counters that the current log entry adds to.
     pub(super) totals: Totals,
     pub(super) batch: Option<Box<BatchProgress>>,
@@ -192,6 +194,7 @@ impl Machine {
             removals: Removals::default(),
             is_broken: false,
             derived: Vec::new(),
+            wants_task_events: false,
             totals: Totals::new(),
             batch: None,
             outcome: None,

@@ -4,6 +4,8 @@
 
 use std::task::{Poll, ready};
 
+use compact_str::{CompactString, ToCompactString};
+
 use super::command::{ChildLink, Message, Outcome, TaskRecords};
 use super::state::{Derived, Machine};
 use crate::base::budget::Budget;
@@ -22,15 +24,23 @@ pub const SERIES_MAX: u64 = 128;
 /// The children of one task. Further ones are refused.
 const CHILDREN_MAX: u64 = 65_536;
 
+/// The kind of a record in a series.
+fn numbered(kind: &str, number: u64) -> CompactString {
+    CompactString::new(kind) + &number.to_compact_string()
+}
+
 impl Machine {
     /// The sequence of a task's record.
     pub fn task_record(&self, id: &str, kind: &str) -> Poll<Option<u64>> {
-        self.messages.last_of(&record_subject(id, kind), &mut Budget::unbounded())
+        self.messages.find_record(id, kind)
     }
 
     /// The sequence of a record in a series.
     pub fn series_record(&self, id: &str, kind: &str, number: u64) -> Poll<Option<u64>> {
-        self.messages.last_of(&series_subject(id, kind, number), &mut Budget::unbounded())
+        match kind {
+            CHILD_LINKS => self.messages.last_of(&series_subject(id, kind, number), &mut Budget::unbounded()),
+            _ => self.task_record(id, &numbered(kind, number)),
+        }
     }
 
     /// The length of a series of records, and the sequence of its last.
@@ -167,8 +177,8 @@ impl Machine {
         record: Message<'_>,
         budget: &mut Budget,
     ) -> Poll<()> {
-        let Message { subject: kind, headers, payload } = record;
-        let mut subject = record_subject(id, kind);
+        let Message { subject: mut kind, headers, payload } = record;
+        let next_in_series;
         let mut flags = if kind == FINAL { 0 } else { IS_AGELESS };
         if kind.ends_with('.') {
             let (length, last) = ready!(self.task_series(id, kind, budget));
@@ -177,15 +187,16 @@ impl Machine {
             if let Some(sequence) = last {
                 flags &= ready!(self.messages.get(sequence)).map_or(0, |previous| previous.flags);
             }
-            subject += &SERIES_MAX.min(length + 1).to_string();
+            next_in_series = numbered(kind, SERIES_MAX.min(length + 1));
+            kind = &next_in_series;
         }
-        let before = ready!(self.messages.last_of(&subject, &mut Budget::unbounded()));
+        let before = ready!(self.task_record(id, kind));
         if let Some(sequence) = before
             && let Some(replaced) = ready!(self.messages.get(sequence))
         {
             self.remove(replaced, budget);
         }
-        let record = Message { subject: &subject, headers, payload };
+        let record = Message { subject: &record_subject(id, kind), headers, payload };
         self.store_for_task(time, before.unwrap_or(0), record, flags, budget);
         Poll::Ready(())
     }
@@ -206,7 +217,7 @@ impl Machine {
         let is_content = |(_, kind): (&str, &str)| {
             matches!(kind, INPUT | CHECKPOINT | OUTPUT | "child") || kind.starts_with(SIGNALS)
         };
-        if self.config.republish.is_some() && !split_record(subject).is_some_and(is_content) {
+        if self.wants_task_events && !split_record(subject).is_some_and(is_content) {
             self.derived.push(Derived {
                 subject: subject.to_owned(),
                 headers: headers.to_vec(),

@@ -14,13 +14,14 @@ use crate::api::subjects::is_request;
 use crate::base::error::Error;
 use crate::base::headers::put;
 use crate::base::scheduler::earliest;
+use crate::base::task_protocol::EVENT_PATTERN;
 use crate::consumer::delivery::StopReason;
 use crate::context::content::Content;
 use crate::context::host::{Incident, PubAcks};
 use crate::context::reply::{Destination, Reply};
 use crate::context::turn::Turn;
 use crate::index::messages::Stored;
-use crate::machine::command::{self, Message, Outcome};
+use crate::machine::command::{self, Command, Message, Outcome};
 use crate::machine::state::Derived;
 
 /// The budget of each part of a turn.
@@ -270,6 +271,9 @@ impl Stream {
                 format_args!("stream {:?}: the system clock moved backwards", self.machine.config.name),
             );
         }
+        if matches!(command, Command::TaskRecords(_) | Command::TaskJob(_)) {
+            self.machine.wants_task_events = is_proposer && self.may_republish(turn);
+        }
         let outcome = self.machine.apply(time, &command, &mut turn.budget);
         if is_proposer {
             for derived in &self.machine.derived {
@@ -351,6 +355,13 @@ impl Stream {
         }
     }
 
+    /// Each task has several events, which usually nobody receives. They then need no copies and no subjects.
+    fn may_republish(&self, turn: &mut Turn<'_>) -> bool {
+        self.machine.config.republish.as_ref().is_some_and(|republish| {
+            republish.dest != EVENT_PATTERN || turn.host.may_receive_task_events(self.account())
+        })
+    }
+
     /// Republishes a stored message if the configuration asks for it. `previous_sequence` is that of the
     /// previous message with the same subject.
     fn republish_message(
@@ -365,7 +376,6 @@ impl Stream {
         else {
             return;
         };
-        // Each task has several events, which usually nobody receives.
         if self.is_for_tasks && !turn.host.may_be_received(self.account(), &subject, true) {
             return;
         }
