@@ -26,6 +26,9 @@ pub const DELETED: &str = "Task-Deleted";
 /// Only the server sends this header. It names the schedule of a submission that must not overlap with the
 /// schedule's earlier tasks. The record `submitted` has the hash of that name.
 pub const SERIES: &str = "Task-Series";
+/// Marks the copy of a task's end that goes to subscribers. A leaf link may carry it to another stream
+/// `TASKS`, whose task with this id is a different one.
+pub const STORED: &str = "Task-Stored";
 /// With this bookmark, the leader of the stream of output applies `max_age`, and the replicas do not.
 pub const OWN_EXPIRY: &str = " own expiry";
 

@@ -12,8 +12,8 @@ use super::progress::{Death, Next};
 use super::state::Consumer;
 use crate::base::delivery::Delivery;
 use crate::base::group_protocol::{OUTCOME_REPLIES, StoreAnswer};
-use crate::base::headers::{put_headers, without_headers};
-use crate::base::task_protocol::SUSPEND;
+use crate::base::headers::{put_headers, with_header, without_headers};
+use crate::base::task_protocol::{RECORDS, STORED, SUSPEND};
 use crate::base::task_relay::JobName;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::context::host::{Address, Incident, Incoming, Outgoing, Requester};
@@ -201,7 +201,7 @@ impl Consumer {
         }
         match answer {
             StoreAnswer::Stored => {
-                publish(outcome, origin.account, turn);
+                publish_stored(outcome, origin.account, turn);
                 self.complete(sequence, origin, turn);
             }
             StoreAnswer::Preceded => self.complete(sequence, origin, turn),
@@ -244,9 +244,19 @@ impl Consumer {
 }
 
 /// Sends an outcome to the subscribers of its subject.
-pub(super) fn publish(outcome: &Outcome, account: &str, turn: &mut Turn<'_>) {
-    let whole = [&outcome.headers[..], &outcome.payload].concat();
-    let message = Outgoing { header_bytes: outcome.headers.len(), whole: &whole, ..Outgoing::default() };
+fn publish(outcome: &Outcome, account: &str, turn: &mut Turn<'_>) {
+    publish_with(&outcome.headers, outcome, account, turn);
+}
+
+/// Like [`publish`], once a stream has the outcome.
+pub(super) fn publish_stored(outcome: &Outcome, account: &str, turn: &mut Turn<'_>) {
+    let marked = outcome.subject.starts_with(RECORDS).then(|| with_header(&outcome.headers, STORED, "true"));
+    publish_with(marked.as_ref().unwrap_or(&outcome.headers), outcome, account, turn);
+}
+
+fn publish_with(headers: &[u8], outcome: &Outcome, account: &str, turn: &mut Turn<'_>) {
+    let whole = [headers, &outcome.payload].concat();
+    let message = Outgoing { header_bytes: headers.len(), whole: &whole, ..Outgoing::default() };
     turn.host.publish_outcome(Address::new(account, &outcome.subject), message);
     turn.budget.charge_bytes(whole.len());
     turn.budget.charge(turn.host.steps());

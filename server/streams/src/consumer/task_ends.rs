@@ -1,7 +1,7 @@
 //! Ends the jobs of tasks. A job stays in its queue until the leader of the records drops it.
 
 use super::delivery::StreamView;
-use super::outcomes::publish;
+use super::outcomes::publish_stored;
 use super::progress::Next;
 use super::roll_call::ORPHAN_SWEEPS;
 use super::state::Consumer;
@@ -148,7 +148,7 @@ impl Consumer {
             group.take_outcome(sequence).filter(|outcome| has_outcome && !outcome.is_suspension)
             && turn.host.may_be_received(origin.account, &outcome.subject, false)
         {
-            publish(&outcome, origin.account, turn);
+            publish_stored(&outcome, origin.account, turn);
         }
         let Some(tasks) = &mut group.tasks else { return };
         if is_dead {

@@ -4,6 +4,7 @@ use crate::base::error::{Error, RESTORING, Result, SUBJECT_FULL, TOO_LARGE_TO_ST
 use crate::base::group_protocol::is_outcome_reply;
 use crate::base::headers::{put, without_headers};
 use crate::base::shared_buffer;
+use crate::base::task_protocol::STORED;
 use crate::context::content::{Content, Response};
 use crate::context::input::Input;
 use crate::context::reply::{Client, Destination, Reply};
@@ -37,7 +38,7 @@ impl Stream {
     #[inline(always)]
     pub fn publish(&mut self, input: Input<'_>, room: Result<()>, turn: &mut Turn<'_>) {
         let is_plain = room.is_ok()
-            && !self.machine.is_restoring
+            && !(self.machine.is_restoring || self.is_for_tasks)
             && self.transform.is_none()
             && self.publishing.is_none()
             && input.bytes() < MESSAGE_BYTES_MAX
@@ -58,6 +59,10 @@ impl Stream {
     /// Handles a message that is refused or rewritten, or that may use a feature.
     #[inline(never)]
     fn publish_slow_path(&mut self, input: Input<'_>, room: Result<()>, turn: &mut Turn<'_>) {
+        let is_copy = || input.reply.is_empty() && headers::find(input.headers, STORED).is_some();
+        if self.is_for_tasks && self.machine.config.holds_tasks() && is_copy() {
+            return;
+        }
         if self.machine.is_restoring {
             return self.publish_with_features(&input, Err(RESTORING), turn);
         }

@@ -1,6 +1,6 @@
 //! Exactly one account of one cluster answers a request.
 
-use super::support::{FIRST, ask, start_with_streams, status, submit, task_count, worlds};
+use super::support::{FIRST, ask, finish, json_of, start_with_streams, status, submit, task_count, worlds};
 use crate::simulation::cluster::guards::site::{A, B, FAR, Hop, Site, add_import};
 use crate::simulation::cluster::world::{SECOND, World, hub, leaf, publish};
 use ringbolt_shard::auth::LinkKind;
@@ -27,6 +27,28 @@ fn a_leaf_node_answers_itself_or_asks_one_hub() {
         }
         let counts = [0, 1, 2].map(|host| task_count(&mut world, (host, "")));
         assert!(counts == [3, 1, 2] || counts == [1, 3, 2], "{counts:?}");
+    }
+}
+
+#[test]
+fn the_end_of_a_task_ends_none_with_its_id_across_a_leaf_link() {
+    for mut world in worlds(2, AccountLimits::NONE) {
+        start_with_streams(&mut world, 0, &hub(0));
+        start_with_streams(&mut world, 1, &leaf(hub(1), 0));
+        world.run(3 * SECOND);
+        for (here, there) in [((0, ""), (1, "")), ((1, ""), (0, ""))] {
+            let [shared, own] = ["shared", "own"].map(|name| format!("{name}-{}", here.0));
+            assert_eq!(status(&ask(&mut world, there, "submit.other", &format!("Task-Id: {shared}"))), 200);
+            let watcher = world.client(there.0, "", "SUB $TASK.state.*.final 1\r\n");
+            world.run(SECOND);
+            finish(&mut world, here, &shared);
+            finish(&mut world, here, &own);
+            assert_eq!(world.bodies(watcher), ["done", "done"]);
+            world.close(watcher);
+            let waiting = ask(&mut world, there, "get", &format!("Task-Id: {shared}"));
+            assert_eq!(json_of(&waiting)["state"], "submitted");
+            assert_eq!(status(&ask(&mut world, there, "get", &format!("Task-Id: {own}"))), 404);
+        }
     }
 }
 
