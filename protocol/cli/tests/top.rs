@@ -127,6 +127,7 @@ fn tasks_have_their_counts_and_pauses_and_a_deleted_one_leaves_the_screen() {
         t send Enter; see 'Input*page 1'
         ringbolt request '$TASKAPI.delete.ocr' '' -H Task-Id:a -H Task-Cancel:true
         see 'there is no task'
-        [[ $(t capture-pane -p) != *'page 1'* ]]"#;
+        # That error may be the output's, which is polled apart from the task.
+        has_left() { [[ $(t capture-pane -p) != *'page 1'* ]]; }; await has_left"#;
     shell.run(&(TERMINAL.to_owned() + session));
 }
