@@ -1,6 +1,6 @@
 //! `ringbolt task`.
 
-use crate::failure::{Result, Status};
+use crate::failure::{Failure, Result, Status};
 use crate::input::{OptionalPayload, Payload, duration};
 use crate::output::{Output, task_json, with_bytes};
 use crate::task_deletion::{Delete, DeleteTenant};
@@ -149,7 +149,9 @@ impl SignalData {
 impl NewTask {
     async fn options(&self, client: &Client) -> Result<TaskOptions> {
         let mut options = self.delay.add_to(self.options.build()?);
-        options.id.clone_from(&self.id);
+        // The command chooses the random id, so that it can name it if the outcome is unknown.
+        let random = || client.new_inbox().rsplit('.').next().map(str::to_owned);
+        options.id = self.id.clone().or_else(random);
         let Some(parent) = &self.parent else { return Ok(options) };
         let capability = match &self.parent_capability {
             Some(capability) => Some(capability.clone()),
@@ -162,9 +164,12 @@ impl NewTask {
 
     async fn submit(&self, waits: bool, client: &Client, out: Output) -> Result {
         let options = self.options(client).await?;
-        let task =
-            client.tasks().submit_with(&self.capability, self.body.read(client, out)?, &options).await?;
-        match task.existing_state() {
+        let input = self.body.read(client, out)?;
+        let submitted = client.tasks().submit_with(&self.capability, input, &options).await;
+        let task = submitted.map_err(|error| unconfirmed(error, &options))?;
+        // A random id can only exist because the request was repeated.
+        let existing_state = task.existing_state().filter(|_| self.id.is_some());
+        match existing_state {
             Some(state) => {
                 out.note(format!("Task {} already exists ({state}); this input is ignored", task.id()));
             }
@@ -174,8 +179,20 @@ impl NewTask {
         if waits {
             return print_result(Some(task.id()), &task.result().await?, out);
         }
-        let state = task.existing_state().unwrap_or(State::Submitted).to_string();
-        out.line(&json!({ "id": task.id(), "existed": task.existed(), "state": state }), task.id())
+        let state = existing_state.unwrap_or(State::Submitted).to_string();
+        out.line(&json!({ "id": task.id(), "existed": existing_state.is_some(), "state": state }), task.id())
+    }
+}
+
+/// A submission without an answer may be stored later. Under another id, its repetition would run too.
+fn unconfirmed(error: Error, options: &TaskOptions) -> Failure {
+    let is_unanswered = matches!(error, Error::TimedOut | Error::Uncertain(_) | Error::Disconnected(_));
+    let failure = Failure::from(error);
+    match &options.id {
+        Some(id) if is_unanswered => failure
+            .status
+            .because(format!("{failure}; the task may still run, so repeat this with --id {id}")),
+        _ => failure,
     }
 }
 
@@ -187,8 +204,8 @@ impl Action {
             Self::Submit { task, wait } => task.submit(wait, client, out).await,
             Self::Call(task) => {
                 let options = task.options(client).await?;
-                let result = tasks.call(&task.capability, task.body.read(client, out)?, &options).await?;
-                print_result(task.id.as_deref(), &result, out)
+                let result = tasks.call(&task.capability, task.body.read(client, out)?, &options).await;
+                print_result(task.id.as_deref(), &result.map_err(|error| unconfirmed(error, &options))?, out)
             }
             Self::Get { task, inspect } => task_status::print(&open(&task)?, inspect, &tasks, out).await,
             Self::Result { task, within } => {

@@ -165,6 +165,26 @@ fn exit_status_65_rejects_a_task_without_retries() {
 }
 
 #[test]
+fn submission_that_times_out_names_its_random_id() {
+    let shell = Shell::start(&["--pid-file", "pid"]);
+    // The server stops once the command has connected, which is when that opens its input.
+    shell.run(
+        r#"mkfifo input
+        until test -e stopped; do
+            "$PROGRAM" --timeout 1s task submit work --file input 2>log & submitter=$!
+            timeout 10 bash -c 'exec >input; kill -STOP $(<pid); touch stopped; echo ahoy' || continue
+            wait $submitter || echo $? >status
+        done
+        kill -CONT $(<pid)"#,
+    );
+    assert_eq!(shell.run("cat status"), "4\n");
+    let id = shell.run(r"sed -n 's/.*repeat this with --id //p' log");
+    shell.run(&format!("ringbolt task submit work ahoy --id {id}"));
+    let tasks = shell.json("ringbolt task list");
+    assert_eq!(Vec::from_iter(tasks.iter().map(|task| &task["id"])), [id.trim_end()]);
+}
+
+#[test]
 fn worker_starts_once_a_stalled_cluster_answers_again() {
     isolated(
         r#""$SERVER" cluster start --streams >nodes; ringbolt task submit a ahoy --id first

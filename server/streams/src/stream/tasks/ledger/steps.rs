@@ -88,7 +88,8 @@ impl Ledger {
     ) -> Result<StepChange, Refusal> {
         check_size(&request.input, site)?;
         if let Some(question) = request.question.as_ref().filter(|&it| step.question().as_ref() != Some(it)) {
-            let text = format!("the task does not ask {question}: it was answered, or its time has run out");
+            let why = "it was answered, its time has run out, or the token is wrong";
+            let text = format!("the task does not ask {question}: {why}");
             return Err(Refusal::new(412, text));
         }
         let awaited = step.awaited_signal().filter(|&name| request.question.is_some() && name != ANY_SIGNAL);
