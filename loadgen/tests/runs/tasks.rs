@@ -95,6 +95,19 @@ fn a_store_that_still_grows_fails_the_mixed_load() {
 }
 
 #[test]
+fn a_mixed_load_that_submits_nothing_fails() {
+    let (Finished { code, stdout, stderr }, _) = run("mixed --capabilities 1 --rate 0.01");
+    assert!(code == Some(1) && stdout.contains("no task was submitted"), "{stdout}{stderr}");
+}
+
+#[test]
+fn a_mixed_load_omits_the_figures_that_it_has_not_measured() {
+    let (Finished { code, stdout, stderr }, _) = run("mixed --capabilities 1 --mix lasting=1");
+    assert!(code == Some(0) && stdout.contains("checked lasting"), "{stdout}{stderr}");
+    assert!(!stdout.contains("plain call") && !stdout.contains("per task"), "{stdout}");
+}
+
+#[test]
 fn calls_end_after_a_number_of_tasks() {
     let line = "tasks calls --tasks 300 --window 64 --warm-up 0s -d 1h";
     let Finished { code, stdout, stderr } = loadgen(&line.split(' ').collect::<Vec<_>>());

@@ -92,8 +92,10 @@ impl History {
         let mut figures = vec![
             ("tasks".to_owned(), tasks),
             ("tasks_per_second".to_owned(), tasks / (last.seconds - first.seconds)),
-            ("server_cpu_micros_per_task".to_owned(), cpu_micros / tasks.max(1.0)),
         ];
+        if tasks > 0.0 {
+            figures.push(("server_cpu_micros_per_task".to_owned(), cpu_micros / tasks));
+        }
         for (name, amount) in AMOUNTS {
             for (third, samples) in ["middle", "last"].into_iter().zip(self.thirds()) {
                 let peak = samples.iter().map(amount).max().unwrap_or(0) as f64;

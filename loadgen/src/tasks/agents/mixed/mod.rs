@@ -47,13 +47,18 @@ pub fn measure(rig: &mut Rig<'_>, mix: &Mix, history: &mut History) -> Result<Fi
     run.callers.latency.reset();
     history.record(servers, &progress, plan.duration, |time| run.submit_for(time))?;
     run.settle()?;
+    if run.callers.submitted == 0 {
+        return Err("no task was submitted: raise --rate or --duration".to_owned());
+    }
 
     let mut figures = history.figures();
     for (label, share) in [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)] {
         let nanos = quantile(&run.callers.latency, share);
         figures.extend(nanos.map(|nanos| (format!("plain_call_{label}_micros"), nanos as f64 / 1e3)));
     }
-    figures.push(("plain_call_max_micros".to_owned(), run.callers.latency.max() as f64 / 1e3));
+    if !run.callers.latency.is_empty() {
+        figures.push(("plain_call_max_micros".to_owned(), run.callers.latency.max() as f64 / 1e3));
+    }
     for (kind, &count) in &run.callers.finished {
         figures.push((format!("checked_{kind:?}").to_lowercase(), count as f64));
     }
