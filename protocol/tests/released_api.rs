@@ -6,3 +6,4 @@ include!("fixtures/0.1.0/api.rs");
 include!("fixtures/0.2.0/api.rs");
 include!("fixtures/0.3.0/api.rs");
 include!("fixtures/0.4.0/api.rs");
+include!("fixtures/0.5.0/api.rs");

@@ -21,8 +21,18 @@ fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
 
 #[test]
 fn run_file_loads_whole_and_can_be_compared() {
-    for version in ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"] {
+    for version in ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "builds-1", "0.5.0"] {
         assert_run_loads(&format!("{}/tests/fixtures/{version}/run.json", env!("CARGO_MANIFEST_DIR")));
+    }
+}
+
+#[test]
+fn histogram_files_can_be_compared_with_their_run() {
+    let path = |name| format!("{}/tests/fixtures/0.5.0/{name}", env!("CARGO_MANIFEST_DIR"));
+    for name in ["run.hlog", "run.hgrm"] {
+        let finished = loadgen(&["compare", &path("run.json"), &path(name)]);
+        assert_eq!(finished.code, Some(0), "{}", finished.stderr);
+        assert!(finished.stdout.starts_with("\nNo change larger than"), "{}", finished.stdout);
     }
 }
 

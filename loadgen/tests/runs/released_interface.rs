@@ -17,6 +17,7 @@ fn released_flags_are_accepted() {
         include_str!("../fixtures/0.2.0/flags.txt"),
         include_str!("../fixtures/0.3.0/flags.txt"),
         include_str!("../fixtures/0.4.0/flags.txt"),
+        include_str!("../fixtures/0.5.0/flags.txt"),
     ];
     // Each line starts a process, and most lines are in every release.
     let lines: BTreeSet<&str> = releases.into_iter().flat_map(str::lines).collect();

@@ -10,7 +10,8 @@ fn released_flags_are_accepted() {
     let recorded = concat!(
         include_str!("fixtures/0.2.0/flags.txt"),
         include_str!("fixtures/0.3.0/flags.txt"),
-        include_str!("fixtures/0.4.0/flags.txt")
+        include_str!("fixtures/0.4.0/flags.txt"),
+        include_str!("fixtures/0.5.0/flags.txt")
     );
     ringbolt_testkit::released::assert_flags_accepted(|| Command::new(PROGRAM), recorded);
 }
@@ -20,7 +21,8 @@ fn list_tools() -> Vec<Value> {
     let token = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&token, "0".repeat(32)).unwrap();
     let mut command = Command::new(PROGRAM);
-    command.args(["call", "request", "publish", "replay"].map(|kind| format!("--allow-{kind}=a")));
+    let kinds = ["call", "request", "publish", "replay", "signal", "delete"];
+    command.args(kinds.map(|kind| format!("--allow-{kind}=a")));
     command.arg("--admin-token-file").arg(token.path()).env_clear();
     let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let client = json!({ "name": "test", "version": "1" });
@@ -69,7 +71,8 @@ fn released_tools_keep_their_parameters() {
     let recorded = concat!(
         include_str!("fixtures/0.2.0/tools.jsonl"),
         include_str!("fixtures/0.3.0/tools.jsonl"),
-        include_str!("fixtures/0.4.0/tools.jsonl")
+        include_str!("fixtures/0.4.0/tools.jsonl"),
+        include_str!("fixtures/0.5.0/tools.jsonl")
     );
     for line in recorded.lines() {
         let released: Value = serde_json::from_str(line).unwrap();

@@ -4,9 +4,10 @@
 import { createRequire } from "node:module";
 import { argv, stdout } from "node:process";
 
-const entry = `${argv[2]}/dist/index.d.ts`;
-const ts = createRequire(entry)("typescript");
-const program = ts.createProgram([entry], { strict: true, module: ts.ModuleKind.NodeNext });
+const main = `${argv[2]}/dist/index.d.ts`;
+const testing = `${argv[2]}/dist/testing/index.d.ts`;
+const ts = createRequire(main)("typescript");
+const program = ts.createProgram([main, testing], { strict: true, module: ts.ModuleKind.NodeNext });
 const checker = program.getTypeChecker();
 
 function print(line) {
@@ -44,18 +45,24 @@ function isOwnAndPublic(declaration) {
   );
 }
 
-const root = checker.getSymbolAtLocation(program.getSourceFile(entry));
-for (const exported of checker.getExportsOfModule(root)) {
-  const symbol = exported.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(exported) : exported;
-  const isTypeOnly = exported.declarations.some(ts.isTypeOnlyExportDeclaration);
-  if (symbol.flags & ts.SymbolFlags.Value && !isTypeOnly) {
-    printType(`value ${exported.name}`, checker.getTypeOfSymbol(symbol));
-  }
-  if (symbol.flags & ts.SymbolFlags.Type) {
-    const type = checker.getDeclaredTypeOfSymbol(symbol);
-    printType(`type ${exported.name}`, type);
-    for (const member of type.getProperties().filter((own) => own.declarations?.some(isOwnAndPublic))) {
-      printType(`${exported.name}.${checker.symbolToString(member)}`, checker.getTypeOfSymbol(member));
+function printExports(entry, prefix) {
+  const root = checker.getSymbolAtLocation(program.getSourceFile(entry));
+  for (const exported of checker.getExportsOfModule(root)) {
+    const name = prefix + exported.name;
+    const symbol = exported.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(exported) : exported;
+    const isTypeOnly = exported.declarations.some(ts.isTypeOnlyExportDeclaration);
+    if (symbol.flags & ts.SymbolFlags.Value && !isTypeOnly) {
+      printType(`value ${name}`, checker.getTypeOfSymbol(symbol));
+    }
+    if (symbol.flags & ts.SymbolFlags.Type) {
+      const type = checker.getDeclaredTypeOfSymbol(symbol);
+      printType(`type ${name}`, type);
+      for (const member of type.getProperties().filter((own) => own.declarations?.some(isOwnAndPublic))) {
+        printType(`${name}.${checker.symbolToString(member)}`, checker.getTypeOfSymbol(member));
+      }
     }
   }
 }
+
+printExports(main, "");
+printExports(testing, "testing/");

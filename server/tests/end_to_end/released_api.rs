@@ -8,3 +8,5 @@ include!("../fixtures/0.3.0/shard_api.rs");
 include!("../fixtures/0.3.0/streams_api.rs");
 include!("../fixtures/0.4.0/shard_api.rs");
 include!("../fixtures/0.4.0/streams_api.rs");
+include!("../fixtures/0.5.0/shard_api.rs");
+include!("../fixtures/0.5.0/streams_api.rs");

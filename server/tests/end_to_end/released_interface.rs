@@ -10,7 +10,7 @@ use ringbolt_shard::{Effects, Event, Nanos, ServerIdentity, Shard, ShardId};
 use std::collections::BTreeSet;
 use std::process::{Command, ExitCode};
 
-const VERSIONS: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
+const VERSIONS: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
 
 /// Each recorded line of that file, once.
 fn recorded(name: &str) -> String {
@@ -113,6 +113,7 @@ fn released_metrics_keep_their_names_types_and_labels() {
     let server = start(&format!("{LINKS} --mqtt 127.0.0.1:0 --gateway 127.0.0.1:0 --tls-gateway off"));
     assert_metrics_exist("0.3.0", &server);
     assert_metrics_exist("0.4.0", &server);
+    assert_metrics_exist("0.5.0", &server);
 }
 
 fn assert_metrics_exist(version: &str, server: &Server) {
@@ -137,13 +138,15 @@ fn released_http_routes_respond() {
         assert_eq!(admin(&server, &format!("GET {path}")).status, 200, "{path}");
     }
     let tables = "connections closed shards subjects drops stalls hints nodes agents streams consumers \
-         dead-letters tasks";
+         dead-letters tasks tasks/board";
     for table in tables.split(' ') {
         assert_eq!(admin(&server, &format!("GET /overview/{table}")).status, 200, "{table}");
     }
     for path in ["/reload", "/dead-letters/replay?all=1", "/dead-letters/purge?all=1"] {
         assert_eq!(admin(&server, &format!("POST {path}")).status, 200, "{path}");
     }
+    let answer = admin(&server, "POST /overview/tasks/answer?key=a&question=b&colour=red");
+    assert!(answer.status == 400 && answer.body.contains(r#""colour=red""#), "{}", answer.body);
     assert!(admin(&server, "POST /kick?cid=999").body.contains("no such client"));
     for path in ["/demo", "/demo.css", "/demo.js", "/ringbolt.js"] {
         assert_eq!(http::get(&server.websocket, path).status, 200, "{path}");

@@ -3,6 +3,9 @@
 use super::support::{Cluster, RINGBOLT, await_replicas};
 use crate::harness::nats::Nats;
 use crate::harness::server::await_some;
+use crate::streams::released_customers::{
+    FingerprintTables, assert_customers_resume, assert_pauses_hold, assert_schedules_depend_on_their_author,
+};
 use crate::streams::released_data::{assert_recorded_answers, assert_work_resumes, unpack};
 use crate::streams::released_fleet::{West, assert_fleet_resumes};
 use crate::streams::released_tasks::assert_later_clock_applies;
@@ -95,6 +98,22 @@ fn encrypted_stores_of_a_killed_0_3_0_cluster_open_whole() {
 
 #[test]
 fn encrypted_stores_of_a_killed_0_4_0_cluster_open_whole() {
+    assert_region_resumes("0.4.0/cluster-encrypted-killed");
+}
+
+#[test]
+fn encrypted_stores_of_a_killed_0_5_0_cluster_open_whole() {
+    let fixture = "0.5.0/cluster-encrypted-killed";
+    let stores = unpack(fixture);
+    for node in ["n0", "n1", "n2"] {
+        FingerprintTables::find(&stores.path().join(node));
+    }
+    let cluster = assert_region_resumes(fixture);
+    assert_customers_resume(cluster.node(1), &["A", "B"]);
+    assert_schedules_depend_on_their_author(&[0, 1, 2].map(|node| cluster.node(node)), cluster.folder.path());
+}
+
+fn assert_region_resumes(fixture: &str) -> Cluster {
     let west = West::start();
     let configuration = format!(
         r#"include access.conf
@@ -103,17 +122,33 @@ fn encrypted_stores_of_a_killed_0_4_0_cluster_open_whole() {
         ringbolt {{ streams_key: fixture, mqtt_session_expiry_max: "1000000h" }}"#,
         west.gateway
     );
-    let cluster = assert_cluster_opens("0.4.0/cluster-encrypted-killed", &configuration);
+    let cluster = assert_cluster_opens(fixture, &configuration);
     await_fleet_replicas(&cluster);
     west.assert_peer_resumes(cluster.node(0), &cluster.mqtt_address(0), cluster.folder.path(), &["A", "B"]);
+    cluster
 }
 
 #[test]
 fn stores_of_0_4_0_keep_the_later_of_two_disputed_clocks() {
-    let cluster = Cluster::start_in(unpack("0.4.0/disputed-clocks"), RINGBOLT, 3, "include access.conf");
+    assert_later_clock_applies(start_fleet("0.4.0/disputed-clocks").node(2));
+}
+
+#[test]
+fn stores_of_0_5_0_keep_the_later_of_two_disputed_clocks() {
+    assert_later_clock_applies(start_fleet("0.5.0/disputed-clocks").node(2));
+}
+
+#[test]
+fn pauses_in_the_stores_of_a_killed_0_5_0_cluster_hold() {
+    let cluster = start_fleet("0.5.0/pauses");
+    assert_pauses_hold(cluster.node(0), &cluster.folder.path().join("cluster.jsonl"));
+}
+
+fn start_fleet(fixture: &str) -> Cluster {
+    let cluster = Cluster::start_in(unpack(fixture), RINGBOLT, 3, "include access.conf");
     cluster.await_nodes(3);
     await_fleet_replicas(&cluster);
-    assert_later_clock_applies(cluster.node(2));
+    cluster
 }
 
 fn await_fleet_replicas(cluster: &Cluster) {

@@ -4,6 +4,8 @@ Usage: upgrade.py RELEASED_SERVER CURRENT_SERVER LINEARIZABILITY_CHECKER
 """
 
 import asyncio
+import base64
+import json
 import signal
 import subprocess
 import sys
@@ -189,7 +191,11 @@ async def complete_job(submitter: Node, worker: Node) -> None:
 
 
 async def resume_task(submitter: Node, worker: Node) -> None:
-    """A task writes output, suspends, and completes after a signal."""
+    """A task writes output, suspends, and completes after a signal.
+
+    If all nodes can, the signal answers a question, and the task is inspected and deleted.
+    """
+    has_deletion = "task_deletion" in (await submitter.cluster())["features"]
     own = {"Task-Id": str(time.monotonic_ns())}
     result = {"Ringbolt-Ack": "result"}
 
@@ -207,11 +213,25 @@ async def resume_task(submitter: Node, worker: Node) -> None:
         job = await member.next_msg(PATIENCE)
         await ask(worker, "write", b"draft", {"Task-Run": (job.headers or {})["Task-Run"], "Task-Chunk": "0"})
         await eventually(send, client, job.reply, b"", result | {"Task-Suspend": "true", "Task-Signal": "*"})
-        await ask(submitter, "signal", b"", {"Task-Signal-Id": "1"})
+        answer = {"Task-Signal-Id": "1"}
+        if has_deletion:
+            await ask(submitter, "wait", b"", {"Task-Until": "signal"})
+            status = json.loads(await ask(submitter, "inspect", b"", {}))
+            assert base64.b64decode(status["input"]) == b"input", status
+            answer["Task-Question"] = status["waiting"]["question"]
+        await ask(submitter, "signal", b"", answer)
         job = await member.next_msg(PATIENCE)
         await eventually(send, client, job.reply, (job.headers or {})["Task-Step"].encode(), result)
     assert await ask(submitter, "wait", b"", {}) == b"2"
     assert await ask(submitter, "output", b"", {}) == b"draft"
+
+    async def delete() -> None:
+        assert "cursor" not in json.loads(await ask(worker, "delete", b"", {}))
+        gone = await submitter.client.request("$TASKAPI.get.steps", b"", 5, headers=own)
+        assert (gone.headers or {}).get("Status") == "404", gone
+
+    if has_deletion:
+        await eventually(delete)
 
 
 async def move_session(first: Node, second: Node) -> None:

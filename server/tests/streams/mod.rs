@@ -11,6 +11,7 @@ pub mod encryption;
 pub mod external;
 mod memory;
 mod publishing;
+pub mod released_customers;
 pub mod released_data;
 pub mod released_fleet;
 pub mod released_tasks;

@@ -1,5 +1,9 @@
 //! Stores, backups and audit logs written by released versions open with all their contents.
 
+use super::released_customers::{
+    FingerprintTables, assert_customers_resume, assert_history_is_known, assert_pauses_hold,
+    assert_schedules_depend_on_their_author,
+};
 use super::released_fleet::{MQTT_FLAGS, West, assert_fleet_resumes};
 use super::released_tasks::assert_later_clock_applies;
 use super::snapshots::restore;
@@ -239,6 +243,36 @@ fn store_of_a_killed_0_4_0_server_opens_whole() {
 }
 
 #[test]
+fn store_of_a_killed_0_5_0_server_opens_whole() {
+    let (west, tags) = (West::start(), ["A", "B"]);
+    let opened = assert_store_opens_with(&west.peer_flags(), "0.5.0/store-killed", &tags, |client, tag| {
+        assert_work_resumes(client, tag);
+        assert_features_resume(client, tag);
+    });
+    let (server, directory) = &opened;
+    west.assert_peer_resumes(server, &server.mqtt(), directory.path(), &tags);
+    assert_customers_resume(server, &tags);
+    assert_schedules_depend_on_their_author(&[server], directory.path());
+}
+
+/// This is the first start. At a later one, a checkpoint of this build may have replaced the tables.
+#[test]
+fn ids_in_the_fingerprints_of_0_5_0_are_known() {
+    let directory = unpack("0.5.0/store-killed");
+    let tables = FingerprintTables::find(&directory.path().join("store"));
+    let server = start(directory.path(), "--access-file access.conf --streams-directory store --shards 2");
+    tables.assert_accepted();
+    assert_history_is_known(&mut Nats::connect(&server, "fleet"), "A");
+}
+
+#[test]
+fn pauses_in_a_store_of_0_5_0_hold() {
+    let directory = unpack("0.5.0/pauses");
+    let server = start(directory.path(), "--access-file access.conf --streams-directory store --shards 2");
+    assert_pauses_hold(&server, &directory.path().join("standalone.jsonl"));
+}
+
+#[test]
 fn backup_of_0_2_0_is_restored_whole() {
     assert_backup_is_restored(unpack("0.2.0/backup").path(), MQTT_FLAGS);
 }
@@ -258,11 +292,31 @@ fn backup_of_0_4_0_is_restored_whole() {
 }
 
 #[test]
-fn backup_of_0_4_0_keeps_the_later_of_two_disputed_clocks() {
-    let directory = unpack("0.4.0/disputed-clocks");
-    let server = start(directory.path(), "--access-file access.conf --streams-directory store --shards 2");
-    assert_exit_code(directory.path(), &format!("streams restore all --admin {}", server.admin), 0);
-    assert_later_clock_applies(&server);
+fn backup_of_0_5_0_is_restored_whole() {
+    let (west, directory) = (West::start(), unpack("0.5.0/backup"));
+    let server = assert_backup_is_restored(directory.path(), &west.peer_flags());
+    west.assert_peer_resumes(&server, &server.mqtt(), directory.path(), &["A"]);
+    assert_customers_resume(&server, &["A"]);
+    assert_schedules_depend_on_their_author(&[&server], directory.path());
+}
+
+#[test]
+fn backups_keep_the_later_of_two_disputed_clocks() {
+    for fixture in ["0.4.0/disputed-clocks", "0.5.0/disputed-clocks"] {
+        assert_later_clock_applies(&start_from_backup(unpack(fixture).path()));
+    }
+}
+
+#[test]
+fn pauses_in_a_backup_of_0_5_0_hold() {
+    let directory = unpack("0.5.0/pauses");
+    assert_pauses_hold(&start_from_backup(directory.path()), &directory.path().join("standalone.jsonl"));
+}
+
+fn start_from_backup(directory: &Path) -> Server {
+    let server = start(directory, "--access-file access.conf --streams-directory restored --shards 2");
+    assert_exit_code(directory, &format!("streams restore all --admin {}", server.admin), 0);
+    server
 }
 
 fn assert_backup_is_restored(directory: &Path, flags: &str) -> Server {
@@ -281,6 +335,7 @@ fn snapshot_is_restored_with_its_messages_and_consumers() {
     assert_snapshot_is_restored("0.2.0/backup");
     assert_snapshot_is_restored("0.3.0/backup");
     assert_snapshot_is_restored("0.4.0/backup");
+    assert_snapshot_is_restored("0.5.0/backup");
 }
 
 fn assert_snapshot_is_restored(fixture: &str) {
@@ -314,6 +369,7 @@ fn audit_log_verifies_and_can_be_continued() {
     assert_audit_log_continues("0.2.0/audit");
     assert_audit_log_continues("0.3.0/audit");
     assert_audit_log_continues("0.4.0/audit");
+    assert_audit_log_continues("0.5.0/audit");
 }
 
 fn assert_audit_log_continues(fixture: &str) {

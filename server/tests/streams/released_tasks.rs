@@ -17,8 +17,20 @@ fn describe(message: &Message) -> Value {
     json!({ "headers": headers, "body": body })
 }
 
-/// Repeats the request while the server asks for that.
-fn ask(client: &mut Nats, subject: &str, headers: &[&str], payload: &str) -> Value {
+/// Repeats the request while the server asks for that, and continues a deletion to its end.
+pub fn ask(client: &mut Nats, subject: &str, headers: &[&str], payload: &str) -> Value {
+    let mut answer = ask_leader(client, subject, headers, payload);
+    while let Some(deleted) = answer["body"]["deleted"].as_u64()
+        && let Some(cursor) = answer["body"]["cursor"].as_str()
+    {
+        let cursor = format!("Task-Cursor: {cursor}");
+        answer = ask_leader(client, subject, &[headers, &[&cursor]].concat(), payload);
+        answer["body"]["deleted"] = (deleted + answer["body"]["deleted"].as_u64().expect("a count")).into();
+    }
+    answer
+}
+
+fn ask_leader(client: &mut Nats, subject: &str, headers: &[&str], payload: &str) -> Value {
     await_some(subject, || {
         client.publish(subject, INBOX, headers, payload);
         let answer = describe(&client.message(INBOX));
@@ -26,14 +38,15 @@ fn ask(client: &mut Nats, subject: &str, headers: &[&str], payload: &str) -> Val
     })
 }
 
-fn text(value: &Value) -> &str {
+pub fn text(value: &Value) -> &str {
     value.as_str().expect("a string")
 }
 
-/// A request without a subject answers the latest job, and a header without a value comes from that job.
-fn replay(client: &mut Nats, transcript: &str) {
+/// A request without a subject answers the latest job. A header without a value names that job's run, or the
+/// latest question that `wait` has found.
+pub fn replay(client: &mut Nats, transcript: &str) {
     assert!(!transcript.is_empty());
-    let (mut job, mut job_reply) = (Value::Null, String::new());
+    let (mut job, mut job_reply, mut question) = (Value::Null, String::new(), Value::Null);
     for (line, number) in transcript.lines().zip(1..) {
         let record: Value = serde_json::from_str(line).expect("JSON");
         if let Some(words) = record["subscribe"].as_str() {
@@ -46,7 +59,8 @@ fn replay(client: &mut Nats, transcript: &str) {
             job.clone()
         } else {
             let header = |(name, value): (&String, &Value)| {
-                format!("{name}: {}", text(if value == ANY { &job["headers"][name] } else { value }))
+                let latest = if name == "Task-Question" { &question } else { &job["headers"]["Task-Run"] };
+                format!("{name}: {}", text(if value == ANY { latest } else { value }))
             };
             let headers: Vec<_> =
                 record["headers"].as_object().expect("headers").iter().map(header).collect();
@@ -54,6 +68,9 @@ fn replay(client: &mut Nats, transcript: &str) {
             ask(client, record["subject"].as_str().unwrap_or(&job_reply), &headers, text(&record["payload"]))
         };
         assert_contains(&answer, &record["answer"], &format!("line {number}: {answer} "));
+        if let Some(token) = answer["headers"].get("Task-Question") {
+            question = token.clone();
+        }
     }
 }
 
@@ -62,6 +79,16 @@ fn task_requests_get_the_answers_of_0_4_0() {
     let directory = scratch();
     let server = start(directory.path(), "--streams-directory store --shards 2");
     replay(&mut Nats::connect(&server, ""), include_str!("../fixtures/0.4.0/task_api.jsonl"));
+}
+
+#[test]
+fn task_requests_get_the_answers_of_0_5_0() {
+    let directory = scratch();
+    // The answers name the author of a schedule.
+    let access = "accounts { LAB { jetstream: enabled, users: [{ user: lab, password: lab }] } }";
+    std::fs::write(directory.path().join("access.conf"), access).expect("a writable directory");
+    let server = start(directory.path(), "--access-file access.conf --streams-directory store --shards 2");
+    replay(&mut Nats::connect(&server, "lab"), include_str!("../fixtures/0.5.0/task_api.jsonl"));
 }
 
 pub fn assert_long_tasks_resume(server: &Server, directory: &Path, tags: &[&str]) {
@@ -78,7 +105,7 @@ pub fn assert_long_tasks_resume(server: &Server, directory: &Path, tags: &[&str]
 }
 
 /// Returns the answer to `resume`.
-fn assert_next_job_completes(worker: &mut Nats, capability: &str, input: &str, state: &str) -> Value {
+pub fn assert_next_job_completes(worker: &mut Nats, capability: &str, input: &str, state: &str) -> Value {
     let message = worker.message(&format!("$TASK.job.{capability}"));
     let job = describe(&message);
     assert_eq!(job["body"], input);

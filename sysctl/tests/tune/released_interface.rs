@@ -12,6 +12,7 @@ fn released_commands_flags_and_profiles_are_accepted() {
         include_str!("../fixtures/0.2.0/flags.txt"),
         include_str!("../fixtures/0.3.0/flags.txt"),
         include_str!("../fixtures/0.4.0/flags.txt"),
+        include_str!("../fixtures/0.5.0/flags.txt"),
     ];
     // Each line costs a process, and most are the same in every release.
     let lines: BTreeSet<&str> = releases.into_iter().flat_map(str::lines).collect();

@@ -8,3 +8,5 @@ include!("../fixtures/0.3.0/api.rs");
 include!("../fixtures/0.3.0/shm_api.rs");
 include!("../fixtures/0.4.0/api.rs");
 include!("../fixtures/0.4.0/shm_api.rs");
+include!("../fixtures/0.5.0/api.rs");
+include!("../fixtures/0.5.0/shm_api.rs");

@@ -8,7 +8,7 @@ use crate::api::backup;
 use crate::base::disk::Operation;
 use crate::base::error::Result;
 use crate::base::frame;
-use crate::base::group_protocol::{GroupRequest, MemberNotice};
+use crate::base::group_protocol::{GroupRequest, MemberNotice, QueuePatch};
 use crate::base::node::{Lane, NodeId};
 use crate::base::settings::AccountLimits;
 use crate::cluster::wire::{Advertisement, Message, RaftMessage};
@@ -18,15 +18,18 @@ use crate::context::host::{Address, Host, Incident, Incoming, Outgoing, Reach, R
 use crate::context::input::Input;
 use crate::context::network::{ITEM_HEAD_BYTES, Network, open_frame, take_item};
 use crate::context::reply::{Client, Ingress, Reply};
+use crate::engine::StreamFigures;
 use crate::machine::command::Command;
 use crate::machine::snapshot::Record;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use std::fmt::Debug;
 
 const FRAMES: &str = concat!(
     include_str!("fixtures/0.2.0/frames.txt"),
     include_str!("fixtures/0.3.0/frames.txt"),
-    include_str!("fixtures/0.4.0/frames.txt")
+    include_str!("fixtures/0.4.0/frames.txt"),
+    include_str!("fixtures/0.5.0/frames.txt")
 );
 
 fn hexadecimal(bytes: &[u8]) -> String {
@@ -81,6 +84,21 @@ fn released_values_keep_their_encoding() {
     }
     assert!(FRAMES.lines().count() > 100);
     assert!(changed.is_empty(), "these values are now encoded as follows:\n{}\n", changed.join("\n"));
+}
+
+/// These values travel as JSON. They may gain members, but a node would miss a renamed one without an error.
+#[test]
+fn released_json_keeps_its_members() {
+    fn assert_contains(actual: &Value, released: &Value) {
+        match released.as_object() {
+            Some(members) => members.iter().for_each(|(name, value)| assert_contains(&actual[name], value)),
+            None => assert_eq!(actual, released),
+        }
+    }
+    let released: Value = serde_json::from_str(include_str!("fixtures/0.5.0/members.json")).expect("JSON");
+    let figures = StreamFigures::deserialize(&released["figures"]).expect("figures");
+    let patch = QueuePatch::deserialize(&released["patch"]).expect("a patch");
+    assert_contains(&json!({ "figures": figures, "patch": patch }), &released);
 }
 
 /// JSON cannot express a map whose keys are tuples.
