@@ -97,7 +97,7 @@ spec:
       containers:
         - name: ringbolt
           # Build deploy/Containerfile, and name your registry here.
-          image: localhost/ringbolt:0.5.0
+          image: localhost/ringbolt:0.6.0
           env:
             - name: RINGBOLT_NAME
               valueFrom:
