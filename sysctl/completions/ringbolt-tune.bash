@@ -11,8 +11,8 @@ _ringbolt_tune() {
         --nic) words=$(command ls /sys/class/net) ;;
     esac
     ((COMP_CWORD > 1)) || words='show plan apply try revert verify explain irq completions man'
-    [[ $current != -* ]] || words='--help --json --strict --keep-drift --all --busy-poll --root --state --nic
-        --cores --rps --rx-usecs --with --without'
+    [[ $current != -* ]] || words='--help --version --json --strict --keep-drift --all --busy-poll --root
+        --state --nic --cores --rps --rx-usecs --with --without'
     mapfile -t COMPREPLY < <(compgen -W "$words" -- "$current")
 }
 complete -o default -F _ringbolt_tune ringbolt-tune

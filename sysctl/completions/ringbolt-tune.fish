@@ -5,6 +5,7 @@ complete -c ringbolt-tune -a 'latency throughput development' \
 complete -c ringbolt-tune -n '__fish_seen_subcommand_from irq' -fa 'plan apply revert'
 complete -c ringbolt-tune -n '__fish_seen_subcommand_from completions' -fa 'bash zsh fish'
 complete -c ringbolt-tune -l help -d 'Print help'
+complete -c ringbolt-tune -l version -d 'Print the version'
 complete -c ringbolt-tune -l json -d 'Print JSON'
 complete -c ringbolt-tune -l strict -d 'Count conflicts as differences'
 complete -c ringbolt-tune -l keep-drift -d 'Keep values that another program changed'

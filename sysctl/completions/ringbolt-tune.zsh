@@ -5,6 +5,7 @@ typeset -A opt_args
 
 _arguments \
     '--help[Print help]' \
+    '--version[Print the version]' \
     '--json[Print JSON]' \
     '--strict[Count conflicts as differences]' \
     '--keep-drift[Keep values that another program changed]' \

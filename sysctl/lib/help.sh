@@ -50,6 +50,7 @@ Common options:
   --root DIR     work on the /proc, /sys, /etc and /var below DIR (for tests)
   --state DIR    directory of the journal of saved values (default /var/lib/ringbolt-tune)
   --json         print JSON (show, plan and verify)
+  --version      print the version
 
 Exit codes:
   0   success

@@ -77,3 +77,11 @@ fn completions_offer_every_option_of_the_man_page() {
     }
     assert!(launch(&["completions", "csh"], &[]).expect(2).errors.contains("bash, zsh or fish"));
 }
+
+#[test]
+fn version_is_that_of_the_package() {
+    for flag in ["--version", "-V"] {
+        let expected = concat!("ringbolt-tune ", env!("CARGO_PKG_VERSION"), "\n");
+        assert_eq!(launch(&[flag], &[]).expect(0).text, expected, "set VERSION in sysctl/ringbolt-tune");
+    }
+}
