@@ -4,18 +4,20 @@
 
 # Reads what item $1 is now; returns 1, and decides skip, when this host cannot have what it asks.
 read_item() {
-    ITEM_STATUS[$1]=skip
-    ITEM_NOTE[$1]='not on this host'
-    [[ ! -f $ROOT${ITEM_LOCATOR[$1]} ]] || ITEM_NOTE[$1]='it cannot be read, so it could not be restored'
-    ! cpu_is_off "${ITEM_LOCATOR[$1]}" || ITEM_NOTE[$1]='its CPU is offline'
-    read_value "${ITEM_LOCATOR[$1]}" || return 1
-    ITEM_NOW[$1]=$REPLY
-    if ! value_offered "${ITEM_LOCATOR[$1]}" "${ITEM_VALUE[$1]}"; then
+    local locator=${ITEM_LOCATOR[$1]}
+    if read_value "$locator"; then
+        ITEM_NOW[$1]=$REPLY
+        ! value_offered "$locator" "${ITEM_VALUE[$1]}" || return 0
         ITEM_NOTE[$1]="this host offers only: $REPLY"
-        return 1
+    elif cpu_is_off "$locator"; then
+        ITEM_NOTE[$1]='its CPU is offline'
+    elif [[ -f $ROOT$locator ]]; then
+        ITEM_NOTE[$1]='it cannot be read, so it could not be restored'
+    else
+        ITEM_NOTE[$1]='not on this host'
     fi
-    ITEM_STATUS[$1]=''
-    ITEM_NOTE[$1]=''
+    ITEM_STATUS[$1]=skip
+    return 1
 }
 
 # Decides for every open item what apply would do: same, change or skip. $1 is the owner.
@@ -81,8 +83,8 @@ value_offered() {
             */energy_performance_preference) list=${1%/*}/energy_performance_available_preferences ;;
             *) return 0 ;;
         esac
-        read_value "$list" || return 0
-        list=" $REPLY "
+        read -r list 2>/dev/null <"$ROOT$list" || return 0
+        list=" $list "
     fi
     REPLY=${list# }
     REPLY=${REPLY% }
@@ -131,6 +133,7 @@ find_released() {
     local index locator
     local -A wanted=() keys=()
     RELEASED=()
+    ((${#JOURNAL_ORDER[@]})) || return 0
     for index in "${!ITEM_LOCATOR[@]}"; do
         case ${ITEM_STATUS[index]} in
             change | same) wanted["${ITEM_LOCATOR[index]}"]=1 ;;
@@ -283,6 +286,7 @@ restore_locators() {
     for locator in "${left[@]}"; do
         report_stuck "$locator"
     done
+    print_lines
     forget_restored "${done_with[@]}"
 }
 
@@ -337,15 +341,6 @@ restore_one() {
     note_restore restored "$locator" "$now" "$original"
 }
 
-# Whether locator $1 is a value of a CPU that is off, or was pulled. It keeps what it had, and may come back.
-cpu_is_off() {
-    [[ $1 =~ ^/sys/devices/system/cpu/(cpu|cpufreq/policy)([0-9]+) ]] || return 1
-    local cpu=${BASH_REMATCH[2]}
-    local -a CPU_LIST=()
-    read_cpus online
-    [[ " ${CPU_LIST[*]} " != *" $cpu "* ]]
-}
-
 # A path that has vanished with its value (a NIC pulled, a module unloaded) or a thread that has ended.
 locator_gone() {
     case $1 in
@@ -362,6 +357,7 @@ locator_gone() {
 note_restore() {
     local name
     RESULT[$1]=$((RESULT[$1] + 1))
+    ((QUIET == 0)) || return 0
     show_name "$2"
     name=$REPLY
     if [[ $1 == kept ]]; then

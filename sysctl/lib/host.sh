@@ -45,14 +45,13 @@ expand_rows() {
 # Fills the caller's array PLACE with the real path of each locator. Links give one value several locators:
 # cpu0/cpufreq leads to cpufreq/policy0.
 find_places() {
-    local locator index=0
-    local -a directories=()
+    local locator index=0 resolved
+    local -a directories=("${@%/*}")
+    # Not read from the pipe by mapfile, which would make a system call for each byte.
+    resolved=$(realpath -m -- "${directories[@]/#/"$ROOT"/}")
+    split_lines "$resolved"
     for locator; do
-        directories+=("$ROOT/${locator%/*}")
-    done
-    mapfile -t directories < <(realpath -m -- "${directories[@]}")
-    for locator; do
-        PLACE["$locator"]=${directories[index++]:-${locator%/*}}/${locator##*/}
+        PLACE["$locator"]=${SPLIT[index++]:-${locator%/*}}/${locator##*/}
     done
 }
 
@@ -166,48 +165,26 @@ not \"$3\""
 
 # The mask of the CPUs that --cores leaves over; those that are off are in it, and may come back.
 housekeeping_mask() {
-    local cpu online found=0
-    local -a rest=()
+    local cpu found=0
+    local -a rest=() taken=()
     if [[ -z $CORES ]]; then
         REPLY='needs --cores LIST: the cores the server is pinned to'
         return 1
     fi
-    parse_cpu_list "$CORES"
-    local server=" ${CPU_LIST[*]} "
-    read_cpus online
-    online=" ${CPU_LIST[*]} "
-    read_cpus present
+    add_cpus taken "$CORES"
+    read_online
+    read_cpu_list cpu/present
+    parse_cpu_list "${REPLY:-0}"
     for cpu in "${CPU_LIST[@]}"; do
-        [[ $server != *" $cpu "* ]] || continue
+        [[ -z ${taken[cpu]:-} ]] || continue
         rest+=("$cpu")
-        [[ $online != *" $cpu "* ]] || found=1
+        [[ -z ${ONLINE[cpu]:-} ]] || found=1
     done
     if ((!found)); then
         REPLY='the server has every core: none is left for the kernel'
         return 1
     fi
     cpu_mask "${rest[@]}"
-}
-
-# Fills CPU_LIST with the CPUs that are online or present.
-read_cpus() {
-    local list=''
-    { IFS= read -r list <"$ROOT/sys/devices/system/cpu/$1"; } 2>/dev/null
-    parse_cpu_list "${list:-0}" || CPU_LIST=(0)
-}
-
-# Ends the program unless every core of --cores exists and is online.
-check_cores() {
-    local cpu online asked
-    [[ -n $CORES ]] || return 0
-    read_cpus online
-    online=" ${CPU_LIST[*]} "
-    parse_cpu_list "$CORES" || die "$EXIT_USAGE" "--cores $CORES is not a list of cores such as 0-3,8"
-    asked=("${CPU_LIST[@]}")
-    for cpu in "${asked[@]}"; do
-        [[ $online == *" $cpu "* ]] ||
-            die "$EXIT_USAGE" "--cores names core $cpu, which is not online: this host has cores${online% }"
-    done
 }
 
 # What else sets these values: fills CONFLICT_WITH and CONFLICT_TEXT for the items at hand.

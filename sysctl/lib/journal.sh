@@ -37,27 +37,30 @@ read_boot_id() {
 
 # Loads the journal. One of an earlier boot is forgotten: the kernel has reset every value it speaks of.
 load_journal() {
-    local line boot=''
-    local -a lines fields
+    local boot='' header=''
     forget_journal
     [[ -f $JOURNAL ]] || return 0
-    mapfile lines <"$JOURNAL" ||
+    IFS= read -r header <"$JOURNAL" || [[ -r $JOURNAL ]] ||
         die "$EXIT_BROKEN" "cannot read the journal $JOURNAL: run as root, or give the right --state"
-    [[ ${lines[0]:-} == 'ringbolt-tune-journal 1'$'\n' ]] ||
+    [[ $header == 'ringbolt-tune-journal 1' ]] ||
         die "$EXIT_BROKEN" "$JOURNAL is no journal of this version: restore its values by hand, then \
 remove it"
-    for line in "${lines[@]:1}"; do
-        # The last line is cut short if the disk was full.
-        [[ $line == *$'\n' ]] || continue
-        line=${line%$'\n'}
-        IFS=$'\t' read -r -a fields <<<"$line"
+    read_journal_lines <"$JOURNAL"
+    read_boot_id
+    if [[ $boot != "$REPLY" ]]; then
+        forget_journal
+        JOURNAL_STALE=1
+    fi
+}
+
+# Reads the journal from standard input, and sets the caller's `boot`. A last line that a full disk has cut
+# short has no newline, so `read` fails on it.
+read_journal_lines() {
+    local -a fields
+    while IFS=$'\t' read -r -a fields; do
         case ${fields[0]:-} in
-            boot) boot=${fields[1]} ;;
-            profile) JOURNAL_PROFILE=${fields[1]:-} ;;
-            options) JOURNAL_OPTIONS=("${fields[@]:1}") ;;
-            finished) JOURNAL_FINISHED=1 ;;
             item)
-                ((${#fields[@]} == 8)) || die "$EXIT_BROKEN" "$JOURNAL has a broken line: \"$line\""
+                ((${#fields[@]} == 8)) || die "$EXIT_BROKEN" "$JOURNAL has a broken line: \"${fields[*]}\""
                 add_journal_item "${fields[@]:1}"
                 ;;
             state)
@@ -66,13 +69,12 @@ remove it"
                     JOURNAL_LEFT["${fields[1]}"]=${fields[3]}
                 fi
                 ;;
+            boot) boot=${fields[1]} ;;
+            profile) JOURNAL_PROFILE=${fields[1]:-} ;;
+            options) JOURNAL_OPTIONS=("${fields[@]:1}") ;;
+            finished) JOURNAL_FINISHED=1 ;;
         esac
     done
-    read_boot_id
-    if [[ $boot != "$REPLY" ]]; then
-        forget_journal
-        JOURNAL_STALE=1
-    fi
 }
 
 # Owners, locator, key, original, wanted, state, left.

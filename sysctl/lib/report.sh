@@ -1,13 +1,52 @@
 # shellcheck shell=bash
 # What the operator reads: aligned lines, or JSON for programs.
 
+NUMBERED_NAME='^(.*(/cpu|/policy|/node|/[rt]x-)|interrupt |thread )([0-9]+)([/ ].*)?$'
+LINE_KEYS=()
+declare -A LINE_NAME=() LINE_NUMBERS=()
+
 die() {
+    print_lines
     printf 'ringbolt-tune: %s\n' "$2" >&2
     exit "$1"
 }
 
+# Collects a line of status $1, name $2 and text $3 for print_lines. Lines that differ only in the number of a
+# CPU, node, queue, thread or interrupt become one: a host may have hundreds of each.
 say_item() {
-    printf '  %-9s %-58s %s\n' "$1" "$2" "$3"
+    local before=$2 number='' after='' key
+    if [[ $2 =~ $NUMBERED_NAME ]]; then
+        before=${BASH_REMATCH[1]} number=${BASH_REMATCH[3]} after=${BASH_REMATCH[4]}
+        # The name of an interrupt counts its device's queues.
+        [[ $before != 'interrupt ' || ! $after =~ ^([^@]*[^0-9@])[0-9]+((@.*)?\))$ ]] ||
+            after="${BASH_REMATCH[1]}*${BASH_REMATCH[2]}"
+    fi
+    key=$1$'\n'$before$'\n'$after$'\n'$3
+    if [[ -z ${LINE_NUMBERS["$key"]+known} ]]; then
+        LINE_KEYS+=("$key")
+        LINE_NAME["$key"]=$2
+    fi
+    LINE_NUMBERS["$key"]+=${number:+ $number}
+}
+
+print_lines() {
+    local key name number before after REPLY
+    local -a numbers
+    for key in "${LINE_KEYS[@]}"; do
+        name=${LINE_NAME["$key"]}
+        numbers=()
+        for number in ${LINE_NUMBERS["$key"]}; do
+            numbers[10#$number]=1
+        done
+        before=${key#*$'\n'}
+        after=${before#*$'\n'}
+        if ((${#numbers[@]} > 1)); then
+            cpu_ranges "${!numbers[@]}"
+            name="${before%%$'\n'*}[$REPLY]${after%%$'\n'*}"
+        fi
+        printf '  %-9s %-58s %s\n' "${key%%$'\n'*}" "$name" "${after#*$'\n'}"
+    done
+    LINE_KEYS=() LINE_NAME=() LINE_NUMBERS=()
 }
 
 # A locator as an operator knows it.
@@ -51,6 +90,7 @@ print_items() {
         [[ -z ${ITEM_NOTE[index]} ]] || text+="${text:+: }${ITEM_NOTE[index]}"
         say_item "${ITEM_STATUS[index]}" "$name" "$text"
     done
+    print_lines
 }
 
 print_released() {
@@ -59,6 +99,7 @@ print_released() {
         show_name "$locator"
         say_item restore "$REPLY" "back to ${JOURNAL_ORIGINAL["$locator"]}: not in this profile"
     done
+    print_lines
 }
 
 print_conflicts() {

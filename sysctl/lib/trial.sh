@@ -60,7 +60,18 @@ plan_trial() {
     # If no row applies, a trial would measure only the removal of the host's profile.
     ((COUNT[change] + COUNT[same])) || return 0
     find_released profile
-    # These come first, as in `apply`: restoring vm.dirty_ratio, for example, clears vm.dirty_bytes.
+    ((${#RELEASED[@]} == 0)) || plan_released_first
+    for index in "${!ITEM_LOCATOR[@]}"; do
+        locator=${ITEM_LOCATOR[index]}
+        [[ ${ITEM_STATUS[index]} == change && $locator == /* && ! -w $ROOT$locator ]] || continue
+        ITEM_STATUS[index]=skip
+        ITEM_NOTE[index]='it is read-only here'
+    done
+}
+
+# Released values come first, as in `apply`: restoring vm.dirty_ratio, for example, clears vm.dirty_bytes.
+plan_released_first() {
+    local locator
     forget_items
     for locator in "${RELEASED[@]}"; do
         [[ ${JOURNAL_OWNERS["$locator"]} == profile ]] || continue
@@ -68,12 +79,6 @@ plan_trial() {
     done
     expand_rows
     plan_items profile
-    for index in "${!ITEM_LOCATOR[@]}"; do
-        locator=${ITEM_LOCATOR[index]}
-        [[ ${ITEM_STATUS[index]} == change && $locator == /* && ! -w $ROOT$locator ]] || continue
-        ITEM_STATUS[index]=skip
-        ITEM_NOTE[index]='it is read-only here'
-    done
 }
 
 start_trial() {
@@ -95,7 +100,7 @@ end_trial() {
     load_journal
     # The kernel frees the huge pages of a server a moment after it has exited.
     for ((attempt = 0; attempt < 25; attempt++)); do
-        revert_owner profile >/dev/null
+        QUIET=1 revert_owner profile >/dev/null
         [[ ${JOURNAL_ORDER[*]} == */nr_hugepages* ]] || break
         sleep 0.2
     done

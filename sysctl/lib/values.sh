@@ -12,17 +12,26 @@ EMPTY='""'
 # Reads the value of locator $1 with white space folded. Of a choice such as "always [madvise] never" the
 # chosen word is the value and CHOICES holds them all. Returns 1 when there is nothing to read.
 read_value() {
+    CHOICES='' REPLY=''
+    [[ $1 == /* && -f $ROOT$1 ]] || { read_other_value "$1"; return; }
+    # An empty value is an empty line. A file that cannot be read gives no line at all.
+    read -r 2>/dev/null <"$ROOT$1" || [[ -n $REPLY ]] || return 1
+    [[ -n $REPLY && $REPLY != *[$' \t']* ]] || fold_value
+}
+
+read_other_value() {
+    case $1 in
+        scheduling\ *) read_scheduling "$1" ;;
+        ethtool\ *) read_ethtool "$1" ;;
+        *) return 1 ;;
+    esac
+}
+
+# For a REPLY that is not a single word.
+fold_value() {
     local -a words=()
     local word
-    CHOICES=''
-    REPLY=''
-    case $1 in
-        scheduling\ *) read_scheduling "$1" && return 0 || return 1 ;;
-        ethtool\ *) read_ethtool "$1" && return 0 || return 1 ;;
-    esac
-    [[ -f $ROOT$1 ]] || return 1
-    # An empty value is an empty line. A file that cannot be read gives no line at all.
-    { IFS=$' \t' read -r -a words <"$ROOT$1"; } 2>/dev/null || ((${#words[@]})) || return 1
+    IFS=$' \t' read -r -a words <<<"$REPLY"
     REPLY=${words[*]:-$EMPTY}
     ((${#words[@]} > 1)) || return 0
     for word in "${words[@]}"; do
@@ -36,25 +45,35 @@ read_value() {
 
 # Writes $2 to locator $1; on failure WRITE_ERROR says why. Needs no disk: it may be full.
 write_value() {
-    local status
     WRITE_ERROR=''
     case $1 in
+        # What is refused is written again, to hear why.
+        /*) write_file "$ROOT$1" "$2" 2>/dev/null || WRITE_ERROR=$(write_file "$ROOT$1" "$2" 2>&1) ;;
         scheduling\ *) write_scheduling "$1" "$2" ;;
         ethtool\ *) write_ethtool "$1" "$2" ;;
-        # What is refused is written again, to hear why.
-        *) write_file "$ROOT$1" "$2" 2>/dev/null || WRITE_ERROR=$(write_file "$ROOT$1" "$2" 2>&1) ;;
     esac
-    status=$?
+    local status=$?
+    count_write
+    ((status)) || return 0
     WRITE_ERROR=${WRITE_ERROR%%$'\n'*}
     WRITE_ERROR=${WRITE_ERROR##*: }
-    count_write
-    return $status
+    return 1
 }
 
 write_file() {
     local value=$2
     [[ $value != "$EMPTY" ]] || value=''
     printf '%s\n' "$value" >"$1"
+}
+
+# Fills the array SPLIT with the lines of $1 that are not blank.
+split_lines() {
+    local - IFS=$'\n' line
+    set -o noglob
+    SPLIT=()
+    for line in $1; do
+        SPLIT+=("$line")
+    done
 }
 
 # Tests need a crash at an exact place: after the Nth write of the journal or of a value, before that is
@@ -150,57 +169,6 @@ raised_value() {
         done
     fi
     REPLY="${want[*]}"
-}
-
-# Splits a CPU list such as 0-3,8 into CPU_LIST, in the order given, each once. Returns 1 when it is no list.
-parse_cpu_list() {
-    local part first last cpu seen=' '
-    local IFS=,
-    CPU_LIST=()
-    [[ $1 =~ ^[0-9,-]+$ ]] || return 1
-    for part in $1; do
-        [[ $part =~ ^([0-9]{1,4})(-([0-9]{1,4}))?$ ]] || return 1
-        first=$((10#${BASH_REMATCH[1]}))
-        last=$((10#${BASH_REMATCH[3]:-${BASH_REMATCH[1]}}))
-        ((first <= last)) || return 1
-        for ((cpu = first; cpu <= last; cpu++)); do
-            [[ $seen == *" $cpu "* ]] || CPU_LIST+=("$cpu")
-            seen+="$cpu "
-        done
-    done
-    ((${#CPU_LIST[@]}))
-}
-
-# The CPUs given as a list in their order, such as 0-3,8.
-cpu_ranges() {
-    local first last
-    REPLY=''
-    while (($#)); do
-        first=$1 last=$1
-        shift
-        while (($#)) && (($1 == last + 1)); do
-            last=$1
-            shift
-        done
-        REPLY+=${REPLY:+,}$first
-        ((last == first)) || REPLY+=-$last
-    done
-}
-
-# The mask of the CPUs given, in the kernel's form: groups of 32 CPUs, commas between.
-cpu_mask() {
-    local -a groups=()
-    local cpu group highest=0 text
-    for cpu in "$@"; do
-        group=$((cpu / 32))
-        groups[group]=$((${groups[group]:-0} | 1 << (cpu % 32)))
-        ((group <= highest)) || highest=$group
-    done
-    printf -v REPLY '%x' "${groups[highest]:-0}"
-    for ((group = highest - 1; group >= 0; group--)); do
-        printf -v text '%08x' "${groups[group]:-0}"
-        REPLY+=",$text"
-    done
 }
 
 # The fields of /proc/PID/task/TID/stat after the name, in STAT: the name may itself hold spaces.

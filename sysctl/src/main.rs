@@ -24,6 +24,7 @@ const FILES: &[(&str, &str)] = embed![
     "completions/ringbolt-tune.bash",
     "completions/ringbolt-tune.fish",
     "completions/ringbolt-tune.zsh",
+    "lib/cpus.sh",
     "lib/engine.sh",
     "lib/explain.sh",
     "lib/help.sh",

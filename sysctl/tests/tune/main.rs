@@ -13,6 +13,7 @@ mod profiles;
 mod promise;
 mod released_data;
 mod released_interface;
+mod scale;
 mod sysctl_files;
 mod trial;
 mod values;

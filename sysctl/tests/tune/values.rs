@@ -10,7 +10,7 @@ fn plan_shows_before_and_after_and_changes_nothing() {
     let before = host.snapshot();
     let plan = host.run(&["plan", "latency"]).expect(0);
     assert!(plan.line("vm.swappiness").contains("60 → 1"));
-    assert!(plan.line("cpu/cpu3/cpufreq/scaling_governor").contains("powersave → performance"));
+    assert!(plan.line("cpu/cpu[0-3]/cpufreq/scaling_governor").contains("powersave → performance"));
     assert!(plan.line("kernel/mm/transparent_hugepage/enabled").contains("always → madvise"));
     host.is_as(&before);
     assert!(!host.exists("var"), "plan leaves no trace");
