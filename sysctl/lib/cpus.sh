@@ -33,6 +33,19 @@ add_cpus() {
     done
 }
 
+# Adds the CPUs of the hexadecimal mask $2 to the set named $1.
+add_mask() {
+    local place bit digits=${2//,/} list=''
+    digits=${digits#0x}
+    [[ $digits != *[!0-9a-fA-F]* ]] || return 0
+    for ((place = 0; place < ${#digits}; place++)); do
+        for bit in 0 1 2 3; do
+            ((!(16#${digits: -1-place:1} >> bit & 1))) || list+=,$((4 * place + bit))
+        done
+    done
+    add_cpus "$1" "${list#,}"
+}
+
 # The CPUs given as a list in their order, such as 0-3,8.
 cpu_ranges() {
     local first last
@@ -97,5 +110,20 @@ check_cores() {
     for cpu in "${CPU_LIST[@]}"; do
         [[ -n ${ONLINE[cpu]:-} ]] ||
             die "$EXIT_USAGE" "--cores names core $cpu, which is not online: this host has cores $ONLINE_TEXT"
+    done
+}
+
+# Adds CPU $2 and its sibling threads to the set named $1.
+add_threads_of_core() {
+    read_cpu_list "cpu/cpu$2/topology/thread_siblings_list"
+    add_cpus "$1" "${REPLY:-$2}"
+}
+
+# Adds to the set named $1 the CPUs that isolcpus or nohz_full keep free of the kernel's own work.
+add_isolated_cpus() {
+    local file
+    for file in isolated nohz_full; do
+        read_cpu_list "cpu/$file"
+        add_cpus "$1" "$REPLY"
     done
 }

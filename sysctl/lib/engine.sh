@@ -5,6 +5,10 @@
 # Reads what item $1 is now; returns 1, and decides skip, when this host cannot have what it asks.
 read_item() {
     local locator=${ITEM_LOCATOR[$1]}
+    if [[ $locator == */rps_flow_cnt || $locator == */rps_sock_flow_entries ]]; then
+        flow_table_size "${ITEM_VALUE[$1]}"
+        ITEM_VALUE[$1]=$REPLY
+    fi
     if read_value "$locator"; then
         ITEM_NOW[$1]=$REPLY
         ! value_offered "$locator" "${ITEM_VALUE[$1]}" || return 0
@@ -60,8 +64,13 @@ explain_difference() {
     local locator=${ITEM_LOCATOR[$1]}
     ITEM_STATUS[$1]=differs
     ITEM_NOTE[$1]='not applied'
-    journal_has profile "$locator" || return 0
+    [[ -z ${IRQ_ITEM["$locator"]:-} ]] || ITEM_NOTE[$1]='changed or added since irq apply'
+    [[ -n ${JOURNAL_ORIGINAL["$locator"]+known} ]] || return 0
     case ${JOURNAL_STATE["$locator"]} in
+        managed)
+            ITEM_STATUS[$1]=skip
+            ITEM_NOTE[$1]='the kernel manages this interrupt: it stays where it is'
+            ;;
         refused)
             ITEM_NOTE[$1]='the kernel refused it at apply'
             excuse_refusal "$1"
@@ -112,7 +121,7 @@ apply_items() {
     RESULT+=([restored]=0 [kept]=0 [stuck]=0)
     find_released "$1"
     journal_items "$1"
-    ((${#JOURNAL_ORDER[@]} == 0)) || save_journal
+    save_journal
     if ((${#RELEASED[@]})); then
         restore_locators "$1" "${RELEASED[@]}"
         save_journal
@@ -123,7 +132,7 @@ apply_items() {
         status=${ITEM_STATUS[index]}
         RESULT["$status"]=$((${RESULT["$status"]} + 1))
     done
-    ((${#JOURNAL_ORDER[@]} == 0)) || record_finished
+    record_finished
 }
 
 # Values an earlier apply of the same owner changed and this one does not speak of: they go back. Those of a
@@ -226,7 +235,7 @@ write_item() {
     [[ $status != refused ]] || excuse_refusal "$1"
 }
 
-# Sets the note of item $1, refused with error $2 and now reading $3; MANAGED when that is the driver's right.
+# Sets the note of item $1, refused with error $2 and now reading $3; MANAGED when the kernel places it.
 explain_refusal() {
     MANAGED=''
     if [[ $2 == 'Read-only file system' ]]; then
@@ -235,9 +244,11 @@ explain_refusal() {
     fi
     case ${ITEM_LOCATOR[$1]} in
         */smp_affinity_list)
-            if [[ $2 == 'Input/output error' ]]; then
-                MANAGED=yes
-                ITEM_NOTE[$1]='the driver manages this interrupt (EIO): it stays where the driver spread it'
+            # Linux 6.1 gives the first answer, and 6.12 the second.
+            [[ $2 != 'Input/output error' ]] || MANAGED=EIO
+            [[ $2 != 'Operation not permitted' ]] || MANAGED=EPERM
+            if [[ -n $MANAGED ]]; then
+                ITEM_NOTE[$1]="the kernel manages this interrupt ($MANAGED): it stays where it is"
                 return
             fi
             ;;

@@ -1,6 +1,11 @@
 # shellcheck shell=bash
 # The host: which files a profile row stands for here, and what else on the host sets the same values.
 
+# A shard's receive buffers, at the defaults of receive_buffers and receive_buffer_bytes.
+SHARD_BUFFERS_KB=4096
+# Without --cores, the host may also run a load generator or further servers, which take huge pages too.
+SHARDS_RESERVED_MIN=32
+
 forget_items() {
     ITEM_LOCATOR=()
     ITEM_KEY=()
@@ -10,18 +15,15 @@ forget_items() {
     ITEM_AFTER=()
     ITEM_STATUS=()
     ITEM_NOTE=()
+    ITEM_COUNT=0
+    IRQ_ITEM=()
 }
 
 # Appends an item: locator, key, rule, value and, when it is decided already, status and note.
 add_item() {
-    ITEM_LOCATOR+=("$1")
-    ITEM_KEY+=("$2")
-    ITEM_RULE+=("$3")
-    ITEM_VALUE+=("$4")
-    ITEM_NOW+=('')
-    ITEM_AFTER+=('')
-    ITEM_STATUS+=("${5:-}")
-    ITEM_NOTE+=("${6:-}")
+    local index=$((ITEM_COUNT++))
+    ITEM_LOCATOR[index]=$1 ITEM_KEY[index]=$2 ITEM_RULE[index]=$3 ITEM_VALUE[index]=$4
+    ITEM_NOW[index]='' ITEM_AFTER[index]='' ITEM_STATUS[index]=${5:-} ITEM_NOTE[index]=${6:-}
 }
 
 # Turns the chosen rows of the loaded profile into the items of this host.
@@ -129,11 +131,45 @@ expand_files() {
 
 # Huge pages are asked for on every NUMA node: a shard's buffers must lie beside its core.
 expand_huge_pages() {
-    local size=${1#hugepages:}
-    local pattern="/sys/devices/system/node/node*/hugepages/hugepages-$size/nr_hugepages"
-    local -a nodes=("$ROOT"/sys/devices/system/node/node*/hugepages/hugepages-"$size"/nr_hugepages)
-    ((${#nodes[@]})) || pattern="/sys/kernel/mm/hugepages/hugepages-$size/nr_hugepages"
-    expand_files "$1" "$2" "$3" "$pattern"
+    local size=${1#hugepages:} file node
+    local -a counts=("$ROOT"/sys/devices/system/node/node*/hugepages/hugepages-"$size"/nr_hugepages)
+    local -a with_memory=()
+    if ((${#counts[@]} == 0)); then
+        count_huge_pages "$3" "${size%kB}" cpu/online
+        expand_files "$1" "$2" "$REPLY" "/sys/kernel/mm/hugepages/hugepages-$size/nr_hugepages"
+        return
+    fi
+    read_cpu_list node/has_memory
+    add_cpus with_memory "$REPLY"
+    for file in "${counts[@]#"$ROOT"}"; do
+        node=${file#*/node/node}
+        node=${node%%/*}
+        if [[ ${#with_memory[@]} != 0 && -z ${with_memory[node]:-} ]]; then
+            add_item "$file" "$1" "$2" 0 skip 'the node has no memory'
+        else
+            count_huge_pages "$3" "${size%kB}" "node/node$node/cpulist"
+            add_item "$file" "$1" "$2" "$REPLY"
+        fi
+    done
+}
+
+# The number of pages of $2 kB that value $1 asks for on the node whose CPUs file $3 lists.
+count_huge_pages() {
+    local cpu shards=0 pages_per_shard
+    local -a of_node=()
+    REPLY=$1
+    [[ $1 == @shards ]] || return 0
+    read_cpu_list "$3"
+    add_cpus of_node "$REPLY"
+    read_online
+    parse_cpu_list "${CORES:-$ONLINE_TEXT}"
+    for cpu in "${CPU_LIST[@]}"; do
+        [[ -z ${of_node[cpu]:-} ]] || shards=$((shards + 1))
+    done
+    [[ -n $CORES ]] || ((shards >= SHARDS_RESERVED_MIN)) || shards=$SHARDS_RESERVED_MIN
+    ((shards <= SHARDS_MAX)) || shards=$SHARDS_MAX
+    pages_per_shard=$(((SHARD_BUFFERS_KB + $2 - 1) / $2))
+    REPLY=$((shards * pages_per_shard))
 }
 
 # One item for each thread of each running process of that name.
@@ -163,7 +199,8 @@ not \"$3\""
     ((found)) || add_item "$key" "$key" "$2" "$3" skip "no process $name is running"
 }
 
-# The mask of the CPUs that --cores leaves over; those that are off are in it, and may come back.
+# The mask of the CPUs that --cores leaves over; those that are off are in it, and may come back. Isolated
+# CPUs are not: the kernel would accept them, and so end their isolation.
 housekeeping_mask() {
     local cpu found=0
     local -a rest=() taken=()
@@ -172,6 +209,9 @@ housekeeping_mask() {
         return 1
     fi
     add_cpus taken "$CORES"
+    add_isolated_cpus taken
+    # On Linux 6.12, this file has the CPUs of isolated cpuset partitions.
+    ! read_value /sys/devices/virtual/workqueue/cpumask_isolated || add_mask taken "$REPLY"
     read_online
     read_cpu_list cpu/present
     parse_cpu_list "${REPLY:-0}"
@@ -181,7 +221,7 @@ housekeeping_mask() {
         [[ -z ${ONLINE[cpu]:-} ]] || found=1
     done
     if ((!found)); then
-        REPLY='the server has every core: none is left for the kernel'
+        REPLY='the server has every core that is not isolated: none is left for the kernel'
         return 1
     fi
     cpu_mask "${rest[@]}"
@@ -201,9 +241,11 @@ add_conflict() {
 }
 
 find_daemon_conflicts() {
-    local path comm running=' ' profile=''
+    local path comm running=' ' profile='' irqbalance=''
     for path in "$ROOT"/proc/[0-9]*/comm; do
-        { IFS= read -r comm <"$path"; } 2>/dev/null && running+="$comm "
+        { IFS= read -r comm <"$path"; } 2>/dev/null || continue
+        running+="$comm "
+        [[ $comm != irqbalance ]] || irqbalance=${path%/comm}
     done
     { IFS= read -r profile <"$ROOT/etc/tuned/active_profile"; } 2>/dev/null
     if [[ $running == *' tuned '* ]]; then
@@ -213,24 +255,11 @@ same values: run \"tuned-adm off\", or use only one of the two tools"
         add_conflict tuned "TuneD is not running but would apply the profile \"$profile\" when it starts: \
 run \"tuned-adm off\", or use only one of the two tools"
     fi
-    if [[ $running == *' irqbalance '* ]]; then
-        add_conflict irqbalance "irqbalance is running and moves interrupts back within about 10 seconds: \
-ban the card's interrupts ($(irqbalance_cure)), or stop it unless the card's vendor recommends it \
-(AWS does, for ENA)"
-    fi
+    [[ -z $irqbalance ]] || find_irqbalance_conflict "$irqbalance"
     if [[ $running == *' power-profiles- '* ]]; then
         add_conflict power-profiles-daemon "power-profiles-daemon is running and sets governor and energy \
 preference: run \"systemctl stop power-profiles-daemon\" while the profile is applied"
     fi
-}
-
-irqbalance_cure() {
-    local locator bans=''
-    for locator in "${ITEM_LOCATOR[@]}"; do
-        [[ $locator =~ ^/proc/irq/([0-9]+)/ ]] && bans+=" --banirq=${BASH_REMATCH[1]}"
-    done
-    bans=${bans# }
-    printf 'IRQBALANCE_ARGS="%s"' "${bans:---banirq=N for each}"
 }
 
 # Items that sysctl files set to something else, as the next `sysctl --system` leaves them (sysctl.d(5)): a

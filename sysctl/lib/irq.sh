@@ -1,121 +1,195 @@
 # shellcheck shell=bash
-# The queues of a network card: which core takes each interrupt, and which cores receive (RPS, RFS) and send
+# The plan for a network card: which core takes each interrupt, and which cores receive (RPS, RFS) and send
 # (XPS).
+#
+# The journal keeps the options of a plan, and the items are made from them again whenever they are needed. So
+# `verify` also covers values that needed no change, and interrupts that have new numbers.
 
 RFS_FLOWS=32768
-# What the drivers call the interrupts of a card that serve no queue.
-NO_QUEUE='config|control|ctrl|event|async|aenq|mgmnt|mgmt|admin|misc|cmd|pages|health|mbx|mailbox|other|ptp'
 
-# Builds the items for $NIC and $CORES.
-irq_items() {
-    local -a cores
-    forget_items
-    IRQ_NOTES=()
-    [[ $NIC =~ ^[A-Za-z0-9._@:-]+$ && $NIC != . && $NIC != .. && -d $ROOT/sys/class/net/$NIC ]] ||
+command_irq() {
+    local action=${WORDS[1]:-}
+    need_words 2 'irq plan|apply|revert --nic NAME [--cores LIST]'
+    [[ $action =~ ^(plan|apply|revert)$ ]] || die "$EXIT_USAGE" "irq can plan, apply or revert, not $action"
+    [[ -n $NIC ]] || die "$EXIT_USAGE" "irq $action needs --nic NAME: see /sys/class/net"
+    [[ $NIC =~ ^[A-Za-z0-9._@:-]+$ && $NIC != . && $NIC != .. ]] ||
         die "$EXIT_USAGE" "there is no network card \"$NIC\" on this host: see /sys/class/net"
-    check_cores
-    parse_cpu_list "$CORES"
-    cores=("${CPU_LIST[@]}")
-    affinity_items "${cores[@]}"
-    receive_items "${cores[@]}"
-    transmit_items "${cores[@]}"
-    if ((BUSY_POLL)); then
-        add_item "/sys/class/net/$NIC/napi_defer_hard_irqs" "nic:$NIC/napi_defer_hard_irqs" set 2
-        add_item "/sys/class/net/$NIC/gro_flush_timeout" "nic:$NIC/gro_flush_timeout" set 200000
-        IRQ_NOTES+=("warning: ringbolt-server does not poll the card, so --busy-poll can only delay its \
-packets: use it for another program that polls")
+    [[ $action == plan ]] || begin_changes "irq $action"
+    load_journal
+    if [[ $action == revert ]]; then
+        finish_revert "irq:$NIC"
+        ((RESULT[stuck] == 0)) || exit "$EXIT_DIFFERS"
+        return
     fi
-    [[ -z $RX_USECS ]] || coalesce_items
-    server_note "${cores[@]}"
+    plan_card
+    if [[ $action == plan ]]; then
+        find_released "irq:$NIC"
+        print_plan 'irq plan' "$NIC"
+        if ((JSON)); then print_irq_notes >&2; else print_irq_notes; fi
+    else
+        print_irq_notes
+        finish_apply "irq:$NIC" "$NIC" "ringbolt-tune irq revert --nic $NIC"
+    fi
 }
 
-# The setting of the server that goes with the plan.
+print_irq_notes() {
+    local note
+    for note in "${IRQ_NOTES[@]}"; do
+        printf '  note      %s\n' "$note"
+    done
+}
+
+# Makes and decides the items of the plan on the command line.
+plan_card() {
+    find_cards "$NIC" || die "$EXIT_USAGE" "$REPLY: see /sys/class/net"
+    check_cores
+    choose_cores
+    remember_plan
+    read_interrupt_names
+    survey_plans
+    ((!ISOLATE || ${#REFUGE[@]})) ||
+        die "$EXIT_USAGE" "--isolate leaves no CPU for the other interrupts: name fewer cores than $CORES"
+    forget_items
+    irq_items plan
+    skip_managed_interrupts
+    plan_items "irq:$NIC"
+    find_conflicts
+}
+
+# Enters the plan on the command line into the loaded journal, after the plans that it may override.
+remember_plan() {
+    local options="--cores $CORES"
+    [[ $RPS == auto ]] || options+=" --rps $RPS"
+    [[ -z $RX_USECS ]] || options+=" --rx-usecs $RX_USECS"
+    ((!BUSY_POLL)) || options+=' --busy-poll'
+    ((!ISOLATE)) || options+=' --isolate'
+    forget_plan "$NIC"
+    add_plan "$NIC" "$options"
+}
+
+# Appends the items of every plan in the journal, for verify.
+add_applied_plans() {
+    local nic locator
+    read_interrupt_names
+    survey_plans
+    for nic in "${PLAN_NICS[@]}"; do
+        add_applied_plan "$nic"
+    done
+    # Releases up to 0.5.0 kept only the values that they changed.
+    find_card_owners
+    for nic in "${CARD_OWNERS[@]#irq:}"; do
+        [[ -z ${PLAN_OPTIONS["$nic"]:-} ]] || continue
+        for locator in "${JOURNAL_ORDER[@]}"; do
+            ! journal_has "irq:$nic" "$locator" ||
+                add_irq_item "$locator" "${JOURNAL_KEY["$locator"]}" set "${JOURNAL_WANTED["$locator"]}"
+        done
+    done
+    skip_managed_interrupts
+}
+
+add_applied_plan() {
+    local NIC=$1 CORES='' RPS=auto RX_USECS='' BUSY_POLL=0 ISOLATE=0
+    local -a options
+    read -r -a options <<<"${PLAN_OPTIONS["$NIC"]}"
+    parse_arguments "${options[@]}"
+    if find_cards "$NIC"; then
+        irq_items verify
+    else
+        add_item "nic:$NIC" "nic:$NIC" set '' differs \
+            "$REPLY: apply its plan when it is back, or run ringbolt-tune irq revert --nic $NIC"
+    fi
+}
+
+# Appends the items for CARDS and CORES; $1 is plan or verify. Needs the survey of the plans.
+irq_items() {
+    local card has_rps=0 lacks_queues=0
+    local -a cores receiving
+    parse_cpu_list "$CORES"
+    cores=("${CPU_LIST[@]}")
+    for card in "${CARDS[@]}"; do
+        receiving=("$ROOT/sys/class/net/$card/queues"/rx-*)
+        affinity_items "$card" "${cores[@]}"
+        ((${#QUEUE_NAME[@]} && ${#receiving[@]} >= ${#cores[@]})) || lacks_queues=1
+        ! uses_rps ${#receiving[@]} ${#cores[@]} || has_rps=1
+        receive_items "$card" "${cores[@]}"
+        transmit_items "$card" "${cores[@]}"
+        ((!BUSY_POLL)) || busy_poll_items "$card"
+        [[ -z $RX_USECS ]] || coalesce_items "$card"
+    done
+    ((!ISOLATE)) || isolation_items "$1"
+    ((!BUSY_POLL)) || IRQ_NOTES+=("warning: ringbolt-server does not poll the card, so --busy-poll can only \
+delay its packets: use it for another program that polls")
+    [[ -z $RX_USECS || -n $ETHTOOL ]] ||
+        IRQ_NOTES+=("--rx-usecs needs the program ethtool, which is not installed: the delay stays as it is")
+    server_note "$has_rps" "$lacks_queues" "${cores[@]}"
+}
+
+# Like add_item. Cards may share a value, and plans a card: the later item then replaces the earlier.
+add_irq_item() {
+    local index=${IRQ_ITEM["$1"]:-}
+    if [[ -n $index ]]; then
+        ITEM_KEY[index]=$2 ITEM_RULE[index]=$3 ITEM_VALUE[index]=$4
+    else
+        add_item "$@"
+        IRQ_ITEM["$1"]=$((ITEM_COUNT - 1))
+    fi
+}
+
+# Linux 6.12 shows an interrupt that cannot be moved as a read-only file. 6.1 only refuses the write.
+skip_managed_interrupts() {
+    local locator line index
+    local -a paths=()
+    for locator in "${!IRQ_ITEM[@]}"; do
+        [[ $locator != /proc/irq/* ]] || paths+=("$ROOT$locator")
+    done
+    ((${#paths[@]})) || return 0
+    split_lines "$(stat -c '%a %n' "${paths[@]}" 2>/dev/null)"
+    for line in "${SPLIT[@]}"; do
+        [[ $line == '444 '* ]] || continue
+        index=${IRQ_ITEM["${line#"444 $ROOT"}"]}
+        ITEM_STATUS[index]=skip
+        ITEM_NOTE[index]='the kernel manages this interrupt: it stays where it is'
+    done
+}
+
+# The setting of the server that goes with the plan. $1 is whether a card gets RPS, $2 whether a card has too
+# few queues, and the rest are the cores.
 server_note() {
     local placement=balanced why
-    local -a queues=("$ROOT/sys/class/net/$NIC/queues"/rx-*)
-    if ((${#queues[@]})) && uses_rps ${#queues[@]} $#; then
+    if (($1)); then
         why="RFS takes each connection's packets to the core of its shard"
-    elif ((${#QUEUE_NAME[@]} == 0 || ${#queues[@]} < $#)); then
+    elif (($2)); then
         why="not every core gets the interrupts of a queue"
     else
         placement=interrupt
         why="each connection then gets the shard on the core of its queue"
     fi
-    cpu_ranges "$@"
+    cpu_ranges "${@:3}"
     IRQ_NOTES+=("start ringbolt-server with \"--cores $REPLY --connection-placement $placement\": $why")
 }
 
 # Whether a card with $1 queues for $2 cores gets RPS and RFS.
 uses_rps() {
-    [[ $RPS == on || ($RPS == auto && $1 -lt $2) ]]
+    (($1)) && [[ $RPS == on || ($RPS == auto && $1 -lt $2) ]]
 }
 
 # Queue interrupts go round the cores by queue number, so that both directions of a queue share a core.
 affinity_items() {
-    local irq name index ordinal=0
-    local -a cores=("$@")
-    find_queue_interrupts
+    local card=$1 irq name index ordinal=0
+    local -a cores=("${@:2}")
+    find_queue_interrupts "$card"
     if ((${#QUEUE_NAME[@]} == 0)); then
-        IRQ_NOTES+=("no interrupt of $NIC was found for a queue: only RPS, RFS and XPS can be set")
+        IRQ_NOTES+=("no interrupt of $card was found for a queue: only RPS, RFS and XPS can be set")
         return
     fi
     for irq in "${!QUEUE_NAME[@]}"; do
         name=${QUEUE_NAME[irq]%%@*}
         index=$ordinal
         [[ $name != *-[rt]x ]] || index=0
-        [[ ! $name =~ [^0-9]([0-9]+)$ || $name == "$NIC" ]] || index=$((10#${BASH_REMATCH[1]}))
+        [[ ! $name =~ [^0-9]([0-9]+)$ || $name == "$card" ]] || index=$((10#${BASH_REMATCH[1]}))
         ordinal=$((ordinal + 1))
-        add_item "/proc/irq/$irq/smp_affinity_list" "irq:$NIC/${QUEUE_NAME[irq]}" set \
+        add_irq_item "/proc/irq/$irq/smp_affinity_list" "irq:$card/${QUEUE_NAME[irq]}" set \
             "${cores[index % ${#cores[@]}]}"
-    done
-}
-
-# Fills QUEUE_NAME[irq] with the card's interrupts that serve a queue: not those for configuration and events.
-find_queue_interrupts() {
-    local device irq name rest path
-    QUEUE_NAME=()
-    local -A allowed=()
-    device=$(cd -P "$ROOT/sys/class/net/$NIC/device" 2>/dev/null && pwd)
-    # A virtio card's interrupts belong to the PCI function above it.
-    [[ -d $device/msi_irqs || ! ${device##*/} =~ ^virtio[0-9]+$ ]] || device=$device/..
-    if [[ -n $device ]]; then
-        for path in "$device"/msi_irqs/*; do
-            allowed[${path##*/}]=1
-        done
-    fi
-    read_interrupt_names "${device%/..}"
-    for irq in "${!INTERRUPT_NAME[@]}"; do
-        name=${INTERRUPT_NAME[irq]}
-        ((${#allowed[@]} == 0)) || [[ -n ${allowed[$irq]:-} ]] || continue
-        rest=${name%%@*}
-        rest=${rest/"$NIC"/}
-        [[ ! ${rest,,} =~ $NO_QUEUE ]] || continue
-        QUEUE_NAME[irq]=$name
-    done
-    # Beside numbered queues, an interrupt that bears only the card's name is for link changes.
-    if ((${#QUEUE_NAME[@]} > 1)); then
-        for irq in "${!QUEUE_NAME[@]}"; do
-            [[ ${QUEUE_NAME[irq]} != "$NIC" ]] || unset 'QUEUE_NAME[irq]'
-        done
-    fi
-}
-
-# The names in /proc/interrupts: all of them when the card lists its interrupts, else those that name the
-# card.
-read_interrupt_names() {
-    local line name irq device=${1##*/}
-    local -a lines
-    INTERRUPT_NAME=()
-    { mapfile -t lines <"$ROOT/proc/interrupts"; } 2>/dev/null
-    for line in "${lines[@]}"; do
-        [[ $line =~ ^\ *([0-9]+): ]] || continue
-        irq=${BASH_REMATCH[1]}
-        line=${line%"${line##*[! ]}"}
-        name=${line##* }
-        if ((${#allowed[@]})) || [[ $name =~ (^|[^a-zA-Z0-9])"$NIC"([^a-zA-Z0-9]|$) ]] ||
-            [[ -n $device && $name =~ ^"$device"[^0-9] ]]; then
-            INTERRUPT_NAME[irq]=$name
-        fi
     done
 }
 
@@ -123,52 +197,67 @@ read_interrupt_names() {
 # whose shard reads the connection (RFS). With enough queues the card has done that and RPS would only add a
 # hop.
 receive_items() {
-    local queue mask=0 flows
-    local -a queues=("$ROOT/sys/class/net/$NIC/queues"/rx-*)
-    ((${#queues[@]})) || return 0
+    local card=$1 queue mask=0 flows=0
+    local -a queues=("$ROOT/sys/class/net/$card/queues"/rx-*)
+    shift
     if uses_rps ${#queues[@]} $#; then
-        cpu_mask "$@"
+        rps_mask "$card" "$@"
         mask=$REPLY
         flows=$((RFS_FLOWS / ${#queues[@]}))
-        add_item /proc/sys/net/core/rps_sock_flow_entries sysctl:net.core.rps_sock_flow_entries \
+        add_irq_item /proc/sys/net/core/rps_sock_flow_entries sysctl:net.core.rps_sock_flow_entries \
             raise-only $RFS_FLOWS
     fi
-    for queue in "${queues[@]}"; do
-        queue=${queue##*/}
-        add_item "/sys/class/net/$NIC/queues/$queue/rps_cpus" "nic:$NIC/$queue/rps_cpus" set "$mask"
-        [[ $mask == 0 ]] ||
-            add_item "/sys/class/net/$NIC/queues/$queue/rps_flow_cnt" "nic:$NIC/$queue/rps_flow_cnt" \
+    for queue in "${queues[@]##*/}"; do
+        add_irq_item "/sys/class/net/$card/queues/$queue/rps_cpus" "nic:$card/$queue/rps_cpus" set "$mask"
+        ((flows == 0)) ||
+            add_irq_item "/sys/class/net/$card/queues/$queue/rps_flow_cnt" "nic:$card/$queue/rps_flow_cnt" \
                 set "$flows"
     done
     if ((${#queues[@]} > $#)); then
-        IRQ_NOTES+=("$NIC has ${#queues[@]} queues for $# cores: \"ethtool -L $NIC combined $#\" saves \
+        IRQ_NOTES+=("$card has ${#queues[@]} queues for $# cores: \"ethtool -L $card combined $#\" saves \
 wake-ups (it resets the card, so this tool does not)")
     fi
 }
 
+# The RPS mask of card $1 for the cores given. The kernel drops isolated CPUs from the mask, and refuses one
+# that has no others. RFS needs no mask.
+rps_mask() {
+    local cpu
+    local -a isolated=() usable=() dropped=()
+    add_isolated_cpus isolated
+    for cpu in "${@:2}"; do
+        if [[ -z ${isolated[cpu]:-} ]]; then usable+=("$cpu"); else dropped+=("$cpu"); fi
+    done
+    cpu_ranges "${dropped[@]}"
+    [[ -z $REPLY ]] || IRQ_NOTES+=("RPS cannot use the isolated cores $REPLY: $1 reaches them through RFS")
+    cpu_mask "${usable[@]}"
+}
+
 # Every core sends through one queue, and a queue belongs to as few cores as possible.
 transmit_items() {
-    local -a queues=("$ROOT/sys/class/net/$NIC/queues"/tx-*) cores=("$@") mine
-    local queue index
+    local card=$1 queue index
+    shift
+    local -a queues=("$ROOT/sys/class/net/$card/queues"/tx-*) cores=("$@") mine
     ((${#queues[@]} > 1)) || return 0
-    for queue in "${queues[@]}"; do
-        queue=${queue##*/}
+    for queue in "${queues[@]##*/}"; do
         mine=()
         for ((index = ${queue#tx-}; index < $#; index += ${#queues[@]})); do
             mine+=("${cores[index]}")
         done
         ((${#mine[@]})) || mine=("${cores[${queue#tx-} % $#]}")
         cpu_mask "${mine[@]}"
-        add_item "/sys/class/net/$NIC/queues/$queue/xps_cpus" "nic:$NIC/$queue/xps_cpus" set "$REPLY"
+        add_irq_item "/sys/class/net/$card/queues/$queue/xps_cpus" "nic:$card/$queue/xps_cpus" set "$REPLY"
     done
+}
+
+busy_poll_items() {
+    add_irq_item "/sys/class/net/$1/napi_defer_hard_irqs" "nic:$1/napi_defer_hard_irqs" set 2
+    add_irq_item "/sys/class/net/$1/gro_flush_timeout" "nic:$1/gro_flush_timeout" set 200000
 }
 
 # Adaptive coalescing overrules a fixed delay, so it goes off first.
 coalesce_items() {
-    if [[ -z $ETHTOOL ]]; then
-        IRQ_NOTES+=("--rx-usecs needs the program ethtool, which is not installed: the delay stays as it is")
-        return
-    fi
-    add_item "ethtool $NIC adaptive-rx" "nic:$NIC/adaptive-rx" set off
-    add_item "ethtool $NIC rx-usecs" "nic:$NIC/rx-usecs" set "$RX_USECS"
+    [[ -n $ETHTOOL ]] || return 0
+    add_irq_item "ethtool $1 adaptive-rx" "nic:$1/adaptive-rx" set off
+    add_irq_item "ethtool $1 rx-usecs" "nic:$1/rx-usecs" set "$RX_USECS"
 }

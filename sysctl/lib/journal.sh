@@ -6,6 +6,7 @@
 #   boot     BOOT_ID           kernel values live as long as the boot: an older journal is worth nothing
 #   profile  NAME              empty when only `irq` wrote
 #   options  OPTION…           what apply was given, so that verify can ask the same question
+#   plan     NIC OPTIONS       the same for `irq apply`, in the order applied; spaces separate the options
 #   item     OWNERS LOCATOR KEY ORIGINAL WANTED STATE LEFT
 #   state    LOCATOR STATE LEFT   appended after each write
 #   finished                   appended when apply came to its end
@@ -17,6 +18,8 @@
 forget_journal() {
     JOURNAL_PROFILE=''
     JOURNAL_OPTIONS=()
+    PLAN_NICS=()
+    PLAN_OPTIONS=()
     JOURNAL_FINISHED=0
     JOURNAL_STALE=0
     JOURNAL_TORN=0
@@ -72,6 +75,7 @@ read_journal_lines() {
             boot) boot=${fields[1]} ;;
             profile) JOURNAL_PROFILE=${fields[1]:-} ;;
             options) JOURNAL_OPTIONS=("${fields[@]:1}") ;;
+            plan) ((${#fields[@]} != 3)) || add_plan "${fields[@]:1}" ;;
             finished) JOURNAL_FINISHED=1 ;;
         esac
     done
@@ -88,6 +92,37 @@ add_journal_item() {
     JOURNAL_LEFT["$2"]=$7
 }
 
+add_plan() {
+    PLAN_NICS+=("$1")
+    PLAN_OPTIONS["$1"]=$2
+}
+
+forget_plan() {
+    local nic
+    local -a others=()
+    for nic in "${PLAN_NICS[@]}"; do
+        [[ $nic == "$1" ]] || others+=("$nic")
+    done
+    PLAN_NICS=("${others[@]}")
+    PLAN_OPTIONS["$1"]=''
+}
+
+# Fills CARD_OWNERS with the owners "irq:NIC" that have a plan or values.
+find_card_owners() {
+    local owners owner
+    CARD_OWNERS=("${PLAN_NICS[@]/#/irq:}")
+    for owners in "${JOURNAL_OWNERS[@]}"; do
+        for owner in ${owners//,/ }; do
+            [[ " profile ${CARD_OWNERS[*]} " == *" $owner "* ]] || CARD_OWNERS+=("$owner")
+        done
+    done
+}
+
+# A profile or a plan that needed no change is applied all the same.
+journal_is_empty() {
+    [[ ${#JOURNAL_ORDER[@]} == 0 && ${#PLAN_NICS[@]} == 0 && -z $JOURNAL_PROFILE ]]
+}
+
 # Whether locator $2 is journalled for owner $1.
 journal_has() {
     [[ ",${JOURNAL_OWNERS["$2"]:-}," == *",$1,"* ]]
@@ -101,11 +136,11 @@ drop_owner() {
     REPLY=${owners%,}
 }
 
-# Puts the whole journal on disk, or removes it when nothing is left to restore. Durable when it returns.
+# Puts the whole journal on disk, or removes it when it is empty. Durable when it returns.
 save_journal() {
-    local locator line text options=''
+    local locator line nic text options=''
     local next=$JOURNAL.next
-    if ((${#JOURNAL_ORDER[@]} == 0)); then
+    if journal_is_empty; then
         if ! { rm -f "$JOURNAL" && sync "$STATE"; }; then
             die "$EXIT_BROKEN" "cannot remove the journal $JOURNAL: make $STATE writable"
         fi
@@ -116,6 +151,9 @@ save_journal() {
     text=$'ringbolt-tune-journal 1\n'"boot"$'\t'"$REPLY"$'\n'"profile"$'\t'"$JOURNAL_PROFILE"$'\noptions'
     ((${#JOURNAL_OPTIONS[@]} == 0)) || printf -v options '\t%s' "${JOURNAL_OPTIONS[@]}"
     text+=$options$'\n'
+    for nic in "${PLAN_NICS[@]}"; do
+        text+=$'plan\t'$nic$'\t'${PLAN_OPTIONS["$nic"]}$'\n'
+    done
     for locator in "${JOURNAL_ORDER[@]}"; do
         printf -v line 'item\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n' "${JOURNAL_OWNERS["$locator"]}" "$locator" \
             "${JOURNAL_KEY["$locator"]}" "${JOURNAL_ORIGINAL["$locator"]}" "${JOURNAL_WANTED["$locator"]}" \

@@ -113,7 +113,7 @@ add_row() {
     case $rule in
         set | not-shipped) ;;
         raise-only)
-            [[ $value =~ ^[0-9]+([[:space:]]+[0-9]+)*$ ]] ||
+            is_number_for "$key" "$value" ||
                 die "$EXIT_BROKEN" "$1: raise-only takes whole numbers, not \"$value\""
             ;;
         *) die "$EXIT_BROKEN" "$1: the rule of $key is \"$rule\": write set or raise-only" ;;
@@ -125,6 +125,11 @@ add_row() {
     fi
     IFS=$' \t' read -r -a words <<<"$value"
     append_row "$key" "$rule" "${words[*]}" "$2"
+}
+
+# Whether value $2 of key $1 is, or will become, one or more whole numbers.
+is_number_for() {
+    [[ $2 =~ ^[0-9]+([[:space:]]+[0-9]+)*$ || ($1 == hugepages:* && $2 == @shards) ]]
 }
 
 # Key, rule, value, profile. The text of the comments is that of load_rows.
@@ -147,7 +152,7 @@ check_key() {
         sysctl:*//*) die "$EXIT_BROKEN" "$1: the key $2 may not contain two slashes, which mean two dots" ;;
         sysctl:?* | sysfs:?*) ;;
         hugepages:*)
-            [[ $2 =~ ^hugepages:[0-9]+kB$ ]] ||
+            [[ $2 =~ ^hugepages:[1-9][0-9]*kB$ ]] ||
                 die "$EXIT_BROKEN" "$1: write a page size such as hugepages:2048kB"
             ;;
         process:*/scheduling) ;;
@@ -182,7 +187,7 @@ choose_row() {
     for asked in "${WITHOUT[@]}"; do
         [[ $asked != "$key" ]] || CHOSEN=dropped
     done
-    if [[ ${ROW_RULE[$1]} == raise-only && ! $CHOSEN_VALUE =~ ^[0-9]+(\ [0-9]+)*$ ]]; then
+    if [[ ${ROW_RULE[$1]} == raise-only ]] && ! is_number_for "$key" "$CHOSEN_VALUE"; then
         die "$EXIT_USAGE" "--with $key takes whole numbers, not \"$CHOSEN_VALUE\""
     fi
 }

@@ -59,6 +59,7 @@ show_name() {
             ;;
         /sys/devices/system/*) REPLY=${1#/sys/devices/system/} ;;
         /sys/*) REPLY=${1#/sys/} ;;
+        /proc/irq/default_smp_affinity) REPLY=${1#/proc/} ;;
         /proc/irq/*)
             REPLY=${1#/proc/irq/}
             REPLY="interrupt ${REPLY%%/*}"
@@ -78,11 +79,11 @@ print_items() {
         [[ " $* " == *" ${ITEM_STATUS[index]} "* ]] || continue
         show_name "${ITEM_LOCATOR[index]}"
         name=$REPLY
-        [[ ${ITEM_LOCATOR[index]} != /proc/irq/* ]] || name+=" (${ITEM_KEY[index]##*/})"
+        [[ ${ITEM_LOCATOR[index]} != /proc/irq/*/* ]] || name+=" (${ITEM_KEY[index]##*/})"
         case ${ITEM_STATUS[index]} in
             change | written) text="${ITEM_NOW[index]} → ${ITEM_AFTER[index]}" ;;
             refused | partial | managed) text="${ITEM_NOW[index]}, not ${ITEM_AFTER[index]}" ;;
-            differs) text="${ITEM_NOW[index]}, wanted ${ITEM_AFTER[index]}" ;;
+            differs) text=${ITEM_NOW[index]:+${ITEM_NOW[index]}, wanted ${ITEM_AFTER[index]}} ;;
             same | ok) text=${ITEM_NOW[index]} ;;
             *) text='' ;;
         esac
@@ -150,7 +151,9 @@ print_json() {
     json_string "$1"
     printf '{"command":%s,' "$REPLY"
     json_string "$2"
-    printf '"profile":%s,"ok":%s,"applied":' "$REPLY" "$3"
+    printf '"profile":%s,' "$REPLY"
+    json_string "$CORES"
+    printf '"cores":%s,"ok":%s,"applied":' "$REPLY" "$3"
     json_string "$JOURNAL_PROFILE"
     printf '%s,"finished":%s,"items":[' "$REPLY" "$( ((JOURNAL_FINISHED)) && echo true || echo false)"
     for index in "${!ITEM_LOCATOR[@]}"; do

@@ -88,7 +88,7 @@ same_value() {
     local left
     [[ $2 != "$3" ]] || return 0
     case $1 in
-        */rps_cpus | */xps_cpus | */cpumask)
+        */rps_cpus | */xps_cpus | */cpumask | */default_smp_affinity)
             mask_digits "$2"
             left=$REPLY
             mask_digits "$3"
@@ -138,6 +138,17 @@ completed_value() {
     IFS=' ' read -r -a want <<<"$2"
     want+=("${have[@]:${#want[@]}}")
     REPLY="${want[*]}"
+}
+
+# The size that the kernel gives a flow table when it is asked for $1 entries: the next power of two.
+flow_table_size() {
+    local size=1
+    REPLY=$1
+    [[ $1 =~ ^[1-9][0-9]{0,9}$ ]] || return 0
+    while ((size < $1)); do
+        size=$((size * 2))
+    done
+    REPLY=$size
 }
 
 # The hexadecimal digits of mask $1 without commas and leading zeros.

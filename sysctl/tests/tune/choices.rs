@@ -139,7 +139,7 @@ fn wrong_usage_is_answered_with_one_sentence() {
         (&["apply", "latency", "--cores", "0,9"], "core 9, which is not online"),
         (&["apply", "latency", "--with", "priority=high"], "other:NICE"),
         (&["irq", "plan", "--cores", "0"], "needs --nic"),
-        (&["irq", "apply", "--nic", "eth0"], "needs --cores"),
+        (&["irq", "apply", "--nic", "eth0"], "no network card"),
         (&["irq", "apply", "--nic", "../x", "--cores", "0"], "no network card"),
         (&["irq", "look", "--nic", "eth0"], "plan, apply or revert"),
         (&["explain", "no-such-key"], "unknown key"),

@@ -95,12 +95,19 @@ impl Life {
                 let left = self.differing();
                 assert!(left.iter().all(|path| is_of_a_card(path)), "not restored, nor named: {left:?}");
             }
-            (["apply", profile, ..], Some(0)) => {
-                self.host.run(&["verify", profile]).expect(0);
-            }
+            (["apply", profile, ..], Some(0)) => self.only_cards_differ(profile),
             // Killed, a full disk, a core that is off, a value that was refused.
             (_, None | Some(0..=2 | 78)) => {}
             _ => panic!("{:?}\n{}{}", answer.code, answer.text, answer.errors),
+        }
+    }
+
+    /// `verify` also covers the card, which an earlier step may have left half done.
+    fn only_cards_differ(&self, profile: &str) {
+        let verified = self.host.run(&["verify", profile, "--json"]).json();
+        for item in verified["items"].as_array().expect("items") {
+            let path = Path::new(item["locator"].as_str().expect("a locator").trim_start_matches('/'));
+            assert!(item["status"] != "differs" || is_of_a_card(path), "{item}");
         }
     }
 
@@ -113,7 +120,8 @@ impl Life {
         assert!(answer.text.contains("  stuck "), "exit code 1 for no reason:\n{}", answer.text);
         for path in self.differing() {
             let name = name_of(&path);
-            let named = answer.text.lines().any(|line| line.contains("stuck") && line.contains(&name));
+            let mut lines = answer.text.lines().flat_map(unmerged);
+            let named = lines.any(|line| line.contains("stuck") && line.contains(&name));
             assert!(named, "{name} is not restored, and not named:\n{}", answer.text);
         }
         assert!(self.host.exists(JOURNAL), "the way back is kept");
@@ -211,6 +219,16 @@ fn is_of_a_card(path: &Path) -> bool {
     path.starts_with("sys/class/net")
         || path.starts_with("proc/irq")
         || path.ends_with("rps_sock_flow_entries")
+}
+
+/// The lines that a line with a list such as `cpu[1-3]` stands for.
+fn unmerged(line: &str) -> Vec<String> {
+    let Some((before, rest)) = line.split_once('[') else { return vec![line.to_owned()] };
+    let (list, after) = rest.split_once(']').expect("the list ends");
+    let number = |text: &str| text.parse::<usize>().expect("a number");
+    let ranges = list.split(',').map(|range| range.split_once('-').unwrap_or((range, range)));
+    let numbers = ranges.flat_map(|(first, last)| number(first)..=number(last));
+    numbers.map(|number| format!("{before}{number}{after}")).collect()
 }
 
 /// A file as the program names it.

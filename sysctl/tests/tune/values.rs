@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use crate::fake::{Answer, FakeHost, READ_ONLY_NUMBER};
+use crate::machine::huge_pages;
 
 #[test]
 fn plan_shows_before_and_after_and_changes_nothing() {
@@ -82,10 +83,6 @@ fn a_governor_the_host_does_not_offer_is_skipped() {
     let line = answer.line("cpu/cpu0/cpufreq/scaling_governor");
     assert!(line.contains("this host offers only: powersave schedutil"), "{line}");
     assert_eq!(host.value("sys/devices/system/cpu/cpu0/cpufreq/scaling_governor"), "powersave");
-}
-
-fn huge_pages(node: usize) -> String {
-    format!("sys/devices/system/node/node{node}/hugepages/hugepages-2048kB/nr_hugepages")
 }
 
 #[test]
