@@ -8,7 +8,7 @@
 #   #: opt-in  when to ask for it; such a row is used only with --with KEY (optional)
 #   sysctl:net.core.somaxconn  raise-only  4096  # an optional comment
 #
-# A line of sysctl.d(5) is a row too, and needs no comments.
+# A line of sysctl.d(5) is a row too, and needs no comments. "include PROFILE" stands for another's rows.
 #
 # The list of what is not shipped has the same comments (asked, instead, why, source) above "not-shipped KEY".
 
@@ -20,11 +20,15 @@ forget_rows() {
     ROW_VALUE=()
     ROW_TEXT=()
     ROW_PROFILE=()
+    ROW_COUNT=0
+    ROWS_OF_KEY=()
+    PROFILE_LINES=()
+    INCLUDING=()
+    INCLUDE_COUNT=0
 }
 
 # Sets PROFILE_FILE and PROFILE_NAME for a profile given by name or by path. A shipped name comes first.
 find_profile() {
-    local file names=''
     if [[ $1 == */* || ! -f $HERE/profiles/$1.conf ]]; then
         PROFILE_FILE=$1
         [[ $1 == /* ]] || PROFILE_FILE=$PWD/$1
@@ -34,11 +38,18 @@ find_profile() {
         PROFILE_NAME=$1
     fi
     [[ ! -f $PROFILE_FILE ]] || return 0
+    name_profiles
+    die "$EXIT_USAGE" "there is no profile $1: choose one of$REPLY, or give the path of a file"
+}
+
+# The names of the shipped profiles, each after a space.
+name_profiles() {
+    local file
+    REPLY=''
     for file in "$HERE"/profiles/*.conf; do
         file=${file##*/}
-        names+=" ${file%.conf}"
+        REPLY+=" ${file%.conf}"
     done
-    die "$EXIT_USAGE" "there is no profile $1: choose one of$names, or give the path of a file"
 }
 
 # Sets REPLY to the text of file $1, with LF line endings and without byte order marks or no-break spaces.
@@ -60,11 +71,18 @@ read_text() {
 
 # Appends the rows of file $1; $2 is the profile's name.
 load_rows() {
-    local line field='' number=0
-    local -a lines
-    local -A text=()
     read_text "$1"
-    mapfile -t lines <<<"$REPLY"
+    INCLUDING+=("$1")
+    parse_rows "$1" "$2" "$REPLY"
+    unset 'INCLUDING[-1]'
+}
+
+# Appends the rows of text $3, which errors call $1, to profile $2.
+parse_rows() {
+    local line field='' number=0
+    local -a lines comments=()
+    local -A text=()
+    mapfile -t lines <<<"$3"
     for line in "${lines[@]}"; do
         number=$((number + 1))
         [[ $line != [[:space:]]* ]] || line=${line#"${line%%[![:space:]]*}"}
@@ -74,16 +92,21 @@ load_rows() {
             [[ " ${ROW_FIELDS[*]} " == *" $field "* ]] ||
                 die "$EXIT_BROKEN" "$1:$number: #: $field is unknown: use one of ${ROW_FIELDS[*]}"
             text[$field]=${BASH_REMATCH[2]}
+            comments+=("$line")
         elif [[ $line =~ ^\#:\ \ +(.+)$ && -n $field ]]; then
             text[$field]+=" ${BASH_REMATCH[1]}"
+            comments+=("$line")
+        elif [[ $line == include || $line == include[[:space:]=]* ]]; then
+            include_profile "$1:$number" "$2" "$line"
+            text=() comments=() field=''
         elif [[ $line == [!#\;]* ]]; then
             if [[ ${line%%[./=]*} != *:* ]] && parse_sysctl_line "$line"; then
                 add_sysctl_row "$1:$number" "$2"
             else
                 add_row "$1:$number" "$2" "${line%%[[:space:]]#*}"
             fi
-            text=()
-            field=''
+            PROFILE_LINES+=("${comments[@]}" "$line")
+            text=() comments=() field=''
         fi
     done
 }
@@ -105,6 +128,8 @@ add_row() {
         rule=not-shipped
         value=${text[asked]:-}
     fi
+    inherit_text "$key" "$2"
+    SYSCTL_MAY_FAIL["$key"]=''
     for name in why source; do
         [[ -n ${text[$name]:-} ]] || missing=$name
     done
@@ -132,17 +157,32 @@ is_number_for() {
     [[ $2 =~ ^[0-9]+([[:space:]]+[0-9]+)*$ || ($1 == hugepages:* && $2 == @shards) ]]
 }
 
-# Key, rule, value, profile. The text of the comments is that of load_rows.
+# A row for key $1 needs no comments if profile $2 has explained that key already.
+inherit_text() {
+    local name rows=${ROWS_OF_KEY["$2 $1"]:-}
+    [[ -n $rows ]] || return 0
+    for name in why risk source name; do
+        [[ -n ${text[$name]:-} ]] || ! row_text "${rows##* }" "$name" || text[$name]=$REPLY
+    done
+}
+
+# Key, rule, value, profile. The text of the comments is that of parse_rows. The row replaces the profile's
+# earlier rows for its key, unless it is opt-in: they then still count without --with.
 append_row() {
-    local name joined=''
-    ROW_KEY+=("$1")
-    ROW_RULE+=("$2")
-    ROW_VALUE+=("$3")
-    ROW_PROFILE+=("$4")
+    local name row joined=''
+    if [[ -z ${text[opt-in]:-} && $2 != not-shipped ]]; then
+        for row in ${ROWS_OF_KEY["$4 $1"]:-}; do
+            unset ROW_{KEY,RULE,VALUE,TEXT,PROFILE}"[$row]"
+        done
+        ROWS_OF_KEY["$4 $1"]=''
+    fi
+    row=$((ROW_COUNT++))
+    ROWS_OF_KEY["$4 $1"]+=" $row"
+    ROW_KEY[row]=$1 ROW_RULE[row]=$2 ROW_VALUE[row]=$3 ROW_PROFILE[row]=$4
     for name in "${ROW_FIELDS[@]}"; do
         [[ -z ${text[$name]:-} ]] || joined+="$name"$'\t'"${text[$name]}"$'\n'
     done
-    ROW_TEXT+=("$joined")
+    ROW_TEXT[row]=$joined
 }
 
 # A profile is a file an operator may write: it names settings, never a way out of /proc/sys and /sys.

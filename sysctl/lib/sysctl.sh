@@ -37,6 +37,7 @@ add_sysctl_row() {
     SYSCTL_NAMED["$REPLY"]=1
     [[ -n $SYSCTL_VALUE ]] || return 0
     SYSCTL_MAY_FAIL["$key"]=$SYSCTL_MINUS
+    inherit_text "$key" "$2"
     append_row "$key" set "$SYSCTL_VALUE" "$2"
 }
 

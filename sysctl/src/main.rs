@@ -31,6 +31,7 @@ const FILES: &[(&str, &str)] = embed![
     "lib/explain.sh",
     "lib/help.sh",
     "lib/host.sh",
+    "lib/include.sh",
     "lib/irq.sh",
     "lib/irqbalance.sh",
     "lib/isolate.sh",
@@ -40,8 +41,10 @@ const FILES: &[(&str, &str)] = embed![
     "lib/sysctl.sh",
     "lib/trial.sh",
     "lib/values.sh",
+    "profiles/common.inc",
     "profiles/development.conf",
     "profiles/latency.conf",
+    "profiles/server.inc",
     "profiles/throughput.conf",
 ];
 

@@ -4,6 +4,7 @@
 mod choices;
 mod fake;
 mod host;
+mod includes;
 mod installed;
 mod interrupts;
 mod isolation;

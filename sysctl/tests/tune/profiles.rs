@@ -8,18 +8,23 @@ use crate::fake::{Answer, FakeHost, sysctl_directory, tune};
 
 const PROFILES: [&str; 3] = ["latency", "throughput", "development"];
 
-/// The rows of a profile as (key, rule, value).
+/// The rows of a profile as (key, rule, value), with those that it includes.
 fn rows(profile: &str) -> Vec<(String, String, String)> {
-    let path = sysctl_directory().join(format!("profiles/{profile}.conf"));
+    let extension = if PROFILES.contains(&profile) { "conf" } else { "inc" };
+    let path = sysctl_directory().join(format!("profiles/{profile}.{extension}"));
     let text = fs::read_to_string(path).expect("the profile ships");
-    let lines = text.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty());
-    lines
-        .map(|line| {
-            let mut words = line.split_whitespace().map(str::to_owned);
-            let (key, rule) = (words.next().expect("a key"), words.next().expect("a rule"));
-            (key, rule, words.collect::<Vec<_>>().join(" "))
-        })
-        .collect()
+    let mut found = Vec::new();
+    for line in text.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty()) {
+        let mut words = line.split_whitespace().map(str::to_owned);
+        let (key, rule) = (words.next().expect("a key"), words.next().expect("a rule"));
+        if key == "include" {
+            found.extend(rows(&rule));
+        } else {
+            found.retain(|(earlier, ..): &(String, _, _)| *earlier != key);
+            found.push((key, rule, words.collect::<Vec<_>>().join(" ")));
+        }
+    }
+    found
 }
 
 fn explain(key: &str) -> String {
