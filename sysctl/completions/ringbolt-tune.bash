@@ -8,11 +8,11 @@ _ringbolt_tune() {
         irq) words='plan apply revert' ;;
         completions) words='bash zsh fish' ;;
         --rps) words='auto on off' ;;
-        --nic) words=$(command ls /sys/class/net) ;;
+        --nic | --wait-for) words=$(command ls /sys/class/net) ;;
     esac
-    ((COMP_CWORD > 1)) || words='show plan apply try revert verify explain irq completions man'
+    ((COMP_CWORD > 1)) || words='show plan apply try revert verify explain irq persist completions man'
     [[ $current != -* ]] || words='--help --version --json --strict --keep-drift --all --busy-poll --root
-        --state --nic --cores --rps --rx-usecs --with --without'
+        --state --nic --cores --rps --rx-usecs --with --without --isolate --remove --boot --wait-for'
     mapfile -t COMPREPLY < <(compgen -W "$words" -- "$current")
 }
 complete -o default -F _ringbolt_tune ringbolt-tune

@@ -1,5 +1,5 @@
 complete -c ringbolt-tune -n __fish_use_subcommand \
-    -fa 'show plan apply try revert verify explain irq completions man'
+    -fa 'show plan apply try revert verify explain irq persist completions man'
 complete -c ringbolt-tune -a 'latency throughput development' \
     -n '__fish_seen_subcommand_from plan apply try verify; and not __fish_seen_subcommand_from irq'
 complete -c ringbolt-tune -n '__fish_seen_subcommand_from irq' -fa 'plan apply revert'
@@ -11,6 +11,10 @@ complete -c ringbolt-tune -l strict -d 'Count conflicts as differences'
 complete -c ringbolt-tune -l keep-drift -d 'Keep values that another program changed'
 complete -c ringbolt-tune -l all -d 'Also revert interrupt settings'
 complete -c ringbolt-tune -l busy-poll -d 'Prepare the network card for busy polling'
+complete -c ringbolt-tune -l isolate -d 'Move other interrupts off the cores'
+complete -c ringbolt-tune -l remove -d 'Remove the unit of persist'
+complete -c ringbolt-tune -l boot -d 'Go on without offline cores and missing cards'
+complete -c ringbolt-tune -l wait-for -xa '(__fish_print_interfaces)' -d 'Card to wait for'
 complete -c ringbolt-tune -l root -rF -d 'Use another root directory'
 complete -c ringbolt-tune -l state -rF -d 'Directory of the journal'
 complete -c ringbolt-tune -l nic -xa '(__fish_print_interfaces)' -d 'Network card'

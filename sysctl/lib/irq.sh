@@ -14,6 +14,8 @@ command_irq() {
     [[ -n $NIC ]] || die "$EXIT_USAGE" "irq $action needs --nic NAME: see /sys/class/net"
     [[ $NIC =~ ^[A-Za-z0-9._@:-]+$ && $NIC != . && $NIC != .. ]] ||
         die "$EXIT_USAGE" "there is no network card \"$NIC\" on this host: see /sys/class/net"
+    ((!BOOT)) || drop_offline_cores
+    ((!BOOT && ${#WAIT_FOR[@]} == 0)) || await_cards
     [[ $action == plan ]] || begin_changes "irq $action"
     load_journal
     if [[ $action == revert ]]; then
@@ -21,6 +23,7 @@ command_irq() {
         ((RESULT[stuck] == 0)) || exit "$EXIT_DIFFERS"
         return
     fi
+    ((!BOOT)) || end_if_card_is_missing
     plan_card
     if [[ $action == plan ]]; then
         find_released "irq:$NIC"

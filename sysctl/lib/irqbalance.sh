@@ -14,6 +14,7 @@ find_irqbalance_conflict() {
         return
     fi
     read_irqbalance "$1"
+    ((!NUMBERS_MAY_CHANGE)) || BANNED_IRQS=()
     read_interrupt_names
     survey_plans
     for irq in "${!PLANNED_DRIVER[@]}"; do
@@ -22,7 +23,10 @@ find_irqbalance_conflict() {
     done
     if ((!is_banned)); then
         cure="IRQBALANCE_ARGS=\"${numbers# }\""
-        ! bans_by_name || cure+=" (or \"$REPLY\", which still holds when the numbers change)"
+        if bans_by_name; then
+            cure+=" (or \"$REPLY\", which still holds when the numbers change)"
+            ((!NUMBERS_MAY_CHANGE)) || cure="IRQBALANCE_ARGS=\"$REPLY\""
+        fi
     fi
     if ! bans_shielded_cpus; then
         cpu_ranges "${!SHIELDED[@]}"

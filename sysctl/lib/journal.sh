@@ -6,6 +6,7 @@
 #   boot     BOOT_ID           kernel values live as long as the boot: an older journal is worth nothing
 #   profile  NAME              empty when only `irq` wrote
 #   options  OPTION…           what apply was given, so that verify can ask the same question
+#   row      LINE              the lines of a profile that does not ship, as they were at apply
 #   plan     NIC OPTIONS       the same for `irq apply`, in the order applied; spaces separate the options
 #   item     OWNERS LOCATOR KEY ORIGINAL WANTED STATE LEFT
 #   state    LOCATOR STATE LEFT   appended after each write
@@ -18,6 +19,7 @@
 forget_journal() {
     JOURNAL_PROFILE=''
     JOURNAL_OPTIONS=()
+    JOURNAL_ROWS=()
     PLAN_NICS=()
     PLAN_OPTIONS=()
     JOURNAL_FINISHED=0
@@ -75,6 +77,7 @@ read_journal_lines() {
             boot) boot=${fields[1]} ;;
             profile) JOURNAL_PROFILE=${fields[1]:-} ;;
             options) JOURNAL_OPTIONS=("${fields[@]:1}") ;;
+            row) JOURNAL_ROWS+=("${fields[1]:-}") ;;
             plan) ((${#fields[@]} != 3)) || add_plan "${fields[@]:1}" ;;
             finished) JOURNAL_FINISHED=1 ;;
         esac
@@ -151,6 +154,9 @@ save_journal() {
     text=$'ringbolt-tune-journal 1\n'"boot"$'\t'"$REPLY"$'\n'"profile"$'\t'"$JOURNAL_PROFILE"$'\noptions'
     ((${#JOURNAL_OPTIONS[@]} == 0)) || printf -v options '\t%s' "${JOURNAL_OPTIONS[@]}"
     text+=$options$'\n'
+    for line in "${JOURNAL_ROWS[@]}"; do
+        text+=$'row\t'$line$'\n'
+    done
     for nic in "${PLAN_NICS[@]}"; do
         text+=$'plan\t'$nic$'\t'${PLAN_OPTIONS["$nic"]}$'\n'
     done

@@ -36,6 +36,7 @@ const FILES: &[(&str, &str)] = embed![
     "lib/irqbalance.sh",
     "lib/isolate.sh",
     "lib/journal.sh",
+    "lib/persist.sh",
     "lib/profile.sh",
     "lib/report.sh",
     "lib/sysctl.sh",
@@ -62,9 +63,13 @@ fn main() -> ExitCode {
 }
 
 fn launch() -> Result<Infallible, String> {
+    let launcher =
+        std::env::current_exe().map_err(|error| format!("cannot find its own path: {error}; mount /proc"))?;
     let directory = unpack()
         .map_err(|error| format!("cannot unpack the script: {error}; set TMPDIR to a writable directory"))?;
     let error = Command::new("bash")
+        // The unit that `persist` writes must name this program, because the unpacked script is removed.
+        .env("RINGBOLT_TUNE_LAUNCHER", launcher)
         .args(["-c", RUN, "ringbolt-tune"])
         .arg(directory.path())
         .args(std::env::args_os().skip(1))

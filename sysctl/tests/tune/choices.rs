@@ -154,7 +154,7 @@ fn wrong_usage_is_answered_with_one_sentence() {
 
 #[test]
 fn every_command_answers_help() {
-    for command in ["", "show", "plan", "apply", "revert", "verify", "explain", "irq"] {
+    for command in ["", "show", "plan", "apply", "revert", "verify", "explain", "irq", "persist"] {
         let mut run = tune();
         if !command.is_empty() {
             run.arg(command);

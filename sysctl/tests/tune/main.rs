@@ -11,6 +11,7 @@ mod isolation;
 mod journal;
 mod machine;
 mod output;
+mod persistence;
 mod profile_syntax;
 mod profiles;
 mod promise;
