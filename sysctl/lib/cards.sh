@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Network cards: which lie below a bond or a VLAN, which NUMA node they are on, and which interrupts are theirs.
+# Network cards: those below a bond or a VLAN, their NUMA nodes and their interrupts.
 #
 # Everything is looked up from the name of the interface each time. The numbers of interrupts change with a
 # boot or a reset of the driver, and the members of a bond change while the host runs.

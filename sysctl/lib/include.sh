@@ -1,9 +1,9 @@
 # shellcheck shell=bash
 # The line "include PROFILE" of a profile.
 #
-# An include means the same as the other file's rows in its place. So a profile can be flattened into one text,
-# PROFILE_LINES, which the journal keeps and `persist` installs. A shipped profile stays an include there, and
-# a later release can improve it.
+# An include means the same as the other file's rows in its place. So a profile can be flattened into one
+# text, PROFILE_LINES, which the journal keeps and `persist` installs. A shipped profile stays an include
+# there, so that a later release can improve it.
 
 # Includes multiply: twenty files that each include the next twice would make a million.
 INCLUDES_MAX=100

@@ -94,12 +94,7 @@ same_value() {
             mask_digits "$3"
             [[ $left == "$REPLY" ]]
             ;;
-        */smp_affinity_list)
-            parse_cpu_list "$2" || return 1
-            left="${CPU_LIST[*]}"
-            parse_cpu_list "$3" && [[ $left == "${CPU_LIST[*]}" ]]
-            ;;
-        */ip_local_reserved_ports)
+        */smp_affinity_list | */ip_local_reserved_ports)
             merge_ranges "$2" || return 1
             left=$REPLY
             merge_ranges "$3" && [[ $left == "$REPLY" ]]
