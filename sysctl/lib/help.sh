@@ -24,7 +24,7 @@ print_man_page() {
         printf '.SH %s\n' "${name^^}"
         # An indented line with two columns becomes a tagged paragraph.
         help_for "$name" | sed -E 's/-/\\-/g; s/→/\\(->/g; s/…/.../g; s/ +\(root\)$/ (needs root)/
-            s/^$/.PP/; s/^(ringbolt|KEY )/.PP\n&/; s/^  (([^ ]+ )+) +/.TP\n.B \1\n/'
+            s/^ {4,}//; s/^$/.PP/; s/^(ringbolt|KEY )/.PP\n&/; s/^  (([^ ]+ )+) +/.TP\n.B \1\n/'
     done
     printf '%s\n' '.SH SEE ALSO' '.BR ringbolt\-server (1),' '.BR ringbolt\-loadgen (1)'
 }
