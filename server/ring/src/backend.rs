@@ -2,7 +2,7 @@
 
 use crate::buffers::{BufferRing, BufferRingConfig};
 use crate::uring::Uring;
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 use std::{fmt, fs, io};
 
 /// The kernel interface behind a [`crate::Ring`].
@@ -47,18 +47,31 @@ impl fmt::Display for Backend {
 
 /// Why this process cannot use io_uring and how to enable it, or `None` if it can. Probes once.
 pub fn uring_unavailable() -> Option<&'static str> {
-    static REASON: OnceLock<Option<String>> = OnceLock::new();
+    PROBED.as_ref().err().map(String::as_str)
+}
+
+/// Whether io_uring's sockets are direct descriptors, of which each ring has its own table. Otherwise they
+/// are ordinary descriptors, and all rings share RLIMIT_NOFILE. That is so before Linux 6.13. Probes once.
+pub fn has_direct_descriptors() -> bool {
+    *PROBED == Ok(true)
+}
+
+/// Whether direct descriptors are sound, or why io_uring is unavailable.
+static PROBED: LazyLock<Result<bool, String>> = LazyLock::new(|| {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     let reason =
         |error| explain(&error, &read("/proc/sys/kernel/io_uring_disabled"), &read("/proc/self/status"));
-    REASON.get_or_init(|| probe().err().map(reason)).as_deref()
-}
+    probe().map_err(reason)
+});
 
 /// Uses all three system calls, because a seccomp profile may block any one of them.
-fn probe() -> io::Result<()> {
+fn probe() -> io::Result<bool> {
     let config = BufferRingConfig { buffer_bytes: 4096, buffers: 2, favoured: None, huge_pages: false };
     let buffers = BufferRing::new(config)?;
-    Uring::new(8, 16, 1, &buffers)?.enter()
+    let mut ring = Uring::new(8, 16, 2, true, &buffers)?;
+    ring.enter()?;
+    // Ordinary descriptors work on every kernel.
+    Ok(ring.has_sound_direct_descriptors().unwrap_or(false))
 }
 
 fn explain(error: &io::Error, sysctl_disabled: &str, process_status: &str) -> String {

@@ -7,6 +7,7 @@
 use crate::memory::{Region, RegionBacking};
 use io_uring::{IoUring, types::BufRingEntry};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 
@@ -35,6 +36,12 @@ pub struct BufferRingConfig {
     pub favoured: Option<u16>,
     /// Whether to try reserved huge pages first.
     pub huge_pages: bool,
+}
+
+impl BufferRingConfig {
+    fn bytes(&self) -> usize {
+        usize::from(self.buffers) * self.buffer_bytes as usize
+    }
 }
 
 /// A buffer with received bytes, which the caller holds until it calls [`crate::Ring::recycle`]. A ring
@@ -103,16 +110,19 @@ pub(crate) struct BufferRing {
 
 impl BufferRing {
     pub(crate) fn new(config: BufferRingConfig) -> io::Result<BufferRing> {
+        BufferRing::within(config, Region::new(config.bytes(), config.huge_pages)?)
+    }
+
+    pub(crate) fn within(config: BufferRingConfig, region: Region) -> io::Result<BufferRing> {
+        assert!(region.bytes() >= config.bytes(), "the region holds all buffers");
         assert!(config.buffers.is_power_of_two() && config.buffers <= 32768, "buffers: a power of two");
         assert!(config.buffer_bytes > 0, "an empty buffer receives nothing");
         assert!(config.favoured != Some(0), "something is received");
         let entries = Region::new(usize::from(config.buffers) * size_of::<BufRingEntry>(), false)?;
-        let bytes = usize::from(config.buffers) * config.buffer_bytes as usize;
-        let region = Arc::new(Region::new(bytes, config.huge_pages)?);
         let mut this = BufferRing {
             number: NEXT_RING.fetch_add(1, Ordering::Relaxed),
             entries,
-            region,
+            region: Arc::new(region),
             buffer_bytes: config.buffer_bytes,
             fill_bytes: config.buffer_bytes,
             mask: config.buffers - 1,
@@ -296,6 +306,10 @@ impl BufferRing {
 
     pub(crate) fn backing(&self) -> RegionBacking {
         self.region.backing()
+    }
+
+    pub(crate) fn addresses(&self) -> Range<usize> {
+        self.region.start().addr()..self.region.start().addr() + self.region.bytes()
     }
 
     pub(crate) fn locked(&self) -> bool {

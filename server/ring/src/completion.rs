@@ -77,8 +77,8 @@ pub enum ReceiveOutcome<B = ReceivedBuffer> {
     EndOfStream,
     /// No buffer was free. No data is lost: receive again after recycling some buffers.
     BuffersExhausted,
-    /// The caller cancelled the receive, or the [favoured](crate::BufferRingConfig::favoured) buffers ran
-    /// out. No data is lost.
+    /// The caller cancelled the receive, the [favoured](crate::BufferRingConfig::favoured) buffers ran out,
+    /// or the ring ended it for [`crate::Ring::limit_receives`]. No data is lost.
     Cancelled,
     Failed(io::Error),
 }

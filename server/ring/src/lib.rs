@@ -1,6 +1,6 @@
-//! A safe interface to io_uring, with one ring per thread. It offers sockets as direct descriptors, multishot
-//! receives into provided buffers, and file operations. Where io_uring is unavailable, the same interface
-//! runs on epoll (see [`Backend`]).
+//! A safe interface to io_uring, with one ring per thread. It offers a table of sockets, multishot receives
+//! into provided buffers, and file operations. Where io_uring is unavailable, the same interface runs on
+//! epoll (see [`Backend`]).
 //!
 //! Ownership makes the interface safe. Bytes to send move into the ring and return when the kernel is done
 //! with them. Received bytes are lent to the caller until it recycles them. The callers, which are the
@@ -33,7 +33,7 @@ mod uring;
 pub use address::{Address, UNIX_PATH_BYTES_MAX};
 pub use adopt::adopt;
 pub use allocator::{Allocator, collect_free_pages, purge_free_pages};
-pub use backend::{Backend, uring_unavailable};
+pub use backend::{Backend, has_direct_descriptors, uring_unavailable};
 pub use buffers::{BufferRingConfig, LentBuffer, ReceivedBuffer};
 pub use completion::{AcceptOutcome, Completion, ReceiveOutcome};
 pub use descriptors::{descriptor_limit, raise_descriptor_limit};

@@ -1,17 +1,23 @@
 //! Anonymous, page-aligned memory for I/O buffers, in huge pages if the host has them. The calling thread
 //! prefaults the memory, which places it on that thread's NUMA node (first touch).
+//!
+//! A successful mapping of reserved huge pages promises little. The pages may come from another node, and a
+//! cgroup may refuse them at the first access, which raises SIGBUS. A region takes them only if its own node
+//! has enough and the kernel has really provided them.
 #![allow(unsafe_code)]
 
-use std::io;
-use std::ptr::NonNull;
+use std::ptr::{self, NonNull};
+use std::sync::{Mutex, PoisonError};
+use std::{fs, io};
 
 const HUGE_PAGE_BYTES: usize = 2 << 20;
+/// The smallest page size of any supported machine.
 const PAGE_BYTES: usize = 4096;
 
 /// The kind of pages that back a region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RegionBacking {
-    /// Pages reserved in `vm.nr_hugepages`.
+    /// Reserved pages of 2 MiB, as in `vm.nr_hugepages`.
     HugePages,
     /// Ordinary pages. A region of 1 MiB or more requests transparent huge pages (`MADV_HUGEPAGE`).
     Pages,
@@ -22,6 +28,7 @@ pub enum RegionBacking {
 pub struct Region {
     start: NonNull<u8>,
     bytes: usize,
+    mapping: Mapping,
     backing: RegionBacking,
     locked: bool,
 }
@@ -39,18 +46,18 @@ impl Region {
     pub fn new(bytes: usize, huge_pages: bool) -> io::Result<Region> {
         assert!(bytes > 0, "an empty region has no use");
         let large_enough = bytes * 2 >= HUGE_PAGE_BYTES;
-        let huge = (huge_pages && large_enough)
-            .then(|| map(bytes.next_multiple_of(HUGE_PAGE_BYTES), libc::MAP_HUGETLB | libc::MAP_POPULATE))
-            .and_then(Result::ok);
-        let (start, mapped, backing) = match huge {
-            Some((start, mapped)) => (start, mapped, RegionBacking::HugePages),
+        let huge_bytes = bytes.next_multiple_of(HUGE_PAGE_BYTES);
+        let huge = (huge_pages && large_enough).then(|| map_local_huge_pages(huge_bytes)).flatten();
+        let (start, mapped, mapping, backing) = match huge {
+            Some(mapping) => (mapping.start, huge_bytes, mapping, RegionBacking::HugePages),
             None => {
-                let (start, mapped) = map(bytes.next_multiple_of(PAGE_BYTES), 0)?;
+                let mapped = bytes.next_multiple_of(PAGE_BYTES);
+                let (start, mapping) = map_apart(mapped)?;
                 if large_enough {
                     // SAFETY: the advice applies to the new mapping. A failure has no effect.
                     unsafe { libc::madvise(start.as_ptr().cast(), mapped, libc::MADV_HUGEPAGE) };
                 }
-                (start, mapped, RegionBacking::Pages)
+                (start, mapped, mapping, RegionBacking::Pages)
             }
         };
         // SAFETY: the advice applies to the new mapping. It keeps received data, which includes passwords,
@@ -63,7 +70,7 @@ impl Region {
         // SAFETY: the range is the new mapping. RLIMIT_MEMLOCK may make the call fail, which `locked`
         // reports.
         let locked = unsafe { libc::mlock(start.as_ptr().cast(), mapped) } == 0;
-        Ok(Region { start, bytes: mapped, backing, locked })
+        Ok(Region { start, bytes: mapped, mapping, backing, locked })
     }
 
     pub fn bytes(&self) -> usize {
@@ -81,7 +88,7 @@ impl Region {
 
     /// Keeps the memory mapped until the process exits.
     pub(crate) fn leak(&mut self) {
-        self.bytes = 0;
+        self.mapping.bytes = 0;
     }
 
     pub(crate) fn start(&self) -> *mut u8 {
@@ -89,25 +96,75 @@ impl Region {
     }
 }
 
-impl Drop for Region {
-    fn drop(&mut self) {
-        if self.bytes == 0 {
-            return;
-        }
-        // SAFETY: this is exactly the mapping that `new` created.
-        unsafe { libc::munmap(self.start.as_ptr().cast(), self.bytes) };
+/// An address range that is unmapped when this value is dropped.
+#[derive(Debug)]
+struct Mapping {
+    start: NonNull<u8>,
+    bytes: usize,
+}
+
+impl Mapping {
+    fn new(bytes: usize, protection: i32, extra_flags: i32) -> io::Result<Mapping> {
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | extra_flags;
+        // SAFETY: an anonymous mapping at an address the kernel chooses.
+        let start = unsafe { libc::mmap(ptr::null_mut(), bytes, protection, flags, -1, 0) };
+        let start = NonNull::new(start.cast::<u8>()).filter(|_| start != libc::MAP_FAILED);
+        start.map(|start| Mapping { start, bytes }).ok_or_else(io::Error::last_os_error)
+    }
+
+    fn is_resident(&self) -> bool {
+        // With larger pages the kernel writes fewer entries.
+        let mut pages = vec![1u8; self.bytes / PAGE_BYTES];
+        // SAFETY: the vector has an entry for each page of the mapping.
+        let result = unsafe { libc::mincore(self.start.as_ptr().cast(), self.bytes, pages.as_mut_ptr()) };
+        result == 0 && pages.iter().all(|page| page & 1 == 1)
     }
 }
 
-fn map(bytes: usize, extra_flags: i32) -> io::Result<(NonNull<u8>, usize)> {
-    let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | extra_flags;
-    // SAFETY: an anonymous mapping at an address the kernel chooses.
-    let start =
-        unsafe { libc::mmap(std::ptr::null_mut(), bytes, libc::PROT_READ | libc::PROT_WRITE, flags, -1, 0) };
-    if start == libc::MAP_FAILED {
-        return Err(io::Error::last_os_error());
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        if self.bytes > 0 {
+            // SAFETY: this is exactly the mapping that `new` created.
+            unsafe { libc::munmap(self.start.as_ptr().cast(), self.bytes) };
+        }
     }
-    NonNull::new(start.cast::<u8>()).map(|start| (start, bytes)).ok_or_else(io::Error::last_os_error)
+}
+
+/// Maps ordinary pages behind an inaccessible gap, and returns their start. The gap keeps the kernel from
+/// merging the regions of different nodes, and aligns the start for transparent huge pages.
+fn map_apart(bytes: usize) -> io::Result<(NonNull<u8>, Mapping)> {
+    let mapping = Mapping::new(HUGE_PAGE_BYTES + bytes, libc::PROT_NONE, 0)?;
+    let gap = HUGE_PAGE_BYTES - mapping.start.addr().get() % HUGE_PAGE_BYTES;
+    // SAFETY: the gap is at most one huge page, so the range is inside the new mapping.
+    unsafe {
+        let start = mapping.start.add(gap);
+        match libc::mprotect(start.as_ptr().cast(), bytes, libc::PROT_READ | libc::PROT_WRITE) {
+            0 => Ok((start, mapping)),
+            _ => Err(io::Error::last_os_error()),
+        }
+    }
+}
+
+fn map_local_huge_pages(bytes: usize) -> Option<Mapping> {
+    // Two threads must not count on the same free pages.
+    static TAKING: Mutex<()> = Mutex::new(());
+    let _alone = TAKING.lock().unwrap_or_else(PoisonError::into_inner);
+    if free_local_huge_pages().is_some_and(|pages| pages < bytes / HUGE_PAGE_BYTES) {
+        return None;
+    }
+    // Without the size, a host whose default is 1 GiB would spend such a page on each region.
+    let flags = libc::MAP_HUGETLB | libc::MAP_HUGE_2MB | libc::MAP_POPULATE;
+    Mapping::new(bytes, libc::PROT_READ | libc::PROT_WRITE, flags).ok().filter(Mapping::is_resident)
+}
+
+/// The free huge pages on the calling thread's NUMA node. Sysfs tells them also in a container, which often
+/// forbids the system calls for memory policies.
+fn free_local_huge_pages() -> Option<usize> {
+    let mut node = 0u32;
+    // SAFETY: the call writes one integer.
+    unsafe { libc::syscall(libc::SYS_getcpu, 0usize, &raw mut node, 0usize) };
+    let path = format!("/sys/devices/system/node/node{node}/hugepages/hugepages-2048kB/free_hugepages");
+    fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
 #[cfg(test)]
@@ -125,7 +182,7 @@ mod tests {
     }
 
     /// The NUMA nodes that hold pages of the mapping at `start`, from the N0=… fields of numa_maps(5).
-    /// Returns `None` if the kernel has no such file, or has merged the mapping with a neighbour.
+    /// Returns `None` if the kernel has no such file.
     fn nodes_of(start: usize) -> Option<Vec<u32>> {
         let maps = std::fs::read_to_string("/proc/self/numa_maps").ok()?;
         let line = maps.lines().find(|line| {

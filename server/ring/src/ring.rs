@@ -1,18 +1,20 @@
 //! The ring of one thread: set-up, submission, waiting and teardown.
 
-use crate::backend::Backend;
+use crate::backend::{Backend, has_direct_descriptors};
 use crate::buffers::{BufferRing, BufferRingConfig, ReceivedBuffer};
 use crate::completion::Completion;
 use crate::connect::ConnectOperation;
 use crate::doorbell::Doorbell;
 use crate::epoll::Epoll;
-use crate::memory::RegionBacking;
+use crate::memory::{Region, RegionBacking};
+use crate::operations::LongReceive;
 use crate::raw::Wait;
 use crate::send::{Chunk, SendOperation};
 use crate::slot::Slot;
 use crate::uring::Uring;
 use std::collections::{HashMap, VecDeque};
 use std::io;
+use std::ops::Range;
 
 /// The sizes of a ring's queues, descriptor table and buffers.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +23,7 @@ pub struct RingConfig {
     pub entries: u32,
     /// The size of the completion queue.
     pub completion_entries: u32,
-    /// The size of the table of direct descriptors, which must not exceed RLIMIT_NOFILE.
+    /// The size of the table of sockets, which must not exceed RLIMIT_NOFILE.
     pub slots: u32,
     pub buffers: BufferRingConfig,
 }
@@ -68,6 +70,8 @@ pub struct Ring {
     pub(crate) shutting: HashMap<Slot, Shutting>,
     /// The byte limit of one multishot receive, or 0 for no limit.
     pub(crate) receive_bytes_max: u32,
+    /// Set if the kernel does not support that limit.
+    pub(crate) long_receive: Option<LongReceive>,
     /// See [`Ring::set_portions`].
     pub(crate) receive_portion: u32,
     pub(crate) send_portion: u32,
@@ -84,10 +88,22 @@ impl Ring {
 
     /// Like [`Ring::new`], with a given backend.
     pub fn with_backend(config: RingConfig, backend: Backend) -> io::Result<Ring> {
+        Ring::with_buffers(config, backend, BufferRing::new(config.buffers)?)
+    }
+
+    /// Like [`Ring::with_backend`], with memory for the receive buffers that the caller has mapped before.
+    #[doc(hidden)]
+    pub fn with_region(config: RingConfig, backend: Backend, region: Region) -> io::Result<Ring> {
+        Ring::with_buffers(config, backend, BufferRing::within(config.buffers, region)?)
+    }
+
+    fn with_buffers(config: RingConfig, backend: Backend, buffers: BufferRing) -> io::Result<Ring> {
         let RingConfig { entries, completion_entries, slots, .. } = config;
-        let buffers = BufferRing::new(config.buffers)?;
         let driver = match backend {
-            Backend::Uring => Driver::Uring(Uring::new(entries, completion_entries, slots, &buffers)?),
+            Backend::Uring => {
+                let is_direct = has_direct_descriptors();
+                Driver::Uring(Uring::new(entries, completion_entries, slots, is_direct, &buffers)?)
+            }
             Backend::Epoll => Driver::Epoll(Epoll::new(slots)?),
         };
         Ok(Ring {
@@ -103,6 +119,7 @@ impl Ring {
             shutting: HashMap::new(),
 
             receive_bytes_max: 0,
+            long_receive: None,
             receive_portion: u32::MAX,
             send_portion: u32::MAX,
             slots,
@@ -116,6 +133,9 @@ impl Ring {
     /// With io_uring, `Poll` makes no system call when there is nothing to submit or collect.
     pub fn turn(&mut self, wait: Wait) -> io::Result<bool> {
         self.buffers.begin_turn();
+        if let Some(run) = &mut self.long_receive {
+            *run = LongReceive::default();
+        }
         match &mut self.driver {
             Driver::Uring(uring) => uring.turn(wait),
             Driver::Epoll(epoll) => epoll.turn(wait, &mut self.buffers),
@@ -189,6 +209,12 @@ impl Ring {
 
     pub fn buffers_backing(&self) -> RegionBacking {
         self.buffers.backing()
+    }
+
+    /// Where the receive buffers are mapped. They have a line of their own in numa_maps(5).
+    #[doc(hidden)]
+    pub fn buffers_addresses(&self) -> Range<usize> {
+        self.buffers.addresses()
     }
 
     /// Whether the receive buffers are locked in memory.

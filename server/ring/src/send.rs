@@ -4,10 +4,9 @@
 use crate::buffers::LentBuffer;
 use crate::raw::system_call;
 use crate::rights::Rights;
-use crate::slot::Slot;
-use crate::token::Kind;
+use crate::uring::Target;
 use bytes::Bytes;
-use io_uring::{opcode, squeue, types};
+use io_uring::{opcode, squeue};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// Maximum number of chunks in one send. The kernel's limit is `UIO_MAXIOV`, which is 1024.
@@ -134,17 +133,14 @@ impl SendOperation {
     }
 
     /// The submission for the prepared bytes. The operation must stay where it is until it completes.
-    pub(crate) fn entry(&self, slot: Slot) -> squeue::Entry {
-        let token = Kind::Send.token(slot.0);
+    pub(crate) fn entry(&self, Target { number, flags }: Target) -> squeue::Entry {
         if let [only] = self.vectors[..]
             && self.rights.is_none()
         {
-            let bytes = only.iov_len as u32;
-            let send = opcode::Send::new(types::Fixed(slot.0), only.iov_base.cast(), bytes).flags(FLAGS);
-            return send.build().user_data(token);
+            let send = opcode::Send::new(number, only.iov_base.cast(), only.iov_len as u32).flags(FLAGS);
+            return send.build().flags(flags);
         }
         let message = std::ptr::from_ref(&self.message);
-        let send = opcode::SendMsg::new(types::Fixed(slot.0), message).flags(FLAGS as u32);
-        send.build().user_data(token)
+        opcode::SendMsg::new(number, message).flags(FLAGS as u32).build().flags(flags)
     }
 }

@@ -1,6 +1,6 @@
 //! Slots, which identify the sockets of a ring.
 
-/// The index of a socket in the ring's table of direct descriptors.
+/// The index of a socket in the ring's table.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, PartialOrd, Ord)]
 pub struct Slot(pub u32);
 

@@ -230,6 +230,8 @@ const NOT_SETTINGS: &[&str] = &[
     "TRANSCRIPTS",
     #[cfg(debug_assertions)]
     "LOSE_UNSYNCED",
+    #[cfg(debug_assertions)]
+    "ORDINARY_DESCRIPTORS",
 ];
 
 fn is_of_tools(key: &str) -> bool {

@@ -167,7 +167,7 @@ fn running_out_of_descriptors_hurts_nobody_who_is_connected() {
     let server = Server::start_in(folder, command, &["--cores", "0"]);
     let mut first = server.connect();
     first.subscribe("a", None);
-    // Places are direct descriptors, as many as open files are allowed.
+    // A shard has at most as many slots as open files are allowed.
     let streams: Vec<_> = (0..200)
         .map(|_| std::net::TcpStream::connect(&server.native).expect("the backlog takes it"))
         .collect();

@@ -8,7 +8,7 @@ use crate::token::Kind;
 use io_uring::{opcode, squeue, types};
 use std::fs::File;
 use std::io;
-use std::os::fd::{IntoRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd};
 
 impl Uring {
     pub fn call(&mut self, ticket: u32, operation: FileOperation) -> io::Result<()> {
@@ -33,12 +33,16 @@ impl Uring {
     }
 
     pub fn close_file(&mut self, file: File) -> io::Result<()> {
-        let close = opcode::Close::new(types::Fd(file.into_raw_fd())).build().flags(squeue::Flags::ASYNC);
-        self.queue(&close.user_data(Kind::Release.token(0)))
+        let descriptor = file.into_raw_fd();
+        let close = opcode::Close::new(types::Fd(descriptor)).build().flags(squeue::Flags::ASYNC);
+        self.queue(&close.user_data(Kind::Release.token(descriptor as u32)))
     }
 
     pub fn hold(&mut self, slot: Slot, lock: OwnedFd) -> io::Result<()> {
-        self.install(slot, lock)
+        let Some(table) = &mut self.ordinary else { return self.install(slot, lock) };
+        table.reserve(slot);
+        // A kill closes ordinary descriptors before the ring's writes have ended.
+        self.io.submitter().register_files_update(0, &[lock.as_raw_fd()]).map(drop)
     }
 
     pub fn set_worker_affinity(&mut self, cores: &libc::cpu_set_t) -> io::Result<()> {

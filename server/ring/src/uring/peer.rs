@@ -1,19 +1,17 @@
 //! Looks up the peer address of a connection, since getpeername(2) does not accept a direct descriptor.
 //!
-//! From Linux 6.19, io_uring has a command for this. From 6.8, the ring installs an ordinary descriptor,
-//! queries it and closes it. Older kernels use [`PlainAccepts`].
+//! From Linux 6.19, io_uring has a command for this. On older kernels, the ring installs an ordinary
+//! descriptor, queries it and closes it.
 #![allow(unsafe_code)]
 
 use super::entry::with_optlen;
-use crate::raw::negated;
-use crate::slot::{FreeSlots, Slot};
+use crate::slot::Slot;
 use crate::token::Kind;
-use io_uring::{IoUring, opcode, squeue, types};
+use io_uring::{opcode, squeue, types};
 use socket2::{SockAddr, SockAddrStorage};
 use std::collections::BTreeMap;
-use std::io;
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{FromRawFd, OwnedFd};
 
 /// See io_uring_prep_cmd_getsockname(3).
 const SOCKET_URING_OP_GETSOCKNAME: u32 = 5;
@@ -79,48 +77,5 @@ impl Peers {
             }
             _ => Found::Address(None),
         }
-    }
-}
-
-/// Before Linux 6.8, connections are accepted as ordinary descriptors. Their peer is recorded, and then they
-/// move into the ring's table.
-pub(crate) struct PlainAccepts {
-    free_slots: FreeSlots,
-    addresses: BTreeMap<Slot, Option<SocketAddr>>,
-}
-
-impl PlainAccepts {
-    pub fn new(slots: u32) -> PlainAccepts {
-        PlainAccepts { free_slots: FreeSlots::new(slots), addresses: BTreeMap::new() }
-    }
-
-    /// Takes the result of a successful accept. Returns the slot, or a negated error number.
-    #[cold]
-    pub fn accepted(&mut self, ring: &IoUring, result: i32) -> i32 {
-        // SAFETY: the kernel has just created this descriptor, and it has no other owner.
-        self.adopt(ring, unsafe { OwnedFd::from_raw_fd(result) })
-    }
-
-    /// Returns the slot, or a negated error number.
-    pub fn adopt(&mut self, ring: &IoUring, descriptor: OwnedFd) -> i32 {
-        let Some(slot) = self.free_slots.lowest() else { return -libc::ENFILE };
-        self.install(ring, slot, descriptor).map_or_else(|error| negated(&error), |()| slot.0 as i32)
-    }
-
-    pub fn install(&mut self, ring: &IoUring, slot: Slot, descriptor: OwnedFd) -> io::Result<()> {
-        ring.submitter().register_files_update(slot.0, &[descriptor.as_raw_fd()])?;
-        self.free_slots.take(slot);
-        self.addresses.insert(slot, TcpStream::from(descriptor).peer_addr().ok());
-        Ok(())
-    }
-
-    pub fn address(&self, slot: Slot) -> Option<SocketAddr> {
-        *self.addresses.get(&slot)?
-    }
-
-    #[cold]
-    pub fn closed(&mut self, slot: Slot) {
-        self.addresses.remove(&slot);
-        self.free_slots.release(slot);
     }
 }

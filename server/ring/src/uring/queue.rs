@@ -1,17 +1,18 @@
 //! The submission and completion queues: set-up, waiting and teardown.
 #![allow(unsafe_code)]
 
-use super::peer::{Peers, PlainAccepts};
+use super::peer::Peers;
+use super::table::OrdinaryTable;
 use crate::buffers::BufferRing;
 use crate::file::FileOperation;
 use crate::raw::{RawCompletion, Wait};
 use crate::slot::Slot;
 use crate::token::Kind;
 use io_uring::types::{CancelBuilder, SubmitArgs, Timespec};
-use io_uring::{IoUring, Probe, cqueue, opcode, squeue};
+use io_uring::{IoUring, cqueue, squeue};
 use std::collections::BTreeMap;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{FromRawFd, OwnedFd};
 use std::time::Duration;
 
 /// `IORING_ENTER_GETEVENTS`: run the deferred completions of this thread.
@@ -21,22 +22,28 @@ const ENTRIES_MIN: u32 = 32;
 pub(crate) struct Uring {
     pub(super) io: IoUring,
     pub(super) peers: Peers,
-    /// Set on kernels that cannot tell the peer of a direct descriptor.
-    pub(super) plain_accepts: Option<PlainAccepts>,
+    /// The sockets, unless they are direct descriptors.
+    pub(super) ordinary: Option<OrdinaryTable>,
     /// Sockets on their way into the table, by ticket. The kernel replaces the boxed descriptor number with
     /// the slot.
     pub(super) adoptions: BTreeMap<u32, (Box<i32>, OwnedFd)>,
     /// By ticket.
     pub(super) files: Vec<Option<FileOperation>>,
-    /// The size of the table of descriptors.
-    slots: u32,
+    /// The size of the kernel's table of direct descriptors.
+    direct_slots: u32,
     /// The number of operations that the kernel has not completed yet.
     pub(super) in_flight: usize,
 }
 
 impl Uring {
     /// `buffers` must stay mapped until [`Uring::quiesce`] has succeeded.
-    pub fn new(entries: u32, completion_entries: u32, slots: u32, buffers: &BufferRing) -> io::Result<Uring> {
+    pub fn new(
+        entries: u32,
+        completion_entries: u32,
+        slots: u32,
+        is_direct: bool,
+        buffers: &BufferRing,
+    ) -> io::Result<Uring> {
         let build = |shift: u32| {
             IoUring::builder()
                 .setup_clamp()
@@ -62,19 +69,17 @@ impl Uring {
                 built => break built?,
             }
         };
-        io.submitter().register_files_sparse(slots)?;
+        // A held lock is always a direct descriptor.
+        let direct_slots = if is_direct { slots } else { 1 };
+        io.submitter().register_files_sparse(direct_slots)?;
         buffers.register(&io)?;
-        let mut probe = Probe::new();
-        io.submitter().register_probe(&mut probe)?;
-        let plain_accepts =
-            (!probe.is_supported(opcode::FixedFdInstall::CODE)).then(|| PlainAccepts::new(slots));
         Ok(Uring {
             io,
             peers: Peers::default(),
-            plain_accepts,
+            ordinary: (!is_direct).then(|| OrdinaryTable::new(slots)),
             adoptions: BTreeMap::new(),
             files: Vec::new(),
-            slots,
+            direct_slots,
             in_flight: 0,
         })
     }
@@ -103,9 +108,10 @@ impl Uring {
         let ((kind, index), flags) = (Kind::of(entry.user_data()), entry.flags());
         let (more, mut result) = (cqueue::more(flags), entry.result());
         self.in_flight -= usize::from(!more);
-        match (&mut self.plain_accepts, kind, result) {
-            (Some(accepts), Kind::Accept, 0..) => result = accepts.accepted(&self.io, result),
-            (Some(accepts), Kind::Close, 0..) => accepts.closed(Slot(index)),
+        match (&mut self.ordinary, kind, result) {
+            (Some(table), Kind::Accept, 0..) => result = table.accepted(result),
+            (Some(table), Kind::Close, 0..) => table.closed(Slot(index)),
+            (_, Kind::Release, ..0) => close_if_cancelled(index, result),
             (_, Kind::Adopt, _) => result = self.adopted(index, result),
             _ => {}
         }
@@ -116,9 +122,9 @@ impl Uring {
     #[cold]
     fn adopted(&mut self, ticket: u32, result: i32) -> i32 {
         let (slot, descriptor) = self.adoptions.remove(&ticket).expect("an adoption completes once");
-        match &mut self.plain_accepts {
+        match &mut self.ordinary {
             _ if result < 0 => result,
-            Some(accepts) => accepts.adopt(&self.io, descriptor),
+            Some(table) => table.adopt(descriptor),
             None => *slot,
         }
     }
@@ -131,7 +137,7 @@ impl Uring {
         for _ in 0..64 {
             if self.in_flight == 0 {
                 // Close all sockets and files now. The kernel's teardown would take tens of milliseconds.
-                let _ = self.io.submitter().register_files_update(0, &vec![-1; self.slots as usize]);
+                let _ = self.io.submitter().register_files_update(0, &vec![-1; self.direct_slots as usize]);
                 return true;
             }
             let step = Timespec::from(Duration::from_millis(10));
@@ -140,6 +146,7 @@ impl Uring {
         }
         std::mem::forget(std::mem::take(&mut self.files));
         std::mem::forget(std::mem::take(&mut self.peers));
+        std::mem::forget(self.ordinary.take());
         std::mem::forget(std::mem::take(&mut self.adoptions));
         false
     }
@@ -179,6 +186,15 @@ impl Uring {
 
     fn block(&mut self, arguments: &SubmitArgs<'_, '_>) -> io::Result<()> {
         settle(self.io.submitter().submit_with_args(1, arguments))
+    }
+}
+
+/// The kernel cancels a close that waits for a worker if the ring is dropped, or if no worker can start.
+#[cold]
+fn close_if_cancelled(descriptor: u32, result: i32) {
+    if result == -libc::ECANCELED {
+        // SAFETY: the operation owned the descriptor, and has not closed it.
+        drop(unsafe { OwnedFd::from_raw_fd(descriptor as i32) });
     }
 }
 

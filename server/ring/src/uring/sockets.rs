@@ -3,6 +3,7 @@
 use super::entry::with_optlen;
 use super::peer::Found;
 use super::queue::Uring;
+use super::table::Target;
 use crate::buffers::BUFFER_GROUP;
 use crate::completion::Completion;
 use crate::connect::ConnectOperation;
@@ -17,8 +18,8 @@ use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
 impl Uring {
     pub fn install(&mut self, slot: Slot, descriptor: OwnedFd) -> io::Result<()> {
-        match &mut self.plain_accepts {
-            Some(accepts) => accepts.install(&self.io, slot, descriptor),
+        match &mut self.ordinary {
+            Some(table) => table.install(slot, descriptor),
             None => self.io.submitter().register_files_update(slot.0, &[descriptor.as_raw_fd()]).map(drop),
         }
     }
@@ -29,7 +30,7 @@ impl Uring {
         assert!(!self.adoptions.contains_key(&ticket), "one adoption at a time per ticket");
         let number = Box::new(descriptor.as_raw_fd());
         let (number, _) = self.adoptions.entry(ticket).or_insert((number, descriptor));
-        let entry = match self.plain_accepts {
+        let entry = match self.ordinary {
             Some(_) => opcode::Nop::new().build(),
             None => opcode::FilesUpdate::new(&raw mut **number, 1).offset(ANY_SLOT).build(),
         };
@@ -38,7 +39,7 @@ impl Uring {
 
     pub fn accept(&mut self, listener: u32, descriptor: BorrowedFd<'_>) -> io::Result<()> {
         let accept = opcode::AcceptMulti::new(Fd(descriptor.as_raw_fd()));
-        let accept = match self.plain_accepts {
+        let accept = match self.ordinary {
             Some(_) => accept.flags(libc::SOCK_CLOEXEC),
             None => accept.allocate_file_index(true),
         };
@@ -51,7 +52,7 @@ impl Uring {
     }
 
     pub fn look_up_peer(&mut self, slot: Slot) -> io::Result<()> {
-        let entry = match self.plain_accepts {
+        let entry = match self.ordinary {
             Some(_) => opcode::Nop::new().build().user_data(Kind::Peer.token(slot.0)),
             None => self.peers.entry(slot),
         };
@@ -60,8 +61,8 @@ impl Uring {
 
     /// Returns `None` if the look-up had to be started again.
     pub fn finish_look_up(&mut self, slot: Slot, result: i32) -> Option<Completion> {
-        if let Some(accepts) = &self.plain_accepts {
-            return Some(Completion::Peer { slot, address: accepts.address(slot) });
+        if let Some(table) = &self.ordinary {
+            return Some(Completion::Peer { slot, address: table.peer(slot) });
         }
         match self.peers.found(slot, result) {
             Found::Address(address) => Some(Completion::Peer { slot, address }),
@@ -84,36 +85,44 @@ impl Uring {
     /// A `bytes_max` of 0 is no limit.
     #[inline]
     pub fn receive(&mut self, slot: Slot, bytes_max: u32) -> io::Result<()> {
-        let receive = opcode::RecvMulti::new(Fixed(slot.0), BUFFER_GROUP).build();
+        let Target { number, flags } = self.target(slot);
+        let receive = opcode::RecvMulti::new(number, BUFFER_GROUP).build().flags(flags);
         self.queue(&with_optlen(receive.user_data(Kind::Receive.token(slot.0)), bytes_max))
     }
 
     pub fn receive_once(&mut self, slot: Slot) -> io::Result<()> {
-        let receive = opcode::Recv::new(Fixed(slot.0), std::ptr::null_mut(), 0).buf_group(BUFFER_GROUP);
-        self.queue(
-            &receive.build().flags(squeue::Flags::BUFFER_SELECT).user_data(Kind::Receive.token(slot.0)),
-        )
+        let Target { number, flags } = self.target(slot);
+        let receive = opcode::Recv::new(number, std::ptr::null_mut(), 0).buf_group(BUFFER_GROUP).build();
+        let flags = flags | squeue::Flags::BUFFER_SELECT;
+        self.queue(&receive.flags(flags).user_data(Kind::Receive.token(slot.0)))
     }
 
     /// `operation` must not move or change until it completes.
     #[inline]
     pub fn send(&mut self, slot: Slot, operation: &SendOperation) -> io::Result<()> {
-        self.queue(&operation.entry(slot))
+        self.queue(&operation.entry(self.target(slot)).user_data(Kind::Send.token(slot.0)))
     }
 
     /// `operation` must not move until it completes.
     pub fn connect(&mut self, slot: Slot, operation: &ConnectOperation) -> io::Result<()> {
         let address = std::ptr::from_ref(&operation.address).cast();
-        let connect = opcode::Connect::new(Fixed(slot.0), address, operation.address_bytes);
-        self.queue(&connect.build().user_data(Kind::Connect.token(slot.0)))
+        let Target { number, flags } = self.target(slot);
+        let connect = opcode::Connect::new(number, address, operation.address_bytes);
+        self.queue(&connect.build().flags(flags).user_data(Kind::Connect.token(slot.0)))
     }
 
     pub fn shut_down(&mut self, slot: Slot, how: i32) -> io::Result<()> {
-        self.queue(&opcode::Shutdown::new(Fixed(slot.0), how).build().user_data(Kind::ShutDown.token(slot.0)))
+        let Target { number, flags } = self.target(slot);
+        let shutdown = opcode::Shutdown::new(number, how).build().flags(flags);
+        self.queue(&shutdown.user_data(Kind::ShutDown.token(slot.0)))
     }
 
     pub fn close(&mut self, slot: Slot) -> io::Result<()> {
-        self.queue(&opcode::Close::new(Fixed(slot.0)).build().user_data(Kind::Close.token(slot.0)))
+        let close = match &mut self.ordinary {
+            Some(table) => opcode::Close::new(table.remove(slot)),
+            None => opcode::Close::new(Fixed(slot.0)),
+        };
+        self.queue(&close.build().user_data(Kind::Close.token(slot.0)))
     }
 
     pub fn watch_doorbell(&mut self, descriptor: BorrowedFd<'_>) -> io::Result<()> {
@@ -124,11 +133,15 @@ impl Uring {
     pub fn cancel(&mut self, kind: Kind, index: u32) -> io::Result<()> {
         self.queue(&opcode::AsyncCancel::new(kind.token(index)).build().user_data(Kind::Cancel.token(0)))
     }
+
+    #[inline]
+    fn target(&self, slot: Slot) -> Target {
+        self.ordinary.as_ref().map_or(Target::direct(slot), |table| table.target(slot))
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::peer::PlainAccepts;
     use super::*;
     use crate::buffers::{BufferRing, BufferRingConfig};
     use std::io::Write;
@@ -136,10 +149,10 @@ mod tests {
     use std::os::fd::AsFd;
 
     /// Runs `test` on a ring with two slots.
-    fn with_ring(test: impl FnOnce(&mut Uring)) {
+    fn with_ring(is_direct: bool, test: impl FnOnce(&mut Uring)) {
         let config = BufferRingConfig { buffer_bytes: 256, buffers: 2, favoured: None, huge_pages: false };
         let buffers = BufferRing::new(config).expect("memory");
-        match Uring::new(8, 16, 2, &buffers) {
+        match Uring::new(8, 16, 2, is_direct, &buffers) {
             Ok(mut ring) => test(&mut ring),
             Err(error) => {
                 writeln!(io::stderr(), "skipped: this test needs io_uring: {error}").expect("stderr");
@@ -166,21 +179,20 @@ mod tests {
     #[test]
     fn a_peer_is_found_before_and_after_the_command_was_refused() {
         for listener in ["127.0.0.1:0", "[::1]:0"].into_iter().flat_map(TcpListener::bind) {
-            with_ring(|ring| {
+            with_ring(crate::has_direct_descriptors(), |ring| {
                 let client = TcpStream::connect(listener.local_addr().expect("an address")).expect("connect");
                 ring.install(Slot(0), listener.accept().expect("accept").0.into()).expect("a free slot");
                 ring.install(Slot(1), io::pipe().expect("a pipe").0.into()).expect("a free slot");
                 let address = client.local_addr().ok();
                 assert_eq!([0, 1, 0].map(|slot| peer(ring, slot)), [address, None, address]);
-                assert!(ring.peers.lacks_command || ring.plain_accepts.is_some());
+                assert!(ring.peers.lacks_command || ring.ordinary.is_some());
             });
         }
     }
 
     #[test]
     fn peers_are_known_with_the_operations_of_linux_6_1() {
-        with_ring(|ring| {
-            ring.plain_accepts = Some(PlainAccepts::new(2));
+        with_ring(false, |ring| {
             let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
             ring.accept(0, listener.as_fd()).expect("accept");
             let connect = |ring: &mut Uring, expected: i32| {

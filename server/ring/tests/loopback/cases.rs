@@ -7,7 +7,7 @@ use std::ffi::CString;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ fn ring_of(buffers: BufferRingConfig) -> Ring {
     .expect("a ring")
 }
 
-fn kernel_version() -> Vec<u32> {
+pub fn kernel_version() -> Vec<u32> {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("Linux");
     release.split(['.', '-']).map_while(|number| number.parse().ok()).collect()
 }
@@ -77,9 +77,6 @@ fn received_bytes_are_echoed_whole_through_owned_and_shared_chunks() {
 
 #[test]
 fn a_dropped_ring_has_closed_its_sockets() {
-    if kernel_version() < vec![6, 13] {
-        return ringbolt_testkit::skip("this kernel may close a slot later");
-    }
     let mut ring = ring(8, 1024);
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
     let (slot, mut client) = accept(&mut ring, &listener);
@@ -87,6 +84,68 @@ fn a_dropped_ring_has_closed_its_sockets() {
     client.set_nonblocking(true).expect("nonblocking");
     drop(ring);
     assert_eq!(client.read(&mut [0]).ok(), Some(0));
+}
+
+#[test]
+fn a_closed_socket_is_freed_beside_an_older_receive() {
+    let mut ring = ring(8, 1024);
+    let (staying, _silent_client) = UnixStream::pair().expect("a pair");
+    ring.install(Slot(0), staying.into()).expect("install");
+    ring.receive(Slot(0)).expect("receive");
+    for _ in 0..3 {
+        let (leaving, mut client) = UnixStream::pair().expect("a pair");
+        ring.install(Slot(1), leaving.into()).expect("install");
+        ring.close(Slot(1)).expect("close");
+        assert!(matches!(next(&mut ring), Completion::Closed { slot: Slot(1) }));
+        client.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
+        assert_eq!(client.read_to_end(&mut Vec::new()).expect("the end of the stream"), 0);
+    }
+}
+
+#[test]
+fn an_operation_behind_a_close_reaches_no_other_socket() {
+    let mut ring = ring(8, 1024);
+    ring.install(Slot(0), UnixStream::pair().expect("a pair").0.into()).expect("install");
+    ring.close(Slot(0)).expect("close");
+    assert!(matches!(next(&mut ring), Completion::Closed { .. }));
+    // One of these is likely to get the number of the closed descriptor.
+    let _others = UnixStream::pair().expect("a pair");
+    ring.send(Slot(0), vec![Chunk::Owned(vec![7])]).expect("send");
+    let Completion::Sent { error: Some(error), .. } = next(&mut ring) else { panic!("it was sent") };
+    assert_eq!(error.raw_os_error(), Some(libc::EBADF));
+}
+
+#[test]
+fn a_socket_that_is_installed_over_another_replaces_it() {
+    let mut ring = ring(8, 1024);
+    let [mut first, mut second] = [(); 2].map(|()| {
+        let (own, client) = UnixStream::pair().expect("a pair");
+        ring.install(Slot(5), own.into()).expect("install");
+        client
+    });
+    ring.send(Slot(5), vec![Chunk::Owned(vec![7])]).expect("send");
+    assert!(matches!(next(&mut ring), Completion::Sent { error: None, .. }));
+    assert_eq!([first.read(&mut [0]).ok(), second.read(&mut [0]).ok()], [Some(0), Some(1)]);
+}
+
+#[test]
+fn a_dropped_ring_frees_the_files_that_it_held_or_was_closing() {
+    for _ in 0..20 {
+        let mut ring = ring(8, 1024);
+        let pair = || {
+            let (own, client) = UnixStream::pair().expect("a pair");
+            client.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
+            (OwnedFd::from(own), client)
+        };
+        let ((held, of_held), (released, of_released)) = (pair(), pair());
+        ring.hold(held).expect("hold");
+        ring.release(Arc::new(released.into())).expect("release");
+        drop(ring);
+        for mut client in [of_held, of_released] {
+            // The teardown of the ring interrupts this thread.
+            assert_eq!(client.read_to_end(&mut Vec::new()).expect("the end of the stream"), 0);
+        }
+    }
 }
 
 #[test]
@@ -120,20 +179,24 @@ fn a_receive_with_a_limit_leaves_the_rest_in_its_socket() {
 }
 
 #[test]
-fn a_receive_that_ends_with_32_buffers_misses_no_reset() {
-    for buffers in [31, 32, 33, 64] {
-        let mut ring = ring(64, 256);
-        if !ring.limit_receives(32 * 256).expect("a probe") {
-            return ringbolt_testkit::skip("this kernel has no limit for receives");
-        }
+fn a_reset_is_reported_behind_any_number_of_buffers() {
+    for buffers in [1, 31, 32, 33, 34, 64, 70, 100] {
+        let mut ring = ring(128, 256);
+        ring.limit_receives(32 * 256).expect("a probe");
         let slot = reset_behind(&mut ring, buffers * 256);
-        while let Completion::Received { outcome: ReceiveOutcome::Data { buffer, armed }, .. } =
-            next(&mut ring)
-        {
-            ring.recycle(buffer);
-            if !armed {
-                ring.receive(slot).expect("receive");
+        loop {
+            let Completion::Received { outcome, .. } = next(&mut ring) else { panic!("not a receive") };
+            match outcome {
+                ReceiveOutcome::Data { buffer, armed } => {
+                    ring.recycle(buffer);
+                    if armed {
+                        continue;
+                    }
+                }
+                ReceiveOutcome::Cancelled | ReceiveOutcome::BuffersExhausted => {}
+                ReceiveOutcome::Failed(_) | ReceiveOutcome::EndOfStream => break,
             }
+            ring.receive(slot).expect("receive");
         }
     }
 }
@@ -478,7 +541,7 @@ fn file_calls_write_read_punch_and_unlink() {
         let Completion::File { ticket: 3, outcome } = next(&mut ring) else { panic!("another completion") };
         outcome
     };
-    let directory = Arc::new(File::open(env!("CARGO_TARGET_TMPDIR")).expect("a directory"));
+    let directory = Arc::new(File::open(std::env::temp_dir()).expect("a directory"));
     let open = FileCall::Open { name: name.clone(), flags: libc::O_RDWR | libc::O_CREAT };
     let FileOutcome::Opened(file) = call(&directory, open) else { panic!("not opened") };
     assert!(matches!(call(&directory, FileCall::Unlink { name: name.clone() }), FileOutcome::Done(_)));

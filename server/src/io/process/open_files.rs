@@ -2,16 +2,18 @@
 
 use crate::config::Config;
 use crate::io::{admin, storage};
-use ringbolt_ring::Backend;
+use ringbolt_ring::{Backend, has_direct_descriptors};
 
 /// Standard streams, log and audit files, signals, the admin listeners and outbound HTTP.
 const BASE: usize = 32;
-/// A shard's listeners, poller, doorbell and capture file.
+/// A shard's listeners, ring or poller, executor, doorbell and capture file.
 const PER_SHARD: usize = 16;
 /// Cached files in each of their three open modes, plus write-ahead logs and unsynced files.
 const STORE_PER_SHARD: usize = 3 * storage::FILES_MAX + 32;
 /// Accepted sockets that may wait for one shard: as many as it starts in two turns.
 const IN_TRANSIT_MAX: u64 = 64;
+/// The table costs 8 bytes per descriptor, so it grows further only when it must.
+const GROWN_MAX: u64 = 128 << 10;
 
 #[derive(Clone, Copy)]
 pub(super) struct OpenFiles {
@@ -33,11 +35,19 @@ impl OpenFiles {
 
     /// The connections that one shard can hold under `limit`.
     pub fn capacity(self, backend: Backend, limit: u64) -> u64 {
-        match backend {
-            // Each ring has its own table of direct descriptors.
-            Backend::Uring => limit,
-            // Clients get at least a quarter, since the reserve is rarely used in full.
-            Backend::Epoll => limit.saturating_sub(self.reserved).max(limit / 4) / self.shards,
+        if has_own_tables(backend) {
+            return limit;
+        }
+        // Clients get at least a quarter, since the reserve is rarely used in full.
+        limit.saturating_sub(self.reserved).max(limit / 4) / self.shards
+    }
+
+    /// Grows the process's table of descriptors to the size that the connections need. The kernel doubles it
+    /// on demand, but each time the shard that accepts a connection waits for milliseconds.
+    pub fn grow_table(self, backend: Backend, limit: u64) {
+        if !has_own_tables(backend) {
+            let wanted = (self.reserved + self.shards * self.connections_max).min(limit).min(GROWN_MAX);
+            let _grows_on_demand = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), wanted as i32 - 1);
         }
     }
 
@@ -59,4 +69,9 @@ impl OpenFiles {
             )
         })
     }
+}
+
+/// Whether each ring has its own table of direct descriptors. With epoll, io_uring is not even probed.
+fn has_own_tables(backend: Backend) -> bool {
+    backend == Backend::Uring && has_direct_descriptors()
 }
