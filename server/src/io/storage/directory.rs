@@ -1,6 +1,6 @@
 //! The store directory and its exclusive lock.
 
-use super::btrfs;
+use super::copy_on_write;
 use super::power_cut::PowerCut;
 use crate::io::os::files::sync_folder_of;
 use ringbolt_streams::{FileName, Sizes};
@@ -50,7 +50,7 @@ impl Directory {
             directory.lock_file = lock_file(path, true)?;
         }
         if directory.is_btrfs {
-            btrfs::convert(path, &directory.list()?)?;
+            copy_on_write::convert(path, &directory.list()?)?;
         }
         if directory.list()?.is_empty() {
             // The parent directories may be unsynced, for example after an interrupted start.
@@ -74,7 +74,7 @@ impl Directory {
         refuse_streams_of_nats_server(path)?;
         refuse_streams_of_nats_server(&path.join("jetstream"))?;
         lock_or_wait(&file, path)?;
-        let (lock_file, is_btrfs) = (lock_file(path, false)?, btrfs::is_btrfs(&file));
+        let (lock_file, is_btrfs) = (lock_file(path, false)?, copy_on_write::is_btrfs(&file));
         let is_local =
             rustix::fs::fstatfs(&file).is_ok_and(|system| LOCAL_SYSTEMS.contains(&(system.f_type as u32)));
         let power_cut = PowerCut::is_wanted().then(|| PowerCut::roll_back(path)).transpose()?;

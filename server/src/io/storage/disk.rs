@@ -1,6 +1,6 @@
 //! Performs store operations on a ring, opening files as needed.
 
-use super::btrfs;
+use super::copy_on_write;
 use super::descriptors::{Descriptors, OpenMode};
 use super::directory::Directory;
 use super::power_cut::Covered;
@@ -94,8 +94,8 @@ impl Disk {
                 if job.operation.action != Action::Create {
                     return self.call(ring, ticket, job, Some(file)).map(|()| None);
                 }
-                if self.directory.is_btrfs && btrfs::is_overwritten(name) {
-                    let _retried_at_the_next_start = btrfs::disable_copy_on_write(&file);
+                if self.directory.is_btrfs && copy_on_write::is_overwritten(name) {
+                    let _retried_at_the_next_start = copy_on_write::disable_copy_on_write(&file);
                 }
                 Ok(Vec::new())
             }

@@ -1,7 +1,7 @@
 //! File I/O for streams: the store directory, disk operations and recovery at startup.
 
 mod blocking;
-mod btrfs;
+mod copy_on_write;
 mod descriptors;
 mod directory;
 mod disk;

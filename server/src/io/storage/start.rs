@@ -1,6 +1,7 @@
 //! Locks and recovers the store, and divides it among the shards.
 
 use super::blocking::Blocking;
+use super::copy_on_write;
 use super::directory::Directory;
 use super::disk::{Disk, WriteMode};
 use super::probe;
@@ -87,6 +88,9 @@ impl Store {
                     path.display()
                 );
             }
+        }
+        if copy_on_write::is_xfs(&self.directory.file) {
+            copy_on_write::keep_unshared(path);
         }
         let all: Vec<Listing> = volumes.iter().flat_map(Recovered::listings).collect();
         tracing::info!("Streams: {} recovered from {} in {:.1?}", all.len(), path.display(), began.elapsed());
