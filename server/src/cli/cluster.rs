@@ -308,6 +308,7 @@ impl Node {
             std::fs::rename(&log, self.folder.join(LAST_LOG))?;
         }
         let log = File::create(log)?;
+        crate::io::huge_pages::restore();
         let mut command = process::Command::new(std::env::current_exe()?);
         command.process_group(0).stdin(lock).stdout(log.try_clone()?).stderr(log);
         let nats = if port == 0 { self.address("nats", None) } else { format!("127.0.0.1:{port}") };

@@ -32,6 +32,8 @@ use words::{EXIT_CONFIG, complain, printed, say, told};
 pub use command::command;
 
 pub fn main() -> ExitCode {
+    // Reading the settings would already take several huge pages.
+    crate::io::huge_pages::disable();
     // nats-server's long flags may start with a single dash, which clap cannot parse.
     let mut arguments = std::env::args().skip(1);
     if arguments.next().as_deref() == Some("nats") {

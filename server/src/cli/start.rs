@@ -212,7 +212,6 @@ pub(super) fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Exit
     if checked != ExitCode::SUCCESS {
         return checked;
     }
-    crate::io::huge_pages::disable();
     let ran = runtime::run(config, limits, reload);
     log::flush();
     match ran {

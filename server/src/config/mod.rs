@@ -2,6 +2,7 @@
 //! the flags. `read` turns that text into checked values. The table in `settings` drives both stages, the
 //! help and the reference page.
 
+mod cgroups;
 mod cores;
 mod error;
 mod exposure;

@@ -64,16 +64,20 @@ pub struct Placement {
 impl Resources {
     /// The default shard count and the limit that lowered it, if any.
     pub(super) fn default_shards(&self, uses_uring: impl FnOnce() -> bool) -> (usize, Option<String>) {
-        let mut least = (self.cores.len().min(SHARDS_MAX), None);
+        let mut least = (self.cores.len(), None);
         let mut lower = |shards: usize, limit: String| {
             if shards.max(1) < least.0 {
                 least = (shards.max(1), Some(limit));
             }
         };
+        lower(
+            SHARDS_MAX,
+            format!("the maximum of {SHARDS_MAX} shards ({} CPUs are allowed)", self.cores.len()),
+        );
         if let Some(cpus) = self.cpu_quota {
             lower(cpus.ceil() as usize, format!("the cgroup's quota of {cpus} CPUs"));
         }
-        let memory = self.memory_limit.unwrap_or(usize::MAX).min(self.machine_memory);
+        let memory = self.usable_memory();
         lower(memory / MEMORY_BYTES_PER_SHARD, format!("{} MiB of memory", memory >> 20));
         let rings = (self.lockable_bytes() / SMALLEST_RING.1) as usize;
         if rings < self.cores.len() && self.memlock_bytes >= MEMLOCK_BYTES_MIN && uses_uring() {
@@ -135,7 +139,8 @@ mod tests {
     fn the_default_shard_count_follows_the_tightest_limit() {
         for (host, shards, limit) in [
             (host(64), 64, None),
-            (host(256), 128, None),
+            (host(128), 128, None),
+            (host(192), 128, Some("the maximum of 128 shards")),
             (
                 Resources { cpu_quota: Some(2.0), memory_limit: Some(256 << 20), ..host(64) },
                 2,

@@ -1,11 +1,12 @@
 //! The CPUs and memory that the host gives this process. Defaults are derived from them.
 
+use super::cgroups::Cgroups;
 use super::cores::parse_cores;
 use super::topology;
-use rustix::process::{Resource, getrlimit};
-use rustix::thread::{CapabilitySet, capabilities};
+use rustix::process::{Resource, getpid, getrlimit};
+use rustix::thread::{CapabilitySet, CpuSet, capabilities, sched_getaffinity};
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::OnceLock;
 
 /// These kernels count io_uring's queues against RLIMIT_MEMLOCK.
@@ -17,9 +18,11 @@ pub struct Resources {
     pub cores: Vec<usize>,
     /// Whether glommio can read the CPU topology, which it needs to pin an executor.
     pub has_topology: bool,
-    /// The lowest limits of the process's cgroup and its ancestors, in CPUs and in bytes.
+    /// The lowest quota of the process's cgroup and its ancestors, in CPUs.
     pub cpu_quota: Option<f64>,
+    /// The lowest limit of those cgroups, RLIMIT_AS and RLIMIT_DATA, in bytes.
     pub memory_limit: Option<usize>,
+    /// The memory of the NUMA nodes from which the process may allocate.
     pub machine_memory: usize,
     /// The soft RLIMIT_MEMLOCK; `u64::MAX` is unlimited.
     pub memlock_bytes: u64,
@@ -32,17 +35,9 @@ impl Resources {
     pub fn of_host() -> &'static Resources {
         static HOST: OnceLock<Resources> = OnceLock::new();
         HOST.get_or_init(|| {
-            let groups = read("/proc/self/cgroup");
-            let memory = |group: PathBuf| {
-                ["memory.max", "memory.limit_in_bytes"].iter().find_map(|name| limit(&read(group.join(name))))
-            };
-            let cpu = |group: PathBuf| {
-                quota(
-                    &["cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us"]
-                        .map(|name| read(group.join(name)))
-                        .concat(),
-                )
-            };
+            let groups = Cgroups::of_process();
+            let mappable =
+                [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current?.try_into().ok());
             // The capability counts only in the initial user namespace, which maps all user ids.
             let is_exempt = capabilities(None)
                 .is_ok_and(|sets| sets.effective.contains(CapabilitySet::IPC_LOCK))
@@ -52,43 +47,81 @@ impl Resources {
             Resources {
                 has_topology: ordered.is_some(),
                 cores: ordered.unwrap_or(allowed),
-                cpu_quota: cgroups(&groups, "cpu").into_iter().filter_map(cpu).min_by(f64::total_cmp),
-                memory_limit: cgroups(&groups, "memory").into_iter().filter_map(memory).min(),
-                machine_memory: total(&read("/proc/meminfo")).unwrap_or(1 << 30),
+                cpu_quota: groups.cpu_quota(),
+                memory_limit: mappable.into_iter().flatten().chain(groups.memory_bytes()).min(),
+                machine_memory: machine_memory(),
                 memlock_bytes: getrlimit(Resource::Memlock).current.unwrap_or(u64::MAX),
                 rings_are_charged: !is_exempt && charges_rings(&read("/proc/sys/kernel/osrelease")),
             }
         })
     }
 
-    /// The default of `memory_bytes_max`: three quarters of the cgroup's limit, leaving the rest for socket
+    /// The most memory that the process can have, in bytes.
+    pub(crate) fn usable_memory(&self) -> usize {
+        self.memory_limit.unwrap_or(usize::MAX).min(self.machine_memory)
+    }
+
+    /// The reserved huge pages that the process could take now, in bytes. No memory limit counts them.
+    pub(crate) fn free_huge_page_bytes() -> usize {
+        let pages = read("/sys/kernel/mm/hugepages/hugepages-2048kB/free_hugepages").trim().parse();
+        (pages.unwrap_or(0usize) << 21).min(Cgroups::of_process().huge_page_bytes().unwrap_or(usize::MAX))
+    }
+
+    /// The default of `memory_bytes_max`: three quarters of the limit, leaving the rest for socket
     /// buffers, receive buffers and the program. Without a limit, half of the machine's memory.
     pub(super) fn default_memory_bytes(&self) -> usize {
         share(self.memory_limit, self.machine_memory)
     }
 }
 
-/// The cores this process may run on (`Cpus_allowed_list`, proc(5)).
+/// The cores this process may run on: the online CPUs in the affinity of its main thread.
 pub fn allowed_cores() -> Vec<usize> {
-    let status = read("/proc/self/status");
-    let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
-    list.and_then(|list| parse_cores(list.trim()).ok()).unwrap_or_else(|| vec![0])
+    match sched_getaffinity(Some(getpid())) {
+        Ok(set) => (0..CpuSet::MAX_CPU).filter(|&core| set.is_set(core)).collect(),
+        // A sandbox forbids the call, or the kernel's mask is longer than the set. The list in proc(5) also
+        // has CPUs that are offline or could be plugged in.
+        Err(_) => {
+            let online = list(&read("/sys/devices/system/cpu/online"));
+            let mut cores = status_list("Cpus_allowed_list:").or(online.clone()).unwrap_or_else(|| vec![0]);
+            cores.retain(|core| online.as_ref().is_none_or(|online| online.contains(core)));
+            cores
+        }
+    }
+}
+
+/// A cpuset or `numactl --membind` can keep the process from the memory of other NUMA nodes.
+fn machine_memory() -> usize {
+    let all = total(&read("/proc/meminfo")).unwrap_or(1 << 30);
+    let allowed = status_list("Mems_allowed_list:").unwrap_or_default();
+    // With one node, the kernel need not walk the page tables for this file.
+    let bound = (allowed.len() > 1).then(|| bound_nodes(&read("/proc/self/numa_maps"))).flatten();
+    let of_node = |node: &usize| total(&read(format!("/sys/devices/system/node/node{node}/meminfo")));
+    let of_nodes = bound.unwrap_or(allowed).iter().map(of_node).sum::<Option<usize>>();
+    of_nodes.filter(|&bytes| bytes > 0).map_or(all, |bytes| bytes.min(all))
+}
+
+/// The nodes of a policy such as `bind:0-1` or `bind=static:1`, from the text of numa_maps(5).
+fn bound_nodes(maps: &str) -> Option<Vec<usize>> {
+    let policy = maps.split_whitespace().nth(1)?;
+    list(policy.strip_prefix("bind")?.split_once(':')?.1)
+}
+
+fn status_list(field: &str) -> Option<Vec<usize>> {
+    list(read("/proc/self/status").lines().find_map(|line| line.strip_prefix(field))?)
+}
+
+fn list(text: &str) -> Option<Vec<usize>> {
+    parse_cores(text.trim()).ok()
 }
 
 /// A missing file reads as empty.
-fn read(path: impl AsRef<Path>) -> String {
+pub(super) fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
 fn charges_rings(kernel_release: &str) -> bool {
     let mut numbers = kernel_release.split(|c: char| !c.is_ascii_digit()).map_while(|part| part.parse().ok());
     numbers.next().zip(numbers.next()).is_some_and(|version| KERNELS_CHARGING_RINGS.contains(&version))
-}
-
-/// CPUs from a quota and a period. A quota of `max` or -1 is no limit.
-fn quota(text: &str) -> Option<f64> {
-    let mut micros = text.split_whitespace().map_while(|part| part.parse::<u64>().ok());
-    Some(micros.next()? as f64 / micros.next()? as f64)
 }
 
 fn share(limit: Option<usize>, machine: usize) -> usize {
@@ -98,36 +131,10 @@ fn share(limit: Option<usize>, machine: usize) -> usize {
     }
 }
 
-/// The directories of a process's cgroup and its ancestors, from the text of `/proc/self/cgroup`
-/// (cgroups(7)): `0::/path` in version 2, `4:memory:/path` in version 1.
-fn cgroups(groups: &str, controller: &str) -> Vec<PathBuf> {
-    let (mount, mut directories) = (Path::new("/sys/fs/cgroup"), Vec::new());
-    for line in groups.lines() {
-        let mut fields = line.splitn(3, ':').skip(1);
-        let root = match fields.next() {
-            Some("") => mount.to_owned(),
-            Some(controllers) if controllers.split(',').any(|one| one == controller) => {
-                mount.join(controller)
-            }
-            _ => continue,
-        };
-        let own = root.join(fields.next().unwrap_or_default().trim_start_matches('/'));
-        // In a container the path may be the host's view, and the root is then the container's own group.
-        directories
-            .extend(own.ancestors().take_while(|folder| folder.starts_with(&root)).map(Path::to_owned));
-    }
-    directories
-}
-
-/// `max`, or a value too large to matter, means no limit.
-fn limit(text: &str) -> Option<usize> {
-    text.trim().parse().ok()
-}
-
-/// `MemTotal` of `/proc/meminfo`, in bytes.
+/// `MemTotal` of the machine's or a node's `meminfo`, in bytes.
 fn total(meminfo: &str) -> Option<usize> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    line.trim().strip_suffix("kB")?.trim().parse::<usize>().ok()?.checked_mul(1024)
+    let (_, size) = meminfo.lines().find_map(|line| line.split_once("MemTotal:"))?;
+    size.trim().strip_suffix("kB")?.trim().parse::<usize>().ok()?.checked_mul(1024)
 }
 
 #[cfg(test)]
@@ -135,26 +142,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_of_all_groups_above_are_looked_at() {
-        let text = |groups| cgroups(groups, "memory");
-        assert_eq!(
-            text("0::/system.slice/ringbolt.service\n"),
-            [
-                "/sys/fs/cgroup/system.slice/ringbolt.service",
-                "/sys/fs/cgroup/system.slice",
-                "/sys/fs/cgroup",
-].map(Path::new));
-        assert_eq!(
-            text("4:cpu,memory:/a\n3:cpuset:/b\n"),
-            ["/sys/fs/cgroup/memory/a", "/sys/fs/cgroup/memory"].map(Path::new)
-        );
-        assert_eq!(text("0::/\n"), [Path::new("/sys/fs/cgroup")]);
-        assert!(text("nonsense\n\n").is_empty());
+    fn only_a_binding_policy_keeps_the_process_from_other_nodes() {
+        let nodes = |policy| bound_nodes(&format!("5600 {policy} file=/bin/x N0=1\n5700 default\n"));
+        assert_eq!(["bind:1", "bind=static:0-1"].map(nodes), [Some(vec![1]), Some(vec![0, 1])]);
+        assert_eq!(["default", "prefer:1", "interleave:0-1"].map(nodes), [None, None, None]);
     }
 
     #[test]
     fn a_limit_leaves_a_quarter_and_a_machine_half() {
-        assert_eq!((limit("max\n"), limit("419430400\n")), (None, Some(400 << 20)));
+        assert_eq!(total("Node 1 MemTotal:  1024 kB\n"), Some(1 << 20));
         assert_eq!(total("MemFree: 1 kB\nMemTotal:       2048 kB\n"), Some(2 << 20));
         assert_eq!(total("MemTotal: many kB"), None);
         assert_eq!(share(Some(400 << 20), 8 << 30), 300 << 20);
@@ -165,9 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn cpu_quotas_and_kernel_releases_are_read_as_the_kernel_writes_them() {
-        let quotas = ["150000 100000\n", "200000\n100000\n", "max 100000\n", "-1\n100000\n", ""];
-        assert_eq!(quotas.map(quota), [Some(1.5), Some(2.0), None, None, None]);
+    fn kernel_releases_are_read_as_the_kernel_writes_them() {
         assert!(["6.14.0-27-generic\n", "7.2"].into_iter().all(charges_rings));
         assert!(!["6.13.9", "7.3.0", "6", "", "x.y"].into_iter().any(charges_rings));
     }

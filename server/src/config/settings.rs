@@ -500,7 +500,7 @@ settings! {
              reloads them.";
         tls_handshake_threads: "N|auto" = "auto", Normal Restart Public,
             "Worker threads for TLS handshakes. With 0, handshakes run on the shards. `auto` is one thread \
-             per core that has no shard, up to 4.";
+             per core that has no shard, up to 4 or a quarter of the cores.";
         tls_handshakes_per_second_max: "N" = "0", Normal Reload Public,
             "Maximum TLS handshakes per second from NATS clients. Further clients receive an error and are \
              disconnected. 0 means no limit.";
@@ -649,11 +649,12 @@ settings! {
     }
     "Memory and buffers" {
         memory_bytes_max: "SIZE" = "auto", Common Reload Public,
-            "Memory limit for messages and client state. `auto` is 3/4 of the cgroup limit, or half of the \
-             host's RAM if there is none. 1/8 is reserved for traffic between shards and another 1/8 for \
-             TLS and WebSocket if enabled; the shards share the rest equally. Near the limit, a shard \
-             disconnects stalled clients that hold much memory and drops messages, lowest priority first. \
-             Each account's subject cache is capped at 1/16 of a shard's memory at startup.";
+            "Memory limit for messages and client state. `auto` is 3/4 of the lowest limit of the cgroup or \
+             the process, or half of the host's RAM if there is none. 1/8 is reserved for traffic between \
+             shards and another 1/8 for TLS and WebSocket if enabled; the shards share the rest equally. \
+             Near the limit, a shard disconnects stalled clients that hold much memory and drops messages, \
+             lowest priority first. Each account's subject cache is capped at 1/16 of a shard's memory at \
+             startup.";
         subjects_max: "N" = "262144", Internal Restart Public,
             "Maximum subjects whose matching subscriptions a shard caches per account. All accounts \
              together may use twice this number. A low memory limit reduces it.";

@@ -188,7 +188,10 @@ fn an_obstacle_of_the_host_has_an_exit_code_of_its_own() {
     let (code, _, stderr) =
         output(program().args(["check-host", "--cores", "1023", "--nats", "off", "--admin", "off"]));
     assert_eq!(code, Some(EXIT_HOST), "{stderr}");
-    assert!(stderr.contains("core 1023 does not exist or is outside this process's cpuset"), "{stderr}");
+    assert!(
+        stderr.contains("core 1023 does not exist, is offline or is outside this process's cpuset"),
+        "{stderr}"
+    );
 }
 
 #[test]

@@ -188,36 +188,31 @@ fn a_named_core_outside_the_inherited_affinity_is_used() {
     }
 }
 
+/// A virtual machine lists the CPUs that could be plugged in.
 #[test]
-fn default_cores_are_physical_cores_before_their_sibling_threads() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let root = folder.path();
-    for (cpu, core, siblings) in [(0, "0", "0-1"), (1, "0", "0-1"), (2, "1", "2-3"), (3, "1", "2-3")] {
-        let topology = root.join(format!("cpu/cpu{cpu}/topology"));
-        fs::create_dir_all(&topology).expect("a directory");
-        for (name, value) in [("physical_package_id", "0"), ("core_id", core), ("core_cpus_list", siblings)] {
-            fs::write(topology.join(name), format!("{value}\n")).expect("a file");
-        }
-    }
-    fs::write(root.join("cpu/online"), "0-3\n").expect("a file");
-    fs::write(root.join("status"), "Cpus_allowed_list:\t0-3\n").expect("a file");
-    let root = root.display();
-    let mock =
-        format!("mount --bind {root} /sys/devices/system && mount --bind {root}/status /proc/$$/status");
+fn cpus_that_are_allowed_but_absent_get_no_shard() {
+    let status = tempfile::NamedTempFile::new().expect("a file");
+    fs::write(&status, "Cpus_allowed_list:\t0-1000\n").expect("a file");
+    let mock = format!("mount --bind {} /proc/$$/status", status.path().display());
     if can_mock(&mock) {
-        for (flag, cores) in [("--shards=2", "0, 2"), ("--shards=3", "0, 2, 1"), ("--cores=0,1", "0, 1")] {
-            let text = run(on_mock_host(&mock), &["check-host", flag]).1;
-            assert!(text.contains(&format!("(cores {cores})")), "{text}");
-        }
+        let shards = |command| run(command, &["check-host", "--io", "epoll"]).1;
+        assert_eq!(shards(on_mock_host(&mock)), shards(on_mock_host("true")));
     }
+}
+
+fn cgroup_with(file: &str, value: &str) -> String {
+    format!("mount -t tmpfs none /sys/fs/cgroup && echo {value} >/sys/fs/cgroup/{file}")
 }
 
 #[test]
 fn cgroup_limits_lower_the_default_shard_count() {
-    for (file, value, limit) in
-        [("cpu.max", "50000 100000", "0.5 CPUs"), ("memory.max", "104857600", "100 MiB")]
-    {
-        let mock = format!("mount -t tmpfs none /sys/fs/cgroup && echo {value} >/sys/fs/cgroup/{file}");
+    for (file, value, limit) in [
+        ("cpu.max", "50000 100000", "0.5 CPUs"),
+        ("memory.max", "104857600", "100 MiB"),
+        ("memory.high", "104857600", "100 MiB"),
+        ("memory.stat", "hierarchical_memory_limit 104857600", "100 MiB"),
+    ] {
+        let mock = cgroup_with(file, value);
         if !can_mock(&mock) {
             return;
         }
@@ -226,6 +221,26 @@ fn cgroup_limits_lower_the_default_shard_count() {
             assert!(text.contains("shards: 1 ") && text.contains(limit), "{text}");
         }
         assert!(run(limited(), &["check-host", "--shards", "2"]).1.contains("shards: 2 "));
+    }
+}
+
+#[test]
+fn the_memory_budget_follows_the_limits_of_the_process() {
+    for option in ["-d", "-v"] {
+        let text = run(under(&format!("ulimit {option} 1048576 && exec")), &["check-host"]).1;
+        assert!(text.contains("memory for clients and streams: 768 MiB"), "{text}");
+    }
+}
+
+#[test]
+fn receive_buffers_beyond_the_memory_limit_prevent_the_start() {
+    let mock = cgroup_with("memory.max", "104857600");
+    if can_mock(&mock) {
+        for command in [&["check-host"][..], &[]] {
+            let flags = ["--shards", "32", "--oversubscribe", "yes", "--huge-pages", "off"];
+            let (code, text) = run(on_mock_host(&mock), &[command, &flags].concat());
+            assert!(code == Some(1) && text.contains("this process can have 100 MiB"), "{text}");
+        }
     }
 }
 

@@ -1,13 +1,18 @@
 //! The CPU affinity of threads.
 
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_setaffinity};
 use std::io;
 
 /// Restricts the calling thread to these cores.
 pub fn set(cores: &[usize]) -> io::Result<()> {
+    set_for(None, cores)
+}
+
+/// Restricts a thread to these cores. `None` is the calling thread.
+pub fn set_for(thread: Option<Pid>, cores: &[usize]) -> io::Result<()> {
     let mut set = CpuSet::new();
     cores.iter().filter(|&&core| core < CpuSet::MAX_CPU).for_each(|&core| set.set(core));
-    Ok(sched_setaffinity(None, &set)?)
+    Ok(sched_setaffinity(thread, &set)?)
 }
 
 /// The cores to which the kernel would pin a thread: those of the cpuset that are online. The inherited

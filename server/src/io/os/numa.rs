@@ -20,6 +20,8 @@ pub struct Node {
     heap: Option<NodeHeap>,
     /// The host has other nodes.
     needs_heap: bool,
+    /// The addresses of its shards' receive buffers.
+    buffers: Mutex<Vec<Range<usize>>>,
 }
 
 static SHARD_CORES: OnceLock<Vec<usize>> = OnceLock::new();
@@ -39,11 +41,17 @@ static NODES: LazyLock<Vec<Node>> = LazyLock::new(|| {
         cores.retain(|core| allowed.contains(core) || of_shards.contains(core));
         let needs_heap = online.len() > 1;
         let heap = (needs_heap && !cores.is_empty()).then(|| create_heap(number)).flatten();
-        (!cores.is_empty()).then_some(Node { number, cores, heap, needs_heap })
+        (!cores.is_empty()).then_some(Node { number, cores, heap, needs_heap, buffers: Mutex::default() })
     };
     let nodes: Vec<Node> = online.iter().filter_map(node).collect();
     if nodes.is_empty() {
-        vec![Node { number: 0, cores: allowed.clone(), heap: None, needs_heap: false }]
+        vec![Node {
+            number: 0,
+            cores: allowed.clone(),
+            heap: None,
+            needs_heap: false,
+            buffers: Mutex::default(),
+        }]
     } else {
         nodes
     }
@@ -77,6 +85,13 @@ impl Node {
         self.heap.iter().for_each(NodeHeap::enter);
     }
 
+    /// Makes [`remote_bytes`] count the receive buffers of one of its shards.
+    pub fn add_buffers(&self, addresses: Range<usize>) {
+        self.buffers.lock().unwrap_or_else(PoisonError::into_inner).push(addresses);
+        // A scrape during the start must not hide them for the next 30 seconds.
+        *LAST_COUNT.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
     /// Runs `work` on this node, for a thread that otherwise may use all cores.
     pub fn visit<T>(&self, work: impl FnOnce() -> T) -> T {
         let Some(heap) = &self.heap else { return work() };
@@ -96,29 +111,34 @@ pub fn heap_failures() -> Vec<(usize, u64)> {
     NODES.iter().map(|node| (node.number, has_failed(node).into())).collect()
 }
 
-/// For each node, the resident bytes of its heap that are on other nodes. The figures may be 30 seconds old.
+type Count = (Instant, Vec<(usize, u64)>);
+static LAST_COUNT: Mutex<Option<Count>> = Mutex::new(None);
+
+/// For each node, the resident bytes of its heap and its receive buffers that are on other nodes. The figures
+/// may be 30 seconds old.
 pub fn remote_bytes() -> Vec<(usize, u64)> {
-    type Count = (Instant, Vec<(usize, u64)>);
-    static LAST: Mutex<Option<Count>> = Mutex::new(None);
-    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut last = LAST_COUNT.lock().unwrap_or_else(PoisonError::into_inner);
     last.take_if(|(at, _)| at.elapsed() >= COUNT_EVERY);
     let count = || {
-        let has_heaps = NODES.iter().any(|node| node.heap.is_some());
-        let maps = has_heaps.then(|| fs::read("/proc/self/numa_maps").ok()).flatten().unwrap_or_default();
+        let is_numa = NODES.iter().any(|node| node.needs_heap);
+        let maps = is_numa.then(|| fs::read("/proc/self/numa_maps").ok()).flatten().unwrap_or_default();
         let maps = String::from_utf8_lossy(&maps);
         let remote = |node: &Node| {
-            node.heap.as_ref().map_or(0, |heap| bytes_elsewhere(&maps, &heap.addresses(), node.number))
+            let mut ranges = node.buffers.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            ranges.extend(node.heap.iter().map(NodeHeap::addresses));
+            bytes_elsewhere(&maps, &ranges, node.number)
         };
         (Instant::now(), NODES.iter().map(|node| (node.number, remote(node))).collect())
     };
     last.get_or_insert_with(count).1.clone()
 }
 
-/// Sums the pages of the mappings in `addresses` that are not on `node`, from the text of numa_maps(5).
-fn bytes_elsewhere(maps: &str, addresses: &Range<usize>, node: usize) -> u64 {
+/// Sums the pages of the mappings in `ranges` that are not on `node`, from the text of numa_maps(5).
+fn bytes_elsewhere(maps: &str, ranges: &[Range<usize>], node: usize) -> u64 {
     let of_mapping = |line: &str| {
         let (start, fields) = line.split_once(' ')?;
-        usize::from_str_radix(start, 16).ok().filter(|start| addresses.contains(start))?;
+        let start = usize::from_str_radix(start, 16).ok()?;
+        ranges.iter().find(|range| range.contains(&start))?;
         let fields = || fields.split(' ').filter_map(|field| field.split_once('='));
         let page_kibibytes: u64 = fields().find(|&(name, _)| name == "kernelpagesize_kB")?.1.parse().ok()?;
         let remote_pages = |(name, pages): (&str, &str)| {
@@ -141,8 +161,8 @@ mod tests {
                     3000 prefer:1\n\
                     4000 prefer:1 huge anon=1 N0=1 kernelpagesize_kB=2048\n\
                     5000 default file=/N0=5 mapped=2 N0=2 kernelpagesize_kB=4\n";
-        assert_eq!(bytes_elsewhere(maps, &(0x2000..0x5000), 1), (7 * 4 + 2048) << 10);
-        assert_eq!(bytes_elsewhere(maps, &(0x1000..0x2000), 0), 0);
+        assert_eq!(bytes_elsewhere(maps, &[0x2000..0x3000, 0x4000..0x5000], 1), (7 * 4 + 2048) << 10);
+        assert_eq!(bytes_elsewhere(maps, &[0x1000..0x2000, 0x5000..0x6000], 0), 0);
     }
 
     #[test]

@@ -2,12 +2,15 @@
 //! milliseconds to tail latency. A monitor thread releases the pin of a shard that keeps waiting for its core
 //! and restores it when the host is calm. Each shard applies the decision at its next tick. A released shard
 //! stays on its NUMA node, where its memory is.
+//!
+//! io_uring applies a new affinity only to the workers that it starts later, and a busy worker never ends. So
+//! the monitor moves the running ones, which it finds by their names.
 
 use super::affinity;
 use super::numa::Node;
 use crate::config::Resources;
 use ringbolt_ring::Ring;
-use rustix::thread::gettid;
+use rustix::thread::{Pid, gettid};
 use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,24 +31,30 @@ const OTHER_CPUS: f64 = 0.25;
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// What a shard and the monitor share.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Shared {
     core: usize,
     thread_id: AtomicI32,
     is_released: AtomicBool,
+    /// The decision that the shard has applied.
+    has_released: AtomicBool,
+}
+
+impl Shared {
+    fn cores(&self, is_released: bool) -> &[usize] {
+        if is_released { &Node::of_core(self.core).cores } else { std::slice::from_ref(&self.core) }
+    }
 }
 
 /// A shard's pin to its core.
 #[derive(Clone, Debug)]
 pub struct Pin {
     shared: Arc<Shared>,
-    is_released: bool,
 }
 
 impl Pin {
     pub fn new(core: usize) -> Pin {
-        let shared = Shared { core, thread_id: AtomicI32::new(0), is_released: AtomicBool::new(false) };
-        Pin { shared: Arc::new(shared), is_released: false }
+        Pin { shared: Arc::new(Shared { core, ..Shared::default() }) }
     }
 
     pub fn core(&self) -> usize {
@@ -60,15 +69,16 @@ impl Pin {
     }
 
     /// Applies the monitor's latest decision to the calling thread and its disk workers.
-    pub fn follow_monitor(&mut self, ring: &mut Ring) {
-        if self.shared.is_released.load(Ordering::Relaxed) == self.is_released {
+    pub fn follow_monitor(&self, ring: &mut Ring) {
+        let is_released = self.shared.is_released.load(Ordering::Relaxed);
+        if is_released == self.shared.has_released.load(Ordering::Relaxed) {
             return;
         }
-        self.is_released = !self.is_released;
-        let core = self.core();
-        let cores = if self.is_released { &Node::of_core(core).cores[..] } else { &[core] };
-        match affinity::set(cores).and_then(|()| ring.set_worker_affinity(cores)) {
-            Ok(()) if self.is_released => {
+        let (core, cores) = (self.core(), self.shared.cores(is_released));
+        let moved = affinity::set(cores).and_then(|()| ring.set_worker_affinity(cores));
+        self.shared.has_released.store(is_released, Ordering::Release);
+        match moved {
+            Ok(()) if is_released => {
                 tracing::info!(core, "shard unpinned: its core is shared (--cores keeps shards pinned)");
             }
             Ok(()) => tracing::info!(core, "shard pinned again: the host is calm"),
@@ -81,8 +91,10 @@ impl Pin {
 pub fn start_monitor(pins: Vec<Pin>) -> io::Result<()> {
     let monitor = move || {
         let (mut states, mut previous) = (vec![PinState::default(); pins.len()], None::<Sample>);
+        let mut workers_released = vec![false; pins.len()];
         loop {
             thread::sleep(PERIOD);
+            move_workers(&pins, &mut workers_released);
             let Some(sample) = Sample::read(&pins) else { continue };
             for (shard, (pin, state)) in pins.iter().zip(&mut states).enumerate() {
                 if let Some(load) =
@@ -95,6 +107,28 @@ pub fn start_monitor(pins: Vec<Pin>) -> io::Result<()> {
         }
     };
     thread::Builder::new().name("pinning".to_owned()).spawn(monitor).map(drop)
+}
+
+/// Moves io_uring's workers after their shards. `are_released` tells, by shard, where they are now.
+fn move_workers(pins: &[Pin], are_released: &mut [bool]) {
+    let mut cores_by_name = BTreeMap::new();
+    for (Pin { shared }, is_released) in pins.iter().zip(are_released) {
+        if shared.has_released.load(Ordering::Acquire) != *is_released {
+            *is_released = !*is_released;
+            let name = format!("iou-wrk-{}\n", shared.thread_id.load(Ordering::Relaxed));
+            cores_by_name.insert(name, shared.cores(*is_released));
+        }
+    }
+    if cores_by_name.is_empty() {
+        return;
+    }
+    for thread in fs::read_dir("/proc/self/task").into_iter().flatten().flatten() {
+        let name = fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
+        let id = thread.file_name().to_str().and_then(|id| Pid::from_raw(id.parse().ok()?));
+        if let Some((id, cores)) = id.zip(cores_by_name.get(&name)) {
+            let _may_have_ended = affinity::set_for(Some(id), cores);
+        }
+    }
 }
 
 /// The kernel's cumulative counters, in seconds.

@@ -6,8 +6,7 @@ use crate::config::{Config, Listener, Resources, allowed_cores};
 use crate::io::os::{affinity, numa};
 use crate::io::platform::WorkKind;
 use crate::io::transport::sockets;
-use crate::io::workers::handshake_pool;
-use crate::io::workers::verification_pool;
+use crate::io::workers::sizes::{self, Cpus};
 use ringbolt_ring::{Backend, uring_unavailable};
 use rustix::process::{Resource, getrlimit};
 use std::io;
@@ -22,6 +21,10 @@ const THREADS_BASE: usize = 9;
 /// Descriptors that are needed without any connection.
 const DESCRIPTORS_PER_SHARD: u64 = 16;
 const DESCRIPTORS_BASE: u64 = 64;
+/// What a start takes besides the receive buffers: for the process, for each shard, and for each mesh link.
+const MEMORY_BYTES_BASE: usize = 12 << 20;
+const MEMORY_BYTES_PER_SHARD: usize = 1 << 20;
+const MEMORY_BYTES_PER_LINK: usize = 2 << 10;
 /// A killed server's listeners stay bound until the kernel has torn down its rings.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -51,8 +54,10 @@ impl HostFacts {
             std::thread::sleep(RELEASE_TIME_MAX / 50);
             unbindable = try_addresses(config);
         }
+        // Counting threads starts them, which takes memory.
+        let has_memory = memory_shortfall(config).is_none();
         HostFacts {
-            threads_missing: threads_missing(threads_needed(config)),
+            threads_missing: if has_memory { threads_missing(threads_needed(config)) } else { 0 },
             uring_problem: uring_problem(config),
             open_files_max: open_files_max(),
             cores_allowed: cores_allowed(config),
@@ -65,7 +70,8 @@ impl HostFacts {
 pub fn describe(config: &Config) -> String {
     let fallback = uring_problem(config).map(|problem| format!(", because {problem}")).unwrap_or_default();
     let notes: String = notes(config).map(|line| line + "\n").collect();
-    format!("I/O: {}{fallback}\n{}\n{notes}", backend(config), describe_shards(config))
+    let (io, shards, mebibytes) = (backend(config), describe_shards(config), config.memory_bytes_max >> 20);
+    format!("I/O: {io}{fallback}\n{shards}\nmemory for clients and streams: {mebibytes} MiB\n{notes}")
 }
 
 /// Selects the backend for the process, and logs where the host makes the server depart from its defaults.
@@ -152,8 +158,10 @@ fn threads_needed(config: &Config) -> usize {
     let for_uring =
         if backend(config) == Backend::Uring { shards + Resources::of_host().executors(shards) } else { 0 };
     let per_shard = 1 + usize::from(config.streams.is_some()) + usize::from(config.capture.is_some());
-    let offload: usize = WorkKind::ALL.into_iter().map(|kind| verification_pool::count(kind, shards)).sum();
-    THREADS_BASE + offload + handshake_pool::thread_count(config) + shards * per_shard + for_uring
+    let offload: usize = WorkKind::ALL.map(|kind| Cpus::of(config).verification_threads(kind)).iter().sum();
+    // A store on XFS is watched for copies.
+    let for_store = usize::from(config.streams.is_some());
+    THREADS_BASE + for_store + offload + sizes::handshake_threads(config) + shards * per_shard + for_uring
 }
 
 /// Starts threads to find out: RLIMIT_NPROC and a cgroup's `pids.max` also count other processes.
@@ -192,11 +200,12 @@ pub fn obstacles(facts: &HostFacts, config: &Config) -> Vec<String> {
             facts.open_files_max
         ));
     }
+    found.extend(memory_shortfall(config));
     let missing: Vec<usize> =
         config.cores.iter().copied().filter(|core| !facts.cores_allowed.contains(core)).collect();
     if !missing.is_empty() {
         found.push(format!(
-            "core {} does not exist or is outside this process's cpuset: choose --cores from {}",
+            "core {} does not exist, is offline or is outside this process's cpuset: choose --cores from {}",
             join(&missing),
             join(&facts.cores_allowed)
         ));
@@ -220,6 +229,24 @@ pub fn obstacles(facts: &HostFacts, config: &Config) -> Vec<String> {
         ));
     }
     found
+}
+
+/// The start touches all receive buffers, so the kernel would kill a server that has too little memory.
+fn memory_shortfall(config: &Config) -> Option<String> {
+    let host = Resources::of_host();
+    let in_huge_pages = if config.huge_pages { Resources::free_huge_page_bytes() } else { 0 };
+    let (shards, of_shard) = (config.cores.len(), config.receive_buffers * config.receive_buffer_bytes);
+    let buffers = (shards * of_shard).saturating_sub(in_huge_pages);
+    let needed =
+        MEMORY_BYTES_BASE + buffers + shards * (MEMORY_BYTES_PER_SHARD + shards * MEMORY_BYTES_PER_LINK);
+    (needed > host.usable_memory()).then(|| {
+        format!(
+            "the start needs {} MiB of memory, and this process can have {} MiB: raise the limit (MemoryMax=, \
+             MemoryHigh=, `ulimit -v` or the container's), or use fewer --shards or --receive-buffers",
+            needed.div_ceil(1 << 20),
+            host.usable_memory() >> 20
+        )
+    })
 }
 
 fn join(cores: &[usize]) -> String {

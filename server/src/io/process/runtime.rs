@@ -19,9 +19,9 @@ use crate::io::control_plane;
 use crate::io::error::failed;
 use crate::io::os::clock::unix_nanos;
 use crate::io::os::files::named;
-use crate::io::os::memory_purge;
 use crate::io::os::numa::Node;
 use crate::io::os::pinning::{self, Pin};
+use crate::io::os::{huge_pages, memory_purge};
 use crate::io::storage::{ShardStore, Store};
 use crate::io::telemetry::capture_file::CaptureFile;
 use crate::io::telemetry::metrics::SharedCounters;
@@ -32,8 +32,9 @@ use crate::io::workers::credentials::VerifiedSecrets;
 use crate::io::workers::dialler::Dialler;
 use crate::io::workers::discovery;
 use crate::io::workers::handshake_pool::{self, HandshakePool};
+use crate::io::workers::sizes::Cpus;
 use crate::io::workers::verification_pool::{self, PoolEndpoint};
-use ringbolt_ring::{Backend, Doorbell, descriptor_limit};
+use ringbolt_ring::{Backend, Doorbell, Region, descriptor_limit};
 use ringbolt_shard::auth::Verification;
 use ringbolt_shard::cluster::LinkEvent;
 use ringbolt_shard::internal::router::SharedIndex;
@@ -60,6 +61,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     let notifier = Notifier::start();
     super::host_check::apply(config);
     let store = lock_store(config, limits)?;
+    let mut buffers = reserve(config, limits)?.into_iter();
     // Install the handlers before starting the other threads. This thread reads the signals.
     let mut signals = Signals::new(SIGNALS).map_err(|error| failed("signals", &error))?;
     let (acceptors, admin) = (acceptors(config)?, config.admin.map(bind_admin).transpose()?);
@@ -87,6 +89,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     for (id, ((((end, listeners), offload), capture), control)) in parts.enumerate() {
         let setup = ShardSetup {
             pin: pins[id].clone(),
+            receive_buffers: buffers.next().expect("each shard has buffers"),
             id: id as ShardId,
             mesh: end,
             listeners,
@@ -128,6 +131,14 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     drop(control_plane);
     announce::announce_stop(config, left_open);
     Ok(())
+}
+
+/// Takes what is slow to get while other threads run. Returns each shard's receive buffers.
+fn reserve(config: &Config, limits: &Limits) -> Result<Vec<Region>, RunError> {
+    OpenFiles::new(config).grow_table(Backend::current(), descriptor_limit().into());
+    let bytes = usize::from(limits.receive_buffers) * limits.receive_buffer_bytes as usize;
+    huge_pages::map_receive_buffers(&config.cores, bytes, config.huge_pages)
+        .map_err(|error| failed("cannot map the receive buffers", &error))
 }
 
 /// Publishes the link settings and starts discovery and the dialler, if the server has links.
@@ -224,7 +235,7 @@ fn start_threads(
         control.login((**login).clone());
         None
     };
-    let offloads = verification_pool::start(wakers, check)
+    let offloads = verification_pool::start(wakers, Cpus::of(config), check)
         .map_err(|error| failed("cannot start the verification threads", &error))?;
     let handshakes = handshake_pool::start(config, wakers, acceptors)
         .map_err(|error| failed("tls_handshake_threads", &error))?;

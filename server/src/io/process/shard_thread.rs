@@ -10,9 +10,10 @@ use crate::io::channels::mesh::MeshEndpoint;
 use crate::io::channels::placer::Capacity;
 use crate::io::error::{RunError, failed};
 use crate::io::linux::{Linux, LinuxRing};
+use crate::io::os::affinity;
 use crate::io::os::clock::{Clock, unix_nanos};
+use crate::io::os::numa::Node;
 use crate::io::os::pinning::Pin;
-use crate::io::os::{affinity, huge_pages};
 use crate::io::shard_loop::{LoopSetup, ShardLoop};
 use crate::io::storage::ShardStore;
 use crate::io::telemetry::capture_file::CaptureFile;
@@ -26,7 +27,9 @@ use crate::io::workers::dialler::Dialler;
 use crate::io::workers::handshake_pool::HandshakePool;
 use crate::io::workers::verification_pool::PoolEndpoint;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
-use ringbolt_ring::{Backend, BufferRingConfig, Doorbell, RegionBacking, Ring, RingConfig, descriptor_limit};
+use ringbolt_ring::{
+    Backend, BufferRingConfig, Doorbell, Region, RegionBacking, Ring, RingConfig, descriptor_limit,
+};
 use ringbolt_shard::auth::Access;
 use ringbolt_shard::control::RegistrySettings;
 use ringbolt_shard::internal::router::SharedIndex;
@@ -78,6 +81,7 @@ pub(super) struct ShardSetup {
     pub hash_seed: u64,
     pub random_seed: u64,
     pub pin: Pin,
+    pub receive_buffers: Region,
 }
 
 /// The settings that a shard's thread needs and its core does not.
@@ -166,7 +170,7 @@ fn make_executor(setup: &ShardSetup) -> Option<LocalExecutor> {
 }
 
 /// io_uring can fail after the host check has passed, because all processes of a user share RLIMIT_MEMLOCK.
-fn with_fallback<T>(may_fall_back: bool, make: impl Fn(Backend) -> io::Result<T>) -> io::Result<T> {
+fn with_fallback<T>(may_fall_back: bool, mut make: impl FnMut(Backend) -> io::Result<T>) -> io::Result<T> {
     let backend = Backend::current();
     match make(backend) {
         Err(error) if backend == Backend::Uring => {
@@ -203,8 +207,10 @@ fn serve(setup: ShardSetup) -> io::Result<usize> {
         .map(|file| Box::new(Recorder::new(header, file.settings.bytes_max as u64, Box::new(file))));
     ringbolt_ring::ask_for_short_slices();
     // Build the ring on the pinned thread, so that first touch places its memory near this CPU.
-    let build = |backend| huge_pages::allow_huge(|| build_ring(&limits, &setup.options, backend));
+    let mut buffers = Some(setup.receive_buffers);
+    let build = |backend| build_ring(&limits, &setup.options, backend, buffers.take());
     let built = with_fallback(setup.options.may_fall_back, build).and_then(|mut ring| {
+        Node::of_core(setup.pin.core()).add_buffers(ring.buffers_addresses());
         let memory = (ring.buffers_backing(), ring.buffers_locked());
         shard.counters_mut().set(Counter::MemoryHugePages, u64::from(memory.0 == RegionBacking::HugePages));
         ring.listen_to(&setup.mesh.wakers[usize::from(id)].doorbell)?;
@@ -257,7 +263,13 @@ fn serve(setup: ShardSetup) -> io::Result<usize> {
     }
 }
 
-fn build_ring(limits: &Limits, options: &ShardOptions, backend: Backend) -> io::Result<Ring> {
+/// A failed attempt frees `region`, so the next one maps its own.
+fn build_ring(
+    limits: &Limits,
+    options: &ShardOptions,
+    backend: Backend,
+    region: Option<Region>,
+) -> io::Result<Ring> {
     let wanted = limits.connections_max as u32 + SLOTS_SPARE;
     let (&ShardOptions { huge_pages, open_files, .. }, limit) = (options, descriptor_limit().into());
     let slots = wanted.min(open_files.capacity(backend, limit) as u32);
@@ -268,7 +280,10 @@ fn build_ring(limits: &Limits, options: &ShardOptions, backend: Backend) -> io::
         slots,
         buffers: BufferRingConfig { buffer_bytes, buffers, favoured: Some(FAVOURED_BUFFERS), huge_pages },
     };
-    let mut ring = Ring::with_backend(config, backend)?;
+    let mut ring = match region {
+        Some(region) => Ring::with_region(config, backend, region)?,
+        None => Ring::with_backend(config, backend)?,
+    };
     ring.limit_receives(RECEIVE_BYTES_MAX.min(RECEIVE_BUFFERS_MAX * buffer_bytes as usize) as u32)?;
     Ok(ring)
 }
@@ -285,7 +300,8 @@ pub(super) fn await_shards(
         if huge_pages && backing == RegionBacking::Pages {
             tracing::info!(
                 shard = id,
-                "no reserved huge pages: receive buffers use normal pages (sysctl vm.nr_hugepages)"
+                "no reserved huge pages on its NUMA node, or none for this cgroup: receive buffers use \
+                 normal pages (sysctl vm.nr_hugepages)"
             );
         }
         if !locked {

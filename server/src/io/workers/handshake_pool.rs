@@ -1,7 +1,8 @@
 //! Runs expensive TLS handshake steps on CPUs without a shard. The whole layer moves to a worker and returns
 //! with its output. Meanwhile the shard queues the peer's input.
 
-use crate::config::{Config, Listener, Resources, allowed_cores};
+use super::sizes;
+use crate::config::{Config, allowed_cores};
 use crate::io::channels::mesh::ShardWakers;
 use crate::io::channels::wakeup::Ready;
 use crate::io::transport::layer::{Layer, Next, Unpacked};
@@ -9,13 +10,11 @@ use crate::io::transport::tls::TlsAcceptors;
 use ringbolt_ring::Doorbell;
 use ringbolt_shard::{CloseReason, ConnectionId, Nanos};
 use rustix::thread::{CpuSet, sched_setaffinity};
-use std::num::NonZero;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{io, thread};
 
-const THREADS_AUTO_MAX: usize = 4;
 /// Kept small, because a shard cannot reorder steps once it has submitted them.
 const IN_FLIGHT_PER_THREAD: usize = 4;
 
@@ -48,7 +47,7 @@ pub fn start(
     wakers: &ShardWakers<Doorbell>,
     acceptors: &TlsAcceptors,
 ) -> io::Result<Vec<HandshakePool>> {
-    let threads = thread_count(config);
+    let threads = sizes::handshake_threads(config);
     if threads == 0 {
         return Ok(Vec::new());
     }
@@ -113,16 +112,4 @@ impl HandshakePool {
         self.capacity += steps.len();
         steps
     }
-}
-
-/// The number of handshake threads that [`start`] creates.
-pub fn thread_count(config: &Config) -> usize {
-    if config.tls.keys().all(|listener| *listener == Listener::Admin) {
-        return 0;
-    }
-    // A shard on an isolated core takes none of the process's other cores.
-    let taken = config.cores.iter().filter(|core| Resources::of_host().cores.contains(core)).count();
-    // `available_parallelism` honours the cgroup's quota.
-    let spare = thread::available_parallelism().map_or(1, NonZero::get).saturating_sub(taken);
-    config.security.handshake_threads.unwrap_or(spare.min(THREADS_AUTO_MAX))
 }

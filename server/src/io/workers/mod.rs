@@ -4,4 +4,5 @@ pub mod credentials;
 pub mod dialler;
 pub mod discovery;
 pub mod handshake_pool;
+pub mod sizes;
 pub mod verification_pool;

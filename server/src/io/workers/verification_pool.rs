@@ -5,6 +5,7 @@
 //! A shard takes no lock, since it is the only producer of its queues. The workers share the consumer ends
 //! under a lock, which they release while they work (docs/decisions/0017).
 
+use super::sizes::Cpus;
 use crate::io::channels::mesh::{Bell, ShardWakers};
 use crate::io::channels::wakeup::Ready;
 use crate::io::platform::{Offload, SUBMITTED_MAX, WorkKind};
@@ -12,14 +13,11 @@ use ringbolt_shard::ConnectionId;
 use ringbolt_shard::auth::{Verdict, Verification};
 use rtrb::{Consumer, Producer, RingBuffer};
 use std::io;
-use std::num::NonZero;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, Thread};
-
-/// There is one hashing thread per CPU without a shard, up to this limit.
-const HASH_THREADS_MAX: usize = 4;
 
 const KINDS: usize = WorkKind::ALL.len();
 
@@ -40,17 +38,27 @@ pub struct PoolEndpoint {
 
 /// The workers for one kind of work.
 #[derive(Clone, Debug)]
-struct Threads(Arc<[Thread]>);
+struct Threads {
+    all: Arc<[Thread]>,
+    /// One bit for each worker that has found no job.
+    idle: Arc<AtomicU64>,
+}
 
 impl Threads {
-    fn wake(&self) {
-        self.0.iter().for_each(Thread::unpark);
+    /// Wakes one idle worker. Waking all would interrupt the shards on their cores for each login.
+    fn wake_one(&self) {
+        // A worker sets its bit and then looks for a job, so either it sees the job or this sees the bit.
+        fence(Ordering::SeqCst);
+        let without_lowest = |idle: u64| Some(idle & idle.checked_sub(1)?);
+        if let Ok(idle) = self.idle.fetch_update(Ordering::Relaxed, Ordering::Relaxed, without_lowest) {
+            self.all[idle.trailing_zeros() as usize].unpark();
+        }
     }
 }
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        self.wake();
+        self.all.iter().for_each(Thread::unpark);
     }
 }
 
@@ -94,6 +102,7 @@ impl Queues {
 /// `verify` returns `None` for a request that it forwarded to the auth service.
 pub fn start<B: Bell + Send + Sync + 'static>(
     wakers: &ShardWakers<B>,
+    cpus: Cpus,
     verify: impl Fn(&Verification) -> Option<bool> + Clone + Send + 'static,
 ) -> io::Result<Vec<PoolEndpoint>> {
     let shards = wakers.len();
@@ -111,14 +120,17 @@ pub fn start<B: Bell + Send + Sync + 'static>(
         let (requests, waiting): (Vec<_>, Vec<_>) =
             (0..shards).map(|_| RingBuffer::new(SUBMITTED_MAX)).unzip();
         let shared = Arc::new(Mutex::new(Queues { waiting, turn: 0 }));
-        let spawn = |_| {
+        let idle = Arc::new(AtomicU64::new(0));
+        let spawn = |number: usize| {
             let (shared, results, wakers) = (Arc::clone(&shared), Arc::clone(&results), Arc::clone(wakers));
-            let verify = verify.clone();
+            let (verify, idle) = (verify.clone(), Arc::clone(&idle));
             let thread = thread::Builder::new().name(name(kind).to_owned());
-            let handle = thread.spawn(move || work(&shared, &results, &wakers, verify))?;
+            let handle =
+                thread.spawn(move || work(&shared, (&idle, 1 << number), &results, &wakers, verify))?;
             Ok(handle.thread().clone())
         };
-        threads.push(Threads((0..count(kind, shards)).map(spawn).collect::<io::Result<_>>()?));
+        let all = (0..cpus.verification_threads(kind)).map(spawn).collect::<io::Result<_>>()?;
+        threads.push(Threads { all, idle });
         queues.push(requests.into_iter());
     }
     let end = |(outcomes, ready)| PoolEndpoint {
@@ -141,27 +153,28 @@ fn name(kind: WorkKind) -> &'static str {
     }
 }
 
-/// Threads for this kind of work.
-pub fn count(kind: WorkKind, shards: usize) -> usize {
-    match kind {
-        WorkKind::PasswordHash => {
-            let cores = thread::available_parallelism().map_or(1, NonZero::get);
-            cores.saturating_sub(shards).clamp(1, HASH_THREADS_MAX)
-        }
-        WorkKind::Signature => 1,
-    }
-}
-
 fn work<B: Bell>(
     queues: &Mutex<Queues>,
+    (idle, own_bit): (&AtomicU64, u64),
     results: &[ResultSender],
     wakers: &ShardWakers<B>,
     verify: impl Fn(&Verification) -> Option<bool>,
 ) {
     loop {
-        let next = queues.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let next = {
+            let mut queues = queues.lock().unwrap_or_else(PoisonError::into_inner);
+            match queues.next() {
+                Next::Nothing => {
+                    idle.fetch_or(own_bit, Ordering::Relaxed);
+                    fence(Ordering::SeqCst);
+                    queues.next()
+                }
+                next => next,
+            }
+        };
         match next {
             Next::Work(shard, (id, verification)) => {
+                idle.fetch_and(!own_bit, Ordering::Relaxed);
                 // A panic caused by a client fails its login, and must not end a shared thread.
                 let check = AssertUnwindSafe(|| verify(&verification));
                 if let Some(is_valid) = catch_unwind(check).unwrap_or(Some(false)) {
@@ -172,7 +185,7 @@ fn work<B: Bell>(
                 results[shard].ready.set();
                 wakers[shard].wake();
             }
-            // A shard that submits after the check above also unparks this thread.
+            // A shard that submits after the check above also unparks an idle thread.
             Next::Nothing => thread::park(),
             Next::Over => return,
         }
@@ -183,7 +196,7 @@ impl Offload for PoolEndpoint {
     fn submit(&mut self, id: ConnectionId, verification: Verification) {
         let kind = WorkKind::of(&verification) as usize;
         self.queues[kind].push((id, verification)).expect("the caller respects SUBMITTED_MAX");
-        self.threads[kind].wake();
+        self.threads[kind].wake_one();
     }
 
     fn waiting(&self, kind: WorkKind) -> usize {
@@ -191,7 +204,7 @@ impl Offload for PoolEndpoint {
     }
 
     fn hash_threads(&self) -> usize {
-        self.threads[WorkKind::PasswordHash as usize].0.len()
+        self.threads[WorkKind::PasswordHash as usize].all.len()
     }
 
     fn is_ready(&self) -> bool {
@@ -217,6 +230,8 @@ mod tests {
     use std::time::{Duration, Instant};
 
     const TIMEOUT: Duration = Duration::from_secs(20);
+    const CPUS: Cpus = Cpus { all: 16, spare: 0 };
+    const HASH_THREADS: usize = 4;
     const DEADLY: &str = "deadly";
 
     struct Silent;
@@ -263,7 +278,7 @@ mod tests {
         let limits = config.limits().expect("consistent settings");
         let wakers = Arc::clone(&mesh::connect(&limits, || Ok(Silent)).expect("infallible")[0].wakers);
         let latch = latch.clone();
-        let ends = start(&wakers, move |verification| Some(latch.pass(verification))).expect("threads");
+        let ends = start(&wakers, CPUS, move |verification| Some(latch.pass(verification))).expect("threads");
         (wakers, ends)
     }
 
@@ -329,11 +344,26 @@ mod tests {
     }
 
     #[test]
+    fn each_job_finds_an_idle_thread() {
+        let latch = Latch::default();
+        let (_beds, mut ends) = started(&latch);
+        for running in 1..=HASH_THREADS {
+            ends[running % 2].submit(id(0), hash("slow"));
+            until("another running check", || latch.checked().len() == running);
+        }
+        for _ in 0..1000 {
+            ends[0].submit(id(2), signature());
+            assert_eq!(answer(&mut ends[0]), (id(2), Verdict::Proven));
+        }
+        latch.open();
+    }
+
+    #[test]
     fn panic_in_a_check_fails_only_that_login() {
         let latch = Latch::default();
         latch.open();
         let (_beds, mut ends) = started(&latch);
-        for _ in 0..2 * HASH_THREADS_MAX {
+        for _ in 0..2 * HASH_THREADS {
             ends[0].submit(id(1), hash(DEADLY));
             assert_eq!(answer(&mut ends[0]), (id(1), Verdict::Unproven));
         }
