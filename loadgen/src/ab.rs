@@ -5,7 +5,7 @@ use crate::dialect::Dialect;
 use crate::parse::parse_cores;
 use crate::progress::Reporter;
 use crate::result::RunResult;
-use crate::server_process::{Door, ServerProcess, find_ringbolt};
+use crate::server_process::{Door, ServerProcess};
 use crate::trial::Trial;
 use crate::tuning::{self, Applied, Preview};
 use crate::words::{say, tell};
@@ -158,13 +158,7 @@ pub(crate) fn once(trial: &Trial, variant: &Variant, reporter: &mut Reporter) ->
         Server::Ringbolt { dialect, flags } => {
             trial.workload.dialect = *dialect;
             let door = Door::of(*dialect, trial.server.unix && *dialect == Dialect::Native)?;
-            ServerProcess::ringbolt(
-                &find_ringbolt()?,
-                &trial.server.cores,
-                flags,
-                door,
-                &trial.workload.transport,
-            )?
+            trial.server.start(flags, door, &trial.workload.transport)?
         }
         Server::Command { dialect, address, line } => {
             trial.workload.dialect = *dialect;

@@ -58,8 +58,8 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets:
         command_line: command_line(),
         interrupted: false,
         workload: summary(workload, address),
-        other_nodes: outcome.other_nodes.iter().map(|node| server_usage(node, outcome)).collect(),
-        shards: outcome.shards.clone().ok().flatten(),
+        other_nodes: outcome.observed.other_nodes.iter().map(|node| server_usage(node, outcome)).collect(),
+        shards: outcome.observed.shards.clone().ok().flatten(),
         counts,
         rates,
         verdict,
@@ -68,6 +68,8 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets:
         members: members(workload, outcome),
         intervals: intervals(outcome),
         usage: usage(outcome),
+        outages: recorder.outages.clone(),
+        server: outcome.observed.facts.clone(),
         host: Fingerprint::gather(),
         builds: Builds::of_run(),
     };
@@ -123,7 +125,7 @@ fn verdict(
     }
     verdict.pass = verdict.reasons.is_empty();
     verdict.warnings = warnings(total, outcome.recorder.busy_share_max);
-    verdict.warnings.extend(match &outcome.shards {
+    verdict.warnings.extend(match &outcome.observed.shards {
         Ok(balance) => balance.as_ref().and_then(Balance::limit),
         Err(error) => Some(format!("the work of the shards is unknown: {error}")),
     });
@@ -265,7 +267,7 @@ fn usage(outcome: &Outcome) -> Usage {
     Usage {
         generator_cpu_seconds: after.cpu_seconds - before.cpu_seconds,
         generator_busy_share: outcome.recorder.busy_share_max,
-        server: outcome.server.as_ref().map(|server| server_usage(server, outcome)),
+        server: outcome.observed.server.as_ref().map(|server| server_usage(server, outcome)),
     }
 }
 

@@ -4,6 +4,8 @@ use crate::balance::Balance;
 use crate::builds::Builds;
 use crate::dialect::Dialect;
 use crate::histogram::LatencySet;
+use crate::observer::ServerFacts;
+use crate::outage::Outage;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
@@ -43,6 +45,13 @@ pub struct RunResult {
     /// Of the first server, if it is ringbolt-server with several shards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<Balance>,
+    /// The times in which connections moved to another node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outages: Vec<Outage>,
+    /// Absent in files of 0.5.0 and earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server: Option<ServerFacts>,
+    /// Of the generator.
     pub host: crate::host::Fingerprint,
     #[serde(default)]
     pub builds: Builds,

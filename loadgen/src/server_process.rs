@@ -27,6 +27,8 @@ pub struct ServerProcess {
     /// TCP, or the Unix socket if that was asked for.
     pub address: Address,
     ports_file: Option<PathBuf>,
+    /// Removed after the server has stopped.
+    pub(crate) store: Option<tempfile::TempDir>,
     _guard: Guard,
 }
 
@@ -75,7 +77,7 @@ impl ServerProcess {
             }
             remove_files(file.as_deref());
         });
-        ServerProcess { child, address, ports_file, _guard: guard }
+        ServerProcess { child, address, ports_file, store: None, _guard: guard }
     }
 
     /// Starts ringbolt-server on `cores` and free ports, to be driven at `door`.

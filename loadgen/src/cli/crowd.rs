@@ -48,6 +48,7 @@ impl CrowdArgs {
         }
         Ok(Plan {
             server: ServerPlan {
+                store: None,
                 address: self.address.as_deref().map(|text| resolve(text, dialect)).transpose()?,
                 pid: self.server_pid,
                 unix: false,

@@ -1,11 +1,14 @@
 //! The command line: its flags become plain values here, and nothing below knows of them.
 
+mod ab;
 mod commands;
+mod compare;
 mod crowd;
 mod delivery;
 mod fleet;
 mod io;
 mod phases;
+mod remote;
 mod run;
 mod scaling;
 mod streams;
@@ -13,14 +16,15 @@ mod sweep;
 mod task_mix;
 mod tasks;
 mod transport;
+mod validate;
 mod workload_file;
 
 use crate::builds::Builds;
 use crate::progress::Reporter;
 use crate::words::{heed, say, status, tell};
-use crate::{ab, compare, demo, interrupts, limit, output, peers, validate};
+use crate::{demo, interrupts, limit, output, peers};
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
-use commands::{AbArgs, CompareArgs, DemoArgs, LimitArgs, PeersArgs, ValidateArgs};
+use commands::{DemoArgs, LimitArgs, PeersArgs};
 use crowd::CrowdArgs;
 use ringbolt_commands::manual;
 use run::{RunArgs, read};
@@ -68,14 +72,14 @@ enum Sub {
     /// Compares each later run with the first: a verdict, the figures, and how the hosts differ. Reads
     /// run.json, histogram logs (.hlog) and percentile tables (.hgrm) in any mix. Single runs show only large
     /// changes: use `ab`, or give several rounds of each variant as LABEL=run1.json,run2.json.
-    Compare(CompareArgs),
+    Compare(compare::CompareArgs),
     /// Compare two server variants in alternating (ABBA) rounds
     ///
     /// Each run starts a new server. A variant is either ringbolt-server flags with an optional dialect in
     /// front ("nats --wait latency"), or DIALECT@ADDRESS and the command of any server
     /// ("nats@127.0.0.1:4333 nats-server -a 127.0.0.1 -p 4333"). With --profile, the second variant runs on a
     /// tuned host, and the tuning is reverted after every round.
-    Ab(AbArgs),
+    Ab(ab::AbArgs),
     /// Run the phases of a workload file
     Phases(phases::PhasesArgs),
     /// Measure a range of rates and plot the knee of the latency curve
@@ -97,7 +101,7 @@ enum Sub {
     /// the rounds and half the range.
     Peers(PeersArgs),
     /// Check a server against built-in performance targets
-    Validate(ValidateArgs),
+    Validate(validate::ValidateArgs),
     /// Test connection storms, idle clients and slow handshakes
     Crowd(CrowdArgs),
     /// Benchmark or crash-test streams and key-value buckets
@@ -153,8 +157,8 @@ pub fn main() -> ExitCode {
     let does_io = !matches!(cli.command, Some(Sub::Compare(_) | Sub::Completions { .. } | Sub::Man));
     let prepared = interrupts::catch().and_then(|()| if does_io { cli.io.apply() } else { Ok(()) });
     let result = prepared.and_then(|()| match &cli.command {
-        Some(Sub::Compare(args)) => Ok(compare::run(&args.plan())),
-        Some(Sub::Ab(args)) => ab::run(&args.plan()?),
+        Some(Sub::Compare(args)) => Ok(crate::compare::run(&args.plan())),
+        Some(Sub::Ab(args)) => crate::ab::run(&args.plan()?),
         Some(Sub::Phases(args)) => args.run(&cli.io.io),
         Some(Sub::Sweep(args)) => crate::sweep::run(&args.plan()?),
         Some(Sub::Scaling(args)) => crate::scaling::run(&args.plan()?),
@@ -167,7 +171,7 @@ pub fn main() -> ExitCode {
         Some(Sub::StreamsCapacity(args)) => crate::streams::capacity::run(&args.plan()?),
         Some(Sub::StreamsScale(args)) => crate::streams::scale::run(&args.plan()?),
         Some(Sub::Tasks(args)) => crate::tasks::run(&args.attached_plan()?),
-        Some(Sub::Validate(args)) => validate::run(&args.plan()?, read),
+        Some(Sub::Validate(args)) => crate::validate::run(&args.plan()?, read),
         Some(Sub::Completions { shell }) => Ok(print(&manual::completions(command(), *shell))),
         Some(Sub::Man) => Ok(print(&manual::man_page(command()))),
         None => one_run(&cli.run),

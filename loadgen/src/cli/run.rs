@@ -1,6 +1,7 @@
 //! The flags of one run, and the trial they describe.
 
 use super::delivery::DeliveryArgs;
+use super::remote::RemoteArgs;
 use super::transport::TransportArgs;
 use crate::dialect::Dialect;
 use crate::parse::{parse_cores, parse_pace, parse_prefix, parse_ramp, parse_share, parse_time};
@@ -12,7 +13,7 @@ use crate::{cores, production};
 use clap::builder::PossibleValue;
 use clap::{Args, CommandFactory, Parser, ValueEnum};
 use ringbolt_ring::Address;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -61,10 +62,8 @@ pub struct RunArgs {
     /// if it runs on this host]
     #[arg(long, value_name = "PID", value_delimiter = ',', help_heading = "Server")]
     pub server_pid: Vec<u32>,
-    /// Admin listener of the server at --address, whose metrics show the work of each shard and where its
-    /// connections are [default: the CPU time of each shard, if the server runs on this host]
-    #[arg(long, value_name = "IP:PORT", requires = "address", help_heading = "Server")]
-    pub admin: Option<SocketAddr>,
+    #[command(flatten)]
+    pub remote: RemoteArgs,
     /// Connect to the started server over a Unix socket
     #[arg(long, conflicts_with = "address", help_heading = "Server")]
     pub unix: bool,
@@ -252,7 +251,7 @@ impl RunArgs {
     pub fn trial(&self) -> Result<Trial, String> {
         let drivers = self.driver_cores.as_deref().map(parse_cores).transpose()?;
         let (server_cores, driver_cores) = cores::divide(self.server_cores.as_deref(), drivers);
-        Ok(Trial {
+        self.remote.apply(Trial {
             server: ServerPlan {
                 address: self
                     .addresses()
@@ -263,6 +262,7 @@ impl RunArgs {
                 unix: self.unix || self.shm,
                 flags: words(&self.server_flags),
                 cores: server_cores,
+                store: None,
             },
             workload: self.workload(driver_cores)?,
             targets: self.target.clone(),
@@ -295,7 +295,8 @@ impl RunArgs {
             dialect: args.transport.dialect(),
             transport: args.first_transport()?,
             other_nodes: args.other_nodes()?,
-            admin: args.admin,
+            admin: None,
+            remote: Default::default(),
             publishers: args.publishers,
             subscribers: args.subscribers,
             stalled: args.stalled,

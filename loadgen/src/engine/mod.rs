@@ -18,9 +18,9 @@ mod state;
 mod strangers;
 mod work;
 
-use crate::balance::{Balance, Reading};
 use crate::host::{Activity, ProcessUsage};
 use crate::interrupts;
+use crate::observer::{Observed, Observer};
 use crate::payload::Pattern;
 use crate::progress::Reporter;
 use crate::sequence::Spread;
@@ -29,6 +29,7 @@ use driver::Driver;
 pub use driver::TOO_SLOW;
 pub(crate) use interest::await_interest;
 use names::Names;
+pub(crate) use names::own_prefix;
 pub(crate) use pacer::Pacer;
 use recorder::{Recorder, Window};
 use ringbolt_ring::Address;
@@ -55,10 +56,7 @@ pub struct Outcome {
     pub window: Window,
     /// Activity of the machine by interval.
     pub activity: Vec<Activity>,
-    pub server: Option<(ProcessUsage, ProcessUsage)>,
-    /// The same for the other nodes whose processes are known.
-    pub other_nodes: Vec<(ProcessUsage, ProcessUsage)>,
-    pub shards: Result<Option<Balance>, String>,
+    pub observed: Observed,
     pub generator: (ProcessUsage, ProcessUsage),
     /// When the measured part began.
     pub started_unix_millis: u64,
@@ -164,6 +162,7 @@ fn supervise(
     server_pid: Option<u32>,
     reporter: &mut Reporter,
 ) -> Result<Outcome, String> {
+    let mut observer = Observer::new(workload, server_pid);
     let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let epoch = Instant::now();
     if !shared.stop.load(Ordering::Relaxed) {
@@ -183,18 +182,16 @@ fn supervise(
             std::thread::sleep(Duration::from_nanos(nanos - now).min(LOOK_FOR_SIGNALS));
         }
     };
-    let usage = |pid: u32| ProcessUsage::read(pid).ok();
     let own = || ProcessUsage::read(std::process::id()).unwrap_or_default();
-    let others = || workload.other_nodes.iter().map(|node| node.pid.and_then(usage)).collect::<Vec<_>>();
     reporter.begin(workload);
     until(window.start.saturating_sub(SCRAPE_NANOS));
-    let shards_before = Reading::take(workload.admin, server_pid);
+    observer.prepare();
     if until(window.start) < window.start {
         shared.stop.store(true, Ordering::Relaxed);
         return Err("interrupted before anything was measured".to_owned());
     }
-    let (server_before, own_before) = (server_pid.and_then(usage), own());
-    let others_before = others();
+    observer.begin();
+    let own_before = own();
     let mut before = Activity::now();
     let mut activity = Vec::new();
     let mut at = window.start;
@@ -214,17 +211,13 @@ fn supervise(
         }
     }
     shared.ends_at.store(at, Ordering::Relaxed);
-    let (server_after, own_after) = (server_pid.and_then(usage), own());
-    let other_nodes = others_before.into_iter().zip(others()).filter_map(|(before, after)| before.zip(after));
-    let shards = shards_before.and_then(|before| Reading::take(workload.admin, server_pid)?.since(&before));
+    let (own_after, observed) = (own(), observer.end());
     reporter.end();
     Ok(Outcome {
         recorder: Recorder::new(Window { start: 0, stop: 1, interval: 1 }),
         window: Window { stop: at, ..window },
         activity,
-        server: server_before.zip(server_after),
-        other_nodes: other_nodes.collect(),
-        shards,
+        observed,
         generator: (own_before, own_after),
         started_unix_millis: (unix + Duration::from_nanos(window.start)).as_millis() as u64,
         interrupted,

@@ -35,3 +35,8 @@ impl Names {
         }
     }
 }
+
+/// The prefix of one run's names.
+pub(crate) fn own_prefix(workload: &Workload) -> String {
+    workload.prefix.clone()
+}

@@ -3,6 +3,7 @@
 
 use super::members::MemberRecord;
 use crate::histogram::{LatencySet, new_histogram};
+use crate::outage::Outage;
 use crate::sequence::Faults;
 use hdrhistogram::Histogram;
 use ringbolt_protocol::command::Priority;
@@ -79,6 +80,7 @@ pub struct Recorder {
     pub delivered_measured: u64,
     pub delivered_bytes_measured: u64,
     pub last_words: Option<String>,
+    pub outages: Vec<Outage>,
     /// Of the measured part, how long the loop was watched, and how much of that it had nothing to do.
     watched_nanos: u64,
     idle_nanos: u64,
@@ -115,6 +117,7 @@ impl Recorder {
             delivered_measured: 0,
             delivered_bytes_measured: 0,
             last_words: None,
+            outages: Vec::new(),
             watched_nanos: 0,
             idle_nanos: 0,
             was_idle: false,

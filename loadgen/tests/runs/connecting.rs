@@ -1,0 +1,1 @@
+//! Paced connects, refused logins and the names of a run.

@@ -1,0 +1,1 @@
+//! What holds for messages, streams and tasks alike.
