@@ -19,6 +19,9 @@ use ringbolt_ring::Address;
 const RATE_SHARE_MIN: f64 = 0.99;
 /// And this many standard deviations less where arrivals are a matter of chance.
 const DEVIATIONS_MAX: f64 = 4.0;
+/// A backlog may grow by this time, or by this share of the run if that is more.
+const BACKLOG_SECONDS_MAX: f64 = 0.2;
+const BACKLOG_SHARE_MAX: f64 = 0.01;
 /// Above this share of the response P99.9, the generator's own lateness explains the tail.
 const LATENESS_SHARE_MAX: f64 = 0.2;
 /// A driver with less idle time than this leaves has its own queue.
@@ -68,6 +71,7 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets:
         members: members(workload, outcome),
         intervals: intervals(outcome),
         usage: usage(outcome),
+        particulars: None,
         outages: recorder.outages.clone(),
         server: outcome.observed.facts.clone(),
         host: Fingerprint::gather(),
@@ -78,6 +82,30 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets:
         let asked = workload.duration.as_secs_f64();
         run.interrupt(format!("interrupted after {seconds:.1} s of {asked:.1} s"));
     }
+    run
+}
+
+/// Judges a run of streams or tasks. `fault` is what its own checks have found.
+pub(crate) fn judge_load(
+    kind: &str,
+    workload: &Workload,
+    address: &Address,
+    mut outcome: Outcome,
+    fault: Option<String>,
+) -> RunResult {
+    // A write costs every replica, so the nodes count together.
+    let observed = &mut outcome.observed;
+    for (before, after) in std::mem::take(&mut observed.other_nodes) {
+        let add = |sum: ProcessUsage, node: ProcessUsage| ProcessUsage {
+            cpu_seconds: sum.cpu_seconds + node.cpu_seconds,
+            resident_bytes: sum.resident_bytes + node.resident_bytes,
+        };
+        observed.server = observed.server.map(|sum| (add(sum.0, before), add(sum.1, after)));
+    }
+    let mut run = judge(workload, address, &outcome, &[]);
+    kind.clone_into(&mut run.workload.kind);
+    run.verdict.pass &= fault.is_none();
+    run.verdict.reasons.splice(..0, fault);
     run
 }
 
@@ -122,6 +150,8 @@ fn verdict(
         let chance = if poisson { DEVIATIONS_MAX / (asked * rates.seconds).max(1.0).sqrt() } else { 0.0 };
         let missed = rates.sent_per_second < (RATE_SHARE_MIN - chance) * asked;
         fail(missed, format!("sent {:.0} msg/s instead of the requested {asked:.0}", rates.sent_per_second));
+        let behind = backlog(outcome, total, rates).filter(|_| !workload.may_shed);
+        fail(behind.is_some(), behind.unwrap_or_default());
     }
     verdict.pass = verdict.reasons.is_empty();
     verdict.warnings = warnings(total, outcome.recorder.busy_share_max);
@@ -130,6 +160,26 @@ fn verdict(
         Err(error) => Some(format!("the work of the shards is unknown: {error}")),
     });
     verdict
+}
+
+/// Describes a backlog that has grown during the measured part, although every message arrived in the end.
+fn backlog(outcome: &Outcome, total: &LatencySet, rates: &Rates) -> Option<String> {
+    let recorder = &outcome.recorder;
+    let due = recorder.sent_measured as f64 * recorder.expected as f64 / recorder.sent.max(1) as f64;
+    let missing = due - recorder.delivered_measured as f64;
+    let seconds = rates.seconds * missing / due.max(1.0);
+    let response = |share| total.response.value_at_quantile(share) as f64 / 1e9;
+    let has_grown = seconds > BACKLOG_SECONDS_MAX.max(BACKLOG_SHARE_MAX * rates.seconds)
+        && missing > DEVIATIONS_MAX * due.sqrt();
+    // A stall near the end leaves the median low, and a distant server delays all messages alike.
+    let is_overload = response(0.5) > seconds / 4.0 && response(0.99) - response(0.01) > seconds / 2.0;
+    (has_grown && is_overload).then(|| {
+        format!(
+            "the server was overloaded: it delivered {:.0} of {:.0} msg/s, and fell {seconds:.1} s behind",
+            rates.delivered_per_second,
+            due / rates.seconds
+        )
+    })
 }
 
 fn warnings(total: &LatencySet, busy: f64) -> Vec<String> {
@@ -207,7 +257,12 @@ fn mean_rate(rate: crate::workload::Ramp, outcome: &Outcome) -> f64 {
 }
 
 fn summary(workload: &Workload, address: &Address) -> WorkloadSummary {
-    let others: String = workload.other_nodes.iter().map(|node| format!(",{}", node.address)).collect();
+    let others: String = workload
+        .other_nodes
+        .iter()
+        .filter(|node| node.address != *address)
+        .map(|node| format!(",{}", node.address))
+        .collect();
     let (pacing, rate_asked, window) = match workload.pacing {
         Pacing::Open { rate, .. } => ("open", Some(rate.end), None),
         Pacing::Closed { window } => ("closed", None, Some(window)),
@@ -238,7 +293,7 @@ fn intervals(outcome: &Outcome) -> Vec<Interval> {
         .enumerate()
         .map(|(place, (slice, activity))| {
             let start = place as u64 * window.interval;
-            let length = window.interval.min(window.stop - window.start - start);
+            let length = window.interval.min((window.stop - window.start).saturating_sub(start));
             Interval {
                 start_seconds: start as f64 / 1e9,
                 seconds: length as f64 / 1e9,

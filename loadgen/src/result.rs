@@ -45,6 +45,9 @@ pub struct RunResult {
     /// Of the first server, if it is ringbolt-server with several shards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<Balance>,
+    /// Of a run of streams or tasks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub particulars: Option<Particulars>,
     /// The times in which connections moved to another node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outages: Vec<Outage>,
@@ -55,6 +58,18 @@ pub struct RunResult {
     pub host: crate::host::Fingerprint,
     #[serde(default)]
     pub builds: Builds,
+}
+
+/// What only one kind of run has.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Particulars {
+    /// The options that the workload's summary lacks. Runs with different ones are different workloads.
+    pub options: String,
+    /// Lines for the report.
+    pub text: String,
+    pub figures: serde_json::Value,
+    /// Of jobs: the histogram of the time from being due to the start of work.
+    pub waiting: Option<String>,
 }
 
 /// What was asked for.

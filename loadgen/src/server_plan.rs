@@ -29,6 +29,10 @@ pub struct ServerPlan {
 }
 
 impl ServerPlan {
+    pub fn is_remote(&self) -> bool {
+        false
+    }
+
     /// Starts the server, or waits for the one at the address.
     pub fn reach(&self, dialect: Dialect, transport: &Transport) -> Result<Reached, String> {
         if let Some(address) = &self.address {

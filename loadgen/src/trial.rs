@@ -5,9 +5,10 @@ use crate::judge::{check_targets, judge};
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::targets::Target;
-use crate::workload::Workload;
-use crate::{cores, engine, find_max};
+use crate::workload::{Node, Workload};
+use crate::{cores, engine, find_max, streams, tasks};
 use ringbolt_ring::Address;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 pub use crate::server_plan::{Reached, ServerPlan};
@@ -15,8 +16,17 @@ pub use crate::server_plan::{Reached, ServerPlan};
 /// Reads a trial from the flags of a run, as one string.
 pub type Read = fn(&str) -> Result<Trial, String>;
 
+/// What a run sends. The workload has what all kinds share: the connections, the schedule and the times.
+#[derive(Clone, Debug)]
+pub enum Job {
+    Messages,
+    Streams(streams::Plan),
+    Tasks(tasks::Plan),
+}
+
 #[derive(Clone, Debug)]
 pub struct Trial {
+    pub job: Job,
     pub server: ServerPlan,
     pub workload: Workload,
     pub targets: Vec<Target>,
@@ -29,23 +39,60 @@ pub struct Trial {
 }
 
 impl Trial {
+    /// Measures these processes together, however many addresses the run has.
+    pub(crate) fn with_pids(mut self, pids: &[u32]) -> Trial {
+        let (Some(address), [first, others @ ..]) = (&self.server.address, pids) else { return self };
+        let (nodes, transport) = (&mut self.workload.other_nodes, &self.workload.transport);
+        let same_node = || Node { address: address.clone(), transport: transport.clone(), pid: None };
+        nodes.resize_with(nodes.len().max(others.len()), same_node);
+        nodes.iter_mut().zip(others).for_each(|(node, &pid)| node.pid = Some(pid));
+        self.server.pid = Some(*first);
+        self
+    }
+
     /// Against the server that is named, or started.
     pub fn measure(&self, reporter: &mut Reporter) -> Result<RunResult, String> {
         check(&self.workload)?;
         let mut trial = self.clone();
         let (_server, address, pid) = trial.reach()?;
+        trial.search_or_measure(&address, pid, reporter)
+    }
+
+    fn search_or_measure(
+        &self,
+        address: &Address,
+        pid: Option<u32>,
+        reporter: &mut Reporter,
+    ) -> Result<RunResult, String> {
         if !self.find_max {
-            return trial.measure_at(&address, pid, reporter);
+            return self.measure_at(address, pid, reporter);
         }
+        let mut trial = self.clone();
         self.slo.ok_or("--find-max requires a latency limit, such as --slo 1ms")?;
         // A target such as rate>1M would fail the low steps, so targets apply only to the result.
         trial.targets.clear();
         let mut best = find_max::search(&self.workload, reporter, |pacing, reporter| {
             trial.workload.pacing = pacing;
-            trial.measure_at(&address, pid, reporter)
+            trial.measure_at(address, pid, reporter)
         })?;
         check_targets(&mut best, &self.targets);
         Ok(best)
+    }
+
+    /// Against servers that the caller has started, each with its process.
+    pub(crate) fn measure_on(
+        &self,
+        servers: &[(SocketAddr, u32)],
+        reporter: &mut Reporter,
+    ) -> Result<RunResult, String> {
+        let (mut trial, (address, pid)) = (self.clone(), servers[0]);
+        let node = |&(address, pid): &(SocketAddr, u32)| Node {
+            address: address.into(),
+            transport: self.workload.transport.clone(),
+            pid: Some(pid),
+        };
+        trial.workload.other_nodes = servers[1..].iter().map(node).collect();
+        trial.search_or_measure(&address.into(), Some(pid), reporter)
     }
 
     /// Against a server that runs.
@@ -56,11 +103,19 @@ impl Trial {
         reporter: &mut Reporter,
     ) -> Result<RunResult, String> {
         check(&self.workload)?;
-        let workload = &Workload { prefix: engine::own_prefix(&self.workload), ..self.workload.clone() };
-        let strangers = self.server.address.as_ref().and_then(|_| engine::find_strangers(workload, address));
-        let sharing = cores::sharing(&self.pids(pid), &self.workload.driver_cores);
-        let outcome = engine::run(workload, address, pid, reporter)?;
-        let mut run = judge(workload, address, &outcome, &[]);
+        let mut trial = self.clone();
+        trial.workload.prefix = engine::own_prefix(&self.workload);
+        let (workload, mut strangers) = (&trial.workload, None);
+        let sharing = cores::sharing(&self.pids(pid), &workload.driver_cores);
+        let mut run = match &self.job {
+            Job::Messages => {
+                strangers =
+                    self.server.address.as_ref().and_then(|_| engine::find_strangers(workload, address));
+                judge(workload, address, &engine::run(workload, address, pid, reporter)?, &[])
+            }
+            Job::Streams(plan) => streams::measure(plan, &trial, address, pid, reporter)?,
+            Job::Tasks(plan) => tasks::measure(plan, &trial, address, pid, reporter)?,
+        };
         run.verdict.warnings.splice(..0, strangers.into_iter().chain(sharing));
         self.check_targets(&mut run);
         Ok(run)

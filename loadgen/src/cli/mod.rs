@@ -11,6 +11,7 @@ mod phases;
 mod remote;
 mod run;
 mod scaling;
+mod shared;
 mod streams;
 mod sweep;
 mod task_mix;
@@ -21,6 +22,7 @@ mod workload_file;
 
 use crate::builds::Builds;
 use crate::progress::Reporter;
+use crate::result::RunResult;
 use crate::words::{heed, say, status, tell};
 use crate::{demo, interrupts, limit, output, peers};
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -28,6 +30,7 @@ use commands::{DemoArgs, LimitArgs, PeersArgs};
 use crowd::CrowdArgs;
 use ringbolt_commands::manual;
 use run::{RunArgs, read};
+use std::path::Path;
 use std::process::ExitCode;
 use streams::{CapacityArgs, ScaleArgs, StreamsArgs, read_streams};
 
@@ -38,10 +41,18 @@ const COMMON_OPTIONS: &str = "\
 Common options (--help lists all):
       --address <HOST:PORT>  Server to test [default: start ringbolt-server]
       --dialect <DIALECT>    Protocol, such as native or nats
-      --workload <WORKLOAD>  pubsub, request, fanout, queue, churn or sink
+      --workload <WORKLOAD>  pubsub, request, fanout, queue, stream-publish, task-calls and more
   -r, --rate <RATE>          Messages per second, such as 50k
   -d, --duration <TIME>      Measurement time, such as 10s
   -o, --out <DIR>            Write results and an HTML report to this directory";
+
+/// The commands that the help lists below the others, by their purpose.
+const SPECIALISTS: [(&str, &[&str]); 4] = [
+    ("series of runs", &["sweep", "scaling", "phases", "fleet"]),
+    ("fixed benchmarks", &["demo", "validate", "peers"]),
+    ("limits", &["crowd", "streams-scale", "streams-capacity", "limit"]),
+    ("shells", &["completions", "man"]),
+];
 
 const EXIT_STATUS: &str = "\
 Exit status: 0 passed, 1 failed, 2 could not run, 130 interrupted. SIGINT, SIGTERM or SIGHUP ends the run \
@@ -143,8 +154,24 @@ pub fn command() -> Command {
     })
 }
 
+/// The same for the terminal's help. Completions and the man page would leave out hidden commands.
+fn with_grouped_commands(root: Command) -> Command {
+    let line = |(purpose, names): (&str, &[&str])| format!("\n  {purpose:<18}{}", names.join(", "));
+    let list = format!("Specialist commands (COMMAND -h describes each):{}", SPECIALISTS.map(line).concat());
+    let is_specialist = |name: &str| SPECIALISTS.iter().any(|(_, names)| names.contains(&name));
+    root.about(
+        "Load generator for ringbolt, NATS, Redis and MQTT servers. Without a command, runs one workload",
+    )
+    .after_help(format!("{COMMON_OPTIONS}\n\n{list}"))
+    .after_long_help(format!("{list}\n\n{EXIT_STATUS}"))
+    .mut_subcommands(|sub| if is_specialist(sub.get_name()) { sub.hide(true) } else { sub })
+}
+
 pub fn main() -> ExitCode {
-    let cli = match command().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let cli = match with_grouped_commands(command())
+        .try_get_matches()
+        .and_then(|matches| Cli::from_arg_matches(&matches))
+    {
         Ok(cli) => cli,
         // clap also returns --help and --version as errors.
         Err(told) => {
@@ -167,22 +194,21 @@ pub fn main() -> ExitCode {
         Some(Sub::Crowd(args)) => crate::crowd::run(&args.plan()?),
         Some(Sub::Limit(args)) => limit::run(&args.plan()?),
         Some(Sub::Peers(args)) => peers::run(&args.plan()?, read, read_streams),
-        Some(Sub::Streams(args)) => crate::streams::run(&args.attached_plan()?),
+        Some(Sub::Streams(args)) => args.run(),
         Some(Sub::StreamsCapacity(args)) => crate::streams::capacity::run(&args.plan()?),
         Some(Sub::StreamsScale(args)) => crate::streams::scale::run(&args.plan()?),
-        Some(Sub::Tasks(args)) => crate::tasks::run(&args.attached_plan()?),
+        Some(Sub::Tasks(args)) => args.run(),
         Some(Sub::Validate(args)) => crate::validate::run(&args.plan()?, read),
         Some(Sub::Completions { shell }) => Ok(print(&manual::completions(command(), *shell))),
         Some(Sub::Man) => Ok(print(&manual::man_page(command()))),
         None => one_run(&cli.run),
     });
     // The other commands print runs, and a run carries its own builds.
-    let has_plain_figures = matches!(
-        cli.command,
-        Some(
-            Sub::Crowd(_) | Sub::Streams(_) | Sub::StreamsCapacity(_) | Sub::StreamsScale(_) | Sub::Tasks(_)
-        )
-    );
+    let has_plain_figures = match &cli.command {
+        Some(Sub::Streams(args)) => args.crash_after.is_some(),
+        Some(Sub::Tasks(args)) => matches!(args.agent_load(), Ok(Some(_))),
+        command => matches!(command, Some(Sub::Crowd(_) | Sub::StreamsCapacity(_) | Sub::StreamsScale(_))),
+    };
     if has_plain_figures && (result.is_ok() || interrupts::caught()) {
         say(Builds::of_command().line(""));
     }
@@ -202,9 +228,19 @@ fn print(text: &str) -> ExitCode {
 
 fn one_run(args: &RunArgs) -> Result<ExitCode, String> {
     let run = args.trial()?.measure(&mut Reporter::new(args.quiet))?;
-    say(output::table(&run));
-    if let Some(directory) = &args.out {
-        output::write_all(directory, &run)
+    conclude(&run, args.out.as_deref())
+}
+
+/// Prints a result of any kind, and writes its files.
+fn conclude(run: &RunResult, out: Option<&Path>) -> Result<ExitCode, String> {
+    run.particulars
+        .iter()
+        .filter(|own| !own.text.is_empty())
+        .for_each(|own| say(format_args!("{}\n", own.text)));
+    say(output::table(run));
+    if let Some(directory) = out {
+        output::write_all(directory, run)
+            .and_then(|()| crate::tasks::write(directory, run))
             .map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;
         say(format_args!("written to {}\n", directory.display()));
     }

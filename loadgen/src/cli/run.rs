@@ -7,9 +7,9 @@ use crate::dialect::Dialect;
 use crate::parse::{parse_cores, parse_pace, parse_prefix, parse_ramp, parse_share, parse_time};
 use crate::targets::Target;
 use crate::transport::Transport;
-use crate::trial::{ServerPlan, Trial};
+use crate::trial::{Job, ServerPlan, Trial};
 use crate::workload::{Kind, Node, Pacing, Ramp, Sizes, Workload};
-use crate::{cores, production};
+use crate::{cores, production, streams, tasks};
 use clap::builder::PossibleValue;
 use clap::{Args, CommandFactory, Parser, ValueEnum};
 use ringbolt_ring::Address;
@@ -31,6 +31,10 @@ pub enum KindName {
     Churn,
     /// Publish without subscribers
     Sink,
+    /// Publish to a stream, and wait for each acknowledgement; `streams` has more options
+    StreamPublish,
+    /// Submit tasks, and wait for each result; `tasks` has more options
+    TaskCalls,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -90,6 +94,10 @@ pub struct RunArgs {
     /// Traffic pattern
     #[arg(long, value_enum, default_value = "pubsub", help_heading = "Workload")]
     pub workload: KindName,
+    /// Replicas of the stream of stream-publish, in a cluster
+    #[arg(long, value_name = "N", requires = "address", help_heading = "Workload")]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=5))]
+    pub replicas: Option<u8>,
     /// Name of the run in reports
     #[arg(long, value_name = "TEXT", help_heading = "Workload")]
     pub name: Option<String>,
@@ -249,9 +257,63 @@ pub fn parse(arguments: &[String]) -> Result<RunArgs, String> {
 
 impl RunArgs {
     pub fn trial(&self) -> Result<Trial, String> {
+        let job = match self.workload {
+            KindName::StreamPublish => {
+                let subjects = self.subjects.unwrap_or(1).into();
+                Job::Streams(streams::Plan::publish(subjects, self.replicas.unwrap_or(1)))
+            }
+            _ if self.replicas.is_some() => {
+                return Err("--replicas requires --workload stream-publish".to_owned());
+            }
+            KindName::TaskCalls => Job::Tasks(tasks::Plan::calls(self.addresses().count().max(1))),
+            _ => return self.trial_of(Job::Messages),
+        };
+        let name = self.workload.to_possible_value().expect("no workload is hidden").get_name().to_owned();
+        if let Some(flag) = self.option_of_messages()? {
+            return Err(format!("{flag} does not apply to --workload {name}"));
+        }
+        let mut args = RunArgs { publishers: 1, subscribers: 1, subjects: None, ..self.clone() };
+        args.name.get_or_insert(name);
+        args.transport.speak_nats();
+        let mut trial = args.trial_of(job)?;
+        trial.server.store = Some(None);
+        Ok(trial)
+    }
+
+    /// The first given option that only messages have. Streams and tasks use one thread, and NATS.
+    fn option_of_messages(&self) -> Result<Option<&'static str>, String> {
+        let (default, is_stream) = (parse(&[])?, self.workload == KindName::StreamPublish);
+        let options = [
+            ("--publishers", self.publishers != default.publishers),
+            ("--subscribers", self.subscribers != default.subscribers),
+            ("--stalled", self.stalled > 0),
+            ("--subjects", self.subjects.is_some() && !is_stream || self.subjects == Some(0)),
+            ("--wildcard-share", self.wildcard_share > 0.0),
+            ("--payload with several sizes", !matches!(self.payload, Sizes::Fixed(_))),
+            ("--preset", self.preset.is_some()),
+            ("--batch", self.batch > 1),
+            ("--count", self.count.is_some() && is_stream),
+            ("--address with several nodes", self.addresses().count() > 1 && is_stream),
+            ("--unix or --shm", self.unix || self.shm),
+            ("--production", self.production),
+            ("--dialect", !matches!(self.transport.dialect(), Dialect::Native | Dialect::Nats)),
+            (
+                "--driver-cores with several cores",
+                self.driver_cores.as_ref().is_some_and(|list| list.contains([',', '-'])),
+            ),
+            (
+                "an option of lanes or groups",
+                format!("{:?}", self.delivery) != format!("{:?}", default.delivery),
+            ),
+        ];
+        Ok(options.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag)))
+    }
+
+    fn trial_of(&self, job: Job) -> Result<Trial, String> {
         let drivers = self.driver_cores.as_deref().map(parse_cores).transpose()?;
         let (server_cores, driver_cores) = cores::divide(self.server_cores.as_deref(), drivers);
         self.remote.apply(Trial {
+            job,
             server: ServerPlan {
                 address: self
                     .addresses()
@@ -278,7 +340,7 @@ impl RunArgs {
             args.apply(preset);
         }
         let kind = match args.workload {
-            KindName::Pubsub => Kind::PubSub,
+            KindName::Pubsub | KindName::StreamPublish | KindName::TaskCalls => Kind::PubSub,
             KindName::Request => Kind::Request,
             KindName::Fanout => Kind::FanOut,
             KindName::Queue => Kind::Queue,

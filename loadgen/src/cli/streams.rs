@@ -1,14 +1,19 @@
 //! The flags of `streams`, `streams-scale` and `streams-capacity`.
 
-use super::run::{resolve, words};
+use super::run::words;
+use super::shared::{LOCAL_OPTIONS, RESULT_OPTIONS, SharedArgs};
 use crate::cores;
-use crate::dialect::Dialect;
+use crate::host::SyncTime;
+use crate::link::Shard;
 use crate::parse::{parse_count, parse_time};
-use crate::shards::Shard;
-use crate::streams::{Batching, Consumer, Crashes, Get, Kind, Plan, Program, Site, capacity, scale};
+use crate::progress::Reporter;
+use crate::streams::{self, Batching, Consumer, Crashes, Get, Kind, Plan, Program, Site, capacity, scale};
+use crate::trial::{Job, Trial};
+use crate::words::say;
+use crate::workload::Sizes;
 use clap::{Args, Parser, ValueEnum, value_parser};
-use ringbolt_ring::Address;
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::Duration;
 
 /// Servers refuse a multi_last of more.
@@ -54,10 +59,9 @@ enum GetName {
 pub struct StreamsArgs {
     /// Operation to measure
     workload: Workload,
-    /// Publishes or gets in flight per stream; 1 is synchronous
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    #[arg(value_parser = value_parser!(u64).range(1..=1_000_000))]
-    window: u64,
+    /// Publishes or gets in flight per stream; 1 is synchronous [default: 1, without --rate]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=1_000_000))]
+    window: Option<u64>,
     /// Messages per publish batch [default: 1], or per pull or direct get [default: 500]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=1_000_000))]
     batch: Option<u64>,
@@ -90,7 +94,7 @@ pub struct StreamsArgs {
     checkpoints: bool,
     /// Kill the server after about this long under load, restart it and verify all messages and acks
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "address")]
-    crash_after: Option<Duration>,
+    pub crash_after: Option<Duration>,
     /// Number of crashes with --crash-after
     #[arg(long, value_name = "N", default_value_t = 10, requires = "crash_after")]
     #[arg(value_parser = value_parser!(u32).range(1..))]
@@ -116,6 +120,8 @@ pub struct StreamsArgs {
     leader: Option<String>,
     #[command(flatten)]
     common: CommonArgs,
+    #[command(flatten)]
+    shared: SharedArgs,
 }
 
 #[derive(Args, Debug)]
@@ -178,19 +184,67 @@ struct CommonArgs {
 }
 
 /// From `streams` and its flags, as one string.
-pub fn read_streams(flags: &str) -> Result<Plan, String> {
-    StreamsArgs::try_parse_from(flags.split_whitespace()).map_err(|error| error.to_string())?.plan()
+pub fn read_streams(flags: &str) -> Result<(Trial, Site), String> {
+    let args = StreamsArgs::try_parse_from(flags.split_whitespace()).map_err(|error| error.to_string())?;
+    Ok((args.trial()?, args.common.site()))
 }
 
 impl StreamsArgs {
-    /// The plan, adapted to the server at --address.
-    pub fn attached_plan(&self) -> Result<Plan, String> {
-        let mut plan = self.plan()?;
-        plan.pids = plan.site.attach(plan.address.as_slice(), &plan.pids, self.common.driver_core)?;
-        Ok(plan)
+    pub fn run(&self) -> Result<ExitCode, String> {
+        let (trial, site) = (self.trial()?, self.common.site());
+        if self.address.is_none() && !trial.server.is_remote() {
+            say(format_args!("{}\n", SyncTime::measure(&site.directory)?));
+        }
+        if let Some(after) = self.crash_after {
+            return streams::crash(
+                &self.plan()?,
+                &trial.workload,
+                &site,
+                Crashes { after, rounds: self.rounds },
+            );
+        }
+        let run = self.shared.run(self.address.as_deref(), 1)?;
+        let reporter = &mut Reporter::new(run.quiet);
+        let result =
+            if self.needs_site() { site.measure(&trial, reporter)? } else { trial.measure(reporter)? };
+        super::conclude(&result, run.out.as_deref())
     }
 
-    pub fn plan(&self) -> Result<Plan, String> {
+    /// Whether the server is more than the ringbolt-server that every run can start.
+    fn needs_site(&self) -> bool {
+        self.checkpoints || self.common.nats_server.is_some()
+    }
+
+    fn trial(&self) -> Result<Trial, String> {
+        let (plan, common) = (self.plan()?, &self.common);
+        let mut run = self.shared.run(self.address.as_deref(), self.window.unwrap_or(1))?;
+        (run.payload, run.warm_up) = (Sizes::Fixed(common.payload as usize), self.warm_up);
+        (run.duration, run.server_cores) = (common.duration, common.server_cores.clone());
+        run.driver_cores = common.driver_core.map(|core| core.to_string());
+        run.server_flags = common.server_flags.clone().unwrap_or_default();
+        run.name.get_or_insert(plan.name.clone());
+        let mut trial = run.trial()?.with_pids(&self.server_pid);
+        (trial.job, trial.server.store) = (Job::Streams(plan), Some(common.directory.clone()));
+        Ok(trial)
+    }
+
+    /// The shared options that a workload with a method of its own cannot follow.
+    fn refuse_shared(&self) -> Result<(), String> {
+        let (allowed, with): (&[&str], _) = match self.kind() {
+            _ if self.crash_after.is_some() => (&[], "--crash-after"),
+            Kind::Checkpoints => (&RESULT_OPTIONS, "--checkpoints"),
+            _ if self.needs_site() => (&LOCAL_OPTIONS, "--nats-server"),
+            _ => return Ok(()),
+        };
+        self.shared
+            .other_than(allowed)
+            .map_or(Ok(()), |flag| Err(format!("--{flag} cannot be combined with {with}")))
+    }
+
+    fn plan(&self) -> Result<Plan, String> {
+        self.refuse_shared()?;
+        let is_open = self.shared.is_open_loop();
+        let window = self.window.unwrap_or(1);
         let kind = self.kind();
         let reads = matches!(kind, Kind::Consume(_) | Kind::Get(_));
         let batch = self.batch.unwrap_or(if reads { READ_BATCH } else { 1 });
@@ -211,9 +265,19 @@ impl StreamsArgs {
                 "--checkpoints requires stream-publish or kv-put",
             ),
             (self.streams > 1 && kind != Kind::Publish, "--streams requires stream-publish or kv-put"),
-            (!reads && batch > self.window, "--batch must not exceed --window"),
+            (is_open && self.window.is_some(), "--rate and --window exclude each other"),
+            (
+                is_open && matches!(kind, Kind::Consume(_)),
+                "--rate does not apply to consumers, which read as fast as they can",
+            ),
+            (kind == Kind::Watch && batch > self.keys, "--batch must not exceed --keys"),
+            (
+                self.address.as_ref().is_some_and(|list| list.contains(',')),
+                "--address: stream workloads use one node",
+            ),
+            (!reads && !is_open && batch > window, "--batch must not exceed --window"),
             (is(Workload::BatchFast) && batch > 500, "servers acknowledge a fast --batch of at most 500"),
-            (kind == Kind::Watch && self.window > self.keys, "--window must not exceed --keys"),
+            (kind == Kind::Watch && window > self.keys, "--window must not exceed --keys"),
             (
                 kind == Kind::Get(Get::MultiLast) && self.keys > MULTI_LAST_KEYS_MAX,
                 "--get multi-last supports at most 1024 --keys",
@@ -222,15 +286,9 @@ impl StreamsArgs {
         if let Some((_, mistake)) = mistakes.into_iter().find(|(made, _)| *made) {
             return Err(mistake.to_owned());
         }
-        let tcp = |text| match resolve(text, Dialect::Nats)? {
-            Address::Inet(address) => Ok(address),
-            _ => Err("--address: stream workloads require a TCP address".to_owned()),
-        };
         Ok(Plan {
+            name: self.workload.to_possible_value().expect("no workload is hidden").get_name().to_owned(),
             kind,
-            site: self.common.site(),
-            address: self.address.as_deref().map(tcp).transpose()?,
-            pids: self.server_pid.clone(),
             shard: self.shard,
             replicas: self.replicas,
             leader: self.leader.clone(),
@@ -239,12 +297,7 @@ impl StreamsArgs {
             subjects: self.subjects,
             has_ids: self.message_ids,
             messages: self.messages,
-            payload_bytes: self.common.payload as usize,
-            window: self.window,
             batch,
-            warm_up: self.warm_up,
-            duration: self.common.duration,
-            crashes: self.crash_after.map(|after| Crashes { after, rounds: self.rounds }),
         })
     }
 

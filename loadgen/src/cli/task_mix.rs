@@ -1,6 +1,6 @@
 //! The flags of the workload `tasks mixed`.
 
-use crate::parse::{parse_pace, parse_share, parse_time};
+use crate::parse::{parse_share, parse_time};
 use crate::tasks::{Kind, Mix};
 use clap::{Args, value_parser};
 use std::time::Duration;
@@ -19,9 +19,6 @@ const MAX_AGES: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(10
 
 #[derive(Args, Debug)]
 pub struct MixArgs {
-    /// Tasks that callers submit per second [default: 200]
-    #[arg(long, value_name = "N", value_parser = parse_pace, help_heading = "Mixed")]
-    rate: Option<f64>,
     /// Number of capabilities [default: 100]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=10_000))]
     #[arg(help_heading = "Mixed")]
@@ -44,7 +41,6 @@ pub struct MixArgs {
 impl MixArgs {
     pub fn first_given(&self) -> Option<&'static str> {
         let flags = [
-            ("rate", self.rate.is_some()),
             ("capabilities", self.capabilities.is_some()),
             ("tenants", self.tenants.is_some()),
             ("mix", self.mix.is_some()),
@@ -54,17 +50,14 @@ impl MixArgs {
         flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag))
     }
 
-    pub fn mix(&self, has_window: bool, payload: Option<u32>) -> Result<Mix, String> {
-        if has_window && self.rate.is_some() {
-            return Err("--rate and --window exclude each other".to_owned());
-        }
+    pub fn mix(&self, rate: Option<f64>, payload: Option<u32>) -> Result<Mix, String> {
         let max_age = self.max_age.unwrap_or(Duration::from_secs(120));
         if !(MAX_AGES[0]..=MAX_AGES[1]).contains(&max_age) {
             return Err(format!("--max-age must be from 10s to 10000h, not {max_age:?}"));
         }
         let shares = parse_shares(self.mix.as_deref().unwrap_or(SHARES));
         Ok(Mix {
-            rate: (!has_window).then(|| self.rate.unwrap_or(200.0)),
+            rate,
             capabilities: self.capabilities.unwrap_or(100),
             tenants: self.tenants.unwrap_or(1000),
             input_bytes: payload.map(|bytes| bytes as usize),

@@ -1,18 +1,24 @@
 //! The flags of `tasks`.
 
-use super::run::{resolve, words};
+use super::run::words;
+use super::shared::{LOCAL_OPTIONS, SharedArgs};
 use super::task_mix::MixArgs;
 use crate::cores;
-use crate::dialect::Dialect;
+use crate::host::SyncTime;
 use crate::parse::{parse_cores, parse_share, parse_time};
+use crate::progress::Reporter;
 use crate::streams::{Program, Site};
-use crate::tasks::{AgentLoad, Arrivals, Plan, Queue};
+use crate::tasks::{self, AgentLoad, Plan, Queue, Servers};
+use crate::trial::{Job, Trial};
+use crate::words::say;
+use crate::workload::{Pacing, Ramp, Sizes};
 use clap::{Parser, ValueEnum, value_parser};
-use ringbolt_ring::Address;
-use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::Duration;
 
+/// The tasks per second of the workload `mixed`.
+const MIXED_RATE: f64 = 200.0;
 const WORKERS_MAX: usize = 1000;
 /// The slots of one worker.
 const WRITERS_MAX: u32 = 4096;
@@ -64,7 +70,7 @@ pub struct TasksArgs {
     /// Selects the arrival times, for waiting [default: 0]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Unfinished jobs at a time, except for waiting; for mixed in place of --rate [default: 4096]
+    /// Unfinished jobs at a time, except for waiting and with --rate; mixed has a --rate of 200 without it [default: 4096]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=65_536))]
     window: Option<u64>,
     /// Jobs that a worker may hold [default: 1 for waiting, otherwise 256]
@@ -93,14 +99,16 @@ pub struct TasksArgs {
     /// Measurement time
     #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "10s")]
     duration: Duration,
-    /// Write tasks.json and waiting.hgrm to this directory
-    #[arg(short, long, value_name = "DIR")]
-    out: Option<PathBuf>,
+    /// Leave the tasks of calls and their queue on the server at --address
+    #[arg(long, requires = "address")]
+    keep: bool,
     /// Core for the generator [default: the last free core]
     #[arg(long, value_name = "N")]
     driver_core: Option<usize>,
     #[command(flatten)]
     mix: MixArgs,
+    #[command(flatten)]
+    shared: SharedArgs,
     /// Shards of each started node
     #[arg(long, value_name = "N", default_value_t = 1, help_heading = "Server")]
     #[arg(value_parser = value_parser!(u8).range(1..=128), conflicts_with = "nats_server")]
@@ -140,30 +148,75 @@ pub struct TasksArgs {
 }
 
 impl TasksArgs {
-    /// The plan, adapted to the servers at --address.
-    pub fn attached_plan(&self) -> Result<Plan, String> {
-        let mut plan = self.plan()?;
-        plan.pids = plan.site.attach(&plan.addresses, &plan.pids, self.driver_core)?;
-        Ok(plan)
+    pub fn run(&self) -> Result<ExitCode, String> {
+        let (plan, site, trial) = self.read()?;
+        if plan.is_stored() && self.address.is_empty() && !trial.server.is_remote() {
+            say(format_args!("{}\n", SyncTime::measure(&site.directory)?));
+        }
+        let run = self.shared.run(self.addresses().as_deref(), 1)?;
+        if let Some(load) = self.agent_load()? {
+            return tasks::agents::run(&plan, &trial.workload, &load, &site, run.out.as_deref());
+        }
+        let reporter = &mut Reporter::new(run.quiet);
+        let result = match self.needs_own_servers() {
+            true => Servers::start(&plan, &site)?.measure(&trial, reporter)?,
+            false => trial.measure(reporter)?,
+        };
+        super::conclude(&result, run.out.as_deref())
     }
 
-    pub fn plan(&self) -> Result<Plan, String> {
+    pub fn read(&self) -> Result<(Plan, Site, Trial), String> {
+        let (plan, site) = (self.plan()?, self.site()?);
+        let mut run = self.shared.run(self.addresses().as_deref(), self.window.unwrap_or(4096))?;
+        let has_chunks = matches!(self.workload, Workload::Output | Workload::Viewing);
+        run.payload = Sizes::Fixed(self.payload.unwrap_or(if has_chunks { 20 } else { 128 }) as usize);
+        (run.warm_up, run.duration) = (self.warm_up, self.duration);
+        run.count = self.tasks.filter(|_| self.workload == Workload::Calls).map(u64::from);
+        run.name.get_or_insert(plan.name.clone());
+        let cores: Vec<&str> = site.server_cores.split(',').take(plan.shards).collect();
+        run.server_cores = self.address.is_empty().then(|| cores.join(","));
+        run.driver_cores =
+            (self.address.is_empty() || self.driver_core.is_some()).then(|| site.driver_core.to_string());
+        let mut trial = run.trial()?.with_pids(&self.server_pid);
+        if self.workload == Workload::Waiting && !self.shared.is_open_loop() {
+            let rate = Ramp::constant(self.load.unwrap_or(0.8) * plan.capacity());
+            trial.workload.pacing = Pacing::Open { rate, poisson: true };
+        }
+        if let Pacing::Open { poisson, .. } = &mut trial.workload.pacing {
+            *poisson |= self.workload == Workload::Waiting && !self.shared.has("arrival");
+        }
+        if let Program::Ringbolt { flags } = &site.program {
+            trial.server.flags.clone_from(flags);
+        }
+        trial.server.store = plan.is_stored().then(|| self.directory.clone());
+        trial.job = Job::Tasks(plan.clone());
+        Ok((plan, site, trial))
+    }
+
+    fn addresses(&self) -> Option<String> {
+        (!self.address.is_empty()).then(|| self.address.join(","))
+    }
+
+    /// Whether the servers are more than the one ringbolt-server that every run can start.
+    fn needs_own_servers(&self) -> bool {
+        self.nodes > 1 || self.nats_server.is_some()
+    }
+
+    fn plan(&self) -> Result<Plan, String> {
         let is_open = self.workload == Workload::Waiting;
         let has_results = matches!(self.workload, Workload::Results | Workload::Calls);
         let workers = self.workers.as_deref().unwrap_or(if is_open { "1ms,3x100ms" } else { "8x0s" });
-        let addresses = self.address.iter().map(|text| tcp(text)).collect::<Result<Vec<_>, _>>()?;
-        let has_chunks = matches!(self.workload, Workload::Output | Workload::Viewing);
-        let agent_load = self.agent_load()?;
+        let is_agent_load = self.agent_load()?.is_some();
+        let name = self.workload.to_possible_value().expect("no workload is hidden");
         let plan = Plan {
-            arrivals: match is_open {
-                true => Arrivals::Poisson { load: self.load.unwrap_or(0.8), seed: self.seed.unwrap_or(0) },
-                false => Arrivals::Window(self.window.unwrap_or(4096)),
-            },
+            name: format!("task-{}", name.get_name()),
+            seed: self.seed.unwrap_or(0),
+            keeps_tasks: self.keep,
             queue: match self.queue {
                 Some(QueueName::Memory) => Queue::Memory,
                 Some(QueueName::Durable) => Queue::Durable,
                 Some(QueueName::Pull) => Queue::Pull,
-                None if self.workload == Workload::Calls || agent_load.is_some() => Queue::Tasks,
+                None if self.workload == Workload::Calls || is_agent_load => Queue::Tasks,
                 None if self.nats_server.is_some() => Queue::Pull,
                 None if has_results => Queue::Durable,
                 None => Queue::Memory,
@@ -173,23 +226,17 @@ impl TasksArgs {
             group_options: self.group_options.clone(),
             has_results,
             workers: parse_workers(workers).map_err(|error| format!("--workers: {error}"))?,
-            site: self.site()?,
-            nodes: if addresses.is_empty() { self.nodes.into() } else { addresses.len() },
-            addresses,
-            pids: self.server_pid.clone(),
+            nodes: if self.address.is_empty() { self.nodes.into() } else { self.address.len() },
             shards: self.shards.into(),
             replicas: self.replicas,
-            payload_bytes: self.payload.unwrap_or(if has_chunks { 20 } else { 128 }) as usize,
-            warm_up: self.warm_up,
-            duration: self.duration,
-            jobs_max: self.tasks.filter(|_| self.workload == Workload::Calls).map(u64::from),
-            out: self.out.clone(),
-            agent_load,
         };
-        self.mistake(&plan).map_or(Ok(plan), |mistake| Err(mistake.to_owned()))
+        if let Some(flag) = self.shared.other_than(&LOCAL_OPTIONS).filter(|_| self.needs_own_servers()) {
+            return Err(format!("--{flag} cannot be combined with --nodes or --nats-server: use --address"));
+        }
+        self.mistake(&plan, is_agent_load).map_or(Ok(plan), |mistake| Err(mistake.to_owned()))
     }
 
-    fn agent_load(&self) -> Result<Option<AgentLoad>, String> {
+    pub fn agent_load(&self) -> Result<Option<AgentLoad>, String> {
         let tasks = |default| self.tasks.unwrap_or(default) as usize;
         let is_mixed = self.workload == Workload::Mixed;
         if let Some(flag) = self.mix.first_given().filter(|_| !is_mixed) {
@@ -201,7 +248,10 @@ impl TasksArgs {
             }
             Workload::Viewing => AgentLoad::Viewing,
             Workload::Suspended => AgentLoad::Suspended { tasks: tasks(1_000_000) },
-            Workload::Mixed => AgentLoad::Mixed(self.mix.mix(self.window.is_some(), self.payload)?),
+            Workload::Mixed => {
+                let rate = if self.shared.has("rate") { self.shared.run(None, 1)?.rate } else { MIXED_RATE };
+                AgentLoad::Mixed(self.mix.mix(self.window.is_none().then_some(rate), self.payload)?)
+            }
             _ => return Ok(None),
         };
         let others = [
@@ -213,14 +263,15 @@ impl TasksArgs {
             ("nodes", self.nodes > 1 && !is_mixed),
             ("address", !self.address.is_empty()),
         ];
-        match others.into_iter().find(|&(_, is_given)| is_given) {
-            Some((flag, _)) if is_mixed => Err(format!("--{flag} does not apply to the workload mixed")),
-            Some((flag, _)) => Err(format!("--{flag} does not apply to output, viewing and suspended")),
+        let shared = self.shared.other_than(if is_mixed { &["out", "rate"] } else { &["out"] });
+        match others.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag)).or(shared) {
+            Some(flag) if is_mixed => Err(format!("--{flag} does not apply to the workload mixed")),
+            Some(flag) => Err(format!("--{flag} does not apply to output, viewing and suspended")),
             None => Ok(Some(load)),
         }
     }
 
-    fn mistake(&self, plan: &Plan) -> Option<&'static str> {
+    fn mistake(&self, plan: &Plan, is_agent_load: bool) -> Option<&'static str> {
         let (is_open, queue) = (self.workload == Workload::Waiting, plan.queue);
         let is_calls = self.workload == Workload::Calls;
         let is_word = |text: &String| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
@@ -234,12 +285,15 @@ impl TasksArgs {
             (is_output && self.tasks > Some(WRITERS_MAX), "--tasks must not exceed 4096 for output"),
             (!is_output && self.gather.is_some(), "--gather requires the workload output"),
             (
-                usize::from(self.gather.unwrap_or(1)) * plan.payload_bytes > WRITE_BYTES_MAX,
+                usize::from(self.gather.unwrap_or(1)) * self.payload.unwrap_or(20) as usize > WRITE_BYTES_MAX,
                 "--gather, multiplied by --payload, must not exceed 64 KiB",
             ),
             (!is_open && self.load.is_some(), "--load requires the workload waiting"),
             (!is_open && self.seed.is_some(), "--seed requires the workload waiting"),
             (is_open && self.window.is_some(), "--window does not apply to the workload waiting"),
+            (self.shared.is_open_loop() && self.window.is_some(), "--rate and --window exclude each other"),
+            (self.shared.is_open_loop() && self.load.is_some(), "--rate and --load exclude each other"),
+            (self.keep && !is_calls, "--keep requires the workload calls"),
             (self.load == Some(0.0), "--load must be greater than 0"),
             (self.duration.is_zero(), "--duration must be greater than 0"),
             (
@@ -251,7 +305,7 @@ impl TasksArgs {
                 "--workers: a worker's time, multiplied by --prefetch, must not exceed 20s",
             ),
             (
-                plan.agent_load.is_none() && plan.places().iter().any(|place| !worker_places.contains(place)),
+                !is_agent_load && plan.places().iter().any(|place| !worker_places.contains(place)),
                 "--workers leaves a shard or node without a worker: add workers, or use fewer of those",
             ),
             (
@@ -306,20 +360,18 @@ impl TasksArgs {
             program: match self.nats_server.clone() {
                 Some(path) => Program::Nats { path, sync_always: self.nats_sync_always },
                 None => {
-                    Program::Ringbolt { flags: self.server_flags.as_deref().map(words).unwrap_or_default() }
+                    let mut flags = self.server_flags.as_deref().map(words).unwrap_or_default();
+                    // A spinning shard would delay whatever shares its core, and count as CPU time.
+                    if !flags.iter().any(|flag| flag.split('=').next() == Some("--wait")) {
+                        flags.push("--wait=efficient".to_owned());
+                    }
+                    Program::Ringbolt { flags }
                 }
             },
             directory: self.directory.clone().unwrap_or_else(std::env::temp_dir),
             server_cores: server_cores.iter().map(usize::to_string).collect::<Vec<_>>().join(","),
             driver_core,
         })
-    }
-}
-
-fn tcp(text: &str) -> Result<SocketAddr, String> {
-    match resolve(text, Dialect::Nats)? {
-        Address::Inet(address) => Ok(address),
-        _ => Err("--address: task workloads require TCP addresses".to_owned()),
     }
 }
 
@@ -342,7 +394,10 @@ mod tests {
     use super::*;
 
     fn plan(flags: &str) -> Result<Plan, String> {
-        TasksArgs::try_parse_from(words(&format!("tasks {flags}"))).expect(flags).plan()
+        TasksArgs::try_parse_from(words(&format!("tasks {flags}")))
+            .expect(flags)
+            .read()
+            .map(|(plan, ..)| plan)
     }
 
     #[test]
@@ -376,6 +431,9 @@ mod tests {
             "suspended --gather 2",
             "calls --queue durable",
             "calls --tenants 5",
+            "calls --rate 5 --window 5",
+            "calls --user a --nodes 3",
+            "viewing --slo 1ms",
             "mixed --rate 5 --window 5",
             "mixed --mix output=0.6,timer=0.6",
             "mixed --mix output=0.1,output=0.1",

@@ -57,6 +57,11 @@ impl TransportArgs {
         self.dialect.rsplit('+').next().and_then(Dialect::named).expect("clap has checked it")
     }
 
+    /// Selects the NATS protocol, and keeps what carries it.
+    pub fn speak_nats(&mut self) {
+        self.dialect = self.dialect.replace("native", "nats");
+    }
+
     /// Whether `--dialect` selects a protocol other than the default, without selecting WebSocket.
     pub fn is_other_plain_dialect(&self) -> bool {
         self.dialect() != Dialect::Native && !self.dialect.contains('+')

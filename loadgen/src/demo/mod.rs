@@ -11,10 +11,10 @@ pub use task_latency::ARGUMENTS as TASK_ARGUMENTS;
 use crate::ab::{self, Variant};
 use crate::builds::Builds;
 use crate::compare::Group;
+use crate::interrupts;
 use crate::progress::Reporter;
 use crate::trial::{Read, Trial};
 use crate::words::say;
-use crate::{interrupts, tasks};
 use overview::{LATENCY, THROUGHPUT};
 use report::Report;
 use std::io::{self, IsTerminal};
@@ -32,7 +32,7 @@ pub struct Plan {
     /// The directory of the report.
     pub out: PathBuf,
     /// The plan of [`TASK_ARGUMENTS`].
-    pub tasks: tasks::Plan,
+    pub tasks: Trial,
 }
 
 pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
@@ -71,12 +71,12 @@ pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
     Ok(if passed && groups.iter().all(has_passed) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn task_plan(plan: &Plan) -> tasks::Plan {
+fn task_plan(plan: &Plan) -> Trial {
     let mut tasks = plan.tasks.clone();
-    tasks.duration = plan.duration.min(overview::DURATION_MAX);
-    tasks.warm_up = plan.duration.min(overview::WARM_UP_MAX);
+    tasks.workload.duration = plan.duration.min(overview::DURATION_MAX);
+    tasks.workload.warm_up = plan.duration.min(overview::WARM_UP_MAX);
     // The temporary directory may be in memory, where a sync takes no time.
-    tasks.site.directory.clone_from(&plan.out);
+    tasks.server.store = Some(Some(plan.out.clone()));
     tasks
 }
 

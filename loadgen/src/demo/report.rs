@@ -42,10 +42,16 @@ impl Report<'_> {
         self.add_topic(&THROUGHPUT, &bars::html(groups), groups)
     }
 
-    pub fn add_tasks(&mut self, chart: Chart, run: &tasks::Report<'_>, texts: &[&str]) -> io::Result<()> {
+    pub fn add_tasks(
+        &mut self,
+        chart: Chart,
+        run: &crate::result::RunResult,
+        texts: &[&str],
+    ) -> io::Result<()> {
         let (title, percentiles) = (chart.title, "tasks/result.hgrm");
-        run.write(&self.directory.join("tasks"))?;
-        let table = hgrm::render(&run.figures.result) + &Builds::of_command().comment();
+        tasks::write(&self.directory.join("tasks"), run)?;
+        let table =
+            hgrm::render(&crate::result::decode(&run.latency.response)?) + &Builds::of_command().comment();
         fs::write(self.directory.join(percentiles), table)?;
         let content = self.add_chart(chart)? + &paragraphs(texts) + &link(percentiles, "Percentiles");
         self.add_card(title, &content)

@@ -6,6 +6,7 @@ mod driver;
 mod hang_up;
 mod interest;
 mod members;
+mod meter;
 mod names;
 mod pacer;
 mod probe;
@@ -28,6 +29,7 @@ use crate::workload::{Pacing, Role, Workload};
 use driver::Driver;
 pub use driver::TOO_SLOW;
 pub(crate) use interest::await_interest;
+pub(crate) use meter::{Meter, Stage, run_load};
 use names::Names;
 pub(crate) use names::own_prefix;
 pub(crate) use pacer::Pacer;
@@ -77,7 +79,7 @@ pub fn run(
     let shared = Arc::new(Shared::new(drivers, workload.publishers));
     let names = Arc::new(Names::of(&workload));
     let pattern = Arc::new(Pattern::new(workload.payload.largest()));
-    let window = window_of(&workload);
+    let window = window_of(workload.warm_up, workload.duration);
     let (mut parts, plan) = (vec![Vec::new(); drivers], workload.plan());
     let placement = workload.placement(&plan);
     // Receiver and sender of a subject stand side by side: they go to the same driver.
@@ -101,7 +103,8 @@ pub fn run(
     if !shared.stop.load(Ordering::Relaxed) {
         reporter.connected();
     }
-    let outcome = supervise(&workload, &shared, window, server_pid, reporter);
+    let outcome =
+        supervise(&workload, &shared, (window, false), Observer::new(&workload, server_pid), reporter);
     let (recorder, deleted) = (connected.and(join(threads, window)), sessions::delete(address));
     let recorder = recorder?;
     deleted?;
@@ -147,22 +150,22 @@ fn drive(
     }
 }
 
-fn window_of(workload: &Workload) -> Window {
-    let start = workload.warm_up.as_nanos() as u64;
-    let length = (workload.duration.as_nanos() as u64).max(1);
+fn window_of(warm_up: Duration, duration: Duration) -> Window {
+    let start = warm_up.as_nanos() as u64;
+    let length = (duration.as_nanos() as u64).max(1);
     let interval = SECOND_NANOS.max(length.div_ceil(INTERVALS_MAX).next_multiple_of(SECOND_NANOS));
     Window { start, stop: start + length, interval }
 }
 
-/// Starts the clock and releases the drivers, then watches until the end.
+/// Starts the clock and releases the drivers, then watches until the end. A driver can end the measured part
+/// sooner. With `awaits_driver`, only the driver ends it.
 fn supervise(
     workload: &Workload,
     shared: &Shared,
-    window: Window,
-    server_pid: Option<u32>,
+    (window, awaits_driver): (Window, bool),
+    mut observer: Observer<'_>,
     reporter: &mut Reporter,
 ) -> Result<Outcome, String> {
-    let mut observer = Observer::new(workload, server_pid);
     let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let epoch = Instant::now();
     if !shared.stop.load(Ordering::Relaxed) {
@@ -172,12 +175,13 @@ fn supervise(
     if shared.stop.load(Ordering::Relaxed) {
         return Err("the run was aborted".to_owned());
     }
-    // Returns when it is: sooner if a signal came.
+    // Returns when it is: sooner if a signal came, or a driver has ended the measured part.
     let until = |nanos: u64| -> u64 {
         loop {
             let now = epoch.elapsed().as_nanos() as u64;
-            if now >= nanos || interrupts::caught() {
-                return now.min(nanos);
+            let ends_at = shared.ends_at.load(Ordering::Relaxed);
+            if now >= nanos.min(ends_at) || interrupts::caught() {
+                return now.min(nanos).min(ends_at);
             }
             std::thread::sleep(Duration::from_nanos(nanos - now).min(LOOK_FOR_SIGNALS));
         }
@@ -199,17 +203,21 @@ fn supervise(
     while at < window.stop {
         let next = (at + window.interval).min(window.stop);
         at = until(next).max(at + 1);
-        interrupted = at < next;
+        interrupted = at < next && interrupts::caught();
         let after = Activity::now();
         activity.push(after.since(&before));
         before = after;
         reporter.interval(&shared.drivers, (at - window.start) as f64 / 1e9);
         let sent: u64 = shared.drivers.iter().map(|driver| driver.sent.load(Ordering::Relaxed)).sum();
         let counted = workload.count.is_some_and(|count| sent >= count);
-        if shared.stop.load(Ordering::Relaxed) || counted || interrupted {
+        if shared.stop.load(Ordering::Relaxed) || counted || at < next {
             break;
         }
     }
+    while awaits_driver && shared.ends_at.load(Ordering::Relaxed) == u64::MAX {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    at = if awaits_driver { shared.ends_at.load(Ordering::Relaxed) } else { at };
     shared.ends_at.store(at, Ordering::Relaxed);
     let (own_after, observed) = (own(), observer.end());
     reporter.end();

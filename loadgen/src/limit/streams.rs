@@ -87,6 +87,7 @@ struct Session {
     subscriptions: Vec<(Vec<u8>, Vec<u8>)>,
     last_sequences: BTreeMap<Vec<u8>, u64>,
     body: Vec<u8>,
+    stream: Vec<u8>,
     output: Vec<u8>,
 }
 
@@ -126,7 +127,7 @@ impl Session {
                 self.body.clear();
                 match subject.strip_prefix(b"$JS.API.") {
                     Some(request) => self.answer_api(request)?,
-                    None => self.acknowledge(subject.split(|&byte| byte == b'.').next()?)?,
+                    None => self.acknowledge(subject)?,
                 }
                 self.send_body(reply?)?;
             }
@@ -150,7 +151,12 @@ impl Session {
         write!(self.body, r#"{{"state":{{"messages":{last},"last_seq":{last}}}}}"#).ok()
     }
 
-    fn acknowledge(&mut self, stream: &[u8]) -> Option<()> {
+    /// The generator names a stream after its subjects, without their last token and with dashes for dots.
+    fn acknowledge(&mut self, subject: &[u8]) -> Option<()> {
+        let prefix = &subject[..memchr::memrchr(b'.', subject)?];
+        self.stream.clear();
+        self.stream.extend(prefix.iter().map(|&byte| if byte == b'.' { b'-' } else { byte }));
+        let stream = &self.stream[..];
         let sequence = self.last_sequences.get_mut(stream)?;
         *sequence += 1;
         for part in [b"{\"stream\":\"", stream, b"\",\"seq\":"] {

@@ -1,6 +1,9 @@
 //! What a comparison of peers found, as it is written to peers.json.
 
+use crate::histogram::{new_histogram, quantile};
+use crate::result::{RunResult, decode, encode};
 use serde::{Deserialize, Serialize};
+use std::borrow::Borrow;
 
 /// A figure over rounds.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -57,6 +60,31 @@ pub struct Peers {
     #[serde(default)]
     pub builds: crate::builds::Builds,
     pub rows: Vec<RowResult>,
+}
+
+impl Entry {
+    pub fn of(system: &str, runs: &[impl Borrow<RunResult>], failed: Vec<String>) -> Entry {
+        let over =
+            |measure: &dyn Fn(&RunResult) -> Option<f64>| Spread::over(runs, |run| measure(run.borrow()));
+        let latency = |run: &RunResult| decode(&run.latency.response).ok();
+        let response = |share: f64| over(&|run| Some(quantile(&latency(run)?, share)? as f64 / 1e3));
+        let all =
+            runs.iter().filter_map(|run| latency(run.borrow())).fold(new_histogram(), |all, one| all + &one);
+        Entry {
+            system: system.to_owned(),
+            rate_per_second: over(&|run| Some(run.rates.delivered_per_second)),
+            cpu_nanos_per_message: over(&|run| Some(run.usage.server?.cpu_nanos_per_message)),
+            cores: over(&|run| Some(run.usage.server?.cpu_seconds / run.rates.seconds)),
+            p50_micros: response(0.5),
+            p99_micros: response(0.99),
+            p999_micros: response(0.999),
+            resident_bytes: over(&|run| Some(run.usage.server?.resident_bytes as f64)),
+            bytes_per_connection: None,
+            generator_busy: over(&|run| Some(run.usage.generator_busy_share)),
+            failed,
+            response: encode(&all),
+        }
+    }
 }
 
 impl Spread {

@@ -14,11 +14,10 @@ pub use stream_rows::STREAM_ROWS;
 pub use systems::Programs;
 
 use crate::builds::Builds;
-use crate::histogram::{new_histogram, quantile};
 use crate::host::ProcessUsage;
 use crate::interrupts;
 use crate::progress::Reporter;
-use crate::result::{RunResult, decode, encode};
+use crate::result::RunResult;
 use crate::trial::{Read, Trial};
 use crate::words::say;
 use figures::{Entry, Peers, RowResult, Spread};
@@ -139,37 +138,13 @@ fn once(trial: &Trial, system: &System) -> Result<Run, String> {
 }
 
 fn entry(system: &System, runs: &[Run]) -> Entry {
-    let over = |measure: &dyn Fn(&Run) -> Option<f64>| Spread::over(runs, measure);
-    let response = |share: f64| {
-        over(&move |run: &Run| {
-            Some(quantile(&decode(&run.result.latency.response).ok()?, share)? as f64 / 1e3)
-        })
-    };
-    let mut all = new_histogram();
-    for run in runs {
-        if let Ok(round) = decode(&run.result.latency.response) {
-            all.add(&round).expect("all histograms have the same bounds");
-        }
-    }
+    let results: Vec<&RunResult> = runs.iter().map(|run| &run.result).collect();
+    let failed = results.iter().filter(|run| !run.verdict.pass).map(|run| run.verdict.reasons.join("; "));
     Entry {
-        system: system.label(),
-        rate_per_second: over(&|run| Some(run.result.rates.delivered_per_second)),
-        cpu_nanos_per_message: over(&|run| Some(run.result.usage.server?.cpu_nanos_per_message)),
-        cores: over(&|run| Some(run.result.usage.server?.cpu_seconds / run.result.rates.seconds)),
-        p50_micros: response(0.5),
-        p99_micros: response(0.99),
-        p999_micros: response(0.999),
-        resident_bytes: over(&|run| Some(run.result.usage.server?.resident_bytes as f64)),
-        bytes_per_connection: over(&|run| {
+        bytes_per_connection: Spread::over(runs, |run| {
             let grown = run.result.usage.server?.resident_bytes as f64 - run.resident_bytes_at_start? as f64;
             Some(grown / f64::from(run.result.workload.connections))
         }),
-        generator_busy: over(&|run| Some(run.result.usage.generator_busy_share)),
-        failed: runs
-            .iter()
-            .filter(|run| !run.result.verdict.pass)
-            .map(|run| run.result.verdict.reasons.join("; "))
-            .collect(),
-        response: encode(&all),
+        ..Entry::of(&system.label(), &results, failed.collect())
     }
 }

@@ -1,15 +1,15 @@
 //! A row of streams: ringbolt, always synced, beside nats-server by default and always synced.
 
-use super::figures::{Entry, RowResult, Spread};
+use super::figures::{Entry, RowResult};
 use super::plan::Plan;
 use super::report::ratio;
 use super::rows::Figure;
 use super::stream_rows::{Aim, StreamRow};
-use crate::histogram::{new_histogram, quantile};
 use crate::host::SyncTime;
 use crate::interrupts;
-use crate::result::encode;
-use crate::streams::{self, Bound, Kind, Measured, Program};
+use crate::progress::Reporter;
+use crate::streams::{Bound, Kind, Program, Site};
+use crate::trial::{Job, Trial};
 use std::time::Duration;
 
 /// The generator's API calls give the server short turns for two seconds.
@@ -20,28 +20,33 @@ const BALANCED: &str = "ringbolt, always, balanced";
 const SPINNING: &str = "ringbolt, always, latency";
 
 /// Reads a run from its flags, as one string.
-pub type ReadStreams = fn(&str) -> Result<streams::Plan, String>;
+pub type ReadStreams = fn(&str) -> Result<(Trial, Site), String>;
 
 pub fn measure(plan: &Plan, read: ReadStreams, row: &StreamRow) -> Result<RowResult, String> {
-    let mut run = read(row.flags)?;
-    (run.warm_up, run.duration) = (plan.warm_up.max(WARM_UP_MIN), plan.duration);
-    run.site.directory = plan.directory.clone().unwrap_or(run.site.directory);
-    (run.site.server_cores, run.site.driver_core) = (plan.server_cores.clone(), plan.driver_cores[0]);
-    let disk = SyncTime::measure(&run.site.directory)?;
+    let (mut trial, mut site) = read(row.flags)?;
+    (trial.workload.warm_up, trial.workload.duration) = (plan.warm_up.max(WARM_UP_MIN), plan.duration);
+    trial.workload.driver_cores = vec![plan.driver_cores[0]];
+    site.directory = plan.directory.clone().unwrap_or(site.directory);
+    (site.server_cores, site.driver_core) = (plan.server_cores.clone(), plan.driver_cores[0]);
+    let disk = SyncTime::measure(&site.directory)?;
     // Such a run is long, and is compared with itself.
-    let alone = run.kind == Kind::Checkpoints;
+    let alone = matches!(&trial.job, Job::Streams(job) if job.kind == Kind::Checkpoints);
     let selected = plan.select(systems(plan, row, alone), |(label, _)| label.to_string())?;
     let (labels, programs): (Vec<_>, Vec<_>) = selected.into_iter().unzip();
     let results = plan.interleave(row.name, if alone { 1 } else { plan.rounds }, &labels, |place| {
-        run.site.program = programs[place].clone();
-        streams::measure(&run)?
+        site.program = programs[place].clone();
+        let run = site.measure(&trial, &mut Reporter::new(true))?;
+        if run.verdict.pass { Ok(run) } else { Err(run.verdict.reasons.join("; ")) }
     });
-    let entries: Vec<Entry> =
-        labels.iter().zip(&results).map(|(label, (runs, failed))| entry(label, runs, failed)).collect();
-    let checkpoints = results[0].0.first().and_then(|run| run.checkpoints.as_ref());
+    let entries: Vec<Entry> = labels
+        .iter()
+        .zip(&results)
+        .map(|(label, (runs, failed))| Entry::of(label, runs, failed.clone()))
+        .collect();
+    let checkpoints = results[0].0.first().and_then(|run| run.particulars.as_ref()).filter(|_| alone);
     let mut notes = vec![disk.to_string()];
-    notes.extend(checkpoints.map(ToString::to_string));
-    let slowdown = checkpoints.and_then(|seen| seen.ratio());
+    notes.extend(checkpoints.map(|seen| seen.text.trim().to_owned()));
+    let slowdown = checkpoints.and_then(|seen| seen.figures["checkpoint_slowdown"].as_f64());
     notes.extend(row.aims.iter().map(|&aim| judge(aim, row.figure, &entries, disk.median_micros, slowdown)));
     let [name, about, flags] = [row.name, row.about, row.flags].map(str::to_owned);
     Ok(RowResult { name, about, flags, interrupted: interrupts::caught(), entries, notes })
@@ -92,33 +97,21 @@ fn judge(aim: Aim, figure: Figure, entries: &[Entry], sync_micros: f64, slowdown
     format!("{what}: {}", found.map_or("not measured".to_owned(), |found| bound.verdict(found)))
 }
 
-fn entry(label: &str, runs: &[Measured], failed: &[String]) -> Entry {
-    let latency = |share| Spread::over(runs, |run| Some(quantile(&run.latency, share)? as f64 / 1e3));
-    Entry {
-        system: label.to_owned(),
-        rate_per_second: Spread::over(runs, |run| Some(run.rate())),
-        cpu_nanos_per_message: Spread::over(runs, |run| Some(run.nanos_a_message(run.server?.cpu_seconds))),
-        cores: Spread::over(runs, |run| Some(run.server?.cpu_seconds / run.seconds)),
-        p50_micros: latency(0.5),
-        p99_micros: latency(0.99),
-        p999_micros: latency(0.999),
-        resident_bytes: Spread::over(runs, |run| Some(run.server?.resident_bytes as f64)),
-        bytes_per_connection: None,
-        generator_busy: Spread::over(runs, |run| Some(run.driver_busy_share)),
-        failed: failed.to_vec(),
-        response: encode(&runs.iter().fold(new_histogram(), |all, run| all + &run.latency)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::peers::figures::Spread;
+    use crate::result::RunResult;
 
     #[test]
     fn a_rate_must_be_high_and_a_latency_low() {
         let entries = [(LAZY, 100.0), (ALWAYS, 400.0), (BALANCED, 200.0)].map(|(label, figure)| {
             let spread = Spread::over(&[figure], |&figure| Some(figure));
-            Entry { rate_per_second: spread, p50_micros: spread, ..entry(label, &[], &[]) }
+            Entry {
+                rate_per_second: spread,
+                p50_micros: spread,
+                ..Entry::of(label, &[] as &[RunResult], Vec::new())
+            }
         });
         for (aim, figure, end) in [
             (Aim::Lazy(1.5), Figure::Rate, "2.00, target ≥ 1.5: met"),

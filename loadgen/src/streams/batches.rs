@@ -83,9 +83,11 @@ impl<'s> BatchPublisher<'s> {
 
 impl Load for BatchPublisher<'_> {
     fn ask(&mut self, session: &mut Session) {
-        while self.sent_at.len() < self.groups_max {
+        while self.sent_at.len() < self.groups_max
+            && let Some(due) = session.take_due(self.size)
+        {
             self.send_group(self.acknowledged + self.size * self.sent_at.len() as u64, session);
-            self.sent_at.push_back(session.now);
+            self.sent_at.push_back(due);
         }
     }
 
@@ -99,7 +101,7 @@ impl Load for BatchPublisher<'_> {
             Batching::Fast => answer["type"] == "ack" && answer["msgs"] == self.size,
         };
         while fits && self.acknowledged < sequence {
-            session.record(self.sent_at.pop_front().ok_or_else(wrong)?, self.size);
+            session.record(self.sent_at.pop_front().ok_or_else(wrong)?, self.size, self.store);
             self.acknowledged += self.size;
         }
         if fits && self.acknowledged == sequence { Ok(()) } else { Err(wrong()) }

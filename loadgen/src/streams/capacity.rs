@@ -5,7 +5,6 @@ use super::cgroup::Cgroup;
 use super::client::Client;
 use super::consume::read_back;
 use super::get::Getter;
-use super::measure::timed;
 use super::plan::Get;
 use super::publish::{Publisher, fill};
 use super::server::{Program, Site, nats_command};
@@ -104,12 +103,12 @@ impl Run<'_> {
         }
         server = self.restart("start after a clean stop, s")?;
         self.drive(|client| {
-            let (replay, ()) = timed(client, &[], |client| read_back(client, &self.stream, 1..=messages))?;
-            figure("replayed messages per second", replay.rate());
+            let replay = client.timed(|client| read_back(client, &self.stream, 1..=messages))?;
+            figure("replayed messages per second", replay.rate);
             read_back(client, &self.bucket, 1..=keys)?;
             let mut getter = Getter::new(&self.stream, Get::Key, messages, GET_WINDOW, 1);
-            let (gets, ()) = timed(client, &[], |client| client.run(&mut getter, duration))?;
-            figure("random gets per second", gets.rate());
+            let gets = client.timed(|client| client.run(&mut getter, duration))?;
+            figure("random gets per second", gets.rate);
             Ok(())
         })?;
         figure("resident MiB after reading", resident_mebibytes(server.pid())?);
@@ -146,8 +145,7 @@ impl Run<'_> {
     fn restart(&self, label: &str) -> Result<ServerProcess, String> {
         // The kernel closes the listener of a killed server a moment after the process has ended.
         let began = Instant::now();
-        while std::net::TcpStream::connect(self.address).is_ok() && began.elapsed() < super::client::PATIENCE
-        {
+        while std::net::TcpStream::connect(self.address).is_ok() && began.elapsed() < crate::link::PATIENCE {
             std::thread::sleep(Duration::from_millis(5));
         }
         let server = self.start()?;
@@ -160,7 +158,7 @@ impl Run<'_> {
         &self,
         work: impl FnOnce(&mut Client) -> Result<T, String> + Send,
     ) -> Result<T, String> {
-        self.plan.site.drive(|| work(&mut Client::connect(self.address)?))
+        self.plan.site.drive(|| work(&mut Client::connect(&self.address.into())?))
     }
 }
 

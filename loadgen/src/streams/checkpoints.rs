@@ -36,7 +36,8 @@ impl Checkpoints {
     ) -> Result<Checkpoints, String> {
         let (mut seen, began, mut before) = (Checkpoints::new(), Instant::now(), read(admin)?);
         let enough = |seen: &Checkpoints| seen.count >= CHECKPOINTS_MIN && seen.ratio().is_some();
-        while began.elapsed() < if enough(&seen) { time } else { time + OVERTIME_MAX } {
+        let time_for = |seen: &Checkpoints| if enough(seen) { time } else { time + OVERTIME_MAX };
+        while began.elapsed() < time_for(&seen) && !crate::interrupts::caught() {
             let (mut slice, slice_began) = (Vec::new(), Instant::now());
             while slice_began.elapsed() < SLICE {
                 client.run(publisher, Duration::ZERO)?;

@@ -1,22 +1,21 @@
 //! One NATS connection on a ring: requests to the API, and loads that are driven through it.
 
+use super::store::Store;
 use crate::dialect::Dialect;
 use crate::dialect::nats::{Delivery, operation};
-use crate::histogram::new_histogram;
+use crate::engine::Meter;
 use crate::interrupts;
-use crate::shards::Shard;
+use crate::link::{Endpoint, Link, PATIENCE, Shard, refusal};
 use hdrhistogram::Histogram;
 use ringbolt_protocol::decimal;
 use ringbolt_protocol::nats::client::{ServerOp, encode};
-use ringbolt_ring::{BufferRingConfig, Chunk, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait};
+use ringbolt_ring::{BufferRingConfig, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait};
 use serde_json::Value;
-use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::error::Error;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 const SOCKET: Slot = Slot(0);
-/// A server that owes something and sends nothing for so long has failed. Disks stall for seconds.
-pub const PATIENCE: Duration = Duration::from_secs(20);
 const SLEEP_MAX: Duration = Duration::from_millis(5);
 
 /// Subscriptions of every connection: for answers of the API, to publishes, to acks, and to direct gets.
@@ -38,9 +37,8 @@ pub trait Load {
 pub struct Session {
     /// Nanoseconds since the connection was made.
     pub now: u64,
-    pub messages: u64,
-    pub latency: Histogram<u64>,
-    /// The last one that was recorded.
+    pub meter: Meter,
+    /// The last latency that was recorded.
     pub latest: u64,
     inbox: String,
     subscriptions: u32,
@@ -52,17 +50,22 @@ pub struct Client {
     pub session: Session,
     /// Never sleeps, but gives way: the kernel does part of a sync on whatever core it likes.
     pub spins: bool,
-    /// Time in which nothing came.
-    pub idle_nanos: u64,
+    /// A signal is an error. Otherwise it only keeps [`Client::run`] from asking for more.
+    pub heeds_signals: bool,
     pub closed: bool,
     /// The silence after which the server has failed.
     pub patience: Duration,
     ring: Ring,
     epoch: Instant,
     heard_at: u64,
-    input: Vec<u8>,
-    /// What the next send is made of; none while one is under way.
-    spare: Option<Vec<Chunk>>,
+    link: Link,
+}
+
+pub struct Timed {
+    pub seconds: f64,
+    /// Messages per second.
+    pub rate: f64,
+    pub latency: Histogram<u64>,
 }
 
 impl Session {
@@ -110,68 +113,68 @@ impl Session {
         format!("{}.{}.{token}", self.inbox, self.subscriptions + 1)
     }
 
-    /// Counts an answer of so many messages.
-    pub fn record(&mut self, asked_at: u64, messages: u64) {
-        self.messages += messages;
-        self.latest = self.now.saturating_sub(asked_at);
-        self.latency.saturating_record(self.latest);
+    /// When a request for so many messages was due, if one is.
+    #[inline]
+    pub fn take_due(&mut self, messages: u64) -> Option<u64> {
+        self.meter.take_due(self.now, messages)
+    }
+
+    /// Counts an answer of so many messages of a store.
+    #[inline]
+    pub fn record(&mut self, due: u64, messages: u64, store: &Store) {
+        self.latest = self.now.saturating_sub(due);
+        self.meter.answered(Some(due), self.now, messages, store.payload_bytes);
     }
 }
 
 impl Client {
-    pub fn connect(address: SocketAddr) -> Result<Client, String> {
-        Client::connect_to_shard(address, None)
+    pub fn connect(node: &Endpoint) -> Result<Client, String> {
+        Client::connect_to_shard(node, None)
     }
 
-    pub fn connect_to_shard(address: SocketAddr, shard: Option<Shard>) -> Result<Client, String> {
-        Client::open(address, shard).map_err(|error| format!("{address}: {error}"))
-    }
-
-    fn open(address: SocketAddr, shard: Option<Shard>) -> io::Result<Client> {
-        let (socket, input) = match shard {
-            Some(shard) => shard.connect(address, PATIENCE)?,
-            None => (TcpStream::connect_timeout(&address, PATIENCE)?, Vec::new()),
-        };
-        socket.set_nodelay(true)?;
-        let inbox = format!("_INBOX.{}", socket.local_addr()?.port());
+    pub fn connect_to_shard(node: &Endpoint, shard: Option<Shard>) -> Result<Client, String> {
         let buffers =
             BufferRingConfig { buffer_bytes: 32 << 10, buffers: 32, favoured: None, huge_pages: false };
-        let mut ring = Ring::new(RingConfig { entries: 8, completion_entries: 128, slots: 1, buffers })?;
-        ring.install(SOCKET, socket.into())?;
-        ring.receive(SOCKET)?;
-        let (reply, latency, out) = (inbox.clone().into_bytes(), new_histogram(), Vec::new());
-        let mut session =
-            Session { now: 0, messages: 0, latency, latest: 0, inbox, subscriptions: 0, reply, out };
-        Dialect::Nats.greet(&mut session.out);
+        let mut ring = Ring::new(RingConfig { entries: 8, completion_entries: 128, slots: 1, buffers })
+            .map_err(|error| format!("cannot create a ring: {error}"))?;
+        let link = Link::open(node, shard, &mut ring, SOCKET)?;
+        static CLIENTS: AtomicU32 = AtomicU32::new(0);
+        let inbox = format!("{}.inbox.{}", node.prefix, CLIENTS.fetch_add(1, Ordering::Relaxed));
+        let (reply, meter, out) = (inbox.clone().into_bytes(), Meter::unpaced(), Vec::new());
+        let mut session = Session { now: 0, meter, latest: 0, inbox, subscriptions: 0, reply, out };
         for _ in API..=GOT {
             session.listen("*");
         }
-        let (epoch, spare) = (Instant::now(), Some(Vec::new()));
         Ok(Client {
             session,
             spins: false,
-            idle_nanos: 0,
+            heeds_signals: true,
             closed: false,
             patience: PATIENCE,
             ring,
-            epoch,
+            epoch: Instant::now(),
             heard_at: 0,
-            input,
-            spare,
+            link,
         })
     }
 
     /// Asks `$JS.API.<subject>`, while nothing else is under way.
     pub fn api(&mut self, subject: &str, body: &Value) -> Result<Value, String> {
-        self.request(&format!("$JS.API.{subject}"), body).map_err(|fault| format!("{subject}: {fault}"))
+        self.request(&format!("$JS.API.{subject}"), "", body).map_err(|fault| format!("{subject}: {fault}"))
     }
 
     /// Sends one request, and returns its answer in JSON unless that is an error.
-    pub fn request(&mut self, subject: &str, body: &Value) -> Result<Value, String> {
+    pub fn request(&mut self, subject: &str, headers: &str, body: &Value) -> Result<Value, String> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        let mut call = Call { subject: subject.to_owned(), body, answer: None };
-        self.run(&mut call, Duration::ZERO)?;
-        Ok(call.answer.expect("it is settled"))
+        self.session.send_with_headers(
+            subject.as_bytes(),
+            Some((API, 0)),
+            headers.as_bytes(),
+            body.as_bytes(),
+        );
+        let mut call = Call(None);
+        self.finish(&mut call)?;
+        Ok(call.0.expect("it is settled"))
     }
 
     /// Asks for so long, at least once, and awaits what is owed then.
@@ -185,62 +188,73 @@ impl Client {
 
     /// Asks until the load wants no more and has everything.
     pub fn finish(&mut self, load: &mut impl Load) -> Result<(), String> {
-        self.press(load, Duration::MAX)
-    }
-
-    /// Asks for so long, at least once; less if the load wants no more and has everything.
-    pub fn press(&mut self, load: &mut impl Load, time: Duration) -> Result<(), String> {
-        let began = self.read_clock();
-        self.heard_at = began;
+        self.heard_at = self.read_clock();
         load.ask(&mut self.session);
-        while !load.settled() && Duration::from_nanos(self.session.now - began) < time {
+        while !load.settled() {
             self.turn(load)?;
             load.ask(&mut self.session);
         }
         Ok(())
     }
 
-    /// Sends what waits, and hands the load at most one buffer of what came: its window refills early.
-    pub fn turn(&mut self, load: &mut impl Load) -> Result<(), String> {
-        interrupts::check()?;
-        let (before, quiet) = (self.session.now, self.session.out.is_empty());
-        let came = self.exchange().map_err(|error| format!("I/O error: {error}"))?;
-        let now = self.read_clock();
-        if self.closed {
-            return Err("the server closed the connection".to_owned());
+    /// Asks for so long, at least once; less after a signal.
+    pub fn press(&mut self, load: &mut impl Load, time: Duration) -> Result<(), String> {
+        let began = self.read_clock();
+        self.heard_at = began;
+        load.ask(&mut self.session);
+        while Duration::from_nanos(self.session.now - began) < time && !interrupts::caught() {
+            self.turn(load)?;
+            load.ask(&mut self.session);
         }
-        if Duration::from_nanos(now - self.heard_at) > self.patience {
-            return Err(format!("no response for {:?}", self.patience));
-        }
-        if came {
-            return self.parse(load);
-        }
-        self.idle_nanos += if quiet { now - before } else { 0 };
         Ok(())
     }
 
-    fn read_clock(&mut self) -> u64 {
+    /// Measures a closed loop that is no run of its own.
+    pub fn timed(&mut self, work: impl FnOnce(&mut Client) -> Result<(), String>) -> Result<Timed, String> {
+        (self.session.meter, self.spins) = (Meter::unpaced(), true);
+        let began = Instant::now();
+        work(self)?;
+        self.spins = false;
+        let (seconds, recorder) = (began.elapsed().as_secs_f64(), self.session.meter.settled());
+        Ok(Timed { seconds, rate: recorder.delivered as f64 / seconds, latency: recorder.total().response })
+    }
+
+    /// Sends what waits, and hands the load at most one buffer of what came: its window refills early.
+    pub fn turn(&mut self, load: &mut impl Load) -> Result<(), String> {
+        if self.heeds_signals {
+            interrupts::check()?;
+        }
+        let (before, quiet) = (self.session.now, self.session.out.is_empty());
+        let came = self.exchange().map_err(|error| error.to_string())?;
+        let now = self.read_clock();
+        self.session.meter.turn(now, now - before, came || !quiet);
+        if self.closed {
+            return Err("the server closed the connection".to_owned());
+        }
+        if load.settled() {
+            self.heard_at = now;
+        } else if !came && Duration::from_nanos(now - self.heard_at) > self.patience {
+            return Err(format!("no response for {:?}", self.patience));
+        }
+        if came { self.parse(load) } else { Ok(()) }
+    }
+
+    pub fn read_clock(&mut self) -> u64 {
         self.session.now = self.epoch.elapsed().as_nanos() as u64;
         self.session.now
     }
 
-    fn exchange(&mut self) -> io::Result<bool> {
-        if let Some(mut chunks) = self.spare.take_if(|_| !self.session.out.is_empty()) {
-            let mut empty = if let Some(Chunk::Owned(bytes)) = chunks.pop() { bytes } else { Vec::new() };
-            empty.clear();
-            chunks.push(Chunk::Owned(std::mem::replace(&mut self.session.out, empty)));
-            self.ring.send(SOCKET, chunks)?;
-        }
-        if !self.ring.turn(if self.spins { Wait::Poll } else { Wait::Block(Some(SLEEP_MAX)) })? {
+    fn exchange(&mut self) -> Result<bool, Box<dyn Error>> {
+        self.link.send(&mut self.ring, &mut self.session.out)?;
+        let spins = self.spins || self.session.meter.next_due().is_some();
+        if !self.ring.turn(if spins { Wait::Poll } else { Wait::Block(Some(SLEEP_MAX)) })? {
             std::thread::yield_now();
         }
         while let Some(completion) = self.ring.next() {
             match completion {
-                // If it failed, so will the receive, behind what has arrived.
-                Completion::Sent { chunks, .. } => self.spare = Some(chunks),
+                Completion::Sent { chunks, .. } => self.link.sent(chunks),
                 Completion::Received { outcome: ReceiveOutcome::Data { buffer, armed }, .. } => {
-                    self.input.extend_from_slice(self.ring.bytes(&buffer));
-                    self.ring.recycle(buffer);
+                    self.link.received(&mut self.ring, buffer)?;
                     if !armed {
                         self.ring.receive(SOCKET)?;
                     }
@@ -257,7 +271,7 @@ impl Client {
     }
 
     fn parse(&mut self, load: &mut impl Load) -> Result<(), String> {
-        let mut rest = &self.input[..];
+        let mut rest = &self.link.input[..];
         while let Some((op, length)) = operation(rest)? {
             match op {
                 // Flow control, or a heartbeat.
@@ -269,34 +283,29 @@ impl Client {
                     load.hear(&message.try_into()?, &mut self.session)?;
                 }
                 ServerOp::Ping => self.session.out.extend_from_slice(encode::PONG),
-                ServerOp::Error(text) => return Err(format!("-ERR '{}'", String::from_utf8_lossy(text))),
+                ServerOp::Error(text) => return Err(refusal(text)),
                 ServerOp::Info(_) | ServerOp::Pong | ServerOp::Ok => {}
             }
             rest = &rest[length..];
         }
-        self.input.drain(..self.input.len() - rest.len());
+        self.link.input.drain(..self.link.input.len() - rest.len());
         Ok(())
     }
 }
 
-struct Call {
-    subject: String,
-    body: String,
-    answer: Option<Value>,
-}
+/// The answer to a request that has been sent.
+struct Call(Option<Value>);
 
 impl Load for Call {
-    fn ask(&mut self, session: &mut Session) {
-        session.send(self.subject.as_bytes(), Some((API, 0)), self.body.as_bytes());
-    }
+    fn ask(&mut self, _: &mut Session) {}
 
     fn hear(&mut self, message: &Delivery<'_>, _: &mut Session) -> Result<(), String> {
-        self.answer = Some(success(message)?);
+        self.0 = Some(success(message)?);
         Ok(())
     }
 
     fn settled(&self) -> bool {
-        self.answer.is_some()
+        self.0.is_some()
     }
 }
 

@@ -142,7 +142,7 @@ impl Load for Reader<'_> {
             return Ok(());
         }
         self.take(message)?;
-        session.messages += 1;
+        session.meter.answered(None, session.now, 1, self.store.payload_bytes);
         if let Some(puller) = &mut self.puller {
             puller.owed = puller.owed.checked_sub(1).ok_or("more was delivered than was asked for")?;
         }
@@ -169,7 +169,7 @@ impl Load for Watch<'_> {
         if message.subscription == STORED {
             return self.publisher.acknowledge(message).map(drop);
         }
-        self.reader.take(message).map(|sent_at| session.record(sent_at, 1))
+        self.reader.take(message).map(|sent_at| session.record(sent_at, 1, self.reader.store))
     }
 
     fn settled(&self) -> bool {

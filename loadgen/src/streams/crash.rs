@@ -1,15 +1,19 @@
 //! Rounds of load, `kill -9` and restart on one store: what the server promised must hold afterwards.
 
 use super::checkpoints;
-use super::client::{ACKED, Client, Load, PATIENCE, STORED, Session, token, unexpected};
+use super::client::{ACKED, Client, Load, STORED, Session, token, unexpected};
 use super::consume::{Puller, numbers, read_back};
+use super::measure::stores;
 use super::plan::{Crashes, Plan};
 use super::publish::Publisher;
-use super::server::Server;
-use super::store::{Keys, Store};
+use super::server::{Server, Site};
+use super::store::Store;
 use crate::dialect::nats::Delivery;
+use crate::link::PATIENCE;
 use crate::words::say;
+use crate::workload::{Pacing, Workload};
 use serde_json::json;
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 const CONSUMER: &str = "worker";
@@ -47,20 +51,29 @@ struct Traffic<'t> {
     ledgers: &'t mut [Ledger],
 }
 
-pub fn run(plan: &Plan, crashes: Crashes, mut server: Server<'_>) -> Result<(), String> {
-    let stores: Vec<Store> = (0..plan.streams)
-        .map(|place| {
-            Store::new(place, Keys::None, plan.payload_bytes)
-                .with_subjects(plan.subjects)
-                .with_ids(plan.has_ids)
-        })
-        .collect();
+/// Prints what the rounds have shown.
+pub fn crash(plan: &Plan, workload: &Workload, site: &Site, crashes: Crashes) -> Result<ExitCode, String> {
+    let Pacing::Closed { window } = workload.pacing else {
+        return Err("--crash-after cannot be combined with --rate".to_owned());
+    };
+    let outcome = rounds(&stores(plan, workload), (window.into(), plan.batch), crashes, site.start()?);
+    crate::interrupts::check()?;
+    say(outcome.as_ref().map_or_else(|fault| format!("FAIL: {fault}\n"), |()| "PASS\n".to_owned()));
+    Ok(if outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn rounds(
+    stores: &[Store],
+    sizes: (u64, u64),
+    crashes: Crashes,
+    mut server: Server<'_>,
+) -> Result<(), String> {
     let mut ledgers: Vec<Ledger> = stores.iter().map(|_| Ledger::default()).collect();
     let began = Instant::now();
     let rounds = (0..=crashes.rounds).try_fold(0, |checkpoints, round| {
         // From half the time to one and a half, evenly.
         let load = crashes.after.mul_f64(0.5 + (f64::from(round) * 0.618).fract());
-        live(plan, &mut server, &stores, &mut ledgers, round, (round < crashes.rounds).then_some(load))
+        live(sizes, &mut server, stores, &mut ledgers, round, (round < crashes.rounds).then_some(load))
             .map(|more| checkpoints + more)
             .map_err(|fault| format!("after {round} crashes: {fault}"))
     });
@@ -90,14 +103,14 @@ fn conclude(ledgers: &[Ledger], rounds: u32, took: Duration) -> Result<(), Strin
 /// One life of the server: what the last one left is checked; then, unless this is the end, load and a crash.
 /// Returns the number of checkpoints seen.
 fn live(
-    plan: &Plan,
+    (window, batch): (u64, u64),
     server: &mut Server<'_>,
     stores: &[Store],
     ledgers: &mut [Ledger],
     round: u32,
     load: Option<Duration>,
 ) -> Result<u64, String> {
-    let mut control = Client::connect(server.address())?;
+    let mut control = Client::connect(&server.node())?;
     for (store, ledger) in stores.iter().zip(&mut *ledgers) {
         if round == 0 {
             store.create(&mut control)?;
@@ -109,11 +122,11 @@ fn live(
         ledger.recover(store.last(&mut control)?).map_err(|fault| format!("{}: {fault}", store.name))?;
         read_back(&mut control, store, first..=ledger.read)?;
     }
-    let mut client = Client::connect(server.address())?;
+    let mut client = Client::connect(&server.node())?;
     let pullers =
-        stores.iter().map(|store| Puller::new(&mut client.session, store, CONSUMER, plan.window)).collect();
+        stores.iter().map(|store| Puller::new(&mut client.session, store, CONSUMER, window)).collect();
     let publisher =
-        Publisher::new(stores.iter().zip(ledgers.iter().map(|ledger| ledger.read)), plan.window, plan.batch);
+        Publisher::new(stores.iter().zip(ledgers.iter().map(|ledger| ledger.read)), window, batch);
     let mut traffic = Traffic { round, publisher, pullers, ledgers };
     traffic.catch_up(&mut client, &mut control, stores)?;
     let Some(load) = load else { return Ok(0) };

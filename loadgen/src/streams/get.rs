@@ -11,7 +11,7 @@ pub struct Getter<'s> {
     get: Get,
     keys: u64,
     /// Messages in an answer.
-    count: u64,
+    pub count: u64,
     /// By token: when it was asked, and the sequences to come. Answers may overtake each other.
     requests: Vec<Option<(u64, Range<u64>)>>,
     free: Vec<u64>,
@@ -46,7 +46,7 @@ impl<'s> Getter<'s> {
         } else if !message.headers.starts_with(b"NATS/1.0 204") {
             return None;
         }
-        session.record(*asked_at, self.count);
+        session.record(*asked_at, self.count, self.store);
         *request = None;
         self.free.push(token);
         Some(())
@@ -55,7 +55,10 @@ impl<'s> Getter<'s> {
 
 impl Load for Getter<'_> {
     fn ask(&mut self, session: &mut Session) {
-        while let Some(token) = self.free.pop() {
+        while let Some(&token) = self.free.last()
+            && let Some(due) = session.take_due(self.count)
+        {
+            self.free.pop();
             self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
             let first = 1 + (((self.random >> 32) * (self.keys - self.count + 1)) >> 32);
             self.subject.truncate(self.api.len());
@@ -70,7 +73,7 @@ impl Load for Getter<'_> {
                 Get::MultiLast => format!("{{\"multi_last\":[\"{}\"]}}", self.store.subjects()),
             };
             session.send(&self.subject, Some((GOT, token)), body.as_bytes());
-            self.requests[token as usize] = Some((session.now, first..first + self.count));
+            self.requests[token as usize] = Some((due, first..first + self.count));
         }
     }
 

@@ -1,4 +1,4 @@
-//! One measured run: from a moment when nothing is under way to the next.
+//! One measured run of streams: it creates them, warms up, measures, checks what they hold and removes them.
 
 use super::batches::BatchPublisher;
 use super::checkpoints::Checkpoints;
@@ -8,201 +8,174 @@ use super::get::Getter;
 use super::plan::{Consumer, Kind, Plan};
 use super::publish::{Publisher, fill};
 use super::store::{Keys, Store};
-use crate::host::ProcessUsage;
-use crate::output::{grouped, summary};
-use hdrhistogram::Histogram;
-use serde_json::Value;
-use std::fmt;
-use std::net::SocketAddr;
-use std::time::Instant;
+use crate::cleanup::Leftovers;
+use crate::engine::{self, Meter, Stage};
+use crate::interrupts;
+use crate::judge::judge_load;
+use crate::link::Endpoint;
+use crate::progress::Reporter;
+use crate::result::{Particulars, RunResult};
+use crate::trial::Trial;
+use crate::workload::{Pacing, Workload};
+use ringbolt_ring::Address;
+use serde_json::json;
+use std::time::{Duration, Instant};
 
-pub struct Measured {
-    pub messages: u64,
-    pub seconds: f64,
-    pub latency: Histogram<u64>,
-    /// CPU time in those seconds, and memory at their end.
-    pub server: Option<ProcessUsage>,
-    pub driver_busy_share: f64,
-    pub checkpoints: Option<Checkpoints>,
-}
+/// An open loop stops sending while so many requests are unanswered. Their delay still counts.
+const OPEN_WINDOW: u64 = 1 << 16;
 
-/// The outer error: it could not be run. The inner one: it failed.
-pub fn measure(plan: &Plan) -> Result<Result<Measured, String>, String> {
-    let server;
-    let (address, pids, admin) = match plan.address {
-        Some(address) => (address, plan.pids.clone(), None),
-        None => {
-            server = plan.site.start()?;
-            (server.address(), vec![server.process.pid()], server.process.admin())
-        }
-    };
-    let keys = plan.keys.map_or(Keys::None, Keys::Cycle);
-    let batching = if let Kind::Batches(batching) = plan.kind { Some(batching) } else { None };
-    let stores: Vec<Store> = (0..plan.streams)
-        .map(|place| {
-            Store::new(place, keys, plan.payload_bytes)
-                .with_replicas(plan.replicas)
-                .with_batching(batching)
-                .with_subjects(plan.subjects)
-                .with_ids(plan.has_ids)
-        })
-        .collect();
-    plan.site.drive(|| {
-        let mut client = Client::connect_to_shard(address, plan.shard)?;
+pub(crate) fn measure(
+    plan: &Plan,
+    trial: &Trial,
+    address: &Address,
+    pid: Option<u32>,
+    reporter: &mut Reporter,
+) -> Result<RunResult, String> {
+    let workload = &trial.workload;
+    let (nodes, stores) = (Endpoint::all(workload, address)?, stores(plan, workload));
+    let load = |stage: &mut Stage<'_>| {
+        let mut client = Client::connect_to_shard(&nodes[0], plan.shard)?;
+        let names = || stores.iter().map(|store| store.name.clone()).collect();
+        let _removed = trial.server.address.is_some().then(|| Leftovers::new(&nodes, names(), None));
         stores.iter().try_for_each(|store| store.create(&mut client))?;
         if let Some(node) = &plan.leader {
             stores.iter().try_for_each(|store| store.move_leader(&mut client, node))?;
         }
-        let measured = Run { plan, client: &mut client, pids: &pids, admin }.workload(&stores);
-        if plan.address.is_some() && measured.is_ok() {
-            for store in &stores {
-                client.api(&format!("STREAM.DELETE.{}", store.name), &Value::Null)?;
-            }
-        }
-        Ok(measured)
-    })
+        let mut run = Run { plan, workload, stage, client, meter: None, checkpoints: None };
+        let fault = run.workload(&stores).err();
+        let meter = match run.meter.take() {
+            Some(meter) => meter,
+            None if interrupts::caught() => return Err("interrupted before anything was measured".to_owned()),
+            None => run.stage.begin(|_| Meter::unpaced()),
+        };
+        run.stage.end();
+        Ok((meter, (fault, run.checkpoints)))
+    };
+    let (outcome, (fault, checkpoints)) = engine::run_load(workload, pid, reporter, load)?;
+    let mut run = judge_load(&plan.name, workload, address, outcome, fault);
+    (run.workload.connections, run.workload.subscribers) = (1, 0);
+    run.particulars = Some(Particulars {
+        options: plan.options(),
+        text: checkpoints.iter().map(|seen| format!("  {seen}\n")).collect(),
+        figures: json!({ "checkpoint_slowdown": checkpoints.and_then(|seen| seen.ratio()) }),
+        waiting: None,
+    });
+    Ok(run)
 }
 
-struct Run<'r> {
+pub(super) fn stores(plan: &Plan, workload: &Workload) -> Vec<Store> {
+    let keys = plan.keys.map_or(Keys::None, Keys::Cycle);
+    let batching = if let Kind::Batches(batching) = plan.kind { Some(batching) } else { None };
+    let store = |place| {
+        Store::below(&workload.prefix, place, keys, workload.payload.largest())
+            .with_replicas(plan.replicas)
+            .with_batching(batching)
+            .with_subjects(plan.subjects)
+            .with_ids(plan.has_ids)
+    };
+    (0..plan.streams).map(store).collect()
+}
+
+struct Run<'r, 'w> {
     plan: &'r Plan,
-    client: &'r mut Client,
-    pids: &'r [u32],
-    admin: Option<SocketAddr>,
+    workload: &'r Workload,
+    stage: &'r mut Stage<'w>,
+    client: Client,
+    /// Of the measured part, once that has ended.
+    meter: Option<Meter>,
+    checkpoints: Option<Checkpoints>,
 }
 
-impl Run<'_> {
-    fn workload(&mut self, stores: &[Store]) -> Result<Measured, String> {
-        let Plan { kind, keys, messages, window, batch, .. } = *self.plan;
+impl Run<'_, '_> {
+    fn workload(&mut self, stores: &[Store]) -> Result<(), String> {
+        let Plan { kind, keys, messages, batch, .. } = *self.plan;
         let (store, stored) = (&stores[0], keys.unwrap_or(messages));
+        let window = match self.workload.pacing {
+            Pacing::Closed { window } => window.into(),
+            Pacing::Open { .. } => OPEN_WINDOW.max(batch),
+        };
         if !matches!(kind, Kind::Publish | Kind::Checkpoints | Kind::Batches(_)) {
-            fill(self.client, store, stored)?;
+            fill(&mut self.client, store, stored)?;
         }
         match kind {
-            Kind::Publish | Kind::Checkpoints => self.publish(stores),
+            Kind::Publish | Kind::Checkpoints => self.publish(stores, window),
             Kind::Batches(batching) => {
                 let mut publisher =
                     BatchPublisher::new(&mut self.client.session, store, batching, window, batch);
-                let measured = self.steady(&mut publisher)?;
-                publisher.close(self.client).map(|()| measured)
+                self.steady(&mut publisher, batch)?;
+                publisher.close(&mut self.client)
             }
-            Kind::Get(get) => self.steady(&mut Getter::new(store, get, stored, window, batch)),
+            Kind::Get(get) => {
+                let mut getter = Getter::new(store, get, stored, window, batch);
+                let count = getter.count;
+                self.steady(&mut getter, count)
+            }
             Kind::Consume(consumer) => self.consume(store, consumer, stored),
             Kind::Watch => {
-                let mut reader = Reader::create(self.client, store, Consumer::Ordered, 1..=stored, 0)?;
+                let mut reader = Reader::create(&mut self.client, store, Consumer::Ordered, 1..=stored, 0)?;
                 self.client.finish(&mut reader)?;
-                self.steady(&mut Watch {
-                    reader,
-                    publisher: Publisher::new([(store, stored)], window, batch),
-                    window,
-                })
+                let publisher = Publisher::new([(store, stored)], window, batch);
+                self.steady(&mut Watch { reader, publisher, window: window.min(stored) }, batch)
             }
         }
     }
 
     /// Reads the whole stream until the time is over, with a new consumer for each pass.
-    fn consume(&mut self, store: &Store, consumer: Consumer, stored: u64) -> Result<Measured, String> {
-        let mut pass = || {
-            let mut reader = Reader::create(self.client, store, consumer, 1..=stored, self.plan.batch)?;
-            let (measured, ()) = timed(self.client, self.pids, |client| client.finish(&mut reader))?;
-            reader.close(self.client).map(|()| measured)
-        };
-        let began = Instant::now();
-        let mut total = pass()?;
-        while began.elapsed() < self.plan.duration {
-            total.append(&pass()?);
-        }
-        Ok(total)
+    fn consume(&mut self, store: &Store, consumer: Consumer, stored: u64) -> Result<(), String> {
+        let batch = self.plan.batch;
+        self.measured(1, |client, time| {
+            let began = Instant::now();
+            loop {
+                let mut reader = Reader::create(client, store, consumer, 1..=stored, batch)?;
+                client.session.meter.expect(client.session.now, stored);
+                client.finish(&mut reader)?;
+                reader.close(client)?;
+                if began.elapsed() >= time || interrupts::caught() {
+                    return Ok(());
+                }
+            }
+        })
     }
 
-    fn publish(&mut self, stores: &[Store]) -> Result<Measured, String> {
-        let plan = self.plan;
-        let mut publisher = Publisher::new(stores.iter().map(|store| (store, 0)), plan.window, plan.batch);
-        let measured = if plan.kind == Kind::Checkpoints {
-            let admin = self.admin.ok_or("the server has no metrics endpoint")?;
-            self.client.run(&mut publisher, plan.warm_up)?;
-            let (measured, seen) = timed(self.client, self.pids, |client| {
-                Checkpoints::measure(client, &mut publisher, admin, plan.duration)
-            })?;
-            Measured { checkpoints: Some(seen), ..measured }
+    fn publish(&mut self, stores: &[Store], window: u64) -> Result<(), String> {
+        let batch = self.plan.batch;
+        let mut publisher = Publisher::new(stores.iter().map(|store| (store, 0)), window, batch);
+        if self.plan.kind == Kind::Checkpoints {
+            let admin = self.workload.admin.ok_or("the server has no metrics endpoint")?;
+            self.client.run(&mut publisher, self.workload.warm_up)?;
+            let measure =
+                |client: &mut Client, time| Checkpoints::measure(client, &mut publisher, admin, time);
+            self.checkpoints = Some(self.measured(batch, measure)?);
         } else {
-            self.steady(&mut publisher)?
-        };
-        for writer in &publisher.writers {
-            writer.store.expect_last(self.client, writer.acknowledged)?;
+            self.steady(&mut publisher, batch)?;
         }
-        Ok(measured)
+        let client = &mut self.client;
+        publisher.writers.iter().try_for_each(|writer| writer.store.expect_last(client, writer.acknowledged))
     }
 
-    fn steady(&mut self, load: &mut impl Load) -> Result<Measured, String> {
-        self.client.run(load, self.plan.warm_up)?;
-        Ok(timed(self.client, self.pids, |client| client.run(load, self.plan.duration))?.0)
-    }
-}
-
-pub fn timed<T>(
-    client: &mut Client,
-    pids: &[u32],
-    work: impl FnOnce(&mut Client) -> Result<T, String>,
-) -> Result<(Measured, T), String> {
-    let usage = || ProcessUsage::sum(pids);
-    client.session.latency.reset();
-    (client.session.messages, client.idle_nanos, client.spins) = (0, 0, true);
-    let (before, began) = (usage(), Instant::now());
-    let result = work(client)?;
-    let seconds = began.elapsed().as_secs_f64();
-    client.spins = false;
-    let measured = Measured {
-        messages: client.session.messages,
-        seconds,
-        server: before.zip(usage()).map(|(before, after)| after.since(&before)),
-        latency: client.session.latency.clone(),
-        driver_busy_share: 1.0 - client.idle_nanos as f64 / 1e9 / seconds,
-        checkpoints: None,
-    };
-    Ok((measured, result))
-}
-
-impl Measured {
-    fn append(&mut self, later: &Measured) {
-        let busy_seconds = self.driver_busy_share * self.seconds + later.driver_busy_share * later.seconds;
-        self.messages += later.messages;
-        self.seconds += later.seconds;
-        self.driver_busy_share = busy_seconds / self.seconds;
-        self.latency += &later.latency;
-        self.server = self.server.zip(later.server).map(|(earlier, later)| ProcessUsage {
-            cpu_seconds: earlier.cpu_seconds + later.cpu_seconds,
-            ..later
-        });
+    /// Each request of the load has `batch` messages.
+    fn steady(&mut self, load: &mut impl Load, batch: u64) -> Result<(), String> {
+        let &Workload { pacing, warm_up, .. } = self.workload;
+        self.client.session.meter = Meter::new(pacing, batch, 0, self.client.read_clock(), warm_up);
+        self.client.run(load, warm_up)?;
+        self.measured(batch, |client, time| client.run(load, time))
     }
 
-    pub fn rate(&self) -> f64 {
-        self.messages as f64 / self.seconds
-    }
-
-    pub fn nanos_a_message(&self, seconds: f64) -> f64 {
-        1e9 * seconds / self.messages as f64
-    }
-}
-
-impl fmt::Display for Measured {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [messages, rate] = [self.messages as f64, self.rate()].map(grouped);
-        writeln!(out, "  checked  {messages} messages in {:.2} s, {rate} per second", self.seconds)?;
-        if !self.latency.is_empty() {
-            writeln!(out, "  latency  {}", summary(&self.latency))?;
-        }
-        if let Some(checkpoints) = &self.checkpoints {
-            writeln!(out, "           {checkpoints}")?;
-        }
-        if let Some(ProcessUsage { cpu_seconds, resident_bytes }) = self.server {
-            let (nanos, cores) = (grouped(self.nanos_a_message(cpu_seconds)), cpu_seconds / self.seconds);
-            writeln!(
-                out,
-                "  server   {nanos} ns of CPU per message, {cores:.2} cores, {} MiB",
-                resident_bytes >> 20
-            )?;
-        }
-        let nanos = grouped(self.nanos_a_message(self.driver_busy_share * self.seconds));
-        writeln!(out, "  driver   {nanos} ns per message, {:.0} % busy", 100.0 * self.driver_busy_share)
+    /// From now on a signal only ends the load, so that the run keeps its result and checks its streams.
+    fn measured<T>(
+        &mut self,
+        batch: u64,
+        work: impl FnOnce(&mut Client, Duration) -> Result<T, String>,
+    ) -> Result<T, String> {
+        interrupts::check()?;
+        let (client, pacing) = (&mut self.client, self.workload.pacing);
+        client.session.meter =
+            self.stage.begin(|time| Meter::new(pacing, batch, 1, client.read_clock(), time));
+        (client.spins, client.heeds_signals) = (true, false);
+        let result = work(client, self.workload.duration);
+        client.spins = false;
+        self.meter = Some(std::mem::replace(&mut client.session.meter, Meter::unpaced()));
+        self.stage.end();
+        result
     }
 }

@@ -1,17 +1,13 @@
 //! What a run over streams is to do.
 
-use super::server::Site;
-use crate::shards::Shard;
-use std::net::SocketAddr;
+use crate::link::Shard;
 use std::time::Duration;
 
 #[derive(Clone, Debug)]
 pub struct Plan {
+    /// The workload's name on the command line.
+    pub name: String,
     pub kind: Kind,
-    pub site: Site,
-    /// Of a server that runs, and the processes to measure; otherwise one is started.
-    pub address: Option<SocketAddr>,
-    pub pids: Vec<u32>,
     /// The shard of ringbolt that must serve the connection.
     pub shard: Option<Shard>,
     pub replicas: u8,
@@ -26,14 +22,41 @@ pub struct Plan {
     pub has_ids: bool,
     /// Stored before a plain stream is read.
     pub messages: u64,
-    pub payload_bytes: usize,
-    /// Unanswered at a time, for each stream.
-    pub window: u64,
     /// Messages that are published, or asked for, together.
     pub batch: u64,
-    pub warm_up: Duration,
-    pub duration: Duration,
-    pub crashes: Option<Crashes>,
+}
+
+impl Plan {
+    /// Publishes to one stream.
+    pub fn publish(subjects: u64, replicas: u8) -> Plan {
+        Plan {
+            name: "stream-publish".to_owned(),
+            kind: Kind::Publish,
+            shard: None,
+            replicas,
+            leader: None,
+            streams: 1,
+            keys: None,
+            subjects,
+            has_ids: false,
+            messages: 0,
+            batch: 1,
+        }
+    }
+
+    /// What tells two runs of one workload apart, besides their schedule and payload.
+    pub(super) fn options(&self) -> String {
+        let Plan { streams, replicas, subjects, batch, .. } = self;
+        let mut options = format!("{streams} streams, {replicas} replicas, batch {batch}");
+        options += &self.keys.map_or(format!(", {subjects} subjects"), |keys| format!(", {keys} keys"));
+        options += &match self.kind {
+            Kind::Consume(consumer) => format!(", {} messages, consumer {consumer:?}", self.messages),
+            Kind::Get(get) => format!(", get {get:?}"),
+            _ if self.has_ids => ", message ids".to_owned(),
+            _ => String::new(),
+        };
+        options
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -15,6 +15,9 @@ pub struct Publisher<'s> {
     pub last: u64,
     window: u64,
     batch: u64,
+    /// The writer that sends next.
+    turn: usize,
+    unacknowledged: u64,
     subject: Vec<u8>,
     headers: Vec<u8>,
     payload: Vec<u8>,
@@ -47,13 +50,15 @@ impl<'s> Publisher<'s> {
             last: u64::MAX,
             window,
             batch,
+            turn: 0,
+            unacknowledged: 0,
             subject: Vec::new(),
             headers: Vec::new(),
             payload: Vec::new(),
         }
     }
 
-    /// Takes an acknowledgement, and returns when its message was sent.
+    /// Takes an acknowledgement, and returns when its message was due.
     pub fn acknowledge(&mut self, message: &Delivery<'_>) -> Result<u64, String> {
         let stray = || unexpected("the acknowledgement of a publish", message);
         let (token, count) = (token(message.subject).ok_or_else(stray)?, self.writers.len() as u64);
@@ -66,6 +71,7 @@ impl<'s> Publisher<'s> {
             ));
         }
         writer.acknowledged = sequence;
+        self.unacknowledged = self.unacknowledged.saturating_sub(1);
         writer.sent_at.pop_front().ok_or_else(stray)
     }
 }
@@ -87,29 +93,39 @@ impl Writer<'_> {
 
 impl Load for Publisher<'_> {
     fn ask(&mut self, session: &mut Session) {
-        let count = self.writers.len() as u64;
-        for (place, writer) in (0..).zip(&mut self.writers) {
-            let room = self.window - writer.sent_at.len() as u64;
-            for sequence in writer.sent() + 1..=self.last.min(writer.sent() + room - room % self.batch) {
-                self.subject.clear();
-                self.headers.clear();
-                self.payload.clear();
-                writer.store.put_subject(sequence, &mut self.subject);
-                writer.store.put_headers(sequence, &mut self.headers);
-                writer.store.put_payload(sequence, session.now, &mut self.payload);
-                let reply = Some((STORED, sequence * count + place));
-                session.send_with_headers(&self.subject, reply, &self.headers, &self.payload);
-                writer.sent_at.push_back(session.now);
+        let count = self.writers.len();
+        // The stores take turns, and one whose window is full is passed over.
+        let mut passed = 0;
+        while passed < count {
+            let writer = &mut self.writers[self.turn];
+            let messages = self.batch.min(self.last.saturating_sub(writer.sent()));
+            passed += 1;
+            if messages > 0 && writer.sent_at.len() as u64 + self.batch <= self.window {
+                let Some(due) = session.take_due(messages) else { return };
+                passed = 0;
+                for sequence in writer.sent() + 1..=writer.sent() + messages {
+                    self.subject.clear();
+                    self.headers.clear();
+                    self.payload.clear();
+                    writer.store.put_subject(sequence, &mut self.subject);
+                    writer.store.put_headers(sequence, &mut self.headers);
+                    writer.store.put_payload(sequence, due, &mut self.payload);
+                    let reply = Some((STORED, sequence * count as u64 + self.turn as u64));
+                    session.send_with_headers(&self.subject, reply, &self.headers, &self.payload);
+                    writer.sent_at.push_back(due);
+                }
+                self.unacknowledged += messages;
             }
+            self.turn = (self.turn + 1) % count;
         }
     }
 
     fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
-        self.acknowledge(message).map(|sent_at| session.record(sent_at, 1))
+        self.acknowledge(message).map(|sent_at| session.record(sent_at, 1, self.writers[0].store))
     }
 
     fn settled(&self) -> bool {
-        self.writers.iter().all(|writer| writer.sent_at.is_empty())
+        self.unacknowledged == 0
     }
 }
 

@@ -4,7 +4,6 @@ use super::bound::Bound;
 use super::client::Client;
 use super::consume::read_back;
 use super::get::Getter;
-use super::measure::timed;
 use super::plan::Get;
 use super::publish::{Publisher, fill};
 use super::server::{Server, Site};
@@ -69,22 +68,22 @@ fn keys(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
     // Every key anew, so that the crash leaves something to recover.
     let mut publisher = Publisher::new([(&many, plan.keys)], FEW_KEYS, 1);
     publisher.last = 2 * plan.keys;
-    Client::connect(server.address())?.finish(&mut publisher)?;
+    Client::connect(&server.node())?.finish(&mut publisher)?;
     server.process.kill();
     met &= at_most("start after kill -9, s", restart(server, &many, publisher.last)?, 3.0);
-    read_back(&mut Client::connect(server.address())?, &many, plan.keys + 1..=publisher.last)?;
+    read_back(&mut Client::connect(&server.node())?, &many, plan.keys + 1..=publisher.last)?;
     Ok(met)
 }
 
 /// The median time of a get, and the server's resident bytes afterwards.
 fn fill_and_get(plan: &Plan, server: &Server<'_>, store: &Store, keys: u64) -> Result<(f64, u64), String> {
-    let (measured, ()) = plan.site.drive(|| {
-        let mut client = Client::connect(server.address())?;
+    let measured = plan.site.drive(|| {
+        let mut client = Client::connect(&server.node())?;
         store.create(&mut client)?;
         fill(&mut client, store, keys)?;
         let mut getter = Getter::new(store, Get::Key, keys, 1, 1);
         client.run(&mut getter, plan.duration)?;
-        timed(&mut client, &[], |client| client.run(&mut getter, plan.duration))
+        client.timed(|client| client.run(&mut getter, plan.duration))
     })?;
     say(format_args!("  get among {keys} keys: {}\n", summary(&measured.latency)));
     Ok((measured.latency.value_at_quantile(0.5) as f64, usage(server)?.resident_bytes))
@@ -94,14 +93,14 @@ fn fill_and_get(plan: &Plan, server: &Server<'_>, store: &Store, keys: u64) -> R
 fn restart(server: &mut Server<'_>, store: &Store, last: u64) -> Result<f64, String> {
     let began = Instant::now();
     server.restart()?;
-    let mut client = Client::connect(server.address())?;
+    let mut client = Client::connect(&server.node())?;
     store.expect_last(&mut client, last)?;
     Ok(began.elapsed().as_secs_f64())
 }
 
 fn idle(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
     say(format_args!("{} streams with {CONSUMERS_A_STREAM} consumers each\n", plan.streams));
-    let mut client = Client::connect(server.address())?;
+    let mut client = Client::connect(&server.node())?;
     for store in (0..plan.streams).map(|place| Store::new(place, Keys::None, plan.payload_bytes)) {
         store.create(&mut client)?;
         fill(&mut client, &store, 1)?;
@@ -125,10 +124,10 @@ fn deletes(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
     let last = plan.deletes.div_ceil(KEPT_EVERY - 1) * KEPT_EVERY + 2;
     say(format_args!("{} interior deletes between {} messages\n", last - store.kept(last), store.kept(last)));
     let millis: Vec<f64> = plan.site.drive(|| {
-        let mut client = Client::connect(server.address())?;
+        let mut client = Client::connect(&server.node())?;
         store.create(&mut client)?;
         fill(&mut client, &store, last)?;
-        let info = |_| Ok(1e3 * timed(&mut client, &[], |client| store.expect_last(client, last))?.0.seconds);
+        let info = |_| Ok(1e3 * client.timed(|client| store.expect_last(client, last))?.seconds);
         (0..INFO_REQUESTS).map(info).collect()
     })?;
     say(format_args!("  the first stream info, ms: {:.2}\n", millis[0]));

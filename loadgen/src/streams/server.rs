@@ -1,8 +1,12 @@
 //! A server with streams in a directory of its own, which outlasts its restarts.
 
+use crate::cores;
+use crate::link::Endpoint;
+use crate::progress::Reporter;
+use crate::result::RunResult;
 use crate::server_process::{Door, ServerProcess, find_ringbolt, free_address, with_file};
 use crate::transport::Transport;
-use crate::{cores, local_server};
+use crate::trial::Trial;
 use ringbolt_ring::Address;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -39,20 +43,11 @@ impl Site {
         Ok(Server { site: self, process, folder })
     }
 
-    /// Returns the processes of running servers, and moves the driver off their cores unless one is chosen.
-    pub(crate) fn attach(
-        &mut self,
-        addresses: &[SocketAddr],
-        given_pids: &[u32],
-        chosen_core: Option<usize>,
-    ) -> Result<Vec<u32>, String> {
-        let addresses: Vec<Address> = addresses.iter().map(|&address| address.into()).collect();
-        let pids = local_server::attach(&addresses, given_pids)?;
-        if chosen_core.is_none() && !pids.is_empty() {
-            self.driver_core = cores::spare(&cores::of_servers(&pids))[0];
-        }
-        self.warn_of_sharing(&pids);
-        Ok(pids)
+    /// Runs a trial against a new server of this site.
+    pub(crate) fn measure(&self, trial: &Trial, reporter: &mut Reporter) -> Result<RunResult, String> {
+        let (server, mut trial) = (self.start()?, trial.clone());
+        trial.workload.admin = server.process.admin();
+        trial.measure_on(&[(server.node().address, server.process.pid())], reporter)
     }
 
     pub(crate) fn warn_of_sharing(&self, pids: &[u32]) {
@@ -117,8 +112,8 @@ impl Server<'_> {
         self.folder.keep()
     }
 
-    pub fn address(&self) -> SocketAddr {
+    pub fn node(&self) -> Endpoint {
         let Address::Inet(address) = self.process.address else { unreachable!("it was started for TCP") };
-        address
+        address.into()
     }
 }

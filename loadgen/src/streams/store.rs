@@ -34,15 +34,21 @@ pub struct Store {
     batching: Option<Batching>,
     replicas: u8,
     place: u16,
-    payload_bytes: usize,
+    pub payload_bytes: usize,
     pattern: Pattern,
 }
 
 impl Store {
+    /// On a server that the generator has for itself.
     pub fn new(place: u16, keys: Keys, payload_bytes: usize) -> Store {
-        let own = format!("L{}-{place}", std::process::id());
+        Store::below("rb", place, keys, payload_bytes)
+    }
+
+    /// Its name is its subjects' prefix, with dashes for dots.
+    pub fn below(prefix: &str, place: u16, keys: Keys, payload_bytes: usize) -> Store {
+        let own = format!("{}-{place}", prefix.replace('.', "-"));
         let (name, prefix) = match keys {
-            Keys::None => (own.clone(), format!("{own}.")),
+            Keys::None => (own.clone(), format!("{prefix}.{place}.")),
             _ => (format!("KV_{own}"), format!("$KV.{own}.")),
         };
         Store {

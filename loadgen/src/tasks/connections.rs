@@ -4,12 +4,10 @@ use super::plan::Place;
 use crate::dialect::Dialect;
 use crate::dialect::nats::{Delivery, operation};
 use crate::interrupts;
-use crate::shards::Shard;
-use crate::streams::PATIENCE;
+use crate::link::{Endpoint, Link, PATIENCE, Shard, refusal};
 use ringbolt_protocol::nats::client::{ServerOp, encode};
-use ringbolt_ring::{BufferRingConfig, Chunk, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait};
+use ringbolt_ring::{BufferRingConfig, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait};
 use std::error::Error;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// The longest sleep, after which signals are noticed.
@@ -19,13 +17,13 @@ pub struct Connections {
     ring: Ring,
     all: Vec<Connection>,
     pongs_owed: usize,
+    /// Whether a signal is an error.
+    pub heeds_signals: bool,
 }
 
 struct Connection {
-    input: Vec<u8>,
+    link: Link,
     out: Vec<u8>,
-    /// What the next send is made of; none while one is under way.
-    spare: Option<Vec<Chunk>>,
 }
 
 /// Gets each message with the index of its connection, and that connection's output.
@@ -35,19 +33,19 @@ pub trait Listener {
 
 impl Connections {
     /// One connection to each of `places`, in that order.
-    pub fn open(addresses: &[SocketAddr], shards: usize, places: &[Place]) -> Result<Connections, String> {
+    pub fn open(nodes: &[Endpoint], shards: usize, places: &[Place]) -> Result<Connections, String> {
         let buffers =
             BufferRingConfig { buffer_bytes: 32 << 10, buffers: 64, favoured: None, huge_pages: false };
         let slots = places.len() as u32;
-        let ring = Ring::new(RingConfig { entries: 256, completion_entries: 8192, slots, buffers })
+        let mut ring = Ring::new(RingConfig { entries: 256, completion_entries: 8192, slots, buffers })
             .map_err(|error| format!("cannot create a ring: {error}"))?;
-        let mut connections = Connections { ring, all: Vec::new(), pongs_owed: 0 };
-        for place in places {
-            let address = addresses[place.node];
+        let mut all = Vec::new();
+        for (slot, place) in (0..).zip(places) {
             let shard = Shard { index: place.shard, count: shards };
-            connections.add(address, shard).map_err(|error| format!("{address}: {error}"))?;
+            let link = Link::open(&nodes[place.node], Some(shard), &mut ring, Slot(slot))?;
+            all.push(Connection { link, out: Vec::new() });
         }
-        Ok(connections)
+        Ok(Connections { ring, all, pongs_owed: 0, heeds_signals: true })
     }
 
     pub fn out(&mut self, index: usize) -> &mut Vec<u8> {
@@ -70,38 +68,23 @@ impl Connections {
 
     /// Sends what waits, sleeps for at most `sleep` until something happens, and passes on what came.
     pub fn turn(&mut self, sleep: Duration, listener: &mut impl Listener) -> Result<(), String> {
-        interrupts::check()?;
+        if self.heeds_signals {
+            interrupts::check()?;
+        }
         self.exchange(sleep, listener).map_err(|error| error.to_string())
     }
 
-    fn add(&mut self, address: SocketAddr, shard: Shard) -> Result<(), Box<dyn Error>> {
-        let (socket, input) = shard.connect(address, PATIENCE)?;
-        let slot = Slot(self.all.len() as u32);
-        self.ring.install(slot, socket.into())?;
-        self.ring.receive(slot)?;
-        let mut out = Vec::new();
-        Dialect::Nats.greet(&mut out);
-        self.all.push(Connection { input, out, spare: Some(Vec::new()) });
-        Ok(())
-    }
-
     fn exchange(&mut self, sleep: Duration, listener: &mut impl Listener) -> Result<(), Box<dyn Error>> {
-        for (slot, connection) in (0..).zip(&mut self.all) {
-            if let Some(mut chunks) = connection.spare.take_if(|_| !connection.out.is_empty()) {
-                let mut empty = if let Some(Chunk::Owned(bytes)) = chunks.pop() { bytes } else { Vec::new() };
-                empty.clear();
-                chunks.push(Chunk::Owned(std::mem::replace(&mut connection.out, empty)));
-                self.ring.send(Slot(slot), chunks)?;
-            }
+        for Connection { link, out } in &mut self.all {
+            link.send(&mut self.ring, out)?;
         }
         self.ring.turn(if sleep.is_zero() { Wait::Poll } else { Wait::Block(Some(sleep.min(SLEEP_MAX))) })?;
         while let Some(completion) = self.ring.next() {
             match completion {
                 // If it failed, so will the receive, behind what has arrived.
-                Completion::Sent { slot, chunks, .. } => self.all[slot.0 as usize].spare = Some(chunks),
+                Completion::Sent { slot, chunks, .. } => self.all[slot.0 as usize].link.sent(chunks),
                 Completion::Received { slot, outcome: ReceiveOutcome::Data { buffer, armed } } => {
-                    self.all[slot.0 as usize].input.extend_from_slice(self.ring.bytes(&buffer));
-                    self.ring.recycle(buffer);
+                    self.all[slot.0 as usize].link.received(&mut self.ring, buffer)?;
                     if !armed {
                         self.ring.receive(slot)?;
                     }
@@ -118,14 +101,14 @@ impl Connections {
     }
 
     fn parse(&mut self, index: usize, listener: &mut impl Listener) -> Result<(), String> {
-        let Connection { input, out, .. } = &mut self.all[index];
+        let Connection { link: Link { input, .. }, out } = &mut self.all[index];
         let mut parsed = 0;
         while let Some((op, length)) = operation(&input[parsed..])? {
             match op {
                 ServerOp::Message(message) => listener.hear(index, &message.try_into()?, out)?,
                 ServerOp::Ping => out.extend_from_slice(encode::PONG),
                 ServerOp::Pong => self.pongs_owed = self.pongs_owed.saturating_sub(1),
-                ServerOp::Error(text) => return Err(format!("-ERR '{}'", text.escape_ascii())),
+                ServerOp::Error(text) => return Err(refusal(text)),
                 ServerOp::Info(_) | ServerOp::Ok => {}
             }
             parsed += length;

@@ -4,18 +4,20 @@
 
 use super::connections::{Connections, Listener};
 use super::ledger::Ledger;
-use super::plan::{Arrivals, Plan, Queue};
+use super::plan::{Plan, Queue};
 use super::queue::Names;
 use crate::dialect::Dialect;
 use crate::dialect::nats::Delivery;
-use crate::engine::Pacer;
+use crate::engine::Meter;
 use crate::histogram::new_histogram;
+use crate::interrupts;
+use crate::link::PATIENCE;
 use crate::payload::{Pattern, Stamp};
-use crate::streams::{PATIENCE, token, unexpected};
-use crate::workload::Ramp;
+use crate::streams::{token, unexpected};
+use crate::workload::{Pacing, Workload};
 use hdrhistogram::Histogram;
 use ringbolt_protocol::nats::client::encode;
-use ringbolt_protocol::tasks::headers::ID;
+use ringbolt_protocol::tasks::headers::{ID, TENANT};
 use ringbolt_protocol::{decimal, headers};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -34,11 +36,13 @@ const MEMORY_PATIENCE: Duration = Duration::from_secs(5);
 
 pub struct Load<'p> {
     plan: &'p Plan,
+    workload: &'p Workload,
     names: &'p Names,
+    pub meter: Meter,
     pub figures: Figures,
     /// These count from the start of the warm-up.
     pub published: u64,
-    /// A closed loop ends early once it has published so many.
+    /// The load ends early once it has published so many.
     pub last_job: u64,
     pub delivered: Ledger,
     pub results: Ledger,
@@ -52,6 +56,7 @@ pub struct Load<'p> {
     answered_at: Vec<u64>,
     /// The inbox of each connection.
     inboxes: Vec<String>,
+    payload_bytes: usize,
     pattern: Pattern,
     epoch: Instant,
     active_at: u64,
@@ -64,12 +69,8 @@ pub struct Load<'p> {
 pub struct Figures {
     /// From the time a job was due to the start of work.
     pub waiting: Histogram<u64>,
-    /// From the time a job was due to the arrival of its result.
-    pub result: Histogram<u64>,
     /// With one job at a time: from a worker's answer to its next job, if that was due before the answer.
     pub trip: Histogram<u64>,
-    /// From the time a job was due until the generator sent it.
-    pub lateness: Histogram<u64>,
     pub workers: Vec<WorkerFigures>,
 }
 
@@ -90,17 +91,18 @@ struct Job {
 impl Figures {
     pub fn new(workers: usize) -> Figures {
         let workers = vec![WorkerFigures::default(); workers];
-        let [waiting, result, trip, lateness] = [(); 4].map(|()| new_histogram());
-        Figures { waiting, result, trip, lateness, workers }
+        Figures { waiting: new_histogram(), trip: new_histogram(), workers }
     }
 }
 
 impl<'p> Load<'p> {
-    pub fn new(plan: &'p Plan, names: &'p Names) -> Load<'p> {
+    pub fn new(plan: &'p Plan, workload: &'p Workload, names: &'p Names) -> Load<'p> {
         let connections = plan.workers.len() + plan.places().len();
         Load {
             plan,
+            workload,
             names,
+            meter: Meter::unpaced(),
             figures: Figures::new(plan.workers.len()),
             published: 0,
             last_job: u64::MAX,
@@ -111,8 +113,9 @@ impl<'p> Load<'p> {
             acknowledged: 0,
             held: plan.workers.iter().map(|_| VecDeque::new()).collect(),
             answered_at: vec![0; plan.workers.len()],
-            inboxes: (0..connections).map(|index| format!("_INBOX.{}.{index}", names.own)).collect(),
-            pattern: Pattern::new(plan.payload_bytes),
+            inboxes: (0..connections).map(|index| format!("{}.own.{index}", workload.prefix)).collect(),
+            pattern: Pattern::new(workload.payload.largest()),
+            payload_bytes: workload.payload.largest(),
             epoch: Instant::now(),
             active_at: 0,
             header_block: Vec::new(),
@@ -151,24 +154,34 @@ impl<'p> Load<'p> {
         connections.flush(self)
     }
 
-    /// Publishes for so long, then waits until all jobs are finished or nothing happens any more.
+    /// The meter of a phase that begins now.
+    pub fn meter(&self, time: Duration) -> Meter {
+        Meter::new(self.workload.pacing, 1, self.plan.seed, self.now(), time)
+    }
+
+    /// Publishes for so long or until a signal comes, then waits until all jobs are finished or nothing happens any more.
     pub fn run(&mut self, connections: &mut Connections, time: Duration) -> Result<(), String> {
         let began = self.now();
-        let end = began.saturating_add(time.as_nanos() as u64);
+        let mut end = began.saturating_add(time.as_nanos() as u64);
         let patience = if self.plan.is_stored() { PATIENCE } else { MEMORY_PATIENCE };
-        let mut schedule = self.schedule(began, end).peekable();
         let mut now = began;
         self.active_at = began;
         loop {
             let next_done = self.finish_work(now, connections);
-            while let Some(due) = schedule.next_if(|&due| due <= now) {
-                self.publish(due, now, connections)?;
+            if interrupts::caught() {
+                (end, self.last_job) = (end.min(now), self.published);
             }
-            if let Arrivals::Window(window) = self.plan.arrivals {
-                while now < end && self.published < self.last_job.min(self.finished() + window) {
-                    self.publish(now, now, connections)?;
-                }
+            let last = match self.workload.pacing {
+                Pacing::Closed { .. } if now >= end => 0,
+                Pacing::Closed { window } => self.last_job.min(self.finished() + u64::from(window)),
+                Pacing::Open { .. } => self.last_job,
+            };
+            while self.published < last
+                && let Some(due) = self.meter.take_due(now, 1)
+            {
+                self.publish(due, connections)?;
             }
+            self.meter.show_progress(now);
             let is_settled = next_done.is_none() && self.shortfall().is_none();
             if is_settled && (now >= end || self.published == self.last_job) {
                 return connections.flush(self);
@@ -179,7 +192,8 @@ impl<'p> Load<'p> {
                 self.lost = self.published - self.delivered.distinct;
                 return Ok(());
             }
-            let wake = [schedule.peek().copied(), next_done, Some(end).filter(|&end| end > now)];
+            let next_due = self.meter.next_due().filter(|_| self.published < self.last_job);
+            let wake = [next_due, next_done, Some(end).filter(|&end| end > now)];
             let sleep = wake.into_iter().flatten().min().unwrap_or(u64::MAX).saturating_sub(self.now());
             connections.turn(Duration::from_nanos(sleep), self)?;
             now = self.now();
@@ -205,33 +219,15 @@ impl<'p> Load<'p> {
         if self.plan.has_results { self.results.distinct } else { self.acknowledged }
     }
 
-    /// The times at which jobs are due in an open loop.
-    fn schedule(&self, began: u64, end: u64) -> impl Iterator<Item = u64> + use<> {
-        let mut pacer = match self.plan.arrivals {
-            Arrivals::Poisson { load, seed } => {
-                // The pacer ignores the lowest bit of its seed.
-                let seed = seed.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-                Some(Pacer::new(Ramp::constant(load * self.plan.capacity()), 1.0, true, seed))
-            }
-            Arrivals::Window(_) => None,
-        };
-        let steps = std::iter::from_fn(move || {
-            let pacer = pacer.as_mut()?;
-            let at = began.saturating_add(pacer.next());
-            (at < end).then(|| pacer.advance().then_some(at))
-        });
-        steps.flatten()
-    }
-
     /// The publishers take turns.
-    fn publish(&mut self, due: u64, now: u64, connections: &mut Connections) -> Result<(), String> {
+    fn publish(&mut self, due: u64, connections: &mut Connections) -> Result<(), String> {
         let sequence = u32::try_from(self.published).map_err(|_| "a run has at most 2^32 jobs")?;
         let publisher = sequence as usize % (self.inboxes.len() - self.held.len());
         let index = self.held.len() + publisher;
         if self.plan.has_results {
             self.address_result(publisher, sequence);
         }
-        let (out, bytes) = (connections.out(index), self.plan.payload_bytes);
+        let (out, bytes) = (connections.out(index), self.payload_bytes);
         let reply = match self.plan.queue {
             Queue::Memory => None,
             Queue::Durable | Queue::Pull => Some(self.inboxes[index].as_bytes()),
@@ -241,7 +237,6 @@ impl<'p> Load<'p> {
         encode::publish_head_unchecked(out, subject, reply, &self.header_block, bytes);
         Stamp { intended: due, lateness: 0, sequence, publisher: 0 }.write(0, bytes, &self.pattern, out);
         out.extend_from_slice(encode::CRLF);
-        self.figures.lateness.saturating_record(now - due);
         self.published += 1;
         Ok(())
     }
@@ -263,6 +258,9 @@ impl<'p> Load<'p> {
                 block.extend_from_slice(part.as_bytes());
             }
             decimal::put(block, u64::from(sequence));
+            for part in self.names.tenant.iter().flat_map(|tenant| ["\r\n", TENANT, ": ", tenant]) {
+                block.extend_from_slice(part.as_bytes());
+            }
         } else {
             for part in [headers::RESULT.as_bytes(), b": ", subject] {
                 block.extend_from_slice(part);
@@ -274,8 +272,7 @@ impl<'p> Load<'p> {
     /// The stamp of a job's payload, if it is whole and of this run.
     fn read(&self, payload: &[u8]) -> Option<Stamp> {
         let stamp = Stamp::read(payload, 0, &self.pattern)?;
-        (payload.len() == self.plan.payload_bytes && u64::from(stamp.sequence) < self.published)
-            .then_some(stamp)
+        (payload.len() == self.payload_bytes && u64::from(stamp.sequence) < self.published).then_some(stamp)
     }
 
     fn take_job(&mut self, worker: usize, message: &Delivery<'_>, out: &mut Vec<u8>) -> Result<(), String> {
@@ -288,7 +285,7 @@ impl<'p> Load<'p> {
         }
         let is_first_delivery = self.delivered.enter(stamp.sequence);
         if self.held[worker].is_empty() && is_first_delivery {
-            self.figures.waiting.saturating_record(now.saturating_sub(stamp.intended));
+            self.start_job(stamp.intended, now);
         }
         if prefetch == 1 && stamp.intended < self.answered_at[worker] {
             self.figures.trip.saturating_record(now.saturating_sub(self.answered_at[worker]));
@@ -301,6 +298,14 @@ impl<'p> Load<'p> {
             self.held[worker].push_back(Job { stamp, is_first_delivery, ack_subject, started_at: now });
         }
         Ok(())
+    }
+
+    /// A run without results measures the time until a job starts.
+    fn start_job(&mut self, due: u64, now: u64) {
+        self.figures.waiting.saturating_record(now.saturating_sub(due));
+        if !self.plan.has_results {
+            self.meter.answered(Some(due), now, 1, self.payload_bytes);
+        }
     }
 
     /// Answers the jobs that are done and starts the next. Returns when another will be done.
@@ -316,8 +321,8 @@ impl<'p> Load<'p> {
                 self.answer(worker, job.stamp, job.is_first_delivery, &job.ack_subject, out);
                 if let Some(next) = self.held[worker].front_mut() {
                     next.started_at = now;
-                    if next.is_first_delivery {
-                        self.figures.waiting.saturating_record(now.saturating_sub(next.stamp.intended));
+                    if let Some(due) = next.is_first_delivery.then_some(next.stamp.intended) {
+                        self.start_job(due, now);
                     }
                 }
             }
@@ -328,7 +333,7 @@ impl<'p> Load<'p> {
 
     fn answer(&mut self, worker: usize, stamp: Stamp, is_first: bool, subject: &[u8], out: &mut Vec<u8>) {
         if self.plan.has_results {
-            let bytes = self.plan.payload_bytes;
+            let bytes = self.payload_bytes;
             let reply = (self.plan.queue == Queue::Tasks).then(|| self.inboxes[worker].as_bytes());
             let block = if reply.is_some() { RESULT_HEADERS } else { b"" };
             encode::publish_head_unchecked(out, subject, reply, block, RESULT_PREFIX.len() + bytes);
@@ -360,7 +365,7 @@ impl<'p> Load<'p> {
             .filter(|stamp| token(message.subject) == Some(stamp.sequence.into()))
             .ok_or_else(|| unexpected("the result of the job that the subject names", message))?;
         if self.results.enter(stamp.sequence) {
-            self.figures.result.saturating_record(self.active_at.saturating_sub(stamp.intended));
+            self.meter.answered(Some(stamp.intended), self.active_at, 1, self.payload_bytes);
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! `ringbolt-loadgen tasks`: jobs for workers on chosen shards and nodes, every job accounted for.
 
-mod agents;
+pub(crate) mod agents;
 mod connections;
 mod ledger;
 mod load;
@@ -9,132 +9,113 @@ mod queue;
 mod report;
 mod servers;
 
-pub use crate::shards::shard_of;
-pub use plan::{AgentLoad, Arrivals, Kind, Mix, Plan, Queue};
-pub(crate) use report::Report;
+pub use crate::link::shard_of;
+pub use plan::{AgentLoad, Kind, Mix, Plan, Queue};
+pub(crate) use report::write;
+pub(crate) use servers::Servers;
 
-use crate::host::{ProcessUsage, SyncTime};
-use crate::interrupts;
-use crate::words::say;
+use crate::cleanup::Leftovers;
+use crate::engine::{self, Meter, Stage};
+use crate::judge::judge_load;
+use crate::link::Endpoint;
+use crate::progress::Reporter;
+use crate::result::RunResult;
+use crate::trial::Trial;
+use crate::workload::Workload;
 use connections::Connections;
 use load::{Figures, Load};
 use queue::{Names, Streams};
-use servers::Servers;
+use report::Report;
+use ringbolt_ring::Address;
+use servers::await_cluster;
 use std::num::NonZeroU64;
-use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-pub fn run(plan: &Plan) -> Result<ExitCode, String> {
-    if plan.is_stored() && plan.addresses.is_empty() {
-        say(format_args!("{}\n", SyncTime::measure(&plan.site.directory)?));
-    }
-    if let Some(load) = &plan.agent_load {
-        return agents::run(plan, load, &Servers::of(plan)?);
-    }
-    let report = run_quietly(plan)?;
-    say(&report);
-    say(report.fault.as_ref().map_or("PASS\n".to_owned(), |fault| format!("FAIL: {fault}\n")));
-    if let Some(directory) = &plan.out {
-        report
-            .write(directory)
-            .map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;
-        say(format_args!("written to {}\n", directory.display()));
-    }
-    Ok(if report.fault.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+/// An error means that the run could not start. Later faults are in the result.
+pub(crate) fn measure(
+    plan: &Plan,
+    trial: &Trial,
+    address: &Address,
+    pid: Option<u32>,
+    reporter: &mut Reporter,
+) -> Result<RunResult, String> {
+    let (workload, is_shared) = (&trial.workload, trial.server.address.is_some());
+    let nodes = Endpoint::all(workload, address)?;
+    let load = |stage: &mut Stage<'_>| drive(plan, workload, &nodes, is_shared, stage);
+    let (mut outcome, report) = engine::run_load(workload, pid, reporter, load)?;
+    // This driver sleeps, so its CPU time tells how busy it was.
+    let cpu_seconds = outcome.generator.1.since(&outcome.generator.0).cpu_seconds;
+    outcome.recorder.busy_share_max = (1e9 * cpu_seconds / outcome.window.stop as f64).min(1.0);
+    let mut run = judge_load(&plan.name, workload, address, outcome, report.fault.clone());
+    run.counts.duplicated = report.repeated;
+    (run.workload.publishers, run.workload.subscribers) =
+        (plan.places().len() as u32, plan.workers.len() as u32);
+    run.workload.connections = run.workload.publishers + run.workload.subscribers;
+    run.particulars = Some(report.particulars(&run));
+    Ok(run)
 }
 
-/// Measures a plan without an agent load. Prints and writes nothing.
-pub(crate) fn run_quietly(plan: &Plan) -> Result<Report<'_>, String> {
-    let servers = Servers::of(plan)?;
-    let report = plan.site.drive(|| measure(plan, &servers))?;
-    interrupts::check()?;
-    Ok(report)
-}
-
-/// An error means that the run could not start. Later faults are in the report.
-fn measure<'p>(plan: &'p Plan, servers: &Servers) -> Result<Report<'p>, String> {
+fn drive<'p>(
+    plan: &'p Plan,
+    workload: &Workload,
+    nodes: &[Endpoint],
+    is_shared: bool,
+    stage: &mut Stage<'_>,
+) -> Result<(Meter, Report<'p>), String> {
     // By default the kernel may end a sleep 50 µs late. If it refuses this, the send delay shows it.
     let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
-    let (names, addresses) = (Names::new(plan), &servers.addresses);
-    servers.await_cluster(&format!("{}.linked", names.own))?;
-    let streams = plan.is_stored().then(|| Streams::create(plan, &names, addresses)).transpose()?;
+    let names = Names::new(plan, &workload.prefix, is_shared);
     let places = [plan.worker_places(), plan.places()].concat();
-    let connections = Connections::open(addresses, plan.shards, &places)?;
-    let mut run = Run { load: Load::new(plan, &names), connections, streams };
-    run.load.subscribe(&mut run.connections).map_err(|error| format!("cannot subscribe: {error}"))?;
-    servers.await_cluster(&format!("{}.subscribed", names.own))?;
-    run.load.begin_pulling(&mut run.connections)?;
+    let opened = Connections::open(nodes, plan.shards, &places)?;
+    await_cluster(nodes, "linked")?;
+    let _removed = (is_shared && plan.is_stored())
+        .then(|| Leftovers::new(nodes, names.streams(plan), names.tenant.clone()));
+    // Declared after that, so that no worker is left when the queue is removed.
+    let mut connections = opened;
+    let streams = plan.is_stored().then(|| Streams::create(plan, &names, nodes, is_shared)).transpose()?;
+    let mut load = Load::new(plan, workload, &names);
+    load.subscribe(&mut connections).map_err(|error| format!("cannot subscribe: {error}"))?;
+    await_cluster(nodes, "subscribed")?;
+    load.begin_pulling(&mut connections)?;
 
-    // If the warm-up fails, the report is about the warm-up.
-    let mut phase = run.measure(plan.warm_up, servers);
-    if phase.outcome.is_ok() {
-        run.load.figures = Figures::new(plan.workers.len());
-        run.load.last_job = plan.jobs_max.map_or(u64::MAX, |jobs| run.load.published + jobs);
-        phase = run.measure(plan.duration, servers);
-    }
-    let Phase { outcome, jobs, seconds, server, driver } = phase;
-
-    let Run { load, connections, streams } = run;
-    drop(connections);
-    let repeated = load.delivered.repeated;
-    let stored_results = (plan.has_results && outcome.is_ok()).then_some(load.published);
-    let fault = match outcome {
-        Err(fault) => Some(fault),
-        Ok(()) if repeated > 0 => Some(format!("{repeated} deliveries repeated a job")),
-        Ok(()) if jobs == 0 => Some("no job was due: raise --load or --duration".to_owned()),
-        Ok(()) => None,
+    // From a moment when nothing is under way to the next.
+    let work = |load: &mut Load<'_>, connections: &mut Connections, time: Duration| {
+        load.run(connections, time)?;
+        let published = load.published;
+        load.shortfall().map_or(Ok(()), |(stage, count)| Err(format!("{count} of {published} jobs {stage}")))
     };
-    if let Some(streams) = streams.filter(|_| fault.is_none() && !plan.addresses.is_empty()) {
-        streams.delete()?;
-    }
-    Ok(Report {
+    let settle = |jobs: u64| streams.as_ref().map_or(Ok(()), |streams| streams.await_settled(jobs));
+    load.meter = load.meter(workload.warm_up);
+    let warmed = work(&mut load, &mut connections, workload.warm_up).and_then(|()| settle(load.published));
+    crate::interrupts::check().map_err(|_| "interrupted before anything was measured")?;
+    let earlier_jobs = load.published;
+    load.figures = Figures::new(plan.workers.len());
+    load.last_job = workload.count.map_or(u64::MAX, |jobs| earlier_jobs + jobs);
+    (load.meter, connections.heeds_signals) = (stage.begin(|time| load.meter(time)), false);
+    let began = std::time::Instant::now();
+    let worked = warmed.and_then(|()| work(&mut load, &mut connections, workload.duration));
+    let seconds = began.elapsed().as_secs_f64();
+    stage.end();
+    let outcome = worked.and_then(|()| settle(load.published));
+
+    let (jobs, repeated) = (load.published - earlier_jobs, load.delivered.repeated);
+    let report = Report {
         plan,
-        servers: servers.description.clone(),
+        knows_shards: !is_shared,
         group: names.group.clone(),
         jobs,
         seconds,
         lost: load.lost,
         repeated,
         repeated_results: load.results.repeated,
-        stored_results,
-        server,
-        driver,
-        fault,
+        stored_results: (plan.has_results && outcome.is_ok()).then_some(load.published),
+        fault: match outcome {
+            Err(fault) => Some(fault),
+            Ok(()) if repeated > 0 => Some(format!("{repeated} deliveries repeated a job")),
+            Ok(()) if jobs == 0 => Some("no job was due: raise --load, --rate or --duration".to_owned()),
+            Ok(()) => None,
+        },
         figures: load.figures,
-    })
-}
-
-struct Run<'p> {
-    load: Load<'p>,
-    connections: Connections,
-    streams: Option<Streams<'p>>,
-}
-
-struct Phase {
-    outcome: Result<(), String>,
-    jobs: u64,
-    seconds: f64,
-    server: Option<ProcessUsage>,
-    driver: Option<ProcessUsage>,
-}
-
-impl Run<'_> {
-    fn measure(&mut self, time: Duration, servers: &Servers) -> Phase {
-        let usage = || [servers.usage(), ProcessUsage::read(std::process::id()).ok()];
-        let (earlier_jobs, before, began) = (self.load.published, usage(), Instant::now());
-        let outcome = self.work(time);
-        let (seconds, after) = (began.elapsed().as_secs_f64(), usage());
-        let [server, driver] = [0, 1].map(|index| Some(after[index]?.since(&before[index]?)));
-        Phase { outcome, jobs: self.load.published - earlier_jobs, seconds, server, driver }
-    }
-
-    /// From a moment when nothing is under way to the next.
-    fn work(&mut self, time: Duration) -> Result<(), String> {
-        self.load.run(&mut self.connections, time)?;
-        let published = self.load.published;
-        if let Some((stage, count)) = self.load.shortfall() {
-            return Err(format!("{count} of {published} jobs {stage}"));
-        }
-        self.streams.as_ref().map_or(Ok(()), |streams| streams.await_settled(published))
-    }
+    };
+    Ok((load.meter, report))
 }

@@ -1,15 +1,15 @@
 //! What a run of `tasks` is to do, and where its connections go.
 
-use crate::streams::Site;
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Replaces the arrivals and the workers.
-    pub agent_load: Option<AgentLoad>,
-    pub arrivals: Arrivals,
+    /// The workload's name in results.
+    pub name: String,
+    /// Selects the times of random arrivals.
+    pub seed: u64,
+    /// The tasks stay on a server that the generator has not started.
+    pub keeps_tasks: bool,
     pub queue: Queue,
     /// Jobs that a worker may hold, including the one it works on.
     pub prefetch: u32,
@@ -21,20 +21,10 @@ pub struct Plan {
     pub has_results: bool,
     /// The time that each worker needs for a job.
     pub workers: Vec<Duration>,
-    pub site: Site,
-    /// Of nodes that run, and the processes to measure. If there are none, `nodes` are started.
-    pub addresses: Vec<SocketAddr>,
-    pub pids: Vec<u32>,
     pub nodes: usize,
     /// Of each node. It is 1 where the generator cannot tell shards apart.
     pub shards: usize,
     pub replicas: u8,
-    pub payload_bytes: usize,
-    pub warm_up: Duration,
-    pub duration: Duration,
-    /// Ends the measurement of a closed loop early.
-    pub jobs_max: Option<u64>,
-    pub out: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug)]
@@ -81,14 +71,6 @@ pub enum Kind {
     Lasting,
 }
 
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Arrivals {
-    /// An open loop, at this share of the workers' capacity.
-    Poisson { load: f64, seed: u64 },
-    /// A closed loop with so many unfinished jobs.
-    Window(u64),
-}
-
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Queue {
     Memory,
@@ -106,6 +88,31 @@ pub struct Place {
 }
 
 impl Plan {
+    /// Whole tasks, for eight workers that take no time.
+    pub fn calls(nodes: usize) -> Plan {
+        Plan {
+            name: "task-calls".to_owned(),
+            seed: 0,
+            keeps_tasks: false,
+            queue: Queue::Tasks,
+            prefetch: 256,
+            uses_inflight: false,
+            group_options: None,
+            has_results: true,
+            workers: vec![Duration::ZERO; 8.max(nodes)],
+            nodes,
+            shards: 1,
+            replicas: 1,
+        }
+    }
+
+    /// What tells two runs of one workload apart, besides their schedule and payload.
+    pub(super) fn options(&self) -> String {
+        let Plan { queue, prefetch, workers, replicas, .. } = self;
+        let more = self.group_options.as_ref().map(|options| format!(", {options}")).unwrap_or_default();
+        format!("queue {queue:?}, prefetch {prefetch}, workers {workers:?}, {replicas} replicas{more}")
+    }
+
     /// Jobs per second if no worker ever waited.
     pub fn capacity(&self) -> f64 {
         self.workers.iter().map(|work| 1.0 / work.as_secs_f64()).sum()

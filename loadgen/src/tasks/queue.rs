@@ -2,14 +2,14 @@
 
 use super::plan::{Plan, Queue};
 use crate::interrupts;
-use crate::streams::{Client, PATIENCE};
+use crate::link::{Endpoint, PATIENCE};
+use crate::streams::Client;
 use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::subjects::{
     EVENT_PATTERN, OUTPUT_PATTERN, OUTPUT_STREAM, RECORD_PATTERN, STREAM, job_subject,
 };
 use serde_json::{Value, json};
-use std::net::SocketAddr;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 const CONSUMER: &str = "workers";
 /// A cluster that is electing its leader may never answer a request.
@@ -30,6 +30,8 @@ pub struct Names {
     pub pull: String,
     /// The publisher's number and the job's follow.
     pub results: String,
+    /// Given to tasks that are deleted after the run, since one request deletes all of a tenant.
+    pub tenant: Option<String>,
     job_stream: String,
     result_stream: String,
 }
@@ -38,17 +40,13 @@ pub struct Names {
 pub struct Streams<'p> {
     plan: &'p Plan,
     names: &'p Names,
-    address: SocketAddr,
+    node: &'p Endpoint,
 }
 
 impl Names {
-    pub fn new(plan: &Plan) -> Names {
-        let is_tasks = plan.queue == Queue::Tasks;
-        let mut own = format!("T{}", std::process::id());
-        if is_tasks {
-            // The ids of tasks outlast the run, and a later one can have the same process id.
-            own += &format!("-{}", UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
-        }
+    /// `prefix` is the run's own. `is_shared`: the server has other users, and outlasts the run.
+    pub fn new(plan: &Plan, prefix: &str, is_shared: bool) -> Names {
+        let (is_tasks, own) = (plan.queue == Queue::Tasks, prefix.replace('.', "-"));
         let limit = match plan.queue {
             Queue::Tasks => "slots",
             _ if plan.uses_inflight => "inflight",
@@ -69,30 +67,48 @@ impl Names {
                 (Some(format!("task-{own};ack;durable;task;{options}")), format!("GROUP_task-{own}"))
             }
         };
-        let jobs = if is_tasks { job_subject(&own) } else { format!("{own}.jobs") };
+        let jobs = if is_tasks { job_subject(&own) } else { format!("{prefix}.jobs") };
         Names {
             submissions: if is_tasks { Verb::Call.subject(&own) } else { jobs.clone() },
             jobs,
             group,
             pull: format!("$JS.API.CONSUMER.MSG.NEXT.{job_stream}.{CONSUMER}"),
-            results: format!("{own}.results"),
+            results: format!("{prefix}.results"),
+            tenant: (is_tasks && is_shared && !plan.keeps_tasks).then(|| own.clone()),
             job_stream,
             result_stream: format!("RESULTS_{own}"),
             own,
         }
     }
+
+    /// The streams that a run creates, and that nobody else uses.
+    pub fn streams(&self, plan: &Plan) -> Vec<String> {
+        let jobs = plan.is_stored().then_some(&self.job_stream).filter(|_| !plan.keeps_tasks);
+        let results = has_result_stream(plan).then_some(&self.result_stream);
+        let probe = (plan.queue == Queue::Durable && !plan.has_results).then(|| self.probe_stream());
+        jobs.into_iter().chain(results).cloned().chain(probe).collect()
+    }
+
+    fn probe_stream(&self) -> String {
+        format!("PROBE_{}", self.own)
+    }
 }
 
 impl<'p> Streams<'p> {
     /// Creates all but the stream of a durable group, which its first member creates.
-    pub fn create(plan: &'p Plan, names: &'p Names, addresses: &[SocketAddr]) -> Result<Streams<'p>, String> {
-        let create = |name: &str, config: Value| create_stream(plan, name, config, addresses);
+    pub fn create(
+        plan: &'p Plan,
+        names: &'p Names,
+        nodes: &'p [Endpoint],
+        is_shared: bool,
+    ) -> Result<Streams<'p>, String> {
+        let create = |name: &str, config: Value| create_stream(plan, name, config, nodes);
         if plan.queue == Queue::Tasks {
             // A running server keeps its own settings. A started cluster would choose three replicas.
-            if plan.addresses.is_empty() && plan.nodes > 1 {
+            if !is_shared && plan.nodes > 1 {
                 create(STREAM, task_records(TASK_AGE))?;
             }
-            create_queue(&names.own, addresses)?;
+            create_queue(&names.own, nodes)?;
         } else if plan.has_results {
             let config = json!({
                 "subjects": [format!("{}.>", names.results)],
@@ -107,41 +123,33 @@ impl<'p> Streams<'p> {
                 "max_waiting": plan.workers.len() as u64 * u64::from(plan.prefetch) + 1,
             });
             let body = json!({ "stream_name": stream, "config": config });
-            insist(addresses[0], &format!("CONSUMER.CREATE.{stream}.{CONSUMER}"), &body)?;
-            for &address in addresses {
-                insist(address, &format!("CONSUMER.INFO.{stream}.{CONSUMER}"), &Value::Null)?;
+            insist(&nodes[0], &format!("CONSUMER.CREATE.{stream}.{CONSUMER}"), &body)?;
+            for node in nodes {
+                insist(node, &format!("CONSUMER.INFO.{stream}.{CONSUMER}"), &Value::Null)?;
             }
         } else {
             // A subscription cannot be tried again, so this shows that the cluster can place the group.
-            let probe = format!("PROBE_{}", names.own);
+            let probe = names.probe_stream();
             create(&probe, json!({}))?;
-            Client::connect(addresses[0])?.api(&format!("STREAM.DELETE.{probe}"), &Value::Null)?;
+            Client::connect(&nodes[0])?.api(&format!("STREAM.DELETE.{probe}"), &Value::Null)?;
         }
-        Ok(Streams { plan, names, address: addresses[0] })
+        Ok(Streams { plan, names, node: &nodes[0] })
     }
 
     /// Waits until the results of so many jobs are stored, and the queue has removed the jobs.
     pub fn await_settled(&self, jobs: u64) -> Result<(), String> {
-        let (names, mut client) = (self.names, Client::connect(self.address)?);
-        if self.has_result_stream() {
+        let (names, mut client) = (self.names, Client::connect(self.node)?);
+        client.heeds_signals = false;
+        if has_result_stream(self.plan) {
             await_messages(&mut client, &names.result_stream, jobs)?;
         }
         await_messages(&mut client, &names.job_stream, 0)
     }
+}
 
-    pub fn delete(self) -> Result<(), String> {
-        let mut client = Client::connect(self.address)?;
-        let results = self.has_result_stream().then_some(&self.names.result_stream);
-        for stream in [&self.names.job_stream].into_iter().chain(results) {
-            client.api(&format!("STREAM.DELETE.{stream}"), &Value::Null)?;
-        }
-        Ok(())
-    }
-
-    /// Tasks keep their results in a stream that the run does not own, and answer once they are stored.
-    fn has_result_stream(&self) -> bool {
-        self.plan.has_results && self.plan.queue != Queue::Tasks
-    }
+/// Tasks keep their results in a stream that the run does not own, and answer once they are stored.
+fn has_result_stream(plan: &Plan) -> bool {
+    plan.has_results && plan.queue != Queue::Tasks
 }
 
 /// Sets up new servers for tasks and output that are kept for `max_age`.
@@ -149,28 +157,28 @@ pub fn create_tasks(
     plan: &Plan,
     max_age: Duration,
     capabilities: &[String],
-    addresses: &[SocketAddr],
+    nodes: &[Endpoint],
 ) -> Result<(), String> {
-    create_stream(plan, STREAM, task_records(max_age), addresses)?;
+    create_stream(plan, STREAM, task_records(max_age), nodes)?;
     let output = json!({ "subjects": [OUTPUT_PATTERN], "max_age": max_age.as_nanos() as u64 });
-    create_stream(plan, OUTPUT_STREAM, output, addresses)?;
-    capabilities.iter().try_for_each(|capability| create_queue(capability, addresses))
+    create_stream(plan, OUTPUT_STREAM, output, nodes)?;
+    capabilities.iter().try_for_each(|capability| create_queue(capability, nodes))
 }
 
-fn create_stream(plan: &Plan, name: &str, mut config: Value, addresses: &[SocketAddr]) -> Result<(), String> {
+fn create_stream(plan: &Plan, name: &str, mut config: Value, nodes: &[Endpoint]) -> Result<(), String> {
     config["name"] = json!(name);
     config["storage"] = json!("file");
     config["num_replicas"] = json!(plan.replicas);
-    insist(addresses[0], &format!("STREAM.CREATE.{name}"), &config)?;
+    insist(&nodes[0], &format!("STREAM.CREATE.{name}"), &config)?;
     let info = format!("STREAM.INFO.{name}");
-    addresses.iter().try_for_each(|&address| insist(address, &info, &Value::Null))
+    nodes.iter().try_for_each(|node| insist(node, &info, &Value::Null))
 }
 
-fn create_queue(capability: &str, addresses: &[SocketAddr]) -> Result<(), String> {
+fn create_queue(capability: &str, nodes: &[Endpoint]) -> Result<(), String> {
     let subject = Verb::Configure.subject(capability);
-    addresses
+    nodes
         .iter()
-        .try_for_each(|&address| repeat(address, |client| client.request(&subject, &Value::Null)))
+        .try_for_each(|node| repeat(node, |client| client.request(&subject, "", &Value::Null)))
         .map_err(|fault| format!("{subject}, which needs ringbolt 0.4.0 or later: {fault}"))
 }
 
@@ -201,14 +209,14 @@ fn await_messages(client: &mut Client, stream: &str, expected: u64) -> Result<()
 }
 
 /// Repeats a request of the API until it succeeds: a new cluster needs time to elect its leaders.
-fn insist(address: SocketAddr, subject: &str, body: &Value) -> Result<(), String> {
-    repeat(address, |client| client.api(subject, body))
+fn insist(node: &Endpoint, subject: &str, body: &Value) -> Result<(), String> {
+    repeat(node, |client| client.api(subject, body))
 }
 
-fn repeat(address: SocketAddr, request: impl Fn(&mut Client) -> Result<Value, String>) -> Result<(), String> {
+fn repeat(node: &Endpoint, request: impl Fn(&mut Client) -> Result<Value, String>) -> Result<(), String> {
     let began = Instant::now();
     loop {
-        let mut client = Client::connect(address)?;
+        let mut client = Client::connect(node)?;
         client.patience = ATTEMPT_TIME;
         match request(&mut client) {
             Err(_) if began.elapsed() < PATIENCE => interrupts::check()?,

@@ -1,22 +1,19 @@
-//! The figures of a run, as text and as files.
+//! The figures that only a run of jobs has, as text and as files.
 
 use super::load::Figures;
-use super::plan::{Arrivals, Place, Plan};
-use crate::builds::Builds;
-use crate::histogram::quantile;
-use crate::host::ProcessUsage;
+use super::plan::{Place, Plan};
+use crate::histogram::{new_histogram, quantile};
 use crate::output::{grouped, hgrm, summary};
+use crate::result::{Particulars, RunResult, decode, encode};
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::{fmt, io};
 
-/// A generator that uses more of its core may be what limits the rate.
-const DRIVER_CORES_MAX: f64 = 0.9;
-
 pub struct Report<'p> {
     pub plan: &'p Plan,
-    pub servers: String,
+    /// The generator has started the servers.
+    pub knows_shards: bool,
     pub group: Option<String>,
     pub figures: Figures,
     /// Published after the warm-up, and the time until the last was finished.
@@ -27,22 +24,29 @@ pub struct Report<'p> {
     pub repeated: u64,
     pub repeated_results: u64,
     pub stored_results: Option<u64>,
-    pub server: Option<ProcessUsage>,
-    pub driver: Option<ProcessUsage>,
     /// Why the run failed.
     pub fault: Option<String>,
 }
 
+/// Writes `tasks.json` and `waiting.hgrm`, if the run has jobs.
+pub fn write(directory: &Path, run: &RunResult) -> io::Result<()> {
+    let Some(Particulars { figures, waiting: Some(waiting), .. }) = &run.particulars else { return Ok(()) };
+    let mut figures = figures.clone();
+    figures["fault"] = json!(run.verdict.reasons.first());
+    std::fs::create_dir_all(directory)?;
+    std::fs::write(directory.join("tasks.json"), format!("{figures:#}\n"))?;
+    std::fs::write(directory.join("waiting.hgrm"), hgrm::render(&decode(waiting)?) + &run.builds.comment())
+}
+
 impl Report<'_> {
-    /// Writes `tasks.json` and `waiting.hgrm`.
-    pub fn write(&self, directory: &Path) -> io::Result<()> {
-        std::fs::create_dir_all(directory)?;
-        std::fs::write(directory.join("tasks.json"), format!("{:#}\n", self.json()))?;
-        let waiting = hgrm::render(&self.figures.waiting) + &Builds::of_command().comment();
-        std::fs::write(directory.join("waiting.hgrm"), waiting)
+    pub fn particulars(&self, run: &RunResult) -> Particulars {
+        let (options, waiting) = (self.plan.options(), Some(encode(&self.figures.waiting)));
+        Particulars { options, text: self.to_string(), figures: self.json(run), waiting }
     }
 
-    fn json(&self) -> Value {
+    fn json(&self, run: &RunResult) -> Value {
+        let latency = run.latency.decode().unwrap_or_default();
+        let result = if self.plan.has_results { latency.response } else { new_histogram() };
         let times = |histogram: &Histogram<u64>| {
             let max = Some(histogram.max()).filter(|_| !histogram.is_empty());
             let [p50, p99, max] = [quantile(histogram, 0.5), quantile(histogram, 0.99), max]
@@ -58,24 +62,16 @@ impl Report<'_> {
         };
         let workers: Vec<Value> = self.plan.worker_places().into_iter().enumerate().map(worker).collect();
         json!({
-            "fault": self.fault, "servers": self.servers, "group": self.group,
-            "jobs": self.jobs, "seconds": self.seconds, "rate_per_second": self.rate(),
+            "servers": run.workload.address, "group": self.group,
+            "jobs": self.jobs, "seconds": self.seconds, "rate_per_second": self.jobs as f64 / self.seconds,
             "lost": self.lost, "repeated": self.repeated,
             "stored_results": self.stored_results, "repeated_results": self.repeated_results,
-            "cpu_nanos_per_job": self.server.map(|usage| self.nanos_per_job(usage)),
-            "driver_cores": self.driver.map(|usage| usage.cpu_seconds / self.seconds),
-            "waiting": times(&self.figures.waiting), "result": times(&self.figures.result),
+            "cpu_nanos_per_job": run.usage.server.map(|usage| usage.cpu_nanos_per_message),
+            "driver_cores": run.usage.generator_busy_share,
+            "waiting": times(&self.figures.waiting), "result": times(&result),
             "trip": times(&self.figures.trip),
-            "lateness": times(&self.figures.lateness), "workers": workers, "builds": Builds::of_command(),
+            "lateness": times(&latency.lateness), "workers": workers, "builds": run.builds,
         })
-    }
-
-    fn rate(&self) -> f64 {
-        self.jobs as f64 / self.seconds
-    }
-
-    fn nanos_per_job(&self, usage: ProcessUsage) -> f64 {
-        1e9 * usage.cpu_seconds / self.jobs.max(1) as f64
     }
 
     fn utilisation(&self, worker: usize) -> f64 {
@@ -84,7 +80,7 @@ impl Report<'_> {
 
     /// It is known only of a server that the generator started.
     fn shard(&self, place: Place) -> Option<usize> {
-        self.plan.addresses.is_empty().then_some(place.shard)
+        self.knows_shards.then_some(place.shard)
     }
 
     fn workers(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -103,17 +99,9 @@ impl Report<'_> {
 
 impl fmt::Display for Report<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(out, "  servers  {}; the generator on core {}", self.servers, self.plan.site.driver_core)?;
         writeln!(out, "  queue    {}", self.group.as_deref().unwrap_or("a pull consumer, batch 1"))?;
-        match self.plan.arrivals {
-            Arrivals::Poisson { load, .. } => {
-                let (percent, capacity) = (100.0 * load, grouped(self.plan.capacity()));
-                writeln!(out, "  load     Poisson arrivals at {percent:.1} % of {capacity} jobs per second")?;
-            }
-            Arrivals::Window(window) => writeln!(out, "  load     {window} unfinished jobs at a time")?,
-        }
         self.workers(out)?;
-        let [jobs, rate] = [self.jobs as f64, self.rate()].map(grouped);
+        let [jobs, rate] = [self.jobs as f64, self.jobs as f64 / self.seconds].map(grouped);
         let Report { seconds, lost, repeated, .. } = self;
         write!(out, "  jobs     {jobs} in {seconds:.2} s, {rate} per second; ")?;
         writeln!(out, "{lost} lost, {repeated} repeated")?;
@@ -121,25 +109,9 @@ impl fmt::Display for Report<'_> {
         if !self.figures.trip.is_empty() {
             writeln!(out, "  trip     {}", summary(&self.figures.trip))?;
         }
-        if self.plan.has_results {
-            writeln!(out, "  result   {}", summary(&self.figures.result))?;
-        }
         if let Some(stored) = self.stored_results {
             let (stored, again) = (grouped(stored as f64), self.repeated_results);
             writeln!(out, "  stored   all {stored} results, warm-up included; {again} were published again")?;
-        }
-        if let Some(usage) = self.server {
-            let nanos = self.nanos_per_job(usage);
-            let (per_core, cores) = (grouped(1e9 / nanos.max(1.0)), usage.cpu_seconds / seconds);
-            write!(out, "  server   {} ns of CPU per job, ", grouped(nanos))?;
-            writeln!(out, "or {per_core} jobs per second and core; {cores:.2} cores")?;
-        }
-        if let Some(cores) = self.driver.map(|usage| usage.cpu_seconds / seconds) {
-            let warning = if cores > DRIVER_CORES_MAX { ": the generator may be the bottleneck" } else { "" };
-            writeln!(out, "  driver   {cores:.2} cores{warning}")?;
-        }
-        if let Arrivals::Poisson { .. } = self.plan.arrivals {
-            writeln!(out, "           send delay {}", summary(&self.figures.lateness))?;
         }
         Ok(())
     }

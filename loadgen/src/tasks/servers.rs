@@ -1,13 +1,17 @@
-//! The server or the local cluster of a run.
+//! The servers that `tasks` starts on this host: a cluster, nats-server, or one whose disk it watches.
 
 use super::plan::Plan;
 use crate::dialect::Dialect;
 use crate::engine::await_interest;
 use crate::host::ProcessUsage;
+use crate::link::Endpoint;
 use crate::parse::parse_cores;
+use crate::progress::Reporter;
+use crate::result::RunResult;
 use crate::server_process::{Door, ServerProcess, find_ringbolt, free_address};
-use crate::streams::{Program, nats_command};
+use crate::streams::{Program, Site, nats_command};
 use crate::transport::Transport;
+use crate::trial::Trial;
 use ringbolt_ring::Address;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
@@ -15,26 +19,19 @@ use std::path::Path;
 use tempfile::TempDir;
 
 pub struct Servers {
-    pub addresses: Vec<SocketAddr>,
+    pub nodes: Vec<Endpoint>,
     /// Where they run, for the report.
     pub description: String,
     pids: Vec<u32>,
     processes: Vec<ServerProcess>,
-    folder: Option<TempDir>,
+    folder: TempDir,
 }
 
 impl Servers {
-    /// Starts them, unless the plan has their addresses.
-    pub fn of(plan: &Plan) -> Result<Servers, String> {
-        if !plan.addresses.is_empty() {
-            let listed: Vec<String> = plan.addresses.iter().map(SocketAddr::to_string).collect();
-            let (addresses, pids) = (plan.addresses.clone(), plan.pids.clone());
-            let description = listed.join(", ");
-            return Ok(Servers { addresses, description, pids, processes: Vec::new(), folder: None });
-        }
-        let folder = TempDir::with_prefix_in("ringbolt-tasks-", &plan.site.directory)
+    pub fn start(plan: &Plan, site: &Site) -> Result<Servers, String> {
+        let folder = TempDir::with_prefix_in("ringbolt-tasks-", &site.directory)
             .map_err(|error| format!("--directory: {error}"))?;
-        let cores = parse_cores(&plan.site.server_cores)?;
+        let cores = parse_cores(&site.server_cores)?;
         let mut cores = cores.iter().map(usize::to_string).cycle();
         let routes: Vec<SocketAddr> = match plan.nodes {
             1 => Vec::new(),
@@ -45,25 +42,25 @@ impl Servers {
             let own: Vec<String> = cores.by_ref().take(plan.shards).collect();
             let (own, folder) = (own.join(","), folder.path().join(node_name(node)));
             std::fs::create_dir(&folder).map_err(|error| format!("--directory: {error}"))?;
-            processes.push(start(plan, node, &routes, &own, &folder)?);
+            processes.push(start(plan, site, node, &routes, &own, &folder)?);
             used.push(own);
         }
-        let program = match plan.site.program {
+        let program = match site.program {
             Program::Ringbolt { .. } => "ringbolt-server",
             Program::Nats { .. } => "nats-server",
         };
         let address = |process: &ServerProcess| match process.address {
-            Address::Inet(address) => address,
+            Address::Inet(address) => Endpoint::from(address),
             _ => unreachable!("it was started for TCP"),
         };
         let pids: Vec<u32> = processes.iter().map(ServerProcess::pid).collect();
-        plan.site.warn_of_sharing(&pids);
+        site.warn_of_sharing(&pids);
         Ok(Servers {
-            addresses: processes.iter().map(address).collect(),
+            nodes: processes.iter().map(address).collect(),
             description: format!("{program} on cores {}", used.join(" / ")),
             pids,
             processes,
-            folder: Some(folder),
+            folder,
         })
     }
 
@@ -74,18 +71,24 @@ impl Servers {
 
     /// What the files of the started nodes take.
     pub fn disk_bytes(&self) -> u64 {
-        self.folder.as_ref().map_or(0, |folder| allocated_bytes(folder.path()))
+        allocated_bytes(self.folder.path())
     }
 
-    /// Waits until the nodes are connected and know each other's subscriptions, by probes below `prefix`.
-    pub fn await_cluster(&self, prefix: &str) -> Result<(), String> {
-        if self.addresses.len() == 1 {
-            return Ok(());
-        }
-        let addresses: Vec<Address> = self.addresses.iter().map(|&address| address.into()).collect();
-        let plain = Transport::default();
-        await_interest(Dialect::Nats, prefix, addresses.iter().map(|address| (address, &plain)))
+    /// Runs a trial against them.
+    pub fn measure(&self, trial: &Trial, reporter: &mut Reporter) -> Result<RunResult, String> {
+        let addresses = self.nodes.iter().map(|node| node.address);
+        trial.measure_on(&addresses.zip(self.pids.iter().copied()).collect::<Vec<_>>(), reporter)
     }
+}
+
+/// Waits until the nodes are connected and know each other's subscriptions, by probes below `name`.
+pub fn await_cluster(nodes: &[Endpoint], name: &str) -> Result<(), String> {
+    if nodes.len() == 1 {
+        return Ok(());
+    }
+    let addresses: Vec<Address> = nodes.iter().map(|node| node.address.into()).collect();
+    let nodes_with_transports = addresses.iter().zip(nodes.iter().map(Endpoint::transport));
+    await_interest(Dialect::Nats, &format!("{}.{name}", nodes[0].prefix), nodes_with_transports)
 }
 
 impl Drop for Servers {
@@ -113,19 +116,16 @@ fn node_name(node: usize) -> String {
 /// `routes` has the cluster address of each node, or none for a single server.
 fn start(
     plan: &Plan,
+    site: &Site,
     node: usize,
     routes: &[SocketAddr],
     cores: &str,
     folder: &Path,
 ) -> Result<ServerProcess, String> {
     let name = node_name(node);
-    match &plan.site.program {
+    match &site.program {
         Program::Ringbolt { flags: given } => {
             let mut own = Vec::new();
-            // A spinning shard would delay whatever shares its core, and count as CPU time.
-            if !given.iter().any(|flag| flag.split('=').next() == Some("--wait")) {
-                own.push("--wait=efficient".to_owned());
-            }
             if plan.is_stored() {
                 own.push(format!("--streams-directory={}", folder.join("store").display()));
             }

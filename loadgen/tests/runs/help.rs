@@ -32,6 +32,17 @@ fn short_help_fits_one_screen() {
 }
 
 #[test]
+fn short_help_leads_with_the_main_commands_and_names_all() {
+    let help = loadgen(&["-h"]).stdout;
+    let (main, specialists) = help.split_once("Specialist commands").expect("a second group");
+    for name in command().get_subcommands().map(Command::get_name) {
+        let is_main = ["compare", "ab", "streams", "tasks"].contains(&name);
+        assert_eq!(main.contains(&format!("\n  {name} ")), is_main, "{name}");
+        assert!(is_main || specialists.contains(name), "{name}");
+    }
+}
+
+#[test]
 fn every_option_is_in_the_long_help_the_man_page_and_the_completions() {
     let man = loadgen(&["man"]).stdout.replace("\\-", "-");
     let scripts = ["bash", "zsh", "fish"].map(|shell| loadgen(&["completions", shell]).stdout);

@@ -17,13 +17,13 @@ const INTERRUPTED: Option<i32> = Some(130);
 const LOOK: Duration = Duration::from_millis(20);
 
 /// The generator at work, in a process group of its own as under a shell.
-struct Running {
+pub struct Running {
     child: Child,
     said: TempDir,
 }
 
 impl Running {
-    fn start(arguments: &[&str]) -> Running {
+    pub fn start(arguments: &[&str]) -> Running {
         let said = tempfile::tempdir().expect("a temporary directory");
         let file = |name: &str| File::create(said.path().join(name)).expect("it is made");
         let mut command = command();
@@ -32,12 +32,12 @@ impl Running {
         Running { child, said }
     }
 
-    fn said(&self, name: &str) -> String {
+    pub fn said(&self, name: &str) -> String {
         std::fs::read_to_string(self.said.path().join(name)).expect("UTF-8")
     }
 
     /// Waits for something that it does while it runs.
-    fn wait_until(&mut self, done: impl Fn(&Running) -> bool) {
+    pub fn wait_until(&mut self, done: impl Fn(&Running) -> bool) {
         while !done(self) {
             let ended = self.child.try_wait().expect("its state");
             assert!(ended.is_none(), "it ended before: {}", self.said("stderr"));
@@ -59,14 +59,14 @@ impl Running {
     }
 
     /// To it and then to its process group, as timeout(1) does. A terminal's Ctrl-C is the latter.
-    fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         let pid = Pid::from_child(&self.child);
         // It may have ended.
         let _ = kill_process(pid, signal);
         let _ = kill_process_group(pid, signal);
     }
 
-    fn end(mut self) -> Finished {
+    pub fn end(mut self) -> Finished {
         let code = self.child.wait().expect("it ends").code();
         Finished { code, stdout: self.said("stdout"), stderr: self.said("stderr") }
     }

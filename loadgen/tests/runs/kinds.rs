@@ -1,1 +1,245 @@
 //! What holds for messages, streams and tasks alike.
+
+use super::interrupted::Running;
+use super::support::{Finished, await_true, loadgen, server_program, short_run};
+use ringbolt_loadgen::result::{RunResult, decode};
+use ringbolt_testkit::Server;
+use rustix::process::Signal;
+use serde_json::Value;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+use std::time::Duration;
+use std::{fs, io, thread};
+
+const KINDS: [&str; 3] =
+    ["--dialect nats --publishers 1 --subscribers 1", "streams stream-publish", "tasks calls --workers 0s"];
+
+fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}
+
+fn saved(line: &str) -> (RunResult, Finished) {
+    let out = tempfile::tempdir().expect("a directory");
+    let finished = loadgen(&words(&format!("{line} --out {}", out.path().display())));
+    let run = RunResult::load(&out.path().join("run.json"));
+    (run.unwrap_or_else(|error| panic!("{line}: {error}\n{}", finished.stderr)), finished)
+}
+
+/// Each stream's number of messages.
+fn streams(server: &Server) -> Vec<(String, u64)> {
+    let mut admin = TcpStream::connect(&server.admin).expect("it listens");
+    write!(admin, "GET /jsz?streams=true HTTP/1.0\r\nHost: {}\r\n\r\n", server.admin).expect("a request");
+    let page = io::read_to_string(admin).expect("an answer");
+    let page: Value = serde_json::from_str(page.split_once("\r\n\r\n").expect("a body").1).expect("JSON");
+    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let all = list(&page["account_details"]).into_iter().flat_map(|account| list(&account["stream_detail"]));
+    let count = |stream: &Value| stream["state"]["messages"].as_u64().expect("a count");
+    all.map(|stream| (stream["name"].as_str().expect("a name").to_owned(), count(&stream))).collect()
+}
+
+fn assert_nothing_is_left(server: &Server) {
+    let is_clean = || streams(server).iter().all(|(name, messages)| !name.contains("rb-") && *messages == 0);
+    await_true("clean server", is_clean);
+}
+
+/// Relays to a server. `admit` gets the number of each publish of 128 bytes, and may delay or drop it.
+fn proxy(server: &Server, admit: fn(u64) -> bool) -> String {
+    let (listener, target) = (TcpListener::bind("127.0.0.1:0").expect("a port"), server.nats.clone());
+    let address = listener.local_addr().expect("an address").to_string();
+    let relay = move |client: TcpStream, mut server: TcpStream| -> io::Result<()> {
+        let (mut reader, mut loads) = (BufReader::new(client), 0);
+        loop {
+            let mut frame = Vec::new();
+            if reader.read_until(b'\n', &mut frame)? == 0 {
+                return server.shutdown(std::net::Shutdown::Both);
+            }
+            let line = String::from_utf8_lossy(&frame).into_owned();
+            let sizes: Vec<u64> = line.split_whitespace().rev().map_while(|word| word.parse().ok()).collect();
+            if line.starts_with("PUB ") || line.starts_with("HPUB ") {
+                reader.by_ref().take(sizes[0] + 2).read_to_end(&mut frame)?;
+                let is_load = sizes[0] - sizes.get(1).unwrap_or(&0) == 128 && !line.contains("$JS.API");
+                loads += u64::from(is_load);
+                if is_load && !admit(loads) {
+                    continue;
+                }
+            }
+            server.write_all(&frame)?;
+        }
+    };
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(&target) else { return };
+            let [mut back, mut from] = [&client, &server].map(|socket| socket.try_clone().expect("a socket"));
+            back.set_nodelay(true).and(from.set_nodelay(true)).expect("an option");
+            thread::spawn(move || (io::copy(&mut from, &mut back), back.shutdown(std::net::Shutdown::Both)));
+            thread::spawn(move || relay(client, server));
+        }
+    });
+    address
+}
+
+#[test]
+fn a_stall_of_200_ms_shows_in_every_kind() {
+    let server = Server::start(&[]);
+    let address = proxy(&server, |number| {
+        thread::sleep(Duration::from_millis(if number == 20 { 200 } else { 0 }));
+        true
+    });
+    for kind in KINDS {
+        let (run, _) = saved(&format!("{kind} --address {address} --rate 200 --warm-up 0s -d 1s"));
+        let response = decode(&run.latency.response).expect("a histogram");
+        assert!(response.max() >= 180_000_000, "{kind}: {}", response.max());
+        assert!(response.count_between(100_000_000, u64::MAX >> 8) >= 15, "{kind}: all that were due in it");
+        assert_eq!((run.counts.lost, run.workload.rate_asked), (0, Some(200.0)), "{kind}");
+    }
+}
+
+#[test]
+fn a_server_at_half_the_offered_rate_fails_every_kind() {
+    let server = Server::start(&[]);
+    let address = proxy(&server, |_| {
+        thread::sleep(Duration::from_millis(5));
+        true
+    });
+    for kind in KINDS {
+        let (run, finished) = saved(&format!("{kind} --address {address} --rate 400 --warm-up 0s -d 2s"));
+        assert_eq!((finished.code, run.counts.lost), (Some(1), 0), "{}", finished.stdout);
+        assert!(finished.stdout.contains("the server was overloaded"), "{}", finished.stdout);
+    }
+}
+
+/// The run of tasks waits for 20 s before it gives a task up.
+#[test]
+fn a_lost_message_is_named_in_every_kind_and_nothing_is_left() {
+    let server = Server::start(&[]);
+    let address = proxy(&server, |number| number != 20);
+    thread::scope(|scope| {
+        for kind in KINDS {
+            let line = format!("{kind} --address {address} --rate 100 --warm-up 0s -d 500ms");
+            scope.spawn(move || {
+                let (run, finished) = saved(&line);
+                assert!(finished.code == Some(1) && run.counts.lost > 0, "{}", finished.stdout);
+                assert!(finished.stdout.contains("were lost"), "{}", finished.stdout);
+            });
+        }
+    });
+    assert_nothing_is_left(&server);
+}
+
+#[test]
+fn an_interrupted_run_keeps_its_result_names_a_pause_and_leaves_nothing() {
+    let (server, out) = (Server::start(&[]), tempfile::tempdir().expect("a directory"));
+    for kind in ["streams stream-publish", "tasks calls", "tasks results"] {
+        let line = format!("{kind} --address {} --rate 500 --warm-up 0s -d 2m", server.nats);
+        let line = format!("{line} --out {}", out.path().display());
+        let mut running = Running::start(&words(&line));
+        running.wait_until(|running| running.said("stderr").contains(" s  "));
+        running.signal(Signal::STOP);
+        thread::sleep(Duration::from_millis(500));
+        running.signal(Signal::CONT);
+        // The overdue messages are sent before the next line.
+        let lines = running.said("stderr").lines().count();
+        running.wait_until(|running| running.said("stderr").lines().count() > lines + 2);
+        running.signal(Signal::INT);
+        let finished = running.end();
+        let run = RunResult::load(&out.path().join("run.json")).expect("a result");
+        assert!(finished.code == Some(130) && run.interrupted, "{}{}", finished.stdout, finished.stderr);
+        assert!(run.counts.delivered > 0 && run.counts.lost == 0, "{}", finished.stdout);
+        assert!(decode(&run.latency.lateness).expect("a histogram").max() >= 450_000_000, "{kind}");
+        assert_nothing_is_left(&server);
+    }
+}
+
+#[test]
+fn a_run_that_fills_the_server_removes_its_stream() {
+    let server = Server::start(&["--streams-file-bytes-max", "2MiB"]);
+    let line = format!("streams stream-publish --address {} --payload 65536 -d 1m --warm-up 0s", server.nats);
+    let Finished { code, stdout, stderr } = loadgen(&words(&line));
+    assert!(code == Some(1) && stdout.contains("err_code"), "{stdout}{stderr}");
+    assert_eq!(streams(&server), []);
+}
+
+#[test]
+fn a_run_that_cannot_clean_up_prints_the_commands() {
+    let mut server = Server::start(&[]);
+    let mut running = Running::start(&words(&format!(
+        "tasks calls --address {} --rate 100 --warm-up 0s -d 2m",
+        server.nats
+    )));
+    running.wait_until(|running| running.said("stderr").contains(" s  "));
+    server.kill();
+    let Finished { code, stderr, .. } = running.end();
+    assert_eq!(code, Some(1), "{stderr}");
+    assert!(
+        stderr.contains("task delete-tenant rb") && stderr.contains("stream rm GROUP_task-rb"),
+        "{stderr}"
+    );
+}
+
+#[test]
+fn kept_tasks_stay() {
+    let server = Server::start(&[]);
+    saved(&format!("tasks calls --address {} --tasks 30 --warm-up 0s -d 1h --keep", server.nats));
+    assert!(streams(&server).contains(&("TASKS".to_owned(), 30)), "{:?}", streams(&server));
+}
+
+/// The rights are those that the manual lists.
+#[test]
+fn streams_and_tasks_run_over_tls_with_the_listed_rights() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    assert!(
+        Command::new(server_program())
+            .arg("dev-certs")
+            .arg(folder.path())
+            .output()
+            .expect("it runs")
+            .status
+            .success()
+    );
+    let manual = include_str!("../../../docs/benchmarks/loadgen.md");
+    let user = manual.split("```").find(|block| block.contains("user: load,")).expect("the rights");
+    fs::write(
+        path("access.conf"),
+        format!("authorization {{ users: [{}] }}", user.replace("$PASSWORD", "secret")),
+    )
+    .expect("a file");
+    let (certificate, key, access) = (path("server.pem"), path("server-key.pem"), path("access.conf"));
+    let flags = format!(
+        "--nats 127.0.0.1:0 --tls-cert-file {certificate} --tls-key-file {key} --tls-admin off --access-file {access}"
+    );
+    let server = Server::start(&words(&flags));
+    let address = format!("--address {}", server.nats.replace("127.0.0.1", "localhost"));
+    let secured = format!("{address} --ca {} --user load", path("ca.pem"));
+    for kind in
+        ["streams stream-publish", "streams kv-get", "streams kv-watch", "tasks calls", "tasks results"]
+    {
+        let (run, finished) =
+            saved(&format!("{kind} {secured} --password secret --rate 100 --warm-up 0s -d 200ms"));
+        assert!(run.verdict.pass && finished.stderr.is_empty(), "{}{}", finished.stdout, finished.stderr);
+    }
+    assert_nothing_is_left(&server);
+    for kind in ["streams stream-publish", "tasks calls"] {
+        for (options, cause) in [(&address, "TLS"), (&format!("{secured} --password wrong"), "Authorization")]
+        {
+            let Finished { code, stderr, .. } = loadgen(&words(&format!("{kind} {options}")));
+            assert!(code == Some(2) && stderr.contains(cause) && !stderr.contains("clean up"), "{stderr}");
+        }
+    }
+}
+
+#[test]
+fn every_command_for_messages_takes_a_stream_publish_and_a_task() {
+    for workload in ["stream-publish", "task-calls"] {
+        let (run, _) =
+            short_run(&words(&format!("--workload {workload} --rate 100 --duration 200ms --target rate>1G")));
+        assert!(run.workload.kind == workload && !run.verdict.targets[0].pass, "{run:?}");
+        let line =
+            format!("ab --workload {workload} --rate 200 -d 200ms --warm-up 0s --rounds 2 --b=--shards=1");
+        let Finished { code, stdout, stderr } = loadgen(&words(&line));
+        assert!(code == Some(0) && stdout.contains("p50"), "{stdout}{stderr}");
+        let Finished { code, stderr, .. } = loadgen(&["--workload", workload, "--publishers", "2"]);
+        assert!(code == Some(2) && stderr.contains("--publishers does not apply"), "{stderr}");
+    }
+}

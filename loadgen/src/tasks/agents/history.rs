@@ -157,7 +157,7 @@ impl Sample {
         let usage = servers.usage().ok_or("cannot read the server's memory")?;
         let (seconds, tasks) = (began.elapsed().as_secs_f64(), progress.tasks.load(Ordering::Relaxed));
         let input_bytes = progress.input_bytes.load(Ordering::Relaxed);
-        let account = Client::connect(servers.addresses[0])?.api("INFO", &Value::Null)?;
+        let account = Client::connect(&servers.nodes[0])?.api("INFO", &Value::Null)?;
         Ok(Sample {
             seconds,
             tasks,

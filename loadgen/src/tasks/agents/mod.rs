@@ -10,16 +10,26 @@ use super::plan::{AgentLoad, Plan};
 use super::servers::Servers;
 use crate::builds::Builds;
 use crate::interrupts;
+use crate::streams::Site;
 use crate::words::say;
+use crate::workload::Workload;
 use history::History;
 use rig::Rig;
 use serde_json::{Map, Value};
+use std::path::Path;
 use std::process::ExitCode;
 
-pub fn run(plan: &Plan, load: &AgentLoad, servers: &Servers) -> Result<ExitCode, String> {
+pub fn run(
+    plan: &Plan,
+    workload: &Workload,
+    load: &AgentLoad,
+    site: &Site,
+    out: Option<&Path>,
+) -> Result<ExitCode, String> {
+    let servers = &Servers::start(plan, site)?;
     let mut history = History::default();
-    let outcome = plan.site.drive(|| {
-        let mut rig = Rig::open(plan, servers)?;
+    let outcome = site.drive(|| {
+        let mut rig = Rig::open(plan, workload, servers)?;
         Ok(match *load {
             AgentLoad::Output { tasks, gather } => output::throughput(&mut rig, tasks, gather),
             AgentLoad::Viewing => output::latency(&mut rig),
@@ -47,7 +57,7 @@ pub fn run(plan: &Plan, load: &AgentLoad, servers: &Servers) -> Result<ExitCode,
         json.insert(name.clone(), (*value).into());
     }
     say(fault.as_ref().map_or("PASS\n".to_owned(), |fault| format!("FAIL: {fault}\n")));
-    if let Some(directory) = &plan.out {
+    if let Some(directory) = out {
         std::fs::create_dir_all(directory)
             .and_then(|()| std::fs::write(directory.join("tasks.json"), format!("{:#}\n", Value::from(json))))
             .map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;

@@ -36,10 +36,10 @@ pub fn throughput(rig: &mut Rig<'_>, count: usize, gather: usize) -> Result<Figu
     let mut figures = Figures::new();
     let phases: [(&str, Send, usize); 2] = [("chunks", Task::write, gather), ("publishes", Task::publish, 1)];
     for (name, send, per_request) in phases {
-        saturate(rig, &mut tasks, rig.plan.warm_up, send)?;
+        saturate(rig, &mut tasks, rig.workload.warm_up, send)?;
         let before = rig.usage()?;
         let began = Instant::now();
-        let stored = (per_request * saturate(rig, &mut tasks, rig.plan.duration, send)?) as f64;
+        let stored = (per_request * saturate(rig, &mut tasks, rig.workload.duration, send)?) as f64;
         let cpu_seconds = rig.usage()?.since(&before).cpu_seconds;
         figures.push((format!("{name}_per_second"), stored / began.elapsed().as_secs_f64()));
         figures.push((format!("{name}_per_server_cpu_second"), stored / cpu_seconds));
@@ -60,7 +60,7 @@ pub fn throughput(rig: &mut Rig<'_>, count: usize, gather: usize) -> Result<Figu
 pub fn latency(rig: &mut Rig<'_>) -> Result<Figures, String> {
     let mut task = start(rig, 1, 1)?.remove(0);
     let mut histograms = [new_histogram(), new_histogram()];
-    for time in [rig.plan.warm_up, rig.plan.duration] {
+    for time in [rig.workload.warm_up, rig.workload.duration] {
         histograms.fill_with(new_histogram);
         let began = Instant::now();
         while histograms[0].is_empty() || began.elapsed() < time {
@@ -108,12 +108,12 @@ fn sample(rig: &mut Rig<'_>, task: &mut Task) -> Result<[Duration; 2], String> {
 /// Creates the plain stream, and returns once the workers have so many jobs.
 fn start(rig: &mut Rig<'_>, count: usize, gather: usize) -> Result<Vec<Task>, String> {
     let config = json!({ "name": "PLAIN", "subjects": ["plain.*"], "storage": "file" });
-    Client::connect(rig.servers.addresses[0])?.api("STREAM.CREATE.PLAIN", &config)?;
+    Client::connect(&rig.servers.nodes[0])?.api("STREAM.CREATE.PLAIN", &config)?;
     rig.join(count)?;
     for number in 0..count {
         rig.caller(number).submit(number, b"");
     }
-    let chunk_bytes = rig.plan.payload_bytes;
+    let chunk_bytes = rig.workload.payload.largest();
     let lengths = if gather > 1 { vec![chunk_bytes.to_string(); gather].join(",") } else { String::new() };
     let mut tasks = Vec::new();
     rig.receive(2 * count, |message, sender| {

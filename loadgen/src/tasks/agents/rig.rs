@@ -3,10 +3,12 @@
 use crate::dialect::Dialect;
 use crate::dialect::nats::Delivery;
 use crate::host::ProcessUsage;
-use crate::streams::{PATIENCE, token, unexpected};
+use crate::link::PATIENCE;
+use crate::streams::{token, unexpected};
 use crate::tasks::connections::{Connections, Listener};
 use crate::tasks::plan::Plan;
-use crate::tasks::servers::Servers;
+use crate::tasks::servers::{Servers, await_cluster};
+use crate::workload::Workload;
 use ringbolt_protocol::headers;
 use ringbolt_protocol::nats::client::encode;
 use ringbolt_protocol::tasks::Verb;
@@ -25,6 +27,7 @@ pub type Figures = Vec<(String, f64)>;
 /// The workers' connections come first. By default the capability is `agent`, and a task's id is its number.
 pub struct Rig<'p> {
     pub plan: &'p Plan,
+    pub workload: &'p Workload,
     pub servers: &'p Servers,
     /// As many as callers: one for each shard of each node.
     pub workers: usize,
@@ -46,14 +49,14 @@ struct Receiver<'a, F> {
 }
 
 impl<'p> Rig<'p> {
-    pub fn open(plan: &'p Plan, servers: &'p Servers) -> Result<Rig<'p>, String> {
+    pub fn open(plan: &'p Plan, workload: &'p Workload, servers: &'p Servers) -> Result<Rig<'p>, String> {
         let places = plan.places().repeat(2);
-        let mut connections = Connections::open(&servers.addresses, plan.shards, &places)?;
+        let mut connections = Connections::open(&servers.nodes, plan.shards, &places)?;
         for index in 0..places.len() {
             Dialect::Nats.subscribe(ANSWERS, &format!("_INBOX.{index}.>"), None, connections.out(index));
         }
-        servers.await_cluster("rig.linked")?;
-        Ok(Rig { plan, servers, workers: places.len() / 2, connections, requests: 0 })
+        await_cluster(&servers.nodes, "linked")?;
+        Ok(Rig { plan, workload, servers, workers: places.len() / 2, connections, requests: 0 })
     }
 
     /// Starts the workers, which share so many slots.
@@ -74,7 +77,7 @@ impl<'p> Rig<'p> {
             }
         }
         self.connections.flush(&mut Receiver::new(refuse, &mut self.requests))?;
-        self.servers.await_cluster("rig.subscribed")
+        await_cluster(&self.servers.nodes, "subscribed")
     }
 
     pub fn sender(&mut self, connection: usize) -> Sender<'_> {

@@ -37,19 +37,19 @@ pub fn measure(rig: &mut Rig<'_>, tasks: usize) -> Result<Figures, String> {
 }
 
 fn resident_bytes(rig: &mut Rig<'_>) -> Result<f64, String> {
-    rig.idle(rig.plan.warm_up)?;
+    rig.idle(rig.workload.warm_up)?;
     Ok(rig.usage()?.resident_bytes as f64)
 }
 
 fn idle_cpu_percent(rig: &mut Rig<'_>) -> Result<f64, String> {
     let before = rig.usage()?;
     let began = Instant::now();
-    rig.idle(rig.plan.duration)?;
+    rig.idle(rig.workload.duration)?;
     Ok(100.0 * rig.usage()?.since(&before).cpu_seconds / began.elapsed().as_secs_f64())
 }
 
 fn suspend(rig: &mut Rig<'_>, mut tasks: Range<usize>) -> Result<(), String> {
-    let payload = vec![b'x'; rig.plan.payload_bytes];
+    let payload = vec![b'x'; rig.workload.payload.largest()];
     let confirmations = 2 * tasks.len();
     for task in tasks.by_ref().take(WINDOW) {
         rig.caller(task).submit(task, &payload);

@@ -8,9 +8,10 @@ use super::history::{History, Progress};
 use super::rig::{Figures, JOBS, Rig};
 use crate::engine::Pacer;
 use crate::histogram::quantile;
-use crate::streams::PATIENCE;
-use crate::tasks::plan::{Arrivals, Mix};
+use crate::link::PATIENCE;
+use crate::tasks::plan::Mix;
 use crate::tasks::queue::create_tasks;
+use crate::workload::Pacing;
 use crate::workload::Ramp;
 use callers::Callers;
 use script::Script;
@@ -34,7 +35,8 @@ struct Run<'r, 'p> {
 pub fn measure(rig: &mut Rig<'_>, mix: &Mix, history: &mut History) -> Result<Figures, String> {
     let (plan, servers) = (rig.plan, rig.servers);
     let (script, progress) = (Script::new(mix), Progress::default());
-    create_tasks(plan, mix.max_age, &script.capabilities, &servers.addresses)?;
+    let workload = rig.workload;
+    create_tasks(plan, mix.max_age, &script.capabilities, &servers.nodes)?;
     rig.serve(&script.capabilities, plan.prefetch as usize)?;
     let mut run = Run {
         rig,
@@ -43,9 +45,9 @@ pub fn measure(rig: &mut Rig<'_>, mix: &Mix, history: &mut History) -> Result<Fi
         began: Instant::now(),
         pacer: mix.rate.map(|rate| Pacer::new(Ramp::constant(rate), 1.0, true, 0x9e37_79b9_7f4a_7c15)),
     };
-    run.submit_for(plan.warm_up)?;
+    run.submit_for(workload.warm_up)?;
     run.callers.latency.reset();
-    history.record(servers, &progress, plan.duration, |time| run.submit_for(time))?;
+    history.record(servers, &progress, workload.duration, |time| run.submit_for(time))?;
     run.settle()?;
     if run.callers.submitted == 0 {
         return Err("no task was submitted: raise --rate or --duration".to_owned());
@@ -87,7 +89,8 @@ impl Run<'_, '_> {
     fn next_due(&mut self, now: Duration) -> Option<Duration> {
         let Some(pacer) = &mut self.pacer else {
             let open = self.callers.open() as u64;
-            return matches!(self.rig.plan.arrivals, Arrivals::Window(most) if open < most).then_some(now);
+            return matches!(self.rig.workload.pacing, Pacing::Closed { window } if open < window.into())
+                .then_some(now);
         };
         loop {
             let due = Some(Duration::from_nanos(pacer.next())).filter(|&due| due <= now)?;

@@ -1,0 +1,203 @@
+//! The schedule and the measurement of a load that has its own event loop, as streams and tasks have.
+//!
+//! Such a load checks its answers by rules of its own, and prepares and warms up as it needs. It then runs
+//! under the same supervisor as the drivers of messages and fills the same recorder, so that one judge makes
+//! the result of every kind of run.
+
+use super::pacer::Pacer;
+use super::recorder::{Recorder, Window};
+use super::shared::Shared;
+use super::{Outcome, supervise, window_of};
+use crate::observer::Observer;
+use crate::progress::Reporter;
+use crate::workload::{Pacing, Workload};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// One phase of a load. Its methods take the times of the load's own clock, in nanoseconds.
+pub struct Meter {
+    /// When the phase began.
+    origin: u64,
+    /// Of an open loop.
+    pacer: Option<Pacer>,
+    /// How late each unanswered request was sent. Answers come almost in order, so they take these in turn.
+    lateness: VecDeque<u64>,
+    pub recorder: Recorder,
+    /// The time of the answers that the recorder has not settled.
+    answered_at: u64,
+    shared: Option<Arc<Shared>>,
+}
+
+/// What a load on its own thread gets from [`run_load`].
+pub struct Stage<'w> {
+    workload: &'w Workload,
+    shared: Arc<Shared>,
+    has_begun: bool,
+}
+
+/// Runs `load` on the first driver core. It returns its last meter, or an error if it could not start.
+pub(crate) fn run_load<T: Send>(
+    workload: &Workload,
+    server_pid: Option<u32>,
+    reporter: &mut Reporter,
+    load: impl FnOnce(&mut Stage<'_>) -> Result<(Meter, T), String> + Send,
+) -> Result<(Outcome, T), String> {
+    crate::builds::begin_run();
+    let (shared, observer) = (Arc::new(Shared::new(1, 0)), Observer::new(workload, server_pid));
+    let mut stage = Stage { workload, shared: Arc::clone(&shared), has_begun: false };
+    let drive = move || {
+        let core = workload.driver_cores[0];
+        let result = match core_affinity::set_for_current(core_affinity::CoreId { id: core }) {
+            true => load(&mut stage),
+            false => Err(format!("cannot run on core {core}: choose another with --driver-cores")),
+        };
+        drop(stage);
+        result
+    };
+    let (outcome, result) = std::thread::scope(|scope| {
+        let driver = scope.spawn(drive);
+        shared.prepared.wait();
+        // A closed loop is measured until its last answer, and an open one for the time of its schedule.
+        let awaits_driver = matches!(workload.pacing, Pacing::Closed { .. });
+        let window = window_of(Duration::ZERO, workload.duration);
+        (supervise(workload, &shared, (window, awaits_driver), observer, reporter), driver.join())
+    });
+    let (mut meter, value) = result.map_err(|_| "the driver thread panicked")??;
+    let mut outcome = outcome?;
+    outcome.recorder = Recorder::new(meter.recorder.window());
+    outcome.recorder.merge(meter.settled());
+    outcome.recorder.end_at(outcome.window.stop.min(meter.recorder.window().stop));
+    Ok((outcome, value))
+}
+
+impl Stage<'_> {
+    /// Starts the measured part. `meter` is called at that moment.
+    pub fn begin(&mut self, meter: impl FnOnce(Duration) -> Meter) -> Meter {
+        self.has_begun = true;
+        self.shared.prepared.wait();
+        self.shared.prepared.wait();
+        Meter { shared: Some(Arc::clone(&self.shared)), ..meter(self.workload.duration) }
+    }
+
+    /// Ends the measured part, unless its time is over already.
+    pub fn end(&self) {
+        if let Some((epoch, _)) = self.shared.epoch.get() {
+            self.shared.ends_at.fetch_min((epoch.elapsed().as_nanos() as u64).max(1), Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Stage<'_> {
+    /// Releases the supervisor, also after an error or a panic.
+    fn drop(&mut self) {
+        if !self.has_begun {
+            self.shared.stop.store(true, Ordering::Relaxed);
+            self.shared.prepared.wait();
+            self.shared.prepared.wait();
+        }
+        self.end();
+    }
+}
+
+impl Meter {
+    /// For a phase that begins at `now`. Each request of an open loop carries `batch` messages.
+    pub fn new(pacing: Pacing, batch: u64, seed: u64, now: u64, time: Duration) -> Meter {
+        let pacer = match pacing {
+            // The pacer ignores the lowest bit of its seed.
+            Pacing::Open { rate, poisson } => {
+                let seed = seed.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+                Some(Pacer::new(rate, 1.0 / batch as f64, poisson, seed))
+            }
+            Pacing::Closed { .. } => None,
+        };
+        let recorder = Recorder::new(window_of(Duration::ZERO, time));
+        Meter { origin: now, pacer, lateness: VecDeque::new(), recorder, answered_at: 0, shared: None }
+    }
+
+    /// A closed loop that is no part of a result.
+    pub fn unpaced() -> Meter {
+        Meter::new(Pacing::Closed { window: 1 }, 1, 0, 0, Duration::from_secs(1))
+    }
+
+    /// When the schedule of an open loop has its next step, unless it is over.
+    pub fn next_due(&self) -> Option<u64> {
+        let next = self.pacer.as_ref()?.next();
+        self.window().contains(next).then_some(self.origin + next)
+    }
+
+    /// If a request may be sent, counts its messages and returns when it was due. A closed loop always may.
+    #[inline]
+    pub fn take_due(&mut self, now: u64, messages: u64) -> Option<u64> {
+        let due = match self.pacer {
+            None => now,
+            Some(_) => self.take_scheduled(now)?,
+        };
+        self.expect(now, messages);
+        Some(due)
+    }
+
+    /// Counts messages that the server has to deliver or to acknowledge.
+    #[inline]
+    pub fn expect(&mut self, now: u64, messages: u64) {
+        let at = self.within(now);
+        (0..messages).for_each(|_| self.recorder.sent(at, 1));
+    }
+
+    /// Counts an answer, with the latency of its request if that has a due time.
+    #[inline]
+    pub fn answered(&mut self, due: Option<u64>, now: u64, messages: u64, bytes_each: usize) {
+        let at = if self.pacer.is_some() { now - self.origin } else { self.within(now) };
+        self.recorder.received(at, messages, messages * bytes_each as u64);
+        let Some(due) = due else { return };
+        let (intended, latency) = (self.within(due), now.saturating_sub(due));
+        if intended + latency != self.answered_at {
+            self.recorder.settle(std::mem::replace(&mut self.answered_at, intended + latency));
+        }
+        let lateness = self.lateness.pop_front().unwrap_or(0).min(latency);
+        self.recorder.latency(intended, lateness, self.answered_at);
+    }
+
+    /// Takes one turn of a loop that spins. See [`Recorder::turn`].
+    #[inline]
+    pub fn turn(&mut self, now: u64, nanos: u64, worked: bool) {
+        self.recorder.turn(now.saturating_sub(self.origin), nanos, worked);
+        self.show_progress(now);
+    }
+
+    #[inline]
+    pub fn show_progress(&mut self, _now: u64) {
+        if let Some(shared) = &self.shared {
+            shared.drivers[0].sent.store(self.recorder.sent, Ordering::Relaxed);
+            shared.drivers[0].delivered.store(self.recorder.delivered, Ordering::Relaxed);
+        }
+    }
+
+    /// The recorder, with every latency in its histograms.
+    pub fn settled(&mut self) -> &Recorder {
+        self.recorder.settle(self.answered_at);
+        &self.recorder
+    }
+
+    fn take_scheduled(&mut self, now: u64) -> Option<u64> {
+        loop {
+            let due = self.next_due().filter(|&due| due <= now)?;
+            if self.pacer.as_mut()?.advance() {
+                self.lateness.push_back(now - due);
+                return Some(due);
+            }
+        }
+    }
+
+    /// A time since the phase began. What a load does after its planned end counts as the last moment.
+    #[inline]
+    fn within(&self, now: u64) -> u64 {
+        now.saturating_sub(self.origin).min(self.window().stop - 1)
+    }
+
+    #[inline]
+    fn window(&self) -> Window {
+        self.recorder.window()
+    }
+}

@@ -1,0 +1,206 @@
+//! One NATS connection of the workloads of streams and tasks, with any transport and login.
+//!
+//! A link logs in with blocking calls before it joins a ring. Links therefore connect one at a time, which no
+//! limit on unfinished logins refuses, and a wrong password is tried once.
+
+use crate::dialect::Dialect;
+use crate::dialect::nats::operation;
+use crate::transport::{Transport, Wire};
+use crate::workload::Workload;
+use ringbolt_protocol::nats::client::ServerOp;
+use ringbolt_ring::{Address, Chunk, ReceivedBuffer, Ring, Slot};
+use serde_json::Value;
+use std::error::Error;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::str::FromStr;
+use std::time::Duration;
+
+/// A server that owes something and sends nothing for so long has failed. Disks stall for seconds.
+pub const PATIENCE: Duration = Duration::from_secs(20);
+/// A server that balances its connections needs at most six. Where the kernel assigns them at random, these
+/// all miss a shard once in 10^13 runs.
+const ATTEMPTS_PER_SHARD: usize = 30;
+
+/// A node, and how to connect to it.
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    pub address: SocketAddr,
+    transport: Transport,
+    /// The first tokens of the reply subjects, for which the user needs the right to subscribe.
+    pub prefix: String,
+}
+
+/// One of a server's `count` shards.
+#[derive(Clone, Copy, Debug)]
+pub struct Shard {
+    pub index: usize,
+    pub count: usize,
+}
+
+pub struct Link {
+    /// Received bytes that are not parsed yet.
+    pub input: Vec<u8>,
+    slot: Slot,
+    wire: Option<Box<Wire>>,
+    /// What the wire has unpacked last.
+    plain: Vec<u8>,
+    /// What the next send is made of; none while one is under way.
+    spare: Option<Vec<Chunk>>,
+}
+
+/// The shard of ringbolt that gave a connection this number.
+pub fn shard_of(client_id: u64, shards: usize) -> usize {
+    (client_id.wrapping_sub(1) % shards as u64) as usize
+}
+
+impl From<SocketAddr> for Endpoint {
+    /// For a server that the generator has started without TLS.
+    fn from(address: SocketAddr) -> Endpoint {
+        Endpoint { address, transport: Transport::default(), prefix: "rb".to_owned() }
+    }
+}
+
+impl Endpoint {
+    /// The nodes of a run, starting with the one at `first`.
+    pub fn all(workload: &Workload, first: &Address) -> Result<Vec<Endpoint>, String> {
+        let others = workload.other_nodes.iter().filter(|node| node.address != *first);
+        let others = others.map(|node| (&node.address, &node.transport));
+        let endpoint = |(address, transport): (&Address, &Transport)| match *address {
+            Address::Inet(address) => {
+                Ok(Endpoint { address, transport: transport.clone(), prefix: workload.prefix.clone() })
+            }
+            Address::Unix(_) => Err("--address: streams and tasks require TCP addresses".to_owned()),
+        };
+        [(first, &workload.transport)].into_iter().chain(others).map(endpoint).collect()
+    }
+
+    pub fn transport(&self) -> &Transport {
+        &self.transport
+    }
+}
+
+impl Link {
+    /// Logs in, again until the connection lands on `shard`, and starts to receive at `slot`.
+    pub fn open(node: &Endpoint, shard: Option<Shard>, ring: &mut Ring, slot: Slot) -> Result<Link, String> {
+        let Shard { index, count } = shard.unwrap_or(Shard { index: 0, count: 1 });
+        let mut open = || -> Result<Link, Box<dyn Error>> {
+            for _ in 0..ATTEMPTS_PER_SHARD * count {
+                let socket = TcpStream::connect_timeout(&node.address, PATIENCE)?;
+                socket.set_nodelay(true).and(socket.set_read_timeout(Some(PATIENCE)))?;
+                let (wire, spare) = (node.transport.wire(Dialect::Nats), Some(Vec::new()));
+                let mut link = Link { input: Vec::new(), slot, wire, plain: Vec::new(), spare };
+                let client_id = link.log_in(&socket, &node.transport)?;
+                if count == 1 || client_id.map(|id| shard_of(id, count)) == Some(index) {
+                    ring.install(slot, socket.into())?;
+                    ring.receive(slot)?;
+                    return Ok(link);
+                }
+            }
+            Err(format!("no connection reached shard {index}").into())
+        };
+        open().map_err(|error| format!("{}: {error}", node.address))
+    }
+
+    /// Starts to send `out`, and empties it, unless a send is under way.
+    #[inline]
+    pub fn send(&mut self, ring: &mut Ring, out: &mut Vec<u8>) -> std::io::Result<()> {
+        let Some(mut chunks) = self.spare.take_if(|_| !out.is_empty()) else { return Ok(()) };
+        let mut bytes = if let Some(Chunk::Owned(bytes)) = chunks.pop() { bytes } else { Vec::new() };
+        bytes.clear();
+        self.pack(out, &mut bytes);
+        chunks.push(Chunk::Owned(bytes));
+        ring.send(self.slot, chunks)
+    }
+
+    /// If the send has failed, so will the receive, behind what has arrived.
+    pub fn sent(&mut self, chunks: Vec<Chunk>) {
+        self.spare = Some(chunks);
+    }
+
+    /// Adds a buffer to the input, and recycles it.
+    #[inline]
+    pub fn received(&mut self, ring: &mut Ring, mut buffer: ReceivedBuffer) -> Result<(), String> {
+        let unpacked = self.unpack(ring.bytes_mut(&mut buffer));
+        ring.recycle(buffer);
+        unpacked
+    }
+
+    /// Returns the connection's number, once the server has confirmed the login.
+    fn log_in(
+        &mut self,
+        mut socket: &TcpStream,
+        transport: &Transport,
+    ) -> Result<Option<u64>, Box<dyn Error>> {
+        let (mut out, mut buffer, mut client_id) = (Vec::new(), [0; 4096], None);
+        transport.greet(Dialect::Nats, &mut out);
+        Dialect::Nats.barrier(&mut out);
+        loop {
+            let mut packed = Vec::new();
+            self.pack(&mut out, &mut packed);
+            socket.write_all(&packed)?;
+            match socket.read(&mut buffer) {
+                Ok(0) => return Err("the server closed the connection during the login".into()),
+                Ok(length) => self.unpack(&mut buffer[..length])?,
+                // Closing an io_uring instance interrupts the thread that used it.
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    return Err(format!("no response to the login for {PATIENCE:?}").into());
+                }
+                Err(error) => return Err(error.into()),
+            }
+            while let Some((op, length)) = operation(&self.input)? {
+                let is_confirmed = matches!(op, ServerOp::Pong);
+                match op {
+                    ServerOp::Info(info) => {
+                        let info: Value = serde_json::from_slice(info)?;
+                        if info["tls_required"] == true && transport.tls.is_none() {
+                            return Err("the server requires TLS: add --tls, or --ca with its CA".into());
+                        }
+                        client_id = client_id.or(info["client_id"].as_u64());
+                    }
+                    ServerOp::Ping => Dialect::Nats.pong(&mut out),
+                    ServerOp::Error(text) => return Err(refusal(text).into()),
+                    _ => {}
+                }
+                self.input.drain(..length);
+                if is_confirmed {
+                    return Ok(client_id);
+                }
+            }
+        }
+    }
+
+    #[inline]
+    fn pack(&mut self, out: &mut Vec<u8>, packed: &mut Vec<u8>) {
+        match &mut self.wire {
+            Some(wire) => wire.pack(out, packed),
+            None => std::mem::swap(out, packed),
+        }
+    }
+
+    #[inline]
+    fn unpack(&mut self, received: &mut [u8]) -> Result<(), String> {
+        self.input.extend_from_slice(match &mut self.wire {
+            Some(wire) => wire.unpack(received, &mut self.plain).map(|()| &self.plain)?,
+            None => received,
+        });
+        Ok(())
+    }
+}
+
+/// The text of an `-ERR`.
+pub fn refusal(text: &[u8]) -> String {
+    format!("the server refused: {}", String::from_utf8_lossy(text).replace(char::is_control, " "))
+}
+
+impl FromStr for Shard {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Shard, String> {
+        match text.split_once('/').map(|(index, count)| (index.parse(), count.parse())) {
+            Some((Ok(index), Ok(count @ 1..=128))) if index < count => Ok(Shard { index, count }),
+            _ => Err("write a shard from 0 and the number of shards, such as 0/2 or 1/2".to_owned()),
+        }
+    }
+}
