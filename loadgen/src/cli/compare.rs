@@ -46,17 +46,26 @@ impl CompareArgs {
 
 #[derive(clap::Args, Debug)]
 pub struct GateArgs {
-    /// Exit with 1 if this metric is significantly worse: p50, p90, p99, p99.9, mean, rate, cpu, and with
-    /// histogram files p99.99 or max. Needs at least two rounds per side
+    /// Exit with 1 if this metric is worse: p50, p90, p99, p99.9, mean, rate, cpu, and with histogram files
+    /// p99.99 or max. Also unless each side has two or more runs, all complete, correct and of one workload
     #[arg(long, value_name = "METRIC")]
     gate: Option<String>,
     /// Regression in percent that --gate tolerates
-    #[arg(long, value_name = "PERCENT", default_value_t = 0.0, requires = "gate")]
+    #[arg(long, value_name = "PERCENT", default_value_t = 0.0, requires = "gate", value_parser = tolerance)]
     fail_over: f64,
+    /// Exit with 3 instead of 0 if the runs neither show nor rule out the regression that --gate looks for
+    #[arg(long, requires = "gate")]
+    fail_inconclusive: bool,
+}
+
+fn tolerance(text: &str) -> Result<f64, String> {
+    let percent = text.parse().ok().filter(|percent| *percent >= 0.0);
+    percent.ok_or_else(|| "give a percentage of 0 or more, such as 10".to_owned())
 }
 
 impl GateArgs {
     pub fn gate(&self) -> Option<compare::Gate> {
-        self.gate.clone().map(|metric| compare::Gate { metric, percent: self.fail_over })
+        let (percent, fails_inconclusive) = (self.fail_over, self.fail_inconclusive);
+        self.gate.clone().map(|metric| compare::Gate { metric, percent, fails_inconclusive })
     }
 }

@@ -2,12 +2,16 @@
 
 use super::metric::{METRICS, Metric};
 use super::row::Row;
-use super::side::{Group, Order, Side};
+use super::side::{Group, Side, alternate};
 use super::statistics::TRIMMED_ONE_IN;
 use super::verdict::Verdict;
 use crate::builds::Builds;
-use crate::output::{grouped, workload};
+use crate::output::{about, grouped, workload};
+use crate::result::RunResult;
 use serde::Serialize;
+
+/// The name of a fact, and its values before and after.
+type Differences = Vec<(String, String, String)>;
 
 /// A later group against the first.
 #[derive(Clone, Debug, Serialize)]
@@ -21,13 +25,30 @@ pub struct Comparison {
     pub warnings: Vec<String>,
     /// The workload, the method, and how histogram files were read.
     pub notes: Vec<String>,
-    /// Fact, before, after.
-    pub host_differences: Vec<(String, String, String)>,
+    /// Of the generators' hosts.
+    pub host_differences: Differences,
+    /// Of the servers and their hosts, as far as both sides have recorded them.
+    pub server_differences: Differences,
+    /// Why no gate can pass these runs, whatever their figures are.
+    pub disqualifications: Vec<String>,
+    /// Each server ran on the host of its generator.
+    #[serde(skip)]
+    is_local: bool,
 }
 
 impl Comparison {
     pub fn row(&self, metric: &str) -> Option<&Row> {
         self.rows.iter().find(|row| row.metric == metric)
+    }
+
+    /// The lists that are not empty, with their headings.
+    pub(super) fn differences(&self) -> Vec<(&'static str, &Differences)> {
+        let mut lists = vec![("the servers and their hosts differ in", &self.server_differences)];
+        if !self.is_local {
+            lists.push(("the generators' hosts differ in", &self.host_differences));
+        }
+        lists.retain(|(_, list)| !list.is_empty());
+        lists
     }
 }
 
@@ -51,14 +72,16 @@ pub(super) fn compare_sides(sides: &[Side]) -> Vec<Comparison> {
 }
 
 fn pair(metrics: &[Metric], before: &Side, after: &Side) -> Comparison {
-    let rows: Vec<Row> = metrics.iter().map(|&metric| Row::of(metric, [before, after])).collect();
-    let host_differences = match (before.first_run(), after.first_run()) {
-        (Some(one), Some(other)) => one.host.differences(&other.host),
-        _ => Vec::new(),
-    };
+    let rows = Row::all(metrics, [before, after]);
+    let runs = before.first_run().zip(after.first_run());
     let mismatches = mismatches(before, after);
     let mut warnings =
         Vec::from_iter(mismatches.iter().map(|(what, how)| format!("the {what} differ: {how}")));
+    let mut disqualifications = Vec::from_iter([after, before].into_iter().filter_map(Side::faults));
+    disqualifications.extend(other_workload(before, after).map(|how| format!("the workloads differ: {how}")));
+    if before.rounds.len().min(after.rounds.len()) < 2 {
+        disqualifications.push("each side needs at least two runs".to_owned());
+    }
     warnings.extend(doubts(before, after));
     Comparison {
         verdict: Verdict::of(
@@ -72,8 +95,29 @@ fn pair(metrics: &[Metric], before: &Side, after: &Side) -> Comparison {
         warnings,
         notes: notes(&rows, before, after),
         rows,
-        host_differences,
+        host_differences: runs.map(|(one, other)| one.host.differences(&other.host)).unwrap_or_default(),
+        server_differences: runs.map(|(one, other)| server_differences(one, other)).unwrap_or_default(),
+        disqualifications,
+        is_local: runs.is_some_and(|(one, other)| about::is_local(one) && about::is_local(other)),
     }
+}
+
+fn server_differences(one: &RunResult, other: &RunResult) -> Differences {
+    let mut differences = Vec::new();
+    if let Some((one, other)) = one.server.as_ref().zip(other.server.as_ref()) {
+        let place = |is_local| Some(if is_local { "the generator's" } else { "another" }.to_owned());
+        for (name, one, other) in [
+            ("version", one.version.clone(), other.version.clone()),
+            ("host", place(one.is_local), place(other.is_local)),
+        ] {
+            let values = one.zip(other).filter(|(one, other)| one != other);
+            differences.extend(values.map(|(one, other)| (name.to_owned(), one, other)));
+        }
+    }
+    if let Some((one, other)) = about::server_host(one).zip(about::server_host(other)) {
+        differences.extend(one.differences(other));
+    }
+    differences
 }
 
 fn doubts(before: &Side, after: &Side) -> Vec<String> {
@@ -101,33 +145,25 @@ fn mismatches(before: &Side, after: &Side) -> Vec<(&'static str, String)> {
     if let Some((one, other)) = differing {
         mismatches.push(("builds", format!("{one} → {other}; that alone can change the figures")));
     }
-    let shape = |side: &Side| {
-        let workload = &side.first_run()?.workload;
-        Some((
-            workload.kind.clone(),
-            workload.payload.clone(),
-            workload.connections,
-            workload.rate_asked.map(f64::to_bits),
-        ))
-    };
-    if shape(before).zip(shape(after)).is_some_and(|(one, other)| one != other) {
-        mismatches.push(("workloads", "the figures may not be comparable".to_owned()));
-    }
+    mismatches.extend(other_workload(before, after).map(|how| ("workloads", how)));
     mismatches
+}
+
+/// How the first run of another workload differs, on either side.
+fn other_workload(before: &Side, after: &Side) -> Option<String> {
+    let mut headers = before.rounds.iter().chain(&after.rounds).map(|round| &round.header);
+    let first = headers.find(|header| !header.workload.is_empty())?;
+    headers.map(|other| first.workload_differences(other).join(", ")).find(|how| !how.is_empty())
 }
 
 fn method(sides: [&Side; 2]) -> String {
     let [one, other] = sides.map(|side| side.compared().len());
-    let mut text = match Order::of(sides) {
-        _ if one.min(other) == 1 => {
-            "one run gives no confidence interval of its own, so the usual noise and drift are assumed"
-                .to_owned()
-        }
-        Order::Alternating => format!("{one} alternating pairs of runs"),
-        Order::Consecutive => {
-            format!("{one} and {other} runs that did not alternate, so some drift is assumed")
-        }
-        Order::Other => format!("{one} and {other} runs"),
+    let mut text = if one.min(other) == 1 {
+        "one run gives no confidence interval of its own, so the usual noise and drift are assumed".to_owned()
+    } else if alternate(sides) {
+        format!("{} alternating pairs of runs", one.min(other))
+    } else {
+        format!("{one} and {other} runs that are not known to alternate, so some drift is assumed")
     };
     if one.max(other) >= TRIMMED_ONE_IN {
         text += "; each figure leaves out the highest and the lowest fifth of its runs";
@@ -144,8 +180,16 @@ fn notes(rows: &[Row], before: &Side, after: &Side) -> Vec<String> {
     if let Some((one, other)) = dialect(before).zip(dialect(after)).filter(|(one, other)| one != other) {
         notes.push(format!("the dialects differ: {one} → {other}"));
     }
+    if rounds().all(|round| round.header.is_search()) {
+        notes.push("each run's latencies were measured at the highest rate that it found".to_owned());
+    }
+    for side in [before, after] {
+        if side.first_run().is_some_and(|run| about::server_host(run).is_none()) {
+            notes.push(format!("the runs of {} did not record the server's host", side.label));
+        }
+    }
     notes.push(method([before, after]));
-    if rounds().all(|round| round.run.is_some() && !round.has_failed()) {
+    if rounds().all(|round| round.run.is_some() && !round.header.failed) {
         notes.push("every run passed its checks".to_owned());
     }
     if rows.iter().any(|row| row.interpolated.contains(&true)) {
@@ -155,7 +199,10 @@ fn notes(rows: &[Row], before: &Side, after: &Side) -> Vec<String> {
         let [one, other] = [before, after]
             .map(|side| grouped(side.compared().iter().map(|round| round.latency.samples() as f64).sum()));
         notes.push(format!("{one} → {other} samples; a percentile is shown if at least ten lie above it"));
-        notes.push("histogram files record no rate, CPU time, lost messages, workload or host".to_owned());
+        notes.push("histogram files record no rate, CPU time or host".to_owned());
+    }
+    if rounds().any(|round| round.header.workload.is_empty()) {
+        notes.push("some files record neither their workload nor lost messages".to_owned());
     }
     notes
 }

@@ -106,5 +106,5 @@ fn load(argument: &str, options: &Options, units_read: &mut Vec<Unit>) -> Result
         Some(run) => format!("{} ({files})", run.name),
         None => files.to_owned(),
     };
-    Ok(Side { label, rounds })
+    Ok(Side::new(label, rounds))
 }

@@ -1,22 +1,40 @@
-//! A metric that must not be significantly worse.
+//! `--gate`: turns one row of a comparison into an exit status.
+//!
+//! The gate computes nothing of its own. It passes only what the row's interval vouches for, and only for
+//! complete, correct runs of one workload: a server that drops its slowest messages has the best latency.
 
 use super::comparison::Comparison;
-use super::metric::Finding;
+use super::row::{Outcome, Row};
 use crate::words::say;
+use ringbolt_protocol::text;
 use std::io;
 use std::process::ExitCode;
+
+/// Without a tolerance, the runs must rule out a regression of this size. No runs can rule out every one.
+const RULED_OUT_PERCENT: f64 = 20.0;
+const EXIT_INCONCLUSIVE: u8 = 3;
 
 #[derive(Clone, Debug)]
 pub struct Gate {
     pub metric: String,
-    /// The regression that is tolerated. With 0, the finding over all rounds decides.
+    /// The regression that is tolerated. With 0, every finding of one fails.
     pub percent: f64,
+    /// An inconclusive gate has an exit status of its own, instead of 0.
+    pub fails_inconclusive: bool,
+}
+
+/// The highest of several comparisons counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Status {
+    Passed,
+    Inconclusive,
+    Failed,
 }
 
 impl Gate {
-    /// Fails if any comparison is significantly worse by more than is tolerated, or has too few rounds.
+    /// Prints a line for each comparison.
     pub fn judge(&self, comparisons: &[Comparison]) -> io::Result<ExitCode> {
-        let Gate { metric, percent } = self;
+        let (metric, mut worst) = (&self.metric, Status::Passed);
         for comparison in comparisons {
             let Some(row) = comparison.row(metric) else {
                 let known = comparison.rows.iter().map(|row| row.metric).collect::<Vec<_>>().join(", ");
@@ -24,29 +42,47 @@ impl Gate {
                     "--gate: unknown metric '{metric}' for these runs: use one of {known}"
                 )));
             };
-            let change = row.difference.map_or(0.0, |difference| difference.percent.abs());
-            let finding = if *percent > 0.0 {
-                Finding::of(row.difference, row.more_is_better, *percent)
-            } else {
-                row.finding
+            let (status, reason) = match &comparison.disqualifications[..] {
+                [] => self.judge_row(row),
+                reasons => (Status::Failed, reasons.join("; ")),
             };
-            let shown = row.typical.map(|typical| typical.finding);
-            if finding != Finding::Unknown && shown != Some(row.finding) {
-                say("gate: unlike the table, the gate counts every round as measured, at 95 % confidence\n");
-            }
-            if finding == Finding::Worse {
-                say(format_args!("gate: {metric} is worse by {change:.1} %, more than {percent:.1} %\n"));
-                return Ok(ExitCode::FAILURE);
-            }
-            if finding == Finding::Unknown {
-                say(format_args!(
-                    "gate: {metric} cannot be judged from these rounds: each side needs at least two that \
-                     measured it\n"
-                ));
-                return Ok(ExitCode::FAILURE);
-            }
+            let word = match status {
+                Status::Passed => "passed",
+                Status::Inconclusive => "is inconclusive",
+                Status::Failed => "failed",
+            };
+            let side =
+                if comparisons.len() > 1 { format!(" for {}", comparison.after) } else { String::new() };
+            say(text::line(format!("gate: {metric} {word}{side}: {reason}")) + "\n");
+            worst = worst.max(status);
         }
-        say(format_args!("gate: {metric} passed\n"));
-        Ok(ExitCode::SUCCESS)
+        Ok(match worst {
+            Status::Failed => ExitCode::FAILURE,
+            Status::Inconclusive if self.fails_inconclusive => ExitCode::from(EXIT_INCONCLUSIVE),
+            Status::Inconclusive | Status::Passed => ExitCode::SUCCESS,
+        })
+    }
+
+    fn judge_row(&self, row: &Row) -> (Status, String) {
+        let difference = match (row.outcome, row.difference) {
+            (Outcome::AsOffered, _) => return (Status::Passed, "every run kept the offered rate".to_owned()),
+            (Outcome::Generator, _) => {
+                return (Status::Inconclusive, "the generator's own delay explains the change".to_owned());
+            }
+            (_, None) => return (Status::Failed, "not every run has measured it".to_owned()),
+            (_, Some(difference)) => difference,
+        };
+        let change = difference.percent.abs();
+        if row.outcome == Outcome::Worse && change > self.percent {
+            let reason = format!("it is worse by {change:.1} %, and {} % is tolerated", self.percent);
+            return (Status::Failed, reason);
+        }
+        let limit = if self.percent > 0.0 { self.percent } else { RULED_OUT_PERCENT };
+        let possible = if row.more_is_better { -difference.low } else { difference.high };
+        if possible > limit {
+            let reason = format!("these runs cannot rule out a regression above {limit} %");
+            return (Status::Inconclusive, format!("{reason}; measure more rounds with `ab`"));
+        }
+        (Status::Passed, format!("these runs rule out a regression above {:.1} %", possible.max(0.0)))
     }
 }

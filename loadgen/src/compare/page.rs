@@ -2,12 +2,16 @@
 
 use super::comparison::Comparison;
 use super::metric::Finding;
+use super::row::Outcome;
 use super::side::{Group, Round, Side};
 use super::statistics::{Level, logarithms};
-use super::table::{cells, headings};
+use super::table::{cells, headings, values};
 use crate::builds::Builds;
+use crate::judge::command_line;
+use crate::output::about;
 use crate::output::html::{self, escaped};
 use crate::output::plot::{self, Line};
+use crate::output::timeline::{self, Timeline};
 use crate::result::RunResult;
 use std::fmt::Write;
 use std::io;
@@ -24,23 +28,48 @@ pub fn summary(groups: &[Group], comparisons: &[Comparison], lead: &str) -> io::
 
 /// With histogram files, the page has no sections on the host.
 pub(super) fn page_of_sides(title: &str, sides: &[Side], comparisons: &[Comparison]) -> io::Result<String> {
-    let mut body = summary_of_sides(sides, comparisons, "")?;
-    let mut lines = Vec::new();
+    let mut body = summary_of_sides(sides, comparisons, &circumstances(sides))?;
+    let (mut medians, mut tails, mut rates, mut runs) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for side in sides.iter().take(plot::SERIES_MAX / 2) {
-        lines.extend(time_lines(side)?.into_iter().filter(|line| !line.points.is_empty()));
+        let run = joined(side);
+        let Timeline { p50, p99, rate, .. } = match &run {
+            Some(run) => Timeline::of(run)?,
+            None => {
+                let logged = |metric| side.compared().first()?.timeline.get(metric).cloned();
+                let [p50, p99] = ["p50", "p99"].map(|metric| logged(metric).unwrap_or_default());
+                Timeline { p50, p99, ..Timeline::default() }
+            }
+        };
+        medians.push(Line { name: format!("{} p50", side.label), points: p50 });
+        tails.push(Line { name: format!("{} p99", side.label), points: p99 });
+        rates.push(Line { name: side.label.clone(), points: rate });
+        runs.extend(run);
     }
     // The medians come first, so that they have the colours of their sides.
-    lines.sort_by_key(|line| !line.name.ends_with("p50"));
-    if !lines.is_empty() {
-        let picture = plot::over_time(&lines, "µs").map_err(html::plot_error)?;
-        html::section(&mut body, "Latency over time", &names(&lines), &picture);
+    medians.extend(tails);
+    body += &timeline::sections(medians, rates, runs.first())?;
+    if sides.iter().any(|side| side.runs().len() > 1) {
+        body += "<p class=\"note\">The runs of each side are plotted one after another.</p>\n";
     }
-    if let Some(runs) = sides.iter().map(joined).collect::<Option<Vec<RunResult>>>() {
-        let runs: Vec<&RunResult> = runs.iter().collect();
-        body += &html::noise(&runs)?;
-        body += &html::hosts(&runs);
-    }
+    body += &timeline::noise(&Vec::from_iter(runs.iter().map(|run| (format!("{} ", run.name), run))))?;
+    body.extend(sides.first().and_then(Side::first_run).map(about::settings));
     Ok(html::page(title, &Builds::of_all(sides.iter().flat_map(Side::builds)), &body))
+}
+
+/// The dates of all runs, the other facts of each side's first run, and the command that compared them.
+fn circumstances(sides: &[Side]) -> String {
+    let rounds = sides.iter().flat_map(|side| &side.rounds);
+    let mut facts = vec![about::dates(rounds.filter_map(|round| round.header.started_unix_millis))];
+    let runs = Vec::from_iter(sides.iter().filter_map(|side| Some((side.label.as_str(), side.first_run()?))));
+    facts.extend(about::of_runs(runs.iter().copied()));
+    if runs.len() < sides.len() {
+        facts.push(("hosts", format!("{} in histogram files", about::NOT_RECORDED)));
+    }
+    let command = command_line();
+    if runs.iter().all(|(_, run)| run.command_line != command) {
+        facts.push(("compared by", about::command(&command)));
+    }
+    about::html(&facts)
 }
 
 fn summary_of_sides(sides: &[Side], comparisons: &[Comparison], lead: &str) -> io::Result<String> {
@@ -59,15 +88,10 @@ fn class(finding: Finding) -> &'static str {
 }
 
 fn verdict(comparison: &Comparison) -> String {
-    let sentence = html::prose(&comparison.verdict.sentence);
-    let (answer, reasons) = sentence.split_once(':').unwrap_or((&sentence, ""));
-    format!(
-        "<section class=\"verdict {}\"><p class=\"note\"><b>{}</b> compared with <b>{}</b></p>\
-         <p><strong>{answer}:</strong><span>{reasons}</span></p></section>\n",
-        class(comparison.verdict.finding),
-        escaped(&comparison.after),
-        escaped(&comparison.before),
-    )
+    let Comparison { before, after, verdict, rows, .. } = comparison;
+    let is_mixed = verdict.finding != Finding::Worse && rows.iter().any(|row| row.outcome == Outcome::Worse);
+    let note = format!("<b>{}</b> compared with <b>{}</b>", escaped(after), escaped(before));
+    html::headline(if is_mixed { "warning" } else { class(verdict.finding) }, &verdict.sentence, &note)
 }
 
 fn curves(sides: &[Side], body: &mut String) -> io::Result<()> {
@@ -107,7 +131,7 @@ fn figures(comparison: &Comparison) -> String {
     for row in &comparison.rows {
         let [name, figures @ .., finding] = cells(row);
         let figures = figures.map(|figure| format!("<td>{figure}</td>")).concat();
-        let class = class(row.typical.map_or(Finding::Unknown, |typical| typical.finding));
+        let class = class(row.outcome.finding());
         let _ = writeln!(out, "<tr><th>{name}</th>{figures}<td class=\"{class}\">{finding}</td></tr>");
     }
     out += "</table></div>\n";
@@ -115,11 +139,11 @@ fn figures(comparison: &Comparison) -> String {
             these show a <i>detectable</i> change four times out of five.</p>\n";
     out += &html::remarks("warning", &comparison.warnings);
     out += &html::remarks("neutral", &comparison.notes);
-    if !comparison.host_differences.is_empty() {
-        out += "<h2>What differed on the host</h2><table class=\"settings\">\n";
-        for (name, before, after) in &comparison.host_differences {
-            let [name, before, after] = [name, before, after].map(|text| escaped(text));
-            let _ = writeln!(out, "<tr><th>{name}</th><td>{before} → {after}</td></tr>");
+    for (heading, differences) in comparison.differences() {
+        let _ = writeln!(out, "<h3>{heading}</h3><table class=\"settings\">");
+        for (name, before, after) in differences {
+            let (name, values) = (escaped(name), escaped(&values(before, after)));
+            let _ = writeln!(out, "<tr><th>{name}</th><td>{values}</td></tr>");
         }
         out += "</table>";
     }
@@ -130,20 +154,12 @@ fn names(lines: &[Line]) -> Vec<String> {
     lines.iter().map(|line| line.name.clone()).collect()
 }
 
-/// The p50 and the p99 over time. They have no points for a percentile table.
-fn time_lines(side: &Side) -> io::Result<Vec<Line>> {
-    if let Some(run) = joined(side) {
-        return html::latency_lines(&run, true);
-    }
-    let timeline = side.compared().first().map(|round| round.timeline.clone()).unwrap_or_default();
-    let named = ["p50", "p99"].into_iter().zip(timeline);
-    Ok(named.map(|(name, points)| Line { name: format!("{} {name}", side.label), points }).collect())
-}
-
 /// The first run under the side's label, followed by the intervals of the other runs.
 fn joined(side: &Side) -> Option<RunResult> {
-    let mut joined =
-        RunResult { name: side.label.clone(), intervals: Vec::new(), ..side.first_run()?.clone() };
+    let mut joined = RunResult { name: side.label.clone(), ..side.first_run()?.clone() };
+    joined.intervals.clear();
+    // Each side has its own, so the plots that the sides share shade none.
+    joined.outages.clear();
     let mut seconds = 0.0;
     for mut interval in side.runs().into_iter().flat_map(|run| run.intervals.clone()) {
         interval.start_seconds = seconds;

@@ -2,7 +2,13 @@
 
 use super::distribution::Distribution;
 use crate::builds::Builds;
+use crate::output::header::Header;
+use crate::output::plot::Points;
 use crate::result::{RunResult, decode};
+use std::collections::BTreeMap;
+
+/// A run that delivers less than this share of the offered rate has measured a throughput.
+const OFFERED_SHARE_MIN: f64 = 0.95;
 
 /// Rounds of one variant.
 #[derive(Clone, Debug)]
@@ -22,24 +28,26 @@ impl Group {
 #[derive(Clone, Debug, Default)]
 pub struct Round {
     pub latency: Distribution,
-    pub interrupted: bool,
-    pub(super) builds: Builds,
+    /// The generator's part of `latency`. Empty if the source does not record it.
+    pub(super) send_delay: Distribution,
+    pub(super) header: Header,
     /// `None` for a histogram file, which records only latencies.
     pub(super) run: Option<RunResult>,
-    /// The p50 and the p99 of each interval of a histogram log, as seconds and microseconds.
-    pub(super) timeline: [Vec<(f64, f64)>; 2],
+    /// Each latency metric in each interval of a histogram log, as seconds and microseconds.
+    pub(super) timeline: BTreeMap<&'static str, Points>,
     /// What the reader assumed or left out.
     pub(super) notes: Vec<String>,
 }
 
 impl Round {
     pub(super) fn of(run: RunResult) -> Round {
-        let latency = decode(&run.latency.response).map(|histogram| Distribution::of(&histogram, 1.0));
+        let [latency, send_delay] = [&run.latency.response, &run.latency.lateness]
+            .map(|text| decode(text).map(|histogram| Distribution::of(&histogram, 1.0)));
         Round {
             notes: latency.as_ref().err().map(|error| format!("{}: {error}", run.name)).into_iter().collect(),
             latency: latency.unwrap_or_default(),
-            interrupted: run.interrupted,
-            builds: run.builds.clone(),
+            send_delay: send_delay.unwrap_or_default(),
+            header: Header::of(&run),
             run: Some(run),
             timeline: Default::default(),
         }
@@ -52,18 +60,14 @@ impl Round {
         histograms.map(|histogram| Round { latency: Distribution::of(&histogram, 1.0), ..Round::default() })
     }
 
-    /// An interrupted run never passes. A histogram file records no other failure.
-    pub(super) fn has_failed(&self) -> bool {
-        self.run.as_ref().map_or(self.interrupted, |run| !run.verdict.pass)
-    }
-
-    /// Deliveries that were lost, reordered, corrupted or duplicated.
-    pub(super) fn mishandled(&self) -> f64 {
-        let Some(RunResult { counts, members, .. }) = &self.run else { return 0.0 };
-        // A message that a member refuses or ignores is meant to come again.
-        let retries = members.is_some_and(|members| members.refused > 0 || members.unanswered > 0);
-        let duplicated = if retries { 0 } else { counts.duplicated };
-        [counts.lost, counts.reordered, counts.corrupted, duplicated].iter().map(|&count| count as f64).sum()
+    /// Whether an open loop delivered what its user chose to offer.
+    pub(super) fn kept_offered_rate(&self) -> bool {
+        let Some(RunResult { workload, rates, counts, verdict, .. }) = &self.run else { return false };
+        let Some(offered) = workload.rate_asked.filter(|_| !self.header.is_search()) else { return false };
+        let fan_out = counts.expected as f64 / counts.sent.max(1) as f64;
+        // A ramp sends less than its last rate, and passes.
+        (verdict.pass || rates.sent_per_second >= OFFERED_SHARE_MIN * offered)
+            && rates.delivered_per_second >= OFFERED_SHARE_MIN * rates.sent_per_second * fan_out
     }
 }
 
@@ -74,13 +78,19 @@ pub(super) struct Side {
 }
 
 impl Side {
+    /// The rounds are ordered by their starts, because a shell lists `a10` before `a2`.
+    pub fn new(label: String, mut rounds: Vec<Round>) -> Side {
+        rounds.sort_by_key(|round| round.header.started_unix_millis);
+        Side { label, rounds }
+    }
+
     pub fn of(group: &Group) -> Side {
-        Side { label: group.label.clone(), rounds: group.runs.iter().cloned().map(Round::of).collect() }
+        Side::new(group.label.clone(), group.runs.iter().cloned().map(Round::of).collect())
     }
 
     /// The rounds that are compared. Interrupted rounds count only if there are no others.
     pub fn compared(&self) -> Vec<&Round> {
-        let whole: Vec<&Round> = self.rounds.iter().filter(|round| !round.interrupted).collect();
+        let whole: Vec<&Round> = self.rounds.iter().filter(|round| !round.header.interrupted).collect();
         if whole.is_empty() { self.rounds.iter().collect() } else { whole }
     }
 
@@ -94,7 +104,23 @@ impl Side {
     }
 
     pub fn builds(&self) -> impl Iterator<Item = &Builds> {
-        self.compared().into_iter().map(|round| &round.builds)
+        self.compared().into_iter().map(|round| &round.header.builds)
+    }
+
+    /// What keeps a gate from passing: runs that were interrupted, mishandled messages or failed.
+    pub fn faults(&self) -> Option<String> {
+        let fault = |words: &str, has: fn(&Header) -> bool| {
+            let count = self.rounds.iter().filter(|round| has(&round.header)).count();
+            let runs = match self.rounds.len() {
+                1 => "the run".to_owned(),
+                all => format!("{count} of {all} runs of"),
+            };
+            (count > 0).then(|| format!("{runs} '{}' {words}", self.label))
+        };
+        let interrupted = if self.rounds.len() == 1 { "was interrupted" } else { "were interrupted" };
+        fault("lost or mishandled messages", |header| header.mishandled > 0)
+            .or_else(|| fault("failed", |header| header.failed && !header.interrupted))
+            .or_else(|| fault(interrupted, |header| header.interrupted))
     }
 
     /// The failures and warnings of its runs. Of those that differ only in their figures, the first is shown.
@@ -102,11 +128,14 @@ impl Side {
         let rounds = self.compared();
         let mut problems = Vec::new();
         for round in &rounds {
-            if let Some(RunResult { verdict, .. }) = &round.run {
+            if let Some(RunResult { verdict, outages, .. }) = &round.run {
                 problems.extend(verdict.reasons.iter().map(|reason| format!(" failed: {reason}")));
                 problems.extend(verdict.warnings.iter().map(|warning| format!(": {warning}")));
-            } else if round.interrupted {
-                problems.push(" failed: interrupted".to_owned());
+                let longest = outages.iter().map(|outage| outage.seconds * 1e3).reduce(f64::max);
+                problems.extend(longest.map(|millis| format!(" had outages, of up to {millis:.0} ms")));
+            } else if round.header.failed {
+                problems
+                    .push(if round.header.interrupted { " failed: interrupted" } else { " failed" }.into());
             }
         }
         let kind = |problem: &str| problem.replace(|letter: char| !letter.is_alphabetic(), "");
@@ -118,35 +147,14 @@ impl Side {
     }
 }
 
-/// How the rounds of two sides lie in time.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Order {
-    /// In pairs, as `ab` runs them, so a drift of the host falls on both sides.
-    Alternating,
-    /// One side after the other, so a drift looks like a change.
-    Consecutive,
-    /// Mixed in another way, or not recorded.
-    Other,
-}
-
-impl Order {
-    pub fn of(sides: [&Side; 2]) -> Order {
-        if sides.iter().any(|side| side.compared().len() == 1) {
-            return Order::Consecutive;
-        }
-        let starts = sides.map(|side| {
-            let starts =
-                side.compared().into_iter().map(|round| Some(round.run.as_ref()?.started_unix_millis));
-            starts.collect::<Option<Vec<u64>>>()
-        });
-        let [Some(one), Some(other)] = starts else { return Order::Other };
-        let pairs = one.iter().zip(&other).flat_map(|(one, other)| [one.min(other), one.max(other)]);
-        if one.iter().max() < other.iter().min() || other.iter().max() < one.iter().min() {
-            Order::Consecutive
-        } else if one.len() == other.len() && pairs.is_sorted() {
-            Order::Alternating
-        } else {
-            Order::Other
-        }
-    }
+/// Whether the starts show that the rounds ran in pairs, as in `ab`, so that a drift of the host fell on both
+/// sides. In any other or unknown order, a drift can look like a change.
+pub(super) fn alternate(sides: [&Side; 2]) -> bool {
+    let starts = sides.map(|side| {
+        side.compared().into_iter().map(|round| round.header.started_unix_millis).collect::<Option<Vec<_>>>()
+    });
+    let [Some(one), Some(other)] = starts else { return false };
+    let pairs = one.iter().zip(&other).flat_map(|(one, other)| [one.min(other), one.max(other)]);
+    // An interrupted `ab` leaves half a pair.
+    one.len().min(other.len()) > 1 && one.len().abs_diff(other.len()) <= 1 && pairs.is_sorted()
 }

@@ -100,12 +100,6 @@ impl Change {
     }
 }
 
-/// Over all rounds, at 95 %. `None` with fewer than two rounds on a side, or values without a logarithm.
-pub fn difference(before: &[f64], after: &[f64]) -> Option<Difference> {
-    let level = |values: &[f64]| Some(Level::of_all(&logarithms(values).filter(|all| all.len() > 1)?));
-    Some(Change::between(level(before)?, level(after)?, 0.0).at(0.95))
-}
-
 /// `None` if there are no values, or one has no logarithm.
 pub fn logarithms(values: &[f64]) -> Option<Vec<f64>> {
     let all: Vec<f64> = values.iter().map(|value| value.ln()).collect();
@@ -130,7 +124,7 @@ pub fn remove_drift(sides: &mut [Vec<f64>; 2]) {
     }
 }
 
-/// The geometric mean: [`difference`] is how that of one side stands to that of the other.
+/// The geometric mean.
 pub fn mean(values: &[f64]) -> Option<f64> {
     let logarithms: f64 = values.iter().map(|value| value.ln()).sum();
     (!values.is_empty()).then(|| (logarithms / values.len() as f64).exp())
@@ -195,6 +189,11 @@ mod tests {
         }
     }
 
+    fn difference(before: &[f64], after: &[f64]) -> Option<Difference> {
+        let level = |values| Some(Level::trimmed(&logarithms(values)?));
+        Some(Change::between(level(before)?, level(after)?, 0.0).at(0.95))
+    }
+
     #[test]
     fn a_real_shift_is_found_and_noise_is_not() {
         let base = [100.0, 102.0, 99.0, 101.0];
@@ -207,8 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn one_round_says_nothing() {
-        assert_eq!(difference(&[1.0], &[2.0, 2.0]), None);
+    fn median_needs_a_value() {
         assert_eq!(median(&[3.0, 1.0, 2.0]), Some(2.0));
         assert_eq!(median(&[]), None);
     }

@@ -1,8 +1,9 @@
 //! A comparison as text, and the cells that its page shares.
 
 use super::comparison::Comparison;
-use super::metric::Finding;
-use super::row::{CONFIDENCE, Row};
+use super::metric::CPU;
+use super::row::{CONFIDENCE, Outcome, Row, WIDE_PERCENT};
+use super::statistics::Difference;
 use ringbolt_protocol::text;
 use std::fmt::Write;
 
@@ -24,14 +25,19 @@ impl Comparison {
             let _ = writeln!(out, "  note: {note}");
         }
         out += &self.builds.line("  ");
-        if !self.host_differences.is_empty() {
-            let _ = writeln!(out, "\n  the hosts differ in:");
-            for (name, before, after) in &self.host_differences {
-                let _ = writeln!(out, "    {name}: {before} → {after}");
+        for (heading, differences) in self.differences() {
+            let _ = writeln!(out, "\n  {heading}:");
+            for (name, before, after) in differences {
+                let _ = writeln!(out, "    {name}: {}", values(before, after));
             }
         }
         text::lines(out)
     }
+}
+
+/// The values of a fact that differs. A host may lack the fact.
+pub(super) fn values(before: &str, after: &str) -> String {
+    [before, after].map(|value| if value.is_empty() { "none" } else { value }).join(" → ")
 }
 
 pub(super) fn headings() -> [String; 7] {
@@ -43,24 +49,42 @@ pub(super) fn cells(row: &Row) -> [String; 7] {
     let cell = |is_interpolated: bool, text: Option<String>| {
         text.map_or("-".to_owned(), |text| if is_interpolated { format!("~{text}") } else { text })
     };
-    let difference = row.typical.map(|typical| typical.difference);
-    let change = difference.map(|difference| difference.percent).or(row.change_percent);
-    let finding = match row.typical.map(|typical| typical.finding) {
-        Some(Finding::Better) => "better",
-        Some(Finding::Worse) => "worse",
-        Some(_) => "no difference seen",
-        None if row.metric == "cpu" => "not measured",
-        None => "too few samples",
+    let difference =
+        row.typical.map(|typical| typical.difference).filter(|_| row.outcome != Outcome::Generator);
+    let detectable = difference.map(|one| one.detectable).filter(|&percent| percent < WIDE_PERCENT);
+    let finding = match row.outcome {
+        Outcome::Better => "better",
+        Outcome::Worse => "worse",
+        Outcome::NotSeen => "no difference seen",
+        Outcome::Inconclusive => "inconclusive",
+        Outcome::Generator => "generator's delay",
+        Outcome::AsOffered => "as offered",
+        Outcome::NotMeasured if row.metric == CPU => "not measured",
+        Outcome::NotMeasured => "too few samples",
     };
     [
         format!("{} {}", row.metric, row.unit),
-        cell(row.interpolated[0], row.typical.map(|typical| typical.before).or(row.before).map(figure)),
-        cell(row.interpolated[1], row.typical.map(|typical| typical.after).or(row.after).map(figure)),
-        cell(row.interpolated.contains(&true), change.map(change_words)),
-        cell(false, difference.map(|one| format!("{} … {}", change_words(one.low), change_words(one.high)))),
-        cell(false, difference.map(|one| change_words(one.detectable).replace('+', "±"))),
+        cell(row.interpolated[0], row.before.map(figure)),
+        cell(row.interpolated[1], row.after.map(figure)),
+        cell(row.interpolated.contains(&true), row.change_percent.map(change_words)),
+        cell(false, difference.map(interval)),
+        cell(false, detectable.map(|percent| format!("±{percent:.1} %"))),
         finding.to_owned(),
     ]
+}
+
+/// Of a wide interval, only an end that excludes no change says something.
+fn interval(difference: Difference) -> String {
+    let Difference { low, high, .. } = difference;
+    if difference.threshold() < WIDE_PERCENT {
+        format!("{} … {}", change_words(low), change_words(high))
+    } else if low > 0.0 {
+        format!("at least {}", change_words(low))
+    } else if high < 0.0 {
+        format!("at least {:.1} % less", -high)
+    } else {
+        "too wide to tell".to_owned()
+    }
 }
 
 /// With four digits or more: rounded further, a change of a percent would not be seen.

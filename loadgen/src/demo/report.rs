@@ -6,9 +6,10 @@ use super::overview::{LATENCY, THROUGHPUT, Topic};
 use crate::builds::Builds;
 use crate::compare::{self, Comparison, Group};
 use crate::host::Fingerprint;
-use crate::output::{hgrm, html};
-use crate::{ab, tasks};
+use crate::output::{about, hgrm, html};
+use crate::{ab, judge, tasks};
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
 const DETAILS: &str = "Percentiles, time series and host";
@@ -16,6 +17,7 @@ const NOT_COMPARED: &str = "<p class=\"notice\">No verdict: the demo has not run
 
 pub(super) struct Report<'r> {
     directory: &'r Path,
+    about: String,
     charts: Vec<Chart>,
     /// It opens the page, although it is measured last.
     comparison: String,
@@ -25,8 +27,12 @@ pub(super) struct Report<'r> {
 impl Report<'_> {
     pub fn create(directory: &Path) -> io::Result<Report<'_>> {
         fs::create_dir_all(directory)?;
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        let command = ("command", about::command(&judge::command_line()));
+        let facts = [about::dates([now].into_iter()), command, about::both_hosts(&Fingerprint::gather())];
         Ok(Report {
             directory,
+            about: about::html(&facts),
             charts: Vec::new(),
             comparison: NOT_COMPARED.to_owned(),
             cards: String::new(),
@@ -93,12 +99,10 @@ impl Report<'_> {
 
     fn write(&self) -> io::Result<()> {
         let body = format!(
-            "{}<h2>Messages and tasks on this host</h2><p class=\"note\">{}. Each server runs on one core \
+            "{}{}<h2>Messages and tasks on this host</h2><p class=\"note\">Each server runs on one core \
              with default settings, and is driven over loopback TCP with the NATS protocol. Every delivery \
              is checked.</p>\n<div class=\"cards\">{}</div>\n",
-            self.comparison,
-            html::escaped(&Fingerprint::gather().summary()),
-            self.cards
+            self.about, self.comparison, self.cards
         );
         fs::write(self.directory.join("index.html"), html::page("Demo report", &Builds::of_command(), &body))
     }

@@ -1,6 +1,7 @@
 //! The files of one run.
 
-use super::{hgrm, hlog, html};
+use super::header::Header;
+use super::{hgrm, hlog, report};
 use crate::result::RunResult;
 use std::io;
 use std::path::Path;
@@ -10,8 +11,7 @@ pub fn write_all(directory: &Path, run: &RunResult) -> io::Result<()> {
     std::fs::create_dir_all(directory)?;
     run.save(&directory.join("run.json"))?;
     std::fs::write(directory.join("run.hlog"), hlog::render(run)?)?;
-    let mark = if run.interrupted { hlog::INTERRUPTED } else { "" };
-    let table = hgrm::render(&run.latency.decode()?.response) + mark + &run.builds.comment();
+    let table = hgrm::render(&run.latency.decode()?.response) + &Header::of(run).comments();
     std::fs::write(directory.join("run.hgrm"), table)?;
-    std::fs::write(directory.join("report.html"), html::runs(&[run])?)
+    std::fs::write(directory.join("report.html"), report::page(run)?)
 }

@@ -4,15 +4,13 @@
 //! drivers' own loops paused. Values are in nanoseconds; the column of the maximum is in milliseconds, as the
 //! format wants.
 
+use super::header::Header;
 use crate::histogram::new_histogram;
 use crate::result::{Interval, RunResult, decode, encode};
 use hdrhistogram::Histogram;
 use std::fmt::Write;
 use std::io;
 
-/// A comment, of both kinds of histogram files.
-pub const INTERRUPTED: &str = "#[Interrupted: shorter than requested]\n";
-pub(crate) const INTERRUPTED_PREFIX: &str = "#[Interrupted:";
 pub(crate) const WRITER_PREFIX: &str = "#[ringbolt-loadgen ";
 /// The number of intervals lets a reader detect a log that was cut off between two lines.
 pub(crate) const INTERVALS_PREFIX: &str = "#[Intervals:";
@@ -27,17 +25,13 @@ pub fn render(run: &RunResult) -> io::Result<String> {
         "#[Histogram log format version 1.3]\n\
          {WRITER_PREFIX}{}: {}]\n\
          {INTERVALS_PREFIX} {}]\n\
-         #[StartTime: {start:.3} (seconds since epoch)]\n\
-         #[BaseTime: {start:.3} (seconds since epoch)]\n\
+         {}#[BaseTime: {start:.3} (seconds since epoch)]\n\
          \"StartTimestamp\",\"Interval_Length\",\"Interval_Max\",\"Interval_Compressed_Histogram\"\n",
         env!("CARGO_PKG_VERSION"),
         run.name.replace(['\n', ']'], " "),
         run.intervals.len(),
+        Header::of(run).comments(),
     );
-    out.push_str(&run.builds.comment());
-    if run.interrupted {
-        out.push_str(INTERRUPTED);
-    }
     for interval in &run.intervals {
         let times = &interval.latency;
         let tags =

@@ -2,7 +2,7 @@
 
 use crate::histogram::quantile;
 use hdrhistogram::Histogram;
-use plotters::coord::ranged1d::{KeyPointHint, Ranged};
+use plotters::coord::ranged1d::{KeyPointHint, NoDefaultFormatting, Ranged, ValueFormatter};
 use plotters::prelude::*;
 use std::ops::Range;
 
@@ -26,6 +26,9 @@ pub const SERIES: [RGBColor; SERIES_MAX] = [
     RGBColor(19, 1, 1),
 ];
 
+/// A line over time keeps the extremes of this many stretches, about one for every two pixels.
+const STRETCHES_MAX: usize = 400;
+
 pub type Points = Vec<(f64, f64)>;
 
 /// A named line.
@@ -38,10 +41,7 @@ pub struct Line {
 pub fn percentiles(runs: &[(String, &Histogram<u64>)]) -> Result<String, Fault> {
     let lines: Vec<Line> = runs
         .iter()
-        .map(|(name, histogram)| Line {
-            name: name.clone(),
-            points: tail_points(|share| Some(quantile(histogram, share)? as f64 / 1e3)),
-        })
+        .map(|(name, histogram)| Line { name: name.clone(), points: tail_of(histogram) })
         .collect();
     over_percentiles(&lines, &[])
 }
@@ -52,22 +52,49 @@ pub fn over_percentiles(lines: &[Line], faint: &[(usize, Points)]) -> Result<Str
     let faint_values = faint.iter().flat_map(|(_, points)| points).map(|point| point.1);
     let (least, most) = faint_values.fold(span(lines, |point| point.1), widen);
     let axis = Log { low: least.max(0.1), high: most.max(1.0) };
-    draw(lines, faint, Nines(nines), axis, "percentile", "latency, µs")
+    draw(lines, faint, &[], (Nines(nines), "percentile"), (axis, "latency, µs"))
 }
 
-/// Values over seconds.
-pub fn over_time(lines: &[Line], label: &str) -> Result<String, Fault> {
-    let seconds = span(lines, |point| point.0).1.max(1.0);
+/// Values over seconds, on a logarithmic axis. The `shaded` times lie behind them.
+pub fn over_time(lines: &[Line], label: &str, shaded: &[Range<f64>]) -> Result<String, Fault> {
     let (least, most) = span(lines, |point| point.1);
     let axis = Log { low: least.max(0.1), high: most.max(1.0) };
-    draw(lines, &[], Plain(0.0, seconds), axis, "seconds", label)
+    draw(&thinned(lines), &[], shaded, seconds(lines), (axis, label))
+}
+
+/// The same on a linear axis, where a second without deliveries is at zero.
+pub fn rate_over_time(lines: &[Line], label: &str, shaded: &[Range<f64>]) -> Result<String, Fault> {
+    let axis = Plain(0.0, 1.15 * span(lines, |point| point.1).1.max(1.0));
+    draw(&thinned(lines), &[], shaded, seconds(lines), (axis, label))
+}
+
+/// Points are at the middle of their intervals, so the axis ends half an interval after the last.
+fn seconds(lines: &[Line]) -> (Plain, &'static str) {
+    let (first, last) = span(lines, |point| point.0);
+    (Plain(0.0, (last + first.min(0.5)).max(0.001)), "seconds")
+}
+
+/// The page of a run that lasts for days stays small, and still shows each stall.
+fn thinned(lines: &[Line]) -> Vec<Line> {
+    let extremes = |stretch: &[(f64, f64)]| {
+        let mut points = stretch.to_vec();
+        points.sort_by(|one, other| one.1.total_cmp(&other.1));
+        points.drain(1..points.len().max(2) - 1);
+        points.sort_by(|one, other| one.0.total_cmp(&other.0));
+        points
+    };
+    let thin = |line: &Line| {
+        let stretches = line.points.chunks(line.points.len().div_ceil(STRETCHES_MAX).max(1));
+        Line { name: line.name.clone(), points: stretches.flat_map(extremes).collect() }
+    };
+    lines.iter().map(thin).collect()
 }
 
 /// Latencies in microseconds over rates, both on logarithmic axes.
 pub fn over_rate(lines: &[Line]) -> Result<String, Fault> {
     let [rates, latencies] = [span(lines, |point| point.0), span(lines, |point| point.1)]
         .map(|(least, most)| Log { low: least.max(0.1), high: most.max(1.0) });
-    draw(lines, &[], rates, latencies, "offered rate, msg/s", "latency, µs")
+    draw(lines, &[], &[], (rates, "offered rate, msg/s"), (latencies, "latency, µs"))
 }
 
 /// Values over numbers of cores, both on logarithmic axes. Perfect scaling is a straight line.
@@ -75,7 +102,12 @@ pub fn over_cores(lines: &[Line], x_label: &str, y_label: &str) -> Result<String
     let (least, most) = span(lines, |point| point.1);
     // Flat lines need a range with several marks.
     let values = Log { low: (least / 1.5).max(0.1), high: (most * 1.5).max(1.0) };
-    draw(lines, &[], Doublings(span(lines, |point| point.0).1.max(2.0)), values, x_label, y_label)
+    let cores = Doublings(span(lines, |point| point.0).1.max(2.0));
+    draw(lines, &[], &[], (cores, x_label), (values, y_label))
+}
+
+pub(crate) fn tail_of(histogram: &Histogram<u64>) -> Points {
+    tail_points(|share| Some(quantile(histogram, share)? as f64 / 1e3))
 }
 
 /// Pairs of the number of nines and the latency, for each quantile that `micros_at` knows.
@@ -93,17 +125,13 @@ fn widen((least, most): (f64, f64), value: f64) -> (f64, f64) {
     (least.min(value), most.max(value))
 }
 
-fn draw<X>(
+fn draw(
     lines: &[Line],
     faint: &[(usize, Points)],
-    x: X,
-    y: Log,
-    x_label: &str,
-    y_label: &str,
-) -> Result<String, Fault>
-where
-    X: Axis + Ranged<ValueType = f64> + plotters::coord::ranged1d::ValueFormatter<f64>,
-{
+    shaded: &[Range<f64>],
+    (x, x_label): (impl Axis, &str),
+    (y, y_label): (impl Axis, &str),
+) -> Result<String, Fault> {
     let mut pictures = String::new();
     for (class, size) in SIZES {
         let mut svg = String::new();
@@ -127,6 +155,10 @@ where
             .x_desc(x_label)
             .y_desc(y_label)
             .draw()?;
+        let band = |times: &Range<f64>| [(times.start, y.range().start), (times.end, y.range().end)];
+        for style in [INK.mix(0.12).filled(), INK.mix(0.3).stroke_width(1)] {
+            chart.draw_series(shaded.iter().map(|times| Rectangle::new(band(times), style)))?;
+        }
         for (place, points) in faint {
             chart
                 .draw_series(LineSeries::new(points.iter().copied(), SERIES[place % SERIES_MAX].mix(0.25)))?;
@@ -157,9 +189,9 @@ pub fn themed(svg: &str) -> String {
     text.replacen("<svg", "<svg role=\"img\"", 1)
 }
 
-trait Axis: Copy {}
+trait Axis: Copy + Ranged<ValueType = f64> + ValueFormatter<f64> {}
 
-/// Seconds, linear.
+/// Linear.
 #[derive(Clone, Copy)]
 struct Plain(f64, f64);
 /// Quantiles by their nines.
@@ -181,7 +213,7 @@ impl Axis for Doublings {}
 impl Axis for Log {}
 
 impl Ranged for Doublings {
-    type FormatOption = plotters::coord::ranged1d::NoDefaultFormatting;
+    type FormatOption = NoDefaultFormatting;
     type ValueType = f64;
 
     fn map(&self, value: &f64, limit: (i32, i32)) -> i32 {
@@ -197,14 +229,14 @@ impl Ranged for Doublings {
     }
 }
 
-impl plotters::coord::ranged1d::ValueFormatter<f64> for Doublings {
+impl ValueFormatter<f64> for Doublings {
     fn format(value: &f64) -> String {
         format!("{value:.0}")
     }
 }
 
 impl Ranged for Plain {
-    type FormatOption = plotters::coord::ranged1d::NoDefaultFormatting;
+    type FormatOption = NoDefaultFormatting;
     type ValueType = f64;
 
     fn map(&self, value: &f64, limit: (i32, i32)) -> i32 {
@@ -221,14 +253,14 @@ impl Ranged for Plain {
     }
 }
 
-impl plotters::coord::ranged1d::ValueFormatter<f64> for Plain {
+impl ValueFormatter<f64> for Plain {
     fn format(value: &f64) -> String {
-        format!("{}", (value * 1e3).round() / 1e3)
+        short(*value)
     }
 }
 
 impl Ranged for Nines {
-    type FormatOption = plotters::coord::ranged1d::NoDefaultFormatting;
+    type FormatOption = NoDefaultFormatting;
     type ValueType = f64;
 
     fn map(&self, value: &f64, limit: (i32, i32)) -> i32 {
@@ -245,7 +277,7 @@ impl Ranged for Nines {
     }
 }
 
-impl plotters::coord::ranged1d::ValueFormatter<f64> for Nines {
+impl ValueFormatter<f64> for Nines {
     fn format(value: &f64) -> String {
         let percent = 100.0 * (1.0 - 10f64.powf(-value));
         let text = format!("{percent:.4}");
@@ -254,7 +286,7 @@ impl plotters::coord::ranged1d::ValueFormatter<f64> for Nines {
 }
 
 impl Ranged for Log {
-    type FormatOption = plotters::coord::ranged1d::NoDefaultFormatting;
+    type FormatOption = NoDefaultFormatting;
     type ValueType = f64;
 
     fn map(&self, value: &f64, limit: (i32, i32)) -> i32 {
@@ -291,13 +323,17 @@ impl Log {
     }
 }
 
-impl plotters::coord::ranged1d::ValueFormatter<f64> for Log {
+impl ValueFormatter<f64> for Log {
     fn format(value: &f64) -> String {
-        match *value {
-            value if value >= 1e6 => format!("{}M", value / 1e6),
-            value if value >= 1e4 => format!("{}k", value / 1e3),
-            value => format!("{}", (value * 100.0).round() / 100.0),
-        }
+        short(*value)
+    }
+}
+
+fn short(value: f64) -> String {
+    match value {
+        1e6.. => format!("{}M", value / 1e6),
+        1e4.. => format!("{}k", value / 1e3),
+        _ => format!("{}", (value * 1e3).round() / 1e3),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Several runs side by side: the phases of a file, the steps of a sweep or the processes of a fleet.
 
+use super::about;
 use super::html::{self, escaped};
 use super::table::{grouped, micros};
 use crate::builds::Builds;
@@ -53,13 +54,17 @@ pub fn write(directory: &Path, title: &str, lead: &str, runs: &[RunResult]) -> i
     let mut rows = format!("<tr>{}</tr>\n", data(&HEADINGS.map(|heading| format!("<b>{heading}</b>"))));
     for (number, run) in (1..).zip(runs) {
         super::files::write_all(&directory.join(format!("{number}")), run)?;
-        let (name, figures) = (escaped(&run.name), data(&cells(run)[1..]));
+        let (name, figures) = (html::prose(&run.name), data(&cells(run)[1..]));
         rows += &format!("<tr><th><a href=\"{number}/report.html\">{name}</a></th>{figures}</tr>\n");
     }
     let notes: String =
         remarks(runs).lines().map(|line| format!("<p class=\"note\">{}</p>\n", escaped(line))).collect();
+    let mut facts = vec![about::dates(runs.iter().map(|run| run.started_unix_millis))];
+    facts.extend(about::of_runs(runs.iter().map(|run| (run.name.as_str(), run))));
+    let about = about::html(&facts);
     let body = format!(
-        "{lead}<section><div class=\"wide\"><table class=\"figures\">{rows}</table></div>{notes}</section>"
+        "{about}{lead}<section><div class=\"wide\"><table class=\"figures series\">{rows}</table></div>\
+         {notes}</section>"
     );
     std::fs::write(directory.join("index.html"), html::page(title, &builds(runs), &body))
 }

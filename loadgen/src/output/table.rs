@@ -1,63 +1,90 @@
 //! A run as text.
 
+use super::about;
 use crate::histogram::{LatencySet, QUANTILES, quantile};
 use crate::result::{Lane, RunResult, decode};
 use hdrhistogram::Histogram;
+use ringbolt_protocol::text;
 use std::fmt::Write;
+
+/// A run that flaps has many outages. `run.json` lists them all.
+const OUTAGES_MAX: usize = 20;
 
 /// The run's figures, aligned for a terminal.
 pub fn table(run: &RunResult) -> String {
-    let mut text = String::new();
+    let mut out = String::new();
     // Writing to a String cannot fail.
-    let _ = write(run, &mut text);
-    text
+    let _ = write(run, &mut out);
+    text::lines(out)
 }
 
 fn write(run: &RunResult, out: &mut String) -> std::fmt::Result {
     verdict(run, out)?;
-    let (rates, counts) = (&run.rates, &run.counts);
-    writeln!(out, "\n  sent       {:>14} msg/s", grouped(rates.sent_per_second))?;
-    writeln!(
-        out,
-        "  delivered  {:>14} msg/s  {:>10.1} MB/s of payload",
-        grouped(rates.delivered_per_second),
-        rates.delivered_bytes_per_second / 1e6
-    )?;
-    writeln!(
-        out,
-        "  checked    {:>14} of {} expected; {} lost, {} duplicated, {} reordered, {} corrupted",
-        grouped(counts.delivered as f64),
-        grouped(counts.expected as f64),
-        counts.lost,
-        counts.duplicated,
-        counts.reordered,
-        counts.corrupted
-    )?;
-    for server in run.usage.server.iter().chain(&run.other_nodes) {
-        writeln!(
-            out,
-            "  server     {:>14.0} ns CPU per message; {:.2} cores; {:.1} MiB resident ({:+.1})",
-            server.cpu_nanos_per_message,
-            server.cpu_seconds / rates.seconds,
-            server.resident_bytes as f64 / 1048576.0,
-            server.resident_bytes_growth as f64 / 1048576.0
-        )?;
+    writeln!(out)?;
+    for (name, figure, rest) in totals(run) {
+        writeln!(out, "  {name:<10} {figure:>14} {rest}")?;
     }
-    if let Some(balance) = &run.shards {
-        let (used, shards) = (balance.shards_used(), balance.busy.len());
-        writeln!(out, "  shards     {used:>14.1} of {shards} used; {}", balance.shares())?;
-        if let Some(share) = balance.on_packet_cpu {
-            writeln!(out, "  placement  {:>14.0} % of connections on their packets' CPU", 100.0 * share)?;
-        }
-    }
-    let busy = 100.0 * run.usage.generator_busy_share;
-    writeln!(out, "  generator  {busy:>14.0} % busy")?;
-    members(run, out)?;
     lanes(run, out)?;
     match run.latency.decode() {
         Ok(set) => latencies(&set, out),
         Err(error) => writeln!(out, "  the histograms cannot be read: {error}"),
     }
+}
+
+/// What the rates of a run count.
+pub(crate) fn item(run: &RunResult) -> &'static str {
+    if run.workload.kind.starts_with("task") { "task" } else { "msg" }
+}
+
+/// Rates, counts and costs, which the page shows too: a name, a figure, and the words after it.
+pub(super) fn totals(run: &RunResult) -> Vec<(&'static str, String, String)> {
+    let (rates, counts, item) = (&run.rates, &run.counts, item(run));
+    let payload = format!("{item}/s, {:.1} MB/s of payload", rates.delivered_bytes_per_second / 1e6);
+    let faults = format!(
+        "of {} expected; {} lost, {} duplicated, {} reordered, {} corrupted",
+        grouped(counts.expected as f64),
+        counts.lost,
+        counts.duplicated,
+        counts.reordered,
+        counts.corrupted
+    );
+    let mut rows = vec![
+        ("sent", grouped(rates.sent_per_second), format!("{item}/s")),
+        ("delivered", grouped(rates.delivered_per_second), payload),
+        ("checked", grouped(counts.delivered as f64), faults),
+    ];
+    for (number, outage) in (1..).zip(&run.outages).take(OUTAGES_MAX) {
+        rows.push(("outage", format!("{number} of {}:", run.outages.len()), about::outage(outage)));
+    }
+    for server in run.usage.server.iter().chain(&run.other_nodes) {
+        let rest = format!(
+            "ns CPU per {}; {:.2} cores; {:.1} MiB resident ({:+.1})",
+            item.replace("msg", "message"),
+            server.cpu_seconds / rates.seconds,
+            server.resident_bytes as f64 / 1048576.0,
+            server.resident_bytes_growth as f64 / 1048576.0
+        );
+        rows.push(("server", format!("{:.0}", server.cpu_nanos_per_message), rest));
+    }
+    if let Some(balance) = &run.shards {
+        let rest = format!("of {} used; {}", balance.busy.len(), balance.shares());
+        rows.push(("shards", format!("{:.1}", balance.shards_used()), rest));
+        if let Some(share) = balance.on_packet_cpu {
+            let rest = "% of connections on their packets' CPU".to_owned();
+            rows.push(("placement", format!("{:.0}", 100.0 * share), rest));
+        }
+    }
+    rows.push(("generator", format!("{:.0}", 100.0 * run.usage.generator_busy_share), "% busy".to_owned()));
+    if let Some(members) = &run.members {
+        let rest =
+            format!("acknowledged; {} refused, {} never answered", members.refused, members.unanswered);
+        rows.push(("members", grouped(members.acknowledged as f64), rest));
+        if members.keys > 0 {
+            let rest = format!("keys; {} times a key moved to another member", members.moved);
+            rows.push(("keys", members.keys.to_string(), rest));
+        }
+    }
+    rows
 }
 
 fn verdict(run: &RunResult, out: &mut String) -> std::fmt::Result {
@@ -72,6 +99,10 @@ fn verdict(run: &RunResult, out: &mut String) -> std::fmt::Result {
         workload.address
     )?;
     writeln!(out, "      {}", self::workload(run))?;
+    let mut facts = vec![about::dates([run.started_unix_millis].into_iter())];
+    facts.extend(about::server(run).map(|server| ("server", server)));
+    facts.extend(about::hosts(run));
+    out.push_str(&about::text(&facts));
     out.push_str(&run.builds.line("      "));
     for reason in &run.verdict.reasons {
         writeln!(out, "      failed: {reason}")?;
@@ -89,8 +120,11 @@ fn verdict(run: &RunResult, out: &mut String) -> std::fmt::Result {
 pub fn workload(run: &RunResult) -> String {
     let workload = &run.workload;
     let pacing = match (workload.rate_asked, workload.window) {
-        (Some(rate), _) => format!("open loop, {} msg/s requested", grouped(rate)),
-        (None, window) => format!("closed loop, {} in flight per publisher", window.unwrap_or(1)),
+        (Some(rate), _) => format!("open loop, {} {}/s requested", grouped(rate), item(run)),
+        (None, window) => {
+            let sender = if item(run) == "task" { "caller" } else { "publisher" };
+            format!("closed loop, {} in flight per {sender}", window.unwrap_or(1))
+        }
     };
     format!(
         "{} connections ({} + {}), {} subjects, {} B; {pacing}; {} s after {} s warm-up",
@@ -102,21 +136,6 @@ pub fn workload(run: &RunResult) -> String {
         (run.rates.seconds * 1e3).round() / 1e3,
         workload.warm_up_seconds
     )
-}
-
-fn members(run: &RunResult, out: &mut String) -> std::fmt::Result {
-    let Some(members) = &run.members else { return Ok(()) };
-    let acknowledged = grouped(members.acknowledged as f64);
-    let (refused, unanswered) = (members.refused, members.unanswered);
-    writeln!(
-        out,
-        "  members    {acknowledged:>14} acknowledged; {refused} refused, {unanswered} never answered"
-    )?;
-    if members.keys > 0 {
-        let (keys, moved) = (members.keys, members.moved);
-        writeln!(out, "  keys       {keys:>14} keys; {moved} times a key moved to another member")?;
-    }
-    Ok(())
 }
 
 fn lanes(run: &RunResult, out: &mut String) -> std::fmt::Result {
@@ -152,26 +171,26 @@ fn lane_table<'r>(
     Ok(())
 }
 
-fn latencies(set: &LatencySet, out: &mut String) -> std::fmt::Result {
-    writeln!(out, "\n  latency, µs {:>12} {:>12} {:>12}", "response", "service", "send delay")?;
-    let columns = [&set.response, &set.service, &set.lateness];
-    let mut unresolved = false;
-    for (name, share) in QUANTILES {
-        write!(out, "  {name:<11}")?;
-        for histogram in columns {
-            let value = quantile(histogram, share);
-            unresolved |= value.is_none();
-            write!(out, " {:>12}", value.map_or("-".to_owned(), micros))?;
-        }
-        writeln!(out)?;
-    }
-    let line = |name: &str, value: fn(&Histogram<u64>) -> u64| {
-        let cells: Vec<String> =
-            columns.iter().map(|histogram| format!("{:>12}", micros(value(histogram)))).collect();
-        format!("  {name:<11} {}", cells.join(" "))
+/// The headings, and a row for each percentile, the maximum and the mean.
+pub(super) fn latency_rows(set: &LatencySet) -> Vec<[String; 4]> {
+    let row = |name: &str, value: &dyn Fn(&Histogram<u64>) -> Option<u64>| {
+        let cell = |histogram| value(histogram).map_or("-".to_owned(), micros);
+        [name.to_owned(), cell(&set.response), cell(&set.service), cell(&set.lateness)]
     };
-    writeln!(out, "{}", line("max", |histogram| histogram.max()))?;
-    writeln!(out, "{}", line("mean", |histogram| histogram.mean() as u64))?;
+    let mut rows = vec![["latency, µs", "response", "service", "send delay"].map(str::to_owned)];
+    rows.extend(QUANTILES.map(|(name, share)| row(name, &|histogram| quantile(histogram, share))));
+    rows.push(row("max", &|histogram| Some(histogram.max())));
+    rows.push(row("mean", &|histogram| Some(histogram.mean() as u64)));
+    rows
+}
+
+fn latencies(set: &LatencySet, out: &mut String) -> std::fmt::Result {
+    writeln!(out)?;
+    let mut unresolved = false;
+    for [name, response, service, delay] in latency_rows(set) {
+        unresolved |= response == "-";
+        writeln!(out, "  {name:<11} {response:>12} {service:>12} {delay:>12}")?;
+    }
     writeln!(out, "  {} samples", grouped(set.response.len() as f64))?;
     if unresolved {
         writeln!(out, "  - : not reported, because fewer than ten samples lie above this percentile")?;

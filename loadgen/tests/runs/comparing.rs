@@ -55,8 +55,8 @@ fn the_gate_closes_for_what_is_significantly_worse_and_only_for_that() {
         assert!(finished.stdout.contains(words), "{words} in {}", finished.stdout);
     }
     let page = std::fs::read_to_string(html).expect("the page");
-    assert!(finished.stdout.starts_with("\nWorse: median latency rose by 30 %"), "{}", finished.stdout);
-    assert!(["slower", "Worse:", "<svg", "<table"].map(|part| page.find(part).expect(part)).is_sorted());
+    assert!(finished.stdout.starts_with("\nMedian latency is worse: it rose by 30 %"), "{}", finished.stdout);
+    assert!(["is worse:", "<svg", "<table"].map(|part| page.find(part).expect(part)).is_sorted());
 }
 
 #[test]

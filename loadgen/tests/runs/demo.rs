@@ -75,6 +75,7 @@ fn demo_skips_a_broken_nats_server_and_opens_its_page_with_the_verdict_on_tuning
     let parts =
         ["class=\"verdict", "Latency by percentile", "<table", "<h2>Throughput", "every task ran once"];
     assert!(parts.map(|part| page.find(part).expect(part)).is_sorted());
+    assert!([" UTC", "demo --rounds 1", "both hosts"].iter().all(|part| page.contains(part)));
     assert!(!page.contains("<pre") && !page.contains("not tuned"));
 
     let is_demo = OWN == "demo";

@@ -9,7 +9,7 @@ use std::path::Path;
 use tempfile::TempDir;
 
 pub const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/0.1.0");
-const FORMATS: [&str; 3] = ["run.json", "run.hlog", "run.hgrm"];
+pub const FORMATS: [&str; 3] = ["run.json", "run.hlog", "run.hgrm"];
 
 /// A run of two intervals with `samples` responses each, spread evenly up to `longest_nanos`.
 pub fn run_of(samples: u64, longest_nanos: u64) -> RunResult {
@@ -32,29 +32,33 @@ pub fn run_of(samples: u64, longest_nanos: u64) -> RunResult {
 }
 
 /// A directory with the runs `a`, up to 1 ms, and `b`, up to 2 ms.
-struct Runs(TempDir);
+pub struct Runs(TempDir);
 
 impl Runs {
+    pub fn empty() -> Runs {
+        Runs(tempfile::tempdir().expect("a temporary directory"))
+    }
+
     fn new() -> Runs {
-        let runs = Runs(tempfile::tempdir().expect("a temporary directory"));
+        let runs = Runs::empty();
         runs.add("a", &run_of(10_000, 1_000_000));
         runs.add("b", &run_of(10_000, 2_000_000));
         runs
     }
 
-    fn add(&self, name: &str, run: &RunResult) {
+    pub fn add(&self, name: &str, run: &RunResult) {
         write_all(&self.0.path().join(name), run).expect("the run is written");
     }
 
-    fn read(&self, name: &str) -> String {
+    pub fn read(&self, name: &str) -> String {
         std::fs::read_to_string(self.0.path().join(name)).expect(name)
     }
 
-    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+    pub fn write(&self, name: &str, content: impl AsRef<[u8]>) {
         std::fs::write(self.0.path().join(name), content).expect(name);
     }
 
-    fn compare(&self, arguments: &str) -> Finished {
+    pub fn compare(&self, arguments: &str) -> Finished {
         let mut command = command();
         command.current_dir(self.0.path()).arg("compare").args(arguments.split(' '));
         let output = command.output().expect("it runs");
@@ -63,7 +67,7 @@ impl Runs {
     }
 
     /// The printed table and the rows of the JSON file.
-    fn rows(&self, arguments: &str) -> (String, Vec<Value>) {
+    pub fn rows(&self, arguments: &str) -> (String, Vec<Value>) {
         let finished = self.compare(&format!("{arguments} --json out.json"));
         assert_eq!(finished.code, Some(0), "{arguments}: {}", finished.stderr);
         let json: Value = serde_json::from_str(&self.read("out.json")).expect("JSON");
@@ -226,6 +230,7 @@ fn complete_table_needs_no_footer() {
 fn change_too_small_to_matter_is_no_finding() {
     let runs = Runs::new();
     let mut run = run_of(100, 1000);
+    run.workload.rate_asked = None;
     for (name, rate) in [("a", 50_000.3), ("b", 49_999.9), ("c", 49_500.0)] {
         run.rates.delivered_per_second = rate;
         runs.add(name, &run);
@@ -237,7 +242,7 @@ fn change_too_small_to_matter_is_no_finding() {
         assert!(rows.iter().any(|row| row["metric"] == "rate" && row["finding"] == finding), "{table}");
         assert_eq!(runs.compare(&format!("{sides} --gate rate")).code, Some((finding == "worse").into()));
     }
-    assert_eq!(runs.compare("a,a,a b,b,b --gate rate --fail-over 0.0001").code, Some(1));
+    assert_eq!(runs.compare("a,a,a b,b,b --gate rate --fail-over 0.0001 --fail-inconclusive").code, Some(3));
 }
 
 #[test]
@@ -249,11 +254,11 @@ fn errors_name_the_file_and_the_line() {
     for (content, message) in [
         (String::new(), "bad:1: the file is empty"),
         ("time,latency\n1,2\n".to_owned(), "bad:1: unknown format"),
-        (head(&log, 6), "bad:6: the log ends before its first interval"),
-        (head(&log, 9), "bad:9: the log is truncated after 1 of 2 intervals"),
-        (head(&log, 7) + "Tag=service,0.000,1.000,1.000,HISTFAAA", "bad:8: the histogram is truncated"),
-        (head(&log, 7) + "Tag=serv", "bad:8: the line is truncated"),
-        (head(&log, 6) + &"x".repeat(17 << 20), "bad:7: the line exceeds"),
+        (head(&log, 7), "bad:7: the log ends before its first interval"),
+        (head(&log, 10), "bad:10: the log is truncated after 1 of 2 intervals"),
+        (head(&log, 8) + "Tag=service,0.000,1.000,1.000,HISTFAAA", "bad:9: the histogram is truncated"),
+        (head(&log, 8) + "Tag=serv", "bad:9: the line is truncated"),
+        (head(&log, 7) + &"x".repeat(17 << 20), "bad:8: the line exceeds"),
         (head(&table, 1), "bad:1: the table contains no samples"),
         (head(&table, 20), "bad:20: the table is truncated"),
         (head(&table, 20) + "9999,5 0.99 19999\n", "bad:21: the row is truncated or invalid"),

@@ -32,7 +32,11 @@ fn histogram_files_can_be_compared_with_their_run() {
     for name in ["run.hlog", "run.hgrm"] {
         let finished = loadgen(&["compare", &path("run.json"), &path(name)]);
         assert_eq!(finished.code, Some(0), "{}", finished.stderr);
-        assert!(finished.stdout.starts_with("\nNo change larger than"), "{}", finished.stdout);
+        assert!(
+            finished.stdout.starts_with("\nMedian latency shows no change larger than"),
+            "{}",
+            finished.stdout
+        );
     }
 }
 
@@ -45,6 +49,6 @@ fn assert_run_loads(path: &str) {
     let finished = loadgen(&["compare", &format!("before={path}"), &format!("after={path}")]);
     assert_eq!(finished.code, Some(0), "{}", finished.stderr);
     let text = finished.stdout;
-    assert!(text.starts_with("\nNo change larger than") && text.contains("p99"), "{text}");
+    assert!(text.starts_with("\nMedian latency ") && text.contains("+0.0 %"), "{text}");
     assert!(text.contains("no difference seen") && !text.contains("builds differ"), "{text}");
 }

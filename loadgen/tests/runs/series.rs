@@ -62,5 +62,8 @@ fn a_sweep_plots_its_steps_and_ends_after_two_failures() {
     assert!(finished.code == Some(1) && finished.stdout.contains("no rate passed"), "{}", finished.stderr);
     assert_eq!(["1", "2"].map(|part| result(out.path(), part).workload.rate_asked), [Some(3e3), Some(6e3)]);
     assert!(!out.path().join("3").exists());
-    assert!(fs::read_to_string(out.path().join("index.html")).expect("a page").contains("offered rate"));
+    let page = fs::read_to_string(out.path().join("index.html")).expect("a page");
+    for part in ["offered rate", " UTC", "sweep --from 3k", "both hosts"] {
+        assert!(page.contains(part), "{part}");
+    }
 }

@@ -84,11 +84,14 @@ fn alternating_pairs_find_a_fall_of_30_percent_despite_stalled_runs() {
 
 #[test]
 fn single_runs_find_what_exceeds_the_size_that_they_state() {
-    for (after, start) in
-        [(139.0, "No change larger than"), (145.0, "Worse: median"), (65.0, "Better: median")]
-    {
+    for (after, start) in [
+        (139.0, "Median latency shows no"),
+        (145.0, "Median latency is worse"),
+        (65.0, "Median latency is better"),
+    ] {
         let groups = alternating(1, |side, _| ([100.0, after][side], 500.0));
-        assert_verdict(&groups, start, "rise below 42 % or a fall below 29 %, so use `ringbolt-loadgen ab`");
+        let limits = "rise below 42 % or a fall below 29 %, so use `ringbolt-loadgen ab`";
+        assert_verdict(&groups, start, if after == 139.0 { limits } else { "" });
     }
 }
 
@@ -101,34 +104,40 @@ fn single_run_with_unsteady_seconds_proves_less() {
         second
     };
     groups[1].runs[0].intervals = [90.0, 200.0, 600.0].map(second).into();
-    assert_verdict(&groups, "No change larger than a factor of", "");
+    assert_verdict(&groups, "Median latency gives no verdict", "from 100 to 201 µs");
 }
 
 #[test]
 fn two_unequal_pairs_give_no_verdict() {
     let groups = alternating(2, |_, place| ([100.0, 100.0, 900.0, 101.0][place], 5000.0));
-    let comparison = assert_verdict(&groups, "No verdict: the runs are too few", "median latency went");
-    assert!(comparison.table().contains(">×999999"));
+    let comparison = assert_verdict(&groups, "Median latency gives no verdict", "the runs are too few");
+    assert!(comparison.table().contains("too wide to tell"));
 }
 
 #[test]
 fn small_change_needs_rounds_that_alternate() {
     let mut groups = alternating(4, |side, _| ([100.0, 106.0][side], 500.0));
-    assert_verdict(&groups, "Worse: median latency rose by 6 %", "");
+    assert_verdict(&groups, "Median latency is worse: it rose by 6 %", "");
     groups[1].runs.iter_mut().for_each(|run| run.started_unix_millis += 60_000);
-    let comparison = assert_verdict(&groups, "No change", "");
-    let gate = Gate { metric: "p50".to_owned(), percent: 0.0 };
-    assert_eq!(gate.judge(&[comparison]).expect("a metric"), ExitCode::FAILURE, "a gate assumes no drift");
+    let comparison = assert_verdict(&groups, "Median latency shows no change", "");
+    let gate = Gate { metric: "p50".to_owned(), percent: 0.0, fails_inconclusive: false };
+    assert_eq!(gate.judge(&[comparison]).expect("a metric"), ExitCode::SUCCESS, "as the sentence says");
 }
 
 #[test]
 fn median_does_not_hide_the_tail() {
     for (pairs, after, start, words) in [
-        (PAIRS, (100.0, 1500.0), "Worse: p99 latency rose by a factor of 3.0", ""),
-        (PAIRS, (50.0, 1500.0), "Worse: p99", "although median latency fell by 50 %"),
-        (PAIRS, (100.0, 250.0), "Better: p99", ""),
-        (1, (100.0, 1500.0), "No change", "p99 latency rose by a factor of 3.0, which may be noise"),
-        (1, (100.0, 15_000.0), "Worse: p99", ""),
+        (PAIRS, (100.0, 1500.0), "p99 latency is worse: it rose by a factor of 3.0", ""),
+        (PAIRS, (50.0, 1500.0), "p99 latency is worse", "median and p90 latency fell by up to 50 %"),
+        (PAIRS, (100.0, 250.0), "p99 latency is better", ""),
+        (
+            1,
+            (100.0, 1500.0),
+            "Median latency shows",
+            "p99 latency rose by a factor of 3.0, which may be noise",
+        ),
+        (1, (100.0, 125.0), "Median latency shows", "p99 latency fell by 75 %, which may be noise"),
+        (1, (100.0, 15_000.0), "p99 latency is worse", ""),
     ] {
         assert_verdict(&alternating(pairs, |side, _| [(100.0, 500.0), after][side]), start, words);
     }
@@ -141,12 +150,12 @@ fn median_does_not_hide_losses_failures_throughput_or_cost() {
         groups[1].runs[..runs].iter_mut().for_each(change);
         assert_verdict(&groups, start, words);
     };
-    check(1, |run| run.counts.lost = 1, "Worse", "1 of 10 runs of 'new' lost");
-    check(1, |run| run.verdict.pass = false, "Better", "1 of 10 runs of 'new' failed");
-    check(PAIRS, |run| run.verdict.pass = false, "Worse", "10 of 10 runs of 'new' failed");
-    check(PAIRS, |run| run.rates.delivered_per_second /= 2.0, "Worse: throughput fell by 50 %", "");
+    check(1, |run| run.counts.lost = 1, "Reliability is worse", "1 of 10 runs of 'new' lost");
+    check(1, |run| run.verdict.pass = false, "Median latency is better", "1 of 10 runs of 'new' failed");
+    check(PAIRS, |run| run.verdict.pass = false, "Reliability is worse", "10 of 10 runs of 'new' failed");
+    check(PAIRS, |run| run.rates.delivered_per_second /= 2.0, "Throughput is worse: it fell by 50 %", "");
     let costlier =
         |run: &mut RunResult| run.usage.server.as_mut().expect("usage").cpu_nanos_per_message *= 1.5;
-    check(PAIRS, costlier, "Better", "CPU per message rose by 50 %");
-    check(1, |run| run.latency.response.clear(), "No verdict", "too few samples");
+    check(PAIRS, costlier, "Median latency is better", "CPU per message rose by 50 %");
+    check(1, |run| run.latency.response.clear(), "Median latency gives no verdict", "too few samples");
 }

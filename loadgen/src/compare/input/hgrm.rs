@@ -5,11 +5,10 @@ use super::layout::Layout;
 use super::lines::Lines;
 use super::options::{Options, RESPONSE};
 use super::unit::Unit;
-use crate::builds::Builds;
 use crate::compare::distribution::{Distribution, SAMPLES_MAX, Step};
 use crate::compare::side::Round;
+use crate::output::header::Header;
 use crate::output::hgrm::UNIT_PREFIX;
-use crate::output::hlog::INTERRUPTED_PREFIX;
 use std::io::BufRead;
 
 /// Tables usually have about a hundred rows.
@@ -42,8 +41,7 @@ struct Table {
     buckets: Option<f64>,
     sub_buckets: Option<f64>,
     unit: Option<Unit>,
-    interrupted: bool,
-    builds: Builds,
+    comments: Header,
 }
 
 pub(super) fn read(
@@ -72,10 +70,7 @@ pub(super) fn read(
         ));
     }
     let latency = table.distribution(samples, unit);
-    Ok((
-        Round { latency, interrupted: table.interrupted, builds: table.builds, notes, ..Round::default() },
-        unit,
-    ))
+    Ok((Round { latency, header: table.comments, notes, ..Round::default() }, unit))
 }
 
 impl Table {
@@ -125,8 +120,7 @@ impl Table {
 
     /// The footer has lines such as `#[Max = 1.5, Total count = 100]`.
     fn add_comment(&mut self, line: &str) -> Result<(), String> {
-        self.builds.read_comment(line);
-        self.interrupted |= line.starts_with(INTERRUPTED_PREFIX);
+        self.comments.read_comment(line);
         if let Some(rest) = line.strip_prefix(UNIT_PREFIX) {
             self.unit = Some(rest.strip_suffix(']').ok_or("the unit is truncated")?.parse()?);
             return Ok(());

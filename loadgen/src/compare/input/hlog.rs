@@ -3,15 +3,16 @@
 use super::lines::Lines;
 use super::options::{Options, RESPONSE, RUN_TAGS, missing_tag};
 use super::unit::Unit;
-use crate::builds::Builds;
 use crate::compare::distribution::{Distribution, SAMPLES_MAX};
+use crate::compare::metric::METRICS;
 use crate::compare::side::Round;
-use crate::histogram::quantile;
-use crate::output::hlog::{INTERRUPTED_PREFIX, INTERVALS_PREFIX, WRITER_PREFIX};
+use crate::output::header::Header;
+use crate::output::hlog::{INTERVALS_PREFIX, WRITER_PREFIX};
+use crate::output::plot::Points;
 use crate::result::decode;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::interval_log::{IntervalLogHistogram, IntervalLogIterator, LogEntry};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::BufRead;
 
 /// Intervals of one tag: eleven days at one per second. The bound limits the size of the timeline.
@@ -19,6 +20,7 @@ const INTERVALS_MAX: u64 = 1_000_000;
 /// The number of tags that messages list.
 const TAGS_MAX: usize = 20;
 const TAG_BYTES_MAX: usize = 256;
+const SEND_DELAY: &str = "lateness";
 const LEGEND: &str = "\"StartTimestamp\"";
 
 /// Whether only a histogram log has such a line.
@@ -30,13 +32,14 @@ pub(super) fn is_characteristic(line: &str) -> bool {
 struct Log {
     /// The load generator wrote the log, so its values are nanoseconds.
     is_own: bool,
-    interrupted: bool,
-    builds: Builds,
+    header: Header,
     /// The number of intervals that the header announces.
     announced: Option<u64>,
     /// The empty tag stands for untagged lines.
     tags: BTreeSet<String>,
     sum: Option<Sum>,
+    /// Beside the response times of the load generator.
+    send_delay: Option<Sum>,
 }
 
 /// The intervals of one tag.
@@ -45,8 +48,8 @@ struct Sum {
     histogram: Histogram<u64>,
     intervals: u64,
     start_seconds: f64,
-    /// The p50 and the p99 of each interval, in the unit of the file.
-    timeline: [Vec<(f64, f64)>; 2],
+    /// Each latency metric in each interval, in the unit of the file.
+    timeline: BTreeMap<&'static str, Points>,
 }
 
 pub(super) fn read(mut lines: Lines<'_, impl BufRead>, options: &Options) -> Result<(Round, Unit), String> {
@@ -73,13 +76,13 @@ pub(super) fn read(mut lines: Lines<'_, impl BufRead>, options: &Options) -> Res
     }
     let unit = if log.is_own { Some(Unit::Nanos) } else { options.unit };
     let unit = unit.ok_or_else(|| format!("{name}: {}", Unit::UNKNOWN))?;
-    for point in sum.timeline.iter_mut().flatten() {
+    for point in sum.timeline.values_mut().flatten() {
         point.1 *= unit.nanos() / 1e3;
     }
     let round = Round {
         latency: Distribution::of(&sum.histogram, unit.nanos()),
-        interrupted: log.interrupted,
-        builds: log.builds,
+        send_delay: log.send_delay.map(|sum| Distribution::of(&sum.histogram, 1.0)).unwrap_or_default(),
+        header: log.header,
         run: None,
         timeline: sum.timeline,
         notes,
@@ -110,8 +113,10 @@ impl Log {
             // Untagged lines are the default of other tools. Until one appears, the first tag is added up.
             None => tag.is_empty() || self.sum.as_ref().is_none_or(|sum| sum.tag == tag),
         };
+        let is_send_delay =
+            self.is_own && tag == SEND_DELAY && options.tag.as_deref().is_none_or(|tag| tag == RESPONSE);
         // A file that was cut off usually ends within a line, and that line may have any tag.
-        if !is_selected && !is_unterminated {
+        if !is_selected && !is_send_delay && !is_unterminated {
             return Ok(());
         }
         let histogram = decode(interval.encoded_histogram()).map_err(|error| error.to_string())?;
@@ -119,14 +124,16 @@ impl Log {
             self.sum.take_if(|sum| sum.tag != tag);
             let sum = self.sum.get_or_insert_with(|| Sum::new(tag, &interval, &histogram));
             sum.add(&interval, &histogram)?;
+        } else if is_send_delay {
+            let sum = self.send_delay.get_or_insert_with(|| Sum::new(tag, &interval, &histogram));
+            sum.add(&interval, &histogram)?;
         }
         Ok(())
     }
 
     fn add_comment(&mut self, line: &str) -> Result<(), String> {
         self.is_own |= line.starts_with(WRITER_PREFIX);
-        self.builds.read_comment(line);
-        self.interrupted |= line.starts_with(INTERRUPTED_PREFIX);
+        self.header.read_comment(line);
         if let Some(rest) = line.strip_prefix(INTERVALS_PREFIX).filter(|_| self.is_own) {
             let count = rest.strip_suffix(']').and_then(|count| count.trim().parse::<u64>().ok());
             let count = count.ok_or("the number of intervals is truncated or not a number")?;
@@ -186,8 +193,10 @@ impl Sum {
         self.histogram.add(part).map_err(|error| format!("the histogram cannot be added: {error}"))?;
         let seconds = interval.duration().as_secs_f64();
         let middle = interval.start_timestamp().as_secs_f64() - self.start_seconds + seconds / 2.0;
-        for (points, share) in self.timeline.iter_mut().zip([0.5, 0.99]) {
-            points.extend(quantile(part, share).map(|value| (middle, value as f64)));
+        let round = Round { latency: Distribution::of(part, 1e3), ..Round::default() };
+        for metric in METRICS.iter().filter(|_| !part.is_empty()) {
+            let point = metric.read(&round).map(|reading| (middle, reading.value));
+            self.timeline.entry(metric.name).or_default().extend(point);
         }
         self.intervals += 1;
         Ok(())

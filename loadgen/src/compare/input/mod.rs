@@ -92,6 +92,8 @@ fn read_run(source: impl Read, options: &Options) -> Result<RunResult, String> {
         Some(tag) => return Err(missing_tag(tag, &RUN_TAGS.join(", "))),
     };
     run.latency.response = select(&run.latency).clone();
+    // Only the response time includes the send delay.
+    run.latency.lateness.clear();
     // Early versions recorded only the response times of an interval.
     run.intervals.retain(|interval| !select(&interval.latency).is_empty());
     for interval in &mut run.intervals {
