@@ -110,11 +110,13 @@ END
 
 help_try() {
     cat <<'END'
-ringbolt-tune try PROFILE [--cores LIST] [--with KEY[=VALUE]] [--without KEY]
+ringbolt-tune try [PROFILE] [--nic NAME] [--cores LIST] [--with KEY[=VALUE]] [--without KEY]
 
 Reads lines from standard input. "on" gives the host the values that `apply` would, and "off" restores the
 values from before, including those of an applied profile. The end of the input or a signal restores them
 too. Until then, no other ringbolt-tune can change the host. `ringbolt-loadgen ab` uses this command.
+
+With --nic, "on" also applies the plan for that card, which takes the options of `irq apply`.
 
 Exits with 1 if some values could not be restored. They move to the journal for the next revert.
 

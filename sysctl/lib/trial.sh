@@ -1,16 +1,23 @@
 # shellcheck shell=bash
-# `try`: a profile that is switched on and off for a measurement, and that ends with the standard input.
+# `try`: a profile or a card's plan, switched on and off for a measurement until the standard input ends.
 #
 # A trial saves the values that it finds in a journal of its own, so the host's journal stays as it is. The
-# load generator reads the lines that begin with "ready:", "on:", "off:", "skip", "refused" and "partial".
+# load generator reads the lines that begin with "ready:", "on:", "off:", "note", "skip", "refused" and
+# "partial".
 
 command_try() {
-    need_words 2 'try PROFILE'
+    [[ -n $NIC && ${#WORDS[@]} == 1 ]] || need_words 2 'try [PROFILE] [--nic NAME]'
+    [[ -n $NIC ]] || ((!ISOLATE)) ||
+        die "$EXIT_USAGE" '--isolate is a part of the plan for a card: add --nic NAME'
     ((JSON == 0)) || die "$EXIT_USAGE" 'try prints no JSON: use ringbolt-tune plan --json'
     check_cores
-    load_profile "${WORDS[1]}"
+    forget_rows
+    PROFILE_NAME="the plan for $NIC"
+    ((${#WORDS[@]} == 1)) || load_profile "${WORDS[1]}"
     begin_changes try
     plan_trial
+    print_irq_notes
+    [[ -z $NIC ]] || print_trial_conflicts
     print_items change
     print_items skip
     trap leave_trial EXIT
@@ -49,18 +56,20 @@ leave_trial() {
     end_output "$status"
 }
 
-# Makes the items that take the host to where `apply` would take it.
+# Such as irqbalance, which would move the interrupts back in the middle of a run.
+print_trial_conflicts() {
+    local text
+    for text in "${CONFLICT_TEXT[@]}"; do
+        printf '  note      warning: %s\n' "$text"
+    done
+}
+
+# Makes the items that take the host to where `irq apply` and `apply` would take it.
 plan_trial() {
     local index locator
     load_journal
-    forget_items
-    expand_rows
-    plan_items profile
-    count_statuses
-    # If no row applies, a trial would measure only the removal of the host's profile.
-    ((COUNT[change] + COUNT[same])) || return 0
-    find_released profile
-    ((${#RELEASED[@]} == 0)) || plan_released_first
+    start_trial_items
+    ((${#WORDS[@]} == 1)) || plan_profile_trial
     for index in "${!ITEM_LOCATOR[@]}"; do
         locator=${ITEM_LOCATOR[index]}
         [[ ${ITEM_STATUS[index]} == change && $locator == /* && ! -w $ROOT$locator ]] || continue
@@ -69,16 +78,47 @@ plan_trial() {
     done
 }
 
-# Released values come first, as in `apply`: restoring vm.dirty_ratio, for example, clears vm.dirty_bytes.
-plan_released_first() {
-    local locator
+# The first items are those of the card, with the values that only its applied plan has changed.
+start_trial_items() {
     forget_items
-    for locator in "${RELEASED[@]}"; do
-        [[ ${JOURNAL_OWNERS["$locator"]} == profile ]] || continue
-        add_item "$locator" "${JOURNAL_KEY["$locator"]}" set "${JOURNAL_ORIGINAL["$locator"]}"
-    done
+    [[ -n $NIC ]] || return 0
+    IRQ_NOTES=()
+    plan_card
+    find_released "irq:$NIC"
+    add_released_items "irq:$NIC"
+    plan_items "irq:$NIC"
+}
+
+plan_profile_trial() {
+    local of_card
+    count_statuses
+    of_card=$((COUNT[change] + COUNT[same]))
     expand_rows
     plan_items profile
+    count_statuses
+    # If no row applies, a trial would measure only the removal of the host's profile.
+    ((COUNT[change] + COUNT[same] > of_card)) || return 0
+    find_released profile
+    ((${#RELEASED[@]} == 0)) || plan_released_first
+}
+
+# Released values come first, as in `apply`: restoring vm.dirty_ratio, for example, clears vm.dirty_bytes.
+plan_released_first() {
+    local -a released=("${RELEASED[@]}")
+    start_trial_items
+    RELEASED=("${released[@]}")
+    add_released_items profile
+    expand_rows
+    plan_items profile
+}
+
+# Appends an item for each value in RELEASED that only owner $1 holds.
+add_released_items() {
+    local locator
+    for locator in "${RELEASED[@]}"; do
+        [[ ${JOURNAL_OWNERS["$locator"]} == "$1" ]] || continue
+        add_item "$locator" "${JOURNAL_KEY["$locator"]}" set "${JOURNAL_ORIGINAL["$locator"]}"
+    done
 }
 
 start_trial() {

@@ -1,6 +1,7 @@
 //! `try` leaves the settings and the journal as it found them.
 
 use crate::fake::{Answer, FakeHost, READ_ONLY_NUMBER};
+use crate::interrupts::multi_queue_host;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
@@ -23,7 +24,11 @@ fn journal(host: &FakeHost) -> Vec<u8> {
 
 /// Starts a trial and waits until it is on. Nobody reads its output after that.
 fn switch_on(host: &FakeHost, profile: &str) -> Child {
-    let mut command = host.command(&["try", profile]);
+    switch_on_with(host, &[profile])
+}
+
+fn switch_on_with(host: &FakeHost, arguments: &[&str]) -> Child {
+    let mut command = host.command(&[&["try"], arguments].concat());
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
     writeln!(child.stdin.as_mut().expect("a pipe"), "on").expect("it reads");
     let output = BufReader::new(child.stdout.take().expect("a pipe"));
@@ -45,6 +50,28 @@ fn a_trial_has_the_values_of_an_apply_and_keeps_other_tuners_out() {
     assert_eq!((host.snapshot(), journal(&host)), before);
     host.run(&["apply", &profile]).expect(0);
     host.is_as(&tried);
+}
+
+#[test]
+fn a_trial_of_a_card_has_the_values_of_its_plan_and_keeps_the_applied_one() {
+    let plan = ["--nic", "eth2", "--cores", "2-3"];
+    for has_profile in [false, true] {
+        let host = multi_queue_host(8, 2);
+        host.run(&["apply", &host.profile("sysctl:vm.stat_interval set 5")]).expect(0);
+        host.run(&["irq", "apply", "--nic", "eth2", "--cores", "4-7"]).expect(0);
+        let profile = host.profile("sysctl:vm.swappiness set 1");
+        let profile = if has_profile { &[profile.as_str()][..] } else { &[] };
+        let before = (host.snapshot(), journal(&host));
+        let mut trial = switch_on_with(&host, &[profile, &plan].concat());
+        let tried = host.snapshot();
+        assert!(trial.wait().expect("it ends with its input").success());
+        assert_eq!((host.snapshot(), journal(&host)), before);
+        host.run(&[&["irq", "apply"][..], &plan].concat()).expect(0);
+        for profile in profile {
+            host.run(&["apply", profile]).expect(0);
+        }
+        host.is_as(&tried);
+    }
 }
 
 #[test]
