@@ -2,12 +2,11 @@
 
 use crate::compare::{Comparison, Gate, Group, compare, page};
 use crate::dialect::Dialect;
-use crate::parse::parse_cores;
 use crate::progress::Reporter;
 use crate::result::RunResult;
-use crate::server_process::{Door, ServerProcess};
+use crate::server_process::Door;
 use crate::trial::Trial;
-use crate::tuning::{self, Applied, Preview};
+use crate::tuning::{Preview, Reservation, Tuning};
 use crate::words::{say, tell};
 use crate::{interrupts, output};
 use ringbolt_protocol::text;
@@ -33,26 +32,40 @@ pub struct Plan {
 pub struct Variant {
     pub label: String,
     pub server: Server,
-    /// A profile to apply around the run.
-    pub profile: Option<String>,
+    /// What is applied to the server's host around the run.
+    pub tuning: Option<Tuning>,
 }
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum Server {
-    Ringbolt { dialect: Dialect, flags: Vec<String> },
-    Command { dialect: Dialect, address: SocketAddr, line: String },
+    /// The one at the trial's address.
+    Running,
+    Ringbolt {
+        dialect: Dialect,
+        flags: Vec<String>,
+    },
+    Command {
+        dialect: Dialect,
+        address: SocketAddr,
+        line: String,
+    },
 }
 
 impl Variant {
     /// Reads `--wait latency`, `nats --wait latency` or `nats@127.0.0.1:4333 command …`.
     pub fn parse(text: &str) -> Result<Variant, String> {
+        Variant::parse_for(text, Dialect::Native)
+    }
+
+    /// Like `parse`, with the dialect of a variant that names none.
+    pub fn parse_for(text: &str, default: Dialect) -> Result<Variant, String> {
         let (head, line) = text.split_once(' ').unwrap_or((text, ""));
         let Some((dialect, address)) = head.split_once('@') else {
             let named = Dialect::named(head);
-            let (dialect, flags) = named.map_or((Dialect::Native, text), |dialect| (dialect, line));
+            let (dialect, flags) = named.map_or((default, text), |dialect| (dialect, line));
             let flags: Vec<String> = flags.split_whitespace().map(str::to_owned).collect();
             let label = if text.is_empty() { "ringbolt".to_owned() } else { format!("ringbolt {text}") };
-            return Ok(Variant { label, server: Server::Ringbolt { dialect, flags }, profile: None });
+            return Ok(Variant { label, server: Server::Ringbolt { dialect, flags }, tuning: None });
         };
         let known = Dialect::named(dialect).ok_or_else(|| {
             format!(
@@ -65,48 +78,77 @@ impl Variant {
         let name = Path::new(program).file_name().map_or(program.into(), |name| name.to_string_lossy());
         let label = name.into_owned();
         let server = Server::Command { dialect: known, address, line: line.to_owned() };
-        Ok(Variant { label, server, profile: None })
+        Ok(Variant { label, server, tuning: None })
     }
 }
 
-/// Gives the second variant a profile. The first has the host as it is, which may have a profile of its own.
-pub fn with_profile(mut variants: [Variant; 2], profile: &str) -> [Variant; 2] {
+/// Gives the second variant a profile.
+pub fn with_profile(variants: [Variant; 2], profile: &str) -> [Variant; 2] {
+    with_tuning(variants, Tuning::of_profile(profile))
+}
+
+/// Tunes the host of the second variant. The first has the host as it is, perhaps with a profile.
+pub fn with_tuning(mut variants: [Variant; 2], tuning: Tuning) -> [Variant; 2] {
     let is_same_server = variants[0].server == variants[1].server;
-    for (variant, host) in
-        variants.iter_mut().zip(["current settings".to_owned(), format!("profile {profile}")])
-    {
+    for (variant, host) in variants.iter_mut().zip(["current settings".to_owned(), tuning.to_string()]) {
         variant.label = if is_same_server { host } else { format!("{}, {host}", variant.label) };
     }
-    variants[1].profile = Some(profile.to_owned());
+    variants[1].tuning = Some(tuning);
     variants
 }
 
-/// What the profile would do to this host.
+/// What the profile would do to the server's host.
 pub(crate) fn preview(trial: &Trial, profile: &str) -> Result<Preview, String> {
-    tuning::check(&tuning::find()?, profile, &parse_cores(&trial.server.cores)?)
+    Ok(reserve(trial, &Tuning::of_profile(profile))?.preview.clone())
+}
+
+/// Reserves the server's host. A running server must have been reached.
+fn reserve(trial: &Trial, tuning: &Tuning) -> Result<Reservation, String> {
+    let remote = &trial.workload.remote;
+    // Even a local address may lead through a tunnel, so only the process shows which host is the server's.
+    if let (Some(address), []) = (&trial.server.address, &remote.pids[..]) {
+        return Err(match remote.via {
+            Some(_) => format!(
+                "the server at {address} was not found on the host behind --server-via, so that host is not \
+                 tuned: if the server runs there, name its process with --server-pid"
+            ),
+            None => format!(
+                "the server at {address} was not found on this host, so this host is not tuned: reach the \
+                 server's host with --server-via 'ssh HOST', or name a local process with --server-pid"
+            ),
+        });
+    }
+    let cores = if tuning.cores.is_empty() { trial.server_cores()? } else { tuning.cores.clone() };
+    Reservation::new(remote.link()?, &Tuning { cores, ..tuning.clone() })
 }
 
 pub(crate) fn changes_nothing(profile: &str, preview: &Preview) -> String {
+    without_effect(&Tuning::of_profile(profile), preview)
+}
+
+fn without_effect(tuning: &Tuning, preview: &Preview) -> String {
     let rest = if preview.skipped.is_empty() { "" } else { " or cannot be set here" };
-    format!("the profile {profile} changes nothing, because each of its rows is already in force{rest}")
+    format!("the {tuning} changes nothing, because each of its rows is already in force{rest}")
 }
 
 pub fn run(plan: &Plan) -> Result<ExitCode, String> {
-    let mut skipped = Vec::new();
-    for profile in plan.variants.iter().filter_map(|variant| variant.profile.as_ref()) {
-        let preview = preview(&plan.trial, profile)?;
-        if preview.changes == 0 {
-            skipped_notes(&preview.skipped).iter().map(text::line).for_each(tell);
-            return Err(changes_nothing(profile, &preview));
-        }
-        skipped.extend(preview.skipped);
+    let mut trial = plan.trial.clone();
+    if trial.server.address.is_some() {
+        trial.reach()?;
+    }
+    let tuning = plan.variants[1].tuning.as_ref();
+    let host = tuning.map(|tuning| reserve(&trial, tuning)).transpose()?;
+    let preview = host.as_ref().map(|host| host.preview.clone()).unwrap_or_default();
+    if let Some(tuning) = tuning.filter(|_| preview.changes == 0) {
+        skipped_notes(&preview.skipped).iter().map(text::line).for_each(tell);
+        return Err(without_effect(tuning, &preview));
     }
     let unwritable = |folder: &Path, error| format!("cannot write to {}: {error}", folder.display());
     if let Some(folder) = &plan.out {
         std::fs::create_dir_all(folder).map_err(|error| unwritable(folder, error))?;
     }
-    let groups = rounds(&plan.trial, &plan.variants, plan.rounds, &mut Reporter::new(plan.quiet))?;
-    let comparisons = conclude(&groups, &skipped);
+    let groups = alternate(&trial, &plan.variants, plan.rounds, host, &mut Reporter::new(plan.quiet))?;
+    let comparisons = conclude(&groups, &preview.skipped);
     if let Some(folder) = &plan.out {
         write(&groups, &comparisons, folder).map_err(|error| unwritable(folder, error))?;
         say(format_args!("\nwritten to {}\n", folder.join("index.html").display()));
@@ -125,16 +167,28 @@ pub fn rounds(
     rounds: u32,
     reporter: &mut Reporter,
 ) -> Result<Vec<Group>, String> {
-    let reserve = |profile| tuning::reserve(&tuning::find()?, profile, &parse_cores(&trial.server.cores)?);
-    let _reserved =
-        variants.iter().find_map(|variant| variant.profile.as_deref()).map(reserve).transpose()?;
+    let host = variants[1].tuning.as_ref().map(|tuning| reserve(trial, tuning)).transpose()?;
+    alternate(trial, variants, rounds, host, reporter)
+}
+
+fn alternate(
+    trial: &Trial,
+    variants: &[Variant; 2],
+    rounds: u32,
+    host: Option<Reservation>,
+    reporter: &mut Reporter,
+) -> Result<Vec<Group>, String> {
     let mut groups = variants.clone().map(|variant| Group { label: variant.label, runs: Vec::new() });
     for round in 0..rounds {
         let order = if round % 2 == 0 { [0, 1] } else { [1, 0] };
         for side in order {
             let variant = &variants[side];
             reporter.say(&format!("round {} of {rounds}: {}", round + 1, variant.label));
-            match once(trial, variant, reporter) {
+            let run = match host.as_ref().filter(|_| variant.tuning.is_some()) {
+                Some(host) => tuned(host, || once(trial, variant, reporter)),
+                None => once(trial, variant, reporter),
+            };
+            match run {
                 Ok(run) => groups[side].runs.push(run),
                 Err(_) if interrupts::caught() && !groups[0].runs.is_empty() => {}
                 Err(error) => return Err(error),
@@ -147,30 +201,33 @@ pub fn rounds(
     Ok(groups.into())
 }
 
+/// A run counts only if the tuner is still there after it, because an ended tuner has restored the host.
+fn tuned(host: &Reservation, run: impl FnOnce() -> Result<RunResult, String>) -> Result<RunResult, String> {
+    host.switch(true)?;
+    let run = interrupts::check().and_then(|()| run());
+    host.switch(false).and(run)
+}
+
+/// One run on the host as it is. A server that it starts has stopped when it returns.
 pub(crate) fn once(trial: &Trial, variant: &Variant, reporter: &mut Reporter) -> Result<RunResult, String> {
-    let _applied = match &variant.profile {
-        Some(profile) => Some(Applied::new(&tuning::find()?, profile, &parse_cores(&trial.server.cores)?)?),
-        None => None,
-    };
     let mut trial = trial.clone();
-    // Declared behind the profile, so dropped before it: buffers in huge pages are given back first.
-    let server = match &variant.server {
+    let (_server, address, pid) = match &variant.server {
+        Server::Running => {
+            (None, trial.server.address.clone().ok_or("--address is missing")?, trial.server.pid)
+        }
         Server::Ringbolt { dialect, flags } => {
-            trial.workload.dialect = *dialect;
-            let door = Door::of(*dialect, trial.server.unix && *dialect == Dialect::Native)?;
-            trial.server.start(flags, door, &trial.workload.transport)?
+            (trial.workload.dialect, trial.server.pid) = (*dialect, None);
+            trial.start(flags, Door::of(*dialect, trial.server.unix && *dialect == Dialect::Native)?)?
         }
         Server::Command { dialect, address, line } => {
-            trial.workload.dialect = *dialect;
-            let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-            ServerProcess::command(&words, &trial.server.cores, *address)?
+            (trial.workload.dialect, trial.server.pid) = (*dialect, None);
+            trial.start_command(line.split_whitespace().map(str::to_owned).collect(), *address)?
         }
     };
     // As with --unix, a side that has no Unix socket uses TCP.
-    trial.workload.transport.shm &= matches!(server.address, ringbolt_ring::Address::Unix(_));
-    trial.workload.admin = server.admin();
+    trial.workload.transport.shm &= matches!(address, ringbolt_ring::Address::Unix(_));
     trial.workload.name = variant.label.clone();
-    trial.measure_at(&server.address, Some(server.pid()), reporter)
+    trial.measure_at(&address, pid, reporter)
 }
 
 /// Compares the groups and prints the result. `skipped` holds the rows of the profile that were not applied.

@@ -1,9 +1,9 @@
 //! How the work of a run was divided among the shards of ringbolt-server.
 
-use crate::host::shard_cpu_seconds;
+use crate::host::{Order, shard_cpu_seconds};
 use crate::metrics::Metrics;
+use crate::workload::Workload;
 use serde::{Deserialize, Serialize};
-use std::net::SocketAddr;
 use std::time::Instant;
 
 /// A shard limits the result if it works this much of the time, and this many times as much as the others.
@@ -27,12 +27,15 @@ pub(crate) enum Reading {
 }
 
 impl Reading {
-    /// Reads the metrics if their address is known, or else the threads of a process on this host.
-    pub fn take(admin: Option<SocketAddr>, pid: Option<u32>) -> Result<Reading, String> {
-        match admin {
-            Some(admin) => Metrics::read(admin).map(Reading::Metrics),
-            None => Ok(Reading::Threads(Instant::now(), pid.map(shard_cpu_seconds).unwrap_or_default())),
-        }
+    /// Reads the metrics if their address is known, or else the threads of the server's process.
+    pub fn take(workload: &Workload, pid: Option<u32>) -> Result<Reading, String> {
+        let remote = &workload.remote;
+        let times = match (workload.admin, remote.link()?.zip(remote.pids.first())) {
+            (Some(admin), _) => return remote.metrics(admin).map(Reading::Metrics),
+            (None, Some((link, &pid))) => link.ask(&Order::ShardTimes(pid))?,
+            (None, None) => pid.map(shard_cpu_seconds).unwrap_or_default(),
+        };
+        Ok(Reading::Threads(Instant::now(), times))
     }
 
     /// `None` for a server with one shard, or of another kind.

@@ -12,11 +12,28 @@ pub fn allowed() -> Vec<usize> {
     cores.map_or(vec![0], |cores| cores.iter().map(|core| core.id).collect())
 }
 
-/// The allowed cores that are not taken, from the last. If all are taken, they must be shared.
+/// The allowed cores that are not taken, from the last. The other threads of a taken physical core are used
+/// only if no core is free, and if all are taken, they must be shared.
 pub fn spare(taken: &[usize]) -> Vec<usize> {
-    let all: Vec<usize> = allowed().into_iter().rev().collect();
-    let free: Vec<usize> = all.iter().copied().filter(|core| !taken.contains(core)).collect();
-    if free.is_empty() { all } else { free }
+    spare_among(&allowed(), taken, siblings)
+}
+
+fn spare_among(allowed: &[usize], taken: &[usize], siblings: fn(usize) -> Vec<usize>) -> Vec<usize> {
+    let near: Vec<usize> = taken.iter().flat_map(|&cpu| siblings(cpu)).collect();
+    let without =
+        |avoided: &[usize]| allowed.iter().rev().copied().filter(|cpu| !avoided.contains(cpu)).collect();
+    [&near, taken, &[]]
+        .into_iter()
+        .map(without)
+        .find(|free: &Vec<usize>| !free.is_empty())
+        .unwrap_or_default()
+}
+
+/// The hardware threads of a CPU's physical core, including that CPU.
+fn siblings(cpu: usize) -> Vec<usize> {
+    let file = format!("/sys/devices/system/cpu/cpu{cpu}/topology/thread_siblings_list");
+    let list = std::fs::read_to_string(file).ok().and_then(|list| parse_cores(list.trim()).ok());
+    list.unwrap_or_else(|| vec![cpu])
 }
 
 /// The cores of a server that is to be started and those of the drivers. Defaults avoid what is given.
@@ -32,9 +49,7 @@ pub fn divide(server: Option<&str>, drivers: Option<Vec<usize>>) -> (String, Vec
 pub fn physical() -> Vec<Vec<usize>> {
     let mut by_first_sibling: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for cpu in allowed() {
-        let file = format!("/sys/devices/system/cpu/cpu{cpu}/topology/thread_siblings_list");
-        let siblings = std::fs::read_to_string(file).ok().and_then(|list| parse_cores(list.trim()).ok());
-        let first = siblings.and_then(|siblings| siblings.into_iter().min()).unwrap_or(cpu);
+        let first = siblings(cpu).into_iter().min().unwrap_or(cpu);
         by_first_sibling.entry(first).or_default().push(cpu);
     }
     by_first_sibling.into_values().collect()
@@ -45,11 +60,19 @@ pub fn of_servers(pids: &[u32]) -> Vec<usize> {
     pids.iter().flat_map(|&pid| serving_threads(pid)).flatten().collect()
 }
 
-/// A warning if a server cannot keep off the drivers' cores.
+/// A warning if a server cannot keep off the drivers' cores, or off the other threads of those.
 pub fn sharing(pids: &[u32], drivers: &[usize]) -> Option<String> {
-    let core = pids.iter().find_map(|&pid| shared_core(&serving_threads(pid), drivers))?;
+    let among = |cores: &[usize]| pids.iter().find_map(|&pid| shared_core(&serving_threads(pid), cores));
+    if let Some(core) = among(drivers) {
+        return Some(format!(
+            "the server and the generator share core {core}, so they delay each other: give each its own core"
+        ));
+    }
+    let core = among(&Vec::from_iter(drivers.iter().flat_map(|&cpu| siblings(cpu))))?;
+    let driver = drivers.iter().find(|&&cpu| siblings(cpu).contains(&core))?;
     Some(format!(
-        "the server and the generator share core {core}, so they delay each other: give each its own core"
+        "the server's CPU {core} and the generator's CPU {driver} are threads of one physical core, so they \
+         slow each other: give each its own core"
     ))
 }
 
@@ -71,6 +94,14 @@ fn shared_core(threads: &[Vec<usize>], drivers: &[usize]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_sibling_thread_of_a_taken_core_is_used_last() {
+        let siblings = |cpu| vec![cpu % 2, cpu % 2 + 2];
+        assert_eq!(spare_among(&[0, 1, 2, 3], &[1], siblings), [2, 0]);
+        assert_eq!(spare_among(&[0, 1, 2, 3], &[0, 1], siblings), [3, 2]);
+        assert_eq!(spare_among(&[0, 1], &[0, 1], siblings), [1, 0]);
+    }
 
     #[test]
     fn a_core_is_shared_only_if_the_server_cannot_avoid_it() {

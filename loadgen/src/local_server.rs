@@ -1,11 +1,11 @@
 //! A server at `--address` that runs on this host: waits until it listens, and finds its process.
 
-use crate::host::{Process, listeners};
+use crate::host::{Process, listeners, route_source};
 use crate::interrupts;
 use crate::words::tell;
 use ringbolt_ring::Address;
 use std::io::ErrorKind;
-use std::net::{IpAddr, TcpStream, UdpSocket};
+use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
@@ -58,17 +58,11 @@ fn wait_while(deadline: Instant, condition: impl Fn() -> bool) -> Result<bool, S
     Ok(true)
 }
 
-fn is_local(address: &Address) -> bool {
+pub fn is_local(address: &Address) -> bool {
     let Address::Inet(address) = address else { return true };
-    // Connecting a UDP socket sends nothing. Only the route to an own address has that address as its source.
-    let source = || {
-        let any = if address.is_ipv4() { IpAddr::from([0u8; 4]) } else { IpAddr::from([0u8; 16]) };
-        let socket = UdpSocket::bind((any, 0))?;
-        socket.connect(address)?;
-        socket.local_addr()
-    };
+    // Only the route to an own address has that address as its source.
     let ip = address.ip();
-    ip.is_loopback() || ip.is_unspecified() || source().is_ok_and(|source| source.ip() == ip)
+    ip.is_loopback() || ip.is_unspecified() || route_source(ip) == Some(ip)
 }
 
 /// An address that leads into a container may have no listener here, so a connection has the last word.

@@ -1,24 +1,27 @@
-//! Reads the metrics of ringbolt-server.
+//! Reads the admin listener of ringbolt-server.
 
-use std::io::{self, Read, Write};
+use crate::dialect::Dialect;
+use crate::host::{Link, Order};
+use crate::transport::{Transport, Wire};
+use ringbolt_ring::Address;
+use socket2::Socket;
+use std::error::Error;
+use std::fmt;
+use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use std::os::unix::net::UnixStream;
+use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 /// 128 shards write about 4 MiB.
-const PAGE_BYTES_MAX: u64 = 64 << 20;
+const PAGE_BYTES_MAX: usize = 64 << 20;
 
 /// One scrape, in the text format of Prometheus.
-pub struct Metrics(String);
+pub struct Metrics(pub String);
 
 impl Metrics {
     pub fn read(admin: SocketAddr) -> Result<Metrics, String> {
-        let page = get(admin).map_err(|error| format!("cannot read http://{admin}/metrics: {error}"))?;
-        match page.split(' ').nth(1) {
-            Some("200") => Ok(Metrics(page)),
-            Some("401" | "403") => Err(format!("http://{admin}/metrics needs credentials")),
-            _ => Err(format!("http://{admin}/metrics has no metrics: name the server's admin listener")),
-        }
+        AdminAccess::default().get(admin, "/metrics", None).map(Metrics)
     }
 
     /// The values of the series whose labels include the text `label`, in the order of the shards.
@@ -35,11 +38,81 @@ impl Metrics {
     }
 }
 
-fn get(admin: SocketAddr) -> io::Result<String> {
-    let (mut socket, mut page) = (TcpStream::connect_timeout(&admin, PATIENCE)?, Vec::new());
-    socket.set_read_timeout(Some(PATIENCE))?;
-    let request = format!("GET /metrics HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n\r\n");
-    socket.write_all(request.as_bytes())?;
-    socket.take(PAGE_BYTES_MAX).read_to_end(&mut page)?;
-    Ok(String::from_utf8_lossy(&page).into_owned())
+/// What an admin listener needs besides its address.
+#[derive(Clone, Default)]
+pub struct AdminAccess {
+    pub transport: Transport,
+    pub token: Option<String>,
+}
+
+impl fmt::Debug for AdminAccess {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("AdminAccess").field("transport", &self.transport).finish_non_exhaustive()
+    }
+}
+
+impl AdminAccess {
+    /// The body of a page. A plain listener on loopback is that of the host behind `link`.
+    pub fn get(&self, address: SocketAddr, path: &str, link: Option<&Link>) -> Result<String, String> {
+        let host = if self.transport.host.is_empty() { &address.to_string() } else { &self.transport.host };
+        let url = format!("http{}://{host}{path}", if self.transport.is_plain() { "" } else { "s" });
+        let login =
+            self.token.as_ref().map_or(String::new(), |token| format!("Authorization: Bearer {token}\r\n"));
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{login}Connection: close\r\n\r\n");
+        let page = match link.filter(|_| address.ip().is_loopback() && self.transport.is_plain()) {
+            Some(link) => link.ask(&Order::Http { address, request }),
+            None => exchange(address, &self.transport, &request),
+        };
+        let page = page.map_err(|error| format!("cannot read {url}: {error}"))?;
+        match (page.split(' ').nth(1), page.split_once("\r\n\r\n")) {
+            (Some("200"), Some((_, body))) => Ok(body.to_owned()),
+            (Some("401" | "403"), _) => Err(format!("{url} needs credentials: check --admin-token-file")),
+            _ => {
+                Err(format!("{url} has no metrics: name the server's admin listener, with https:// for TLS"))
+            }
+        }
+    }
+}
+
+/// Sends an HTTP request, and returns all that comes back.
+pub fn exchange(address: SocketAddr, transport: &Transport, request: &str) -> Result<String, String> {
+    let page = converse(&address.into(), transport.wire(Dialect::Raw), request.into(), PATIENCE, |_| false);
+    page.map(|page| String::from_utf8_lossy(&page).into_owned()).map_err(|error| error.to_string())
+}
+
+/// Sends `out` on a new connection, and reads until the answer `is_done` or the server closes.
+pub fn converse(
+    address: &Address,
+    mut wire: Option<Box<Wire>>,
+    mut out: Vec<u8>,
+    patience: Duration,
+    is_done: impl Fn(&[u8]) -> bool,
+) -> Result<Vec<u8>, Box<dyn Error>> {
+    let mut socket: Socket = match address {
+        Address::Inet(address) => TcpStream::connect_timeout(address, patience)?.into(),
+        Address::Unix(path) => UnixStream::connect(path)?.into(),
+    };
+    socket.set_read_timeout(Some(patience))?;
+    let (began, mut buffer, mut plain, mut answer) = (Instant::now(), [0; 16384], Vec::new(), Vec::new());
+    while !is_done(&answer) {
+        if answer.len() > PAGE_BYTES_MAX || began.elapsed() > 2 * patience {
+            return Err("the answer does not end".into());
+        }
+        let mut packed = Vec::new();
+        match &mut wire {
+            Some(wire) => wire.pack(&mut out, &mut packed),
+            None => packed.append(&mut out),
+        }
+        socket.write_all(&packed)?;
+        let received = match socket.read(&mut buffer) {
+            Ok(0) => break,
+            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+            length => &mut buffer[..length?],
+        };
+        answer.extend_from_slice(match &mut wire {
+            Some(wire) => wire.unpack(received, &mut plain).map(|()| &plain)?,
+            None => received,
+        });
+    }
+    Ok(answer)
 }

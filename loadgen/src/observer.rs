@@ -1,13 +1,64 @@
-//! What the servers of a run used during its measured part.
+//! What the servers of a run are, and what they used during its measured part.
+//!
+//! The figures of a process come from /proc, on this host or through `--server-via`. The admin listener
+//! stands in where the process is unknown.
 
 use crate::balance::{Balance, Reading};
-use crate::host::{Fingerprint, ProcessUsage};
+use crate::dialect::{Dialect, native, nats};
+use crate::host::{Fingerprint, Link, Order, ProcessUsage};
+use crate::local_server;
+use crate::metrics::{self, AdminAccess, Metrics};
 use crate::workload::Workload;
+use ringbolt_protocol::native::control::Control;
+use ringbolt_protocol::native::decode::{Decoded, Frame, decode_frame};
+use ringbolt_protocol::nats::client::ServerOp;
+use ringbolt_protocol::text;
+use ringbolt_ring::Address;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+/// A server that has stalled must not hold up the end of the run.
+const GREETING_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// How the generator reaches a server's host and its admin listener.
 #[derive(Clone, Debug, Default)]
-pub struct Remote {}
+pub struct Remote {
+    pub(crate) via: Option<Arc<Via>>,
+    pub(crate) admin: AdminAccess,
+    /// The first server, once it has been reached.
+    pub(crate) address: Option<Address>,
+    /// The servers' processes on the host behind `via`.
+    pub(crate) pids: Vec<u32>,
+}
+
+/// A command prefix. It runs when it is first needed, and serves all runs of the command.
+#[derive(Debug)]
+pub(crate) struct Via {
+    prefix: String,
+    pub ip: Option<IpAddr>,
+    link: OnceLock<Result<Arc<Link>, String>>,
+}
+
+impl Via {
+    pub fn new(prefix: &str, ip: Option<IpAddr>) -> Via {
+        Via { prefix: prefix.to_owned(), ip, link: OnceLock::new() }
+    }
+}
+
+impl Remote {
+    /// `None` without `--server-via`.
+    pub(crate) fn link(&self) -> Result<Option<Arc<Link>>, String> {
+        let open = |via: &Arc<Via>| via.link.get_or_init(|| Link::open(&via.prefix).map(Arc::new)).clone();
+        self.via.as_ref().map(open).transpose()
+    }
+
+    pub(crate) fn metrics(&self, admin: SocketAddr) -> Result<Metrics, String> {
+        self.admin.get(admin, "/metrics", self.link()?.as_deref()).map(Metrics)
+    }
+}
 
 /// What a run records of the server that it has measured.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -24,6 +75,9 @@ pub struct Observer<'w> {
     workload: &'w Workload,
     pid: Option<u32>,
     shards: Option<Result<Reading, String>>,
+    /// When the admin listener was read, and the usage that it reported.
+    reported: Option<(Instant, ProcessUsage)>,
+    began: Instant,
     before: Vec<Option<ProcessUsage>>,
 }
 
@@ -40,28 +94,108 @@ pub struct Observed {
 impl<'w> Observer<'w> {
     /// Call this before the load starts.
     pub fn new(workload: &'w Workload, pid: Option<u32>) -> Observer<'w> {
-        Observer { workload, pid, shards: None, before: Vec::new() }
+        Observer { workload, pid, shards: None, reported: None, began: Instant::now(), before: Vec::new() }
     }
 
     /// Call this shortly before the measured part, so that the cost of reading is not the messages'.
     pub fn prepare(&mut self) {
-        self.shards = Some(Reading::take(self.workload.admin, self.pid));
+        let reading = Reading::take(self.workload, self.pid);
+        self.reported = self.reported_usage(&reading);
+        self.shards = Some(reading);
     }
 
     pub fn begin(&mut self) {
-        self.before = self.usage();
+        (self.began, self.before) = (Instant::now(), self.usage());
     }
 
     pub fn end(self) -> Observed {
         let mut nodes = self.before.iter().zip(self.usage()).map(|(before, after)| before.zip(after));
         let (server, other_nodes) = (nodes.next().flatten(), nodes.flatten().collect());
-        let since = |before: Reading| Reading::take(self.workload.admin, self.pid)?.since(&before);
-        let shards = self.shards.map_or(Ok(None), |before| before.and_then(since));
-        Observed { server, other_nodes, shards, facts: None }
+        let reading = Reading::take(self.workload, self.pid);
+        let reported = self.reported.zip(self.reported_usage(&reading));
+        let shards = self.shards.as_ref().map_or(Ok(None), |before| reading?.since(before.as_ref()?));
+        // The listener of another server fails the reading of the shards.
+        let reported = reported.filter(|_| shards.is_ok()).map(|((read, mut before), (ended, after))| {
+            let early = (self.began - read).as_secs_f64() / (ended - read).as_secs_f64().max(1e-9);
+            before.cpu_seconds += early * (after.cpu_seconds - before.cpu_seconds);
+            (before, after)
+        });
+        let facts = self.facts(shards.is_ok());
+        Observed { server: server.or(reported), other_nodes, shards, facts }
     }
 
     fn usage(&self) -> Vec<Option<ProcessUsage>> {
+        let remote = &self.workload.remote;
+        if let Ok(Some(link)) = remote.link() {
+            return link.ask(&Order::Usage(remote.pids.clone())).unwrap_or_default();
+        }
         let pids = [self.pid].into_iter().chain(self.workload.other_nodes.iter().map(|node| node.pid));
         pids.map(|pid| ProcessUsage::read(pid?).ok()).collect()
     }
+
+    /// `None` for a cluster, because the usage of one node would pass for that of all.
+    fn reported_usage(&self, reading: &Result<Reading, String>) -> Option<(Instant, ProcessUsage)> {
+        let (Ok(Reading::Metrics(metrics)), []) = (reading, &self.workload.other_nodes[..]) else {
+            return None;
+        };
+        let (now, cpu_seconds) = (Instant::now(), metrics.sum("ringbolt_cpu_seconds_total").ok()?);
+        Some((now, ProcessUsage { cpu_seconds, resident_bytes: self.varz()?["mem"].as_u64()? }))
+    }
+
+    fn varz(&self) -> Option<Value> {
+        let remote = &self.workload.remote;
+        let page = remote.admin.get(self.workload.admin?, "/varz", remote.link().ok()?.as_deref()).ok()?;
+        serde_json::from_str(&page).ok()
+    }
+
+    fn facts(&self, is_admin_right: bool) -> Option<ServerFacts> {
+        let remote = &self.workload.remote;
+        let address = remote.address.as_ref()?;
+        // Without a known process, a local address may be a tunnel.
+        let has_process = self.before.first().is_some_and(Option::is_some);
+        let is_local = remote.via.is_none() && has_process && local_server::is_local(address);
+        let host = match remote.link() {
+            Ok(Some(link)) => link.ask(&Order::Fingerprint(remote.pids.first().copied())).ok(),
+            _ if is_local || !is_admin_right => None,
+            _ => self.varz().map(|varz| Fingerprint::of_varz(&varz)),
+        };
+        let (name, version) = greeting(self.workload, address).unzip();
+        Some(ServerFacts { name, version, is_local, host })
+    }
+}
+
+/// The name and the version with which a server greets. It is asked after the run, whose login was accepted.
+fn greeting(workload: &Workload, address: &Address) -> Option<(String, String)> {
+    let (dialect, transport) = (workload.dialect, &workload.transport);
+    if !matches!(dialect, Dialect::Native | Dialect::Nats) {
+        return None;
+    }
+    let mut hello = Vec::new();
+    transport.greet(dialect, &mut hello);
+    // A NATS server sends INFO first, and would log a client that leaves before its handshake and login.
+    dialect.barrier(&mut hello);
+    let is_done = |bytes: &[u8]| match dialect {
+        Dialect::Native => welcome(bytes).is_some(),
+        _ => memchr::memmem::find(bytes, b"PONG\r\n").is_some(),
+    };
+    let bytes =
+        metrics::converse(address, transport.wire(dialect), hello, GREETING_TIME_MAX, is_done).ok()?;
+    if dialect == Dialect::Native { welcome(&bytes) } else { info(&bytes) }
+}
+
+fn welcome(mut bytes: &[u8]) -> Option<(String, String)> {
+    while let Ok(Decoded::Frame { frame, consumed }) = decode_frame(bytes, &native::LIMITS) {
+        if let Frame::Control(Control::Welcome(welcome)) = frame {
+            return Some((text::line(welcome.server_name), text::line(welcome.server_version)));
+        }
+        bytes = &bytes[consumed..];
+    }
+    None
+}
+
+fn info(bytes: &[u8]) -> Option<(String, String)> {
+    let (ServerOp::Info(info), _) = nats::operation(bytes).ok()?? else { return None };
+    let info: Value = serde_json::from_slice(info).ok()?;
+    let field = |name: &str| info[name].as_str().map(text::line);
+    Some((field("server_name")?, field("ringbolt").or_else(|| field("version"))?))
 }

@@ -1,6 +1,7 @@
 //! Servers the generator starts itself: pinned, awaited, and stopped whatever happens.
 
 use crate::dialect::Dialect;
+use crate::host::{Link, Order};
 use crate::interrupts::{self, Guard};
 use crate::parse::parse_cores;
 use crate::production;
@@ -8,13 +9,15 @@ use crate::transport::Transport;
 use ringbolt_ring::{Address, Backend};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use rustix::thread::{CpuSet, sched_setaffinity};
-use std::io;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use serde::{Deserialize, Serialize};
+use std::io::{self, Write};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tempfile::{NamedTempFile, TempDir};
 
 /// A server has this long to listen.
 const START_TIME_MAX: Duration = Duration::from_secs(20);
@@ -23,17 +26,27 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub struct ServerProcess {
-    child: Child,
+    process: Process,
     /// TCP, or the Unix socket if that was asked for.
     pub address: Address,
-    ports_file: Option<PathBuf>,
-    /// Removed after the server has stopped.
-    pub(crate) store: Option<tempfile::TempDir>,
-    _guard: Guard,
+    admin: Option<SocketAddr>,
+    /// Both directories are removed after the server has stopped.
+    _files: Option<TempDir>,
+    _store: Option<TempDir>,
+}
+
+#[derive(Debug)]
+enum Process {
+    Here {
+        child: Child,
+        _guard: Guard,
+    },
+    /// The helper on the server's host owns the process and its directories.
+    There(Arc<Link>, u32),
 }
 
 /// Which of the server's listeners is driven.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Door {
     Native,
     NativeUnix,
@@ -67,17 +80,150 @@ fn server_command(program: impl AsRef<std::ffi::OsStr>) -> Command {
     command
 }
 
+/// How ringbolt-server is started, in a form that can be sent to another host.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Launch {
+    pub cores: String,
+    pub flags: Vec<String>,
+    pub door: Door,
+    /// Of the listener that is driven. The others stay on loopback.
+    pub ip: IpAddr,
+    pub websocket: bool,
+    pub production: bool,
+    /// The certificate with its key, and whether the handshake comes first.
+    pub tls: Option<(String, bool)>,
+    pub has_store: bool,
+    /// Where the store is made, if not in the temporary directory.
+    pub store_parent: Option<PathBuf>,
+}
+
+impl Launch {
+    pub fn new(cores: &str, flags: &[String], door: Door, transport: &Transport) -> Result<Launch, String> {
+        if door == Door::NativeUnix && !transport.is_plain() {
+            return Err("--unix cannot be combined with TLS or WebSocket".to_owned());
+        }
+        let made = transport.tls.as_ref().and_then(|tls| Some((tls.certificate.as_ref()?, tls.first)));
+        let tls = made.map(|(made, first)| std::fs::read_to_string(&made.path).map(|pem| (pem, first)));
+        Ok(Launch {
+            cores: cores.to_owned(),
+            flags: flags.to_vec(),
+            door,
+            ip: [127, 0, 0, 1].into(),
+            websocket: transport.websocket,
+            production: transport.production,
+            tls: tls
+                .transpose()
+                .map_err(|error| format!("cannot read the generated certificate: {error}"))?,
+            has_store: false,
+            store_parent: None,
+        })
+    }
+
+    /// Starts the server on this host, on free ports.
+    pub fn start(&self, program: &Path) -> Result<ServerProcess, String> {
+        let folder = |parent: Option<&PathBuf>, prefix| {
+            let parent = parent.cloned().unwrap_or_else(std::env::temp_dir);
+            TempDir::with_prefix_in(prefix, &parent)
+                .map_err(|error| format!("cannot make a directory in {}: {error}", parent.display()))
+        };
+        let files = folder(None, "ringbolt-")?;
+        let store =
+            self.has_store.then(|| folder(self.store_parent.as_ref(), "ringbolt-streams-")).transpose()?;
+        let (ports, socket) = (files.path().join("ports"), files.path().join("socket"));
+        let mut command = self.command(program, files.path())?;
+        command.arg("--ports-file").arg(&ports);
+        if self.door == Door::NativeUnix {
+            command.arg("--native-unix").arg(&socket);
+        }
+        if let Some(store) = &store {
+            command.arg("--streams-directory").arg(store.path());
+        }
+        command.args(&self.flags).stdin(Stdio::null()).stdout(Stdio::null());
+        // A second signal would not stop a server that starts during its cleanup.
+        interrupts::check()?;
+        let child = start(command, &[]).map_err(|error| {
+            format!("cannot start {} ({error}): build it with `cargo build --release`", program.display())
+        })?;
+        let mut server = ServerProcess::new(child, Address::Unix(socket), Some(files), store);
+        let tcp = server.await_until(|| read_port(&ports, self.listener()))?;
+        if self.door != Door::NativeUnix {
+            let ip = if tcp.ip().is_unspecified() { self.ip } else { tcp.ip() };
+            server.address = SocketAddr::new(ip, tcp.port()).into();
+        }
+        server.admin = read_port(&ports, "admin");
+        Ok(server)
+    }
+
+    fn listener(&self) -> &'static str {
+        match self.door {
+            _ if self.websocket => "websocket",
+            Door::Nats => "nats",
+            Door::Mqtt => "mqtt",
+            Door::Native | Door::NativeUnix => "native",
+        }
+    }
+
+    fn command(&self, program: &Path, files: &Path) -> Result<Command, String> {
+        let mut command = server_command(program);
+        // The metrics show how several shards have shared the work.
+        let has_shards =
+            self.cores.contains([',', '-']) || self.flags.iter().any(|flag| flag.starts_with("--shards"));
+        let (driven, local) = (SocketAddr::new(self.ip, 0).to_string(), "127.0.0.1:0");
+        let mut defaults =
+            vec![("admin", if has_shards { local } else { "off" }), (self.listener(), &driven)];
+        defaults
+            .extend([("native", local), ("nats", local)].iter().filter(|(name, _)| *name != self.listener()));
+        if self.production {
+            command.args(with_file(Path::new("nats"), &files.join("conf"), production::CONFIG)?);
+            // In this mode `--log` names a file, and every start would warn of the plain passwords.
+            command.env("RINGBOLT_LOG", "error");
+        } else {
+            defaults.push(("log", "warn"));
+            command.envs((!self.ip.is_loopback()).then_some(("RINGBOLT_OPEN", "yes")));
+        }
+        command.args(["--cores", &self.cores]);
+        for (flag, value) in defaults.into_iter().map(|(name, value)| (format!("--{name}"), value)) {
+            if !self.flags.iter().any(|given| given.split('=').next() == Some(&flag)) {
+                command.args([&flag, value]);
+            }
+        }
+        if let Some((pem, is_first)) = &self.tls {
+            // Only the owner can read a temporary file.
+            let written = NamedTempFile::new_in(files).and_then(|mut file| {
+                file.write_all(pem.as_bytes())?;
+                Ok(file.keep()?.1)
+            });
+            let path = written.map_err(|error| format!("cannot write the certificate: {error}"))?;
+            for flag in ["--tls-cert-file", "--tls-key-file", "--tls-ca-file"] {
+                command.arg(flag).arg(&path);
+            }
+            command.args(is_first.then_some("--tls-handshake-first=yes"));
+            // It keeps to its cores, unless its flags say otherwise: the others are the generator's.
+            command.env("RINGBOLT_TLS_HANDSHAKE_THREADS", "0");
+        }
+        Ok(command)
+    }
+}
+
 impl ServerProcess {
-    fn new(child: Child, address: Address, ports_file: Option<PathBuf>) -> ServerProcess {
-        let (pid, file) = (Pid::from_child(&child), ports_file.clone());
-        let guard = interrupts::guard(move || {
+    fn new(child: Child, address: Address, files: Option<TempDir>, store: Option<TempDir>) -> ServerProcess {
+        let pid = Pid::from_child(&child);
+        let folders: Vec<PathBuf> =
+            files.iter().chain(&store).map(|folder| folder.path().to_owned()).collect();
+        let _guard = interrupts::guard(move || {
             // Until it has ended it has its ports.
             if kill_process(pid, Signal::KILL).is_ok() {
                 let _ = waitpid(Some(pid), WaitOptions::empty());
             }
-            remove_files(file.as_deref());
+            folders.iter().for_each(|folder| drop(std::fs::remove_dir_all(folder)));
         });
-        ServerProcess { child, address, ports_file, store: None, _guard: guard }
+        ServerProcess {
+            process: Process::Here { child, _guard },
+            address,
+            admin: None,
+            _files: files,
+            _store: store,
+        }
     }
 
     /// Starts ringbolt-server on `cores` and free ports, to be driven at `door`.
@@ -88,69 +234,15 @@ impl ServerProcess {
         door: Door,
         transport: &Transport,
     ) -> Result<ServerProcess, String> {
-        if door == Door::NativeUnix && !transport.is_plain() {
-            return Err("--unix cannot be combined with TLS or WebSocket".to_owned());
-        }
-        static NUMBER: AtomicU32 = AtomicU32::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let ports_file = std::env::temp_dir().join(format!("ringbolt-{}-{number}.ports", std::process::id()));
-        let _ = std::fs::remove_file(&ports_file);
-        let mut command = server_command(program);
-        // The metrics show how several shards have shared the work.
-        let has_shards = cores.contains([',', '-']) || flags.iter().any(|flag| flag.starts_with("--shards"));
-        let mut defaults = vec![["--admin", if has_shards { "127.0.0.1:0" } else { "off" }]];
-        if transport.production {
-            let file = ports_file.with_extension("conf");
-            command.args(with_file(Path::new("nats"), &file, production::CONFIG)?);
-            // In this mode `--log` names a file, and every start would warn of the plain passwords.
-            command.env("RINGBOLT_LOG", "error");
-        } else {
-            defaults.push(["--log", "warn"]);
-        }
-        command.args(["--cores", cores, "--native", "127.0.0.1:0", "--nats", "127.0.0.1:0"]);
-        for default in defaults {
-            if !flags.iter().any(|flag| flag == default[0]) {
-                command.args(default);
-            }
-        }
-        command.arg("--ports-file").arg(&ports_file).args(flags).stdin(Stdio::null()).stdout(Stdio::null());
-        let socket = ports_file.with_extension("socket");
-        if door == Door::NativeUnix {
-            command.arg("--native-unix").arg(&socket);
-        }
-        if door == Door::Mqtt {
-            command.args(["--mqtt", "127.0.0.1:0"]);
-        }
-        if transport.websocket {
-            command.args(["--websocket", "127.0.0.1:0"]);
-        }
-        if let Some(tls) = &transport.tls
-            && let Some(made) = &tls.certificate
-        {
-            for flag in ["--tls-cert-file", "--tls-key-file", "--tls-ca-file"] {
-                command.arg(flag).arg(&made.path);
-            }
-            command.args(tls.first.then_some("--tls-handshake-first=yes"));
-            // It keeps to its cores, unless its flags say otherwise: the others are the generator's.
-            command.env("RINGBOLT_TLS_HANDSHAKE_THREADS", "0");
-        }
-        // A second signal would not stop a server that starts during its cleanup.
+        Launch::new(cores, flags, door, transport)?.start(program)
+    }
+
+    /// Has the helper on another host start a server.
+    pub(crate) fn through(link: Arc<Link>, order: &Order) -> Result<ServerProcess, String> {
         interrupts::check()?;
-        let child = start(command, &[]).map_err(|error| {
-            format!("cannot start {} ({error}): build it with `cargo build --release`", program.display())
-        })?;
-        let mut server = ServerProcess::new(child, Address::Unix(socket), Some(ports_file.clone()));
-        let key = match door {
-            _ if transport.websocket => "websocket",
-            Door::Nats => "nats",
-            Door::Mqtt => "mqtt",
-            Door::Native | Door::NativeUnix => "native",
-        };
-        let tcp = server.await_until(|| read_port(&ports_file, key))?;
-        if door != Door::NativeUnix {
-            server.address = tcp.into();
-        }
-        Ok(server)
+        let (pid, address, admin): (u32, String, _) = link.ask(order)?;
+        let address = parse_address(&address)?;
+        Ok(ServerProcess { process: Process::There(link, pid), address, admin, _files: None, _store: None })
     }
 
     /// Starts any server by its command line, pinned to `cores`, and waits until `address` accepts.
@@ -164,19 +256,25 @@ impl ServerProcess {
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         interrupts::check()?;
         let child = start(command, &cores).map_err(|error| format!("cannot start {program}: {error}"))?;
-        let mut server = ServerProcess::new(child, address.into(), None);
+        let mut server = ServerProcess::new(child, address.into(), None, None);
         server.await_until(|| TcpStream::connect_timeout(&address, Duration::from_millis(200)).ok())?;
         Ok(server)
     }
 
     /// Returns whether it ended without being killed.
     pub fn stop(&mut self) -> bool {
+        let child = match &mut self.process {
+            Process::Here { child, .. } => child,
+            Process::There(link, pid) => {
+                return link.ask(&Order::Stop { pid: *pid, at_once: false }) == Ok(true);
+            }
+        };
         // SIGTERM first, so that it leaves in order.
-        let runs = matches!(self.child.try_wait(), Ok(None));
-        let asked = runs && kill_process(Pid::from_child(&self.child), Signal::TERM).is_ok();
+        let runs = matches!(child.try_wait(), Ok(None));
+        let asked = runs && kill_process(Pid::from_child(child), Signal::TERM).is_ok();
         let started = Instant::now();
         while asked && started.elapsed() < STOP_TIME_MAX {
-            if let Ok(Some(_)) = self.child.try_wait() {
+            if let Ok(Some(_)) = child.try_wait() {
                 return true;
             }
             std::thread::sleep(Duration::from_millis(10));
@@ -188,17 +286,23 @@ impl ServerProcess {
     /// `kill -9`, and waits until it is gone.
     pub fn kill(&mut self) {
         // Already gone is as good.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        match &mut self.process {
+            Process::Here { child, .. } => drop((child.kill(), child.wait())),
+            Process::There(link, pid) => drop(link.ask::<bool>(&Order::Stop { pid: *pid, at_once: true })),
+        }
     }
 
     /// Where ringbolt-server shows its metrics, if it has several shards or its flags asked for that.
     pub fn admin(&self) -> Option<SocketAddr> {
-        read_port(self.ports_file.as_ref()?, "admin")
+        self.admin
     }
 
+    /// On the server's host.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        match &self.process {
+            Process::Here { child, .. } => child.id(),
+            Process::There(_, pid) => *pid,
+        }
     }
 
     fn await_until<T>(&mut self, mut ready: impl FnMut() -> Option<T>) -> Result<T, String> {
@@ -207,7 +311,9 @@ impl ServerProcess {
             if let Some(value) = ready() {
                 return Ok(value);
             }
-            if let Ok(Some(status)) = self.child.try_wait() {
+            if let Process::Here { child, .. } = &mut self.process
+                && let Ok(Some(status)) = child.try_wait()
+            {
                 return Err(format!("the server exited during startup ({status}): see its output above"));
             }
             if started.elapsed() > START_TIME_MAX {
@@ -222,16 +328,14 @@ impl ServerProcess {
 impl Drop for ServerProcess {
     fn drop(&mut self) {
         self.stop();
-        remove_files(self.ports_file.as_deref());
     }
 }
 
-/// The ports file, and the Unix socket and configuration beside it.
-fn remove_files(ports_file: Option<&Path>) {
-    if let Some(path) = ports_file {
-        let _ = std::fs::remove_file(path);
-        let _ = std::fs::remove_file(path.with_extension("socket"));
-        let _ = std::fs::remove_file(path.with_extension("conf"));
+/// Reads an address as it is displayed.
+pub(crate) fn parse_address(text: &str) -> Result<Address, String> {
+    match text.strip_prefix("unix:") {
+        Some(path) => Ok(Address::Unix(path.into())),
+        None => text.parse().map(Address::Inet).map_err(|error| format!("{text}: {error}")),
     }
 }
 

@@ -1,21 +1,22 @@
-//! Switches a profile on and off through `ringbolt-tune try`.
+//! Switches a profile or an IRQ plan on and off through `ringbolt-tune try`.
 //!
 //! The tuner restores the host when its standard input closes. The kernel closes that pipe however this
 //! process ends, so not even a crash leaves the host tuned.
 
+use crate::host::{Link, Order};
 use crate::interrupts::{self, Guard};
 use crate::words::tell;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
 use std::io::{self, BufRead, BufReader, PipeReader, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The tuner's exit code for a user who is not root.
 const EXIT_NEEDS_ROOT: i32 = 77;
-
-/// The latest tuner. It holds the host's lock while it runs, so equal requests must share it.
-static LATEST: Mutex<Weak<Mutex<Tuner>>> = Mutex::new(Weak::new());
 
 /// The tuner: `RINGBOLT_TUNE` (empty for none), else beside this program, else on the `PATH`, else in the
 /// checkout that contains the current directory.
@@ -34,7 +35,7 @@ pub fn find() -> Result<PathBuf, String> {
 }
 
 /// What a profile would do to this host.
-#[derive(Clone, Default, PartialEq, Debug)]
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Preview {
     /// The number of values that would change.
     pub changes: usize,
@@ -42,78 +43,108 @@ pub struct Preview {
     pub skipped: Vec<String>,
 }
 
+/// What is tried: a profile, a plan for the interrupts and queues of a network card, or both.
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Tuning {
+    pub profile: Option<String>,
+    pub nic: Option<String>,
+    /// The server's cores, if they are known.
+    pub cores: Vec<usize>,
+    /// More words for the tuner, such as `--without` and `thp`.
+    pub options: Vec<String>,
+}
+
+impl Tuning {
+    pub fn of_profile(profile: &str) -> Tuning {
+        Tuning { profile: Some(profile.to_owned()), ..Tuning::default() }
+    }
+}
+
+impl fmt::Display for Tuning {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let profile = self.profile.iter().map(|profile| format!("profile {profile}"));
+        let parts = Vec::from_iter(profile.chain(self.nic.iter().map(|nic| format!("IRQ plan for {nic}"))));
+        write!(out, "{}", parts.join(" and "))?;
+        self.options.iter().try_for_each(|word| write!(out, " {word}"))
+    }
+}
+
 /// Previews a profile without applying it. Fails if this process could not apply it now.
 pub fn check(script: &Path, profile: &str, server_cores: &[usize]) -> Result<Preview, String> {
-    Ok(reserve(script, profile, server_cores)?.tuner().preview.clone())
+    let tuning = Tuning { cores: server_cores.to_vec(), ..Tuning::of_profile(profile) };
+    Ok(Tuner::start(Request { script: script.to_owned(), tuning })?.preview.clone())
 }
 
-/// While it exists, no other tuner can change the host, so all runs without the profile see the same host.
-#[derive(Clone, Debug)]
-pub struct Reservation(Arc<Mutex<Tuner>>);
+/// While it exists, no other tuner can change the host, so all runs without the tuning see the same host.
+/// Dropping it restores the settings from before; the tuner's journal never changes.
+pub(crate) struct Reservation {
+    place: Place,
+    pub preview: Preview,
+}
+
+enum Place {
+    Here { tuner: Arc<Mutex<Tuner>>, _guard: Guard },
+    There(Arc<Link>),
+}
+
+fn lock(tuner: &Mutex<Tuner>) -> MutexGuard<'_, Tuner> {
+    tuner.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 impl Reservation {
-    fn tuner(&self) -> MutexGuard<'_, Tuner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Reserves the host behind `link`, or else this one.
+    pub fn new(link: Option<Arc<Link>>, tuning: &Tuning) -> Result<Reservation, String> {
+        if let Some(link) = link {
+            // A plain word is the name of a shipped profile.
+            let file = tuning.profile.as_ref().filter(|name| name.contains(['/', '.']));
+            let text = file.and_then(|path| std::fs::read(path).ok());
+            let text = text.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+            let preview = link.ask(&Order::Reserve(tuning.clone(), text))?;
+            return Ok(Reservation { place: Place::There(link), preview });
+        }
+        let tuner = Tuner::start(Request { script: find()?, tuning: tuning.clone() })?;
+        let (preview, tuner) = (tuner.preview.clone(), Arc::new(Mutex::new(tuner)));
+        let at_once = Arc::clone(&tuner);
+        let _guard = interrupts::guard(move || lock(&at_once).close());
+        Ok(Reservation { place: Place::Here { tuner, _guard }, preview })
     }
-}
 
-/// Reserves the host for calls of [`Applied::new`] with the same arguments.
-pub fn reserve(script: &Path, profile: &str, server_cores: &[usize]) -> Result<Reservation, String> {
-    let request =
-        Request { script: script.to_owned(), profile: profile.to_owned(), cores: server_cores.to_vec() };
-    let mut latest = LATEST.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(held) = latest.upgrade().map(Reservation).filter(|held| held.tuner().request == request) {
-        return Ok(held);
-    }
-    let tuner = Arc::new(Mutex::new(Tuner::start(request)?));
-    *latest = Arc::downgrade(&tuner);
-    Ok(Reservation(tuner))
-}
-
-/// A profile in force. Dropping it restores the settings from before; the tuner's journal never changes.
-#[derive(Debug)]
-pub struct Applied {
-    reservation: Reservation,
-    _guard: Guard,
-}
-
-impl Applied {
-    pub fn new(script: &Path, profile: &str, server_cores: &[usize]) -> Result<Applied, String> {
-        let reservation = reserve(script, profile, server_cores)?;
-        let at_once = reservation.clone();
-        let guard = interrupts::guard(move || at_once.tuner().close());
-        reservation.tuner().switch_on()?;
-        let applied = Applied { reservation, _guard: guard };
-        // A second signal may be ending the program, and a server that started now would outlive it.
-        interrupts::check()?;
-        Ok(applied)
-    }
-}
-
-impl Drop for Applied {
-    fn drop(&mut self) {
-        if let Err(error) = self.reservation.tuner().order("off") {
-            tell(error);
+    pub fn switch(&self, is_on: bool) -> Result<(), String> {
+        match &self.place {
+            Place::There(link) => link.ask(&Order::Switch(is_on)),
+            Place::Here { tuner, .. } if is_on => lock(tuner).switch_on(),
+            Place::Here { tuner, .. } => lock(tuner).order("off").map(drop),
         }
     }
 }
 
-#[derive(PartialEq, Debug)]
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        match &self.place {
+            Place::Here { tuner, .. } => lock(tuner).close(),
+            // After a lost connection, the helper restores its host.
+            Place::There(link) => drop(link.ask::<()>(&Order::Release)),
+        }
+    }
+}
+
+#[derive(Debug)]
 struct Request {
     script: PathBuf,
-    profile: String,
-    cores: Vec<usize>,
+    tuning: Tuning,
 }
 
 impl Request {
     fn command(&self) -> Command {
+        let Tuning { profile, nic, cores, options } = &self.tuning;
         let mut command = Command::new(&self.script);
         // In a process group of its own, it survives a signal to this group and can restore the host.
-        command.args(["try", &self.profile]).process_group(0);
-        if !self.cores.is_empty() {
-            let cores: Vec<String> = self.cores.iter().map(usize::to_string).collect();
+        command.arg("try").args(profile).args(nic.iter().flat_map(|nic| ["--nic", nic])).process_group(0);
+        if !cores.is_empty() {
+            let cores = Vec::from_iter(BTreeSet::from_iter(cores).into_iter().map(usize::to_string));
             command.args(["--cores", &cores.join(",")]);
         }
+        command.args(options);
         command
     }
 
@@ -144,6 +175,12 @@ impl Tuner {
         let output = BufReader::new(output);
         let mut tuner = Tuner { request, child, output, preview: Preview::default(), refused: Vec::new() };
         let answer = tuner.answer("ready")?;
+        let notes = Vec::from_iter(answer.lines.iter().filter_map(|line| line.trim().strip_prefix("note ")));
+        // Every plan has a note. A tuner up to 0.5.0 accepts --nic and ignores it.
+        if tuner.request.tuning.nic.is_some() && notes.is_empty() {
+            return Err(format!("{} is too old to try an IRQ plan", tuner.request.script.display()));
+        }
+        notes.iter().for_each(|note| tell(format_args!("ringbolt-tune: {}", note.trim())));
         tuner.preview = Preview { changes: answer.count, skipped: answer.rows(&["skip"]) };
         Ok(tuner)
     }
@@ -156,7 +193,7 @@ impl Tuner {
             self.refused = refused;
         }
         if answer.count == 0 {
-            return Err(format!("the profile {} changes nothing on this host", self.request.profile));
+            return Err(format!("the {} changes nothing on this host", self.request.tuning));
         }
         Ok(())
     }

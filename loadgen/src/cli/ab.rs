@@ -2,7 +2,9 @@
 
 use super::compare::GateArgs;
 use super::run::RunArgs;
-use crate::ab::{self, Variant};
+use crate::ab::{self, Server, Variant};
+use crate::parse::parse_cores;
+use crate::tuning::Tuning;
 use crate::words::tell;
 
 #[derive(clap::Args, Debug)]
@@ -16,9 +18,8 @@ pub struct AbArgs {
     /// Second variant, in the same form as --a
     #[arg(long, value_name = "VARIANT", default_value = "", allow_hyphen_values = true)]
     b: String,
-    /// Apply this ringbolt-tune profile for the second variant
-    #[arg(long, value_name = "PROFILE")]
-    profile: Option<String>,
+    #[command(flatten)]
+    tuning: TuningArgs,
     /// Pairs of runs, which measure for 2s each unless --duration is given
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
@@ -28,23 +29,72 @@ pub struct AbArgs {
     run: RunArgs,
 }
 
+#[derive(clap::Args, Debug)]
+struct TuningArgs {
+    /// Apply this ringbolt-tune profile to the server's host for the second variant
+    #[arg(long, value_name = "PROFILE")]
+    profile: Option<String>,
+    /// Enable an opt-in row of the profile, or override a row's value; may be repeated
+    #[arg(long, value_name = "KEY[=VALUE]", requires = "profile", help_heading = "Tuning")]
+    with: Vec<String>,
+    /// Leave out a row of the profile; may be repeated
+    #[arg(long, value_name = "KEY", requires = "profile", help_heading = "Tuning")]
+    without: Vec<String>,
+    /// Apply the IRQ plan for this network card of the server's host for the second variant
+    #[arg(long, value_name = "NAME", help_heading = "Tuning")]
+    nic: Option<String>,
+    /// Receive packet steering in the IRQ plan [default: auto]
+    #[arg(long, value_parser = ["auto", "on", "off"], requires = "nic", help_heading = "Tuning")]
+    rps: Option<String>,
+    /// Interrupt delay of the card in the IRQ plan, in microseconds
+    #[arg(long, value_name = "N", requires = "nic", help_heading = "Tuning")]
+    rx_usecs: Option<String>,
+    /// Move other interrupts off the server's cores in the IRQ plan
+    #[arg(long, requires = "nic", help_heading = "Tuning")]
+    isolate: bool,
+}
+
+impl TuningArgs {
+    fn tuning(&self, cores: Vec<usize>) -> Option<Tuning> {
+        let valued = [
+            ("--with", self.with.as_slice()),
+            ("--without", self.without.as_slice()),
+            ("--rps", self.rps.as_slice()),
+            ("--rx-usecs", self.rx_usecs.as_slice()),
+        ];
+        let words =
+            valued.into_iter().flat_map(|(flag, values)| values.iter().flat_map(move |value| [flag, value]));
+        let options = words.chain(self.isolate.then_some("--isolate")).map(str::to_owned).collect();
+        let tuning = Tuning { profile: self.profile.clone(), nic: self.nic.clone(), cores, options };
+        (tuning.profile.is_some() || tuning.nic.is_some()).then_some(tuning)
+    }
+}
+
 impl AbArgs {
     pub fn plan(&self) -> Result<ab::Plan, String> {
-        let mut variants = [Variant::parse(&self.a)?, Variant::parse(&self.b)?];
-        if let Some(profile) = &self.profile {
-            variants = ab::with_profile(variants, profile);
+        let trial = self.run.trial()?;
+        let is_running = trial.server.address.is_some();
+        let parse = |text| Variant::parse_for(text, trial.workload.dialect);
+        let mut variants = [parse(&self.a)?, parse(&self.b)?];
+        if is_running {
+            if !self.a.is_empty() || !self.b.is_empty() {
+                return Err("--a and --b start their own servers: remove them, or --address".to_owned());
+            }
+            variants.iter_mut().for_each(|variant| variant.server = Server::Running);
+        }
+        let cores = self.run.server_cores.as_deref().map(parse_cores).transpose()?;
+        if let Some(tuning) = self.tuning.tuning(cores.unwrap_or_default()) {
+            variants = ab::with_tuning(variants, tuning);
         }
         if variants[0] == variants[1] {
-            return Err("both variants are the same: set --a, --b or --profile".to_owned());
+            return Err("both variants are the same: set --a, --b, --profile or --nic".to_owned());
         }
-        if !self.run.trial()?.workload.other_nodes.is_empty() {
-            return Err("`ab` starts its own servers: remove the list in --address".to_owned());
+        if !trial.workload.other_nodes.is_empty() {
+            return Err("`ab` tunes the host of one server: remove the list in --address".to_owned());
         }
         let overridden = [
-            ("--address", self.run.address.is_some()),
-            ("--server-pid", !self.run.server_pid.is_empty()),
+            ("--server-pid", !is_running && !self.run.server_pid.is_empty()),
             ("--server-flags", !self.run.server_flags.is_empty()),
-            ("--dialect", self.run.transport.is_other_plain_dialect()),
             ("--name", self.run.name.is_some()),
         ];
         for (flag, _) in overridden.into_iter().filter(|(_, is_given)| *is_given) {
@@ -52,7 +102,7 @@ impl AbArgs {
         }
         Ok(ab::Plan {
             variants,
-            trial: self.run.trial()?,
+            trial,
             rounds: self.rounds,
             gate: self.gate.gate(),
             out: self.run.out.clone(),

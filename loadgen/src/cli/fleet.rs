@@ -22,6 +22,10 @@ pub struct FleetArgs {
     /// Take a job from standard input; `fleet` passes this to the processes that it starts
     #[arg(long, group = "generators", conflicts_with_all = ["processes", "via", "run"])]
     worker: bool,
+    /// Start, tune and measure servers for the generator on standard input; --server-via passes this
+    #[arg(long, hide = true, group = "generators")]
+    #[arg(conflicts_with_all = ["processes", "via", "worker", "run"])]
+    server_host: bool,
     /// Options of a run. Each process applies the whole load
     #[arg(last = true, value_name = "RUN OPTIONS")]
     run: Vec<String>,
@@ -40,6 +44,9 @@ pub fn check_member(trial: &Trial) -> Result<(), String> {
 
 impl FleetArgs {
     pub fn run(&self, io: &str) -> Result<ExitCode, String> {
+        if self.server_host {
+            return crate::host::serve();
+        }
         if self.worker {
             return fleet::serve(|arguments| parse(arguments)?.trial());
         }

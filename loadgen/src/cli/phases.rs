@@ -17,6 +17,9 @@ pub struct PhasesArgs {
     /// Server to test; overrides `address` in the file
     #[arg(long, value_name = "HOST:PORT|unix:PATH")]
     address: Option<String>,
+    /// Command prefix that reaches the server's host, such as 'ssh HOST'
+    #[arg(long, value_name = "PREFIX")]
+    server_via: Option<String>,
     /// Check the file and list its phases without running them
     #[arg(long, conflicts_with = "out")]
     check: bool,
@@ -32,7 +35,7 @@ impl PhasesArgs {
     pub fn run(&self, io: &str) -> Result<ExitCode, String> {
         let phases = std::fs::read_to_string(&self.file)
             .map_err(|error| error.to_string())
-            .and_then(|text| workload_file::read(&text, self.address.as_deref()))
+            .and_then(|text| workload_file::read(&text, self.address.as_deref(), self.server_via.as_deref()))
             .map_err(|error| format!("{}: {error}", self.file.display()))?;
         if self.check {
             for workload in phases.iter().flatten().map(|load| &load.trial.workload) {
@@ -76,6 +79,8 @@ impl PhasesArgs {
                 let mut trial = load.trial.clone();
                 // A started server has the certificates that were generated for the first phase.
                 trial.workload.transport = first.workload.transport.clone();
+                (trial.workload.remote, trial.workload.admin) =
+                    (first.workload.remote.clone(), first.workload.admin);
                 runs.push(trial.measure_at(&server.1, server.2, &mut reporter).map_err(named)?);
                 continue;
             }

@@ -50,6 +50,11 @@ impl ScalingArgs {
         if let Some((flag, _)) = unusable.into_iter().find(|(_, is_given)| *is_given) {
             return Err(format!("`scaling` starts its own servers and paces its own runs: remove {flag}"));
         }
+        if run.remote.server_via.is_some() && run.server_cores.is_none() {
+            return Err(
+                "`scaling` with --server-via needs the cores of that host in --server-cores".to_owned()
+            );
+        }
         let given = |list: &Option<String>| list.as_deref().map(parse_cores).transpose();
         let (server, drivers) = (given(&self.run.server_cores)?, given(&self.run.driver_cores)?);
         let mut trial = self.run.trial()?;

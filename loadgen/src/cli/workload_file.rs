@@ -23,12 +23,17 @@ const DEFAULT_RATE: &str = "--rate=50k";
 type Options = BTreeMap<String, Option<String>>;
 
 /// Returns the phases, each with the loads that run in it at the same time.
-pub fn read(text: &str, address: Option<&str>) -> Result<Vec<Vec<Member>>, String> {
+pub fn read(text: &str, address: Option<&str>, via: Option<&str>) -> Result<Vec<Vec<Member>>, String> {
     let mut top: Table = text.parse().map_err(|error| format!("{error}"))?;
     let phases = take_tables(&mut top, "phase")?;
     if phases.is_empty() {
         return Err("there is no [[phase]] table".to_owned());
     }
+    // Files get shared, and running one must not run its author's commands.
+    if top.keys().any(|key| key.replace('_', "-") == "server-via") {
+        return Err("`server-via` runs a command: give it as --server-via instead".to_owned());
+    }
+    top.extend(via.map(|prefix| ("server-via".to_owned(), prefix.into())));
     top.extend(address.map(|address| ("address".to_owned(), address.into())));
     let name = take_name(&mut top, "")?;
     let defaults = inherit(None, &top)?;
@@ -139,7 +144,12 @@ mod tests {
     const EXAMPLE: &str = include_str!("../../workloads/busy-hour.toml");
 
     fn arguments(text: &str) -> Vec<String> {
-        read(text, None).expect("a valid file").concat().iter().map(|load| load.arguments.join(" ")).collect()
+        read(text, None, None)
+            .expect("a valid file")
+            .concat()
+            .iter()
+            .map(|load| load.arguments.join(" "))
+            .collect()
     }
 
     #[test]
@@ -170,7 +180,7 @@ mod tests {
             ("[[phase]]\nclosed = 'yes'", "true or false"),
             ("preset = 'connections-1000'\n[[phase]]\nrate = 5", "cannot be combined"),
         ] {
-            let error = read(text, None).expect_err(text);
+            let error = read(text, None, None).expect_err(text);
             assert!(error.contains(words), "{error}");
         }
     }
@@ -187,7 +197,7 @@ mod tests {
             if let Some((key, _)) = lines[third].split_once('=') {
                 lines[third] = format!("{key}= {}", values[random.usize(..values.len())]);
             }
-            match read(&lines.join("\n"), None) {
+            match read(&lines.join("\n"), None, None) {
                 Ok(phases) => assert!(phases.iter().all(|loads| !loads.is_empty()), "seed {seed}"),
                 Err(error) => assert!(!error.is_empty(), "seed {seed}"),
             }

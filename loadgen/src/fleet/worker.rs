@@ -2,9 +2,9 @@
 
 use crate::interrupts;
 use crate::progress::Reporter;
+use crate::server_process::parse_address;
 use crate::trial::Trial;
 use crate::words::say;
-use ringbolt_ring::Address;
 use serde::{Deserialize, Serialize};
 use std::io::{BufRead, stdin};
 use std::process::ExitCode;
@@ -36,10 +36,7 @@ pub fn serve(parse: fn(&[String]) -> Result<Trial, String>) -> Result<ExitCode, 
     trial.workload.driver_cores = job.cores.unwrap_or(trial.workload.driver_cores);
     if let Some((address, pid)) = job.server {
         trial.server.pid = pid;
-        trial.server.address = Some(match address.strip_prefix("unix:") {
-            Some(path) => Address::Unix(path.into()),
-            None => Address::Inet(address.parse().map_err(|error| format!("{address}: {error}"))?),
-        });
+        trial.server.address = Some(parse_address(&address)?);
     }
     std::thread::spawn(|| {
         for _ in stdin().lock().lines().map_while(Result::ok).take_while(|line| line == GO) {

@@ -78,6 +78,7 @@ const BOOT_PARAMETERS: &[&str] = &[
 
 /// Files whose whole text is a fact.
 const FILES: &[(&str, &str)] = &[
+    ("host.name", "/proc/sys/kernel/hostname"),
     ("kernel.release", "/proc/sys/kernel/osrelease"),
     ("kernel.version", "/proc/sys/kernel/version"),
     ("cpu.online", "/sys/devices/system/cpu/online"),
@@ -98,6 +99,32 @@ const FILES: &[(&str, &str)] = &[
 impl Fingerprint {
     /// Reads everything this host has; what it has not is left out.
     pub fn gather() -> Fingerprint {
+        let mut host = Fingerprint::of_server(None);
+        let io = ringbolt_ring::Backend::current().to_string();
+        let own = [("loadgen.io", io), ("version.ringbolt-loadgen", env!("CARGO_PKG_VERSION").to_owned())];
+        host.facts.extend(own.map(|(name, value)| (name.to_owned(), value)));
+        host
+    }
+
+    /// The little that a server's page `/varz` shows of its host and its settings.
+    pub(crate) fn of_varz(varz: &serde_json::Value) -> Fingerprint {
+        let known = [
+            ("cpu.count", "/cores"),
+            ("server.threads", "/gomaxprocs"),
+            ("server.config_digest", "/config_digest"),
+            ("server.connections_max", "/max_connections"),
+            ("server.pending_bytes_max", "/max_pending"),
+        ];
+        let fact = |(name, field): (&str, &str)| {
+            Some((name.to_owned(), varz.pointer(field)?.to_string().trim_matches('"').to_owned()))
+        };
+        Fingerprint {
+            facts: known.into_iter().filter_map(fact).filter(|(_, value)| !value.is_empty()).collect(),
+        }
+    }
+
+    /// This host with the limits of a process, by default this one.
+    pub(crate) fn of_server(pid: Option<u32>) -> Fingerprint {
         let mut facts = BTreeMap::new();
         let mut add = |name: &str, value: Option<String>| {
             if let Some(value) = value.filter(|value| !value.is_empty()) {
@@ -107,7 +134,6 @@ impl Fingerprint {
         for (name, path) in FILES {
             add(name, read(path));
         }
-        add("loadgen.io", Some(ringbolt_ring::Backend::current().to_string()));
         add("kernel.boot_parameters", read("/proc/cmdline").map(|line| boot_parameters(&line)));
         for name in SYSCTLS {
             let path = format!("/proc/sys/{}", name.replace('.', "/"));
@@ -123,7 +149,8 @@ impl Fingerprint {
         let memory = read("/proc/meminfo").unwrap_or_default();
         add("memory.total", field(&memory, "MemTotal"));
         add("memory.huge_pages_free", field(&memory, "HugePages_Free"));
-        let limits = read("/proc/self/limits").unwrap_or_default();
+        let limits =
+            read(&format!("/proc/{}/limits", pid.unwrap_or_else(std::process::id))).unwrap_or_default();
         for (name, line) in
             [("limits.open_files", "Max open files"), ("limits.locked_memory", "Max locked memory")]
         {
@@ -134,13 +161,18 @@ impl Fingerprint {
         add("interrupts.by_cpu", Some(interrupts_by_cpu()));
         add("cpu.idle_states", Some(idle_states()));
         add("tuning.journal", Some(tuning()));
-        add("version.ringbolt-loadgen", Some(env!("CARGO_PKG_VERSION").to_owned()));
         Fingerprint { facts }
     }
 
-    /// The processor and the kernel, in a line.
+    /// The name, the processor and the kernel, in a line.
     pub fn summary(&self) -> String {
-        let parts = [("", "cpu.model"), ("cores ", "cpu.online"), ("Linux ", "kernel.release")];
+        let parts = [
+            ("", "host.name"),
+            ("", "cpu.model"),
+            ("cores ", "cpu.online"),
+            ("CPUs: ", "cpu.count"),
+            ("Linux ", "kernel.release"),
+        ];
         let known =
             parts.iter().filter_map(|(label, name)| Some(format!("{label}{}", self.facts.get(*name)?)));
         known.collect::<Vec<_>>().join(", ")

@@ -3,7 +3,7 @@
 use ringbolt_ring::Address;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -23,6 +23,13 @@ pub fn listeners(pid: u32, address: &Address) -> Vec<Listener> {
         Address::Inet(address) => tcp(pid, *address),
         Address::Unix(path) => rows(pid, "unix").filter_map(|row| unix_row(&row, path)).collect(),
     }
+}
+
+/// The own address from which packets to `ip` leave, if there is a route. Finding it sends nothing.
+pub fn route_source(ip: IpAddr) -> Option<IpAddr> {
+    let any = if ip.is_ipv4() { IpAddr::from([0u8; 4]) } else { IpAddr::from([0u8; 16]) };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((ip, 1)).and_then(|()| socket.local_addr()).ok().map(|source| source.ip())
 }
 
 fn rows(pid: u32, table: &str) -> impl Iterator<Item = String> + use<> {

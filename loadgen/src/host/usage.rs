@@ -1,12 +1,13 @@
 //! CPU time, memory and activity, read from /proc.
 
+use serde::{Deserialize, Serialize};
 use std::io;
 
 /// Clock ticks a second in /proc/PID/stat: USER_HZ is 100 on every Linux that runs io_uring.
 const TICKS_A_SECOND: f64 = 100.0;
 
 /// CPU time and memory of a process.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct ProcessUsage {
     pub cpu_seconds: f64,
     pub resident_bytes: u64,

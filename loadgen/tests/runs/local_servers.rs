@@ -86,12 +86,12 @@ fn commands_run_on_the_only_allowed_core_and_warn_that_it_is_shared() {
 
 #[test]
 fn the_driver_avoids_the_core_of_the_server_unless_it_is_told_otherwise() {
-    let Some([free, last]) = require(cores().last_chunk().copied(), "2 cores") else { return };
+    let Some([_, last]) = require(cores().last_chunk().copied(), "2 cores") else { return };
     let server = start(last, Door::Nats);
     let address = format!("--address={}", server.address);
     for flag in [&address, &format!("--server-cores={last}")] {
         let (run, finished) = brief_run(&["--dialect=nats", flag]);
-        assert!(run.workload.driver_cores == [free] && !finished.stdout.contains(SHARING), "{flag}");
+        assert!(run.workload.driver_cores != [last] && !finished.stdout.contains(SHARING), "{flag}");
     }
     for line in ["tasks saturated", "fleet --processes 1 -- --dialect nats"] {
         assert!(!output_of(&format!("{line} {address} {BRIEF}")).contains(SHARING), "{line}");
@@ -99,6 +99,31 @@ fn the_driver_avoids_the_core_of_the_server_unless_it_is_told_otherwise() {
     for line in ["--dialect nats --driver-cores", "tasks saturated --driver-core"] {
         assert!(output_of(&format!("{line} {last} {address} {BRIEF}")).contains(SHARING), "{line}");
     }
+}
+
+#[test]
+fn a_driver_on_the_sibling_thread_of_the_servers_core_is_named() {
+    let Some([first, last]) = require(cores().last_chunk().copied(), "2 cores") else { return };
+    let unshare = || {
+        let mut unshare = std::process::Command::new("unshare");
+        unshare.args(["--map-root-user", "--mount", "sh", "-ec"]);
+        unshare
+    };
+    if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
+        return ringbolt_testkit::skip("needs user namespaces");
+    }
+    let list = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&list, format!("{first},{last}\n")).unwrap();
+    let script = format!(
+        "for cpu in {first} {last}; do
+             mount --bind \"$1\" /sys/devices/system/cpu/cpu$cpu/topology/thread_siblings_list
+         done
+         exec \"$0\" --server-cores {first} --driver-cores {last} {BRIEF}"
+    );
+    let mut generator = unshare();
+    generator.arg(script).arg(command().get_program()).arg(list.path());
+    let output = generator.env("RINGBOLT_SERVER", server_program()).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("threads of one physical core"), "{output:?}");
 }
 
 #[test]

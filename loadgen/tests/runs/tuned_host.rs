@@ -139,3 +139,27 @@ fn a_check_names_skipped_rows_and_counts_changes_for_the_cores_of_the_server() {
     assert_eq!(check(misspelt.to_str().expect("UTF-8"), &[]), Preview { changes: 0, skipped });
     assert_eq!(host.state(), before);
 }
+
+#[test]
+fn ab_passes_with_and_without_on_to_the_tuner() {
+    for (choice, value) in [("--without vm.swappiness", "60"), ("--with vm.swappiness=7", "7")] {
+        let (host, arguments) = (FakeHost::new(), format!("{AB} {choice}"));
+        let hook = "[ $(cat proc/sys/vm/stat_interval) = 1 ] || cat proc/sys/vm/swappiness >>seen";
+        let output = run_and_expect_no_trace(&host, &mut generator(&host, &arguments, hook));
+        assert_eq!(output.status.code(), Some(0), "{output:?}");
+        assert_eq!(seen(&host), [value]);
+    }
+}
+
+#[test]
+fn ab_tries_an_irq_plan() {
+    const MASK: &str = "sys/class/net/eth2/queues/rx-0/rps_cpus";
+    let host = FakeHost::new();
+    let mask = host.put(MASK, "0\n");
+    let arguments = "ab --nic eth2 --rps on --server-cores 0 --rounds 1 -r 1k -d 100ms --warm-up 100ms";
+    let output =
+        run_and_expect_no_trace(&host, &mut generator(&host, arguments, &format!("cat {MASK} >>seen")));
+    assert!(String::from_utf8_lossy(&output.stdout).contains("IRQ plan for eth2"), "{output:?}");
+    assert_eq!(seen(&host), ["0", "1"]);
+    assert_eq!(std::fs::read_to_string(mask).expect("the mask").trim(), "0");
+}
