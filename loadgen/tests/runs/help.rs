@@ -61,9 +61,9 @@ fn bash_completes_the_options_of_a_subcommand() {
 #[test]
 fn ab_warns_about_options_that_its_variants_override() {
     // The invalid publisher count ends the run early.
-    let stderr = loadgen(&["ab", "--b=--wait efficient", "--dialect=nats", "--name=x", "-p0"]).stderr;
+    let stderr = loadgen(&["ab", "--b=--wait efficient", "--server-pid=1", "--name=x", "-p0"]).stderr;
     assert!(
-        stderr.contains("--dialect has no effect") && stderr.contains("--name has no effect"),
+        stderr.contains("--server-pid has no effect") && stderr.contains("--name has no effect"),
         "{stderr}"
     );
     assert!(!stderr.contains("--address"), "{stderr}");
