@@ -120,11 +120,17 @@ impl Crowd<'_> {
         let (plan, mut trickled_at) = (self.plan, Instant::now());
         loop {
             let time = if self.settled == plan.clients { hold } else { plan.patience };
-            if self.settled_at.elapsed() >= time || interrupts::caught() {
+            // The first client logs in alone, so that a wrong password is tried once.
+            let is_unproven = plan.transport.credentials.is_some()
+                && plan.trickle.is_none()
+                && self.clients.first().is_none_or(|first| first.admitted.is_none());
+            let is_refused = is_unproven && self.settled > 0;
+            if self.settled_at.elapsed() >= time || is_refused || interrupts::caught() {
                 return Ok(());
             }
             let opened = self.clients.len() as u32;
-            let wanted = self.settled.saturating_add(plan.at_once).min(plan.clients).min(opened + IN_A_ROW);
+            let at_once = if is_unproven { 1 } else { plan.at_once };
+            let wanted = self.settled.saturating_add(at_once).min(plan.clients).min(opened + IN_A_ROW);
             (opened..wanted).try_for_each(|number| self.open(number))?;
             self.ring.turn(if wanted > opened { Wait::Poll } else { Wait::Block(Some(SLEEP_MAX)) })?;
             for _ in 0..IN_A_ROW {
@@ -192,6 +198,9 @@ impl Crowd<'_> {
             }
             Completion::Received { slot, outcome: ReceiveOutcome::BuffersExhausted } => {
                 return self.ring.receive(slot).map(|()| None);
+            }
+            Completion::Received { slot, .. } if self.plan.trickle.is_none() && self.settled == 0 => {
+                (slot, Err(self.plan.transport.closed_unanswered()))
             }
             Completion::Received { slot, .. } => (slot, Err("closed without an error message".to_owned())),
             _ => return Ok(None),

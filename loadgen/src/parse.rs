@@ -44,12 +44,13 @@ pub fn parse_cores(text: &str) -> Result<Vec<usize>, String> {
     Ok(cores)
 }
 
-/// One token of a subject in any of the protocols.
+/// The first tokens of a subject in any of the protocols.
 pub fn parse_prefix(text: &str) -> Result<String, String> {
-    let token = !text.is_empty() && text.len() <= 64 && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    token
-        .then(|| text.to_owned())
-        .ok_or_else(|| format!("'{text}' is not a token: use 1 to 64 letters and digits"))
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    let is_token = |token: &str| !token.is_empty() && token.bytes().all(is_allowed);
+    (text.len() <= 64 && text.split('.').all(is_token)).then(|| text.to_owned()).ok_or_else(|| {
+        format!("'{text}' is not a prefix: use up to 64 letters, digits, - and _, with dots between tokens")
+    })
 }
 
 pub fn parse_rate(text: &str) -> Result<f64, String> {

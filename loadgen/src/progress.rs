@@ -1,10 +1,18 @@
 //! What a run shows while it goes on: a bar on a terminal, a plain line a second otherwise.
+//!
+//! The reporter asks the drivers for the percentiles of an interval by its number, and waits for them. If it
+//! only read their latest, a driver that is idle or late would make it repeat one interval and skip the next.
 
+use crate::engine::recorder::Recorder;
+use crate::histogram::quantile;
 use crate::words::tell;
 use crate::workload::Workload;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// One driver's progress, on cache lines of its own.
 #[derive(Debug, Default)]
@@ -13,11 +21,54 @@ pub struct Progress {
     pub sent: AtomicU64,
     pub expected: AtomicU64,
     pub delivered: AtomicU64,
-    /// Connections that are ready.
-    pub ready: AtomicU64,
-    /// Of the current interval, in nanoseconds; 0 if nothing was measured.
-    pub p50: AtomicU64,
-    pub p99: AtomicU64,
+    pub disconnects: AtomicU64,
+    /// The interval that the reporter has asked for, counted from 1.
+    asked: AtomicU64,
+    /// The interval of the percentiles below, in nanoseconds; they are 0 if nothing was measured.
+    answered: AtomicU64,
+    p50: AtomicU64,
+    p99: AtomicU64,
+}
+
+impl Progress {
+    /// A driver calls this every millisecond or so, also while it is idle.
+    pub fn tell(&self, recorder: &Recorder) {
+        self.sent.store(recorder.sent, Ordering::Relaxed);
+        self.expected.store(recorder.expected, Ordering::Relaxed);
+        self.delivered.store(recorder.delivered, Ordering::Relaxed);
+        self.disconnects.store(recorder.disconnects, Ordering::Relaxed);
+        self.answer(recorder, self.asked.load(Ordering::Relaxed));
+    }
+
+    /// A driver that ends at `now` leaves the answer for its last interval.
+    pub fn finish(&self, recorder: &Recorder, now: u64) {
+        let window = recorder.window();
+        self.answer(recorder, now.min(window.stop - 1).saturating_sub(window.start) / window.interval + 1);
+    }
+
+    /// Reading percentiles costs some microseconds, so it happens once per interval.
+    fn answer(&self, recorder: &Recorder, interval: u64) {
+        if interval <= self.answered.load(Ordering::Relaxed) {
+            return;
+        }
+        let slice = recorder.slices.get(interval as usize - 1);
+        for (into, share) in [(&self.p50, 0.5), (&self.p99, 0.99)] {
+            let nanos = slice.and_then(|slice| quantile(&slice.times.response, share));
+            into.store(nanos.unwrap_or(0), Ordering::Relaxed);
+        }
+        self.answered.store(interval, Ordering::Release);
+    }
+
+    /// The p50 and p99 of an interval, or zeros if the driver does not have them in time.
+    fn percentiles(&self, interval: u64, deadline: Instant) -> (u64, u64) {
+        while self.answered.load(Ordering::Acquire) < interval && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_micros(500));
+        }
+        if self.answered.load(Ordering::Acquire) != interval {
+            return (0, 0);
+        }
+        (self.p50.load(Ordering::Relaxed), self.p99.load(Ordering::Relaxed))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -25,6 +76,7 @@ pub struct Reporter {
     quiet: bool,
     bar: Option<ProgressBar>,
     last: (f64, u64, u64),
+    intervals: u64,
     on_connected: Option<fn()>,
 }
 
@@ -52,7 +104,7 @@ impl Reporter {
     }
 
     pub(crate) fn begin(&mut self, workload: &Workload) {
-        self.last = (0.0, 0, 0);
+        (self.last, self.intervals) = ((0.0, 0, 0), 0);
         if self.quiet || !std::io::stderr().is_terminal() {
             return;
         }
@@ -63,15 +115,20 @@ impl Reporter {
     }
 
     pub(crate) fn interval(&mut self, drivers: &[Progress], seconds: f64) {
+        if self.quiet {
+            return;
+        }
+        self.intervals += 1;
+        drivers.iter().for_each(|driver| driver.asked.store(self.intervals, Ordering::Relaxed));
         let sum = |field: fn(&Progress) -> u64| drivers.iter().map(field).sum::<u64>();
-        let most = |field: fn(&Progress) -> u64| drivers.iter().map(field).max().unwrap_or(0);
         let sent = sum(|driver| driver.sent.load(Ordering::Relaxed));
         let delivered = sum(|driver| driver.delivered.load(Ordering::Relaxed));
         let (before, sent_before, delivered_before) =
             std::mem::replace(&mut self.last, (seconds, sent, delivered));
         let span = (seconds - before).max(1e-9);
-        let p50 = most(|driver| driver.p50.load(Ordering::Relaxed));
-        let p99 = most(|driver| driver.p99.load(Ordering::Relaxed));
+        let deadline = Instant::now() + ANSWER_TIME_MAX;
+        let answers = drivers.iter().map(|driver| driver.percentiles(self.intervals, deadline));
+        let (p50, p99) = answers.fold((0, 0), |most, one| (one.0.max(most.0), one.1.max(most.1)));
         // Counts before the measured part belong to no interval of it.
         let first = before == 0.0 && sent_before == 0;
         let rates = if first {
@@ -81,14 +138,19 @@ impl Reporter {
             let delivered_rate = (delivered - delivered_before) as f64 / span;
             format!("{} sent/s  {} delivered/s  ", short(sent_rate), short(delivered_rate))
         };
-        let text = format!("{rates}p50 {}  p99 {}", micros(p50), micros(p99));
+        let losses = match sum(|driver| driver.disconnects.load(Ordering::Relaxed)) {
+            0 => String::new(),
+            count => format!("  {count} connections lost so far"),
+        };
+        let text = format!("{rates}p50 {}  p99 {}{losses}", micros(p50), micros(p99));
         match &self.bar {
             Some(bar) => {
                 bar.set_position((seconds * 1000.0) as u64);
                 bar.set_message(text);
             }
-            None if !self.quiet => tell(format_args!("{seconds:6.0} s  {text}")),
-            None => {}
+            // The last interval can be a part of a second.
+            None if seconds.fract() > 0.0 => tell(format_args!("{seconds:6.2} s  {text}")),
+            None => tell(format_args!("{seconds:6.0} s  {text}")),
         }
     }
 

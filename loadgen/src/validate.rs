@@ -4,6 +4,7 @@ use crate::dialect::Dialect;
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::targets::Target;
+use crate::transport::Transport;
 use crate::trial::{Read, Trial};
 use crate::words::say;
 use crate::{interrupts, output};
@@ -18,6 +19,8 @@ pub struct Plan {
     /// The measured part of each row that does not end with a count.
     pub duration: Duration,
     pub dialect: Dialect,
+    pub transport: Transport,
+    pub prefix: String,
     /// As in [`crate::trial::ServerPlan`].
     pub address: Option<Address>,
     pub server_flags: Vec<String>,
@@ -110,6 +113,8 @@ impl Row {
         trial.targets = self.targets()?;
         trial.workload.name = name.to_owned();
         trial.workload.dialect = plan.dialect;
+        trial.workload.transport = plan.transport.clone();
+        trial.workload.prefix = plan.prefix.clone();
         if trial.workload.count.is_none() {
             trial.workload.duration = plan.duration;
         }

@@ -5,6 +5,7 @@ use crate::transport::Transport;
 use ringbolt_protocol::command::Priority;
 use ringbolt_ring::Address;
 use std::fmt;
+use std::hash::{BuildHasher, RandomState};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -206,7 +207,7 @@ pub struct Node {
 #[derive(Clone, Debug)]
 pub struct Workload {
     pub name: String,
-    /// First token of all subjects.
+    /// The first tokens of all subjects.
     pub prefix: String,
     pub kind: Kind,
     pub dialect: Dialect,
@@ -283,12 +284,18 @@ impl Workload {
         if self.has_receivers() { self.publishers + self.subscribers } else { self.publishers }
     }
 
+    /// All servers of the run, starting with the one at `first`.
+    pub fn nodes<'w>(&'w self, first: &'w Address) -> impl Iterator<Item = (&'w Address, &'w Transport)> {
+        let others = self.other_nodes.iter().map(|node| (&node.address, &node.transport));
+        [(first, &self.transport)].into_iter().chain(others)
+    }
+
     /// Whether there are connections that only receive.
     fn has_receivers(&self) -> bool {
         !matches!(self.kind, Kind::Churn | Kind::Sink)
     }
 
-    /// The subject of a number. Its second token is the number: Redis channels are told apart by it.
+    /// The subject of a number. Redis and MQTT messages are told apart by its last token but one.
     pub fn subject(&self, number: u32) -> String {
         format!("{}.{number}.m", self.prefix)
     }
@@ -299,7 +306,7 @@ impl Workload {
     }
 
     pub fn inbox(&self, requester: u32) -> String {
-        format!("{}-inbox.{requester}", self.prefix)
+        format!("{}.inbox.{requester}", self.prefix)
     }
 
     /// The lane of a subject's messages.
@@ -392,6 +399,11 @@ impl Workload {
     }
 }
 
+/// Eight hexadecimal digits. The length is fixed, because a subject's length is part of a message's cost.
+pub(crate) fn random_token() -> String {
+    format!("{:08x}", RandomState::new().hash_one(()) as u32)
+}
+
 /// Subjects of the `index`th of `count` holders: dealt out in turn, or shared if there are fewer.
 fn dealt(index: u32, count: u32, subjects: u32) -> Vec<u32> {
     if subjects >= count {
@@ -414,6 +426,7 @@ mod tests {
             transport: Transport::default(),
             other_nodes: Vec::new(),
             admin: None,
+            remote: Default::default(),
             publishers,
             subscribers,
             stalled: 0,

@@ -12,7 +12,7 @@ pub struct TransportArgs {
     /// Protocol to use
     #[arg(long, value_parser = dialects(), default_value = "native", help_heading = "Server")]
     dialect: String,
-    /// Use TLS; certificates are generated for a started server
+    /// Use TLS and trust the system's CAs; certificates are generated for a started server
     #[arg(long, help_heading = "TLS")]
     tls: bool,
     /// Use TLS and start the handshake before the NATS server sends INFO
@@ -21,8 +21,8 @@ pub struct TransportArgs {
     /// CA certificates (PEM) used to verify the server; implies --tls
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     ca: Option<PathBuf>,
-    /// Client certificate (PEM)
-    #[arg(long, value_name = "FILE", requires_all = ["key", "ca"], help_heading = "TLS")]
+    /// Client certificate (PEM); implies --tls
+    #[arg(long, value_name = "FILE", requires = "key", help_heading = "TLS")]
     cert: Option<PathBuf>,
     /// Private key (PEM) of the client certificate
     #[arg(long, value_name = "FILE", requires = "cert", help_heading = "TLS")]
@@ -66,11 +66,13 @@ impl TransportArgs {
     pub fn transport(&self, address: Option<&str>) -> Result<Transport, String> {
         let host = address.unwrap_or("localhost");
         let name = host.rsplit_once(':').map_or(host, |(name, _)| name).trim_matches(['[', ']']);
-        let is_secured = self.tls || self.tls_first || self.dialect.starts_with("wss+");
+        let own = self.cert.as_deref().zip(self.key.as_deref());
+        let is_secured = self.tls || own.is_some() || self.tls_first || self.dialect.starts_with("wss+");
         let mut tls = match (&self.ca, address) {
-            (Some(ca), _) => Some(Tls::new(name, ca, self.cert.as_deref().zip(self.key.as_deref()))?),
+            (Some(ca), _) => Some(Tls::new(name, ca, own)?),
             (None, _) if !is_secured => None,
-            (None, Some(_)) => return Err("--ca is required to verify the server at --address".to_owned()),
+            (None, Some(_)) => Some(Tls::with_system_cas(name, own)?),
+            (None, None) if own.is_some() => return Err("--cert requires --address or --ca".to_owned()),
             (None, None) => Some(Tls::for_own_server()?),
         };
         tls.iter_mut().for_each(|tls| tls.first = self.tls_first);

@@ -1,8 +1,8 @@
 //! The flags of `validate`.
 
 use super::run::{resolve, words};
-use crate::dialect::Dialect;
-use crate::parse::parse_time;
+use super::transport::TransportArgs;
+use crate::parse::{parse_prefix, parse_time};
 use crate::validate;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,9 +19,9 @@ pub struct ValidateArgs {
     /// Server to test [default: start a new ringbolt-server for each workload]
     #[arg(long, value_name = "HOST:PORT|unix:PATH")]
     address: Option<String>,
-    /// Protocol to use
-    #[arg(long, value_enum, default_value = "native")]
-    dialect: Dialect,
+    /// First tokens of all subjects
+    #[arg(long, value_name = "SUBJECT", value_parser = parse_prefix, default_value = "rb")]
+    prefix: String,
     /// Flags for the started server, as one string
     #[arg(long, value_name = "FLAGS", default_value = "", allow_hyphen_values = true)]
     server_flags: String,
@@ -34,15 +34,20 @@ pub struct ValidateArgs {
     /// Print only which targets passed and failed
     #[arg(short, long)]
     quiet: bool,
+    #[command(flatten)]
+    transport: TransportArgs,
 }
 
 impl ValidateArgs {
     pub fn plan(&self) -> Result<validate::Plan, String> {
+        let dialect = self.transport.dialect();
         Ok(validate::Plan {
             rows: self.rows.clone(),
             duration: self.duration,
-            dialect: self.dialect,
-            address: self.address.as_deref().map(|text| resolve(text, self.dialect)).transpose()?,
+            dialect,
+            transport: self.transport.transport(self.address.as_deref())?,
+            prefix: self.prefix.clone(),
+            address: self.address.as_deref().map(|text| resolve(text, dialect)).transpose()?,
             server_flags: words(&self.server_flags),
             server_pid: self.server_pid,
             out: self.out.clone(),

@@ -53,9 +53,9 @@ pub struct Outgoing<'a> {
 /// The outcome of reading the start of a buffer: nothing whole yet, or something and its length.
 pub type Parsed<'a> = Result<Option<(Incoming<'a>, usize)>, String>;
 
-/// The number in `rb<separator>NUMBER<separator>m`; 0 if the subject has none.
+/// The number in `PREFIX<separator>NUMBER<separator>m`; 0 if the subject has none.
 pub(crate) fn number_of(subject: &[u8], separator: u8) -> Option<u32> {
-    subject.split(|&byte| byte == separator).nth(1).and_then(number).map(|number| number as u32)
+    subject.rsplit(|&byte| byte == separator).nth(1).and_then(number).map(|number| number as u32)
 }
 
 /// A length or count of a text protocol.

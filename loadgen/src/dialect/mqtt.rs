@@ -1,6 +1,8 @@
 //! The client's side of MQTT 3.1.1, with QoS 0 or 1. A subject's dots become the slashes of a topic.
 
 use super::messages::{Incoming, Message, Outgoing, Parsed, number_of};
+use crate::workload::random_token;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 const CONNECT: u8 = 0x10;
@@ -38,7 +40,9 @@ pub(crate) fn session_deletions() -> impl Iterator<Item = Vec<u8>> {
 }
 
 fn client_id(number: u32) -> String {
-    format!("loadgen-{}-{number}", std::process::id())
+    // Generators in two containers can have the same process id.
+    static TOKEN: LazyLock<String> = LazyLock::new(random_token);
+    format!("loadgen-{}-{number}", *TOKEN)
 }
 
 fn connect(client_id: &str, flags: u8, out: &mut Vec<u8>) {

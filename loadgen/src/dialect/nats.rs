@@ -8,6 +8,9 @@ use ringbolt_protocol::nats::Connect;
 use ringbolt_protocol::nats::client::{self, Limits, ServerOp, encode};
 use std::sync::LazyLock;
 
+/// The errors after which a server keeps the connection open.
+const REFUSALS: [&str; 4] = ["Permissions Violation", "Subject'", "Group", "maximum subscriptions"];
+
 /// A message for one of the generator's numbered subscriptions.
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery<'a> {
@@ -84,10 +87,23 @@ pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
         ServerOp::Pong => Incoming::InForce,
         ServerOp::Ok | ServerOp::Info(_) => Incoming::Other,
         ServerOp::Error(_) => {
-            Incoming::Closing(str::from_utf8(&input[..consumed]).map_or("-ERR", str::trim_end))
+            let text = str::from_utf8(&input[..consumed]).map_or("-ERR", str::trim_end);
+            let is_refusal = REFUSALS.iter().any(|words| text.contains(words));
+            if is_refusal { Incoming::Refused(text) } else { Incoming::Closing(text) }
         }
     };
     Ok(Some((incoming, consumed)))
+}
+
+/// An error if `input` begins with an `INFO` that does not fit the client's choice of TLS.
+pub(crate) fn check_tls(input: &[u8], uses_tls: bool) -> Result<(), String> {
+    let Ok(Some((ServerOp::Info(info), _))) = operation(input) else { return Ok(()) };
+    let info: serde_json::Value = serde_json::from_slice(info).unwrap_or_default();
+    match (uses_tls, info["tls_required"] == true, info["tls_available"] == true) {
+        (false, true, _) => Err(wrong_port::TLS_PORT.to_owned()),
+        (true, false, false) => Err("the server does not offer TLS: leave out --tls and --ca".to_owned()),
+        _ => Ok(()),
+    }
 }
 
 /// The first operation in `input` and its length, if it is complete.

@@ -73,7 +73,7 @@ pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
     Ok(Some((incoming, at)))
 }
 
-/// A channel is `rb.<number>.m`: its number is the subscription's.
+/// A channel is `<prefix>.<number>.m`: its number is the subscription's.
 fn message<'a>(channel: &'a [u8], payload: &'a [u8]) -> Result<Incoming<'a>, String> {
     let subject = number_of(channel, b'.')
         .ok_or_else(|| format!("unknown channel {:?}", String::from_utf8_lossy(channel)))?;

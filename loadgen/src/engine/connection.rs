@@ -15,14 +15,23 @@ pub enum Stage {
 #[derive(Debug)]
 pub struct Connection {
     pub role: Role,
-    /// An index into the workload's other nodes, or `None` for the first server.
-    pub node: Option<usize>,
+    /// The place of its server among the run's addresses.
+    pub node: usize,
+    /// From the connect until the server has admitted it: how often the driver has checked the nodes.
+    pub handshake_checks: Option<u32>,
+    /// The server has sent something on this socket.
+    pub has_answer: bool,
+    /// The outage from which it has yet to recover.
+    pub outage: Option<usize>,
+    /// Of a sender in a closed loop: its deliveries at the last check of the nodes.
+    pub delivered_at_check: u64,
     pub stage: Stage,
     pub outbound: Vec<u8>,
     /// Its single messages so far, wrapping.
     pub published: u32,
     pub wire: Option<Box<Wire>>,
     pub sending: bool,
+    /// A receive is in flight, or the connect before it.
     pub receiving: bool,
     /// Listed for the flush at the end of the turn.
     pub dirty: bool,
@@ -31,10 +40,15 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// `node`: an index into the workload's other nodes, or `None` for the first server.
     pub fn new(role: Role, node: Option<usize>) -> Connection {
         Connection {
             role,
-            node,
+            node: node.map_or(0, |other| other + 1),
+            handshake_checks: None,
+            has_answer: false,
+            outage: None,
+            delivered_at_check: 0,
             stage: Stage::Connecting,
             outbound: Vec::new(),
             published: 0,
@@ -43,6 +57,16 @@ impl Connection {
             receiving: false,
             dirty: false,
             partial: Vec::new(),
+        }
+    }
+
+    /// Forgets what belonged to its last socket.
+    pub fn reset(&mut self) {
+        (self.stage, self.wire) = (Stage::Connecting, None);
+        self.outbound.clear();
+        self.partial.clear();
+        if let Role::Publisher(publisher) = &mut self.role {
+            publisher.barriers.clear();
         }
     }
 }

@@ -13,9 +13,7 @@ use std::time::{Duration, Instant};
 const TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(super) fn await_propagation(workload: &Workload, first: &Address) -> Result<(), String> {
-    let others = workload.other_nodes.iter().map(|node| (&node.address, &node.transport));
-    let nodes = [(first, &workload.transport)].into_iter().chain(others);
-    await_interest(workload.dialect, &workload.prefix, nodes)
+    await_interest(workload.dialect, &workload.prefix, workload.nodes(first))
 }
 
 /// The probes use subjects below `prefix`.
@@ -26,8 +24,7 @@ pub(crate) fn await_interest<'n>(
 ) -> Result<(), String> {
     let mut probes = Vec::new();
     for (address, transport) in nodes {
-        let probe = Probe::connect(dialect, address, transport);
-        probes.push((address, probe.map_err(|error| format!("cannot connect to {address}: {error}"))?));
+        probes.push((address, Probe::connect(dialect, address, transport)?));
     }
     let started = Instant::now();
     // A new link sends the existing interest in any order, so only the second round is sure to follow it.
@@ -42,7 +39,8 @@ pub(crate) fn await_interest<'n>(
                 probe.flush().map_err(|error| format!("{address}: {error}"))?;
             }
             let missing = probes.iter().find_map(|(to, probe)| {
-                let from = (0..probes.len()).find(|&from| !probe.heard.contains(&(round, from)))?;
+                let is_heard = |from: usize| probe.heard.contains(&(round, from.to_le_bytes().to_vec()));
+                let from = (0..probes.len()).find(|&from| !is_heard(from))?;
                 Some((probes[from].0, to))
             });
             let Some((from, to)) = missing else { break };

@@ -1,18 +1,23 @@
 //! Subjects, patterns and inboxes of a run, written out once.
+//!
+//! Every run has a random token below `--prefix`, so runs on one server never receive each other's messages,
+//! and one permission for the prefix covers them all.
 
 use crate::production::Path;
-use crate::workload::Workload;
+use crate::workload::{Workload, random_token};
 
 /// Texts that every driver of a run shares.
 #[derive(Debug)]
 pub struct Names {
+    /// As the user gave it.
+    pub prefix: String,
     pub subjects: Vec<String>,
     /// What is published to, which a mapping may turn into the subject above.
     pub published: Vec<String>,
     pub wildcards: Vec<String>,
     pub inboxes: Vec<String>,
-    /// The queue group, with its options.
-    pub group: String,
+    /// The queue group of each subject, with its options.
+    pub groups: Vec<String>,
 }
 
 impl Names {
@@ -21,22 +26,55 @@ impl Names {
         let count = workload.subjects.max(workload.publishers);
         let subject = |number, token: fn(Path) -> &'static str| {
             if workload.transport.production {
-                format!("{}.{number}.{}", workload.prefix, token(Path::of(number)))
+                // The rules of `production.conf` match subjects of three tokens.
+                format!("{}-{number}.{}", workload.prefix, token(Path::of(number)))
             } else {
                 workload.subject(number)
             }
         };
         Names {
+            prefix: split(workload).0.to_owned(),
             subjects: (0..count).map(|number| subject(number, Path::delivered_token)).collect(),
             published: (0..count).map(|number| subject(number, Path::published_token)).collect(),
             wildcards: (0..count).map(|number| workload.wildcard(number)).collect(),
             inboxes: (0..workload.publishers).map(|number| workload.inbox(number)).collect(),
-            group: workload.members.group.clone(),
+            groups: (0..workload.subjects).map(|number| group(workload, number)).collect(),
         }
     }
+
+    pub fn is_durable(workload: &Workload) -> bool {
+        let mut options = workload.members.group.split(';').skip(1);
+        options.next() == Some("ack") && options.any(|option| option == "durable")
+    }
+
+    /// The streams that the server creates for the run's groups.
+    pub fn durable_streams(workload: &Workload) -> Vec<String> {
+        let subjects = if Names::is_durable(workload) { workload.subjects } else { 0 };
+        (0..subjects).map(|number| format!("GROUP_{}", durable_name(workload, number))).collect()
+    }
+}
+
+fn group(workload: &Workload, subject: u32) -> String {
+    match workload.members.group.split_once(';') {
+        Some((_, options)) if Names::is_durable(workload) => {
+            format!("{};{options}", durable_name(workload, subject))
+        }
+        _ => workload.members.group.clone(),
+    }
+}
+
+/// A durable group has one pattern, and its name is that of a stream. So each run and subject needs its own.
+fn durable_name(workload: &Workload, subject: u32) -> String {
+    let name = workload.members.group.split(';').next().unwrap_or_default();
+    format!("{name}-{}-{subject}", split(workload).1)
+}
+
+/// The user's prefix and the run's token.
+fn split(workload: &Workload) -> (&str, &str) {
+    workload.prefix.rsplit_once('.').unwrap_or((&workload.prefix, ""))
 }
 
 /// The prefix of one run's names.
 pub(crate) fn own_prefix(workload: &Workload) -> String {
-    workload.prefix.clone()
+    format!("{}.{}", workload.prefix, random_token())
 }

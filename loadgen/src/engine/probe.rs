@@ -1,18 +1,21 @@
-//! A blocking connection that examines a server before a run.
+//! A blocking connection that examines a server before a run, and cleans up after it.
 
-use crate::dialect::{Dialect, Incoming, Outgoing};
-use crate::transport::{Transport, Wire};
+use crate::dialect::{Dialect, Incoming, Outgoing, nats};
+use crate::transport::{Transport, Wire, cannot_connect, printable};
 use ringbolt_protocol::command::Priority;
 use ringbolt_ring::Address;
 use socket2::Socket;
 use std::collections::BTreeSet;
 use std::error::Error;
-use std::io::{Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 const TIME_MAX: Duration = Duration::from_secs(10);
+/// A server that limits the rate of connects closes one without an answer, and admits the next after a pause.
+const ATTEMPTS_MAX: u32 = 4;
+const PAUSE: Duration = Duration::from_millis(100);
 
 pub struct Probe {
     dialect: Dialect,
@@ -20,39 +23,31 @@ pub struct Probe {
     wire: Option<Box<Wire>>,
     out: Vec<u8>,
     unparsed: Vec<u8>,
-    /// The rounds and nodes from which a message has arrived.
-    pub heard: BTreeSet<(u32, usize)>,
-    /// The subscriptions that have received any message.
-    pub active: BTreeSet<u32>,
+    has_answer: bool,
+    /// The subscription and the payload of each message that has arrived.
+    pub heard: BTreeSet<(u32, Vec<u8>)>,
 }
 
 impl Probe {
-    pub fn connect(
-        dialect: Dialect,
-        address: &Address,
-        transport: &Transport,
-    ) -> Result<Probe, Box<dyn Error>> {
-        let stream = match address {
-            Address::Inet(address) => {
-                let stream = TcpStream::connect_timeout(address, TIME_MAX)?;
-                stream.set_nodelay(true)?;
-                Socket::from(stream)
+    /// Connects and logs in. The credentials are sent once, because they wait for the server's first answer.
+    pub fn connect(dialect: Dialect, address: &Address, transport: &Transport) -> Result<Probe, String> {
+        for _ in 0..ATTEMPTS_MAX {
+            let stream = open(address).map_err(|error| cannot_connect(address, &error))?;
+            let (mut out, wire) = (Vec::new(), transport.wire(dialect));
+            transport.greet(dialect, &mut out);
+            let (unparsed, heard) = Default::default();
+            let mut probe = Probe { dialect, stream, wire, out, unparsed, has_answer: false, heard };
+            let began = std::time::Instant::now();
+            match probe.flush() {
+                Ok(()) => return Ok(probe),
+                Err(error) if probe.has_answer || began.elapsed() >= TIME_MAX => {
+                    return Err(format!("cannot connect to {address}: {error}"));
+                }
+                Err(_) => std::thread::sleep(PAUSE),
             }
-            Address::Unix(path) => UnixStream::connect(path)?.into(),
-        };
-        stream.set_read_timeout(Some(TIME_MAX))?;
-        let (mut out, wire) = (Vec::new(), transport.wire(dialect));
-        transport.greet(dialect, &mut out);
-        let mut probe = Probe {
-            dialect,
-            stream,
-            wire,
-            out,
-            unparsed: Vec::new(),
-            heard: BTreeSet::new(),
-            active: BTreeSet::new(),
-        };
-        probe.flush().map(|()| probe)
+            crate::interrupts::check()?;
+        }
+        Err(format!("cannot connect to {address}: {}", transport.closed_unanswered()))
     }
 
     pub fn subscribe(&mut self, number: u32, subject: &str) {
@@ -95,19 +90,24 @@ impl Probe {
             self.stream.write_all(&packed)?;
             let length = match self.stream.read(&mut buffer) {
                 // Closing an io_uring instance interrupts the thread that used it.
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    return Err(format!("the server does not answer within {TIME_MAX:?}").into());
+                }
                 result => result?,
             };
+            if !self.has_answer && self.wire.is_none() && self.dialect == Dialect::Nats {
+                self.has_answer = length > 0;
+                nats::check_tls(&buffer[..length], false)?;
+            }
+            self.has_answer |= length > 0;
             self.unparsed.extend_from_slice(match &mut self.wire {
                 _ if length == 0 => return Err("the server closed the connection".into()),
                 Some(wire) => wire.unpack(&mut buffer[..length], &mut plain).map(|()| &plain)?,
                 None => &buffer[..length],
             });
             while let Some((incoming, length)) = self.dialect.parse(&self.unparsed)? {
-                let mut hear = |round, payload: &[u8]| {
-                    self.active.insert(round);
-                    self.heard.extend(payload.try_into().map(|node| (round, usize::from_le_bytes(node))));
-                };
+                let mut hear = |number, payload: &[u8]| self.heard.extend([(number, payload.to_vec())]);
                 match incoming {
                     Incoming::Message(message) | Incoming::Unacknowledged(_, message) => {
                         hear(message.subscription, message.payload);
@@ -115,8 +115,8 @@ impl Probe {
                     Incoming::Batch(round, messages) => messages.payloads().for_each(|one| hear(round, one)),
                     Incoming::InForce => is_confirmed = true,
                     Incoming::Ping => self.dialect.pong(&mut self.out),
-                    Incoming::Refused(text) => refusal = Some(text.to_owned()),
-                    Incoming::Closing(text) => return Err(text.into()),
+                    Incoming::Refused(text) => refusal = Some(printable(text)),
+                    Incoming::Closing(text) => return Err(printable(text).into()),
                     Incoming::Other => {}
                 }
                 self.unparsed.drain(..length);
@@ -124,4 +124,17 @@ impl Probe {
         }
         Ok(refusal)
     }
+}
+
+fn open(address: &Address) -> io::Result<Socket> {
+    let stream = match address {
+        Address::Inet(address) => {
+            let stream = TcpStream::connect_timeout(address, TIME_MAX)?;
+            stream.set_nodelay(true)?;
+            Socket::from(stream)
+        }
+        Address::Unix(path) => UnixStream::connect(path)?.into(),
+    };
+    stream.set_read_timeout(Some(TIME_MAX))?;
+    Ok(stream)
 }

@@ -3,7 +3,7 @@
 
 use super::members::MemberRecord;
 use crate::histogram::{LatencySet, new_histogram};
-use crate::outage::Outage;
+use crate::outage::{Outage, Timeline};
 use crate::sequence::Faults;
 use hdrhistogram::Histogram;
 use ringbolt_protocol::command::Priority;
@@ -80,6 +80,9 @@ pub struct Recorder {
     pub delivered_measured: u64,
     pub delivered_bytes_measured: u64,
     pub last_words: Option<String>,
+    /// The server's first refusal.
+    pub refusal: Option<String>,
+    pub timeline: Timeline,
     pub outages: Vec<Outage>,
     /// Of the measured part, how long the loop was watched, and how much of that it had nothing to do.
     watched_nanos: u64,
@@ -117,6 +120,8 @@ impl Recorder {
             delivered_measured: 0,
             delivered_bytes_measured: 0,
             last_words: None,
+            refusal: None,
+            timeline: Timeline::default(),
             outages: Vec::new(),
             watched_nanos: 0,
             idle_nanos: 0,
@@ -237,6 +242,7 @@ impl Recorder {
 
     pub fn merge(&mut self, other: &Recorder) {
         self.members.merge(&other.members);
+        self.timeline.merge(&other.timeline);
         for (into, from) in self.lanes.iter_mut().zip(&other.lanes) {
             into.expected += from.expected;
             into.delivered += from.delivered;
@@ -256,6 +262,7 @@ impl Recorder {
         self.sent_measured += other.sent_measured;
         self.delivered_measured += other.delivered_measured;
         self.delivered_bytes_measured += other.delivered_bytes_measured;
+        self.refusal = self.refusal.take().or_else(|| other.refusal.clone());
         self.last_words = self.last_words.take().or_else(|| other.last_words.clone());
     }
 }

@@ -107,7 +107,6 @@ fn lose(state: &mut State, index: usize, reason: &str) {
         state.recorder.disconnects += 1;
         state.remember(reason);
     } else {
-        let reason = state.recorder.last_words.take().unwrap_or_else(|| reason.to_owned());
         state.fail(format!("a connection ended before the run: {reason}"));
     }
 }

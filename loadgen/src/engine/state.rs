@@ -6,10 +6,11 @@ use super::recorder::{Recorder, Window};
 use super::roles::{Next, Role};
 use super::shared::Shared;
 use crate::dialect::{Dialect, Incoming, Message, Outgoing, mqtt};
+use crate::outage::Timeline;
 use crate::payload::{Pattern, Stamp};
 use crate::production;
 use crate::sequence::Spread;
-use crate::transport::Transport;
+use crate::transport::{Transport, printable};
 use crate::workload::{self, Kind, Workload};
 use ringbolt_protocol::command::{Flags, Priority, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
@@ -25,6 +26,8 @@ pub(super) fn next_random(random: &mut u64) -> u64 {
 
 /// The least a parse of an unfinished beginning is given more to go on.
 const PARTIAL_STEP_BYTES: usize = 512;
+/// A permission that is missing this early is missing from the start, and the rest of the run is pointless.
+const EARLY_NANOS: u64 = 1_000_000_000;
 
 pub struct State {
     pub workload: Arc<Workload>,
@@ -51,10 +54,15 @@ pub struct State {
     /// What a wire has made of the last bytes.
     plain: Vec<u8>,
     pub ready: usize,
+    /// Connections that are open and not admitted yet.
+    pub handshakes: usize,
+    /// Further logins would only use up the failures that the server allows this address.
+    pub is_login_refused: bool,
     pub failure: Option<String>,
     pub(super) random: u64,
     /// Deliveries of one publisher not told to it yet.
     told: (u16, u64),
+    /// 0 before the run.
     pub(super) unix_epoch_nanos: u64,
 }
 
@@ -73,12 +81,16 @@ impl State {
         let role = |(role, node)| Connection::new(Role::new(role, ranks, stride), node);
         let connections = roles.into_iter().map(role).collect();
         let spread = workload.kind == Kind::Queue;
+        let mut recorder = Recorder::new(window);
+        if !workload.other_nodes.is_empty() {
+            recorder.timeline = Timeline::new(window);
+        }
         State {
             dialect: workload.dialect,
             receivers: workload.receivers(),
             ranks,
             connections,
-            recorder: Recorder::new(window),
+            recorder,
             spreads: vec![Spread::default(); if spread { workload.subjects as usize * ranks } else { 0 }],
             dirty: Vec::new(),
             working: Vec::new(),
@@ -87,6 +99,8 @@ impl State {
             backlog_bytes: 0,
             plain: Vec::new(),
             ready: 0,
+            handshakes: 0,
+            is_login_refused: false,
             failure: None,
             random: 0x1234_5678_9abc_def1,
             told: (0, 0),
@@ -106,7 +120,7 @@ impl State {
     pub fn greet(&mut self, index: u32) {
         let connection = &mut self.connections[index as usize];
         connection.stage = Stage::Preparing;
-        let node = connection.node.map(|node| &self.workload.other_nodes[node]);
+        let node = connection.node.checked_sub(1).map(|node| &self.workload.other_nodes[node]);
         let transport = node.map_or(&self.workload.transport, |node| &node.transport);
         connection.wire = match &connection.role {
             Role::Subscriber(subscriber) if transport.production => {
@@ -166,6 +180,7 @@ impl State {
         let deliveries = u64::from(self.receivers.get(subject as usize).copied().unwrap_or(1));
         connection.role.expect(deliveries);
         self.recorder.sent(now, deliveries);
+        self.recorder.timeline.count(intended, deliveries as i64);
         if !self.workload.lanes.is_empty() {
             self.recorder.lanes[self.workload.lane(subject) as usize].expected += deliveries;
         }
@@ -205,6 +220,7 @@ impl State {
         self.backlog_bytes += out.len() - before;
         let deliveries = u64::from(self.receivers[subject as usize]);
         sender.expected += deliveries * count;
+        self.recorder.timeline.count(now, (deliveries * count) as i64);
         for _ in 0..count {
             self.recorder.sent(now, deliveries);
         }
@@ -214,13 +230,45 @@ impl State {
     /// Deliveries still awaited of a sender's messages.
     #[inline]
     pub fn outstanding(&self, index: u32) -> u64 {
+        let (delivered, expected) = self.deliveries(index);
+        expected.saturating_sub(delivered)
+    }
+
+    /// Of a sender's messages: those that came, and those that should.
+    #[inline]
+    fn deliveries(&self, index: u32) -> (u64, u64) {
         let (number, expected) = match &self.connections[index as usize].role {
             Role::Publisher(publisher) => (publisher.number, publisher.expected),
             Role::Requester(requester) => (requester.number, requester.expected),
-            _ => return 0,
+            _ => return (0, 0),
         };
-        let delivered = self.shared.delivered_of[usize::from(number)].load(Ordering::Relaxed);
-        expected.saturating_sub(delivered)
+        (self.shared.delivered_of[usize::from(number)].load(Ordering::Relaxed), expected)
+    }
+
+    /// A closed loop would wait for ever for messages that a lost node has taken with it.
+    pub fn write_off_if_stuck(&mut self, index: u32) {
+        let ((delivered, _), connection) = (self.deliveries(index), &mut self.connections[index as usize]);
+        if std::mem::replace(&mut connection.delivered_at_check, delivered) == delivered {
+            match &mut connection.role {
+                Role::Publisher(publisher) => publisher.expected = delivered,
+                Role::Requester(requester) => requester.expected = delivered,
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns whether the connection was in a handshake.
+    pub fn end_handshake(&mut self, index: u32) -> bool {
+        let was_in = self.connections[index as usize].handshake_checks.take().is_some();
+        self.handshakes -= usize::from(was_in);
+        was_in
+    }
+
+    fn admit(&mut self, index: u32, now: u64) {
+        self.end_handshake(index);
+        if let Some(outage) = self.connections[index as usize].outage.take() {
+            self.recorder.timeline.recover(outage, now);
+        }
     }
 
     /// Deliveries one message of a sender causes.
@@ -335,8 +383,10 @@ impl State {
                     if connection.role.is_stalled() {
                         self.stalling.push(index);
                     }
+                    self.admit(index, now);
                 } else if let Role::Publisher(publisher) = &mut connection.role
                     && let Some((messages, intended)) = publisher.barriers.pop_front()
+                    && messages > 0
                 {
                     let number = publisher.number;
                     self.taken(number, messages, intended, now);
@@ -349,11 +399,8 @@ impl State {
                 self.backlog_bytes += out.len() - before;
                 self.mark(index);
             }
-            Incoming::Refused(text) => {
-                self.recorder.refused += 1;
-                self.remember(text);
-            }
-            Incoming::Closing(text) => self.remember(text),
+            Incoming::Refused(text) => self.refused(text, now),
+            Incoming::Closing(text) => self.closing(index, text),
             Incoming::Other => {}
         }
     }
@@ -384,6 +431,7 @@ impl State {
             Role::Requester(requester) => Some(requester.stream.take(stamp.sequence, faults)),
             Role::Churner(_) => {
                 self.finished.push(index);
+                self.admit(index, now);
                 Some(true)
             }
             Role::Publisher(_) | Role::Responder(_) => None,
@@ -401,6 +449,7 @@ impl State {
             if !self.workload.lanes.is_empty() {
                 self.recorder.lane(self.workload.lane(subject), stamp.intended, now);
             }
+            self.recorder.timeline.count(stamp.intended, -1);
             self.recorder.latency(stamp.intended, stamp.lateness, now);
             self.recorder.received(now, 1, message.payload.len() as u64);
             if self.told.0 != stamp.publisher {
@@ -412,10 +461,12 @@ impl State {
     }
 
     /// A barrier behind the messages a publisher gathered; its answer says that the server took them.
+    /// Without messages it is a ping.
     pub fn barrier(&mut self, index: u32, messages: u64, intended: u64) {
         let connection = &mut self.connections[index as usize];
-        let Role::Publisher(publisher) = &mut connection.role else { return };
-        publisher.barriers.push_back((messages, intended));
+        if let Role::Publisher(publisher) = &mut connection.role {
+            publisher.barriers.push_back((messages, intended));
+        }
         let before = connection.outbound.len();
         self.dialect.barrier(&mut connection.outbound);
         self.backlog_bytes += connection.outbound.len() - before;
@@ -423,6 +474,7 @@ impl State {
     }
 
     fn taken(&mut self, publisher: u16, messages: u64, intended: u64, now: u64) {
+        self.recorder.timeline.count(intended, -(messages as i64));
         self.recorder.latency(intended, 0, now);
         self.recorder.received(now, messages, messages * self.workload.payload.largest() as u64);
         self.shared.delivered_of[usize::from(publisher)].fetch_add(messages, Ordering::Relaxed);
@@ -468,9 +520,35 @@ impl State {
         self.recorder.faults.corrupted += 1;
     }
 
+    #[cold]
+    fn refused(&mut self, text: &str, now: u64) {
+        self.recorder.refused += 1;
+        self.recorder.refusal.get_or_insert_with(|| printable(text));
+        let is_forbidden = text.contains("Permissions Violation") || text.starts_with("this user may");
+        if is_forbidden && now < EARLY_NANOS {
+            let (text, prefix) = (printable(text), self.names.prefix.as_str());
+            self.fail(format!(
+                "the server refused the run: {text}. Its subjects are below '{prefix}.>': allow them, or \
+                 choose others with --prefix"
+            ));
+        } else if self.unix_epoch_nanos == 0 {
+            self.fail(format!("the server refused the run: {}", printable(text)));
+        }
+    }
+
+    #[cold]
+    fn closing(&mut self, index: u32, text: &str) {
+        self.remember(text);
+        if self.unix_epoch_nanos == 0 {
+            self.fail(format!("a connection ended before the run: {}", printable(text)));
+        }
+        let is_logging_in = self.connections[index as usize].stage == Stage::Preparing;
+        self.is_login_refused |= is_logging_in && text.to_lowercase().contains("authoriz");
+    }
+
     pub fn remember(&mut self, words: &str) {
         if self.recorder.last_words.is_none() {
-            self.recorder.last_words = Some(words.to_owned());
+            self.recorder.last_words = Some(printable(words));
         }
     }
 

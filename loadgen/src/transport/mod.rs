@@ -9,6 +9,7 @@ pub use tls::Tls;
 pub use wire::Wire;
 
 use crate::dialect::Dialect;
+use ringbolt_ring::Address;
 use std::sync::Arc;
 
 #[derive(Clone, Default, Debug)]
@@ -54,4 +55,25 @@ impl Transport {
             dialect.greet(out);
         }
     }
+
+    /// The likely causes if a server closes a connection before it has sent anything.
+    pub fn closed_unanswered(&self) -> String {
+        let tls = match &self.tls {
+            None => "it may require TLS (--tls, --ca or --tls-first)",
+            Some(_) => "it may not offer TLS on this port",
+        };
+        format!(
+            "closed by the server without an answer: {tls}, or this host may exceed one of its address_* \
+             limits, from which trusted_addresses exempts a host"
+        )
+    }
+}
+
+pub fn cannot_connect(address: &Address, error: &std::io::Error) -> String {
+    format!("cannot connect to {address} ({error}): is the server running there?")
+}
+
+/// A server's text, without the control characters that a terminal would act on.
+pub fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
 }

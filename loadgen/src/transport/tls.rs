@@ -34,6 +34,20 @@ impl Tls {
     pub fn new(name: &str, ca: &Path, own: Option<(&Path, &Path)>) -> Result<Tls, String> {
         let mut roots = RootCertStore::empty();
         certificates(ca)?.into_iter().try_for_each(|one| roots.add(one)).map_err(wrong(ca))?;
+        Tls::trusting(name, roots, own)
+    }
+
+    /// Trusts the system's CAs, or those that `SSL_CERT_FILE` and `SSL_CERT_DIR` name.
+    pub fn with_system_cas(name: &str, own: Option<(&Path, &Path)>) -> Result<Tls, String> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        if roots.is_empty() {
+            return Err("this system has no CA certificates: name the server's CA with --ca".to_owned());
+        }
+        Tls::trusting(name, roots, own)
+    }
+
+    fn trusting(name: &str, roots: RootCertStore, own: Option<(&Path, &Path)>) -> Result<Tls, String> {
         let provider = aws_lc_rs::default_provider();
         // The first key takes a tenth of a second, which is no part of any handshake.
         drop(provider.kx_groups[0].start());

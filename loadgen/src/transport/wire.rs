@@ -2,10 +2,11 @@
 
 use super::login::Login;
 use super::tls::Tls;
-use crate::dialect::{Dialect, wrong_port};
+use crate::dialect::{Dialect, nats, wrong_port};
 use ringbolt_protocol::websocket::encode::Frame;
 use ringbolt_protocol::websocket::upgrade::{HeadEnd, Subprotocol};
 use ringbolt_protocol::websocket::{Decoder, Mask, Masking, Opcode, Step};
+use rustls::CertificateError::{BadSignature, UnknownIssuer};
 use rustls::ClientConnection;
 use std::io::{BufRead, Write};
 
@@ -59,6 +60,10 @@ impl Wire {
     pub fn unpack(&mut self, received: &mut [u8], plain: &mut Vec<u8>) -> Result<(), String> {
         plain.clear();
         if self.tls.is_none() && self.frames.is_none() {
+            if self.dialect == Dialect::Nats && (self.after_info.is_some() || self.login.is_some()) {
+                // This comes before the login, which must not send a password in clear to a TLS server.
+                nats::check_tls(received, self.after_info.is_some())?;
+            }
             plain.extend_from_slice(received);
             self.tls = self.after_info.take_if(|_| received.ends_with(b"\n")).map(|tls| tls.connect());
         } else {
@@ -74,11 +79,12 @@ impl Wire {
     #[cold]
     fn instead_of_tls(&self, received: &[u8]) -> Option<String> {
         self.tls.as_ref().filter(|tls| tls.is_handshaking())?;
-        match self.dialect {
+        let error = match self.dialect {
             _ if self.frames.is_some() => wrong_port::instead_of_http(received),
             Dialect::Native => wrong_port::instead_of_native(received),
             _ => wrong_port::instead_of_nats(received),
-        }
+        };
+        error.filter(|error| error != wrong_port::TLS_PORT)
     }
 
     fn decode(&mut self, received: &mut [u8], plain: &mut Vec<u8>) -> Result<(), String> {
@@ -88,7 +94,12 @@ impl Wire {
         let failed = |error: &dyn std::fmt::Display| format!("TLS: {error}");
         let mut rest = &*received;
         while !rest.is_empty() && tls.read_tls(&mut rest).map_err(|error| failed(&error))? > 0 {
-            tls.process_new_packets().map_err(|error| failed(&error))?;
+            tls.process_new_packets().map_err(|error| match error {
+                rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
+                    failed(&format!("{error}: no trusted CA has signed it; name its CA with --ca"))
+                }
+                error => failed(&error),
+            })?;
             while let Ok(opened @ [_, ..]) = tls.reader().into_first_chunk() {
                 match &mut self.frames {
                     Some(frames) => frames.unpack(&mut opened.to_vec(), plain)?,

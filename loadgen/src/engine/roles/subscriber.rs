@@ -59,9 +59,9 @@ impl Subscriber {
     }
 
     pub fn greet(&self, dialect: Dialect, names: &Names, out: &mut Vec<u8>) {
-        let group = self.member.is_some().then_some(names.group.as_str());
         let texts = if self.wildcard { &names.wildcards } else { &names.subjects };
         for &subject in &self.subjects {
+            let group = self.member.is_some().then(|| names.groups[subject as usize].as_str());
             dialect.subscribe(subject + 1, &texts[subject as usize], group, out);
         }
     }

@@ -1,5 +1,8 @@
 //! One driver: a pinned thread that spins on its own ring, sends what is due and checks what comes.
 
+mod failover;
+mod sockets;
+
 use super::connection::Stage;
 use super::drain::{Drain, Waiting};
 use super::hang_up::hang_up;
@@ -8,19 +11,17 @@ use super::roles::Role;
 use super::shared::Shared;
 use super::shm::ShmConnections;
 use super::state::State;
-use crate::histogram::quantile;
 use crate::workload::{Kind, Pacing};
+use failover::Silence;
 use ringbolt_ring::{
     Address, BufferRingConfig, Chunk, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait,
 };
-use socket2::{Domain, Protocol, Socket, Type};
+use sockets::Queue;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Connects under way at once: a listener's backlog is bounded.
-const CONNECTS_MAX: usize = 128;
 /// Bytes gathered for a connection before a closed loop sends them off.
 const GATHER_BYTES: usize = 128 << 10;
 /// Bytes an open loop may hold back when the server takes none.
@@ -36,7 +37,8 @@ const OVERTIME_NANOS_MAX: u64 = 1_000_000_000;
 const PROGRESS_NANOS: u64 = 500_000;
 /// Longest sleep of a driver that waits for the last deliveries.
 const DRAIN_SLEEP_MAX: Duration = Duration::from_millis(1);
-const PREPARE_TIME_MAX: Duration = Duration::from_secs(60);
+/// The longest wait for one more connection before the run.
+const PREPARE_NANOS_MAX: u64 = 60_000_000_000;
 const IDLE_BUFFERS_MAX: usize = 256;
 
 pub struct Driver {
@@ -58,12 +60,13 @@ pub struct Driver {
     idle_buffers: Vec<Vec<u8>>,
     idle_chunks: Vec<Vec<Chunk>>,
     starved: Vec<u32>,
-    connecting: usize,
-    next_connect: usize,
+    queue: Queue,
+    /// By node.
+    silences: Vec<Silence>,
+    checked_at: u64,
     measuring: bool,
     looked_at: u64,
     told_at: u64,
-    slice: usize,
 }
 
 impl Driver {
@@ -86,7 +89,11 @@ impl Driver {
             Pacing::Closed { window } => u64::from(window),
             Pacing::Open { .. } => 0,
         };
+        // Churners connect when their message is due.
+        let lasting = if state.workload.kind == Kind::Churn { 0 } else { state.connections.len() };
         Ok(Driver {
+            queue: Queue::new(lasting, state.workload.driver_cores.len()),
+            silences: vec![Silence::default(); 1 + state.workload.other_nodes.len()],
             number,
             address,
             ring,
@@ -102,18 +109,17 @@ impl Driver {
             idle_buffers: Vec::new(),
             idle_chunks: Vec::new(),
             starved: Vec::new(),
-            connecting: 0,
-            next_connect: 0,
+            checked_at: 0,
             measuring: false,
             looked_at: 0,
             told_at: 0,
-            slice: 0,
         })
     }
 
     /// Connects everything and runs the workload; returns what was measured.
     pub fn run(mut self) -> Result<State, String> {
         let ended = self.connect_and_measure();
+        self.progress().finish(&self.state.recorder, self.looked_at);
         if self.shm.is_none() {
             // The results stand even if this fails, and dropping the ring then closes the sockets.
             let _ = hang_up(&mut self.ring, &self.state.connections);
@@ -144,20 +150,18 @@ impl Driver {
     }
 
     fn prepare(&mut self) -> Result<(), String> {
-        let started = Instant::now();
         let churn = self.state.workload.kind == Kind::Churn;
         let wanted = if churn { 0 } else { self.state.connections.len() };
         while self.state.ready < wanted {
-            while self.connecting < CONNECTS_MAX && self.next_connect < wanted {
-                let index = self.next_connect as u32;
-                self.open(index).map_err(|error| format!("cannot open connection {index}: {error}"))?;
-                self.next_connect += 1;
-            }
+            let before = self.state.ready;
+            self.open_waiting(self.now());
             let wait = Wait::Block(Some(Duration::from_millis(10)));
             self.ring.turn(wait).map_err(|error| format!("I/O error: {error}"))?;
             self.collect(0)?;
             self.flush()?;
-            self.progress().ready.store(self.state.ready as u64, Ordering::Relaxed);
+            if self.state.ready > before {
+                self.queue.admitted_at = self.now();
+            }
             if let Some(failure) = self.state.failure.take() {
                 return Err(failure);
             }
@@ -165,9 +169,11 @@ impl Driver {
             if self.shared.stop.load(Ordering::Relaxed) {
                 return Err("another driver failed".to_owned());
             }
-            if started.elapsed() > PREPARE_TIME_MAX {
+            if self.now() > self.queue.admitted_at + PREPARE_NANOS_MAX {
                 let ready = self.state.ready;
-                return Err(format!("only {ready} of {wanted} connections were ready after a minute"));
+                return Err(format!(
+                    "only {ready} of {wanted} connections are ready, and no more for a minute"
+                ));
             }
         }
         Ok(())
@@ -199,9 +205,7 @@ impl Driver {
             // A sleep of its own choice is no gap.
             let watched = if matches!(wait, Wait::Poll) { now - self.looked_at } else { 0 };
             self.state.recorder.turn(now, watched, worked);
-            if worked {
-                self.told(now);
-            } else {
+            if !worked {
                 std::hint::spin_loop();
             }
             self.looked_at = now;
@@ -210,7 +214,10 @@ impl Driver {
                 return Err(failure);
             }
             if now - self.told_at > PROGRESS_NANOS {
-                self.tell_progress(now);
+                self.told_at = now;
+                self.progress().tell(&self.state.recorder);
+                self.check_nodes(now).map_err(|error| format!("I/O error: {error}"))?;
+                self.open_waiting(now);
                 if !sending {
                     wait = match self.waiting(now, &mut drain) {
                         Waiting::Spinning => Wait::Poll,
@@ -239,7 +246,7 @@ impl Driver {
         let delivered = sum(|driver| driver.delivered.load(Ordering::Relaxed));
         let expected = sum(|driver| driver.expected.load(Ordering::Relaxed));
         // A churner that is still connecting has yet to send its message.
-        drain.look(delivered, expected + self.connecting as u64, now)
+        drain.look(delivered, expected + self.state.handshakes as u64, now)
     }
 
     fn collect(&mut self, now: u64) -> Result<bool, String> {
@@ -271,6 +278,11 @@ impl Driver {
     fn complete(&mut self, completion: Completion, now: u64) -> io::Result<()> {
         match completion {
             Completion::Received { slot, outcome: ReceiveOutcome::Data { mut buffer, armed } } => {
+                let connection = &mut self.state.connections[slot.0 as usize];
+                connection.has_answer = true;
+                if connection.stage != Stage::Gone {
+                    self.silences[connection.node] = Silence { since: now, checks: 0 };
+                }
                 self.state.receive(slot.0, self.ring.bytes_mut(&mut buffer), now);
                 self.ring.recycle(buffer);
                 if !armed && !self.has_stalled(slot) {
@@ -291,40 +303,11 @@ impl Driver {
                     ReceiveOutcome::Failed(error) => Some(error),
                     _ => None,
                 };
-                self.lost(slot, error)?;
+                self.ended(slot, error, now)?;
             }
-            Completion::Sent { slot, error, chunks, .. } => self.sent(slot, error, chunks)?,
-            Completion::Connected { slot, error: None } => {
-                self.connecting = self.connecting.saturating_sub(1);
-                self.state.connections[slot.0 as usize].receiving = true;
-                self.ring.receive(slot)?;
-                self.state.greet(slot.0);
-                if let Role::Churner(churner) = &self.state.connections[slot.0 as usize].role {
-                    let intended = churner.intended;
-                    self.state.publish(slot.0, intended, now);
-                }
-            }
-            Completion::Connected { slot, error: Some(error) } => {
-                let address = self.address_of(slot.0);
-                let churn = self.state.workload.kind == Kind::Churn;
-                if churn && self.measuring {
-                    self.connecting = self.connecting.saturating_sub(1);
-                    self.lost(slot, Some(error))?;
-                } else {
-                    self.state
-                        .fail(format!("cannot connect to {address} ({error}): is the server running there?"));
-                }
-            }
-            Completion::Closed { slot } => {
-                // Only churners are closed: the slot waits for its next turn.
-                let connection = &mut self.state.connections[slot.0 as usize];
-                connection.stage = Stage::Connecting;
-                connection.partial.clear();
-                connection.wire = None;
-                if let Role::Churner(churner) = &mut connection.role {
-                    churner.intended = 0;
-                }
-            }
+            Completion::Sent { slot, error, chunks, .. } => self.sent(slot, error, chunks, now)?,
+            Completion::Connected { slot, error } => self.connected(slot, error, now)?,
+            Completion::Closed { slot } => self.closed(slot),
             Completion::SentPart { .. }
             | Completion::Accepted { .. }
             | Completion::ShutDown { .. }
@@ -341,7 +324,13 @@ impl Driver {
         connection.role.is_stalled() && connection.stage == Stage::Ready
     }
 
-    fn sent(&mut self, slot: Slot, error: Option<io::Error>, mut chunks: Vec<Chunk>) -> io::Result<()> {
+    fn sent(
+        &mut self,
+        slot: Slot,
+        error: Option<io::Error>,
+        mut chunks: Vec<Chunk>,
+        now: u64,
+    ) -> io::Result<()> {
         for chunk in chunks.drain(..) {
             if let (Chunk::Owned(buffer), true) = (chunk, self.idle_buffers.len() < IDLE_BUFFERS_MAX) {
                 self.idle_buffers.push(buffer);
@@ -350,35 +339,11 @@ impl Driver {
         self.idle_chunks.push(chunks);
         let connection = &mut self.state.connections[slot.0 as usize];
         connection.sending = false;
-        if error.is_some() || connection.stage == Stage::Gone {
-            self.lost(slot, error)?;
-        } else if !connection.outbound.is_empty() || connection.wire.is_some() {
+        // Before the run, the receive that follows may still bring the server's reason.
+        if (error.is_some() && self.measuring) || connection.stage == Stage::Gone {
+            self.ended(slot, error, now)?;
+        } else if error.is_none() && (!connection.outbound.is_empty() || connection.wire.is_some()) {
             self.state.mark(slot.0);
-        }
-        Ok(())
-    }
-
-    /// A connection ended; a churner's by intent, any other is a fault.
-    fn lost(&mut self, slot: Slot, error: Option<io::Error>) -> io::Result<()> {
-        let connection = &mut self.state.connections[slot.0 as usize];
-        let quiet = !connection.receiving && !connection.sending;
-        let intended = connection.stage == Stage::Gone;
-        if !intended {
-            connection.stage = Stage::Gone;
-            self.state.backlog_bytes -= connection.outbound.len();
-            connection.outbound.clear();
-            let words = error.map_or("closed by the server".to_owned(), |error| error.to_string());
-            if !self.measuring {
-                let said = self.state.recorder.last_words.take().unwrap_or(words);
-                self.state.fail(format!("a connection ended before the run: {said}"));
-                return Ok(());
-            }
-            self.state.recorder.disconnects += 1;
-            self.state.remember(&words);
-            self.ring.shut_down(slot)?;
-        }
-        if quiet && self.state.connections[slot.0 as usize].role.is_churner() {
-            self.ring.close(slot)?;
         }
         Ok(())
     }
@@ -458,7 +423,9 @@ impl Driver {
             self.turn = if self.turn + 1 == self.senders.len() { 0 } else { self.turn + 1 };
             let connection = &self.state.connections[sender as usize];
             let free = match &connection.role {
-                Role::Churner(churner) => connection.stage == Stage::Connecting && churner.intended == 0,
+                Role::Churner(churner) => {
+                    churner.intended == 0 && self.may_connect() && !self.state.is_login_refused
+                }
                 _ => connection.stage == Stage::Ready,
             };
             if free {
@@ -471,39 +438,10 @@ impl Driver {
     fn start_message(&mut self, sender: u32, intended: u64, now: u64) {
         if let Role::Churner(churner) = &mut self.state.connections[sender as usize].role {
             churner.intended = intended.max(1);
-            if let Err(error) = self.open(sender) {
-                self.state.fail(format!("cannot open a connection: {error}"));
-            }
+            self.open(sender);
         } else {
             self.state.publish(sender, intended, now);
         }
-    }
-
-    fn address_of(&self, index: u32) -> Address {
-        let node = self.state.connections[index as usize].node;
-        node.map_or(&self.address, |node| &self.state.workload.other_nodes[node].address).clone()
-    }
-
-    fn open(&mut self, index: u32) -> io::Result<()> {
-        let address = &self.address_of(index);
-        if let Some(shm) = &mut self.shm {
-            return shm.open(address, &mut self.state);
-        }
-        let socket = match address {
-            Address::Inet(inet) => {
-                let socket = Socket::new(Domain::for_address(*inet), Type::STREAM, Some(Protocol::TCP))?;
-                socket.set_tcp_nodelay(true)?;
-                socket
-            }
-            Address::Unix(_) => Socket::new(Domain::UNIX, Type::STREAM, None)?,
-        };
-        if self.state.workload.kind == Kind::Churn {
-            // Closing resets: a port in TIME_WAIT for every connection would run out of ports.
-            socket.set_linger(Some(Duration::ZERO))?;
-        }
-        self.ring.install(Slot(index), socket.into())?;
-        self.connecting += 1;
-        self.ring.connect(Slot(index), address)
     }
 
     fn flush(&mut self) -> Result<(), String> {
@@ -515,7 +453,7 @@ impl Driver {
             let index = self.state.dirty[place];
             let connection = &mut self.state.connections[index as usize];
             connection.dirty = false;
-            if connection.sending || connection.stage == Stage::Gone {
+            if connection.sending || matches!(connection.stage, Stage::Connecting | Stage::Gone) {
                 continue;
             }
             let (mut bytes, gathered) =
@@ -537,29 +475,6 @@ impl Driver {
         }
         self.state.dirty.clear();
         Ok(())
-    }
-
-    fn told(&mut self, now: u64) {
-        // Live percentiles of the interval that just ended; looking costs some microseconds.
-        let window = self.state.recorder.window();
-        let slice = (now.saturating_sub(window.start) / window.interval) as usize;
-        if now < window.start || slice == self.slice {
-            return;
-        }
-        if let Some(ended) = self.state.recorder.slices.get(self.slice) {
-            let progress = self.progress();
-            progress.p50.store(quantile(&ended.times.response, 0.5).unwrap_or(0), Ordering::Relaxed);
-            progress.p99.store(quantile(&ended.times.response, 0.99).unwrap_or(0), Ordering::Relaxed);
-        }
-        self.slice = slice;
-    }
-
-    fn tell_progress(&mut self, now: u64) {
-        self.told_at = now;
-        let (recorder, progress) = (&self.state.recorder, self.progress());
-        progress.sent.store(recorder.sent, Ordering::Relaxed);
-        progress.expected.store(recorder.expected, Ordering::Relaxed);
-        progress.delivered.store(recorder.delivered, Ordering::Relaxed);
     }
 
     fn progress(&self) -> &super::shared::Progress {
