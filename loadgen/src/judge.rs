@@ -112,8 +112,10 @@ fn verdict(
     fail(twice, format!("{} deliveries were duplicates", counts.duplicated));
     fail(counts.reordered > 0, format!("{} deliveries were out of order", counts.reordered));
     fail(counts.corrupted > 0, format!("{} payloads were corrupted", counts.corrupted));
-    fail(counts.refused > 0, format!("the server refused {} operations: {words}", counts.refused));
+    let refusal = outcome.recorder.refusal.as_deref().unwrap_or(words);
+    fail(counts.refused > 0, format!("the server refused {} operations: {refusal}", counts.refused));
     fail(counts.disconnects > 0, format!("{} connections were lost: {words}", counts.disconnects));
+    outcome.recorder.outages.iter().for_each(|outage| fail(true, outage.describe(rates.seconds)));
     fail(counts.delivered == 0, "nothing was delivered".to_owned());
     fail(counts.overflow > 0, format!("{} latencies exceed the histogram's range", counts.overflow));
     if let (Pacing::Open { rate, poisson }, None) = (workload.pacing, workload.count) {

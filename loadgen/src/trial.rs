@@ -57,7 +57,8 @@ impl Trial {
     ) -> Result<RunResult, String> {
         check(&self.workload)?;
         let workload = &Workload { prefix: engine::own_prefix(&self.workload), ..self.workload.clone() };
-        let strangers = self.server.address.as_ref().and_then(|_| engine::find_strangers(workload, address));
+        let is_shared = self.server.address.is_some();
+        let strangers = if is_shared { engine::find_strangers(workload, address)? } else { None };
         let sharing = cores::sharing(&self.pids(pid), &self.workload.driver_cores);
         let outcome = engine::run(workload, address, pid, reporter)?;
         let mut run = judge(workload, address, &outcome, &[]);

@@ -105,10 +105,10 @@ pub struct RunArgs {
     /// Number of subjects, assigned round-robin [default: one per publisher]
     #[arg(short = 'k', long, value_name = "N", help_heading = "Workload")]
     pub subjects: Option<u32>,
-    /// First token of all subjects; concurrent runs on one server need different prefixes
+    /// First tokens of all subjects, such as team.bench; each run adds a random token below them
     #[arg(
         long,
-        value_name = "TOKEN",
+        value_name = "SUBJECT",
         value_parser = parse_prefix,
         default_value = "rb",
         help_heading = "Workload"

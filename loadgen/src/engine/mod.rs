@@ -5,13 +5,13 @@ mod drain;
 mod driver;
 mod hang_up;
 mod interest;
+mod leftovers;
 mod members;
 mod names;
 mod pacer;
 mod probe;
 pub mod recorder;
 mod roles;
-mod sessions;
 mod shared;
 mod shm;
 mod state;
@@ -84,6 +84,7 @@ pub fn run(
     for (place, role) in plan.into_iter().zip(placement).enumerate() {
         parts[place / 2 % drivers].push(role);
     }
+    let _leftovers = leftovers::Leftovers::of(&workload, address);
     let mut threads = Vec::new();
     for (number, roles) in parts.into_iter().enumerate() {
         let share = senders(&roles) as f64 / f64::from(workload.publishers.max(1));
@@ -102,12 +103,11 @@ pub fn run(
         reporter.connected();
     }
     let outcome = supervise(&workload, &shared, window, server_pid, reporter);
-    let (recorder, deleted) = (connected.and(join(threads, window)), sessions::delete(address));
-    let recorder = recorder?;
-    deleted?;
+    let recorder = connected.and(join(threads, window))?;
     let mut outcome = outcome?;
     outcome.recorder = recorder;
     outcome.recorder.end_at(outcome.window.stop);
+    outcome.recorder.outages = outcome.recorder.timeline.outages(outcome.window);
     Ok(outcome)
 }
 
