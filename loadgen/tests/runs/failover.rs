@@ -1,1 +1,141 @@
-//! Runs that lose a node.
+//! A cluster that loses nodes under load.
+
+use crate::connecting::streams;
+use crate::support::{Running, Secrets, words};
+use ringbolt_loadgen::result::RunResult;
+use ringbolt_testkit::Server;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+
+struct Cluster {
+    nodes: Vec<Server>,
+    secrets: Secrets,
+}
+
+impl Cluster {
+    /// Each node has a loopback address of its own, so no other test takes the ports of a killed one.
+    fn start(is_secured: bool) -> Cluster {
+        static NEXT: AtomicU8 = AtomicU8::new(1);
+        let [low, high, ..] = std::process::id().to_le_bytes();
+        let host = |_| format!("127.{}.{low}.{}", high % 32 + 200, NEXT.fetch_add(1, Ordering::Relaxed));
+        let hosts = [1, 2, 3].map(host);
+        let secrets = Secrets::for_hosts(&hosts);
+        let routes = hosts.clone().map(|host| format!("{host}:16222")).join(",");
+        let security = if is_secured { secrets.server_flags() } else { String::new() };
+        let node = |(number, host)| {
+            Server::start(&words(&format!(
+                "--name n{number} --cluster-name drill --cluster-routes {routes} --cluster {host}:16222 \
+                 --native {host}:17700 --nats {host}:14222 --log off {security}"
+            )))
+        };
+        Cluster { nodes: hosts.iter().enumerate().map(node).collect(), secrets }
+    }
+
+    fn load(&self, flags: &str) -> Running {
+        let address = |node: &Server| if flags.contains("nats") { &node.nats } else { &node.native }.clone();
+        let addresses: Vec<String> = self.nodes.iter().map(address).collect();
+        let mut running = Running::start(&format!("--address {} -p 3 -s 3 {flags}", addresses.join(",")));
+        running.await_load();
+        running
+    }
+}
+
+/// Ends the run once messages have flowed for some seconds after the loss.
+fn recover(mut running: Running) -> RunResult {
+    for _ in 0..4 {
+        running.await_line(|line| line.contains("connections lost") && !line.contains(" 0 delivered/s"));
+    }
+    running.interrupt().0
+}
+
+fn assert_one_outage(run: &RunResult, address: &str, connections: u32) {
+    let seen = format!("{:?} {:?} {:?}", run.outages, run.counts, run.verdict);
+    let [outage] = &run.outages[..] else { panic!("{seen}") };
+    assert_eq!((outage.address.as_str(), outage.connections), (address, connections), "{seen}");
+    assert!(outage.start_seconds > 0.5 && outage.seconds > 0.0, "{seen}");
+    assert!(outage.start_seconds + outage.seconds < run.rates.seconds - 1.0, "it ended: {seen}");
+    assert_eq!((outage.lost, run.counts.corrupted), (run.counts.lost, 0), "{seen}");
+    assert!(run.verdict.reasons.iter().any(|reason| reason.contains(&format!("outage of {address}"))));
+}
+
+#[test]
+fn connections_move_when_a_node_is_killed() {
+    let mut cluster = Cluster::start(false);
+    let running = cluster.load("--rate 3k -d 1m --driver-cores 0,0");
+    cluster.nodes[0].kill();
+    assert_one_outage(&recover(running), &cluster.nodes[0].native, 2);
+}
+
+#[test]
+fn connections_move_with_tls_and_a_login() {
+    let mut cluster = Cluster::start(true);
+    let login = cluster.secrets.login("bench");
+    let running = cluster.load(&format!("--dialect nats --workload request --rate 1k -d 1m {login}"));
+    cluster.nodes[1].kill();
+    assert_one_outage(&recover(running), &cluster.nodes[1].nats, 2);
+}
+
+#[test]
+fn a_closed_loop_goes_on_after_its_messages_were_lost() {
+    let mut cluster = Cluster::start(false);
+    // With one subject, every publisher waits for the subscriber on the lost node.
+    let running = cluster.load("--closed -k 1 -d 1m --io epoll");
+    cluster.nodes[2].kill();
+    let run = recover(running);
+    assert_one_outage(&run, &cluster.nodes[2].native, 2);
+    assert!(run.counts.lost > 0);
+}
+
+#[test]
+fn churning_clients_leave_a_lost_node() {
+    let mut cluster = Cluster::start(false);
+    let running = cluster.load("--workload churn --rate 60 -d 1m");
+    cluster.nodes[1].kill();
+    assert_one_outage(&recover(running), &cluster.nodes[1].native, 1);
+}
+
+#[test]
+fn a_node_that_closes_nothing_is_given_up_and_its_losses_are_counted() {
+    let cluster = Cluster::start(false);
+    let running = cluster.load("--rate 300 -d 1m");
+    cluster.nodes[1].freeze(Duration::from_secs(120));
+    let run = recover(running);
+    assert_one_outage(&run, &cluster.nodes[1].native, 2);
+    // Two of three subjects have an end on the node, which is given up after 3 s.
+    assert!(run.outages[0].seconds >= 3.0 && run.outages[0].lost >= 550, "{:?}", run.outages);
+}
+
+#[test]
+fn the_stream_of_a_durable_group_is_deleted_through_a_remaining_node() {
+    let mut cluster = Cluster::start(false);
+    let mut running = cluster.load("--workload queue -k 1 --group jobs;ack;durable --rate 100 -d 1m");
+    cluster.nodes[0].kill();
+    running.await_line(|line| line.contains("connections lost"));
+    let stderr = running.interrupt().1.stderr;
+    let names = streams(&cluster.nodes[1]);
+    assert!(names.contains("DEAD_LETTERS") && !names.contains("GROUP_"), "{names}\n{stderr}");
+}
+
+#[test]
+fn a_run_that_loses_every_node_ends_with_its_result() {
+    let mut cluster = Cluster::start(false);
+    let running = cluster.load("--workload queue -k 1 --group jobs;ack;durable --rate 100 -d 6s");
+    cluster.nodes.iter_mut().for_each(Server::kill);
+    let (run, finished) = running.finish();
+    assert_eq!((finished.code, run.outages.len()), (Some(1), 3), "{}", finished.stdout);
+    assert!(finished.stdout.contains("until the end of the run"), "{}", finished.stdout);
+    assert!(finished.stderr.contains("ringbolt stream rm --force 'GROUP_jobs-"), "{}", finished.stderr);
+}
+
+#[test]
+fn connections_return_when_a_node_does() {
+    let mut cluster = Cluster::start(false);
+    let mut running = cluster.load("--rate 300 -d 1m");
+    cluster.nodes.iter_mut().for_each(Server::kill);
+    running.await_line(|line| line.contains(" 0 delivered/s"));
+    cluster.nodes[0].restart();
+    let run = recover(running);
+    assert_eq!(run.outages.len(), 3, "{:?}", run.outages);
+    assert!(run.outages.iter().any(|outage| outage.seconds >= 0.9), "{:?}", run.outages);
+    assert!(run.outages.iter().all(|outage| outage.start_seconds + outage.seconds < run.rates.seconds));
+}

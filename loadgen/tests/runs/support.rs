@@ -1,7 +1,8 @@
 //! The generator as a process, and what it wrote.
 
 use ringbolt_loadgen::result::RunResult;
-use std::process::{Command, Output};
+use std::io::{BufRead, BufReader, Lines};
+use std::process::{Child, ChildStderr, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 pub use ringbolt_testkit::server_program;
@@ -64,4 +65,92 @@ pub fn await_true(what: &str, check: impl Fn() -> bool) {
         assert!(started.elapsed() < Duration::from_secs(60), "no {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
+}
+
+/// A run in the background, whose live lines can be read. Dropping it kills the process.
+pub struct Running {
+    child: Child,
+    lines: Lines<BufReader<ChildStderr>>,
+    stderr: String,
+    folder: tempfile::TempDir,
+}
+
+impl Running {
+    pub fn start(flags: &str) -> Running {
+        let (folder, mut command) = (tempfile::tempdir().expect("a temporary directory"), command());
+        command.args(flags.split_whitespace()).args(["--warm-up", "0s", "--out"]).arg(folder.path());
+        let stdout = std::fs::File::create(folder.path().join("stdout")).expect("a file");
+        let mut child = command.stdout(stdout).stderr(Stdio::piped()).spawn().expect("it runs");
+        let lines = BufReader::new(child.stderr.take().expect("it is piped")).lines();
+        Running { child, lines, stderr: String::new(), folder }
+    }
+
+    pub fn await_line(&mut self, is_wanted: impl Fn(&str) -> bool) {
+        for line in self.lines.by_ref().map_while(Result::ok) {
+            self.stderr += &format!("{line}\n");
+            if is_wanted(&line) {
+                return;
+            }
+        }
+        panic!("the run ended first: {}", self.stderr);
+    }
+
+    pub fn await_load(&mut self) {
+        self.await_line(|line| line.contains(" p50 "));
+    }
+
+    pub fn interrupt(self) -> (RunResult, Finished) {
+        let sent = Command::new("sh").args(["-c", &format!("kill -INT {}", self.child.id())]).status();
+        assert!(sent.expect("it runs").success());
+        self.finish()
+    }
+
+    pub fn finish(mut self) -> (RunResult, Finished) {
+        let rest: String = self.lines.by_ref().map_while(Result::ok).map(|line| line + "\n").collect();
+        let (code, stderr) = (self.child.wait().expect("it ends").code(), self.stderr.clone() + &rest);
+        let stdout = std::fs::read_to_string(self.folder.path().join("stdout")).expect("it was created");
+        let run = RunResult::load(&self.folder.path().join("run.json"))
+            .unwrap_or_else(|error| panic!("{error}\n{stdout}\n{stderr}"));
+        (run, Finished { code, stdout, stderr })
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.child.kill().and_then(|()| self.child.wait());
+    }
+}
+
+/// A certificate that has signed itself, and the users of `docs/benchmarks/connecting.md`.
+pub struct Secrets(tempfile::TempDir);
+
+impl Secrets {
+    pub fn for_hosts(hosts: &[String]) -> Secrets {
+        let page = include_str!("../../../docs/benchmarks/connecting.md");
+        let users = page.split("```conf").nth(1).and_then(|rest| rest.split("```").next());
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let certificate = rcgen::CertificateParams::new(hosts).and_then(|params| params.self_signed(&key));
+        let secrets = Secrets(tempfile::tempdir().expect("a temporary directory"));
+        let pem = certificate.expect("a certificate").pem() + &key.serialize_pem();
+        std::fs::write(secrets.path("pem"), pem).expect("writes");
+        std::fs::write(secrets.path("users"), users.expect("the page has users")).expect("writes");
+        secrets
+    }
+
+    pub fn path(&self, name: &str) -> String {
+        self.0.path().join(name).display().to_string()
+    }
+
+    pub fn server_flags(&self) -> String {
+        let (pem, users) = (self.path("pem"), self.path("users"));
+        format!("--tls-cert-file {pem} --tls-key-file {pem} --tls-ca-file {pem} --access-file {users}")
+    }
+
+    pub fn login(&self, user: &str) -> String {
+        format!("--ca {} --user {user} --password change-me", self.path("pem"))
+    }
+}
+
+pub fn words(text: &str) -> Vec<&str> {
+    text.split_whitespace().collect()
 }

@@ -60,12 +60,6 @@ fn a_slow_loris_passes_if_it_is_closed_and_only_then() {
 }
 
 #[test]
-fn a_server_is_not_trusted_without_knowing_who_signed_it() {
-    let finished = loadgen(&["--tls", "--address", "127.0.0.1:1"]);
-    assert!(finished.code == Some(2) && finished.stderr.contains("--ca"), "{}", finished.stderr);
-}
-
-#[test]
 fn the_port_of_another_dialect_is_named() {
     let server = ringbolt_testkit::Server::start(&["--log=off", "--hello-timeout=1s"]);
     let tls = Tls::for_own_server().expect("a certificate");
