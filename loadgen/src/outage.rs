@@ -4,8 +4,8 @@
 //! subscriptions travel to the other nodes. So the timeline counts missing deliveries by the time at which
 //! they were due, and an outage takes the losses that lie in or next to it.
 
-use crate::engine::recorder::Window;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// Losses and disconnects that are this close to an outage belong to it.
 const NEAR_NANOS: u64 = 1_000_000_000;
@@ -63,9 +63,10 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    pub fn new(window: Window) -> Timeline {
-        let step_bits = (window.stop / STEPS_MAX + 1).next_power_of_two().ilog2().max(STEP_BITS_MIN);
-        Timeline { step_bits, missing: vec![0; (window.stop >> step_bits) as usize + 1], spans: Vec::new() }
+    /// For a run that ends at `stop`.
+    pub fn new(stop: u64) -> Timeline {
+        let step_bits = (stop / STEPS_MAX + 1).next_power_of_two().ilog2().max(STEP_BITS_MIN);
+        Timeline { step_bits, missing: vec![0; (stop >> step_bits) as usize + 1], spans: Vec::new() }
     }
 
     /// Adds the expected deliveries of a message, or subtracts those that came.
@@ -111,11 +112,11 @@ impl Timeline {
     }
 
     /// An outage ends when all its connections are back and no more messages are lost.
-    pub fn outages(&self, window: Window) -> Vec<Outage> {
+    pub fn outages(&self, measured: Range<u64>) -> Vec<Outage> {
         let mut spans = self.spans.clone();
         spans.sort_by_key(|span| span.start);
         for span in spans.iter_mut().filter(|span| span.away > 0) {
-            span.end = span.end.max(window.stop);
+            span.end = span.end.max(measured.end);
         }
         for (step, &missing) in (0u64..).zip(&self.missing).filter(|(_, missing)| **missing > 0) {
             let due = step << self.step_bits;
@@ -128,7 +129,7 @@ impl Timeline {
         }
         let outage = |Span { address, start, end, connections, lost, .. }| Outage {
             address,
-            start_seconds: (start as f64 - window.start as f64) / 1e9,
+            start_seconds: (start as f64 - measured.start as f64) / 1e9,
             seconds: (end - start) as f64 / 1e9,
             connections,
             lost,

@@ -5,7 +5,6 @@ use crate::transport::Transport;
 use ringbolt_protocol::command::Priority;
 use ringbolt_ring::Address;
 use std::fmt;
-use std::hash::{BuildHasher, RandomState};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -397,11 +396,6 @@ impl Workload {
     pub fn rank(&self, publisher: u16) -> u32 {
         if self.publishers > self.subjects { u32::from(publisher) / self.subjects } else { 0 }
     }
-}
-
-/// Eight hexadecimal digits. The length is fixed, because a subject's length is part of a message's cost.
-pub(crate) fn random_token() -> String {
-    format!("{:08x}", RandomState::new().hash_one(()) as u32)
 }
 
 /// Subjects of the `index`th of `count` holders: dealt out in turn, or shared if there are fewer.

@@ -1,7 +1,7 @@
 //! The client's side of MQTT 3.1.1, with QoS 0 or 1. A subject's dots become the slashes of a topic.
 
 use super::messages::{Incoming, Message, Outgoing, Parsed, number_of};
-use crate::workload::random_token;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -41,8 +41,8 @@ pub(crate) fn session_deletions() -> impl Iterator<Item = Vec<u8>> {
 
 fn client_id(number: u32) -> String {
     // Generators in two containers can have the same process id.
-    static TOKEN: LazyLock<String> = LazyLock::new(random_token);
-    format!("loadgen-{}-{number}", *TOKEN)
+    static TOKEN: LazyLock<u32> = LazyLock::new(|| RandomState::new().hash_one(()) as u32);
+    format!("loadgen-{:08x}-{number}", *TOKEN)
 }
 
 fn connect(client_id: &str, flags: u8, out: &mut Vec<u8>) {

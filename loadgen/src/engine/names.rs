@@ -4,7 +4,8 @@
 //! and one permission for the prefix covers them all.
 
 use crate::production::Path;
-use crate::workload::{Workload, random_token};
+use crate::workload::Workload;
+use std::hash::{BuildHasher, RandomState};
 
 /// Texts that every driver of a run shares.
 #[derive(Debug)]
@@ -74,7 +75,7 @@ fn split(workload: &Workload) -> (&str, &str) {
     workload.prefix.rsplit_once('.').unwrap_or((&workload.prefix, ""))
 }
 
-/// The prefix of one run's names.
+/// The prefix of one run's names. The token has a fixed length, which is part of every message's cost.
 pub(crate) fn own_prefix(workload: &Workload) -> String {
-    format!("{}.{}", workload.prefix, random_token())
+    format!("{}.{:08x}", workload.prefix, RandomState::new().hash_one(()) as u32)
 }

@@ -240,6 +240,11 @@ impl Recorder {
         }
     }
 
+    /// Fills `outages`, after all drivers have been merged.
+    pub fn find_outages(&mut self) {
+        self.outages = self.timeline.outages(self.window.start..self.window.stop);
+    }
+
     pub fn merge(&mut self, other: &Recorder) {
         self.members.merge(&other.members);
         self.timeline.merge(&other.timeline);

@@ -83,7 +83,7 @@ impl State {
         let spread = workload.kind == Kind::Queue;
         let mut recorder = Recorder::new(window);
         if !workload.other_nodes.is_empty() {
-            recorder.timeline = Timeline::new(window);
+            recorder.timeline = Timeline::new(window.stop);
         }
         State {
             dialect: workload.dialect,

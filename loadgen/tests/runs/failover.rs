@@ -1,7 +1,7 @@
 //! A cluster that loses nodes under load.
 
 use crate::connecting::streams;
-use crate::support::{Running, Secrets, words};
+use crate::support::{Running, Secrets, await_true, words};
 use ringbolt_loadgen::result::RunResult;
 use ringbolt_testkit::Server;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -108,7 +108,8 @@ fn a_node_that_closes_nothing_is_given_up_and_its_losses_are_counted() {
 #[test]
 fn the_stream_of_a_durable_group_is_deleted_through_a_remaining_node() {
     let mut cluster = Cluster::start(false);
-    let mut running = cluster.load("--workload queue -k 1 --group jobs;ack;durable --rate 100 -d 1m");
+    let mut running =
+        cluster.load("--workload queue -k 1 --group jobs;ack;durable;replicas=3 --rate 100 -d 1m");
     cluster.nodes[0].kill();
     running.await_line(|line| line.contains("connections lost"));
     let stderr = running.interrupt().1.stderr;
@@ -125,6 +126,24 @@ fn a_run_that_loses_every_node_ends_with_its_result() {
     assert_eq!((finished.code, run.outages.len()), (Some(1), 3), "{}", finished.stdout);
     assert!(finished.stdout.contains("until the end of the run"), "{}", finished.stdout);
     assert!(finished.stderr.contains("ringbolt stream rm --force 'GROUP_jobs-"), "{}", finished.stderr);
+}
+
+#[test]
+fn a_login_that_is_refused_in_an_outage_is_not_repeated() {
+    let mut cluster = Cluster::start(true);
+    let mut running = cluster.load(&format!("--rate 100 -d 1m {}", cluster.secrets.login("bench")));
+    cluster.nodes.iter_mut().for_each(Server::kill);
+    let (file, log) = (cluster.secrets.path("users"), cluster.secrets.path("log"));
+    let users = std::fs::read_to_string(&file).expect("it was written");
+    std::fs::write(&file, users.replace("change-me", "changed")).expect("writes");
+    let flags = format!("--native {} --log-file {log}", cluster.nodes[0].native);
+    await_true("free port", || std::net::TcpStream::connect(&cluster.nodes[0].native).is_err());
+    let _other = Server::start(&words(&format!("{flags} {}", cluster.secrets.server_flags())));
+    let failures =
+        || std::fs::read_to_string(&log).unwrap_or_default().matches("authentication error").count();
+    await_true("failed login", || failures() > 0);
+    (0..3).for_each(|_| running.await_load());
+    assert!(failures() <= 6, "{} logins of 6 connections", failures());
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! So the driver pings a node that is silent, and gives it up if it does not answer. Silence is counted in
 //! checks and not in time, because a pause of the generator must not look like one of the server.
 
-use super::Driver;
+use super::{Driver, Silence};
 use crate::engine::connection::{Connection, Stage};
 use crate::engine::state::next_random;
 use ringbolt_ring::Slot;
@@ -15,13 +15,6 @@ const CHECK_NANOS: u64 = 100_000_000;
 const CHECKS_PER_PING: u32 = 3;
 /// For a silent node, and for a handshake.
 const CHECKS_MAX: u32 = 30;
-
-/// When a node has last sent anything to this driver.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Silence {
-    pub since: u64,
-    pub checks: u32,
-}
 
 impl Driver {
     /// Records a connection that has been useless `since` then, and chooses its next node.

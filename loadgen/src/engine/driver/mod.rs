@@ -1,6 +1,7 @@
 //! One driver: a pinned thread that spins on its own ring, sends what is due and checks what comes.
 
 mod failover;
+mod queue;
 mod sockets;
 
 use super::connection::Stage;
@@ -12,11 +13,10 @@ use super::shared::Shared;
 use super::shm::ShmConnections;
 use super::state::State;
 use crate::workload::{Kind, Pacing};
-use failover::Silence;
+use queue::Queue;
 use ringbolt_ring::{
     Address, BufferRingConfig, Chunk, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait,
 };
-use sockets::Queue;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -40,6 +40,13 @@ const DRAIN_SLEEP_MAX: Duration = Duration::from_millis(1);
 /// The longest wait for one more connection before the run.
 const PREPARE_NANOS_MAX: u64 = 60_000_000_000;
 const IDLE_BUFFERS_MAX: usize = 256;
+
+/// When a node has last sent anything to this driver, and how often it has been checked since.
+#[derive(Clone, Copy, Default)]
+struct Silence {
+    since: u64,
+    checks: u32,
+}
 
 pub struct Driver {
     number: usize,
@@ -423,9 +430,7 @@ impl Driver {
             self.turn = if self.turn + 1 == self.senders.len() { 0 } else { self.turn + 1 };
             let connection = &self.state.connections[sender as usize];
             let free = match &connection.role {
-                Role::Churner(churner) => {
-                    churner.intended == 0 && self.may_connect() && !self.state.is_login_refused
-                }
+                Role::Churner(churner) => churner.intended == 0 && self.may_connect(),
                 _ => connection.stage == Stage::Ready,
             };
             if free {

@@ -1,8 +1,4 @@
 //! Opens a driver's sockets, closes them, and opens them again.
-//!
-//! A server admits only so many connections from one address that have not logged in, and closes the rest
-//! without a word. So first connects, reconnects and churn share one small number of places. An attempt that
-//! failed keeps its place during a pause, which also bounds the rate of attempts at a node that is down.
 
 use super::Driver;
 use crate::engine::connection::Stage;
@@ -10,44 +6,20 @@ use crate::engine::roles::Role;
 use crate::workload::Kind;
 use ringbolt_ring::{Address, Slot};
 use socket2::{Domain, Protocol, Socket, Type};
-use std::collections::VecDeque;
 use std::io;
 
-/// Of all drivers together. It is half of the server's default `address_unadmitted_max`, so two runs fit.
-const HANDSHAKES_MAX: usize = 32;
-const PAUSE_NANOS: u64 = 100_000_000;
 /// Before the run, a server that closes connections without an answer gets this long to admit one more.
 const REFUSED_NANOS_MAX: u64 = 3_000_000_000;
 
-/// The connections that have no socket and need one.
-pub(super) struct Queue {
-    places: usize,
-    waiting: VecDeque<u32>,
-    /// Failed attempts, each with the end of its pause.
-    paused: VecDeque<(u64, u32)>,
-    /// When the last connection became ready before the run.
-    pub admitted_at: u64,
-}
-
-impl Queue {
-    pub fn new(connections: usize, drivers: usize) -> Queue {
-        let (places, waiting) = ((HANDSHAKES_MAX / drivers).max(1), (0..connections as u32).collect());
-        Queue { places, waiting, paused: VecDeque::new(), admitted_at: 0 }
-    }
-}
-
 impl Driver {
     pub(super) fn may_connect(&self) -> bool {
-        self.state.handshakes + self.queue.paused.len() < self.queue.places
+        self.queue.has_place(self.state.handshakes) && !self.state.is_login_refused
     }
 
     /// Opens the waiting connections for which there is a place.
     pub(super) fn open_waiting(&mut self, now: u64) {
-        while let Some(&(_, index)) = self.queue.paused.front().filter(|(until, _)| *until <= now) {
-            self.queue.paused.pop_front();
-            self.queue.waiting.push_front(index);
-        }
-        while self.may_connect() && !self.state.is_login_refused && self.state.failure.is_none() {
+        self.queue.end_pauses(now);
+        while self.may_connect() && self.state.failure.is_none() {
             let Some(index) = self.queue.waiting.pop_front() else { break };
             self.open(index);
         }
@@ -145,13 +117,13 @@ impl Driver {
 
     /// The slot is free for the connection's next socket.
     pub(super) fn closed(&mut self, slot: Slot) {
-        let (has_failed, until) = (self.state.end_handshake(slot.0), self.now() + PAUSE_NANOS);
+        let (has_failed, now) = (self.state.end_handshake(slot.0), self.now());
         let connection = &mut self.state.connections[slot.0 as usize];
         self.state.backlog_bytes -= connection.outbound.len();
         connection.reset();
         match &mut connection.role {
             Role::Churner(churner) => churner.intended = 0,
-            _ if has_failed => self.queue.paused.push_back((until, slot.0)),
+            _ if has_failed => self.queue.pause(slot.0, now),
             _ => self.queue.waiting.push_back(slot.0),
         }
     }
