@@ -107,7 +107,7 @@ pub fn run(
     let mut outcome = outcome?;
     outcome.recorder = recorder;
     outcome.recorder.end_at(outcome.window.stop);
-    outcome.recorder.outages = outcome.recorder.timeline.outages(outcome.window);
+    outcome.recorder.find_outages();
     Ok(outcome)
 }
 
