@@ -103,18 +103,16 @@ impl Trial {
         reporter: &mut Reporter,
     ) -> Result<RunResult, String> {
         check(&self.workload)?;
-        let mut trial = self.clone();
-        trial.workload.prefix = engine::own_prefix(&self.workload);
-        let (workload, mut strangers) = (&trial.workload, None);
+        let workload = &Workload { prefix: engine::own_prefix(&self.workload), ..self.workload.clone() };
+        let (is_shared, mut strangers) = (self.server.address.is_some(), None);
         let sharing = cores::sharing(&self.pids(pid), &workload.driver_cores);
         let mut run = match &self.job {
             Job::Messages => {
-                strangers =
-                    self.server.address.as_ref().and_then(|_| engine::find_strangers(workload, address));
+                strangers = if is_shared { engine::find_strangers(workload, address)? } else { None };
                 judge(workload, address, &engine::run(workload, address, pid, reporter)?, &[])
             }
-            Job::Streams(plan) => streams::measure(plan, &trial, address, pid, reporter)?,
-            Job::Tasks(plan) => tasks::measure(plan, &trial, address, pid, reporter)?,
+            Job::Streams(plan) => streams::measure(plan, workload, is_shared, address, pid, reporter)?,
+            Job::Tasks(plan) => tasks::measure(plan, workload, is_shared, address, pid, reporter)?,
         };
         run.verdict.warnings.splice(..0, strangers.into_iter().chain(sharing));
         self.check_targets(&mut run);

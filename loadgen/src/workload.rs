@@ -206,7 +206,7 @@ pub struct Node {
 #[derive(Clone, Debug)]
 pub struct Workload {
     pub name: String,
-    /// First token of all subjects.
+    /// The first tokens of all subjects.
     pub prefix: String,
     pub kind: Kind,
     pub dialect: Dialect,
@@ -283,12 +283,18 @@ impl Workload {
         if self.has_receivers() { self.publishers + self.subscribers } else { self.publishers }
     }
 
+    /// All servers of the run, starting with the one at `first`.
+    pub fn nodes<'w>(&'w self, first: &'w Address) -> impl Iterator<Item = (&'w Address, &'w Transport)> {
+        let others = self.other_nodes.iter().map(|node| (&node.address, &node.transport));
+        [(first, &self.transport)].into_iter().chain(others)
+    }
+
     /// Whether there are connections that only receive.
     fn has_receivers(&self) -> bool {
         !matches!(self.kind, Kind::Churn | Kind::Sink)
     }
 
-    /// The subject of a number. Its second token is the number: Redis channels are told apart by it.
+    /// The subject of a number. Redis and MQTT messages are told apart by its last token but one.
     pub fn subject(&self, number: u32) -> String {
         format!("{}.{number}.m", self.prefix)
     }
@@ -299,7 +305,7 @@ impl Workload {
     }
 
     pub fn inbox(&self, requester: u32) -> String {
-        format!("{}-inbox.{requester}", self.prefix)
+        format!("{}.inbox.{requester}", self.prefix)
     }
 
     /// The lane of a subject's messages.
@@ -414,6 +420,7 @@ mod tests {
             transport: Transport::default(),
             other_nodes: Vec::new(),
             admin: None,
+            remote: Default::default(),
             publishers,
             subscribers,
             stalled: 0,

@@ -1,6 +1,8 @@
 //! The client's side of MQTT 3.1.1, with QoS 0 or 1. A subject's dots become the slashes of a topic.
 
 use super::messages::{Incoming, Message, Outgoing, Parsed, number_of};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 const CONNECT: u8 = 0x10;
@@ -38,7 +40,9 @@ pub(crate) fn session_deletions() -> impl Iterator<Item = Vec<u8>> {
 }
 
 fn client_id(number: u32) -> String {
-    format!("loadgen-{}-{number}", std::process::id())
+    // Generators in two containers can have the same process id.
+    static TOKEN: LazyLock<u32> = LazyLock::new(|| RandomState::new().hash_one(()) as u32);
+    format!("loadgen-{:08x}-{number}", *TOKEN)
 }
 
 fn connect(client_id: &str, flags: u8, out: &mut Vec<u8>) {

@@ -5,6 +5,7 @@ mod drain;
 mod driver;
 mod hang_up;
 mod interest;
+mod leftovers;
 mod members;
 mod meter;
 mod names;
@@ -12,7 +13,6 @@ mod pacer;
 mod probe;
 pub mod recorder;
 mod roles;
-mod sessions;
 mod shared;
 mod shm;
 mod state;
@@ -86,6 +86,7 @@ pub fn run(
     for (place, role) in plan.into_iter().zip(placement).enumerate() {
         parts[place / 2 % drivers].push(role);
     }
+    let _leftovers = leftovers::Leftovers::of(&workload, address);
     let mut threads = Vec::new();
     for (number, roles) in parts.into_iter().enumerate() {
         let share = senders(&roles) as f64 / f64::from(workload.publishers.max(1));
@@ -103,14 +104,13 @@ pub fn run(
     if !shared.stop.load(Ordering::Relaxed) {
         reporter.connected();
     }
-    let outcome =
-        supervise(&workload, &shared, (window, false), Observer::new(&workload, server_pid), reporter);
-    let (recorder, deleted) = (connected.and(join(threads, window)), sessions::delete(address));
-    let recorder = recorder?;
-    deleted?;
+    let observer = Observer::new(&workload, server_pid);
+    let outcome = supervise(&workload, &shared, (window, false), observer, reporter);
+    let recorder = connected.and(join(threads, window))?;
     let mut outcome = outcome?;
     outcome.recorder = recorder;
     outcome.recorder.end_at(outcome.window.stop);
+    outcome.recorder.find_outages();
     Ok(outcome)
 }
 
