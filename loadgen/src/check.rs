@@ -54,7 +54,7 @@ fn check_production(workload: &Workload) -> Result<(), String> {
     require(workload.dialect == Dialect::Nats, "--dialect nats")?;
     require(workload.kind == Kind::PubSub, "--workload pubsub")?;
     require(workload.other_nodes.is_empty(), "a single --address")?;
-    require(workload.prefix == production::PREFIX, "the default --prefix and a single process")?;
+    require(workload.prefix == production::PREFIX, "the default --prefix")?;
     require(workload.wildcard_share == 0.0, "--wildcard-share 0")?;
     require(workload.subscribers.is_multiple_of(paths), &format!("a multiple of {paths} --subscribers"))?;
     require(workload.subjects >= workload.subscribers, "at least as many --subjects as --subscribers")

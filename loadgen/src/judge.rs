@@ -279,6 +279,7 @@ fn summary(workload: &Workload, address: &Address) -> WorkloadSummary {
         subjects: workload.subjects,
         wildcard_share: workload.wildcard_share,
         payload: workload.payload.to_string(),
+        options: String::new(),
         pacing: pacing.to_owned(),
         rate_asked,
         window,

@@ -140,7 +140,7 @@ impl Link {
             self.pack(&mut out, &mut packed);
             socket.write_all(&packed)?;
             match socket.read(&mut buffer) {
-                Ok(0) => return Err("the server closed the connection during the login".into()),
+                Ok(0) => return Err(transport.closed_unanswered().into()),
                 Ok(length) => self.unpack(&mut buffer[..length])?,
                 // Closing an io_uring instance interrupts the thread that used it.
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}

@@ -5,9 +5,9 @@
 
 use crate::balance::{Balance, Reading};
 use crate::dialect::{Dialect, native, nats};
-use crate::host::{Fingerprint, Link, Order, ProcessUsage};
+use crate::host::{Fingerprint, Order, ProcessUsage};
 use crate::local_server;
-use crate::metrics::{self, AdminAccess, Metrics};
+use crate::metrics;
 use crate::workload::Workload;
 use ringbolt_protocol::native::control::Control;
 use ringbolt_protocol::native::decode::{Decoded, Frame, decode_frame};
@@ -16,49 +16,10 @@ use ringbolt_protocol::text;
 use ringbolt_ring::Address;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// A server that has stalled must not hold up the end of the run.
 const GREETING_TIME_MAX: Duration = Duration::from_secs(2);
-
-/// How the generator reaches a server's host and its admin listener.
-#[derive(Clone, Debug, Default)]
-pub struct Remote {
-    pub(crate) via: Option<Arc<Via>>,
-    pub(crate) admin: AdminAccess,
-    /// The first server, once it has been reached.
-    pub(crate) address: Option<Address>,
-    /// The servers' processes on the host behind `via`.
-    pub(crate) pids: Vec<u32>,
-}
-
-/// A command prefix. It runs when it is first needed, and serves all runs of the command.
-#[derive(Debug)]
-pub(crate) struct Via {
-    prefix: String,
-    pub ip: Option<IpAddr>,
-    link: OnceLock<Result<Arc<Link>, String>>,
-}
-
-impl Via {
-    pub fn new(prefix: &str, ip: Option<IpAddr>) -> Via {
-        Via { prefix: prefix.to_owned(), ip, link: OnceLock::new() }
-    }
-}
-
-impl Remote {
-    /// `None` without `--server-via`.
-    pub(crate) fn link(&self) -> Result<Option<Arc<Link>>, String> {
-        let open = |via: &Arc<Via>| via.link.get_or_init(|| Link::open(&via.prefix).map(Arc::new)).clone();
-        self.via.as_ref().map(open).transpose()
-    }
-
-    pub(crate) fn metrics(&self, admin: SocketAddr) -> Result<Metrics, String> {
-        self.admin.get(admin, "/metrics", self.link()?.as_deref()).map(Metrics)
-    }
-}
 
 /// What a run records of the server that it has measured.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -63,8 +63,6 @@ pub struct RunResult {
 /// What only one kind of run has.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Particulars {
-    /// The options that the workload's summary lacks. Runs with different ones are different workloads.
-    pub options: String,
     /// Lines for the report.
     pub text: String,
     pub figures: serde_json::Value,
@@ -84,6 +82,9 @@ pub struct WorkloadSummary {
     pub subjects: u32,
     pub wildcard_share: f64,
     pub payload: String,
+    /// Those that only streams or tasks have.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub options: String,
     /// `open` or `closed`.
     pub pacing: String,
     /// Messages a second, of an open loop.

@@ -4,11 +4,11 @@ use crate::check::check;
 use crate::judge::{check_targets, judge};
 use crate::progress::Reporter;
 use crate::result::RunResult;
+use crate::server_process::ServerProcess;
 use crate::targets::Target;
 use crate::workload::{Node, Workload};
 use crate::{cores, engine, find_max, streams, tasks};
 use ringbolt_ring::Address;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 pub use crate::server_plan::{Reached, ServerPlan};
@@ -79,20 +79,26 @@ impl Trial {
         Ok(best)
     }
 
-    /// Against servers that the caller has started, each with its process.
+    /// Against servers that the caller has started on this host.
     pub(crate) fn measure_on(
         &self,
-        servers: &[(SocketAddr, u32)],
+        servers: &[ServerProcess],
         reporter: &mut Reporter,
     ) -> Result<RunResult, String> {
-        let (mut trial, (address, pid)) = (self.clone(), servers[0]);
-        let node = |&(address, pid): &(SocketAddr, u32)| Node {
-            address: address.into(),
+        let (mut trial, first) = (self.clone(), &servers[0]);
+        let node = |server: &ServerProcess| Node {
+            address: server.address.clone(),
             transport: self.workload.transport.clone(),
-            pid: Some(pid),
+            pid: Some(server.pid()),
         };
         trial.workload.other_nodes = servers[1..].iter().map(node).collect();
-        trial.search_or_measure(&address.into(), Some(pid), reporter)
+        (trial.workload.admin, trial.workload.remote.address) = (first.admin(), Some(first.address.clone()));
+        trial.search_or_measure(&first.address, Some(first.pid()), reporter)
+    }
+
+    /// Whether the generator starts the server on its own host, and so knows its disk.
+    pub(crate) fn starts_server_here(&self) -> bool {
+        self.server.address.is_none() && self.workload.remote.via.is_none()
     }
 
     /// Against a server that runs.

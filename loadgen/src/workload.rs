@@ -215,7 +215,7 @@ pub struct Workload {
     pub other_nodes: Vec<Node>,
     /// Where the first server shows its metrics.
     pub admin: Option<std::net::SocketAddr>,
-    pub remote: crate::observer::Remote,
+    pub remote: crate::remote::Remote,
     pub publishers: u32,
     pub subscribers: u32,
     /// Of the subscribers, the last so many never read.

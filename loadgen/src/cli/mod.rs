@@ -86,7 +86,7 @@ enum Sub {
     Compare(compare::CompareArgs),
     /// Compare two server variants in alternating (ABBA) rounds
     ///
-    /// Each run starts a new server. A variant is either ringbolt-server flags with an optional dialect in
+    /// Without --address, each run starts a new server. A variant is either ringbolt-server flags with an optional dialect in
     /// front ("nats --wait latency"), or DIALECT@ADDRESS and the command of any server
     /// ("nats@127.0.0.1:4333 nats-server -a 127.0.0.1 -p 4333"). With --profile, the second variant runs on a
     /// tuned host, and the tuning is reverted after every round.

@@ -1,7 +1,7 @@
 //! The flags that reach a server's host and its admin listener. Every kind of run has them.
 
 use crate::metrics::AdminAccess;
-use crate::observer::Via;
+use crate::remote::Via;
 use crate::transport::{Tls, Transport};
 use crate::trial::Trial;
 use std::net::{IpAddr, ToSocketAddrs};

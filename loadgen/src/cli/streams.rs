@@ -192,7 +192,7 @@ pub fn read_streams(flags: &str) -> Result<(Trial, Site), String> {
 impl StreamsArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
         let (trial, site) = (self.trial()?, self.common.site());
-        if self.address.is_none() && !trial.server.is_remote() {
+        if trial.starts_server_here() {
             say(format_args!("{}\n", SyncTime::measure(&site.directory)?));
         }
         if let Some(after) = self.crash_after {
@@ -205,8 +205,11 @@ impl StreamsArgs {
         }
         let run = self.shared.run(self.address.as_deref(), 1)?;
         let reporter = &mut Reporter::new(run.quiet);
-        let result =
-            if self.needs_site() { site.measure(&trial, reporter)? } else { trial.measure(reporter)? };
+        let result = if self.needs_site() {
+            trial.measure_on(std::slice::from_ref(&site.start()?.process), reporter)?
+        } else {
+            trial.measure(reporter)?
+        };
         super::conclude(&result, run.out.as_deref())
     }
 

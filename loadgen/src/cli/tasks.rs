@@ -150,7 +150,7 @@ pub struct TasksArgs {
 impl TasksArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
         let (plan, site, trial) = self.read()?;
-        if plan.is_stored() && self.address.is_empty() && !trial.server.is_remote() {
+        if plan.is_stored() && trial.starts_server_here() {
             say(format_args!("{}\n", SyncTime::measure(&site.directory)?));
         }
         let run = self.shared.run(self.addresses().as_deref(), 1)?;
@@ -159,7 +159,7 @@ impl TasksArgs {
         }
         let reporter = &mut Reporter::new(run.quiet);
         let result = match self.needs_own_servers() {
-            true => Servers::start(&plan, &site)?.measure(&trial, reporter)?,
+            true => trial.measure_on(Servers::start(&plan, &site)?.processes(), reporter)?,
             false => trial.measure(reporter)?,
         };
         super::conclude(&result, run.out.as_deref())

@@ -62,11 +62,6 @@ impl TransportArgs {
         self.dialect = self.dialect.replace("native", "nats");
     }
 
-    /// Whether `--dialect` selects a protocol other than the default, without selecting WebSocket.
-    pub fn is_other_plain_dialect(&self) -> bool {
-        self.dialect() != Dialect::Native && !self.dialect.contains('+')
-    }
-
     /// `address`: as it was written, unless the server is to be started.
     pub fn transport(&self, address: Option<&str>) -> Result<Transport, String> {
         let host = address.unwrap_or("localhost");

@@ -16,6 +16,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+const SHOW_EVERY_NANOS: u64 = 1_000_000;
+
 /// One phase of a load. Its methods take the times of the load's own clock, in nanoseconds.
 pub struct Meter {
     /// When the phase began.
@@ -28,6 +30,7 @@ pub struct Meter {
     /// The time of the answers that the recorder has not settled.
     answered_at: u64,
     shared: Option<Arc<Shared>>,
+    shown_at: u64,
 }
 
 /// What a load on its own thread gets from [`run_load`].
@@ -82,10 +85,13 @@ impl Stage<'_> {
     }
 
     /// Ends the measured part, unless its time is over already.
-    pub fn end(&self) {
-        if let Some((epoch, _)) = self.shared.epoch.get() {
-            self.shared.ends_at.fetch_min((epoch.elapsed().as_nanos() as u64).max(1), Ordering::Relaxed);
-        }
+    pub fn end(&self, meter: &Meter) {
+        self.shared.drivers[0].finish(&meter.recorder, self.now());
+        self.shared.ends_at.fetch_min(self.now(), Ordering::Relaxed);
+    }
+
+    fn now(&self) -> u64 {
+        self.shared.epoch.get().map_or(0, |(epoch, _)| epoch.elapsed().as_nanos() as u64).max(1)
     }
 }
 
@@ -97,7 +103,7 @@ impl Drop for Stage<'_> {
             self.shared.prepared.wait();
             self.shared.prepared.wait();
         }
-        self.end();
+        self.shared.ends_at.fetch_min(self.now(), Ordering::Relaxed);
     }
 }
 
@@ -113,7 +119,15 @@ impl Meter {
             Pacing::Closed { .. } => None,
         };
         let recorder = Recorder::new(window_of(Duration::ZERO, time));
-        Meter { origin: now, pacer, lateness: VecDeque::new(), recorder, answered_at: 0, shared: None }
+        Meter {
+            origin: now,
+            pacer,
+            lateness: VecDeque::new(),
+            recorder,
+            answered_at: 0,
+            shared: None,
+            shown_at: 0,
+        }
     }
 
     /// A closed loop that is no part of a result.
@@ -166,11 +180,12 @@ impl Meter {
         self.show_progress(now);
     }
 
+    /// Call this in every turn, also in an idle one.
     #[inline]
-    pub fn show_progress(&mut self, _now: u64) {
-        if let Some(shared) = &self.shared {
-            shared.drivers[0].sent.store(self.recorder.sent, Ordering::Relaxed);
-            shared.drivers[0].delivered.store(self.recorder.delivered, Ordering::Relaxed);
+    pub fn show_progress(&mut self, now: u64) {
+        if now >= self.shown_at + SHOW_EVERY_NANOS {
+            self.shown_at = now;
+            self.shared.iter().for_each(|shared| shared.drivers[0].tell(&self.recorder));
         }
     }
 

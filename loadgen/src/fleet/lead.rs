@@ -75,7 +75,7 @@ pub fn measure(
         let workload = &member.trial.workload;
         let job = Job {
             arguments: member.arguments.clone(),
-            prefix: format!("{}{number}", workload.prefix),
+            prefix: workload.prefix.clone(),
             server: started.as_ref().map(|_| (address.to_string(), *pid)),
             cores: member.launcher.is_none().then(|| workload.driver_cores.clone()),
         };

@@ -28,6 +28,7 @@ pub fn merge(runs: &[RunResult]) -> io::Result<RunResult> {
 }
 
 fn add_run(all: &mut RunResult, run: &RunResult) -> io::Result<()> {
+    all.outages.extend(run.outages.iter().cloned());
     add!(all.workload, run.workload, connections publishers subscribers subjects);
     add!(all.counts, run.counts, sent expected delivered lost duplicated reordered corrupted);
     add!(all.counts, run.counts, refused disconnects overflow negative);

@@ -145,7 +145,7 @@ impl Session {
         let last = match verb {
             "CREATE" if !stream.starts_with("KV_") => *self.last_sequences.entry(stream.into()).or_default(),
             "INFO" => *self.last_sequences.get(stream.as_bytes())?,
-            "DELETE" => self.last_sequences.remove(stream.as_bytes())?,
+            "DELETE" => self.last_sequences.remove(stream.as_bytes()).unwrap_or(0),
             _ => return None,
         };
         write!(self.body, r#"{{"state":{{"messages":{last},"last_seq":{last}}}}}"#).ok()

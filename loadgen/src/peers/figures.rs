@@ -54,6 +54,9 @@ pub struct RowResult {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Peers {
     pub command_line: Vec<String>,
+    /// Absent in files of 0.5.0 and earlier.
+    #[serde(default)]
+    pub started_unix_millis: Option<u64>,
     pub rounds: u32,
     pub seconds: f64,
     pub host: crate::host::Fingerprint,

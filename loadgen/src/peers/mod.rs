@@ -50,6 +50,7 @@ pub fn run(plan: &Plan, read: Read, read_streams: ReadStreams) -> Result<ExitCod
     }
     let chosen = chosen(&plan.rows, &rows.iter().map(|row| row[0]).collect::<Vec<_>>())?;
     let mut peers = Peers {
+        started_unix_millis: std::time::UNIX_EPOCH.elapsed().ok().map(|time| time.as_millis() as u64),
         command_line: std::env::args().collect(),
         rounds: plan.rounds,
         seconds: plan.duration.as_secs_f64(),

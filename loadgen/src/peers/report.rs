@@ -3,7 +3,7 @@
 use super::figures::{Entry, Peers, RowResult, Spread};
 use super::rows::{Figure, ROWS};
 use super::stream_rows::STREAM_ROWS;
-use crate::output::{grouped, html, plot};
+use crate::output::{about, grouped, html, plot};
 use crate::result::decode;
 use std::fmt::Write;
 use std::io;
@@ -137,10 +137,15 @@ pub fn write(peers: &Peers, folder: &Path) -> io::Result<()> {
 }
 
 fn page(peers: &Peers) -> io::Result<String> {
+    let facts = [
+        ("date", peers.started_unix_millis.map_or(about::NOT_RECORDED.to_owned(), about::date)),
+        ("command", about::command(&peers.command_line)),
+        about::both_hosts(&peers.host),
+    ];
     let mut body = format!(
-        "<section><p>{}</p><p class=\"note\">Medians of {} rounds of {} s ± half the range. The relative \
+        "{}<section><p class=\"note\">Medians of {} rounds of {} s ± half the range. The relative \
          score compares a workload's main figure with the first system; higher is better.</p></section>\n",
-        html::escaped(&peers.command_line.join(" ")),
+        about::html(&facts),
         peers.rounds,
         peers.seconds
     );

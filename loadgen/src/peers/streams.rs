@@ -35,7 +35,7 @@ pub fn measure(plan: &Plan, read: ReadStreams, row: &StreamRow) -> Result<RowRes
     let (labels, programs): (Vec<_>, Vec<_>) = selected.into_iter().unzip();
     let results = plan.interleave(row.name, if alone { 1 } else { plan.rounds }, &labels, |place| {
         site.program = programs[place].clone();
-        let run = site.measure(&trial, &mut Reporter::new(true))?;
+        let run = trial.measure_on(std::slice::from_ref(&site.start()?.process), &mut Reporter::new(true))?;
         if run.verdict.pass { Ok(run) } else { Err(run.verdict.reasons.join("; ")) }
     });
     let entries: Vec<Entry> = labels

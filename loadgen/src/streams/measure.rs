@@ -2,20 +2,19 @@
 
 use super::batches::BatchPublisher;
 use super::checkpoints::Checkpoints;
+use super::cleanup::Leftovers;
 use super::client::{Client, Load};
 use super::consume::{Reader, Watch};
 use super::get::Getter;
 use super::plan::{Consumer, Kind, Plan};
 use super::publish::{Publisher, fill};
 use super::store::{Keys, Store};
-use crate::cleanup::Leftovers;
 use crate::engine::{self, Meter, Stage};
 use crate::interrupts;
 use crate::judge::judge_load;
 use crate::link::Endpoint;
 use crate::progress::Reporter;
 use crate::result::{Particulars, RunResult};
-use crate::trial::Trial;
 use crate::workload::{Pacing, Workload};
 use ringbolt_ring::Address;
 use serde_json::json;
@@ -24,19 +23,20 @@ use std::time::{Duration, Instant};
 /// An open loop stops sending while so many requests are unanswered. Their delay still counts.
 const OPEN_WINDOW: u64 = 1 << 16;
 
+/// `is_shared`: the server has other users, and outlasts the run.
 pub(crate) fn measure(
     plan: &Plan,
-    trial: &Trial,
+    workload: &Workload,
+    is_shared: bool,
     address: &Address,
     pid: Option<u32>,
     reporter: &mut Reporter,
 ) -> Result<RunResult, String> {
-    let workload = &trial.workload;
     let (nodes, stores) = (Endpoint::all(workload, address)?, stores(plan, workload));
     let load = |stage: &mut Stage<'_>| {
         let mut client = Client::connect_to_shard(&nodes[0], plan.shard)?;
         let names = || stores.iter().map(|store| store.name.clone()).collect();
-        let _removed = trial.server.address.is_some().then(|| Leftovers::new(&nodes, names(), None));
+        let _removed = is_shared.then(|| Leftovers::new(&nodes, names(), None));
         stores.iter().try_for_each(|store| store.create(&mut client))?;
         if let Some(node) = &plan.leader {
             stores.iter().try_for_each(|store| store.move_leader(&mut client, node))?;
@@ -46,16 +46,23 @@ pub(crate) fn measure(
         let meter = match run.meter.take() {
             Some(meter) => meter,
             None if interrupts::caught() => return Err("interrupted before anything was measured".to_owned()),
-            None => run.stage.begin(|_| Meter::unpaced()),
+            None => {
+                let meter = run.stage.begin(|_| Meter::unpaced());
+                run.stage.end(&meter);
+                meter
+            }
         };
-        run.stage.end();
         Ok((meter, (fault, run.checkpoints)))
     };
     let (outcome, (fault, checkpoints)) = engine::run_load(workload, pid, reporter, load)?;
     let mut run = judge_load(&plan.name, workload, address, outcome, fault);
     (run.workload.connections, run.workload.subscribers) = (1, 0);
+    run.workload.options = plan.options();
+    if matches!(plan.kind, Kind::Consume(_)) {
+        // Storing the messages stands in for it.
+        run.workload.warm_up_seconds = 0.0;
+    }
     run.particulars = Some(Particulars {
-        options: plan.options(),
         text: checkpoints.iter().map(|seen| format!("  {seen}\n")).collect(),
         figures: json!({ "checkpoint_slowdown": checkpoints.and_then(|seen| seen.ratio()) }),
         waiting: None,
@@ -174,8 +181,8 @@ impl Run<'_, '_> {
         (client.spins, client.heeds_signals) = (true, false);
         let result = work(client, self.workload.duration);
         client.spins = false;
+        self.stage.end(&client.session.meter);
         self.meter = Some(std::mem::replace(&mut client.session.meter, Meter::unpaced()));
-        self.stage.end();
         result
     }
 }

@@ -2,11 +2,8 @@
 
 use crate::cores;
 use crate::link::Endpoint;
-use crate::progress::Reporter;
-use crate::result::RunResult;
 use crate::server_process::{Door, ServerProcess, find_ringbolt, free_address, with_file};
 use crate::transport::Transport;
-use crate::trial::Trial;
 use ringbolt_ring::Address;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -35,19 +32,12 @@ pub struct Server<'s> {
 }
 
 impl Site {
-    pub(super) fn start(&self) -> Result<Server<'_>, String> {
+    pub(crate) fn start(&self) -> Result<Server<'_>, String> {
         let folder = TempDir::with_prefix_in("ringbolt-streams-", &self.directory)
             .map_err(|error| format!("--directory: {error}"))?;
         let process = self.start_in(folder.path())?;
         self.warn_of_sharing(&[process.pid()]);
         Ok(Server { site: self, process, folder })
-    }
-
-    /// Runs a trial against a new server of this site.
-    pub(crate) fn measure(&self, trial: &Trial, reporter: &mut Reporter) -> Result<RunResult, String> {
-        let (server, mut trial) = (self.start()?, trial.clone());
-        trial.workload.admin = server.process.admin();
-        trial.measure_on(&[(server.node().address, server.process.pid())], reporter)
     }
 
     pub(crate) fn warn_of_sharing(&self, pids: &[u32]) {

@@ -14,13 +14,12 @@ pub use plan::{AgentLoad, Kind, Mix, Plan, Queue};
 pub(crate) use report::write;
 pub(crate) use servers::Servers;
 
-use crate::cleanup::Leftovers;
 use crate::engine::{self, Meter, Stage};
 use crate::judge::judge_load;
 use crate::link::Endpoint;
 use crate::progress::Reporter;
 use crate::result::RunResult;
-use crate::trial::Trial;
+use crate::streams::Leftovers;
 use crate::workload::Workload;
 use connections::Connections;
 use load::{Figures, Load};
@@ -34,12 +33,12 @@ use std::time::Duration;
 /// An error means that the run could not start. Later faults are in the result.
 pub(crate) fn measure(
     plan: &Plan,
-    trial: &Trial,
+    workload: &Workload,
+    is_shared: bool,
     address: &Address,
     pid: Option<u32>,
     reporter: &mut Reporter,
 ) -> Result<RunResult, String> {
-    let (workload, is_shared) = (&trial.workload, trial.server.address.is_some());
     let nodes = Endpoint::all(workload, address)?;
     let load = |stage: &mut Stage<'_>| drive(plan, workload, &nodes, is_shared, stage);
     let (mut outcome, report) = engine::run_load(workload, pid, reporter, load)?;
@@ -47,6 +46,7 @@ pub(crate) fn measure(
     let cpu_seconds = outcome.generator.1.since(&outcome.generator.0).cpu_seconds;
     outcome.recorder.busy_share_max = (1e9 * cpu_seconds / outcome.window.stop as f64).min(1.0);
     let mut run = judge_load(&plan.name, workload, address, outcome, report.fault.clone());
+    run.workload.options = plan.options();
     run.counts.duplicated = report.repeated;
     (run.workload.publishers, run.workload.subscribers) =
         (plan.places().len() as u32, plan.workers.len() as u32);
@@ -95,7 +95,7 @@ fn drive<'p>(
     let began = std::time::Instant::now();
     let worked = warmed.and_then(|()| work(&mut load, &mut connections, workload.duration));
     let seconds = began.elapsed().as_secs_f64();
-    stage.end();
+    stage.end(&load.meter);
     let outcome = worked.and_then(|()| settle(load.published));
 
     let (jobs, repeated) = (load.published - earlier_jobs, load.delivered.repeated);

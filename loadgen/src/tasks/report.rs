@@ -40,8 +40,8 @@ pub fn write(directory: &Path, run: &RunResult) -> io::Result<()> {
 
 impl Report<'_> {
     pub fn particulars(&self, run: &RunResult) -> Particulars {
-        let (options, waiting) = (self.plan.options(), Some(encode(&self.figures.waiting)));
-        Particulars { options, text: self.to_string(), figures: self.json(run), waiting }
+        let waiting = Some(encode(&self.figures.waiting));
+        Particulars { text: self.to_string(), figures: self.json(run), waiting }
     }
 
     fn json(&self, run: &RunResult) -> Value {

@@ -6,12 +6,9 @@ use crate::engine::await_interest;
 use crate::host::ProcessUsage;
 use crate::link::Endpoint;
 use crate::parse::parse_cores;
-use crate::progress::Reporter;
-use crate::result::RunResult;
 use crate::server_process::{Door, ServerProcess, find_ringbolt, free_address};
 use crate::streams::{Program, Site, nats_command};
 use crate::transport::Transport;
-use crate::trial::Trial;
 use ringbolt_ring::Address;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
@@ -74,10 +71,8 @@ impl Servers {
         allocated_bytes(self.folder.path())
     }
 
-    /// Runs a trial against them.
-    pub fn measure(&self, trial: &Trial, reporter: &mut Reporter) -> Result<RunResult, String> {
-        let addresses = self.nodes.iter().map(|node| node.address);
-        trial.measure_on(&addresses.zip(self.pids.iter().copied()).collect::<Vec<_>>(), reporter)
+    pub fn processes(&self) -> &[ServerProcess] {
+        &self.processes
     }
 }
 

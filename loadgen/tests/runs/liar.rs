@@ -17,8 +17,6 @@ pub enum Fault {
     /// It is delivered after the next one.
     Swap(u64),
     Corrupt(u64),
-    /// Another client publishes to a subject whenever it gets a subscriber.
-    Stranger,
 }
 
 struct State {
@@ -68,9 +66,6 @@ fn serve(mut stream: &TcpStream, state: &Mutex<State>) -> Option<()> {
                 let target = (subject.to_owned(), id.to_owned(), stream.try_clone().ok()?);
                 let mut state = state.lock().expect("no panics");
                 state.subscriptions.push(target);
-                if state.fault == Fault::Stranger {
-                    deliver(&mut state, subject, b"hello\r\n");
-                }
             }
             ["PUB", subject, bytes] => {
                 let mut payload = vec![0; bytes.parse::<usize>().ok()? + 2];

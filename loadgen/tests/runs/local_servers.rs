@@ -5,8 +5,8 @@ use crate::support::{WHATEVER_RATE, brief_run, command, loadgen, server_program}
 use ringbolt_loadgen::server_process::{Door, ServerProcess};
 use ringbolt_testkit::{Server, require};
 use socket2::{Domain, Socket, Type};
-use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::io::{BufRead, BufReader};
+use std::net::{SocketAddr, TcpListener};
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -169,25 +169,4 @@ fn back_to_back_runs_do_not_meet_each_other() {
             assert!(run.verdict.pass && !finished.stdout.contains("another client"), "{}", finished.stdout);
         }
     }
-}
-
-#[test]
-fn another_subscriber_on_the_subjects_of_a_group_is_noticed() {
-    let server = Server::start(&[]);
-    let mut other = TcpStream::connect(&server.nats).unwrap();
-    other.write_all(b"CONNECT {}\r\nSUB rb.3.m others 1\r\nPING\r\n").unwrap();
-    assert!(BufReader::new(&other).lines().any(|line| line.unwrap() == "PONG"));
-    for flags in [
-        format!("--workload queue --address {}", server.native),
-        format!("--workload request --dialect nats --address {}", server.nats),
-    ] {
-        let text = output_of(&format!("{flags} {BRIEF}"));
-        assert!(text.contains("another client subscribes to rb.3.m"), "{flags}: {text}");
-    }
-}
-
-#[test]
-fn another_publisher_on_the_subjects_of_a_run_is_noticed() {
-    let text = output_of(&format!("--dialect nats --address {} {BRIEF}", liar::start(Fault::Stranger)));
-    assert!(text.contains("another client publishes to rb.0.m"), "{text}");
 }

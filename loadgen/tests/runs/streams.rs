@@ -31,7 +31,7 @@ fn every_write_is_acknowledged_and_every_value_is_the_last() {
         "kv-get --get multi-last",
     ] {
         let said = passes(&format!("streams {workload} --keys 20 --warm-up 0s -d 30ms"));
-        assert!(!said.contains("checked  0 "), "{said}");
+        assert!(!said.contains(" 0 of 0 "), "{said}");
     }
 }
 
@@ -45,7 +45,7 @@ fn every_kind_of_consumer_delivers_each_message_once_and_in_order() {
     ] {
         // More than the first window of flow control.
         let said = passes(&format!("streams {workload} --messages 750 --payload 4096 --batch 100 -d 1us"));
-        assert!(said.contains("checked  750 messages"), "{said}");
+        assert!(said.contains(" 750 of 750 expected"), "{said}");
     }
 }
 
@@ -74,7 +74,7 @@ fn the_stream_floor_passes_the_checks_of_a_publish() {
     ));
     let _ = (floor.kill(), floor.wait());
     assert_eq!(publish.code, Some(0), "{}{}", publish.stdout, publish.stderr);
-    assert!(!publish.stdout.contains("checked  0 "), "{}", publish.stdout);
+    assert!(!publish.stdout.contains(" 0 of 0 "), "{}", publish.stdout);
 }
 
 #[test]

@@ -3,9 +3,9 @@
 //! A stream that stays can fill the server, and then refuses the publishes of its real users. So the removal
 //! happens on every way out, on new connections, and names the commands that finish it if it cannot.
 
+use super::client::Client;
 use crate::interrupts::{self, Guard};
 use crate::link::Endpoint;
-use crate::streams::Client;
 use crate::words::tell;
 use ringbolt_protocol::tasks::{Verb, headers};
 use serde_json::Value;
