@@ -192,7 +192,7 @@ ringbolt-tune persist [--remove]
 
 Writes and enables /etc/systemd/system/ringbolt-tune.service. At every boot, the unit repeats the profile and
 the plans of `irq apply` that are applied now. It finds interrupts by the card's name, because their numbers
-change. A profile of your own is copied to /etc/ringbolt-tune/profile.conf. After any later apply, run persist
+change. A profile of your own is copied to /etc/ringbolt-tune/persisted.conf. After any later apply, run persist
 again. Changes no kernel setting.
 
   --remove   disable and remove the unit and the copy; the applied values stay until revert or a reboot

@@ -21,6 +21,7 @@ command_irq() {
     if [[ $action == revert ]]; then
         finish_revert "irq:$NIC"
         ((RESULT[stuck] == 0)) || exit "$EXIT_DIFFERS"
+        renew_isolation
         return
     fi
     ((!BOOT)) || end_if_card_is_missing
@@ -33,6 +34,25 @@ command_irq() {
         print_irq_notes
         finish_apply "irq:$NIC" "$NIC" "ringbolt-tune irq revert --nic $NIC"
     fi
+}
+
+# The queues of a reverted plan are ordinary interrupts again, which the other plans keep off their cores.
+renew_isolation() {
+    local nic
+    for nic in "${PLAN_NICS[@]}"; do
+        [[ ${PLAN_OPTIONS["$nic"]} != *--isolate* ]] || ! find_cards "$nic" || apply_plan_again "$nic"
+    done
+}
+
+apply_plan_again() {
+    local NIC=$1 CORES='' RPS=auto RX_USECS='' BUSY_POLL=0 ISOLATE=0
+    local -a options
+    read -r -a options <<<"${PLAN_OPTIONS["$NIC"]}"
+    parse_arguments "${options[@]}"
+    drop_offline_cores
+    printf 'The plan of %s isolates its cores, so it is applied again.\n' "$NIC"
+    plan_card
+    finish_apply "irq:$NIC" "$NIC" "ringbolt-tune irq revert --nic $NIC"
 }
 
 print_irq_notes() {

@@ -7,11 +7,12 @@
 
 UNIT_NAME=ringbolt-tune.service
 UNIT_MARK='# Written by "ringbolt-tune persist"'
+COPY_MARK='# The profile that "ringbolt-tune persist" found applied.'
 
 find_unit_files() {
     UNIT=$ROOT/etc/systemd/system/$UNIT_NAME
     UNIT_LINK=$ROOT/etc/systemd/system/multi-user.target.wants/$UNIT_NAME
-    PROFILE_COPY=$ROOT/etc/ringbolt-tune/profile.conf
+    PROFILE_COPY=$ROOT/etc/ringbolt-tune/persisted.conf
 }
 
 is_persisted() {
@@ -32,6 +33,9 @@ command_persist() {
     is_persisted || [[ ! -e $UNIT && ! -L $UNIT ]] ||
         die "$EXIT_BROKEN" "$UNIT was not written by ringbolt-tune persist, so it stays: disable and delete \
 it first"
+    [[ ! -e $PROFILE_COPY || $(head -n 1 "$PROFILE_COPY") == "$COPY_MARK" ]] ||
+        die "$EXIT_BROKEN" "$PROFILE_COPY was not written by ringbolt-tune persist, so it stays: give it \
+another name first"
     if ((REMOVE)); then remove_unit; else install_unit; fi
     [[ -n $ROOT || ! -d /run/systemd/system ]] || systemctl daemon-reload ||
         printf 'warning: run "systemctl daemon-reload", so that systemd sees the change\n'
@@ -64,8 +68,7 @@ install_unit() {
     profile=$JOURNAL_PROFILE
     [[ -z $profile ]] || load_applied_profile
     if [[ $profile == /* ]]; then
-        printf -v text '%s\n' '# The profile that "ringbolt-tune persist" found applied.' \
-            "${PROFILE_LINES[@]}"
+        printf -v text '%s\n' "$COPY_MARK" "${PROFILE_LINES[@]}"
         install_file "$PROFILE_COPY" "$text"
         profile=$PROFILE_COPY has_copy=1
     fi
@@ -159,14 +162,26 @@ report_persisted() {
     print_lines
     [[ ${JOURNAL_KEY[*]} != *process:* ]] || IRQ_NOTES+=("warning: the server starts after this unit, so its \
 priority is not persisted: set Nice= or CPUSchedulingPolicy= in the server's unit")
-    [[ -O $PROGRAM && $PROGRAM != /tmp/* && $PROGRAM != /var/tmp/* ]] || IRQ_NOTES+=("warning: the unit runs \
-$PROGRAM as root, and that file is temporary or another user's: install the tuner, and persist again")
+    is_only_ours "$PROGRAM" || IRQ_NOTES+=("warning: the unit runs $PROGRAM as root, and that file is \
+temporary, or another user can change it: install the tuner, and persist again")
     [[ -d $ROOT/run/systemd/system ]] ||
         IRQ_NOTES+=('warning: systemd is not running, and nothing else starts the unit')
     print_irq_notes
     NUMBERS_MAY_CHANGE=1 find_daemon_conflicts
     print_conflicts
     print_persisted_state
+}
+
+# Whether no other user can change program $1, the libraries beside it or a directory above it.
+is_only_ours() {
+    local path=$1
+    local -a paths=()
+    [[ ! -d ${path%/*}/lib ]] || paths+=("${path%/*}"/lib{,/*.sh})
+    while [[ $path == /?* ]]; do
+        paths+=("$path")
+        path=${path%/*}
+    done
+    [[ -z $(find -L "${paths[@]}" -maxdepth 0 \( ! -uid 0 ! -uid "$EUID" -o -perm /022 \) 2>/dev/null) ]]
 }
 
 # For --boot: takes the CPUs that are offline out of CORES.

@@ -85,6 +85,20 @@ fn the_plans_of_two_cards_do_not_undo_each_other() {
 }
 
 #[test]
+fn reverting_one_plan_keeps_the_cores_of_another_isolated() {
+    for (options, reverted, kept) in [("", "eth3", "eth2"), ("--isolate", "eth2", "eth3")] {
+        let host = two_sockets(4);
+        let before = host.snapshot();
+        host.tune("irq apply --nic eth2 --cores 4-5 --isolate").expect(0);
+        host.tune(format!("irq apply --nic eth3 --cores 5-6 {options}").trim_end()).expect(0);
+        host.tune(&format!("irq revert --nic {reverted}")).expect(0);
+        host.tune("verify").expect(0);
+        host.tune(&format!("irq revert --nic {kept}")).expect(0);
+        host.is_as(&before);
+    }
+}
+
+#[test]
 fn verify_sees_interrupts_that_have_moved() {
     let host = two_sockets(4);
     // It is right already, so the journal has no old value for it.

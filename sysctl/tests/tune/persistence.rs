@@ -277,7 +277,7 @@ fn a_stored_unit_and_journal_still_work() {
             &format!("\"{}\" --root {root} ", program.display()),
         );
     host.put(UNIT, &unit);
-    host.put("etc/ringbolt-tune/profile.conf", include_str!("../fixtures/0.6.0/profile.conf"));
+    host.put("etc/ringbolt-tune/persisted.conf", include_str!("../fixtures/0.6.0/profile.conf"));
     let untuned = host.snapshot();
     assert_eq!(run_unit(&host, "ExecStart"), [Some(0); 2]);
     assert_eq!([host.value(SWAPPINESS), host.value(&affinity_file(30))], ["5", "0-3,8-11"]);
@@ -286,6 +286,20 @@ fn a_stored_unit_and_journal_still_work() {
     host.tune("verify").expect(0).says("Applied to bond0: --cores 4-7 --isolate");
     host.tune("revert --all").expect(0);
     host.is_as(&untuned);
+}
+
+#[test]
+fn a_profile_that_the_operator_wrote_is_never_replaced_or_removed() {
+    for (name, status) in [("profile", 0), ("persisted", 78)] {
+        let (host, file) = (two_sockets(4), format!("etc/ringbolt-tune/{name}.conf"));
+        host.put(&file, "# mine\ninclude latency");
+        let before = every_file(&host.path().join("etc"));
+        host.tune(&format!("apply {}", host.path().join(&file).display())).expect(0);
+        for command in ["persist", "persist --remove"] {
+            host.tune(command).expect(status);
+        }
+        assert_eq!(every_file(&host.path().join("etc")), before);
+    }
 }
 
 #[test]
@@ -299,7 +313,7 @@ fn purging_the_package_removes_only_a_unit_that_runs_its_tuner() {
     purge();
     assert!(host.exists(ENABLED));
     host.put(UNIT, include_str!("../fixtures/0.6.0/ringbolt-tune.service"));
-    host.put("etc/ringbolt-tune/profile.conf", "include latency");
+    host.put("etc/ringbolt-tune/persisted.conf", "include latency");
     purge();
     assert_eq!(every_file(&host.path().join("etc")), BTreeMap::new());
 }
