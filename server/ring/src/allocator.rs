@@ -89,6 +89,23 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
+/// `mi_option_arena_reserve`, in KiB, which the bindings do not name.
+const ARENA_RESERVE: mi::mi_option_t = 23;
+const SMALLEST_ARENA_KIBIBYTES: std::ffi::c_long = 32 << 10;
+
+/// Keeps the allocators from reserving address space far ahead of its use, for a process whose RLIMIT_AS or
+/// RLIMIT_DATA counts that space. Call it before the first allocation, and before other threads start.
+#[doc(hidden)]
+pub fn reserve_sparingly() {
+    // SAFETY: both calls only set an option, and no other thread reads it yet.
+    unsafe {
+        mi::mi_option_set(ARENA_RESERVE, SMALLEST_ARENA_KIBIBYTES);
+        // The C library would reserve 64 MiB for each thread.
+        #[cfg(target_env = "gnu")]
+        libc::mallopt(libc::M_ARENA_MAX, 1);
+    }
+}
+
 /// Returns the calling thread's empty pages to the allocator.
 pub fn collect_free_pages() {
     // SAFETY: any thread may call these functions at any time, and no heap is deleted.
@@ -113,6 +130,12 @@ pub fn purge_free_pages() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_option_for_the_size_of_arenas_has_its_number() {
+        // SAFETY: this only reads an option. No other has the default of 1 GiB.
+        assert_eq!(unsafe { mi::mi_option_get(ARENA_RESERVE) }, 1 << 20);
+    }
 
     #[test]
     fn blocks_are_aligned_and_no_larger_than_their_class() {

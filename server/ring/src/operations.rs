@@ -15,16 +15,6 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 
 /// Maximum number of idle send operations kept for reuse.
 const IDLE_SENDS_MAX: usize = 1024;
-/// After this many buffers in a row, the kernel interrupts a multishot receive to serve other sockets. When
-/// it continues, it misses a reset that has arrived behind the data.
-const BUFFERS_IN_A_ROW_MAX: u32 = 32;
-
-/// The slot of the latest received buffers, and their number.
-#[derive(Default)]
-pub(crate) struct LongReceive {
-    slot: u32,
-    buffers: u32,
-}
 
 impl Ring {
     /// Puts a descriptor into the table at `slot`. With [direct descriptors](crate::has_direct_descriptors)
@@ -83,7 +73,7 @@ impl Ring {
     /// Makes each [`Ring::receive`] end with the buffer that brings its total to `bytes`. Returns whether the
     /// backend supports this, which needs epoll or Linux 6.17 or newer. Call it before any other operation.
     ///
-    /// Without that support, the ring cancels a receive that has filled 32 buffers in a row. The caller gets
+    /// Without that support, the ring cancels a receive that has left data behind 32 times. The caller gets
     /// [`ReceiveOutcome::Cancelled`] and receives again, which also finds a reset that the kernel has missed.
     pub fn limit_receives(&mut self, bytes: u32) -> io::Result<bool> {
         let outside = Slot(self.slots());
@@ -92,7 +82,6 @@ impl Ring {
             Driver::Epoll(_) => true,
         };
         self.receive_bytes_max = if is_known { bytes } else { 0 };
-        self.long_receive = (!is_known).then(LongReceive::default);
         Ok(is_known)
     }
 
@@ -282,9 +271,6 @@ impl Ring {
         let armed = raw.more;
         match (raw.result, raw.buffer) {
             (result @ 1.., Some(id)) => {
-                if self.long_receive.is_some() && armed {
-                    self.end_long_receive(raw.index);
-                }
                 ReceiveOutcome::Data { buffer: self.buffers.lend(id, result as u32), armed }
             }
             (0, buffer) => {
@@ -302,15 +288,6 @@ impl Ring {
                 libc::ECANCELED => ReceiveOutcome::Cancelled,
                 error => ReceiveOutcome::Failed(io::Error::from_raw_os_error(error)),
             },
-        }
-    }
-
-    #[inline(never)]
-    fn end_long_receive(&mut self, slot: u32) {
-        let Some(run) = &mut self.long_receive else { return };
-        *run = LongReceive { slot, buffers: if run.slot == slot { run.buffers + 1 } else { 1 } };
-        if run.buffers == BUFFERS_IN_A_ROW_MAX {
-            self.cancel_receive(Slot(slot)).expect("the submission queue takes an entry after an enter");
         }
     }
 

@@ -7,7 +7,6 @@ use crate::connect::ConnectOperation;
 use crate::doorbell::Doorbell;
 use crate::epoll::Epoll;
 use crate::memory::{Region, RegionBacking};
-use crate::operations::LongReceive;
 use crate::raw::Wait;
 use crate::send::{Chunk, SendOperation};
 use crate::slot::Slot;
@@ -70,8 +69,6 @@ pub struct Ring {
     pub(crate) shutting: HashMap<Slot, Shutting>,
     /// The byte limit of one multishot receive, or 0 for no limit.
     pub(crate) receive_bytes_max: u32,
-    /// Set if the kernel does not support that limit.
-    pub(crate) long_receive: Option<LongReceive>,
     /// See [`Ring::set_portions`].
     pub(crate) receive_portion: u32,
     pub(crate) send_portion: u32,
@@ -119,7 +116,6 @@ impl Ring {
             shutting: HashMap::new(),
 
             receive_bytes_max: 0,
-            long_receive: None,
             receive_portion: u32::MAX,
             send_portion: u32::MAX,
             slots,
@@ -133,9 +129,6 @@ impl Ring {
     /// With io_uring, `Poll` makes no system call when there is nothing to submit or collect.
     pub fn turn(&mut self, wait: Wait) -> io::Result<bool> {
         self.buffers.begin_turn();
-        if let Some(run) = &mut self.long_receive {
-            *run = LongReceive::default();
-        }
         match &mut self.driver {
             Driver::Uring(uring) => uring.turn(wait),
             Driver::Epoll(epoll) => epoll.turn(wait, &mut self.buffers),

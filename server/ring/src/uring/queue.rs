@@ -27,6 +27,8 @@ pub(crate) struct Uring {
     /// Sockets on their way into the table, by ticket. The kernel replaces the boxed descriptor number with
     /// the slot.
     pub(super) adoptions: BTreeMap<u32, (Box<i32>, OwnedFd)>,
+    /// By slot, for the receive that is armed. Counted only if the kernel cannot limit a receive.
+    pub(super) partial_reads: Option<Vec<u8>>,
     /// By ticket.
     pub(super) files: Vec<Option<FileOperation>>,
     /// The size of the kernel's table of direct descriptors.
@@ -78,6 +80,7 @@ impl Uring {
             peers: Peers::default(),
             ordinary: (!is_direct).then(|| OrdinaryTable::new(slots)),
             adoptions: BTreeMap::new(),
+            partial_reads: None,
             files: Vec::new(),
             direct_slots,
             in_flight: 0,
@@ -112,6 +115,7 @@ impl Uring {
             (Some(table), Kind::Accept, 0..) => result = table.accepted(result),
             (Some(table), Kind::Close, 0..) => table.closed(Slot(index)),
             (_, Kind::Release, ..0) => close_if_cancelled(index, result),
+            (_, Kind::Receive, _) if self.partial_reads.is_some() => self.count_partial_read(index, flags),
             (_, Kind::Adopt, _) => result = self.adopted(index, result),
             _ => {}
         }

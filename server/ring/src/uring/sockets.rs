@@ -12,9 +12,13 @@ use crate::send::SendOperation;
 use crate::slot::Slot;
 use crate::token::Kind;
 use io_uring::types::{Fd, Fixed};
-use io_uring::{opcode, squeue};
+use io_uring::{cqueue, opcode, squeue};
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+
+/// After so many reads that have left data in the socket, Linux 6.12 interrupts a multishot receive to serve
+/// other sockets. When it continues, it misses a reset that has arrived behind the data.
+const PARTIAL_READS_MAX: u8 = 32;
 
 impl Uring {
     pub fn install(&mut self, slot: Slot, descriptor: OwnedFd) -> io::Result<()> {
@@ -79,7 +83,27 @@ impl Uring {
         // The kernel validates the entry before it looks for the socket.
         self.receive(outside, 1)?;
         while !self.turn(Wait::Block(None))? {}
-        Ok(self.next().is_some_and(|probe| probe.result == -libc::EBADF))
+        let can_limit = self.next().is_some_and(|probe| probe.result == -libc::EBADF);
+        self.partial_reads = (!can_limit).then(Vec::new);
+        Ok(can_limit)
+    }
+
+    /// Counts a completion of a multishot receive, and cancels the receive at [`PARTIAL_READS_MAX`].
+    #[inline(never)]
+    pub(super) fn count_partial_read(&mut self, slot: u32, flags: u32) {
+        let Some(counts) = &mut self.partial_reads else { return };
+        if counts.len() <= slot as usize {
+            counts.resize(slot as usize + 1, 0);
+        }
+        let count = &mut counts[slot as usize];
+        if !cqueue::more(flags) {
+            *count = 0;
+        } else if cqueue::sock_nonempty(flags) {
+            *count = count.saturating_add(1);
+            if *count == PARTIAL_READS_MAX {
+                self.cancel(Kind::Receive, slot).expect("the submission queue takes an entry after an enter");
+            }
+        }
     }
 
     /// A `bytes_max` of 0 is no limit.

@@ -180,10 +180,12 @@ fn a_receive_with_a_limit_leaves_the_rest_in_its_socket() {
 
 #[test]
 fn a_reset_is_reported_behind_any_number_of_buffers() {
-    for buffers in [1, 31, 32, 33, 34, 64, 70, 100] {
+    for (earlier, buffers) in
+        [1, 31, 32, 33, 34, 64, 70, 100].map(|last| (0, last)).into_iter().chain([(20, 20)])
+    {
         let mut ring = ring(128, 256);
         ring.limit_receives(32 * 256).expect("a probe");
-        let slot = reset_behind(&mut ring, buffers * 256);
+        let slot = reset_behind(&mut ring, earlier, buffers * 256);
         loop {
             let Completion::Received { outcome, .. } = next(&mut ring) else { panic!("not a receive") };
             match outcome {
@@ -201,11 +203,19 @@ fn a_reset_is_reported_behind_any_number_of_buffers() {
     }
 }
 
-/// A connection with an armed receive, whose peer has sent `bytes` bytes and then a reset.
-fn reset_behind(ring: &mut Ring, bytes: usize) -> Slot {
+/// A connection with an armed receive, which has filled `earlier` buffers. Its peer has then sent `bytes`
+/// bytes and a reset.
+fn reset_behind(ring: &mut Ring, earlier: usize, bytes: usize) -> Slot {
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
     let (slot, mut client) = accept(ring, &listener);
     ring.receive(slot).expect("receive");
+    client.write_all(&vec![0; earlier * 256]).expect("write");
+    for _ in 0..earlier {
+        let Completion::Received { outcome: ReceiveOutcome::Data { buffer, .. }, .. } = next(ring) else {
+            panic!("no data");
+        };
+        ring.recycle(buffer);
+    }
     // Closing a socket with unread data sends a reset.
     ring.send(slot, vec![Chunk::Owned(vec![0])]).expect("send");
     assert!(matches!(next(ring), Completion::Sent { .. }));
@@ -217,7 +227,7 @@ fn reset_behind(ring: &mut Ring, bytes: usize) -> Slot {
 #[test]
 fn a_cancel_ends_a_receive_that_had_many_buffers_to_fill_before_a_reset() {
     let mut ring = ring(64, 256);
-    let slot = reset_behind(&mut ring, 40 * 256);
+    let slot = reset_behind(&mut ring, 0, 40 * 256);
     ring.turn(Wait::Poll).expect("turn");
     ring.cancel_receive(slot).expect("cancel");
     while let Completion::Received { outcome: ReceiveOutcome::Data { buffer, armed: true }, .. } =
