@@ -34,6 +34,9 @@ pub use command::command;
 pub fn main() -> ExitCode {
     // Reading the settings would already take several huge pages.
     crate::io::huge_pages::disable();
+    if crate::config::address_limit().is_some() {
+        crate::io::reserve_sparingly();
+    }
     // nats-server's long flags may start with a single dash, which clap cannot parse.
     let mut arguments = std::env::args().skip(1);
     if arguments.next().as_deref() == Some("nats") {

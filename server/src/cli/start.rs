@@ -6,7 +6,7 @@ use crate::config::nats::read_access_file;
 use crate::config::settings::{SETTINGS, Setting};
 use crate::config::{Config, ConfigError, Listener, Section, Sources};
 use crate::io::tls::{Connector, LoadedTls};
-use crate::io::{Reload, Reloaded, ReloadedSettings, host_check, log, runtime};
+use crate::io::{Reload, Reloaded, ReloadedSettings, host_check, log, runtime, storage};
 use ringbolt_shard::auth::Delegation;
 use ringbolt_shard::limits::Limits;
 use std::cell::RefCell;
@@ -224,7 +224,11 @@ pub(super) fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Exit
 }
 
 pub(super) fn check_host(config: &Config, say_good: bool) -> ExitCode {
-    let obstacles = host_check::obstacles(&host_check::HostFacts::gather(config), config);
+    let mut obstacles = host_check::obstacles(&host_check::HostFacts::gather(config), config);
+    // A start finds this when it opens the store.
+    if let Some(streams) = config.streams.as_ref().filter(|_| say_good) {
+        obstacles.extend(storage::check_permissions(&streams.directory).err().map(|error| error.to_string()));
+    }
     obstacles.iter().for_each(complain);
     if !obstacles.is_empty() {
         return ExitCode::from(EXIT_HOST);

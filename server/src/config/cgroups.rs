@@ -3,7 +3,6 @@
 //! A limit can stand on any ancestor, and version 1 has other files than version 2. Every function looks at
 //! all of them and returns the lowest, and a file that is missing is no limit.
 
-use super::resources::read;
 use std::path::{Path, PathBuf};
 
 /// The text of `/proc/self/cgroup`.
@@ -63,6 +62,11 @@ impl Cgroups {
         }
         directories
     }
+}
+
+/// A missing file reads as empty.
+pub(super) fn read(path: impl AsRef<Path>) -> String {
+    std::fs::read_to_string(path).unwrap_or_default()
 }
 
 /// CPUs from a quota and a period. A quota of `max` or -1 is no limit.

@@ -49,6 +49,7 @@ pub use otlp::Otlp;
 pub use placement::{ConnectionPlacement, Placement};
 pub(crate) use read_keys::key_in_file;
 pub use resources::{Resources, allowed_cores};
+pub(crate) use resources::{address_limit, mapped_bytes};
 pub use sections::Section;
 pub use security::{AdminCredentials, AdminToken, Audit, GateSettings, Networks, Role, Security};
 pub use sources::{Origin, Sources};

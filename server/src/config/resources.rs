@@ -1,12 +1,11 @@
 //! The CPUs and memory that the host gives this process. Defaults are derived from them.
 
-use super::cgroups::Cgroups;
+use super::cgroups::{Cgroups, read};
 use super::cores::parse_cores;
 use super::topology;
 use rustix::process::{Resource, getpid, getrlimit};
 use rustix::thread::{CapabilitySet, CpuSet, capabilities, sched_getaffinity};
 use std::ops::RangeInclusive;
-use std::path::Path;
 use std::sync::OnceLock;
 
 /// These kernels count io_uring's queues against RLIMIT_MEMLOCK.
@@ -20,7 +19,8 @@ pub struct Resources {
     pub has_topology: bool,
     /// The lowest quota of the process's cgroup and its ancestors, in CPUs.
     pub cpu_quota: Option<f64>,
-    /// The lowest limit of those cgroups, RLIMIT_AS and RLIMIT_DATA, in bytes.
+    /// The lowest limit of those cgroups, in bytes, or half of a limit on address space, which also counts
+    /// stacks and what the allocator has reserved.
     pub memory_limit: Option<usize>,
     /// The memory of the NUMA nodes from which the process may allocate.
     pub machine_memory: usize,
@@ -36,8 +36,6 @@ impl Resources {
         static HOST: OnceLock<Resources> = OnceLock::new();
         HOST.get_or_init(|| {
             let groups = Cgroups::of_process();
-            let mappable =
-                [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current?.try_into().ok());
             // The capability counts only in the initial user namespace, which maps all user ids.
             let is_exempt = capabilities(None)
                 .is_ok_and(|sets| sets.effective.contains(CapabilitySet::IPC_LOCK))
@@ -48,7 +46,11 @@ impl Resources {
                 has_topology: ordered.is_some(),
                 cores: ordered.unwrap_or(allowed),
                 cpu_quota: groups.cpu_quota(),
-                memory_limit: mappable.into_iter().flatten().chain(groups.memory_bytes()).min(),
+                memory_limit: address_limit()
+                    .map(|bytes| bytes / 2)
+                    .into_iter()
+                    .chain(groups.memory_bytes())
+                    .min(),
                 machine_memory: machine_memory(),
                 memlock_bytes: getrlimit(Resource::Memlock).current.unwrap_or(u64::MAX),
                 rings_are_charged: !is_exempt && charges_rings(&read("/proc/sys/kernel/osrelease")),
@@ -61,10 +63,19 @@ impl Resources {
         self.memory_limit.unwrap_or(usize::MAX).min(self.machine_memory)
     }
 
-    /// The reserved huge pages that the process could take now, in bytes. No memory limit counts them.
-    pub(crate) fn free_huge_page_bytes() -> usize {
-        let pages = read("/sys/kernel/mm/hugepages/hugepages-2048kB/free_hugepages").trim().parse();
-        (pages.unwrap_or(0usize) << 21).min(Cgroups::of_process().huge_page_bytes().unwrap_or(usize::MAX))
+    /// How much of the buffers of shards on `cores` would be in reserved huge pages, which no memory limit
+    /// counts. A shard takes those of its own node, and only if they hold all its `bytes`.
+    pub(crate) fn bytes_in_huge_pages(cores: &[usize], bytes: usize) -> usize {
+        let of_node = |node: usize| {
+            let file = |name| read(format!("/sys/devices/system/node/node{node}/{name}"));
+            let free: usize = file("hugepages/hugepages-2048kB/free_hugepages").trim().parse().unwrap_or(0);
+            let cpus = list(&file("cpulist")).unwrap_or_default();
+            let shards = cores.iter().filter(|core| cpus.contains(core)).count();
+            shards.min(free / bytes.div_ceil(2 << 20)) * bytes
+        };
+        let nodes = list(&read("/sys/devices/system/node/online")).unwrap_or_default();
+        let allowed = Cgroups::of_process().huge_page_bytes().unwrap_or(usize::MAX);
+        nodes.into_iter().map(of_node).sum::<usize>().min(allowed / bytes * bytes)
     }
 
     /// The default of `memory_bytes_max`: three quarters of the limit, leaving the rest for socket
@@ -87,6 +98,17 @@ pub fn allowed_cores() -> Vec<usize> {
             cores
         }
     }
+}
+
+/// The lower of RLIMIT_AS and RLIMIT_DATA, in bytes. This allocates nothing.
+pub(crate) fn address_limit() -> Option<usize> {
+    let bytes = |resource| getrlimit(resource).current?.try_into().ok();
+    [Resource::As, Resource::Data].into_iter().filter_map(bytes).min()
+}
+
+/// The address space that the process has mapped.
+pub(crate) fn mapped_bytes() -> usize {
+    size_of_field(&read("/proc/self/status"), "VmSize:").unwrap_or(0)
 }
 
 /// A cpuset or `numactl --membind` can keep the process from the memory of other NUMA nodes.
@@ -114,11 +136,6 @@ fn list(text: &str) -> Option<Vec<usize>> {
     parse_cores(text.trim()).ok()
 }
 
-/// A missing file reads as empty.
-pub(super) fn read(path: impl AsRef<Path>) -> String {
-    std::fs::read_to_string(path).unwrap_or_default()
-}
-
 fn charges_rings(kernel_release: &str) -> bool {
     let mut numbers = kernel_release.split(|c: char| !c.is_ascii_digit()).map_while(|part| part.parse().ok());
     numbers.next().zip(numbers.next()).is_some_and(|version| KERNELS_CHARGING_RINGS.contains(&version))
@@ -133,7 +150,11 @@ fn share(limit: Option<usize>, machine: usize) -> usize {
 
 /// `MemTotal` of the machine's or a node's `meminfo`, in bytes.
 fn total(meminfo: &str) -> Option<usize> {
-    let (_, size) = meminfo.lines().find_map(|line| line.split_once("MemTotal:"))?;
+    size_of_field(meminfo, "MemTotal:")
+}
+
+fn size_of_field(text: &str, field: &str) -> Option<usize> {
+    let (_, size) = text.lines().find_map(|line| line.split_once(field))?;
     size.trim().strip_suffix("kB")?.trim().parse::<usize>().ok()?.checked_mul(1024)
 }
 

@@ -35,6 +35,7 @@ pub use transport::tls;
 
 pub(crate) use channels::{control, hand_overs, placer};
 pub(crate) use os::{files, huge_pages, secrets};
+pub(crate) use ringbolt_ring::reserve_sparingly;
 pub(crate) use transport::connection_limiter::ConnectionLimiter;
 
 // The names of version 0.1.0.

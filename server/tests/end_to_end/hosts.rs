@@ -225,10 +225,27 @@ fn cgroup_limits_lower_the_default_shard_count() {
 }
 
 #[test]
-fn the_memory_budget_follows_the_limits_of_the_process() {
+fn every_limit_on_address_space_gives_a_clear_error_or_a_server_within_it() {
     for option in ["-d", "-v"] {
-        let text = run(under(&format!("ulimit {option} 1048576 && exec")), &["check-host"]).1;
-        assert!(text.contains("memory for clients and streams: 768 MiB"), "{text}");
+        let limited = |mebibytes: u32| {
+            let mut command = under(&format!("ulimit {option} {} && exec", mebibytes << 10));
+            command.env("RINGBOLT_SHARDS", "2").env("RINGBOLT_OVERSUBSCRIBE", "yes");
+            command
+        };
+        let mut approved = 0;
+        for mebibytes in [128, 192, 256, 288, 320, 384, 1024, 1100] {
+            let (code, text) = run(limited(mebibytes), &["check-host"]);
+            if code == Some(0) {
+                assert!(text.contains(&format!("streams: {} MiB", mebibytes * 3 / 8)), "{text}");
+                log_of_a_start(limited(mebibytes));
+                approved += 1;
+            } else {
+                for (code, text) in [(code, text), run(limited(mebibytes), &[])] {
+                    assert!(code == Some(1) && text.contains("`ulimit -v`"), "{mebibytes} MiB: {text}");
+                }
+            }
+        }
+        assert!((3..8).contains(&approved), "{approved}");
     }
 }
 

@@ -2,7 +2,7 @@
 //! `check-host` and a start use the same functions.
 
 use super::open_files::OpenFiles;
-use crate::config::{Config, Listener, Resources, allowed_cores};
+use crate::config::{Config, Listener, Resources, address_limit, allowed_cores, mapped_bytes};
 use crate::io::os::{affinity, numa};
 use crate::io::platform::WorkKind;
 use crate::io::transport::sockets;
@@ -25,6 +25,10 @@ const DESCRIPTORS_BASE: u64 = 64;
 const MEMORY_BYTES_BASE: usize = 12 << 20;
 const MEMORY_BYTES_PER_SHARD: usize = 1 << 20;
 const MEMORY_BYTES_PER_LINK: usize = 2 << 10;
+/// A stack with its guard, and the allocator's pages of a thread.
+const ADDRESS_BYTES_PER_THREAD: usize = 4 << 20;
+/// Two more of the allocator's arenas.
+const ADDRESS_BYTES_SPARE: usize = 64 << 20;
 /// A killed server's listeners stay bound until the kernel has torn down its rings.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -39,6 +43,8 @@ pub struct HostFacts {
     pub open_files_max: u64,
     pub cores_allowed: Vec<usize>,
     pub unbindable: Vec<Unbindable>,
+    /// Why the start would exceed a limit on memory.
+    pub memory_shortfall: Option<String>,
 }
 
 /// An address that cannot be bound: the setting, the address, the error kind and the message.
@@ -55,13 +61,15 @@ impl HostFacts {
             unbindable = try_addresses(config);
         }
         // Counting threads starts them, which takes memory.
-        let has_memory = memory_shortfall(config).is_none();
+        let memory_shortfall = memory_shortfall(config);
+        let has_memory = memory_shortfall.is_none();
         HostFacts {
             threads_missing: if has_memory { threads_missing(threads_needed(config)) } else { 0 },
             uring_problem: uring_problem(config),
             open_files_max: open_files_max(),
             cores_allowed: cores_allowed(config),
             unbindable,
+            memory_shortfall,
         }
     }
 }
@@ -200,7 +208,7 @@ pub fn obstacles(facts: &HostFacts, config: &Config) -> Vec<String> {
             facts.open_files_max
         ));
     }
-    found.extend(memory_shortfall(config));
+    found.extend(facts.memory_shortfall.clone());
     let missing: Vec<usize> =
         config.cores.iter().copied().filter(|core| !facts.cores_allowed.contains(core)).collect();
     if !missing.is_empty() {
@@ -233,20 +241,29 @@ pub fn obstacles(facts: &HostFacts, config: &Config) -> Vec<String> {
 
 /// The start touches all receive buffers, so the kernel would kill a server that has too little memory.
 fn memory_shortfall(config: &Config) -> Option<String> {
-    let host = Resources::of_host();
-    let in_huge_pages = if config.huge_pages { Resources::free_huge_page_bytes() } else { 0 };
     let (shards, of_shard) = (config.cores.len(), config.receive_buffers * config.receive_buffer_bytes);
-    let buffers = (shards * of_shard).saturating_sub(in_huge_pages);
-    let needed =
-        MEMORY_BYTES_BASE + buffers + shards * (MEMORY_BYTES_PER_SHARD + shards * MEMORY_BYTES_PER_LINK);
-    (needed > host.usable_memory()).then(|| {
-        format!(
-            "the start needs {} MiB of memory, and this process can have {} MiB: raise the limit (MemoryMax=, \
-             MemoryHigh=, `ulimit -v` or the container's), or use fewer --shards or --receive-buffers",
-            needed.div_ceil(1 << 20),
-            host.usable_memory() >> 20
-        )
-    })
+    let of_shards = shards * (of_shard + MEMORY_BYTES_PER_SHARD + shards * MEMORY_BYTES_PER_LINK);
+    let describe = |what: &str, needed: usize, limit: usize, settings: &str| {
+        (needed > limit).then(|| {
+            format!(
+                "the start needs {} MiB of {what}, and this process can have {} MiB: raise the limit \
+                 ({settings}), or use fewer --shards or --receive-buffers",
+                needed.div_ceil(1 << 20),
+                limit >> 20
+            )
+        })
+    };
+    let of_address_space = address_limit().and_then(|limit| {
+        let stacks = (threads_needed(config) + shards) * ADDRESS_BYTES_PER_THREAD;
+        let needed = mapped_bytes() + ADDRESS_BYTES_SPARE + 2 * of_shards + stacks;
+        describe("address space", needed, limit, "`ulimit -v`, `ulimit -d`, LimitAS= or LimitDATA=")
+    });
+    let in_huge_pages =
+        if config.huge_pages { Resources::bytes_in_huge_pages(&config.cores, of_shard) } else { 0 };
+    let (needed, limit) =
+        (MEMORY_BYTES_BASE + of_shards - in_huge_pages, Resources::of_host().usable_memory());
+    of_address_space
+        .or_else(|| describe("memory", needed, limit, "MemoryMax=, MemoryHigh= or the container's"))
 }
 
 fn join(cores: &[usize]) -> String {
@@ -295,6 +312,7 @@ mod tests {
             open_files_max: 1024,
             cores_allowed: vec![0, 1],
             unbindable: Vec::new(),
+            memory_shortfall: None,
         }
     }
 

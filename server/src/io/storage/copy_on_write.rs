@@ -1,9 +1,9 @@
 //! Keeps a store writable on a full file system that copies on write.
 //!
 //! Purges and restarts overwrite parts of the log and the roots, which must not need new space. Btrfs
-//! overwrites in place only in files that got the `NOCOW` attribute while they were empty. XFS does so only in
-//! blocks that no other file shares, and `cp` shares them by default. No attribute prevents that, so the server
-//! gives these files their own blocks at its start, and again whenever another program has read one.
+//! overwrites in place only in files that got the `NOCOW` attribute while they were empty. XFS does so only
+//! in blocks that no other file shares, and `cp` shares them by default. No attribute prevents that, so the
+//! server gives these files their own blocks at its start, and again whenever another program has read one.
 
 use ringbolt_streams::{FileKind, FileName};
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};

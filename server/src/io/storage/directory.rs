@@ -137,6 +137,15 @@ impl Directory {
     }
 }
 
+/// Checks that this user could open the store at `path`, or create it. It changes and locks nothing.
+pub fn check_permissions(path: &Path) -> io::Result<()> {
+    let path = locate(path);
+    let is_there = |folder: &&Path| folder.exists();
+    let nearest = path.ancestors().find(is_there).unwrap_or(Path::new("."));
+    check_access(nearest, Access::WRITE_OK | Access::EXEC_OK)?;
+    store_files(&path).try_for_each(|file| check_access(&file, Access::READ_OK | Access::WRITE_OK))
+}
+
 /// `store_dir` gets `jetstream` appended and `streams_directory` does not, so a path is easily one level
 /// off. An existing store there is preferred to starting empty.
 pub fn locate(path: &Path) -> PathBuf {

@@ -12,7 +12,7 @@ mod start;
 mod tests;
 
 pub(crate) use descriptors::FILES_MAX;
-pub use directory::{Directory, locate};
+pub use directory::{Directory, check_permissions, locate};
 pub use disk::Disk;
 pub use probe::measure;
 pub use start::{ShardStore, Store, recover_all};

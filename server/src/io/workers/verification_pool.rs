@@ -230,7 +230,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     const TIMEOUT: Duration = Duration::from_secs(20);
-    const CPUS: Cpus = Cpus { all: 16, spare: 0 };
+    const CPUS: Cpus = Cpus { counted: 16, spare: 0 };
     const HASH_THREADS: usize = 4;
     const DEADLY: &str = "deadly";
 
