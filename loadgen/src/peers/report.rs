@@ -138,7 +138,7 @@ pub fn write(peers: &Peers, folder: &Path) -> io::Result<()> {
 
 fn page(peers: &Peers) -> io::Result<String> {
     let facts = [
-        ("date", peers.started_unix_millis.map_or(about::NOT_RECORDED.to_owned(), about::date)),
+        about::dates(peers.started_unix_millis.into_iter()),
         ("command", about::command(&peers.command_line)),
         about::both_hosts(&peers.host),
     ];
