@@ -123,7 +123,8 @@ def come_and_go(group, kind, count):
         with connect() as connection:
             if number % 3 == 0:
                 connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        if number % 500 == 0:
+        if number % 20 == 0:
+            # The answer to a ping of the server comes first.
             ask(staying, b"PONG\r\nPING\r\n", b"PONG")
     # The kernel adds up its count of files in batches of 32 per CPU.
     allowed = {"sockets": min(50, count // 4), "files": 100, "KiB": 4096}

@@ -8,6 +8,7 @@ use crate::io::os::pinning::Pin;
 use crate::io::platform::{Platform, Ring, Transport};
 use crate::io::transport::connection::{ConnectionKind, ListenerSpec};
 use crate::io::transport::shm;
+use crate::io::workers::sizes::Cpus;
 use crate::io::workers::verification_pool;
 use ringbolt_ring::{
     BufferRingConfig, Chunk, Completion, Doorbell, FileOutcome, ReceiveOutcome, RingConfig, Slot, Wait,
@@ -226,7 +227,8 @@ fn start(listener: TcpListener, dialled: TcpStream) -> io::Result<ShardLoop<Test
             sockets: LinuxRing::new(ring, vec![listener.into()], None, None, Pin::new(0)),
             pipe: Pipe::default(),
         },
-        offload: verification_pool::start(&mesh.wakers, |_| Some(false))?.remove(0),
+        offload: verification_pool::start(&mesh.wakers, Cpus { counted: 1, spare: 0 }, |_| Some(false))?
+            .remove(0),
         mesh,
         control: control::connect(1, |_| {}).1.remove(0),
         listeners: vec![ListenerSpec { kind: NATS, wrap: None, proxied: false, is_local: true }],
