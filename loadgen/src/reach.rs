@@ -52,7 +52,7 @@ impl Trial {
             Some(link) => {
                 let ip = remote.via.as_ref().and_then(|via| via.ip).map_or_else(|| link.server_ip(), Ok)?;
                 let launch = Launch { ip, ..self.server.launch(flags, door, transport)? };
-                ServerProcess::through(link, &Order::Start(launch))?
+                ServerProcess::through(link, &launch)?
             }
             None => self.server.start(flags, door, transport)?,
         };

@@ -238,7 +238,7 @@ impl ServerProcess {
     }
 
     /// Has the helper on another host start a server.
-    pub(crate) fn through(link: Arc<Link>, order: &Order) -> Result<ServerProcess, String> {
+    pub(crate) fn through(link: Arc<Link>, order: &impl Serialize) -> Result<ServerProcess, String> {
         interrupts::check()?;
         let (pid, address, admin): (u32, String, _) = link.ask(order)?;
         let address = parse_address(&address)?;

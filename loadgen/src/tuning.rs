@@ -3,7 +3,7 @@
 //! The tuner restores the host when its standard input closes. The kernel closes that pipe however this
 //! process ends, so not even a crash leaves the host tuned.
 
-use crate::host::{Link, Order};
+use crate::host::Link;
 use crate::interrupts::{self, Guard};
 use crate::words::tell;
 use serde::{Deserialize, Serialize};
@@ -54,6 +54,15 @@ pub struct Tuning {
     pub options: Vec<String>,
 }
 
+/// What the generator asks of the tuner on another host.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum TunerOrder {
+    /// Comes with the text of the profile, if that is a file on the generator's host.
+    Reserve(Tuning, Option<String>),
+    Switch(bool),
+    Release,
+}
+
 impl Tuning {
     pub fn of_profile(profile: &str) -> Tuning {
         Tuning { profile: Some(profile.to_owned()), ..Tuning::default() }
@@ -99,7 +108,7 @@ impl Reservation {
             let file = tuning.profile.as_ref().filter(|name| name.contains(['/', '.']));
             let text = file.and_then(|path| std::fs::read(path).ok());
             let text = text.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-            let preview = link.ask(&Order::Reserve(tuning.clone(), text))?;
+            let preview = link.ask(&TunerOrder::Reserve(tuning.clone(), text))?;
             return Ok(Reservation { place: Place::There(link), preview });
         }
         let tuner = Tuner::start(Request { script: find()?, tuning: tuning.clone() })?;
@@ -111,7 +120,7 @@ impl Reservation {
 
     pub fn switch(&self, is_on: bool) -> Result<(), String> {
         match &self.place {
-            Place::There(link) => link.ask(&Order::Switch(is_on)),
+            Place::There(link) => link.ask(&TunerOrder::Switch(is_on)),
             Place::Here { tuner, .. } if is_on => lock(tuner).switch_on(),
             Place::Here { tuner, .. } => lock(tuner).order("off").map(drop),
         }
@@ -123,7 +132,7 @@ impl Drop for Reservation {
         match &self.place {
             Place::Here { tuner, .. } => lock(tuner).close(),
             // After a lost connection, the helper restores its host.
-            Place::There(link) => drop(link.ask::<()>(&Order::Release)),
+            Place::There(link) => drop(link.ask::<()>(&TunerOrder::Release)),
         }
     }
 }

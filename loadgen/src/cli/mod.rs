@@ -3,6 +3,7 @@
 mod ab;
 mod commands;
 mod compare;
+mod conclusion;
 mod crowd;
 mod delivery;
 mod fleet;
@@ -22,15 +23,13 @@ mod workload_file;
 
 use crate::builds::Builds;
 use crate::progress::Reporter;
-use crate::result::RunResult;
 use crate::words::{heed, say, status, tell};
-use crate::{demo, interrupts, limit, output, peers};
+use crate::{demo, interrupts, limit, peers};
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use commands::{DemoArgs, LimitArgs, PeersArgs};
 use crowd::CrowdArgs;
 use ringbolt_commands::manual;
 use run::{RunArgs, read};
-use std::path::Path;
 use std::process::ExitCode;
 use streams::{CapacityArgs, ScaleArgs, StreamsArgs, read_streams};
 
@@ -86,8 +85,8 @@ enum Sub {
     Compare(compare::CompareArgs),
     /// Compare two server variants in alternating (ABBA) rounds
     ///
-    /// Without --address, each run starts a new server. A variant is either ringbolt-server flags with an optional dialect in
-    /// front ("nats --wait latency"), or DIALECT@ADDRESS and the command of any server
+    /// Without --address, each run starts a new server. A variant is either ringbolt-server flags with an
+    /// optional dialect in front ("nats --wait latency"), or DIALECT@ADDRESS and the command of any server
     /// ("nats@127.0.0.1:4333 nats-server -a 127.0.0.1 -p 4333"). With --profile, the second variant runs on a
     /// tuned host, and the tuning is reverted after every round.
     Ab(ab::AbArgs),
@@ -228,23 +227,7 @@ fn print(text: &str) -> ExitCode {
 
 fn one_run(args: &RunArgs) -> Result<ExitCode, String> {
     let run = args.trial()?.measure(&mut Reporter::new(args.quiet))?;
-    conclude(&run, args.out.as_deref())
-}
-
-/// Prints a result of any kind, and writes its files.
-fn conclude(run: &RunResult, out: Option<&Path>) -> Result<ExitCode, String> {
-    run.particulars
-        .iter()
-        .filter(|own| !own.text.is_empty())
-        .for_each(|own| say(format_args!("{}\n", own.text)));
-    say(output::table(run));
-    if let Some(directory) = out {
-        output::write_all(directory, run)
-            .and_then(|()| crate::tasks::write(directory, run))
-            .map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;
-        say(format_args!("written to {}\n", directory.display()));
-    }
-    Ok(if run.verdict.pass { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    conclusion::conclude(&run, args.out.as_deref())
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The flags of `streams`, `streams-scale` and `streams-capacity`.
 
+use super::conclusion::conclude;
 use super::run::words;
 use super::shared::{LOCAL_OPTIONS, RESULT_OPTIONS, SharedArgs};
 use crate::cores;
@@ -210,7 +211,7 @@ impl StreamsArgs {
         } else {
             trial.measure(reporter)?
         };
-        super::conclude(&result, run.out.as_deref())
+        conclude(&result, run.out.as_deref())
     }
 
     /// Whether the server is more than the ringbolt-server that every run can start.

@@ -1,5 +1,6 @@
 //! The flags of `tasks`.
 
+use super::conclusion::conclude;
 use super::run::words;
 use super::shared::{LOCAL_OPTIONS, SharedArgs};
 use super::task_mix::MixArgs;
@@ -70,7 +71,8 @@ pub struct TasksArgs {
     /// Selects the arrival times, for waiting [default: 0]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Unfinished jobs at a time, except for waiting and with --rate; mixed has a --rate of 200 without it [default: 4096]
+    /// Unfinished jobs at a time, except for waiting and with --rate; mixed has a --rate of 200
+    /// without it [default: 4096]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=65_536))]
     window: Option<u64>,
     /// Jobs that a worker may hold [default: 1 for waiting, otherwise 256]
@@ -162,7 +164,7 @@ impl TasksArgs {
             true => trial.measure_on(Servers::start(&plan, &site)?.processes(), reporter)?,
             false => trial.measure(reporter)?,
         };
-        super::conclude(&result, run.out.as_deref())
+        conclude(&result, run.out.as_deref())
     }
 
     pub fn read(&self) -> Result<(Plan, Site, Trial), String> {

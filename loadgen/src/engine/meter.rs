@@ -7,7 +7,7 @@
 use super::pacer::Pacer;
 use super::recorder::{Recorder, Window};
 use super::shared::Shared;
-use super::{Outcome, supervise, window_of};
+use super::supervisor::{Outcome, supervise, window_of};
 use crate::observer::Observer;
 use crate::progress::Reporter;
 use crate::workload::{Pacing, Workload};

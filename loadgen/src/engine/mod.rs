@@ -17,11 +17,10 @@ mod shared;
 mod shm;
 mod state;
 mod strangers;
+mod supervisor;
 mod work;
 
-use crate::host::{Activity, ProcessUsage};
-use crate::interrupts;
-use crate::observer::{Observed, Observer};
+use crate::observer::Observer;
 use crate::payload::Pattern;
 use crate::progress::Reporter;
 use crate::sequence::Spread;
@@ -41,30 +40,9 @@ use state::State;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 pub(crate) use strangers::find_strangers;
-
-/// A run's intervals: a second, or more so that there are never more than this many.
-const INTERVALS_MAX: u64 = 200;
-const LOOK_FOR_SIGNALS: Duration = Duration::from_millis(50);
-/// The metrics are read this long before the measured part, so that their cost is not the messages'.
-const SCRAPE_NANOS: u64 = 200_000_000;
-const SECOND_NANOS: u64 = 1_000_000_000;
-
-/// Everything measured by one run, before it is judged.
-#[derive(Debug)]
-pub struct Outcome {
-    pub recorder: Recorder,
-    pub window: Window,
-    /// Activity of the machine by interval.
-    pub activity: Vec<Activity>,
-    pub observed: Observed,
-    pub generator: (ProcessUsage, ProcessUsage),
-    /// When the measured part began.
-    pub started_unix_millis: u64,
-    /// A signal ended the measured part.
-    pub interrupted: bool,
-}
+pub use supervisor::Outcome;
+use supervisor::{supervise, window_of};
 
 /// Runs a workload to its end.
 pub fn run(
@@ -148,88 +126,6 @@ fn drive(
             Err(error)
         }
     }
-}
-
-fn window_of(warm_up: Duration, duration: Duration) -> Window {
-    let start = warm_up.as_nanos() as u64;
-    let length = (duration.as_nanos() as u64).max(1);
-    let interval = SECOND_NANOS.max(length.div_ceil(INTERVALS_MAX).next_multiple_of(SECOND_NANOS));
-    Window { start, stop: start + length, interval }
-}
-
-/// Starts the clock and releases the drivers, then watches until the end. A driver can end the measured part
-/// sooner. With `awaits_driver`, only the driver ends it.
-fn supervise(
-    workload: &Workload,
-    shared: &Shared,
-    (window, awaits_driver): (Window, bool),
-    mut observer: Observer<'_>,
-    reporter: &mut Reporter,
-) -> Result<Outcome, String> {
-    let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let epoch = Instant::now();
-    if !shared.stop.load(Ordering::Relaxed) {
-        let _ = shared.epoch.set((epoch, unix.as_nanos() as u64));
-    }
-    shared.prepared.wait();
-    if shared.stop.load(Ordering::Relaxed) {
-        return Err("the run was aborted".to_owned());
-    }
-    // Returns when it is: sooner if a signal came, or a driver has ended the measured part.
-    let until = |nanos: u64| -> u64 {
-        loop {
-            let now = epoch.elapsed().as_nanos() as u64;
-            let ends_at = shared.ends_at.load(Ordering::Relaxed);
-            if now >= nanos.min(ends_at) || interrupts::caught() {
-                return now.min(nanos).min(ends_at);
-            }
-            std::thread::sleep(Duration::from_nanos(nanos - now).min(LOOK_FOR_SIGNALS));
-        }
-    };
-    let own = || ProcessUsage::read(std::process::id()).unwrap_or_default();
-    reporter.begin(workload);
-    until(window.start.saturating_sub(SCRAPE_NANOS));
-    observer.prepare();
-    if until(window.start) < window.start {
-        shared.stop.store(true, Ordering::Relaxed);
-        return Err("interrupted before anything was measured".to_owned());
-    }
-    observer.begin();
-    let own_before = own();
-    let mut before = Activity::now();
-    let mut activity = Vec::new();
-    let mut at = window.start;
-    let mut interrupted = false;
-    while at < window.stop {
-        let next = (at + window.interval).min(window.stop);
-        at = until(next).max(at + 1);
-        interrupted = at < next && interrupts::caught();
-        let after = Activity::now();
-        activity.push(after.since(&before));
-        before = after;
-        reporter.interval(&shared.drivers, (at - window.start) as f64 / 1e9);
-        let sent: u64 = shared.drivers.iter().map(|driver| driver.sent.load(Ordering::Relaxed)).sum();
-        let counted = workload.count.is_some_and(|count| sent >= count);
-        if shared.stop.load(Ordering::Relaxed) || counted || at < next {
-            break;
-        }
-    }
-    while awaits_driver && shared.ends_at.load(Ordering::Relaxed) == u64::MAX {
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    at = if awaits_driver { shared.ends_at.load(Ordering::Relaxed) } else { at };
-    shared.ends_at.store(at, Ordering::Relaxed);
-    let (own_after, observed) = (own(), observer.end());
-    reporter.end();
-    Ok(Outcome {
-        recorder: Recorder::new(Window { start: 0, stop: 1, interval: 1 }),
-        window: Window { stop: at, ..window },
-        activity,
-        observed,
-        generator: (own_before, own_after),
-        started_unix_millis: (unix + Duration::from_nanos(window.start)).as_millis() as u64,
-        interrupted,
-    })
 }
 
 fn join(threads: Vec<JoinHandle<Result<State, String>>>, window: Window) -> Result<Recorder, String> {

@@ -4,83 +4,26 @@
 //! silent, so the host is restored without any help from the generator.
 
 use super::channel::{Channel, SILENCE_MAX};
+use super::order::{GREETING, Order, Place, VERSION};
 use super::{Fingerprint, ProcessUsage, shard_cpu_seconds};
 use crate::server_process::{Launch, ServerProcess, find_ringbolt, parse_address};
 use crate::transport::Transport;
-use crate::tuning::{Reservation, Tuning};
+use crate::tuning::{Reservation, TunerOrder, Tuning};
 use crate::{cores, interrupts, local_server, metrics};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::process::ExitCode;
 
-/// The helper's first line has this text and its version.
-pub const GREETING: &str = "ringbolt-loadgen serves this host: ";
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-
-#[derive(Serialize, Deserialize)]
-pub enum Order {
-    Place,
-    /// Answered, like `Command`, with the process, its address and its admin listener.
+/// Any line from the generator.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Request {
+    Host(Order),
+    Tuner(TunerOrder),
+    /// Answered like `Order::Command`.
     Start(Launch),
-    Command {
-        words: Vec<String>,
-        cores: String,
-        address: SocketAddr,
-    },
-    Stop {
-        pid: u32,
-        at_once: bool,
-    },
-    /// Finds the processes of running servers.
-    Attach {
-        addresses: Vec<String>,
-        pids: Vec<u32>,
-    },
-    Cores(Vec<u32>),
-    Usage(Vec<u32>),
-    ShardTimes(u32),
-    Fingerprint(Option<u32>),
-    Http {
-        address: SocketAddr,
-        request: String,
-    },
-    /// Comes with the text of the profile, if that is a file on the generator's host.
-    Reserve(Tuning, Option<String>),
-    Switch(bool),
-    Release,
-}
-
-/// Where a process runs.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Place {
-    /// Each is the boot id and a namespace.
-    pub network: String,
-    pub processes: String,
-    /// The address at which ssh has reached this host.
-    pub login_address: Option<IpAddr>,
-    /// All IPv4 addresses but those of loopback.
-    pub addresses: Vec<IpAddr>,
-}
-
-impl Place {
-    pub fn here() -> Place {
-        let read = |path| fs::read_to_string(path).unwrap_or_default();
-        let boot = read("/proc/sys/kernel/random/boot_id");
-        let [network, processes] = ["net", "pid"]
-            .map(|kind| format!("{boot}{:?}", fs::read_link(format!("/proc/self/ns/{kind}")).ok()));
-        let is_usable = |ip: &IpAddr| !ip.is_loopback() && UdpSocket::bind((*ip, 0)).is_ok();
-        let login = std::env::var("SSH_CONNECTION").unwrap_or_default();
-        let login_address = login.split(' ').nth(2).and_then(|ip| ip.parse().ok()).filter(is_usable);
-        // The table has a line for each address, and below it a line with its kind.
-        let routes = read("/proc/net/fib_trie");
-        let own =
-            routes.lines().zip(routes.lines().skip(1)).filter(|(_, kind)| kind.contains("/32 host LOCAL"));
-        let addresses = own.filter_map(|(line, _)| line.rsplit(' ').next()?.parse().ok()).filter(is_usable);
-        Place { network, processes, login_address, addresses: addresses.collect() }
-    }
 }
 
 /// The servers are dropped first, because the tuner cannot free huge pages that they use.
@@ -99,16 +42,30 @@ pub fn serve() -> Result<ExitCode, String> {
     let mut helper = Helper::default();
     while let Some(line) = channel.receive(SILENCE_MAX, interrupts::caught) {
         let order = serde_json::from_str(&line).map_err(|error| format!("invalid request: {error}"));
-        channel.send(json!(order.and_then(|order| helper.apply(order))).to_string());
+        channel.send(json!(order.and_then(|order| helper.answer(order))).to_string());
     }
     Ok(ExitCode::SUCCESS)
 }
 
 impl Helper {
+    fn answer(&mut self, request: Request) -> Result<Value, String> {
+        Ok(match request {
+            Request::Host(order) => self.apply(order)?,
+            Request::Start(launch) => self.keep(launch.start(&find_ringbolt()?)?),
+            Request::Tuner(TunerOrder::Reserve(tuning, text)) => self.reserve(tuning, text)?,
+            Request::Tuner(TunerOrder::Switch(is_on)) => {
+                json!(self.tuner.as_ref().ok_or("no tuner is running")?.switch(is_on)?)
+            }
+            Request::Tuner(TunerOrder::Release) => {
+                (self.tuner, self.profile) = (None, None);
+                Value::Null
+            }
+        })
+    }
+
     fn apply(&mut self, order: Order) -> Result<Value, String> {
         Ok(match order {
             Order::Place => json!(Place::here()),
-            Order::Start(launch) => self.keep(launch.start(&find_ringbolt()?)?),
             Order::Command { words, cores, address } => {
                 self.keep(ServerProcess::command(&words, &cores, address)?)
             }
@@ -130,12 +87,6 @@ impl Helper {
             Order::Fingerprint(pid) => json!(Fingerprint::of_server(pid)),
             Order::Http { address, request } => {
                 json!(metrics::exchange(address, &Transport::default(), &request)?)
-            }
-            Order::Reserve(tuning, text) => self.reserve(tuning, text)?,
-            Order::Switch(is_on) => json!(self.tuner.as_ref().ok_or("no tuner is running")?.switch(is_on)?),
-            Order::Release => {
-                (self.tuner, self.profile) = (None, None);
-                Value::Null
             }
         })
     }

@@ -5,10 +5,11 @@
 //! argument needs quoting, no secret shows in a process list, and a password prompt comes only once.
 
 use super::channel::{Channel, SILENCE_MAX};
-use super::helper::{GREETING, Order, Place, VERSION};
+use super::order::{GREETING, Order, Place, VERSION};
 use super::route_source;
 use crate::interrupts;
 use ringbolt_ring::Backend;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::net::IpAddr;
 use std::process::{Child, Command, Stdio};
@@ -54,7 +55,7 @@ impl Link {
         Ok(link)
     }
 
-    pub fn ask<T: DeserializeOwned>(&self, order: &Order) -> Result<T, String> {
+    pub fn ask<T: DeserializeOwned>(&self, order: &impl Serialize) -> Result<T, String> {
         let line = serde_json::to_string(order).map_err(|error| error.to_string())?;
         let mut channel = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
         let answer = channel.as_ref().and_then(|channel| {

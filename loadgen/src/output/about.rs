@@ -4,7 +4,7 @@
 //! the generator's, and describes the server only if both ran on one machine.
 
 use super::html::escaped;
-use super::table::workload;
+use super::phrases::workload;
 use crate::host::Fingerprint;
 use crate::outage::Outage;
 use crate::result::RunResult;

@@ -6,6 +6,7 @@ pub(crate) mod header;
 pub mod hgrm;
 pub mod hlog;
 pub mod html;
+mod phrases;
 pub mod plot;
 mod report;
 pub(crate) mod series;
@@ -13,5 +14,6 @@ mod table;
 pub(crate) mod timeline;
 
 pub use files::write_all;
-pub(crate) use table::item;
-pub use table::{grouped, micros, summary, table, workload};
+pub(crate) use phrases::item;
+pub use phrases::{grouped, workload};
+pub use table::{micros, summary, table};

@@ -2,8 +2,9 @@
 
 use super::about;
 use super::html::{self, escaped};
+use super::phrases::{grouped, item};
 use super::plot::{self, Line};
-use super::table::{grouped, item, latency_rows, totals};
+use super::table::{latency_rows, totals};
 use super::timeline::{self, Timeline};
 use crate::histogram::quantile;
 use crate::result::{Lane, RunResult, decode};

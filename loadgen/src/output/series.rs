@@ -2,7 +2,8 @@
 
 use super::about;
 use super::html::{self, escaped};
-use super::table::{grouped, micros};
+use super::phrases::grouped;
+use super::table::micros;
 use crate::builds::Builds;
 use crate::histogram::quantile;
 use crate::result::{RunResult, decode};

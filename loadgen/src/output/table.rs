@@ -1,6 +1,7 @@
 //! A run as text.
 
 use super::about;
+use super::phrases::{grouped, item, workload};
 use crate::histogram::{LatencySet, QUANTILES, quantile};
 use crate::result::{Lane, RunResult, decode};
 use hdrhistogram::Histogram;
@@ -29,11 +30,6 @@ fn write(run: &RunResult, out: &mut String) -> std::fmt::Result {
         Ok(set) => latencies(&set, out),
         Err(error) => writeln!(out, "  the histograms cannot be read: {error}"),
     }
-}
-
-/// What the rates of a run count.
-pub(crate) fn item(run: &RunResult) -> &'static str {
-    if run.workload.kind.starts_with("task") { "task" } else { "msg" }
 }
 
 /// Rates, counts and costs, which the page shows too: a name, a figure, and the words after it.
@@ -116,28 +112,6 @@ fn verdict(run: &RunResult, out: &mut String) -> std::fmt::Result {
     Ok(())
 }
 
-/// The load and the length of a run, in a line.
-pub fn workload(run: &RunResult) -> String {
-    let workload = &run.workload;
-    let pacing = match (workload.rate_asked, workload.window) {
-        (Some(rate), _) => format!("open loop, {} {}/s requested", grouped(rate), item(run)),
-        (None, window) => {
-            let sender = if item(run) == "task" { "caller" } else { "publisher" };
-            format!("closed loop, {} in flight per {sender}", window.unwrap_or(1))
-        }
-    };
-    format!(
-        "{} connections ({} + {}), {} subjects, {} B; {pacing}; {} s after {} s warm-up",
-        workload.connections,
-        workload.publishers,
-        workload.subscribers,
-        workload.subjects,
-        workload.payload,
-        (run.rates.seconds * 1e3).round() / 1e3,
-        workload.warm_up_seconds
-    )
-}
-
 fn lanes(run: &RunResult, out: &mut String) -> std::fmt::Result {
     let done = run.lanes.iter().any(|lane| lane.done.is_some());
     if !run.lanes.is_empty() {
@@ -212,19 +186,6 @@ pub fn summary(histogram: &hdrhistogram::Histogram<u64>) -> String {
 /// Microseconds with a tenth.
 pub fn micros(nanos: u64) -> String {
     format!("{:.*}", if (1..10_000).contains(&nanos) { 2 } else { 1 }, nanos as f64 / 1e3)
-}
-
-/// Thousands apart: 1 234 567.
-pub fn grouped(number: f64) -> String {
-    let digits = format!("{number:.0}");
-    let mut text = String::new();
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place) % 3 == 0 {
-            text.push(' ');
-        }
-        text.push(digit);
-    }
-    text
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //! its second, so the lines include the maximum, and the send delay that tells whose stall it was.
 
 use super::html;
+use super::phrases::item;
 use super::plot::{self, Line, Points};
-use super::table::item;
 use crate::histogram::quantile;
 use crate::result::{Interval, RunResult, decode};
 use std::io;

@@ -101,7 +101,7 @@ impl Load for BatchPublisher<'_> {
             Batching::Fast => answer["type"] == "ack" && answer["msgs"] == self.size,
         };
         while fits && self.acknowledged < sequence {
-            session.record(self.sent_at.pop_front().ok_or_else(wrong)?, self.size, self.store);
+            session.record(self.sent_at.pop_front().ok_or_else(wrong)?, self.size, self.store.payload_bytes);
             self.acknowledged += self.size;
         }
         if fits && self.acknowledged == sequence { Ok(()) } else { Err(wrong()) }

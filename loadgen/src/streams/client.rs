@@ -1,6 +1,5 @@
 //! One NATS connection on a ring: requests to the API, and loads that are driven through it.
 
-use super::store::Store;
 use crate::dialect::Dialect;
 use crate::dialect::nats::{Delivery, operation};
 use crate::engine::Meter;
@@ -119,11 +118,11 @@ impl Session {
         self.meter.take_due(self.now, messages)
     }
 
-    /// Counts an answer of so many messages of a store.
+    /// Counts an answer of so many messages of this size.
     #[inline]
-    pub fn record(&mut self, due: u64, messages: u64, store: &Store) {
+    pub fn record(&mut self, due: u64, messages: u64, payload_bytes: usize) {
         self.latest = self.now.saturating_sub(due);
-        self.meter.answered(Some(due), self.now, messages, store.payload_bytes);
+        self.meter.answered(Some(due), self.now, messages, payload_bytes);
     }
 }
 

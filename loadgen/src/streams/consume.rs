@@ -169,7 +169,7 @@ impl Load for Watch<'_> {
         if message.subscription == STORED {
             return self.publisher.acknowledge(message).map(drop);
         }
-        self.reader.take(message).map(|sent_at| session.record(sent_at, 1, self.reader.store))
+        self.reader.take(message).map(|sent_at| session.record(sent_at, 1, self.reader.store.payload_bytes))
     }
 
     fn settled(&self) -> bool {

@@ -46,7 +46,7 @@ impl<'s> Getter<'s> {
         } else if !message.headers.starts_with(b"NATS/1.0 204") {
             return None;
         }
-        session.record(*asked_at, self.count, self.store);
+        session.record(*asked_at, self.count, self.store.payload_bytes);
         *request = None;
         self.free.push(token);
         Some(())

@@ -121,7 +121,8 @@ impl Load for Publisher<'_> {
     }
 
     fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
-        self.acknowledge(message).map(|sent_at| session.record(sent_at, 1, self.writers[0].store))
+        self.acknowledge(message)
+            .map(|sent_at| session.record(sent_at, 1, self.writers[0].store.payload_bytes))
     }
 
     fn settled(&self) -> bool {

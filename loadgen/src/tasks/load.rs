@@ -159,7 +159,8 @@ impl<'p> Load<'p> {
         Meter::new(self.workload.pacing, 1, self.plan.seed, self.now(), time)
     }
 
-    /// Publishes for so long or until a signal comes, then waits until all jobs are finished or nothing happens any more.
+    /// Publishes for so long or until a signal comes, then waits until all jobs are finished or nothing
+    /// happens any more.
     pub fn run(&mut self, connections: &mut Connections, time: Duration) -> Result<(), String> {
         let began = self.now();
         let mut end = began.saturating_add(time.as_nanos() as u64);

@@ -211,7 +211,8 @@ fn streams_and_tasks_run_over_tls_with_the_listed_rights() {
     .expect("a file");
     let (certificate, key, access) = (path("server.pem"), path("server-key.pem"), path("access.conf"));
     let flags = format!(
-        "--nats 127.0.0.1:0 --tls-cert-file {certificate} --tls-key-file {key} --tls-admin off --access-file {access}"
+        "--nats 127.0.0.1:0 --tls-cert-file {certificate} --tls-key-file {key} --tls-admin off \
+         --access-file {access}"
     );
     let server = Server::start(&words(&flags));
     let address = format!("--address {}", server.nats.replace("127.0.0.1", "localhost"));
