@@ -54,14 +54,16 @@ def publishing(cluster: Cluster, options: argparse.Namespace) -> Iterator[tuple[
         if run.returncode:
             raise ValueError(f"{title}: the run failed")
         bulk = {
-            "messages per second": r" s, (.+) per second",
-            "CPU per message on all nodes, ns": r"server +(.+) ns of",
+            "messages per second": r"delivered +([\d\s]+) msg/s",
+            "CPU per message on all nodes, ns": r"server +(\d+) ns",
         }
-        single = {f"{at} latency, µs": rf"latency .*{at} ([\d.]+)" for at in ("p50", "p99")}
+        single = {f"{at} latency, µs": rf"\n +{at} +([\d.]+)" for at in ("p50", "p99")}
         for label, pattern in (bulk if window > 1 else single).items():
             # A run with few samples has no p99.
             if match := re.search(pattern, run.stdout):
                 yield f"{title}: {label}", float(re.sub(r"[^\d.]", "", match[1]))
+            elif not label.startswith("p99"):
+                raise ValueError(f"{title}: the output lacks the {label}")
 
 
 def create_failover_streams(cluster: Cluster) -> list[str]:

@@ -7,7 +7,7 @@ use crate::result::RunResult;
 use crate::server_process::Door;
 use crate::trial::Trial;
 use crate::tuning::{Preview, Reservation, Tuning};
-use crate::words::{say, tell};
+use crate::words::{redact, say, tell};
 use crate::{interrupts, output};
 use ringbolt_protocol::text;
 use std::collections::BTreeMap;
@@ -64,7 +64,11 @@ impl Variant {
             let named = Dialect::named(head);
             let (dialect, flags) = named.map_or((default, text), |dialect| (dialect, line));
             let flags: Vec<String> = flags.split_whitespace().map(str::to_owned).collect();
-            let label = if text.is_empty() { "ringbolt".to_owned() } else { format!("ringbolt {text}") };
+            let label = if text.is_empty() {
+                "ringbolt".to_owned()
+            } else {
+                redact([format!("ringbolt {text}")]).concat()
+            };
             return Ok(Variant { label, server: Server::Ringbolt { dialect, flags }, tuning: None });
         };
         let known = Dialect::named(dialect).ok_or_else(|| {
@@ -227,7 +231,7 @@ pub(crate) fn once(trial: &Trial, variant: &Variant, reporter: &mut Reporter) ->
     // As with --unix, a side that has no Unix socket uses TCP.
     trial.workload.transport.shm &= matches!(address, ringbolt_ring::Address::Unix(_));
     trial.workload.name = variant.label.clone();
-    trial.measure_at(&address, pid, reporter)
+    trial.search_or_measure(&address, pid, reporter)
 }
 
 /// Compares the groups and prints the result. `skipped` holds the rows of the profile that were not applied.

@@ -6,6 +6,8 @@ use crate::workload::{GROUP, Kind, Pacing, Workload};
 use ringbolt_protocol::limits::{BATCH_MESSAGES_MAX, PAYLOAD_BYTES_MAX_DEFAULT};
 use std::time::Duration;
 
+pub const DURATION_MAX: Duration = Duration::from_secs(86_400);
+
 pub fn check(workload: &Workload) -> Result<(), String> {
     let fail = |wrong: bool, text: &str| if wrong { Err(text.to_owned()) } else { Ok(()) };
     fail(workload.publishers == 0, "--publishers must be at least 1")?;
@@ -17,7 +19,7 @@ pub fn check(workload: &Workload) -> Result<(), String> {
     fail(workload.subjects == 0, "--subjects must be at least 1")?;
     fail(workload.publishers > 65_535, "--publishers must not exceed 65535")?;
     fail(workload.duration.is_zero(), "--duration must be greater than zero")?;
-    fail(workload.duration > Duration::from_secs(86_400), "--duration must not exceed 24 hours")?;
+    fail(workload.duration > DURATION_MAX, "--duration must not exceed 24 hours")?;
     check_dialect(workload)?;
     if workload.transport.production {
         check_production(workload)?;

@@ -135,8 +135,11 @@ fn limit_of(run: &RunResult) -> &'static str {
     let is_saturated = run.usage.generator_busy_share > BUSY_SHARE_MAX;
     let missed_slo = run.verdict.targets.iter().any(|target| !target.pass);
     let is_slow = missed_slo && p99(&run.latency.service) > p99(&run.latency.lateness);
-    let is_server =
-        is_slow || faults.iter().any(|&count| count > 0) || run.workload.kind == Kind::Churn.name();
+    let is_behind = run.verdict.reasons.iter().any(|reason| reason.starts_with(crate::judge::OVERLOADED));
+    let is_server = is_slow
+        || is_behind
+        || faults.iter().any(|&count| count > 0)
+        || run.workload.kind == Kind::Churn.name();
     if is_server && !is_saturated { "the server" } else { "the generator" }
 }
 

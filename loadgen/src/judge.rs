@@ -11,7 +11,8 @@ use crate::result::{
     Verdict, WorkloadSummary, encode,
 };
 use crate::targets::Target;
-use crate::workload::{LANES, Pacing, Workload};
+use crate::words::redact;
+use crate::workload::{Kind, LANES, Pacing, Ramp, Workload};
 use ringbolt_protocol::command::Priority;
 use ringbolt_ring::Address;
 
@@ -146,23 +147,28 @@ fn verdict(
     outcome.recorder.outages.iter().for_each(|outage| fail(true, outage.describe(rates.seconds)));
     fail(counts.delivered == 0, "nothing was delivered".to_owned());
     fail(counts.overflow > 0, format!("{} latencies exceed the histogram's range", counts.overflow));
+    let is_open = matches!(workload.pacing, Pacing::Open { .. });
+    let mut behind = backlog(outcome, total, rates).filter(|_| is_open && !workload.may_shed);
     if let (Pacing::Open { rate, poisson }, None) = (workload.pacing, workload.count) {
         let asked = mean_rate(rate, outcome);
         // The number of independent arrivals has its square root as standard deviation.
         let chance = if poisson { DEVIATIONS_MAX / (asked * rates.seconds).max(1.0).sqrt() } else { 0.0 };
         let missed = rates.sent_per_second < (RATE_SHARE_MIN - chance) * asked;
         fail(missed, format!("sent {:.0} msg/s instead of the requested {asked:.0}", rates.sent_per_second));
-        let behind = backlog(outcome, total, rates).filter(|_| !workload.may_shed);
-        fail(behind.is_some(), behind.unwrap_or_default());
+        fail(behind.is_some(), behind.take().unwrap_or_default());
     }
     verdict.pass = verdict.reasons.is_empty();
     verdict.warnings = warnings(total, outcome.recorder.busy_share_max);
+    // A run with a count is judged by what arrived.
+    verdict.warnings.extend(behind);
     verdict.warnings.extend(match &outcome.observed.shards {
         Ok(balance) => balance.as_ref().and_then(Balance::limit),
         Err(error) => Some(format!("the work of the shards is unknown: {error}")),
     });
     verdict
 }
+
+pub(crate) const OVERLOADED: &str = "the server was overloaded";
 
 /// Describes a backlog that has grown during the measured part, although every message arrived in the end.
 fn backlog(outcome: &Outcome, total: &LatencySet, rates: &Rates) -> Option<String> {
@@ -177,7 +183,7 @@ fn backlog(outcome: &Outcome, total: &LatencySet, rates: &Rates) -> Option<Strin
     let is_overload = response(0.5) > seconds / 4.0 && response(0.99) - response(0.01) > seconds / 2.0;
     (has_grown && is_overload).then(|| {
         format!(
-            "the server was overloaded: it delivered {:.0} of {:.0} msg/s, and fell {seconds:.1} s behind",
+            "{OVERLOADED}: it delivered {:.0} of {:.0} msg/s, and fell {seconds:.1} s behind",
             rates.delivered_per_second,
             due / rates.seconds
         )
@@ -251,7 +257,7 @@ fn members(workload: &Workload, outcome: &Outcome) -> Option<MemberCounts> {
 }
 
 /// The mean of the asked rate over the measured part.
-fn mean_rate(rate: crate::workload::Ramp, outcome: &Outcome) -> f64 {
+fn mean_rate(rate: Ramp, outcome: &Outcome) -> f64 {
     const STEPS: u32 = 1000;
     let (start, stop) = (outcome.window.start as f64 / 1e9, outcome.window.stop as f64 / 1e9);
     let at = |step: u32| start + (stop - start) * (f64::from(step) + 0.5) / f64::from(STEPS);
@@ -280,6 +286,7 @@ fn summary(workload: &Workload, address: &Address) -> WorkloadSummary {
         wildcard_share: workload.wildcard_share,
         payload: workload.payload.to_string(),
         options: String::new(),
+        settings: settings(workload),
         pacing: pacing.to_owned(),
         rate_asked,
         window,
@@ -287,6 +294,29 @@ fn summary(workload: &Workload, address: &Address) -> WorkloadSummary {
         seconds: workload.duration.as_secs_f64(),
         driver_cores: workload.driver_cores.clone(),
     }
+}
+
+/// A gate refuses to compare runs that differ in these.
+fn settings(workload: &Workload) -> String {
+    let Workload { members, stalled, lanes, .. } = workload;
+    let (ramp, poisson) = match workload.pacing {
+        Pacing::Open { rate, poisson } => (rate, poisson),
+        Pacing::Closed { .. } => (Ramp::constant(0.0), false),
+    };
+    let settings = [
+        (true, format!("batch {}", workload.batch)),
+        (poisson, "poisson arrivals".to_owned()),
+        (ramp.start != ramp.end, format!("ramp from {} in {:?}", ramp.start, ramp.over)),
+        (workload.kind == Kind::Queue, format!("group {}", members.group)),
+        (members.takes_time(), format!("work {:?}..{:?}", members.work.least, members.work.most)),
+        (members.fails(), format!("nak {}, silent {}", members.nak_share, members.silent_share)),
+        (members.keys > 0, format!("{} keys", members.keys)),
+        (!lanes.is_empty(), format!("lanes {lanes:?}")),
+        (*stalled > 0, format!("{stalled} stalled")),
+        (workload.may_shed, "may shed".to_owned()),
+        (workload.transport.production, "production".to_owned()),
+    ];
+    Vec::from_iter(settings.into_iter().filter_map(|(applies, text)| applies.then_some(text))).join(", ")
 }
 
 fn intervals(outcome: &Outcome) -> Vec<Interval> {
@@ -331,14 +361,7 @@ fn usage(outcome: &Outcome) -> Usage {
 
 /// The command line without secrets, because results get shared.
 pub(crate) fn command_line() -> Vec<String> {
-    let is_secret = |flag: &str| ["--password", "--token"].contains(&flag);
-    let mut follows_flag = false;
-    let mask = |word: String| match word.split_once('=') {
-        _ if std::mem::replace(&mut follows_flag, is_secret(&word)) => "[REDACTED]".to_owned(),
-        Some((flag, _)) if is_secret(flag) => format!("{flag}=[REDACTED]"),
-        _ => word,
-    };
-    std::env::args().map(mask).collect()
+    redact(std::env::args())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 
 use crate::dialect::Dialect;
 use crate::dialect::nats::operation;
+use crate::interrupts;
 use crate::transport::{Transport, Wire};
 use crate::workload::Workload;
 use ringbolt_protocol::nats::client::ServerOp;
@@ -14,10 +15,14 @@ use std::error::Error;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::str::FromStr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A server that owes something and sends nothing for so long has failed. Disks stall for seconds.
 pub const PATIENCE: Duration = Duration::from_secs(20);
+/// In a failover drill, a node that is silent for so long is lost.
+pub const DRILL_PATIENCE: Duration = Duration::from_secs(3);
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+pub const REFUSED: &str = "the server refused: ";
 /// A server that balances its connections needs at most six. Where the kernel assigns them at random, these
 /// all miss a shard once in 10^13 runs.
 const ATTEMPTS_PER_SHARD: usize = 30;
@@ -29,6 +34,8 @@ pub struct Endpoint {
     transport: Transport,
     /// The first tokens of the reply subjects, for which the user needs the right to subscribe.
     pub prefix: String,
+    /// For the connect and the login.
+    patience: Duration,
 }
 
 /// One of a server's `count` shards.
@@ -57,26 +64,59 @@ pub fn shard_of(client_id: u64, shards: usize) -> usize {
 impl From<SocketAddr> for Endpoint {
     /// For a server that the generator has started without TLS.
     fn from(address: SocketAddr) -> Endpoint {
-        Endpoint { address, transport: Transport::default(), prefix: "rb".to_owned() }
+        Endpoint { address, transport: Transport::default(), prefix: "rb".to_owned(), patience: PATIENCE }
     }
 }
 
 impl Endpoint {
     /// The nodes of a run, starting with the one at `first`.
     pub fn all(workload: &Workload, first: &Address) -> Result<Vec<Endpoint>, String> {
-        let others = workload.other_nodes.iter().filter(|node| node.address != *first);
-        let others = others.map(|node| (&node.address, &node.transport));
+        let others = workload.other_nodes.iter().map(|node| (&node.address, &node.transport));
         let endpoint = |(address, transport): (&Address, &Transport)| match *address {
-            Address::Inet(address) => {
-                Ok(Endpoint { address, transport: transport.clone(), prefix: workload.prefix.clone() })
-            }
+            Address::Inet(address) => Ok(Endpoint {
+                address,
+                transport: transport.clone(),
+                prefix: workload.prefix.clone(),
+                patience: PATIENCE,
+            }),
             Address::Unix(_) => Err("--address: streams and tasks require TCP addresses".to_owned()),
         };
         [(first, &workload.transport)].into_iter().chain(others).map(endpoint).collect()
     }
 
+    /// Whether a connection has another node to move to. A run may list one address for several processes.
+    pub fn differ(nodes: &[Endpoint]) -> bool {
+        nodes.iter().any(|node| node.address != nodes[0].address)
+    }
+
+    /// The same node, which is given up if a login takes longer.
+    pub fn within(&self, patience: Duration) -> Endpoint {
+        Endpoint { patience, ..self.clone() }
+    }
+
     pub fn transport(&self) -> &Transport {
         &self.transport
+    }
+}
+
+/// Tries the nodes in turn, from `first`, and returns the one on which `attempt` has succeeded.
+///
+/// A refusal ends the search, because repeated logins with a wrong password lock out the host.
+pub fn fail_over<T>(
+    nodes: &[Endpoint],
+    first: usize,
+    mut attempt: impl FnMut(&Endpoint) -> Result<T, String>,
+) -> Result<(usize, T), String> {
+    let (began, mut node) = (Instant::now(), first % nodes.len());
+    loop {
+        match attempt(&nodes[node].within(DRILL_PATIENCE)) {
+            Ok(value) => return Ok((node, value)),
+            Err(error) if error.contains(REFUSED) || interrupts::caught() || began.elapsed() > PATIENCE => {
+                return Err(format!("no node has taken over: {error}"));
+            }
+            Err(_) => std::thread::sleep(RETRY_PAUSE),
+        }
+        node = (node + 1) % nodes.len();
     }
 }
 
@@ -86,11 +126,11 @@ impl Link {
         let Shard { index, count } = shard.unwrap_or(Shard { index: 0, count: 1 });
         let mut open = || -> Result<Link, Box<dyn Error>> {
             for _ in 0..ATTEMPTS_PER_SHARD * count {
-                let socket = TcpStream::connect_timeout(&node.address, PATIENCE)?;
-                socket.set_nodelay(true).and(socket.set_read_timeout(Some(PATIENCE)))?;
+                let socket = TcpStream::connect_timeout(&node.address, node.patience)?;
+                socket.set_nodelay(true).and(socket.set_read_timeout(Some(node.patience)))?;
                 let (wire, spare) = (node.transport.wire(Dialect::Nats), Some(Vec::new()));
                 let mut link = Link { input: Vec::new(), slot, wire, plain: Vec::new(), spare };
-                let client_id = link.log_in(&socket, &node.transport)?;
+                let client_id = link.log_in(&socket, node)?;
                 if count == 1 || client_id.map(|id| shard_of(id, count)) == Some(index) {
                     ring.install(slot, socket.into())?;
                     ring.receive(slot)?;
@@ -100,6 +140,10 @@ impl Link {
             Err(format!("no connection reached shard {index}").into())
         };
         open().map_err(|error| format!("{}: {error}", node.address))
+    }
+
+    pub fn slot(&self) -> Slot {
+        self.slot
     }
 
     /// Starts to send `out`, and empties it, unless a send is under way.
@@ -130,7 +174,7 @@ impl Link {
     fn log_in(
         &mut self,
         mut socket: &TcpStream,
-        transport: &Transport,
+        Endpoint { transport, patience, .. }: &Endpoint,
     ) -> Result<Option<u64>, Box<dyn Error>> {
         let (mut out, mut buffer, mut client_id) = (Vec::new(), [0; 4096], None);
         transport.greet(Dialect::Nats, &mut out);
@@ -145,7 +189,7 @@ impl Link {
                 // Closing an io_uring instance interrupts the thread that used it.
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    return Err(format!("no response to the login for {PATIENCE:?}").into());
+                    return Err(format!("no response to the login for {patience:?}").into());
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -191,7 +235,7 @@ impl Link {
 
 /// The text of an `-ERR`.
 pub fn refusal(text: &[u8]) -> String {
-    format!("the server refused: {}", String::from_utf8_lossy(text).replace(char::is_control, " "))
+    format!("{REFUSED}{}", String::from_utf8_lossy(text).replace(char::is_control, " "))
 }
 
 impl FromStr for Shard {

@@ -85,6 +85,9 @@ pub struct WorkloadSummary {
     /// Those that only streams or tasks have.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub options: String,
+    /// The other options that shape the load. Empty in a run of 0.5.0 or older.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub settings: String,
     /// `open` or `closed`.
     pub pacing: String,
     /// Messages a second, of an open loop.

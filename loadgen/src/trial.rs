@@ -1,6 +1,6 @@
 //! One run: which server is driven, with what workload, and what it must hold.
 
-use crate::check::check;
+use crate::check::{DURATION_MAX, check};
 use crate::judge::{check_targets, judge};
 use crate::progress::Reporter;
 use crate::result::RunResult;
@@ -50,15 +50,26 @@ impl Trial {
         self
     }
 
+    fn check(&self) -> Result<(), String> {
+        match self.job {
+            Job::Messages => check(&self.workload),
+            // Only messages have a longest duration.
+            _ => check(&Workload {
+                duration: self.workload.duration.min(DURATION_MAX),
+                ..self.workload.clone()
+            }),
+        }
+    }
+
     /// Against the server that is named, or started.
     pub fn measure(&self, reporter: &mut Reporter) -> Result<RunResult, String> {
-        check(&self.workload)?;
+        self.check()?;
         let mut trial = self.clone();
         let (_server, address, pid) = trial.reach()?;
         trial.search_or_measure(&address, pid, reporter)
     }
 
-    fn search_or_measure(
+    pub(crate) fn search_or_measure(
         &self,
         address: &Address,
         pid: Option<u32>,
@@ -108,7 +119,7 @@ impl Trial {
         pid: Option<u32>,
         reporter: &mut Reporter,
     ) -> Result<RunResult, String> {
-        check(&self.workload)?;
+        self.check()?;
         let workload = &Workload { prefix: engine::own_prefix(&self.workload), ..self.workload.clone() };
         let (is_shared, mut strangers) = (self.server.address.is_some(), None);
         let sharing = cores::sharing(&self.pids(pid), &workload.driver_cores);

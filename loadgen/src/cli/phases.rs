@@ -6,6 +6,7 @@ use crate::interrupts;
 use crate::output::series;
 use crate::progress::Reporter;
 use crate::result::RunResult;
+use crate::trial::Job;
 use crate::words::say;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -64,6 +65,13 @@ impl PhasesArgs {
 
     fn measure(&self, phases: Vec<Vec<Member>>, io: &str, runs: &mut Vec<RunResult>) -> Result<(), String> {
         let (mut first, mut reporter) = (phases[0][0].trial.clone(), Reporter::new(self.quiet));
+        let trials = || phases.iter().flatten().map(|load| &load.trial);
+        if let Some(stored) = trials().find(|trial| !matches!(trial.job, Job::Messages)) {
+            if first.workload.dialect != stored.workload.dialect {
+                return Err(format!("{} requires dialect = \"nats\" for all phases", stored.workload.name));
+            }
+            first.server.store.clone_from(&stored.server.store);
+        }
         let server = first.reach()?;
         for mut loads in phases {
             interrupts::check()?;

@@ -100,8 +100,8 @@ pub struct StreamsArgs {
     #[arg(long, value_name = "N", default_value_t = 10, requires = "crash_after")]
     #[arg(value_parser = value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Server to test [default: start one]
-    #[arg(long, value_name = "HOST:PORT", help_heading = "Server")]
+    /// Server to test, or the nodes of a failover drill [default: start one]
+    #[arg(long, value_name = "HOST:PORT,...", help_heading = "Server")]
     #[arg(conflicts_with_all = ["nats_server", "server_flags"])]
     address: Option<String>,
     /// Report CPU time and memory of these processes together
@@ -193,7 +193,7 @@ pub fn read_streams(flags: &str) -> Result<(Trial, Site), String> {
 impl StreamsArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
         let (trial, site) = (self.trial()?, self.common.site());
-        if trial.starts_server_here() {
+        if trial.starts_server_here() || self.common.directory.is_some() {
             say(format_args!("{}\n", SyncTime::measure(&site.directory)?));
         }
         if let Some(after) = self.crash_after {
@@ -276,8 +276,9 @@ impl StreamsArgs {
             ),
             (kind == Kind::Watch && batch > self.keys, "--batch must not exceed --keys"),
             (
-                self.address.as_ref().is_some_and(|list| list.contains(',')),
-                "--address: stream workloads use one node",
+                self.address.as_ref().is_some_and(|list| list.contains(','))
+                    && (kind != Kind::Publish || self.shard.is_some()),
+                "--address: only stream-publish and kv-put fail over to other nodes, and not with --shard",
             ),
             (!reads && !is_open && batch > window, "--batch must not exceed --window"),
             (is(Workload::BatchFast) && batch > 500, "servers acknowledge a fast --batch of at most 500"),

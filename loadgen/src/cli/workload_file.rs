@@ -96,7 +96,8 @@ fn inherit(defaults: Option<&Options>, table: &Table) -> Result<Options, String>
                 format!("unknown key {key:?}: the keys are the options in `ringbolt-loadgen --help`")
             })?;
         let heading = option.get_help_heading().unwrap_or_default();
-        if heading == "Output" || name == "find-max" {
+        // A file that names a secret and an address would send the one to the other.
+        if heading == "Output" || name == "find-max" || name == "admin-token-file" {
             return Err(format!("`{key}` cannot be set in a workload file"));
         }
         if defaults.is_some() && SERVER_HEADINGS.contains(&heading) {

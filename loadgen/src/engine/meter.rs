@@ -9,11 +9,12 @@ use super::recorder::{Recorder, Window};
 use super::shared::Shared;
 use super::supervisor::{Outcome, supervise, window_of};
 use crate::observer::Observer;
+use crate::outage::Timeline;
 use crate::progress::Reporter;
 use crate::workload::{Pacing, Workload};
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 const SHOW_EVERY_NANOS: u64 = 1_000_000;
@@ -26,6 +27,8 @@ pub struct Meter {
     pacer: Option<Pacer>,
     /// How late each unanswered request was sent. Answers come almost in order, so they take these in turn.
     lateness: VecDeque<u64>,
+    /// When the load last found its window full.
+    held_at: u64,
     pub recorder: Recorder,
     /// The time of the answers that the recorder has not settled.
     answered_at: u64,
@@ -37,6 +40,8 @@ pub struct Meter {
 pub struct Stage<'w> {
     workload: &'w Workload,
     shared: Arc<Shared>,
+    /// Set when the server's usage has been read, which must not include the removal of the streams.
+    observed: Arc<OnceLock<()>>,
     has_begun: bool,
 }
 
@@ -49,7 +54,9 @@ pub(crate) fn run_load<T: Send>(
 ) -> Result<(Outcome, T), String> {
     crate::builds::begin_run();
     let (shared, observer) = (Arc::new(Shared::new(1, 0)), Observer::new(workload, server_pid));
-    let mut stage = Stage { workload, shared: Arc::clone(&shared), has_begun: false };
+    let observed = Arc::new(OnceLock::new());
+    let mut stage =
+        Stage { workload, shared: Arc::clone(&shared), observed: Arc::clone(&observed), has_begun: false };
     let drive = move || {
         let core = workload.driver_cores[0];
         let result = match core_affinity::set_for_current(core_affinity::CoreId { id: core }) {
@@ -62,16 +69,22 @@ pub(crate) fn run_load<T: Send>(
     let (outcome, result) = std::thread::scope(|scope| {
         let driver = scope.spawn(drive);
         shared.prepared.wait();
+        if !shared.stop.load(Ordering::Relaxed) {
+            reporter.connected();
+        }
         // A closed loop is measured until its last answer, and an open one for the time of its schedule.
         let awaits_driver = matches!(workload.pacing, Pacing::Closed { .. });
         let window = window_of(Duration::ZERO, workload.duration);
-        (supervise(workload, &shared, (window, awaits_driver), observer, reporter), driver.join())
+        let outcome = supervise(workload, &shared, (window, awaits_driver), observer, reporter);
+        observed.get_or_init(|| ());
+        (outcome, driver.join())
     });
     let (mut meter, value) = result.map_err(|_| "the driver thread panicked")??;
     let mut outcome = outcome?;
     outcome.recorder = Recorder::new(meter.recorder.window());
     outcome.recorder.merge(meter.settled());
     outcome.recorder.end_at(outcome.window.stop.min(meter.recorder.window().stop));
+    outcome.recorder.find_outages();
     Ok((outcome, value))
 }
 
@@ -81,13 +94,18 @@ impl Stage<'_> {
         self.has_begun = true;
         self.shared.prepared.wait();
         self.shared.prepared.wait();
-        Meter { shared: Some(Arc::clone(&self.shared)), ..meter(self.workload.duration) }
+        let mut meter = meter(self.workload.duration);
+        if !self.workload.other_nodes.is_empty() {
+            meter.recorder.timeline = Timeline::new(meter.window().stop);
+        }
+        Meter { shared: Some(Arc::clone(&self.shared)), ..meter }
     }
 
     /// Ends the measured part, unless its time is over already.
     pub fn end(&self, meter: &Meter) {
         self.shared.drivers[0].finish(&meter.recorder, self.now());
         self.shared.ends_at.fetch_min(self.now(), Ordering::Relaxed);
+        self.observed.wait();
     }
 
     fn now(&self) -> u64 {
@@ -123,6 +141,7 @@ impl Meter {
             origin: now,
             pacer,
             lateness: VecDeque::new(),
+            held_at: 0,
             recorder,
             answered_at: 0,
             shared: None,
@@ -149,7 +168,14 @@ impl Meter {
             Some(_) => self.take_scheduled(now)?,
         };
         self.expect(now, messages);
+        self.recorder.timeline.count(self.within(due), messages as i64);
         Some(due)
+    }
+
+    /// The load may not send, because too much is unanswered. That delay is the server's.
+    #[inline]
+    pub fn hold(&mut self, now: u64) {
+        self.held_at = now;
     }
 
     /// Counts messages that the server has to deliver or to acknowledge.
@@ -166,11 +192,23 @@ impl Meter {
         self.recorder.received(at, messages, messages * bytes_each as u64);
         let Some(due) = due else { return };
         let (intended, latency) = (self.within(due), now.saturating_sub(due));
+        self.recorder.timeline.count(intended, -(messages as i64));
         if intended + latency != self.answered_at {
             self.recorder.settle(std::mem::replace(&mut self.answered_at, intended + latency));
         }
         let lateness = self.lateness.pop_front().unwrap_or(0).min(latency);
         self.recorder.latency(intended, lateness, self.answered_at);
+    }
+
+    /// A connection has been useless `since` then. Returns the outage, for [`Meter::recover`].
+    pub fn lose(&mut self, node: &str, since: u64, now: u64) -> usize {
+        self.recorder.timeline.lose(node, since.saturating_sub(self.origin), now - self.origin)
+    }
+
+    pub fn recover(&mut self, outage: usize, now: u64) {
+        self.lateness.clear();
+        self.hold(now);
+        self.recorder.timeline.recover(outage, now - self.origin);
     }
 
     /// Takes one turn of a loop that spins. See [`Recorder::turn`].
@@ -199,7 +237,7 @@ impl Meter {
         loop {
             let due = self.next_due().filter(|&due| due <= now)?;
             if self.pacer.as_mut()?.advance() {
-                self.lateness.push_back(now - due);
+                self.lateness.push_back(now - due.max(self.held_at));
                 return Some(due);
             }
         }

@@ -57,7 +57,13 @@ impl Worker {
 }
 
 impl Drop for Worker {
+    /// A worker whose input closes ends its run and removes its streams.
     fn drop(&mut self) {
+        self.child.stdin = None;
+        let deadline = Instant::now() + PATIENCE_AFTER_SIGNAL;
+        while matches!(self.child.try_wait(), Ok(None)) && Instant::now() < deadline {
+            std::thread::sleep(POLL);
+        }
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

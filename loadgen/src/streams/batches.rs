@@ -89,6 +89,9 @@ impl Load for BatchPublisher<'_> {
             self.send_group(self.acknowledged + self.size * self.sent_at.len() as u64, session);
             self.sent_at.push_back(due);
         }
+        if self.sent_at.len() >= self.groups_max {
+            session.meter.hold(session.now);
+        }
     }
 
     fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {

@@ -56,7 +56,8 @@ pub struct Client {
     pub patience: Duration,
     ring: Ring,
     epoch: Instant,
-    heard_at: u64,
+    /// When the server last answered, or owed nothing.
+    pub heard_at: u64,
     link: Link,
 }
 
@@ -155,6 +156,13 @@ impl Client {
             heard_at: 0,
             link,
         })
+    }
+
+    /// Goes on with the connection of `other`, and keeps its own clock and meter.
+    pub fn take_over(&mut self, other: Client) {
+        let meter = std::mem::replace(&mut self.session.meter, Meter::unpaced());
+        self.session = Session { meter, ..other.session };
+        (self.ring, self.link, self.closed) = (other.ring, other.link, false);
     }
 
     /// Asks `$JS.API.<subject>`, while nothing else is under way.

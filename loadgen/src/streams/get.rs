@@ -75,6 +75,9 @@ impl Load for Getter<'_> {
             session.send(&self.subject, Some((GOT, token)), body.as_bytes());
             self.requests[token as usize] = Some((due, first..first + self.count));
         }
+        if self.free.is_empty() {
+            session.meter.hold(session.now);
+        }
     }
 
     fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {

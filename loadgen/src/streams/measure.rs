@@ -5,6 +5,7 @@ use super::checkpoints::Checkpoints;
 use super::cleanup::Leftovers;
 use super::client::{Client, Load};
 use super::consume::{Reader, Watch};
+use super::drill;
 use super::get::Getter;
 use super::plan::{Consumer, Kind, Plan};
 use super::publish::{Publisher, fill};
@@ -35,13 +36,13 @@ pub(crate) fn measure(
     let (nodes, stores) = (Endpoint::all(workload, address)?, stores(plan, workload));
     let load = |stage: &mut Stage<'_>| {
         let mut client = Client::connect_to_shard(&nodes[0], plan.shard)?;
-        let names = || stores.iter().map(|store| store.name.clone()).collect();
-        let _removed = is_shared.then(|| Leftovers::new(&nodes, names(), None));
+        let names = stores.iter().map(|store| store.name.clone()).collect();
+        let _removed = Leftovers::new(&nodes, is_shared, names, None);
         stores.iter().try_for_each(|store| store.create(&mut client))?;
         if let Some(node) = &plan.leader {
             stores.iter().try_for_each(|store| store.move_leader(&mut client, node))?;
         }
-        let mut run = Run { plan, workload, stage, client, meter: None, checkpoints: None };
+        let mut run = Run { plan, workload, nodes: &nodes, stage, client, meter: None, checkpoints: None };
         let fault = run.workload(&stores).err();
         let meter = match run.meter.take() {
             Some(meter) => meter,
@@ -86,6 +87,7 @@ pub(super) fn stores(plan: &Plan, workload: &Workload) -> Vec<Store> {
 struct Run<'r, 'w> {
     plan: &'r Plan,
     workload: &'r Workload,
+    nodes: &'r [Endpoint],
     stage: &'r mut Stage<'w>,
     client: Client,
     /// Of the measured part, once that has ended.
@@ -153,6 +155,10 @@ impl Run<'_, '_> {
             let measure =
                 |client: &mut Client, time| Checkpoints::measure(client, &mut publisher, admin, time);
             self.checkpoints = Some(self.measured(batch, measure)?);
+        } else if Endpoint::differ(self.nodes) {
+            let nodes = self.nodes;
+            self.warm_up(&mut publisher, batch)?;
+            self.measured(batch, |client, time| drill::publish(client, &mut publisher, nodes, time))?;
         } else {
             self.steady(&mut publisher, batch)?;
         }
@@ -162,10 +168,14 @@ impl Run<'_, '_> {
 
     /// Each request of the load has `batch` messages.
     fn steady(&mut self, load: &mut impl Load, batch: u64) -> Result<(), String> {
+        self.warm_up(load, batch)?;
+        self.measured(batch, |client, time| client.run(load, time))
+    }
+
+    fn warm_up(&mut self, load: &mut impl Load, batch: u64) -> Result<(), String> {
         let &Workload { pacing, warm_up, .. } = self.workload;
         self.client.session.meter = Meter::new(pacing, batch, 0, self.client.read_clock(), warm_up);
-        self.client.run(load, warm_up)?;
-        self.measured(batch, |client, time| client.run(load, time))
+        self.client.run(load, warm_up)
     }
 
     /// From now on a signal only ends the load, so that the run keeps its result and checks its streams.

@@ -9,6 +9,7 @@ mod cleanup;
 mod client;
 mod consume;
 mod crash;
+mod drill;
 mod get;
 mod measure;
 mod plan;

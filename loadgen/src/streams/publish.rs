@@ -58,6 +58,15 @@ impl<'s> Publisher<'s> {
         }
     }
 
+    /// Gives up the unacknowledged messages, and goes on behind the last sequence of each store.
+    pub fn resume(&mut self, lasts: &[u64]) {
+        for (writer, &last) in self.writers.iter_mut().zip(lasts) {
+            writer.acknowledged = last;
+            writer.sent_at.clear();
+        }
+        self.unacknowledged = 0;
+    }
+
     /// Takes an acknowledgement, and returns when its message was due.
     pub fn acknowledge(&mut self, message: &Delivery<'_>) -> Result<u64, String> {
         let stray = || unexpected("the acknowledgement of a publish", message);
@@ -118,6 +127,7 @@ impl Load for Publisher<'_> {
             }
             self.turn = (self.turn + 1) % count;
         }
+        session.meter.hold(session.now);
     }
 
     fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {

@@ -132,6 +132,10 @@ impl Store {
     /// The last sequence, if the stream has as many messages as follow from that.
     pub fn last(&self, client: &mut Client) -> Result<u64, String> {
         let info = client.api(&format!("STREAM.INFO.{}", self.name), &Value::Null)?;
+        // A replica without a leader may lag behind.
+        if info["cluster"].is_object() && info["cluster"]["leader"].as_str().is_none_or(str::is_empty) {
+            return Err(format!("{} has no leader", self.name));
+        }
         let (last, messages) = (count(&info["state"], "last_seq")?, count(&info["state"], "messages")?);
         if messages != self.kept(last) {
             return Err(format!(

@@ -48,6 +48,9 @@ pub struct Load<'p> {
     pub results: Ledger,
     /// Jobs that had reached no worker when the run gave up waiting.
     pub lost: u64,
+    /// In a drill, the load goes on after a wrong answer, such as that of a queue without a leader.
+    pub is_drill: bool,
+    pub first_wrong_answer: Option<String>,
     confirmed: u64,
     acknowledged: u64,
     /// What each worker holds. It works on the first.
@@ -109,6 +112,8 @@ impl<'p> Load<'p> {
             delivered: Ledger::default(),
             results: Ledger::default(),
             lost: 0,
+            is_drill: false,
+            first_wrong_answer: None,
             confirmed: 0,
             acknowledged: 0,
             held: plan.workers.iter().map(|_| VecDeque::new()).collect(),
@@ -124,26 +129,47 @@ impl<'p> Load<'p> {
     }
 
     pub fn subscribe(&mut self, connections: &mut Connections) -> Result<(), String> {
-        for (index, inbox) in self.inboxes.iter().enumerate() {
-            let out = connections.out(index);
-            match (index.checked_sub(self.held.len()), &self.names.group) {
-                (None, Some(group)) => {
-                    Dialect::Nats.subscribe(JOBS, &self.names.jobs, Some(group), out);
-                    if self.plan.queue == Queue::Tasks {
-                        Dialect::Nats.subscribe(SETTLED, inbox, None, out);
-                    }
+        (0..self.inboxes.len()).for_each(|index| self.subscribe_one(index, connections.out(index)));
+        connections.flush(self)
+    }
+
+    fn subscribe_one(&self, index: usize, out: &mut Vec<u8>) {
+        let inbox = &self.inboxes[index];
+        match (index.checked_sub(self.held.len()), &self.names.group) {
+            (None, Some(group)) => {
+                Dialect::Nats.subscribe(JOBS, &self.names.jobs, Some(group), out);
+                if self.plan.queue == Queue::Tasks {
+                    Dialect::Nats.subscribe(SETTLED, inbox, None, out);
                 }
-                (None, None) => Dialect::Nats.subscribe(JOBS, inbox, None, out),
-                (Some(publisher), _) => {
-                    Dialect::Nats.subscribe(STORED, inbox, None, out);
-                    if self.plan.has_results {
-                        let pattern = format!("{}.{publisher}.*", self.names.results);
-                        Dialect::Nats.subscribe(RESULTS, &pattern, None, out);
-                    }
+            }
+            (None, None) => Dialect::Nats.subscribe(JOBS, inbox, None, out),
+            (Some(publisher), _) => {
+                Dialect::Nats.subscribe(STORED, inbox, None, out);
+                if self.plan.has_results {
+                    let pattern = format!("{}.{publisher}.*", self.names.results);
+                    Dialect::Nats.subscribe(RESULTS, &pattern, None, out);
                 }
             }
         }
-        connections.flush(self)
+    }
+
+    /// Moves the connections of a lost node. A worker that moves drops its jobs, like one that has crashed.
+    fn fail_over(&mut self, connections: &mut Connections) -> Result<(), String> {
+        let now = self.now();
+        let lose = |(index, node, away): (usize, String, Duration)| {
+            (index, self.meter.lose(&node, now.saturating_sub(away.as_nanos() as u64), now))
+        };
+        for (index, outage) in Vec::from_iter(connections.lost().into_iter().map(lose)) {
+            connections.move_on(index)?;
+            self.subscribe_one(index, connections.out(index));
+            if let Some(jobs) = self.held.get_mut(index) {
+                jobs.clear();
+                (0..self.plan.prefetch).for_each(|_| self.pull(index, connections.out(index)));
+            }
+            self.active_at = self.now();
+            self.meter.recover(outage, self.active_at);
+        }
+        Ok(())
     }
 
     /// Sends the first requests to a pull consumer. Its node must know the workers' inboxes by now.
@@ -197,6 +223,9 @@ impl<'p> Load<'p> {
             let wake = [next_due, next_done, Some(end).filter(|&end| end > now)];
             let sleep = wake.into_iter().flatten().min().unwrap_or(u64::MAX).saturating_sub(self.now());
             connections.turn(Duration::from_nanos(sleep), self)?;
+            if connections.is_drill {
+                self.fail_over(connections)?;
+            }
             now = self.now();
         }
     }
@@ -375,7 +404,7 @@ impl<'p> Load<'p> {
 impl Listener for Load<'_> {
     fn hear(&mut self, index: usize, message: &Delivery<'_>, out: &mut Vec<u8>) -> Result<(), String> {
         self.active_at = self.now();
-        match message.subscription {
+        let heard = match message.subscription {
             JOBS if index < self.held.len() => self.take_job(index, message, out),
             RESULTS => self.take_result(message),
             STORED if message.payload.starts_with(br#"{"stream":"#) && !is_error(message.payload) => {
@@ -387,7 +416,14 @@ impl Listener for Load<'_> {
                 Ok(())
             }
             _ => Err(unexpected("the confirmation of a stored job", message)),
+        };
+        match heard {
+            Err(fault) if self.is_drill => {
+                self.first_wrong_answer = self.first_wrong_answer.take().or(Some(fault));
+            }
+            heard => heard?,
         }
+        Ok(())
     }
 }
 

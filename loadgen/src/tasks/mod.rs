@@ -20,7 +20,7 @@ use crate::link::Endpoint;
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::streams::Leftovers;
-use crate::workload::Workload;
+use crate::workload::{Pacing, Workload};
 use connections::Connections;
 use load::{Figures, Load};
 use queue::{Names, Streams};
@@ -68,8 +68,8 @@ fn drive<'p>(
     let places = [plan.worker_places(), plan.places()].concat();
     let opened = Connections::open(nodes, plan.shards, &places)?;
     await_cluster(nodes, "linked")?;
-    let _removed = (is_shared && plan.is_stored())
-        .then(|| Leftovers::new(nodes, names.streams(plan), names.tenant.clone()));
+    let _removed =
+        plan.is_stored().then(|| Leftovers::new(nodes, is_shared, names.streams(plan), names.tenant.clone()));
     // Declared after that, so that no worker is left when the queue is removed.
     let mut connections = opened;
     let streams = plan.is_stored().then(|| Streams::create(plan, &names, nodes, is_shared)).transpose()?;
@@ -92,11 +92,18 @@ fn drive<'p>(
     load.figures = Figures::new(plan.workers.len());
     load.last_job = workload.count.map_or(u64::MAX, |jobs| earlier_jobs + jobs);
     (load.meter, connections.heeds_signals) = (stage.begin(|time| load.meter(time)), false);
+    // Lost jobs would close the window of a closed loop for good.
+    load.is_drill = Endpoint::differ(nodes) && matches!(workload.pacing, Pacing::Open { .. });
+    connections.is_drill = load.is_drill;
     let began = std::time::Instant::now();
     let worked = warmed.and_then(|()| work(&mut load, &mut connections, workload.duration));
     let seconds = began.elapsed().as_secs_f64();
     stage.end(&load.meter);
-    let outcome = worked.and_then(|()| settle(load.published));
+    let outcome = match (worked, load.first_wrong_answer.take()) {
+        (Err(fault), Some(answer)) => Err(format!("{fault}; {answer}")),
+        (Err(fault), None) | (Ok(()), Some(fault)) => Err(fault),
+        (Ok(()), None) => settle(load.published),
+    };
 
     let (jobs, repeated) = (load.published - earlier_jobs, load.delivered.repeated);
     let report = Report {

@@ -40,7 +40,7 @@ pub struct Names {
 pub struct Streams<'p> {
     plan: &'p Plan,
     names: &'p Names,
-    node: &'p Endpoint,
+    nodes: &'p [Endpoint],
 }
 
 impl Names {
@@ -133,12 +133,14 @@ impl<'p> Streams<'p> {
             create(&probe, json!({}))?;
             Client::connect(&nodes[0])?.api(&format!("STREAM.DELETE.{probe}"), &Value::Null)?;
         }
-        Ok(Streams { plan, names, node: &nodes[0] })
+        Ok(Streams { plan, names, nodes })
     }
 
     /// Waits until the results of so many jobs are stored, and the queue has removed the jobs.
     pub fn await_settled(&self, jobs: u64) -> Result<(), String> {
-        let (names, mut client) = (self.names, Client::connect(self.node)?);
+        let (names, mut tries) = (self.names, self.nodes.iter().map(Client::connect));
+        let first = tries.next().expect("a run has a node");
+        let mut client = first.or_else(|error| tries.find_map(Result::ok).ok_or(error))?;
         client.heeds_signals = false;
         if has_result_stream(self.plan) {
             await_messages(&mut client, &names.result_stream, jobs)?;

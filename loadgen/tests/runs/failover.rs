@@ -158,3 +158,60 @@ fn connections_return_when_a_node_does() {
     assert!(run.outages.iter().any(|outage| outage.seconds >= 0.9), "{:?}", run.outages);
     assert!(run.outages.iter().all(|outage| outage.start_seconds + outage.seconds < run.rates.seconds));
 }
+
+impl Cluster {
+    fn store_load(&self, flags: &str) -> Running {
+        let addresses = Vec::from_iter(self.nodes.iter().map(|node| node.nats.as_str())).join(",");
+        let mut running = Running::start(&format!("{flags} --address {addresses} --replicas 3 -d 1m"));
+        running.await_load();
+        running
+    }
+}
+
+/// Ends the run after seconds with answers, more of them than a silent node needs to be given up.
+fn resume(mut running: Running) -> RunResult {
+    for _ in 0..5 {
+        running.await_line(|line| line.contains(" p50 ") && !line.contains(" 0 delivered/s"));
+    }
+    let (run, finished) = running.interrupt();
+    let seen = format!("{:?}\n{}\n{}", run.outages, finished.stdout, finished.stderr);
+    assert!(!run.outages.is_empty() && !finished.stderr.contains("cannot clean up"), "{seen}");
+    assert!(
+        run.outages.iter().all(|outage| outage.start_seconds + outage.seconds < run.rates.seconds),
+        "{seen}"
+    );
+    assert_eq!(run.outages.iter().map(|outage| outage.lost).sum::<u64>(), run.counts.lost, "{seen}");
+    run
+}
+
+#[test]
+fn a_stream_publisher_goes_on_without_its_node_or_its_leader() {
+    for (lost, pacing) in [(0, "--rate 200"), (1, "--window 4")] {
+        let mut cluster = Cluster::start(false);
+        let running = cluster.store_load(&format!("streams stream-publish --leader n{lost} {pacing}"));
+        cluster.nodes[lost].kill();
+        let run = resume(running);
+        assert_eq!(run.outages[0].address, [&cluster.nodes[0].nats, "a stream's leader"][lost]);
+        assert!(run.verdict.reasons[0].contains("was still stored"), "{:?}", run.verdict);
+        assert!(!streams(&cluster.nodes[2]).contains("rb-"));
+    }
+}
+
+#[test]
+fn workers_and_their_publisher_leave_a_node_that_is_killed_or_silent() {
+    for is_killed in [true, false] {
+        let mut cluster = Cluster::start(false);
+        let flags = "tasks waiting --queue memory --workers 3x0s --rate 100";
+        let addresses = Vec::from_iter(cluster.nodes.iter().map(|node| node.nats.as_str())).join(",");
+        let mut running = Running::start(&format!("{flags} --address {addresses} -d 1m"));
+        running.await_load();
+        if is_killed {
+            cluster.nodes[1].kill();
+        } else {
+            cluster.nodes[1].freeze(Duration::from_secs(120));
+        }
+        let run = resume(running);
+        assert_eq!((&run.outages[0].address, run.outages[0].connections), (&cluster.nodes[1].nats, 2));
+        assert!(is_killed || run.counts.lost > 50, "{:?}", run.counts);
+    }
+}

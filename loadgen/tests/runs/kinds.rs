@@ -254,3 +254,37 @@ fn every_command_for_messages_takes_a_stream_publish_and_a_task() {
         assert!(code == Some(2) && stderr.contains("--publishers does not apply"), "{stderr}");
     }
 }
+
+#[test]
+fn a_gate_refuses_runs_that_differ_in_any_setting() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let run = |name: &str, flags: &str| {
+        let out = folder.path().join(name).display().to_string();
+        loadgen(&words(&format!("{flags} -d 200ms --warm-up 0s --quiet --out {out}")));
+        format!("{out}/run.json")
+    };
+    for (kind, one, other) in [
+        ("--closed --window 64", "--batch 1", "--batch 8"),
+        ("streams stream-publish --rate 500", "", "--arrival poisson"),
+    ] {
+        let (one, other) = (run("one", &format!("{kind} {one}")), run("other", &format!("{kind} {other}")));
+        let Finished { code, stdout, stderr } = loadgen(&["compare", &one, &other, "--fail-over", "1000"]);
+        assert!(
+            code != Some(0) && format!("{stdout}{stderr}").contains("settings batch 1"),
+            "{stdout}{stderr}"
+        );
+    }
+}
+
+#[test]
+fn a_fleet_and_a_sweep_run_streams_and_tasks_and_leave_nothing() {
+    let server = Server::start(&[]);
+    for kind in ["stream-publish", "task-calls"] {
+        let flags = format!("--workload {kind} --address {} -d 300ms --warm-up 0s", server.nats);
+        for command in ["fleet --processes 2 -- --rate 200", "sweep --from 100 --to 200 --steps 2"] {
+            let Finished { code, stdout, stderr } = loadgen(&words(&format!("{command} {flags}")));
+            assert!(matches!(code, Some(0 | 1)) && !stdout.contains("were lost"), "{stdout}{stderr}");
+        }
+    }
+    assert_nothing_is_left(&server);
+}

@@ -47,7 +47,7 @@ fn the_cpu_time_of_a_running_server_is_measured_without_its_pid() {
     }
     for (line, words) in [
         (format!("streams kv-put --keys 10 {BRIEF}"), "CPU per message"),
-        (format!("tasks saturated {BRIEF}"), "per second and core"),
+        (format!("tasks saturated {BRIEF}"), "CPU per task"),
         ("crowd --dialect nats -n 2 --hold 1ms".to_owned(), "of CPU"),
     ] {
         let text = output_of(&format!("{line} --address {}", server.nats));
