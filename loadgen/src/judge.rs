@@ -97,15 +97,14 @@ pub(crate) fn judge_load(
     // A write costs every replica, so the nodes count together.
     let observed = &mut outcome.observed;
     for (before, after) in std::mem::take(&mut observed.other_nodes) {
-        let add = |sum: ProcessUsage, node: ProcessUsage| ProcessUsage {
-            cpu_seconds: sum.cpu_seconds + node.cpu_seconds,
-            resident_bytes: sum.resident_bytes + node.resident_bytes,
-        };
-        observed.server = observed.server.map(|sum| (add(sum.0, before), add(sum.1, after)));
+        observed.server = observed.server.map(|sum| (sum.0.plus(before), sum.1.plus(after)));
     }
     let mut run = judge(workload, address, &outcome, &[]);
     kind.clone_into(&mut run.workload.kind);
     run.verdict.pass &= fault.is_none();
+    for reason in run.verdict.reasons.iter_mut().filter(|reason| reason.ends_with("deliveries were lost")) {
+        *reason += ": the run got no answer for them, although the server may have stored them";
+    }
     run.verdict.reasons.splice(..0, fault);
     run
 }
@@ -341,7 +340,7 @@ fn intervals(outcome: &Outcome) -> Vec<Interval> {
 }
 
 fn server_usage((before, after): &(ProcessUsage, ProcessUsage), outcome: &Outcome) -> ServerUsage {
-    let cpu_seconds = after.cpu_seconds - before.cpu_seconds;
+    let cpu_seconds = after.since(before).cpu_seconds;
     ServerUsage {
         cpu_seconds,
         cpu_nanos_per_message: cpu_seconds * 1e9 / outcome.recorder.delivered_measured.max(1) as f64,

@@ -184,7 +184,13 @@ impl Link {
             self.pack(&mut out, &mut packed);
             socket.write_all(&packed)?;
             match socket.read(&mut buffer) {
-                Ok(0) => return Err(transport.closed_unanswered().into()),
+                Ok(0) => {
+                    let causes = transport.closed_unanswered();
+                    return Err(format!(
+                        "streams and tasks need a NATS port, such as 4222; this was {causes}"
+                    )
+                    .into());
+                }
                 Ok(length) => self.unpack(&mut buffer[..length])?,
                 // Closing an io_uring instance interrupts the thread that used it.
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}

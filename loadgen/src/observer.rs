@@ -100,7 +100,14 @@ impl<'w> Observer<'w> {
             return None;
         };
         let (now, cpu_seconds) = (Instant::now(), metrics.sum("ringbolt_cpu_seconds_total").ok()?);
-        Some((now, ProcessUsage { cpu_seconds, resident_bytes: self.varz()?["mem"].as_u64()? }))
+        Some((
+            now,
+            ProcessUsage {
+                cpu_seconds,
+                resident_bytes: self.varz()?["mem"].as_u64()?,
+                ..ProcessUsage::default()
+            },
+        ))
     }
 
     fn varz(&self) -> Option<Value> {

@@ -11,6 +11,10 @@ const TICKS_A_SECOND: f64 = 100.0;
 pub struct ProcessUsage {
     pub cpu_seconds: f64,
     pub resident_bytes: u64,
+    /// The exact CPU time of the threads that still exist, or 0.
+    pub thread_seconds: f64,
+    /// How far `cpu_seconds` may be off, if `thread_seconds` is known.
+    pub error_seconds: f64,
 }
 
 /// Interrupts and context switches of the whole machine.
@@ -25,22 +29,33 @@ impl ProcessUsage {
         let usage = parse(&std::fs::read_to_string(format!("/proc/{pid}/stat"))?).ok_or_else(|| {
             io::Error::new(io::ErrorKind::InvalidData, "unexpected format of /proc/PID/stat")
         })?;
-        let precise = on_cpu_nanos(pid).map(|nanos| nanos as f64 / 1e9);
-        Ok(ProcessUsage { cpu_seconds: precise.unwrap_or(0.0).max(usage.cpu_seconds), ..usage })
+        let Some(thread_seconds) = on_cpu_nanos(pid).map(|nanos| nanos as f64 / 1e9) else {
+            return Ok(usage);
+        };
+        // User and system time are each rounded down to a tick.
+        let (cpu_seconds, error_seconds) = (thread_seconds.max(usage.cpu_seconds), 2.0 / TICKS_A_SECOND);
+        Ok(ProcessUsage { cpu_seconds, thread_seconds, error_seconds, ..usage })
     }
 
     /// Of several processes together. `None` if there are none, or one cannot be read.
     pub fn sum(pids: &[u32]) -> Option<ProcessUsage> {
         let each: Vec<_> = pids.iter().map(|&pid| ProcessUsage::read(pid).ok()).collect::<Option<_>>()?;
-        each.into_iter().reduce(|sum, next| ProcessUsage {
-            cpu_seconds: sum.cpu_seconds + next.cpu_seconds,
-            resident_bytes: sum.resident_bytes + next.resident_bytes,
-        })
+        each.into_iter().reduce(ProcessUsage::plus)
     }
 
-    /// CPU time since then, and memory now.
+    pub fn plus(self, other: ProcessUsage) -> ProcessUsage {
+        ProcessUsage {
+            cpu_seconds: self.cpu_seconds + other.cpu_seconds,
+            resident_bytes: self.resident_bytes + other.resident_bytes,
+            thread_seconds: self.thread_seconds + other.thread_seconds,
+            error_seconds: self.error_seconds + other.error_seconds,
+        }
+    }
+
+    /// CPU time since then, and memory now. The ticks count only where they show threads that have ended.
     pub fn since(&self, before: &ProcessUsage) -> ProcessUsage {
-        ProcessUsage { cpu_seconds: (self.cpu_seconds - before.cpu_seconds).max(0.0), ..*self }
+        let at_least = (self.cpu_seconds - before.cpu_seconds - self.error_seconds).max(0.0);
+        ProcessUsage { cpu_seconds: at_least.max(self.thread_seconds - before.thread_seconds), ..*self }
     }
 }
 
@@ -61,7 +76,11 @@ fn parse(stat: &str) -> Option<ProcessUsage> {
     let number = |place: usize| fields.get(place)?.parse::<u64>().ok();
     let (user, system, pages) = (number(11)?, number(12)?, number(21)?);
     let cpu_seconds = (user + system) as f64 / TICKS_A_SECOND;
-    Some(ProcessUsage { cpu_seconds, resident_bytes: pages * rustix::param::page_size() as u64 })
+    Some(ProcessUsage {
+        cpu_seconds,
+        resident_bytes: pages * rustix::param::page_size() as u64,
+        ..ProcessUsage::default()
+    })
 }
 
 impl Activity {
@@ -86,6 +105,18 @@ impl Activity {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_thread_that_ended_earlier_does_not_make_the_time_coarse() {
+        let at = |cpu_seconds, thread_seconds| ProcessUsage {
+            cpu_seconds,
+            thread_seconds,
+            error_seconds: 0.02,
+            resident_bytes: 0,
+        };
+        let used = |after: ProcessUsage| (after.since(&at(5.0, 4.0)).cpu_seconds * 1e3).round();
+        assert_eq!([at(5.01, 4.019), at(5.03, 4.019), at(5.5, 4.019)].map(used), [19.0, 19.0, 480.0]);
+    }
 
     #[test]
     fn a_process_name_with_blanks_and_parentheses_is_passed_over() {

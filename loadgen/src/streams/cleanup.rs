@@ -36,6 +36,16 @@ impl<'n> Leftovers<'n> {
         let guard = || interrupts::guard(move || tell(format_args!("ringbolt-loadgen: {commands}")));
         Leftovers { nodes, streams, capability, second_signal: is_shared.then(guard) }
     }
+
+    /// For a run with unanswered tasks: a stalled node still holds them, and stores them when it returns.
+    pub fn warn_of_late_requests(&self) {
+        if self.second_signal.is_some() && !self.streams.is_empty() {
+            let commands = commands(&self.nodes[0], &self.streams, self.capability.as_deref());
+            tell(format_args!(
+                "ringbolt-loadgen: a stalled node may store unanswered jobs later: {commands}"
+            ));
+        }
+    }
 }
 
 impl Drop for Leftovers<'_> {
@@ -77,7 +87,11 @@ fn insist(
 fn delete_streams(client: &mut Client, streams: &mut Vec<String>) -> Result<(), String> {
     while let Some(stream) = streams.last() {
         match client.api(&format!("STREAM.DELETE.{stream}"), &Value::Null) {
-            Err(error) if !error.contains(NO_STREAM) => return Err(error),
+            Err(error) if !error.contains(NO_STREAM) => {
+                // A stream without a leader must not keep the others.
+                streams.rotate_right(1);
+                return Err(error);
+            }
             _ => drop(streams.pop()),
         }
     }

@@ -58,6 +58,11 @@ pub(crate) fn measure(
     let (outcome, (fault, checkpoints)) = engine::run_load(workload, pid, reporter, load)?;
     let mut run = judge_load(&plan.name, workload, address, outcome, fault);
     (run.workload.connections, run.workload.subscribers) = (1, 0);
+    if run.usage.server.is_some() && usize::from(plan.replicas) > nodes.len() {
+        let warning =
+            "the server's CPU time and memory omit replicas: list all nodes in --address or --server-pid";
+        run.verdict.warnings.push(warning.to_owned());
+    }
     run.workload.options = plan.options();
     if matches!(plan.kind, Kind::Consume(_)) {
         // Storing the messages stands in for it.

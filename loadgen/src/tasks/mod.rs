@@ -46,7 +46,7 @@ pub(crate) fn measure(
     let cpu_seconds = outcome.generator.1.since(&outcome.generator.0).cpu_seconds;
     outcome.recorder.busy_share_max = (1e9 * cpu_seconds / outcome.window.stop as f64).min(1.0);
     let mut run = judge_load(&plan.name, workload, address, outcome, report.fault.clone());
-    run.workload.options = plan.options();
+    run.workload.options = plan.options(is_shared);
     run.counts.duplicated = report.repeated;
     (run.workload.publishers, run.workload.subscribers) =
         (plan.places().len() as u32, plan.workers.len() as u32);
@@ -68,7 +68,7 @@ fn drive<'p>(
     let places = [plan.worker_places(), plan.places()].concat();
     let opened = Connections::open(nodes, plan.shards, &places)?;
     await_cluster(nodes, "linked")?;
-    let _removed =
+    let removed =
         plan.is_stored().then(|| Leftovers::new(nodes, is_shared, names.streams(plan), names.tenant.clone()));
     // Declared after that, so that no worker is left when the queue is removed.
     let mut connections = opened;
@@ -104,6 +104,8 @@ fn drive<'p>(
         (Err(fault), None) | (Ok(()), Some(fault)) => Err(fault),
         (Ok(()), None) => settle(load.published),
     };
+
+    removed.iter().filter(|_| load.shortfall().is_some()).for_each(Leftovers::warn_of_late_requests);
 
     let (jobs, repeated) = (load.published - earlier_jobs, load.delivered.repeated);
     let report = Report {

@@ -107,9 +107,15 @@ impl Plan {
     }
 
     /// What tells two runs of one workload apart, besides their schedule and payload.
-    pub(super) fn options(&self) -> String {
+    pub(super) fn options(&self, is_shared: bool) -> String {
         let Plan { queue, prefetch, workers, replicas, .. } = self;
         let more = self.group_options.as_ref().map(|options| format!(", {options}")).unwrap_or_default();
+        // A running server has chosen the replicas of its tasks.
+        let replicas = if is_shared && *queue == Queue::Tasks {
+            "the server's".to_owned()
+        } else {
+            replicas.to_string()
+        };
         format!("queue {queue:?}, prefetch {prefetch}, workers {workers:?}, {replicas} replicas{more}")
     }
 

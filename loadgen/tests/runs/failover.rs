@@ -201,7 +201,7 @@ fn a_stream_publisher_goes_on_without_its_node_or_its_leader() {
 fn workers_and_their_publisher_leave_a_node_that_is_killed_or_silent() {
     for is_killed in [true, false] {
         let mut cluster = Cluster::start(false);
-        let flags = "tasks waiting --queue memory --workers 3x0s --rate 100";
+        let flags = "tasks waiting --queue memory --workers 3x1ms --rate 100";
         let addresses = Vec::from_iter(cluster.nodes.iter().map(|node| node.nats.as_str())).join(",");
         let mut running = Running::start(&format!("{flags} --address {addresses} -d 1m"));
         running.await_load();

@@ -268,7 +268,8 @@ fn a_gate_refuses_runs_that_differ_in_any_setting() {
         ("streams stream-publish --rate 500", "", "--arrival poisson"),
     ] {
         let (one, other) = (run("one", &format!("{kind} {one}")), run("other", &format!("{kind} {other}")));
-        let Finished { code, stdout, stderr } = loadgen(&["compare", &one, &other, "--fail-over", "1000"]);
+        let Finished { code, stdout, stderr } =
+            loadgen(&["compare", &one, &other, "--gate", "p50", "--fail-over", "1000"]);
         assert!(
             code != Some(0) && format!("{stdout}{stderr}").contains("settings batch 1"),
             "{stdout}{stderr}"
@@ -280,8 +281,8 @@ fn a_gate_refuses_runs_that_differ_in_any_setting() {
 fn a_fleet_and_a_sweep_run_streams_and_tasks_and_leave_nothing() {
     let server = Server::start(&[]);
     for kind in ["stream-publish", "task-calls"] {
-        let flags = format!("--workload {kind} --address {} -d 300ms --warm-up 0s", server.nats);
-        for command in ["fleet --processes 2 -- --rate 200", "sweep --from 100 --to 200 --steps 2"] {
+        let flags = format!("--workload {kind} --address {} -d 1200ms --warm-up 0s", server.nats);
+        for command in ["fleet --processes 2 -- --rate 200", "sweep --from 1k --to 1100 --steps 2"] {
             let Finished { code, stdout, stderr } = loadgen(&words(&format!("{command} {flags}")));
             assert!(matches!(code, Some(0 | 1)) && !stdout.contains("were lost"), "{stdout}{stderr}");
         }

@@ -349,7 +349,8 @@ fn regions_of_one_server_are_healthy_and_place_streams_by_their_tags() {
             std::fs::read_to_string(&file).ok().filter(|text| text.contains(&tag))
         });
         let config = json!({ "name": name, "placement": { "tags": [tag] } });
-        Nats::connect(from, "").api(&format!("STREAM.CREATE.{name}"), &config.to_string());
-        assert_eq!(Nats::connect(to, "").api("STREAM.NAMES", "")["streams"], json!([name]));
+        let created = Nats::connect(from, "").api(&format!("STREAM.CREATE.{name}"), &config.to_string());
+        let names = Nats::connect(to, "").api("STREAM.NAMES", "");
+        assert_eq!(names["streams"], json!([name]), "{created} {names}");
     }
 }

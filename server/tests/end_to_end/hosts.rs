@@ -233,7 +233,7 @@ fn every_limit_on_address_space_gives_a_clear_error_or_a_server_within_it() {
             command
         };
         let mut approved = 0;
-        for mebibytes in [128, 192, 256, 288, 320, 384, 1024, 1100] {
+        for mebibytes in [128, 256, 320, 384, 448, 512, 1024, 1100] {
             let (code, text) = run(limited(mebibytes), &["check-host"]);
             if code == Some(0) {
                 assert!(text.contains(&format!("streams: {} MiB", mebibytes * 3 / 8)), "{text}");
