@@ -81,13 +81,13 @@ plan_card() {
 
 # Enters the plan on the command line into the loaded journal, after the plans that it may override.
 remember_plan() {
-    local options="--cores $CORES"
-    [[ $RPS == auto ]] || options+=" --rps $RPS"
-    [[ -z $RX_USECS ]] || options+=" --rx-usecs $RX_USECS"
-    ((!BUSY_POLL)) || options+=' --busy-poll'
-    ((!ISOLATE)) || options+=' --isolate'
+    local plan_flags="--cores $CORES"
+    [[ $RPS == auto ]] || plan_flags+=" --rps $RPS"
+    [[ -z $RX_USECS ]] || plan_flags+=" --rx-usecs $RX_USECS"
+    ((!BUSY_POLL)) || plan_flags+=' --busy-poll'
+    ((!ISOLATE)) || plan_flags+=' --isolate'
     forget_plan "$NIC"
-    add_plan "$NIC" "$options"
+    add_plan "$NIC" "$plan_flags"
 }
 
 # Appends the items of every plan in the journal, for verify.
