@@ -349,8 +349,11 @@ fn regions_of_one_server_are_healthy_and_place_streams_by_their_tags() {
             std::fs::read_to_string(&file).ok().filter(|text| text.contains(&tag))
         });
         let config = json!({ "name": name, "placement": { "tags": [tag] } });
-        let created = Nats::connect(from, "").api(&format!("STREAM.CREATE.{name}"), &config.to_string());
-        let names = Nats::connect(to, "").api("STREAM.NAMES", "");
-        assert_eq!(names["streams"], json!([name]), "{created} {names}");
+        // With a shared inbox, a copy of the previous answer could still be on its way to another shard.
+        let (mut creator, inbox) = (Nats::connect(from, ""), format!("created.{name}"));
+        creator.subscribe(&inbox);
+        creator.publish(&format!("$JS.API.STREAM.CREATE.{name}"), &inbox, &[], &config.to_string());
+        let created = creator.message(&inbox);
+        assert_eq!(Nats::connect(to, "").api("STREAM.NAMES", "")["streams"], json!([name]), "{created:?}");
     }
 }
