@@ -19,6 +19,7 @@ use std::time::Duration;
 
 /// Servers refuse a multi_last of more.
 const MULTI_LAST_KEYS_MAX: u64 = 1024;
+const MESSAGES_DEFAULT: u64 = 1_000_000;
 const READ_BATCH: u64 = 500;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -271,8 +272,12 @@ impl StreamsArgs {
             (self.streams > 1 && kind != Kind::Publish, "--streams requires stream-publish or kv-put"),
             (is_open && self.window.is_some(), "--rate and --window exclude each other"),
             (
-                is_open && matches!(kind, Kind::Consume(_)),
-                "--rate does not apply to consumers, which read as fast as they can",
+                is_open && is(Workload::Replay),
+                "--rate does not apply to replay, which reads history: use stream-consume --consumer ordered",
+            ),
+            (
+                is_open && is(Workload::StreamConsume) && self.messages != MESSAGES_DEFAULT,
+                "--rate and --messages exclude each other: at a fixed rate, the stream starts empty",
             ),
             (kind == Kind::Watch && batch > self.keys, "--batch must not exceed --keys"),
             (

@@ -31,7 +31,7 @@ pub struct Reader<'s> {
     awaits_answer: bool,
 }
 
-/// Puts values, and measures until the watcher has them.
+/// Publishes, and measures until a watcher or a consumer has the message.
 pub struct Watch<'s> {
     pub reader: Reader<'s>,
     pub publisher: Publisher<'s>,
@@ -119,6 +119,21 @@ impl<'s> Reader<'s> {
         }
     }
 
+    fn acknowledge(
+        &mut self,
+        message: &Delivery<'_>,
+        session: &mut Session,
+        wants_answer: bool,
+    ) -> Result<(), String> {
+        if let Some(puller) = &mut self.puller {
+            puller.owed = puller.owed.checked_sub(1).ok_or("more was delivered than was asked for")?;
+        }
+        if let Some(reply) = message.reply.filter(|_| self.acks) {
+            session.send(reply, wants_answer.then_some((ACKED, 0)), b"+ACK");
+        }
+        Ok(())
+    }
+
     /// Returns when it was published.
     fn take(&mut self, message: &Delivery<'_>) -> Result<u64, String> {
         let sequence = self.next;
@@ -143,13 +158,7 @@ impl Load for Reader<'_> {
         }
         self.take(message)?;
         session.meter.answered(None, session.now, 1, self.store.payload_bytes);
-        if let Some(puller) = &mut self.puller {
-            puller.owed = puller.owed.checked_sub(1).ok_or("more was delivered than was asked for")?;
-        }
-        if let Some(reply) = message.reply.filter(|_| self.acks) {
-            session.send(reply, (self.next > self.last).then_some((ACKED, 0)), b"+ACK");
-        }
-        Ok(())
+        self.acknowledge(message, session, self.next > self.last)
     }
 
     fn settled(&self) -> bool {
@@ -159,6 +168,8 @@ impl Load for Reader<'_> {
 
 impl Load for Watch<'_> {
     fn ask(&mut self, session: &mut Session) {
+        // Pulls wait at the server before their messages exist.
+        self.reader.puller.iter_mut().for_each(|puller| puller.ask(session, u64::MAX));
         // No value is overwritten before the watcher has it.
         self.publisher.last = self.reader.next - 1 + self.window;
         self.publisher.ask(session);
@@ -169,10 +180,11 @@ impl Load for Watch<'_> {
         if message.subscription == STORED {
             return self.publisher.acknowledge(message).map(drop);
         }
-        self.reader.take(message).map(|sent_at| session.record(sent_at, 1, self.reader.store.payload_bytes))
+        session.record(self.reader.take(message)?, 1, self.reader.store.payload_bytes);
+        self.reader.acknowledge(message, session, false)
     }
 
     fn settled(&self) -> bool {
-        self.publisher.settled() && self.reader.settled()
+        self.publisher.settled() && self.reader.next > self.reader.last
     }
 }

@@ -64,7 +64,7 @@ pub(crate) fn measure(
         run.verdict.warnings.push(warning.to_owned());
     }
     run.workload.options = plan.options();
-    if matches!(plan.kind, Kind::Consume(_)) {
+    if matches!((plan.kind, workload.pacing), (Kind::Consume(_), Pacing::Closed { .. })) {
         // Storing the messages stands in for it.
         run.workload.warm_up_seconds = 0.0;
     }
@@ -108,6 +108,9 @@ impl Run<'_, '_> {
             Pacing::Closed { window } => window.into(),
             Pacing::Open { .. } => OPEN_WINDOW.max(batch),
         };
+        if let (Kind::Consume(consumer), Pacing::Open { .. }) = (kind, self.workload.pacing) {
+            return self.follow(store, consumer, window);
+        }
         if !matches!(kind, Kind::Publish | Kind::Checkpoints | Kind::Batches(_)) {
             fill(&mut self.client, store, stored)?;
         }
@@ -132,6 +135,15 @@ impl Run<'_, '_> {
                 self.steady(&mut Watch { reader, publisher, window: window.min(stored) }, batch)
             }
         }
+    }
+
+    /// Publishes on schedule to a stream that a consumer reads meanwhile.
+    fn follow(&mut self, store: &Store, consumer: Consumer, window: u64) -> Result<(), String> {
+        let stored = 0;
+        let reader = Reader::create(&mut self.client, store, consumer, 1..=stored, self.plan.batch)?;
+        let mut watch = Watch { reader, publisher: Publisher::new([(store, stored)], window, 1), window };
+        self.steady(&mut watch, 1)?;
+        store.expect_last(&mut self.client, watch.publisher.writers[0].acknowledged)
     }
 
     /// Reads the whole stream until the time is over, with a new consumer for each pass.

@@ -289,3 +289,16 @@ fn a_fleet_and_a_sweep_run_streams_and_tasks_and_leave_nothing() {
     }
     assert_nothing_is_left(&server);
 }
+
+#[test]
+fn every_consumer_follows_a_stream_at_a_fixed_rate() {
+    let server = Server::start(&[]);
+    for consumer in ["pull --batch 7", "pull-no-ack", "push", "ordered"] {
+        let flags = format!("--rate 500 -d 400ms --warm-up 100ms --address {}", server.nats);
+        let (run, finished) = saved(&format!("streams stream-consume --consumer {consumer} {flags}"));
+        let latencies = decode(&run.latency.response).expect("a histogram").len();
+        assert!(latencies > 100 && latencies == run.counts.expected, "{}", finished.stdout);
+        assert!(run.verdict.reasons.iter().all(|reason| reason.starts_with("sent ")), "{}", finished.stdout);
+    }
+    assert_nothing_is_left(&server);
+}
