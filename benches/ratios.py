@@ -13,16 +13,20 @@ from pathlib import Path
 from runs import (
     BUSY,
     CPU,
+    INBOX_BYTES,
     MEMORY,
     P50,
     RATE,
     AsyncNats,
+    Capabilities,
     Figures,
     Generator,
     Peers,
+    RemoteInboxes,
     Replicated,
     Run,
     Server,
+    ShortSubscriptions,
 )
 from shards import CLOSED, CORES, WORKLOADS
 
@@ -32,9 +36,11 @@ TITLES = {
     CPU: "server CPU per message, ns",
     P50: "p50 latency, µs",
     MEMORY: "resident bytes per connection",
+    INBOX_BYTES: "resident bytes per inbox",
     BUSY: "client's busy share",
 }
 EFFICIENT = "--wait=efficient"
+ROUTED = 'cluster { name: c, listen: "127.0.0.1:-1" }'
 # The rows of `peers` that benches/async-nats repeats.
 CHECKED = {
     "request": f"{CLOSED} --workload request -p 1 -s 1 --payload 64",
@@ -78,10 +84,34 @@ def headline() -> Iterable[Row]:
     yield from map(stream_peers, ["async-500", "async-64k"])
     yield Row("replicated", "`async-500`, three replicas, all nodes", [Replicated(one) for one in SYSTEMS])
     yield stream_peers("sync", [P50], "always")
-    nodes = [Server(system, 'cluster { name: c, listen: "127.0.0.1:-1" }', EFFICIENT) for system in SYSTEMS]
+    nodes = [Server(system, ROUTED, EFFICIENT) for system in SYSTEMS]
     hop = f"{CLOSED} -p 1 -s 1 --window 8192"
     yield Row("route", "a route, sending node", [Generator(one, hop) for one in nodes])
     yield peers("idle", [MEMORY])
+
+
+def scale() -> Iterable[Row]:
+    """What a product has: a stream for each customer, large messages, and nodes with many shards."""
+
+    def replicated(name: str, title: str, flags: str, warm_up_seconds: float) -> Row:
+        runs = [Replicated(system, flags, warm_up_seconds) for system in SYSTEMS]
+        return Row(name, f"{title}, three replicas, all nodes", runs)
+
+    def servers(shards: int, config: str = "") -> list[Server]:
+        flags = f"{EFFICIENT} --shards={shards} --oversubscribe=yes"
+        return [Server("nats-server", config), Server("ringbolt", config, flags)]
+
+    many = "--streams 1000 --payload 1024"
+    yield replicated("streams", "1,000 streams, saturated", f"{many} --window 1", 3)
+    yield replicated("streams-paced", "1,000 streams, 300 per second", f"{many} --rate 300", 3)
+    yield replicated("large", "one stream, 16 KiB", "--leader n1 --payload 16384 --window 128", 12)
+    yield peers("tls-16k", wait="efficient")
+    for shards in (1, 16, 64):
+        title = f"{shards} shards" if shards > 1 else "one shard"
+        yield Row("subscriptions", f"a short subscription, {title}", [*map(ShortSubscriptions, servers(shards))])
+    for shards, title in ((1, "one shard"), (16, "16 shards")):
+        runs = [*map(RemoteInboxes, servers(shards, ROUTED))]
+        yield Row("inboxes", f"on another node, {title}", runs, [INBOX_BYTES])
 
 
 def figures_of(name: str) -> list[str]:
@@ -152,6 +182,11 @@ def costs() -> Iterable[Row]:
 SECTIONS = {
     "headline": (SYSTEMS, list(headline())),
     "production": (SYSTEMS, [peers("production", [RATE, CPU], "efficient", cores) for cores in (1, 2)]),
+    "scale": (SYSTEMS, list(scale())),
+    "capabilities": (
+        ["1,000 capabilities", "one capability"],
+        [Row("replicated", "a task, three replicas, all nodes", [Capabilities(1000), Capabilities(1)])],
+    ),
     "clients": (SYSTEMS, list(clients())),
     "conditions": (SYSTEMS, list(conditions())),
     "costs": (["with", "without"], list(costs())),

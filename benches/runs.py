@@ -5,14 +5,17 @@ import json
 import os
 import re
 import shutil
+import socket
 import subprocess
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from cluster import Cluster, node, until
-from shards import CORES, listed
+from shards import CORES, connect, exchange, listed
+from shards import Server as Process
 
 # By their names in peers.json.
 Figures = dict[str, float]
@@ -21,10 +24,14 @@ CPU = "cpu_nanos_per_message"
 P50 = "p50_micros"
 MEMORY = "bytes_per_connection"
 BUSY = "generator_busy"
+INBOX_BYTES = "bytes_per_inbox"
 
 WARM_UP_SECONDS = 0.3
 # As in `peers --streams`: for two seconds after the requests that create a stream, ringbolt has short turns.
 STREAM_WARM_UP_SECONDS = 2.2
+SUBSCRIPTIONS_PER_SECOND = 500
+INBOXES = 50_000
+INBOX_CLIENTS = 100
 # The configuration of a second node, by the name of the first node's listener that it dials.
 SECOND_NODES = {
     "route": 'cluster { name: c, listen: "127.0.0.1:-1", routes: ["nats://ADDRESS"] }',
@@ -153,17 +160,95 @@ class AsyncNats:
 
 @dataclass(frozen=True)
 class Replicated:
-    """500 publishes in flight to the leader of three replicas."""
+    """Publishing to streams of three replicas, through the first of three nodes."""
 
     system: str
+    flags: str = "--window 500 --leader n1"
+    warm_up_seconds: float = STREAM_WARM_UP_SECONDS
 
     def measure(self, options: argparse.Namespace, folder: Path) -> Figures:
         with closing(Cluster(options, self.system, folder / "nodes")) as cluster:
             until(cluster.create, ["S0"])
             pids = listed([process.pid for process in cluster.processes.values()])
-            flags = "streams stream-publish --window 500 --replicas 3 --leader n1"
+            flags = f"streams stream-publish --replicas 3 {self.flags}"
             flags += f" --address {cluster.address('n1')} --server-pid {pids}"
-            return read_report(generate(options, flags.split(), STREAM_WARM_UP_SECONDS, folder))
+            return read_report(generate(options, flags.split(), self.warm_up_seconds, folder))
 
 
-Run = Peers | Generator | AsyncNats | Replicated
+@dataclass(frozen=True)
+class Capabilities:
+    """Plain tasks of 1 KiB, spread over so many capabilities of three replicas."""
+
+    count: int
+
+    def measure(self, options: argparse.Namespace, folder: Path) -> Figures:
+        flags = f"tasks mixed --mix plain=1 --payload 1024 --window 256 --capabilities {self.count}"
+        flags += f" --nodes 3 --replicas 3 --directory {folder}"
+        return read_report(generate(options, flags.split(), STREAM_WARM_UP_SECONDS, folder))
+
+
+def processes(addresses: str, pids: str) -> list[Process]:
+    hosts = [address.rsplit(":", 1) for address in addresses.split(",")]
+    return [Process(int(pid), (host, int(port))) for pid, (host, port) in zip(pids.split(","), hosts)]
+
+
+@dataclass(frozen=True)
+class ShortSubscriptions:
+    """One client subscribes, gets one message and unsubscribes, at a rate that lets the server sleep."""
+
+    server: Server
+
+    def measure(self, options: argparse.Namespace, folder: Path) -> Figures:
+        with self.server.start(options, False, folder) as started:
+            [process] = processes(*started)
+            with connect(process.address) as client:
+                self.repeat(client, 1)
+                before = process.cpu_seconds()
+                count = self.repeat(client, options.seconds)
+                return {CPU: 1e9 * (process.cpu_seconds() - before) / count}
+
+    def repeat(self, client: socket.socket, seconds: float) -> int:
+        began, count = time.monotonic(), max(1, round(seconds * SUBSCRIPTIONS_PER_SECOND))
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        for number in range(count):
+            time.sleep(max(0, began + number / SUBSCRIPTIONS_PER_SECOND - time.monotonic()))
+            inbox = b"_INBOX.%022d" % number
+            if b"MSG " + inbox not in exchange(client, b"SUB %s 1\r\nPUB %s 0\r\n\r\n" % (inbox, inbox)):
+                raise ValueError("a subscription missed its message")
+            client.sendall(b"UNSUB 1\r\n")
+        return count
+
+
+@dataclass(frozen=True)
+class RemoteInboxes:
+    """How much the second node of a cluster grows for each inbox of the first node's clients."""
+
+    server: Server
+
+    def measure(self, options: argparse.Namespace, folder: Path) -> Figures:
+        with self.server.start(options, False, folder) as started, ExitStack() as stack:
+            first, second = processes(*started)
+            clients = [stack.enter_context(connect(first.address)) for _ in range(INBOX_CLIENTS)]
+            publisher = stack.enter_context(connect(second.address))
+
+            def arrives(number: int) -> bool:
+                exchange(publisher, b"PUB _INBOX.%022d.1 0\r\n\r\n" % number)
+                return b"MSG " in exchange(clients[number % INBOX_CLIENTS], b"")
+
+            def subscribe(numbers: range) -> int:
+                for offset, client in enumerate(clients):
+                    own = numbers[offset::INBOX_CLIENTS]
+                    if b"-ERR" in exchange(client, b"".join(b"SUB _INBOX.%022d.* %d\r\n" % (n, n) for n in own)):
+                        raise ValueError("a subscription was refused")
+                for number in numbers[-INBOX_CLIENTS:]:
+                    until(arrives, number)
+                # Memory that was needed only meanwhile is returned in this time.
+                time.sleep(3)
+                return second.resident_bytes()
+
+            # The first inboxes also fill buffers of a fixed size.
+            before = subscribe(range(INBOXES // 10))
+            return {INBOX_BYTES: (subscribe(range(INBOXES, 2 * INBOXES)) - before) / INBOXES}
+
+
+Run = Peers | Generator | AsyncNats | Replicated | Capabilities | ShortSubscriptions | RemoteInboxes
