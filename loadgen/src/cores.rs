@@ -38,6 +38,14 @@ fn siblings(cpu: usize) -> Vec<usize> {
 
 /// The cores of a server that is to be started and those of the drivers. Defaults avoid what is given.
 pub fn divide(server: Option<&str>, drivers: Option<Vec<usize>>) -> (String, Vec<usize>) {
+    divide_by(spare, server, drivers)
+}
+
+fn divide_by(
+    spare: fn(&[usize]) -> Vec<usize>,
+    server: Option<&str>,
+    drivers: Option<Vec<usize>>,
+) -> (String, Vec<usize>) {
     // A wrong list is reported when the server starts.
     let taken = server.and_then(|list| parse_cores(list).ok()).unwrap_or_default();
     let drivers = drivers.unwrap_or_else(|| vec![spare(&taken)[0]]);
@@ -101,6 +109,13 @@ mod tests {
         assert_eq!(spare_among(&[0, 1, 2, 3], &[1], siblings), [2, 0]);
         assert_eq!(spare_among(&[0, 1, 2, 3], &[0, 1], siblings), [3, 2]);
         assert_eq!(spare_among(&[0, 1], &[0, 1], siblings), [1, 0]);
+    }
+
+    #[test]
+    fn the_default_cores_are_not_threads_of_one_physical_core() {
+        let spare = |taken: &[usize]| spare_among(&[0, 1, 2, 3], taken, |cpu| vec![cpu % 3, 3 - cpu % 3]);
+        assert_eq!(divide_by(spare, None, None), ("1".to_owned(), vec![3]));
+        assert_eq!(divide_by(spare, Some("0"), None), ("0".to_owned(), vec![2]));
     }
 
     #[test]

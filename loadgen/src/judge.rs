@@ -23,6 +23,8 @@ const DEVIATIONS_MAX: f64 = 4.0;
 /// A backlog may grow by this time, or by this share of the run if that is more.
 const BACKLOG_SECONDS_MAX: f64 = 0.2;
 const BACKLOG_SHARE_MAX: f64 = 0.01;
+/// Short runs with a count check installations, also on busy hosts, so a smaller backlog only warns there.
+const COUNTED_BACKLOG_SECONDS_MAX: f64 = 0.5;
 /// Above this share of the response P99.9, the generator's own lateness explains the tail.
 const LATENESS_SHARE_MAX: f64 = 0.2;
 /// A driver with less idle time than this leaves has its own queue.
@@ -86,14 +88,15 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets:
     run
 }
 
-/// Judges a run of streams or tasks. `fault` is what its own checks have found.
+/// Judges a run of streams or tasks. `faults` is what its own checks and its clean-up have found.
 pub(crate) fn judge_load(
     kind: &str,
     workload: &Workload,
     address: &Address,
     mut outcome: Outcome,
-    fault: Option<String>,
+    faults: impl IntoIterator<Item = Option<String>>,
 ) -> RunResult {
+    outcome.faults.extend(faults.into_iter().flatten());
     // A write costs every replica, so the nodes count together.
     let observed = &mut outcome.observed;
     for (before, after) in std::mem::take(&mut observed.other_nodes) {
@@ -101,11 +104,9 @@ pub(crate) fn judge_load(
     }
     let mut run = judge(workload, address, &outcome, &[]);
     kind.clone_into(&mut run.workload.kind);
-    run.verdict.pass &= fault.is_none();
     for reason in run.verdict.reasons.iter_mut().filter(|reason| reason.ends_with("deliveries were lost")) {
         *reason += ": the run got no answer for them, although the server may have stored them";
     }
-    run.verdict.reasons.splice(..0, fault);
     run
 }
 
@@ -126,7 +127,7 @@ fn verdict(
     counts: &Counts,
     rates: &Rates,
 ) -> Verdict {
-    let mut verdict = Verdict::default();
+    let mut verdict = Verdict { reasons: outcome.faults.clone(), ..Verdict::default() };
     let mut fail = |wrong: bool, reason: String| {
         if wrong {
             verdict.reasons.push(reason);
@@ -146,20 +147,20 @@ fn verdict(
     outcome.recorder.outages.iter().for_each(|outage| fail(true, outage.describe(rates.seconds)));
     fail(counts.delivered == 0, "nothing was delivered".to_owned());
     fail(counts.overflow > 0, format!("{} latencies exceed the histogram's range", counts.overflow));
-    let is_open = matches!(workload.pacing, Pacing::Open { .. });
-    let mut behind = backlog(outcome, total, rates).filter(|_| is_open && !workload.may_shed);
     if let (Pacing::Open { rate, poisson }, None) = (workload.pacing, workload.count) {
         let asked = mean_rate(rate, outcome);
         // The number of independent arrivals has its square root as standard deviation.
         let chance = if poisson { DEVIATIONS_MAX / (asked * rates.seconds).max(1.0).sqrt() } else { 0.0 };
         let missed = rates.sent_per_second < (RATE_SHARE_MIN - chance) * asked;
         fail(missed, format!("sent {:.0} msg/s instead of the requested {asked:.0}", rates.sent_per_second));
-        fail(behind.is_some(), behind.take().unwrap_or_default());
     }
+    let mut behind = backlog(workload, outcome, total, rates);
+    let is_failure =
+        |(seconds, _): &mut (f64, _)| workload.count.is_none() || *seconds > COUNTED_BACKLOG_SECONDS_MAX;
+    verdict.reasons.extend(behind.take_if(is_failure).map(|(_, words)| words));
     verdict.pass = verdict.reasons.is_empty();
     verdict.warnings = warnings(total, outcome.recorder.busy_share_max);
-    // A run with a count is judged by what arrived.
-    verdict.warnings.extend(behind);
+    verdict.warnings.extend(behind.map(|(_, words)| words));
     verdict.warnings.extend(match &outcome.observed.shards {
         Ok(balance) => balance.as_ref().and_then(Balance::limit),
         Err(error) => Some(format!("the work of the shards is unknown: {error}")),
@@ -169,24 +170,34 @@ fn verdict(
 
 pub(crate) const OVERLOADED: &str = "the server was overloaded";
 
-/// Describes a backlog that has grown during the measured part, although every message arrived in the end.
-fn backlog(outcome: &Outcome, total: &LatencySet, rates: &Rates) -> Option<String> {
-    let recorder = &outcome.recorder;
+/// A backlog that has grown during the measured part, although every message arrived in the end: its seconds,
+/// and a description.
+fn backlog(
+    workload: &Workload,
+    outcome: &Outcome,
+    total: &LatencySet,
+    rates: &Rates,
+) -> Option<(f64, String)> {
+    let (recorder, Pacing::Open { poisson, .. }) = (&outcome.recorder, workload.pacing) else { return None };
     let due = recorder.sent_measured as f64 * recorder.expected as f64 / recorder.sent.max(1) as f64;
-    let missing = due - recorder.delivered_measured as f64;
-    let seconds = rates.seconds * missing / due.max(1.0);
+    let service = |share| total.service.value_at_quantile(share) as f64 / 1e9;
+    let seconds = match workload.count.is_some_and(|count| recorder.sent >= count) {
+        // The server has caught up after the last message, so only the latencies show the backlog.
+        true => service(0.99) - service(0.01),
+        false => rates.seconds * (1.0 - recorder.delivered_measured as f64 / due.max(1.0)),
+    };
+    let chance = if poisson { rates.seconds * DEVIATIONS_MAX / due.max(1.0).sqrt() } else { 0.0 };
+    let has_grown = seconds > BACKLOG_SECONDS_MAX.max(BACKLOG_SHARE_MAX * rates.seconds).max(chance);
     let response = |share| total.response.value_at_quantile(share) as f64 / 1e9;
-    let has_grown = seconds > BACKLOG_SECONDS_MAX.max(BACKLOG_SHARE_MAX * rates.seconds)
-        && missing > DEVIATIONS_MAX * due.sqrt();
     // A stall near the end leaves the median low, and a distant server delays all messages alike.
     let is_overload = response(0.5) > seconds / 4.0 && response(0.99) - response(0.01) > seconds / 2.0;
-    (has_grown && is_overload).then(|| {
-        format!(
-            "{OVERLOADED}: it delivered {:.0} of {:.0} msg/s, and fell {seconds:.1} s behind",
-            rates.delivered_per_second,
-            due / rates.seconds
-        )
-    })
+    let (delivered, offered) = (rates.delivered_per_second, due / rates.seconds);
+    let kept = match delivered < RATE_SHARE_MIN * offered {
+        true => format!("delivered {delivered:.0} of {offered:.0} msg/s, and "),
+        false => String::new(),
+    };
+    (has_grown && is_overload && !workload.may_shed)
+        .then(|| (seconds, format!("{OVERLOADED}: it {kept}fell {seconds:.1} s behind")))
 }
 
 fn warnings(total: &LatencySet, busy: f64) -> Vec<String> {

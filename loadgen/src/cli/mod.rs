@@ -205,7 +205,6 @@ pub fn main() -> ExitCode {
     // The other commands print runs, and a run carries its own builds.
     let has_plain_figures = match &cli.command {
         Some(Sub::Streams(args)) => args.crash_after.is_some(),
-        Some(Sub::Tasks(args)) => matches!(args.agent_load(), Ok(Some(_))),
         command => matches!(command, Some(Sub::Crowd(_) | Sub::StreamsCapacity(_) | Sub::StreamsScale(_))),
     };
     if has_plain_figures && (result.is_ok() || interrupts::caught()) {

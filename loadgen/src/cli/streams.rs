@@ -281,9 +281,8 @@ impl StreamsArgs {
             ),
             (kind == Kind::Watch && batch > self.keys, "--batch must not exceed --keys"),
             (
-                self.address.as_ref().is_some_and(|list| list.contains(','))
-                    && (kind != Kind::Publish || self.shard.is_some()),
-                "--address: only stream-publish and kv-put fail over to other nodes, and not with --shard",
+                self.address.as_ref().is_some_and(|list| list.contains(',')) && self.shard.is_some(),
+                "--shard requires a single --address",
             ),
             (!reads && !is_open && batch > window, "--batch must not exceed --window"),
             (is(Workload::BatchFast) && batch > 500, "servers acknowledge a fast --batch of at most 500"),

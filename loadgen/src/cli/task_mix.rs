@@ -50,14 +50,18 @@ impl MixArgs {
         flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag))
     }
 
-    pub fn mix(&self, rate: Option<f64>, payload: Option<u32>) -> Result<Mix, String> {
+    /// The first given option that needs servers which the run has started on this host.
+    pub fn first_local(&self) -> Option<&'static str> {
+        self.drift.map(|_| "drift").or(self.max_age.map(|_| "max-age"))
+    }
+
+    pub fn mix(&self, payload: Option<u32>) -> Result<Mix, String> {
         let max_age = self.max_age.unwrap_or(Duration::from_secs(120));
         if !(MAX_AGES[0]..=MAX_AGES[1]).contains(&max_age) {
             return Err(format!("--max-age must be from 10s to 10000h, not {max_age:?}"));
         }
         let shares = parse_shares(self.mix.as_deref().unwrap_or(SHARES));
         Ok(Mix {
-            rate,
             capabilities: self.capabilities.unwrap_or(100),
             tenants: self.tenants.unwrap_or(1000),
             input_bytes: payload.map(|bytes| bytes as usize),

@@ -20,6 +20,10 @@ use std::time::Duration;
 
 /// The tasks per second of the workload `mixed`.
 const MIXED_RATE: f64 = 200.0;
+/// The chart of a closed loop of `suspended` has room for so long.
+const SUSPENDING_TIME: Duration = Duration::from_secs(200);
+/// A run deletes its tenants from a running server one at a time.
+const SHARED_TENANTS_MAX: u32 = 10_000;
 const WORKERS_MAX: usize = 1000;
 /// The slots of one worker.
 const WRITERS_MAX: u32 = 4096;
@@ -151,25 +155,34 @@ pub struct TasksArgs {
 
 impl TasksArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
-        let (plan, site, trial) = self.read()?;
+        let (plan, site, mut trial) = self.read()?;
         if plan.is_stored() && trial.starts_server_here() {
             say(format_args!("{}\n", SyncTime::measure(&site.directory)?));
         }
         let run = self.shared.run(self.addresses().as_deref(), 1)?;
-        if let Some(load) = self.agent_load()? {
-            return tasks::agents::run(&plan, &trial.workload, &load, &site, run.out.as_deref());
-        }
         let reporter = &mut Reporter::new(run.quiet);
-        let result = match self.needs_own_servers() {
-            true => trial.measure_on(Servers::start(&plan, &site)?.processes(), reporter)?,
-            false => trial.measure(reporter)?,
+        // Only the servers that are started here have a disk and processes that the load can watch.
+        let is_watched = plan.agents.is_some() && self.shared.other_than(&LOCAL_OPTIONS).is_none();
+        let result = if self.needs_own_servers() || is_watched && self.address.is_empty() {
+            let servers = Servers::start(&plan, &site)?;
+            let (description, stores) = (Some(servers.description.clone()), Some(servers.folder().into()));
+            trial.job = Job::Tasks(Plan { servers: description, stores, ..plan });
+            trial.measure_on(servers.processes(), reporter)?
+        } else {
+            trial.measure(reporter)?
         };
         conclude(&result, run.out.as_deref())
     }
 
     pub fn read(&self) -> Result<(Plan, Site, Trial), String> {
-        let (plan, site) = (self.plan()?, self.site()?);
-        let mut run = self.shared.run(self.addresses().as_deref(), self.window.unwrap_or(4096))?;
+        let (mut plan, site) = (self.plan()?, self.site()?);
+        let window = match plan.agents {
+            Some(AgentLoad::Output { tasks, .. }) => tasks as u64,
+            Some(AgentLoad::Viewing) => 1,
+            Some(AgentLoad::Suspended { .. }) => tasks::SUSPENDING_MAX as u64,
+            _ => self.window.unwrap_or(4096),
+        };
+        let mut run = self.shared.run(self.addresses().as_deref(), window)?;
         let has_chunks = matches!(self.workload, Workload::Output | Workload::Viewing);
         run.payload = Sizes::Fixed(self.payload.unwrap_or(if has_chunks { 20 } else { 128 }) as usize);
         (run.warm_up, run.duration) = (self.warm_up, self.duration);
@@ -184,8 +197,23 @@ impl TasksArgs {
             let rate = Ramp::constant(self.load.unwrap_or(0.8) * plan.capacity());
             trial.workload.pacing = Pacing::Open { rate, poisson: true };
         }
+        if self.workload == Workload::Mixed && !self.shared.is_open_loop() && self.window.is_none() {
+            trial.workload.pacing = Pacing::Open { rate: Ramp::constant(MIXED_RATE), poisson: true };
+        }
         if let Pacing::Open { poisson, .. } = &mut trial.workload.pacing {
-            *poisson |= self.workload == Workload::Waiting && !self.shared.has("arrival");
+            let is_random = matches!(self.workload, Workload::Waiting | Workload::Mixed);
+            *poisson |= is_random && !self.shared.has("arrival");
+        }
+        if let Some(AgentLoad::Suspended { tasks, .. }) = plan.agents {
+            // The second half of the tasks is measured, and their number ends that part.
+            trial.workload.count = Some(tasks.div_ceil(2) as u64);
+            trial.workload.duration = match trial.workload.pacing {
+                Pacing::Open { rate, .. } => Duration::from_secs(((tasks + 20) as f64 / rate.end) as u64 + 1),
+                Pacing::Closed { .. } => SUSPENDING_TIME,
+            };
+        }
+        if trial.starts_server_here() {
+            plan.servers = Some(format!("ringbolt-server on cores {}", cores.join(",")));
         }
         if let Program::Ringbolt { flags } = &site.program {
             trial.server.flags.clone_from(flags);
@@ -208,7 +236,8 @@ impl TasksArgs {
         let is_open = self.workload == Workload::Waiting;
         let has_results = matches!(self.workload, Workload::Results | Workload::Calls);
         let workers = self.workers.as_deref().unwrap_or(if is_open { "1ms,3x100ms" } else { "8x0s" });
-        let is_agent_load = self.agent_load()?.is_some();
+        let agents = self.agent_load()?;
+        let is_agent_load = agents.is_some();
         let name = self.workload.to_possible_value().expect("no workload is hidden");
         let plan = Plan {
             name: format!("task-{}", name.get_name()),
@@ -231,6 +260,9 @@ impl TasksArgs {
             nodes: if self.address.is_empty() { self.nodes.into() } else { self.address.len() },
             shards: self.shards.into(),
             replicas: self.replicas,
+            agents,
+            servers: None,
+            stores: None,
         };
         if let Some(flag) = self.shared.other_than(&LOCAL_OPTIONS).filter(|_| self.needs_own_servers()) {
             return Err(format!("--{flag} cannot be combined with --nodes or --nats-server: use --address"));
@@ -238,7 +270,7 @@ impl TasksArgs {
         self.mistake(&plan, is_agent_load).map_or(Ok(plan), |mistake| Err(mistake.to_owned()))
     }
 
-    pub fn agent_load(&self) -> Result<Option<AgentLoad>, String> {
+    fn agent_load(&self) -> Result<Option<AgentLoad>, String> {
         let tasks = |default| self.tasks.unwrap_or(default) as usize;
         let is_mixed = self.workload == Workload::Mixed;
         if let Some(flag) = self.mix.first_given().filter(|_| !is_mixed) {
@@ -249,11 +281,8 @@ impl TasksArgs {
                 AgentLoad::Output { tasks: tasks(1000), gather: self.gather.unwrap_or(1).into() }
             }
             Workload::Viewing => AgentLoad::Viewing,
-            Workload::Suspended => AgentLoad::Suspended { tasks: tasks(1_000_000) },
-            Workload::Mixed => {
-                let rate = if self.shared.has("rate") { self.shared.run(None, 1)?.rate } else { MIXED_RATE };
-                AgentLoad::Mixed(self.mix.mix(self.window.is_none().then_some(rate), self.payload)?)
-            }
+            Workload::Suspended => AgentLoad::Suspended { tasks: tasks(1_000_000), idle: self.duration },
+            Workload::Mixed => AgentLoad::Mixed(self.mix.mix(self.payload)?),
             _ => return Ok(None),
         };
         let others = [
@@ -263,12 +292,20 @@ impl TasksArgs {
             ("prefetch", self.prefetch.is_some() && !is_mixed),
             ("group-options", self.group_options.is_some()),
             ("nodes", self.nodes > 1 && !is_mixed),
-            ("address", !self.address.is_empty()),
+            ("ramp", self.shared.has("ramp") && self.workload == Workload::Suspended),
+            ("find-max", self.shared.has("find-max") && self.workload == Workload::Suspended),
         ];
-        let shared = self.shared.other_than(if is_mixed { &["out", "rate"] } else { &["out"] });
-        match others.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag)).or(shared) {
-            Some(flag) if is_mixed => Err(format!("--{flag} does not apply to the workload mixed")),
-            Some(flag) => Err(format!("--{flag} does not apply to output, viewing and suspended")),
+        let elsewhere = self.shared.other_than(&LOCAL_OPTIONS).or(self.address.first().map(|_| "address"));
+        if let Some((flag, other)) = self.mix.first_local().zip(elsewhere) {
+            return Err(format!("--{flag} needs the run's own plain servers, and so excludes --{other}"));
+        }
+        if matches!(&load, AgentLoad::Mixed(mix) if mix.tenants > SHARED_TENANTS_MAX)
+            && !self.address.is_empty()
+        {
+            return Err(format!("--tenants must not exceed {SHARED_TENANTS_MAX} with --address"));
+        }
+        match others.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag)) {
+            Some(flag) => Err(format!("--{flag} does not apply to this workload")),
             None => Ok(Some(load)),
         }
     }
@@ -316,7 +353,7 @@ impl TasksArgs {
             ),
             (is_calls && self.queue.is_some(), "--queue does not apply to the workload calls"),
             (
-                is_calls && self.replicas > 1 && !self.address.is_empty(),
+                queue == Queue::Tasks && self.replicas > 1 && !self.address.is_empty(),
                 "--replicas of a running server's tasks are chosen with `ringbolt task setup`",
             ),
             (
@@ -435,14 +472,15 @@ mod tests {
             "calls --tenants 5",
             "calls --rate 5 --window 5",
             "calls --user a --nodes 3",
-            "viewing --slo 1ms",
+            "suspended --find-max --slo 1ms",
             "mixed --rate 5 --window 5",
             "mixed --mix output=0.6,timer=0.6",
             "mixed --mix output=0.1,output=0.1",
             "mixed --mix colour=0.1",
             "mixed --max-age 1s",
             "mixed --tasks 5",
-            "mixed --address 127.0.0.1:1",
+            "mixed --drift 0.1 --address 127.0.0.1:1",
+            "mixed --tenants 20000 --address 127.0.0.1:1",
             "mixed --nats-server x",
             "calls --nats-server x",
             "calls --replicas 3 --address 127.0.0.1:1",

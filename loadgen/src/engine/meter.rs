@@ -101,6 +101,14 @@ impl Stage<'_> {
         Meter { shared: Some(Arc::clone(&self.shared)), ..meter }
     }
 
+    /// Gives a load that has failed before its measured part an empty one, so that the run has a result.
+    pub fn skip(&mut self) -> Result<Meter, String> {
+        crate::interrupts::check().map_err(|_| "interrupted before anything was measured")?;
+        let meter = self.begin(|_| Meter::unpaced());
+        self.end(&meter);
+        Ok(meter)
+    }
+
     /// Ends the measured part, unless its time is over already.
     pub fn end(&self, meter: &Meter) {
         self.shared.drivers[0].finish(&meter.recorder, self.now());
@@ -198,6 +206,12 @@ impl Meter {
         }
         let lateness = self.lateness.pop_front().unwrap_or(0).min(latency);
         self.recorder.latency(intended, lateness, self.answered_at);
+    }
+
+    /// Counts the answer to a request whose latency is not the server's, such as that of a timer.
+    pub fn answered_untimed(&mut self, now: u64, bytes: usize) {
+        self.lateness.pop_front();
+        self.answered(None, now, 1, bytes);
     }
 
     /// A connection has been useless `since` then. Returns the outage, for [`Meter::recover`].

@@ -28,6 +28,7 @@ use crate::workload::{Pacing, Role, Workload};
 use driver::Driver;
 pub use driver::TOO_SLOW;
 pub(crate) use interest::await_interest;
+pub(crate) use leftovers::{Leftovers, Tenants};
 pub(crate) use meter::{Meter, Stage, run_load};
 use names::Names;
 pub(crate) use names::own_prefix;
@@ -64,7 +65,7 @@ pub fn run(
     for (place, role) in plan.into_iter().zip(placement).enumerate() {
         parts[place / 2 % drivers].push(role);
     }
-    let _leftovers = leftovers::Leftovers::of(&workload, address);
+    let mut leftovers = Leftovers::new(&workload, address, true, Names::durable_streams(&workload), None);
     let mut threads = Vec::new();
     for (number, roles) in parts.into_iter().enumerate() {
         let share = senders(&roles) as f64 / f64::from(workload.publishers.max(1));
@@ -89,6 +90,7 @@ pub fn run(
     outcome.recorder = recorder;
     outcome.recorder.end_at(outcome.window.stop);
     outcome.recorder.find_outages();
+    outcome.faults.extend(leftovers.remove());
     Ok(outcome)
 }
 

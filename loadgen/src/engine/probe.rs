@@ -1,8 +1,10 @@
 //! A blocking connection that examines a server before a run, and cleans up after it.
 
 use crate::dialect::{Dialect, Incoming, Outgoing, nats};
+use crate::link::REFUSED;
 use crate::transport::{Transport, Wire, cannot_connect, printable};
 use ringbolt_protocol::command::Priority;
+use ringbolt_protocol::nats::client::encode;
 use ringbolt_ring::Address;
 use socket2::Socket;
 use std::collections::BTreeSet;
@@ -19,6 +21,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 pub struct Probe {
     dialect: Dialect,
+    patience: Duration,
     stream: Socket,
     wire: Option<Box<Wire>>,
     out: Vec<u8>,
@@ -31,16 +34,27 @@ pub struct Probe {
 impl Probe {
     /// Connects and logs in. The credentials are sent once, because they wait for the server's first answer.
     pub fn connect(dialect: Dialect, address: &Address, transport: &Transport) -> Result<Probe, String> {
+        Probe::connect_within(TIME_MAX, dialect, address, transport)
+    }
+
+    /// The probe fails when the server is silent for `patience`.
+    pub fn connect_within(
+        patience: Duration,
+        dialect: Dialect,
+        address: &Address,
+        transport: &Transport,
+    ) -> Result<Probe, String> {
         for _ in 0..ATTEMPTS_MAX {
-            let stream = open(address).map_err(|error| cannot_connect(address, &error))?;
+            let stream = open(address, patience).map_err(|error| cannot_connect(address, &error))?;
             let (mut out, wire) = (Vec::new(), transport.wire(dialect));
             transport.greet(dialect, &mut out);
             let (unparsed, heard) = Default::default();
-            let mut probe = Probe { dialect, stream, wire, out, unparsed, has_answer: false, heard };
+            let mut probe =
+                Probe { dialect, patience, stream, wire, out, unparsed, has_answer: false, heard };
             let began = std::time::Instant::now();
             match probe.flush() {
                 Ok(()) => return Ok(probe),
-                Err(error) if probe.has_answer || began.elapsed() >= TIME_MAX => {
+                Err(error) if probe.has_answer || began.elapsed() >= patience => {
                     return Err(format!("cannot connect to {address}: {error}"));
                 }
                 Err(_) => std::thread::sleep(PAUSE),
@@ -71,6 +85,13 @@ impl Probe {
         self.dialect.finish(&mut self.out);
     }
 
+    /// A request without a payload. It needs the NATS dialect.
+    pub fn publish_headers(&mut self, subject: &str, reply: &str, headers: &str) {
+        let (subject, reply) = (subject.as_bytes(), Some(reply.as_bytes()));
+        encode::publish_head_unchecked(&mut self.out, subject, reply, headers.as_bytes(), 0);
+        self.out.extend_from_slice(encode::CRLF);
+    }
+
     /// Sends the output, and reads until the server has confirmed it.
     pub fn flush(&mut self) -> Result<(), Box<dyn Error>> {
         self.exchange()?.map_or(Ok(()), |refusal| Err(refusal.into()))
@@ -92,7 +113,7 @@ impl Probe {
                 // Closing an io_uring instance interrupts the thread that used it.
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    return Err(format!("the server does not answer within {TIME_MAX:?}").into());
+                    return Err(format!("the server does not answer within {:?}", self.patience).into());
                 }
                 result => result?,
             };
@@ -116,7 +137,7 @@ impl Probe {
                     Incoming::InForce => is_confirmed = true,
                     Incoming::Ping => self.dialect.pong(&mut self.out),
                     Incoming::Refused(text) => refusal = Some(printable(text)),
-                    Incoming::Closing(text) => return Err(printable(text).into()),
+                    Incoming::Closing(text) => return Err(format!("{REFUSED}{}", printable(text)).into()),
                     Incoming::Other => {}
                 }
                 self.unparsed.drain(..length);
@@ -126,15 +147,15 @@ impl Probe {
     }
 }
 
-fn open(address: &Address) -> io::Result<Socket> {
+fn open(address: &Address, patience: Duration) -> io::Result<Socket> {
     let stream = match address {
         Address::Inet(address) => {
-            let stream = TcpStream::connect_timeout(address, TIME_MAX)?;
+            let stream = TcpStream::connect_timeout(address, patience)?;
             stream.set_nodelay(true)?;
             Socket::from(stream)
         }
         Address::Unix(path) => UnixStream::connect(path)?.into(),
     };
-    stream.set_read_timeout(Some(TIME_MAX))?;
+    stream.set_read_timeout(Some(patience))?;
     Ok(stream)
 }

@@ -33,6 +33,8 @@ pub struct Outcome {
     pub started_unix_millis: u64,
     /// A signal ended the measured part.
     pub interrupted: bool,
+    /// What the load's own checks and its clean-up have found.
+    pub faults: Vec<String>,
 }
 
 pub(super) fn window_of(warm_up: Duration, duration: Duration) -> Window {
@@ -114,5 +116,6 @@ pub(super) fn supervise(
         generator: (own_before, own_after),
         started_unix_millis: (unix + Duration::from_nanos(window.start)).as_millis() as u64,
         interrupted,
+        faults: Vec::new(),
     })
 }

@@ -132,7 +132,8 @@ impl Session {
                 self.send_body(reply?)?;
             }
             Command::Subscribe { pattern, sid, .. } => {
-                self.subscriptions.push((pattern.strip_suffix(b"*")?.to_vec(), sid.to_vec()));
+                self.subscriptions
+                    .push((pattern.strip_suffix(b"*").unwrap_or(pattern).to_vec(), sid.to_vec()));
             }
             Command::Ping => self.output.extend_from_slice(b"PONG\r\n"),
             _ => {}

@@ -1,6 +1,7 @@
 //! Atomic and fast batch publishing. Every acknowledgement is checked against what was sent.
 
 use super::client::{Client, Load, Session, unexpected};
+use super::drill::Resume;
 use super::plan::Batching;
 use super::store::Store;
 use crate::dialect::nats::Delivery;
@@ -15,9 +16,14 @@ pub struct BatchPublisher<'s> {
     batching: Batching,
     size: u64,
     groups_max: usize,
+    /// The stream's last sequence before this publisher's first message. A fast batch counts from there.
+    start: u64,
+    /// The messages behind that sequence.
     acknowledged: u64,
     sent_at: VecDeque<u64>,
     is_ending: bool,
+    /// Counts the connections, so that a batch never has the id of one that was given up.
+    connection: u32,
     inbox: String,
     subject: Vec<u8>,
     payload: Vec<u8>,
@@ -25,17 +31,18 @@ pub struct BatchPublisher<'s> {
 
 impl<'s> BatchPublisher<'s> {
     pub fn new(session: &mut Session, store: &'s Store, batching: Batching, window: u64, size: u64) -> Self {
-        let (inbox, mut subject) = (session.next_inbox(&format!("{}.{size}.fail", store.name)), Vec::new());
-        session.listen(">");
+        let (inbox, mut subject) = (listen(session, size, 0), Vec::new());
         store.put_subject(1, &mut subject);
         BatchPublisher {
             store,
             batching,
             size,
             groups_max: (window / size) as usize,
+            start: 0,
             acknowledged: 0,
             sent_at: VecDeque::new(),
             is_ending: false,
+            connection: 0,
             inbox,
             subject,
             payload: Vec::new(),
@@ -52,19 +59,22 @@ impl<'s> BatchPublisher<'s> {
                 client.turn(&mut self)?;
             }
         }
-        self.store.expect_last(client, self.acknowledged)
+        self.store.expect_last(client, self.start + self.acknowledged)
     }
 
     fn send_group(&mut self, after: u64, session: &mut Session) {
         // The headers of an atomic batch, or the reply subject of a fast one.
         let mut control = Vec::from(match self.batching {
-            Batching::Atomic => format!("NATS/1.0\r\nNats-Batch-Id: {after}\r\nNats-Batch-Sequence: "),
+            Batching::Atomic => {
+                let id = self.start + after;
+                format!("NATS/1.0\r\nNats-Batch-Id: {id}-{}\r\nNats-Batch-Sequence: ", self.connection)
+            }
             Batching::Fast => format!("{}.", self.inbox),
         });
         let shared = control.len();
         for place in 1..=self.size {
             self.payload.clear();
-            self.store.put_payload(after + place, session.now, &mut self.payload);
+            self.store.put_payload(self.start + after + place, session.now, &mut self.payload);
             control.truncate(shared);
             if self.batching == Batching::Atomic {
                 let reply = (place == self.size).then_some(self.inbox.as_bytes());
@@ -78,6 +88,24 @@ impl<'s> BatchPublisher<'s> {
                 session.publish(&self.subject, Some(&control), b"", &self.payload);
             }
         }
+    }
+}
+
+/// Returns the start of the reply subjects, which also names a fast batch.
+fn listen(session: &mut Session, size: u64, connection: u32) -> String {
+    let inbox = session.next_inbox(&format!("batch-{connection}.{size}.fail"));
+    session.listen(">");
+    inbox
+}
+
+impl Resume for BatchPublisher<'_> {
+    fn resume(&mut self, client: &mut Client) -> Result<u64, String> {
+        let last = self.store.last(client)?;
+        let gone = (self.start + self.acknowledged).saturating_sub(last);
+        (self.start, self.acknowledged, self.connection) = (last, 0, self.connection + 1);
+        self.sent_at.clear();
+        self.inbox = listen(&mut client.session, self.size, self.connection);
+        Ok(gone)
     }
 }
 
@@ -97,7 +125,9 @@ impl Load for BatchPublisher<'_> {
     fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
         let wrong = || unexpected("the acknowledgement of a batch", message);
         let answer: Value = serde_json::from_slice(message.payload).map_err(|_| wrong())?;
-        let sequence = answer["seq"].as_u64().ok_or_else(wrong)?;
+        // Only the flow acknowledgements of a fast batch count within the batch.
+        let before = if self.batching == Batching::Fast && !self.is_ending { 0 } else { self.start };
+        let sequence = answer["seq"].as_u64().and_then(|seq| seq.checked_sub(before)).ok_or_else(wrong)?;
         let fits = match self.batching {
             Batching::Atomic => answer["count"] == self.size && sequence == self.acknowledged + self.size,
             Batching::Fast if std::mem::take(&mut self.is_ending) => answer["count"] == self.acknowledged,

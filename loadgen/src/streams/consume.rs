@@ -1,14 +1,18 @@
 //! Consumers and watchers: every message once, in order, as it was written.
 
 use super::client::{ACKED, Client, Load, STORED, Session, number, unexpected};
+use super::drill::Resume;
 use super::plan::Consumer;
 use super::publish::Publisher;
 use super::store::{Keys, Store};
 use crate::dialect::nats::Delivery;
+use crate::interrupts;
+use crate::link::DRILL_PATIENCE;
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
 
-const NAME: &str = "reader";
 const SECOND_NANOS: u64 = 1_000_000_000;
 
 /// Keeps two requests of a pull consumer under way.
@@ -22,6 +26,9 @@ pub struct Puller {
 
 pub struct Reader<'s> {
     store: &'s Store,
+    name: String,
+    consumer: Consumer,
+    batch: u64,
     puller: Option<Puller>,
     acks: bool,
     first: u64,
@@ -29,6 +36,16 @@ pub struct Reader<'s> {
     last: u64,
     /// The last ack asks for an answer, so that the server's work on all of them is measured.
     awaits_answer: bool,
+}
+
+/// Reads a whole stream again and again, with a new consumer for each pass.
+pub struct Passes<'s> {
+    pub store: &'s Store,
+    pub consumer: Consumer,
+    pub stored: u64,
+    pub batch: u64,
+    /// Of the pass that is under way.
+    pub reader: Option<Reader<'s>>,
 }
 
 /// Publishes, and measures until a watcher or a consumer has the message.
@@ -80,43 +97,62 @@ impl<'s> Reader<'s> {
         range: RangeInclusive<u64>,
         batch: u64,
     ) -> Result<Reader<'s>, String> {
+        // A consumer that was given up in an outage may still exist.
+        static CONSUMERS: AtomicU32 = AtomicU32::new(0);
+        let name = format!("reader-{}", CONSUMERS.fetch_add(1, Ordering::Relaxed));
         let (first, last) = range.into_inner();
         let acks = matches!(consumer, Consumer::Pull | Consumer::Push);
         let pulls = matches!(consumer, Consumer::Pull | Consumer::PullWithoutAck);
-        let mut config = match store.keys {
-            Keys::None => json!({ "deliver_policy": "by_start_sequence", "opt_start_seq": first }),
-            _ => {
-                json!({ "deliver_policy": "last_per_subject", "filter_subject": store.subjects() })
-            }
+        let mut config = match store.keys == Keys::None || first > last {
+            true => json!({ "deliver_policy": "by_start_sequence", "opt_start_seq": first }),
+            false => json!({ "deliver_policy": "last_per_subject", "filter_subject": store.subjects() }),
         };
         config["ack_policy"] = json!(if acks { "explicit" } else { "none" });
         if acks {
             config["max_ack_pending"] = json!(-1);
         }
         if consumer == Consumer::Ordered {
-            config["name"] = json!(NAME);
+            config["name"] = json!(name);
             config["mem_storage"] = json!(true);
             config["max_deliver"] = json!(1);
         } else {
-            config["durable_name"] = json!(NAME);
+            config["durable_name"] = json!(name);
         }
         if !pulls {
             config["deliver_subject"] = json!(client.session.next_inbox("0"));
             config["flow_control"] = json!(true);
             config["idle_heartbeat"] = json!(5 * SECOND_NANOS);
         }
-        store.create_consumer(client, NAME, &config)?;
+        store.create_consumer(client, &name, &config)?;
         // Subscribed only now, so that no delivery comes before that answer.
-        let puller = Some(Puller::new(&mut client.session, store, NAME, batch)).filter(|_| pulls);
-        Ok(Reader { store, puller, acks, first, next: first, last, awaits_answer: acks })
+        let puller = Some(Puller::new(&mut client.session, store, &name, batch)).filter(|_| pulls);
+        Ok(Reader {
+            store,
+            name,
+            consumer,
+            batch,
+            puller,
+            acks,
+            first,
+            next: first,
+            last,
+            awaits_answer: acks,
+        })
     }
 
     /// The server must agree that everything is done.
     pub fn close(self, client: &mut Client) -> Result<(), String> {
-        match self.store.unfinished(client, NAME)? {
-            0 => client.api(&format!("CONSUMER.DELETE.{}.{NAME}", self.store.name), &Value::Null).map(drop),
-            left => Err(format!("the consumer of {} has {left} messages left", self.store.name)),
+        let (stream, name) = (&self.store.name, &self.name);
+        match self.store.unfinished(client, name)? {
+            0 => client.api(&format!("CONSUMER.DELETE.{stream}.{name}"), &Value::Null).map(drop),
+            left => Err(format!("the consumer of {stream} has {left} messages left")),
         }
+    }
+
+    /// A consumer like this one, after an outage.
+    fn replace(&self, client: &mut Client, range: RangeInclusive<u64>) -> Result<Reader<'s>, String> {
+        client.patience = DRILL_PATIENCE;
+        Reader::create(client, self.store, self.consumer, range, self.batch)
     }
 
     fn acknowledge(
@@ -166,10 +202,53 @@ impl Load for Reader<'_> {
     }
 }
 
+impl Passes<'_> {
+    /// Ends with the pass in which the time is over.
+    pub fn run(&mut self, client: &mut Client, time: Duration) -> Result<(), String> {
+        let began = Instant::now();
+        loop {
+            if self.reader.is_none() {
+                let all = 1..=self.stored;
+                self.reader = Some(Reader::create(client, self.store, self.consumer, all, self.batch)?);
+                client.session.meter.expect(client.session.now, self.stored);
+            }
+            self.reader.iter_mut().try_for_each(|reader| client.finish(reader))?;
+            self.reader.take().map_or(Ok(()), |reader| reader.close(client))?;
+            if began.elapsed() >= time || interrupts::caught() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+impl Resume for Passes<'_> {
+    fn resume(&mut self, client: &mut Client) -> Result<u64, String> {
+        let last = self.store.last(client)?;
+        let unfinished = self.reader.as_ref().filter(|reader| reader.next <= reader.last);
+        self.reader = unfinished.map(|old| old.replace(client, old.next..=old.last)).transpose()?;
+        Ok(self.stored.saturating_sub(last))
+    }
+}
+
+impl Watch<'_> {
+    /// Pulls wait at the server before their messages exist.
+    fn pull(&mut self, session: &mut Session) {
+        self.reader.puller.iter_mut().for_each(|puller| puller.ask(session, u64::MAX));
+    }
+}
+
+impl Resume for Watch<'_> {
+    /// The messages that the reader has not had by now count as lost.
+    fn resume(&mut self, client: &mut Client) -> Result<u64, String> {
+        let last = self.reader.store.last(client)?;
+        self.reader = self.reader.replace(client, last + 1..=last)?;
+        Ok(self.publisher.go_on_behind(&[last]))
+    }
+}
+
 impl Load for Watch<'_> {
     fn ask(&mut self, session: &mut Session) {
-        // Pulls wait at the server before their messages exist.
-        self.reader.puller.iter_mut().for_each(|puller| puller.ask(session, u64::MAX));
+        self.pull(session);
         // No value is overwritten before the watcher has it.
         self.publisher.last = self.reader.next - 1 + self.window;
         self.publisher.ask(session);
@@ -181,7 +260,8 @@ impl Load for Watch<'_> {
             return self.publisher.acknowledge(message).map(drop);
         }
         session.record(self.reader.take(message)?, 1, self.reader.store.payload_bytes);
-        self.reader.acknowledge(message, session, false)
+        // The last messages come when nothing more is asked for, and may be more than one pull.
+        self.reader.acknowledge(message, session, false).map(|()| self.pull(session))
     }
 
     fn settled(&self) -> bool {

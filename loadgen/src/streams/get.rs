@@ -1,6 +1,7 @@
 //! Direct gets from a bucket in which each key was written once, or from a plain stream by sequence.
 
-use super::client::{GOT, Load, Session, number, token, unexpected};
+use super::client::{Client, GOT, Load, Session, number, token, unexpected};
+use super::drill::Resume;
 use super::plan::Get;
 use super::store::{Keys, Store};
 use crate::dialect::nats::Delivery;
@@ -50,6 +51,15 @@ impl<'s> Getter<'s> {
         *request = None;
         self.free.push(token);
         Some(())
+    }
+}
+
+impl Resume for Getter<'_> {
+    fn resume(&mut self, client: &mut Client) -> Result<u64, String> {
+        let last = self.store.last(client)?;
+        self.requests.fill(None);
+        self.free = (0..self.requests.len() as u64).collect();
+        Ok(self.keys.saturating_sub(last))
     }
 }
 

@@ -2,15 +2,14 @@
 
 use super::batches::BatchPublisher;
 use super::checkpoints::Checkpoints;
-use super::cleanup::Leftovers;
 use super::client::{Client, Load};
-use super::consume::{Reader, Watch};
-use super::drill;
+use super::consume::{Passes, Reader, Watch};
+use super::drill::{Resume, survive};
 use super::get::Getter;
 use super::plan::{Consumer, Kind, Plan};
 use super::publish::{Publisher, fill};
 use super::store::{Keys, Store};
-use crate::engine::{self, Meter, Stage};
+use crate::engine::{self, Leftovers, Meter, Stage};
 use crate::interrupts;
 use crate::judge::judge_load;
 use crate::link::Endpoint;
@@ -19,7 +18,7 @@ use crate::result::{Particulars, RunResult};
 use crate::workload::{Pacing, Workload};
 use ringbolt_ring::Address;
 use serde_json::json;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// An open loop stops sending while so many requests are unanswered. Their delay still counts.
 const OPEN_WINDOW: u64 = 1 << 16;
@@ -37,26 +36,20 @@ pub(crate) fn measure(
     let load = |stage: &mut Stage<'_>| {
         let mut client = Client::connect_to_shard(&nodes[0], plan.shard)?;
         let names = stores.iter().map(|store| store.name.clone()).collect();
-        let _removed = Leftovers::new(&nodes, is_shared, names, None);
+        let mut leftovers = Leftovers::new(workload, address, is_shared, names, None);
         stores.iter().try_for_each(|store| store.create(&mut client))?;
         if let Some(node) = &plan.leader {
             stores.iter().try_for_each(|store| store.move_leader(&mut client, node))?;
         }
         let mut run = Run { plan, workload, nodes: &nodes, stage, client, meter: None, checkpoints: None };
         let fault = run.workload(&stores).err();
-        let meter = match run.meter.take() {
-            Some(meter) => meter,
-            None if interrupts::caught() => return Err("interrupted before anything was measured".to_owned()),
-            None => {
-                let meter = run.stage.begin(|_| Meter::unpaced());
-                run.stage.end(&meter);
-                meter
-            }
-        };
-        Ok((meter, (fault, run.checkpoints)))
+        let meter = run.meter.take().map_or_else(|| run.stage.skip(), Ok)?;
+        let checkpoints = run.checkpoints.take();
+        drop(run);
+        Ok((meter, ([fault, leftovers.remove()], checkpoints)))
     };
-    let (outcome, (fault, checkpoints)) = engine::run_load(workload, pid, reporter, load)?;
-    let mut run = judge_load(&plan.name, workload, address, outcome, fault);
+    let (outcome, (faults, checkpoints)) = engine::run_load(workload, pid, reporter, load)?;
+    let mut run = judge_load(&plan.name, workload, address, outcome, faults);
     (run.workload.connections, run.workload.subscribers) = (1, 0);
     if run.usage.server.is_some() && usize::from(plan.replicas) > nodes.len() {
         let warning =
@@ -127,7 +120,12 @@ impl Run<'_, '_> {
                 let count = getter.count;
                 self.steady(&mut getter, count)
             }
-            Kind::Consume(consumer) => self.consume(store, consumer, stored),
+            Kind::Consume(consumer) => {
+                let (mut passes, nodes) =
+                    (Passes { store, consumer, stored, batch, reader: None }, self.nodes);
+                let work = |client: &mut Client, passes: &mut Passes<'_>, time| passes.run(client, time);
+                self.measured(1, |client, time| survive(client, &mut passes, nodes, time, work))
+            }
             Kind::Watch => {
                 let mut reader = Reader::create(&mut self.client, store, Consumer::Ordered, 1..=stored, 0)?;
                 self.client.finish(&mut reader)?;
@@ -146,23 +144,6 @@ impl Run<'_, '_> {
         store.expect_last(&mut self.client, watch.publisher.writers[0].acknowledged)
     }
 
-    /// Reads the whole stream until the time is over, with a new consumer for each pass.
-    fn consume(&mut self, store: &Store, consumer: Consumer, stored: u64) -> Result<(), String> {
-        let batch = self.plan.batch;
-        self.measured(1, |client, time| {
-            let began = Instant::now();
-            loop {
-                let mut reader = Reader::create(client, store, consumer, 1..=stored, batch)?;
-                client.session.meter.expect(client.session.now, stored);
-                client.finish(&mut reader)?;
-                reader.close(client)?;
-                if began.elapsed() >= time || interrupts::caught() {
-                    return Ok(());
-                }
-            }
-        })
-    }
-
     fn publish(&mut self, stores: &[Store], window: u64) -> Result<(), String> {
         let batch = self.plan.batch;
         let mut publisher = Publisher::new(stores.iter().map(|store| (store, 0)), window, batch);
@@ -172,10 +153,6 @@ impl Run<'_, '_> {
             let measure =
                 |client: &mut Client, time| Checkpoints::measure(client, &mut publisher, admin, time);
             self.checkpoints = Some(self.measured(batch, measure)?);
-        } else if Endpoint::differ(self.nodes) {
-            let nodes = self.nodes;
-            self.warm_up(&mut publisher, batch)?;
-            self.measured(batch, |client, time| drill::publish(client, &mut publisher, nodes, time))?;
         } else {
             self.steady(&mut publisher, batch)?;
         }
@@ -184,15 +161,11 @@ impl Run<'_, '_> {
     }
 
     /// Each request of the load has `batch` messages.
-    fn steady(&mut self, load: &mut impl Load, batch: u64) -> Result<(), String> {
-        self.warm_up(load, batch)?;
-        self.measured(batch, |client, time| client.run(load, time))
-    }
-
-    fn warm_up(&mut self, load: &mut impl Load, batch: u64) -> Result<(), String> {
-        let &Workload { pacing, warm_up, .. } = self.workload;
+    fn steady(&mut self, load: &mut (impl Load + Resume), batch: u64) -> Result<(), String> {
+        let (&Workload { pacing, warm_up, .. }, nodes) = (self.workload, self.nodes);
         self.client.session.meter = Meter::new(pacing, batch, 0, self.client.read_clock(), warm_up);
-        self.client.run(load, warm_up)
+        self.client.run(load, warm_up)?;
+        self.measured(batch, |client, time| survive(client, load, nodes, time, Client::run))
     }
 
     /// From now on a signal only ends the load, so that the run keeps its result and checks its streams.

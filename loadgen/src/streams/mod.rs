@@ -5,7 +5,6 @@ mod bound;
 pub mod capacity;
 mod cgroup;
 mod checkpoints;
-mod cleanup;
 mod client;
 mod consume;
 mod crash;
@@ -19,7 +18,6 @@ mod server;
 mod store;
 
 pub use bound::Bound;
-pub(crate) use cleanup::Leftovers;
 pub(crate) use client::{Client, token, unexpected};
 pub(crate) use crash::crash;
 pub(crate) use measure::measure;

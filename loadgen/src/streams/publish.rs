@@ -1,6 +1,7 @@
 //! Publishing with a window: each message must be acknowledged in its turn, with its own sequence.
 
 use super::client::{Client, Load, STORED, Session, number, token, unexpected};
+use super::drill::Resume;
 use super::store::Store;
 use crate::dialect::nats::Delivery;
 use serde_json::{Value, json};
@@ -59,12 +60,15 @@ impl<'s> Publisher<'s> {
     }
 
     /// Gives up the unacknowledged messages, and goes on behind the last sequence of each store.
-    pub fn resume(&mut self, lasts: &[u64]) {
+    /// Returns how many acknowledged messages are gone.
+    pub fn go_on_behind(&mut self, lasts: &[u64]) -> u64 {
+        let mut gone = 0;
         for (writer, &last) in self.writers.iter_mut().zip(lasts) {
-            writer.acknowledged = last;
+            gone += std::mem::replace(&mut writer.acknowledged, last).saturating_sub(last);
             writer.sent_at.clear();
         }
         self.unacknowledged = 0;
+        gone
     }
 
     /// Takes an acknowledgement, and returns when its message was due.
@@ -97,6 +101,13 @@ impl Writer<'_> {
                 answer.as_object_mut().and_then(|fields| fields.remove("domain"));
                 answer == json!({ "stream": self.store.name, "seq": sequence })
             })
+    }
+}
+
+impl Resume for Publisher<'_> {
+    fn resume(&mut self, client: &mut Client) -> Result<u64, String> {
+        let lasts = self.writers.iter().map(|writer| writer.store.last(client));
+        lasts.collect::<Result<Vec<_>, _>>().map(|lasts| self.go_on_behind(&lasts))
     }
 }
 

@@ -8,6 +8,7 @@ use crate::link::{DRILL_PATIENCE, Endpoint, Link, PATIENCE, Shard, fail_over, re
 use ringbolt_protocol::nats::client::{ServerOp, encode};
 use ringbolt_ring::{BufferRingConfig, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait};
 use std::error::Error;
+use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
 /// The longest sleep, after which signals are noticed.
@@ -60,6 +61,8 @@ pub trait Listener {
 impl Connections {
     /// One connection to each of `places`, in that order.
     pub fn open(nodes: &[Endpoint], shards: usize, places: &[Place]) -> Result<Connections, String> {
+        // By default the kernel may end a sleep 50 µs late. If it refuses this, the send delay shows it.
+        let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
         let buffers =
             BufferRingConfig { buffer_bytes: 32 << 10, buffers: 64, favoured: None, huge_pages: false };
         let slots = places.len() as u32 + if nodes.len() > 1 { places.len() as u32 + SPARE_SLOTS } else { 0 };

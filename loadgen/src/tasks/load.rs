@@ -33,6 +33,7 @@ const RESULT_HEADERS: &[u8] = b"NATS/1.0\r\nRingbolt-Ack: result\r\n\r\n";
 const RESULT_PREFIX: &[u8] = b"=";
 /// The silence after which the missing jobs of an in-memory group count as lost.
 const MEMORY_PATIENCE: Duration = Duration::from_secs(5);
+const GIVE_UP_NANOS: u64 = 1_000_000_000;
 
 pub struct Load<'p> {
     plan: &'p Plan,
@@ -51,8 +52,13 @@ pub struct Load<'p> {
     /// In a drill, the load goes on after a wrong answer, such as that of a queue without a leader.
     pub is_drill: bool,
     pub first_wrong_answer: Option<String>,
+    /// A closed loop no longer waits for the jobs before this one, because an outage may have lost them.
+    awaited_from: u64,
+    /// Of the jobs from that one on.
+    finished: u64,
+    /// When a drill gives up the jobs that are under way then.
+    gives_up_at: Option<u64>,
     confirmed: u64,
-    acknowledged: u64,
     /// What each worker holds. It works on the first.
     held: Vec<VecDeque<Job>>,
     /// When each worker has last answered a job.
@@ -114,8 +120,10 @@ impl<'p> Load<'p> {
             lost: 0,
             is_drill: false,
             first_wrong_answer: None,
+            awaited_from: 0,
+            finished: 0,
+            gives_up_at: None,
             confirmed: 0,
-            acknowledged: 0,
             held: plan.workers.iter().map(|_| VecDeque::new()).collect(),
             answered_at: vec![0; plan.workers.len()],
             inboxes: (0..connections).map(|index| format!("{}.own.{index}", workload.prefix)).collect(),
@@ -168,6 +176,12 @@ impl<'p> Load<'p> {
             }
             self.active_at = self.now();
             self.meter.recover(outage, self.active_at);
+            (self.gives_up_at, self.finished) = (Some(now), 0);
+        }
+        if self.gives_up_at.is_some_and(|at| at <= now) {
+            // The next jobs may be lost too, until the cluster has its leaders again.
+            self.gives_up_at = (self.finished == 0).then_some(now + GIVE_UP_NANOS);
+            (self.awaited_from, self.finished) = (self.published, 0);
         }
         Ok(())
     }
@@ -200,7 +214,9 @@ impl<'p> Load<'p> {
             }
             let last = match self.workload.pacing {
                 Pacing::Closed { .. } if now >= end => 0,
-                Pacing::Closed { window } => self.last_job.min(self.finished() + u64::from(window)),
+                Pacing::Closed { window } => {
+                    self.last_job.min(self.awaited_from + self.finished + u64::from(window))
+                }
                 Pacing::Open { .. } => self.last_job,
             };
             while self.published < last
@@ -245,8 +261,8 @@ impl<'p> Load<'p> {
         self.epoch.elapsed().as_nanos() as u64
     }
 
-    fn finished(&self) -> u64 {
-        if self.plan.has_results { self.results.distinct } else { self.acknowledged }
+    fn finish(&mut self, job: Stamp) {
+        self.finished += u64::from(u64::from(job.sequence) >= self.awaited_from);
     }
 
     /// The publishers take turns.
@@ -375,7 +391,9 @@ impl<'p> Load<'p> {
         out.extend_from_slice(encode::CRLF);
         self.pull(worker, out);
         self.figures.workers[worker].jobs += 1;
-        self.acknowledged += u64::from(is_first);
+        if is_first && !self.plan.has_results {
+            self.finish(stamp);
+        }
     }
 
     /// Asks for one job, if the queue is a pull consumer.
@@ -396,6 +414,7 @@ impl<'p> Load<'p> {
             .ok_or_else(|| unexpected("the result of the job that the subject names", message))?;
         if self.results.enter(stamp.sequence) {
             self.meter.answered(Some(stamp.intended), self.active_at, 1, self.payload_bytes);
+            self.finish(stamp);
         }
         Ok(())
     }
@@ -420,6 +439,7 @@ impl Listener for Load<'_> {
         match heard {
             Err(fault) if self.is_drill => {
                 self.first_wrong_answer = self.first_wrong_answer.take().or(Some(fault));
+                self.gives_up_at.get_or_insert(self.active_at + GIVE_UP_NANOS);
             }
             heard => heard?,
         }

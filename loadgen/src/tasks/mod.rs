@@ -1,6 +1,6 @@
 //! `ringbolt-loadgen tasks`: jobs for workers on chosen shards and nodes, every job accounted for.
 
-pub(crate) mod agents;
+mod agents;
 mod connections;
 mod ledger;
 mod load;
@@ -10,24 +10,24 @@ mod report;
 mod servers;
 
 pub use crate::link::shard_of;
+pub(crate) use agents::SUSPENDING_MAX;
 pub use plan::{AgentLoad, Kind, Mix, Plan, Queue};
 pub(crate) use report::write;
 pub(crate) use servers::Servers;
 
-use crate::engine::{self, Meter, Stage};
+use crate::engine::{self, Leftovers, Meter, Outcome, Stage, Tenants};
 use crate::judge::judge_load;
 use crate::link::Endpoint;
 use crate::progress::Reporter;
 use crate::result::RunResult;
-use crate::streams::Leftovers;
-use crate::workload::{Pacing, Workload};
+use crate::workload::Workload;
 use connections::Connections;
 use load::{Figures, Load};
 use queue::{Names, Streams};
 use report::Report;
 use ringbolt_ring::Address;
+use serde_json::json;
 use servers::await_cluster;
-use std::num::NonZeroU64;
 use std::time::Duration;
 
 /// An error means that the run could not start. Later faults are in the result.
@@ -40,36 +40,64 @@ pub(crate) fn measure(
     reporter: &mut Reporter,
 ) -> Result<RunResult, String> {
     let nodes = Endpoint::all(workload, address)?;
-    let load = |stage: &mut Stage<'_>| drive(plan, workload, &nodes, is_shared, stage);
-    let (mut outcome, report) = engine::run_load(workload, pid, reporter, load)?;
-    // This driver sleeps, so its CPU time tells how busy it was.
-    let cpu_seconds = outcome.generator.1.since(&outcome.generator.0).cpu_seconds;
-    outcome.recorder.busy_share_max = (1e9 * cpu_seconds / outcome.window.stop as f64).min(1.0);
-    let mut run = judge_load(&plan.name, workload, address, outcome, report.fault.clone());
+    let (mut run, mut particulars) = match &plan.agents {
+        Some(load) => {
+            let pids =
+                pid.into_iter().chain(workload.other_nodes.iter().filter_map(|node| node.pid)).collect();
+            let scene = agents::Scene::new(plan, workload, &nodes, pids, is_shared);
+            let load = |stage: &mut Stage<'_>| agents::drive(&scene, load, address, stage);
+            let (outcome, (faults, particulars)) = engine::run_load(workload, pid, reporter, load)?;
+            (judge(plan, workload, address, outcome, faults), particulars)
+        }
+        None => {
+            let load = |stage: &mut Stage<'_>| drive(plan, workload, (address, &nodes), is_shared, stage);
+            let (outcome, (report, left)) = engine::run_load(workload, pid, reporter, load)?;
+            let mut run = judge(plan, workload, address, outcome, [report.fault.clone(), left]);
+            run.counts.duplicated = report.repeated;
+            let particulars = report.particulars(&run);
+            (run, particulars)
+        }
+    };
     run.workload.options = plan.options(is_shared);
-    run.counts.duplicated = report.repeated;
-    (run.workload.publishers, run.workload.subscribers) =
-        (plan.places().len() as u32, plan.workers.len() as u32);
-    run.workload.connections = run.workload.publishers + run.workload.subscribers;
-    run.particulars = Some(report.particulars(&run));
+    let listed = || Vec::from_iter(nodes.iter().map(|node| node.address.to_string())).join(", ");
+    particulars.figures["servers"] = json!(plan.servers.clone().unwrap_or_else(listed));
+    particulars.figures["builds"] = json!(run.builds);
+    run.particulars = Some(particulars);
     Ok(run)
 }
 
+fn judge(
+    plan: &Plan,
+    workload: &Workload,
+    address: &Address,
+    mut outcome: Outcome,
+    faults: [Option<String>; 2],
+) -> RunResult {
+    // This driver sleeps, so its CPU time tells how busy it was.
+    let cpu_seconds = outcome.generator.1.since(&outcome.generator.0).cpu_seconds;
+    outcome.recorder.busy_share_max = (1e9 * cpu_seconds / outcome.window.stop as f64).min(1.0);
+    let mut run = judge_load(&plan.name, workload, address, outcome, faults);
+    let places = plan.places().len() as u32;
+    let workers = if plan.agents.is_some() { places } else { plan.workers.len() as u32 };
+    (run.workload.publishers, run.workload.subscribers) = (places, workers);
+    run.workload.connections = places + workers;
+    run
+}
+
+/// Beside the report, it returns why the clean-up has failed.
 fn drive<'p>(
     plan: &'p Plan,
     workload: &Workload,
-    nodes: &[Endpoint],
+    (address, nodes): (&Address, &[Endpoint]),
     is_shared: bool,
     stage: &mut Stage<'_>,
-) -> Result<(Meter, Report<'p>), String> {
-    // By default the kernel may end a sleep 50 µs late. If it refuses this, the send delay shows it.
-    let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
+) -> Result<(Meter, (Report<'p>, Option<String>)), String> {
     let names = Names::new(plan, &workload.prefix, is_shared);
     let places = [plan.worker_places(), plan.places()].concat();
     let opened = Connections::open(nodes, plan.shards, &places)?;
     await_cluster(nodes, "linked")?;
-    let removed =
-        plan.is_stored().then(|| Leftovers::new(nodes, is_shared, names.streams(plan), names.tenant.clone()));
+    let tenants = names.tenant.clone().map(Tenants::One);
+    let mut leftovers = Leftovers::new(workload, address, is_shared, names.streams(plan), tenants);
     // Declared after that, so that no worker is left when the queue is removed.
     let mut connections = opened;
     let streams = plan.is_stored().then(|| Streams::create(plan, &names, nodes, is_shared)).transpose()?;
@@ -87,13 +115,13 @@ fn drive<'p>(
     let settle = |jobs: u64| streams.as_ref().map_or(Ok(()), |streams| streams.await_settled(jobs));
     load.meter = load.meter(workload.warm_up);
     let warmed = work(&mut load, &mut connections, workload.warm_up).and_then(|()| settle(load.published));
+    leftovers.has_unanswered_tasks = plan.queue == Queue::Tasks && load.shortfall().is_some();
     crate::interrupts::check().map_err(|_| "interrupted before anything was measured")?;
     let earlier_jobs = load.published;
     load.figures = Figures::new(plan.workers.len());
     load.last_job = workload.count.map_or(u64::MAX, |jobs| earlier_jobs + jobs);
     (load.meter, connections.heeds_signals) = (stage.begin(|time| load.meter(time)), false);
-    // Lost jobs would close the window of a closed loop for good.
-    load.is_drill = Endpoint::differ(nodes) && matches!(workload.pacing, Pacing::Open { .. });
+    load.is_drill = Endpoint::differ(nodes);
     connections.is_drill = load.is_drill;
     let began = std::time::Instant::now();
     let worked = warmed.and_then(|()| work(&mut load, &mut connections, workload.duration));
@@ -105,7 +133,8 @@ fn drive<'p>(
         (Ok(()), None) => settle(load.published),
     };
 
-    removed.iter().filter(|_| load.shortfall().is_some()).for_each(Leftovers::warn_of_late_requests);
+    drop(connections);
+    leftovers.has_unanswered_tasks = plan.queue == Queue::Tasks && load.shortfall().is_some();
 
     let (jobs, repeated) = (load.published - earlier_jobs, load.delivered.repeated);
     let report = Report {
@@ -126,5 +155,5 @@ fn drive<'p>(
         },
         figures: load.figures,
     };
-    Ok((load.meter, report))
+    Ok((load.meter, (report, leftovers.remove())))
 }

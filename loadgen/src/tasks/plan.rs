@@ -1,5 +1,6 @@
 //! What a run of `tasks` is to do, and where its connections go.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 #[derive(Clone, Debug)]
@@ -25,6 +26,12 @@ pub struct Plan {
     /// Of each node. It is 1 where the generator cannot tell shards apart.
     pub shards: usize,
     pub replicas: u8,
+    /// Replaces the jobs and workers that the fields above describe.
+    pub agents: Option<AgentLoad>,
+    /// The servers that the generator has started on this host, in words.
+    pub servers: Option<String>,
+    /// Where those keep their files, if the load may watch that.
+    pub stores: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug)]
@@ -33,16 +40,14 @@ pub enum AgentLoad {
     Output { tasks: usize, gather: usize },
     /// One task writes to a viewer that waits.
     Viewing,
-    /// So many tasks wait for a signal.
-    Suspended { tasks: usize },
+    /// So many tasks wait for a signal. The server is watched for `idle`, with and without them.
+    Suspended { tasks: usize, idle: Duration },
     /// Tasks of all kinds, while old ones expire.
     Mixed(Mix),
 }
 
 #[derive(Clone, Debug)]
 pub struct Mix {
-    /// Of the callers' tasks. Without one, the plan's window applies.
-    pub rate: Option<f64>,
     pub capabilities: u32,
     pub tenants: u32,
     /// Without this, the sizes vary.
@@ -103,6 +108,9 @@ impl Plan {
             nodes,
             shards: 1,
             replicas: 1,
+            agents: None,
+            servers: None,
+            stores: None,
         }
     }
 
@@ -116,7 +124,16 @@ impl Plan {
         } else {
             replicas.to_string()
         };
-        format!("queue {queue:?}, prefetch {prefetch}, workers {workers:?}, {replicas} replicas{more}")
+        let load = match &self.agents {
+            None => format!("queue {queue:?}, prefetch {prefetch}, workers {workers:?}"),
+            Some(AgentLoad::Output { tasks, gather }) => format!("{tasks} tasks, gather {gather}"),
+            Some(AgentLoad::Viewing) => "1 task".to_owned(),
+            Some(AgentLoad::Suspended { tasks, .. }) => format!("{tasks} tasks"),
+            Some(AgentLoad::Mixed(Mix { capabilities, tenants, shares, .. })) => {
+                format!("{capabilities} capabilities, {tenants} tenants, mix {shares:?}, prefetch {prefetch}")
+            }
+        };
+        format!("{load}, {replicas} replicas{more}")
     }
 
     /// Jobs per second if no worker ever waited.

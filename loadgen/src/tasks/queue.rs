@@ -2,7 +2,7 @@
 
 use super::plan::{Plan, Queue};
 use crate::interrupts;
-use crate::link::{Endpoint, PATIENCE};
+use crate::link::{Endpoint, PATIENCE, REFUSED};
 use crate::streams::Client;
 use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::subjects::{
@@ -155,16 +155,10 @@ fn has_result_stream(plan: &Plan) -> bool {
 }
 
 /// Sets up new servers for tasks and output that are kept for `max_age`.
-pub fn create_tasks(
-    plan: &Plan,
-    max_age: Duration,
-    capabilities: &[String],
-    nodes: &[Endpoint],
-) -> Result<(), String> {
+pub fn set_up_tasks(plan: &Plan, max_age: Duration, nodes: &[Endpoint]) -> Result<(), String> {
     create_stream(plan, STREAM, task_records(max_age), nodes)?;
     let output = json!({ "subjects": [OUTPUT_PATTERN], "max_age": max_age.as_nanos() as u64 });
-    create_stream(plan, OUTPUT_STREAM, output, nodes)?;
-    capabilities.iter().try_for_each(|capability| create_queue(capability, nodes))
+    create_stream(plan, OUTPUT_STREAM, output, nodes)
 }
 
 fn create_stream(plan: &Plan, name: &str, mut config: Value, nodes: &[Endpoint]) -> Result<(), String> {
@@ -176,7 +170,7 @@ fn create_stream(plan: &Plan, name: &str, mut config: Value, nodes: &[Endpoint])
     nodes.iter().try_for_each(|node| insist(node, &info, &Value::Null))
 }
 
-fn create_queue(capability: &str, nodes: &[Endpoint]) -> Result<(), String> {
+pub fn create_queue(capability: &str, nodes: &[Endpoint]) -> Result<(), String> {
     let subject = Verb::Configure.subject(capability);
     nodes
         .iter()
@@ -221,7 +215,7 @@ fn repeat(node: &Endpoint, request: impl Fn(&mut Client) -> Result<Value, String
         let mut client = Client::connect(node)?;
         client.patience = ATTEMPT_TIME;
         match request(&mut client) {
-            Err(_) if began.elapsed() < PATIENCE => interrupts::check()?,
+            Err(error) if !error.contains(REFUSED) && began.elapsed() < PATIENCE => interrupts::check()?,
             answer => return answer.map(drop),
         }
         std::thread::sleep(ATTEMPT_PAUSE);

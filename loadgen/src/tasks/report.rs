@@ -28,13 +28,17 @@ pub struct Report<'p> {
     pub fault: Option<String>,
 }
 
-/// Writes `tasks.json` and `waiting.hgrm`, if the run has jobs.
+/// Writes `tasks.json` for a run of tasks, and `waiting.hgrm` if it has measured that.
 pub fn write(directory: &Path, run: &RunResult) -> io::Result<()> {
-    let Some(Particulars { figures, waiting: Some(waiting), .. }) = &run.particulars else { return Ok(()) };
+    let Some(Particulars { figures, waiting, .. }) = &run.particulars else { return Ok(()) };
+    if !run.workload.kind.starts_with("task-") {
+        return Ok(());
+    }
     let mut figures = figures.clone();
     figures["fault"] = json!(run.verdict.reasons.first());
     std::fs::create_dir_all(directory)?;
     std::fs::write(directory.join("tasks.json"), format!("{figures:#}\n"))?;
+    let Some(waiting) = waiting else { return Ok(()) };
     std::fs::write(directory.join("waiting.hgrm"), hgrm::render(&decode(waiting)?) + &run.builds.comment())
 }
 
@@ -62,7 +66,7 @@ impl Report<'_> {
         };
         let workers: Vec<Value> = self.plan.worker_places().into_iter().enumerate().map(worker).collect();
         json!({
-            "servers": run.workload.address, "group": self.group,
+            "group": self.group,
             "jobs": self.jobs, "seconds": self.seconds, "rate_per_second": self.jobs as f64 / self.seconds,
             "lost": self.lost, "repeated": self.repeated,
             "stored_results": self.stored_results, "repeated_results": self.repeated_results,
@@ -70,7 +74,7 @@ impl Report<'_> {
             "driver_cores": run.usage.generator_busy_share,
             "waiting": times(&self.figures.waiting), "result": times(&result),
             "trip": times(&self.figures.trip),
-            "lateness": times(&latency.lateness), "workers": workers, "builds": run.builds,
+            "lateness": times(&latency.lateness), "workers": workers,
         })
     }
 

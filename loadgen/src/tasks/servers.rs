@@ -3,7 +3,6 @@
 use super::plan::Plan;
 use crate::dialect::Dialect;
 use crate::engine::await_interest;
-use crate::host::ProcessUsage;
 use crate::link::Endpoint;
 use crate::parse::parse_cores;
 use crate::server_process::{Door, ServerProcess, find_ringbolt, free_address};
@@ -16,10 +15,8 @@ use std::path::Path;
 use tempfile::TempDir;
 
 pub struct Servers {
-    pub nodes: Vec<Endpoint>,
     /// Where they run, for the report.
     pub description: String,
-    pids: Vec<u32>,
     processes: Vec<ServerProcess>,
     folder: TempDir,
 }
@@ -46,29 +43,11 @@ impl Servers {
             Program::Ringbolt { .. } => "ringbolt-server",
             Program::Nats { .. } => "nats-server",
         };
-        let address = |process: &ServerProcess| match process.address {
-            Address::Inet(address) => Endpoint::from(address),
-            _ => unreachable!("it was started for TCP"),
-        };
-        let pids: Vec<u32> = processes.iter().map(ServerProcess::pid).collect();
-        site.warn_of_sharing(&pids);
-        Ok(Servers {
-            nodes: processes.iter().map(address).collect(),
-            description: format!("{program} on cores {}", used.join(" / ")),
-            pids,
-            processes,
-            folder,
-        })
+        Ok(Servers { description: format!("{program} on cores {}", used.join(" / ")), processes, folder })
     }
 
-    /// Of all nodes together, if their processes are known.
-    pub fn usage(&self) -> Option<ProcessUsage> {
-        ProcessUsage::sum(&self.pids)
-    }
-
-    /// What the files of the started nodes take.
-    pub fn disk_bytes(&self) -> u64 {
-        allocated_bytes(self.folder.path())
+    pub fn folder(&self) -> &Path {
+        self.folder.path()
     }
 
     pub fn processes(&self) -> &[ServerProcess] {
@@ -94,7 +73,7 @@ impl Drop for Servers {
 }
 
 /// A file that is removed meanwhile counts nothing.
-fn allocated_bytes(directory: &Path) -> u64 {
+pub fn allocated_bytes(directory: &Path) -> u64 {
     const BLOCK_BYTES: u64 = 512;
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let bytes = entries.map(|entry| match entry.metadata() {

@@ -97,7 +97,8 @@ fn connects_stay_within_the_default_limits_of_an_address() {
     passes(&format!("{flags} -p 40 -s 40 --rate 500"));
     passes(&format!("{flags} -p 80 -s 80 --rate 500 --driver-cores 0,0,0"));
     let (run, finished) = counted_run(200, &words(&format!("{flags} --workload churn -p 200 --rate 1M")));
-    assert!(run.verdict.pass, "{}", finished.stdout);
+    let counts = run.counts;
+    assert_eq!((counts.delivered, counts.disconnects, counts.refused), (200, 0, 0), "{}", finished.stdout);
 }
 
 #[test]

@@ -192,9 +192,64 @@ fn a_stream_publisher_goes_on_without_its_node_or_its_leader() {
         cluster.nodes[lost].kill();
         let run = resume(running);
         assert_eq!(run.outages[0].address, [&cluster.nodes[0].nats, "a stream's leader"][lost]);
-        assert!(run.verdict.reasons[0].contains("was still stored"), "{:?}", run.verdict);
+        assert!(run.verdict.reasons[1].contains("was still stored"), "{:?}", run.verdict);
         assert!(!streams(&cluster.nodes[2]).contains("rb-"));
     }
+}
+
+#[test]
+fn readers_and_batch_publishers_go_on_without_their_node() {
+    for load in [
+        "stream-consume --messages 2000",
+        "stream-consume --rate 200",
+        "kv-get --keys 50",
+        "kv-watch --keys 50",
+        "batch-atomic --batch 4 --window 8",
+        "batch-fast --batch 4 --window 8",
+    ] {
+        let mut cluster = Cluster::start(false);
+        let mut running = cluster.store_load(&format!("streams {load} --leader n0"));
+        cluster.nodes[0].kill();
+        (0..3).for_each(|_| running.await_line(is_delivering));
+        let (run, finished) = running.interrupt();
+        assert_eq!(run.outages[0].address, cluster.nodes[0].nats, "{}", finished.stdout);
+        assert!(
+            run.verdict.reasons.iter().any(|why| why.contains("was still stored")),
+            "{}",
+            finished.stdout
+        );
+        assert!(!streams(&cluster.nodes[2]).contains("rb-"), "{}", finished.stderr);
+    }
+}
+
+fn is_delivering(line: &str) -> bool {
+    line.contains(" delivered/s") && !line.contains(" 0 delivered/s")
+}
+
+/// The run waits for 20 s before it gives up the jobs that the node holds.
+#[test]
+fn the_jobs_that_a_stalled_node_stores_after_the_run_are_removed() {
+    let cluster = Cluster::start(false);
+    let addresses = Vec::from_iter(cluster.nodes.iter().map(|node| node.nats.as_str())).join(",");
+    let mut running = Running::start(&format!("tasks calls --rate 100 --address {addresses} -d 3s"));
+    running.await_load();
+    let (stall, began) = (Duration::from_secs(35), std::time::Instant::now());
+    cluster.nodes[1].freeze(stall);
+    let (run, finished) = running.finish();
+    assert!(run.counts.lost > 0 && !finished.stderr.contains("cannot clean up"), "{}", finished.stderr);
+    std::thread::sleep((stall + Duration::from_secs(3)).saturating_sub(began.elapsed()));
+    assert!(!streams(&cluster.nodes[0]).contains("rb-"), "{}", finished.stderr);
+}
+
+#[test]
+fn a_closed_loop_of_jobs_goes_on_after_its_window_was_lost() {
+    let mut cluster = Cluster::start(false);
+    let addresses = Vec::from_iter(cluster.nodes.iter().map(|node| node.nats.as_str())).join(",");
+    let mut running =
+        Running::start(&format!("tasks saturated --workers 3x1ms --window 3 --address {addresses} -d 1m"));
+    running.await_load();
+    cluster.nodes[1].kill();
+    assert_eq!(resume(running).outages[0].address, cluster.nodes[1].nats);
 }
 
 #[test]

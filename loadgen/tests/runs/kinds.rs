@@ -15,6 +15,9 @@ use std::{fs, io, thread};
 const KINDS: [&str; 3] =
     ["--dialect nats --publishers 1 --subscribers 1", "streams stream-publish", "tasks calls --workers 0s"];
 
+const MIXED: &str =
+    "tasks mixed --capabilities 3 --tenants 5 --mix output=0.2,children=0.2,signal=0.2,lasting=0.2";
+
 fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
@@ -107,6 +110,62 @@ fn a_server_at_half_the_offered_rate_fails_every_kind() {
         assert_eq!((finished.code, run.counts.lost), (Some(1), 0), "{}", finished.stdout);
         assert!(finished.stdout.contains("the server was overloaded"), "{}", finished.stdout);
     }
+    for counted in [format!("{} --count 600", KINDS[0]), format!("{} --tasks 600", KINDS[2])] {
+        let (run, finished) = saved(&format!("{counted} --address {address} --rate 400 --warm-up 0s -d 1m"));
+        assert!(
+            run.verdict.reasons.iter().any(|reason| reason.contains("overloaded")),
+            "{}",
+            finished.stdout
+        );
+    }
+}
+
+/// The latency limit would allow a backlog of a minute.
+#[test]
+fn the_highest_rate_is_not_above_what_the_server_delivers() {
+    let server = Server::start(&[]);
+    let address = proxy(&server, |_| {
+        thread::sleep(Duration::from_millis(2));
+        true
+    });
+    let line = format!("{} --address {address} --find-max --slo 1m -r 1k --warm-up 0s -d 1500ms", KINDS[0]);
+    let Finished { code, stderr, .. } = loadgen(&words(&line));
+    assert!(code == Some(2) && stderr.contains("no rate held: the server set the limit"), "{stderr}");
+}
+
+#[test]
+fn runs_that_start_together_do_not_meet() {
+    let server = Server::start(&[]);
+    thread::scope(|scope| {
+        for kind in KINDS.repeat(2) {
+            let line = format!("{kind} --address {} --rate 100 --warm-up 0s -d 1s", server.nats);
+            scope.spawn(move || {
+                let (RunResult { counts, .. }, finished) = saved(&line);
+                let seen = (counts.delivered, counts.duplicated, counts.corrupted);
+                assert!(counts.sent > 0 && seen == (counts.sent, 0, 0), "{}", finished.stdout);
+            });
+        }
+    });
+    assert_nothing_is_left(&server);
+}
+
+#[test]
+fn a_run_whose_clean_up_is_refused_fails() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let access = folder.path().join("access.conf").display().to_string();
+    let rule = r#"publish: { deny: ["$JS.API.STREAM.DELETE.*"] }"#;
+    fs::write(
+        &access,
+        format!("authorization {{ users: [{{ user: a, password: b, permissions: {{ {rule} }} }}] }}"),
+    )
+    .expect("a file");
+    let server = Server::start(&["--access-file", &access]);
+    for kind in ["--dialect nats --workload queue -k 1 --group jobs;ack;durable", KINDS[1], KINDS[2]] {
+        let login = format!("--address {} --user a --password b", server.nats);
+        let (run, finished) = saved(&format!("{kind} {login} --rate 100 --warm-up 0s -d 200ms"));
+        assert!(run.verdict.reasons[0].contains("could not clean up"), "{}", finished.stdout);
+        assert!(finished.code == Some(1) && finished.stderr.contains("stream rm"), "{}", finished.stderr);
+    }
 }
 
 /// The run of tasks waits for 20 s before it gives a task up.
@@ -130,7 +189,8 @@ fn a_lost_message_is_named_in_every_kind_and_nothing_is_left() {
 #[test]
 fn an_interrupted_run_keeps_its_result_names_a_pause_and_leaves_nothing() {
     let (server, out) = (Server::start(&[]), tempfile::tempdir().expect("a directory"));
-    for kind in ["streams stream-publish", "tasks calls", "tasks results"] {
+    for kind in ["streams stream-publish", "tasks calls", "tasks results", MIXED, "tasks output --tasks 500"]
+    {
         let line = format!("{kind} --address {} --rate 500 --warm-up 0s -d 2m", server.nats);
         let line = format!("{line} --out {}", out.path().display());
         let mut running = Running::start(&words(&line));
@@ -172,7 +232,7 @@ fn a_run_that_cannot_clean_up_prints_the_commands() {
     let Finished { code, stderr, .. } = running.end();
     assert_eq!(code, Some(1), "{stderr}");
     assert!(
-        stderr.contains("task delete-tenant rb") && stderr.contains("stream rm GROUP_task-rb"),
+        stderr.contains("task delete-tenant rb") && stderr.contains("rm --force 'GROUP_task-rb"),
         "{stderr}"
     );
 }
@@ -217,9 +277,17 @@ fn streams_and_tasks_run_over_tls_with_the_listed_rights() {
     let server = Server::start(&words(&flags));
     let address = format!("--address {}", server.nats.replace("127.0.0.1", "localhost"));
     let secured = format!("{address} --ca {} --user load", path("ca.pem"));
-    for kind in
-        ["streams stream-publish", "streams kv-get", "streams kv-watch", "tasks calls", "tasks results"]
-    {
+    for kind in [
+        "streams stream-publish",
+        "streams kv-get",
+        "streams kv-watch",
+        "tasks calls",
+        "tasks results",
+        MIXED,
+        "tasks output --tasks 4",
+        "tasks viewing",
+        "tasks suspended --tasks 20",
+    ] {
         let (run, finished) =
             saved(&format!("{kind} {secured} --password secret --rate 100 --warm-up 0s -d 200ms"));
         assert!(
@@ -291,6 +359,19 @@ fn a_fleet_and_a_sweep_run_streams_and_tasks_and_leave_nothing() {
 }
 
 #[test]
+fn a_pull_consumer_gets_the_messages_that_are_stored_after_the_schedule() {
+    let server = Server::start(&[]);
+    let address = proxy(&server, |number| {
+        thread::sleep(Duration::from_millis(if number == 1 { 400 } else { 0 }));
+        true
+    });
+    let line =
+        format!("streams stream-consume --batch 2 --rate 100 -d 200ms --warm-up 0s --address {address}");
+    let (run, finished) = saved(&line);
+    assert_eq!((run.counts.delivered, run.counts.lost), (20, 0), "{}", finished.stdout);
+}
+
+#[test]
 fn every_consumer_follows_a_stream_at_a_fixed_rate() {
     let server = Server::start(&[]);
     for consumer in ["pull --batch 7", "pull-no-ack", "push", "ordered"] {
@@ -298,7 +379,7 @@ fn every_consumer_follows_a_stream_at_a_fixed_rate() {
         let (run, finished) = saved(&format!("streams stream-consume --consumer {consumer} {flags}"));
         let latencies = decode(&run.latency.response).expect("a histogram").len();
         assert!(latencies > 100 && latencies == run.counts.expected, "{}", finished.stdout);
-        assert!(run.verdict.reasons.iter().all(|reason| reason.starts_with("sent ")), "{}", finished.stdout);
+        assert!(run.counts.lost == 0, "{}", finished.stdout);
     }
     assert_nothing_is_left(&server);
 }

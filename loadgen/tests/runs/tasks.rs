@@ -104,7 +104,7 @@ fn a_mixed_load_that_submits_nothing_fails() {
 fn a_mixed_load_omits_the_figures_that_it_has_not_measured() {
     let (Finished { code, stdout, stderr }, _) = run("mixed --capabilities 1 --mix lasting=1");
     assert!(code == Some(0) && stdout.contains("checked lasting"), "{stdout}{stderr}");
-    assert!(!stdout.contains("plain call") && !stdout.contains("per task"), "{stdout}");
+    assert!(!stdout.contains("plain call") && !stdout.contains("micros per task"), "{stdout}");
 }
 
 #[test]
@@ -149,6 +149,7 @@ fn workers_are_spread_over_shards() {
     let figures = passes(&format!("saturated --workers 4x0s --inflight 4 --window 64 {layout}"));
     assert_eq!(column(&figures, "shard"), [0, 1, 0, 1]);
     assert!(figures["cpu_nanos_per_job"].as_f64() > Some(0.0), "{figures}");
+    assert_eq!(figures["servers"], format!("ringbolt-server on cores {cores}"));
 }
 
 /// NATS clients are not told their shard, so the placement relies on how the server numbers connections.

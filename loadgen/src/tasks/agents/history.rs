@@ -1,8 +1,9 @@
 //! The servers' memory and disk over the time of a run, and whether they have levelled.
 
-use super::rig::Figures;
+use super::rig::{Figures, Scene};
+use crate::interrupts;
 use crate::streams::Client;
-use crate::tasks::servers::Servers;
+use crate::tasks::servers::allocated_bytes;
 use crate::words::say;
 use serde::Serialize;
 use serde_json::Value;
@@ -62,20 +63,23 @@ impl Progress {
 }
 
 impl History {
-    /// Takes and prints samples for so long, on another thread. `load` applies the load for a given time.
+    /// Applies `load` for the run's duration. If the generator has started the servers on this host, another
+    /// thread takes and prints samples meanwhile.
     pub fn record(
         &mut self,
-        servers: &Servers,
+        servers: &Scene<'_>,
         progress: &Progress,
-        time: Duration,
         mut load: impl FnMut(Duration) -> Result<(), String>,
     ) -> Result<(), String> {
-        let (running, stop) = mpsc::channel();
+        let ((running, stop), time) = (mpsc::channel(), servers.workload.duration);
+        if servers.plan.stores.is_none() {
+            return load(time);
+        }
         std::thread::scope(|scope| {
             let sampler = scope.spawn(move || self.sample(servers, progress, time, &stop));
             let mut outcome = load(time);
             // A sample that is late must not find an idle server.
-            while outcome.is_ok() && !sampler.is_finished() {
+            while outcome.is_ok() && !sampler.is_finished() && !interrupts::caught() {
                 outcome = load(OVERTIME);
             }
             drop(running);
@@ -84,9 +88,9 @@ impl History {
         })
     }
 
-    /// Call this and [`History::drift_above`] only after a whole run.
+    /// Call this only after a whole run.
     pub fn figures(&self) -> Figures {
-        let (first, last) = (self.samples[0], self.samples[self.samples.len() - 1]);
+        let [first, .., last] = self.samples[..] else { return Figures::new() };
         let tasks = (last.tasks - first.tasks) as f64;
         let cpu_micros = 1e6 * (last.cpu_seconds - first.cpu_seconds);
         let mut figures = vec![
@@ -109,6 +113,7 @@ impl History {
 
     /// Describes the first amount whose mean has changed by more than this share.
     pub fn drift_above(&self, most: f64) -> Option<String> {
+        interrupts::check().ok()?;
         let (name, amount) = AMOUNTS.into_iter().find(|&(_, amount)| self.drift(amount).abs() > most)?;
         let percent = 100.0 * self.drift(amount);
         Some(format!("the {name} bytes changed by {percent:+.1} % from the middle third to the last"))
@@ -128,7 +133,7 @@ impl History {
     /// It ends early when the sender of `stop` is dropped.
     fn sample(
         &mut self,
-        servers: &Servers,
+        servers: &Scene<'_>,
         progress: &Progress,
         time: Duration,
         stop: &Receiver<()>,
@@ -153,7 +158,7 @@ impl History {
 }
 
 impl Sample {
-    fn take(began: Instant, servers: &Servers, progress: &Progress) -> Result<Sample, String> {
+    fn take(began: Instant, servers: &Scene<'_>, progress: &Progress) -> Result<Sample, String> {
         let usage = servers.usage().ok_or("cannot read the server's memory")?;
         let (seconds, tasks) = (began.elapsed().as_secs_f64(), progress.tasks.load(Ordering::Relaxed));
         let input_bytes = progress.input_bytes.load(Ordering::Relaxed);
@@ -164,7 +169,7 @@ impl Sample {
             input_bytes,
             cpu_seconds: usage.cpu_seconds,
             resident_bytes: usage.resident_bytes,
-            disk_bytes: servers.disk_bytes(),
+            disk_bytes: servers.plan.stores.as_deref().map_or(0, allocated_bytes),
             stored_bytes: account["storage"].as_u64().ok_or("the account's info has no storage")?,
         })
     }

@@ -1,13 +1,17 @@
 //! What stored output costs and how soon a viewer has it, beside plain publishes to a stream.
 
-use super::rig::{Figures, JOBS, Rig, Sender, header, task_of};
+use super::rig::{Figures, JOBS, Paced, Rig, Sender, header, task_of};
 use crate::dialect::nats::Delivery;
 use crate::histogram::{new_histogram, quantile};
+use crate::interrupts;
 use crate::streams::{Client, unexpected};
+use crate::workload::Workload;
+use hdrhistogram::Histogram;
 use ringbolt_protocol::headers;
 use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::headers::{CHUNK, CURSOR, CUT, ID, LENGTHS, RUN, WAIT};
 use serde_json::json;
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 /// Before each sample, so that the server is idle and has the viewer's request.
@@ -24,6 +28,8 @@ struct Task {
     /// Of one write.
     payload: Vec<u8>,
     lengths: String,
+    /// Of the request that is under way.
+    due: u64,
     written: usize,
     viewed: usize,
     cursor: String,
@@ -31,18 +37,46 @@ struct Task {
 
 type Send = fn(&mut Task, Sender<'_>);
 
-pub fn throughput(rig: &mut Rig<'_>, count: usize, gather: usize) -> Result<Figures, String> {
-    let mut tasks = start(rig, count, gather)?;
-    let mut figures = Figures::new();
+/// Each task has at most one request under way.
+struct Writers<'t> {
+    tasks: &'t mut [Task],
+    idle: VecDeque<usize>,
+    send: Send,
+    confirmed: usize,
+}
+
+/// One task and its viewer, which is on the next shard. A sample is a write, and then a plain publish.
+struct Viewing {
+    task: Task,
+    /// From a write to the viewer, and from a publish to its ack.
+    histograms: [Histogram<u64>; 2],
+}
+
+pub fn throughput(rig: &mut Rig<'_, '_>, count: usize, gather: usize) -> Result<Figures, String> {
+    let (mut tasks, mut figures) = (start(rig, count, gather)?, Figures::new());
+    let &Workload { warm_up, duration, .. } = rig.scene.workload;
     let phases: [(&str, Send, usize); 2] = [("chunks", Task::write, gather), ("publishes", Task::publish, 1)];
     for (name, send, per_request) in phases {
-        saturate(rig, &mut tasks, rig.workload.warm_up, send)?;
-        let before = rig.usage()?;
-        let began = Instant::now();
-        let stored = (per_request * saturate(rig, &mut tasks, rig.workload.duration, send)?) as f64;
-        let cpu_seconds = rig.usage()?.since(&before).cpu_seconds;
+        let mut writers = Writers { tasks: &mut tasks, idle: (0..count).collect(), send, confirmed: 0 };
+        rig.begin_phase(warm_up);
+        rig.pace(&mut writers, warm_up).and_then(|()| rig.drain(&mut writers, 0))?;
+        let (before, began, earlier) = (rig.scene.usage(), Instant::now(), writers.confirmed);
+        if name == "chunks" {
+            rig.begin_measuring()?
+        } else {
+            rig.begin_phase(duration)
+        }
+        rig.pace(&mut writers, duration).and_then(|()| rig.drain(&mut writers, 0))?;
+        let stored = (per_request * (writers.confirmed - earlier)) as f64;
         figures.push((format!("{name}_per_second"), stored / began.elapsed().as_secs_f64()));
-        figures.push((format!("{name}_per_server_cpu_second"), stored / cpu_seconds));
+        if let Some((after, before)) = rig.scene.usage().zip(before) {
+            figures
+                .push((format!("{name}_per_server_cpu_second"), stored / after.since(&before).cpu_seconds));
+        }
+        rig.end_phase();
+        if interrupts::caught() {
+            return Ok(figures);
+        }
     }
     let began = Instant::now();
     for task in &mut tasks {
@@ -57,21 +91,19 @@ pub fn throughput(rig: &mut Rig<'_>, count: usize, gather: usize) -> Result<Figu
     Ok(figures)
 }
 
-pub fn latency(rig: &mut Rig<'_>) -> Result<Figures, String> {
-    let mut task = start(rig, 1, 1)?.remove(0);
-    let mut histograms = [new_histogram(), new_histogram()];
-    for time in [rig.workload.warm_up, rig.workload.duration] {
-        histograms.fill_with(new_histogram);
-        let began = Instant::now();
-        while histograms[0].is_empty() || began.elapsed() < time {
-            for (histogram, time) in histograms.iter_mut().zip(sample(rig, &mut task)?) {
-                histogram.saturating_record(time.as_nanos() as u64);
-            }
-        }
-    }
-    let mut figures = vec![("samples".to_owned(), histograms[0].len() as f64)];
+pub fn latency(rig: &mut Rig<'_, '_>) -> Result<Figures, String> {
+    let &Workload { warm_up, duration, .. } = rig.scene.workload;
+    let task = start(rig, 1, 1)?.remove(0);
+    task.poll(rig.caller(task.connection + 1));
+    let mut viewing = Viewing { task, histograms: [new_histogram(), new_histogram()] };
+    rig.begin_phase(warm_up);
+    viewing.sample_for(rig, warm_up)?;
+    viewing.histograms.fill_with(new_histogram);
+    rig.begin_measuring()?;
+    viewing.sample_for(rig, duration)?;
+    let mut figures = vec![("samples".to_owned(), viewing.histograms[0].len() as f64)];
     for (label, share) in [("p50", 0.5), ("p99", 0.99)] {
-        for (name, histogram) in ["write_to_viewer", "publish_to_ack"].into_iter().zip(&histograms) {
+        for (name, histogram) in ["write_to_viewer", "publish_to_ack"].into_iter().zip(&viewing.histograms) {
             if let Some(nanos) = quantile(histogram, share) {
                 figures.push((format!("{name}_{label}_micros"), nanos as f64 / 1e3));
             }
@@ -80,40 +112,62 @@ pub fn latency(rig: &mut Rig<'_>) -> Result<Figures, String> {
     Ok(figures)
 }
 
-/// The time from a write to the viewer, which is on the next shard, and from a publish to its ack.
-fn sample(rig: &mut Rig<'_>, task: &mut Task) -> Result<[Duration; 2], String> {
-    task.poll(rig.caller(task.connection + 1));
-    rig.idle(SAMPLE_PAUSE)?;
-    let mut to_viewer = Duration::ZERO;
-    let written_at = Instant::now();
-    task.write(rig.sender(task.connection));
-    rig.receive(2, |answer, sender| {
-        if sender.connection == task.connection {
-            return check_uncut(answer).map(|()| true);
+impl Viewing {
+    fn sample_for(&mut self, rig: &mut Rig<'_, '_>, time: Duration) -> Result<(), String> {
+        // At a fixed rate, the schedule has the pauses.
+        let pause = if rig.scene.is_open_loop() { Duration::ZERO } else { SAMPLE_PAUSE };
+        let end = rig.books.now().saturating_add(time.as_nanos() as u64);
+        loop {
+            let now = rig.books.now();
+            let next_due = rig.books.meter.next_due();
+            rig.idle(next_due.map_or(pause, |due| Duration::from_nanos(due.saturating_sub(now))))?;
+            if let Some(due) = rig.books.meter.take_due(rig.books.now(), 1) {
+                self.sample(rig, due, pause)?;
+            }
+            let now = rig.books.now();
+            rig.books.meter.hold(now);
+            rig.books.meter.show_progress(now);
+            let is_over = if pause.is_zero() { next_due.is_none() } else { now >= end };
+            if is_over || interrupts::caught() {
+                return Ok(());
+            }
         }
-        to_viewer = written_at.elapsed();
-        task.view(answer)?;
-        if task.viewed < task.written {
+    }
+
+    fn sample(&mut self, rig: &mut Rig<'_, '_>, due: u64, pause: Duration) -> Result<(), String> {
+        let (Viewing { task, histograms }, written_at) = (self, Instant::now());
+        task.write(rig.sender(task.connection));
+        rig.receive(2, |answer, sender| {
+            if sender.connection == task.connection {
+                return check_uncut(answer).map(|()| true);
+            }
+            task.view(answer)?;
+            if task.viewed == task.written {
+                histograms[0].saturating_record(written_at.elapsed().as_nanos() as u64);
+                sender.books.answered(due, task.chunk_bytes);
+            }
             task.poll(sender);
-        }
-        Ok(task.viewed == task.written)
-    })?;
-    rig.idle(SAMPLE_PAUSE)?;
-    let published_at = Instant::now();
-    task.publish(rig.sender(task.connection));
-    rig.receive(1, |_, _| Ok(true))?;
-    Ok([to_viewer, published_at.elapsed()])
+            Ok(task.viewed == task.written)
+        })?;
+        rig.idle(pause)?;
+        let published_at = Instant::now();
+        task.publish(rig.sender(task.connection));
+        rig.receive(1, |_, _| Ok(true))?;
+        histograms[1].saturating_record(published_at.elapsed().as_nanos() as u64);
+        Ok(())
+    }
 }
 
 /// Creates the plain stream, and returns once the workers have so many jobs.
-fn start(rig: &mut Rig<'_>, count: usize, gather: usize) -> Result<Vec<Task>, String> {
-    let config = json!({ "name": "PLAIN", "subjects": ["plain.*"], "storage": "file" });
-    Client::connect(&rig.servers.nodes[0])?.api("STREAM.CREATE.PLAIN", &config)?;
+fn start(rig: &mut Rig<'_, '_>, count: usize, gather: usize) -> Result<Vec<Task>, String> {
+    let (name, plain) = (rig.scene.plain_stream(), format!("{}.plain", rig.scene.workload.prefix));
+    let config = json!({ "name": name, "subjects": [format!("{plain}.*")], "storage": "file" });
+    Client::connect(&rig.scene.nodes[0])?.api(&format!("STREAM.CREATE.{name}"), &config)?;
     rig.join(count)?;
     for number in 0..count {
         rig.caller(number).submit(number, b"");
     }
-    let chunk_bytes = rig.workload.payload.largest();
+    let chunk_bytes = rig.scene.workload.payload.largest();
     let lengths = if gather > 1 { vec![chunk_bytes.to_string(); gather].join(",") } else { String::new() };
     let mut tasks = Vec::new();
     rig.receive(2 * count, |message, sender| {
@@ -124,10 +178,11 @@ fn start(rig: &mut Rig<'_>, count: usize, gather: usize) -> Result<Vec<Task>, St
                 connection: sender.connection,
                 id: id.to_owned(),
                 run: header(message, RUN)?.to_owned(),
-                plain_subject: format!("plain.{id}"),
+                plain_subject: format!("{plain}.{id}"),
                 chunk_bytes,
                 payload: vec![b'x'; chunk_bytes * gather],
                 lengths: lengths.clone(),
+                due: 0,
                 written: 0,
                 viewed: 0,
                 cursor: String::new(),
@@ -138,23 +193,30 @@ fn start(rig: &mut Rig<'_>, count: usize, gather: usize) -> Result<Vec<Task>, St
     Ok(tasks)
 }
 
-/// Keeps one request of each task in flight, and returns how many were confirmed.
-fn saturate(rig: &mut Rig<'_>, tasks: &mut [Task], time: Duration, send: Send) -> Result<usize, String> {
-    let began = Instant::now();
-    let mut confirmed = 0;
-    for task in tasks.iter_mut() {
-        send(task, rig.sender(task.connection));
+impl Paced for Writers<'_> {
+    fn window(&self) -> usize {
+        self.tasks.len()
     }
-    rig.receive(tasks.len(), |answer, sender| {
+
+    fn under_way(&self) -> usize {
+        self.tasks.len() - self.idle.len()
+    }
+
+    fn send(&mut self, due: u64, rig: &mut Rig<'_, '_>) -> Result<(), String> {
+        let task = &mut self.tasks[self.idle.pop_front().expect("the window has room")];
+        task.due = due;
+        (self.send)(task, rig.sender(task.connection));
+        Ok(())
+    }
+
+    fn hear(&mut self, answer: &Delivery<'_>, sender: Sender<'_>) -> Result<(), String> {
         check_uncut(answer)?;
-        confirmed += 1;
-        let is_over = began.elapsed() >= time;
-        if !is_over {
-            send(&mut tasks[task_of(answer)?], sender);
-        }
-        Ok(is_over)
-    })?;
-    Ok(confirmed)
+        let task = self.tasks.get(task_of(answer)?).ok_or_else(|| unexpected("a confirmation", answer))?;
+        sender.books.answered(task.due, task.payload.len());
+        self.idle.push_back(task.index);
+        self.confirmed += 1;
+        Ok(())
+    }
 }
 
 fn check_uncut(answer: &Delivery<'_>) -> Result<(), String> {
@@ -198,7 +260,7 @@ impl Task {
     }
 
     fn poll(&self, mut sender: Sender<'_>) {
-        let fields = [(ID, self.id.as_str()), (CURSOR, &self.cursor), (WAIT, "30s")];
+        let fields = [(ID, self.id.as_str()), (CURSOR, &self.cursor), (WAIT, "60s")];
         sender.ask(Verb::Output, self.index, &fields, b"");
     }
 }

@@ -1,80 +1,126 @@
 //! The memory and the CPU time of a server whose tasks wait for a signal.
 
-use super::rig::{Figures, JOBS, Rig, header, id_of, task_of};
+use super::rig::{Figures, JOBS, Paced, Rig, Sender, header, task_of};
+use crate::dialect::nats::Delivery;
+use crate::interrupts;
 use crate::streams::unexpected;
 use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::headers::{DELAY, ID, SIGNAL, STEP, SUSPEND};
+use std::collections::HashMap;
 use std::ops::Range;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Tasks that are submitted and not yet suspended.
-const WINDOW: usize = 512;
-/// In place of a task's number, for the confirmation of a suspension.
-const SUSPENDED: usize = u32::MAX as usize;
+pub const WINDOW: usize = 512;
 const SUSPENSION: [(&str, &str); 4] =
     [("Ringbolt-Ack", "result"), (SUSPEND, "true"), (SIGNAL, "signal"), (DELAY, "720h")];
 
-pub fn measure(rig: &mut Rig<'_>, tasks: usize) -> Result<Figures, String> {
+/// A task is under way from its submission until its suspension is confirmed.
+struct Suspender {
+    tasks: Range<usize>,
+    /// When each task that is under way was due.
+    due: HashMap<usize, u64>,
+    receipts_owed: usize,
+    payload: Vec<u8>,
+}
+
+/// The first half of the tasks is the warm-up.
+pub fn measure(rig: &mut Rig<'_, '_>, tasks: usize, idle: Duration) -> Result<Figures, String> {
     rig.join(WINDOW)?;
-    let empty = resident_bytes(rig)?;
-    let empty_cpu = idle_cpu_percent(rig)?;
+    let (empty, empty_cpu) = (resident_bytes(rig)?, idle_cpu_percent(rig, idle)?);
+    rig.begin_phase(rig.scene.workload.duration);
     suspend(rig, 0..tasks / 2)?;
     let half = resident_bytes(rig)?;
+    rig.begin_measuring()?;
     suspend(rig, tasks / 2..tasks)?;
-    let full = resident_bytes(rig)?;
-    let full_cpu = idle_cpu_percent(rig)?;
-    let woken = wake_some(rig, tasks)?;
+    rig.end_phase();
+    if interrupts::caught() {
+        return Ok(Figures::new());
+    }
+    let (full, full_cpu) = (resident_bytes(rig)?, idle_cpu_percent(rig, idle)?);
+    let growth = |from: Option<f64>, tasks: usize| Some((full? - from?) / tasks as f64);
     let figures = [
-        ("tasks", tasks as f64),
+        ("tasks", Some(tasks as f64)),
         ("resident_bytes", full),
-        ("resident_bytes_per_task", (full - empty) / tasks as f64),
-        ("resident_bytes_per_task_of_second_half", (full - half) / tasks.div_ceil(2) as f64),
+        ("resident_bytes_per_task", growth(empty, tasks)),
+        ("resident_bytes_per_task_of_second_half", growth(half, tasks.div_ceil(2))),
         ("idle_cpu_percent", full_cpu),
         ("idle_cpu_percent_without_tasks", empty_cpu),
-        ("tasks_woken", woken as f64),
+        ("tasks_woken", Some(wake_some(rig, tasks)? as f64)),
     ];
-    Ok(figures.map(|(name, value)| (name.to_owned(), value)).into())
+    Ok(figures.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect())
 }
 
-fn resident_bytes(rig: &mut Rig<'_>) -> Result<f64, String> {
-    rig.idle(rig.workload.warm_up)?;
-    Ok(rig.usage()?.resident_bytes as f64)
+fn resident_bytes(rig: &mut Rig<'_, '_>) -> Result<Option<f64>, String> {
+    rig.idle(rig.scene.workload.warm_up)?;
+    Ok(rig.scene.usage().map(|usage| usage.resident_bytes as f64))
 }
 
-fn idle_cpu_percent(rig: &mut Rig<'_>) -> Result<f64, String> {
-    let before = rig.usage()?;
-    let began = Instant::now();
-    rig.idle(rig.workload.duration)?;
-    Ok(100.0 * rig.usage()?.since(&before).cpu_seconds / began.elapsed().as_secs_f64())
+fn idle_cpu_percent(rig: &mut Rig<'_, '_>, time: Duration) -> Result<Option<f64>, String> {
+    let (Some(before), began) = (rig.scene.usage(), Instant::now()) else { return Ok(None) };
+    rig.idle(time)?;
+    Ok(rig
+        .scene
+        .usage()
+        .map(|after| 100.0 * after.since(&before).cpu_seconds / began.elapsed().as_secs_f64()))
 }
 
-fn suspend(rig: &mut Rig<'_>, mut tasks: Range<usize>) -> Result<(), String> {
-    let payload = vec![b'x'; rig.workload.payload.largest()];
-    let confirmations = 2 * tasks.len();
-    for task in tasks.by_ref().take(WINDOW) {
-        rig.caller(task).submit(task, &payload);
+fn suspend(rig: &mut Rig<'_, '_>, tasks: Range<usize>) -> Result<(), String> {
+    let payload = vec![b'x'; rig.scene.workload.payload.largest()];
+    let mut suspender = Suspender { tasks, due: HashMap::new(), receipts_owed: 0, payload };
+    // A closed loop takes as long as it needs.
+    let time =
+        if rig.scene.is_open_loop() { rig.scene.workload.duration } else { Duration::from_nanos(u64::MAX) };
+    rig.pace(&mut suspender, time).and_then(|()| rig.drain(&mut suspender, 0))?;
+    match suspender.tasks.len() {
+        left if left == 0 || interrupts::caught() => Ok(()),
+        left => Err(format!("{left} tasks were not submitted in time: lower --rate")),
     }
-    rig.receive(confirmations, |message, mut sender| {
+}
+
+impl Paced for Suspender {
+    fn window(&self) -> usize {
+        WINDOW
+    }
+
+    fn under_way(&self) -> usize {
+        self.due.len().max(self.receipts_owed)
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
+    fn send(&mut self, due: u64, rig: &mut Rig<'_, '_>) -> Result<(), String> {
+        let task = self.tasks.next().expect("it is not exhausted");
+        rig.caller(task).submit(task, &self.payload);
+        self.due.insert(task, due);
+        self.receipts_owed += 1;
+        Ok(())
+    }
+
+    fn hear(&mut self, message: &Delivery<'_>, mut sender: Sender<'_>) -> Result<(), String> {
         if message.subscription == JOBS {
-            let ack = message.reply.ok_or_else(|| unexpected("a job", message))?;
-            sender.request(&String::from_utf8_lossy(ack), SUSPENDED, &SUSPENSION, &payload);
-            return Ok(false);
+            let task = header(message, ID)?.rsplit('-').next().and_then(|number| number.parse().ok());
+            let (task, ack) = task.zip(message.reply).ok_or_else(|| unexpected("a job", message))?;
+            sender.request(&String::from_utf8_lossy(ack), task, &SUSPENSION, &self.payload);
+        } else if sender.is_caller() {
+            self.receipts_owed = self.receipts_owed.saturating_sub(1);
+        } else {
+            let due = self.due.remove(&task_of(message)?).ok_or_else(|| unexpected("one answer", message))?;
+            sender.books.answered(due, self.payload.len());
         }
-        if task_of(message)? == SUSPENDED
-            && let Some(task) = tasks.next()
-        {
-            sender.submit(task, &payload);
-        }
-        Ok(true)
-    })
+        Ok(())
+    }
 }
 
 /// Shows that the tasks were suspended, by the second steps of as many as the workers have slots for.
-fn wake_some(rig: &mut Rig<'_>, tasks: usize) -> Result<usize, String> {
+fn wake_some(rig: &mut Rig<'_, '_>, tasks: usize) -> Result<usize, String> {
     let chosen = (0..tasks).step_by(tasks.div_ceil(WINDOW));
     let count = chosen.len();
     for task in chosen {
-        rig.caller(task).ask(Verb::Signal, task, &[(ID, &id_of(task))], b"");
+        let id = rig.scene.id_of(task);
+        rig.caller(task).ask(Verb::Signal, task, &[(ID, &id)], b"");
     }
     rig.receive(count, |message, _| Ok(message.subscription == JOBS && header(message, STEP)? == "2"))?;
     Ok(count)

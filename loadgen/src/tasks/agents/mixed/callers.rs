@@ -5,7 +5,7 @@ use crate::dialect::nats::Delivery;
 use crate::histogram::new_histogram;
 use crate::streams::unexpected;
 use crate::tasks::agents::history::Progress;
-use crate::tasks::agents::rig::{Sender, header, task_of};
+use crate::tasks::agents::rig::{Books, Sender, header, task_of};
 use crate::tasks::plan::Kind;
 use hdrhistogram::Histogram;
 use ringbolt_protocol::tasks::Verb;
@@ -28,7 +28,9 @@ pub struct Callers<'s> {
 }
 
 struct Call {
-    due: Instant,
+    since: Instant,
+    /// On the clock of the run's meter. A task that is woken at the end was counted before.
+    due: Option<u64>,
     awaited: Awaited,
 }
 
@@ -59,10 +61,10 @@ impl<'s> Callers<'s> {
     }
 
     pub fn oldest(&self) -> Option<(Member, Instant)> {
-        self.calls.first_key_value().map(|(&task, call)| (Member::top(task), call.due))
+        self.calls.first_key_value().map(|(&task, call)| (Member::top(task), call.since))
     }
 
-    pub fn submit(&mut self, due: Instant, mut sender: Sender<'_>) {
+    pub fn submit(&mut self, due: u64, mut sender: Sender<'_>) {
         let task = Member::top(self.submitted);
         let (verb, until, awaited) = match self.script.kind(task) {
             Kind::Output => (Verb::Submit, "", Awaited::Receipt),
@@ -71,7 +73,7 @@ impl<'s> Callers<'s> {
         };
         let (tenant, input) = (self.script.tenant(task), self.script.bytes(task, Content::Input));
         self.ask(task, verb, &[(TENANT, &tenant), (UNTIL, until)], &input, &mut sender);
-        self.calls.insert(task.task, Call { due, awaited });
+        self.calls.insert(task.task, Call { since: Instant::now(), due: Some(due), awaited });
         self.submitted += 1;
     }
 
@@ -79,7 +81,7 @@ impl<'s> Callers<'s> {
     pub fn wake(&mut self, mut sender: Sender<'_>) {
         if let Some((task, question)) = self.lasting.pop_front() {
             let awaited = self.signal(Member::top(task), &question, &mut sender);
-            self.calls.insert(task, Call { due: Instant::now(), awaited });
+            self.calls.insert(task, Call { since: Instant::now(), due: None, awaited });
         }
     }
 
@@ -94,11 +96,12 @@ impl<'s> Callers<'s> {
             Awaited::Output { viewed } => self.view(task, viewed, answer, &mut sender)?,
             Awaited::Question if self.script.kind(task) == Kind::Lasting => {
                 self.lasting.push_back((task.task, header(answer, QUESTION)?.to_owned()));
+                sender.books.meter.answered_untimed(sender.books.now(), 0);
                 return Ok(());
             }
             Awaited::Question => self.signal(task, header(answer, QUESTION)?, &mut sender),
             Awaited::SignalReceipt => self.wait(task, &mut sender),
-            Awaited::Result => return self.finish(task, call.due, answer),
+            Awaited::Result => return self.finish(task, call.due, answer, sender.books),
         };
         self.calls.insert(task.task, Call { awaited, ..call });
         Ok(())
@@ -117,7 +120,7 @@ impl<'s> Callers<'s> {
         }
         let has_ended = header(answer, STATE).is_ok();
         if header(answer, CUT).is_ok() || has_ended && viewed != CHUNKS {
-            return Err(unexpected(&format!("chunk {viewed} of task {}", task.id()), answer));
+            return Err(unexpected(&format!("chunk {viewed} of task {}", self.script.id(task)), answer));
         }
         if has_ended {
             return Ok(self.wait(task, sender));
@@ -137,19 +140,30 @@ impl<'s> Callers<'s> {
         Awaited::Result
     }
 
-    fn finish(&mut self, task: Member, due: Instant, answer: &Delivery<'_>) -> Result<(), String> {
+    fn finish(
+        &mut self,
+        task: Member,
+        due: Option<u64>,
+        answer: &Delivery<'_>,
+        books: &mut Books,
+    ) -> Result<(), String> {
         self.script.check((task, Content::Result), answer.payload, answer)?;
         let kind = self.script.kind(task);
         *self.finished.entry(kind).or_default() += 1;
         self.progress.add_tasks(if kind == Kind::Children { 1 + u64::from(CHILDREN) } else { 1 });
-        if kind == Kind::Plain {
-            self.latency.saturating_record(due.elapsed().as_nanos() as u64);
+        match due {
+            Some(due) if kind == Kind::Plain => {
+                self.latency.saturating_record(books.now().saturating_sub(due));
+                books.answered(due, answer.payload.len());
+            }
+            Some(_) => books.meter.answered_untimed(books.now(), answer.payload.len()),
+            None => {}
         }
         Ok(())
     }
 
     fn ask(&self, task: Member, verb: Verb, more: &[(&str, &str)], payload: &[u8], sender: &mut Sender<'_>) {
-        let id = task.id();
+        let id = self.script.id(task);
         let fields = [&[(ID, id.as_str())], more].concat();
         sender.request(&verb.subject(self.script.capability(task)), task.task as usize, &fields, payload);
     }

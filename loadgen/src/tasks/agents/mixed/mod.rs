@@ -5,17 +5,17 @@ mod script;
 mod workers;
 
 use super::history::{History, Progress};
-use super::rig::{Figures, JOBS, Rig};
-use crate::engine::Pacer;
+use super::rig::{Figures, JOBS, Paced, Rig, Scene, Sender};
+use crate::dialect::nats::Delivery;
 use crate::histogram::quantile;
+use crate::interrupts;
 use crate::link::PATIENCE;
 use crate::tasks::plan::Mix;
-use crate::tasks::queue::create_tasks;
-use crate::workload::Pacing;
-use crate::workload::Ramp;
+use crate::tasks::queue::{create_queue, set_up_tasks};
+use crate::workload::{Pacing, Workload};
 use callers::Callers;
 use script::Script;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use workers::{TASKS_MAX, Workers};
 
 /// A task needs several answers in a row, for each of which a disk may stall.
@@ -23,34 +23,49 @@ const TASK_PATIENCE: Duration = PATIENCE.saturating_mul(3);
 /// The suspended tasks that are woken at a time, at the end.
 const WAKE_WINDOW: usize = 256;
 
-struct Run<'r, 'p> {
-    rig: &'r mut Rig<'p>,
+struct Run<'r> {
+    script: &'r Script<'r>,
     callers: Callers<'r>,
     workers: Workers<'r>,
-    began: Instant,
-    /// None in a closed loop.
-    pacer: Option<Pacer>,
+    window: usize,
+    /// It also waits for the confirmations that only workers get.
+    is_settling: bool,
 }
 
-pub fn measure(rig: &mut Rig<'_>, mix: &Mix, history: &mut History) -> Result<Figures, String> {
-    let (plan, servers) = (rig.plan, rig.servers);
-    let (script, progress) = (Script::new(mix), Progress::default());
-    let workload = rig.workload;
-    create_tasks(plan, mix.max_age, &script.capabilities, &servers.nodes)?;
-    rig.serve(&script.capabilities, plan.prefetch as usize)?;
+pub fn capabilities(scene: &Scene<'_>, mix: &Mix) -> Vec<String> {
+    Script::new(mix, &scene.own, scene.is_shared).capabilities
+}
+
+pub fn measure(rig: &mut Rig<'_, '_>, mix: &Mix, history: &mut History) -> Result<Figures, String> {
+    let (scene, progress) = (rig.scene, Progress::default());
+    let (script, &Workload { warm_up, duration, pacing, .. }) =
+        (&Script::new(mix, &scene.own, scene.is_shared), scene.workload);
+    if !scene.is_shared {
+        set_up_tasks(scene.plan, mix.max_age, scene.nodes)?;
+    }
+    script.capabilities.iter().try_for_each(|capability| create_queue(capability, scene.nodes))?;
+    rig.serve(&script.capabilities, scene.plan.prefetch as usize)?;
     let mut run = Run {
-        rig,
-        callers: Callers::new(&script, &progress),
-        workers: Workers::new(&script, &progress),
-        began: Instant::now(),
-        pacer: mix.rate.map(|rate| Pacer::new(Ramp::constant(rate), 1.0, true, 0x9e37_79b9_7f4a_7c15)),
+        script,
+        callers: Callers::new(script, &progress),
+        workers: Workers::new(script, &progress),
+        window: if let Pacing::Closed { window } = pacing { window as usize } else { usize::MAX },
+        is_settling: false,
     };
-    run.submit_for(workload.warm_up)?;
+    rig.begin_phase(warm_up);
+    rig.pace(&mut run, warm_up).and_then(|()| rig.drain(&mut run, 0))?;
     run.callers.latency.reset();
-    history.record(servers, &progress, workload.duration, |time| run.submit_for(time))?;
-    run.settle()?;
+    rig.begin_measuring()?;
+    history.record(scene, &progress, |time| rig.pace(&mut run, time))?;
+    rig.stop_clock();
+    rig.drain(&mut run, 0)?;
+    rig.end_phase();
+    if interrupts::caught() {
+        return Ok(Figures::new());
+    }
+    run.settle(rig)?;
     if run.callers.submitted == 0 {
-        return Err("no task was submitted: raise --rate or --duration".to_owned());
+        return Err(format!("no task was submitted in {duration:?}: raise --rate or --duration"));
     }
 
     let mut figures = history.figures();
@@ -67,67 +82,51 @@ pub fn measure(rig: &mut Rig<'_>, mix: &Mix, history: &mut History) -> Result<Fi
     Ok(figures)
 }
 
-impl Run<'_, '_> {
-    fn submit_for(&mut self, time: Duration) -> Result<(), String> {
-        let end = self.began.elapsed().saturating_add(time);
-        loop {
-            let now = self.began.elapsed().min(end);
-            while let Some(due) = self.next_due(now) {
-                if self.callers.submitted == TASKS_MAX {
-                    return Err(format!("a run has at most {TASKS_MAX} tasks"));
-                }
-                self.callers.submit(self.began + due, self.rig.caller(self.callers.submitted as usize));
-            }
-            if now == end {
-                return Ok(());
-            }
-            let wake = self.pacer.as_ref().map_or(end, |pacer| Duration::from_nanos(pacer.next()).min(end));
-            self.turn(wake.saturating_sub(self.began.elapsed()))?;
-        }
-    }
-
-    fn next_due(&mut self, now: Duration) -> Option<Duration> {
-        let Some(pacer) = &mut self.pacer else {
-            let open = self.callers.open() as u64;
-            return matches!(self.rig.workload.pacing, Pacing::Closed { window } if open < window.into())
-                .then_some(now);
-        };
-        loop {
-            let due = Some(Duration::from_nanos(pacer.next())).filter(|&due| due <= now)?;
-            if pacer.advance() {
-                return Some(due);
-            }
-        }
-    }
-
+impl Run<'_> {
     /// Wakes the tasks that have stayed suspended, and waits for every result and confirmation.
-    fn settle(&mut self) -> Result<(), String> {
-        loop {
-            while self.callers.open() < WAKE_WINDOW && !self.callers.lasting.is_empty() {
-                self.callers.wake(self.rig.caller(self.callers.lasting.len()));
-            }
-            if self.callers.open() == 0 && self.workers.oldest().is_none() {
-                return Ok(());
-            }
-            self.turn(PATIENCE)?;
+    fn settle(&mut self, rig: &mut Rig<'_, '_>) -> Result<(), String> {
+        while !self.callers.lasting.is_empty() {
+            self.callers.wake(rig.caller(self.callers.lasting.len()));
+            rig.drain(self, WAKE_WINDOW)?;
+        }
+        self.is_settling = true;
+        rig.drain(self, 0)
+    }
+}
+
+impl Paced for Run<'_> {
+    fn window(&self) -> usize {
+        self.window
+    }
+
+    fn under_way(&self) -> usize {
+        self.callers.open() + usize::from(self.is_settling && self.workers.oldest().is_some())
+    }
+
+    fn send(&mut self, due: u64, rig: &mut Rig<'_, '_>) -> Result<(), String> {
+        if self.callers.submitted == TASKS_MAX {
+            return Err(format!("a run has at most {TASKS_MAX} tasks"));
+        }
+        self.callers.submit(due, rig.caller(self.callers.submitted as usize));
+        Ok(())
+    }
+
+    fn hear(&mut self, message: &Delivery<'_>, sender: Sender<'_>) -> Result<(), String> {
+        match sender.is_caller() {
+            true => self.callers.hear(message, sender),
+            false if message.subscription >= JOBS => self.workers.start(message, sender),
+            false => self.workers.hear(message, sender),
         }
     }
 
-    fn turn(&mut self, sleep: Duration) -> Result<(), String> {
-        let Run { rig, callers, workers, .. } = self;
-        let first_caller = rig.workers;
-        rig.turn(sleep, |message, sender| match sender.connection < first_caller {
-            true if message.subscription >= JOBS => workers.start(message, sender),
-            true => workers.hear(message, sender),
-            false => callers.hear(message, sender),
-        })?;
-        let mut oldest = callers.oldest().into_iter().chain(workers.oldest());
+    fn check(&self) -> Result<(), String> {
+        let mut oldest = self.callers.oldest().into_iter().chain(self.workers.oldest());
         match oldest.find(|(_, since)| since.elapsed() > TASK_PATIENCE) {
             Some((member, _)) => Err(format!(
                 "task {} is unfinished after {TASK_PATIENCE:?}, with {} in all: it is lost, or the rate is \
                  too high",
-                member.id(),
-                callers.open()
+                self.script.id(member),
+                self.callers.open()
             )),
             None => Ok(()),
         }

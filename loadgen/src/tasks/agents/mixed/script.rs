@@ -43,6 +43,10 @@ enum Choice {
 
 pub struct Script<'p> {
     mix: &'p Mix,
+    /// Unique to the run.
+    own: &'p str,
+    /// A run needs a tenant to delete its tasks from a running server.
+    tenants: u32,
     pub capabilities: Vec<String>,
     pattern: Pattern,
 }
@@ -56,19 +60,6 @@ impl Member {
         (1..=CHILDREN).map(move |child| Member { child, ..self })
     }
 
-    /// As long as the random ids of the clients, and for a child in their form.
-    pub fn id(self) -> String {
-        match self.child {
-            0 => format!("{:022}", self.task),
-            child => format!("{:022}-1-{child}", self.task),
-        }
-    }
-
-    pub fn parse(id: &str) -> Option<Member> {
-        let (task, child) = id.split_once("-1-").unwrap_or((id, "0"));
-        Some(Member { task: task.parse().ok()?, child: child.parse().ok().filter(|&n| n <= CHILDREN)? })
-    }
-
     /// Uniform in [0, 1), and independent for each choice.
     fn draw(self, choice: Choice) -> f64 {
         let key = u64::from(self.task) << 16 | u64::from(self.child);
@@ -77,9 +68,24 @@ impl Member {
 }
 
 impl<'p> Script<'p> {
-    pub fn new(mix: &'p Mix) -> Script<'p> {
-        let capabilities = (0..mix.capabilities).map(|number| format!("agent-{number}")).collect();
-        Script { mix, capabilities, pattern: Pattern::new(INPUT_BYTES_MAX) }
+    pub fn new(mix: &'p Mix, own: &'p str, is_shared: bool) -> Script<'p> {
+        let capabilities = (0..mix.capabilities).map(|number| format!("{own}-{number}")).collect();
+        let tenants = mix.tenants.max(is_shared.into());
+        Script { mix, own, tenants, capabilities, pattern: Pattern::new(INPUT_BYTES_MAX) }
+    }
+
+    /// As long as the random ids of the clients, and for a child in their form.
+    pub fn id(&self, Member { task, child }: Member) -> String {
+        match child {
+            0 => format!("{}-{task:010}", self.own),
+            child => format!("{}-{task:010}-1-{child}", self.own),
+        }
+    }
+
+    pub fn parse(&self, id: &str) -> Option<Member> {
+        let id = id.strip_prefix(self.own)?.strip_prefix('-')?;
+        let (task, child) = id.split_once("-1-").unwrap_or((id, "0"));
+        Some(Member { task: task.parse().ok()?, child: child.parse().ok().filter(|&n| n <= CHILDREN)? })
     }
 
     pub fn kind(&self, member: Member) -> Kind {
@@ -96,9 +102,11 @@ impl<'p> Script<'p> {
 
     /// Empty without tenants. A child has its parent's.
     pub fn tenant(&self, member: Member) -> String {
-        match f64::from(self.mix.tenants) {
+        match f64::from(self.tenants) {
             0.0 => String::new(),
-            tenants => format!("tenant-{}", (Member::top(member.task).draw(Choice::Tenant) * tenants) as u32),
+            tenants => {
+                format!("{}-{}", self.own, (Member::top(member.task).draw(Choice::Tenant) * tenants) as u32)
+            }
         }
     }
 
@@ -126,7 +134,9 @@ impl<'p> Script<'p> {
     ) -> Result<(), String> {
         match found == self.bytes(member, content) {
             true => Ok(()),
-            false => Err(unexpected(&format!("{content:?} of task {}", member.id()).to_lowercase(), message)),
+            false => {
+                Err(unexpected(&format!("{content:?} of task {}", self.id(member)).to_lowercase(), message))
+            }
         }
     }
 }
@@ -147,7 +157,6 @@ mod tests {
 
     fn mix() -> Mix {
         Mix {
-            rate: None,
             capabilities: 100,
             tenants: 1000,
             input_bytes: None,
@@ -160,7 +169,7 @@ mod tests {
     #[test]
     fn the_tasks_cover_all_capabilities_tenants_and_sizes_in_their_shares() {
         let mix = mix();
-        let script = Script::new(&mix);
+        let script = Script::new(&mix, "rb", false);
         let tasks = || (0..20_000).map(Member::top);
         assert_eq!(BTreeSet::from_iter(tasks().map(|task| script.capability(task))).len(), 100);
         assert_eq!(BTreeSet::from_iter(tasks().map(|task| script.tenant(task))).len(), 1000);
@@ -173,7 +182,7 @@ mod tests {
     #[test]
     fn the_content_of_another_task_or_place_is_a_fault() {
         let mix = mix();
-        let (script, task) = (Script::new(&mix), Member::top(7));
+        let (script, task) = (Script::new(&mix, "rb", false), Member::top(7));
         let message = Delivery { subject: b"a", subscription: 1, reply: None, headers: b"", payload: b"" };
         let is_result = |bytes: Vec<u8>| script.check((task, Content::Result), &bytes, &message).is_ok();
         assert!(is_result(script.bytes(task, Content::Result)));

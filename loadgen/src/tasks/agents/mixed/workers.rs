@@ -53,7 +53,7 @@ impl<'s> Workers<'s> {
     }
 
     pub fn start(&mut self, message: &Delivery<'_>, mut sender: Sender<'_>) -> Result<(), String> {
-        let member = Member::parse(header(message, names::ID)?).filter(|member| member.task < TASKS_MAX);
+        let member = self.script.parse(header(message, names::ID)?).filter(|member| member.task < TASKS_MAX);
         let (Some(member), Some(ack_subject)) = (member, message.reply) else {
             return Err(unexpected("a job of this run", message));
         };
@@ -61,7 +61,10 @@ impl<'s> Workers<'s> {
         if message.subscription != JOBS + self.script.capability_index(member) as u32
             || header(message, names::TENANT).unwrap_or_default() != self.script.tenant(member)
         {
-            return Err(unexpected(&format!("the capability and tenant of task {}", member.id()), message));
+            return Err(unexpected(
+                &format!("the capability and tenant of task {}", self.script.id(member)),
+                message,
+            ));
         }
         let is_woken = header(message, names::STEP).is_ok();
         let place = if is_woken { JOBS_PER_TASK - 1 } else { member.child.into() };
@@ -73,7 +76,7 @@ impl<'s> Workers<'s> {
             run: header(message, names::RUN)?.to_owned(),
         };
         if !self.delivered.enter(job.number) {
-            return Err(format!("a job of task {} was delivered again", member.id()));
+            return Err(format!("a job of task {} was delivered again", self.script.id(member)));
         }
         let sender = &mut sender;
         let awaited = match self.script.kind(member) {
@@ -124,8 +127,8 @@ impl<'s> Workers<'s> {
     fn spawn(&self, job: &Job, sender: &mut Sender<'_>) -> Awaited {
         for child in job.member.children() {
             let fields = [
-                (names::ID, &*child.id()),
-                (names::PARENT, &job.member.id()),
+                (names::ID, &*self.script.id(child)),
+                (names::PARENT, &self.script.id(job.member)),
                 (names::PARENT_CAPABILITY, self.script.capability(job.member)),
                 (names::PARENT_RUN, &job.run),
             ];
@@ -158,7 +161,12 @@ impl<'s> Workers<'s> {
                 self.ask(job, Verb::Children, &[], b"", sender);
                 return Ok(Awaited::Children);
             }
-            _ => return Err(unexpected(&format!("what task {} has waited for", job.member.id()), answer)),
+            _ => {
+                return Err(unexpected(
+                    &format!("what task {} has waited for", self.script.id(job.member)),
+                    answer,
+                ));
+            }
         }
         Ok(self.complete(job, "", sender))
     }
@@ -168,7 +176,7 @@ impl<'s> Workers<'s> {
         let page: Value = serde_json::from_slice(answer.payload).unwrap_or_default();
         let listed = page["tasks"].as_array().filter(|listed| listed.len() == usize::from(CHILDREN));
         parent.children().try_for_each(|child| {
-            let status = listed.into_iter().flatten().find(|status| status["id"] == child.id());
+            let status = listed.into_iter().flatten().find(|status| status["id"] == self.script.id(child));
             let result = status.map(|status| decoded(&status["result"])).unwrap_or_default();
             self.script.check((child, Content::Result), &result, answer)
         })
@@ -182,7 +190,7 @@ impl<'s> Workers<'s> {
     }
 
     fn ask(&self, job: &Job, verb: Verb, more: &[(&str, &str)], payload: &[u8], sender: &mut Sender<'_>) {
-        let id = job.member.id();
+        let id = self.script.id(job.member);
         let fields = [&[(names::ID, id.as_str()), (names::RUN, &job.run)], more].concat();
         let subject = verb.subject(self.script.capability(job.member));
         sender.request(&subject, job.number as usize, &fields, payload);
