@@ -23,6 +23,8 @@ const DEVIATIONS_MAX: f64 = 4.0;
 /// A backlog may grow by this time, or by this share of the run if that is more.
 const BACKLOG_SECONDS_MAX: f64 = 0.2;
 const BACKLOG_SHARE_MAX: f64 = 0.01;
+/// At a low constant rate, so many messages may be under way at the end without being a backlog.
+const IN_FLIGHT_MAX: f64 = 32.0;
 /// Short runs with a count check installations, also on busy hosts, so a smaller backlog only warns there.
 const COUNTED_BACKLOG_SECONDS_MAX: f64 = 0.5;
 /// Above this share of the response P99.9, the generator's own lateness explains the tail.
@@ -104,6 +106,9 @@ pub(crate) fn judge_load(
     }
     let mut run = judge(workload, address, &outcome, &[]);
     kind.clone_into(&mut run.workload.kind);
+    if crate::interrupts::caught() && !run.interrupted {
+        run.interrupt("interrupted before its last checks".to_owned());
+    }
     for reason in run.verdict.reasons.iter_mut().filter(|reason| reason.ends_with("deliveries were lost")) {
         *reason += ": the run got no answer for them, although the server may have stored them";
     }
@@ -150,7 +155,8 @@ fn verdict(
     if let (Pacing::Open { rate, poisson }, None) = (workload.pacing, workload.count) {
         let asked = mean_rate(rate, outcome);
         // The number of independent arrivals has its square root as standard deviation.
-        let chance = if poisson { DEVIATIONS_MAX / (asked * rates.seconds).max(1.0).sqrt() } else { 0.0 };
+        let arrivals = asked * rates.seconds / f64::from(workload.batch);
+        let chance = if poisson { DEVIATIONS_MAX / arrivals.max(1.0).sqrt() } else { 0.0 };
         let missed = rates.sent_per_second < (RATE_SHARE_MIN - chance) * asked;
         fail(missed, format!("sent {:.0} msg/s instead of the requested {asked:.0}", rates.sent_per_second));
     }
@@ -186,7 +192,8 @@ fn backlog(
         true => service(0.99) - service(0.01),
         false => rates.seconds * (1.0 - recorder.delivered_measured as f64 / due.max(1.0)),
     };
-    let chance = if poisson { rates.seconds * DEVIATIONS_MAX / due.max(1.0).sqrt() } else { 0.0 };
+    let by_chance = (DEVIATIONS_MAX * due.sqrt()).min(if poisson { f64::MAX } else { IN_FLIGHT_MAX });
+    let chance = rates.seconds * by_chance / due.max(1.0);
     let has_grown = seconds > BACKLOG_SECONDS_MAX.max(BACKLOG_SHARE_MAX * rates.seconds).max(chance);
     let response = |share| total.response.value_at_quantile(share) as f64 / 1e9;
     // A stall near the end leaves the median low, and a distant server delays all messages alike.

@@ -22,6 +22,10 @@ pub const PATIENCE: Duration = Duration::from_secs(20);
 /// In a failover drill, a node that is silent for so long is lost.
 pub const DRILL_PATIENCE: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// A server that limits the rate of connects closes one without an answer, and admits the next after a pause.
+const CLOSE_PAUSE: Duration = Duration::from_millis(100);
+const CLOSES_MAX: u32 = 3;
+const UNANSWERED: &str = "streams and tasks need a NATS port, such as 4222";
 pub const REFUSED: &str = "the server refused: ";
 /// A server that balances its connections needs at most six. Where the kernel assigns them at random, these
 /// all miss a shard once in 10^13 runs.
@@ -125,12 +129,21 @@ impl Link {
     pub fn open(node: &Endpoint, shard: Option<Shard>, ring: &mut Ring, slot: Slot) -> Result<Link, String> {
         let Shard { index, count } = shard.unwrap_or(Shard { index: 0, count: 1 });
         let mut open = || -> Result<Link, Box<dyn Error>> {
-            for _ in 0..ATTEMPTS_PER_SHARD * count {
+            let (mut attempts, mut closes) = (0, 0);
+            while attempts < ATTEMPTS_PER_SHARD * count {
                 let socket = TcpStream::connect_timeout(&node.address, node.patience)?;
                 socket.set_nodelay(true).and(socket.set_read_timeout(Some(node.patience)))?;
                 let (wire, spare) = (node.transport.wire(Dialect::Nats), Some(Vec::new()));
                 let mut link = Link { input: Vec::new(), slot, wire, plain: Vec::new(), spare };
-                let client_id = link.log_in(&socket, node)?;
+                let client_id = match link.log_in(&socket, node) {
+                    Err(error) if error.to_string().starts_with(UNANSWERED) && closes < CLOSES_MAX => {
+                        closes += 1;
+                        std::thread::sleep(CLOSE_PAUSE);
+                        continue;
+                    }
+                    client_id => client_id?,
+                };
+                attempts += 1;
                 if count == 1 || client_id.map(|id| shard_of(id, count)) == Some(index) {
                     ring.install(slot, socket.into())?;
                     ring.receive(slot)?;
@@ -186,10 +199,7 @@ impl Link {
             match socket.read(&mut buffer) {
                 Ok(0) => {
                     let causes = transport.closed_unanswered();
-                    return Err(format!(
-                        "streams and tasks need a NATS port, such as 4222; this was {causes}"
-                    )
-                    .into());
+                    return Err(format!("{UNANSWERED}; this was {causes}").into());
                 }
                 Ok(length) => self.unpack(&mut buffer[..length])?,
                 // Closing an io_uring instance interrupts the thread that used it.

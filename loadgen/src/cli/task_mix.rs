@@ -23,7 +23,7 @@ pub struct MixArgs {
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=10_000))]
     #[arg(help_heading = "Mixed")]
     capabilities: Option<u32>,
-    /// Number of tenants, or 0 for none [default: 1000]
+    /// Number of tenants, or 0 for none [default: 1000, or 10 with --address]
     #[arg(long, value_name = "N", help_heading = "Mixed")]
     tenants: Option<u32>,
     /// Shares of the kinds output, children, signal, timer and lasting; the rest is plain [default:
@@ -55,7 +55,7 @@ impl MixArgs {
         self.drift.map(|_| "drift").or(self.max_age.map(|_| "max-age"))
     }
 
-    pub fn mix(&self, payload: Option<u32>) -> Result<Mix, String> {
+    pub fn mix(&self, payload: Option<u32>, is_shared: bool) -> Result<Mix, String> {
         let max_age = self.max_age.unwrap_or(Duration::from_secs(120));
         if !(MAX_AGES[0]..=MAX_AGES[1]).contains(&max_age) {
             return Err(format!("--max-age must be from 10s to 10000h, not {max_age:?}"));
@@ -63,7 +63,8 @@ impl MixArgs {
         let shares = parse_shares(self.mix.as_deref().unwrap_or(SHARES));
         Ok(Mix {
             capabilities: self.capabilities.unwrap_or(100),
-            tenants: self.tenants.unwrap_or(1000),
+            // The deletion of each tenant reads all tasks of a running server.
+            tenants: self.tenants.unwrap_or(if is_shared { 10 } else { 1000 }),
             input_bytes: payload.map(|bytes| bytes as usize),
             shares: shares.map_err(|error| format!("--mix: {error}"))?,
             max_age,

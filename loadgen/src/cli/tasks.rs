@@ -282,7 +282,7 @@ impl TasksArgs {
             }
             Workload::Viewing => AgentLoad::Viewing,
             Workload::Suspended => AgentLoad::Suspended { tasks: tasks(1_000_000), idle: self.duration },
-            Workload::Mixed => AgentLoad::Mixed(self.mix.mix(self.payload)?),
+            Workload::Mixed => AgentLoad::Mixed(self.mix.mix(self.payload, !self.address.is_empty())?),
             _ => return Ok(None),
         };
         let others = [
@@ -295,7 +295,7 @@ impl TasksArgs {
             ("ramp", self.shared.has("ramp") && self.workload == Workload::Suspended),
             ("find-max", self.shared.has("find-max") && self.workload == Workload::Suspended),
         ];
-        let elsewhere = self.shared.other_than(&LOCAL_OPTIONS).or(self.address.first().map(|_| "address"));
+        let elsewhere = self.address.first().map(|_| "address").or(self.shared.other_than(&LOCAL_OPTIONS));
         if let Some((flag, other)) = self.mix.first_local().zip(elsewhere) {
             return Err(format!("--{flag} needs the run's own plain servers, and so excludes --{other}"));
         }

@@ -17,14 +17,19 @@ use serde_json::Value;
 use std::error::Error;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 const STREAM_NOT_FOUND: u64 = 10_059;
+/// More take so long that the user should know why the command has not ended.
+const QUIET_REMOVALS_MAX: usize = 50;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const POLL_PAUSE: Duration = Duration::from_micros(200);
 /// For a stalled node that holds requests of the run.
 const STALL_PATIENCE: Duration = Duration::from_secs(60);
+/// The server answers a deletion within 2 s.
+const ANSWER_TIME: Duration = Duration::from_secs(5);
 /// In this time, a node that has returned stores what it held.
 const LATE_REQUESTS_TIME: Duration = Duration::from_secs(1);
 
@@ -80,6 +85,10 @@ impl<'w> Leftovers<'w> {
         if std::mem::replace(&mut self.is_removed, true) {
             return None;
         }
+        let tenants = self.made.tenants.as_ref().map_or(0, |tenants| tenants.deletions().len());
+        if self.made.streams.len() + tenants > QUIET_REMOVALS_MAX {
+            tell("ringbolt-loadgen: removing the run's streams and tasks");
+        }
         let sessions = self.delete_sessions().map_err(|error| format!("MQTT sessions: {error}"));
         let stored = match self.has_unanswered_tasks && self.second_signal.is_some() {
             true => self.delete_behind_late_requests(),
@@ -116,13 +125,10 @@ impl<'w> Leftovers<'w> {
         returned.inspect_err(|_| self.made = all)
     }
 
-    /// A node that refuses connections has ended, and its sockets with it.
     fn await_node(&self, node: (&Address, &Transport), began: Instant) -> Result<(), String> {
-        let Address::Inet(address) = node.0 else { return Ok(()) };
+        let address = node.0;
         for attempt in 0.. {
-            let reached = TcpStream::connect_timeout(address, DRILL_PATIENCE).map(drop);
-            let has_ended = reached.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused);
-            match Asker::connect(self.workload, node).err().filter(|_| !has_ended) {
+            match Asker::connect(self.workload, node).err().filter(|_| !has_ended(address)) {
                 None => break,
                 Some(error) if error.contains(REFUSED) || began.elapsed() > STALL_PATIENCE => {
                     return Err(format!("{address} may store unanswered jobs when it returns ({error})"));
@@ -162,7 +168,16 @@ impl Drop for Leftovers<'_> {
     }
 }
 
-/// Removes the items through each node in turn, as long as one takes a connection and refuses nothing.
+/// A node that refuses connections has ended, and its sockets with it. A silent one may only be busy.
+fn has_ended(address: &Address) -> bool {
+    let reached = match address {
+        Address::Inet(address) => TcpStream::connect_timeout(address, DRILL_PATIENCE).map(drop),
+        Address::Unix(path) => UnixStream::connect(path).map(drop),
+    };
+    reached.is_err_and(|error| matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound))
+}
+
+/// Removes the items through each node in turn, as long as one of them runs and none refuses.
 fn insist<T>(
     workload: &Workload,
     address: &Address,
@@ -170,14 +185,12 @@ fn insist<T>(
     mut remove: impl FnMut(&mut Asker, &T) -> Result<(), Box<dyn Error>>,
 ) -> Result<(), String> {
     let nodes = Vec::from_iter(workload.nodes(address));
-    let (mut progress_at, mut unreachable) = (Instant::now(), 0);
+    let (mut progress_at, mut ended) = (Instant::now(), 0);
     for &node in nodes.iter().cycle() {
         if items.is_empty() {
             break;
         }
-        unreachable += 1;
         let removed = Asker::connect(workload, node).and_then(|mut asker| {
-            unreachable = 0;
             while let Some(item) = items.last() {
                 if let Err(error) = remove(&mut asker, item) {
                     // A stream without a leader must not keep the others.
@@ -190,7 +203,8 @@ fn insist<T>(
             Ok(())
         });
         if let Err(error) = removed {
-            if error.contains(REFUSED) || unreachable == nodes.len() || progress_at.elapsed() > PATIENCE {
+            ended = if has_ended(node.0) { ended + 1 } else { 0 };
+            if error.contains(REFUSED) || ended == nodes.len() || progress_at.elapsed() > PATIENCE {
                 return Err(error);
             }
             std::thread::sleep(RETRY_PAUSE);
@@ -222,10 +236,17 @@ impl Asker {
     /// Deletes in portions. Each answer has a cursor until the last.
     fn delete_tasks(&mut self, subject: &str, tenant: &str) -> Result<(), Box<dyn Error>> {
         let selector = format!("NATS/1.0\r\n{}: {tenant}\r\n{}: true\r\n", headers::TENANT, headers::CANCEL);
-        let mut cursor = String::new();
+        let (mut cursor, mut progress_at) = (String::new(), Instant::now());
         loop {
             self.probe.publish_headers(subject, &self.inbox, &format!("{selector}{cursor}\r\n"));
             let answer = self.answer()?;
+            match answer.get("waiting").filter(|cause| !cause.is_null() && **cause != false) {
+                Some(cause) if progress_at.elapsed() > PATIENCE => {
+                    return Err(format!("the deletion of the tenant {tenant} is held up: {cause}").into());
+                }
+                Some(_) => {}
+                None => progress_at = Instant::now(),
+            }
             match (answer.get("error"), answer["cursor"].as_str()) {
                 (Some(error), _) => return Err(format!("tenant {tenant}: {error}").into()),
                 (None, Some(next)) => cursor = format!("{}: {next}\r\n", headers::CURSOR),
@@ -236,7 +257,7 @@ impl Asker {
 
     fn answer(&mut self) -> Result<Value, Box<dyn Error>> {
         let began = Instant::now();
-        while began.elapsed() < DRILL_PATIENCE {
+        while began.elapsed() < ANSWER_TIME {
             if let Some(refusal) = self.probe.exchange()? {
                 return Err(format!("{REFUSED}{refusal}").into());
             }

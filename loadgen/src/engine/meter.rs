@@ -111,8 +111,14 @@ impl Stage<'_> {
 
     /// Ends the measured part, unless its time is over already.
     pub fn end(&self, meter: &Meter) {
+        self.end_before(meter, Duration::ZERO);
+    }
+
+    /// The same, without the last `silence`, in which the load has only waited for lost messages.
+    pub fn end_before(&self, meter: &Meter, silence: Duration) {
         self.shared.drivers[0].finish(&meter.recorder, self.now());
-        self.shared.ends_at.fetch_min(self.now(), Ordering::Relaxed);
+        let end = self.now().saturating_sub(silence.as_nanos() as u64).max(1);
+        self.shared.ends_at.fetch_min(end, Ordering::Relaxed);
         self.observed.wait();
     }
 

@@ -247,8 +247,11 @@ impl State {
 
     /// A closed loop would wait for ever for messages that a lost node has taken with it.
     pub fn write_off_if_stuck(&mut self, index: u32) {
-        let ((delivered, _), connection) = (self.deliveries(index), &mut self.connections[index as usize]);
-        if std::mem::replace(&mut connection.delivered_at_check, delivered) == delivered {
+        let ((delivered, expected), connection) =
+            (self.deliveries(index), &mut self.connections[index as usize]);
+        let is_stuck = std::mem::replace(&mut connection.delivered_at_check, delivered) == delivered;
+        // Messages that come although they were written off must not widen the window.
+        if is_stuck || delivered > expected {
             match &mut connection.role {
                 Role::Publisher(publisher) => publisher.expected = delivered,
                 Role::Requester(requester) => requester.expected = delivered,

@@ -1,9 +1,8 @@
 //! Atomic and fast batch publishing. Every acknowledgement is checked against what was sent.
 
 use super::client::{Client, Load, Session, unexpected};
-use super::drill::Resume;
 use super::plan::Batching;
-use super::store::Store;
+use super::store::{Resume, Store};
 use crate::dialect::nats::Delivery;
 use ringbolt_protocol::decimal;
 use serde_json::Value;
@@ -62,12 +61,16 @@ impl<'s> BatchPublisher<'s> {
         self.store.expect_last(client, self.start + self.acknowledged)
     }
 
+    /// Of the atomic batch behind so many messages.
+    fn id(&self, after: u64) -> String {
+        format!("{after}-{}", self.connection)
+    }
+
     fn send_group(&mut self, after: u64, session: &mut Session) {
         // The headers of an atomic batch, or the reply subject of a fast one.
         let mut control = Vec::from(match self.batching {
             Batching::Atomic => {
-                let id = self.start + after;
-                format!("NATS/1.0\r\nNats-Batch-Id: {id}-{}\r\nNats-Batch-Sequence: ", self.connection)
+                format!("NATS/1.0\r\nNats-Batch-Id: {}\r\nNats-Batch-Sequence: ", self.id(after))
             }
             Batching::Fast => format!("{}.", self.inbox),
         });
@@ -98,7 +101,11 @@ fn listen(session: &mut Session, size: u64, connection: u32) -> String {
     inbox
 }
 
-impl Resume for BatchPublisher<'_> {
+impl<'s> Resume<'s> for BatchPublisher<'s> {
+    fn acknowledged(&self) -> Vec<(&'s Store, u64)> {
+        vec![(self.store, self.start + self.acknowledged)]
+    }
+
     fn resume(&mut self, client: &mut Client) -> Result<u64, String> {
         let last = self.store.last(client)?;
         let gone = (self.start + self.acknowledged).saturating_sub(last);
@@ -129,7 +136,10 @@ impl Load for BatchPublisher<'_> {
         let before = if self.batching == Batching::Fast && !self.is_ending { 0 } else { self.start };
         let sequence = answer["seq"].as_u64().and_then(|seq| seq.checked_sub(before)).ok_or_else(wrong)?;
         let fits = match self.batching {
-            Batching::Atomic => answer["count"] == self.size && sequence == self.acknowledged + self.size,
+            Batching::Atomic => {
+                let is_next = answer["batch"] == self.id(self.acknowledged);
+                is_next && answer["count"] == self.size && sequence == self.acknowledged + self.size
+            }
             Batching::Fast if std::mem::take(&mut self.is_ending) => answer["count"] == self.acknowledged,
             Batching::Fast => answer["type"] == "ack" && answer["msgs"] == self.size,
         };

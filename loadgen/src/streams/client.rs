@@ -30,6 +30,10 @@ pub trait Load {
     fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String>;
     /// Nothing is owed to it.
     fn settled(&self) -> bool;
+    /// When its oldest unanswered request was sent, if later answers may overtake it.
+    fn waits_since(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// What a load sends with, and counts in.
@@ -242,6 +246,12 @@ impl Client {
             self.heard_at = now;
         } else if !came && Duration::from_nanos(now - self.heard_at) > self.patience {
             return Err(format!("no response for {:?}", self.patience));
+        }
+        if let Some(since) =
+            load.waits_since().filter(|&since| Duration::from_nanos(now - since) > self.patience)
+        {
+            self.heard_at = since;
+            return Err(format!("a request got no response for {:?}", self.patience));
         }
         if came { self.parse(load) } else { Ok(()) }
     }

@@ -1,11 +1,11 @@
 //! Consumers and watchers: every message once, in order, as it was written.
 
 use super::client::{ACKED, Client, Load, STORED, Session, number, unexpected};
-use super::drill::Resume;
 use super::plan::Consumer;
 use super::publish::Publisher;
-use super::store::{Keys, Store};
+use super::store::{Keys, Resume, Store};
 use crate::dialect::nats::Delivery;
+use crate::engine::Meter;
 use crate::interrupts;
 use crate::link::DRILL_PATIENCE;
 use serde_json::{Value, json};
@@ -63,6 +63,15 @@ pub fn read_back(client: &mut Client, store: &Store, range: RangeInclusive<u64>)
     let mut reader = Reader::create(client, store, Consumer::Ordered, range, 0)?;
     client.finish(&mut reader)?;
     reader.close(client)
+}
+
+/// Checks one message. Its consumer stays until the stream is deleted.
+pub fn read_one(client: &mut Client, store: &Store, sequence: u64) -> Result<(), String> {
+    let meter = std::mem::replace(&mut client.session.meter, Meter::unpaced());
+    let reader = Reader::create(client, store, Consumer::PullWithoutAck, sequence..=sequence, 1);
+    let read = reader.and_then(|mut reader| client.finish(&mut reader));
+    client.session.meter = meter;
+    read.map_err(|error| format!("an acknowledged message could not be read back: {error}"))
 }
 
 /// Delivery count, stream sequence and consumer sequence in `$JS.ACK.<stream>.<consumer>.…`.
@@ -221,7 +230,7 @@ impl Passes<'_> {
     }
 }
 
-impl Resume for Passes<'_> {
+impl Resume<'_> for Passes<'_> {
     fn resume(&mut self, client: &mut Client) -> Result<u64, String> {
         let last = self.store.last(client)?;
         let unfinished = self.reader.as_ref().filter(|reader| reader.next <= reader.last);
@@ -237,7 +246,11 @@ impl Watch<'_> {
     }
 }
 
-impl Resume for Watch<'_> {
+impl<'s> Resume<'s> for Watch<'s> {
+    fn acknowledged(&self) -> Vec<(&'s Store, u64)> {
+        self.publisher.acknowledged()
+    }
+
     /// The messages that the reader has not had by now count as lost.
     fn resume(&mut self, client: &mut Client) -> Result<u64, String> {
         let last = self.reader.store.last(client)?;

@@ -5,6 +5,8 @@
 //! a message that was acknowledged and is gone.
 
 use super::client::Client;
+use super::consume::read_one;
+use super::store::{Keys, Resume};
 use crate::interrupts;
 use crate::link::{DRILL_PATIENCE, Endpoint, REFUSED, fail_over};
 use std::time::Duration;
@@ -12,15 +14,9 @@ use std::time::Duration;
 /// A request to a lost leader gets no answer, and waiting for it would lengthen the outage.
 const QUESTION_TIME: Duration = Duration::from_millis(250);
 
-pub trait Resume {
-    /// Gives up what is unanswered, and prepares to go on with this new connection. Returns how many
-    /// acknowledged messages are gone. After an error, it is called again with another connection.
-    fn resume(&mut self, client: &mut Client) -> Result<u64, String>;
-}
-
 /// Lets `work` run the load for so long. An outage is in the client's meter, and the error says how the first
 /// began.
-pub fn survive<L: Resume>(
+pub fn survive<'s, L: Resume<'s>>(
     client: &mut Client,
     load: &mut L,
     nodes: &[Endpoint],
@@ -32,6 +28,7 @@ pub fn survive<L: Resume>(
     }
     let end = client.read_clock().saturating_add(time.as_nanos() as u64);
     let (mut node, mut first_cause, mut vanished) = (0, None, 0);
+    let mut before_outages = Vec::new();
     let patience = std::mem::replace(&mut client.patience, DRILL_PATIENCE);
     let ended = loop {
         let left = Duration::from_nanos(end.saturating_sub(client.read_clock()));
@@ -41,6 +38,7 @@ pub fn survive<L: Resume>(
             break Err(cause);
         }
         first_cause.get_or_insert(cause);
+        before_outages.extend(load.acknowledged());
         let (since, now) = (client.heard_at, client.read_clock());
         let has_node = !client.closed && answers(&nodes[node]);
         let lost = if has_node { "a stream's leader".to_owned() } else { nodes[node].address.to_string() };
@@ -59,14 +57,18 @@ pub fn survive<L: Resume>(
         }
         let now = client.read_clock();
         client.session.meter.recover(outage, now);
-        if now >= end || interrupts::caught() {
+        if left.is_zero() || interrupts::caught() {
             break Ok(());
         }
     };
     client.patience = patience;
     let Some(cause) = first_cause else { return ended };
+    // Later messages may have taken the sequences of those that are gone. A bucket has overwritten its own.
+    before_outages.retain(|(store, sequence)| store.keys == Keys::None && *sequence > 0);
+    let check =
+        |()| before_outages.iter().try_for_each(|&(store, sequence)| read_one(client, store, sequence));
     let gone = match vanished {
-        0 => ended.err().unwrap_or("every acknowledged message was still stored".to_owned()),
+        0 => ended.and_then(check).err().unwrap_or("every acknowledged message was still stored".to_owned()),
         _ => format!("{vanished} acknowledged messages were gone"),
     };
     Err(format!("the load broke off ({cause}), and {gone}"))

@@ -1,10 +1,10 @@
 //! Direct gets from a bucket in which each key was written once, or from a plain stream by sequence.
 
 use super::client::{Client, GOT, Load, Session, number, token, unexpected};
-use super::drill::Resume;
 use super::plan::Get;
-use super::store::{Keys, Store};
+use super::store::{Keys, Resume, Store};
 use crate::dialect::nats::Delivery;
+use std::collections::VecDeque;
 use std::ops::Range;
 
 pub struct Getter<'s> {
@@ -16,6 +16,10 @@ pub struct Getter<'s> {
     /// By token: when it was asked, and the sequences to come. Answers may overtake each other.
     requests: Vec<Option<(u64, Range<u64>)>>,
     free: Vec<u64>,
+    /// The tokens in the order of their requests, with the time of sending, from the oldest unanswered one.
+    sent: VecDeque<(u64, u64)>,
+    /// By token: when it was last sent.
+    sent_at: Vec<u64>,
     random: u64,
     api: String,
     subject: Vec<u8>,
@@ -30,7 +34,20 @@ impl<'s> Getter<'s> {
         };
         let api = format!("$JS.API.DIRECT.GET.{}", store.name);
         let (requests, free) = (vec![None; window as usize], (0..window).collect());
-        Getter { store, get, keys, count, requests, free, random: 0, subject: api.clone().into_bytes(), api }
+        let (sent, sent_at) = (VecDeque::new(), vec![0; window as usize]);
+        Getter {
+            store,
+            get,
+            keys,
+            count,
+            requests,
+            free,
+            sent,
+            sent_at,
+            random: 0,
+            subject: api.clone().into_bytes(),
+            api,
+        }
     }
 
     /// None if it is not what was due.
@@ -50,14 +67,19 @@ impl<'s> Getter<'s> {
         session.record(*asked_at, self.count, self.store.payload_bytes);
         *request = None;
         self.free.push(token);
+        self.sent_at[token as usize] = u64::MAX;
+        while self.sent.front().is_some_and(|&(token, at)| self.sent_at[token as usize] != at) {
+            self.sent.pop_front();
+        }
         Some(())
     }
 }
 
-impl Resume for Getter<'_> {
+impl Resume<'_> for Getter<'_> {
     fn resume(&mut self, client: &mut Client) -> Result<u64, String> {
         let last = self.store.last(client)?;
         self.requests.fill(None);
+        self.sent.clear();
         self.free = (0..self.requests.len() as u64).collect();
         Ok(self.keys.saturating_sub(last))
     }
@@ -84,6 +106,8 @@ impl Load for Getter<'_> {
             };
             session.send(&self.subject, Some((GOT, token)), body.as_bytes());
             self.requests[token as usize] = Some((due, first..first + self.count));
+            self.sent_at[token as usize] = session.now;
+            self.sent.push_back((token, session.now));
         }
         if self.free.is_empty() {
             session.meter.hold(session.now);
@@ -96,6 +120,10 @@ impl Load for Getter<'_> {
 
     fn settled(&self) -> bool {
         self.free.len() == self.requests.len()
+    }
+
+    fn waits_since(&self) -> Option<u64> {
+        self.sent.front().map(|&(_, at)| at)
     }
 }
 

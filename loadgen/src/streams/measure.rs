@@ -4,11 +4,11 @@ use super::batches::BatchPublisher;
 use super::checkpoints::Checkpoints;
 use super::client::{Client, Load};
 use super::consume::{Passes, Reader, Watch};
-use super::drill::{Resume, survive};
+use super::drill::survive;
 use super::get::Getter;
-use super::plan::{Consumer, Kind, Plan};
+use super::plan::{Consumer, Get, Kind, Plan};
 use super::publish::{Publisher, fill};
-use super::store::{Keys, Store};
+use super::store::{Keys, Resume, Store};
 use crate::engine::{self, Leftovers, Meter, Stage};
 use crate::interrupts;
 use crate::judge::judge_load;
@@ -49,6 +49,12 @@ pub(crate) fn measure(
         Ok((meter, ([fault, leftovers.remove()], checkpoints)))
     };
     let (outcome, (faults, checkpoints)) = engine::run_load(workload, pid, reporter, load)?;
+    let batch = match plan.kind {
+        Kind::Consume(_) | Kind::Get(Get::Key) => 1,
+        Kind::Get(Get::MultiLast) => plan.keys.unwrap_or(1),
+        _ => plan.batch,
+    };
+    let workload = &Workload { batch: batch as u32, ..workload.clone() };
     let mut run = judge_load(&plan.name, workload, address, outcome, faults);
     (run.workload.connections, run.workload.subscribers) = (1, 0);
     if run.usage.server.is_some() && usize::from(plan.replicas) > nodes.len() {
@@ -161,7 +167,7 @@ impl Run<'_, '_> {
     }
 
     /// Each request of the load has `batch` messages.
-    fn steady(&mut self, load: &mut (impl Load + Resume), batch: u64) -> Result<(), String> {
+    fn steady<'s>(&mut self, load: &mut (impl Load + Resume<'s>), batch: u64) -> Result<(), String> {
         let (&Workload { pacing, warm_up, .. }, nodes) = (self.workload, self.nodes);
         self.client.session.meter = Meter::new(pacing, batch, 0, self.client.read_clock(), warm_up);
         self.client.run(load, warm_up)?;

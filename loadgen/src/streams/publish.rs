@@ -1,8 +1,7 @@
 //! Publishing with a window: each message must be acknowledged in its turn, with its own sequence.
 
 use super::client::{Client, Load, STORED, Session, number, token, unexpected};
-use super::drill::Resume;
-use super::store::Store;
+use super::store::{Resume, Store};
 use crate::dialect::nats::Delivery;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
@@ -104,7 +103,11 @@ impl Writer<'_> {
     }
 }
 
-impl Resume for Publisher<'_> {
+impl<'s> Resume<'s> for Publisher<'s> {
+    fn acknowledged(&self) -> Vec<(&'s Store, u64)> {
+        self.writers.iter().map(|writer| (writer.store, writer.acknowledged)).collect()
+    }
+
     fn resume(&mut self, client: &mut Client) -> Result<u64, String> {
         let lasts = self.writers.iter().map(|writer| writer.store.last(client));
         lasts.collect::<Result<Vec<_>, _>>().map(|lasts| self.go_on_behind(&lasts))

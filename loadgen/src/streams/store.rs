@@ -38,6 +38,18 @@ pub struct Store {
     pattern: Pattern,
 }
 
+/// A load on stores that can go on after an outage.
+pub trait Resume<'s> {
+    /// The last acknowledged sequence of each stream that it writes to.
+    fn acknowledged(&self) -> Vec<(&'s Store, u64)> {
+        Vec::new()
+    }
+
+    /// Gives up what is unanswered, and prepares to go on with this new connection. Returns how many
+    /// acknowledged messages are gone. After an error, it is called again with another connection.
+    fn resume(&mut self, client: &mut Client) -> Result<u64, String>;
+}
+
 impl Store {
     /// On a server that the generator has for itself.
     pub fn new(place: u16, keys: Keys, payload_bytes: usize) -> Store {

@@ -246,6 +246,11 @@ impl<'p> Load<'p> {
         }
     }
 
+    /// How long the load has waited in vain at its end.
+    pub fn silence(&self) -> Duration {
+        Duration::from_nanos(if self.shortfall().is_some() { self.now() - self.active_at } else { 0 })
+    }
+
     /// The first stage that not all jobs have reached, and how many have not.
     pub fn shortfall(&self) -> Option<(&'static str, u64)> {
         let stages = [

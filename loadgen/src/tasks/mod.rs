@@ -20,7 +20,7 @@ use crate::judge::judge_load;
 use crate::link::Endpoint;
 use crate::progress::Reporter;
 use crate::result::RunResult;
-use crate::workload::Workload;
+use crate::workload::{Pacing, Workload};
 use connections::Connections;
 use load::{Figures, Load};
 use queue::{Names, Streams};
@@ -59,6 +59,9 @@ pub(crate) fn measure(
         }
     };
     run.workload.options = plan.options(is_shared);
+    if let Some(AgentLoad::Mixed(Mix { input_bytes: None, .. })) = plan.agents {
+        "200..65536".clone_into(&mut run.workload.payload);
+    }
     let listed = || Vec::from_iter(nodes.iter().map(|node| node.address.to_string())).join(", ");
     particulars.figures["servers"] = json!(plan.servers.clone().unwrap_or_else(listed));
     particulars.figures["builds"] = json!(run.builds);
@@ -125,8 +128,10 @@ fn drive<'p>(
     connections.is_drill = load.is_drill;
     let began = std::time::Instant::now();
     let worked = warmed.and_then(|()| work(&mut load, &mut connections, workload.duration));
-    let seconds = began.elapsed().as_secs_f64();
-    stage.end(&load.meter);
+    let silence = load.silence();
+    let seconds = began.elapsed().saturating_sub(silence).as_secs_f64().max(1e-6);
+    let is_closed = matches!(workload.pacing, Pacing::Closed { .. });
+    stage.end_before(&load.meter, if is_closed { silence } else { Duration::ZERO });
     let outcome = match (worked, load.first_wrong_answer.take()) {
         (Err(fault), Some(answer)) => Err(format!("{fault}; {answer}")),
         (Err(fault), None) | (Ok(()), Some(fault)) => Err(fault),

@@ -129,8 +129,13 @@ impl Plan {
             Some(AgentLoad::Output { tasks, gather }) => format!("{tasks} tasks, gather {gather}"),
             Some(AgentLoad::Viewing) => "1 task".to_owned(),
             Some(AgentLoad::Suspended { tasks, .. }) => format!("{tasks} tasks"),
-            Some(AgentLoad::Mixed(Mix { capabilities, tenants, shares, .. })) => {
-                format!("{capabilities} capabilities, {tenants} tenants, mix {shares:?}, prefetch {prefetch}")
+            Some(AgentLoad::Mixed(Mix { capabilities, tenants, shares, max_age, .. })) => {
+                let share = |(share, kind): &(f64, Kind)| format!("{kind:?}={share}").to_lowercase();
+                let shares = Vec::from_iter(shares.iter().map(share)).join(",");
+                let age = if is_shared { String::new() } else { format!(", max age {max_age:?}") };
+                format!(
+                    "{capabilities} capabilities, {tenants} tenants, mix {shares}, prefetch {prefetch}{age}"
+                )
             }
         };
         format!("{load}, {replicas} replicas{more}")

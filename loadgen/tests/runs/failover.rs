@@ -2,6 +2,7 @@
 
 use crate::connecting::streams;
 use crate::support::{Running, Secrets, await_true, words};
+use ringbolt_loadgen::outage::Outage;
 use ringbolt_loadgen::result::RunResult;
 use ringbolt_testkit::Server;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -219,6 +220,21 @@ fn readers_and_batch_publishers_go_on_without_their_node() {
             finished.stdout
         );
         assert!(!streams(&cluster.nodes[2]).contains("rb-"), "{}", finished.stderr);
+    }
+}
+
+/// The other requests of an open loop are answered meanwhile.
+#[test]
+fn an_outage_begins_when_a_request_was_lost_and_not_at_the_end_of_the_run() {
+    for load in ["kv-get --keys 50", "batch-atomic --batch 2"] {
+        let mut cluster = Cluster::start(false);
+        let mut running = cluster.store_load(&format!("streams {load} --rate 1k --leader n1"));
+        cluster.nodes[1].kill();
+        (0..7).for_each(|_| running.await_line(is_delivering));
+        let (run, finished) = running.interrupt();
+        let is_early = |outage: &Outage| outage.start_seconds < run.rates.seconds - 2.0;
+        assert!(run.outages.iter().all(is_early), "{}", finished.stdout);
+        assert_eq!(run.outages.is_empty(), run.counts.lost == 0, "{}", finished.stdout);
     }
 }
 

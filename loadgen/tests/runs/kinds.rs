@@ -130,7 +130,7 @@ fn the_highest_rate_is_not_above_what_the_server_delivers() {
     });
     let line = format!("{} --address {address} --find-max --slo 1m -r 1k --warm-up 0s -d 1500ms", KINDS[0]);
     let Finished { code, stderr, .. } = loadgen(&words(&line));
-    assert!(code == Some(2) && stderr.contains("no rate held: the server set the limit"), "{stderr}");
+    assert!(code == Some(2) && stderr.contains("no rate held") && stderr.contains("overloaded"), "{stderr}");
 }
 
 #[test]
@@ -235,6 +235,18 @@ fn a_run_that_cannot_clean_up_prints_the_commands() {
         stderr.contains("task delete-tenant rb") && stderr.contains("rm --force 'GROUP_task-rb"),
         "{stderr}"
     );
+}
+
+#[test]
+fn a_run_of_output_ends_before_it_displaces_the_output_of_others() {
+    let server = Server::start(&["--streams-file-bytes-max", "64MiB"]);
+    let line = format!("tasks output --address {} --tasks 8 --warm-up 0s", server.nats);
+    // The first output creates the stream.
+    saved(&format!("{line} --rate 20 -d 200ms"));
+    let (run, finished) = saved(&format!("{line} --payload 16384 -d 1m"));
+    assert!(run.verdict.reasons[0].contains("could displace"), "{}", finished.stdout);
+    assert!(run.counts.sent * 16384 <= 4 << 20, "{}", finished.stdout);
+    assert_nothing_is_left(&server);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! What stored output costs and how soon a viewer has it, beside plain publishes to a stream.
 
-use super::rig::{Figures, JOBS, Paced, Rig, Sender, header, task_of};
+use super::rig::{Figures, JOBS, OVERTIME_NANOS, Paced, Rig, Sender, header, task_of};
 use crate::dialect::nats::Delivery;
 use crate::histogram::{new_histogram, quantile};
 use crate::interrupts;
@@ -35,7 +35,7 @@ struct Task {
     cursor: String,
 }
 
-type Send = fn(&mut Task, Sender<'_>);
+type Send = fn(&mut Task, Sender<'_>) -> Result<(), String>;
 
 /// Each task has at most one request under way.
 struct Writers<'t> {
@@ -128,7 +128,7 @@ impl Viewing {
             rig.books.meter.hold(now);
             rig.books.meter.show_progress(now);
             let is_over = if pause.is_zero() { next_due.is_none() } else { now >= end };
-            if is_over || interrupts::caught() {
+            if is_over || now.saturating_sub(end) >= OVERTIME_NANOS || interrupts::caught() {
                 return Ok(());
             }
         }
@@ -136,7 +136,7 @@ impl Viewing {
 
     fn sample(&mut self, rig: &mut Rig<'_, '_>, due: u64, pause: Duration) -> Result<(), String> {
         let (Viewing { task, histograms }, written_at) = (self, Instant::now());
-        task.write(rig.sender(task.connection));
+        task.write(rig.sender(task.connection))?;
         rig.receive(2, |answer, sender| {
             if sender.connection == task.connection {
                 return check_uncut(answer).map(|()| true);
@@ -151,7 +151,7 @@ impl Viewing {
         })?;
         rig.idle(pause)?;
         let published_at = Instant::now();
-        task.publish(rig.sender(task.connection));
+        task.publish(rig.sender(task.connection))?;
         rig.receive(1, |_, _| Ok(true))?;
         histograms[1].saturating_record(published_at.elapsed().as_nanos() as u64);
         Ok(())
@@ -205,8 +205,7 @@ impl Paced for Writers<'_> {
     fn send(&mut self, due: u64, rig: &mut Rig<'_, '_>) -> Result<(), String> {
         let task = &mut self.tasks[self.idle.pop_front().expect("the window has room")];
         task.due = due;
-        (self.send)(task, rig.sender(task.connection));
-        Ok(())
+        (self.send)(task, rig.sender(task.connection))
     }
 
     fn hear(&mut self, answer: &Delivery<'_>, sender: Sender<'_>) -> Result<(), String> {
@@ -232,7 +231,8 @@ fn stamp(task: usize, chunk: usize) -> [u8; 16] {
 }
 
 impl Task {
-    fn write(&mut self, mut sender: Sender<'_>) {
+    fn write(&mut self, mut sender: Sender<'_>) -> Result<(), String> {
+        sender.take_room(self.payload.len() + self.lengths.len())?;
         let first = self.written.to_string();
         for chunk in self.payload.chunks_mut(self.chunk_bytes) {
             let stamp = stamp(self.index, self.written);
@@ -241,10 +241,12 @@ impl Task {
         }
         let fields = [(ID, self.id.as_str()), (RUN, &self.run), (CHUNK, &first), (LENGTHS, &self.lengths)];
         sender.ask(Verb::Write, self.index, &fields, &self.payload);
+        Ok(())
     }
 
-    fn publish(&mut self, mut sender: Sender<'_>) {
+    fn publish(&mut self, mut sender: Sender<'_>) -> Result<(), String> {
         sender.request(&self.plain_subject, self.index, &[], &self.payload);
+        Ok(())
     }
 
     fn view(&mut self, answer: &Delivery<'_>) -> Result<(), String> {

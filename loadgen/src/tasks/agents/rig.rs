@@ -6,7 +6,7 @@ use crate::engine::{Meter, Stage};
 use crate::host::ProcessUsage;
 use crate::interrupts;
 use crate::link::{Endpoint, PATIENCE};
-use crate::streams::{token, unexpected};
+use crate::streams::{Client, token, unexpected};
 use crate::tasks::connections::{Connections, Listener};
 use crate::tasks::plan::Plan;
 use crate::tasks::queue::create_queue;
@@ -16,9 +16,14 @@ use ringbolt_protocol::headers;
 use ringbolt_protocol::nats::client::encode;
 use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::headers::{ACK_WAIT, ID, TENANT};
-use ringbolt_protocol::tasks::subjects::{group_of, job_subject};
+use ringbolt_protocol::tasks::subjects::{OUTPUT_STREAM, group_of, job_subject};
+use serde_json::Value;
 use std::time::{Duration, Instant};
 
+/// For the requests that were due while the server stalled at the end of a phase.
+pub const OVERTIME_NANOS: u64 = 1_000_000_000;
+/// The stream of output needs less than this for a write, beside its chunks.
+const WRITE_OVERHEAD_BYTES: u64 = 256;
 const ANSWERS: u32 = 1;
 /// That of the first capability. The others follow.
 pub const JOBS: u32 = 2;
@@ -57,6 +62,8 @@ pub struct Books {
     pub meter: Meter,
     epoch: Instant,
     requests: u64,
+    /// The bytes of output that the run may still write.
+    output_room: u64,
 }
 
 pub struct Sender<'a> {
@@ -116,6 +123,16 @@ impl<'p> Scene<'p> {
         ProcessUsage::sum(&self.pids).filter(|_| !self.pids.is_empty())
     }
 
+    /// A full stream of output drops the oldest of any task, so a run leaves half of its free room to others.
+    fn output_room(&self) -> u64 {
+        let ask =
+            || Client::connect(&self.nodes[0])?.api(&format!("STREAM.INFO.{OUTPUT_STREAM}"), &Value::Null);
+        let free = self.is_shared.then(ask).and_then(Result::ok).and_then(|info| {
+            Some(info["config"]["max_bytes"].as_u64()?.saturating_sub(info["state"]["bytes"].as_u64()?))
+        });
+        free.map_or(u64::MAX, |bytes| bytes / 2)
+    }
+
     pub fn is_open_loop(&self) -> bool {
         matches!(self.workload.pacing, Pacing::Open { .. })
     }
@@ -140,7 +157,12 @@ impl<'p, 's> Rig<'p, 's> {
             Dialect::Nats.subscribe(ANSWERS, &inbox, None, connections.out(index));
         }
         await_cluster(scene.nodes, "linked")?;
-        let books = Books { meter: Meter::unpaced(), epoch: Instant::now(), requests: 0 };
+        let books = Books {
+            meter: Meter::unpaced(),
+            epoch: Instant::now(),
+            requests: 0,
+            output_room: scene.output_room(),
+        };
         Ok(Rig {
             scene,
             workers: places.len() / 2,
@@ -204,10 +226,13 @@ impl<'p, 's> Rig<'p, 's> {
             if !has_room(load) {
                 self.books.meter.hold(now);
             }
-            if now >= end || load.is_exhausted() || interrupts::caught() {
+            let is_over =
+                now >= end && (self.books.meter.next_due().is_none() || now - end >= OVERTIME_NANOS);
+            if is_over || load.is_exhausted() || interrupts::caught() {
                 return Ok(());
             }
-            let sleep = next_due.unwrap_or(end).min(end).saturating_sub(self.books.now());
+            let wake = next_due.unwrap_or(if now < end { end } else { end + OVERTIME_NANOS });
+            let sleep = wake.saturating_sub(self.books.now());
             self.turn(load, Duration::from_nanos(sleep), &mut active_at)?;
         }
     }
@@ -341,6 +366,17 @@ impl Sender<'_> {
 
     pub fn ask(&mut self, verb: Verb, task: usize, fields: &[(&str, &str)], payload: &[u8]) {
         self.request(&verb.subject(&self.scene.own), task, fields, payload);
+    }
+
+    /// Call this before each write of output.
+    pub fn take_room(&mut self, bytes: usize) -> Result<(), String> {
+        let left = self.books.output_room.checked_sub(bytes as u64 + WRITE_OVERHEAD_BYTES);
+        let error = || {
+            format!(
+                "more output could displace that of others in {OUTPUT_STREAM}: lower --rate or --duration"
+            )
+        };
+        left.map(|left| self.books.output_room = left).ok_or_else(error)
     }
 
     pub fn submit(&mut self, task: usize, input: &[u8]) {

@@ -85,7 +85,7 @@ impl<'s> Workers<'s> {
                 Awaited::Resume
             }
             Kind::Plain => self.complete(&job, "", sender),
-            Kind::Output => self.write(&job, 0, sender),
+            Kind::Output => self.write(&job, 0, sender)?,
             Kind::Children => self.spawn(&job, sender),
             Kind::Signal | Kind::Lasting => self.suspend(&job, (names::SIGNAL, "approval"), sender),
             Kind::Timer => self.suspend(&job, (names::DELAY, TIMER), sender),
@@ -101,7 +101,7 @@ impl<'s> Workers<'s> {
         let sender = &mut sender;
         let awaited = match awaited {
             Awaited::Write { written: CHUNKS } => self.complete(&job, &job.run, sender),
-            Awaited::Write { written } => self.write(&job, written, sender),
+            Awaited::Write { written } => self.write(&job, written, sender)?,
             Awaited::Spawns { left: 1 } => self.suspend(&job, (names::CHILDREN, "true"), sender),
             Awaited::Spawns { left } => Awaited::Spawns { left: left - 1 },
             Awaited::Resume => self.resume(&job, answer, sender)?,
@@ -115,13 +115,14 @@ impl<'s> Workers<'s> {
         Ok(())
     }
 
-    fn write(&self, job: &Job, first: u16, sender: &mut Sender<'_>) -> Awaited {
+    fn write(&self, job: &Job, first: u16, sender: &mut Sender<'_>) -> Result<Awaited, String> {
+        sender.take_room(CHUNK_BYTES * usize::from(CHUNKS_PER_WRITE))?;
         let written = first + CHUNKS_PER_WRITE;
         let chunks = (first..written).flat_map(|chunk| self.script.bytes(job.member, Content::Chunk(chunk)));
         let lengths = vec![CHUNK_BYTES.to_string(); CHUNKS_PER_WRITE.into()].join(",");
         let fields = [(names::CHUNK, &*first.to_string()), (names::LENGTHS, &lengths)];
         self.ask(job, Verb::Write, &fields, &Vec::from_iter(chunks), sender);
-        Awaited::Write { written }
+        Ok(Awaited::Write { written })
     }
 
     fn spawn(&self, job: &Job, sender: &mut Sender<'_>) -> Awaited {
