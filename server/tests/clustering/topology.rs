@@ -5,6 +5,7 @@ use crate::harness::cluster::{Kind, Node, await_interest, cluster, cluster_block
 use crate::harness::nats::Nats;
 use crate::harness::raw_nats::RawNats;
 use crate::harness::server::await_some;
+use serde_json::{Value, json};
 use std::net::TcpStream;
 
 fn mixed_cluster_with_leaves(other: Kind) -> Option<()> {
@@ -169,5 +170,26 @@ fn a_node_advertises_the_name_in_its_listen_address() {
             let (_, port) = address.rsplit_once(':').expect("a port");
             assert!(greeting.contains(&format!(r#""{member}":["localhost:{port}"]"#)), "{greeting}");
         }
+    }
+}
+
+#[test]
+fn clients_get_no_urls_until_a_route_has_formed() {
+    let websocket = "websocket { listen: \"127.0.0.1:-1\", no_tls: true }";
+    for kind in [Kind::Nats, RINGBOLT] {
+        let Some(node) = Node::member(kind, &[], websocket) else { continue };
+        let urls = || {
+            let greeting = RawNats::over(TcpStream::connect(&node.nats).unwrap()).read_past("\r\n");
+            let info: Value = serde_json::from_str(&greeting["INFO ".len()..]).expect("JSON");
+            info["connect_urls"].clone()
+        };
+        let varz = node.page("/varz");
+        assert!(urls().is_null(), "{kind:?}: {}", urls());
+        assert!(varz["connect_urls"].is_null() && varz["ws_connect_urls"].is_null(), "{kind:?}: {varz}");
+        let peer = Node::member(kind, &[&node], websocket).expect("the same kind");
+        await_some("both URLs", || (urls() == json!([node.nats, peer.nats])).then_some(()));
+        // Clients ignore an empty list, so only this one makes them forget the peer.
+        drop(peer);
+        await_some("its own URL", || (urls() == json!([node.nats])).then_some(()));
     }
 }

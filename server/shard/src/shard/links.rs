@@ -317,6 +317,9 @@ impl ShardState {
 
     fn change_view(&mut self, view: View, turn: &mut Turn<'_>) {
         let View { name, urls, clusters } = std::mem::replace(&mut self.bus.sinks.links.view, view.clone());
+        let [tcp, websocket] = &mut self.bus.sinks.links.has_had_peer_urls;
+        *tcp |= !view.urls.clients.is_empty();
+        *websocket |= !view.urls.websocket.is_empty();
         if view.clusters.iter().any(|cluster| !clusters.contains(cluster)) {
             self.for_each_link(|link, bus| link.gossip_clusters(bus, turn));
         }

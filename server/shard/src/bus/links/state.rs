@@ -21,6 +21,8 @@ pub struct Links {
     pub settings: Rc<LinkSettings>,
     pub server_name: String,
     pub view: View,
+    /// Whether a peer has ever announced a URL for TCP clients, and one for WebSocket clients.
+    pub has_had_peer_urls: [bool; 2],
     /// Since when an account lacks a leaf link on which the leadership of its streams depends.
     pub cut_off: BTreeMap<String, crate::base::ids::Nanos>,
     /// The links of all shards.
@@ -202,8 +204,17 @@ impl Links {
         self.settings.leaf_remotes.iter().any(|remote| is_named(&remote.account))
     }
 
-    /// The URLs for a client's `INFO`. A server that is leaving omits its own.
+    /// The URLs for a client's `INFO`. As in nats-server, there are none until a peer has announced one.
+    /// Afterwards the server's own remains, because clients ignore an empty list.
     pub fn connect_urls(&self, is_websocket: bool, is_leaving: bool) -> Vec<String> {
+        match self.has_had_peer_urls[usize::from(is_websocket)] {
+            true => self.cluster_urls(is_websocket, is_leaving),
+            false => Vec::new(),
+        }
+    }
+
+    /// The client URLs of all nodes. A server that is leaving omits its own.
+    pub fn cluster_urls(&self, is_websocket: bool, is_leaving: bool) -> Vec<String> {
         let Some(routes) = self.settings.routes.as_ref().filter(|routes| !routes.no_advertise) else {
             return Vec::new();
         };

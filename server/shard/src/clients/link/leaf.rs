@@ -43,7 +43,7 @@ impl LinkClient {
             client_id: self.sender.number,
             jetstream: bus.stream_hooks.is_some(),
             leafnode_urls: [listener.advertise.to_string()].into_iter().chain(others).collect(),
-            ws_connect_urls: if listener.no_advertise { Vec::new() } else { links.connect_urls(true, false) },
+            ws_connect_urls: if listener.no_advertise { Vec::new() } else { links.cluster_urls(true, false) },
             info_on_connect: true,
             ..self.own_info(bus)
         }
