@@ -35,6 +35,13 @@ impl LinkUrl {
         Ok(LinkUrl { scheme: scheme.to_ascii_lowercase(), url, path })
     }
 
+    /// Whether `text` has a port but no host, and is valid otherwise.
+    pub(super) fn lacks_host(text: &str) -> bool {
+        let after_scheme = text.find("://").map_or(0, |at| at + "://".len());
+        let (start, place) = text.split_at(text.rfind('@').map_or(after_scheme, |at| at + 1));
+        place.starts_with(':') && LinkUrl::parse(&format!("{start}host{place}"), 0).is_ok()
+    }
+
     pub fn is_websocket(&self) -> bool {
         matches!(&*self.scheme, "ws" | "wss")
     }
@@ -57,6 +64,16 @@ mod tests {
         ] {
             let LinkUrl { scheme, url, path } = LinkUrl::parse(text, 7422).expect(text);
             assert_eq!([scheme, url.user, url.password, url.endpoint.to_string(), path], parts);
+        }
+    }
+
+    #[test]
+    fn only_a_valid_port_without_a_host_counts_as_a_missing_host() {
+        for text in [":6240", "nats-route://:6240", "nats://a:p@w@:6240/"] {
+            assert!(LinkUrl::lacks_host(text), "{text}");
+        }
+        for text in ["", "nats://", "nats://:", "nats://:x", "nats://:p@hub:1", "::1", "[::1]:1", "hub:1"] {
+            assert!(!LinkUrl::lacks_host(text), "{text}");
         }
     }
 

@@ -46,7 +46,7 @@ impl Reader<'_> {
         links.settings.cluster_name = self.word("cluster_name");
         links.settings.isolates_leaves = self.is_yes("leaf_isolate");
         links.settings.default_domains = self.default_domains();
-        let mut routes = self.routes(tls.get(&Listener::Cluster));
+        let mut routes = self.routes(tls.get(&Listener::Cluster), &mut links.warnings);
         let names = self.urls("cluster_dns", ROUTE_PORT);
         links.discovery = self.discovery(cluster, &names);
         // A node that is dialled by address may present a certificate for one of these names.
@@ -132,8 +132,26 @@ impl Reader<'_> {
         }
     }
 
-    fn routes(&mut self, tls: Option<&TlsSettings>) -> (RouteSettings, DialOptions) {
-        let urls = self.urls("cluster_routes", ROUTE_PORT);
+    /// nats-server starts with a route that has no host, and never connects to it.
+    fn route_urls(&mut self, warnings: &mut Vec<String>) -> Vec<LinkUrl> {
+        let mut urls = Vec::new();
+        for (number, text) in (1..).zip(self.list("cluster_routes")) {
+            if LinkUrl::lacks_host(&text) {
+                warnings
+                    .push(format!("route {number} has no host and is not dialled: write nats://HOST:PORT"));
+            } else {
+                urls.extend(self.url("cluster_routes", number, &text, ROUTE_PORT));
+            }
+        }
+        urls
+    }
+
+    fn routes(
+        &mut self,
+        tls: Option<&TlsSettings>,
+        warnings: &mut Vec<String>,
+    ) -> (RouteSettings, DialOptions) {
+        let urls = self.route_urls(warnings);
         if urls.iter().any(|url| url.is_websocket() || url.is_secure() && tls.is_none()) {
             self.fail(
                 "cluster_routes",
@@ -357,13 +375,13 @@ impl Reader<'_> {
 
     pub(super) fn urls(&mut self, key: &str, default_port: u16) -> Vec<LinkUrl> {
         let texts = (1..).zip(self.list(key));
-        texts
-            .filter_map(|(number, text)| {
-                LinkUrl::parse(&text, default_port)
-                    .map_err(|error| self.fail(key, format!("entry {number}: {error}")))
-                    .ok()
-            })
-            .collect()
+        texts.filter_map(|(number, text)| self.url(key, number, &text, default_port)).collect()
+    }
+
+    fn url(&mut self, key: &str, number: usize, text: &str, default_port: u16) -> Option<LinkUrl> {
+        LinkUrl::parse(text, default_port)
+            .map_err(|error| self.fail(key, format!("entry {number}: {error}")))
+            .ok()
     }
 
     /// Port 0 stands for the listener's port.
