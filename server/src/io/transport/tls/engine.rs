@@ -1,9 +1,11 @@
 //! Server-side TLS for one connection, without I/O. Records are decrypted in place. Only a partial record is
-//! buffered, and its buffer grows with the bytes received, never with the length it claims.
+//! buffered, and its buffer is at most twice as large as the input received, whatever length it claims.
 
 use rustls::pki_types::CertificateDer;
 use rustls::server::UnbufferedServerConnection;
-use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus};
+use rustls::unbuffered::{
+    ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus, WriteTraffic,
+};
 use rustls::{Error, ProtocolVersion, ServerConfig};
 use std::fmt;
 use std::sync::Arc;
@@ -26,6 +28,9 @@ const RECORDS_AT_ONCE: usize = 128;
 /// The overhead per record, and space for pending messages before the first.
 const RECORD_EXTRA_BYTES: usize = 29;
 const FIRST_EXTRA_BYTES: usize = 64;
+/// See [`next_record_bytes`].
+const SHORT_RECORD_BYTES: usize = 64;
+const PAGE_BYTES: usize = 4096;
 
 pub struct Engine {
     connection: UnbufferedServerConnection,
@@ -120,7 +125,7 @@ impl Engine {
             progress = self.decrypt_buffered(plain, answer)?;
         }
         let (mut earlier, done) = std::mem::take(&mut self.deferred);
-        let is_new = earlier.is_empty();
+        let (is_new, received_bytes) = (earlier.is_empty(), received.len());
         let mut rest = if is_new {
             received
         } else {
@@ -144,6 +149,9 @@ impl Engine {
         }
         let left = tail.len();
         if are_all {
+            // Growing would copy the start of the record again. A peer must earn the space by sending.
+            let claimed = record_bytes(tail).filter(|&bytes| bytes <= 2 * received_bytes);
+            self.partial.reserve_exact(claimed.unwrap_or(0));
             self.partial.extend_from_slice(tail);
         } else {
             let deferred = if is_new { tail.to_vec() } else { earlier };
@@ -256,37 +264,26 @@ impl Engine {
         Ok(progress)
     }
 
-    fn write(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
+    fn write(&mut self, mut bytes: &[u8], out: &mut Vec<u8>) {
         if bytes.is_empty() {
             return;
         }
-        let records = bytes.len().div_ceil(PAYLOAD_BYTES_MAX);
-        let mut capacity = bytes.len() + records * RECORD_EXTRA_BYTES + FIRST_EXTRA_BYTES;
-        let written = self.when_writable(out, |traffic, out| {
-            let at = out.len();
-            loop {
-                out.resize(at + capacity, 0);
-                match traffic.encrypt(bytes, &mut out[at..]) {
-                    Ok(written) => {
-                        out.truncate(at + written);
-                        return true;
-                    }
-                    Err(EncryptError::InsufficientSize(more)) => capacity = more.required_size,
-                    Err(EncryptError::EncryptExhausted) => {
-                        out.truncate(at);
-                        return false;
-                    }
-                }
-            }
-        });
-        self.exhausted |= !written;
+        let records = bytes.len().div_ceil(PAYLOAD_BYTES_MAX) + 2;
+        out.reserve(bytes.len() + records * RECORD_EXTRA_BYTES + FIRST_EXTRA_BYTES);
+        // rustls writes only to initialized memory. Zeroing one record at a time leaves that in the cache.
+        while !bytes.is_empty() && !self.exhausted {
+            let length = next_record_bytes(bytes.len(), bytes.as_ptr().addr(), out.as_ptr_range().end.addr());
+            let (payload, rest) = bytes.split_at(length);
+            self.exhausted = !self.when_writable(out, |traffic, out| encrypt_record(traffic, payload, out));
+            bytes = rest;
+        }
     }
 
     /// Writes pending TLS messages, then calls `write`. Returns whether that succeeded.
     fn when_writable(
         &mut self,
         out: &mut Vec<u8>,
-        write: impl FnOnce(&mut rustls::unbuffered::WriteTraffic<'_, Data>, &mut Vec<u8>) -> bool,
+        write: impl FnOnce(&mut WriteTraffic<'_, Data>, &mut Vec<u8>) -> bool,
     ) -> bool {
         loop {
             // The buffer holds only an incomplete message, so this consumes no input.
@@ -302,6 +299,40 @@ impl Engine {
 }
 
 type Data = rustls::server::ServerConnectionData;
+
+/// How much of `left` bytes at the address `source` goes into a record at the address `target`.
+///
+/// rustls copies the plaintext into a new buffer, behind the record's head, and later that buffer to the
+/// target. Large buffers usually start at a page boundary. On AMD Zen 3 and 4, glibc's `memcpy` is 20 times
+/// slower if its destination lies up to 31 bytes further into a page than its source (glibc bug 30994). A
+/// short record moves both addresses past that range.
+pub(super) fn next_record_bytes(left: usize, source: usize, target: usize) -> usize {
+    let is_slow = |from: usize, to: usize| (1..32).contains(&(to.wrapping_sub(from) % PAGE_BYTES));
+    if left >= OWN_RECORD_BYTES_MIN && (is_slow(source, HEAD_BYTES) || is_slow(0, target)) {
+        SHORT_RECORD_BYTES
+    } else {
+        left.min(PAYLOAD_BYTES_MAX)
+    }
+}
+
+/// Appends one record. Returns false if the keys are exhausted.
+fn encrypt_record(traffic: &mut WriteTraffic<'_, Data>, payload: &[u8], out: &mut Vec<u8>) -> bool {
+    let (at, mut capacity) = (out.len(), payload.len() + RECORD_EXTRA_BYTES + FIRST_EXTRA_BYTES);
+    loop {
+        out.resize(at + capacity, 0);
+        match traffic.encrypt(payload, &mut out[at..]) {
+            Ok(written) => {
+                out.truncate(at + written);
+                return true;
+            }
+            Err(EncryptError::InsufficientSize(more)) => capacity = more.required_size,
+            Err(EncryptError::EncryptExhausted) => {
+                out.truncate(at);
+                return false;
+            }
+        }
+    }
+}
 
 /// Processes all complete records in `received`. Returns the number of bytes consumed.
 fn decrypt(

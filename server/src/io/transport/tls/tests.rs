@@ -2,6 +2,7 @@
 
 use super::acceptor::TlsAcceptor;
 use super::config::TlsConfig;
+use super::engine::next_record_bytes;
 use super::layer::{THROTTLED, TlsLayer};
 use crate::config::{ClientCertificates, HandshakeFirst, TlsSettings, TlsVersion};
 use crate::io::transport::layer::{Layer, Next, Unpacked};
@@ -196,6 +197,28 @@ fn records_of_any_length_arrive_in_both_directions_whatever_buffer_they_end_in()
 }
 
 #[test]
+fn output_arrives_from_any_address_with_few_extra_records() {
+    let (_, mut layer, mut client) = exchange(&fixture(|_| {}), &TLS13, whole);
+    let text: Vec<u8> = (0..80_000u32).map(|number| (number % 251) as u8).collect();
+    let page = text.as_ptr().align_offset(4096);
+    for shift in (4096 - 100..4096 + 10).chain([0, 2000]) {
+        let (part, mut packed) = (&text[page + shift..][..60_000], Vec::new());
+        layer.pack(&[part], &mut packed);
+        assert!(packed.len() <= part.len() + (4 + 4) * 22, "{shift}: {} bytes", packed.len());
+        assert!(client_receive(&mut client, &packed).expect("records") == part, "{shift}");
+    }
+}
+
+#[test]
+fn a_short_record_precedes_a_long_one_that_would_be_copied_slowly() {
+    let page = 7 << 12;
+    assert_eq!(next_record_bytes(50_000, page, page), 64, "the plaintext would move by the record's head");
+    assert_eq!(next_record_bytes(50_000, page + 900, page + 22), 64, "the record would move by 22 bytes");
+    assert_eq!(next_record_bytes(50_000, page + 64, page + 86), 16 << 10);
+    assert_eq!(next_record_bytes(1000, page, page), 1000);
+}
+
+#[test]
 fn very_many_records_of_one_read_are_opened_in_turns_and_in_order() {
     let fixture = fixture(|_| {});
     for (version, read_bytes) in [&TLS13, &TLS12].into_iter().flat_map(|it| [(it, 3001), (it, usize::MAX)]) {
@@ -298,6 +321,19 @@ fn partial_record_uses_only_its_received_size_and_has_no_deadline() {
     assert!(layer.deadline().is_none() && (7..64).contains(&layer.held_bytes()));
     assert_eq!(feed(&mut layer, Nanos(99 * SECOND), &record[7..], &mut into), Next::Peer);
     assert_eq!((into.plain.len(), layer.held_bytes()), (16 << 10, 0));
+}
+
+#[test]
+fn a_record_that_ends_a_large_read_gets_its_whole_buffer_at_once() {
+    let (_, mut layer, mut client) = exchange(&fixture(|_| {}), &TLS13, whole);
+    client.writer().write_all(&[b'x'; 32 << 10]).expect("two records");
+    let (records, mut into) = (client_output(&mut client), Unpacked::default());
+    for part in [&records[..20_000], &records[20_000..30_000]] {
+        assert_eq!(feed(&mut layer, Nanos(1), part, &mut into), Next::Peer);
+        assert_eq!(layer.held_bytes(), records.len() / 2);
+    }
+    assert_eq!(feed(&mut layer, Nanos(1), &records[30_000..], &mut into), Next::Peer);
+    assert_eq!((into.plain.len(), layer.held_bytes()), (32 << 10, 0));
 }
 
 #[test]
