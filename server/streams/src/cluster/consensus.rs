@@ -418,8 +418,12 @@ impl Consensus {
         self.node.tick();
     }
 
-    pub fn propose(&mut self, commands: Vec<u8>) {
-        self.node.propose(Vec::new(), commands).expect("this leader takes proposals");
+    pub fn propose(&mut self, commands: Bytes) {
+        let (msg_type, from) = (MessageType::MsgPropose, self.node.raft.id);
+        let entries = vec![Entry { data: commands, ..Entry::default() }].into();
+        self.node
+            .step(Message { msg_type, from, entries, ..Message::default() })
+            .expect("this leader takes proposals");
     }
 
     /// Starts a round of Raft's ReadIndex. `confirmed_round` is set to `round` once a quorum has responded.

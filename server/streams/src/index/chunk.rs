@@ -144,6 +144,27 @@ pub struct OpenBlock<'a> {
     pub end: usize,
 }
 
+/// What decides the capacity of a new block. A block that has too little or too much is copied later.
+#[derive(Clone, Copy, Debug)]
+pub struct BlockSizes {
+    pub block_size: usize,
+    pub chunk_bytes_max: usize,
+    /// The stream has just filled a chunk.
+    pub is_busy: bool,
+}
+
+impl BlockSizes {
+    /// The capacity of the block at `offset` in its chunk, if all its bodies have this `length`.
+    fn capacity(self, offset: usize, length: usize) -> usize {
+        // The first block grows with its contents, because most streams have little traffic.
+        if offset == 0 && !self.is_busy {
+            return length;
+        }
+        let room = (self.chunk_bytes_max + BODY_HEAD_BYTES).saturating_sub(offset);
+        length * self.block_size.div_ceil(length).min(room / length).max(1)
+    }
+}
+
 impl Summary {
     /// Counts an appended message, except for its deadline.
     #[inline]
@@ -334,22 +355,17 @@ impl Chunk {
     pub fn push(
         &mut self,
         entry: Entry,
-        block_size: usize,
+        sizes: BlockSizes,
         shared: Option<&Bytes>,
         write: impl FnOnce(&mut Vec<u8>),
     ) {
-        let offset = self.summary.bytes as usize;
+        let (offset, block_size) = (self.summary.bytes as usize, sizes.block_size);
         let length = BODY_HEAD_BYTES + entry.bytes;
         self.push_row(entry);
         let resident = self.resident.as_mut().expect("a row was pushed");
         if offset >= resident.blocks.len() * block_size {
             resident.shrink_last_block();
-            let capacity = match shared {
-                Some(_) => BODY_HEAD_BYTES,
-                // The first block grows with its contents, because most streams have little traffic.
-                None if offset == 0 => length,
-                None => block_size.next_multiple_of(length),
-            };
+            let capacity = if shared.is_some() { BODY_HEAD_BYTES } else { sizes.capacity(offset, length) };
             let block =
                 Block { offset, bytes: Vec::with_capacity(capacity).into(), recency: Cell::default() };
             resident.set_block(offset / block_size, Some(block));
@@ -459,4 +475,33 @@ pub fn is_intact(entry: Entry, body: &[u8]) -> bool {
 fn checksum(entry: Entry, hash: u64) -> [u8; 4] {
     let identity = XxHash3_64::oneshot([entry.sequence, entry.time].map(u64::to_le_bytes).as_flattened());
     ((hash ^ identity) as u32).to_le_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_blocks_of_a_busy_stream_neither_grow_nor_shrink() {
+        let sizes = BlockSizes { block_size: 28 << 10, chunk_bytes_max: 64 << 10, is_busy: true };
+        let first_block = |chunk: &Chunk| chunk.loaded().block(0).expect("a block").bytes.copied.capacity();
+        for bytes in [100, 1 << 10, 4 << 10, 16 << 10] {
+            let (mut chunk, payload) = (Chunk::default(), vec![7; bytes]);
+            let entry = |sequence| Entry { sequence, time: 1, subject: 0, flags: 0, bytes, ttl_seconds: 0 };
+            while chunk.summary.bytes as usize + bytes <= sizes.chunk_bytes_max {
+                let entry = entry(chunk.summary.end);
+                chunk.push(entry, sizes, None, |out| {
+                    assert!(out.capacity() - out.len() >= BODY_HEAD_BYTES + bytes, "{bytes}: it grows");
+                    write_body(entry, &[], &payload, out);
+                });
+            }
+            let before = chunk.loaded().block_bytes;
+            chunk.seal();
+            assert_eq!(chunk.loaded().block_bytes, before, "{bytes}: it shrinks");
+
+            let (mut quiet, sizes) = (Chunk::default(), BlockSizes { is_busy: false, ..sizes });
+            quiet.push(entry(1), sizes, None, |out| write_body(entry(1), &[], &payload, out));
+            assert_eq!(first_block(&quiet), BODY_HEAD_BYTES + bytes);
+        }
+    }
 }

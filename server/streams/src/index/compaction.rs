@@ -25,6 +25,7 @@ impl Messages {
             Some((previous, _)) => (previous, self.chunks.remove(previous)),
             None => (summary.first_sequence(), Box::default()),
         };
+        let sizes = self.block_sizes(false);
         for row in summary.live() {
             let (body, shared) = match bodies {
                 Some(bodies) => (&bodies[resident.page.span(row)], None),
@@ -41,7 +42,7 @@ impl Messages {
             }
             // The checksum is copied too, so that damage remains detectable. A shared buffer is given up,
             // because the rest of it may hold an erased message.
-            new.push(resident.page.entry(row), self.block_size, None, |out| {
+            new.push(resident.page.entry(row), sizes, None, |out| {
                 out.extend_from_slice(body);
                 if let Some(message) = shared {
                     out.extend_from_slice(message);

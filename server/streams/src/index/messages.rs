@@ -1,6 +1,6 @@
 //! Adds, finds and removes a stream's messages by sequence.
 
-use super::chunk::{self, Chunk, PagePlace, RESIDENT, ROWS_MAX, Resident};
+use super::chunk::{self, BlockSizes, Chunk, PagePlace, RESIDENT, ROWS_MAX, Resident};
 use super::chunks::Chunks;
 use super::occurrences::Occurrences;
 use super::page::{Entry, HAS_HEADERS, NAMED, Page};
@@ -237,7 +237,7 @@ impl Messages {
         let flags = message.flags | if headers.is_empty() { 0 } else { HAS_HEADERS };
         let bytes = headers.len() + payload.len();
         budget.charge_bytes(bytes + subject.len());
-        let key = self.open_chunk(sequence, bytes, budget);
+        let (key, is_busy) = self.open_chunk(sequence, bytes, budget);
         let is_named = self.has_named_rows() && self.name_next_row(key, &message);
         let number = if is_named { NAMED } else { self.subjects.intern(subject) };
         let entry = Entry { sequence, time, subject: number, flags, bytes, ttl_seconds };
@@ -245,8 +245,9 @@ impl Messages {
         self.versions += 1;
         let buffer = self.command_buffer.as_ref().filter(|_| self.shares(payload));
         let shared = buffer.and_then(|buffer| shared_buffer::share(buffer, headers, payload));
+        let sizes = self.block_sizes(is_busy);
         self.chunks.change(key, |chunk| {
-            chunk.push(entry, self.block_size, shared.as_ref(), |out| match &shared {
+            chunk.push(entry, sizes, shared.as_ref(), |out| match &shared {
                 Some(whole) => chunk::write_head(entry, headers.len(), whole, out),
                 None => chunk::write_body(entry, headers, payload, out),
             });
@@ -278,9 +279,9 @@ impl Messages {
         self.chunks.insert(key, chunk);
     }
 
-    /// Returns the key of the chunk that takes the next message.
-    fn open_chunk(&mut self, sequence: u64, bytes: usize, budget: &mut Budget) -> u64 {
-        let mut page = Page::default();
+    /// Returns the key of the chunk that takes the next message, and whether it is new because the last is full.
+    fn open_chunk(&mut self, sequence: u64, bytes: usize, budget: &mut Budget) -> (u64, bool) {
+        let (mut page, mut follows_full) = (Page::default(), false);
         if let Some((key, last)) = self.chunks.last() {
             let summary = &last.summary;
             let length = summary.bytes as usize;
@@ -293,9 +294,10 @@ impl Messages {
                 return self.open_chunk(sequence, bytes, budget);
             }
             if fits && !last.is_sealed {
-                return key;
+                return (key, false);
             }
             if !last.is_sealed {
+                follows_full = length > self.block_size;
                 page = Page::after(&last.loaded().page);
                 self.chunks.change(key, Chunk::seal);
             }
@@ -304,7 +306,11 @@ impl Messages {
             sequence,
             Box::new(Chunk { resident: Some(Resident::new(page)), ..Chunk::default() }),
         );
-        sequence
+        (sequence, follows_full)
+    }
+
+    pub(super) fn block_sizes(&self, is_busy: bool) -> BlockSizes {
+        BlockSizes { block_size: self.block_size, chunk_bytes_max: self.chunk_bytes_max, is_busy }
     }
 
     /// Removes a message that was looked up in this turn.

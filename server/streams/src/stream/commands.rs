@@ -138,6 +138,20 @@ impl Commands {
         encoded
     }
 
+    /// The full encoding for a Raft entry. From then on a long one is shared with that entry, so that neither
+    /// Raft nor a flush keeps a copy.
+    pub fn seal(&mut self) -> Bytes {
+        if self.shared.is_some() || self.copied.len() < BLOCK_BYTES {
+            return self.to_vec().into();
+        }
+        let copied = std::mem::take(&mut self.copied);
+        // Raft's tail and the cache count an entry by its length, and allow no more unused capacity.
+        let is_tight = copied.capacity() <= copied.len() + copied.len() / 8;
+        let entry = if is_tight { Bytes::from(copied) } else { Bytes::copy_from_slice(&copied) };
+        *self = Commands::of_entry(&entry);
+        entry
+    }
+
     /// Copies the shared buffers into the outline, and returns it.
     pub fn join(&mut self) -> &[u8] {
         if self.shared.is_some() {
@@ -151,6 +165,19 @@ impl Commands {
 mod tests {
     use super::*;
     use crate::machine::command::TaskRecords;
+
+    #[test]
+    fn a_sealed_entry_takes_the_buffer_unless_much_of_it_is_unused() {
+        for (capacity, is_taken) in [(80_000, true), (90_000, true), (90_001, false)] {
+            let mut commands = Commands::from(Vec::with_capacity(capacity));
+            commands.end().resize(80_000, 7);
+            let buffer = commands.outline().as_ptr();
+            let entry = commands.seal();
+            assert_eq!(entry.as_ptr() == buffer, is_taken, "{capacity}");
+            assert!(entry == [7; 80_000][..] && commands.length() == entry.len());
+            assert!(std::ptr::eq(commands.outline(), &entry[..]));
+        }
+    }
 
     #[test]
     fn sharing_does_not_change_the_encoding() {

@@ -380,7 +380,7 @@ impl Log {
 
     /// Seals the leader's next batch and returns its commands for Raft. Returns `None` if there is no such
     /// batch, if it lacks its totals, or if it is the last and `may_wait` for more commands.
-    pub fn seal(&mut self, term: u64, may_wait: bool) -> Option<Vec<u8>> {
+    pub fn seal(&mut self, term: u64, may_wait: bool) -> Option<Bytes> {
         let position = self.sealed();
         self.batches.get(position).filter(|batch| !batch.lacks_totals)?;
         let unsealed = &mut self.replicated().unsealed;
@@ -388,7 +388,7 @@ impl Log {
         let batch = &mut self.batches[position];
         batch.term = term;
         batch.need = Need::Sync;
-        Some(batch.commands.to_vec())
+        Some(batch.commands.seal())
     }
 
     /// Drops the waiters of API calls, mirrors and sources. Publishers still get a reply if their entry
