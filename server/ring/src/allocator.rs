@@ -6,6 +6,7 @@ use libmimalloc_sys as mi;
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::c_void;
 use std::ptr;
+use std::time::Duration;
 
 /// The minimum alignment of every mimalloc block.
 const WORD_BYTES: usize = size_of::<usize>();
@@ -106,6 +107,17 @@ pub fn reserve_sparingly() {
     }
 }
 
+/// `mi_option_purge_delay`, in milliseconds, which the bindings do not name.
+const PURGE_DELAY: mi::mi_option_t = 15;
+
+/// Sets how long free pages wait for [`purge_free_pages`] before the allocator purges them by itself, unless
+/// `MIMALLOC_PURGE_DELAY` is set. Call it before other threads start.
+#[doc(hidden)]
+pub fn delay_purges(delay: Duration) {
+    // SAFETY: this only sets an option, and no other thread reads it yet.
+    unsafe { mi::mi_option_set_default(PURGE_DELAY, delay.as_millis() as std::ffi::c_long) }
+}
+
 /// Returns the calling thread's empty pages to the allocator.
 pub fn collect_free_pages() {
     // SAFETY: any thread may call these functions at any time, and no heap is deleted.
@@ -135,6 +147,12 @@ mod tests {
     fn the_option_for_the_size_of_arenas_has_its_number() {
         // SAFETY: this only reads an option. No other has the default of 1 GiB.
         assert_eq!(unsafe { mi::mi_option_get(ARENA_RESERVE) }, 1 << 20);
+    }
+
+    #[test]
+    fn the_option_for_the_delay_of_purges_has_its_number() {
+        // SAFETY: this only reads an option. Its neighbours have the default 0.
+        assert_eq!(unsafe { mi::mi_option_get(PURGE_DELAY) }, 1000);
     }
 
     #[test]

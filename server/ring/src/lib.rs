@@ -32,7 +32,7 @@ mod uring;
 
 pub use address::{Address, UNIX_PATH_BYTES_MAX};
 pub use adopt::adopt;
-pub use allocator::{Allocator, collect_free_pages, purge_free_pages, reserve_sparingly};
+pub use allocator::{Allocator, collect_free_pages, delay_purges, purge_free_pages, reserve_sparingly};
 pub use backend::{Backend, has_direct_descriptors, uring_unavailable};
 pub use buffers::{BufferRingConfig, LentBuffer, ReceivedBuffer};
 pub use completion::{AcceptOutcome, Completion, ReceiveOutcome};

@@ -4,6 +4,7 @@ mod answers;
 mod clients;
 mod consumer_features;
 mod discovery;
+mod memory;
 mod monitoring;
 mod operations;
 mod publishing;

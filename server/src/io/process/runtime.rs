@@ -81,7 +81,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     let admin = admin.map(|listener| spawn_admin(listener, &admin_state)).transpose()?;
     let mut stores = recover(config, store, &identity)?.into_iter();
     let (verified, options) = (&Arc::new(VerifiedSecrets::default()), ShardOptions::new(config));
-    let (offloads, handshakes) = start_threads(config, &wakers, verified, &acceptors, control)?;
+    let (offloads, handshakes) = start_threads(config, &wakers, verified, &acceptors, control, &counters)?;
     let (mut handshakes, captures) = (handshakes.into_iter(), captures(config, limits.shards)?);
     let ((report, reports), (ended, stopped), pins) = (mpsc::channel(), mpsc::channel(), pins(config)?);
     let (interest, mut hand_overs) = (SharedIndex::new(seeds.hash), hand_overs(config, limits).into_iter());
@@ -228,6 +228,7 @@ fn start_threads(
     verified: &Arc<VerifiedSecrets>,
     acceptors: &TlsAcceptors,
     control: Arc<ControlChannels>,
+    counters: &[Arc<SharedCounters>],
 ) -> Result<(Vec<PoolEndpoint>, Vec<HandshakePool>), RunError> {
     let verifier = Arc::clone(verified);
     let check = move |verification: &Verification| {
@@ -240,7 +241,13 @@ fn start_threads(
     let handshakes = handshake_pool::start(config, wakers, acceptors)
         .map_err(|error| failed("tls_handshake_threads", &error))?;
     acceptors.watch(config.security.tls_watch).map_err(|error| failed("tls_watch", &error))?;
-    memory_purge::start().map_err(|error| failed("cannot start the memory purge thread", &error))?;
+    let shards = counters.to_vec();
+    let read_shards = move || memory_purge::Shards {
+        memory_bytes_max: shards.iter().map(|shard| shard.report().profile.memory_bytes_max).sum(),
+        falls: shards.iter().map(|shard| shard.memory_falls.load(Ordering::Relaxed)).sum(),
+    };
+    memory_purge::start(read_shards)
+        .map_err(|error| failed("cannot start the memory purge thread", &error))?;
     Ok((offloads, handshakes))
 }
 

@@ -279,7 +279,7 @@ impl Messages {
         self.chunks.insert(key, chunk);
     }
 
-    /// Returns the key of the chunk that takes the next message, and whether it is new because the last is full.
+    /// Returns the key of the chunk that takes the next message, and whether it follows a full one.
     fn open_chunk(&mut self, sequence: u64, bytes: usize, budget: &mut Budget) -> (u64, bool) {
         let (mut page, mut follows_full) = (Page::default(), false);
         if let Some((key, last)) = self.chunks.last() {

@@ -191,7 +191,7 @@ pub(super) fn page<'s>(state: &'s AdminState, jetstream: Value, status: ClusterS
         start: time::rfc3339(started),
         now: time::rfc3339(now),
         uptime: time::since(state.running_since.elapsed().as_nanos() as u64),
-        mem: resident_bytes(),
+        mem: crate::io::memory_purge::resident_bytes().unwrap_or_default(),
         cores: std::thread::available_parallelism().map_or(info.cores, usize::from),
         gomaxprocs: info.cores,
         cpu: state.cpu_percent(),
@@ -243,12 +243,4 @@ pub fn mqtt(limits: &MqttLimits, bound: Option<SocketAddr>) -> Value {
         section["ack_wait"] = nanos.into();
     }
     section
-}
-
-/// Memory of this process (`VmRSS`, proc(5)).
-fn resident_bytes() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kibibytes = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-    kibibytes.unwrap_or_default() << 10
 }
