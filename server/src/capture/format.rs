@@ -22,7 +22,7 @@ use twox_hash::XxHash3_64;
 
 const MAGIC: &[u8; 16] = b"ringbolt-capture";
 /// Increase this with every change to the file's content.
-const VERSION: u32 = 14;
+const VERSION: u32 = 15;
 /// Later versions have only added kinds of records.
 const OLDEST_VERSION: u32 = 12;
 pub const START_BYTES: usize = MAGIC.len() + 4;
@@ -94,6 +94,8 @@ pub enum Entry<'a> {
     Decree(Box<ControlCommand>),
     Turns(TurnLength),
     Brief(ConnectionId),
+    /// The digest of the control records that were posted to another shard.
+    Posted(ShardId, Digest),
 }
 
 /// A part of the received bytes. The variants correspond to those of `Span`.

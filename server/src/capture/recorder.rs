@@ -113,6 +113,14 @@ impl Recorder {
         }
     }
 
+    /// Records the result of [`Shard::take_control`].
+    pub fn posted(&mut self, now: Nanos, to: ShardId, batch: &MeshBatch) {
+        if self.ended.is_none() {
+            let digest = self.answers.batch(batch);
+            self.record(now, &Entry::Posted(to, digest));
+        }
+    }
+
     /// Whether the capture is still recording.
     pub fn is_running(&self) -> bool {
         self.ended.is_none()

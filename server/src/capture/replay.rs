@@ -128,6 +128,11 @@ impl Replay<'_> {
                     false => differs("the replay's batch differs".to_owned()),
                 }
             }
+            Entry::Posted(to, recorded) => match self.shard.take_control(*to) {
+                Some(batch) if self.answers.batch(&batch) == *recorded => Ok(()),
+                Some(_) => differs("the replay's control records differ".to_owned()),
+                None => differs("the replay has no control records".to_owned()),
+            },
             event => match self.event(at, event) {
                 true => {
                     self.asked = Answers::effects(&self.effects).map(|digest| (place, at, digest));
@@ -213,6 +218,7 @@ pub fn describe(entry: &Entry<'_>) -> String {
         Entry::Taken(id, bytes, _) => format!("{bytes} bytes sent to {id:?}"),
         Entry::Batch(to, Some(_)) => format!("batch taken for shard {to}"),
         Entry::Batch(to, None) => format!("no batch taken for shard {to}"),
+        Entry::Posted(to, _) => format!("control records posted to shard {to}"),
         Entry::Effects(_) => "effects of the previous event".to_owned(),
         other => format!("{other:?}"),
     }

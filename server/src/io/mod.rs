@@ -33,7 +33,7 @@ pub use transport::connection::{ConnectionKind, ListenerSpec};
 pub use transport::layer::{Layer, LayerFactory, Next, Unpacked};
 pub use transport::tls;
 
-pub(crate) use channels::{control, hand_overs, placer};
+pub(crate) use channels::{control, hand_overs, mailbox, placer};
 pub(crate) use os::{files, huge_pages, memory_purge, secrets};
 pub(crate) use ringbolt_ring::reserve_sparingly;
 pub(crate) use transport::connection_limiter::ConnectionLimiter;

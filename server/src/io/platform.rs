@@ -1,6 +1,7 @@
 //! What the event loop needs from its environment: I/O, the mesh, worker threads and a clock. The loop is
 //! generic over these traits, which `linux.rs` and the simulator implement.
 
+use super::channels::mailbox::Mailboxes;
 use super::os::thread_times::ThreadTimes;
 pub use super::transport::Transport;
 use ringbolt_ring::{FileOutcome, Slot, Wait};
@@ -111,6 +112,15 @@ pub trait Mesh {
     fn receive(&mut self, from: ShardId) -> Option<MeshBatch>;
     fn has_inbound(&self) -> bool;
     fn shards(&self) -> ShardId;
+
+    /// Whether this shard's mailbox at `shard` takes another batch.
+    fn can_post(&self, shard: ShardId) -> bool;
+
+    /// Posts control records. Returns whether `shard` must be woken.
+    fn post(&self, shard: ShardId, batch: &MeshBatch) -> bool;
+
+    /// What the other shards have posted to this one.
+    fn mailboxes(&self) -> &Mailboxes;
 
     /// Wakes a shard if it is asleep, and returns whether it was.
     fn wake(&self, shard: ShardId) -> bool;

@@ -1,6 +1,7 @@
 //! Several servers on a simulated network. Each runs the production core, and every receive, send, mesh batch
 //! and dial takes a seeded random time. Links can be cut, disks broken and clocks set.
 
+use crate::io::mailbox::Mailboxes;
 use ringbolt_shard::auth::{Access, Verdict};
 use ringbolt_shard::cluster::{
     ClusterStatus, Dial, LinkEffect, LinkEvent, LinkOpening, LinkReport, LinkSettings,
@@ -66,6 +67,7 @@ enum Step {
     Continue(Core),
     Timer(Core, Nanos),
     Batch(Core, ShardId),
+    Mail(Core),
     Dial(Core, u64),
     Send(Socket),
     Receive(Socket),
@@ -80,6 +82,8 @@ struct Server {
     host: Host,
     /// Empty once the server has stopped.
     shards: Vec<Shard>,
+    /// By shard. Only urgent mail is read without another cause, as in the event loop.
+    mailboxes: Vec<Mailboxes>,
     drained: BTreeSet<ShardId>,
     limits: Limits,
 }
@@ -140,6 +144,7 @@ pub struct Network {
     is_interest_stalled: bool,
     /// The time until which one shard's batches do not reach another.
     mesh_delays: BTreeMap<(Core, ShardId), Nanos>,
+    mail_wake_ups: u64,
     disk_faults: BTreeMap<Host, DiskFault>,
     clock_offsets: BTreeMap<Host, i64>,
     operations: BTreeMap<Core, VecDeque<Operation>>,
@@ -187,6 +192,7 @@ impl Network {
             interest_ends: BTreeSet::new(),
             is_interest_stalled: false,
             mesh_delays: BTreeMap::new(),
+            mail_wake_ups: 0,
             operations: BTreeMap::new(),
             servers: Vec::new(),
             running: BTreeMap::new(),
@@ -232,7 +238,15 @@ impl Network {
             };
             start_streams(&mut shards, disk, &store, (settings, age), seed);
         }
-        self.servers.push(Server { host, shards, drained: BTreeSet::new(), limits: limits.clone() });
+        let mailboxes =
+            shards.iter().map(|_| Mailboxes::new(limits.shards, limits.mesh_batch_bytes)).collect();
+        self.servers.push(Server {
+            host,
+            shards,
+            mailboxes,
+            drained: BTreeSet::new(),
+            limits: limits.clone(),
+        });
         assert!(self.running.insert(host, server).is_none(), "host {host} is in use");
         for core in self.cores(host) {
             self.handle(core, Event::Link(&LinkEvent::Configure(Box::new(settings.clone()))));
@@ -265,6 +279,11 @@ impl Network {
         self.is_interest_stalled = is_stalled;
         self.interest_ends.clone().into_iter().for_each(|socket| self.soon(Step::Receive(socket)));
         self.settle();
+    }
+
+    /// The number of times that a shard was woken for its mail.
+    pub fn mail_wake_ups(&self) -> u64 {
+        self.mail_wake_ups
     }
 
     /// Holds back the batches from one shard of a host to another, as a backlog does.
@@ -497,15 +516,10 @@ impl Network {
             Step::Batch(core, shard) if self.is_timed(step) => {
                 self.schedule(step, self.mesh_delays[&(core, shard)].since(self.now));
             }
-            Step::Batch(core, shard) => {
-                if let Some(batch) = self.shard(core)?.take_batch(shard) {
-                    let blocks =
-                        batch.records().filter(|read| matches!(read, Read::Control(Record::Block { .. })));
-                    self.transfers += 1;
-                    self.blocks_passed += blocks.count() as u64;
-                    self.handle(Core { shard, ..core }, Event::Mesh(core.shard, &batch));
-                }
-                self.handle(core, Event::MeshRoom(shard));
+            Step::Batch(core, shard) => self.pass_batch(core, shard)?,
+            Step::Mail(core) => {
+                self.mail_wake_ups += 1;
+                self.read_mail(core);
             }
             Step::Dial(core, ticket) => {
                 let dial = self.dials.remove(&(core, ticket))?;
@@ -529,10 +543,7 @@ impl Network {
             Step::Disk(core) => self.run_disk_operation(core)?,
             Step::Send(socket) => self.send(socket)?,
             Step::Receive(socket) if self.is_interest_stalled && self.interest_ends.contains(&socket) => {}
-            Step::Receive(socket) => {
-                self.read_mesh_before(socket);
-                self.receive(socket)?;
-            }
+            Step::Receive(socket) => self.receive(socket)?,
             Step::Verify(socket) => {
                 let (core, id) = self.ends[socket].owner?;
                 self.handle(core, Event::Verified(id, self.verdict));
@@ -541,19 +552,49 @@ impl Network {
         Some(())
     }
 
-    /// Takes one batch from each other shard, as the event loop does at least. Only the input of gateways
-    /// relies on that order.
-    fn read_mesh_before(&mut self, socket: Socket) -> Option<()> {
-        let (core, _) = self.ends[socket].owner?;
-        if self.interest_ends.contains(&(socket ^ 1)) && self.shard(core)?.reads_mesh_first() {
-            for shard in 0..self.servers[core.server].shards.len() as ShardId {
-                let step = Step::Batch(Core { shard, ..core }, core.shard);
-                if self.scheduled.contains(&step) {
-                    self.take(step);
-                }
+    /// Passes a batch on, unless control records still wait for a full mailbox.
+    fn pass_batch(&mut self, core: Core, shard: ShardId) -> Option<()> {
+        self.post_mail(core);
+        if !self.shard(core)?.has_control(shard)
+            && let Some(batch) = self.shard(core)?.take_batch(shard)
+        {
+            let blocks = batch.records().filter(|read| matches!(read, Read::Control(Record::Block { .. })));
+            self.transfers += 1;
+            self.blocks_passed += blocks.count() as u64;
+            self.handle(Core { shard, ..core }, Event::Mesh(core.shard, &batch));
+        }
+        self.handle(core, Event::MeshRoom(shard));
+        Some(())
+    }
+
+    fn post_mail(&mut self, core: Core) {
+        for shard in 0..self.servers[core.server].shards.len() as ShardId {
+            let Server { shards, mailboxes, .. } = &mut self.servers[core.server];
+            let (own, mailboxes) = (&mut shards[usize::from(core.shard)], &mailboxes[usize::from(shard)]);
+            let mut is_urgent = false;
+            while own.has_control(shard)
+                && self.mesh_delays.get(&(core, shard)) <= Some(&self.now)
+                && !mailboxes.is_full(core.shard)
+                && let Some(batch) = own.take_control(shard)
+            {
+                self.transfers += 1;
+                is_urgent |= mailboxes.post(core.shard, &batch);
+            }
+            if is_urgent {
+                self.soon(Step::Mail(Core { shard, ..core }));
             }
         }
-        Some(())
+    }
+
+    fn read_mail(&mut self, core: Core) {
+        let own = usize::from(core.shard);
+        if self.servers[core.server].mailboxes[own].has_mail() {
+            let senders = self.servers[core.server].mailboxes[own].take_senders();
+            for from in (0..u128::BITS as ShardId).filter(|from| senders >> from & 1 == 1) {
+                let batch = self.servers[core.server].mailboxes[own].take(from);
+                self.run_core(core, Event::Mesh(from, &batch));
+            }
+        }
     }
 
     fn run_disk_operation(&mut self, core: Core) -> Option<()> {
@@ -663,6 +704,14 @@ impl Network {
     }
 
     fn handle(&mut self, core: Core, event: Event<'_>) {
+        // Settings precede mail, and nothing may come between `expect_mqtt` and its connection.
+        if !matches!(event, Event::Settings(..) | Event::Link(LinkEvent::Configure(_)) | Event::Opened(..)) {
+            self.read_mail(core);
+        }
+        self.run_core(core, event);
+    }
+
+    fn run_core(&mut self, core: Core, event: Event<'_>) {
         let (mut effects, server) = (Effects::default(), &mut self.servers[core.server]);
         let Some(shard) = server.shards.get_mut(usize::from(core.shard)) else { return };
         shard.handle(self.now, event, &mut effects);
@@ -726,6 +775,7 @@ impl Network {
         }
         effects.forgotten.iter().for_each(|id| _ = self.sockets.remove(&(core, id.slot)));
         effects.mesh.iter().for_each(|&shard| self.soon(Step::Batch(core, shard)));
+        self.post_mail(core);
         for effect in effects.links {
             let LinkEffect::Dial(dial) = effect else {
                 unreachable!("simulated links have no keys and no compression")

@@ -107,6 +107,9 @@ const _: () = assert!(SHARDS_MAX <= u128::BITS as usize);
 const _: () = assert!(SHARDS_MAX <= ShardId::MAX as usize);
 
 impl ShardSet {
+    /// Contains every shard id, also those that the server does not have.
+    pub(crate) const ALL: ShardSet = ShardSet(u128::MAX);
+
     pub fn insert(&mut self, shard: ShardId) {
         debug_assert!(usize::from(shard) < SHARDS_MAX, "shard id out of range");
         self.0 |= 1 << shard;

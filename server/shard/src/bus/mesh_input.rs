@@ -53,7 +53,7 @@ impl Bus {
             }
         }
         if let Some(sequence) = interest {
-            self.sinks.mesh.push(from, &Record::InterestInForce { sequence }, turn);
+            self.sinks.mesh.push_control(from, &Record::InterestInForce { sequence }, batch.is_urgent, turn);
         }
         fenced
     }
@@ -86,6 +86,9 @@ impl Bus {
             }
             Record::Link { sequence, bytes } => {
                 turn.charge(MEMBER_STEPS);
+                if let Some(view) = self.accounts.shared_index.as_ref().filter(|_| sequence > 0) {
+                    view.receive(from, sequence);
+                }
                 self.apply_note(postcard::from_bytes(bytes).expect("a shard wrote the note"), turn);
                 *interest = Some(sequence).filter(|&sequence| sequence > 0).or(*interest);
             }
@@ -130,8 +133,11 @@ impl Bus {
         }
     }
 
-    /// Resumes publishers when a link has space again.
+    /// Resumes publishers when a link has space again, and sends the replies whose interest was posted.
     pub fn mesh_room(&mut self, shard: ShardId, turn: &mut Turn<'_>) {
+        if self.sinks.mesh.interest.can_release() {
+            self.release_replies(turn);
+        }
         for publisher in self.sinks.mesh.room(shard, turn) {
             self.sinks.delivery.resume(publisher, turn);
         }

@@ -251,7 +251,7 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) {
         let interest = &self.sinks.mesh.interest;
-        let (confirmed, full) = (interest.is_confirmed(), self.has_too_many_pending_replies());
+        let (confirmed, full) = (interest.is_in_force(), self.has_too_many_pending_replies());
         let Some(receiver) = self.sinks.delivery.receivers.get(id) else { return };
         if receiver.answers.is_empty() && (confirmed || !promises) {
             return self.sinks.delivery.send_reply(id, &answer, turn);
@@ -263,7 +263,7 @@ impl Bus {
         self.hold_reply(id, answer);
     }
 
-    /// Holds a reply until all shards have confirmed the interest announced so far.
+    /// Holds a reply until the interest announced so far holds on all shards.
     pub fn hold_reply(&mut self, id: ConnectionId, answer: Cow<'static, [u8]>) {
         let Some(receiver) = self.sinks.delivery.receivers.get_mut(id) else { return };
         assert!(self.sinks.mesh.interest.waiting() < PENDING_REPLIES_MAX, "too many pending replies");

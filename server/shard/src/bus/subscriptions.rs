@@ -2,7 +2,7 @@
 
 use super::Bus;
 use super::stream_hooks::{DurableJoin, SubscribeArgs};
-use crate::base::ids::{AccountId, ConnectionId, ShardId};
+use crate::base::ids::{AccountId, ConnectionId, ShardId, ShardSet};
 use crate::base::task_requests::group_of;
 use crate::budget::memory_accounting::{MemoryKind, OWN_BYTES_MIN, may_have};
 use crate::budget::steps::{INTEREST_STEPS, NODE_STEPS, steps_of_text};
@@ -367,6 +367,21 @@ impl Bus {
         memory.subtract(MemoryKind::Interest, before);
     }
 
+    /// The shards that must learn of a change to a client's interest at once. The others need it only to
+    /// match their next input.
+    fn shards_acting_on(&self, account: AccountId, pattern: &str, group: Option<&str>) -> ShardSet {
+        let links = &self.sinks.links;
+        // Messages may wait for a group's member, and calls for an agent's marker. An import leads to the
+        // links of other accounts.
+        if group.is_some()
+            || pattern.starts_with('$')
+            || links.is_enabled && self.accounts.imports.streams_into(account).next().is_some()
+        {
+            return ShardSet::ALL;
+        }
+        self.sinks.mesh.interest.consumer_shards.union(links.shards_announcing(account, |_| true))
+    }
+
     /// Plain interest is announced when it begins and ends, a queue group's whenever its size changes,
     /// because members are chosen in proportion. Returns the memory of the pattern in the shared index.
     pub(super) fn interest_changed(
@@ -388,7 +403,8 @@ impl Bus {
         }
         let sequence = self.sinks.mesh.interest.announce();
         let record = Record::Interest { sequence, account, count, pattern: pattern.as_str(), group };
-        self.sinks.mesh.broadcast(&record, turn);
+        let acting = self.shards_acting_on(account, pattern.as_str(), group);
+        self.sinks.mesh.announce(&record, acting, turn);
         let router = &mut self.accounts.namespace(account).router;
         let Some(indexed) = router.indexed(pattern, group) else { return 0 };
         let before = router.bytes();

@@ -15,6 +15,9 @@ use std::rc::Rc;
 /// Memory of an entry at two-thirds occupancy, excluding its text and holders.
 const ENTRY_BYTES: usize = size_of::<(Topic, Entry)>() * 3 / 2;
 
+/// The same with one holder.
+pub const SINGLE_ENTRY_BYTES: usize = ENTRY_BYTES + size_of::<Share>();
+
 /// A pattern with its queue group, in one account.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Topic {

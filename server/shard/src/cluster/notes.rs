@@ -73,6 +73,19 @@ pub enum Note {
     Barrier,
     /// A member with this filter has joined (true) or left. This too is sent without links.
     MemberFilter(Box<MemberFilter>, bool),
+    /// A shard with push consumers is woken for each subscription. This too is sent without links.
+    PushConsumers {
+        shard: ShardId,
+        has_some: bool,
+    },
+    /// From now on, this shard's ledger includes the interest that peers have in the shared index.
+    PassesOnInterest(ShardId),
+    /// For that shard: one such pattern, which may be older than its request.
+    SharedInterest {
+        link: LinkId,
+        account: AccountId,
+        pattern: String,
+    },
 }
 
 /// The permissions of a queue group's member that may not receive all subjects of its pattern.

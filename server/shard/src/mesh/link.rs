@@ -365,6 +365,52 @@ impl Mesh {
         }
     }
 
+    /// Sends the announcement that was numbered last to all other shards. Those in `acting` must act on it,
+    /// so they are woken, and replies wait for their confirmation.
+    pub fn announce(&mut self, record: &Record<'_>, acting: ShardSet, turn: &mut Turn<'_>) {
+        for shard in 0..self.links.len() as ShardId {
+            if shard != self.own {
+                if acting.contains(shard) {
+                    self.interest.await_confirmation(shard);
+                }
+                self.push_control(shard, record, acting.contains(shard) || self.interest.lags(shard), turn);
+            }
+        }
+    }
+
+    /// Like [`Mesh::push`], for a control record that may leave its receiver asleep.
+    pub fn push_control(
+        &mut self,
+        shard: ShardId,
+        record: &Record<'_>,
+        is_urgent: bool,
+        turn: &mut Turn<'_>,
+    ) {
+        let link = &mut self.links[usize::from(shard)];
+        if link.push_control(record, link.batch_bytes, is_urgent) {
+            turn.effects.mesh.push(shard);
+        }
+    }
+
+    #[inline]
+    pub fn has_control(&self, shard: ShardId) -> bool {
+        !self.links[usize::from(shard)].control.is_empty()
+    }
+
+    /// Whether the control backlog for `shard` is so long that nothing more should be added.
+    pub fn has_long_control(&self, shard: ShardId) -> bool {
+        self.links[usize::from(shard)].control_bytes() > CONTROL_BYTES_MAX
+    }
+
+    /// The next batch of control records, which the caller posts to the mailbox of `shard` at once.
+    pub fn take_control(&mut self, shard: ShardId) -> Option<MeshBatch> {
+        let batch = if self.has_control(shard) { self.take(shard) } else { None }?;
+        if !self.has_control(shard) {
+            self.interest.mark_posted(shard);
+        }
+        Some(batch)
+    }
+
     /// The next batch for another shard.
     #[inline]
     pub fn take(&mut self, shard: ShardId) -> Option<MeshBatch> {
@@ -520,9 +566,18 @@ impl Link {
             self.merge();
         }
         if record.overtakes_messages() {
-            return self.append(Queue::Control, batch_bytes, Nanos(0), |batch| batch.push(record));
+            return self.push_control(record, batch_bytes, true);
         }
         self.append(Queue::Lane(Lane::Normal), batch_bytes, Nanos(0), |batch| batch.push(record))
+    }
+
+    #[must_use = "the edge takes only what it is told of"]
+    fn push_control(&mut self, record: &Record<'_>, batch_bytes: usize, is_urgent: bool) -> bool {
+        debug_assert!(record.overtakes_messages(), "expected a control record");
+        self.append(Queue::Control, batch_bytes, Nanos(0), |batch| {
+            batch.push(record);
+            batch.is_urgent |= is_urgent;
+        })
     }
 
     /// Appends a message to its lane. Returns whether to notify the I/O layer.

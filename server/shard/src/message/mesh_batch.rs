@@ -24,7 +24,11 @@ pub struct MeshBatch {
     messages: u32,
     /// When the server read the first message.
     pub received: ShortTime,
-    payload_bytes: usize,
+    payload_bytes: u32,
+    /// Somebody waits for these control records, so they wake a sleeping receiver. The flag changes nothing
+    /// else, and a capture omits it.
+    #[doc(hidden)]
+    pub is_urgent: bool,
 }
 
 /// A message on its way to another shard.
@@ -316,6 +320,14 @@ impl MeshBatch {
         }
     }
 
+    /// Appends the records of a batch of control records.
+    #[doc(hidden)]
+    pub fn append_control(&mut self, more: &MeshBatch) {
+        debug_assert!(more.messages == 0 && more.shared.is_empty(), "expected only control records");
+        self.bytes.extend_from_slice(&more.bytes);
+        self.is_urgent |= more.is_urgent;
+    }
+
     /// Reads records in place.
     #[inline]
     pub fn reader(&self) -> Reader<'_> {
@@ -345,7 +357,7 @@ impl MeshBatch {
 
     /// Bytes this batch holds on to.
     pub fn size_bytes(&self) -> usize {
-        self.bytes.len() + self.payload_bytes
+        self.bytes.len() + self.payload_bytes as usize
     }
 
     /// Bytes of the records, without the payloads that are shared.
@@ -430,7 +442,7 @@ impl MeshBatch {
         });
         assert_eq!(self.messages as usize, published.sum::<usize>(), "messages of a batch");
         let shared = self.shared.iter().map(Bytes::len).sum::<usize>();
-        assert_eq!(self.payload_bytes, shared, "bytes that a batch shares");
+        assert_eq!(self.payload_bytes as usize, shared, "bytes that a batch shares");
     }
 
     /// Unlike a reallocation, this copies only the part of the buffer that is in use.
@@ -456,7 +468,7 @@ impl MeshBatch {
                 self.bytes.extend_from_slice(payload);
             }
             Payload::Shared(payload) => {
-                self.payload_bytes += payload.len();
+                self.payload_bytes += payload.len() as u32;
                 self.shared.push(payload.clone());
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! Literal patterns are in a hash table, and wildcards in a trie. `subjects` caches each match set, so the
 //! index is searched once per subject instead of once per message. Most plain subscriptions of other shards
-//! are not copied here, but looked up in `shared_index`.
+//! and servers are not copied here, but looked up in `shared_index`.
 
 mod alike;
 mod entry;
@@ -23,14 +23,14 @@ pub use remote_patterns::IndexView;
 pub use rules::{Patterns, Rules};
 pub use subscribers::Target;
 
-use crate::base::ids::{AccountId, HashSeed, ShardId, ShardSet, StreamTarget};
+use crate::base::ids::{AccountId, HashSeed, ShardId, StreamTarget};
 use crate::base::task_requests::is_task_request;
 use crate::collections::segmented_map::SegmentedMap;
 use compact_str::CompactString;
 use entry::Entry;
 use foldhash::fast::FixedState;
 use match_cost::GROUP_WIDTH;
-use remote_patterns::RemotePatterns;
+use remote_patterns::{Found, RemotePatterns};
 use ringbolt_protocol::subject::{Pattern, Subject, overlap};
 use ringbolt_protocol::tasks::subjects::{EVENT_PATTERN, EVENTS};
 use shared_index::{Ending, IndexedPattern};
@@ -143,11 +143,17 @@ impl Router {
 
     /// Sets another shard's subscription count for a pattern and group.
     pub fn set_remote(&mut self, pattern: Pattern<'_>, group: Option<&str>, shard: ShardId, count: u32) {
-        let Some((indexed, remote)) = self.indexed(pattern, group).zip(self.remote.as_mut()) else {
-            return self.change(pattern, group, |entry| entry.set_remote(group, shard, count));
-        };
-        remote.count(kind_of(pattern.as_str(), &self.state), indexed.ending, count > 0);
-        self.count_task_event_pattern(pattern, if count > 0 { 1 } else { -1 });
+        match self.indexed(pattern, group) {
+            Some(indexed) => self.count_indexed(pattern, indexed.ending, count > 0),
+            None => self.change(pattern, group, |entry| entry.set_remote(group, shard, count)),
+        }
+    }
+
+    /// Notes that a pattern of another shard or server has begun or ended in the shared index.
+    pub fn count_indexed(&mut self, pattern: Pattern<'_>, ending: Ending, begins: bool) {
+        let remote = self.remote.as_mut().expect("the router uses the shared index");
+        remote.count(kind_of(pattern.as_str(), &self.state), ending, begins);
+        self.count_task_event_pattern(pattern, if begins { 1 } else { -1 });
         if pattern.has_wildcard() {
             self.outdate(pattern.as_str());
         }
@@ -178,9 +184,8 @@ impl Router {
 
     /// Whether a pattern without wildcards equals the subject.
     pub fn has_exact(&self, subject: &str) -> bool {
-        let is_remote = |(remote, kind): (&RemotePatterns, u8)| {
-            remote.has_literals(kind) && !remote.exact(subject).is_empty()
-        };
+        let is_remote =
+            |(remote, kind): (&RemotePatterns, u8)| remote.has_literals(kind) && remote.has_exact(subject);
         !self.exact.is_empty() && self.exact.get(subject).is_some()
             || self.remote_of(subject).is_some_and(is_remote)
     }
@@ -192,12 +197,11 @@ impl Router {
         Some((remote, kind_of(subject, &self.state)))
     }
 
-    /// Whether an indexed pattern of another shard matches and `counts`, and the cost of the lookups.
-    fn has_remote_match(&self, subject: &str, counts: impl Fn(Ending) -> bool) -> (bool, usize) {
+    /// Whether an indexed pattern of a shard or peer matches and `counts`, and the cost of the lookups.
+    fn has_remote_match(&self, subject: &str, counts: impl Fn(Ending, Found<'_>) -> bool) -> (bool, usize) {
         let Some((remote, kind)) = self.remote_of(subject) else { return (false, 0) };
         let mut is_found = false;
-        let steps =
-            remote.matches(kind, subject, |ending, shards| is_found |= !shards.is_empty() && counts(ending));
+        let steps = remote.matches(kind, subject, |ending, found| is_found |= counts(ending, found));
         (is_found, steps)
     }
 
@@ -215,7 +219,8 @@ impl Router {
             _ => !entry.is_empty(),
         };
         let (is_found, nodes) = self.wildcards.has_named_match(subject, counts).unwrap_or_default();
-        let (is_remote, steps) = self.has_remote_match(subject.as_str(), |ending| ending != Ending::Rest(1));
+        let (is_remote, steps) =
+            self.has_remote_match(subject.as_str(), |ending, _| ending != Ending::Rest(1));
         (is_found || is_remote || self.exact.get(subject.as_str()).is_some(), nodes + steps)
     }
 
@@ -227,7 +232,9 @@ impl Router {
         }
         let has_receiver = |entry: &Entry| entry.has_receiver(!is_exported);
         let (is_found, nodes) = self.wildcards.has_named_match(subject, has_receiver).unwrap_or_default();
-        let (is_remote, steps) = self.has_remote_match(subject.as_str(), |_| true);
+        let (is_remote, steps) = self.has_remote_match(subject.as_str(), |ending, found| {
+            !is_exported || ending == Ending::Literal || matches!(found, Found::Shard(_))
+        });
         (is_found || is_remote, nodes + steps)
     }
 
@@ -244,9 +251,12 @@ impl Router {
         let (mut nodes, ignores_last_token) = self.wildcards.matches(subject, |entry| match_set.merge(entry));
         let mut has_exact = exact.is_some();
         if let Some((remote, kind)) = self.remote_of(subject.as_str()) {
-            nodes += remote.matches(kind, subject.as_str(), |ending, shards: ShardSet| {
-                match_set.remote = match_set.remote.union(shards);
-                has_exact |= ending == Ending::Literal && !shards.is_empty();
+            nodes += remote.matches(kind, subject.as_str(), |ending, found| {
+                match found {
+                    Found::Shard(shard) => match_set.remote.insert(shard),
+                    Found::Peer(peers) => match_set.peers.merge(peers),
+                }
+                has_exact |= ending == Ending::Literal;
             });
         }
         let is_exported = self.rules.exports(subject.as_bytes());

@@ -1,9 +1,11 @@
 //! One shard's view of the [`SharedIndex`].
 
-use super::shared_index::{Ending, IndexedPattern, REST_DEPTH_MAX, SharedIndex};
-use crate::base::ids::{AccountId, ShardId, ShardSet};
+use super::peers::{PeerInterest, Peers};
+use super::shared_index::{Ending, IndexedPattern, NOT_ENDED, REST_DEPTH_MAX, SharedIndex};
+use crate::base::ids::{AccountId, ConnectionId, ShardId};
+use crate::cluster::link::{Link, LinkId};
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 /// The cost of a lookup, which misses the cache about twice.
@@ -18,11 +20,33 @@ pub struct IndexView {
     received: Box<[Cell<u64>]>,
     /// This shard's ended patterns, by the sequence of the announcement that ended them.
     ended: RefCell<VecDeque<(u64, IndexedPattern<Box<str>>)>>,
+    /// The plain interest of each route and gateway, as a match set lists it.
+    peers: RefCell<BTreeMap<LinkId, Peers>>,
+}
+
+/// Who has a pattern in the shared index.
+#[derive(Clone, Copy)]
+pub(super) enum Found<'a> {
+    Shard(ShardId),
+    Peer(&'a Peers),
 }
 
 impl IndexView {
     pub fn new(index: SharedIndex, own: ShardId, shards: usize) -> IndexView {
-        IndexView { index, own, received: vec![Cell::new(0); shards].into(), ended: RefCell::default() }
+        let received = vec![Cell::new(0); shards].into();
+        IndexView { index, own, received, ended: RefCell::default(), peers: RefCell::default() }
+    }
+
+    /// Must precede the first announcement for a link.
+    pub fn add_link(&self, link: Rc<Link>) {
+        let (id, mut peers) = (link.id, Peers::default());
+        peers.set(PeerInterest { group: None, link, origin: None, weight: 1 });
+        self.peers.borrow_mut().insert(id, peers);
+    }
+
+    /// Must follow the end of all patterns of a link.
+    pub fn remove_link(&self, link: LinkId) {
+        self.peers.borrow_mut().remove(&link);
     }
 
     pub fn receive(&self, shard: ShardId, sequence: u64) {
@@ -35,7 +59,18 @@ impl IndexView {
 
     /// Records that this shard's interest in a pattern begins or ends with the announcement `sequence`.
     pub fn announce(&self, pattern: IndexedPattern<&str>, sequence: u64, begins: bool) {
-        self.index.announce(pattern, self.own, sequence, begins);
+        self.announce_for(pattern, None, sequence, begins);
+    }
+
+    /// The same for this shard's clients or the peer of one of its links.
+    pub fn announce_for(
+        &self,
+        pattern: IndexedPattern<&str>,
+        link: Option<ConnectionId>,
+        sequence: u64,
+        begins: bool,
+    ) {
+        self.index.announce_for(pattern, (self.own, link), sequence, begins);
         if !begins {
             self.ended.borrow_mut().push_back((sequence, pattern.to_owned()));
         }
@@ -55,8 +90,8 @@ impl IndexView {
     }
 }
 
-/// The indexed patterns of other shards in one account. Counting them by bucket and ending saves the lookups
-/// that cannot succeed, which are all of them for most subjects.
+/// The indexed patterns of other shards and servers in one account. Counting them by bucket and ending saves
+/// the lookups that cannot succeed, which are all of them for most subjects.
 #[derive(Debug)]
 pub(super) struct RemotePatterns {
     view: Rc<IndexView>,
@@ -81,7 +116,7 @@ impl RemotePatterns {
         RemotePatterns { view, account, counts: Vec::new() }
     }
 
-    /// Counts a pattern that another shard has begun or ended. `kind` is the bucket of its first token.
+    /// Counts a pattern that a shard or peer has begun or ended. `kind` is the bucket of its first token.
     pub fn count(&mut self, kind: u8, ending: Ending, begins: bool) {
         let place = self.counts.binary_search_by_key(&kind, |&(kind, _)| kind).unwrap_or_else(|place| {
             self.counts.insert(place, (kind, Counts::default()));
@@ -114,19 +149,21 @@ impl RemotePatterns {
         self.counts(kind).is_some_and(|counts| counts[place_of(Ending::Literal)] > 0)
     }
 
-    /// The shards with a pattern that equals the subject.
-    pub fn exact(&self, subject: &str) -> ShardSet {
-        self.look_up(Ending::Literal, subject)
+    /// Whether a pattern equals the subject.
+    pub fn has_exact(&self, subject: &str) -> bool {
+        let mut is_found = false;
+        self.look_up(Ending::Literal, subject, |_| is_found = true);
+        is_found
     }
 
-    /// Passes the shards of each pattern that matches a subject to `found`. Returns the cost.
-    pub fn matches(&self, kind: u8, subject: &str, mut found: impl FnMut(Ending, ShardSet)) -> usize {
+    /// Passes the holders of each pattern that matches a subject to `found`. Returns the cost.
+    pub fn matches(&self, kind: u8, subject: &str, mut found: impl FnMut(Ending, Found<'_>)) -> usize {
         let Some(counts) = self.counts(kind) else { return 0 };
         let mut steps = 0;
         let mut visit = |ending: Ending, stem: &str| {
             if counts[place_of(ending)] > 0 {
                 steps += LOOKUP_STEPS;
-                found(ending, self.look_up(ending, stem));
+                self.look_up(ending, stem, |holder| found(ending, holder));
             }
         };
         visit(Ending::Literal, subject);
@@ -141,9 +178,18 @@ impl RemotePatterns {
         steps
     }
 
-    fn look_up(&self, ending: Ending, stem: &str) -> ShardSet {
-        let IndexView { index, received, .. } = &*self.view;
-        let pattern = IndexedPattern { account: self.account, ending, stem };
-        index.shards_with(pattern, |shard| received[usize::from(shard)].get())
+    fn look_up(&self, ending: Ending, stem: &str, mut found: impl FnMut(Found<'_>)) {
+        let IndexView { index, own, received, peers, .. } = &*self.view;
+        index.visit(IndexedPattern { account: self.account, ending, stem }, |period| {
+            let shard = period.shard;
+            let is_received = (period.began..period.ended).contains(&received[usize::from(shard)].get());
+            match period.link {
+                None if is_received => found(Found::Shard(shard)),
+                Some(connection) if is_received || shard == *own && period.ended == NOT_ENDED => {
+                    found(Found::Peer(&peers.borrow()[&LinkId { shard, connection }]));
+                }
+                _ => {}
+            }
+        });
     }
 }

@@ -1,11 +1,11 @@
-//! The index in which all shards of a server find each other's plain subscriptions, so that a pattern is
-//! stored once (`docs/decisions/0036`).
+//! The index in which all shards of a server find each other's plain subscriptions and those of other
+//! servers, so that a pattern is stored once (`docs/decisions/0036`).
 //!
 //! Each shard numbers its announcements of interest, and each entry names the announcements that began and
 //! ended it. A reader ignores what it has not received yet. Its results therefore depend only on its mesh
 //! input, and not on how far other threads have run.
 
-use crate::base::ids::{AccountId, HashSeed, ShardId, ShardSet};
+use crate::base::ids::{AccountId, ConnectionId, HashSeed, ShardId};
 use foldhash::fast::FixedState;
 use papaya::{Equivalent, HashMap, Operation};
 use smallvec::SmallVec;
@@ -15,8 +15,8 @@ use std::sync::Arc;
 /// A pattern that ends in `>` is indexed if at most this many tokens precede that.
 pub const REST_DEPTH_MAX: usize = 8;
 /// The memory of an entry and its place in a half-full table, excluding the text.
-const ENTRY_BYTES: usize = 112;
-const NOT_ENDED: u64 = u64::MAX;
+pub const ENTRY_BYTES: usize = 120;
+pub(super) const NOT_ENDED: u64 = u64::MAX;
 
 /// The last token of an indexed pattern.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -75,10 +75,12 @@ impl Equivalent<IndexedPattern<Box<str>>> for IndexedPattern<&str> {
 
 /// A shard has the pattern from its announcement `began` until its announcement `ended`.
 #[derive(Clone, Copy, Debug)]
-struct Period {
-    shard: ShardId,
-    began: u64,
-    ended: u64,
+pub(super) struct Period {
+    pub shard: ShardId,
+    /// The shard's link whose peer has the pattern, or `None` for its clients.
+    pub link: Option<ConnectionId>,
+    pub began: u64,
+    pub ended: u64,
 }
 
 type Periods = SmallVec<[Period; 1]>;
@@ -100,12 +102,23 @@ impl SharedIndex {
 
     /// Records a shard's announcement with this sequence, which must happen before any shard receives it.
     pub fn announce(&self, pattern: IndexedPattern<&str>, shard: ShardId, sequence: u64, begins: bool) {
-        self.change(pattern, |periods| {
-            match periods.iter_mut().find(|period| period.shard == shard && period.ended == NOT_ENDED) {
-                None if begins => periods.push(Period { shard, began: sequence, ended: NOT_ENDED }),
-                Some(period) if !begins => period.ended = sequence,
-                _ => {}
-            }
+        self.announce_for(pattern, (shard, None), sequence, begins);
+    }
+
+    /// The same for a shard's clients or one of its links.
+    pub(super) fn announce_for(
+        &self,
+        pattern: IndexedPattern<&str>,
+        (shard, link): (ShardId, Option<ConnectionId>),
+        sequence: u64,
+        begins: bool,
+    ) {
+        let is_open =
+            |period: &Period| period.shard == shard && period.link == link && period.ended == NOT_ENDED;
+        self.change(pattern, |periods| match periods.iter_mut().find(|period| is_open(period)) {
+            None if begins => periods.push(Period { shard, link, began: sequence, ended: NOT_ENDED }),
+            Some(period) if !begins => period.ended = sequence,
+            _ => {}
         });
     }
 
@@ -129,16 +142,10 @@ impl SharedIndex {
         let _kept = table.remove_if(&pattern, |_, periods| periods.is_empty());
     }
 
-    /// The shards that have a pattern, for a reader that has `received` each shard's announcements up to
-    /// that sequence.
-    pub fn shards_with(&self, pattern: IndexedPattern<&str>, received: impl Fn(ShardId) -> u64) -> ShardSet {
-        let mut shards = ShardSet::default();
-        for period in self.0.pin().get(&pattern).into_iter().flatten() {
-            if (period.began..period.ended).contains(&received(period.shard)) {
-                shards.insert(period.shard);
-            }
-        }
-        shards
+    /// Visits all periods of a pattern, including those that the reader has yet to hear of.
+    #[inline]
+    pub(super) fn visit(&self, pattern: IndexedPattern<&str>, visit: impl FnMut(&Period)) {
+        self.0.pin().get(&pattern).into_iter().flatten().for_each(visit);
     }
 }
 

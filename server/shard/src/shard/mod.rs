@@ -272,6 +272,37 @@ impl Shard {
         Some(batch)
     }
 
+    /// Whether control records wait for `shard`. [`Shard::take_batch`] would return them first.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_control(&self, shard: ShardId) -> bool {
+        self.state.bus.sinks.mesh.has_control(shard)
+    }
+
+    /// The next batch of control records. The caller guarantees that `shard` handles it before any input or
+    /// batch that it receives from now on, so subscriptions are confirmed without waiting for that shard.
+    #[doc(hidden)]
+    pub fn take_control(&mut self, shard: ShardId) -> Option<MeshBatch> {
+        let batch = self.state.bus.sinks.mesh.take_control(shard)?;
+        self.counters.add(Counter::MeshBatchesOut, 1);
+        Some(batch)
+    }
+
+    /// A number that grows with each announcement to the other shards.
+    #[doc(hidden)]
+    #[inline]
+    pub fn announcements(&self) -> u64 {
+        self.state.bus.sinks.mesh.interest.next_sequence()
+    }
+
+    /// Whether [`Shard::take_control`] has confirmed subscriptions. Their replies need
+    /// an [`Event::MeshRoom`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_confirmations(&self) -> bool {
+        self.state.bus.sinks.mesh.interest.can_release()
+    }
+
     /// Returns true if the last batch for `shard` was taken and no publisher waits for that link. The caller
     /// then needs no [`Event::MeshRoom`], which would cost as much as a small batch.
     #[doc(hidden)]
@@ -313,14 +344,6 @@ impl Shard {
     #[inline]
     pub fn is_behind(&self) -> bool {
         self.state.is_behind() || !self.state.bus.sinks.delivery.discarded.is_empty()
-    }
-
-    /// Whether mesh batches must be handled before socket input. A request leaves through one gateway and its
-    /// reply returns through another, whose shard may not have read the announcement of the inbox yet.
-    #[doc(hidden)]
-    #[inline]
-    pub fn reads_mesh_first(&self) -> bool {
-        self.state.bus.sinks.links.reply_prefix.is_some()
     }
 
     /// When the next timer needs an [`Event::Continue`].

@@ -25,6 +25,7 @@ use crate::bus::durable_members::GROUP_ACKS;
 use crate::bus::stream_blocks::{asker_of, is_served_together, read_block, split_envelope};
 use crate::clients::Clients;
 use crate::cluster::frame_reader::FrameReader;
+use crate::cluster::notes::Note;
 use crate::event::StreamsEvent;
 use crate::event::turn::Turn;
 use crate::message::origin::split_reply;
@@ -181,6 +182,10 @@ impl Bridge {
         self.state.envelopes.flush(&mut bus.sinks, turn);
         while let Some(account) = self.state.changed_task_streams.pop_first() {
             announce_task_stream((account, &self.names[usize::from(account.0)]), &self.streams, bus, turn);
+        }
+        let (shard, has_some) = (bus.sinks.own, self.streams.follows_interest());
+        if has_some != bus.sinks.mesh.interest.consumer_shards.contains(shard) {
+            bus.tell_all_shards(Note::PushConsumers { shard, has_some }, turn);
         }
         bus.sinks.flush_channels(turn);
         bus.sinks.count_window_excess();

@@ -1,5 +1,7 @@
-//! The mesh between shards: one lock-free SPSC queue per ordered pair, and a doorbell to wake each shard.
+//! The mesh between shards: for each ordered pair, a lock-free SPSC queue for messages and a mailbox for
+//! control records; and a doorbell to wake each shard.
 
+use super::mailbox::Mailboxes;
 use super::wakeup::{CapacityRequest, Sleeper};
 use crate::io::platform::Mesh;
 use ringbolt_ring::Doorbell;
@@ -49,6 +51,7 @@ pub struct MeshEndpoint<B: Bell> {
     /// By shard; `None` for this shard.
     outbound: Vec<Option<Outbound>>,
     inbound: Vec<Option<Inbound>>,
+    mailboxes: Arc<Mailboxes>,
     pub wakers: ShardWakers<B>,
 }
 
@@ -57,6 +60,8 @@ struct Outbound {
     ring: Producer<MeshBatch>,
     /// A batch that did not fit in the queue.
     overflow: Option<MeshBatch>,
+    /// Those of the receiver.
+    mailboxes: Arc<Mailboxes>,
     capacity_request: Arc<CapacityRequest>,
 }
 
@@ -79,6 +84,7 @@ pub fn connect<B: Bell>(
             own: own as ShardId,
             outbound: (0..shards).map(|_| None).collect(),
             inbound: (0..shards).map(|_| None).collect(),
+            mailboxes: Arc::new(Mailboxes::new(shards, limits.mesh_batch_bytes)),
             wakers: Arc::clone(&wakers),
         })
         .collect();
@@ -87,7 +93,9 @@ pub fn connect<B: Bell>(
             let (producer, consumer) = RingBuffer::new(limits.mesh_ring_batches);
             let capacity_request = Arc::new(CapacityRequest::new());
             let inbound = Inbound { ring: consumer, capacity_request: Arc::clone(&capacity_request) };
-            ends[from].outbound[to] = Some(Outbound { ring: producer, overflow: None, capacity_request });
+            let mailboxes = Arc::clone(&ends[to].mailboxes);
+            ends[from].outbound[to] =
+                Some(Outbound { ring: producer, overflow: None, mailboxes, capacity_request });
             ends[to].inbound[from] = Some(inbound);
         }
     }
@@ -146,6 +154,21 @@ impl<B: Bell> Mesh for MeshEndpoint<B> {
 
     fn has_inbound(&self) -> bool {
         self.inbound.iter().flatten().any(|inbound| !inbound.ring.is_empty())
+    }
+
+    fn can_post(&self, shard: ShardId) -> bool {
+        let outbound = self.outbound(shard);
+        !outbound.mailboxes.is_full(self.own) || outbound.ring.is_abandoned()
+    }
+
+    fn post(&self, shard: ShardId, batch: &MeshBatch) -> bool {
+        let outbound = self.outbound(shard);
+        !outbound.ring.is_abandoned() && outbound.mailboxes.post(self.own, batch)
+    }
+
+    #[inline]
+    fn mailboxes(&self) -> &Mailboxes {
+        &self.mailboxes
     }
 
     fn shards(&self) -> ShardId {

@@ -6,6 +6,7 @@ pub mod control;
 pub mod hand_overs;
 pub mod interactivity;
 pub mod loads;
+pub mod mailbox;
 pub mod mesh;
 pub mod placer;
 pub mod wakeup;

@@ -54,6 +54,7 @@ impl<P: Platform> ShardLoop<P> {
             let Some(command) = self.control.next_command() else { break };
             // The command may depend on settings that were published before it.
             self.apply_commands(now)?;
+            self.read_mail(now)?;
             match command {
                 ControlCommand::Verdict(id, _) if self.close_if_blocked(now, id)? => {
                     self.control.send(ControlEvent::Left(id));
@@ -72,6 +73,7 @@ impl<P: Platform> ShardLoop<P> {
 
     fn answer_queries(&mut self, now: Nanos) -> io::Result<()> {
         for query in self.commands.take_queries(self.shard.id()) {
+            self.read_mail(now)?;
             // The requester may have timed out, so a failed reply is ignored.
             match query {
                 ShardQuery::Connections { from_slot, max, answer } => {

@@ -20,7 +20,10 @@ impl<P: Platform> ShardLoop<P> {
         while let Some(completion) = self.ring.next() {
             worked = true;
             match completion {
-                Completion::Received { slot, outcome } => self.received(now, slot, outcome)?,
+                Completion::Received { slot, outcome } => {
+                    self.read_mail(now)?;
+                    self.received(now, slot, outcome)?;
+                }
                 Completion::Sent { slot, error, chunks, .. } => self.sent(now, slot, error, chunks)?,
                 Completion::SentPart { slot } => {
                     self.sends.count_continued();

@@ -25,6 +25,10 @@ impl<P: Platform> ShardLoop<P> {
             self.sends.enqueue(if is_first { SendClass::First } else { SendClass::Small }, id);
         }
         self.mesh.mark_pending(&mut self.effects.mesh);
+        if self.shard.announcements() != self.mesh.announcements {
+            // At once, since the rest of the turn may take long, or the thread may lose its CPU.
+            self.post_mail(now);
+        }
         self.drained |= std::mem::take(&mut self.effects.drained);
         if self.effects.is_empty() { Ok(()) } else { self.apply_rest(now) }
     }

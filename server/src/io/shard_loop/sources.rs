@@ -12,7 +12,7 @@ use std::io;
 macro_rules! for_each_source {
     (|$source:ident| $body:expr) => {
         for_each_source!($source, $body;
-            Commands ControlPlane DeferredWork LayerTimeouts LayerInput EarlyMeshInput Completions
+            Commands Mail ControlPlane DeferredWork LayerTimeouts LayerInput Completions
             Backlogs HandOvers NewConnections MeshInput Credentials Tick TlsHandshakes Closes
             Dials
             Streams MeshOutput Outboxes DiskOperations Receives
@@ -86,6 +86,24 @@ impl<P: Platform> Source<P> for Commands {
     }
 }
 
+/// The control records of other shards. Unless they are urgent, they wait for a turn that has another cause.
+struct Mail;
+
+impl<P: Platform> Source<P> for Mail {
+    fn is_ready(&self, state: &ShardLoop<P>) -> bool {
+        state.mesh.has_urgent_mail()
+    }
+
+    fn should_run(&self, state: &ShardLoop<P>, _: Nanos) -> bool {
+        state.mesh.has_mail() || self.is_ready(state)
+    }
+
+    fn run(&self, state: &mut ShardLoop<P>, now: Nanos, _: bool) -> io::Result<bool> {
+        let is_urgent = self.is_ready(state);
+        state.empty_mailboxes(now).map(|()| is_urgent)
+    }
+}
+
 /// Auth results, system messages and rate leases.
 struct ControlPlane;
 
@@ -150,19 +168,6 @@ impl<P: Platform> Source<P> for LayerInput {
     }
 }
 
-/// Takes the place of [`MeshInput`] on a server with gateways.
-struct EarlyMeshInput;
-
-impl<P: Platform> Source<P> for EarlyMeshInput {
-    fn should_run(&self, state: &ShardLoop<P>, _: Nanos) -> bool {
-        state.shard.reads_mesh_first()
-    }
-
-    fn run(&self, state: &mut ShardLoop<P>, now: Nanos, _: bool) -> io::Result<bool> {
-        state.receive_batches(now)
-    }
-}
-
 /// Finished I/O. A completion ends the sleep by itself.
 struct Completions;
 
@@ -223,8 +228,8 @@ impl<P: Platform> Source<P> for MeshInput {
         state.mesh.has_inbound()
     }
 
-    fn should_run(&self, state: &ShardLoop<P>, _: Nanos) -> bool {
-        !state.shard.reads_mesh_first()
+    fn should_run(&self, _: &ShardLoop<P>, _: Nanos) -> bool {
+        true
     }
 
     fn run(&self, state: &mut ShardLoop<P>, now: Nanos, _: bool) -> io::Result<bool> {
@@ -316,7 +321,8 @@ struct MeshOutput;
 
 impl<P: Platform> Source<P> for MeshOutput {
     fn is_ready(&self, state: &ShardLoop<P>) -> bool {
-        state.mesh.can_flush()
+        state.mesh.can_flush(|shard| state.shard.has_control(shard))
+            || state.mesh.has_pending() && state.shard.has_confirmations()
     }
 
     fn should_run(&self, state: &ShardLoop<P>, _: Nanos) -> bool {

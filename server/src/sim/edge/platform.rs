@@ -1,6 +1,7 @@
 //! The platform a simulated shard's loop stands on.
 
 use super::network::{Buffer, Kernel, Network, Sides};
+use crate::io::mailbox::Mailboxes;
 use crate::io::mesh::{Bell, MeshEndpoint};
 use crate::io::platform::{Mesh, Offload, Platform, Ring, SUBMITTED_MAX, Transport, WorkKind};
 use ringbolt_ring::{Chunk, Completion, FileOutcome, Slot, Wait};
@@ -300,6 +301,18 @@ impl Mesh for SimMesh {
 
     fn has_inbound(&self) -> bool {
         !self.kept.is_empty() || self.ends.has_inbound()
+    }
+
+    fn can_post(&self, shard: ShardId) -> bool {
+        self.ends.can_post(shard)
+    }
+
+    fn post(&self, shard: ShardId, batch: &MeshBatch) -> bool {
+        self.ends.post(shard, batch)
+    }
+
+    fn mailboxes(&self) -> &Mailboxes {
+        self.ends.mailboxes()
     }
 
     fn shards(&self) -> ShardId {

@@ -316,6 +316,13 @@ impl Streams {
         }
     }
 
+    /// Whether [`Streams::interest`] can wake a consumer.
+    #[doc(hidden)]
+    #[inline]
+    pub fn follows_interest(&self) -> bool {
+        !self.engine.bindings.is_empty()
+    }
+
     /// When [`Streams::work`] should next be called, in the monotonic nanoseconds of [`Clock::now`].
     /// `Some(0)` means at once, and `None` means only after further input.
     pub fn due(&self) -> Option<u64> {

@@ -9,6 +9,7 @@ mod gateway_replies;
 mod gateways;
 mod guards;
 mod hand_over;
+mod interest;
 mod job_results;
 mod layouts;
 mod machine_faults;

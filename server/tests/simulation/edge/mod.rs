@@ -11,6 +11,7 @@ mod drain;
 mod ending;
 mod fairness;
 mod hostile;
+mod interest;
 mod layered;
 mod lifecycle;
 mod log;

@@ -79,6 +79,7 @@ impl Bus {
             }
             Job::Watch(link) => exceeds(link, self.sinks.congestion_bytes() / 2),
             Job::Withdraw(_) | Job::Expire(_) | Job::Adopt(..) => self.sinks.mesh.is_flooded_with_interest(),
+            Job::List(shard, ..) => self.sinks.mesh.has_long_control(*shard),
             Job::UnmarkSlow(reader, _) => {
                 let reader = self.sinks.delivery.receivers.get(*reader).filter(|reader| reader.open);
                 reader.is_some_and(|reader| reader.outbox.queued_bytes() > self.sinks.congestion_bytes() / 2)
@@ -118,6 +119,9 @@ impl Bus {
                 self.tell_all_shards(Note::Gone(port.link.id), turn);
             }
             Job::Expire(id) => return self.expire_gateway_reply(id, turn).then_some(job),
+            Job::List(shard, id, after) => {
+                return Some(Job::List(shard, id, self.list_next(shard, id, &after, turn)?));
+            }
             Job::Adopt(id, account, after) => {
                 let is_of_account = |key: &str| key.split(' ').next() == Some(links.name_of(account));
                 let (key, weight) =

@@ -15,5 +15,6 @@ mod outcomes;
 mod peer_interest;
 mod regions;
 pub mod remote_streams;
+mod shared_interest;
 mod slow_readers;
 pub mod state;

@@ -1,7 +1,7 @@
 //! Sends notes between shards and keeps the directory of links.
 
 use super::state::{Job, Port};
-use crate::base::ids::{AccountId, ConnectionId, ShardId};
+use crate::base::ids::{AccountId, ConnectionId, ShardId, ShardSet};
 use crate::budget::steps::MEMBER_STEPS;
 use crate::bus::Bus;
 use crate::bus::sinks::Sinks;
@@ -23,10 +23,15 @@ fn encoded(note: &Note) -> Vec<u8> {
 impl Sinks {
     /// Sends a note to the other shards. They confirm it like interest, which bounds the backlog.
     pub(in crate::bus) fn tell_other_shards(&mut self, note: &Note, turn: &mut Turn<'_>) {
+        self.announce_note(note, ShardSet::ALL, turn);
+    }
+
+    /// The same for a note that wakes only the shards that are `acting` on it.
+    pub(super) fn announce_note(&mut self, note: &Note, acting: ShardSet, turn: &mut Turn<'_>) {
         if self.limits.shards > 1 {
             turn.charge(MEMBER_STEPS + self.limits.shards);
             let sequence = self.mesh.interest.announce();
-            self.mesh.broadcast(&Record::Link { sequence, bytes: &encoded(note) }, turn);
+            self.mesh.announce(&Record::Link { sequence, bytes: &encoded(note) }, acting, turn);
         }
     }
 }
@@ -84,6 +89,10 @@ impl Bus {
                     links.mqtt_routes.push(Rc::clone(&link));
                 }
                 links.directory.insert(link.id, Rc::clone(&link));
+                links.count_place(&link, true);
+                if let Some(view) = self.accounts.shared_index.as_ref().filter(|_| !link.is_leaf()) {
+                    view.add_link(Rc::clone(&link));
+                }
                 self.on_mqtt_link_up(link);
             }
             Note::Interest { link, account, key, weight } => {
@@ -92,6 +101,7 @@ impl Bus {
             Note::Congested(link, is_congested) => links.directory[&link].is_congested.set(is_congested),
             Note::Down(link) => {
                 links.directory[&link].is_up.set(false);
+                links.count_place(&Rc::clone(&links.directory[&link]), false);
                 links.outbound_gateways.retain(|other| other.id != link);
                 links.mqtt_routes.retain(|other| other.id != link);
                 self.on_mqtt_link_down(link);
@@ -100,6 +110,7 @@ impl Bus {
             Note::Gone(link) => {
                 delivery.link_publishers.remove(&link);
                 links.directory.remove(&link);
+                self.accounts.shared_index.iter().for_each(|view| view.remove_link(link));
             }
             Note::OfferAnswered { link, task, is_taken } => self.sinks.close_offer(link, task, is_taken),
             Note::StreamsStarted => links.have_streams_started = true,
@@ -128,6 +139,15 @@ impl Bus {
                 self.apply_shard_capacity(shard, &(account, name.into()), &pattern, weight, turn);
             }
             Note::MemberFilter(filter, joins) => self.sinks.member_filters.apply(*filter, joins, turn),
+            Note::PushConsumers { shard, has_some: true } => {
+                self.sinks.mesh.interest.consumer_shards.insert(shard)
+            }
+            Note::PushConsumers { shard, .. } => self.sinks.mesh.interest.consumer_shards.remove(shard),
+            Note::PassesOnInterest(shard) => self.begin_listing(shard, turn),
+            Note::SharedInterest { link, account, pattern } => {
+                let holder = Holder::Peer(Rc::clone(&links.directory[&link]), None);
+                self.record_interest(&Topic::new(account, &pattern, None), &holder, 1, turn);
+            }
             Note::Barrier => {}
             Note::Emptied => links.emptied_shards += 1,
             Note::Report(report) => turn.follow_ups.push(FollowUp::LinkReport(report)),
@@ -148,6 +168,7 @@ impl Bus {
         if link.role != Role::Outbound {
             self.announce_all(&link);
         }
+        self.request_shared_interest(&link, turn);
         link
     }
 

@@ -142,22 +142,37 @@ impl Bus {
         (weight, account): (u32, Option<AccountId>),
         turn: &mut Turn<'_>,
     ) {
+        let port = self.sinks.links.ports.get_mut(&id).expect("the link was established");
+        let after = (weight > 0).then_some((weight, account));
+        let before = match after {
+            Some(after) => port.interest.insert(key.into(), after),
+            None => port.interest.remove(key),
+        };
+        let (link, rest) = (Rc::clone(&port.link), key.split_once(' ').expect("a key has four parts").1);
+        let [ended, begun] = [before, after].map(|entry| self.shared_pattern(&link, entry?.1?, rest));
+        // The other shards pay for the rest of a shared entry.
+        let shards = self.limits().shards;
+        let bytes = |is_shared| (ENTRY_BYTES + key.len()).div_ceil(if is_shared { shards } else { 1 });
+        let removed = before.map_or(0, |_| bytes(ended.is_some()));
+        let added = after.map_or(0, |_| bytes(begun.is_some()));
         let links = &mut self.sinks.links;
         let port = links.ports.get_mut(&id).expect("the link was established");
-        let before = if weight > 0 {
-            port.interest.insert(key.into(), (weight, account))
-        } else {
-            port.interest.remove(key)
-        };
-        let (added, removed, bytes) =
-            (usize::from(weight > 0), usize::from(before.is_some()), ENTRY_BYTES + key.len());
-        port.bytes = port.bytes + added * bytes - removed * bytes;
-        links.interest_bytes = links.interest_bytes + added * bytes - removed * bytes;
-        links.interest_count = links.interest_count + added - removed;
-        let changed = if weight > 0 { account } else { before.and_then(|(_, account)| account) };
-        if let Some(account) = changed.filter(|_| before != Some((weight, account))) {
-            let (link, key) = (port.link.id, key.split_once(' ').expect("a key has four parts").1.to_owned());
-            self.tell_all_shards(Note::Interest { link, account, key, weight }, turn);
+        port.bytes = port.bytes + added - removed;
+        links.interest_bytes = links.interest_bytes + added - removed;
+        links.interest_count =
+            links.interest_count + usize::from(after.is_some()) - usize::from(before.is_some());
+        if ended.or(begun).is_some() {
+            // Both are set if the account was replaced by one of the same name.
+            for (pattern, begins) in [(ended, false), (begun, true)] {
+                if let Some(pattern) = pattern.filter(|_| ended != begun) {
+                    self.share_peer_interest(link.id, (pattern, rest), begins, turn);
+                }
+            }
+        } else if let Some((_, Some(account))) = after.or(before).filter(|_| before != after) {
+            self.tell_all_shards(
+                Note::Interest { link: link.id, account, key: rest.to_owned(), weight },
+                turn,
+            );
         }
     }
 
@@ -173,6 +188,9 @@ impl Bus {
         let [pattern, group, origin] = [(); 3].map(|()| parts.next().filter(|part| !part.is_empty()));
         let (pattern, origin) = (pattern.expect("a key has a pattern"), origin.map(Rc::from));
         let link = Rc::clone(&self.sinks.links.directory[&link]);
+        if let Some(indexed) = self.shared_pattern(&link, account, key) {
+            return self.apply_shared_interest(link, (indexed, pattern), weight > 0, turn);
+        }
         if let Some(name) = group.and_then(CapacityName::parse) {
             return self.apply_peer_capacity(link, (account, pattern), name, weight, turn);
         }

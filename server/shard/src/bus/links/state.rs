@@ -1,8 +1,9 @@
 //! A shard's state about links: all links of the server, its own in more detail, and background work.
 
 use super::backlog::Backlog;
+use super::shared_interest::SharedInterest;
 use crate::ack_groups::peer_offers::PeerOffers;
-use crate::base::ids::{AccountId, ConnectionId, Nanos};
+use crate::base::ids::{AccountId, ConnectionId, Nanos, ShardId, ShardSet};
 use crate::cluster::channels::Channels;
 use crate::cluster::gateway::{NameHash, RecentInterest, ReplyPrefix};
 use crate::cluster::ledger::{Holder, Ledger, Topic};
@@ -34,6 +35,8 @@ pub struct Links {
     pub ports: BTreeMap<ConnectionId, Port>,
     /// This shard's links that are up, by the place that decides what they announce.
     pub by_place: BTreeMap<Place, Vec<Rc<Link>>>,
+    /// The number of such links on each shard that has some.
+    shards_by_place: BTreeMap<Place, BTreeMap<ShardId, usize>>,
     routes: u64,
     leaves: u64,
     outbound: u64,
@@ -58,6 +61,7 @@ pub struct Links {
     pub have_streams_started: bool,
     pub start_ticks: u32,
     pub ledger: Ledger,
+    pub shared: SharedInterest,
     /// The interest of the server itself.
     pub server_interest: BTreeMap<AccountId, Vec<(String, Holder)>>,
     /// Account names by number, including removed accounts, and the numbers of current accounts.
@@ -135,6 +139,8 @@ pub enum Job {
     },
     /// Applies the interest that a route or a gateway announced before the account existed.
     Adopt(ConnectionId, AccountId, Box<str>),
+    /// Sends a peer's interest in the shared index to a shard that has begun to pass it on.
+    List(ShardId, ConnectionId, Box<str>),
     /// Reports when a congested outbox has drained.
     Watch(Rc<Link>),
     /// Marks a slow reader's subject, and removes the mark when its outbox has drained.
@@ -174,6 +180,29 @@ impl Links {
         });
         let gateways = (self.reply_prefix.is_some() && is_word(name.as_bytes())).then_some(Place::Inbound);
         routes.into_iter().flatten().chain(gateways).chain([Place::Leaf(account)])
+    }
+
+    /// Counts a link of any shard that has come up or gone down.
+    pub fn count_place(&mut self, link: &Link, is_up: bool) {
+        let shards = self.shards_by_place.entry(link.place.clone()).or_default();
+        let count = shards.entry(link.id.shard).or_default();
+        *count = if is_up { *count + 1 } else { *count - 1 };
+        shards.retain(|_, count| *count > 0);
+        if shards.is_empty() {
+            self.shards_by_place.remove(&link.place);
+        }
+    }
+
+    /// The shards with a link that announces an account's interest, in a place that `counts`. A link that
+    /// this shard has yet to hear of is missing, but confirming that news wakes its shard.
+    pub fn shards_announcing(&self, account: AccountId, counts: impl Fn(&Place) -> bool) -> ShardSet {
+        let mut found = ShardSet::default();
+        if !self.shards_by_place.is_empty() {
+            let places = self.places_of(account).filter(counts);
+            let shards = places.filter_map(|place| self.shards_by_place.get(&place)).flat_map(BTreeMap::keys);
+            shards.for_each(|&shard| found.insert(shard));
+        }
+        found
     }
 
     /// The gateway on which this server sends to a cluster.
@@ -236,7 +265,8 @@ impl Links {
 
     /// Approximate memory use outside the routers.
     pub fn bytes(&self) -> usize {
-        self.ledger.bytes() + self.interest_bytes + self.remote_streams.bytes()
+        let ledger = self.ledger.bytes().saturating_sub(self.shared.in_ledger_bytes);
+        ledger + self.shared.own_part_bytes + self.interest_bytes + self.remote_streams.bytes()
     }
 
     #[inline(never)]

@@ -113,6 +113,9 @@ impl Bus {
         if self.has_too_many_pending_replies() {
             return self.sinks.delivery.disconnect(id, SlowConsumerCause::Answers, turn);
         }
+        // The retained messages are read next. A publish that another shard has received but not matched yet
+        // would be neither among them nor delivered, so that shard must have applied the subscription.
+        self.send_barrier(turn);
         self.hold_reply(id, Cow::Borrowed(b""));
     }
 

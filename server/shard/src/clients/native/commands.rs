@@ -63,7 +63,7 @@ impl NativeClient {
     /// Sends a reply once the client's earlier subscriptions are active on all shards.
     fn reply_when_confirmed(&mut self, answer: &Control<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
         let id = self.sender.id;
-        if bus.sinks.mesh.interest.is_confirmed() {
+        if bus.sinks.mesh.interest.is_in_force() {
             return bus.sinks.delivery.send_control(id, answer, turn);
         }
         let mut frame = Vec::new();

@@ -1,7 +1,7 @@
 //! A shard's end of the mesh: which links have batches to send, and whether the shard is marked as asleep.
 
 use crate::io::platform::Mesh;
-use ringbolt_shard::ShardId;
+use ringbolt_shard::{MeshBatch, ShardId};
 
 pub struct MeshLinks<M> {
     endpoint: M,
@@ -9,13 +9,25 @@ pub struct MeshLinks<M> {
     pending: Vec<ShardId>,
     /// An empty list that takes the place of `pending`, so that no turn allocates one.
     spare: Vec<ShardId>,
+    /// A bit for each shard that has got urgent mail and is yet to be woken.
+    to_wake: u128,
+    /// The core's count of announcements when its control records were last posted.
+    pub announcements: u64,
     polled_first: ShardId,
     is_asleep: bool,
 }
 
 impl<M: Mesh> MeshLinks<M> {
     pub fn new(endpoint: M) -> MeshLinks<M> {
-        MeshLinks { endpoint, pending: Vec::new(), spare: Vec::new(), polled_first: 0, is_asleep: false }
+        MeshLinks {
+            endpoint,
+            pending: Vec::new(),
+            spare: Vec::new(),
+            to_wake: 0,
+            announcements: 0,
+            polled_first: 0,
+            is_asleep: false,
+        }
     }
 
     #[inline]
@@ -45,8 +57,41 @@ impl<M: Mesh> MeshLinks<M> {
         !self.pending.is_empty()
     }
 
-    pub fn can_flush(&self) -> bool {
-        self.pending.iter().any(|&shard| self.endpoint.can_push(shard))
+    #[inline]
+    pub fn pending(&self) -> &[ShardId] {
+        &self.pending
+    }
+
+    /// Whether a pending link can take a step. Its messages wait while it `has_control` records.
+    pub fn can_flush(&self, has_control: impl Fn(ShardId) -> bool) -> bool {
+        let can_send = |&shard: &ShardId| match has_control(shard) {
+            true => self.endpoint.can_post(shard),
+            false => self.endpoint.can_push(shard),
+        };
+        self.to_wake != 0 || self.pending.iter().any(can_send)
+    }
+
+    #[inline]
+    pub fn has_mail(&self) -> bool {
+        self.endpoint.mailboxes().has_mail()
+    }
+
+    #[inline]
+    pub fn has_urgent_mail(&self) -> bool {
+        self.endpoint.mailboxes().is_urgent()
+    }
+
+    /// The receiver is woken at the end of the turn, when messages may have followed.
+    pub fn post(&mut self, shard: ShardId, batch: &MeshBatch) {
+        self.to_wake |= u128::from(self.endpoint.post(shard, batch)) << shard;
+    }
+
+    /// Whether urgent mail was posted to `shard` since the last call.
+    #[inline]
+    pub fn take_urgency(&mut self, shard: ShardId) -> bool {
+        let is_urgent = self.to_wake >> shard & 1 == 1;
+        self.to_wake &= !(1 << shard);
+        is_urgent
     }
 
     pub fn take_pending(&mut self) -> Vec<ShardId> {
@@ -59,8 +104,8 @@ impl<M: Mesh> MeshLinks<M> {
     }
 
     /// Keeps a full link pending, so that the next turn tries it again.
-    pub fn retry_if_full(&mut self, shard: ShardId) {
-        if !self.endpoint.has_capacity(shard) && !self.pending.contains(&shard) {
+    pub fn retry(&mut self, shard: ShardId) {
+        if !self.pending.contains(&shard) {
             self.pending.push(shard);
         }
     }
