@@ -19,6 +19,7 @@ mod cases;
 #[path = "../benches/core/mod.rs"]
 mod core;
 mod gate;
+mod replica_cases;
 mod shard_cases;
 mod stream_cases;
 mod traffic_cases;
@@ -75,7 +76,9 @@ fn main() -> ExitCode {
 }
 
 fn all_cases() -> impl Iterator<Item = &'static (&'static str, Make)> {
-    [cases::CASES, shard_cases::CASES, stream_cases::CASES, traffic_cases::CASES].into_iter().flatten()
+    [cases::CASES, replica_cases::CASES, shard_cases::CASES, stream_cases::CASES, traffic_cases::CASES]
+        .into_iter()
+        .flatten()
 }
 
 fn case_named(name: &str) -> Case {
@@ -116,7 +119,7 @@ fn count_all(baseline: Option<&Baseline>) -> (Counts, u32) {
 /// Prints which of our source files the instructions of a case come from, the most first.
 fn print_files(name: &str) {
     let messages = case_named(name).messages;
-    let rounds = DELIVERIES.div_ceil(messages).max(WARM_UP_ROUNDS);
+    let rounds = rounds_of(name, messages);
     let run = |rounds: u64| callgrind::count_by_file(&["--run", name, &rounds.to_string()]);
     let (few, many) = (run(WARM_UP_ROUNDS), run(WARM_UP_ROUNDS + rounds));
     let mut by_file: BTreeMap<&str, u64> = BTreeMap::new();
@@ -137,9 +140,16 @@ fn print_files(name: &str) {
     }
 }
 
+/// The rounds between the two runs of a case that has so many messages in each.
+fn rounds_of(name: &str, messages: u64) -> u64 {
+    let is_replicated = replica_cases::CASES.iter().any(|&(known, _)| known == name);
+    let deliveries = if is_replicated { replica_cases::DELIVERIES } else { DELIVERIES };
+    deliveries.div_ceil(messages).max(WARM_UP_ROUNDS)
+}
+
 /// Instructions a message of the case, warmed up.
 fn count(name: &str, messages: u64) -> f64 {
-    let rounds = DELIVERIES.div_ceil(messages).max(WARM_UP_ROUNDS);
+    let rounds = rounds_of(name, messages);
     let run = |rounds: u64| callgrind::count(&["--run", name, &rounds.to_string()]);
     let (few, many) = (run(WARM_UP_ROUNDS), run(WARM_UP_ROUNDS + rounds));
     (many - few) as f64 / (rounds * messages) as f64

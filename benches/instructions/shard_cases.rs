@@ -1,4 +1,5 @@
-//! All-to-all traffic, in which a batch between two of many shards carries only a few messages.
+//! What grows with the number of shards: all-to-all traffic, in which a batch carries only a few messages,
+//! and changes of subscriptions.
 
 use crate::case::{Case, Make};
 use crate::cases::publishes;
@@ -14,7 +15,12 @@ const CLIENTS: usize = 32;
 pub const CASES: &[(&str, Make)] = &[
     ("all to all, 32 per write: one shard", || all_to_all(1)),
     ("all to all, 32 per write: 16 shards", || all_to_all(16)),
+    ("short subscription: one shard", || short_subscriptions(1)),
+    ("short subscription: 16 shards", || short_subscriptions(16)),
 ];
+
+/// The subscriptions between two ticks, at 500 per second.
+const SUBSCRIPTIONS: u64 = 50;
 
 /// The shards of a server, and the batches that wait for each with their senders.
 struct Server {
@@ -51,6 +57,21 @@ impl Server {
         }
     }
 
+    /// Appends the control records of one shard to its mailboxes, as the event loop does.
+    fn post_mail(&mut self, from: usize) {
+        let shard = &mut self.cores[from].shard;
+        for (to, inbound) in (0..).zip(&mut self.inbound).filter(|&(to, _)| usize::from(to) != from) {
+            while let Some(batch) = shard.take_control(to) {
+                if inbound.last().is_none_or(|&(sender, _)| usize::from(sender) != from) {
+                    inbound.push((from as ShardId, MeshBatch::default()));
+                }
+                inbound.last_mut().expect("pushed above").1.append_control(&batch);
+                shard.recycle_batch(to, batch);
+            }
+            shard.settle_link(to);
+        }
+    }
+
     fn delivered(&self) -> u64 {
         self.cores.iter().map(|core| core.shard.counters().get(Counter::MessagesOut)).sum()
     }
@@ -81,4 +102,26 @@ fn all_to_all(shards: usize) -> Case {
     };
     let messages = (CLIENTS * CLIENTS) as u64;
     Case { core: Core::new(), round: Box::new(round), messages, counter: Counter::MessagesOut }
+}
+
+/// A client subscribes, gets one message and unsubscribes. The other shards sleep until their tick.
+fn short_subscriptions(shards: usize) -> Case {
+    let mut server = Server::new(shards);
+    let client = server.cores[0].connect_nats(0, "");
+    let writes = |number| {
+        let inbox = format!("_INBOX.h2Kq7vXw9RtB4mZc1LpN8s.{number}");
+        [format!("SUB {inbox} 1\r\nPUB {inbox} 2\r\nok\r\n"), "UNSUB 1\r\n".to_owned()]
+    };
+    let writes: Vec<String> = (0..SUBSCRIPTIONS).flat_map(writes).collect();
+    let round = move |counting: &mut Core| {
+        for write in &writes {
+            server.cores[0].say(client, write.as_bytes());
+            server.post_mail(0);
+        }
+        server.deliver();
+        (1..shards).for_each(|from| server.post_mail(from));
+        server.deliver();
+        counting.shard.counters_mut().set(Counter::MessagesOut, server.delivered());
+    };
+    Case { core: Core::new(), round: Box::new(round), messages: SUBSCRIPTIONS, counter: Counter::MessagesOut }
 }
