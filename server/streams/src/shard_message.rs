@@ -293,6 +293,10 @@ pub enum ClusterMessage {
     Problems(u16, Problems),
     /// A shard's number, and whether it is receiving catch-ups.
     Receiving(u16, bool),
+    /// From shard 0, which checks that the receiver is running.
+    Ping,
+    /// For shard 0: this shard's answer to `Ping`.
+    Pong(u16),
 }
 
 impl ShardMessage {

@@ -37,8 +37,10 @@ impl Features {
     /// `inspect`, and queues report whether they keep inputs. Tasks expire in portions, and queues keep the
     /// limits of tenants in bookmarks.
     pub const TASK_DELETION: Features = Features(1 << 11);
+    /// Nodes report their stalled shards, so healthy groups do without ticks.
+    pub const STEADY_GROUPS: Features = Features(1 << 12);
 
-    const NAMES: [(Features, &str); 12] = [
+    const NAMES: [(Features, &str); 13] = [
         (Features::CLOCKS, "clocks"),
         (Features::CURRENT_REPLICAS, "current_replicas"),
         (Features::LOCAL_ZONE, "local_zone"),
@@ -51,6 +53,7 @@ impl Features {
         (Features::MQTT_OUTBOXES, "mqtt_outboxes"),
         (Features::WINNING_RUNS, "winning_runs"),
         (Features::TASK_DELETION, "task_deletion"),
+        (Features::STEADY_GROUPS, "steady_groups"),
     ];
     pub const ALL: Features = Features((1 << Features::NAMES.len()) - 1);
 

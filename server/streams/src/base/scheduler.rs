@@ -44,6 +44,20 @@ impl<K: Copy + Ord> Scheduler<K> {
         }
     }
 
+    /// Like [`Scheduler::wake_at`], but an earlier timer is dropped. Use it for timers that rarely fire.
+    pub fn reschedule(&mut self, key: K, due: Option<u64>, now: u64) {
+        if due.is_some_and(|due| due <= now) {
+            return self.wake(key);
+        }
+        let before = std::mem::replace(&mut self.states.entry(key).or_default().timer, due);
+        if before != due {
+            if let Some(before) = before {
+                self.timers.remove(&(before, key));
+            }
+            self.timers.extend(due.map(|due| (due, key)));
+        }
+    }
+
     /// Fires at most one due timer, and returns the next ready item. That item may have been passed to
     /// [`Scheduler::forget`] since it was queued.
     pub fn next(&mut self, now: u64) -> Option<K> {

@@ -96,6 +96,11 @@ impl RaftMessage<'_> {
         self.is(MessageType::MsgHeartbeatResponse)
     }
 
+    /// Whether a follower has stored entries. A nudge stores none.
+    pub fn is_acknowledgement(&self) -> bool {
+        self.is(MessageType::MsgAppendResponse) && self.rejection.is_none() && self.log.index > 0
+    }
+
     pub fn is_takeover(&self) -> bool {
         self.is(MessageType::MsgTimeoutNow)
     }
@@ -305,13 +310,13 @@ impl Consensus {
         self.node.raft.election_elapsed = 0;
     }
 
-    /// Sends the leader a response that acknowledges nothing. It wakes a leader that has quiesced.
+    /// Sends the leader a response that acknowledges nothing. It makes the leader tick again.
     pub fn nudge_leader(&mut self) {
         let raft = &mut self.node.raft;
         let msg_type = MessageType::MsgAppendResponse;
         let message =
             Message { msg_type, from: raft.id, to: raft.leader_id, term: raft.term, ..Message::default() };
-        raft.msgs.push(message);
+        raft.msgs.extend((raft.leader_id != 0).then_some(message));
     }
 
     /// On the leader: asks a follower to campaign at once, whether or not it has the whole log.

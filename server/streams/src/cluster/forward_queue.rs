@@ -20,6 +20,8 @@ use crate::context::turn::Turn;
 const WAIT_NANOS: u64 = 1400 * MILLISECOND;
 /// The interval of probes, and of searches for a leader.
 pub const POLL_NANOS: u64 = 100 * MILLISECOND;
+/// After this many probes without an answer, the leader may have failed unnoticed.
+const UNANSWERED_MAX: u32 = 5;
 /// How long newer requests wait for those that an ended tenure may return.
 const DRAIN_NANOS: u64 = SECOND;
 /// A request that comes back later than this after its tenure has ended is refused.
@@ -46,6 +48,8 @@ struct Window {
     /// The value of `sent` in the last probe that the leader has answered.
     confirmed: usize,
     probe_at: u64,
+    /// The periodic probes since the last answer.
+    unanswered: u32,
     /// Pulls may be waiting at the leader.
     has_pulls: bool,
     /// Set once the tenure seems to be over.
@@ -64,7 +68,16 @@ struct Ending {
 
 impl Window {
     fn new(leader: Leader) -> Window {
-        Window { leader, sent: 0, probed: 0, confirmed: 0, probe_at: 0, has_pulls: false, ending: None }
+        Window {
+            leader,
+            sent: 0,
+            probed: 0,
+            confirmed: 0,
+            probe_at: 0,
+            unanswered: 0,
+            has_pulls: false,
+            ending: None,
+        }
     }
 
     fn end(&mut self, now: u64) -> &mut Ending {
@@ -152,7 +165,8 @@ impl ForwardQueue {
         }
         let window = self.window.get_or_insert(Window::new(leader));
         if window.sent == window.confirmed {
-            window.probe_at = turn.clock.now + POLL_NANOS;
+            // The probes of all streams share a frame.
+            window.probe_at = (turn.clock.now + POLL_NANOS / 2).next_multiple_of(POLL_NANOS);
         }
         if let Request::Direct(input) = &request
             && input.subject.starts_with(PULL_PREFIX)
@@ -206,6 +220,7 @@ impl ForwardQueue {
             }
         }
         if window.probe_at <= now {
+            window.unanswered = window.unanswered.saturating_add(1);
             window.probe(group, turn);
         }
         (is_open, Some(window.probe_at))
@@ -247,6 +262,7 @@ impl ForwardQueue {
             Message::Credit { tenure, bytes, has_ended } => {
                 self.leader.take_if(|leader| has_ended && leader.tenure == tenure);
                 let window = self.window.as_mut().filter(|window| window.leader.tenure == tenure)?;
+                window.unanswered = 0;
                 window.confirmed = bytes.clamp(window.confirmed, window.sent);
                 let may_have_restarted = view.changes(node) != window.leader.node_changes;
                 match has_ended && bytes >= window.sent {
@@ -290,6 +306,12 @@ impl ForwardQueue {
     /// The bytes of waiting and unconfirmed requests.
     pub fn bytes(&self) -> usize {
         self.waiting_bytes + self.unconfirmed_bytes()
+    }
+
+    /// Whether the leader has not answered for a while. Its own links may be broken although those of its
+    /// node's heartbeats work, and its followers notice that only once they are woken.
+    pub fn is_leader_silent(&self) -> bool {
+        self.window.as_ref().is_some_and(|it| it.unanswered >= UNANSWERED_MAX && it.confirmed < it.sent)
     }
 
     pub fn has_pulls(&self) -> bool {

@@ -220,7 +220,10 @@ impl Drain {
 
     fn needs_leader(&self) -> bool {
         let has_clients = self.queue.first_deadline().is_some() || self.queue.has_pulls();
-        self.leader.is_none() && (has_clients || self.group == METADATA)
+        match self.leader {
+            None => has_clients || self.group == METADATA,
+            Some(_) => !self.is_served && self.queue.is_leader_silent(),
+        }
     }
 
     /// When the first waiting request can be sent or must be refused.

@@ -8,5 +8,6 @@ pub mod forwarder;
 pub mod node_health;
 pub mod placement;
 pub mod readiness;
+pub mod shard_watch;
 pub mod tail;
 pub mod wire;

@@ -47,6 +47,8 @@ pub struct Peer {
     pub is_reachable: bool,
     /// How often the peer has restarted or its reachability has changed.
     pub changes: u64,
+    /// The shards that the peer has reported as stalled with its last heartbeat.
+    pub stalled_shards: Vec<u16>,
     /// The problems that the peer has reported.
     reported: Problems,
     /// The time on the peer's clock at which it sent the last link probe that has arrived.
@@ -84,6 +86,7 @@ impl Peer {
         self.cluster = cluster;
         self.heard_at = now;
         self.missed = 0;
+        self.stalled_shards.clear();
     }
 
     /// Whether a heartbeat was received from the peer recently.

@@ -212,6 +212,8 @@ pub enum ReplicaMessage<'a> {
     /// From a follower with a full disk: whether its log is too full even for accepted tasks. Needs
     /// `Features::TASKS`.
     LogFull(ReplicaId, bool),
+    /// Like `Quiesce`, with the shard that runs the leader. Needs `Features::STEADY_GROUPS`.
+    QuiesceOn(Point, u16),
 }
 
 /// A message between nodes. A *tenure* is a random number that identifies one period in which a node serves a
@@ -255,6 +257,8 @@ pub enum Message<'a> {
     LinkProbe(u64, &'a Bytes),
     /// The receiver passes this on to the stream's leader. Needs `Features::TASKS`.
     Detour(Box<Relay>),
+    /// Follows each heartbeat while these shards of the sender are stalled. Needs `Features::STEADY_GROUPS`.
+    StalledShards(Vec<u16>),
 }
 
 impl<'a> Message<'a> {
@@ -279,6 +283,7 @@ impl<'a> Message<'a> {
             Message::Survey(survey) if survey.infos.is_empty() => Lane::Control,
             Message::Replica(_)
             | Message::Beat(_)
+            | Message::StalledShards(_)
             | Message::Gossip(_)
             | Message::Locate
             | Message::Leads { .. } => Lane::Control,

@@ -56,6 +56,8 @@ pub struct NodeView {
     pub can_store: bool,
     /// The node has been reachable and healthy for long enough to get its leaderships back.
     pub is_stable: bool,
+    /// The node's shards that lead streams and do not respond.
+    pub stalled_shards: Vec<u16>,
     pub features: Features,
 }
 
@@ -105,6 +107,10 @@ impl View {
 
     pub fn is_down(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.is_down)
+    }
+
+    pub fn is_stalled(&self, node: NodeId, shard: u16) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.stalled_shards.contains(&shard))
     }
 
     pub fn changes(&self, node: NodeId) -> u64 {

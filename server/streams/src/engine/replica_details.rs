@@ -133,7 +133,7 @@ impl Describer<'_> {
         }
         // The heartbeats between nodes stand in for those of a quiesced group.
         if let Some(contact) = group.contacts.get(&replica)
-            && (!is_reachable || group.quiesced.is_none())
+            && (!is_reachable || !group.is_quiesced())
         {
             fields["active"] = json!(self.clock.now.saturating_sub(contact.received_at));
         }

@@ -14,6 +14,7 @@ use crate::context::turn::Turn;
 use crate::shard_message::{Listing, ShardMessage};
 use crate::store::volume::Volume;
 use crate::stream::persistence::serve_volume;
+use crate::stream::replica::state::Pace;
 use crate::stream::state::Stream;
 
 #[derive(Debug, Default)]
@@ -84,7 +85,12 @@ impl Engine {
             stream.work(conditions, turn)
         };
         let has_more = stream.is_on_disk() && serve_volume(stream, volume, has_memory, turn);
-        self.scheduler.wake_at(id, if has_more { Some(0) } else { due }, turn.clock.now);
+        let due = if has_more { Some(0) } else { due };
+        if is_clustered && stream.group().is_some_and(|group| group.pace != Pace::Ticking) {
+            self.scheduler.reschedule(id, due, turn.clock.now);
+        } else {
+            self.scheduler.wake_at(id, due, turn.clock.now);
+        }
         let name = &stream.machine.config.name;
         let pager = &mut stream.machine.messages.pager;
         for load in pager.take_requests() {

@@ -29,7 +29,8 @@ const FRAMES: &str = concat!(
     include_str!("fixtures/0.2.0/frames.txt"),
     include_str!("fixtures/0.3.0/frames.txt"),
     include_str!("fixtures/0.4.0/frames.txt"),
-    include_str!("fixtures/0.5.0/frames.txt")
+    include_str!("fixtures/0.5.0/frames.txt"),
+    include_str!("fixtures/0.6.0/frames.txt")
 );
 
 fn hexadecimal(bytes: &[u8]) -> String {

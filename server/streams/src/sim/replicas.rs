@@ -52,7 +52,7 @@ pub fn replica(streams: &Streams, id: StreamId) -> Option<ReplicaView> {
             || machine.counters.index < group.base.local_index
             || machine.replication.is_lossy,
         is_applying: stream.is_applying,
-        is_quiesced: group.quiesced.is_some(),
+        is_quiesced: group.is_quiesced(),
         voters: members.voters.values().copied().collect(),
         voter_sets: voter_sets.map(|set| set.keys().copied().collect()).collect(),
     })

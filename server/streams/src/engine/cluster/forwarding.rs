@@ -110,14 +110,11 @@ impl Engine {
         self.cluster.forwarder.end_drain(drain, turn.clock.now);
     }
 
-    /// Wakes this node's replica and makes it tick soon, because a request is waiting for a leader.
-    fn hurry_election(&mut self, group: GroupId, turn: &Turn<'_>) {
+    /// Wakes this node's replica, because a request is waiting for a leader.
+    fn hurry_election(&mut self, group: GroupId, turn: &mut Turn<'_>) {
         let id = self.cluster.homes.id(group);
-        let now = turn.clock.now;
-        if let Some(replicator) = self.streams.get_mut(&id).and_then(|(stream, _)| stream.replicator(turn)) {
-            replicator.group.wake(now);
-            replicator.group.tick_at =
-                replicator.group.tick_at.clamp(1, now + turn.common.network.tick_nanos());
+        if let Some(mut replicator) = self.streams.get_mut(&id).and_then(|(it, _)| it.replicator(turn)) {
+            replicator.hurry(turn);
             self.scheduler.wake(id);
         }
     }

@@ -77,6 +77,12 @@ impl Engine {
                     peer.on_probe(sent_at);
                 }
             }
+            Message::StalledShards(shards) => {
+                if let Some(peer) = self.cluster.nodes.peers.get_mut(&from) {
+                    peer.stalled_shards = shards;
+                    self.cluster.nodes.is_view_stale = true;
+                }
+            }
             Message::Usage(accounts) => _ = self.cluster.nodes.usage.insert(from, accounts),
             Message::Survey(survey) if survey.origin == turn.common.network.node => {
                 self.answer_survey(*survey, turn);
@@ -110,6 +116,10 @@ impl Engine {
             ClusterMessage::Receiving(shard, is_receiving) => {
                 return set_receiving(shard, is_receiving, turn);
             }
+            ClusterMessage::Ping => {
+                return ShardMessage::Cluster(ClusterMessage::Pong(turn.common.shard)).send(0, turn);
+            }
+            ClusterMessage::Pong(shard) => return self.cluster.nodes.shard_watch.on_pong(shard),
             ClusterMessage::Current(changes) => return self.on_current_replicas(&changes, turn),
             ClusterMessage::Recover(group, call) => return self.recover(group, &call, turn),
             ClusterMessage::Conflict(group, why) => return self.report_conflict(group, &why, turn),

@@ -51,6 +51,10 @@ impl Engine {
             for peer in nodes.peers.values_mut() {
                 peer.missed = peer.missed.saturating_add(1);
             }
+            let leading = nodes.counts.range(1..).filter(|(_, [leaders, _])| *leaders > 0);
+            nodes.shard_watch.on_beat(leading.map(|(&shard, _)| shard), |shard| {
+                ShardMessage::Cluster(ClusterMessage::Ping).send(shard, turn);
+            });
             self.send_beats(turn);
             self.abandon_unfinished_cluster(turn);
             self.form_cluster(turn);
@@ -108,6 +112,7 @@ impl Engine {
         let release = common.network.release.clone();
         let mut advertisement =
             release.map(|release| Advertisement { release, clock, problems, misses_probes: false });
+        let stalled = nodes.shard_watch.stalled();
         for &node in &nodes.linked {
             let peer = nodes.peers.get(&node);
             if let Some(advertisement) = &mut advertisement {
@@ -115,6 +120,9 @@ impl Engine {
             }
             let echo = peer.and_then(|peer| peer.echo(now));
             Beat { echo, ..beat.clone() }.send(advertisement.as_ref(), node, turn);
+            if !stalled.is_empty() && turn.common.network.has(Features::STEADY_GROUPS) {
+                Message::StalledShards(stalled.clone()).send(node, METADATA, turn);
+            }
         }
         self.cluster.nodes.peers.entry(this_node).or_default().on_heartbeat(0, beat, advertisement, now);
         self.cluster.nodes.is_view_stale = true;
@@ -254,6 +262,7 @@ impl Engine {
             is_gone: !is_reachable && has_left,
             can_store: peer.is_some_and(Peer::can_store),
             is_stable: peer.is_some_and(Peer::is_stable),
+            stalled_shards: peer.map(|peer| peer.stalled_shards.clone()).unwrap_or_default(),
             features: self.features_of(node),
         }
     }

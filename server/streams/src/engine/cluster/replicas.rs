@@ -278,7 +278,7 @@ impl Engine {
                 leads: is_serving,
                 is_leaderless: group
                     .is_some_and(|group| group.consensus.leader().is_none() && !group.base.is_partial),
-                is_quiesced: group.is_some_and(|group| group.quiesced.is_some()),
+                is_quiesced: group.is_some_and(|group| group.is_quiesced()),
                 is_catching_up: group.is_some_and(|group| group.base.is_partial),
                 is_under_replicated: is_serving && current() < stream.machine.config.num_replicas,
                 is_lagging,

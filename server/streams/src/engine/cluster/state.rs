@@ -10,6 +10,7 @@ use crate::cluster::detector::Detector;
 use crate::cluster::forwarder::Forwarder;
 use crate::cluster::node_health::Peer;
 use crate::cluster::readiness::Readiness;
+use crate::cluster::shard_watch::ShardWatch;
 use crate::config::metadata_records::StreamRecord;
 use crate::context::host::StreamId;
 use crate::context::tiers::StoredByTier;
@@ -51,6 +52,7 @@ pub struct Nodes {
     pub counts: BTreeMap<u16, [u64; 2]>,
     /// The problems that each shard has reported.
     pub problems: BTreeMap<u16, Problems>,
+    pub shard_watch: ShardWatch,
 }
 
 impl Nodes {

@@ -68,8 +68,7 @@ impl Stream {
             let describe = |(name, node)| {
                 let replica = group.replica_on(node).unwrap_or(0);
                 let is_reachable = network.view.is_reachable(node);
-                let contact =
-                    group.contacts.get(&replica).filter(|_| !is_reachable || group.quiesced.is_none());
+                let contact = group.contacts.get(&replica).filter(|_| !is_reachable || !group.is_quiesced());
                 let fields = json!({
                     "name": name,
                     "peer": node.to_string(),

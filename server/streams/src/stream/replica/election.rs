@@ -6,65 +6,39 @@
 //! a client asks it to step down. `liveness.rs` decides when a leader has failed. The winner starts serving
 //! clients in `serving.rs`.
 
-use super::state::{Group, Replicator};
+use super::state::{Group, Pace, Replicator, SLOW_TICKS};
 use crate::api::requests::StepDown;
 use crate::base::codes;
 use crate::base::error::{NOT_CLUSTERED, Result, refuse};
 use crate::base::features::Features;
-use crate::base::members::{METADATA, ReplicaId};
+use crate::base::members::ReplicaId;
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
 use crate::cluster::wire::{Health, Message, ReplicaMessage};
-use crate::context::network::{ELECTION_TICKS, View};
+use crate::context::network::View;
 use crate::context::turn::Turn;
 use crate::stream::state::{Step, Stream};
 use std::cmp::Reverse;
 
-/// The number of ticks between periodic checks. A group that cannot reach a quorum also ticks this many times
-/// more slowly.
-pub(super) const SLOW_TICKS: u64 = 8;
-/// The elections of quiesced groups are spread over this much time per replica of the shard.
-const STAGGER_NANOS: u64 = 100_000;
 /// A replica whose sync takes longer is unfit, so a leader transfers its leadership.
 const STALL_NANOS: u64 = SECOND;
-/// A quiesced replica that is full checks its health this often.
-const FULL_RECHECK_NANOS: u64 = SECOND;
 /// The contact of a replica that is not a member is dropped this long after its last message.
 const CONTACT_NANOS: u64 = 10 * SECOND;
 
 impl Replicator<'_> {
-    /// Wakes a quiesced group if the view has changed, and ticks if a tick is due. Returns when the next tick
-    /// is due, or `None` if the group is quiesced and needs no turn.
-    pub fn run_timers(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+    /// Wakes the group if the view has changed, and ticks if a tick is due.
+    pub fn run_timers(&mut self, turn: &mut Turn<'_>) {
         let now = turn.clock.now;
-        let tick = turn.common.network.tick_nanos();
-        let has_view_changed = self
-            .group
-            .quiesced
-            .is_some_and(|summary| summary != self.view_summary(&turn.common.network.view));
-        if has_view_changed || self.group.tick_at == 0 {
-            if has_view_changed && !self.group.is_leader() {
-                // Its node's heartbeats have been missing for about this long.
-                self.group.consensus.silent_ticks = ELECTION_TICKS as u64;
-            }
-            let replicas = if self.group.id == METADATA { 0 } else { turn.common.network.gauges.replicas };
-            self.group.tick_at = now + 1 + turn.random() % (tick + replicas * STAGGER_NANOS);
-            self.group.wake(now);
-        }
+        self.watch_view(turn);
         self.watch_connection(turn);
-        if self.group.quiesced.is_none() && self.group.tick_at <= now {
+        if self.group.pace == Pace::Ticking && self.group.tick_at <= now {
             let group = &mut *self.group;
             let view = &turn.common.network.view;
             let may_have_leader = group.consensus.leader().is_some()
                 || group.consensus.members.has_quorum(|replica| group.is_reachable(replica, view));
             let slowdown = if may_have_leader && group.health < Health::Lossy { 1 } else { SLOW_TICKS };
-            group.tick_at = now + tick * slowdown;
+            group.tick_at = now + turn.common.network.tick_nanos() * slowdown;
             self.tick(turn);
-        }
-        match self.group.quiesced {
-            None => Some(self.group.tick_at),
-            // The leader refuses messages until it hears that this replica has space again.
-            Some(_) => (self.group.health == Health::Full).then_some(now + FULL_RECHECK_NANOS),
         }
     }
 
@@ -88,21 +62,20 @@ impl Replicator<'_> {
         if !self.is_wanted && group.ticks.is_multiple_of(4 * SLOW_TICKS) {
             Message::Replica(ReplicaMessage::Stray(group.base.replica)).broadcast(group.id, turn);
         }
-        if self.may_quiesce(&turn.common.network.view, now) && !self.return_to_preferred(false, turn) {
-            for (_, node) in self.group.consensus.members.all() {
-                ReplicaMessage::Quiesce(self.group.consensus.last()).send(node, self.group.id, turn);
-            }
-            self.quiesce(turn);
+        if self.is_long_idle(&turn.common.network.view, now) && !self.return_to_preferred(false, turn) {
+            self.quiesce_group(turn);
         } else if self.group.health < Health::Lossy {
             self.watch_leader(turn);
             self.watch_quorum(turn);
             let may_campaign = is_eligible && self.group.ticks >= self.group.abstains_until;
             self.group.consensus.tick(may_campaign, turn.random());
+            self.try_steady_pace(turn);
         }
     }
 
-    fn run_periodic_checks(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn run_periodic_checks(&mut self, turn: &mut Turn<'_>) {
         let group = &mut *self.group;
+        group.checked_at = turn.clock.now;
         let members = &group.consensus.members;
         group.contacts.retain(|&replica, contact| {
             members.node_of(replica).is_some() || turn.clock.now < contact.received_at + CONTACT_NANOS
@@ -143,22 +116,28 @@ impl Replicator<'_> {
         }
     }
 
-    /// Makes the preferred node the successor if it is fit and current, and returns whether it did. Unless
-    /// `is_forced`, that node must be stable, and this leader must not be a client's choice or have attempted
-    /// a transfer.
-    pub fn return_to_preferred(&mut self, is_forced: bool, turn: &Turn<'_>) -> bool {
-        let group = &mut *self.group;
-        let view = &turn.common.network.view;
-        let is_ready = |&(replica, node): &(ReplicaId, NodeId)| {
-            self.machine.replication.targets.voters.first() == Some(&node)
+    /// The preferred node's replica, if it is fit and current and may take over. Unless `is_forced`, that
+    /// node must be stable, and this leader must not be a client's choice or have attempted a transfer.
+    pub(super) fn preferred_successor(&self, is_forced: bool, view: &View) -> Option<ReplicaId> {
+        let group = &*self.group;
+        let node = *self.machine.replication.targets.voters.first().filter(|_| self.is_serving)?;
+        let is_ready = |&(&replica, &voter_node): &(&ReplicaId, &NodeId)| {
+            voter_node == node
+                && replica != group.base.replica
+                && group.is_current(replica, view)
                 && group.health_of(replica) == Health::Fit
                 && (is_forced
                     || !group.is_chosen && view.nodes[&node].is_stable && group.leading.transfer_at == 0)
         };
-        let preferred = group.successors(view).into_iter().find(is_ready).filter(|_| self.is_serving);
-        let Some((successor, _)) = preferred else { return false };
-        group.leading.successor = Some(successor);
-        true
+        group.consensus.members.voters.iter().find(is_ready).map(|(&replica, _)| replica)
+    }
+
+    /// Makes the [preferred successor](Replicator::preferred_successor) the successor. Returns whether there
+    /// is one.
+    pub fn return_to_preferred(&mut self, is_forced: bool, turn: &Turn<'_>) -> bool {
+        let preferred = self.preferred_successor(is_forced, &turn.common.network.view);
+        self.group.leading.successor = preferred.or(self.group.leading.successor);
+        preferred.is_some()
     }
 
     /// Gives all proposed commands to Raft, then starts the transfer to the successor.

@@ -3,8 +3,7 @@
 //! A follower gives a silent leader a second to continue, unless it knows that the leader is gone. A leader
 //! steps down when it has lost its quorum, and gives way when its followers respond but nothing commits.
 
-use super::election::SLOW_TICKS;
-use super::state::{Cause, Replicator, Vacancy};
+use super::state::{Cause, Replicator, SLOW_TICKS, Vacancy};
 use crate::base::features::Features;
 use crate::base::members::{METADATA, ReplicaId};
 use crate::base::node::NodeId;

@@ -1,13 +1,14 @@
 //! Membership changes: the leader moves the Raft configuration towards the assigned targets and replaces
 //! damaged replicas, and each replica finds out whether it is a current voter.
 
-use super::state::Replicator;
+use super::state::{Inquiry, Replicator, SLOW_TICKS};
 use crate::base::features::Features;
 use crate::base::members::{Members, Point, ReplicaId};
+use crate::base::node::NodeId;
 use crate::base::time::SECOND;
 use crate::cluster::wire::{Health, ReplicaMessage};
 use crate::config::stream::Storage;
-use crate::context::network::View;
+use crate::context::network::{NodeView, View};
 use crate::context::turn::Turn;
 use crate::machine::command::ClusterCommand;
 use crate::stream::state::Stream;
@@ -131,9 +132,33 @@ impl Replicator<'_> {
         if group.is_leader() {
             group.is_confirmed = self.is_serving && group.has_current_voter(network.node, &network.view);
         } else if network.has(Features::CURRENT_REPLICAS) {
-            ReplicaMessage::AskCurrent(group.base.replica).send(leader, group.id, turn);
+            // An older leader confirms a replica that has what was committed two periodic checks ago.
+            let is_exact = |node: &NodeView| node.features.has(Features::STEADY_GROUPS);
+            if group.ticks > 2 * SLOW_TICKS || network.view.nodes.get(&leader).is_some_and(is_exact) {
+                ReplicaMessage::AskCurrent(group.base.replica).send(leader, group.id, turn);
+            }
         } else {
             group.is_confirmed = network.view.is_current;
+        }
+    }
+
+    /// On the leader: confirms a follower that keeps up, once it has what was committed when it first asked.
+    /// Keeping up is not enough, because it allows a lag of two periodic checks, which may hold a burst.
+    pub(super) fn on_ask_current(&mut self, from: NodeId, replica: ReplicaId, turn: &mut Turn<'_>) {
+        let group = &mut *self.group;
+        let view = &turn.common.network.view;
+        if !self.is_serving || group.replica_on(from) != Some(replica) {
+            return;
+        }
+        let keeps_up = group.has_current_voter(from, view);
+        let Some(contact) = group.contacts.get_mut(&replica) else { return };
+        let latest = Inquiry { commit: group.consensus.commit(), node_changes: view.changes(from) };
+        let first = contact.inquiry.take().filter(|first| first.node_changes == latest.node_changes);
+        let inquiry = first.unwrap_or(latest);
+        if keeps_up && group.consensus.matched(replica) >= inquiry.commit {
+            ReplicaMessage::Current(replica, group.consensus.term()).send(from, group.id, turn);
+        } else {
+            contact.inquiry = Some(inquiry);
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Receives and sends the messages between a stream's replicas, and moves entries between the log and Raft.
 
-use super::election::SLOW_TICKS;
-use super::state::{Cause, Contact, Leading, RaftJournal, Replicator};
+use super::state::{Cause, Contact, Leading, RaftJournal, Replicator, SLOW_TICKS};
 use crate::base::features::Features;
 use crate::base::members::{EPOCH_SHIFT, METADATA, Point, ReplicaId};
 use crate::base::node::NodeId;
@@ -98,18 +97,8 @@ impl Replicator<'_> {
                 self.record_contact(replica, from, health, now);
                 self.abandon_leader(replica, Cause::SteppedDown);
             }
-            ReplicaMessage::Quiesce(last) => {
-                let agrees =
-                    consensus.term() == last.term && consensus.last() == last && consensus.leader().is_some();
-                let is_settled =
-                    self.group.health <= Health::Unfit && self.group.comparison.landmark.is_none();
-                if agrees && is_settled && consensus.learn_commit(last) {
-                    self.group.vacancy = None;
-                    // An entry that is not applied yet may give this replica its vote.
-                    self.group.is_confirmed |= self.group.has_full_vote() || self.applied() < last.index;
-                    self.quiesce(turn);
-                }
-            }
+            ReplicaMessage::Quiesce(last) => self.on_quiesce(last, None, turn),
+            ReplicaMessage::QuiesceOn(last, shard) => self.on_quiesce(last, Some(shard), turn),
             ReplicaMessage::CatchUp(step) => self.on_catch_up_step(from, *step, conditions, turn),
             ReplicaMessage::Receipt(receipt) => self.on_receipt(from, receipt, turn),
             ReplicaMessage::Refusal(ticket) => self.on_refusal(ticket, turn),
@@ -119,14 +108,7 @@ impl Replicator<'_> {
                     self.group.wake(now);
                 }
             }
-            ReplicaMessage::AskCurrent(replica) => {
-                let term = consensus.term();
-                let is_current = self.group.replica_on(from) == Some(replica)
-                    && self.group.has_current_voter(from, &turn.common.network.view);
-                if self.is_serving && is_current {
-                    ReplicaMessage::Current(replica, term).send(from, id, turn);
-                }
-            }
+            ReplicaMessage::AskCurrent(replica) => self.on_ask_current(from, replica, turn),
             ReplicaMessage::Current(replica, term) => {
                 self.group.is_confirmed |= replica == this_replica && term == consensus.term();
             }
@@ -169,6 +151,7 @@ impl Replicator<'_> {
             is_log_full: false,
             is_copied: false,
             behind_checks: 0,
+            inquiry: None,
         });
         contact.received_at = received_at;
         contact.is_log_full &= health == Health::Full;
@@ -236,7 +219,11 @@ impl Replicator<'_> {
         if message.is_append() && message.log.index > group.consensus.last().index {
             group.is_confirmed = false;
         }
-        if !message.is_heartbeat_response() {
+        let is_from_leader =
+            (message.is_append() || message.is_heartbeat()) && group.consensus.leader() == Some(message.from);
+        if message.term == group.consensus.term() && (is_from_leader || message.is_acknowledgement()) {
+            group.record_traffic(turn.clock.now);
+        } else if !message.is_heartbeat_response() {
             group.wake(turn.clock.now);
         }
         if message.is_campaign() && message.log > group.consensus.last() {
@@ -276,7 +263,7 @@ impl Replicator<'_> {
             let Some(commands) = self.log.seal(group.consensus.term(), may_wait) else { break };
             turn.budget.charge_bytes(commands.len());
             group.consensus.propose(commands);
-            group.wake(turn.clock.now);
+            group.record_traffic(turn.clock.now);
         }
         let leading = &mut group.leading;
         if self.is_serving
@@ -285,7 +272,7 @@ impl Replicator<'_> {
         {
             leading.round += 1;
             group.consensus.confirm_leadership(leading.round);
-            group.wake(turn.clock.now);
+            group.record_traffic(turn.clock.now);
         }
     }
 
@@ -331,6 +318,7 @@ impl Replicator<'_> {
         for contact in self.group.contacts.values_mut() {
             contact.is_copied = false;
             contact.behind_checks = 0;
+            contact.inquiry = None;
         }
     }
 
@@ -338,6 +326,7 @@ impl Replicator<'_> {
     fn process_ready(&mut self, turn: &mut Turn<'_>) {
         let group = &mut *self.group;
         loop {
+            let mut has_dropped = false;
             group.consensus.exchange(
                 &mut RaftJournal { log: &mut *self.log, base: group.base },
                 turn.clock.now,
@@ -348,12 +337,18 @@ impl Replicator<'_> {
                         return;
                     };
                     let drops_entries = contact.is_some_and(|contact| contact.health >= Health::Partial);
-                    if !(message.is_append() && (drops_entries || turn.host.is_congested(node))) {
+                    if message.is_append() && (drops_entries || turn.host.is_congested(node)) {
+                        has_dropped |= turn.common.network.view.is_reachable(node);
+                    } else {
                         ReplicaMessage::Raft(RaftMessage { health: group.health, ..message })
                             .send(node, group.id, turn);
                     }
                 },
             );
+            // The responses to heartbeats make Raft send the entries again.
+            if has_dropped {
+                group.wake(turn.clock.now);
+            }
             // A replica in memory counts its records as written at once. It does not survive a restart, so it
             // cannot contradict its earlier votes and acknowledgements.
             if self.machine.messages.chunks.is_durable || self.log.offered().is_none() {

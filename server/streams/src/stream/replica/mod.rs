@@ -14,7 +14,7 @@
 //!
 //! A follower that is new, or behind the entries that the leader keeps in memory, gets a catch-up instead of
 //! step 4 (`catch_up.rs`). Leader election is in `election.rs`. `docs/internals/replication.md` describes
-//! membership changes, idle groups and reads.
+//! membership changes, groups without ticks, and reads.
 
 pub mod advisories;
 pub mod api_calls;
@@ -27,7 +27,7 @@ mod history;
 mod liveness;
 mod membership;
 mod messages;
-mod quiescence;
+mod pace;
 pub mod serving;
 pub mod state;
 mod tail;

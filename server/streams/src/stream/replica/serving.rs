@@ -2,7 +2,7 @@
 //! applies the stream's record in the metadata.
 
 use super::clustered::{Clustered, EarlyCall};
-use super::state::{Group, Replicator, put_local};
+use super::state::{Group, Pace, Replicator, put_local};
 use crate::api::subjects::Verb;
 use crate::base::members::{Assignment, EPOCH_SHIFT, METADATA, Members, Point, Targets};
 use crate::base::node::NodeId;
@@ -76,9 +76,9 @@ impl Stream {
         let calls = self.release_early_calls(turn);
         let mut ticks = None;
         if let Some(mut replicator) = self.replicator(turn) {
-            ticks = replicator.run_timers(turn);
+            replicator.run_timers(turn);
             replicator.review(turn);
-            ticks = earliest([ticks, replicator.send_receipt(conditions, turn)]);
+            ticks = replicator.send_receipt(conditions, turn);
             if turn.share(CATCH_UP_STEPS, |turn| replicator.send_catch_up(turn)) {
                 ticks = Some(0);
             }
@@ -86,9 +86,8 @@ impl Stream {
         self.propose_or_transfer(turn);
         self.synchronise(conditions, turn);
         if let Some(mut replicator) = self.replicator(turn) {
+            ticks = earliest([ticks, replicator.keep_pace(turn)]);
             replicator.compact(turn);
-            ticks =
-                earliest([ticks, replicator.group.quiesced.is_none().then_some(replicator.group.tick_at)]);
         }
         let has_more = self.advise_changes(turn) || progress(self) != before;
         let resumes = Some(self.clustered().unsupported_until).filter(|&until| until > turn.clock.now);
@@ -178,6 +177,10 @@ impl Stream {
             Health::Fit
         };
         if std::mem::replace(&mut group.health, health) != health {
+            // A steady leader sends no heartbeat whose response would tell it.
+            if group.pace == Pace::Steady && !group.consensus.is_leader() {
+                group.consensus.nudge_leader();
+            }
             group.leading.needs_review = true;
             group.wake(now);
         }

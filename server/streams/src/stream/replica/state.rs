@@ -16,6 +16,10 @@ use crate::stream::log::Log;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
+/// The number of ticks between periodic checks. A group that cannot reach a quorum also ticks this many times
+/// more slowly.
+pub(super) const SLOW_TICKS: u64 = 8;
+
 /// Why a group has lost its leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cause {
@@ -55,6 +59,36 @@ pub struct Contact {
     pub is_copied: bool,
     /// On the leader: the consecutive periodic checks at which the replica was reachable and not current.
     pub behind_checks: u64,
+    /// On the leader: the replica has asked whether it is current, and has no answer yet.
+    pub inquiry: Option<Inquiry>,
+}
+
+/// What a follower must have before its leader confirms that it is current.
+#[derive(Clone, Copy, Debug)]
+pub struct Inquiry {
+    /// The commit index when the follower first asked.
+    pub commit: u64,
+    /// [`View::changes`] of the follower's node at that time. A node that has restarted asks anew.
+    pub node_changes: u64,
+}
+
+/// Which timer a replica has. See `pace.rs`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Pace {
+    Ticking,
+    /// The replica is healthy and in use. It has a deadline, which moves while the group makes progress.
+    Steady,
+    /// The group is idle, and has no timer.
+    Quiesced,
+}
+
+/// What a leader has waited for since some time: that all reachable members store an entry, and that a quorum
+/// confirms a round of reads.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Awaited {
+    pub index: u64,
+    pub round: u64,
+    pub since: u64,
 }
 
 /// Where the export of a catch-up begins, according to the receiver's first receipt.
@@ -161,6 +195,7 @@ pub struct Leading {
     pub round: u64,
     /// The highest round that a read waits for.
     pub wanted_round: u64,
+    pub awaited: Awaited,
     /// The followers that have applied more than this leader has logged, each with the round that must
     /// confirm this leader before that counts as a conflict.
     pub ahead: BTreeMap<NodeId, (Landmark, u64)>,
@@ -198,6 +233,12 @@ pub struct Group {
     pub ticks: u64,
     /// The number of ticks since the last activity other than responses to heartbeats.
     pub idle_ticks: u64,
+    /// When the group last carried entries or reads. On a follower: when it last heard from its leader.
+    pub active_at: u64,
+    /// When the periodic checks last ran, or the group left quiescence.
+    pub checked_at: u64,
+    /// The replica does not become steady until `ticks` reaches this value.
+    pub ticks_until: u64,
     /// When the group last left quiescence.
     pub woke_at: u64,
     /// The replica does not campaign on a timeout until `ticks` reaches this value.
@@ -213,9 +254,11 @@ pub struct Group {
     /// Why the last leader no longer leads. `None` while this replica follows it.
     pub vacancy: Option<Vacancy>,
     pub comparison: Comparison,
-    /// `Some` while the group is quiesced, with a summary of the view. The group wakes if the summary
-    /// changes.
-    pub quiesced: Option<u64>,
+    pub pace: Pace,
+    /// A summary of the view when the ticks stopped. The group wakes if the summary changes.
+    pub view_summary: u64,
+    /// On a follower: the shard on which its leader last quiesced the group.
+    pub leader_shard: Option<u16>,
     /// A client has chosen this leader, so it does not transfer leadership to the preferred node by itself.
     pub is_chosen: bool,
     /// The last node that campaigned with a more recent log, and when. A forced recovery refers to that node.
@@ -272,6 +315,9 @@ impl Group {
             tick_at: 0,
             ticks: 0,
             idle_ticks: 0,
+            active_at: 0,
+            checked_at: 0,
+            ticks_until: 0,
             woke_at: 0,
             abstains_until: 0,
             unfit_until: 0,
@@ -280,7 +326,9 @@ impl Group {
             is_leader_connected: false,
             vacancy: None,
             comparison: Comparison::default(),
-            quiesced: None,
+            pace: Pace::Ticking,
+            view_summary: 0,
+            leader_shard: None,
             is_chosen: false,
             ahead: None,
             is_dismissed: false,
@@ -300,7 +348,11 @@ impl Group {
     }
 
     pub fn is_lagging(&self) -> bool {
-        self.base.is_partial || self.quiesced.is_none() && self.ticks < self.lags_until
+        self.base.is_partial || !self.is_quiesced() && self.ticks < self.lags_until
+    }
+
+    pub fn is_quiesced(&self) -> bool {
+        self.pace == Pace::Quiesced
     }
 
     pub fn is_leader(&self) -> bool {
@@ -406,10 +458,22 @@ impl Group {
         assert!(!self.base.is_partial || !consensus.is_leader(), "a partial replica does not lead");
     }
 
-    /// Records activity, which ends quiescence.
+    /// Records the traffic of a healthy group, which ends quiescence and needs no ticks.
+    pub fn record_traffic(&mut self, now: u64) {
+        self.idle_ticks = 0;
+        self.active_at = now;
+        if self.is_quiesced() {
+            self.pace = Pace::Steady;
+            self.woke_at = now;
+            self.checked_at = now;
+        }
+    }
+
+    /// Records any other event. The replica ticks for a while, so that it repeats what gets lost.
     pub fn wake(&mut self, now: u64) {
         self.idle_ticks = 0;
-        if self.quiesced.take().is_some() {
+        self.ticks_until = self.ticks + SLOW_TICKS;
+        if std::mem::replace(&mut self.pace, Pace::Ticking) == Pace::Quiesced {
             self.woke_at = now;
         }
     }

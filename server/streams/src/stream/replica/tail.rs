@@ -9,7 +9,7 @@ const LEADER_TAIL_BYTES: usize = 16 << 20;
 const FOLLOWER_TAIL_BYTES: usize = 1 << 20;
 /// What a quiesced leader keeps for a member that is away. Entries are cheaper than a catch-up, and show a
 /// former leader which of its own were overwritten.
-const QUIESCED_TAIL_BYTES: usize = 64 << 10;
+pub(super) const QUIESCED_TAIL_BYTES: usize = 64 << 10;
 
 impl Replicator<'_> {
     /// Drops the entries that no member needs from the tail, and further applied ones if it exceeds its
@@ -18,6 +18,7 @@ impl Replicator<'_> {
         let applied = self.applied();
         let group = &mut *self.group;
         let common = &*turn.common;
+        let is_quiesced = group.is_quiesced();
         let consensus = &mut group.consensus;
         let leading = &mut group.leading;
         let others_bytes = common.network.tail_bytes.saturating_sub(consensus.tail_bytes());
@@ -25,14 +26,14 @@ impl Replicator<'_> {
         let available = shard_bytes_max.saturating_sub(others_bytes);
         let matched_by_all =
             || consensus.members.all().map(|(replica, _)| consensus.matched(replica)).min().unwrap_or(0);
-        let (unneeded, bytes_max) = match (group.quiesced, consensus.is_leader()) {
-            (Some(_), false) => (u64::MAX, 0),
+        let (unneeded, bytes_max) = match (is_quiesced, consensus.is_leader()) {
+            (true, false) => (u64::MAX, 0),
             // Half of the memory stays available for active groups.
-            (Some(_), true) => {
+            (true, true) => {
                 (matched_by_all(), available.saturating_sub(shard_bytes_max / 2).min(QUIESCED_TAIL_BYTES))
             }
-            (None, true) => (matched_by_all(), available.min(LEADER_TAIL_BYTES)),
-            (None, false) => (0, available.min(FOLLOWER_TAIL_BYTES)),
+            (false, true) => (matched_by_all(), available.min(LEADER_TAIL_BYTES)),
+            (false, false) => (0, available.min(FOLLOWER_TAIL_BYTES)),
         };
         // A replica that is too slow loses its pin and gets another catch-up, so publishers never wait.
         let pinned_bytes_max = shard_bytes_max + catch_up_budget::memory_bytes_max(&common.settings);
@@ -41,7 +42,7 @@ impl Replicator<'_> {
         leading.pin.take_if(|pin| {
             consensus.matched(pin.replica) >= applied
                 || pin.until <= turn.clock.now
-                || group.quiesced.is_some()
+                || is_quiesced
                 || is_too_long
         });
         let pinned = leading.pin.map_or(u64::MAX, |pin| pin.index.max(consensus.matched(pin.replica)));

@@ -70,6 +70,7 @@ impl Cluster {
         let (own, network, dice) = (&mut self.nodes[node], &mut self.env.network, &mut self.env.dice);
         own.shards.clear();
         own.listeners.clear();
+        own.stalled_shard = None;
         own.paused_clients.clear();
         (own.is_paused, own.is_disk_hung, own.disk.fault, own.disk.capacity) = (false, false, None, None);
         network.addresses.remove(&own.id);
@@ -172,7 +173,7 @@ impl Cluster {
         self.env.trace(1, 0, format_args!("== the network is healed"));
         let network = &mut self.env.network;
         (network.cut, network.held, network.congested) = Default::default();
-        (network.slow, network.narrow) = Default::default();
+        (network.slow, network.narrow, network.cut_shard) = Default::default();
         (network.loss_percent, network.latency) = (0, MILLISECOND);
         self.announce_routes();
     }
@@ -183,7 +184,7 @@ impl Cluster {
         for node in self.all() {
             let own = &mut self.nodes[node];
             (own.is_paused, own.is_disk_hung, own.disk_latency) = (false, false, MILLISECOND);
-            (own.disk.capacity, own.disk.fault) = (None, None);
+            (own.disk.capacity, own.disk.fault, own.stalled_shard) = (None, None, None);
             if !self.is_up(node) {
                 self.start(node);
             }

@@ -142,6 +142,9 @@ impl Host for ShardHost<'_> {
         if network.drops((self.node, to), frame.len()) || dice.below(100) < network.loss_percent {
             return;
         }
+        if network.cut_shard == Some((self.node, self.shard)) || network.is_chosen_loss(&frame) {
+            return;
+        }
         let channel = Channel::Frames { node: self.node, shard: self.shard, lane };
         let at = network.arrival((to, channel), frame.len(), *now, dice);
         network.push(to, channel, at, Event::Frame(self.id, frame));

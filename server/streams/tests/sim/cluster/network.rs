@@ -1,7 +1,7 @@
 //! The queues of all pending events, and the links between nodes.
 
 use crate::world::MILLISECOND;
-use ringbolt_streams::sim::Dice;
+use ringbolt_streams::sim::{Dice, describe_frame};
 use ringbolt_streams::{Lane, NodeId, Operation, Tag};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -62,10 +62,14 @@ pub struct Network {
     /// Links that are slow, and links that drop large frames.
     pub slow: BTreeSet<(usize, usize)>,
     pub narrow: BTreeSet<(usize, usize)>,
+    /// The frames of this node's shard are dropped, while those of its other shards pass.
+    pub cut_shard: Option<(usize, u16)>,
     /// A frame takes up to this long, plus the time for its bytes.
     pub latency: u64,
     pub nanos_per_byte: u64,
     pub loss_percent: usize,
+    /// If set, this many frames with messages between replicas pass, and the next one is lost.
+    pub replica_frames_before_loss: Option<usize>,
     pub frames_sent: u64,
     /// If set, it collects the frames that are sent.
     pub captured: Option<Vec<Vec<u8>>>,
@@ -98,6 +102,16 @@ impl Network {
 
     pub fn drops(&self, link: (usize, usize), bytes: usize) -> bool {
         self.cut.contains(&link) || bytes > NARROW_BYTES_MAX && self.narrow.contains(&link)
+    }
+
+    /// Counts a frame against `replica_frames_before_loss`, and returns whether it is the lost one.
+    pub fn is_chosen_loss(&mut self, frame: &[u8]) -> bool {
+        let Some(left) = self.replica_frames_before_loss else { return false };
+        if !describe_frame(frame).contains(" Replica(") {
+            return false;
+        }
+        self.replica_frames_before_loss = left.checked_sub(1);
+        left == 0
     }
 
     /// Whether the links between two nodes have no fault in either direction.

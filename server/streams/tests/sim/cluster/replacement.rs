@@ -1,6 +1,7 @@
 //! Nodes are replaced in turn with empty stores. The operator waits only for the replaced node's health.
 
-use super::client::Messages;
+use super::client::{Messages, is_success};
+use super::degraded::with_real_sizes;
 use super::world::{Cluster, PATIENCE, each_seed};
 use crate::world::SECOND;
 use ringbolt_streams::{ClusterGauges, Problem, Streams};
@@ -80,6 +81,28 @@ fn a_restarted_node_is_unhealthy_until_it_has_what_it_missed() {
         cluster.fill(leader, "S", 200);
         cluster.pass(2 * SECOND);
         let commit = cluster.nodes[leader].view("S").expect("a replica").commit;
+        cluster.start(follower);
+        assert!(cluster.run_until(PATIENCE, |cluster| is_healthy(cluster, follower)));
+        let view = cluster.nodes[follower].view("S").expect("a replica");
+        assert!(view.last >= commit && !view.is_partial, "{view:?} lacks entry {commit}");
+    });
+}
+
+/// The leader counts a member as current that is a few hundred milliseconds behind.
+#[test]
+fn a_node_that_restarts_right_after_a_burst_is_unhealthy_until_it_has_the_burst() {
+    each_seed(12, |seed| {
+        let mut cluster = with_real_sizes(seed);
+        cluster.invariants.is_disabled = true;
+        cluster.pass(SECOND);
+        let [leader, follower] = cluster.roles("S");
+        cluster.stop(follower);
+        cluster.pass(seed % 3 * SECOND);
+        for _ in 0..20 {
+            assert!(is_success(&cluster.publish(leader, "S.a", "", &"x".repeat(16 << 10))));
+        }
+        let commit = cluster.nodes[leader].view("S").expect("a replica").commit;
+        cluster.env.network.slow.insert((leader, follower));
         cluster.start(follower);
         assert!(cluster.run_until(PATIENCE, |cluster| is_healthy(cluster, follower)));
         let view = cluster.nodes[follower].view("S").expect("a replica");

@@ -70,7 +70,8 @@ fn a_feature_is_used_only_while_every_node_has_it() {
                 "task_pages",
                 "mqtt_outboxes",
                 "winning_runs",
-                "task_deletion"
+                "task_deletion",
+                "steady_groups"
             ])
         );
         restart_as(&mut cluster, 2, true);

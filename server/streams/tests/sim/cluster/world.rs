@@ -37,6 +37,8 @@ pub struct Node {
     pub disk_operations: u64,
     pub is_disk_hung: bool,
     pub is_paused: bool,
+    /// This shard gets no events, while the others go on. It is not shard 0, which then gets its links.
+    pub stalled_shard: Option<u16>,
     /// From its next start on, the node advertises no version and no features.
     pub is_old: bool,
     /// How far the node's clocks are ahead of simulated time.
@@ -116,6 +118,7 @@ impl Cluster {
             disk_operations: 0,
             is_disk_hung: false,
             is_paused: false,
+            stalled_shard: None,
             is_old: false,
             skew: Clock { now: 0, unix: 1_800_000_000 * SECOND + dice.below(2000) as u64 * MILLISECOND },
         });
@@ -166,7 +169,7 @@ impl Cluster {
         };
         for (index, node) in self.nodes.iter().enumerate().filter(|(_, node)| !node.is_paused) {
             for (shard, streams) in node.shards.iter().enumerate() {
-                if let Some(due) = streams.due() {
+                if let Some(due) = streams.due().filter(|_| node.stalled_shard != Some(shard as u16)) {
                     let wait = due.saturating_sub(now.wrapping_add(node.skew.now));
                     offer(now.saturating_add(wait), index, Choice::Work(shard as u16));
                 }
@@ -175,6 +178,8 @@ impl Cluster {
         for (&(to, channel), queue) in &network.queues {
             match channel {
                 _ if self.nodes[to].is_paused => {}
+                Channel::Disk { shard, .. } | Channel::Notes { to: shard, .. }
+                    if self.nodes[to].stalled_shard == Some(shard) => {}
                 Channel::Disk { .. } if self.nodes[to].is_disk_hung => {}
                 Channel::Frames { node, .. } if network.held.contains(&(node, to)) => {}
                 _ => offer(queue[0].0, to, Choice::Take(channel)),
@@ -227,6 +232,7 @@ impl Cluster {
                 }
                 // Each link ends on one arbitrary shard.
                 let shard = (from as u16 + shard + lane as u16) % self.nodes[node].shards.len() as u16;
+                let shard = if self.nodes[node].stalled_shard == Some(shard) { 0 } else { shard };
                 self.enter((node, shard), |streams, host, clock| streams.receive(id, &frame, host, clock));
             }
             (Channel::Disk { shard, .. }, Event::Disk(Operation { tag, file, action })) => {
