@@ -1,7 +1,6 @@
 //! What the event loop needs from its environment: I/O, the mesh, worker threads and a clock. The loop is
 //! generic over these traits, which `linux.rs` and the simulator implement.
 
-use super::channels::mailbox::Mailboxes;
 use super::os::thread_times::ThreadTimes;
 pub use super::transport::Transport;
 use ringbolt_ring::{FileOutcome, Slot, Wait};
@@ -119,8 +118,13 @@ pub trait Mesh {
     /// Posts control records. Returns whether `shard` must be woken.
     fn post(&self, shard: ShardId, batch: &MeshBatch) -> bool;
 
-    /// What the other shards have posted to this one.
-    fn mailboxes(&self) -> &Mailboxes;
+    /// Whether other shards have posted to this one, and whether some of that must not wait.
+    fn has_mail(&self) -> bool;
+    fn has_urgent_mail(&self) -> bool;
+
+    /// A bit for each shard that has posted. The caller must take the mail of all of them.
+    fn take_senders(&self) -> u128;
+    fn take_mail(&self, from: ShardId) -> MeshBatch;
 
     /// Wakes a shard if it is asleep, and returns whether it was.
     fn wake(&self, shard: ShardId) -> bool;

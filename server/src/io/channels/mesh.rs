@@ -167,8 +167,21 @@ impl<B: Bell> Mesh for MeshEndpoint<B> {
     }
 
     #[inline]
-    fn mailboxes(&self) -> &Mailboxes {
-        &self.mailboxes
+    fn has_mail(&self) -> bool {
+        self.mailboxes.has_mail()
+    }
+
+    #[inline]
+    fn has_urgent_mail(&self) -> bool {
+        self.mailboxes.is_urgent()
+    }
+
+    fn take_senders(&self) -> u128 {
+        self.mailboxes.take_senders()
+    }
+
+    fn take_mail(&self, from: ShardId) -> MeshBatch {
+        self.mailboxes.take(from)
     }
 
     fn shards(&self) -> ShardId {

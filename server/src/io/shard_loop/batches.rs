@@ -21,11 +21,11 @@ impl<P: Platform> ShardLoop<P> {
 
     #[inline(never)]
     pub(super) fn empty_mailboxes(&mut self, now: Nanos) -> io::Result<()> {
-        let mut senders = self.mesh.endpoint().mailboxes().take_senders();
+        let mut senders = self.mesh.endpoint().take_senders();
         while senders != 0 {
             let from = senders.trailing_zeros() as ShardId;
             senders &= senders - 1;
-            let batch = self.mesh.endpoint().mailboxes().take(from);
+            let batch = self.mesh.endpoint().take_mail(from);
             self.mesh.endpoint().notify_capacity(from);
             self.handle(now, Event::Mesh(from, &batch))?;
             self.shard.recycle_batch(from, batch);

@@ -1,7 +1,6 @@
 //! The platform a simulated shard's loop stands on.
 
 use super::network::{Buffer, Kernel, Network, Sides};
-use crate::io::mailbox::Mailboxes;
 use crate::io::mesh::{Bell, MeshEndpoint};
 use crate::io::platform::{Mesh, Offload, Platform, Ring, SUBMITTED_MAX, Transport, WorkKind};
 use ringbolt_ring::{Chunk, Completion, FileOutcome, Slot, Wait};
@@ -311,8 +310,20 @@ impl Mesh for SimMesh {
         self.ends.post(shard, batch)
     }
 
-    fn mailboxes(&self) -> &Mailboxes {
-        self.ends.mailboxes()
+    fn has_mail(&self) -> bool {
+        self.ends.has_mail()
+    }
+
+    fn has_urgent_mail(&self) -> bool {
+        self.ends.has_urgent_mail()
+    }
+
+    fn take_senders(&self) -> u128 {
+        self.ends.take_senders()
+    }
+
+    fn take_mail(&self, from: ShardId) -> MeshBatch {
+        self.ends.take_mail(from)
     }
 
     fn shards(&self) -> ShardId {

@@ -6,7 +6,7 @@
 //! supercluster it takes this server's own gateway to the requester's cluster instead.
 
 use super::choice::Chosen;
-use super::peer_interest::ENTRY_BYTES;
+use super::peer_memory::ENTRY_BYTES;
 use super::state::Job;
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::base::reserved::LOOP_PREFIX;

@@ -13,6 +13,7 @@ pub mod offers;
 pub mod outbound;
 mod outcomes;
 mod peer_interest;
+mod peer_memory;
 mod regions;
 pub mod remote_streams;
 mod shared_interest;

@@ -1,5 +1,6 @@
 //! Takes the interest that a peer announces into the routers of all shards.
 
+use super::peer_memory::ENTRY_BYTES;
 use crate::auth::Delegation;
 use crate::base::ids::{AccountId, ConnectionId};
 use crate::budget::memory_accounting::may_have;
@@ -20,9 +21,6 @@ use ringbolt_protocol::nats::link::{Framing, Interest};
 use ringbolt_protocol::subject::{Pattern, overlap};
 use std::ops::Bound;
 use std::rc::Rc;
-
-/// Memory of an entry of a port, excluding its text.
-pub(super) const ENTRY_BYTES: usize = 64;
 
 /// Limit on a leaf node's queue groups per pattern, since each message visits them all in one turn.
 const GROUPS_MAX: usize = 4096;

@@ -2,41 +2,18 @@
 //!
 //! Most of it is the inboxes of other nodes' clients. Routes never pass it on, so a shard enters it in its
 //! ledger only once it has a leaf node or an inbound gateway. That shard then asks the others for what it has
-//! skipped. All shards pay equal parts of the memory, because one link may bring most of a cluster's
-//! interest.
+//! skipped.
 
-use super::peer_interest::ENTRY_BYTES;
 use super::state::Job;
-use crate::base::ids::{AccountId, ConnectionId, ShardId, ShardSet};
+use crate::base::ids::{AccountId, ConnectionId, ShardId};
 use crate::bus::Bus;
 use crate::cluster::Role;
-use crate::cluster::ledger::{Holder, SINGLE_ENTRY_BYTES, Topic};
+use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{Link, LinkId, Place};
 use crate::cluster::notes::Note;
 use crate::event::turn::Turn;
-use crate::router::shared_index::{self, IndexedPattern};
+use crate::router::shared_index::IndexedPattern;
 use std::rc::Rc;
-
-/// The patterns that the peers of all shards have in the shared index.
-#[derive(Debug, Default)]
-pub struct SharedInterest {
-    count: usize,
-    text_bytes: usize,
-    /// The shards whose ledgers include them.
-    recording: ShardSet,
-    /// This shard's part of their memory, and the memory in its ledger that all shards pay for.
-    pub own_part_bytes: usize,
-    pub in_ledger_bytes: usize,
-}
-
-impl SharedInterest {
-    fn divide_memory(&mut self, own: ShardId, shards: usize) {
-        let stored = self.count * (shared_index::ENTRY_BYTES + ENTRY_BYTES) + 2 * self.text_bytes;
-        let in_ledger = self.count * SINGLE_ENTRY_BYTES + self.text_bytes;
-        self.own_part_bytes = (stored + self.recording.len() * in_ledger).div_ceil(shards);
-        self.in_ledger_bytes = if self.recording.contains(own) { in_ledger } else { 0 };
-    }
-}
 
 impl Bus {
     /// The form of a peer's interest in the shared index, if it belongs there. `key` is that of a note.

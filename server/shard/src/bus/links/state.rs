@@ -1,7 +1,7 @@
 //! A shard's state about links: all links of the server, its own in more detail, and background work.
 
 use super::backlog::Backlog;
-use super::shared_interest::SharedInterest;
+use super::peer_memory::SharedInterest;
 use crate::ack_groups::peer_offers::PeerOffers;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, ShardId, ShardSet};
 use crate::cluster::channels::Channels;

@@ -73,12 +73,12 @@ impl<M: Mesh> MeshLinks<M> {
 
     #[inline]
     pub fn has_mail(&self) -> bool {
-        self.endpoint.mailboxes().has_mail()
+        self.endpoint.has_mail()
     }
 
     #[inline]
     pub fn has_urgent_mail(&self) -> bool {
-        self.endpoint.mailboxes().is_urgent()
+        self.endpoint.has_urgent_mail()
     }
 
     /// The receiver is woken at the end of the turn, when messages may have followed.
