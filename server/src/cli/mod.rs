@@ -34,7 +34,6 @@ pub use command::command;
 pub fn main() -> ExitCode {
     // Reading the settings would already take several huge pages.
     crate::io::huge_pages::disable();
-    crate::io::memory_purge::disable_automatic_purges();
     if crate::config::address_limit().is_some() {
         crate::io::reserve_sparingly();
     }

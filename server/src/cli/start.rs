@@ -201,6 +201,7 @@ pub(super) fn sentence(errors: &[ConfigError]) -> String {
 }
 
 pub(super) fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> ExitCode {
+    crate::io::memory_purge::disable_automatic_purges();
     if let Err(error) = log::set_up(config) {
         match &config.log_file {
             Some(path) => complain(format_args!("log_file {}: {error}", path.display())),

@@ -159,10 +159,16 @@ impl Reader<'_> {
             );
         }
         let (access, login) = self.server_login("cluster", &urls, tls);
+        let (listed, mut expected_nodes) =
+            (self.list("cluster_routes").len(), self.count("cluster_expected_nodes", 0, 1024));
+        if expected_nodes == 0 && urls.len() < listed {
+            // A skipped route may stand for a node, without which streams must not form their cluster.
+            expected_nodes = listed;
+        }
         let settings = RouteSettings {
             advertise: self.advertised("cluster_advertise"),
             urls: urls.iter().map(|link| link.url.clone()).collect(),
-            expected_nodes: self.count("cluster_expected_nodes", 0, 1024),
+            expected_nodes,
             login,
             access,
             pool_size: self.count("cluster_pool_size", 0, 64) as u16,

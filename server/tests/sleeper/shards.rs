@@ -1,6 +1,8 @@
 //! Two shards that use the real mesh as their loops do. Loom reports a lost wake-up as a deadlock.
 
 mod atomic;
+#[path = "../../src/io/channels/mailbox.rs"]
+mod mailbox;
 #[path = "../../src/io/channels/mesh.rs"]
 mod mesh;
 #[allow(clippy::duplicate_mod, dead_code, reason = "this copy uses other atomics")]

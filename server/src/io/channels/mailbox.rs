@@ -59,6 +59,8 @@ impl Mailboxes {
         let was_empty = records.is_empty();
         records.append_control(batch);
         let is_full = records.size_bytes() >= self.bytes_max;
+        // The sender may have paused clients, and must then be woken by the confirmation.
+        records.is_urgent |= is_full;
         mailbox.is_full.store(is_full, Ordering::Relaxed);
         drop(records);
         if was_empty {

@@ -241,6 +241,10 @@ impl ForwardQueue {
                 if self.live_leader(view).is_none_or(|known| term >= known.term) =>
             {
                 self.leader = Some(Leader { node, term, tenure, node_changes: view.changes(node) });
+                // A leader with a backlog withholds credit, but is not silent.
+                if let Some(window) = self.window.as_mut().filter(|window| window.leader.tenure == tenure) {
+                    window.unanswered = 0;
+                }
             }
             Message::Returned(tenure, request) => {
                 self.leader.take_if(|leader| leader.tenure == tenure);

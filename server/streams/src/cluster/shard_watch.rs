@@ -9,8 +9,11 @@ use std::collections::BTreeMap;
 
 /// The heartbeats between two pings. Each ping wakes an idle shard.
 const PING_BEATS: u64 = 4;
-/// A shard is stalled once its ping is this many heartbeats old, which is one election timeout.
-const STALL_BEATS: u64 = 3;
+/// A shard is stalled once its ping is this many election timeouts old. Each report wakes all groups that the
+/// shard leads, so a shorter pause must cause none. By default, no election would start so early anyway.
+pub const STALL_TIMEOUTS: u64 = 3;
+/// An election timeout has three heartbeats.
+const STALL_BEATS: u64 = 3 * STALL_TIMEOUTS;
 
 #[derive(Debug, Default)]
 pub struct ShardWatch {

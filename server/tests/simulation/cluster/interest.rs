@@ -13,6 +13,10 @@ fn with_shards(mut world: World, shards: usize) -> World {
     world
 }
 
+fn without_leaves(host: Host) -> LinkSettings {
+    LinkSettings { leaf_listener: None, ..member(host, "c", &[0]) }
+}
+
 fn inboxes(numbers: std::ops::Range<usize>) -> String {
     numbers.map(|number| format!("SUB _INBOX.h2Kq7vXw9RtB4mZc{number:06}.* {number}\r\n")).collect()
 }
@@ -89,7 +93,8 @@ fn a_subscription_wakes_only_the_shards_that_announce_it() {
 fn the_inboxes_of_another_node_are_counted_once_on_any_number_of_shards() {
     let [(one, _), (many, left)] = [1, SHARDS].map(|shards| {
         let mut world = with_shards(World::new(1), shards);
-        world.cluster(2);
+        [0, 1].into_iter().for_each(|host| world.start(host, &without_leaves(host)));
+        world.run(2 * SECOND);
         let empty = world.count(1, Counter::MemoryInterest);
         let client = world.client(0, "", &inboxes(0..1000));
         world.run(SECOND);
@@ -105,9 +110,9 @@ fn the_inboxes_of_another_node_are_counted_once_on_any_number_of_shards() {
 #[test]
 fn a_node_refuses_shared_interest_beyond_its_memory() {
     let mut world = with_shards(World::new(1), SHARDS);
-    world.start(0, &member(0, "c", &[0]));
+    world.start(0, &without_leaves(0));
     world.memory_bytes_max = 256 << 10;
-    world.start(1, &member(1, "c", &[0]));
+    world.start(1, &without_leaves(1));
     world.run(2 * SECOND);
     for _ in 0..5 {
         let first = world.count(0, Counter::Subscriptions) as usize;
@@ -117,6 +122,21 @@ fn a_node_refuses_shared_interest_beyond_its_memory() {
     let (count, bytes) = (world.count(1, Counter::LinkInterest), world.count(1, Counter::MemoryInterest));
     assert!((1000..5000).contains(&count), "{count} patterns");
     assert!(bytes <= (SHARDS * world.memory_bytes_max / 4) as u64, "{bytes} bytes");
+}
+
+#[test]
+fn late_leaf_nodes_take_no_memory_that_was_not_counted_for_the_inboxes() {
+    let mut world = with_shards(World::new(1), SHARDS);
+    world.cluster(2);
+    world.client(0, "", &inboxes(0..500));
+    world.run(SECOND);
+    let before = world.count(1, Counter::MemoryInterest);
+    let mut world = with_shards(world, 1);
+    (2..6).for_each(|host| world.start(host, &leaf(LinkSettings::default(), 1)));
+    world.run(3 * SECOND);
+    assert!(world.count(2, Counter::LinkInterest) >= 500);
+    let after = world.count(1, Counter::MemoryInterest);
+    assert!(after < before + before / 10, "{after} bytes, and {before} without leaf nodes");
 }
 
 #[test]

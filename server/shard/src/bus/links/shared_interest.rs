@@ -64,7 +64,7 @@ impl Bus {
             true => (shared.count + 1, shared.text_bytes + pattern.len()),
             false => (shared.count - 1, shared.text_bytes - pattern.len()),
         };
-        shared.divide_memory(self.sinks.own, self.sinks.limits.shards);
+        shared.divide_memory(self.sinks.own, self.sinks.limits.shards, &links.settings);
         if shared.recording.contains(self.sinks.own) {
             let topic = Topic::new(indexed.account, pattern, None);
             self.record_interest(&topic, &Holder::Peer(link, None), begins.into(), turn);
@@ -87,7 +87,7 @@ impl Bus {
     pub(super) fn begin_listing(&mut self, shard: ShardId, turn: &mut Turn<'_>) {
         let links = &mut self.sinks.links;
         links.shared.recording.insert(shard);
-        links.shared.divide_memory(self.sinks.own, self.sinks.limits.shards);
+        links.shared.divide_memory(self.sinks.own, self.sinks.limits.shards, &links.settings);
         turn.charge(links.ports.len());
         let ports = links.ports.iter().filter(|(_, port)| !port.link.is_leaf());
         links.jobs.extend(ports.map(|(&id, _)| Job::List(shard, id, Box::default())));

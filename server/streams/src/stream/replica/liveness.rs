@@ -96,6 +96,8 @@ impl Replicator<'_> {
         if !group.is_leader_connected {
             group.vacancy = Some(Vacancy { node, cause: Cause::Disconnected });
         } else if silent_ticks >= turn.common.network.pause_ticks() {
+            // With a long election timeout, a quiesced leader has had no nudge yet.
+            group.consensus.nudge_leader();
             group.vacancy = Some(Vacancy { node, cause: Cause::Silent });
         } else {
             group.consensus.wait_for_leader();

@@ -16,6 +16,7 @@ use crate::base::features::Features;
 use crate::base::members::{METADATA, Point, ReplicaId};
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
+use crate::cluster::shard_watch::STALL_TIMEOUTS;
 use crate::cluster::wire::{Health, ReplicaMessage};
 use crate::context::network::{ELECTION_TICKS, Network, View};
 use crate::context::turn::Turn;
@@ -23,11 +24,16 @@ use std::collections::BTreeMap;
 
 /// A ticking leader quiesces its group after this many ticks without activity.
 const IDLE_TICKS: u64 = 10;
+/// An account can have thousands of task queues that each get a job now and then. While they cannot be steady,
+/// ten ticks after each job would cost more than the job.
+const QUEUE_IDLE_TICKS: u64 = 3;
 /// Steady leaders quiesce at the multiples of this many ticks, so that their messages share a frame and their
 /// commit indexes share a sync.
 const BATCH_TICKS: u64 = 4;
 /// How long a steady leader waits for its members.
 const LEADER_WAIT_TICKS: u64 = SLOW_TICKS;
+/// The same if clients read from the followers, of which a slow one must not keep a commit from the others.
+const LOCAL_READS_WAIT_TICKS: u64 = 2;
 /// How long a steady follower waits for its leader, and for its own disk. It then nudges the leader at once.
 const FOLLOWER_WAIT_TICKS: u64 = 2 * ELECTION_TICKS as u64;
 /// The elections of idle groups are spread over this much time per replica of the shard.
@@ -111,7 +117,12 @@ impl Replicator<'_> {
             if self.has_arrived(group.leading.awaited, &network.view) {
                 self.group.leading.awaited = self.outstanding(now);
             }
-            self.group.leading.awaited.since + LEADER_WAIT_TICKS * network.tick_nanos()
+            let ticks = if self.machine.config.has_local_reads() {
+                LOCAL_READS_WAIT_TICKS
+            } else {
+                LEADER_WAIT_TICKS
+            };
+            self.group.leading.awaited.since + ticks * network.tick_nanos()
         } else {
             let since = group.consensus.unsynced_since().unwrap_or(now).min(group.active_at);
             since + FOLLOWER_WAIT_TICKS * network.tick_nanos()
@@ -124,6 +135,9 @@ impl Replicator<'_> {
         let group = &*self.group;
         let members = &group.consensus.members;
         let is_fit = network.has(Features::STEADY_GROUPS)
+            // With a long election timeout, a follower's wait would delay the election. Such ticks are cheap.
+            && network.pause_ticks() > FOLLOWER_WAIT_TICKS
+            && group.ticks >= group.abstains_until
             && group.id != METADATA
             && group.health == Health::Fit
             && group.is_confirmed
@@ -169,11 +183,14 @@ impl Replicator<'_> {
 
     /// Ends a time without ticks. A follower counts the ticks that its leader's silence would have taken.
     fn resume_ticks(&mut self, turn: &Turn<'_>) {
+        let has_stalled =
+            self.leader_node().is_some_and(|node| self.has_stalled(node, &turn.common.network.view));
         let group = &mut *self.group;
         let now = turn.clock.now;
         if !group.is_leader() {
             group.consensus.silent_ticks = match group.pace {
-                // The heartbeats of the leader's node or shard have been missing for about this long.
+                // The leader's shard, or its node, has been silent for about this long.
+                Pace::Quiesced if has_stalled => STALL_TIMEOUTS * ELECTION_TICKS as u64,
                 Pace::Quiesced => ELECTION_TICKS as u64,
                 // This process may have been paused, which is not the leader's fault.
                 _ => ((now - group.active_at) / turn.common.network.tick_nanos()).min(FOLLOWER_WAIT_TICKS),
@@ -212,7 +229,12 @@ impl Replicator<'_> {
 
     /// On a ticking leader: whether the group has been idle for long enough to quiesce.
     pub(super) fn is_long_idle(&self, view: &View, now: u64) -> bool {
-        self.group.idle_ticks >= IDLE_TICKS && self.log.is_empty() && self.is_settled(view, now)
+        // A leader that is not the preferred one waits the full time, because it then hands the group back.
+        let is_preferred = self.leader_node() == self.machine.replication.targets.voters.first().copied();
+        let is_queue = is_preferred && self.machine.config.task_capability().is_some();
+        self.group.idle_ticks >= (if is_queue { QUEUE_IDLE_TICKS } else { IDLE_TICKS })
+            && self.log.is_empty()
+            && self.is_settled(view, now)
     }
 
     /// On the leader: whether nothing is under way, and every reachable member has the whole log.
@@ -250,7 +272,9 @@ impl Replicator<'_> {
     pub(super) fn quiesce_group(&mut self, turn: &mut Turn<'_>) {
         let last = self.group.consensus.last();
         for (_, node) in self.group.consensus.members.all() {
-            let message = if turn.common.network.has(Features::STEADY_GROUPS) {
+            // An absent node may return with an older release.
+            let network = &turn.common.network;
+            let message = if network.has(Features::STEADY_GROUPS) && network.view.is_reachable(node) {
                 ReplicaMessage::QuiesceOn(last, turn.common.shard)
             } else {
                 ReplicaMessage::Quiesce(last)

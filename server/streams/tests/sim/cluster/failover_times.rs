@@ -95,7 +95,8 @@ fn failover_from_a_frozen_node_is_as_fast_as_with_ticks() {
     assert_as_fast(Fault::Freeze, [[1270, 1277], [1299, 1307], [1284, 1291]]);
 }
 
+/// Version 0.5.0 never replaced the leader of an idle group, so that has the limits of an occasional one.
 #[test]
 fn failover_from_a_stalled_shard_is_as_fast_as_with_ticks() {
-    assert_as_fast(Fault::StallShard, [[1270, 2278], [1300, 2299], [5000, 5000]]);
+    assert_as_fast(Fault::StallShard, [[1270, 2278], [1300, 2299], [1300, 2299]]);
 }

@@ -206,3 +206,18 @@ fn groups_send_heartbeats_while_a_node_is_older() {
     assert!(messages.iter().any(|message| message.starts_with("Raft(RaftMessage { kind: 2,")));
     assert!(messages.last().is_some_and(|message| message.starts_with("Quiesce(")), "{messages:#?}");
 }
+
+#[test]
+fn a_group_with_a_long_election_timeout_keeps_its_ticks_while_it_is_in_use() {
+    let mut cluster = Cluster::new(0, 3);
+    cluster.nodes.iter_mut().for_each(|node| node.cluster.election_nanos = 600 * MILLISECOND);
+    cluster.form();
+    cluster.create("S", json!({ "num_replicas": 3 }));
+    cluster.pass(5 * SECOND);
+    let messages = replica_messages(&mut cluster, |cluster| {
+        cluster.fill(0, "S", 1);
+        cluster.pass(3 * SECOND);
+    });
+    assert!(messages.iter().any(|message| message.starts_with("Raft(RaftMessage { kind: 2,")));
+    assert!(is_quiesced(&cluster, "S"), "{}", cluster.summary());
+}
