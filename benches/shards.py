@@ -103,14 +103,15 @@ def exchange(client: socket.socket, operations: bytes) -> bytes:
     """Returns all that the server sends until it has handled the operations, or has closed the connection."""
     client.sendall(operations + b"PING\r\n")
     received = b""
-    while not received.endswith(b"PONG\r\n") and (more := client.recv(1 << 16)):
+    # A server's own PING, or a message, may follow in the same read.
+    while b"PONG\r\n" not in received and (more := client.recv(1 << 16)):
         received += more
     return received
 
 
 def connect(address: tuple[str, int], source: str = "127.0.0.1") -> socket.socket:
     client = socket.create_connection(address, timeout=60, source_address=(source, 0))
-    if not exchange(client, CONNECT).endswith(b"PONG\r\n"):
+    if b"PONG\r\n" not in exchange(client, CONNECT):
         raise ValueError("the server refused a connection")
     return client
 

@@ -24,8 +24,8 @@ use std::collections::BTreeMap;
 
 /// A ticking leader quiesces its group after this many ticks without activity.
 const IDLE_TICKS: u64 = 10;
-/// An account can have thousands of task queues that each get a job now and then. While they cannot be steady,
-/// ten ticks after each job would cost more than the job.
+/// An account can have thousands of task queues that each get a job now and then. While they cannot be
+/// steady, ten ticks after each job would cost more than the job.
 const QUEUE_IDLE_TICKS: u64 = 3;
 /// Steady leaders quiesce at the multiples of this many ticks, so that their messages share a frame and their
 /// commit indexes share a sync.
