@@ -34,7 +34,6 @@ WORKLOADS = {
 CONNECT = b'CONNECT {"verbose":false}\r\n'
 SUBSCRIBERS = 256
 SUBSCRIPTIONS_PER_WRITE = 100
-CHURNED_SUBJECTS = 20_000
 CONNECTIONS = 100_000
 
 
@@ -135,10 +134,6 @@ def count_inboxes(server: Server) -> int:
 def capacity(options: argparse.Namespace, folder: Path, shards: int) -> Iterator[tuple[str, float]]:
     with serving(options, folder, CORES[:1], shards, "--memory-bytes-max=1GiB") as server:
         idle = server.resident_bytes()
-        with connect(server.address) as client:
-            before = server.cpu_seconds()
-            exchange(client, b"".join(b"SUB s.%d 1\r\nUNSUB 1\r\n" % own for own in range(CHURNED_SUBJECTS)))
-            yield "`SUB` and `UNSUB`: CPU on all shards, ns", 1e9 * (server.cpu_seconds() - before) / CHURNED_SUBJECTS
         inboxes = count_inboxes(server)
         yield "inbox subscriptions that fit in 1 GiB", inboxes
         yield "resident MiB when idle", idle / 2**20
@@ -155,7 +150,7 @@ def measure_shards(options: argparse.Namespace, folder: Path) -> tuple[dict[str,
     for shards in SHARD_COUNTS:
         for title, value in capacity(options, folder, shards):
             figures[str(shards)][title].append(value)
-    return figures, f"Rounds: {options.rounds} of {options.seconds:g} s; the last three rows are one run."
+    return figures, f"Rounds: {options.rounds} of {options.seconds:g} s; the last two rows are one run."
 
 
 def hold_connections(address: tuple[str, int], source: str, count: int, parent: Connection) -> None:

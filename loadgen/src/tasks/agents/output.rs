@@ -62,9 +62,9 @@ pub fn throughput(rig: &mut Rig<'_, '_>, count: usize, gather: usize) -> Result<
         rig.pace(&mut writers, warm_up).and_then(|()| rig.drain(&mut writers, 0))?;
         let (before, began, earlier) = (rig.scene.usage(), Instant::now(), writers.confirmed);
         if name == "chunks" {
-            rig.begin_measuring()?
+            rig.begin_measuring()?;
         } else {
-            rig.begin_phase(duration)
+            rig.begin_phase(duration);
         }
         rig.pace(&mut writers, duration).and_then(|()| rig.drain(&mut writers, 0))?;
         let stored = (per_request * (writers.confirmed - earlier)) as f64;

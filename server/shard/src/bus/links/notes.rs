@@ -140,7 +140,7 @@ impl Bus {
             }
             Note::MemberFilter(filter, joins) => self.sinks.member_filters.apply(*filter, joins, turn),
             Note::PushConsumers { shard, has_some: true } => {
-                self.sinks.mesh.interest.consumer_shards.insert(shard)
+                self.sinks.mesh.interest.consumer_shards.insert(shard);
             }
             Note::PushConsumers { shard, .. } => self.sinks.mesh.interest.consumer_shards.remove(shard),
             Note::PassesOnInterest(shard) => self.begin_listing(shard, turn),
