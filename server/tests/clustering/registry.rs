@@ -111,8 +111,9 @@ fn assert_calls_are_followed(agents_at: &Node, callers_at: &Node, registry: &Nod
     await_interest(registry, agents_at, "");
     await_interest(agents_at, callers_at, "");
     (0..16).for_each(|number| caller.publish("$REG.call.x", &format!("back.{number}"), &[], "job"));
-    for (agent, calls) in &mut agents {
-        let calls = [(); 4].map(|()| agent.message(calls));
+    // An early answer would make its agent the least busy, and give it a fifth call.
+    let calls = agents.each_mut().map(|(agent, calls)| [(); 4].map(|()| agent.message(calls)));
+    for ((agent, _), calls) in agents.iter_mut().zip(calls) {
         calls[..2].iter().for_each(|call| agent.publish(&call.reply, "", &[], "done"));
         agent.drain();
     }
