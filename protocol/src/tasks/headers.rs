@@ -85,3 +85,15 @@ pub const TICKET: &str = "Task-Ticket";
 /// header block of the length in this header, and the input. That job stands in for a missing input, and is
 /// submitted if the task has no records any more.
 pub const RETRY_INPUT: &str = "Task-Input-Headers";
+/// With `delete`, also overwrites the deleted bytes on every node.
+pub const ERASE: &str = "Task-Erase";
+/// With `list`, selects the ids that begin with this text. This header and the following begin with `Nats-`,
+/// because older servers ignore those.
+pub const ID_PREFIX: &str = "Nats-Task-Id-Prefix";
+/// The [`RUN`] of the job, which a worker adds to every outcome.
+pub const OUTCOME_RUN: &str = "Nats-Task-Run";
+/// With the submission of a child, promises that the parent's worker sends [`CAUSE`].
+pub const NAMES_CAUSE: &str = "Nats-Task-Names-Cause";
+/// With `-NAK` or `+TERM`, the ids of the children whose failure has ended the attempt, separated by spaces.
+/// `*` stands for all failed children of the last wait.
+pub const CAUSE: &str = "Nats-Task-Cause";
