@@ -86,6 +86,7 @@ struct Server {
     mailboxes: Vec<Mailboxes>,
     drained: BTreeSet<ShardId>,
     limits: Limits,
+    stalled_until: Nanos,
 }
 
 #[derive(Debug, Default)]
@@ -116,10 +117,10 @@ pub struct Network {
     pub stored_bytes_max: Option<u64>,
     /// The memory for streams of each shard of servers that start later.
     pub stream_memory_bytes_max: usize,
-    /// From their next start on, the streams of these hosts advertise no version and no features.
+    /// From their next start on, the streams of these hosts advertise an older release.
     pub older_hosts: BTreeSet<Host>,
-    /// Those hosts advertise the features of version 0.4.0, instead of none.
-    pub older_hosts_have_tasks: bool,
+    /// Makes them do so. By default they advertise no version and no features.
+    pub older_release: fn(&mut Streams),
     /// The JetStream domains of the hosts that have one.
     pub domains: BTreeMap<Host, String>,
     /// The versions that hosts announce on their links, if not the current one.
@@ -176,7 +177,7 @@ impl Network {
             stored_bytes_max: None,
             stream_memory_bytes_max: 256 << 20,
             older_hosts: BTreeSet::new(),
-            older_hosts_have_tasks: false,
+            older_release: ringbolt_streams::sim::hide_release,
             domains: BTreeMap::new(),
             versions: BTreeMap::new(),
             answers: BTreeMap::new(),
@@ -231,11 +232,7 @@ impl Network {
                 sizes: self.store_sizes,
                 ..Settings::default()
             };
-            let age: fn(&mut Streams) = match self.older_hosts.contains(&host) {
-                true if self.older_hosts_have_tasks => ringbolt_streams::sim::show_previous_release,
-                true => ringbolt_streams::sim::hide_release,
-                false => |_| (),
-            };
+            let age = if self.older_hosts.contains(&host) { self.older_release } else { |_: &mut _| () };
             start_streams(&mut shards, disk, &store, (settings, age), seed);
         }
         let mailboxes =
@@ -246,6 +243,7 @@ impl Network {
             mailboxes,
             drained: BTreeSet::new(),
             limits: limits.clone(),
+            stalled_until: Nanos(0),
         });
         assert!(self.running.insert(host, server).is_none(), "host {host} is in use");
         for core in self.cores(host) {
@@ -290,6 +288,11 @@ impl Network {
     pub fn delay_mesh(&mut self, host: Host, (from, to): (ShardId, ShardId), nanos: u64) {
         let core = Core { server: self.running[&host], shard: from };
         self.mesh_delays.insert((core, to), Nanos(self.now.0 + nanos));
+    }
+
+    /// Keeps a server from running for this long, as SIGSTOP does. Its sockets stay open.
+    pub fn stall(&mut self, host: Host, nanos: u64) {
+        self.servers[self.running[&host]].stalled_until = Nanos(self.now.0 + nanos);
     }
 
     pub fn lame_duck(&mut self, host: Host) {
@@ -444,7 +447,13 @@ impl Network {
             self.agenda.pop_first();
             self.scheduled.remove(&step);
             self.now = self.now.max(at);
-            self.take(step);
+            match self.stall_of(step) {
+                0 => _ = self.take(step),
+                nanos => {
+                    let spread = self.random.below(1_000_000);
+                    self.schedule(step, nanos + u64::from(spread));
+                }
+            }
             if is_done(self) {
                 return;
             }
@@ -463,6 +472,19 @@ impl Network {
         while self.scheduled.iter().any(|&step| !self.is_timed(step)) {
             self.run(2_000_000);
         }
+    }
+
+    /// How long the server of a step has yet to stall.
+    fn stall_of(&self, step: Step) -> u64 {
+        let core = match step {
+            Step::Send(socket) | Step::Receive(socket) | Step::Verify(socket) => {
+                self.ends[socket].owner.map(|(core, _)| core)
+            }
+            Step::Tick(core) | Step::Continue(core) | Step::Mail(core) | Step::Streams(core) => Some(core),
+            Step::Timer(core, _) | Step::StreamsTimer(core, _) | Step::Disk(core) => Some(core),
+            Step::Batch(core, _) | Step::Dial(core, _) => Some(core),
+        };
+        core.map_or(0, |core| self.servers[core.server].stalled_until.since(self.now))
     }
 
     /// Whether a step waits for its time.

@@ -11,7 +11,7 @@ use crate::base::frame;
 use crate::base::health::Problems;
 use crate::base::members::GroupId;
 use crate::base::node::NodeId;
-use crate::base::task_relay::Relay;
+use crate::base::task_relay::{Relay, ScrubPoll};
 use crate::config::metadata_records::StreamRecord;
 use crate::config::source::Source;
 use crate::config::stream::{Storage, StreamConfig};
@@ -260,6 +260,8 @@ pub enum ShardMessage {
     Inboxes(Inboxes),
     /// For the records or a queue of tasks on the receiving shard.
     Relay(StreamId, Relay),
+    /// For every shard. Shard 0 answers it.
+    Scrub(ScrubPoll),
 }
 
 /// The messages between shards that exist only in a cluster.
@@ -297,6 +299,8 @@ pub enum ClusterMessage {
     Ping,
     /// For shard 0: this shard's answer to `Ping`.
     Pong(u16),
+    /// For every shard: a node's entry in `Network::monotonic_offsets`.
+    MonotonicOffset(NodeId, Option<i64>),
 }
 
 impl ShardMessage {

@@ -1,6 +1,7 @@
 //! Sends a message to its match set: local subscribers, other shards, streams and queue groups.
 
 use super::sinks::Sinks;
+use super::submission_ages;
 use crate::base::ids::{AccountId, ConnectionId, ShardId, StreamTarget};
 use crate::budget::steps::{MEMBER_STEPS, MEMBERS_PER_STEP};
 use crate::cluster::link::Link;
@@ -541,10 +542,30 @@ impl FanOut<'_> {
     /// Sends to every stream that stores the subject, and to the JetStream API.
     #[inline(never)]
     pub fn streams(&mut self, match_set: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
-        let options = message.publication.header_options;
-        if options.is_stored {
+        if message.publication.header_options.is_stored {
             return true;
         }
+        if message.subject.starts_with("$T") {
+            return self.streams_of_tasks(match_set, message, turn);
+        }
+        self.streams_with_reply(match_set, message, turn)
+    }
+
+    #[inline(never)]
+    fn streams_of_tasks(&mut self, match_set: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
+        let copy = submission_ages::for_streams(message, (&self.sinks.delivery, self.sinks.own), turn);
+        let publication = &copy.as_ref().map_or(*message.publication, |copy| copy.of(message.publication));
+        self.streams_with_reply(match_set, &Message { publication, ..*message }, turn)
+    }
+
+    #[inline]
+    fn streams_with_reply(
+        &mut self,
+        match_set: &MatchSet,
+        message: &Message<'_>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let options = message.publication.header_options;
         let private_reply =
             (!options.requester.behind.is_empty()).then(|| self.sinks.private_reply_of(message.publication));
         match private_reply.flatten() {

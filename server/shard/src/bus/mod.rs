@@ -36,6 +36,7 @@ pub mod sinks;
 pub mod stream_blocks;
 pub mod stream_hooks;
 mod stream_inboxes;
+mod submission_ages;
 pub mod subscriptions;
 pub mod system_requests;
 pub(crate) mod task_guards;

@@ -18,6 +18,7 @@ impl Delivery {
     /// Stops reading while a client has deferred input. The wait is short, so no FLOW frame is sent.
     pub fn receive_later(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let Some(receiver) = self.receivers.get_mut(id) else { return };
+        receiver.fall_behind(self.polled_at, turn.now);
         if !std::mem::replace(&mut receiver.deferred, true) {
             turn.effects.receive.push((id, Receive::Pause));
         }
@@ -50,6 +51,7 @@ impl Delivery {
     pub fn pause(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         self.dead_letter_pauses += u32::from(id == ConnectionId::DEAD_LETTERS);
         let Some(receiver) = self.receivers.get_mut(id) else { return };
+        receiver.fall_behind(self.polled_at, turn.now);
         receiver.pauses += 1;
         if receiver.pauses == 1 {
             turn.counters.add(Counter::PublisherPauses, 1);

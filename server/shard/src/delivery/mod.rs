@@ -93,6 +93,8 @@ pub(crate) struct Delivery {
     pub has_long_ids: bool,
     /// The current event arrived after the turn's budget was spent.
     pub is_late: bool,
+    /// The input that had arrived by this time is read, except on the connections that are behind.
+    pub polled_at: Nanos,
     pub pool: BufferPool,
     /// The sum over all outboxes, and the part of it that is counted repeatedly.
     outbox_bytes: usize,
@@ -137,6 +139,7 @@ impl Delivery {
             subscriptions_made: 0,
             has_long_ids: false,
             is_late: false,
+            polled_at: Nanos(0),
             pool,
             outbox_bytes: 0,
             overcount: Overcount::default(),

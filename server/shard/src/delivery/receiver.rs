@@ -40,6 +40,8 @@ pub struct Receiver {
     pub deferred: bool,
     /// When reading last resumed.
     pub received_since: Nanos,
+    /// When its socket was last seen empty before reading was stopped.
+    pub behind_since: Nanos,
     /// Replies that wait for other shards. Later replies queue behind them.
     pub answers: PendingReplies,
     pub outbox: Outbox,
@@ -186,11 +188,30 @@ impl Receiver {
             pauses: 0,
             deferred: false,
             received_since: Nanos(0),
+            behind_since: Nanos(0),
             answers: PendingReplies::default(),
             outbox: Outbox::new(protocol),
             interest_bytes: 0,
             subscriptions: if native { Subscriptions::Native(None) } else { Subscriptions::Nats(None) },
             names: None,
+        }
+    }
+
+    /// Whether the socket may hold input that has arrived before the shard's `polled_at`.
+    pub fn is_behind(&self, polled_at: Nanos) -> bool {
+        self.pauses > 0 || self.deferred || self.received_since >= polled_at
+    }
+
+    /// Call this before reading is stopped. A connection that is stopped often may never be read for as long
+    /// as `polled_at` lags, so each time of reading counts as catching up.
+    pub fn fall_behind(&mut self, polled_at: Nanos, now: Nanos) {
+        /// A backlog is read at least so many times faster than it has built up, or reading is stopped again.
+        const CATCH_UP_FACTOR: u64 = 16;
+        if !self.is_behind(polled_at) {
+            self.behind_since = polled_at;
+        } else if self.pauses == 0 && !self.deferred {
+            let caught_up = now.since(self.received_since).saturating_mul(CATCH_UP_FACTOR);
+            self.behind_since = polled_at.min(Nanos(self.behind_since.0.saturating_add(caught_up)));
         }
     }
 

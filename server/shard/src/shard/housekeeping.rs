@@ -53,6 +53,9 @@ impl ShardState {
         }
         self.bus.sinks.delivery.pool.tick(turn.now);
         self.bus.fan_outs.spare.tick(turn.now, &mut self.bus.sinks.memory);
+        // A shard that is never idle still reads each of its sockets between two ticks.
+        let delivery = &mut self.bus.sinks.delivery;
+        delivery.polled_at = delivery.polled_at.max(self.scanned_at);
         self.scanned_at = turn.now;
         self.bus.incidents.catch_up(turn);
         self.continue_lame_duck(turn);

@@ -179,6 +179,13 @@ impl Shard {
         ));
     }
 
+    /// Declares that the sockets which are being read were empty at this time.
+    #[doc(hidden)]
+    #[inline]
+    pub fn on_empty_sockets(&mut self, at: Nanos) {
+        self.state.bus.sinks.delivery.polled_at = at;
+    }
+
     /// When the next [`StreamsEvent::Turn`] is due.
     #[inline]
     pub fn streams_due(&self) -> Option<Nanos> {

@@ -5,7 +5,7 @@ use super::dead_letters::{self, DEAD_LETTERS_STREAM, Returned};
 use super::durable_groups::{NO_LEADER, Setup, Stage};
 use super::host::ShardHost;
 use super::tasks::intake::{Action, Purpose, TaskIntake};
-use super::tasks::replay::{FailedJob, TaskRequest, get_request, has_started, is_unknown};
+use super::tasks::replay::{FailedJob, TaskRequest, get_request, has_started, is_unknown, sent_since};
 use super::tasks::request::{HeldRequest, refusal_in};
 use super::tickets::{CLUSTER_TIMEOUT_NANOS, Tickets};
 use crate::base::ids::{AccountId, Nanos};
@@ -256,6 +256,7 @@ impl InternalClient {
             Pending::FindTask(replay, job) => {
                 match job.retry_request(response, streams.has_task_deletion()) {
                     Some(request) if is_unknown(response) => {
+                        let request = sent_since(request, host.turn.now);
                         self.ask(account, read_request(&replay), Pending::Reread(replay, job, request), host);
                     }
                     Some(request) => self.ask_tasks(account, request, Pending::RetryTask(replay), host),

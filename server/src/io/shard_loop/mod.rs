@@ -201,6 +201,11 @@ impl<P: Platform> ShardLoop<P> {
         let platform = &self.platform;
         self.stopwatch.lap(started, || (platform.thread_times(), platform.unix_epoch_nanos() + started.0));
         let worked = self.turn(started)?;
+        // This turn has had the completions of a poll that followed the start of the one before.
+        let polled_after = std::mem::replace(&mut self.timers.turn_at, started);
+        if !worked {
+            self.shard.on_empty_sockets(polled_after);
+        }
         // The core can be drained while a connection in peer lookup has yet to be refused.
         let over = self.drained
             && self.connections.is_empty()

@@ -36,6 +36,10 @@ pub enum Request<'a> {
     Capacity,
     /// Asks the leader of the stream for its figures.
     Figures,
+    /// Has the node that leads the stream measure its free disk space. This and the next need version 0.6.0.
+    MeasureDisk,
+    /// Asks for the result, and is answered with `Busy` until there is one.
+    FreeDisk,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -49,6 +53,8 @@ pub enum Answer<'a> {
     Capacity(Capacity),
     /// In JSON, so that later versions can add members.
     Figures(String),
+    /// `None` if the file system does not say.
+    FreeDisk(Option<u64>),
 }
 
 /// The storage of one node. The arrays have the bytes of memory streams and those of file streams.

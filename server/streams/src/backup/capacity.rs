@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const KINDS: [(&str, &str); 2] = [("memory", "max_memory_store"), ("storage", "max_file_store")];
 /// The overrun is this fraction of the limit, or one message if that is more.
 const OVERRUN_DIVISOR: u64 = 4;
+const MEASUREMENT_WAITS_MAX: usize = 200;
 
 /// What one replica of a stream takes.
 #[derive(Clone, Copy)]
@@ -28,6 +29,8 @@ struct Footprint<'a> {
     peak_bytes: u64,
     /// The stream's `max_bytes`, or 0.
     reserved: u64,
+    /// Its files may be much smaller than `bytes`.
+    is_compressed: bool,
 }
 
 /// The sums for the streams under one limit.
@@ -105,12 +108,12 @@ pub(super) fn check(
     replaced: &[(&Section, Value)],
 ) -> Result<(), String> {
     let nodes = capacities(server, replaced)?;
-    let is_standalone = nodes.first().is_some_and(|node| !node.is_clustered);
+    let is_standalone = nodes.first().is_some_and(|(node, _)| !node.is_clustered);
     let deleted = replaced.iter().map(|(section, info)| existing(&section.account, info)).collect();
     let restored = sections.iter().map(|section| saved(reader, section, is_standalone));
     let change = Change { deleted, restored: restored.collect::<Result<_, _>>()? };
     // A server older than version 0.5.0 does not say how large a message may be.
-    let payload_bytes_max = nodes.first().map_or(1 << 20, |node| node.payload_bytes_max);
+    let payload_bytes_max = nodes.first().map_or(1 << 20, |(node, _)| node.payload_bytes_max);
     let mut overruns = [0; 2];
     for account in BTreeSet::from_iter(sections.iter().map(|section| &*section.account)) {
         let is_of_tasks = |one: &Section| one.account == account && one.name == task_protocol::STREAM;
@@ -122,8 +125,11 @@ pub(super) fn check(
                 check_account(&change, (account, &info), kind, has_tasks.then_some(payload_bytes_max))?;
         }
     }
-    for node in &nodes {
+    for (node, stream) in &nodes {
         (0..KINDS.len()).try_for_each(|kind| check_node(&change, node, kind, overruns[kind]))?;
+        if let Some(free) = free_disk_bytes(server, *stream)? {
+            check_disk(&change, node, free)?;
+        }
     }
     Ok(())
 }
@@ -133,16 +139,34 @@ fn api(server: &mut dyn Server, account: &str, call: &str) -> Result<Value, Stri
     serde_json::from_slice(&answer).map_err(|error| error.to_string())
 }
 
-/// The capacities of the nodes that can be asked: this one, and the leaders of the streams.
-fn capacities(server: &mut dyn Server, replaced: &[(&Section, Value)]) -> Result<Vec<Capacity>, String> {
+/// The capacities of the nodes that can be asked: this one, and the leaders of the streams. Each comes with
+/// a stream whose requests reach that node.
+fn capacities<'a>(
+    server: &mut dyn Server,
+    replaced: &[(&'a Section, Value)],
+) -> Result<Vec<(Capacity, StreamKey<'a>)>, String> {
     let streams = replaced.iter().map(|(one, _)| StreamKey { account: &one.account, name: &one.name });
     let mut nodes = BTreeMap::new();
     for stream in [StreamKey::default()].into_iter().chain(streams) {
         if let Ok(Answer::Capacity(capacity)) = call(server, stream, Request::Capacity, &mut Vec::new())? {
-            nodes.insert(capacity.node.clone(), capacity);
+            nodes.insert(capacity.node.clone(), (capacity, stream));
         }
     }
     Ok(nodes.into_values().collect())
+}
+
+/// `None` if the node cannot tell, as one before version 0.6.0.
+fn free_disk_bytes(server: &mut dyn Server, stream: StreamKey<'_>) -> Result<Option<u64>, String> {
+    let mut buffer = Vec::new();
+    for request in std::iter::once(Request::MeasureDisk).chain([Request::FreeDisk; MEASUREMENT_WAITS_MAX]) {
+        match call(server, stream, request, &mut buffer)? {
+            Ok(Answer::Done) => {}
+            Ok(Answer::Busy) => server.back_off(),
+            Ok(Answer::FreeDisk(bytes)) => return Ok(bytes),
+            _ => break,
+        }
+    }
+    Ok(None)
 }
 
 fn existing<'a>(account: &'a str, info: &Value) -> Footprint<'a> {
@@ -151,7 +175,8 @@ fn existing<'a>(account: &'a str, info: &Value) -> Footprint<'a> {
     let bytes = info["state"]["bytes"].as_u64().unwrap_or(0);
     let replicas = config["num_replicas"].as_u64().unwrap_or(1);
     let reserved = config["max_bytes"].as_u64().unwrap_or(0);
-    Footprint { account, kind: storage as usize, replicas, bytes, peak_bytes: bytes, reserved }
+    let is_compressed = is_compressed(config);
+    Footprint { account, kind: storage as usize, replicas, bytes, peak_bytes: bytes, reserved, is_compressed }
 }
 
 fn saved<'a>(
@@ -167,7 +192,12 @@ fn saved<'a>(
     };
     let replicas = if is_standalone { 1 } else { config.num_replicas.max(1) as u64 };
     let reserved = config.max_bytes.max(0) as u64;
-    Ok(Footprint { account: &section.account, kind, replicas, bytes, peak_bytes, reserved })
+    let is_compressed = is_compressed(&config.to_json());
+    Ok(Footprint { account: &section.account, kind, replicas, bytes, peak_bytes, reserved, is_compressed })
+}
+
+fn is_compressed(config: &Value) -> bool {
+    config["compression"].as_str().is_some_and(|name| name != "none")
 }
 
 /// The size of a stream at the end of its restore, and its largest size before.
@@ -245,4 +275,21 @@ fn check_node(change: &Change<'_>, node: &Capacity, kind: usize, overrun_growth:
     let reserved = if node.is_clustered { 0 } else { node.reserved[kind].try_into().unwrap_or(u64::MAX) };
     let name = format!("{} of server {:?}", KINDS[kind].1, node.node);
     Limit { name, bytes, overrun, used: node.stored[kind], reserved }.check(&demand)
+}
+
+/// Like [`check_node`], for the free space of its disk. A replicated memory stream has files too.
+fn check_disk(change: &Change<'_>, node: &Capacity, free: u64) -> Result<(), String> {
+    let has_files = |stream: &Footprint<'_>| stream.kind == Storage::File as usize || stream.replicas > 1;
+    let demand = change.demand(
+        |stream| u64::from(has_files(stream)),
+        |stream| {
+            u64::from(has_files(stream) && !stream.is_compressed && stream.replicas >= node.nodes as u64)
+        },
+    );
+    let (needed, room, name) = (demand.peak_bytes, free.saturating_add(demand.freed), &node.node);
+    if needed <= room {
+        return Ok(());
+    }
+    let problem = format!("the backup needs {needed} bytes, but the disk of server {name:?} leaves {room}");
+    Err(format!("{problem}; nothing was changed: free disk space, or restore fewer streams"))
 }

@@ -40,7 +40,11 @@ impl Features {
     /// Nodes report their stalled shards, so healthy groups do without ticks.
     pub const STEADY_GROUPS: Features = Features(1 << 12);
 
-    const NAMES: [(Features, &str); 13] = [
+    /// Deletions log marks, queues withhold their jobs, and nodes overwrite the bytes of deleted tasks. Queues
+    /// report where their jobs come from and which run has started or ended each.
+    pub const TASK_ERASURE: Features = Features(1 << 13);
+
+    const NAMES: [(Features, &str); 14] = [
         (Features::CLOCKS, "clocks"),
         (Features::CURRENT_REPLICAS, "current_replicas"),
         (Features::LOCAL_ZONE, "local_zone"),
@@ -54,10 +58,12 @@ impl Features {
         (Features::WINNING_RUNS, "winning_runs"),
         (Features::TASK_DELETION, "task_deletion"),
         (Features::STEADY_GROUPS, "steady_groups"),
+        (Features::TASK_ERASURE, "task_erasure"),
     ];
     pub const ALL: Features = Features((1 << Features::NAMES.len()) - 1);
 
     pub const OF_0_4_0: Features = Features((1 << 10) - 1);
+    pub const OF_0_5_0: Features = Features((1 << 12) - 1);
 
     pub fn has(self, feature: Features) -> bool {
         self.0 & feature.0 == feature.0

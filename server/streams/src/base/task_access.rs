@@ -15,7 +15,7 @@ pub const AUTHORS: &str = "Nats-Task-Author";
 const AUTHORS_BYTES_MAX: usize = 32 << 10;
 
 /// The value of [`DENIED`]. A client that sends the header itself only hides more.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Denied(Box<str>);
 
 impl Denied {

@@ -29,6 +29,13 @@ pub const SERIES: &str = "Task-Series";
 /// Marks the copy of a task's end that goes to subscribers. A leaf link may carry it to another stream
 /// `TASKS`, whose task with this id is a different one.
 pub const STORED: &str = "Task-Stored";
+/// The earliest time at which a submission may have been sent, on the monotonic clock of the node that its
+/// client is connected to. That node sets this header.
+pub const SINCE: &str = "Nats-Task-Since";
+/// The nanoseconds for which a submission may have been under way when it entered a link.
+pub const AGE: &str = "Nats-Task-Age";
+/// In a failure, the hashes of the ids that the worker has named in [`CAUSE`].
+pub const CAUSES: &str = "Task-Causes";
 /// With this bookmark, the leader of the stream of output applies `max_age`, and the replicas do not.
 pub const OWN_EXPIRY: &str = " own expiry";
 

@@ -55,6 +55,25 @@ pub enum Body {
     /// The stream with this name asks how long the tasks with these ids have been over.
     AskAges(CompactString, Vec<CompactString>),
     TellAges(CompactString, TaskAges),
+    /// This and the following need `Features::TASK_ERASURE`. The engine answers an erasure for the stream
+    /// `QUEUES` with the names of the queues that it concerns.
+    Queues(Vec<CompactString>),
+    /// The ledger has the engine send a [`ScrubPoll`] to this node. The `session` is its token.
+    AskScrub(NodeId),
+    /// The receiving stream must log `Command::EraseRemoved` with the `session` as its token.
+    EraseRemoved,
+    /// The sender has overwritten all that was removed before the scrub with the `session` as its token.
+    Scrubbed,
+}
+
+/// Has a node overwrite what the streams of an account's tasks have removed. It is answered once that is done.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ScrubPoll {
+    pub account: String,
+    /// The random number of this scrub.
+    pub token: u64,
+    /// Every shard so far has finished.
+    pub is_done: bool,
 }
 
 /// What a stream must no longer hold.
@@ -156,6 +175,9 @@ pub enum Order {
     KeysListed,
     /// The deadline in the job with this sequence no longer applies. Each session repeats this order.
     Extend(u64),
+    /// The job with this sequence must not start, because its task is about to be canceled. Each session
+    /// repeats this order. Needs `Features::TASK_ERASURE`.
+    Withhold(u64),
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -173,6 +195,17 @@ pub enum Report {
     /// The hash of a tenant that `Limits` does not name, and the limit on its unfinished tasks, or 0. A
     /// session reports all of these before its first `Limits`. Needs `Features::TASK_DELETION`.
     TenantTasks(u64, u64),
+    /// Precedes a report about a job that may have no record. Needs `Features::TASK_ERASURE`.
+    Provenance(Provenance),
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Provenance {
+    pub sequence: u64,
+    /// May be empty.
+    pub tenant: CompactString,
+    /// The job is from a backup, and no session has compared it with the records since.
+    pub is_restored: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -189,6 +222,23 @@ pub enum JobEvent {
     Failed(ByteBuf, Parts),
     /// A result that suspends the task, and the job itself.
     Suspended(Box<(Parts, Parts)>),
+    /// Replaces `Started` once all nodes have `Features::TASK_ERASURE`. `time` is that of the run.
+    StartedAt {
+        attempt: u64,
+        worker: CompactString,
+        time: u64,
+    },
+}
+
+impl JobEvent {
+    /// The attempt, the worker and the time of a start. The time is 0 if it is unknown.
+    pub fn start(&self) -> Option<(u64, &str, u64)> {
+        match self {
+            JobEvent::Started { attempt, worker } => Some((*attempt, worker, 0)),
+            JobEvent::StartedAt { attempt, worker, time } => Some((*attempt, worker, *time)),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -305,6 +355,11 @@ fn leading_id(block: &[u8]) -> Option<(&str, &[u8])> {
 /// The hash of a job's key, by which its queue orders it.
 pub fn key_of(block: &[u8]) -> Option<u64> {
     headers::find(block, KEY).map(XxHash3_64::oneshot)
+}
+
+/// Stands for an id in records that must not name it, or that have no room for many ids.
+pub fn hash_of_id(id: &str) -> u64 {
+    XxHash3_64::oneshot(id.as_bytes())
 }
 
 pub fn header_number(block: &[u8], name: &str) -> Option<u64> {

@@ -5,7 +5,7 @@ use ringbolt_protocol::decimal;
 use ringbolt_protocol::headers::{self, DELIVERIES};
 use serde::{Deserialize, Serialize};
 
-use crate::base::task_protocol::RUN;
+use crate::base::task_protocol::{OUTCOME_RUN, RUN};
 use crate::base::time::SECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -29,6 +29,11 @@ impl Run {
         Run::parse(str::from_utf8(headers::find(block, RUN)?).ok()?)
     }
 
+    /// The run that a worker has named with an outcome, whether or not it has written output.
+    pub fn of_outcome(block: &[u8]) -> Option<Run> {
+        Run::parse(str::from_utf8(headers::find(block, OUTCOME_RUN)?).ok()?)
+    }
+
     /// The run of a result for the job with this ticket. Its worker may name it. Otherwise the queue names
     /// the attempt, if it has delivered the job again.
     pub fn of_result(block: &[u8], ticket: u64) -> Option<Run> {
@@ -43,6 +48,12 @@ impl Run {
         decimal::put(out, self.attempt);
         out.push(b'.');
         decimal::put(out, self.time);
+    }
+
+    pub fn text(self) -> Vec<u8> {
+        let mut text = Vec::new();
+        self.put(&mut text);
+        text
     }
 
     /// Whether another run of the same step is the later one. Neither field decides alone: attempts repeat

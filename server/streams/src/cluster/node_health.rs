@@ -31,6 +31,8 @@ pub struct Peer {
     pub release: Release,
     /// The peer's clock, as epochs of this node's monotonic clock.
     pub clock: Option<ClockReport>,
+    /// A lower bound of what turns the peer's monotonic times into this node's.
+    pub monotonic_offset: Option<i64>,
     /// The nanoseconds by which the peer's system clock is ahead of the majority's.
     pub clock_offset: Option<i64>,
     /// `clock_offset` exceeds the tolerance.
@@ -70,8 +72,10 @@ impl Peer {
             self.changes += 1;
             self.successes = 0;
             self.clock = None;
+            self.monotonic_offset = None;
             self.probed_at = beat.time;
         }
+        self.measure_offset(&beat, now);
         self.rtt = beat.echo.map_or(self.rtt, |echo| now.saturating_sub(echo));
         let can_measure_clock = beat.echo.is_some() && self.rtt <= CLOCK_RTT_MAX;
         if can_measure_clock && let Some(advertisement) = &advertisement {
@@ -87,6 +91,17 @@ impl Peer {
         self.heard_at = now;
         self.missed = 0;
         self.stalled_shards.clear();
+    }
+
+    /// The echo is never ahead of this node's clock, and is behind by as much as a heartbeat has waited. So
+    /// the best bound counts, less what two clocks can drift apart.
+    fn measure_offset(&mut self, beat: &Beat, now: u64) {
+        let offset_at = |own: u64| own.wrapping_sub(beat.time) as i64;
+        let drift = (now.saturating_sub(self.heard_at) / 1000) as i64;
+        let known = self.monotonic_offset.map(|offset| offset.saturating_sub(drift));
+        // An echo from the future is that of an earlier run of this node.
+        let measured = beat.echo.filter(|&echo| echo <= now).map(offset_at);
+        self.monotonic_offset = known.max(measured).map(|offset| offset.min(offset_at(now)));
     }
 
     /// Whether a heartbeat was received from the peer recently.

@@ -15,7 +15,7 @@ use crate::base::frame;
 use crate::base::health::Problems;
 use crate::base::members::{GroupId, METADATA, Members, Point, ReplicaId};
 use crate::base::node::{Lane, NodeId, NodeLoad};
-use crate::base::task_relay::Relay;
+use crate::base::task_relay::{Relay, ScrubPoll};
 use crate::config::metadata_records::{Profile, StreamRecord};
 use crate::context::input::Input;
 use crate::context::tiers::StoredByTier;
@@ -259,6 +259,8 @@ pub enum Message<'a> {
     Detour(Box<Relay>),
     /// Follows each heartbeat while these shards of the sender are stalled. Needs `Features::STEADY_GROUPS`.
     StalledShards(Vec<u16>),
+    /// Needs `Features::TASK_ERASURE`.
+    Scrub(ScrubPoll),
 }
 
 impl<'a> Message<'a> {

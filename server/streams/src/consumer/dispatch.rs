@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::members::Members;
 use super::task_jobs::TaskJobs;
 use crate::base::scheduler::earliest;
+use crate::base::task_run::Run;
 use crate::context::reply::Reply;
 use crate::index::sequences::Sequences;
 
@@ -28,6 +29,10 @@ pub struct History {
     pub is_reported: bool,
     /// Set once the job's task has ended: how often its dead letter has been sent.
     pub dead_letter_attempts: Option<u8>,
+    /// What the worker of a task has named with the last failure: its run, and the hashes of the children that
+    /// have caused it.
+    pub run: Option<Run>,
+    pub causes: Vec<u64>,
 }
 
 /// A result or a failure on its way to the job's result subject.

@@ -12,7 +12,9 @@ use super::state::Consumer;
 use super::task_attempts::STOPPED;
 use super::task_pauses::INVALID_PAUSE;
 use crate::base::delivery::Delivery;
+use crate::base::features::Features;
 use crate::base::task_protocol::HAND_BACK;
+use crate::base::task_run::Run;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
 
@@ -242,8 +244,12 @@ impl Consumer {
         } else {
             // A recalled job has had a delivery that its count omits.
             let is_overtaken = self.tasks().is_some_and(|tasks| is_late || tasks.recalled.contains(sequence));
-            let attempt = is_overtaken.then_some(delivery.deliveries);
-            self.accept_result(sequence, Some(input).filter(|_| argument.is_none()), attempt, origin, turn);
+            // An older leader of the output would show a gap for a winner that has written nothing.
+            let names_all = turn.common.network.has(Features::TASK_ERASURE);
+            let attempt = delivery.deliveries;
+            let has_rivals = is_overtaken || names_all && self.has_earlier_runs(sequence, attempt);
+            let winner = has_rivals.then(|| (attempt, Run::of_outcome(input.headers).filter(|_| names_all)));
+            self.accept_result(sequence, Some(input).filter(|_| argument.is_none()), winner, origin, turn);
         }
     }
 

@@ -13,8 +13,9 @@ use super::state::Consumer;
 use crate::base::delivery::Delivery;
 use crate::base::group_protocol::{OUTCOME_REPLIES, StoreAnswer};
 use crate::base::headers::{put_headers, with_header, without_headers};
-use crate::base::task_protocol::{RECORDS, STORED, SUSPEND};
+use crate::base::task_protocol::{CAUSES, RECORDS, RUN, STORED, SUSPEND};
 use crate::base::task_relay::JobName;
+use crate::base::task_run::Run;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::context::host::{Address, Incident, Incoming, Outgoing, Requester};
 use crate::context::input::Input;
@@ -65,12 +66,13 @@ fn result_headers(input: Input<'_>) -> Vec<u8> {
 
 impl Consumer {
     /// Starts to pass on a member's result. `None` stands for a plain ack, whose result is empty.
-    /// `attempt` is given if a later run of the job's task may have written output.
+    /// If another run of the job's task may have written output, `winner` has the result's attempt, and its
+    /// run if the member has named that.
     pub(super) fn accept_result(
         &mut self,
         sequence: u64,
         result: Option<Input<'_>>,
-        attempt: Option<u64>,
+        winner: Option<(u64, Option<Run>)>,
         origin: &mut StreamView<'_>,
         turn: &mut Turn<'_>,
     ) {
@@ -78,8 +80,11 @@ impl Consumer {
             return self.recall(sequence);
         }
         let mut block = result.map(result_headers).unwrap_or_default();
-        if let Some(attempt) = attempt {
+        if let Some((attempt, run)) = winner {
             block = headers::vouched(&block, DELIVERIES, attempt.to_string().as_bytes());
+            if let Some(run) = run {
+                block = headers::vouched(&block, RUN, &run.text());
+            }
         }
         let outcome = Outcome {
             is_suspension: result.is_some_and(|input| self.is_suspension(sequence, input, turn)),
@@ -109,6 +114,12 @@ impl Consumer {
     ) {
         let mut outcome = Outcome { is_failure: true, ticket: turn.random(), ..Outcome::default() };
         put_headers(&mut outcome.headers, b"", format_args!("{}", self.cause_of_death(sequence, death)));
+        if let Some(history) = self.group().histories.get(&sequence) {
+            let causes = Vec::from_iter(history.causes.iter().map(u64::to_string)).join(" ");
+            let run = history.run.map(Run::text).unwrap_or_default();
+            let cause = std::mem::take(&mut outcome.headers);
+            headers::with(&cause, &[(RUN, &run), (CAUSES, causes.as_bytes())], &mut outcome.headers);
+        }
         self.group().insert_outcome(sequence, outcome);
         self.send_outcome(sequence, origin, turn);
     }

@@ -11,9 +11,10 @@ use super::progress::Next;
 use super::state::Consumer;
 use super::task_jobs::{Note, TaskJobs};
 use crate::base::delivery::Delivery;
+use crate::base::features::Features;
 use crate::base::headers::put;
-use crate::base::task_protocol::{ERROR_DETAIL, LEASE, RESUME, RUN, TIMEOUT, decode};
-use crate::base::task_relay::{AttemptError, header_text};
+use crate::base::task_protocol::{CAUSE, ERROR_DETAIL, LEASE, RESUME, RUN, TIMEOUT, decode};
+use crate::base::task_relay::{AttemptError, hash_of_id, header_text};
 use crate::base::task_run::Run;
 use crate::base::time::{CENTURY, MILLISECOND, SECOND, Time, parse_duration};
 use crate::context::content::Status;
@@ -27,9 +28,17 @@ const GROUP_BACKOFF: (u64, u64) = (100 * MILLISECOND, 30 * SECOND);
 const DEFAULT_BACKOFF: (u64, u64) = (SECOND, 300 * SECOND);
 const DEFAULT_GROWTH: u64 = 5;
 const DETAIL_BYTES_MAX: usize = 8 << 10;
+/// Further children are retried when they have failed their parent again.
+const CAUSES_MAX: usize = 64;
 /// The interval at which a postponed attempt checks that its worker still exists.
 const POSTPONED_NANOS: u64 = 5 * SECOND;
 pub(super) const STOPPED: Status = Status::new(410, "Attempt Ended");
+
+/// The hashes of the children that a worker has named with a failure. 0 stands for all.
+fn causes_in(block: &[u8]) -> Vec<u64> {
+    let ids = header_text(block, CAUSE).unwrap_or_default().split_ascii_whitespace();
+    ids.take(CAUSES_MAX).map(|id| if id == "*" { 0 } else { hash_of_id(id) }).collect()
+}
 
 impl Consumer {
     fn timeout_of(&self, job: Stored<'_>) -> Option<u64> {
@@ -103,7 +112,8 @@ impl Consumer {
         let group = self.group();
         let Some(tasks) = &mut group.tasks else { return };
         if let Some(worker) = group.members.worker_of(job.sequence) {
-            tasks.note(job.sequence, Note::Started { attempt, worker: worker.into() });
+            let time = turn.clock.unix;
+            tasks.note(job.sequence, Note::Started { attempt, worker: worker.into(), time });
         }
         tasks.limiter.on_start(job.sequence, task.tenant, turn.clock.now);
         if attempt == 1 && !tasks.recalled.contains(job.sequence) {
@@ -175,6 +185,20 @@ impl Consumer {
         must_stop
     }
 
+    /// Whether a run before this attempt's may have written output. A recalled job has had a delivery that
+    /// its count omits, and an inherited one may have.
+    pub(super) fn has_earlier_runs(&self, sequence: u64, attempt: u64) -> bool {
+        let is_uncounted = |it: &TaskJobs| it.recalled.contains(sequence) || sequence < it.inherited_end;
+        self.tasks().is_some_and(|tasks| attempt > 1 || is_uncounted(tasks))
+    }
+
+    /// The run that a worker has named with a failure, if viewers may have seen another.
+    fn named_run(&self, sequence: u64, attempt: u64, block: &[u8], turn: &Turn<'_>) -> Option<Run> {
+        Run::of_outcome(block).filter(|_| {
+            self.has_earlier_runs(sequence, attempt) && turn.common.network.has(Features::TASK_ERASURE)
+        })
+    }
+
     /// Notes why the current attempt has failed. `block` has the headers that the member has sent with that.
     pub(super) fn note_attempt_error(
         &mut self,
@@ -184,8 +208,12 @@ impl Consumer {
         turn: &Turn<'_>,
     ) {
         let attempt = self.sent_deliveries(sequence);
+        let run = self.named_run(sequence, attempt, block, turn);
         let group = self.group();
         let Some(tasks) = &mut group.tasks else { return };
+        let history = group.histories.entry(sequence).or_default();
+        history.run = run;
+        history.causes = causes_in(block);
         let encoded = headers::find(block, ERROR_DETAIL).unwrap_or_default();
         let mut detail = decode(&encoded[..encoded.len().min(3 * DETAIL_BYTES_MAX)]);
         detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));

@@ -1,11 +1,13 @@
 //! Ends the jobs of tasks. A job stays in its queue until the leader of the records drops it.
 
+use std::task::Poll;
+
 use super::delivery::StreamView;
 use super::outcomes::publish_stored;
 use super::progress::Next;
 use super::roll_call::ORPHAN_SWEEPS;
 use super::state::Consumer;
-use super::task_jobs::{HOLD_NANOS, Note, TaskJobs};
+use super::task_jobs::{Note, TaskJobs, UNTIL_RECONCILED};
 use crate::base::delivery::Delivery;
 use crate::base::features::Features;
 use crate::base::task_protocol::{FINAL, record_subject};
@@ -18,6 +20,8 @@ const RELAYED_NANOS: u64 = 10 * SECOND;
 /// A failed task keeps its input, so its job does not wait indefinitely for a dead letter to be stored.
 const DEAD_LETTER_ATTEMPTS: u8 = 3;
 const DEAD_LETTER_PAUSE_NANOS: u64 = 60 * SECOND;
+/// A job that has been delivered before stays in its lane, and waits so long for the order to drop it.
+const WITHHELD_NANOS: u64 = 600 * SECOND;
 /// Members report once per second, and the first sweep may come at once.
 const ROLL_CALL_SWEEPS: u8 = 2;
 
@@ -46,7 +50,7 @@ impl Consumer {
 
     #[cold]
     fn start_tasks(&mut self, origin: &StreamView<'_>, turn: &Turn<'_>) {
-        let held_until = (origin.messages.count > 0).then_some(turn.clock.now + HOLD_NANOS);
+        let held_until = (origin.messages.count > 0).then_some(UNTIL_RECONCILED);
         let mut tasks = Box::new(TaskJobs::new(self.config.task_options(), origin.end, held_until));
         tasks.limiter.configure(self.config.task_limits());
         tasks.limiter.unread_from = Some(Default::default());
@@ -88,9 +92,12 @@ impl Consumer {
             || history.is_some_and(|history| history.dead_letter_attempts.is_some())
     }
 
-    /// Whether a job that is still in the stream will never start again.
-    pub fn is_job_leaving(&self, sequence: u64) -> bool {
-        self.has_settled(sequence) || self.has_task_ended(sequence) || self.is_job_dropped(sequence)
+    /// The jobs that were dropped, and may still be in the stream although they are not settled.
+    pub fn dropped_jobs(&self) -> impl Iterator<Item = u64> {
+        let histories = self.dispatch.iter().flat_map(|group| &group.histories);
+        let dead = histories.filter(|(_, history)| history.dead_letter_attempts.is_some());
+        let ended = self.tasks().into_iter().flat_map(|tasks| tasks.ended.iter());
+        ended.chain(dead.map(|(&sequence, _)| sequence))
     }
 
     /// Call this before a job is removed from the stream.
@@ -128,6 +135,18 @@ impl Consumer {
         true
     }
 
+    /// Keeps a job from starting, and frees no key and no slot. The order to drop it follows.
+    pub fn withhold_task_job(&mut self, sequence: u64, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
+        let Some(pending) = self.progress.pending.get(&sequence) else {
+            return self.drop_task_job(sequence, false, origin, turn);
+        };
+        let is_dead = pending.death.is_some();
+        let group = self.group();
+        if !is_dead && !group.is_in_flight(sequence) && !group.outcomes.contains_key(&sequence) {
+            self.progress.delay(sequence, WITHHELD_NANOS, turn.clock);
+        }
+    }
+
     /// Ends a job whose task needs it no more. With `has_outcome`, the task has ended with the job's outcome.
     pub fn drop_task_job(
         &mut self,
@@ -136,7 +155,7 @@ impl Consumer {
         origin: &mut StreamView<'_>,
         turn: &mut Turn<'_>,
     ) {
-        if self.has_settled(sequence) || sequence >= origin.end {
+        if self.has_settled(sequence) || origin.messages.contains(sequence) == Poll::Ready(false) {
             return;
         }
         let is_dead = self.progress.pending.get(&sequence).is_some_and(|pending| pending.death.is_some());

@@ -11,8 +11,10 @@ use crate::base::time::{MILLISECOND, SECOND};
 use crate::config::group_options::TaskOptions;
 use crate::index::sequences::Sequences;
 
-/// How long a queue waits to hear which of its jobs must no longer run.
+/// How long a queue waits for something that it checks again by itself.
 pub const HOLD_NANOS: u64 = 2 * SECOND;
+/// A hold that only the feed ends.
+pub const UNTIL_RECONCILED: u64 = u64::MAX;
 /// With this much in notes, the queue delivers no more jobs.
 const PAUSING_BYTES: usize = 8 << 20;
 const NOTE_BYTES: usize = 128;
@@ -34,6 +36,8 @@ pub enum Note {
     Started {
         attempt: u64,
         worker: CompactString,
+        /// The Unix time of the run.
+        time: u64,
     },
     AttemptFailed(Box<AttemptError>),
     /// The job has an outcome.
@@ -77,7 +81,8 @@ pub struct TaskJobs {
     pub(super) inherited_end: u64,
     /// Until this monotonic time, dead letters are sent only once.
     pub(super) lacks_dead_letters_until: u64,
-    /// A new leader delivers nothing until this monotonic time, or until it knows which tasks have ended.
+    /// The queue delivers nothing until this monotonic time. It is held while it may not know which tasks have
+    /// ended.
     pub held_until: Option<u64>,
     /// This cluster has the records of the tasks, so outcomes go there.
     pub has_ledger: bool,

@@ -132,6 +132,8 @@ pub struct Network {
     /// The host expects no other node, so this one may form a cluster by itself. Only shard 0 knows that.
     pub is_alone: bool,
     pub view: View,
+    /// What turns each node's monotonic times into this node's, or into somewhat earlier ones.
+    pub monotonic_offsets: BTreeMap<NodeId, i64>,
     pub gauges: ClusterGauges,
     /// The bytes in the Raft tails of this shard.
     pub tail_bytes: usize,

@@ -55,6 +55,17 @@ impl Engine {
                 Ok(Some(Answer::Done))
             }
             Request::Capacity => Ok(Some(Answer::Capacity(self.capacity(turn)))),
+            Request::MeasureDisk => {
+                for volume in self.volumes.values_mut() {
+                    volume.headroom.forget();
+                    volume.measure_space(turn.clock.now);
+                }
+                Ok(Some(Answer::Done))
+            }
+            Request::FreeDisk => Ok(Some(match self.volumes.values().next().map(|it| &it.headroom) {
+                Some(headroom) if headroom.is_stale => Answer::Busy,
+                headroom => Answer::FreeDisk(headroom.and_then(|headroom| headroom.free_bytes)),
+            })),
             Request::Figures => {
                 let figures = StreamFigures::of(&self.streams[&id?].0, turn);
                 Ok(Some(Answer::Figures(serde_json::json!(figures).to_string())))

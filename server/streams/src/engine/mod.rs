@@ -28,6 +28,7 @@ mod state;
 mod stream_placer;
 mod task_overrun;
 mod task_reports;
+mod task_scrubs;
 mod tasks;
 mod transfers;
 mod usage;

@@ -41,6 +41,7 @@ impl Engine {
             ShardMessage::Call(id, call, is_new) => self.call(id, call, is_new, turn),
             ShardMessage::Settled(call, listing, result) => self.settle(call, listing, result, turn),
             ShardMessage::Relay(id, relay) => self.on_relay(id, relay, turn),
+            ShardMessage::Scrub(poll) => self.on_scrub_poll(poll, turn),
             ShardMessage::Inboxes(inboxes) => inboxes.visit(turn),
             ShardMessage::Submit(call) if is_clustered => self.take_cluster_call(call, turn),
             ShardMessage::Submit(call) => self.catalogue.take(call, turn),

@@ -1,11 +1,14 @@
 //! Passes the requests of tasks to the stream that serves them, and carries the messages between the streams
 //! of tasks.
 
+use compact_str::CompactString;
+
 use super::entry_points::Streams;
 use super::state::Engine;
 use crate::api::subjects::first;
 use crate::base::error::{NO_LEADER, NOT_ENABLED};
 use crate::base::features::Features;
+use crate::base::members::GroupId;
 use crate::base::task_protocol::{
     OUTPUT_STREAM, QUEUES, SCHEDULE_STREAM, STREAM, ScheduledTask, queue_stream, stream_of,
 };
@@ -15,7 +18,7 @@ use crate::config::stream::Storage;
 use crate::context::host::StreamId;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
-use crate::shard_message::ShardMessage;
+use crate::shard_message::{Listing, ShardMessage};
 use crate::stream::tasks::answers::{Refusal, send_json};
 use crate::stream::tasks::output::request::Request as OutputRequest;
 use crate::stream::tasks::request::{Request, Verb};
@@ -81,7 +84,7 @@ fn read_request<'a>(tokens: &str, input: Input<'a>, turn: &mut Turn<'_>) -> Resu
     }
 }
 
-fn is_stream_of_tasks(name: &str) -> bool {
+pub(super) fn is_stream_of_tasks(name: &str) -> bool {
     name.starts_with(QUEUES) || [OUTPUT_STREAM, SCHEDULE_STREAM].contains(&name)
 }
 
@@ -109,10 +112,9 @@ impl Engine {
         let id = id.filter(|&id| self.has_stream(id));
         let served = check_served(input.account, id.is_some(), turn).and_then(|()| {
             let mut request = read_request(tokens, input, turn)?;
-            if let RoleRequest::Ledger(request) = &mut request
-                && request.verb == Verb::Delete
-            {
-                self.list_queues(request, input.account, turn)?;
+            if matches!(&request, RoleRequest::Ledger(request) if request.verb == Verb::Delete) {
+                // A deletion skips the streams that this node does not know.
+                check_served(input.account, false, turn)?;
             }
             let Some(id) = id else {
                 let text = self.answer_without_stream(&request, input.account)?;
@@ -137,20 +139,14 @@ impl Engine {
         }
     }
 
-    /// Notes the queues in which a deleted tenant may have limits.
-    fn list_queues(&self, request: &mut Request, account: &str, turn: &mut Turn<'_>) -> Result<(), Refusal> {
-        // A deletion skips the streams that this node does not know.
-        check_served(account, false, turn)?;
-        let listings = self.directory.of(account).filter(|_| !request.tenant.is_empty());
-        for name in listings.map(|listing| &listing.name) {
-            turn.budget.charge(1);
-            let is_selected = match &*request.capability {
-                "" => name.starts_with(QUEUES),
-                capability => *name == queue_stream(capability),
-            };
-            request.queues.extend(is_selected.then(|| name.into()));
-        }
-        Ok(())
+    /// The queues in which a deleted tenant may have limits. `capability` is empty for all.
+    fn list_queues(&self, account: &str, capability: &str, turn: &mut Turn<'_>) -> Vec<CompactString> {
+        let is_selected = |name: &&String| match capability {
+            "" => name.starts_with(QUEUES),
+            capability => **name == queue_stream(capability),
+        };
+        let names = self.directory.of(account).map(|listing| &listing.name);
+        names.inspect(|_| turn.budget.charge(1)).filter(is_selected).map(CompactString::from).collect()
     }
 
     pub(super) fn is_ledger(&self, id: StreamId) -> bool {
@@ -167,6 +163,11 @@ impl Engine {
                 Verb::Delete if self.directory.of(account).any(|it| is_stream_of_tasks(&it.name)) => Err(
                     Refusal::new(503, format!("stream {STREAM} is missing; the next submission creates it")),
                 ),
+                // The files may still have the bytes of a stream that was deleted.
+                Verb::Delete if request.erases => Err(Refusal::new(
+                    412,
+                    format!("an erasure needs stream {STREAM}: configure any capability to create it"),
+                )),
                 Verb::Delete => Ok(r#"{"deleted":0}"#.to_owned()),
                 _ => Err(Refusal::no_task(&request.id)),
             },
@@ -212,29 +213,48 @@ impl Engine {
     #[inline(never)]
     pub(super) fn send_relays(&mut self, sender: StreamId, turn: &mut Turn<'_>) {
         for relay in std::mem::take(&mut turn.common.relays) {
+            let account = self.streams[&sender].0.account();
             let name = match &relay.body {
+                Body::Erase(erasure) if erasure.stream == QUEUES => {
+                    if check_served(account, false, turn).is_ok() {
+                        let body = Body::Queues(self.list_queues(account, &erasure.capability, turn));
+                        self.update_and_wake(sender, |it| it.on_relay(Relay { body, ..relay }, turn));
+                    }
+                    continue;
+                }
+                &Body::AskScrub(node) => {
+                    self.send_scrub_poll(account, node, relay.session, turn);
+                    continue;
+                }
                 Body::Knock | Body::Reports(_) | Body::Ask(_) | Body::Mark(_) => STREAM,
                 Body::Erased(_) | Body::AskAges(..) => STREAM,
                 Body::Erase(erasure) => &erasure.stream,
                 Body::TellAges(stream, _) => stream,
                 Body::Tell(_) | Body::TellWinners(_) | Body::Ended(_) => OUTPUT_STREAM,
                 Body::Open | Body::Orders(_) => &queue_stream(&relay.capability),
-            };
-            let Some(listing) = self.directory.get(self.streams[&sender].0.account(), name) else {
-                self.update_and_wake(sender, |stream| stream.on_absent_relay_target(relay, turn));
-                continue;
-            };
-            let network = &turn.common.network;
-            let group = listing.key.number;
-            let shard = listing.id.shard(turn.common.shards);
-            match relay.via.filter(|&via| via != network.node) {
-                Some(via) => _ = Message::Detour(Box::new(relay)).send(via, group, turn),
-                None if network.is_enabled => {
-                    self.send_to_leader(group, wire::Request::Relay(Box::new(relay)), turn);
+                Body::Queues(_) | Body::EraseRemoved | Body::Scrubbed => {
+                    unreachable!("the engine sends this")
                 }
-                None if shard == turn.common.shard => self.on_relay(listing.id, relay, turn),
-                None => ShardMessage::Relay(listing.id, relay).send(shard, turn),
+            };
+            // A queue would wait for good for a stream that only has the name of the records.
+            let can_answer = |it: &&Listing| it.holds_tasks || !matches!(relay.body, Body::Knock);
+            match self.directory.get(account, name).filter(can_answer) {
+                Some(listing) => self.send_relay((listing.id, listing.key.number), relay, turn),
+                None => _ = self.update_and_wake(sender, |it| it.on_absent_relay_target(relay, turn)),
             }
+        }
+    }
+
+    pub(super) fn send_relay(&mut self, (id, group): (StreamId, GroupId), relay: Relay, turn: &mut Turn<'_>) {
+        let network = &turn.common.network;
+        let shard = id.shard(turn.common.shards);
+        match relay.via.filter(|&via| via != network.node) {
+            Some(via) => _ = Message::Detour(Box::new(relay)).send(via, group, turn),
+            None if network.is_enabled => {
+                self.send_to_leader(group, wire::Request::Relay(Box::new(relay)), turn);
+            }
+            None if shard == turn.common.shard => self.on_relay(id, relay, turn),
+            None => ShardMessage::Relay(id, relay).send(shard, turn),
         }
     }
 

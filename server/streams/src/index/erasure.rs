@@ -51,6 +51,9 @@ impl Messages {
 
     /// Schedules the overwriting of every removed message.
     pub fn erase_all_removed(&mut self, budget: &mut Budget) {
+        if !self.chunks.is_durable {
+            return;
+        }
         budget.charge(self.chunks.all().len());
         let chunks = self.chunks.all().iter().filter(|(_, chunk)| has_removed_rows(chunk));
         self.erasing.extend(chunks.map(|(&key, _)| key));

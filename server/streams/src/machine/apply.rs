@@ -67,6 +67,9 @@ impl Machine {
             Command::Release(ref sequences) => ready!(self.release(sequences, budget)),
             Command::Purge(ref purge) => return Poll::Ready(self.purge(purge)),
             Command::Expire => self.cleanup = Some(self.begin_expiry(time)),
+            Command::ExpirePortion => self.cleanup = Some(self.begin_expiry_in_portions(time)),
+            Command::ForgetChild(link, headers) => ready!(self.forget_child(time, link, headers, budget)),
+            Command::EraseRemoved(token) => self.erase_removed(token, budget),
             Command::LimitExpiry(end) => self.limit_expiry(end),
             Command::Clock { reached } => self.apply_clock(time, reached),
             Command::Create(..) => {}
@@ -194,6 +197,16 @@ impl Machine {
         Poll::Ready(self.remove_one(sequence, entry, budget))
     }
 
+    fn erase_removed(&mut self, token: u64, budget: &mut Budget) {
+        self.counters.positions.entry(ERASURES.to_owned()).or_default().created = token;
+        self.messages.erase_all_removed(budget);
+    }
+
+    /// Whether the last `Command::EraseRemoved` has had this token.
+    pub fn has_erased(&self, token: u64) -> bool {
+        self.counters.positions.get(ERASURES).is_some_and(|erasures| erasures.created == token)
+    }
+
     fn remove_one(&mut self, sequence: u64, entry: Option<Entry>, budget: &mut Budget) -> Outcome {
         match entry {
             Some(entry) => self.remove(entry, budget),
@@ -216,7 +229,9 @@ impl Machine {
         if filter.is_all() && purge.keep == 0 {
             self.counters.last = self.counters.last.max(end - 1);
             self.remove_from_lost(&(0..end));
-            self.has_removed_open_task |= self.first() < end;
+            if self.first() < end || self.restored_until().is_some() {
+                self.on_removed_open_task();
+            }
             self.cleanup = Some(Cleanup::Clear { end, next_consumer: 0 });
             return Outcome::Purged(0);
         }
@@ -237,8 +252,11 @@ impl Machine {
         let origins: BTreeSet<String> = config.origins().map(Source::key).collect();
         self.counters.positions.retain(|origin, _| origin.starts_with(' ') || origins.contains(origin));
         self.messages.set_subject_limit(config.max_msgs_per_subject);
-        self.is_restoring = config.is_restoring();
+        let was_restoring = std::mem::replace(&mut self.is_restoring, config.is_restoring());
         self.config = config;
+        if was_restoring && !self.is_restoring {
+            self.on_restored();
+        }
         self.config_text = text.to_owned();
     }
 }

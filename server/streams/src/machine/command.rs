@@ -142,6 +142,13 @@ pub enum Command<'a> {
     /// Replaces the bookmark with the limits of the tenant with this encoded name. Needs
     /// `Features::TASK_DELETION`.
     TenantLimits(&'a str, OwnLimits),
+    /// Like `Expire`, but ends after a portion of the records of one task. This and the following need
+    /// `Features::TASK_ERASURE`.
+    ExpirePortion,
+    /// Gives the link with this sequence these headers and no payload, unless it is gone.
+    ForgetChild(u64, &'a serde_bytes::Bytes),
+    /// Has each replica overwrite the bytes of all removed messages. The token names this erasure.
+    EraseRemoved(u64),
 }
 
 /// A record is named by its *kind*, which is the end of its subject. A kind that ends with a dot stands for

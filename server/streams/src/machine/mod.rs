@@ -24,4 +24,5 @@ pub mod tenant_limits;
 
 pub use derived::SCHEDULES;
 pub use publish::{HeaderOptions, Validation, flags_and_ttl};
+pub mod task_eras;
 pub mod task_records;

@@ -4,6 +4,7 @@ use std::task::{Poll, ready};
 
 use super::command::{Outcome, Position};
 use super::state::{Cleanup, Derived, Machine};
+use super::task_records::LINKS_PORTION;
 use crate::base::budget::Budget;
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::OWN_EXPIRY;
@@ -84,7 +85,7 @@ impl Machine {
                     }
                 }
             }
-            Cleanup::Expire { time, end } => return self.expire(*time, *end, budget),
+            Cleanup::Expire { time, end, portion } => return self.expire(*time, *end, portion, budget),
         }
         Poll::Ready(())
     }
@@ -197,11 +198,18 @@ impl Machine {
     }
 
     pub(super) fn begin_expiry(&mut self, time: u64) -> Cleanup {
-        let end = self.counters.positions.remove(EXPIRY_END).map_or(u64::MAX, |end| end.sequence);
-        Cleanup::Expire { time, end }
+        Cleanup::Expire { time, end: self.take_expiry_end(), portion: None }
     }
 
-    fn expire(&mut self, time: u64, end: u64, budget: &mut Budget) -> Poll<()> {
+    pub(super) fn begin_expiry_in_portions(&mut self, time: u64) -> Cleanup {
+        Cleanup::Expire { time, end: self.take_expiry_end(), portion: Some(LINKS_PORTION) }
+    }
+
+    fn take_expiry_end(&mut self) -> u64 {
+        self.counters.positions.remove(EXPIRY_END).map_or(u64::MAX, |end| end.sequence)
+    }
+
+    fn expire(&mut self, time: u64, end: u64, portion: &mut Option<usize>, budget: &mut Budget) -> Poll<()> {
         let ages = self.ages();
         loop {
             ready!(budget.take(2));
@@ -210,8 +218,15 @@ impl Machine {
             self.max_age_cursor = next.map_or(self.max_age_cursor, |entry| entry.sequence);
             if let Some(entry) = next.filter(|entry| entry.sequence < end) {
                 if entry.flags & IS_AGELESS == 0 && ready!(self.remove_dependent_record(entry, budget)) {
+                    // The input has gone before the links, so nobody can retry a task that has lost some.
+                    if *portion == Some(0) {
+                        self.is_removing_task = false;
+                        return Poll::Ready(());
+                    }
+                    *portion = portion.map(|left| left - 1);
                     continue;
                 }
+                *portion = portion.and(Some(LINKS_PORTION));
                 self.max_age_cursor = entry.sequence + 1;
                 if entry.flags & IS_AGELESS == 0 {
                     self.expire_one(entry, time, budget);

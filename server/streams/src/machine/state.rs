@@ -29,7 +29,8 @@ use crate::index::tally::Tally;
 const LOST_SHOWN_MAX: usize = 1024;
 /// An entry of [`Counters::positions`], with a name of the usual length.
 const BOOKMARK_BYTES: usize = 160;
-/// The bookmark whose sequence counts the secure erases of a replicated stream.
+/// The bookmark whose sequence counts the secure erases of a replicated stream. `created` has the token of the
+/// last `Command::EraseRemoved`.
 pub(super) const ERASURES: &str = " erasures";
 /// The bookmark that stands in for [`Handover::examined`] in a restored work queue, whose copiers have new
 /// ids. Its sequence is the lowest of theirs.
@@ -116,7 +117,8 @@ pub enum Cleanup {
     /// Enforces a lowered `max_msgs_per_subject` on the subjects from this number on.
     LimitSubjects { next_subject: u32 },
     /// Removes the messages and ids that have expired at this Unix time. `max_age` applies below `end`.
-    Expire { time: u64, end: u64 },
+    /// With a `portion`, the expiry ends when it has removed so many more records of one task.
+    Expire { time: u64, end: u64, portion: Option<usize> },
 }
 
 /// Messages removed behind an export's cursor, other than from the front of the stream.

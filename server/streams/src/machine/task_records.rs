@@ -23,6 +23,8 @@ use crate::index::page::{Entry, IS_AGELESS};
 pub const SERIES_MAX: u64 = 128;
 /// The children of one task. Further ones are refused.
 const CHILDREN_MAX: u64 = 65_536;
+/// The links of a larger family leave in several commands, between which others are applied.
+pub const LINKS_PORTION: usize = 1024;
 
 /// The kind of a record in a series.
 fn numbered(kind: &str, number: u64) -> CompactString {
@@ -170,6 +172,21 @@ impl Machine {
         Poll::Ready(())
     }
 
+    pub(super) fn forget_child(
+        &mut self,
+        time: u64,
+        link: u64,
+        headers: &[u8],
+        budget: &mut Budget,
+    ) -> Poll<()> {
+        if let Some(replaced) = ready!(self.messages.get(link)).filter(|_| !self.config.sealed) {
+            let subject = &self.messages.subject(replaced).to_owned();
+            self.remove(replaced, budget);
+            self.store_for_task(time, link, Message { subject, headers, payload: b"" }, IS_AGELESS, budget);
+        }
+        Poll::Ready(())
+    }
+
     fn store_task_record(
         &mut self,
         time: u64,
@@ -267,7 +284,8 @@ impl Machine {
         let id = match split_record(self.messages.subject(removed)) {
             Some((id, FINAL)) => id.to_owned(),
             Some((id, SUBMITTED)) if ready!(self.task_record(id, FINAL)).is_none() => {
-                self.has_removed_open_task = true;
+                let id = &id.to_owned();
+                self.on_removed_open_task();
                 // No final record will take the links along, and a purge of the task's subjects misses them.
                 let Some(link) = ready!(self.task_entry(id, CHILD_LINKS, budget)) else {
                     return Poll::Ready(false);

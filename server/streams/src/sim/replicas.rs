@@ -64,9 +64,15 @@ pub fn hide_release(streams: &mut Streams) {
 }
 
 /// Makes a node advertise the features of version 0.4.0.
-pub fn show_previous_release(streams: &mut Streams) {
+pub fn show_release_0_4_0(streams: &mut Streams) {
     streams.common.network.release =
         Some(Release { version: "0.4.0".to_owned(), features: Features::OF_0_4_0 });
+}
+
+/// The same for version 0.5.0.
+pub fn show_release_0_5_0(streams: &mut Streams) {
+    streams.common.network.release =
+        Some(Release { version: "0.5.0".to_owned(), features: Features::OF_0_5_0 });
 }
 
 /// Makes the directories of new streams of tasks tell only 2 to the power of `bits` chunks apart.

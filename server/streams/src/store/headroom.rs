@@ -36,7 +36,9 @@ pub struct Demand {
 pub struct Headroom {
     pub shortage: Shortage,
     /// `None` until the file system has reported its free space.
-    free_bytes: Option<u64>,
+    pub free_bytes: Option<u64>,
+    /// Somebody waits for another measurement.
+    pub is_stale: bool,
     /// The size of the volume's segments at that time.
     segment_bytes: u64,
     /// The monotonic time from which the space may be measured again.
@@ -51,7 +53,15 @@ impl Headroom {
         if let Ok(bytes) = result.try_into() {
             self.free_bytes = Some(u64::from_le_bytes(bytes));
             self.segment_bytes = segments.bytes();
+            self.is_stale = false;
         }
+    }
+
+    /// Makes a measurement due, because other programs may have filled the disk of an idle volume.
+    pub fn forget(&mut self) {
+        self.is_stale = self.free_bytes.is_some();
+        self.flushes = None;
+        self.measure_at = 0;
     }
 
     /// The space that the volume's segments have or could take.

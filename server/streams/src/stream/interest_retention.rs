@@ -110,6 +110,11 @@ impl Releases {
         }
     }
 
+    /// The messages that consumers are done with, and whose removal is not proposed yet.
+    pub fn waiting(&self) -> impl Iterator<Item = u64> {
+        self.settled.iter().copied().chain(self.postponed.iter()).chain(self.held.iter())
+    }
+
     /// The command that logs a work queue's held messages and copier positions, if they have changed.
     pub fn handover(&mut self) -> Option<Command<'static>> {
         let positions = self.copiers.iter().filter_map(|(id, Copier { stored, .. })| {

@@ -589,7 +589,7 @@ impl Log {
             // A task whose job is lost gets another from its records.
             Command::Progress(..) | Command::Handover(..) | Command::TaskJob(_) => Need::Write,
             Command::Release(_) | Command::ForgetBatch(_) => Need::Policy,
-            Command::Expire | Command::LimitExpiry(_) => Need::Policy,
+            Command::Expire | Command::ExpirePortion | Command::LimitExpiry(_) => Need::Policy,
             _ if command.stores_messages() || is_for_task(command) => Need::Policy,
             _ => Need::Sync,
         });

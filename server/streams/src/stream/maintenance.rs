@@ -103,7 +103,11 @@ impl Stream {
             if !conditions.is_disk_full {
                 self.limit_expiry(None, turn);
             }
-            self.expiry_command = self.log.propose(unix, &Command::Expire, Waiter::Nobody);
+            let has_portions = !conditions.is_disk_full
+                && self.machine.config.holds_tasks()
+                && turn.common.network.has(Features::TASK_ERASURE);
+            let command = if has_portions { Command::ExpirePortion } else { Command::Expire };
+            self.expiry_command = self.log.propose(unix, &command, Waiter::Nobody);
             self.expiry_proposed_at = now;
             self.end_at_expiry = self.machine.end();
         }

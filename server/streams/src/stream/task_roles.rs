@@ -15,6 +15,7 @@ use super::tasks::schedules::firings::Verdict;
 use super::tasks::schedules::state::Schedules;
 use super::tasks::session::post;
 use super::tasks::site::Site;
+use super::waiters::Waiter;
 use crate::api::requests::StepDown;
 use crate::base::codes;
 use crate::base::error::{Error, Result, TOO_MANY_REQUESTS};
@@ -161,7 +162,7 @@ impl Stream {
         self.update_task_role(turn);
         let Role::Feed(feed) = self.tasks.as_mut()? else { return None };
         let site = &mut Site { machine: &mut self.machine, log: &mut self.log, conditions, turn };
-        feed.report(&mut self.releases.settled, site)
+        feed.report(&mut self.releases, site)
     }
 
     pub fn on_task_request(
@@ -216,6 +217,7 @@ impl Stream {
         let may_move = match &relay.body {
             Body::Orders(batch) => batch.number.is_power_of_two(),
             Body::Reports(batch) => batch.number.is_power_of_two(),
+            Body::EraseRemoved => return self.erase_removed(relay.session, turn),
             Body::Tell(_) | Body::TellWinners(_) => relay.session.is_multiple_of(4),
             _ => false,
         };
@@ -235,15 +237,25 @@ impl Stream {
         }
     }
 
+    fn erase_removed(&mut self, token: u64, turn: &Turn<'_>) {
+        if self.is_serving() && !self.machine.has_erased(token) && !self.machine.is_restoring {
+            self.log.propose(turn.clock.unix, &Command::EraseRemoved(token), Waiter::Nobody);
+        }
+    }
+
     /// A stream that only has the name of one of tasks holds none. Neither does an empty one.
     fn on_relay_without_role(&self, Relay { session, via, body, .. }: Relay, turn: &mut Turn<'_>) {
+        let Body::Erase(erasure) = body else { return };
+        let machine = &self.machine;
+        if !self.is_serving() || machine.is_restoring {
+            return;
+        }
         let is_unrelated = !self.is_for_tasks && !self.holds_dead_letters;
-        if let Body::Erase(erasure) = body
-            && self.is_serving()
-            && !self.machine.is_restoring
-            && (is_unrelated || self.machine.messages.count == 0 && self.machine.consumers.all.is_empty())
-        {
+        if is_unrelated || machine.messages.count == 0 && machine.consumers.all.is_empty() {
             post("", session, via, Body::Erased(erasure.stream), turn);
+        } else if let Some(capability) = machine.config.task_capability() {
+            // Only a queue with its consumer drops jobs, and no unfinished task may be left to ask for that.
+            turn.host.prepare_task_queue(self.account(), capability);
         }
     }
 

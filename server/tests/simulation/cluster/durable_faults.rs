@@ -295,7 +295,8 @@ impl Run {
 
     fn finish_and_check_outcomes(&mut self) {
         for round in 0.. {
-            assert!(round < 200, "jobs are stuck");
+            // After a restart, a backoff lasts as much longer as the clock has stepped back: up to 180 s.
+            assert!(round < 600, "jobs are stuck");
             let has_jobs = self.workers.iter().any(|worker| !worker.held.is_empty());
             if !has_jobs && self.site.stored("GROUP_w") == 0 {
                 break;

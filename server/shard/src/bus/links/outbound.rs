@@ -7,6 +7,7 @@ use crate::base::reserved;
 use crate::budget::steps::steps_of;
 use crate::bus::fan_out::FanOut;
 use crate::bus::sinks::Sinks;
+use crate::bus::submission_ages;
 use crate::bus::task_guards::{is_hidden_from, with_denials};
 use crate::bus::tracing::recording::{DISABLED, Rewritten};
 use crate::cluster::Role;
@@ -189,6 +190,13 @@ impl FanOut<'_> {
             return false;
         }
         let publication = &copy.as_ref().map_or(*publication, |copy| copy.of(publication));
+        let shard = (&self.sinks.delivery, self.sinks.own);
+        let aged = submission_ages::for_link(&Message { subject, publication }, shard, turn);
+        let aged = aged.as_ref().map(|aged| aged.of(publication));
+        let fits = |aged: &&Publication<'_>| {
+            link.takes_headers && aged.payload.bytes().len() <= link.payload_bytes_max
+        };
+        let publication = aged.as_ref().filter(fits).unwrap_or(publication);
         self.write_frame(link, queues, &Message { subject, publication }, turn)
     }
 

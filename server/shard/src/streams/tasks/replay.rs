@@ -2,10 +2,12 @@
 //! has ended.
 
 use super::request::status_of;
+use crate::base::ids::Nanos;
 use crate::streams::dead_letters::part;
 use ringbolt_protocol::headers::{self, DELIVERED, MESSAGE_ID, UNROUTABLE};
 use ringbolt_streams::task_protocol::{
-    EXISTED, GENERATION, ID, JOBS, ONLY_AWAITED, PARENT, REQUESTS, RETRY_INPUT, is_capability, queue_stream,
+    EXISTED, GENERATION, ID, JOBS, ONLY_AWAITED, PARENT, REQUESTS, RETRY_INPUT, SINCE, is_capability,
+    queue_stream,
 };
 use ringbolt_streams::without_headers;
 use serde_json::Value;
@@ -17,6 +19,13 @@ pub fn get_request(id: &str) -> TaskRequest {
     let mut block = Vec::new();
     headers::with(b"", &[(ID, id.as_bytes())], &mut block);
     (format!("{REQUESTS}get"), block, Vec::new())
+}
+
+/// Makes a request count as sent at this time, so that it starts no task which is deleted later.
+pub fn sent_since((subject, earlier, payload): TaskRequest, since: Nanos) -> TaskRequest {
+    let mut block = Vec::new();
+    headers::with(&earlier, &[(SINCE, since.0.to_string().as_bytes())], &mut block);
+    (subject, block, payload)
 }
 
 /// The job in the dead letter of a task.

@@ -24,12 +24,13 @@ const OTHERS: &str = "*";
 /// Name, help and value.
 type Metric = (&'static str, &'static str, fn(&TaskReport) -> u64);
 
-const COUNTERS: [Metric; 5] = [
+const COUNTERS: [Metric; 6] = [
     ("tasks_submitted", "Tasks that were submitted or retried", |report| report.counts.submitted),
     ("tasks_completed", "Tasks that ended with a result", |report| report.counts.completed),
     ("tasks_failed", "Tasks that ended in failure", |report| report.counts.failed),
     ("tasks_canceled", "Tasks that were canceled", |report| report.counts.canceled),
     ("task_attempts_failed", "Failed attempts at tasks", |report| report.counts.failed_attempts),
+    ("task_stray_jobs", "Jobs that were dropped because they had no task", |report| report.counts.stray_jobs),
 ];
 const GAUGES: [Metric; 3] = [
     ("tasks_unfinished", "Tasks that have not ended", |report| report.unfinished),

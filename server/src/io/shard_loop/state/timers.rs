@@ -19,6 +19,8 @@ pub struct Timers {
     may_postpone_tick: bool,
     /// The previous turn was assigned to deferred work.
     ran_deferred: bool,
+    /// When the current turn began.
+    pub turn_at: Nanos,
 }
 
 impl Timers {

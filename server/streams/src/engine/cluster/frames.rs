@@ -89,6 +89,7 @@ impl Engine {
             }
             Message::Survey(survey) => ShardMessage::Survey(*survey).send_to_all_shards(turn),
             Message::Balance => ShardMessage::Cluster(ClusterMessage::Balance).send_to_all_shards(turn),
+            Message::Scrub(poll) => ShardMessage::Scrub(poll).send_to_all_shards(turn),
             Message::Conflict(why) => self.report_conflict(group, why, turn),
             Message::Replica(message) => self.on_replica_message(from, group, message, turn),
             message => self.on_forwarding_message(from, group, message, turn),
@@ -134,6 +135,10 @@ impl Engine {
             }
             ClusterMessage::Applied(sequence) => self.on_applied(sequence, turn),
             ClusterMessage::Usage(ref accounts) => self.usage.on_other_nodes.clone_from(accounts),
+            ClusterMessage::MonotonicOffset(node, offset) => {
+                turn.common.network.monotonic_offsets.remove(&node);
+                turn.common.network.monotonic_offsets.extend(offset.map(|offset| (node, offset)));
+            }
             ClusterMessage::Balance => {
                 for (&id, (stream, _)) in &mut self.streams {
                     if stream

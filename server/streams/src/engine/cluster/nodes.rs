@@ -5,7 +5,7 @@ use crate::base::features::Features;
 use crate::base::health::Problem;
 use crate::base::members::{METADATA, Point};
 use crate::base::node::NodeId;
-use crate::base::time::SECOND;
+use crate::base::time::{MILLISECOND, SECOND};
 use crate::cluster::clocks::ClockReport;
 use crate::cluster::detector::Detector;
 use crate::cluster::node_health::Peer;
@@ -31,6 +31,8 @@ const SILENCE_NANOS: u64 = 4 * SECOND;
 const CLOCK_WAIT_NANOS: u64 = SECOND;
 /// A node that is not a member is forgotten this long after its last heartbeat.
 const FORGET_NANOS: u64 = 60 * SECOND;
+/// The shards are not told of a smaller change of a node's monotonic offset.
+const OFFSET_NOISE_NANOS: u64 = MILLISECOND;
 const METADATA_CONFIG: &str =
     r#"{"name":"$METADATA","max_msgs_per_subject":1,"max_msgs":-1,"max_bytes":-1,"max_msg_size":-1}"#;
 
@@ -145,6 +147,12 @@ impl Engine {
         let affects_view = is_new || !peer.is_reachable || peer.beat.applied != beat.applied;
         let is_first = !peer.has_recent_heartbeat() || peer.beat.boot != beat.boot;
         peer.on_heartbeat(cluster, beat, advertisement, turn.clock.now);
+        let shared = turn.common.network.monotonic_offsets.get(&from).copied();
+        let change = shared.zip(peer.monotonic_offset).map(|(shared, own)| shared.abs_diff(own));
+        if change.map_or(shared != peer.monotonic_offset, |nanos| nanos > OFFSET_NOISE_NANOS) {
+            let message = ClusterMessage::MonotonicOffset(from, peer.monotonic_offset);
+            ShardMessage::Cluster(message).send_to_all_shards(turn);
+        }
         if !turn.common.network.has(Features::NODE_HEALTH) {
             peer.excuse_probes();
         }
@@ -341,6 +349,11 @@ impl Engine {
         let is_member =
             |node: &NodeId| records.get(node).is_some_and(|record| record.state == NodeState::Member);
         nodes.peers.retain(|node, peer| is_member(node) || now < peer.heard_at + FORGET_NANOS);
+        for node in Vec::from_iter(turn.common.network.monotonic_offsets.keys().copied()) {
+            if !nodes.peers.contains_key(&node) {
+                ShardMessage::Cluster(ClusterMessage::MonotonicOffset(node, None)).send_to_all_shards(turn);
+            }
+        }
         let this_node = turn.common.network.node;
         for (node, peer) in &mut nodes.peers {
             if let Some(change) = peer.check_health().filter(|_| is_member(node) || *node == this_node) {

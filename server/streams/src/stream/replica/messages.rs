@@ -34,7 +34,8 @@ fn only_advances_tasks(commands: &[u8]) -> bool {
             record.payload.is_empty() && (kind == FINAL || kind.starts_with(RUNS))
         }
         Command::TaskRecords(records) => !records.is_new,
-        command => matches!(command, Command::Expire | Command::LimitExpiry(_)),
+        Command::Bookmarks(_) | Command::ForgetChild(..) => true,
+        command => matches!(command, Command::Expire | Command::ExpirePortion | Command::LimitExpiry(_)),
     })
 }
 

@@ -18,8 +18,12 @@ pub struct AgeInquiry {
 }
 
 impl AgeInquiry {
+    pub fn awaits(&self, question: u64) -> bool {
+        question == self.question
+    }
+
     pub fn on_answer(&mut self, question: u64, ages: TaskAges) {
-        if question == self.question {
+        if self.awaits(question) {
             self.answer = Some(ages);
         }
     }

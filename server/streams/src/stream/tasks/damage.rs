@@ -15,8 +15,16 @@ pub const LOST_REASON: &str = "lost";
 #[derive(Clone, Copy, Debug)]
 pub struct Damage(pub &'static str);
 
+impl Damage {
+    /// A repair has given up records of unknown tasks, which may have shown that this one has moved on.
+    pub const LATER_RECORDS: Damage = Damage("");
+}
+
 impl fmt::Display for Damage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.is_empty() {
+            return out.write_str("the task may have had later records, which were lost with a damaged page");
+        }
         write!(out, "the task's record `{}` was deleted or is unreadable", self.0.trim_end_matches('.'))
     }
 }

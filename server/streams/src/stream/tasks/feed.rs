@@ -4,6 +4,7 @@
 mod erasure;
 mod limits;
 mod pause_log;
+mod provenance;
 mod reporter;
 mod start_log;
 
@@ -27,10 +28,11 @@ use crate::base::time::SECOND;
 use crate::consumer::delivery::StreamView;
 use crate::consumer::lanes::parse_deadline;
 use crate::consumer::state::Consumer;
-use crate::consumer::task_jobs::{HOLD_NANOS, Note, TaskJobs};
+use crate::consumer::task_jobs::{HOLD_NANOS, Note, TaskJobs, UNTIL_RECONCILED};
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message};
 use crate::machine::state::Machine;
+use crate::stream::interest_retention::Releases;
 use crate::stream::log::Log;
 use crate::stream::waiters::Waiter;
 
@@ -146,6 +148,7 @@ impl Feed {
                     next_job: 0,
                     earlier_command: log.proposed,
                     listed_in: None,
+                    is_reconciled: false,
                     notes: VecDeque::new(),
                     removal_in: None,
                 });
@@ -222,7 +225,13 @@ impl Feed {
             }
             &Order::Extend(sequence) => return self.change_keys(site, |consumer| consumer.extend(sequence)),
             Order::KeysListed => return self.change_keys(site, Consumer::on_keys_listed),
-            &Order::Drop { sequence, has_outcome } => return self.drop_job(sequence, has_outcome, site),
+            &Order::Drop { sequence, has_outcome } => {
+                return self
+                    .end_job(site, |it, origin, turn| it.drop_task_job(sequence, has_outcome, origin, turn));
+            }
+            &Order::Withhold(sequence) => {
+                return self.end_job(site, |it, origin, turn| it.withhold_task_job(sequence, origin, turn));
+            }
             Order::Commit => site.propose(Command::Release(Vec::new()), None, waiter),
             Order::Add(job) => {
                 site.turn.budget.charge_bytes(job.bytes());
@@ -239,7 +248,11 @@ impl Feed {
         site.machine.consumers.scheduler.wake(self.consumer);
     }
 
-    fn drop_job(&mut self, sequence: u64, has_outcome: bool, site: &mut Site<'_, '_>) {
+    fn end_job(
+        &mut self,
+        site: &mut Site<'_, '_>,
+        change: impl FnOnce(&mut Consumer, &mut StreamView<'_>, &mut Turn<'_>),
+    ) {
         let end = site.machine.end();
         let is_clearing = site.machine.is_clearing();
         let Machine { birth, config, traits, messages, consumers, .. } = site.machine;
@@ -254,14 +267,12 @@ impl Feed {
             is_clearing,
             settled,
         };
-        consumers.change(self.consumer, |consumer| {
-            consumer.drop_task_job(sequence, has_outcome, origin, site.turn);
-        });
+        consumers.change(self.consumer, |consumer| change(consumer, origin, site.turn));
         consumers.scheduler.wake(self.consumer);
     }
 
-    /// Reports jobs and their events, and passes finished jobs on to `released`. Returns when to run again.
-    pub fn report(&mut self, released: &mut Vec<u64>, site: &mut Site<'_, '_>) -> Option<u64> {
+    /// Reports jobs and their events, and passes finished jobs on to `releases`. Returns when to run again.
+    pub fn report(&mut self, releases: &mut Releases, site: &mut Site<'_, '_>) -> Option<u64> {
         if !limits::are_read(site.machine, self.consumer)
             && site.run(STEPS, |site| limits::read(self.consumer, site)).is_some()
         {
@@ -269,13 +280,18 @@ impl Feed {
         }
         let now = site.turn.clock.now;
         let has_lost_job = self.change_jobs(site.machine, |jobs| std::mem::take(&mut jobs.has_lost_job));
-        if has_lost_job || self.reporter.as_ref().is_some_and(|reporter| reporter.session.is_silent(now)) {
+        let is_silent = self.reporter.as_ref().is_some_and(|reporter| reporter.session.is_silent(now));
+        if has_lost_job || is_silent {
             self.restart();
+        }
+        if self.reporter.is_none() {
+            self.hold_without_session(is_silent, site.machine);
         }
         let mut erasures_due = None;
         if !self.erasures.is_empty() {
             erasures_due = self.erasures.serve(site, |erasure, progress, site| {
-                erasure::erase(erasure, progress, (self.reporter.as_mut(), self.consumer), site)
+                let settled = self.settled.iter().copied().chain(releases.waiting());
+                erasure::erase(erasure, progress, (self.reporter.as_mut(), self.consumer), settled, site)
             });
         }
         let is_needed = site.machine.messages.count > 0 || self.removal.is_some();
@@ -295,7 +311,7 @@ impl Feed {
         let release_at = self.release_at.take().unwrap_or_else(|| next_period(now));
         if !self.settled.is_empty() && self.removal.is_none() {
             match release_at <= now || !self.erasures.is_empty() || site.turn.common.is_shutting_down {
-                true => released.append(&mut self.settled),
+                true => releases.settled.append(&mut self.settled),
                 false => self.release_at = Some(release_at),
             }
         }
@@ -305,6 +321,17 @@ impl Feed {
             self.starts.serve(self.consumer, site)
         };
         earliest([due, self.release_at, starts_due, erasures_due, self.pauses.serve(self.consumer, site)])
+    }
+
+    /// A queue that the ledger cannot reach starts no job, because its tasks may be canceled or deleted.
+    fn hold_without_session(&self, is_silent: bool, machine: &mut Machine) {
+        if self.lacks_ledger {
+            if self.change_jobs(machine, |jobs| jobs.held_until.take()).is_some() {
+                machine.consumers.scheduler.wake(self.consumer);
+            }
+        } else if is_silent || self.knocks > 1 {
+            self.change_jobs(machine, |jobs| jobs.held_until = Some(UNTIL_RECONCILED));
+        }
     }
 
     fn change_jobs<R>(&self, machine: &mut Machine, change: impl FnOnce(&mut TaskJobs) -> R) -> R {
@@ -366,7 +393,7 @@ impl Feed {
             jobs.confirm_notes(confirmed);
             // No job starts while its records or its progress cannot be stored.
             if site.conditions.lacks_log_space() || reporter.listed_in.is_some() && !is_reconciled {
-                jobs.held_until = Some(site.turn.clock.now + HOLD_NANOS);
+                jobs.held_until = jobs.held_until.max(Some(site.turn.clock.now + HOLD_NANOS));
             } else if is_reconciled {
                 jobs.held_until = None;
             }
@@ -375,10 +402,14 @@ impl Feed {
         if may_resume {
             machine.consumers.scheduler.wake(self.consumer);
         }
+        if is_reconciled && !std::mem::replace(&mut reporter.is_reconciled, true) {
+            provenance::forget_restore(&self.settled, site);
+        }
     }
 
     /// Reports the jobs that were stored since the last call, by the ledger or by a client.
     fn list(&mut self, reporter: &mut Reporter, site: &mut Site<'_, '_>) -> Poll<()> {
+        let source = provenance::Source::of(reporter, site);
         let Machine { messages, consumers, counters, .. } = site.machine;
         while reporter.next_job <= counters.last
             && let Some(entry) = ready!(messages.at_least(reporter.next_job))
@@ -398,6 +429,7 @@ impl Feed {
                 // A job that the ledger has just added needs no adoption, and so no deadline.
                 let may_need_record = name.ticket == 0 || reporter.listed_in.is_none();
                 let text = may_need_record.then(|| headers::find(job.parts().0, headers::DEADLINE)).flatten();
+                source.report(&name, job.parts().0, &mut reporter.session, site.turn.clock.now);
                 let report = Report::Job(name, JobEvent::Stored(text.and_then(parse_deadline)));
                 reporter.session.push_lazily(report, 0, site.turn.clock.now);
             }
@@ -408,6 +440,7 @@ impl Feed {
     }
 
     fn report_notes(&self, reporter: &mut Reporter, site: &mut Site<'_, '_>) -> Poll<()> {
+        let source = provenance::Source::of(reporter, site);
         let Machine { messages, consumers, .. } = site.machine;
         let consumer = &consumers.all[self.consumer];
         let Some((group, jobs)) = consumer.dispatch.as_ref().zip(consumer.tasks()) else {
@@ -420,9 +453,16 @@ impl Feed {
             ready!(site.turn.budget.take(8));
             let job = ready!(read(messages, Some(sequence).filter(|_| !consumer.has_settled(sequence))));
             let named = job.and_then(|job| Some((job, JobName::read(sequence, job.parts().0)?)));
+            if let Some((job, name)) = &named {
+                source.report(name, job.parts().0, session, site.turn.clock.now);
+            }
             let batch = named.and_then(|(job, name)| match note {
-                &Note::Started { attempt, ref worker } => {
-                    let event = JobEvent::Started { attempt, worker: worker.clone() };
+                &Note::Started { attempt, ref worker, time } => {
+                    let worker = worker.clone();
+                    let event = match site.turn.common.network.has(Features::TASK_ERASURE) {
+                        true => JobEvent::StartedAt { attempt, worker, time },
+                        false => JobEvent::Started { attempt, worker },
+                    };
                     Some(session.push_lazily(Report::Job(name, event), 0, site.turn.clock.now))
                 }
                 Note::AttemptFailed(failure) => Some(

@@ -121,7 +121,9 @@ impl Reading {
                 } else {
                     ready!(read(messages, self.found)).and_then(|link| header_text(link.parts().0, ID))
                 };
-                self.current = id.map(StatusRead::new);
+                let is_selected = |id: &&str| id.starts_with(&*self.request.id_prefix);
+                self.current = id.filter(is_selected).map(StatusRead::new);
+                self.page.examined += usize::from(self.current.is_none());
                 self.found = None;
             } else if range.end <= range.start {
                 return Poll::Ready(self.page.text(None));

@@ -6,10 +6,10 @@ use ringbolt_protocol::headers::{self, CLASS, ERROR, REASON, RESULT, VERSION_LIN
 
 use super::damage::Damage;
 use crate::base::task_protocol::{
-    CANCELED, CAPABILITY, CHILD, DEADLINE, FINAL, FIXED_DEADLINE, GENERATION, ID, KEY, PARENT, RETRY_INPUT,
-    RUN, SERIES, STATE, TENANT, TICKET, TIMEOUT, is_token, record_subject,
+    CANCELED, CAPABILITY, CHILD, DEADLINE, DELETED, FINAL, FIXED_DEADLINE, GENERATION, ID, KEY, PARENT,
+    RETRY_INPUT, RUN, SERIES, STATE, TENANT, TICKET, TIMEOUT, is_token, record_subject,
 };
-use crate::base::task_relay::{Parts, header_number};
+use crate::base::task_relay::{Parts, hash_of_id, header_number};
 use crate::base::task_run::Run;
 use crate::base::time::Time;
 use crate::index::messages::Stored;
@@ -19,6 +19,11 @@ pub const HEADER_BYTES_MAX: usize = 60 << 10;
 /// The headers that only the record `submitted` has.
 const KEY_HASH: &str = "Task-Key-Hash";
 const ORIGIN: &str = "Task-Origin";
+const ANCESTORS: &str = "Task-Ancestors";
+const CAUSE_NAMED: &str = "Task-Names-Cause";
+const REVIVED: &str = "Task-Revived";
+/// In the record of a run, the time in its name.
+pub const STARTED: &str = "Task-Started";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum State {
@@ -166,6 +171,26 @@ pub fn is_passed_on(name: &str) -> bool {
         && !CONTROLS.iter().any(|control| control.eq_ignore_ascii_case(name))
 }
 
+/// Names a task in the records of its descendants, which may outlast the tasks in between.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Ancestor {
+    pub id_hash: u64,
+    /// As in [`Submission`], or 0 if it is unknown.
+    pub origin: u64,
+}
+
+impl Ancestor {
+    pub fn new(id: &str, origin: u64) -> Ancestor {
+        Ancestor { id_hash: hash_of_id(id), origin }
+    }
+
+    fn parse(text: &str) -> Option<Ancestor> {
+        let (id_hash, origin) = text.split_once('.')?;
+        let [id_hash, origin] = [id_hash, origin].map(|number| u64::from_str_radix(number, 16).ok());
+        Some(Ancestor { id_hash: id_hash?, origin: origin? })
+    }
+}
+
 /// One submission of an id, as its record `submitted` describes it.
 #[derive(Clone, Debug, Default)]
 pub struct Submission {
@@ -184,6 +209,12 @@ pub struct Submission {
     pub child: u64,
     /// The Unix time at which the first generation was stored, or 0 before that.
     pub origin: u64,
+    /// The nearest ancestors above its parent.
+    pub ancestors: Vec<Ancestor>,
+    /// The parent's worker names the children whose failure has ended it.
+    pub names_cause: bool,
+    /// The retry of its parent has begun this generation.
+    pub is_revived: bool,
     /// The record is damaged, so at most the capability is known.
     pub damage: Option<Damage>,
 }
@@ -206,6 +237,9 @@ impl Submission {
                 PARENT if is_token(value) => found.parent = value.into(),
                 CHILD => found.child = number().unwrap_or(0),
                 ORIGIN => found.origin = number().unwrap_or(0),
+                ANCESTORS => found.ancestors = value.split(' ').filter_map(Ancestor::parse).collect(),
+                CAUSE_NAMED => found.names_cause = true,
+                REVIVED => found.is_revived = true,
                 _ => {}
             }
         }
@@ -229,7 +263,13 @@ impl Submission {
         if let Some(deadline) = deadline {
             block = block.time(DEADLINE, deadline);
         }
+        if !self.ancestors.is_empty() {
+            let names = self.ancestors.iter().map(|it| format!("{:x}.{:x}", it.id_hash, it.origin));
+            block = block.text(ANCESTORS, &Vec::from_iter(names).join(" "));
+        }
         block
+            .flag(CAUSE_NAMED, self.names_cause)
+            .flag(REVIVED, self.is_revived)
             .flag(FIXED_DEADLINE, self.has_fixed_deadline)
             .number_above(KEY_HASH, self.key.unwrap_or(0), 0)
             .number_above(SERIES, self.series.unwrap_or(0), 0)
@@ -250,13 +290,20 @@ impl Submission {
 }
 
 /// The headers of a parent's link to a child. `end` has those of the child's final record.
-pub fn link_headers(id: &str, capability: &str, end: Option<&[u8]>) -> Vec<u8> {
+pub fn link_headers(id: &str, (capability, tenant): (&str, &str), end: Option<&[u8]>) -> Vec<u8> {
     Block::new(0)
         .text(ID, id)
         .text(CAPABILITY, capability)
+        .text_if_any(TENANT, tenant)
         .text_if_any(STATE, end.map_or("", |end| State::of_end(end).name()))
         .copy(end.unwrap_or_default(), |name| matches!(name, REASON | ERROR | headers::COMPRESSION))
         .finish()
+}
+
+/// The headers of a link to a deleted child. The parent keeps the state, because one that saw a failure might
+/// do the work another way.
+pub fn deleted_link_headers(capability: &str, state: State) -> Vec<u8> {
+    Block::new(0).text(CAPABILITY, capability).flag(DELETED, true).text(STATE, state.name()).finish()
 }
 
 /// The headers of the record `input`. Its payload is the whole job, so that no event shows the caller's

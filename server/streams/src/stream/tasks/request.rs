@@ -14,10 +14,10 @@ use crate::base::features::Features;
 use crate::base::headers::put;
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
-    AFTER, CANCEL, CHUNK, CURSOR, DEADLINE, DELAY, Denied, GENERATION, ID, KEY, LAST_ERROR, LENGTHS, LIMIT,
-    NEEDS_DELETION, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN, QUESTION, RETRY_INPUT, RUN, SERIES,
-    SIGNAL, SIGNAL_ID, START, STATE, STEP, STREAM, TENANT, TIMEOUT, TOKEN_BYTES_MAX, UNTIL, WAIT,
-    WORKER_KEPT, is_capability, is_token,
+    AFTER, CANCEL, CHUNK, CURSOR, DEADLINE, DELAY, Denied, ERASE, GENERATION, ID, ID_PREFIX, KEY, LAST_ERROR,
+    LENGTHS, LIMIT, NAMES_CAUSE, NEEDS_DELETION, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN,
+    QUESTION, RETRY_INPUT, RUN, SERIES, SIGNAL, SIGNAL_ID, SINCE, START, STATE, STEP, STREAM, TENANT,
+    TIMEOUT, TOKEN_BYTES_MAX, UNTIL, WAIT, WORKER_KEPT, is_capability, is_token,
 };
 use crate::base::task_run::Run;
 use crate::base::time::{CENTURY, MILLISECOND, parse_duration};
@@ -26,9 +26,36 @@ use crate::context::input::Input;
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 
+const NEEDS_ERASURE: &str = "an erasure needs version 0.6.0 on every server of the cluster";
 const LISTED_DEFAULT: usize = 100;
 const LISTED_MAX: usize = 1000;
-const QUEUE_NAME_BYTES: usize = 96;
+/// The headers that servers add to a request.
+const ADDED_BYTES_MAX: usize = 128;
+
+/// When a submission may have been sent.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum Sent {
+    /// It has no id, or has come through a node that does not measure this. It counts as new.
+    #[default]
+    Unmarked,
+    /// At this monotonic time or later. It may precede the start of this node.
+    Since(i64),
+    /// This node has not compared its clock with that of the client's node.
+    Unknown,
+}
+
+impl Sent {
+    fn read(value: &str, input: Input<'_>, turn: &Turn<'_>) -> Sent {
+        let network = &turn.common.network;
+        let offset = match input.client.ingress.filter(|ingress| ingress.node != network.node) {
+            Some(ingress) => network.monotonic_offsets.get(&ingress.node).copied(),
+            None => Some(0),
+        };
+        let since = value.parse().ok().zip(offset).map(|(own, offset): (i64, _)| own.saturating_add(offset));
+        // A time in the future is that of an earlier run of its node.
+        since.filter(|&since| since <= turn.clock.now as i64).map_or(Sent::Unknown, Sent::Since)
+    }
+}
 
 #[derive(Debug, Default)]
 pub struct Request {
@@ -87,9 +114,14 @@ pub struct Request {
     pub series: Option<u64>,
     /// A retry is refused for a child that its parent does not wait for.
     pub only_awaited: bool,
-    /// A deletion cancels unfinished tasks, and removes its tenant's limits from the queues with these names.
+    /// A deletion cancels unfinished tasks, and overwrites the bytes of what it has removed.
     pub cancels: bool,
-    pub queues: Vec<CompactString>,
+    pub erases: bool,
+    /// A list selects only the ids that begin with this, in their encoded form.
+    pub id_prefix: CompactString,
+    /// The parent's worker names the children whose failure has ended it.
+    pub names_cause: bool,
+    pub sent: Sent,
     pub limit: usize,
     pub cursor: Option<u64>,
     /// The position of a viewer.
@@ -173,7 +205,7 @@ impl Request {
         let is_served = |verb: &Verb| verb.stream() == STREAM && *verb != Verb::Configure;
         let verb = Verb::parse(name).filter(is_served).ok_or_else(|| unknown_verb(name))?;
         check_capability(capability, verb.may_omit_capability())?;
-        if input.headers.len() > HEADER_BYTES_MAX {
+        if input.headers.len() > HEADER_BYTES_MAX + usize::from(verb.submits()) * ADDED_BYTES_MAX {
             return Err(Refusal::invalid(format!("the headers have more than {HEADER_BYTES_MAX} bytes")));
         }
         turn.budget.charge_bytes(8 * input.headers.len() + input.payload.len());
@@ -225,7 +257,7 @@ impl Request {
             + self.tenant.len()
             + self.parent.len()
             + self.after.len()
-            + self.queues.len() * QUEUE_NAME_BYTES
+            + self.id_prefix.len()
             + self.headers.len()
             + self.input.len()
     }
@@ -249,6 +281,14 @@ impl Request {
                 self.is_replay = true;
             } else if name == SERIES && self.verb.submits() && turn.is_internal(input.client) {
                 self.series = Some(XxHash3_64::oneshot(value.as_bytes()) >> 1 | 1);
+            } else if name == SINCE && self.verb.adds_work() {
+                self.sent = Sent::read(value, input, turn);
+            } else if name == ERASE && self.verb == Verb::Delete {
+                // Even `false` is refused, so that a client can ask before it deletes anything.
+                if !turn.common.network.has(Features::TASK_ERASURE) {
+                    return Err(Refusal::new(501, NEEDS_ERASURE));
+                }
+                self.erases = flag(name, value)?;
             } else {
                 self.read_header(name, value, turn.clock.unix)?;
             }
@@ -284,6 +324,9 @@ impl Request {
             LAST_ERROR if verb == Verb::List => self.wants_last_error = flag(name, value)?,
             ONLY_AWAITED if verb == Verb::Retry => self.only_awaited = flag(name, value)?,
             CANCEL if verb == Verb::Delete => self.cancels = flag(name, value)?,
+            ID_PREFIX if verb == Verb::List => self.id_prefix = token(name, value)?.into(),
+            ID_PREFIX => return Err(Refusal::invalid(format!("this request takes no header {name}"))),
+            NAMES_CAUSE if verb.submits() => self.names_cause = flag(name, value)?,
             QUESTION if verb == Verb::Signal => self.question = Some(token(name, value)?.into()),
             WORKER_KEPT if verb == Verb::Checkpoint => self.kept = kept(value)?,
             UNTIL if matches!(verb, Verb::Call | Verb::Wait) => match value {

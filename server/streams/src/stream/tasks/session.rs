@@ -38,7 +38,7 @@ impl Item for Report {
     fn content_bytes(&self) -> usize {
         let Report::Job(_, event) = self else { return 0 };
         match event {
-            JobEvent::Stored(_) | JobEvent::Started { .. } => 0,
+            JobEvent::Stored(_) | JobEvent::Started { .. } | JobEvent::StartedAt { .. } => 0,
             JobEvent::AttemptFailed(failure) => failure.error.len() + failure.detail.len(),
             JobEvent::Completed(parts) | JobEvent::Failed(_, parts) => parts.bytes(),
             JobEvent::Suspended(parts) => parts.0.bytes() + parts.1.bytes(),

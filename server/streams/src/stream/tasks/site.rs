@@ -8,7 +8,7 @@ use crate::base::shared_buffer;
 use crate::context::turn::Turn;
 use crate::index::messages::{Messages, ReadError, Stored};
 use crate::index::page::Entry;
-use crate::machine::command::{Command, Message};
+use crate::machine::command::{Command, Message, Position};
 use crate::machine::state::Machine;
 use crate::stream::conditions::Conditions;
 use crate::stream::log::Log;
@@ -41,6 +41,13 @@ impl Site<'_, '_> {
             }
             None => _ = self.log.propose(time, &command, waiter),
         }
+    }
+
+    /// Proposes changes of bookmarks, and returns the number of that proposal.
+    pub fn set_bookmarks(&mut self, changes: Vec<(String, Option<Position>)>) -> u64 {
+        self.turn.budget.charge(8 * changes.len());
+        let waiter = Waiter::Tasks { number: 0, is_new: false };
+        self.log.propose(self.turn.clock.unix, &Command::Bookmarks(changes), waiter)
     }
 
     /// Runs resumable work with a budget of its own. Returns `None` if the work is done, and otherwise

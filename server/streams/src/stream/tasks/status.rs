@@ -1,5 +1,6 @@
 //! Reads the status of tasks from their records, one record at a time, so that each may come from the disk.
 
+use std::collections::BTreeSet;
 use std::task::{Poll, ready};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 use super::answers::Refusal;
 use super::damage::{Damage, read_end, read_record};
 use super::inspection::Inspection;
-use super::records::{State, Submission, job_in};
+use super::records::{STARTED, State, Submission, job_in};
 use super::request::{Request, Verb};
 use super::site::{Site, read};
 use super::step::Step;
@@ -108,6 +109,7 @@ pub struct StatusRead {
     attempt: u64,
     ticket: u64,
     attempts: Vec<Value>,
+    starts: BTreeSet<u64>,
     errors: Vec<Value>,
     inspection: Inspection,
 }
@@ -304,7 +306,11 @@ impl StatusRead {
                 "worker": header_text(block, WORKER).map(|name| format!("{name:.256}")),
                 "time": Time(run.time),
             });
-            self.attempts.push(without_empty(attempt, "attempt"));
+            // A new session repeats the starts that were not confirmed.
+            let started = header_number(block, STARTED);
+            if started.is_none_or(|time| self.starts.insert(time)) {
+                self.attempts.push(without_empty(attempt, "attempt"));
+            }
         }
         Poll::Ready(sequence.is_some() && number < SERIES_MAX)
     }

@@ -26,6 +26,7 @@ use crate::base::task_protocol::{
     CHECKPOINT, CHILDREN, CURRENT_STEP, DEADLINE, DELAY, HOLDS_KEY, NOTE, RESUME, RUN, SIGNAL, START, STEP,
     SUBMITTED, SUSPEND, TICKET, WAITING, decode,
 };
+use crate::base::task_relay::hash_of_id;
 use crate::base::task_run::Run;
 use crate::base::time::Time;
 use crate::consumer::lanes::parse_deadline;
@@ -137,6 +138,9 @@ pub struct Step {
     /// state of that time.
     answered: Option<Condition>,
     pub revival: Option<Revival>,
+    /// The hashes of the children whose failure has ended the generation before. 0 stands for all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    causes: Vec<u64>,
 }
 
 impl Condition {
@@ -230,15 +234,15 @@ impl Step {
         Poll::Ready(Ok(stored.unwrap_or_else(|| Step::default().continued_by(&submission, deadline))))
     }
 
-    /// Prepares the retry of a task whose final record has the sequence `end`. A task that has rejected its
-    /// signal or the lack of one asks again. A parent with this many `links` waits again for the children
-    /// that are retried with it, unless it has dealt with their failures: a checkpoint or a later child may
-    /// stand for doing their work another way.
-    pub fn reopen(&mut self, end: u64, is_rejected: bool, links: u64, unix: u64) {
+    /// Prepares the retry of a task whose final record has this sequence and these `causes`. A task that has
+    /// rejected its signal or the lack of one asks again. A parent with this many `links` waits again for the
+    /// children that are retried with it, unless it has dealt with their failures: a checkpoint or a later
+    /// child may stand for doing their work another way.
+    pub fn reopen(&mut self, (end, causes): (u64, Vec<u64>), is_rejected: bool, links: u64, unix: u64) {
         let has_later_child = self.children.as_ref().is_some_and(|awaited| links >= awaited.end);
         let has_moved_on = self.is_past_children || has_later_child;
         if let Some(condition) = self.answered.take_if(|_| is_rejected) {
-            let timeout = condition.timeout.filter(|&nanos| nanos > 0 && self.woken == Some(Cause::Time));
+            let timeout = condition.timeout.filter(|&nanos| nanos > 0);
             let until = timeout.map(|nanos| unix.saturating_add(nanos));
             self.waiting = Some(Condition { until, later_clock: None, ..condition });
             self.woken = None;
@@ -248,8 +252,18 @@ impl Step {
         }
         let awaits_children = self.waiting.as_ref().is_some_and(|condition| condition.children);
         let awaited = self.children.clone().filter(|_| awaits_children).unwrap_or_default();
+        // A revival that was interrupted still owes its retries.
+        if self.revival.is_none() || !causes.is_empty() {
+            self.causes = causes;
+        }
         let end = self.revival.take().map_or(end, |unfinished| unfinished.end);
         self.revival = (links > 0).then_some(Revival { end, awaited });
+    }
+
+    /// Whether the retry of this task repeats a child that has failed. The task may have done that work
+    /// another way, unless it has failed for that child. A worker that cannot say so gets all retried.
+    pub fn repeats(&self, id: &str, child: &Submission) -> bool {
+        !child.names_cause || self.causes.contains(&0) || self.causes.contains(&hash_of_id(id))
     }
 
     pub fn on_checkpoint(&mut self, kept: u64) {
@@ -270,7 +284,8 @@ impl Step {
             early_deadline: None,
             is_extended: false,
             run: None,
-            key: None,
+            // Later tasks of the key must not overtake a question.
+            key: self.key.filter(|_| self.awaited_signal().is_some()),
             ..self
         }
     }

@@ -71,7 +71,8 @@ fn a_feature_is_used_only_while_every_node_has_it() {
                 "mqtt_outboxes",
                 "winning_runs",
                 "task_deletion",
-                "steady_groups"
+                "steady_groups",
+                "task_erasure"
             ])
         );
         restart_as(&mut cluster, 2, true);

@@ -356,3 +356,22 @@ fn a_backup_through_a_node_that_is_behind_omits_no_stream() {
         fleet.restore(&file, &["LATE"], &replacing()).expect("the backup has the stream");
     }
 }
+
+#[test]
+fn a_backup_that_exceeds_the_free_disk_space_is_refused_before_any_stream_is_deleted() {
+    for mut fleet in Fleet::each(2) {
+        let input = format!("echo 0 {}", "x".repeat(30_000));
+        for number in 0..100 {
+            fleet.submit(&number.to_string(), &[], &input);
+        }
+        let file = fleet.save(&mut |_| ()).expect("a backup");
+        let mut fleet = Fleet::by_seed(World::new(fleet.site.seed + 2));
+        fleet.submit("kept", &[], "echo");
+        for disk in fleet.site.disks.values_mut() {
+            disk.capacity = Some(disk.used() + (3 << 20));
+        }
+        let error = fleet.restore(&file, &[], &replacing()).expect_err("the backup does not fit");
+        assert!(error.contains("disk") && error.contains("nothing was changed"), "{error}");
+        assert_eq!(fleet.unfinished(), ["kept"]);
+    }
+}

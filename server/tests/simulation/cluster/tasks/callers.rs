@@ -23,6 +23,8 @@ struct Request {
 struct Operation {
     requests: VecDeque<Request>,
     send_at: u64,
+    /// The last answer after which a request was repeated.
+    refusal: String,
 }
 
 #[derive(Default)]
@@ -33,6 +35,8 @@ pub struct Callers {
     pub answers: BTreeMap<Ticket, Message>,
     /// By task: the sequences of the `final` records that the server has announced.
     pub endings: BTreeMap<String, BTreeSet<String>>,
+    /// By task: when a copy of its submission was sent.
+    pub submissions: BTreeMap<String, Vec<u64>>,
     tickets: Ticket,
 }
 
@@ -70,6 +74,11 @@ impl Fleet {
             let left = operation.requests.len();
             text += &publish(&format!("{subject} inbox.{socket}.{ticket}.{left}"), headers, body);
             let waits = subject.starts_with("$TASKAPI.wait") || subject.starts_with("$TASKAPI.call");
+            if let Some(id) = headers.lines().find_map(|line| line.strip_prefix("Task-Id: "))
+                && subject.starts_with("$TASKAPI.submit")
+            {
+                self.callers.submissions.entry(id.to_owned()).or_default().push(now);
+            }
             operation.send_at = now + if waits { WAIT_NANOS } else { TIMEOUT_NANOS };
         }
         if !text.is_empty() {
@@ -107,6 +116,7 @@ impl Fleet {
         };
         if should_repeat(&message) {
             operation.send_at = now + PAUSE_NANOS;
+            operation.refusal = message.headers;
         } else if left > 1 && is_success(&message) {
             operation.requests.pop_front();
             operation.send_at = now;
@@ -118,7 +128,8 @@ impl Fleet {
 
     fn begin(&mut self, requests: impl IntoIterator<Item = Request>) -> Ticket {
         self.callers.tickets += 1;
-        let operation = Operation { requests: VecDeque::from_iter(requests), send_at: 0 };
+        let operation =
+            Operation { requests: VecDeque::from_iter(requests), send_at: 0, refusal: String::new() };
         self.callers.operations.insert(self.callers.tickets, operation);
         self.serve_callers();
         self.callers.tickets
@@ -131,8 +142,9 @@ impl Fleet {
     #[track_caller]
     pub fn answer(&mut self, ticket: Ticket) -> Message {
         if !self.within(4 * MINUTE, |fleet| fleet.callers.answers.contains_key(&ticket)) {
-            let Request { subject, headers, .. } = &self.callers.operations[&ticket].requests[0];
-            panic!("{subject} with {headers:?} gets no definite answer");
+            let Operation { requests, refusal, .. } = &self.callers.operations[&ticket];
+            let Request { subject, headers, .. } = &requests[0];
+            panic!("{subject} with {headers:?} gets no definite answer; the last was {refusal:?}");
         }
         self.callers.answers.remove(&ticket).expect("it has come")
     }

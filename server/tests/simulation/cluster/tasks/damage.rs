@@ -335,3 +335,20 @@ fn a_later_step_does_not_become_the_first_when_its_submission_is_deleted() {
         fleet.check_lost("t", "submitted");
     }
 }
+
+#[test]
+fn deleting_a_tenant_removes_a_damaged_schedule_which_may_be_its_own() {
+    for mut fleet in servers() {
+        let cron = "Task-Cron: @daily";
+        fleet.request("$TASKAPI.schedule.c", &["Task-Schedule: s", cron, "Task-Tenant: blue"], "spoilt");
+        for number in 0..8 {
+            let name = format!("Task-Schedule: {number}");
+            fleet.request("$TASKAPI.schedule.filler", &[&name, cron], &"x".repeat(30_000));
+        }
+        fleet.pass(40 * SECOND);
+        fleet.flip_before_bytes(b"spoilt", 0);
+        fleet.crash_ledger();
+        fleet.delete(&["Task-Tenant: blue"]);
+        assert_eq!(fleet.count_in("TASK_SCHEDULES"), 8);
+    }
+}

@@ -8,13 +8,13 @@ use super::output::{OUTPUT, Viewer, Writer};
 use crate::simulation::cluster::world::{MILLISECOND, Message, SECOND, World};
 use serde_json::{Value, json};
 
-const CANCEL: &str = "Task-Cancel: true";
-const LETTERS: &str = "DEAD_LETTERS";
+pub const CANCEL: &str = "Task-Cancel: true";
+pub const LETTERS: &str = "DEAD_LETTERS";
 
 impl Fleet {
     /// Repeats a deletion until it has ended. Returns the last answer, and the sum of the counts.
     #[track_caller]
-    fn try_delete(&mut self, subject: &str, headers: &[&str]) -> (Message, u64) {
+    pub fn try_delete(&mut self, subject: &str, headers: &[&str]) -> (Message, u64) {
         let end = self.now() + 4 * MINUTE;
         let mut cursor = None;
         let mut count = 0;
@@ -37,7 +37,7 @@ impl Fleet {
     }
 
     /// Whether a backup of all streams, with their consumers and bookmarks, has this text.
-    fn stores(&mut self, marker: &str) -> bool {
+    pub fn stores(&mut self, marker: &str) -> bool {
         let mut file = Vec::new();
         self.eventually("a backup", |fleet| fleet.save(&mut |_| ()).map(|saved| file = saved).is_ok());
         let found = file.windows(marker.len()).position(|window| window == marker.as_bytes());
@@ -48,13 +48,13 @@ impl Fleet {
         found.is_some()
     }
 
-    fn count_in(&mut self, stream: &str) -> u64 {
+    pub fn count_in(&mut self, stream: &str) -> u64 {
         self.api(&format!("STREAM.INFO.{stream}"), &json!({}))["state"]["messages"].as_u64().expect("a count")
     }
 }
 
 /// Gives a tenant a task in each state, with its name in every place that takes a text. Returns their ids.
-fn populate(fleet: &mut Fleet, name: &str) -> Vec<String> {
+pub fn populate(fleet: &mut Fleet, name: &str) -> Vec<String> {
     let tenant = &*format!("Task-Tenant: {name}");
     let header = &*format!("Authorization: {name}");
     let id = |state: &str| format!("{name}-{state}");

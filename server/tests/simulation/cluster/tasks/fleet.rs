@@ -38,6 +38,8 @@ pub struct Fleet {
     pub has_lost_records: bool,
     /// Time stops passing when the network has made this many transfers.
     pub transfers_max: u64,
+    /// No caller or worker connects to this node.
+    pub avoided: Option<Host>,
     is_traced: bool,
 }
 
@@ -67,6 +69,7 @@ impl Fleet {
             checks_keys: true,
             has_lost_records: false,
             transfers_max: u64::MAX,
+            avoided: None,
             is_traced: std::env::var_os("RINGBOLT_TRACE").is_some(),
         }
     }
@@ -104,18 +107,21 @@ impl Fleet {
         let host = self.site.below(nodes.into()) as Host;
         let is_serving =
             self.site.is_running(host) && (nodes == 1 || self.site.count(host, Counter::ClusterStarted) > 0);
-        is_serving.then_some(host)
+        (is_serving && self.avoided != Some(host)).then_some(host)
     }
 
     /// Connects a client, whose inbox is `inbox.SOCKET.>` with the subscription id `inbox`.
     pub fn connect(&mut self) -> Option<Socket> {
-        let host = self.serving_host()?;
+        self.serving_host().map(|host| self.connect_to(host))
+    }
+
+    pub fn connect_to(&mut self, host: Host) -> Socket {
         let socket = self.site.connect(host, CLIENT_PORT);
         let options = json!({
             "verbose": false, "headers": true, "no_responders": true, "protocol": 1, "user": "A", "pass": "p",
         });
         self.write(socket, &format!("CONNECT {options}\r\nSUB inbox.{socket}.> inbox\r\n"));
-        Some(socket)
+        socket
     }
 
     pub fn write(&mut self, socket: Socket, text: &str) {
@@ -215,6 +221,13 @@ impl Fleet {
             self.site.set_clock(host, nanos as i64);
         }
         self.pass(3 * SECOND);
+    }
+
+    /// Moves the callers and the workers off a node of a cluster.
+    pub fn avoid(&mut self, host: Host) {
+        self.avoided = Some(host);
+        self.reconnect_callers();
+        (0..self.workers.len()).for_each(|place| self.restart_worker(place));
     }
 
     /// Makes a new ledger read the records.

@@ -96,7 +96,7 @@ fn tasks_expire_in_portions_between_which_submissions_pass() {
 fn tasks_expire_with_the_command_of_version_0_4_0_while_it_has_a_replica() {
     for mut world in World::each(1) {
         world.older_hosts.insert(2);
-        world.older_hosts_have_tasks = true;
+        world.older_release = ringbolt_streams::sim::show_release_0_4_0;
         assert_eq!(submit_during_expiry(&mut Fleet::new(world, 3), true), 0);
     }
 }

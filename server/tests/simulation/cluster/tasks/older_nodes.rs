@@ -90,7 +90,7 @@ fn answers_inspection_and_deletion_wait_for_the_last_node_of_version_0_4_0() {
     ];
     for mut world in World::each(1) {
         world.older_hosts.insert(2);
-        world.older_hosts_have_tasks = true;
+        world.older_release = ringbolt_streams::sim::show_release_0_4_0;
         let mut fleet = Fleet::new(world, 3);
         fleet.add_worker(Current, 1);
         fleet.submit("t", &[], "agent 0 signal");

@@ -9,7 +9,7 @@ use ringbolt_shard::{DEAD_LETTERS_STREAM as LETTERS, REPLAY_DEAD_LETTER};
 use serde_json::{Value, json};
 
 /// Waits until a task has failed, and the dead letter with this sequence is stored.
-fn await_letter(fleet: &mut Fleet, id: &str, sequence: u64) {
+pub fn await_letter(fleet: &mut Fleet, id: &str, sequence: u64) {
     fleet.ends(id, "failed");
     fleet.eventually("the dead letter", |fleet| {
         let info = fleet.request(&format!("$JS.API.STREAM.INFO.{LETTERS}"), &[], "");
@@ -17,7 +17,7 @@ fn await_letter(fleet: &mut Fleet, id: &str, sequence: u64) {
     });
 }
 
-fn start_replay(fleet: &mut Fleet, host: Host, sequence: u64) -> u64 {
+pub fn start_replay(fleet: &mut Fleet, host: Host, sequence: u64) -> u64 {
     let (subject, which) = (format!("$JS.API.{REPLAY_DEAD_LETTER}"), json!({ "seq": sequence }).to_string());
     fleet.site.administer(host, "A", &subject, which.as_bytes())
 }
@@ -66,7 +66,7 @@ fn a_replay_runs_a_child_only_while_its_parent_waits_for_it() {
 fn a_replay_runs_a_child_while_a_node_has_version_0_4_0() {
     for mut world in World::each(1) {
         world.older_hosts.insert(2);
-        world.older_hosts_have_tasks = true;
+        world.older_release = ringbolt_streams::sim::show_release_0_4_0;
         let fleet = &mut Fleet::new(world, 3);
         fleet.add_worker(Current, 3);
         fail_child(fleet);

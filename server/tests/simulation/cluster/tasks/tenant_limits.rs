@@ -105,7 +105,7 @@ fn limits_stay_in_the_metadata_while_a_node_runs_version_0_4_0() {
     }
     for mut world in World::each(1) {
         world.older_hosts.insert(2);
-        world.older_hosts_have_tasks = true;
+        world.older_release = ringbolt_streams::sim::show_release_0_4_0;
         let fleet = &mut Fleet::new(world, 3);
         fleet.add_worker(Current, 8);
         fleet.ask_each("configure", 0..30, &LIMITS);

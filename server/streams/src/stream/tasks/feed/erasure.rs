@@ -25,7 +25,8 @@ pub struct Progress {
     command: Option<u64>,
     /// The stream's last sequence once that command was applied.
     last_job: Option<u64>,
-    next_job: u64,
+    /// The jobs that were on their way out after the exchanges, and may be those of the tasks.
+    leaving: Option<Vec<u64>>,
     /// The proposal number of the removal of the tenant's bookmark.
     limits_command: u64,
 }
@@ -53,33 +54,44 @@ impl Progress {
         Poll::Pending
     }
 
-    fn await_jobs(&mut self, erasure: &Erasure, consumer: usize, site: &mut Site<'_, '_>) -> Poll<()> {
-        while let Some(entry) = ready!(site.machine.messages.at_least(self.next_job)) {
-            let leaving = site.machine.consumers.all[consumer].is_job_leaving(entry.sequence);
-            if let Some(job) = ready!(read(&mut site.machine.messages, leaving.then_some(entry.sequence))) {
+    /// Only the jobs that are leaving are read, so the cost does not depend on the length of the queue.
+    fn await_jobs(
+        &mut self,
+        erasure: &Erasure,
+        leaving: impl FnOnce(&Site<'_, '_>) -> Vec<u64>,
+        site: &mut Site<'_, '_>,
+    ) -> Poll<()> {
+        let jobs = self.leaving.get_or_insert_with(|| leaving(site));
+        while let Some(&sequence) = jobs.last() {
+            if let Some(job) = ready!(read(&mut site.machine.messages, Some(sequence))) {
                 site.turn.budget.charge(8 + erasure.tasks.len() / 16);
-                if JobName::read(entry.sequence, job.parts().0).is_some_and(|job| erasure.has_task(&job.id)) {
+                if JobName::read(sequence, job.parts().0).is_some_and(|job| erasure.has_task(&job.id)) {
                     return Poll::Pending;
                 }
             }
-            self.next_job = entry.sequence + 1;
+            jobs.pop();
             ready!(site.turn.budget.take(1));
         }
         Poll::Ready(())
     }
 }
 
+/// `settled` are the jobs that the consumer is done with, and whose removal is not in the log yet.
 pub(super) fn erase(
     erasure: &Erasure,
     progress: &mut Progress,
     (reporter, consumer): (Option<&mut Reporter>, usize),
+    settled: impl Iterator<Item = u64>,
     site: &mut Site<'_, '_>,
 ) -> Poll<()> {
     match reporter {
         _ if erasure.tasks.is_empty() => {}
         Some(reporter) => {
             ready!(progress.exchange(reporter, site));
-            ready!(progress.await_jobs(erasure, consumer, site));
+            let leaving = |site: &Site<'_, '_>| {
+                site.machine.consumers.all[consumer].dropped_jobs().chain(settled).collect()
+            };
+            ready!(progress.await_jobs(erasure, leaving, site));
         }
         // A queue with jobs asks for a session.
         None if site.machine.messages.count > 0 || !site.log.has_applied(site.log.proposed) => {

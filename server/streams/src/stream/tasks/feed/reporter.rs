@@ -21,6 +21,8 @@ pub struct Reporter {
     pub earlier_command: u64,
     /// The batch that has completed the first listing.
     pub listed_in: Option<u64>,
+    /// The ledger has confirmed that batch.
+    pub is_reconciled: bool,
     /// The batch of each note that was sent, or 0 if it needed no report.
     pub notes: VecDeque<u64>,
     pub removal_in: Option<u64>,

@@ -1,4 +1,4 @@
-//! Tells the leaders of output and of dead letters how long tasks have been over. Only the index is read.
+//! Tells the leaders of output and of dead letters how long tasks have been over.
 
 use std::task::{Poll, ready};
 
@@ -7,6 +7,7 @@ use crate::base::task_protocol::{FINAL, SUBMITTED};
 use crate::base::task_relay::{Body, TaskAges};
 use crate::stream::tasks::session::post;
 use crate::stream::tasks::site::Site;
+use crate::stream::tasks::status::submission_of;
 
 impl Ledger {
     pub(super) fn tell_ages(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
@@ -24,7 +25,18 @@ impl Ledger {
     }
 }
 
-fn ended_for(id: &str, site: &Site<'_, '_>) -> Poll<u64> {
+/// With `Features::TASK_ERASURE`, a dot and an origin may follow the id. Another task with that id then counts
+/// as unknown.
+fn ended_for(name: &str, site: &mut Site<'_, '_>) -> Poll<u64> {
+    let (id, origin) =
+        name.split_once('.').map_or((name, None), |(id, origin)| (id, origin.parse::<u64>().ok()));
+    if let Some(origin) = origin {
+        site.turn.budget.charge(16);
+        let submission = ready!(submission_of(id, site.machine));
+        if submission.damage.is_none() && submission.origin != origin {
+            return Poll::Ready(u64::MAX);
+        }
+    }
     let machine = &*site.machine;
     if let Some(end) = ready!(machine.task_record(id, FINAL))
         && let Some(entry) = ready!(machine.messages.get(end))

@@ -8,7 +8,7 @@ use crate::base::task_protocol::{CHILD_LINKS, FINAL, ID, SUBMITTED, decode};
 use crate::base::task_relay::{header_text, key_of};
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::damage::read_record;
-use crate::stream::tasks::records::{State, Submission};
+use crate::stream::tasks::records::{Ancestor, State, Submission};
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::tasks::status::submission_of;
@@ -16,6 +16,8 @@ use crate::stream::tasks::step::Step;
 
 /// The unfinished ancestors of one task.
 const ANCESTORS_MAX: usize = 256;
+/// A deletion finds a descendant behind so many expired tasks in a row.
+const NAMED_ANCESTORS_MAX: usize = 16;
 
 /// The least position of a task's children. Earlier ones had a parent whose id has been used again.
 fn first_child(generation: u64, position: u64) -> u64 {
@@ -28,6 +30,8 @@ impl Ledger {
         self.children.insert((self.places.hash(parent), place.position), place.queue);
         match self.places.get(parent) {
             None => self.queue_review(place),
+            // Its submission was in the log when a deletion found its parent.
+            Some(&parent) if self.is_doomed(parent) => self.queues[place.queue].condemn(place.position),
             Some(&parent) if self.is_reviving(parent) => self.queue_review(parent),
             Some(_) => {}
         }
@@ -164,7 +168,13 @@ impl Ledger {
         }
         let machine = &mut *site.machine;
         site.turn.budget.charge(16);
-        let end = ready!(machine.task_record(parent, FINAL)).filter(|&end| end > place.position);
+        let mut end = ready!(machine.task_record(parent, FINAL));
+        // Only a client may retry a child for itself. A revival may have overlapped with the parent's end.
+        if end.is_some_and(|end| end < place.position)
+            && !ready!(submission_of(&self.task(place).id, machine)).is_revived
+        {
+            end = None;
+        }
         // A damaged end may have been a completion, after which children run on.
         let record = ready!(read(&mut machine.messages, end));
         Poll::Ready(record.is_some_and(|end| State::of_end(end.parts().0) != State::Completed))
@@ -188,7 +198,9 @@ impl Ledger {
             return Poll::Ready(Err(if has_ended { ended } else { absent }));
         };
         // The parent may have been deleted, and its id have gone to another task.
-        if request.run.is_some_and(|run| run.ticket != self.task(parent).ticket) {
+        if request.run.is_some_and(|run| run.ticket != self.task(parent).ticket)
+            || self.is_being_deleted(parent)
+        {
             return Poll::Ready(Err(Refusal::superseded()));
         }
         if !request.after.is_empty() && ready!(self.is_ahead_of_sibling(request, site)) {
@@ -219,6 +231,24 @@ impl Ledger {
             }
         }
         Poll::Ready(Ok(Some(parent)))
+    }
+
+    /// What a child of this parent keeps of the tasks above it.
+    pub(super) fn ancestors_for(
+        &self,
+        parent: Option<Place>,
+        site: &mut Site<'_, '_>,
+    ) -> Poll<Vec<Ancestor>> {
+        let Some(task) = parent.map(|place| self.task(place)).filter(|task| task.parent().is_some()) else {
+            return Poll::Ready(Vec::new());
+        };
+        site.turn.budget.charge(32);
+        let own = ready!(submission_of(&task.id, site.machine));
+        // A later origin is that of another task with this id.
+        let origin =
+            Some(ready!(submission_of(&own.parent, site.machine)).origin).filter(|&it| it <= own.origin);
+        let nearest = Ancestor::new(&own.parent, origin.unwrap_or(0));
+        Poll::Ready(std::iter::once(nearest).chain(own.ancestors).take(NAMED_ANCESTORS_MAX).collect())
     }
 
     /// Whether a child would overtake the one that it names, which is neither stored nor in the log.

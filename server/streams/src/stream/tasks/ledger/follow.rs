@@ -20,6 +20,10 @@ use crate::stream::tasks::waits::Awaited;
 impl Ledger {
     pub(super) fn follow(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
         ready!(self.load_marks(site));
+        ready!(self.tombstones.load(site));
+        if !std::mem::replace(&mut self.has_resumed_deletions, true) {
+            self.resume_deletions(site);
+        }
         while !self.earlier.is_empty() {
             let found =
                 ready!(site.machine.messages.next_open_task(&mut self.earlier, &mut site.turn.budget));

@@ -24,25 +24,29 @@ const ELSEWHERE_NANOS: u64 = 600 * SECOND;
 impl Ledger {
     /// Names the held keys, and adds the missing jobs in the order of their tasks, each once per session.
     pub(super) fn add_jobs(&mut self, key: usize, site: &mut Site<'_, '_>) -> Poll<()> {
-        while let Queue { link: Some(link), tasks, held_keys, epoch, .. } = &mut self.queues[key]
+        while let Queue { link: Some(link), tasks, held_keys, doomed, epoch, .. } = &mut self.queues[key]
             && let Some(next) = link.next_task.filter(|_| link.session.has_room())
         {
             ready!(site.turn.budget.take(2));
+            let needs_job = |position, task: &Task| task.needs_job(*epoch) && !doomed.contains_key(&position);
             if let Some(from) = link.next_holder {
                 let holder = held_keys.range(from..).next();
                 link.session
                     .push(holder.map_or(Order::KeysListed, |(&task, &key)| Order::HoldKey { key, task }), 0);
                 link.next_holder = holder.map(|(position, _)| position + 1);
             } else if let Some(&position) = link.woken.front() {
-                let added = match tasks.get(&position).filter(|task| task.needs_job(*epoch)) {
+                let added = match tasks.get(&position).filter(|task| needs_job(position, task)) {
                     Some(task) => ready!(add_job(link, position, task, site)),
                     None => Ok(()),
                 };
                 link.woken.pop_front();
                 self.intact(Place { queue: key, position }, added, site);
             } else if let Some((&position, task)) = tasks.range(next..).next() {
-                let added =
-                    if task.needs_job(*epoch) { ready!(add_job(link, position, task, site)) } else { Ok(()) };
+                let added = if needs_job(position, task) {
+                    ready!(add_job(link, position, task, site))
+                } else {
+                    Ok(())
+                };
                 link.next_task = Some(position + 1);
                 self.intact(Place { queue: key, position }, added, site);
             } else {
@@ -95,6 +99,12 @@ fn add_job(link: &mut Link, position: u64, task: &Task, site: &mut Site<'_, '_>)
     // If the record of its step was deleted, the task cannot continue.
     if step.as_ref().is_some_and(|step| step.ticket != task.ticket) {
         return Poll::Ready(Err(Damage(CURRENT_STEP)));
+    }
+    // Its job may have left the queue because of a suspension or an end whose record is lost.
+    if let Some(lost_until) = site.machine.counters.lost.iter().map(|lost| lost.end).max()
+        && ready!(site.machine.task_record(&task.id, CURRENT_STEP)).unwrap_or(0).max(position) < lost_until
+    {
+        return Poll::Ready(Err(Damage::LATER_RECORDS));
     }
     let input = ready!(site.machine.task_record(&task.id, INPUT));
     let is_own = |(block, _): &(&[u8], &[u8])| {

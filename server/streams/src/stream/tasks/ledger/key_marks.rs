@@ -7,9 +7,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::task::{Poll, ready};
 
 use super::state::{Ledger, Place};
-use crate::machine::command::{Command, Position};
+use crate::machine::command::Position;
 use crate::stream::tasks::site::Site;
-use crate::stream::waiters::Waiter;
 
 /// The capability and the key's hash follow. The tasks up to the bookmark's sequence have waited.
 const MARK_PREFIX: &str = " held key ";
@@ -20,9 +19,7 @@ fn parse(name: &str) -> Option<(&str, u64)> {
 }
 
 fn propose(capability: &str, key: u64, position: Option<Position>, site: &mut Site<'_, '_>) {
-    let command = Command::Bookmarks(vec![(format!("{MARK_PREFIX}{capability} {key}"), position)]);
-    site.log.propose(site.turn.clock.unix, &command, Waiter::Tasks { number: 0, is_new: false });
-    site.turn.budget.charge(8);
+    site.set_bookmarks(vec![(format!("{MARK_PREFIX}{capability} {key}"), position)]);
 }
 
 impl Ledger {

@@ -8,7 +8,7 @@ use compact_str::CompactString;
 use super::task::{Deadline, Phase, Task};
 use super::tenants::Tenants;
 use crate::base::node::NodeId;
-use crate::base::task_relay::{JobName, Order, QueueLimits, Report};
+use crate::base::task_relay::{JobName, Order, Provenance, QueueLimits, Report};
 use crate::stream::tasks::clock_lag::EarlyDeadline;
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::session::Session;
@@ -23,6 +23,7 @@ pub struct TaskCounts {
     pub failed: u64,
     pub canceled: u64,
     pub failed_attempts: u64,
+    pub stray_jobs: u64,
     /// These count the tasks that wait now.
     pub delayed: u64,
     pub suspended: u64,
@@ -81,6 +82,22 @@ pub struct Link {
     pub keeps: bool,
     /// The queue has reported its limits.
     pub has_limits: bool,
+    /// As last reported.
+    pub provenance: Provenance,
+    /// A job without a task has been logged.
+    pub has_strays: bool,
+    /// The batch by whose confirmation all jobs of doomed tasks are withheld.
+    pub fence: Option<u64>,
+}
+
+/// What a deletion has decided for an unfinished task. Such a task gets no job, does not wake, and has no
+/// further children.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Doom {
+    /// Its end could still start another task of the deletion.
+    Withheld,
+    /// Its review cancels it.
+    Due,
 }
 
 #[derive(Debug, Default)]
@@ -97,6 +114,9 @@ pub struct Queue {
     pub reviews: BTreeSet<u64>,
     pub review_at: u64,
     pub reviving: BTreeMap<u64, Reviving>,
+    pub doomed: BTreeMap<u64, Doom>,
+    /// Every node knows [`Order::Withhold`].
+    pub can_withhold: bool,
     /// The key that each task has kept through a suspension.
     pub held_keys: BTreeMap<u64, u64>,
     /// The same pairs, with the key first.
@@ -225,8 +245,37 @@ impl Queue {
             if is_new && (task.deadline == Deadline::Extended || self.has_waited_for(key, position)) {
                 self.order(Order::Extend(job.sequence));
             }
+            if is_new && self.doomed.contains_key(&position) {
+                self.withhold(position);
+            }
         }
         is_own
+    }
+
+    /// Keeps the job of a doomed task from starting. One that is on its way is withheld when it is bound.
+    pub fn withhold(&mut self, position: u64) {
+        let Some(link) = self.link.as_mut().filter(|_| self.can_withhold) else { return };
+        link.fence = None;
+        if let Some(sequence) = self.tasks[&position].job(self.epoch) {
+            link.session.push(Order::Withhold(sequence), 0);
+        }
+    }
+
+    /// Whether no job of a doomed task can start any more. A queue that is silent for long starts none at all.
+    pub fn has_withheld(&mut self) -> bool {
+        match self.link.as_mut().filter(|link| link.next_task.is_some()) {
+            _ if !self.can_withhold || self.doomed.is_empty() || self.failures > 1 => true,
+            Some(Link { session, fence, .. }) => {
+                let batch = *fence.get_or_insert_with(|| session.push(Order::Commit, 0));
+                session.is_confirmed(batch)
+            }
+            None => false,
+        }
+    }
+
+    pub fn condemn(&mut self, position: u64) {
+        self.doomed.insert(position, Doom::Due);
+        self.reviews.insert(position);
     }
 
     /// Takes over a task's record `step`. A task that waits or begins another step loses its job.
@@ -317,6 +366,7 @@ impl Queue {
             self.followers.remove(&(key, position));
         }
         self.reviving.remove(&position);
+        self.doomed.remove(&position);
         if let Some(key) = self.held_keys.remove(&position) {
             self.holders.remove(&(key, position));
             if !self.is_key_held(Some(key))

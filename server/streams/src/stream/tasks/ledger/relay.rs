@@ -4,6 +4,7 @@ use std::task::{Poll, ready};
 
 use super::queue::{Deferred, Knock, Link};
 use super::state::{AgeQuestion, Ledger, Question};
+use crate::base::features::Features;
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
 use crate::base::task_relay::{Body, Relay};
@@ -19,7 +20,7 @@ const STEPS: i64 = 4096;
 const REOPEN_NANOS: u64 = 10 * MILLISECOND;
 
 impl Ledger {
-    pub fn receive(&mut self, Relay { capability, session, via, body, .. }: Relay, turn: &mut Turn<'_>) {
+    pub fn receive(&mut self, Relay { capability, session, from, via, body }: Relay, turn: &mut Turn<'_>) {
         match body {
             Body::Ask(ids) | Body::Mark(ids) => {
                 return self.on_question(Question { session, via, ids, views: Vec::new() });
@@ -39,6 +40,8 @@ impl Ledger {
                 return;
             }
             Body::Erased(stream) => return self.on_erased(session, &stream),
+            Body::Queues(names) => return self.on_listed_queues(session, names),
+            Body::Scrubbed => return self.eraser.on_scrubbed(session, from),
             _ => {}
         }
         let key = self.wake_queue(&capability);
@@ -141,7 +144,11 @@ impl Ledger {
             next_canceled: 0,
             keeps: false,
             has_limits: false,
+            provenance: Default::default(),
+            has_strays: false,
+            fence: None,
         });
+        queue.can_withhold = turn.common.network.has(Features::TASK_ERASURE);
         post(&queue.capability, id, via, Body::Open, turn);
     }
 

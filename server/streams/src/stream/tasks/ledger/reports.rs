@@ -12,14 +12,14 @@ use super::task::Task;
 use crate::base::headers::without_headers;
 use crate::base::json::without_empty;
 use crate::base::task_protocol::{
-    ATTEMPT, CAPABILITY, CHECKPOINT, ERRORS, FINAL, INPUT, RUNS, SIGNALS, STEP, SUBMITTED, WORKER,
+    ATTEMPT, CAPABILITY, CHECKPOINT, ERRORS, FINAL, INPUT, RUNS, SIGNALS, STEP, WORKER,
 };
 use crate::base::task_relay::{AttemptError, JobEvent, JobName, Parts, Report};
 use crate::base::task_run::Run;
 use crate::base::time::Time;
 use crate::machine::command::{Message, TaskRecords};
 use crate::stream::tasks::records::{
-    Block, HEADER_BYTES_MAX, Submission, cancellation, failure, input_headers, is_passed_on,
+    Block, HEADER_BYTES_MAX, STARTED, cancellation, failure, input_headers, is_passed_on,
 };
 use crate::stream::tasks::site::Site;
 
@@ -59,6 +59,7 @@ impl Ledger {
                 link.session.confirm_promptly();
             }
             Report::Keeps(keeps) => link.keeps = *keeps,
+            Report::Provenance(provenance) => link.provenance = provenance.clone(),
             &Report::TenantTasks(tenant, tasks) => {
                 queue.tenants.set_limit(tenant, tasks, queue.epoch, &mut self.task_bytes);
             }
@@ -86,7 +87,7 @@ impl Ledger {
                 return Poll::Pending;
             }
             if ready!(site.machine.task_record(&job.id, FINAL)).is_none() {
-                return self.adopt(key, job, event, site);
+                return self.on_unrecorded_job(key, job, event, site);
             }
         }
         let ends_step =
@@ -95,29 +96,14 @@ impl Ledger {
             return Poll::Pending;
         }
         let Some(place) = self.bind_or_drop(key, job) else { return Poll::Ready(()) };
-        if matches!(event, JobEvent::Started { .. } | JobEvent::AttemptFailed(_)) {
-            self.queues[key].set_running(place.position, matches!(event, JobEvent::Started { .. }));
+        if let Some(start) = event.start() {
+            return self.record_run(place, &job.id, start, site);
         }
-        let capability = &self.queues[key].capability;
         let expected = TaskRecords { id: &job.id, submitted: place.position, ..TaskRecords::default() };
         match event {
-            JobEvent::Stored(_) => {}
-            JobEvent::Started { .. } if !ready!(overrun::may_run(&job.id, site)) => {
-                if ready!(overrun::may_fail(&job.id, site)) {
-                    self.end(place, &overrun::no_room_for("next run"), Purpose::Record, site);
-                }
-            }
-            JobEvent::Started { attempt, worker } => {
-                let headers = &Block::new(0)
-                    .text(CAPABILITY, capability)
-                    .number(ATTEMPT, *attempt)
-                    .text(WORKER, worker)
-                    .number_above(STEP, self.task(place).step.into(), 1)
-                    .finish();
-                let stored = vec![Message { subject: RUNS, headers, payload: b"" }];
-                self.propose(key, TaskRecords { stored, ..expected }, Purpose::Record, site);
-            }
+            JobEvent::Stored(_) | JobEvent::Started { .. } | JobEvent::StartedAt { .. } => {}
             JobEvent::AttemptFailed(error) => {
+                self.queues[key].set_running(place.position, false);
                 let text = error_record(error, self.task(place));
                 self.queues[key].counts.failed_attempts += 1;
                 let headers = &Block::new(0).number(ATTEMPT, error.attempt).finish();
@@ -134,7 +120,7 @@ impl Ledger {
             JobEvent::Suspended(parts) => return self.suspend(place, parts, site),
             JobEvent::Failed(end, kept) => {
                 let has_input = ready!(site.machine.task_record(&job.id, INPUT)).is_some();
-                let headers = &input_headers(capability, kept.headers().len());
+                let headers = &input_headers(&self.queues[key].capability, kept.headers().len());
                 let payload = &kept.whole;
                 let end = &without_headers(end, &[MESSAGE_ID]);
                 let mut stored =
@@ -146,25 +132,31 @@ impl Ledger {
         Poll::Ready(())
     }
 
-    /// Gives a job the record that its client has not written yet, or that was purged. Any event besides the
-    /// job's arrival waits for that record.
-    fn adopt(&mut self, key: usize, job: &JobName, event: &JobEvent, site: &mut Site<'_, '_>) -> Poll<()> {
-        let submitted = ready!(site.machine.task_record(&job.id, SUBMITTED)).unwrap_or(0);
-        if self.losses.contains(submitted) {
-            return Poll::Pending;
+    fn record_run(
+        &mut self,
+        place: Place,
+        id: &str,
+        (attempt, worker, time): (u64, &str, u64),
+        site: &mut Site<'_, '_>,
+    ) -> Poll<()> {
+        self.queues[place.queue].set_running(place.position, true);
+        if !ready!(overrun::may_run(id, site)) {
+            if ready!(overrun::may_fail(id, site)) {
+                self.end(place, &overrun::no_room_for("next run"), Purpose::Record, site);
+            }
+            return Poll::Ready(());
         }
-        let (deadline, progress) = match event {
-            JobEvent::Stored(deadline) => (*deadline, Poll::Ready(())),
-            _ => (None, Poll::Pending),
-        };
-        let queue = &self.queues[key];
-        let submission =
-            Submission { capability: queue.capability.clone(), ticket: job.ticket, ..Submission::default() };
-        let headers = &submission.record(deadline);
-        let stored = vec![Message { subject: SUBMITTED, headers, payload: b"" }];
-        let records = TaskRecords { id: &job.id, submitted, stored, ..TaskRecords::default() };
-        self.propose(key, records, Purpose::Adopt(job.clone(), queue.epoch), site);
-        progress
+        let headers = &Block::new(0)
+            .text(CAPABILITY, &self.queues[place.queue].capability)
+            .number(ATTEMPT, attempt)
+            .text(WORKER, worker)
+            .number_above(STEP, self.task(place).step.into(), 1)
+            .number_above(STARTED, time, 0)
+            .finish();
+        let stored = vec![Message { subject: RUNS, headers, payload: b"" }];
+        let records = TaskRecords { id, submitted: place.position, stored, ..TaskRecords::default() };
+        self.propose(place.queue, records, Purpose::Record, site);
+        Poll::Ready(())
     }
 
     fn fails_by_result(&self, place: Place, result: &Parts, site: &Site<'_, '_>) -> Poll<bool> {

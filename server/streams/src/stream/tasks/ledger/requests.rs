@@ -2,7 +2,7 @@
 
 use std::task::{Poll, ready};
 
-use ringbolt_protocol::headers::{self, REASON};
+use ringbolt_protocol::headers::{self, ERROR, REASON};
 
 use super::overrun;
 use super::queue::{Deferred, Queue};
@@ -10,8 +10,10 @@ use super::state::{Ledger, Place, Purpose};
 use super::steps::StepChange;
 use super::submissions::{Earlier, Start};
 use crate::base::error::TOO_MANY_REQUESTS;
-use crate::base::task_protocol::{CHECKPOINT, CHILD_LINKS, CUT, FINAL, INPUT, OUTPUT, SUBMITTED, decode};
-use crate::base::task_relay::{Order, Parts};
+use crate::base::task_protocol::{
+    CAUSES, CHECKPOINT, CHILD_LINKS, CUT, FINAL, INPUT, OUTPUT, SUBMITTED, decode,
+};
+use crate::base::task_relay::{Order, Parts, header_text};
 use crate::base::time::SECOND;
 use crate::machine::state::Machine;
 use crate::stream::tasks::answers::{Refusal, send, send_awaited, send_end, send_state};
@@ -120,7 +122,8 @@ impl Ledger {
             // A replay that names a generation has seen the task, which has been deleted since.
             None if request.verb.submits() || request.is_replay && request.generation.is_none() => {
                 let parent = ready!(self.parent_for(request, site))?;
-                Poll::Ready(Ok(Decision::Start(Start { submitted, parent, earlier: None })))
+                let ancestors = ready!(self.ancestors_for(parent, site));
+                Poll::Ready(Ok(Decision::Start(Start { submitted, parent, ancestors, earlier: None })))
             }
             None => Poll::Ready(Err(Refusal::no_task(id))),
         }
@@ -149,23 +152,23 @@ impl Ledger {
         if request.verb.is_of_worker() {
             return Poll::Ready(Err(Refusal::superseded()));
         }
+        let is_needed_again = ready!(self.is_needed_again(request, &submission, end, site))?;
         let record = ready!(read_end(&mut site.machine.messages, end));
         let state = State::of_end(record.0);
         let to = request.reply.within(&site.machine.birth.account);
-        // A parent that was retried since needs its child again.
-        let is_needed_again = state != State::Completed
-            && self.places.get(&request.parent).is_some_and(|parent| parent.position > end);
         match request.verb {
             Verb::Retry if request.generation.is_some_and(|replaced| replaced != submission.generation) => {
                 return Poll::Ready(Ok(Decision::Read));
             }
             verb if verb == Verb::Retry || is_needed_again => {
+                self.check_not_covered(id, submitted, &submission)?;
                 let parent = ready!(self.parent_for(request, site))?;
                 let earlier = Box::new(ready!(self.read_earlier(request, submission, end, site))?);
                 if request.only_awaited {
                     ready!(self.check_awaited(&earlier.submission, site))?;
                 }
-                return Poll::Ready(Ok(Decision::Start(Start { submitted, parent, earlier: Some(earlier) })));
+                let start = Start { submitted, parent, ancestors: Vec::new(), earlier: Some(earlier) };
+                return Poll::Ready(Ok(Decision::Start(start)));
             }
             Verb::Signal => {
                 let is_repeated =
@@ -179,6 +182,27 @@ impl Ledger {
             verb => send_end(to, (id, &submission.capability), record, verb == Verb::Call, site.turn),
         }
         Poll::Ready(Ok(Decision::Answered))
+    }
+
+    /// Whether a request submits a child again for a parent that was retried since the child's `end`.
+    fn is_needed_again(
+        &self,
+        request: &Request,
+        child: &Submission,
+        end: u64,
+        site: &mut Site<'_, '_>,
+    ) -> Poll<Result<bool, Refusal>> {
+        if self.places.get(&request.parent).is_none_or(|parent| parent.position <= end) {
+            return Poll::Ready(Ok(false));
+        }
+        Poll::Ready(Ok(match State::of_end(ready!(read_end(&mut site.machine.messages, end)).0) {
+            State::Failed if child.names_cause => {
+                let step = ready!(Step::of(&request.parent, site));
+                step.map_err(|damage| Refusal::new(412, format!("in the parent, {damage}")))?
+                    .repeats(&request.id, child)
+            }
+            state => state != State::Completed,
+        }))
     }
 
     /// Reads the generation that a request replaces. With a damaged record, a retry could repeat finished
@@ -195,6 +219,12 @@ impl Ledger {
         let (block, _) = ready!(read(&mut site.machine.messages, Some(end))).ok_or(Damage(FINAL))?.parts();
         let state = State::of_end(block);
         let is_rejected = headers::find(block, REASON) == Some(b"rejected");
+        if header_text(block, ERROR).is_some_and(|error| error == Damage::LATER_RECORDS.to_string()) {
+            return Poll::Ready(Err(Damage::LATER_RECORDS.into()));
+        }
+        let causes =
+            header_text(block, CAUSES).unwrap_or_default().split(' ').filter_map(|it| it.parse().ok());
+        let causes = causes.collect();
         // The new generation would overwrite a link of the task that now has the parent's id.
         if submission.child > 0
             && ready!(self.is_parent_replaced(id, (&submission.parent, submission.child), site))
@@ -204,7 +234,7 @@ impl Ledger {
         let (links, _) = ready!(site.machine.task_series(id, CHILD_LINKS, &mut site.turn.budget));
         let mut step = ready!(Step::kept(id, &submission, site))?.or((links > 0).then(Step::default));
         if let Some(step) = &mut step {
-            step.reopen(end, is_rejected, links, site.turn.clock.unix);
+            step.reopen((end, causes), is_rejected, links, site.turn.clock.unix);
         }
         let job =
             if request.verb.submits() { None } else { ready!(job_for_retry(request, state, site.machine))? };

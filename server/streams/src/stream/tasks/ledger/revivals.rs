@@ -43,7 +43,8 @@ impl Ledger {
         {
             // A later link is of a child that has started or ended since the parent's retry.
             if link < place.position
-                && let Some(request) = ready!(retry_of(id, (progress.links + 1, link), revival, site))
+                && let Some(request) =
+                    ready!(retry_of((id, &step), (progress.links + 1, link), revival, site))
             {
                 queue.timers.insert(((unix / SECOND + 1) * SECOND, place.position));
                 if progress.repeat_at <= now {
@@ -65,14 +66,15 @@ impl Ledger {
 
 /// The retry for the child of the link with this number and sequence, if it needs one and has its input.
 fn retry_of(
-    parent: &str,
+    (parent, step): (&str, &Step),
     (number, link): (u64, u64),
     revival: &Revival,
     site: &mut Site<'_, '_>,
 ) -> Poll<Option<Request>> {
     let machine = &mut *site.machine;
     let block = ready!(read(&mut machine.messages, Some(link))).map_or(&[][..], |link| link.parts().0);
-    let is_needed = match header_text(block, STATE).and_then(State::parse) {
+    let state = header_text(block, STATE).and_then(State::parse);
+    let is_needed = match state {
         Some(State::Canceled) => link > revival.end,
         Some(State::Failed) => revival.awaited.contains(&number),
         _ => false,
@@ -83,6 +85,7 @@ fn retry_of(
     let can_retry = is_capability(&submission.capability)
         && submission.parent == parent
         && submission.child == number
+        && (state != Some(State::Failed) || step.repeats(&request.id, &submission))
         && ready!(machine.task_record(&request.id, FINAL)).is_some()
         && ready!(machine.task_record(&request.id, INPUT)).is_some();
     request.capability = submission.capability;

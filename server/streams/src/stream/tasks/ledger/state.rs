@@ -7,12 +7,14 @@ use bytes::Bytes;
 use compact_str::CompactString;
 use slab::Slab;
 
+use super::deletion::eraser::Eraser;
 use super::deletion::state::Deletion;
 use super::id_map::IdMap;
 use super::lost_tasks::Losses;
 use super::queue::{Queue, TaskCounts};
 use super::task::Task;
 use super::tenants::Tenant;
+use super::tombstones::Tombstones;
 use crate::base::headers::with_header;
 use crate::base::node::NodeId;
 use crate::base::scheduler::Scheduler;
@@ -102,6 +104,10 @@ pub struct Ledger {
     pub(super) questions: VecDeque<Question>,
     pub(super) age_questions: VecDeque<AgeQuestion>,
     pub(super) deletions: Rounds<Deletion>,
+    /// The deletions that earlier leaders have marked are among those.
+    pub(super) has_resumed_deletions: bool,
+    pub(super) tombstones: Tombstones,
+    pub(super) eraser: Eraser,
     /// By proposal number, the parent of each awaited child whose retry is in the log. That parent does not
     /// wake meanwhile.
     pub(super) retried_children: BTreeMap<u64, CompactString>,
@@ -143,6 +149,7 @@ impl Ledger {
             + self.request_bytes
             + self.waits.bytes()
             + self.losses.bytes()
+            + self.tombstones.bytes()
             + self.deletions.items.iter().map(Deletion::bytes).sum::<usize>()
             + self.queues.len() * QUEUE_BYTES
             + self.proposals.len() * PROPOSAL_BYTES
@@ -296,7 +303,9 @@ impl Ledger {
         if let Some(end) = end.filter(|_| !self.children.is_empty())
             && let Some((subject, number)) = self.task(place).parent()
         {
-            headers = link_headers(records.id, &self.queues[queue].capability, Some(end.headers));
+            let Queue { capability, tenants, .. } = &self.queues[queue];
+            let tenant = tenants.name(self.task(place).tenant);
+            headers = link_headers(records.id, (capability, tenant), Some(end.headers));
             records.link = Some(ChildLink { number, record: Message { subject, headers: &headers, ..end } });
         }
         let waiter = Waiter::Tasks { number, is_new: records.is_new };

@@ -10,9 +10,10 @@ use crate::base::task_protocol::{
 use crate::base::task_relay::{Parts, QueueLimits, header_text, key_of};
 use crate::base::time::{CENTURY, SECOND};
 use crate::machine::command::{ChildLink, Message, TaskRecords};
+use crate::machine::task_eras::TICKET_BITS;
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::clock_lag::{EarlyDeadline, Lag, open_step_back};
-use crate::stream::tasks::records::{Submission, failure, input_record, link_headers};
+use crate::stream::tasks::records::{Ancestor, Submission, failure, input_record, link_headers};
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::step::{Condition, Step};
@@ -36,6 +37,7 @@ pub(super) struct Start {
     /// The sequence of the record `submitted` that is replaced, or 0.
     pub submitted: u64,
     pub parent: Option<Place>,
+    pub ancestors: Vec<Ancestor>,
     pub earlier: Option<Box<Earlier>>,
 }
 
@@ -71,6 +73,11 @@ impl Ledger {
                 None => (&request.headers, &request.input),
             };
         let submission = self.submission_for(&request, &start, block, site);
+        if start.earlier.is_none()
+            && let Err(refusal) = self.tombstones.check(&request, &submission, site)
+        {
+            return self.refuse(&request, &refusal, site);
+        }
         let lifetime = default_lifetime(queue.is_key_held(submission.key), site);
         let deadline = times.deadline.unwrap_or(times.begin.saturating_add(lifetime));
         let input = input_record(&request.capability, &submission.job_headers(id, deadline, block), payload);
@@ -89,8 +96,8 @@ impl Ledger {
         };
         let step = first_step(kept_step, &submission, deadline, times).map(|step| step.record());
         let submitted = submission.record(Some(deadline));
-        let link =
-            (!submission.parent.is_empty()).then(|| link_headers(id, &request.capability, end.as_deref()));
+        let link = (!submission.parent.is_empty())
+            .then(|| link_headers(id, (&request.capability, &submission.tenant), end.as_deref()));
         // With `submitted` last, a backup that ends between these records has no part of a task.
         let mut stored = vec![
             Message { subject: INPUT, headers: input.headers(), payload: input.payload() },
@@ -137,6 +144,13 @@ impl Ledger {
         if submission.child == 0 {
             submission.parent = request.parent.clone();
         }
+        if start.earlier.is_none() {
+            submission.ancestors.clone_from(&start.ancestors);
+        }
+        // The parent's next worker may be of another version.
+        if !request.parent.is_empty() {
+            submission.names_cause = request.names_cause;
+        }
         submission.tenant = match start.parent {
             _ if !request.tenant.is_empty() => request.tenant.clone(),
             Some(parent) => self.queues[parent.queue].tenants.name(self.task(parent).tenant).into(),
@@ -148,6 +162,7 @@ impl Ledger {
             generation: submission.generation + 1,
             has_fixed_deadline: request.lifetime.is_some(),
             key: key_of(block),
+            is_revived: request.revived_link.is_some(),
             series: request.series.or(submission.series),
             ..submission
         }
@@ -155,7 +170,7 @@ impl Ledger {
 }
 
 pub fn new_ticket(site: &mut Site<'_, '_>) -> u64 {
-    site.turn.random() >> 24 | 1
+    site.machine.task_era() << TICKET_BITS | site.turn.random() >> (64 - TICKET_BITS) | 1
 }
 
 /// The Unix time, if this node can trust its clock.

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::task::{Poll, ready};
 
+use super::deletion::state::Deletion;
 use super::state::Ledger;
 use crate::base::scheduler::earliest;
 use crate::base::time::SECOND;
@@ -37,7 +38,9 @@ impl Ledger {
         let requests = site.run(STEPS, |site| self.serve_requests(site));
         let deletions = self.serve_deletions(site);
         let queued = self.requests.len();
-        let queues = site.run(2 * STEPS, |site| self.serve_queues(site));
+        // A session would give jobs to the tasks of a resumed deletion that has not found them yet.
+        let has_sessions = !self.deletions.items.iter().any(Deletion::precedes_sessions);
+        let queues = if has_sessions { site.run(2 * STEPS, |site| self.serve_queues(site)) } else { None };
         let readings = site.run(STEPS, |site| self.serve_readings(|ledger| &mut ledger.readings, site));
         let lists = site.run(STEPS, |site| self.serve_readings(|ledger| &mut ledger.lists, site));
         let waits = site.run(STEPS, |site| self.end_waits(site));
@@ -50,8 +53,10 @@ impl Ledger {
             (self.requests.len() > queued).then_some(0),
             self.waits.first().map(|(due, _)| due).filter(|_| waits.is_none()),
             self.losses.due().filter(|_| losses.is_none()),
-            self.scheduler.due(),
+            self.scheduler.due().filter(|_| has_sessions),
             deletions,
+            self.eraser.work(site),
+            self.tombstones.expire(site),
         ])
     }
 

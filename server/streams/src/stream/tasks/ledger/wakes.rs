@@ -5,6 +5,7 @@
 
 use std::task::{Poll, ready};
 
+use super::queue::Doom;
 use super::reports::PROPOSED_MAX;
 use super::state::{Ledger, Place, Purpose};
 use super::submissions::{agreed_time, default_lifetime};
@@ -80,6 +81,12 @@ impl Ledger {
         if !self.queues[place.queue].tasks.contains_key(&place.position)
             || self.losses.contains(place.position)
         {
+            return Poll::Ready(());
+        }
+        if let Some(&doom) = self.queues[place.queue].doomed.get(&place.position) {
+            if doom == Doom::Due {
+                self.end(place, &cancellation(), Purpose::Record, site);
+            }
             return Poll::Ready(());
         }
         if !ready!(self.disown(place, site)) && ready!(self.is_orphan(place, site)) {

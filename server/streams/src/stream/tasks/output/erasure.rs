@@ -3,7 +3,9 @@
 use std::task::{Poll, ready};
 
 use super::channel::{Channel, subject_of};
-use crate::base::task_relay::Erasure;
+use super::orphans::Orphans;
+use crate::base::features::Features;
+use crate::base::task_relay::{ErasedTask, Erasure};
 use crate::machine::command::{Command, Purge};
 use crate::stream::tasks::erasures::is_protected;
 use crate::stream::tasks::site::Site;
@@ -14,6 +16,8 @@ pub struct Progress {
     next_task: usize,
     /// The proposal number of the last purge of this pass, or 0.
     command: u64,
+    /// The number of the search for orphans that this erasure waits for.
+    search: Option<u64>,
 }
 
 impl Channel {
@@ -33,8 +37,16 @@ pub fn erase<'a>(
     erasure: &Erasure,
     progress: &mut Progress,
     channel_of: impl Fn(&str) -> Option<&'a Channel>,
+    orphans: &mut Orphans,
     site: &mut Site<'_, '_>,
 ) -> Poll<()> {
+    // Without the records, nothing says which output is that of a tenant or of an id.
+    let is_unrecorded = |task: &ErasedTask| task.origin == 0 && site.machine.messages.count > 0;
+    if (!erasure.tenant.is_empty() || erasure.tasks.iter().any(is_unrecorded))
+        && site.turn.common.network.has(Features::TASK_ERASURE)
+    {
+        ready!(orphans.remove(&mut progress.search, site));
+    }
     loop {
         while let Some(task) = erasure.tasks.get(progress.next_task) {
             if channel_of(&task.id).is_some_and(|channel| channel.may_write_for(task.origin)) {
@@ -53,7 +65,9 @@ pub fn erase<'a>(
         }
         match progress.command {
             0 => return Poll::Ready(()),
-            command if site.log.has_applied(command) => *progress = Progress::default(),
+            command if site.log.has_applied(command) => {
+                *progress = Progress { search: progress.search, ..Progress::default() }
+            }
             _ => return Poll::Pending,
         }
     }

@@ -8,11 +8,10 @@ use compact_str::CompactString;
 use crate::base::features::Features;
 use crate::base::task_protocol::{OUTPUT_SUBJECTS, OWN_EXPIRY};
 use crate::base::time::{MILLISECOND, SECOND};
-use crate::machine::command::{Command, Position};
+use crate::machine::command::Position;
 use crate::stream::tasks::age_inquiry::AgeInquiry;
 use crate::stream::tasks::erasures::release;
 use crate::stream::tasks::site::Site;
-use crate::stream::waiters::Waiter;
 
 const STEPS: i64 = 4096;
 /// The messages and the tasks of one question to the ledger.
@@ -83,8 +82,7 @@ impl Expiry {
         // After a refusal, the pause keeps the command from being repeated in each turn.
         if self.pass_at <= now {
             let change = (OWN_EXPIRY.to_owned(), has_own_expiry.then(Position::default));
-            let waiter = Waiter::Tasks { number: 0, is_new: false };
-            self.command = site.log.propose(site.turn.clock.unix, &Command::Bookmarks(vec![change]), waiter);
+            self.command = site.set_bookmarks(vec![change]);
             self.pass_at = now + SECOND;
         }
         self.pass_at

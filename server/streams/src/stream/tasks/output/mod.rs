@@ -8,6 +8,7 @@ mod channel;
 pub(super) mod cursor;
 mod erasure;
 mod expiry;
+mod orphans;
 pub(super) mod page;
 mod record;
 mod replay;

@@ -2,7 +2,7 @@
 
 use std::task::{Poll, ready};
 
-use super::record::{CHUNKS_MAX, Chunks, Head, decode};
+use super::record::{CHUNKS_MAX, Chunks, Head, Place, decode};
 use crate::base::filter::Filter;
 use crate::base::task_run::Run;
 use crate::stream::tasks::site::{Site, read};
@@ -15,6 +15,8 @@ pub struct Replay {
     winner: Run,
     /// Only the winner's attempt is known. The last run with that number is taken for it.
     is_searching: bool,
+    /// The task's first write is still stored, and so are all later ones.
+    has_beginning: bool,
     /// The sequence at which the search or the copy continues.
     pub next: u64,
     /// Monotonic times, for a store that takes no copy.
@@ -62,7 +64,7 @@ impl Replay {
             return Some(Box::new(Replay { winner: twin(last), ..Replay::default() }));
         }
         let is_searching = winner.time == 0;
-        let has_lost = if is_searching { last.attempt > winner.attempt } else { last != winner };
+        let has_lost = if is_searching { last.attempt != winner.attempt } else { last != winner };
         (last.ticket == winner.ticket && has_lost)
             .then(|| Box::new(Replay { winner, is_searching, ..Replay::default() }))
     }
@@ -85,6 +87,7 @@ impl Replay {
         let bytes_max = BATCH_BYTES_MAX.min(site.machine.config.max_msg_size as usize / 2);
         let mut batch = Batch::default();
         let progress = visit_writes(filter, &mut self.next, site, |head, chunks| {
+            self.has_beginning |= head.previous == Place::default() && head.first == 0;
             let is_copied = has_begun && (last.cut.is_some() || head.first < last.end().chunk);
             head.run != *winner || is_copied || batch.add(head, chunks, bytes_max)
         });
@@ -92,9 +95,10 @@ impl Replay {
             ready!(progress);
         }
         // An empty run tells viewers to discard the loser's text even if the winner has written none.
-        // A worker names its run only if it has written. Those chunks have expired, which a gap shows.
-        let first = u64::from(winner.time != 0);
-        let empty = Head { first, generation: last.generation, step: last.step, ..Head::default() };
+        // Its chunks may have expired instead, which a gap shows.
+        let first = u64::from(winner.time != 0 && !self.has_beginning);
+        let Head { generation, step, .. } = last;
+        let empty = Head { first, generation, step, ..Head::default() };
         let head = batch.head.or((!has_begun).then_some(empty));
         let previous = if has_begun { last.previous } else { last.end() };
         // The chunks have counted against the task's limit already.

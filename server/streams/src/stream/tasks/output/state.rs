@@ -9,6 +9,7 @@ use slab::Slab;
 use super::channel::Channel;
 use super::erasure;
 use super::expiry::Expiry;
+use super::orphans::Orphans;
 use super::request::Request;
 use super::writes::{RESULT_NANOS, Rules};
 use crate::base::error::TOO_MANY_REQUESTS;
@@ -61,6 +62,7 @@ pub struct Output {
     /// The proposal number of the last purge.
     purge: u64,
     erasures: Erasures<erasure::Progress>,
+    orphans: Orphans,
     expiry: Expiry,
     bytes: usize,
     write_bytes: usize,
@@ -129,6 +131,9 @@ impl Output {
                 }
                 self.erasures.receive((session, via), erasure, turn.clock.now);
             }
+            Body::TellAges(_, ages) if self.orphans.inquiry.awaits(session) => {
+                self.orphans.inquiry.on_answer(session, ages);
+            }
             Body::TellAges(_, ages) => self.expiry.inquiry.on_answer(session, ages),
             Body::Ended(ids) => {
                 for id in ids {
@@ -175,7 +180,9 @@ impl Output {
         self.ask(site.turn);
         self.limit_subjects(site);
         let channel_of = |id: &str| self.keys.get(id).map(|&key| &self.channels[key]);
-        let erasures = self.erasures.serve(site, |it, done, site| erasure::erase(it, done, channel_of, site));
+        let erasures = self
+            .erasures
+            .serve(site, |it, done, site| erasure::erase(it, done, channel_of, &mut self.orphans, site));
         earliest([self.scheduler.due(), erasures, self.expiry.work(site)])
     }
 

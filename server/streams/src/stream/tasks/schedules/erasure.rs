@@ -1,9 +1,9 @@
-//! Removes the schedules of a deleted tenant.
+//! Removes the schedules of a deleted tenant, and waits out the firings of deleted tasks.
 
 use std::task::{Poll, ready};
 
-use super::firings::Firings;
-use super::plan::{FIRING, PLAN, split, subject, tenant_of};
+use super::firings::{Firings, may_submit_again, report};
+use super::plan::{FIRING, PLAN, UNREADABLE, split, subject, tenant_of};
 use crate::base::task_relay::Erasure;
 use crate::stream::tasks::erasures::{is_protected, release};
 use crate::stream::tasks::site::{Site, read_in_order};
@@ -21,6 +21,14 @@ pub fn erase(
     firings: &Firings,
     site: &mut Site<'_, '_>,
 ) -> Poll<()> {
+    for task in &erasure.tasks {
+        if ready!(may_submit_again(&task.id, site)) {
+            return Poll::Pending;
+        }
+    }
+    if erasure.tenant.is_empty() {
+        return Poll::Ready(());
+    }
     loop {
         if let Some((key, plan, command)) = &progress.removed {
             let messages = &site.machine.messages;
@@ -51,9 +59,15 @@ pub fn erase(
         {
             let key = key.to_owned();
             let plan = ready!(read_in_order(&mut site.machine.messages, Some(entry.sequence)));
-            if plan.and_then(tenant_of) == Some(&erasure.tenant) {
+            // A damaged plan never fires again, and its bytes may be the tenant's.
+            let is_damaged = plan.is_none();
+            if is_damaged || plan.and_then(tenant_of) == Some(&erasure.tenant) {
                 if is_protected(site) {
                     return Poll::Pending;
+                }
+                if is_damaged {
+                    let text = format_args!("is removed with a tenant, because {UNREADABLE}");
+                    report(&key, text, site.machine, site.turn);
                 }
                 progress.removed = Some((key, entry.sequence, release(vec![entry.sequence], site)));
             }

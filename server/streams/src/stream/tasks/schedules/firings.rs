@@ -8,7 +8,7 @@ use std::task::{Poll, ready};
 use super::plan::{FIRING, PLAN, UNREADABLE, split, stop_reason, subject};
 use crate::base::headers::with_header;
 use crate::base::node::NodeId;
-use crate::base::task_protocol::{ID, REQUESTS, ScheduledTask, decode};
+use crate::base::task_protocol::{ID, REQUESTS, SINCE, ScheduledTask, decode};
 use crate::base::task_relay::header_number;
 use crate::base::time::{SECOND, Time};
 use crate::context::host::Incident;
@@ -17,9 +17,10 @@ use crate::machine::command::{Command, Outcome};
 use crate::machine::state::Machine;
 use crate::stream::log::Log;
 use crate::stream::tasks::damage::read_record;
+use crate::stream::tasks::erasures::release;
 use crate::stream::tasks::records::{Block, job_in};
 use crate::stream::tasks::session::detour;
-use crate::stream::tasks::site::Site;
+use crate::stream::tasks::site::{Site, read};
 use crate::stream::waiters::Waiter;
 
 /// The header of a firing, with its due time in Unix nanoseconds.
@@ -64,7 +65,7 @@ pub fn report_stall(due: u64, machine: &Machine, turn: &mut Turn<'_>) {
     }
 }
 
-fn report(key: &str, text: Arguments<'_>, machine: &Machine, turn: &mut Turn<'_>) {
+pub(super) fn report(key: &str, text: Arguments<'_>, machine: &Machine, turn: &mut Turn<'_>) {
     let (name, capability) = key.split_once('.').unwrap_or((key, ""));
     let name = decode(name.as_bytes());
     let account = &machine.birth.account;
@@ -76,6 +77,31 @@ fn report(key: &str, text: Arguments<'_>, machine: &Machine, turn: &mut Turn<'_>
 fn task_id(capability: &str, name: &str, due: u64) -> String {
     let time = Time(due / SECOND * SECOND).to_string().replace(['-', ':'], "");
     format!("{}%3A{name}%3A{time}", capability.replace('.', "%2E"))
+}
+
+/// The key of the schedule that may have given a task this id.
+pub fn key_for(id: &str) -> Option<String> {
+    let (capability, rest) = id.split_once("%3A")?;
+    let (name, _) = rest.rsplit_once("%3A")?;
+    Some(format!("{name}.{}", capability.replace("%2E", ".")))
+}
+
+/// The sequence of a schedule's oldest firing. No other has been submitted.
+fn first_firing(key: &str, site: &mut Site<'_, '_>) -> Poll<Option<u64>> {
+    let messages = &site.machine.messages;
+    let Some(number) = messages.subjects.number(&subject(FIRING, key)) else { return Poll::Ready(None) };
+    messages.first_of(number, &mut site.turn.budget).map(|first| first.map(|entry| entry.sequence))
+}
+
+/// Whether a leader may yet repeat the submission of the task with this id, which may be a substitute.
+pub fn may_submit_again(id: &str, site: &mut Site<'_, '_>) -> Poll<bool> {
+    let Some(key) = key_for(id) else { return Poll::Ready(false) };
+    let first = ready!(first_firing(&key, site));
+    let due = ready!(read(&mut site.machine.messages, first)).and_then(|it| header_number(it.parts().0, DUE));
+    let named = due.zip(key.split_once('.'));
+    Poll::Ready(
+        named.is_some_and(|(due, (name, capability))| id.starts_with(&task_id(capability, name, due))),
+    )
 }
 
 /// The answer to a submission.
@@ -100,6 +126,10 @@ pub struct Firings {
     removing: BTreeMap<u64, String>,
     verdicts: VecDeque<Verdict>,
     unreached: u64,
+    /// A commit has shown that this node led at this time, and so knew all removals of firings until then.
+    confirmed_at: u64,
+    /// The proposal number and the time of the command that confirms a later one.
+    probe: Option<(u64, u64)>,
 }
 
 impl Firings {
@@ -108,7 +138,8 @@ impl Firings {
     }
 
     pub fn due(&self) -> Option<u64> {
-        self.waiting.first().filter(|_| self.submitted.len() < WINDOW).map(|&(due, _)| due)
+        let due = self.waiting.first().filter(|_| self.submitted.len() < WINDOW).map(|&(due, _)| due);
+        due.filter(|&due| self.probe.is_none() || due <= self.confirmed_at)
     }
 
     /// Whether the schedule with this key may have a submission under way.
@@ -148,9 +179,17 @@ impl Firings {
             self.next = entry.sequence + 1;
             ready!(site.turn.budget.take(4));
         }
-        while self.due().is_some_and(|due| due <= now) {
+        if let Some((_, time)) = self.probe.take_if(|(command, _)| site.log.has_applied(*command)) {
+            self.confirmed_at = time;
+        }
+        while self.due().is_some_and(|due| due <= self.confirmed_at) {
             ready!(self.submit_first(site));
             ready!(site.turn.budget.take(32));
+        }
+        // A node that has lost the lead unnoticed would submit a task again that was deleted since. So each
+        // submission counts as sent at the last confirmed time, which precedes any such deletion.
+        if self.due().is_some_and(|due| due <= now) {
+            self.probe = Some((release(Vec::new(), site), now));
         }
         Poll::Ready(())
     }
@@ -161,13 +200,8 @@ impl Firings {
 
     fn submit_first(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
         let (_, key) = self.waiting.first().expect("a schedule is due");
-        let messages = &site.machine.messages;
-        let first = match messages.subjects.number(&subject(FIRING, key)) {
-            Some(number) => ready!(messages.first_of(number, &mut site.turn.budget)),
-            None => None,
-        };
-        let sequence = first.map(|entry| entry.sequence);
-        let task = ready!(task_of(key, sequence, site));
+        let sequence = ready!(first_firing(key, site));
+        let task = ready!(task_of(key, sequence, self.confirmed_at, site));
         let (_, key) = self.waiting.pop_first().expect("a schedule is due");
         match (sequence, task) {
             (Some(sequence), Some(task)) => {
@@ -210,7 +244,12 @@ impl Firings {
 }
 
 /// The submission for a firing. It is `None` if the firing or its plan is gone, or the plan has stopped.
-fn task_of(key: &str, firing: Option<u64>, site: &mut Site<'_, '_>) -> Poll<Option<ScheduledTask>> {
+fn task_of(
+    key: &str,
+    firing: Option<u64>,
+    since: u64,
+    site: &mut Site<'_, '_>,
+) -> Poll<Option<ScheduledTask>> {
     let messages = &mut site.machine.messages;
     let Ok(firing) = ready!(read_record(messages, FIRING, firing)) else {
         report(key, format_args!("skips a time whose record is unreadable"), site.machine, site.turn);
@@ -229,11 +268,12 @@ fn task_of(key: &str, firing: Option<u64>, site: &mut Site<'_, '_>) -> Poll<Opti
         return Poll::Ready(None);
     }
     site.turn.budget.charge_bytes(options.len() + input.len());
+    let named = with_header(options, ID, &task_id(capability, name, due));
     Poll::Ready(Some(ScheduledTask {
         account: site.machine.birth.account.clone(),
         ticket: site.turn.random(),
         subject: format!("{REQUESTS}submit.{capability}"),
-        headers: with_header(options, ID, &task_id(capability, name, due)),
+        headers: with_header(&named, SINCE, &since.to_string()),
         input: input.to_vec(),
     }))
 }

@@ -7,15 +7,17 @@ use compact_str::CompactString;
 
 use super::state::{Deletion, Stage};
 use crate::base::task_protocol::{
-    CAPABILITY, CHECKPOINT, CHILD_LINKS, CLAIMED, CURRENT_STEP, DELETED, ERRORS, FINAL, INPUT, LETTER_STREAM,
-    OUTPUT, OUTPUT_STREAM, QUEUES, RUNS, SIGNALS, STATE, SUBMITTED, decode, is_capability, queue_stream,
+    CHECKPOINT, CHILD_LINKS, CLAIMED, CURRENT_STEP, ERRORS, FINAL, INPUT, LETTER_STREAM, OUTPUT,
+    OUTPUT_STREAM, QUEUES, RUNS, SIGNALS, SUBMITTED, decode, is_capability, queue_stream,
 };
-use crate::base::task_relay::{Body, Erasure};
+use crate::base::task_relay::{Body, ErasedTask, Erasure};
 use crate::base::time::SECOND;
 use crate::machine::command::{ChildLink, Command, Message, TaskRecords};
+use crate::machine::task_records::LINKS_PORTION;
 use crate::stream::tasks::damage::read_end;
+use crate::stream::tasks::erasures::release;
 use crate::stream::tasks::ledger::state::Ledger;
-use crate::stream::tasks::records::{Block, State};
+use crate::stream::tasks::records::{State, deleted_link_headers};
 use crate::stream::tasks::session::{detour, post};
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::status::submission_of;
@@ -41,7 +43,8 @@ pub(super) fn has_left_step_of(parent: &str, number: u64, site: &mut Site<'_, '_
 impl Deletion {
     pub(super) fn ask_queues(&mut self, site: &mut Site<'_, '_>) {
         if self.batch.is_empty() {
-            return self.ask(self.request.queues.clone(), site);
+            // The engine answers this name with those of all queues.
+            return self.ask(Vec::from_iter(self.is_of_tenant().then(|| QUEUES.into())), site);
         }
         site.turn.budget.charge(self.batch.len());
         let capabilities = BTreeSet::from_iter(self.batch.iter().map(|task| &task.name.capability));
@@ -53,7 +56,7 @@ impl Deletion {
         self.ask(vec![OUTPUT_STREAM.into(), LETTER_STREAM.into()], site);
     }
 
-    fn ask(&mut self, streams: Vec<CompactString>, site: &mut Site<'_, '_>) {
+    pub(super) fn ask(&mut self, streams: Vec<CompactString>, site: &mut Site<'_, '_>) {
         self.streams = streams;
         self.question = site.turn.random() | 1;
         self.attempts = 0;
@@ -90,7 +93,34 @@ impl Deletion {
         let capability = self.request.capability.clone();
         let tenant =
             if self.batch.is_empty() { self.request.tenant.clone() } else { CompactString::default() };
-        Erasure { stream: stream.clone(), tasks: tasks.cloned().collect(), tenant, capability }
+        let mut tasks = Vec::from_iter(tasks.cloned());
+        if self.batch.is_empty() && tenant.is_empty() {
+            let (id, origin) = (self.request.id.clone(), self.origin);
+            tasks.push(ErasedTask { id, capability: capability.clone(), origin });
+        }
+        Erasure { stream: stream.clone(), tasks, tenant, capability }
+    }
+
+    /// Proposes the removal of the last links of the task at this index, so that its series keeps no gap.
+    fn release_links(&mut self, index: usize, site: &mut Site<'_, '_>) -> Poll<()> {
+        if !site.log.has_applied(self.command) {
+            return Poll::Pending;
+        }
+        let task = &mut self.batch[index];
+        let link =
+            |number: u64, site: &Site<'_, '_>| site.machine.series_record(&task.name.id, CHILD_LINKS, number);
+        if ready!(link(task.children + 1, site)).is_some() {
+            // A full disk has refused the portion before. The task's own removal takes the rest along.
+            task.children = 0;
+            return Poll::Ready(());
+        }
+        while self.links.len() < LINKS_PORTION {
+            self.links.push(ready!(link(task.children - self.links.len() as u64, site)).unwrap_or(0));
+            ready!(site.turn.budget.take(4));
+        }
+        task.children -= LINKS_PORTION as u64;
+        self.command = release(std::mem::take(&mut self.links), site);
+        Poll::Ready(())
     }
 
     /// Drops the removed tasks from the batch. Those that a full disk has refused stay.
@@ -134,6 +164,7 @@ impl Ledger {
                 // A retry has come first. Otherwise the task is gone, and its id may be another's.
                 let is_retried = ready!(submission_of(id, site.machine)).origin == task.name.origin;
                 let task = deletion.batch.remove(index);
+                deletion.links.clear();
                 deletion.roots.extend(is_retried.then_some(task.name.id));
                 continue;
             }
@@ -144,11 +175,14 @@ impl Ledger {
                     deletion.obstacle = format!("the running step of {parent:?} could submit {id:?} again");
                     return Poll::Pending;
                 }
-                // The parent keeps the state, because one that saw a failure might do the work another way.
                 let (end, _) = ready!(read_end(&mut site.machine.messages, task.records.1));
-                let block = Block::new(0).text(CAPABILITY, &task.name.capability).flag(DELETED, true);
-                headers = block.text(STATE, State::of_end(end).name()).finish();
+                headers = deleted_link_headers(&task.name.capability, State::of_end(end));
             }
+            if task.children > LINKS_PORTION as u64 {
+                ready!(deletion.release_links(index, site));
+                continue;
+            }
+            self.tombstones.add(&deletion.request, site);
             let link = task.link.as_ref().map(|(subject, number)| ChildLink {
                 number: *number,
                 record: Message { subject, headers: &headers, payload: b"" },

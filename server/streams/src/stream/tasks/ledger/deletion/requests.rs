@@ -1,12 +1,13 @@
 //! Takes and answers the requests `delete`, and gives each deletion its turns.
 
-use std::task::{Poll, ready};
+use std::task::Poll;
 
+use compact_str::CompactString;
 use serde_json::json;
 
 use super::state::{Deletion, Stage};
 use crate::base::error::TOO_MANY_REQUESTS;
-use crate::base::task_protocol::{CANCEL, SCHEDULE_STREAM, STREAM, decode};
+use crate::base::task_protocol::{CANCEL, QUEUES, STREAM, decode};
 use crate::base::time::SECOND;
 use crate::stream::tasks::answers::{Refusal, send_json};
 use crate::stream::tasks::erasures::is_protected;
@@ -18,9 +19,11 @@ const DELETIONS_MAX: usize = 128;
 /// A client gets a cursor after this long, well before its request times out.
 const ANSWER_NANOS: u64 = 2 * SECOND;
 const FORGET_NANOS: u64 = 10 * SECOND;
+/// A marked deletion goes on without its client, unless something stays in its way for this long.
+const HINDERED_NANOS_MAX: u64 = 600 * SECOND;
 
 fn is_same_selection(first: &Request, second: &Request) -> bool {
-    let selection = |it: &Request| (it.id.clone(), it.tenant.clone(), it.generation, it.cancels);
+    let selection = |it: &Request| (it.id.clone(), it.tenant.clone(), it.generation, it.cancels, it.erases);
     selection(first) == selection(second)
         && first.capability == second.capability
         && first.denied == second.denied
@@ -43,30 +46,22 @@ impl Ledger {
             return self.refuse(&request, &refusal, site);
         }
         self.request_bytes -= request.bytes();
-        let (stage, roots) = match request.id.clone() {
-            id if id.is_empty() => (Stage::Unscheduling, Vec::new()),
-            id if request.cancels => (Stage::Collecting, vec![id]),
-            id => (Stage::Checking, vec![id]),
-        };
-        self.deletions.items.push_back(Deletion {
+        self.tombstones.add(&request, site);
+        // A client that gives up and starts again would otherwise add a mark each time.
+        let is_replaced =
+            |it: &&mut Deletion| it.is_abandoned(now) && is_same_selection(&it.request, &request);
+        let replaced = self.deletions.items.iter_mut().find(is_replaced);
+        let deletion = Deletion {
             cursor: site.turn.random() >> 12 | 1,
-            has_tenant_left: request.id.is_empty(),
             request,
             answer_at: Some(now + ANSWER_NANOS),
-            forget_at: 0,
-            stage,
-            deleted: 0,
-            obstacle: String::new(),
-            roots,
-            next_record: 0,
-            path: Vec::new(),
-            batch: Vec::new(),
-            streams: vec![SCHEDULE_STREAM.into()],
-            question: site.turn.random() | 1,
-            attempts: 0,
-            command: 0,
-            repeat_at: 0,
-        });
+            unhindered_at: now,
+            ..Deletion::default()
+        };
+        match replaced {
+            Some(earlier) => *earlier = Deletion { mark: earlier.mark.take(), ..deletion },
+            None => self.deletions.items.push_back(deletion),
+        }
     }
 
     fn check_deletion(&self, request: &Request, site: &mut Site<'_, '_>) -> Result<(), Refusal> {
@@ -98,8 +93,15 @@ impl Ledger {
         self.deletions.items.front()?;
         let mut deletions = std::mem::take(&mut self.deletions);
         let due = deletions.serve(site, |deletion, site| {
-            if let Poll::Ready(outcome) = self.advance_deletion(deletion, site) {
-                deletion.stage = Stage::Ended(outcome);
+            let now = site.turn.clock.now;
+            if self.advance_deletion(deletion, site).is_pending() && deletion.obstacle.is_empty() {
+                deletion.unhindered_at = now;
+            }
+            if deletion.is_abandoned(now) && deletion.unhindered_at + HINDERED_NANOS_MAX <= now {
+                let (account, obstacle) = (&site.machine.birth.account, &deletion.obstacle);
+                let text = format_args!("a deletion of tasks in account {account:?} is given up: {obstacle}");
+                site.turn.host.log(true, text);
+                deletion.remove_mark(site);
             }
             if deletion.answer(site) { Poll::Pending } else { Poll::Ready(()) }
         });
@@ -107,54 +109,11 @@ impl Ledger {
         due
     }
 
-    fn advance_deletion(
-        &mut self,
-        deletion: &mut Deletion,
-        site: &mut Site<'_, '_>,
-    ) -> Poll<Result<(), Refusal>> {
-        deletion.obstacle.clear();
-        loop {
-            deletion.stage = match deletion.stage {
-                Stage::Checking => {
-                    ready!(self.walk(deletion, site))?;
-                    deletion.roots = vec![deletion.request.id.clone()];
-                    Stage::Collecting
-                }
-                Stage::Unscheduling => {
-                    ready!(deletion.await_streams(site));
-                    Stage::Canceling(0, 0)
-                }
-                Stage::Canceling(..) => {
-                    ready!(self.cancel_tenant(deletion, site));
-                    Stage::Collecting
-                }
-                Stage::Collecting => {
-                    ready!(self.walk(deletion, site))?;
-                    if deletion.batch.is_empty() && !std::mem::take(&mut deletion.has_tenant_left) {
-                        return Poll::Ready(Ok(()));
-                    }
-                    deletion.ask_queues(site);
-                    Stage::ClearingQueues
-                }
-                Stage::ClearingQueues => {
-                    ready!(deletion.await_streams(site));
-                    deletion.ask_others(site);
-                    Stage::ClearingOthers
-                }
-                Stage::ClearingOthers => {
-                    ready!(deletion.await_streams(site));
-                    Stage::Removing(0)
-                }
-                Stage::Removing(_) => {
-                    ready!(self.remove_batch(deletion, site));
-                    Stage::Counting(0)
-                }
-                Stage::Counting(_) => {
-                    ready!(deletion.count_removed(site));
-                    if deletion.batch.is_empty() { Stage::Collecting } else { Stage::Removing(0) }
-                }
-                Stage::Ended(ref outcome) => return Poll::Ready(outcome.clone()),
-            };
+    /// The engine has named the queues that a deletion's question is for.
+    pub(in super::super) fn on_listed_queues(&mut self, question: u64, names: Vec<CompactString>) {
+        let is_asking = |it: &&mut Deletion| it.question == question && it.streams == [QUEUES];
+        if let Some(deletion) = self.deletions.items.iter_mut().find(is_asking) {
+            (deletion.streams, deletion.attempts, deletion.repeat_at) = (names, 0, 0);
         }
     }
 
@@ -168,15 +127,26 @@ impl Ledger {
 }
 
 impl Deletion {
+    /// Whether only its mark keeps the deletion going, and nothing is lost if it ends.
+    fn is_abandoned(&self, now: u64) -> bool {
+        let has_client = self.answer_at.is_some() || now < self.forget_at;
+        !has_client && self.doomed.is_empty() && !self.precedes_sessions()
+    }
+
     /// Answers the request if that is due. Returns whether the deletion stays.
     fn answer(&mut self, site: &mut Site<'_, '_>) -> bool {
         let now = site.turn.clock.now;
-        let Some(due) = self.answer_at else { return now < self.forget_at };
+        let Some(due) = self.answer_at else { return !self.is_abandoned(now) || self.mark.is_some() };
         let to = self.request.reply.within(&site.machine.birth.account);
         let mut answer = json!({ "deleted": self.deleted });
         match &self.stage {
             Stage::Ended(Err(refusal)) => refusal.send(to, site.turn),
-            Stage::Ended(Ok(())) => send_json(to, &answer.to_string(), false, site.turn),
+            Stage::Ended(Ok(unreachable)) => {
+                if !unreachable.is_empty() {
+                    answer["unreachable"] = json!(unreachable);
+                }
+                send_json(to, &answer.to_string(), false, site.turn);
+            }
             _ if now < due => {}
             _ => {
                 answer["cursor"] = self.cursor.to_string().into();

@@ -5,7 +5,7 @@ use std::task::{Poll, ready};
 use compact_str::CompactString;
 
 use super::batch::{STORE_IS_FULL, has_left_step_of};
-use super::state::{Deletion, Doomed, Stage};
+use super::state::{Deletion, Found, Stage};
 use crate::base::filter::Filter;
 use crate::base::task_protocol::{
     CANCEL, CHILD_LINKS, FINAL, ID, INPUT, SUBMISSION_PATTERN, SUBMITTED, TENANT, decode, split_record,
@@ -14,9 +14,8 @@ use crate::base::task_relay::{ErasedTask, header_text};
 use crate::base::time::SECOND;
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::damage::read_end;
-use crate::stream::tasks::ledger::reports::PROPOSED_MAX;
-use crate::stream::tasks::ledger::state::{Ledger, Place, Purpose};
-use crate::stream::tasks::records::{State, Submission, cancellation, job_in};
+use crate::stream::tasks::ledger::state::{Ledger, Purpose};
+use crate::stream::tasks::records::{Ancestor, State, Submission, cancellation, job_in};
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::{Site, read, read_in_order};
 use crate::stream::tasks::status::submission_of;
@@ -24,6 +23,9 @@ use crate::stream::tasks::status::submission_of;
 const BATCH_MAX: usize = 512;
 /// A chain of tasks that each start the next can be longer. Its end is then deleted first.
 const PATH_MAX: usize = 8192;
+
+/// The submission of a task, and its link in a parent that exists.
+type Root = (Submission, Option<(CompactString, u64)>);
 
 fn unfinished(what: &str, id: &str) -> Refusal {
     let id = decode(id.as_bytes());
@@ -63,35 +65,7 @@ fn is_spared(id: &str, request: &Request, site: &mut Site<'_, '_>) -> Poll<bool>
 }
 
 impl Ledger {
-    /// Cancels a tenant's tasks many at a time. The walk would wait for each commit.
-    pub(super) fn cancel_tenant(&mut self, deletion: &mut Deletion, site: &mut Site<'_, '_>) -> Poll<()> {
-        let Deletion { request, stage: Stage::Canceling(key, next), .. } = deletion else {
-            return Poll::Ready(());
-        };
-        while request.cancels && *key < self.queues.capacity() {
-            ready!(site.turn.budget.take(2));
-            let queue = self.queues.get(*key).filter(|queue| {
-                request.reaches(&queue.capability) && queue.tenants.count(&request.tenant) > 0
-            });
-            let Some((queue, (&position, task))) =
-                queue.and_then(|it| Some((it, it.tasks.range(*next..).next()?)))
-            else {
-                (*key, *next) = (*key + 1, 0);
-                continue;
-            };
-            if queue.tenants.name(task.tenant) == request.tenant {
-                if queue.proposed >= PROPOSED_MAX || site.conditions.is_behind_disk {
-                    return Poll::Pending;
-                }
-                self.end(Place { queue: *key, position }, &cancellation(), Purpose::Record, site);
-                deletion.command = site.log.proposed;
-            }
-            *next = position + 1;
-        }
-        Poll::Ready(())
-    }
-
-    /// Continues until the batch is full, or no task is left. While checking, it collects none.
+    /// Continues until the batch is full, or no task is left. While surveying, it collects none.
     pub(super) fn walk(
         &mut self,
         deletion: &mut Deletion,
@@ -102,13 +76,15 @@ impl Ledger {
                 ready!(self.follow_link(deletion, site))?;
             } else if let Some(id) = deletion.roots.last().cloned() {
                 // The walk before may have come too deep, and its batch makes the chain shorter.
-                if !deletion.batch.is_empty() && deletion.request.tenant.is_empty() {
+                if !deletion.batch.is_empty() && !deletion.is_of_tenant() {
                     break;
                 }
                 let root = ready!(self.enter_root(&id, deletion, site))?;
                 deletion.roots.pop();
                 deletion.path.extend(root);
-            } else if deletion.request.tenant.is_empty() || !ready!(deletion.find_root(site)) {
+            } else if !deletion.is_of_tenant() && deletion.gaps.is_empty()
+                || !ready!(deletion.find_root(site))
+            {
                 break;
             }
             ready!(site.turn.budget.take(16));
@@ -121,10 +97,31 @@ impl Ledger {
         id: &CompactString,
         deletion: &mut Deletion,
         site: &mut Site<'_, '_>,
-    ) -> Poll<Result<Option<Doomed>, Refusal>> {
+    ) -> Poll<Result<Option<Found>, Refusal>> {
+        let Some((submission, link)) = ready!(self.check_root(id, deletion, site))? else {
+            return Poll::Ready(Ok(None));
+        };
+        let root = ready!(self.enter(id, submission, deletion, site))?;
+        Poll::Ready(Ok(root.map(|root| Found { link, ..root })))
+    }
+
+    /// Applies the rules for a task whose parent may stay. Returns `None` if the deletion does not concern it.
+    pub(super) fn check_root(
+        &self,
+        id: &CompactString,
+        deletion: &Deletion,
+        site: &mut Site<'_, '_>,
+    ) -> Poll<Result<Option<Root>, Refusal>> {
         let submission = ready!(owner_of(id, site));
         let request = &deletion.request;
         let is_named = *id == request.id;
+        // A resumed deletion may have removed its task already, and the id be another's.
+        if is_named
+            && deletion.covered.is_some()
+            && ready!(site.machine.task_record(id, SUBMITTED)) > deletion.covered
+        {
+            return Poll::Ready(Ok(None));
+        }
         if is_named && !request.reaches(&submission.capability) {
             let exists = ready!(site.machine.task_record(id, FINAL)).is_some();
             let is_hidden = exists && submission.capability.is_empty();
@@ -152,19 +149,19 @@ impl Ledger {
             let text = format!("a retry of the parent {parent:?} would run {id:?} again: delete the parent");
             return Poll::Ready(Err(Refusal::new(412, text)));
         }
-        let root = ready!(self.enter(id, submission, deletion, site))?;
-        Poll::Ready(Ok(root.map(|root| Doomed { link: has_parent.then_some(link), ..root })))
+        Poll::Ready(Ok(Some((submission, has_parent.then_some(link)))))
     }
 
     /// Enters the next child of the last task on the path, or moves that task to the batch.
     fn follow_link(&mut self, deletion: &mut Deletion, site: &mut Site<'_, '_>) -> Poll<Result<(), Refusal>> {
         let last = deletion.path.last().expect("the path has a task");
         let (parent, number) = (last.name.id.clone(), last.children + 1);
+        let origin = last.name.origin.max(1);
         let Some(sequence) = ready!(site.machine.series_record(&parent, CHILD_LINKS, number)) else {
             let task = deletion.path.pop().expect("the path has a task");
             site.turn.budget.charge(deletion.batch.len() / 32);
             let is_known = deletion.batch.iter().any(|known| known.records == task.records);
-            if !is_known && !matches!(deletion.stage, Stage::Checking) {
+            if !is_known && !deletion.is_surveying() {
                 deletion.batch.push(task);
             }
             return Poll::Ready(Ok(()));
@@ -176,13 +173,15 @@ impl Ledger {
             // The child may have expired, and its id gone to another task.
             if (&submission.parent, submission.child) == (&parent, number) {
                 child = ready!(self.enter(&id, submission, deletion, site))?;
+            } else if deletion.is_surveying() {
+                deletion.gaps.insert(Ancestor::new(&parent, origin));
             }
         }
         deletion.path.last_mut().expect("the path has a task").children = number;
         deletion.path.extend(child);
         if deletion.path.len() > PATH_MAX {
             // A check removes nothing, so it would come just as deep again.
-            if !matches!(deletion.stage, Stage::Checking) {
+            if !deletion.is_surveying() {
                 deletion.roots.push(deletion.path[0].name.id.clone());
             }
             deletion.path.drain(..PATH_MAX / 2);
@@ -197,20 +196,25 @@ impl Ledger {
         submission: Submission,
         deletion: &mut Deletion,
         site: &mut Site<'_, '_>,
-    ) -> Poll<Result<Option<Doomed>, Refusal>> {
+    ) -> Poll<Result<Option<Found>, Refusal>> {
         let request = &deletion.request;
         let Submission { capability, origin, tenant, .. } = submission;
         if !request.tenant.is_empty() && tenant != request.tenant {
             return Poll::Ready(Ok(None));
         }
         if !capability.is_empty() && capability != request.capability && request.denied.covers(&capability) {
+            if matches!(deletion.stage, Stage::Dooming(..)) {
+                return Poll::Ready(Ok(None));
+            }
             let text = format!("this user may not delete the task's descendants of capability {capability}");
             return Poll::Ready(Err(Refusal::new(403, text)));
         }
-        if self.locked.contains_key(id) {
+        let place = self.places.get(id).copied();
+        if let Some(place) = place.filter(|_| matches!(deletion.stage, Stage::Dooming(..))) {
+            self.doom(place, deletion, site);
+        } else if self.locked.contains_key(id) {
             return Poll::Pending;
-        }
-        if let Some(&place) = self.places.get(id) {
+        } else if let Some(place) = place {
             if !request.cancels {
                 return Poll::Ready(Err(unfinished("task", id)));
             }
@@ -230,16 +234,17 @@ impl Ledger {
         }
         deletion.repeat_at = 0;
         let name = ErasedTask { id: id.clone(), capability, origin };
-        let task = Doomed { name, records: (submitted, end), link: None, children: 0 };
+        let task = Found { name, records: (submitted, end), link: None, children: 0 };
         Poll::Ready(Ok((task.records != (0, 0)).then_some(task)))
     }
 }
 
 impl Deletion {
-    /// Examines the next submission for the tenant. Returns false at the end of the stream. A retry stores
-    /// its submission anew, so the search cannot miss it.
+    /// Examines the next submission. Returns false after the last that the mark covers. Without a mark, a retry
+    /// stores its submission anew, so the search cannot miss it either.
     fn find_root(&mut self, site: &mut Site<'_, '_>) -> Poll<bool> {
-        let mut range = self.next_record..site.machine.end();
+        let end = site.machine.end().min(self.covered.map_or(u64::MAX, |last| last.saturating_add(1)));
+        let mut range = self.next_record..end.max(self.next_record);
         let found =
             site.machine.messages.next(&Filter::new([SUBMISSION_PATTERN]), &mut range, &mut site.turn.budget);
         self.next_record = range.start;
@@ -251,10 +256,21 @@ impl Deletion {
             None => ready!(owner_of(&id, site)),
             record => Submission::read(record),
         };
-        if submission.tenant == self.request.tenant && self.request.reaches(&submission.capability) {
+        if self.selects(&submission) {
             self.roots.push(id);
         }
         self.next_record += 1;
         Poll::Ready(true)
+    }
+
+    fn selects(&self, submission: &Submission) -> bool {
+        if self.is_of_tenant() {
+            return submission.tenant == self.request.tenant && self.request.reaches(&submission.capability);
+        }
+        // The origin 0 stands for every task that has had the id.
+        let is_gap =
+            |it: &Ancestor| self.gaps.contains(it) || self.gaps.contains(&Ancestor { origin: 0, ..*it });
+        submission.ancestors.iter().any(is_gap)
+            || submission.child > 0 && self.gaps.contains(&Ancestor::new(&submission.parent, 0))
     }
 }

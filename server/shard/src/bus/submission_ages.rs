@@ -1,0 +1,54 @@
+//! Marks the submissions of tasks with how old they may be.
+//!
+//! A caller repeats a submission until it is answered, and a copy can wait in the socket of a stalled node
+//! until its task has run and was deleted. Only its age tells such a copy from a new submission of that id.
+//! A message counts as sent when its socket was last seen empty. That needs no wall clock and nothing from
+//! the client, and an error only makes the message look older, which costs its caller a repeat.
+
+use super::tracing::recording::Rewritten;
+use crate::base::ids::ShardId;
+use crate::delivery::Delivery;
+use crate::event::turn::Turn;
+use crate::message::{Message, parsed_prefix};
+use compact_str::ToCompactString;
+use ringbolt_protocol::{decimal, headers};
+use ringbolt_streams::task_protocol::{AGE, ID, SINCE, is_submission};
+
+/// The socket of a publisher that is faster than the server is never empty, but its input does not get older.
+const BEHIND_NANOS_MAX: u64 = 600_000_000_000;
+
+/// How long ago a submission may have been sent. It is `None` for other messages, and for a submission
+/// without an id, which nobody can repeat.
+fn age_of(message: &Message<'_>, (delivery, own): (&Delivery, ShardId), turn: &Turn<'_>) -> Option<u64> {
+    let Message { subject, publication } = *message;
+    let block = parsed_prefix(publication.parts().0);
+    if !is_submission(subject) || headers::find(block, ID).is_none() {
+        return None;
+    }
+    let (publisher, polled_at) = (publication.publisher, delivery.polled_at);
+    let receiver = delivery.receivers.get(publisher.connection).filter(|_| publisher.shard == own);
+    let behind = receiver.filter(|it| it.is_behind(polled_at)).map(|it| polled_at.since(it.behind_since));
+    let forwarded = publication.source().link.and_then(|_| decimal::parse(headers::find(block, AGE)?, 18));
+    Some(turn.now.since(polled_at) + behind.unwrap_or(0).min(BEHIND_NANOS_MAX) + forwarded.unwrap_or(0))
+}
+
+/// The copy of a submission for the streams of this cluster.
+pub fn for_streams(
+    message: &Message<'_>,
+    shard: (&Delivery, ShardId),
+    turn: &mut Turn<'_>,
+) -> Option<Rewritten> {
+    // The age from a link may exceed the time for which this server has run.
+    let since = turn.now.0 as i64 - age_of(message, shard, turn)? as i64;
+    Some(Rewritten::new(message.publication, &[(SINCE, since.to_compact_string().as_bytes())], turn))
+}
+
+/// The copy of a submission for a server that does not know this one's clock.
+pub fn for_link(
+    message: &Message<'_>,
+    shard: (&Delivery, ShardId),
+    turn: &mut Turn<'_>,
+) -> Option<Rewritten> {
+    let age = age_of(message, shard, turn)?;
+    Some(Rewritten::new(message.publication, &[(AGE, age.to_compact_string().as_bytes())], turn))
+}

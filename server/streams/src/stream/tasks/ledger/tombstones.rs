@@ -1,0 +1,150 @@
+//! Remembers for a while which ids and tenants were deleted.
+//!
+//! A task's records are what recognises a repeat of its submission, and a deletion removes them. A *tombstone*
+//! takes over: it refuses the submissions that may have been sent before the deletion, and lets later ones
+//! start a new task. It is a bookmark with a keyed hash, so it names nothing. Its time is monotonic and is
+//! known only to its leader. A new leader takes its own start instead, which errs towards refusing, and a
+//! refusal only makes the caller repeat its request.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::task::{Poll, ready};
+
+use twox_hash::XxHash3_64;
+
+use crate::base::task_protocol::{ID, TENANT};
+use crate::base::time::SECOND;
+use crate::machine::command::Position;
+use crate::stream::tasks::answers::Refusal;
+use crate::stream::tasks::records::Submission;
+use crate::stream::tasks::request::{Request, Sent};
+use crate::stream::tasks::site::Site;
+
+const PREFIX: &str = " deleted ";
+/// A submission that may be older than this is refused in any case.
+const KEPT_NANOS: u64 = 3600 * SECOND;
+const TOMBSTONES_MAX: usize = 4096;
+const TOMBSTONE_BYTES: usize = 80;
+/// The hash of the tombstone that stands for those beyond the limit, and so matches every submission.
+const ANY: u64 = 0;
+/// The tombstones that one command removes.
+const EXPIRED_MAX: usize = 64;
+
+#[derive(Debug, Default)]
+pub struct Tombstones {
+    /// The time of each hash, and the same pairs with the time first.
+    times: BTreeMap<u64, u64>,
+    order: BTreeSet<(u64, u64)>,
+    /// The name after which [`Tombstones::load`] continues.
+    last_loaded: String,
+    is_loaded: bool,
+}
+
+fn hash(header: &str, value: &str, site: &Site<'_, '_>) -> u64 {
+    XxHash3_64::oneshot_with_seed(site.machine.birth.seed, [header, value].join(" ").as_bytes()) | 1
+}
+
+fn change(hash: u64, is_kept: bool) -> (String, Option<Position>) {
+    (format!("{PREFIX}{hash:016x}"), is_kept.then(Position::default))
+}
+
+impl Tombstones {
+    pub fn bytes(&self) -> usize {
+        self.times.len() * TOMBSTONE_BYTES
+    }
+
+    fn set(&mut self, hash: u64, time: u64) {
+        if let Some(earlier) = self.times.insert(hash, time) {
+            self.order.remove(&(earlier, hash));
+        }
+        self.order.insert((time, hash));
+    }
+
+    fn remove(&mut self, (time, hash): (u64, u64)) -> (String, Option<Position>) {
+        self.order.remove(&(time, hash));
+        self.times.remove(&hash);
+        change(hash, false)
+    }
+
+    /// Takes over the tombstones of earlier leaders.
+    pub fn load(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+        while !self.is_loaded {
+            let later = (Excluded(PREFIX.max(&self.last_loaded)), Unbounded);
+            let name = site.machine.counters.positions.range::<str, _>(later).next().map(|(name, _)| name);
+            match name
+                .and_then(|name| Some((name, u64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok()?)))
+            {
+                Some((name, hash)) => {
+                    self.last_loaded.clone_from(name);
+                    self.set(hash, site.turn.clock.now);
+                    ready!(site.turn.budget.take(4));
+                }
+                None => self.is_loaded = true,
+            }
+        }
+        Poll::Ready(())
+    }
+
+    /// Call this before each command that removes tasks for this request.
+    pub fn add(&mut self, deletion: &Request, site: &mut Site<'_, '_>) {
+        let (header, value) =
+            if deletion.id.is_empty() { (TENANT, &deletion.tenant) } else { (ID, &deletion.id) };
+        let hash = hash(header, value, site);
+        let is_stored = site.machine.counters.positions.contains_key(&change(hash, true).0);
+        let mut changes =
+            Vec::from_iter((!is_stored || !self.times.contains_key(&hash)).then(|| change(hash, true)));
+        self.set(hash, site.turn.clock.now);
+        if self.times.len() > TOMBSTONES_MAX
+            && let Some(&oldest @ (time, _)) =
+                self.order.iter().find(|&&(_, other)| other != ANY && other != hash)
+        {
+            changes.extend([self.remove(oldest), change(ANY, true)]);
+            self.set(ANY, time);
+        }
+        if !changes.is_empty() {
+            site.set_bookmarks(changes);
+        }
+    }
+
+    /// Removes the oldest tombstones if they are due. Returns when to call this again.
+    pub fn expire(&mut self, site: &mut Site<'_, '_>) -> Option<u64> {
+        let now = site.turn.clock.now;
+        let due = self.order.first()?.0 + KEPT_NANOS;
+        if now < due || site.conditions.lacks_log_space() {
+            return Some(due.max(now + SECOND));
+        }
+        let expired = self.order.iter().take_while(|(time, _)| time + KEPT_NANOS <= now).take(EXPIRED_MAX);
+        let changes = Vec::from_iter(expired.copied()).into_iter().map(|it| self.remove(it)).collect();
+        site.set_bookmarks(changes);
+        Some(0)
+    }
+
+    /// Refuses a submission for an id without records, if it may be a copy of one whose task was deleted.
+    pub fn check(
+        &self,
+        request: &Request,
+        submission: &Submission,
+        site: &Site<'_, '_>,
+    ) -> Result<(), Refusal> {
+        let since = match request.sent {
+            Sent::Unmarked => return Ok(()),
+            Sent::Since(since) => Some(since),
+            Sent::Unknown => None,
+        };
+        let is_too_old = since.is_some_and(|since| since < site.turn.clock.now as i64 - KEPT_NANOS as i64);
+        let is_older = |time: &u64| since <= Some(*time as i64);
+        let names = [(ID, &request.id), (ID, &submission.parent), (TENANT, &submission.tenant)];
+        let hashes =
+            names.into_iter().filter(|(_, name)| !name.is_empty()).map(|(kind, name)| hash(kind, name, site));
+        // Most submissions are later than every deletion, and need no hash.
+        let is_late = self.order.last().is_some_and(|(latest, _)| is_older(latest))
+            && hashes.chain([ANY]).any(|hash| self.times.get(&hash).is_some_and(is_older));
+        if is_too_old || is_late {
+            return Err(Refusal::new(
+                503,
+                "the submission may be older than a deletion of its task: repeat it",
+            ));
+        }
+        Ok(())
+    }
+}

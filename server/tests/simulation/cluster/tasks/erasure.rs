@@ -1,0 +1,107 @@
+//! Deletions that also overwrite the bytes of their tasks, on the disks of all nodes.
+
+use super::backups::replacing;
+use super::deletion::{CANCEL, populate};
+use super::fleet::Fleet;
+use super::fleet::Version::Current;
+use super::limits::submit_many;
+use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
+use ringbolt_server::sim::cluster::Host;
+use ringbolt_streams::FileName;
+use serde_json::{Value, json};
+
+const ERASE: [&str; 3] = ["Task-Tenant: doomed", CANCEL, "Task-Erase: true"];
+
+fn files_with(fleet: &Fleet, host: Host, text: &str) -> Vec<FileName> {
+    let has_text = |bytes: &[u8]| bytes.windows(text.len()).any(|window| window == text.as_bytes());
+    fleet.site.disks[&host]
+        .files
+        .iter()
+        .filter(|(_, file)| has_text(&file.seen))
+        .map(|(&name, _)| name)
+        .collect()
+}
+
+/// Two tenants with tasks in every state, partly in segments, beside an ordinary stream.
+fn prepare(fleet: &mut Fleet) -> Vec<String> {
+    fleet.configure(&["Task-Ack-Wait: 5s", "Task-Attempts: 100"]);
+    fleet.add_worker(Current, 32);
+    let config = json!({ "name": "S", "subjects": ["s"], "num_replicas": fleet.site.nodes });
+    fleet.api("STREAM.CREATE.S", &config);
+    fleet.request("s", &[], "ordinary");
+    submit_many(fleet, "doomed", 20, &[ERASE[0]], "echo 0 doomed");
+    let [_, spared] = ["doomed", "spared"].map(|name| populate(fleet, name));
+    fleet.pass(35 * SECOND);
+    assert!((0..fleet.site.nodes).all(|host| !files_with(fleet, host, "doomed").is_empty()));
+    spared
+}
+
+/// Returns the nodes that were down.
+#[track_caller]
+fn erase(fleet: &mut Fleet, headers: &[&str]) -> Value {
+    let (answer, _) = fleet.try_delete("$TASKAPI.delete", headers);
+    assert_eq!(answer.task_status(), 200, "{answer:?}");
+    answer.task_json()["unreachable"].take()
+}
+
+#[test]
+fn an_erasure_leaves_no_trace_in_any_file_through_a_crash() {
+    for mut fleet in Fleet::each(6) {
+        let fleet = &mut fleet;
+        let spared = prepare(fleet);
+        let states =
+            |fleet: &mut Fleet| Vec::from_iter(spared.iter().map(|id| fleet.get(id)["state"].take()));
+        let before = states(fleet);
+        if fleet.site.seed / 2 % 3 > 0 {
+            let first = fleet.send("$TASKAPI.delete", &ERASE, "");
+            let millis = fleet.site.pick(&[10, 100, 500, 1100, 1300, 1600]);
+            fleet.pass(millis * MILLISECOND);
+            let nodes = fleet.site.nodes;
+            let host = fleet.site.below(nodes.into()) as Host;
+            fleet.crash(host, SECOND);
+            fleet.answer(first);
+            fleet.pass(5 * SECOND);
+        }
+        assert_eq!(erase(fleet, &ERASE), Value::Null);
+        for host in 0..fleet.site.nodes {
+            assert_eq!(files_with(fleet, host, "doomed"), [], "on {host}");
+        }
+        super::steps::restart_all(fleet);
+        assert_eq!((states(fleet), fleet.count_in("S")), (before, 1));
+        assert!(fleet.stores("ordinary"));
+    }
+}
+
+#[test]
+fn a_node_that_is_down_is_named_and_erases_when_it_returns() {
+    for world in World::each(2) {
+        let mut fleet = Fleet::new(world, 3);
+        let fleet = &mut fleet;
+        prepare(fleet);
+        fleet.site.kill(1);
+        assert_eq!(erase(fleet, &ERASE), json!(["n1"]));
+        assert_eq!([0, 2].map(|host| files_with(fleet, host, "doomed")), [[], []]);
+        if fleet.site.seed % 2 == 1 {
+            // The node then needs a catch-up, because the leaders no longer have its entries.
+            submit_many(fleet, "filler", 20, &[], &format!("echo 0 {}", "x".repeat(30_000)));
+            fleet.pass(40 * SECOND);
+        }
+        fleet.site.start_node(1);
+        fleet.eventually("the erasure", |fleet| files_with(fleet, 1, "doomed").is_empty());
+    }
+}
+
+#[test]
+fn an_erasure_also_overwrites_what_plain_deletions_and_replaced_streams_have_left() {
+    for mut fleet in Fleet::each(2) {
+        let fleet = &mut fleet;
+        prepare(fleet);
+        let file = fleet.save(&mut |_| ()).expect("a backup");
+        fleet.restore(&file, &[], &replacing()).expect("a restore");
+        fleet.delete(&ERASE[..2]);
+        assert_eq!(erase(fleet, &["Task-Id: unknown", ERASE[2]]), Value::Null);
+        for host in 0..fleet.site.nodes {
+            assert_eq!(files_with(fleet, host, "doomed"), [], "on {host}");
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Copies of a submission that reach the records only after its task was deleted.
+
+use super::deletion::CANCEL;
+use super::fleet::Version::Current;
+use super::fleet::{Fleet, QUEUE};
+use super::replays::start_replay;
+use crate::simulation::cluster::world::{MILLISECOND, SECOND, World, publish};
+use ringbolt_server::sim::cluster::{Host, Socket};
+use serde_json::json;
+
+const SELECTORS: [&str; 2] = ["Task-Id: t", "Task-Tenant: blue"];
+
+fn clusters(count: u64) -> impl Iterator<Item = Fleet> {
+    World::each(count).map(|world| {
+        let mut fleet = Fleet::new(world, 3);
+        fleet.configure(&["Task-Ack-Wait: 5s"]);
+        fleet.add_worker(Current, 4);
+        fleet
+    })
+}
+
+/// Connects a client to a node that does not lead the records, and that all other clients avoid.
+fn connect_aside(fleet: &mut Fleet) -> (Host, Socket) {
+    let host = (fleet.leader("TASKS") + 1) % 3;
+    fleet.avoid(host);
+    let socket = fleet.connect_to(host);
+    // The node learns which one leads.
+    fleet.write(socket, &publish(&format!("$TASKAPI.get inbox.{socket}.get"), "Task-Id: t", ""));
+    fleet.pass(SECOND);
+    fleet.read(socket);
+    (host, socket)
+}
+
+fn send_copy(fleet: &mut Fleet, socket: Socket) {
+    let subject = format!("$TASKAPI.submit.c inbox.{socket}.copy");
+    fleet.write(socket, &publish(&subject, &SELECTORS.join("\r\n"), "echo"));
+}
+
+fn run_and_delete(fleet: &mut Fleet, selector: &str) {
+    fleet.submit("t", &[SELECTORS[1]], "echo");
+    fleet.ends("t", "completed");
+    assert_eq!(fleet.delete(&[selector]), 1);
+}
+
+fn check_only_a_new_submission_runs(fleet: &mut Fleet, socket: Socket) {
+    fleet.pass(30 * SECOND);
+    assert_eq!((fleet.starts_of("t").len(), fleet.count_in("TASKS")), (1, 0));
+    assert!(fleet.read(socket).iter().all(|answer| answer.task_status() == 503));
+    send_copy(fleet, socket);
+    fleet.await_starts("t", 2, 5 * SECOND);
+}
+
+#[test]
+fn a_submission_in_the_socket_of_a_stalled_node_does_not_run_its_deleted_task_again() {
+    for mut fleet in clusters(4) {
+        let fleet = &mut fleet;
+        let (host, socket) = connect_aside(fleet);
+        fleet.site.stall(host, 20 * SECOND);
+        send_copy(fleet, socket);
+        run_and_delete(fleet, SELECTORS[fleet.site.seed as usize % 2]);
+        if fleet.site.seed % 4 >= 2 {
+            fleet.order("STREAM.LEADER.STEPDOWN.TASKS");
+        }
+        check_only_a_new_submission_runs(fleet, socket);
+    }
+}
+
+#[test]
+fn a_submission_that_a_link_has_held_back_does_not_run_its_deleted_task_again() {
+    for mut fleet in clusters(2) {
+        let fleet = &mut fleet;
+        let (host, socket) = connect_aside(fleet);
+        (0..3).for_each(|other| fleet.site.cut(host, other));
+        // The wall clock of its node says nothing about its age.
+        fleet.site.set_clock(host, 30 * SECOND as i64);
+        send_copy(fleet, socket);
+        run_and_delete(fleet, SELECTORS[fleet.site.seed as usize % 2]);
+        fleet.site.heal();
+        check_only_a_new_submission_runs(fleet, socket);
+    }
+}
+
+#[test]
+fn a_schedule_whose_submission_stays_unanswered_does_not_run_its_deleted_task_again() {
+    const SCHEDULES: &str = "TASK_SCHEDULES";
+    for mut fleet in clusters(2) {
+        let fleet = &mut fleet;
+        fleet.request("$TASKAPI.schedule.c", &["Task-Schedule: s", "Task-Cron: @every 60s"], "echo");
+        fleet.eventually("different leaders", |fleet| {
+            let [schedules, records, queue] = [SCHEDULES, "TASKS", QUEUE].map(|name| fleet.leader(name));
+            if schedules == records || schedules == queue {
+                let aside = (0..3).find(|host| ![records, queue].contains(host)).expect("a third node");
+                let placement = json!({ "placement": { "preferred": format!("n{aside}") } });
+                fleet.api(&format!("STREAM.LEADER.STEPDOWN.{SCHEDULES}"), &placement);
+            }
+            schedules != records && schedules != queue
+        });
+        let host = fleet.leader(SCHEDULES);
+        fleet.avoid(host);
+        // Its node hears of the task 100 ms after the others, and has stalled by then.
+        fleet.site.delays.insert(host, 100 * MILLISECOND);
+        assert!(fleet.within(120 * SECOND, |fleet| !fleet.starts.is_empty()));
+        fleet.site.stall(host, 10 * SECOND);
+        let id = &fleet.starts[0].id.clone();
+        assert_eq!(fleet.delete(&[&format!("Task-Id: {id}"), CANCEL]), 1);
+        fleet.pass(30 * SECOND);
+        assert_eq!(fleet.starts_of(id).len(), 1);
+        assert!(fleet.within(120 * SECOND, |fleet| fleet.starts.len() > 1), "the schedule has stopped");
+    }
+}
+
+#[test]
+fn a_stalled_replay_of_a_dead_letter_does_not_run_its_deleted_task_again() {
+    for mut fleet in clusters(2) {
+        let fleet = &mut fleet;
+        let (host, _) = connect_aside(fleet);
+        for micros in (0..3000).step_by(150) {
+            let id = &format!("t{micros}");
+            fleet.submit(id, &[SELECTORS[1]], "reject");
+            fleet.ends(id, "failed");
+            fleet.pass(SECOND);
+            fleet.api("STREAM.PURGE.TASKS", &json!({}));
+            let letter = fleet.api("STREAM.INFO.DEAD_LETTERS", &json!({}))["state"]["last_seq"].as_u64();
+            start_replay(fleet, host, letter.expect("a sequence"));
+            fleet.pass(micros * 1000);
+            fleet.site.stall(host, 6 * SECOND);
+            fleet.pass(SECOND);
+            fleet.delete(&[SELECTORS[1], CANCEL]);
+            let starts = fleet.starts.len();
+            fleet.pass(10 * SECOND);
+            assert_eq!(fleet.starts.len(), starts, "after {micros} µs");
+        }
+    }
+}
+
+#[test]
+fn more_deletions_than_there_are_tombstones_still_keep_a_late_copy_out() {
+    for world in World::each(1) {
+        let mut fleet = Fleet::new(world, 3);
+        let fleet = &mut fleet;
+        fleet.configure(&[]);
+        fleet.add_worker(Current, 1);
+        let (host, socket) = connect_aside(fleet);
+        fleet.site.stall(host, 25 * SECOND);
+        let woken_at = fleet.now() + 25 * SECOND;
+        send_copy(fleet, socket);
+        run_and_delete(fleet, SELECTORS[0]);
+        for first in (0..4200).step_by(100) {
+            fleet.ask_each("delete", first..first + 100, &["Task-Id: other#"]);
+        }
+        fleet.order("STREAM.LEADER.STEPDOWN.TASKS");
+        fleet.pass(woken_at - fleet.now());
+        check_only_a_new_submission_runs(fleet, socket);
+    }
+}
