@@ -3,18 +3,19 @@
 use crate::failure::{Failure, Result, Status};
 use crate::input::duration;
 use crate::output::Output;
-use crate::task_selection::{Selectors, counted, print_changes, print_plan};
+use crate::task_selection::{Selectors, counted, print_changes_with, print_plan};
 use clap::Args;
 use ringbolt_client::Error;
-use ringbolt_client::tasks::{Deletion, Filter, Tasks};
+use ringbolt_client::tasks::{Deletion, Filter, Task, Tasks};
 use ringbolt_protocol::tasks::headers::CANCEL;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 #[derive(Args)]
 pub struct Delete {
     /// The ids of the tasks [default: all tasks that the flags select]
-    #[arg(value_name = "ID", conflicts_with_all = ["state", "tenant", "parent", "error", "since", "dry_run"])]
+    #[arg(value_name = "ID")]
+    #[arg(conflicts_with_all = ["state", "tenant", "parent", "id_prefix", "error", "since", "dry_run"])]
     ids: Vec<String>,
     /// Delete every task of the capability. Without it, --capability only says where the ids are
     #[arg(long, requires = "capability", conflicts_with = "ids")]
@@ -41,7 +42,11 @@ struct Flags {
     /// Cancel unfinished tasks first, instead of refusing them
     #[arg(long)]
     cancel: bool,
-    /// Give up on a task or the tenant after this long [default: after 5m without progress]
+    /// Then overwrite all deleted data of the account on every node, which takes seconds to minutes
+    #[arg(long)]
+    erase: bool,
+    /// Stop waiting for a task or the tenant after this long; the server may go on
+    /// [default: after 5m without progress]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     within: Option<Duration>,
     /// List and count the selected tasks, and change nothing
@@ -51,7 +56,7 @@ struct Flags {
 
 impl Flags {
     fn options(&self) -> Deletion {
-        let mut options = Deletion::new().cancel(self.cancel);
+        let mut options = Deletion::new().cancel(self.cancel).erase(self.erase);
         options.timeout = self.within;
         options
     }
@@ -68,30 +73,50 @@ impl Delete {
                 let advice = format!("give a task's id, or --all to delete every task of {name:?}");
                 return Err(Status::Usage.because(advice));
             }
-            let selected = tasks.deletable(&filter).await?;
             if self.flags.dry_run {
-                return print_plan("delete", with_descendants, &selected, out);
+                return print_plan("delete", with_descendants, &tasks.deletable(&filter).await?, out);
             }
-            let mut changes = tasks.delete_each(&selected, &self.flags.options()).await;
+            let mut changes = tasks.delete_all(&filter, &self.flags.options()).await?;
             changes.refused = changes.refused.into_iter().map(|(id, error)| (id, with_flag(error))).collect();
-            return print_changes("Deleted", with_descendants, &changes, out);
+            let erased = self.flags.erase.then_some(&*changes.unreachable);
+            let print = |counts, text| print_summary(counts, text, erased, out);
+            return print_changes_with("Deleted", with_descendants, &changes, out, print);
         }
         // An invalid id is refused before anything is gone.
         let open = |id: &String| tasks.task(id, self.selectors.capability.as_deref());
         let named: Vec<_> = self.ids.iter().map(open).collect::<ringbolt_client::Result<_>>()?;
-        let mut deleted = 0;
-        for task in named {
-            match task.delete(&self.flags.options()).await {
-                Ok(count) => deleted += count,
-                Err(error) => {
-                    print_count(deleted, out)?;
-                    return Err(
-                        Failure::from(with_flag(error)).about(format!("stopped at task {}", task.id()))
-                    );
+        self.delete_named(&named, tasks, out).await
+    }
+
+    /// Stops at the first error. An erasure covers all earlier deletions, so only the last asks for one.
+    async fn delete_named(&self, named: &[Task], tasks: &Tasks, out: Output) -> Result {
+        let (capability, erase) = (self.selectors.capability.as_deref(), self.flags.erase);
+        let erases_several = erase && named.len() > 1;
+        if erases_several {
+            tasks.check_erasure(capability).await?;
+        }
+        let (mut deleted, mut unreachable) = (0, Vec::new());
+        for (index, task) in named.iter().enumerate() {
+            let options = self.flags.options().erase(erase && index + 1 == named.len());
+            let error = match task.delete_with_report(&options).await {
+                Ok(report) => {
+                    deleted += report.count;
+                    unreachable = report.unreachable;
+                    continue;
+                }
+                Err(error) => error,
+            };
+            let mut erased = None;
+            if erases_several {
+                match tasks.erase_deleted(capability, self.flags.within).await {
+                    Ok(nodes) => erased = Some(nodes),
+                    Err(error) => out.note(format!("The erasure has failed: {error}")),
                 }
             }
+            print_count(deleted, erased.as_deref(), out)?;
+            return Err(Failure::from(with_flag(error)).about(format!("stopped at task {}", task.id())));
         }
-        print_count(deleted, out)
+        print_count(deleted, erase.then_some(&unreachable), out)
     }
 }
 
@@ -99,8 +124,10 @@ impl DeleteTenant {
     pub async fn run(self, tasks: &Tasks, out: Output) -> Result {
         let capability = self.capability.as_deref();
         if !self.flags.dry_run {
-            let deleted = tasks.delete_tenant(&self.name, capability, &self.flags.options()).await;
-            return print_count(deleted.map_err(with_flag)?, out);
+            let options = self.flags.options();
+            let deleted =
+                tasks.delete_tenant_with_report(&self.name, capability, &options).await.map_err(with_flag)?;
+            return print_count(deleted.count, options.erase.then_some(&deleted.unreachable), out);
         }
         let mut filter = Filter::new().tenant(&self.name);
         filter.capability.clone_from(&self.capability);
@@ -133,6 +160,24 @@ fn with_flag(mut error: Error) -> Error {
     error
 }
 
-fn print_count(deleted: u64, out: Output) -> Result {
-    out.line(&json!({ "deleted": deleted }), format!("Deleted {}", counted(deleted as usize)))
+fn print_count(deleted: u64, erased: Option<&[String]>, out: Output) -> Result {
+    print_summary(
+        json!({ "deleted": deleted }),
+        format!("Deleted {}", counted(deleted as usize)),
+        erased,
+        out,
+    )
+}
+
+/// After an erasure, `erased` has the nodes that it has not reached.
+fn print_summary(mut summary: Value, text: String, erased: Option<&[String]>, out: Output) -> Result {
+    let Some(unreachable) = erased else { return out.line(&summary, text) };
+    summary["erased"] = true.into();
+    summary["unreachable"] = unreachable.into();
+    let place = match unreachable {
+        [] => "on every node".to_owned(),
+        [node] => format!("except on {node}, which is down and erases when it returns"),
+        nodes => format!("except on {}, which are down and erase when they return", nodes.join(", ")),
+    };
+    out.line(&summary, format!("{text}; erased {place}"))
 }

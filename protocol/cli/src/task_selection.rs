@@ -28,6 +28,9 @@ pub struct Selectors {
     /// Only the children of this task
     #[arg(long, value_name = "ID")]
     parent: Option<String>,
+    /// Only tasks whose id begins with this text
+    #[arg(long, value_name = "TEXT")]
+    id_prefix: Option<String>,
     /// Only tasks whose reason, last error or its detail contains this text, in upper or lower case
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
@@ -51,7 +54,7 @@ pub struct List {
 #[derive(Args)]
 pub struct Targets {
     /// The task's id [default: all tasks that the flags select]
-    #[arg(conflicts_with_all = ["state", "tenant", "parent", "error", "since", "dry_run"])]
+    #[arg(conflicts_with_all = ["state", "tenant", "parent", "id_prefix", "error", "since", "dry_run"])]
     id: Option<String>,
     #[command(flatten)]
     selectors: Selectors,
@@ -69,13 +72,14 @@ impl Selectors {
         filter.capability = self.capability;
         filter.tenant = self.tenant;
         filter.parent = self.parent;
+        filter.id_prefix = self.id_prefix;
         filter.error = self.error;
         filter.since = self.since;
         Ok(filter)
     }
 
     pub fn required_filter(self) -> Result<Filter> {
-        let flags = "--state, --capability, --tenant, --parent, --error or --since";
+        let flags = "--state, --capability, --tenant, --parent, --id-prefix, --error or --since";
         let filter = Some(self.filter()?).filter(|filter| *filter != Filter::new());
         filter.ok_or_else(|| Status::Usage.because(format!("give a task's id, or select tasks with {flags}")))
     }
@@ -214,6 +218,17 @@ pub fn print_plan(
 }
 
 pub fn print_changes(verb: &str, object: fn(usize) -> String, changes: &Changes, out: Output) -> Result {
+    print_changes_with(verb, object, changes, out, |counts, text| out.line(&counts, text))
+}
+
+/// `print` gets the summary as JSON and as text.
+pub fn print_changes_with(
+    verb: &str,
+    object: fn(usize) -> String,
+    changes: &Changes,
+    out: Output,
+    print: impl FnOnce(Value, String) -> Result,
+) -> Result {
     let Changes { changed, unchanged, refused, skipped, .. } = changes;
     let mut text = format!("{verb} {}", object(changed.len()));
     if !unchanged.is_empty() {
@@ -228,7 +243,7 @@ pub fn print_changes(verb: &str, object: fn(usize) -> String, changes: &Changes,
         "refused": refused.len(),
         "skipped": skipped.len(),
     });
-    out.line(&counts, text)?;
+    print(counts, text)?;
     for (id, reason) in skipped.iter().take(REFUSALS_SHOWN_MAX) {
         out.note(format!("Skipped task {id}: {reason}"));
     }

@@ -135,6 +135,8 @@ impl Work {
     }
 
     fn handle(&self, job: &Job, socket: &JobSocket, client: &Client, out: Output) {
+        // An exit status does not say whether a child's failure has caused it.
+        job.omit_causes();
         let mut shell = program::shell(&self.command);
         shell.env("TASK_ID", job.id()).env("TASK_ATTEMPT", job.attempt().to_string());
         shell.env("TASK_CAPABILITY", &self.capability).env("TASK_KEY", job.key().unwrap_or_default());

@@ -181,7 +181,7 @@ fn deleting_needs_a_selection_and_spares_unfinished_tasks() {
         prints 2 'give a task*--all' ringbolt task delete $UNSET --capability work --cancel
         for verb in 'delete --cancel' cancel retry; do
             prints 2 'is empty' ringbolt task $verb '' --capability work
-            for flag in tenant parent error; do
+            for flag in tenant parent id-prefix error; do
                 prints 2 'is empty' ringbolt task $verb --$flag '' --capability work
             done
             for flag in state capability since; do
@@ -202,6 +202,50 @@ fn deleting_needs_a_selection_and_spares_unfinished_tasks() {
         prints 0 'Deleted 1 task' ringbolt task delete-tenant t --cancel
         [[ -z $(ringbolt task schedules --json) && $(ringbolt task list --json | wc -l) = 1 ]]",
     );
+}
+
+#[test]
+fn one_person_is_selected_by_a_prefix_and_erased() {
+    Shell::start(&[]).run(
+        r#"for id in ann:1 ann:2 anna:1 b c d; do ringbolt task submit work x --id $id --tenant t; done
+        prints 2 'cannot be used' ringbolt task delete b --id-prefix ann:
+        prints 2 'cannot be used' ringbolt task cancel b --id-prefix ann:
+        prints 0 'Would delete 2 tasks' ringbolt task delete --id-prefix ann: --erase --cancel --dry-run
+        prints 0 'Canceled 2 tasks' ringbolt task cancel --id-prefix ann:
+        prints 0 'Retried 1 task' ringbolt task retry --id-prefix ann:2 --state canceled
+        prints 1 'Deleted 1 task*erased on every node*ann:2' ringbolt task delete --id-prefix ann: --erase
+        prints 0 'Deleted 1 task*erased on' ringbolt task delete --id-prefix ann: --erase --cancel
+        prints 0 'Deleted 0 tasks; erased on every node' ringbolt task delete --id-prefix ann: --erase
+        ringbolt task cancel b
+        prints 1 'Deleted 1 task; erased on*stopped at task c' ringbolt task delete b c d --erase
+        prints 0 'Deleted 2 tasks; erased on every node' ringbolt task delete c d --erase --cancel
+        summary=$(ringbolt --json task delete-tenant t --erase --cancel)
+        test "$summary" = '{"deleted":1,"erased":true,"unreachable":[]}'"#,
+    );
+}
+
+#[test]
+fn erasure_names_the_nodes_that_are_down_and_succeeds() {
+    // Without streams, the requests are ordinary messages.
+    let shell = Shell::start(&["--streams-directory", ""]);
+    let _hub = shell.listen(r#"ringbolt reply '$TASKAPI.>' '{"deleted": 1, "unreachable": ["n2", "n3"]}'"#);
+    for words in ["delete a", "delete a b", "delete --tenant t", "delete-tenant t"] {
+        let line = format!("ringbolt task {words} --erase");
+        assert!(shell.run(&line).contains("; erased except on n2, n3, which are down"), "{line}");
+        assert_eq!(shell.json(&line)[0]["unreachable"], serde_json::json!(["n2", "n3"]), "{line}");
+    }
+}
+
+#[test]
+fn retry_of_a_program_repeats_the_failed_children_that_it_has_waited_for() {
+    let program = r#"case $(cat)$TASK_WOKEN in
+        order) ringbolt job spawn work card; ringbolt job suspend --children ;;
+        card) test -e funded || exit 65; echo paid ;;
+        *) ringbolt job children ;;
+        esac"#;
+    let lines = "prints 1 'failed' ringbolt task call work order --id a
+        touch funded; ringbolt task retry a >/dev/null; ringbolt task result a";
+    assert_eq!(with_worker("--attempts 1", program, lines), "paid\n");
 }
 
 #[test]

@@ -112,6 +112,9 @@ struct Delete {
     /// Cancels the task and its descendants if they are unfinished. Otherwise that is an error.
     #[serde(default)]
     cancel: bool,
+    /// Also overwrites the deleted data on the disks, which can take minutes.
+    #[serde(default)]
+    erase: bool,
     /// How long the deletion may take: 30 by default, at most 600.
     seconds: Option<usize>,
 }
@@ -198,10 +201,15 @@ impl Bus {
     /// many tasks that were.
     #[tool]
     async fn task_delete(&self, Parameters(wanted): Parameters<Delete>) -> Outcome {
-        let Delete { id, capability, cancel, seconds } = wanted;
-        let options = Deletion::new().cancel(cancel).timeout(reply::wait(seconds)?);
+        let Delete { id, capability, cancel, erase, seconds } = wanted;
+        let options = Deletion::new().cancel(cancel).erase(erase).timeout(reply::wait(seconds)?);
         let task = self.allowed_task("task_delete", Target { id, capability }).await?;
-        Ok(Reply(json!({ "deleted": task.delete(&options).await? })))
+        let deleted = task.delete_with_report(&options).await?;
+        let mut reply = json!({ "deleted": deleted.count });
+        if erase {
+            reply["unreachable"] = deleted.unreachable.into();
+        }
+        Ok(Reply(reply))
     }
 
     /// Sends a signal to a task, and returns its state. The signal is kept until the task waits for that

@@ -81,6 +81,7 @@ async def deletion(mcp: Client) -> None:
         await fails("is empty", mcp, "task_get", capability="deploy", **{name: ""})
     await fails("412", mcp, "task_delete", id="b")
     assert await call(mcp, "task_delete", id="b", cancel=True) == {"deleted": 1}
+    assert await call(mcp, "task_delete", id="b", erase=True) == {"deleted": 0, "unreachable": []}
     assert (await call(mcp, "task_get", id="a"))["payload"] == "AHOY"
 
 

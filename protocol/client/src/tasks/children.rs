@@ -1,6 +1,7 @@
 //! The tasks that a job starts. Their ids follow from the job, so a repeated attempt finds them again.
 
 use super::canonical::canonical;
+use super::causes::Witness;
 use super::failure::Failure;
 use super::hold::Outcome;
 use super::job::Job;
@@ -19,6 +20,7 @@ use ringbolt_protocol::tasks::Verb;
 use sha2::{Digest, Sha256};
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::atomic::Ordering::Relaxed;
 
 const NAME_DIGITS: usize = 16;
 const ID_DIGITS: usize = 32;
@@ -54,6 +56,8 @@ impl Job {
         let options = self.child_options(name, options)?;
         let (mut task, request, span) =
             crew.tasks.prepare(Verb::Submit, capability, data.as_ref(), &options)?;
+        let request =
+            request.with_optional(names::NAMES_CAUSE, self.0.names_causes.load(Relaxed).then_some(true))?;
         let (turn, bytes) = (self.0.turns.join(&crew.tasks.client), data.as_ref().len());
         if options.key.is_some() {
             // The server checks only that the child before exists, which it may from an earlier attempt.
@@ -76,6 +80,7 @@ impl Job {
         }
         let answer = span.record(answer)?;
         task.adopt_id(&answer);
+        task.witness = self.witness().clone();
         task.existing_state = existing_state(&answer)?;
         Ok(task)
     }
@@ -96,9 +101,21 @@ impl Job {
             }
             cursor = page.cursor;
             if cursor.is_none() {
+                self.witness().see_list(&mut children);
                 return Ok(children);
             }
         }
+    }
+
+    /// For a handler that cannot tell [which children have made it fail](Failure::caused_by), such as one
+    /// that runs another program. A retry of this task then repeats the children that it spawns from now on
+    /// if they have failed, unless it has saved a checkpoint or spawned another child since they woke it.
+    pub fn omit_causes(&self) {
+        self.0.names_causes.store(false, Relaxed);
+    }
+
+    fn witness(&self) -> &Witness {
+        self.0.witness.get_or_init(Witness::new)
     }
 
     /// A mere counter would give a later attempt the child of another input.

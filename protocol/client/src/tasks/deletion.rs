@@ -8,6 +8,7 @@ use super::task::Task;
 use crate::api::RETRY_DELAY;
 use crate::error::{Error, Result};
 use crate::options::after;
+use crate::session::Session;
 use ringbolt_protocol::tasks::Verb;
 use serde::Deserialize;
 use std::time::{Duration, Instant};
@@ -25,16 +26,31 @@ const STALL_TIME_MAX: Duration = Duration::from_secs(300);
 pub struct Deletion {
     /// Cancels unfinished tasks first. Otherwise they make the deletion fail with status 412.
     pub cancel: bool,
-    /// After this time, the deletion fails with [`Error::Uncertain`], and can be repeated. By default it does
-    /// so after five minutes without progress.
+    /// After this time, the call fails with [`Error::Uncertain`], and can be repeated. By default it does so
+    /// after five minutes without progress. The server may go on with the deletion.
     pub timeout: Option<Duration>,
+    /// Then overwrites, on every node, all that the account has deleted so far. That takes seconds to
+    /// minutes, and needs version 0.6.0. A [report](Deleted) names the nodes that are down.
+    pub erase: bool,
 }
 
-#[derive(Deserialize)]
+/// The report of a deletion.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Deleted {
+    /// The number of tasks.
+    pub count: u64,
+    /// The nodes that were down during an [erasure](Deletion::erase). They erase when they return.
+    pub unreachable: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
 struct Slice {
     deleted: u64,
     cursor: Option<String>,
     waiting: Option<String>,
+    #[serde(default)]
+    unreachable: Vec<String>,
 }
 
 impl Deletion {
@@ -46,6 +62,10 @@ impl Deletion {
         Self { cancel, ..self }
     }
 
+    pub fn erase(self, erase: bool) -> Self {
+        Self { erase, ..self }
+    }
+
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
     }
@@ -55,10 +75,19 @@ impl Task {
     /// Removes the task and its descendants for good, with their input, output and dead letters, and frees
     /// their ids. Returns how many tasks that were, which is 0 for an unknown id.
     pub async fn delete(&self, options: &Deletion) -> Result<u64> {
+        Ok(self.delete_with_report(options).await?.count)
+    }
+
+    /// Like `delete`, and names the nodes that an erasure has not reached.
+    pub async fn delete_with_report(&self, options: &Deletion) -> Result<Deleted> {
         self.delete_generation(None, options).await
     }
 
-    pub(super) async fn delete_generation(&self, generation: Option<u64>, options: &Deletion) -> Result<u64> {
+    pub(super) async fn delete_generation(
+        &self,
+        generation: Option<u64>,
+        options: &Deletion,
+    ) -> Result<Deleted> {
         let request = Request::write(Verb::Delete, self.known_capability().unwrap_or_default())
             .with(names::ID, &self.id.token)?
             .with_optional(names::GENERATION, generation)?;
@@ -75,16 +104,52 @@ impl Tasks {
         capability: Option<&str>,
         options: &Deletion,
     ) -> Result<u64> {
+        Ok(self.delete_tenant_with_report(tenant, capability, options).await?.count)
+    }
+
+    /// Like `delete_tenant`, and names the nodes that an erasure has not reached.
+    pub async fn delete_tenant_with_report(
+        &self,
+        tenant: &str,
+        capability: Option<&str>,
+        options: &Deletion,
+    ) -> Result<Deleted> {
         let capability = capability.map(names::check_capability).transpose()?;
         let request = Request::write(Verb::Delete, capability.unwrap_or_default());
         self.delete(request.with_name(names::TENANT, "tenant", Some(tenant))?, options).await
     }
 
-    async fn delete(&self, request: Request<'_>, options: &Deletion) -> Result<u64> {
+    /// Fails unless the server can [erase](Deletion::erase), and changes nothing. The capability is for a
+    /// user whose permission to delete names one.
+    pub async fn check_erasure(&self, capability: Option<&str>) -> Result<()> {
+        let request = erasing(self.delete_nothing(capability)?, false)?;
+        self.ask(&request.slow(SLICE_TIME).harmless()).await.map(drop)
+    }
+
+    /// [Erases](Deletion::erase) what the account has deleted so far, and deletes nothing. Returns the nodes
+    /// that are down. The capability is as for `check_erasure`.
+    pub async fn erase_deleted(
+        &self,
+        capability: Option<&str>,
+        timeout: Option<Duration>,
+    ) -> Result<Vec<String>> {
+        let options = Deletion { cancel: false, timeout, erase: true };
+        Ok(self.delete(self.delete_nothing(capability)?, &options).await?.unreachable)
+    }
+
+    /// No task has a random id.
+    fn delete_nothing(&self, capability: Option<&str>) -> Result<Request<'static>> {
+        let capability = capability.map(names::check_capability).transpose()?;
+        Request::write(Verb::Delete, capability.unwrap_or_default())
+            .with(names::ID, &self.client.session(Session::unique_name))
+    }
+
+    async fn delete(&self, request: Request<'_>, options: &Deletion) -> Result<Deleted> {
         let request = request.with_optional(names::CANCEL, options.cancel.then_some(true))?;
         let request = request.slow(SLICE_TIME).recent(FEATURE);
+        let request = if options.erase { erasing(request, true)? } else { request };
         let mut deadline = after(Instant::now(), options.timeout.unwrap_or(STALL_TIME_MAX));
-        let mut total = Slice { deleted: 0, cursor: None, waiting: None };
+        let mut total = Slice::default();
         loop {
             let next = request.clone().with_optional(names::CURSOR, total.cursor.as_ref())?;
             let left = deadline.saturating_duration_since(Instant::now());
@@ -100,7 +165,7 @@ impl Tasks {
             let has_progressed = slice.has_progressed();
             total = Slice { deleted: total.deleted + slice.deleted, ..slice };
             if total.cursor.is_none() {
-                return Ok(total.deleted);
+                return Ok(Deleted { count: total.deleted, unreachable: total.unreachable });
             } else if !has_progressed {
                 self.client.sleep(RETRY_DELAY).await;
             } else if options.timeout.is_none() {
@@ -108,6 +173,10 @@ impl Tasks {
             }
         }
     }
+}
+
+fn erasing(request: Request<'_>, erases: bool) -> Result<Request<'_>> {
+    request.since("0.6.0", "erasing tasks").with(names::ERASE, &erases.to_string())
 }
 
 impl Slice {
@@ -119,7 +188,7 @@ impl Slice {
     fn unfinished(&self) -> Error {
         let cause = self.waiting.as_ref().map(|text| format!("; waiting: {text}")).unwrap_or_default();
         Error::Uncertain(format!(
-            "the deletion is not finished, so repeat it ({} deleted{cause})",
+            "the deletion is not finished and may go on in the server, so repeat it ({} deleted{cause})",
             self.deleted
         ))
     }

@@ -14,6 +14,7 @@ use super::upload::await_answer;
 use crate::api::{ATTEMPT_TIME, RETRY_DELAY, check_status};
 use crate::client::{lock, race};
 use crate::error::{Error, Result};
+use crate::headers::Headers;
 use crate::message::{Message, Publish, term_payload};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -282,38 +283,47 @@ impl Delivery {
             (hold.latest.clone(), hold.is_on(connection), hold.stop)
         };
         let subject = latest.view().ack_subject()?;
-        let (payload, headers);
-        let publish = match (stop, outcome) {
+        let payload;
+        let (publish, mut headers) = match (stop, outcome) {
             (Some(Stop::Lost), _) => return Ok(()),
             (None, Outcome::Result(result)) => {
-                // The reply subject does not tell the server which run's output belongs to the result.
+                // A server of version 0.5.0 learns only from this which run's output belongs to the result.
                 let has_output = lock(&self.writer).stored > 0;
                 let run = has_output.then(|| self.message.headers.get(names::RUN)).flatten();
-                headers = names::headers(run.map(|run| (names::RUN, run)).as_slice())?;
-                latest.view().response(result)?.correlation_id(0).headers(&headers)
+                let headers = names::headers(run.map(|run| (names::RUN, run)).as_slice())?;
+                (latest.view().response(result)?.correlation_id(0), headers)
             }
             // After a rollback, the server would take the state for the result.
             (None, Outcome::Suspension(..)) if crew.tasks.has_older_server() => {
                 return Err(needs_upgrade("suspending a task"));
             }
             (None, Outcome::Suspension(state, wake)) => {
-                latest.view().response(state)?.correlation_id(0).headers(wake)
+                (latest.view().response(state)?.correlation_id(0), wake.clone())
             }
             // The server has taken the job back, and this is not about its next attempt.
             _ if !is_held => return Ok(()),
-            (Some(Stop::Ended), _) if self.terms.is_released => Publish::new(subject, b"+ACK"),
-            (Some(Stop::Ended), _) => Publish::new(subject, b"-NAK"),
+            (Some(Stop::Ended), _) if self.terms.is_released => {
+                (Publish::new(subject, b"+ACK"), Headers::new())
+            }
+            (Some(Stop::Ended), _) => (Publish::new(subject, b"-NAK"), Headers::new()),
             (Some(Stop::Interrupted), _) => {
-                headers = names::headers(&[(names::HAND_BACK, "true")])?;
-                Publish::new(subject, b"-NAK the worker has closed").headers(&headers)
+                let headers = names::headers(&[(names::HAND_BACK, "true")])?;
+                (Publish::new(subject, b"-NAK the worker has closed"), headers)
             }
             (None, Outcome::Failure(failure)) => {
                 payload = failure.payload();
-                headers = failure.headers()?;
-                Publish::new(subject, payload.as_bytes()).headers(&headers)
+                (Publish::new(subject, payload.as_bytes()), failure.headers()?)
             }
         };
-        confirm(crew, connection, publish, ATTEMPT_TIME).await
+        // The reply subject has only the number of the attempt, which can repeat.
+        let job = if lock(&self.writer).accepted > 0 { &self.message } else { &latest };
+        if let Some(run) = job.headers.get(names::RUN)
+            && !self.terms.is_released
+            && !crew.tasks.has_older_server()
+        {
+            headers.append(names::OUTCOME_RUN, run)?;
+        }
+        confirm(crew, connection, publish.headers(&headers), ATTEMPT_TIME).await
     }
 
     /// Repeats a write, to learn whether viewers follow a later run, which a result would cut short.

@@ -1,5 +1,6 @@
 //! The outcome of an attempt that has no result.
 
+use super::causes::{Cause, Witness};
 use super::names;
 use crate::error::{Error, Result};
 use crate::headers::Headers;
@@ -17,6 +18,10 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// Why an attempt has no result. Any error converts to a failure that is retried. Its detail is then the
 /// chain of causes, and the stack if `RUST_BACKTRACE` is set.
+///
+/// A [retry](super::Task::retry) of the task repeats a failed child only if the task's last failure has named
+/// it. A failure names the child whose error it was made from, directly or as a source of another error, and
+/// those of [`caused_by`](Self::caused_by).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
     reason: String,
@@ -25,6 +30,7 @@ pub struct Failure {
     pause: Option<Duration>,
     is_tenant_only: bool,
     detail: String,
+    cause: Cause,
 }
 
 /// A provider has asked for a pause of this length. It converts to a failure with [`Failure::pause`].
@@ -49,6 +55,7 @@ impl Failure {
             pause: None,
             is_tenant_only: false,
             detail: String::new(),
+            cause: Cause::Sources(Vec::new()),
         };
         failure.with_detail("")
     }
@@ -93,6 +100,16 @@ impl Failure {
         Failure { detail, ..self }
     }
 
+    /// Names the children whose failure has ended this attempt, by their ids, in place of any others.
+    #[must_use]
+    pub fn caused_by(self, children: impl IntoIterator<Item = impl Into<String>>) -> Failure {
+        Failure { cause: Cause::Children(children.into_iter().map(Into::into).collect()), ..self }
+    }
+
+    pub(super) fn resolve(self, witness: &Witness) -> Failure {
+        Failure { cause: witness.resolve(&self.reason, &self.cause), ..self }
+    }
+
     pub(super) fn pauses_tenant(&self) -> bool {
         self.pause.is_some() && self.is_tenant_only
     }
@@ -131,6 +148,9 @@ impl Failure {
         if self.has_detail() {
             headers.append(names::ERROR_DETAIL, &utf8_percent_encode(&self.detail, ESCAPED).to_string())?;
         }
+        if let Some(children) = self.cause.header() {
+            headers.append(names::CAUSE, &children)?;
+        }
         if let Some(time) = self.pause {
             headers.append(names::PAUSE, &names::positive_duration(time))?;
         }
@@ -150,13 +170,15 @@ impl From<RateLimited> for Failure {
 impl<E: std::error::Error> From<E> for Failure {
     fn from(error: E) -> Failure {
         let mut detail = error.to_string();
-        for cause in std::iter::successors(error.source(), |cause| cause.source()) {
+        let sources = std::iter::successors(error.source(), |cause| cause.source());
+        let sources = Vec::from_iter(sources.map(ToString::to_string));
+        for cause in &sources {
             detail += &format!("\nCaused by: {cause}");
         }
         let stack = Backtrace::capture();
         if stack.status() == BacktraceStatus::Captured {
             detail += &format!("\n{stack}");
         }
-        Failure::retry(error).with_detail(detail)
+        Failure { cause: Cause::Sources(sources), ..Failure::retry(error) }.with_detail(detail)
     }
 }

@@ -1,5 +1,6 @@
 //! One attempt at a task, as its handler sees it.
 
+use super::causes::Witness;
 use super::crew::Crew;
 use super::failure::Failure;
 use super::hold::{Delivery, Outcome, Stop};
@@ -15,6 +16,7 @@ use crate::message::Publish;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -31,6 +33,8 @@ pub(super) struct Handle {
     pub spawned: Mutex<Spawned>,
     /// The last error that a later attempt would get too. A handler may catch it and go on.
     pub incurable: Mutex<Option<String>>,
+    pub witness: OnceLock<Witness>,
+    pub names_causes: AtomicBool,
     headers: OnceLock<Headers>,
     tenant: OnceLock<Option<String>>,
     parent: OnceLock<Option<String>>,
@@ -69,6 +73,8 @@ impl Job {
             turns: Turns::default(),
             spawned: Mutex::default(),
             incurable: Mutex::default(),
+            witness: OnceLock::new(),
+            names_causes: AtomicBool::new(true),
             headers: OnceLock::new(),
             tenant: OnceLock::new(),
             parent: OnceLock::new(),
@@ -211,6 +217,7 @@ impl Job {
             span.end(None);
             return delivery.conclude(crew, outcome);
         };
+        failure = failure.resolve(&self.0.witness.get().cloned().unwrap_or_default());
         if delivery.terms.is_released {
             failure = failure.for_older_server(&needs_upgrade("a pause"));
         } else if failure.pauses_tenant() && crew.tasks.has_server_of_0_4() {

@@ -25,6 +25,8 @@ pub struct Filter {
     pub tenant: Option<String>,
     /// The id of the task whose children are selected.
     pub parent: Option<String>,
+    /// The start of the ids. It must not be empty.
+    pub id_prefix: Option<String>,
     /// A part of [why the task failed](Status::why), or of its last error with the detail but without stack
     /// frames, in upper or lower case. Without a `state`, it selects failed tasks.
     pub error: Option<String>,
@@ -55,6 +57,10 @@ impl Filter {
         Self { parent: Some(parent.into()), ..self }
     }
 
+    pub fn id_prefix(self, prefix: impl Into<String>) -> Self {
+        Self { id_prefix: Some(prefix.into()), ..self }
+    }
+
     pub fn error(self, error: impl Into<String>) -> Self {
         Self { error: Some(error.into()), ..self }
     }
@@ -82,9 +88,10 @@ impl Filter {
         Ok(Self { state: Some(state), is_waiting, is_asking: false, ..self })
     }
 
-    /// Checks what the server does not.
+    /// Checks what the server does not, or an older one.
     fn admits(&self, task: &Status) -> bool {
         self.error.as_ref().is_none_or(|part| has_error(task, &part.to_lowercase()))
+            && self.id_prefix.as_ref().is_none_or(|prefix| task.id.starts_with(prefix))
             && task.finished.or(task.submitted) >= self.since
             && (!self.is_waiting || task.waiting.is_some())
             && (!self.is_asking || task.awaited_signal().is_some())
@@ -97,7 +104,7 @@ impl Filter {
         }
         let capability = self.capability.as_deref().map(names::check_capability).transpose()?;
         let state = self.state.or(self.error.as_ref().map(|_| State::Failed));
-        let drops_some = self.error.is_some() || self.since.is_some();
+        let drops_some = self.error.is_some() || self.since.is_some() || self.id_prefix.is_some();
         let limit = if drops_some { PAGE_TASKS_MAX } else { wanted.min(PAGE_TASKS_MAX) };
         let is_asking = self.is_asking && state == Some(State::Working);
         let label = if is_asking { Some(ASKING) } else { state.map(|state| state.label(self.is_waiting)) };
@@ -108,6 +115,7 @@ impl Filter {
             .with_optional(names::LAST_ERROR, self.error.as_ref().map(|_| true))?
             .with_name(names::TENANT, "tenant", self.tenant.as_deref())?
             .with_name(names::PARENT, "id", self.parent.as_deref())?
+            .with_name(names::ID_PREFIX, "id prefix", self.id_prefix.as_deref())?
             .with_optional(names::CURSOR, cursor)
     }
 }

@@ -19,6 +19,7 @@
 
 mod bulk;
 mod canonical;
+mod causes;
 mod children;
 mod crew;
 mod deletion;
@@ -56,7 +57,7 @@ mod write_buffer;
 mod writer;
 
 pub use bulk::Changes;
-pub use deletion::Deletion;
+pub use deletion::{Deleted, Deletion};
 pub use failure::{Failure, RateLimited};
 pub use inspection::{Inspection, TakenSignal};
 pub use job::Job;

@@ -24,7 +24,7 @@ const LEAF_WAIT_TIME: Duration = Duration::from_secs(5);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 const ACCOUNT_LACKS_STREAMS: u32 = 10039;
 
-/// How a server of version 0.4.0 begins its refusal of a later header, verb or state.
+/// How an older server begins its refusal of a later header, verb or state.
 const UNKNOWN_TO_SERVER: [&str; 4] =
     ["this request takes no header", "configure takes no header", "the verb must be", "Task-State must be"];
 
@@ -48,8 +48,8 @@ pub struct Request<'a> {
     /// How long the server may delay its answer.
     wait: Duration,
     is_write: bool,
-    /// The feature of version 0.5.0 that the request uses.
-    recent: Option<&'static str>,
+    /// The feature that the request uses, and the version after 0.4.0 that has added it.
+    recent: Option<(&'static str, &'static str)>,
 }
 
 impl<'a> Request<'a> {
@@ -111,12 +111,17 @@ impl<'a> Request<'a> {
 
     /// For a request that needs version 0.5.0. An older server makes it fail with the feature's name.
     pub fn recent(self, feature: impl Into<Option<&'static str>>) -> Self {
-        Request { recent: feature.into(), ..self }
+        Request { recent: feature.into().map(|feature| (feature, "0.5.0")), ..self }
+    }
+
+    /// Like `recent`, for a later version.
+    pub fn since(self, version: &'static str, feature: &'static str) -> Self {
+        Request { recent: Some((feature, version)), ..self }
     }
 
     /// The answer from a server that is too old.
     fn unsupported(&self) -> Result<Option<Message>> {
-        self.recent.map_or(Ok(None), |feature| Err(needs_newer(feature)))
+        self.recent.map_or(Ok(None), |(feature, version)| Err(needs_version(feature, version)))
     }
 }
 
@@ -268,7 +273,11 @@ fn is_unknown_to_server(error: &Error) -> bool {
 }
 
 pub fn needs_newer(feature: &str) -> Error {
-    let description = format!("{feature} needs ringbolt 0.5.0 or later on every node");
+    needs_version(feature, "0.5.0")
+}
+
+fn needs_version(feature: &str, version: &str) -> Error {
+    let description = format!("{feature} needs ringbolt {version} or later on every node");
     Error::Api { code: OLDER_NODE, error_code: 0, description }
 }
 

@@ -1,5 +1,6 @@
 //! The state of a task, and how the server's answers describe it.
 
+use super::causes::Witness;
 use super::names;
 use crate::error::{Error, Result};
 use crate::message::{Message, parse_time};
@@ -103,6 +104,7 @@ pub struct Status {
     pub blocked: Option<Blocked>,
     /// Marks one of a job's [children](super::Job::children) that was deleted. Only its state is left.
     pub deleted: bool,
+    pub(super) witness: Witness,
 }
 
 /// Why a task cannot start.
@@ -165,7 +167,7 @@ impl Status {
     /// The result or its error, or `None` while the task has no final state.
     pub fn outcome(&self) -> Option<Result<Bytes>> {
         let text = |field: &Option<String>| field.clone().unwrap_or_default();
-        match self.state {
+        let outcome = match self.state {
             State::Submitted | State::Working => None,
             // An empty result would pass for the child's own.
             State::Completed if self.deleted => {
@@ -177,7 +179,8 @@ impl Status {
                 Some(Err(Error::TaskFailed { reason: text(&self.reason), error: text(&self.error) }))
             }
             State::Canceled => Some(Err(Error::TaskCanceled)),
-        }
+        };
+        outcome.map(|outcome| self.witness.see(&self.id, outcome))
     }
 
     /// The state for people, which is `delayed` or `suspended` while the task waits.
@@ -277,6 +280,7 @@ impl StatusJson {
             signals: self.signals,
             blocked: self.blocked,
             deleted: self.deleted,
+            witness: Witness::default(),
         })
     }
 }

@@ -78,7 +78,7 @@ impl Tasks {
                 continue;
             };
             if let Some(outcome) = outcome_of(&answer)? {
-                return outcome;
+                return task.witness.see(task.id(), outcome);
             }
             task.adopt_id(&answer);
             // Only a user without the permission to wait has to send the input again.

@@ -1,5 +1,6 @@
 //! A handle to one task: its status, its result, and signalling, cancelling or retrying it.
 
+use super::causes::Witness;
 use super::names::{self, Name};
 use super::released::needs_upgrade;
 use super::request::{Request, WAIT_TIME, pause_after};
@@ -25,6 +26,7 @@ pub struct Task {
     /// The capability that a status has shown.
     capability: OnceLock<String>,
     pub(super) existing_state: Option<State>,
+    pub(super) witness: Witness,
 }
 
 impl Tasks {
@@ -44,6 +46,7 @@ impl Tasks {
             scope: capability.map(names::check_capability).transpose()?.map(str::to_owned),
             capability: OnceLock::new(),
             existing_state: None,
+            witness: Witness::default(),
         })
     }
 }
@@ -72,7 +75,7 @@ impl Task {
         if let Some(capability) = &status.capability {
             self.capability.get_or_init(|| capability.clone());
         }
-        Ok(status)
+        Ok(Status { witness: self.witness.clone(), ..status })
     }
 
     /// Waits for the final state, across reconnects and elections. Without a result, the error is
@@ -180,7 +183,7 @@ impl Task {
                 None => Box::pin(self.poll_final_record(&mut events)).await,
             };
             match outcome {
-                Ok(Some(outcome)) => return Ok(outcome),
+                Ok(Some(outcome)) => return Ok(self.witness.see(self.id(), outcome)),
                 Ok(None) => {}
                 Err(error) => pause_after(&self.tasks.client, error).await?,
             }

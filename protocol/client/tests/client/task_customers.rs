@@ -126,7 +126,7 @@ fn tasks_are_deleted_by_id_by_selection_and_by_tenant() {
 }
 
 /// A client whose requests about tasks get the answers of a test, and a function that gives the next answer.
-fn scripted() -> (Server, Tasks, impl Fn(&str, &str) -> Message) {
+pub fn scripted() -> (Server, Tasks, impl Fn(&str, &str) -> Message) {
     let server = start(&["--streams-directory", ""]);
     let (hub, tasks) = (client_of(&server.native), client_of(&server.native).tasks());
     let requests = hub.subscribe("$TASKAPI.>").done();

@@ -75,6 +75,7 @@ impl Status {
             signals: Vec::new(),
             blocked: None,
             deleted: false,
+            witness: Default::default(),
         }
     }
 }

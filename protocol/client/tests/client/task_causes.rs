@@ -1,0 +1,114 @@
+//! What an outcome says beside its payload: its run, and the children that have caused a failure.
+
+use crate::support::*;
+use crate::tasks::*;
+use ringbolt_client::tasks::{Failure, Job, OutputEvent, State, Task, TaskOptions, Wake, Worker};
+use ringbolt_client::*;
+
+#[derive(Debug)]
+struct Unpaid(Error);
+
+impl std::fmt::Display for Unpaid {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("the order is not paid")
+    }
+}
+
+impl std::error::Error for Unpaid {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(&self.0)
+    }
+}
+
+/// Returns the next step of a parent whose two children have failed with the same words.
+fn after_failed_children(worker: &Worker, job: Job) -> (Job, [Task; 2]) {
+    let children =
+        ["card", "stock"].map(|name| job.spawn_named(name, "work", "", &TaskOptions::new()).done());
+    job.end_step("", &Wake::new().children()).done();
+    for _ in &children {
+        take(worker).fail(Failure::reject("HTTP 502")).done();
+    }
+    (take(worker), children)
+}
+
+#[test]
+fn retry_repeats_only_the_children_that_have_ended_their_parent() {
+    type Handler = fn(&Job, &[Task; 2]) -> Failure;
+    let cases: [(Handler, [bool; 2]); 5] = [
+        (
+            |_, [card, _]| Failure::reject(format!("the bank is down too ({})", card.result().error())),
+            [false; 2],
+        ),
+        (|_, [card, _]| card.result().error().into(), [true, false]),
+        (
+            |_, [card, stock]| Unpaid([card, stock].map(|own| own.result().error())[1].clone()).into(),
+            [false, true],
+        ),
+        (|job, _| job.children().done()[0].result_json::<u8>().unwrap_err().into(), [true, false]),
+        (|_, children| Failure::reject("all failed").caused_by(children.iter().map(Task::id)), [true; 2]),
+    ];
+    for (number, (handler, is_repeated)) in cases.into_iter().enumerate() {
+        let (server, _client, tasks) = bus();
+        let (_, worker) = worker(&server, tasks::WorkerOptions { attempts: Some(1), ..slots(1) });
+        let parent = submit(&tasks, "order é");
+        let (job, children) = after_failed_children(&worker, take(&worker));
+        job.fail(handler(&job, &children)).done();
+        eventually(|| parent.status().done().state == State::Failed);
+        parent.retry().done();
+        while let job = take(&worker)
+            && job.parent().is_some()
+        {
+            job.complete("").done();
+        }
+        assert_eq!(children.map(|child| child.status().done().generation == 2), is_repeated, "{number}");
+    }
+}
+
+#[test]
+fn retry_repeats_all_failed_children_of_a_job_that_omits_causes() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    let parent = submit(&tasks, "order");
+    let job = take(&worker);
+    job.omit_causes();
+    let (job, children) = after_failed_children(&worker, job);
+    job.fail(Failure::reject("no")).done();
+    eventually(|| parent.status().done().state == State::Failed);
+    parent.retry().done();
+    eventually(|| children.iter().all(|child| child.status().done().generation == 2));
+}
+
+#[test]
+fn every_outcome_names_its_run() {
+    let (server, client, tasks) = bus();
+    let outcomes = client.subscribe("$JS.ACK.>").done();
+    let (_, worker) = worker(&server, slots(1));
+    let ends: [fn(Job); 5] = [
+        |job| job.complete("").done(),
+        |job| job.fail(Failure::reject("no")).done(),
+        |job| job.fail(Failure::retry("later").after(3600 * SECOND)).done(),
+        |job| job.end_step("", &Wake::new().signal("go")).done(),
+        |job| job.hand_back().done(),
+    ];
+    for (number, end) in ends.into_iter().enumerate() {
+        submit(&tasks, &number.to_string());
+        end(take(&worker));
+        // The server confirms a dead letter on the same subject.
+        let outcome = std::iter::repeat_with(|| next(&outcomes)).find(|own| own.reply.is_some()).unwrap();
+        assert!(outcome.headers.get("Nats-Task-Run").is_some(), "{outcome:?}");
+    }
+}
+
+#[test]
+fn viewer_gets_an_empty_start_if_the_winner_has_written_nothing() {
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    let task = submit(&tasks, "refund");
+    let job = take(&worker);
+    job.write("Your refund is appro").done();
+    job.fail(Failure::retry("lost").after(SECOND / 1000)).done();
+    take(&worker).complete("declined").done();
+    let output = task.output(None).unwrap();
+    let last = std::iter::from_fn(|| output.next().done()).last();
+    assert!(matches!(last, Some(OutputEvent::Start { attempt: 2, .. })), "{last:?}");
+}
