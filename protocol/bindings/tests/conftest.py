@@ -78,12 +78,12 @@ class Server:
         self.ports: dict[str, str] = {}
         self.process: subprocess.Popen[bytes] | None = None
 
-    def start(self, *flags: str, shards: int = 1, wait: str = "efficient") -> None:
+    def start(self, *flags: str, shards: int = 1, wait: str = "efficient", streams: str = "data") -> None:
         ports = self.directory / "ports"
         ports.unlink(missing_ok=True)
         listeners = [f"--{name}=127.0.0.1:0" for name in ("native", "admin")]
         listeners.append(f"--nats={self.stable if IS_PORTABLE else '127.0.0.1:0'}")
-        files = ["--native-unix=socket", "--streams-directory=data", "--ports-file=ports"]
+        files = ["--native-unix=socket", f"--streams-directory={streams}", "--ports-file=ports"]
         settings = [f"--shards={shards}", f"--wait={wait}", "--log=error"]
         command = [PROGRAM, *settings, *listeners, *files, *flags]
         self.process = process = subprocess.Popen(command, cwd=self.directory)

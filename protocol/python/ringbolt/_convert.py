@@ -7,7 +7,7 @@ import traceback
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from .errors import InvalidError
+from .errors import Error, InvalidError
 from .types import ConnectOptions, Payload, Readable
 
 # The extension copies what it is given, so large data crosses in pieces of this size.
@@ -86,6 +86,11 @@ def causes(error: BaseException) -> list[BaseException]:
         members = own.exceptions if isinstance(own, BaseExceptionGroup) else ()
         found += [cause for cause in (own.__cause__, *members) if cause is not None and cause not in found]
     return found
+
+
+def failed_tasks(error: BaseException) -> list[str]:
+    """The ids that an exception or its causes name. One that was merely being handled is no cause."""
+    return [printable(id) for cause in causes(error) if isinstance(cause, Error) for id in cause._tasks if id]
 
 
 def _nanoseconds(name: str, seconds: object) -> int:

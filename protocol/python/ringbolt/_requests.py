@@ -35,6 +35,7 @@ class Filter(NamedTuple):
     parent: str | None = None
     error: str | None = None
     since: datetime | float | None = None
+    id_prefix: str | None = None
 
     @property
     def since_time(self) -> float | None:
@@ -62,8 +63,10 @@ class Recurrence(NamedTuple):
 class Deletion(NamedTuple):
     cancel: bool
     timeout: float | None
+    erase: bool = False
 
     def checked(self) -> Self:
         flag("cancel", self.cancel)
+        flag("erase", self.erase)
         duration("timeout", self.timeout)
         return self

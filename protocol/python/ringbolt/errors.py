@@ -1,12 +1,25 @@
 """The exceptions of the client. All derive from Error."""
 
+from collections.abc import Iterable
+from typing import Protocol
+
 # The longest duration and the longest pause that the server accepts, in seconds.
 _CENTURY = 36_500 * 86_400
 _DAY = 86_400
 
 
+class _Child(Protocol):
+    """A Task or a TaskStatus."""
+
+    @property
+    def id(self) -> str: ...
+
+
 class Error(Exception):
     """An operation failed."""
+
+    # The tasks whose failure this is. If they are children of a handler that it ends, a retry repeats them.
+    _tasks: tuple[str, ...] = ()
 
 
 class InvalidError(Error, ValueError):
@@ -108,14 +121,28 @@ class _Interrupted(TaskCanceledError):
 
 
 class RejectTask(Error):
-    """A handler raises this to fail its task without further attempts."""
+    """A handler raises this to fail its task without further attempts.
+
+    A retry of the task repeats a failed child only if it is among `children`, or if its error is the
+    explicit cause, as in `raise RejectTask("not paid") from error`.
+    """
+
+    def __init__(self, *args: object, children: Iterable[_Child | str] = ()) -> None:
+        super().__init__(*args)
+        self._tasks = _ids(children)
 
 
 class RetryTask(Error):
-    """A handler raises this to fail its attempt. The next starts after `delay` seconds, or the backoff."""
+    """A handler raises this to fail its attempt. The next starts after `delay` seconds, or the backoff.
 
-    def __init__(self, description: str = "", delay: float | None = None) -> None:
+    `children` is as for RejectTask.
+    """
+
+    def __init__(
+        self, description: str = "", delay: float | None = None, *, children: Iterable[_Child | str] = ()
+    ) -> None:
         super().__init__(description)
+        self._tasks = _ids(children)
         self.delay = None if delay is None else _time_left("delay", delay, _CENTURY)
 
 
@@ -158,6 +185,12 @@ class TransferAbortedError(Error):
     def __init__(self, description: str, reason: str = "") -> None:
         super().__init__(description)
         self.reason = reason
+
+
+def _ids(children: Iterable[_Child | str]) -> tuple[str, ...]:
+    if isinstance(children, str):
+        raise TypeError("children must be a list of tasks, statuses or ids, not a str")
+    return tuple(child if isinstance(child, str) else child.id for child in children)
 
 
 def _time_left(name: str, seconds: float, longest: int) -> float:

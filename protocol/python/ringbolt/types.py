@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from os import PathLike
-from typing import Any, ClassVar, Literal, NotRequired, Protocol, Required, TypedDict
+from typing import Any, ClassVar, Literal, NotRequired, Protocol, Required, Self, TypedDict
 
 from ._values import decode
 from .errors import Error, InvalidError, NotFoundError, TaskCanceledError, TaskFailedError
@@ -542,6 +542,8 @@ class TaskFilter(TypedDict, total=False):
     error: str | None
     """Text that the task's error contains."""
     since: datetime | float | None
+    id_prefix: str | None
+    """The start of the ids. It must not be empty."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -641,11 +643,15 @@ class TaskStatus:
         """Parses the result. Raises TaskFailedError or TaskCanceledError if the task ended without one."""
         if self.deleted:
             raise NotFoundError("the task was deleted", 404)
-        if self.state == "failed":
+        if self.state in ("failed", "canceled"):
             description = f"task {self.id!r} failed: {self.error or self.reason}"
-            raise TaskFailedError(description, self.reason or "", self.error or "")
-        if self.state == "canceled":
-            raise TaskCanceledError(f"task {self.id!r} was canceled")
+            error = (
+                TaskFailedError(description, self.reason or "", self.error or "")
+                if self.state == "failed"
+                else TaskCanceledError(f"task {self.id!r} was canceled")
+            )
+            error._tasks = (self.id,)
+            raise error
         if self.result is None:
             raise InvalidError(f"this status of task {self.id!r} has no result; use Task.result_json()")
         return decode("result", self.result)
@@ -766,6 +772,22 @@ class TaskChanges:
     refused: dict[str, Error]
     skipped: dict[str, str] = field(default_factory=dict)
     """The children that were not retried, because their parent does not wait for them, with the reason."""
+    unreachable: list[str] = field(default_factory=list)
+    """The nodes that were down during an erasure. They erase when they return."""
+
+
+class Deleted(int):
+    """The number of deleted tasks.
+
+    `unreachable` has the nodes that were down during an erasure. They erase when they return.
+    """
+
+    unreachable: list[str]
+
+    def __new__(cls, count: int, unreachable: Sequence[str] = ()) -> Self:
+        deleted = super().__new__(cls, count)
+        deleted.unreachable = list(unreachable)
+        return deleted
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,12 +1,15 @@
 """Deletes a task or a tenant. The server does that in parts, each of which needs another request."""
 
 import asyncio
+import secrets
 
 from .._fields import Fields
 from .._requests import Deletion
-from ..errors import Error, UncertainError
+from ..errors import Error, InvalidError, UncertainError
+from ..types import Deleted
 from .link import Link
-from .requests import RETRY_SECONDS, Request, ask, is_transient, parse
+from .records import Document
+from .requests import RETRY_SECONDS, Request, ask, has_status, is_transient, needs_upgrade, parse
 
 # Without a timeout, a deletion may go on for this long after its last progress.
 STALLED_SECONDS = 300
@@ -14,7 +17,7 @@ STALLED_SECONDS = 300
 PART_SECONDS = 2
 
 
-async def delete(link: Link, capability: str | None, target: Fields, deletion: Deletion) -> int:
+async def delete(link: Link, capability: str | None, target: Fields, deletion: Deletion) -> Deleted:
     deleted = 0
     cursor = None
     obstacle = "the server has not answered"
@@ -24,10 +27,8 @@ async def delete(link: Link, capability: str | None, target: Fields, deletion: D
         ) as limit:
             while True:
                 fields = {**target, "Task-Cancel": "true" if deletion.cancel else None, "Task-Cursor": cursor}
-                request = Request("delete", capability, fields)
-                request.wait = PART_SECONDS
                 try:
-                    part = parse(await ask(link, request))
+                    part = await _ask_part(link, capability, fields, deletion.erase or None)
                 except Error as error:
                     # Only a deletion that has begun outlasts an outage.
                     if cursor is None or not is_transient(error):
@@ -37,7 +38,7 @@ async def delete(link: Link, capability: str | None, target: Fields, deletion: D
                     continue
                 deleted += int(part["deleted"])
                 if (cursor := part.get("cursor")) is None:
-                    return deleted
+                    return Deleted(deleted, part.get("unreachable", ()))
                 waiting = part.get("waiting")
                 obstacle = f"waiting: {waiting}" if waiting else "more is left"
                 if waiting and not part["deleted"]:
@@ -46,5 +47,29 @@ async def delete(link: Link, capability: str | None, target: Fields, deletion: D
                     limit.reschedule(link.loop.time() + STALLED_SECONDS)
     except TimeoutError:
         raise UncertainError(
-            f"the deletion is not finished, so repeat it ({deleted} deleted; {obstacle})"
+            "the deletion is not finished and may go on in the server, "
+            f"so repeat it ({deleted} deleted; {obstacle})"
         ) from None
+
+
+def no_task() -> Fields:
+    """A target with which a request deletes nothing."""
+    return {"Task-Id": secrets.token_hex(12)}
+
+
+async def check_erasure(link: Link, capability: str | None) -> None:
+    """Fails unless the server can erase, and changes nothing."""
+    await _ask_part(link, capability, no_task(), False)
+
+
+async def _ask_part(link: Link, capability: str | None, fields: Fields, erase: bool | None) -> Document:
+    flag = None if erase is None else str(erase).lower()
+    request = Request("delete", capability, {**fields, "Task-Erase": flag})
+    request.wait = PART_SECONDS
+    try:
+        return parse(await ask(link, request))
+    except Error as error:
+        is_unknown = isinstance(error, InvalidError) and "takes no header Task-Erase" in str(error)
+        if flag and (is_unknown or has_status(error, 501)):
+            raise needs_upgrade("erasing tasks", "0.6.0") from None
+        raise

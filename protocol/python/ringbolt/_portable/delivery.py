@@ -38,6 +38,8 @@ class Outcome(NamedTuple):
     is_success: bool
     data: bytes
     block: bytes = b""
+    # The children whose failure has ended the attempt, as the value of a header.
+    cause: str | None = None
 
 
 # Only frees the slot of a job that the server has stopped.
@@ -100,6 +102,7 @@ class Delivery:
         self.canceled = asyncio.Event()
         # The number and the content of the last chunk of output that the server has confirmed.
         self.last_chunk: tuple[int, bytes] | None = None
+        self.has_written = False
         # How many chunks of earlier attempts at this step precede the checkpoint that this one starts from.
         self.kept = 0
         # The handler has ended, though its outcome may still wait for its output to be stored.
@@ -182,6 +185,7 @@ class Delivery:
                 self._stop_as_gone()
 
     async def write(self, first: int, chunks: list[bytes]) -> Message:
+        self.has_written = True
         return await self.ask_in_run(lambda _: self._write_request(first, chunks))
 
     async def settle(self, outcome: Outcome) -> None:
@@ -189,7 +193,7 @@ class Delivery:
         if self.canceled.is_set():
             outcome = self._release
         elif self.last_chunk and outcome.block == RESULT:
-            # The reply subject does not tell the server which run's output belongs to the result.
+            # A server of version 0.5.0 learns only from this which run's output belongs to the result.
             block = header_block({"Ringbolt-Ack": "result", "Task-Run": self.message.headers["Task-Run"]})
             outcome = outcome._replace(block=block)
         start = self.link.loop.time()
@@ -206,7 +210,7 @@ class Delivery:
                     continue
                 # A job with a key may have been lost during that request.
                 if not self._is_lost:
-                    await self._exchange(subject, outcome.data, outcome.block)
+                    await self._exchange(subject, outcome.data, self._block_of(outcome))
                 return
             except InvalidError as error:
                 if outcome.is_success:
@@ -214,6 +218,8 @@ class Delivery:
                     outcome = rejection(f"cannot send the result: {error}")
                 elif outcome.block:
                     outcome = outcome._replace(block=b"")
+                elif outcome.cause:
+                    outcome = outcome._replace(cause=None)
                 else:
                     raise
             except Error as error:
@@ -257,6 +263,14 @@ class Delivery:
             finally:
                 self._requests.discard(limit)
             await asyncio.sleep(RETRY_SECONDS)
+
+    def _block_of(self, outcome: Outcome) -> bytes:
+        """Names the run, because the reply subject has only the number of the attempt, which can repeat."""
+        job = self.message if self.has_written else self._latest
+        more = header_block({"Nats-Task-Run": job.headers.get("Task-Run"), "Nats-Task-Cause": outcome.cause})
+        if not (outcome.block and more):
+            return outcome.block or more
+        return outcome.block.removesuffix(b"\r\n") + more.partition(b"\r\n")[2]
 
     def _write_request(self, first: int, chunks: list[bytes]) -> Request:
         fields = {

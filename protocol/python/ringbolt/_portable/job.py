@@ -3,11 +3,12 @@
 import asyncio
 from base64 import b64decode
 from functools import partial
+from itertools import accumulate
 from typing import cast
 from urllib.parse import unquote
 
 from .._children import NEEDS_NAME, ChildNames, child_id, inherit
-from .._fields import RESERVED_HEADERS, millis, payload, suspension_fields
+from .._fields import RESERVED_HEADERS, encode, millis, payload, suspension_fields
 from .._requests import Submission
 from ..errors import Error, InvalidError, RefusedError
 from ..types import Payload, Priority, Signal, Suspension, TaskStatus
@@ -19,6 +20,9 @@ from .runtime import Operation, operation
 from .task import Task, submission
 from .turns import Turns
 from .writer import Writer
+
+# The server takes no longer list of children.
+CAUSE_BYTES_MAX = 4096
 
 
 class Job:
@@ -32,6 +36,8 @@ class Job:
         # Replaces the handler's outcome.
         self._verdict: Outcome | None = None
         self._turns = Turns()
+        # The failed children of the last list.
+        self._failed: set[str] = set()
 
     async def resume(self) -> None:
         try:
@@ -149,6 +155,7 @@ class Job:
             "Task-Id": child.token,
             "Task-Parent": self._delivery.token,
             "Task-Parent-Capability": self.capability(),
+            "Nats-Task-Names-Cause": "true",
         }
         child_input = payload(data)
 
@@ -187,6 +194,7 @@ class Job:
             page = parse(await self._delivery.ask("children", {"Task-Cursor": cursor}))
             found += map(records.status, page.get("tasks", ()))
             if (cursor := page.get("cursor")) is None:
+                self._failed = {child.id for child in found if child.state == "failed" and not child.deleted}
                 return found
 
     def complete(self, data: Payload) -> Operation[None]:
@@ -198,16 +206,16 @@ class Job:
             raise InvalidError("suspending a task needs ringbolt 0.4.0 or later on every node")
         return self._end(Outcome(True, payload(state), header_block(fields)))
 
-    def fail(self, reason: str, detail: str, delay: float | None) -> Operation[None]:
-        return self._end(failure(reason, detail, delay))
+    def fail(self, reason: str, detail: str, delay: float | None, children: list[str]) -> Operation[None]:
+        return self._end(failure(reason, detail, delay)._replace(cause=self._cause(children)))
 
-    def reject(self, reason: str, detail: str) -> Operation[None]:
-        return self._end(rejection(reason, detail))
+    def reject(self, reason: str, detail: str, children: list[str]) -> Operation[None]:
+        return self._end(rejection(reason, detail)._replace(cause=self._cause(children)))
 
     def pause(self, reason: str, duration: float, tenant_only: bool) -> Operation[None]:
         if tenant_only and has_server_of_0_4(self.link):
             # That server would pause all tenants. So only this task waits, and its error says why.
-            return self.fail(f"{needs_upgrade('pausing a tenant')}: {reason}", "", duration)
+            return self.fail(f"{needs_upgrade('pausing a tenant')}: {reason}", "", duration, [])
         fields = {"Task-Pause": millis(duration, 1), "Task-Pause-Scope": "tenant" if tenant_only else None}
         return self._end(failure(reason)._replace(block=header_block(fields)))
 
@@ -237,6 +245,14 @@ class Job:
             )
             raise
         await self._delivery.owner.finish(self._delivery, self._verdict or outcome)
+
+    def _cause(self, children: list[str]) -> str | None:
+        """Names as many children as fit, or with * all failed ones of the last wait."""
+        tokens = sorted(map(encode, set(children)))
+        fitting = sum(size <= CAUSE_BYTES_MAX for size in accumulate(len(token) + 1 for token in tokens))
+        if fitting < len(tokens) and self._failed and self._failed.issubset(children):
+            return "*"
+        return " ".join(tokens[:fitting]) or None
 
     def _text(self, header: str) -> str | None:
         encoded = self._message.headers.get(header)

@@ -102,8 +102,8 @@ def needs_streams() -> ApiError:
     return api_error("tasks need streams: start the server with --streams-directory", 503, NOT_ENABLED)
 
 
-def needs_upgrade(feature: str) -> ApiError:
-    return api_error(f"{feature} needs ringbolt 0.5.0 or later on every node", 501)
+def needs_upgrade(feature: str, version: str = "0.5.0") -> ApiError:
+    return api_error(f"{feature} needs ringbolt {version} or later on every node", 501)
 
 
 def api_error(description: str, code: int, error_code: int = 0) -> ApiError:

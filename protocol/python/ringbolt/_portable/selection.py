@@ -7,12 +7,12 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
-from .._fields import token
+from .._fields import Fields, token
 from .._requests import Deletion, Filter
 from ..errors import Error, InvalidError
 from ..types import TaskChanges, TaskStatus
 from . import records
-from .deletion import delete
+from .deletion import check_erasure, delete, no_task
 from .link import Link
 from .requests import PRECONDITION_FAILED, Request, ask, has_status, is_transient, parse
 from .task import Task
@@ -36,13 +36,16 @@ async def select(link: Link, filter: Filter, limit: int = sys.maxsize) -> list[T
         "Task-Last-Error": "true" if error else None,
         "Task-Tenant": token("tenant", filter.tenant),
         "Task-Parent": token("id", filter.parent),
-        "Task-Limit": PAGE_TASKS_MAX if since or error else min(limit, PAGE_TASKS_MAX),
+        "Nats-Task-Id-Prefix": token("id prefix", filter.id_prefix),
+        "Task-Limit": PAGE_TASKS_MAX if since or error or filter.id_prefix else min(limit, PAGE_TASKS_MAX),
     }
     found: list[TaskStatus] = []
     while len(found) < limit:
         page = parse(await ask(link, Request("list", filter.capability, fields)))
         for task in map(records.status, page.get("tasks", ())):
-            if _has_error(task, error) and (task.finished or task.submitted or 0) >= since:
+            # An older server ignores the prefix.
+            has_prefix = task.id.startswith(filter.id_prefix or "")
+            if has_prefix and _has_error(task, error) and (task.finished or task.submitted or 0) >= since:
                 found.append(replace(task, errors=()) if task.errors else task)
         if page.get("cursor") is None:
             break
@@ -94,14 +97,33 @@ async def cancel_all(link: Link, filter: Filter) -> TaskChanges:
 
 
 async def delete_all(link: Link, filter: Filter, deletion: Deletion) -> TaskChanges:
+    def target(listed: TaskStatus) -> Fields:
+        return {"Task-Id": token("id", listed.id), "Task-Generation": listed.generation}
+
     async def remove(listed: TaskStatus) -> bool:
-        target = {"Task-Id": token("id", listed.id), "Task-Generation": listed.generation}
         # The count is 0 for a child that has gone with its parent.
-        await delete(link, listed.capability, target, deletion)
+        await delete(link, listed.capability, target(listed), deletion._replace(erase=False))
         return True
 
     _check_selects(filter)
-    return await _change_each(_rounds((await select(link, filter))[::-1]), remove)
+    rounds = _rounds((await select(link, filter))[::-1])
+    if not deletion.erase:
+        return await _change_each(rounds, remove)
+    # An erasure is slow, and covers all earlier deletions. So only the last deletion asks for one.
+    last = rounds[-1].pop() if rounds else None
+    capability = filter.capability or (last.capability if last else None)
+    await check_erasure(link, capability)
+    changes = await _change_each(rounds, remove)
+    erased = None
+    if last:
+        try:
+            erased = await delete(link, last.capability, target(last), deletion)
+            changes.changed.append(last.id)
+        except Error as error:
+            changes.refused[last.id] = error
+    if erased is None:
+        erased = await delete(link, capability, no_task(), deletion._replace(cancel=False))
+    return replace(changes, unreachable=erased.unreachable)
 
 
 def _rounds(found: list[TaskStatus]) -> list[list[TaskStatus]]:
@@ -143,7 +165,7 @@ def _without_frames(detail: str) -> str:
 
 def _check_selects(filter: Filter) -> None:
     if filter == Filter():
-        raise InvalidError("select the tasks by state, capability, tenant, parent, error or time")
+        raise InvalidError("select the tasks by state, capability, tenant, parent, id prefix, error or time")
 
 
 async def _change_each(

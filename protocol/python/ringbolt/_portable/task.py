@@ -24,6 +24,7 @@ from ..errors import (
 )
 from ..types import (
     CutReason,
+    Deleted,
     Inspection,
     OutputChunk,
     OutputCut,
@@ -191,7 +192,7 @@ class Task:
         return records.inspection(parse(await ask(self.link, request)))
 
     @operation
-    async def delete(self, deletion: Deletion) -> int:
+    async def delete(self, deletion: Deletion) -> Deleted:
         return await delete(self.link, self._capability, {"Task-Id": self.token}, deletion)
 
     @operation

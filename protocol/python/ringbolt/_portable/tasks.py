@@ -3,7 +3,7 @@
 from .._fields import check_text, choice, count, millis, token
 from .._requests import Deletion, Filter, Limits, Recurrence, Submission
 from ..errors import InvalidError, RefusedError
-from ..types import Overlap, Payload, QueueSettings, Schedule, TaskChanges, TaskStatus
+from ..types import Deleted, Overlap, Payload, QueueSettings, Schedule, TaskChanges, TaskStatus
 from . import records, selection, storage
 from .deletion import delete
 from .link import Link
@@ -71,7 +71,7 @@ class Tasks:
         return await selection.delete_all(self.link, filter, deletion)
 
     @operation
-    async def delete_tenant(self, tenant: str, capability: str | None, deletion: Deletion) -> int:
+    async def delete_tenant(self, tenant: str, capability: str | None, deletion: Deletion) -> Deleted:
         target = {"Task-Tenant": token("tenant", check_text("tenant", tenant))}
         return await delete(self.link, capability, target, deletion)
 

@@ -7,7 +7,7 @@ from functools import cached_property, partial
 from typing import Any, Unpack
 
 from .. import _native, _tracing
-from .._convert import causes, describe, printable, stack
+from .._convert import causes, describe, failed_tasks, printable, stack
 from .._lifetime import LOG
 from .._requests import Submission
 from .._values import decode, duration, encode, unix_time
@@ -176,7 +176,11 @@ class Job:
         return Task(self._runner, child)
 
     def children(self) -> list[TaskStatus]:
-        """Returns the children that the latest suspension for children covered, in the order of spawning."""
+        """Returns the children that the latest suspension for children covered, in the order of spawning.
+
+        To fail because of some, name them: `raise RejectTask("no sources", children=failed)`. A retry of this
+        task repeats only those.
+        """
         return self._runner.run(self._job.children())
 
     def _span(self) -> AbstractContextManager[None]:
@@ -198,11 +202,11 @@ class Job:
             raise RejectTask(describe(error)) from error
 
     def _fail(self, error: BaseException) -> _native.Operation[object]:
-        job = self._job
+        job, children = self._job, failed_tasks(error)
         if isinstance(error, RejectTask):
-            return job.reject(printable(str(error)), stack(error))
+            return job.reject(printable(str(error)), stack(error), children)
         if isinstance(error, RetryTask):
-            return job.fail(printable(str(error)), stack(error), error.delay)
+            return job.fail(printable(str(error)), stack(error), error.delay, children)
         if isinstance(error, RateLimited):
             return job.pause(printable(str(error)), error.duration, bool(error.tenant_only))
         if not (isinstance(error, TaskCanceledError) and job.is_canceled()):
@@ -211,10 +215,10 @@ class Job:
         for cause in causes(error):
             if cause is incurable:
                 reason = prefix + str(cause).removeprefix(prefix)
-                return job.reject(printable(reason), stack(error))
+                return job.reject(printable(reason), stack(error), children)
             if self._is_unparsed_signal(cause):
-                return job.reject(printable(str(cause)), stack(error))
-        return job.fail(describe(error), stack(error), None)
+                return job.reject(printable(str(cause)), stack(error), children)
+        return job.fail(describe(error), stack(error), None, children)
 
     def _is_unparsed_signal(self, error: BaseException) -> bool:
         """Each attempt would get the same signal, whereas the retry of a rejected task asks again."""

@@ -7,8 +7,18 @@ from typing import Any, TypeVar
 from .. import _native, _tracing
 from .._requests import Deletion, Submission
 from .._values import decode, encode, lifetime
-from ..errors import ApiError
-from ..types import Headers, Inspection, OutputChunk, OutputEvent, Question, TaskStatus, TaskUpdate, Value
+from ..errors import ApiError, TaskCanceledError, TaskFailedError
+from ..types import (
+    Deleted,
+    Headers,
+    Inspection,
+    OutputChunk,
+    OutputEvent,
+    Question,
+    TaskStatus,
+    TaskUpdate,
+    Value,
+)
 from ._runner import Runner
 
 T = TypeVar("T")
@@ -39,7 +49,11 @@ class Task:
 
     def result(self, timeout: float | None = None) -> bytes:
         """Waits for the final state. Raises TaskFailedError or TaskCanceledError if it has no result."""
-        return self._runner.run(self._task.result(timeout))
+        try:
+            return self._runner.run(self._task.result(timeout))
+        except (TaskFailedError, TaskCanceledError) as error:
+            error._tasks = (self.id,)
+            raise
 
     def result_json(self, timeout: float | None = None) -> Any:
         """Like result(), but parses the result. An empty one is None."""
@@ -98,13 +112,16 @@ class Task:
         """
         return self._runner.run(self._task.retry(lifetime(deadline)))
 
-    def delete(self, *, cancel: bool = False, timeout: float | None = None) -> int:
+    def delete(self, *, cancel: bool = False, erase: bool = False, timeout: float | None = None) -> Deleted:
         """Removes the task and its descendants with all their data, and returns how many there were.
 
         Unfinished tasks raise ApiError, unless `cancel` is set. UncertainError follows the `timeout`, or by
-        default five minutes without progress. Repeating the call is safe.
+        default five minutes without progress. The server may go on, and repeating the call is safe.
+
+        With `erase`, every node then overwrites all that the account has deleted, which takes seconds to
+        minutes. The number's `unreachable` names the nodes that are down. They erase when they return.
         """
-        return self._runner.run(self._task.delete(Deletion(cancel, timeout).checked()))
+        return self._runner.run(self._task.delete(Deletion(cancel, timeout, erase).checked()))
 
 
 def submit_traced(

@@ -10,6 +10,7 @@ from .._requests import Deletion, Filter, Limits, Recurrence, Submission
 from .._values import decode, duration, encode, flag
 from ..errors import InvalidError
 from ..types import (
+    Deleted,
     Headers,
     Overlap,
     Priority,
@@ -105,9 +106,14 @@ class Tasks:
         """Cancels the selected tasks. The selection must not be empty."""
         return self._runner.run(self._tasks.cancel_all(Filter(**selection)))
 
-    def delete_all(self, *, cancel: bool = False, **selection: Unpack[TaskFilter]) -> TaskChanges:
-        """Deletes each selected task as Task.delete() does. The selection must not be empty."""
-        deletion = Deletion(cancel, None).checked()
+    def delete_all(
+        self, *, cancel: bool = False, erase: bool = False, **selection: Unpack[TaskFilter]
+    ) -> TaskChanges:
+        """Deletes each selected task as Task.delete() does. The selection must not be empty.
+
+        With `erase`, it erases once at the end, also if no task matches or some were refused.
+        """
+        deletion = Deletion(cancel, None, erase).checked()
         # Otherwise a tenant that the caller has failed to look up would select the tasks of all tenants.
         for name, value in selection.items():
             if value is None:
@@ -119,11 +125,12 @@ class Tasks:
         tenant: str,
         *,
         cancel: bool = False,
+        erase: bool = False,
         capability: str | None = None,
         timeout: float | None = None,
-    ) -> int:
+    ) -> Deleted:
         """Like Task.delete(), for all tasks of a tenant. It also removes its schedules, limits and pauses."""
-        deletion = Deletion(cancel, timeout).checked()
+        deletion = Deletion(cancel, timeout, erase).checked()
         return self._runner.run(self._tasks.delete_tenant(tenant, capability, deletion))
 
     def configure(

@@ -1,5 +1,6 @@
 """One attempt at a fake task, behind the interface of the extension module's Job (../_native.pyi)."""
 
+from collections.abc import Collection
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal, NoReturn
@@ -36,6 +37,8 @@ class Run:
     progress: list[bytes] = field(default_factory=list)
     checkpoints: list[bytes] = field(default_factory=list)
     spawns: list["FakeTask"] = field(default_factory=list)
+    causes: list["FakeTask"] = field(default_factory=list)
+    """The children that a failure has named, and that a retry of the task would repeat."""
 
     def json(self) -> Any:
         """Parses the result. Without one, it raises InvalidError from the handler's exception."""
@@ -183,16 +186,16 @@ class Backend:
             self.run.suspension = suspension
         return done(None)
 
-    def fail(self, reason: str, _detail: str, _delay: float | None) -> Future[bool]:
-        return done(self._end("failed", reason))
+    def fail(self, reason: str, _detail: str, _delay: float | None, children: list[str]) -> Future[bool]:
+        return done(self._end("failed", reason, children))
 
-    def reject(self, reason: str, _detail: str) -> Future[bool]:
-        return done(self._end("rejected", reason))
+    def reject(self, reason: str, _detail: str, children: list[str]) -> Future[bool]:
+        return done(self._end("rejected", reason, children))
 
     def pause(self, reason: str, _duration: float, _tenant_only: bool) -> Future[bool]:
         return done(self._end("paused", reason))
 
-    def _end(self, outcome: Outcome, reason: str | None = None) -> bool:
+    def _end(self, outcome: Outcome, reason: str | None = None, children: Collection[str] = ()) -> bool:
         """Returns whether this outcome counts."""
         if self.is_canceled():
             self.run.outcome = "canceled"
@@ -200,6 +203,7 @@ class Backend:
             self.run.outcome, self.run.reason = "rejected", NEEDS_NAME
         else:
             self.run.outcome, self.run.reason = outcome, reason and one_line(reason)
+            self.run.causes = [child for child in self._task.children if child.id in children]
         return self.run.outcome == outcome
 
     def _check_running(self) -> None:

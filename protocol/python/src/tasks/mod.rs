@@ -119,7 +119,7 @@ impl Tasks {
     ) -> PyResult<Operation> {
         let deletion = options::deletion(deletion)?;
         Operation::on(&self.0, |tasks| async move {
-            tasks.delete_tenant(&tenant, capability.as_deref(), &deletion).await
+            tasks.delete_tenant_with_report(&tenant, capability.as_deref(), &deletion).await.map(PyRecord)
         })
     }
 
@@ -240,7 +240,7 @@ impl Task {
 
     fn delete(&self, deletion: &Bound<'_, PyAny>) -> PyResult<Operation> {
         let deletion = options::deletion(deletion)?;
-        Operation::on(&self.0, |task| async move { task.delete(&deletion).await })
+        Operation::on(&self.0, |task| async move { task.delete_with_report(&deletion).await.map(PyRecord) })
     }
 
     fn wait_for_signal(&self) -> PyResult<Operation> {

@@ -37,6 +37,7 @@ pub fn filter(object: &Object<'_>) -> PyResult<Filter> {
     filter.capability = field(object, intern!(py, "capability"))?;
     filter.tenant = field(object, intern!(py, "tenant"))?;
     filter.parent = field(object, intern!(py, "parent"))?;
+    filter.id_prefix = field(object, intern!(py, "id_prefix"))?;
     filter.error = field(object, intern!(py, "error"))?;
     filter.since = time(object, intern!(py, "since_time"))?;
     match field::<Option<String>>(object, intern!(py, "state"))? {
@@ -73,6 +74,7 @@ pub fn deletion(object: &Object<'_>) -> PyResult<Deletion> {
     let py = object.py();
     let mut deletion = Deletion::new();
     deletion.cancel = field(object, intern!(py, "cancel"))?;
+    deletion.erase = field(object, intern!(py, "erase"))?;
     deletion.timeout = duration(object, intern!(py, "timeout"))?;
     Ok(deletion)
 }

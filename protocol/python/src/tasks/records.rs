@@ -5,8 +5,8 @@ use pyo3::prelude::*;
 use pyo3::types::{IntoPyDict, PyDict, PyList, PyTuple};
 use ringbolt_client::Error;
 use ringbolt_client::tasks::{
-    Attempt, AttemptError, Blocked, Changes, Inspection, OutputEvent, Pause, Question, Schedule, Settings,
-    Signal, Status, TakenSignal, TenantLimits, Waiting,
+    Attempt, AttemptError, Blocked, Changes, Deleted, Inspection, OutputEvent, Pause, Question, Schedule,
+    Settings, Signal, Status, TakenSignal, TenantLimits, Waiting,
 };
 use std::time::SystemTime;
 
@@ -159,7 +159,13 @@ impl Record for Changes {
             refused.set_item(id, exception(types.py(), &error)?)?;
         }
         let skipped = self.skipped.into_py_dict(types.py())?;
-        types.call_method1("TaskChanges", (self.changed, self.unchanged, refused, skipped))
+        types.call_method1("TaskChanges", (self.changed, self.unchanged, refused, skipped, self.unreachable))
+    }
+}
+
+impl Record for Deleted {
+    fn build<'py>(self, types: &Types<'py>) -> PyResult<Bound<'py, PyAny>> {
+        types.call_method1("Deleted", (self.count, self.unreachable))
     }
 }
 

@@ -184,16 +184,16 @@ impl Job {
         Operation::on(&self.0, |job| async move { job.complete(result).await })
     }
 
-    fn fail(&self, reason: &str, detail: &str, delay: Time) -> PyResult<Operation> {
-        let mut failure = Failure::retry(reason).with_detail(detail);
+    fn fail(&self, reason: &str, detail: &str, delay: Time, children: Vec<String>) -> PyResult<Operation> {
+        let mut failure = Failure::retry(reason).with_detail(detail).caused_by(children);
         if let Some(delay) = optional_seconds("delay", delay)? {
             failure = failure.after(delay);
         }
         Operation::on(&self.0, |job| async move { job.fail(failure).await })
     }
 
-    fn reject(&self, reason: &str, detail: &str) -> PyResult<Operation> {
-        let failure = Failure::reject(reason).with_detail(detail);
+    fn reject(&self, reason: &str, detail: &str, children: Vec<String>) -> PyResult<Operation> {
+        let failure = Failure::reject(reason).with_detail(detail).caused_by(children);
         Operation::on(&self.0, |job| async move { job.fail(failure).await })
     }
 }
