@@ -36,7 +36,7 @@ export type {
 export type { GatherOptions, RequestOptions } from "./requests.js";
 export type { Capability, TypedHandler } from "./tasks/capability.js";
 export type { Child, SpawnOptions } from "./tasks/children.js";
-export type { DeleteOptions } from "./tasks/deletion.js";
+export type { DeleteOptions, EraseOptions, Erasure } from "./tasks/deletion.js";
 export type { TaskCodecs } from "./tasks/format.js";
 export type { Inspection, TakenSignal } from "./tasks/inspection.js";
 export type { Job, Received, TypedJob } from "./tasks/job.js";

@@ -93,7 +93,10 @@ export class TaskCanceledError extends RingboltError {
     share(this, "TaskCanceledError");
   }
 
-  constructor() {
+  constructor(
+    /** The id of the task. */
+    readonly id?: string,
+  ) {
     super("canceled", "the task was canceled");
   }
 }
@@ -111,7 +114,10 @@ export class StaleAnswer extends RingboltError {
   }
 }
 
-/** Thrown by a handler to fail its job without further attempts. */
+/**
+ * Thrown by a handler to fail its job without further attempts. A retry of a task repeats only the failed
+ * children that the `cause` of its exception names: a child's error, a `Child`, or an array of these.
+ */
 export class Reject extends Error {
   override name = "Reject";
 

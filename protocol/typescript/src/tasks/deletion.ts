@@ -1,13 +1,15 @@
 // Deletes a task or a tenant, with one request after another until the server says that all is gone.
 
+import { nuid } from "@nats-io/nats-core";
 import { checkChoice } from "../core/checks.js";
 import { hasStatus, isTransient, RingboltError } from "../core/errors.js";
 import { OutgoingHeaders } from "../core/header-block.js";
 import { type Limit, RETRY_DELAY, type WaitOptions, within } from "../core/time.js";
-import type { Name } from "./names.js";
+import { Name } from "./names.js";
 import { BUSY, type Request, type Requester } from "./requester.js";
 
 const FEATURE = "deleting tasks";
+const ERASURE = { addition: "erasing tasks", version: "0.6.0" };
 /** How long a deletion without a timeout may make no progress. */
 const STALL_TIME = 300_000;
 
@@ -16,13 +18,33 @@ export interface DeleteOptions extends WaitOptions {
   cancel?: boolean | undefined;
 }
 
+export interface EraseOptions extends DeleteOptions {
+  /**
+   * Then overwrites, on every node, all that the account has deleted so far. That takes seconds to minutes,
+   * and needs version 0.6.0.
+   */
+  erase: true;
+}
+
+/** The options of a deletion that may erase. */
+export type MayErase = DeleteOptions & { erase?: boolean | undefined };
+
+/** What a deletion with `erase` returns. */
+export interface Erasure {
+  /** The number of tasks. */
+  deleted: number;
+  /** The nodes that are down. They erase when they return. */
+  unreachable: string[];
+}
+
 /** It has an id or a tenant. */
 interface Deletion {
   id?: Name;
   generation?: number;
   tenant?: Name;
   capability: string | undefined;
-  cancel: boolean | undefined;
+  cancel?: boolean | undefined;
+  erase?: boolean | undefined;
 }
 
 interface Page {
@@ -30,22 +52,51 @@ interface Page {
   /** Present until the deletion is finished. */
   cursor?: string;
   waiting?: string;
+  unreachable?: string[];
 }
 
-export async function deleteTasks(requester: Requester, deletion: Deletion, limit: Limit): Promise<number> {
-  const { id, generation, tenant, capability, cancel } = deletion;
-  checkChoice("cancel", cancel, [true, false]);
-  const headers = new OutgoingHeaders()
-    .put("Task-Id", id?.token)
-    .put("Task-Generation", generation?.toString())
-    .put("Task-Tenant", tenant?.token)
-    .put("Task-Cancel", cancel ? "true" : undefined);
+/** Fails unless the server can erase, and changes nothing. */
+export async function checkErasure(
+  requester: Requester,
+  capability: string | undefined,
+  limit: Limit,
+): Promise<void> {
+  const headers = new OutgoingHeaders().put("Task-Id", nuid.next()).put("Task-Erase", "false");
   const request: Request = {
     verb: "delete",
     capability,
     headers: () => headers,
     retry: "always",
-    addition: FEATURE,
+    ...ERASURE,
+  };
+  await requester.require(FEATURE, request, limit);
+}
+
+/** Erases what the account has deleted so far. It deletes nothing, because no task has a random id. */
+export function eraseDeleted(
+  requester: Requester,
+  capability: string | undefined,
+  limit: Limit,
+): Promise<Erasure> {
+  return deleteTasks(requester, { id: new Name("id", nuid.next()), capability, erase: true }, limit);
+}
+
+export async function deleteTasks(requester: Requester, deletion: Deletion, limit: Limit): Promise<Erasure> {
+  const { id, generation, tenant, capability, cancel, erase } = deletion;
+  checkChoice("erase", erase, [true, false]);
+  checkChoice("cancel", cancel, [true, false]);
+  const headers = new OutgoingHeaders()
+    .put("Task-Id", id?.token)
+    .put("Task-Generation", generation?.toString())
+    .put("Task-Tenant", tenant?.token)
+    .put("Task-Cancel", cancel ? "true" : undefined)
+    .put("Task-Erase", erase ? "true" : undefined);
+  const request: Request = {
+    verb: "delete",
+    capability,
+    headers: () => headers,
+    retry: "always",
+    ...(erase ? ERASURE : { addition: FEATURE }),
   };
   const renew = (): Limit => (limit.end === undefined ? within(STALL_TIME, limit) : limit);
   let patience = renew();
@@ -55,7 +106,7 @@ export async function deleteTasks(requester: Requester, deletion: Deletion, limi
     for (;;) {
       const page = (await requester.require(FEATURE, request, patience)).message.json<Page>();
       count += page.deleted;
-      if (page.cursor === undefined) return count;
+      if (page.cursor === undefined) return { deleted: count, unreachable: page.unreachable ?? [] };
       last = page;
       headers.put("Task-Cursor", page.cursor);
       // The cursor names the deletion, and so never changes. A server that waits for nothing is searching.
@@ -66,7 +117,7 @@ export async function deleteTasks(requester: Requester, deletion: Deletion, limi
     // The requester repeats these until the time is over.
     if (!last || !(isTransient(cause) || hasStatus(cause, BUSY))) throw cause;
     const waiting = last.waiting === undefined ? "" : `; it waits for: ${last.waiting}`;
-    const text = `the deletion is unfinished after ${count} tasks, so repeat it${waiting}`;
+    const text = `the deletion is unfinished after ${count} tasks and may go on, so repeat it${waiting}`;
     throw new RingboltError("timeout", text, { cause });
   }
 }

@@ -175,7 +175,10 @@ export class BaseJob<Saved, State, Signal> extends Content {
     return new TypedTask(this.#run.operations, formats, target, receipt);
   }
 
-  /** The children that the latest wait for children covered, in order, optionally of one capability. */
+  /**
+   * The children that the latest wait for children covered, in order, optionally of one capability. To fail
+   * because of some, name them: `new Reject("no sources", { cause: failed })`. A retry repeats only those.
+   */
   children(capability?: string): Promise<Child[]>;
   children<I, R, S, G>(capability: Capability<I, R, S, G>): Promise<Child<R>[]>;
   async children(capability?: string | Capability): Promise<Child<unknown>[]> {

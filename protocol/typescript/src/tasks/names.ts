@@ -30,7 +30,7 @@ export function isReservedHeader(name: string): boolean {
   return /^(task|nats|ringbolt)-/i.test(name);
 }
 
-type Kind = "id" | "key" | "tenant" | "parent" | "signal" | "signal's id" | "schedule";
+type Kind = "id" | "key" | "tenant" | "parent" | "signal" | "signal's id" | "schedule" | "idPrefix";
 
 /** Checks and encodes an option. */
 export function tokenOf(kind: Kind, text: string | undefined): string | undefined {

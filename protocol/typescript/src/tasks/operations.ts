@@ -257,5 +257,5 @@ function endingOf({ message, headers }: Reply): Ending | undefined {
 
 export function resultOf(id: Name, { result, reason, error }: Ending): Content {
   if (result) return result;
-  throw reason ? new TaskFailedError(reason, error, id.text) : new TaskCanceledError();
+  throw reason ? new TaskFailedError(reason, error, id.text) : new TaskCanceledError(id.text);
 }

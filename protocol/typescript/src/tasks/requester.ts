@@ -15,7 +15,7 @@ const LEAF_WAIT_TIME = 5000;
 /** How long a cluster that had an older node is not asked again. */
 const OLDER_TIME = 3000;
 
-/** How version 0.4.0 refuses a verb, a header or a state that it does not know. */
+/** How an older server refuses a verb, a header or a state that it does not know. */
 const UNKNOWN = /^(the verb|Task-State) must be |^(this request|configure) takes no header /;
 
 const INVALID = 400;
@@ -55,6 +55,8 @@ export interface Request {
   isPatient?: boolean;
   /** Names what the request needs of version 0.5.0, if anything. An older server then makes it fail. */
   addition?: string | undefined;
+  /** The version that has the addition, if it is a later one. */
+  version?: string | undefined;
 }
 
 export interface Reply {
@@ -95,7 +97,7 @@ export class Requester {
     } catch (error) {
       if (!hasStatus(error, INVALID) || !UNKNOWN.test(describe(error))) throw error;
     }
-    throw needsUpgrade(addition, "0.5.0");
+    throw needsUpgrade(addition, request.version ?? "0.5.0");
   }
 
   async #send(request: Request, callerLimit: Limit): Promise<Reply | undefined> {

@@ -48,6 +48,8 @@ export class Run {
   resumed: Resumed | undefined;
   writer: Writer | undefined;
   hasSuspension = false;
+  /** The last answer of `children`. */
+  listed: Child[] = [];
   #headers: MsgHdrs | undefined;
   #childIds: ChildIds | undefined;
   /** Of checkpoints and spawns. */
@@ -181,6 +183,7 @@ export class Run {
       found.push(...page.tasks.map(parseChild));
       cursor = page.cursor;
     } while (cursor !== undefined);
+    this.listed = [...found];
     return found;
   }
 
@@ -192,6 +195,7 @@ export class Run {
 
   #newWriter(): Writer {
     this.requireToken("job.write");
+    this.delivery.hasWritten = true;
     const bytesMax = this.operations.connection.payloadBytesMax - HEADER_BYTES;
     return new Writer(
       (headers, data) => this.#ask("write", headers, data),

@@ -3,8 +3,8 @@
 import { checkChoice } from "../core/checks.js";
 import { describe, hasCode, hasStatus, invalid, PRECONDITION_FAILED } from "../core/errors.js";
 import { OutgoingHeaders } from "../core/header-block.js";
-import type { Limit } from "../core/time.js";
-import { deleteTasks } from "./deletion.js";
+import { ignore, type Limit } from "../core/time.js";
+import { checkErasure, deleteTasks, eraseDeleted, type MayErase } from "./deletion.js";
 import { checkCapability, Name, tokenOf } from "./names.js";
 import type { Operations, Target } from "./operations.js";
 import type { Request } from "./requester.js";
@@ -29,9 +29,11 @@ export interface Filter {
   tenant?: string | undefined;
   /** The id of a task, for its children. */
   parent?: string | undefined;
+  /** The start of the ids. It must not be empty. */
+  idPrefix?: string | undefined;
 }
 
-export const FILTERS = ["state", "capability", "tenant", "parent"] as const;
+export const FILTERS = ["state", "capability", "tenant", "parent", "idPrefix"] as const;
 
 /** The ids of the tasks that matched. */
 export interface BulkOutcome {
@@ -99,17 +101,43 @@ export class Selection {
     });
   }
 
-  async delete(cancel: boolean | undefined): Promise<BulkOutcome> {
+  async delete({ cancel, erase }: MayErase): Promise<BulkOutcome> {
+    checkChoice("erase", erase, [true, false]);
     checkChoice("cancel", cancel, [true, false]);
     // Otherwise a tenant that the caller has failed to look up would select the tasks of all tenants.
     const unset = FILTERS.find((name) => name in this.filter && this.filter[name] === undefined);
     if (unset) throw invalid(`cannot select tasks to delete by an undefined ${unset}; give or omit it`);
-    const listed = await this.#select([this.filter.state]);
     // Parents go first, and take their descendants along.
-    return this.#change(byDepth(listed), async (target, { generation }) => {
+    const rounds = byDepth(await this.#select([this.filter.state]));
+    if (erase) return this.#erase(rounds, cancel);
+    return this.#change(rounds, async (target, { generation }) => {
       await deleteTasks(this.operations.requester, { ...target, generation, cancel }, this.limit);
       return true;
     });
+  }
+
+  /** An erasure is slow, and covers all earlier deletions. So only the last deletion asks for one. */
+  async #erase(rounds: TaskStatus[][], cancel?: boolean): Promise<BulkOutcome & { unreachable: string[] }> {
+    const { requester } = this.operations;
+    const last = rounds.at(-1)?.pop();
+    const capability = this.filter.capability ?? last?.capability;
+    await checkErasure(requester, capability, this.limit);
+    let unreachable: string[] | undefined;
+    let outcome: BulkOutcome;
+    try {
+      outcome = await this.#change([...rounds, last ? [last] : []], async (target, listed) => {
+        const deletion = { ...target, generation: listed.generation, cancel, erase: listed === last };
+        const report = await deleteTasks(requester, deletion, this.limit);
+        if (deletion.erase) unreachable = report.unreachable;
+        return true;
+      });
+    } catch (error) {
+      // Some tasks may be gone. The caller learns of the first error, and repeats the call.
+      await eraseDeleted(requester, capability, this.limit).catch(ignore);
+      throw error;
+    }
+    unreachable ??= (await eraseDeleted(requester, capability, this.limit)).unreachable;
+    return { ...outcome, unreachable };
   }
 
   get #isFiltered(): boolean {
@@ -153,17 +181,20 @@ export class Selection {
 
   /** Newest first. */
   async *#pages(state: Filter["state"], count: number): AsyncGenerator<TaskStatus[]> {
-    const { capability, tenant, parent } = this.filter;
+    const { capability, tenant, parent, idPrefix } = this.filter;
     const headers = new OutgoingHeaders()
       .put("Task-State", state)
       .put("Task-Tenant", tokenOf("tenant", tenant))
-      .put("Task-Parent", tokenOf("parent", parent));
+      .put("Task-Parent", tokenOf("parent", parent))
+      .put("Nats-Task-Id-Prefix", tokenOf("idPrefix", idPrefix));
     const addition = state === "asking" ? "the state asking" : undefined;
     const request: Request = { verb: "list", capability, headers: () => headers, retry: "always", addition };
     for (let left = count; left > 0;) {
-      headers.put("Task-Limit", String(Math.min(left, PAGE_TASKS_MAX)));
+      headers.put("Task-Limit", String(idPrefix ? PAGE_TASKS_MAX : Math.min(left, PAGE_TASKS_MAX)));
       const reply = await this.operations.requester.require("selecting tasks", request, this.limit);
-      const { tasks, cursor } = reply.message.json<{ tasks: StatusJson[]; cursor?: string }>();
+      const { tasks: page, cursor } = reply.message.json<{ tasks: StatusJson[]; cursor?: string }>();
+      // An older server ignores the prefix.
+      const tasks = page.filter(({ id }) => id.startsWith(idPrefix ?? "")).slice(0, left);
       yield tasks.map((json) => ({ ...parseStatus(json), result: undefined }));
       if (cursor === undefined) return;
       headers.put("Task-Cursor", cursor);

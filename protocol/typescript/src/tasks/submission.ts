@@ -121,6 +121,7 @@ export class Submission {
       .put("Task-Parent", this.parent?.id.token)
       .put("Task-Parent-Capability", this.parent?.capability)
       .put("Nats-Task-Parent-Run", this.parent?.runToken())
+      .put("Nats-Task-Names-Cause", this.parent && "true")
       .put("Task-After", this.predecessor?.token)
       .put("Task-Start", this.start?.toISOString())
       .putDuration("Task-Delay", this.delay)

@@ -10,7 +10,13 @@ import { numberHeader } from "../core/headers.js";
 import { Mailbox } from "../core/mailbox.js";
 import { Content } from "../core/payload.js";
 import { ignore, type Limit, limitOf, type WaitOptions } from "../core/time.js";
-import { type DeleteOptions, deleteTasks } from "./deletion.js";
+import {
+  type DeleteOptions,
+  deleteTasks,
+  type EraseOptions,
+  type Erasure,
+  type MayErase,
+} from "./deletion.js";
 import type { Format } from "./format.js";
 import { inspect, type Inspection } from "./inspection.js";
 import { Name, tokenOf } from "./names.js";
@@ -134,14 +140,20 @@ export class TypedTask<Result, Signal = unknown> {
     return inspect(this.#operations.requester, target, limitOf(options));
   }
 
+  /** Deletes the task, and then overwrites the deleted data on every node. */
+  delete(options: EraseOptions): Promise<Erasure>;
   /**
    * Removes the task and its descendants for good, with their input, output and dead letters, and frees their
    * ids. Returns how many there were. It waits as long as the deletion makes progress, and 5 minutes without.
    */
-  async delete(options: DeleteOptions = {}): Promise<number> {
-    const limit = limitOf(options, ["cancel"]);
-    const deletion = { id: this.#target.id, capability: this.#capability, cancel: options.cancel };
-    return deleteTasks(this.#operations.requester, deletion, limit);
+  delete(options?: DeleteOptions): Promise<number>;
+  delete(options: MayErase): Promise<number | Erasure>;
+  async delete(options: MayErase = {}): Promise<number | Erasure> {
+    const limit = limitOf(options, ["cancel", "erase"]);
+    const { cancel, erase } = options;
+    const deletion = { id: this.#target.id, capability: this.#capability, cancel, erase };
+    const report = await deleteTasks(this.#operations.requester, deletion, limit);
+    return erase ? report : report.deleted;
   }
 
   /**

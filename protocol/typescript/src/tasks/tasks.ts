@@ -8,7 +8,13 @@ import type { Content } from "../core/payload.js";
 import { limitOf, type WaitOptions } from "../core/time.js";
 import type { Worker } from "../workers/member.js";
 import { Capability } from "./capability.js";
-import { type DeleteOptions, deleteTasks } from "./deletion.js";
+import {
+  type DeleteOptions,
+  deleteTasks,
+  type EraseOptions,
+  type Erasure,
+  type MayErase,
+} from "./deletion.js";
 import { formatsOf, RAW_FORMATS, type TaskCodecs } from "./format.js";
 import { Job } from "./job.js";
 import {
@@ -101,19 +107,28 @@ export class Tasks {
     return new Selection(this.#operations, options, limitOf(options, FILTERS)).cancel();
   }
 
+  /** Erases once after the deletions, also if no task matches or some were skipped. */
+  deleteAll(options: Filter & EraseOptions): Promise<BulkOutcome & Pick<Erasure, "unreachable">>;
   /** Deletes each matching task as `Task.delete` does, and skips those for which that is refused. */
-  async deleteAll(options: Filter & DeleteOptions): Promise<BulkOutcome> {
-    const limit = limitOf(options, [...FILTERS, "cancel"]);
-    return new Selection(this.#operations, options, limit).delete(options.cancel);
+  deleteAll(options: Filter & DeleteOptions): Promise<BulkOutcome>;
+  deleteAll(options: Filter & MayErase): Promise<BulkOutcome & Partial<Pick<Erasure, "unreachable">>>;
+  async deleteAll(options: Filter & MayErase): Promise<BulkOutcome> {
+    const limit = limitOf(options, [...FILTERS, "cancel", "erase"]);
+    return new Selection(this.#operations, options, limit).delete(options);
   }
 
+  /** Deletes a tenant, and then overwrites the deleted data on every node. */
+  deleteTenant(tenant: string, options: EraseOptions & GetOptions): Promise<Erasure>;
   /** Deletes a tenant's tasks as `Task.delete` does, and also its schedules, limits and pauses. */
-  async deleteTenant(tenant: string, options: DeleteOptions & GetOptions = {}): Promise<number> {
-    const limit = limitOf(options, ["cancel", "capability"]);
-    const { capability, cancel } = options;
+  deleteTenant(tenant: string, options?: DeleteOptions & GetOptions): Promise<number>;
+  deleteTenant(tenant: string, options: MayErase & GetOptions): Promise<number | Erasure>;
+  async deleteTenant(tenant: string, options: MayErase & GetOptions = {}): Promise<number | Erasure> {
+    const limit = limitOf(options, ["cancel", "erase", "capability"]);
+    const { capability, cancel, erase } = options;
     if (capability !== undefined) checkCapability(capability);
-    const deletion = { tenant: new Name("tenant", tenant), capability, cancel };
-    return deleteTasks(this.#operations.requester, deletion, limit);
+    const deletion = { tenant: new Name("tenant", tenant), capability, cancel, erase };
+    const report = await deleteTasks(this.#operations.requester, deletion, limit);
+    return erase ? report : report.deleted;
   }
 
   /**

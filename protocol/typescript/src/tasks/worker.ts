@@ -9,6 +9,7 @@ import { ignore, type Limit, limitOf, type WaitOptions } from "../core/time.js";
 import { type Outcome, resultOfRun } from "../workers/acks.js";
 import { type Assignment, DEFAULT_WAIT, type Delivery } from "../workers/delivery.js";
 import { CONCURRENCY_MAX, Member, type Role, type Worker } from "../workers/member.js";
+import { causeHeader } from "./causes.js";
 import type { Format } from "./format.js";
 import { rejectingIncurable } from "./incurable.js";
 import type { Job } from "./job.js";
@@ -138,6 +139,7 @@ export class TaskAssignment implements Assignment {
       answer = await this.handling.handle(run);
     } catch (error) {
       await run.finish()?.catch(ignore);
+      run.delivery.cause = causeHeader(error, run.listed);
       throw rejectingIncurable(error);
     }
     await run.finish();

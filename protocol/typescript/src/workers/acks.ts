@@ -52,7 +52,7 @@ export function success(result?: Uint8Array): Outcome {
     : { isSuccess: true, data: "+ACK" };
 }
 
-/** A result that names its run, with which the server then lets the task's output end. */
+/** A result that names its run, with which a server of version 0.5.0 lets the task's output end. */
 export function resultOfRun(data: Uint8Array, runToken: string | undefined): Outcome {
   const headers = new OutgoingHeaders().put("Ringbolt-Ack", "result").put("Task-Run", runToken);
   return { isSuccess: true, data, headers };

@@ -23,6 +23,7 @@ import {
   type Reporter,
   RingboltError,
 } from "../core/errors.js";
+import { OutgoingHeaders } from "../core/header-block.js";
 import { after, ATTEMPT_TIME, ignore, type Limit, RETRY_DELAY, within } from "../core/time.js";
 import {
   type AckSubject,
@@ -84,6 +85,9 @@ export class Delivery {
   latest: Assignment;
   /** Repeats the last chunk of the output that this run has stored. */
   lastWrite: Outgoing | undefined;
+  hasWritten = false;
+  /** The children whose failure has ended the handler, as the value of a header. */
+  cause: string | undefined;
   /** The handler has ended, though its outcome may still wait for its output to be stored. */
   hasHandlerEnded = false;
   readonly #arrival = performance.now();
@@ -248,7 +252,7 @@ export class Delivery {
           await this.#giveWayIfOverwritten(this.lastWrite);
           if (this.#isOutdated(subject)) continue;
         }
-        await connection.request({ subject, data, headers }, {}, ATTEMPT_TIME);
+        await connection.request({ subject, data, headers: this.#namingRun(headers) }, {}, ATTEMPT_TIME);
         return;
       } catch (error) {
         if (hasStatus(error, GONE)) {
@@ -287,6 +291,17 @@ export class Delivery {
   dispose(): void {
     this.due = Infinity;
     for (const cleanUp of this.#cleanUps.splice(0)) cleanUp();
+  }
+
+  /** The subject of an outcome has only the number of the attempt, which can repeat. */
+  #namingRun(headers: Outgoing["headers"]): Outgoing["headers"] {
+    const { runToken } = this.hasWritten ? this.assignment : this.latest;
+    if (runToken === undefined || this.#context.connection.isOlderThan(4)) return headers;
+    const named = new OutgoingHeaders()
+      .put("Nats-Task-Run", runToken)
+      .put("Nats-Task-Cause", this.#replacement ? undefined : this.cause);
+    for (const [name, values] of headers ?? []) named.headers.set(name, values);
+    return named;
   }
 
   /** Repeats a write, to learn whether viewers follow a later run, which a result would cut short. */

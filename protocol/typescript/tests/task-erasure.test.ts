@@ -1,0 +1,160 @@
+// Erasure, prefixes of ids, and what an outcome says about its run and its cause.
+
+import assert from "node:assert/strict";
+import { headers as natsHeaders, type NatsConnection } from "@nats-io/transport-node";
+import { type Job, Reject, Retry } from "ringbolt";
+import { start } from "./support/servers.js";
+import { eventually, test } from "./support/waiting.js";
+
+/** A page of a server that ignores the prefix. */
+const PAGE = { tasks: ["a:2", "other", "a:1"].map((id) => ({ id, capability: "work", state: "failed" })) };
+const NOTHING = { deleted: 0 };
+const ERASED = { deleted: 1, unreachable: ["n2"] };
+
+/** On a server without streams, answers requests with these bodies or statuses, and notes their headers. */
+function script(nc: NatsConnection, answers: (object | number)[], names: string[]): string[] {
+  const requests: string[] = [];
+  nc.subscribe("$TASKAPI.>", {
+    callback: (_, request) => {
+      const answer = answers.shift();
+      requests.push(names.map((name) => request.headers?.get(name)).join(" "));
+      const isRefusal = typeof answer === "number";
+      const headers = isRefusal ? natsHeaders(answer, "Scripted") : natsHeaders();
+      headers.set("Task-State", "completed");
+      const error = { code: answer, description: "this request takes no header Task-Erase" };
+      request.respond(JSON.stringify(isRefusal ? { error } : answer), { headers });
+    },
+  });
+  return requests;
+}
+
+test("one person of a tenant is found and erased", async (t) => {
+  const { tasks } = (await start(t)).bus;
+  for (const id of ["å b:1", "å b:2", "å bo:1", "x å b:1"]) await tasks.submit("a", "", { id, tenant: "t" });
+  const idPrefix = "å b:";
+  const ids = async (limit: number): Promise<string[]> =>
+    (await tasks.list({ idPrefix, limit })).map(({ id }) => id);
+  assert.deepEqual([await ids(9), await ids(1)], [["å b:1", "å b:2"], ["å b:2"]]);
+  for (const empty of ["", undefined]) {
+    await assert.rejects(tasks.deleteAll({ tenant: "t", idPrefix: empty, cancel: true }), {
+      code: "invalid",
+    });
+  }
+  await assert.rejects(tasks.deleteTenant("t", { erase: "no" as never }), { code: "invalid" });
+  assert.equal((await tasks.deleteAll({ idPrefix, erase: true })).skipped.length, 2);
+  for (const count of [2, 0]) {
+    const { changed, unreachable } = await tasks.deleteAll({ idPrefix, cancel: true, erase: true });
+    assert.deepEqual([changed.length, unreachable], [count, []]);
+  }
+  const one = { deleted: 1, unreachable: [] };
+  assert.deepEqual(await (await tasks.get("å bo:1")).delete({ cancel: true, erase: true }), one);
+  assert.deepEqual(await tasks.deleteTenant("t", { cancel: true, erase: true }), one);
+});
+
+for (const [name, answers, expected] of [
+  ["deleted", [PAGE, NOTHING, NOTHING, ERASED], ["a%3A2 ", "a%3A1 true"]],
+  ["refused", [PAGE, NOTHING, NOTHING, 412, ERASED], ["a%3A2 ", "a%3A1 true", "random true"]],
+  ["empty", [{ tasks: [] }, NOTHING, ERASED], ["random true"]],
+] as const) {
+  test(`a selection that is ${name} is erased once`, async (t) => {
+    const { nc, bus } = await start(t, []);
+    const requests = script(nc, [...answers], ["Task-Id", "Task-Erase"]);
+    assert.deepEqual((await bus.tasks.deleteAll({ idPrefix: "a:", erase: true })).unreachable, ["n2"]);
+    assert.deepEqual(
+      requests.map((text) => text.replace(/^\w{22}/, "random")),
+      [" ", "random false", ...expected],
+    );
+  });
+}
+
+for (const status of [400, 501]) {
+  test(`after status ${status} from an older server, nothing is deleted that should be erased`, async (t) => {
+    const { nc, bus } = await start(t, []);
+    const requests = script(nc, [PAGE, status, status], ["Task-Erase"]);
+    const refusal = { code: "unsupported", message: /erasing tasks needs ringbolt 0\.6\.0/ };
+    await assert.rejects(bus.tasks.deleteAll({ tenant: "t", erase: true }), refusal);
+    await assert.rejects(bus.tasks.deleteTenant("t", { erase: true }), refusal);
+    assert.deepEqual(requests, ["", "false", "true"]);
+  });
+}
+
+test("a submission is repeated under its id after status 503", async (t) => {
+  const { nc, bus } = await start(t, []);
+  const requests = script(nc, [503, {}, 503, {}], ["Task-Id"]);
+  await bus.tasks.submit("a", "", { id: "x" });
+  await bus.tasks.call("a", "", { id: "y" });
+  assert.deepEqual(requests, ["x", "x", "y", "y"]);
+});
+
+async function awaitChild(job: Job, name: string): Promise<unknown> {
+  return (await job.spawn("part", "", { name })).result();
+}
+
+const ENDS: [string, (job: Job) => Promise<unknown>, string[]][] = [
+  ["its own words", () => Promise.reject(new Reject("the bank is down")), []],
+  ["a child's error", (job) => awaitChild(job, "stock"), ["stock"]],
+  [
+    "a wrapped error",
+    (job) => awaitChild(job, "stock").catch((cause: unknown) => Promise.reject(new Error("no", { cause }))),
+    ["stock"],
+  ],
+  [
+    "an aggregate",
+    (job) => Promise.any([awaitChild(job, "card"), awaitChild(job, "stock")]),
+    ["card", "stock"],
+  ],
+  [
+    "a list of children",
+    async (job) => Promise.reject(new Reject("all failed", { cause: await job.children() })),
+    ["card", "stock"],
+  ],
+];
+
+for (const [name, end, repeated] of ENDS) {
+  test(`a retry repeats the children that a failure with ${name} has named`, async (t) => {
+    const { tasks } = (await start(t)).bus;
+    let isRetried = false;
+    await tasks.work("part", () => Promise.reject(new Reject("HTTP 502")));
+    const order = async (job: Job): Promise<string> => {
+      for (const child of ["card", "stock"]) await awaitChild(job, child).catch(String);
+      if (!isRetried) await end(job);
+      return "";
+    };
+    await tasks.work("order", order, { attempts: 1 });
+    const task = await tasks.submit("order", "", { id: "é" });
+    await assert.rejects(task.result(), { code: "failed" });
+    isRetried = true;
+    await task.retry();
+    await task.result();
+    const children = await tasks.list({ parent: "é" });
+    assert.deepEqual(
+      children.filter(({ generation }) => generation === 2).map(({ id }) => id),
+      repeated.map((child) => `é-1-${child}`),
+    );
+  });
+}
+
+test("every outcome names its run, and a long list of causes is the last wait", async (t) => {
+  const { server, bus } = await start(t);
+  const { nc } = await server.connect();
+  const seen: [boolean, string][] = [];
+  nc.subscribe("$JS.ACK.>", {
+    callback: (_, { headers }) => {
+      if (headers) seen.push([headers.has("Nats-Task-Run"), headers.get("Nats-Task-Cause")]);
+    },
+  });
+  await nc.flush();
+  await bus.tasks.work("a", async (job) => {
+    if (job.string() === "part") throw new Reject();
+    if (job.woken) throw new Retry("failed", { delay: 3_600_000, cause: await job.children() });
+    if (job.string() !== "whole") return undefined;
+    for (let index = 0; index < 30; index++) {
+      await job.spawn("a", "part", { name: String(index).padStart(150, "0") });
+    }
+    return job.suspend("", { children: true });
+  });
+  await bus.tasks.call("a");
+  await bus.tasks.submit("a", "whole");
+  await eventually(() => seen.length === 33);
+  assert.deepEqual(seen, [...Array.from({ length: 32 }, () => [true, ""]), [true, "*"]]);
+});
