@@ -112,7 +112,8 @@ struct Delete {
     /// Cancels the task and its descendants if they are unfinished. Otherwise that is an error.
     #[serde(default)]
     cancel: bool,
-    /// Also overwrites the deleted data on the disks, which can take minutes.
+    /// Also overwrites the deleted data on the disks, which can take minutes. To repeat that once the task
+    /// is gone, give its capability.
     #[serde(default)]
     erase: bool,
     /// How long the deletion may take: 30 by default, at most 600.

@@ -81,7 +81,8 @@ async def deletion(mcp: Client) -> None:
         await fails("is empty", mcp, "task_get", capability="deploy", **{name: ""})
     await fails("412", mcp, "task_delete", id="b")
     assert await call(mcp, "task_delete", id="b", cancel=True) == {"deleted": 1}
-    assert await call(mcp, "task_delete", id="b", erase=True) == {"deleted": 0, "unreachable": []}
+    erased = await call(mcp, "task_delete", id="b", capability="deploy", erase=True)
+    assert erased == {"deleted": 0, "unreachable": []}
     assert (await call(mcp, "task_get", id="a"))["payload"] == "AHOY"
 
 

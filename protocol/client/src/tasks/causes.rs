@@ -4,13 +4,12 @@
 //! child's error that its handler has received. Among equal texts, the latest counts.
 
 use super::names;
-use super::status::{State, Status};
 use crate::client::lock;
 use crate::error::{Error, Result};
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 
 /// The server takes no longer list.
 const HEADER_BYTES_MAX: usize = 4096;
@@ -35,7 +34,7 @@ pub enum Cause {
 pub struct Received {
     /// By an error's text: the child's id, and the count of unrelated errors at that time.
     errors: BTreeMap<String, (String, u64)>,
-    /// The children without a result in the last list.
+    /// The failed children in the last list.
     failed: Vec<String>,
 }
 
@@ -61,11 +60,10 @@ impl Witness {
         outcome
     }
 
-    pub fn see_list(&self, children: &mut [Status]) {
-        children.iter_mut().for_each(|child| child.witness = self.clone());
-        let failed = children.iter().filter(|child| child.state == State::Failed && !child.deleted);
+    /// Notes the ids of the failed children in a list that the handler has read.
+    pub fn see_list(&self, failed: Vec<String>) {
         if let Some(own) = &self.0 {
-            lock(own).failed = failed.map(|child| child.id.clone()).collect();
+            lock(own).failed = failed;
         }
     }
 
@@ -122,34 +120,6 @@ impl std::fmt::Debug for Witness {
 }
 
 fn unrelated(text: &str) -> &'static AtomicU64 {
-    &UNRELATED[BuildHasherDefault::<DefaultHasher>::default().hash_one(text) as usize % UNRELATED.len()]
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn equal_errors_name_the_latest_child_and_none_after_an_unrelated_task() {
-        let error = Error::TaskFailed { reason: "exhausted".into(), error: "HTTP 502".into() };
-        let job = Witness::new();
-        let named = |reason: &str| job.resolve(reason, &Cause::Sources(Vec::new())).header();
-        for id in ["card", "bank é"] {
-            job.see::<()>(id, Err(error.clone())).unwrap_err();
-        }
-        assert_eq!(named(&error.to_string()).as_deref(), Some("bank%20%C3%A9"));
-        assert_eq!(named(&format!("the bank is down, after: {error}")), None);
-        Witness::default().see::<()>("other", Err(error.clone())).unwrap_err();
-        assert_eq!(named(&error.to_string()), None);
-    }
-
-    #[test]
-    fn long_list_stands_for_the_last_wait_only_if_it_has_all_of_its_failures() {
-        let ids = Vec::from_iter((0..1000).map(|number| format!("child-{number}")));
-        let job =
-            Witness(Some(Arc::new(Mutex::new(Received { failed: ids.clone(), ..Received::default() }))));
-        let named = |ids: &[String]| job.resolve("", &Cause::Children(ids.to_vec())).header().unwrap();
-        assert_eq!(named(&ids), "*");
-        assert!((4000..=HEADER_BYTES_MAX).contains(&named(&ids[1..]).len()));
-    }
+    static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    &UNRELATED[HASHER.hash_one(text) as usize % UNRELATED.len()]
 }

@@ -9,7 +9,7 @@ use super::list::Page;
 use super::names::{self, Name};
 use super::options::TaskOptions;
 use super::request::PRECONDITION_FAILED;
-use super::status::{Status, parse_json};
+use super::status::{State, Status, parse_json};
 use super::submit::existing_state;
 use super::task::Task;
 use crate::client::lock;
@@ -97,11 +97,12 @@ impl Job {
             };
             let page: Page = parse_json(&delivery.ask(crew, request).await?)?;
             for child in page.tasks {
-                children.push(child.into_status()?);
+                children.push(Status { witness: self.witness().clone(), ..child.into_status()? });
             }
             cursor = page.cursor;
             if cursor.is_none() {
-                self.witness().see_list(&mut children);
+                let failed = children.iter().filter(|child| child.state == State::Failed && !child.deleted);
+                self.witness().see_list(failed.map(|child| child.id.clone()).collect());
                 return Ok(children);
             }
         }

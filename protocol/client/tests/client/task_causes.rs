@@ -78,6 +78,53 @@ fn retry_repeats_all_failed_children_of_a_job_that_omits_causes() {
     eventually(|| children.iter().all(|child| child.status().done().generation == 2));
 }
 
+/// Fails the attempt, and returns the children that the worker has named.
+fn named(client: &Client, job: &Job, failure: Failure) -> Option<String> {
+    let outcomes = client.subscribe("$JS.ACK.>").done();
+    job.fail(failure.after(SECOND / 1000)).done();
+    let outcome = std::iter::repeat_with(|| next(&outcomes)).find(|own| own.payload.starts_with(b"-NAK"));
+    outcome.unwrap().headers.get("Nats-Task-Cause").map(str::to_owned)
+}
+
+#[test]
+fn fallback_that_fails_in_the_same_words_does_not_name_the_child_that_it_has_replaced() {
+    let (server, client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(2));
+    submit(&tasks, "é");
+    let fail = |task: Task| {
+        if task.status().done().state != State::Failed {
+            take(&worker).fail(Failure::reject("no funds")).done();
+        }
+        task.result().error()
+    };
+    let job = take(&worker);
+    let child = |job: &Job, name| fail(job.spawn_named(name, "work", "", &TaskOptions::new()).done());
+    child(&job, "card");
+    assert_eq!(named(&client, &job, Unpaid(child(&job, "bank")).into()).as_deref(), Some("%C3%A9-1-bank"));
+    let job = take(&worker);
+    child(&job, "card");
+    assert_eq!(named(&client, &job, fail(submit(&tasks, "no child")).into()), None);
+}
+
+#[test]
+fn long_list_of_causes_stands_for_the_last_wait_only_if_it_has_all_of_its_failures() {
+    let (server, client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    submit(&tasks, "a");
+    let job = take(&worker);
+    for number in 0..30 {
+        job.spawn_named(&format!("{number:0150}"), "work", "", &TaskOptions::new()).done();
+    }
+    job.end_step("", &Wake::new().children()).done();
+    (0..30).for_each(|_| take(&worker).fail(Failure::reject("no")).done());
+    let [all, most] = [0, 1].map(|skipped| {
+        let job = take(&worker);
+        let ids = job.children().done().into_iter().skip(skipped).map(|child| child.id);
+        named(&client, &job, Failure::retry("failed").caused_by(ids)).unwrap()
+    });
+    assert_eq!((&*all, most.split(' ').count()), ("*", 26));
+}
+
 #[test]
 fn every_outcome_names_its_run() {
     let (server, client, tasks) = bus();
