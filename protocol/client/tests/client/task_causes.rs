@@ -2,7 +2,7 @@
 
 use crate::support::*;
 use crate::tasks::*;
-use ringbolt_client::tasks::{Failure, Job, OutputEvent, State, Task, TaskOptions, Wake, Worker};
+use ringbolt_client::tasks::{Failure, Job, OutputEvent, State, Status, Task, TaskOptions, Wake, Worker};
 use ringbolt_client::*;
 
 #[derive(Debug)]
@@ -33,26 +33,22 @@ fn after_failed_children(worker: &Worker, job: Job) -> (Job, [Task; 2]) {
 
 #[test]
 fn retry_repeats_only_the_children_that_have_ended_their_parent() {
-    type Handler = fn(&Job, &[Task; 2]) -> Failure;
-    let cases: [(Handler, [bool; 2]); 5] = [
-        (
-            |_, [card, _]| Failure::reject(format!("the bank is down too ({})", card.result().error())),
-            [false; 2],
-        ),
-        (|_, [card, _]| card.result().error().into(), [true, false]),
-        (
-            |_, [card, stock]| Unpaid([card, stock].map(|own| own.result().error())[1].clone()).into(),
-            [false, true],
-        ),
-        (|job, _| job.children().done()[0].result_json::<u8>().unwrap_err().into(), [true, false]),
-        (|_, children| Failure::reject("all failed").caused_by(children.iter().map(Task::id)), [true; 2]),
+    type Handler = fn(&[Status]) -> Failure;
+    fn error(child: &Status) -> Error {
+        child.result_json::<u8>().unwrap_err()
+    }
+    let cases: [(Handler, [bool; 2]); 4] = [
+        (|own| Failure::reject(format!("the bank is down too ({})", error(&own[0]))), [false; 2]),
+        (|own| error(&own[0]).into(), [true, false]),
+        (|own| Unpaid([error(&own[0]), error(&own[1])][1].clone()).into(), [false, true]),
+        (|own| Failure::reject("all failed").caused_by(own.iter().map(|child| &child.id)), [true; 2]),
     ];
     for (number, (handler, is_repeated)) in cases.into_iter().enumerate() {
         let (server, _client, tasks) = bus();
         let (_, worker) = worker(&server, tasks::WorkerOptions { attempts: Some(1), ..slots(1) });
         let parent = submit(&tasks, "order é");
         let (job, children) = after_failed_children(&worker, take(&worker));
-        job.fail(handler(&job, &children)).done();
+        job.fail(handler(&job.children().done())).done();
         eventually(|| parent.status().done().state == State::Failed);
         parent.retry().done();
         while let job = take(&worker)
