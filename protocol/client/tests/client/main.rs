@@ -19,6 +19,7 @@ mod support;
 mod task_causes;
 mod task_customers;
 mod task_erasure;
+mod task_erasure_files;
 mod task_faults;
 mod task_limits;
 mod task_output;
