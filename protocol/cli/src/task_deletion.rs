@@ -89,6 +89,7 @@ impl Delete {
     }
 
     /// Stops at the first error. An erasure covers all earlier deletions, so only the last asks for one.
+    /// An id without a task asks too, because only an erasure looks for the descendants of an expired task.
     async fn delete_named(&self, named: &[Task], tasks: &Tasks, out: Output) -> Result {
         let (capability, erase) = (self.selectors.capability.as_deref(), self.flags.erase);
         let erases_several = erase && named.len() > 1;
@@ -98,7 +99,11 @@ impl Delete {
         let (mut deleted, mut unreachable) = (0, Vec::new());
         for (index, task) in named.iter().enumerate() {
             let options = self.flags.options().erase(erase && index + 1 == named.len());
-            let error = match task.delete_with_report(&options).await {
+            let mut result = task.delete_with_report(&options).await;
+            if erase && !options.erase && result.as_ref().is_ok_and(|report| report.count == 0) {
+                result = task.delete_with_report(&options.erase(true)).await;
+            }
+            let error = match result {
                 Ok(report) => {
                     deleted += report.count;
                     unreachable = report.unreachable;

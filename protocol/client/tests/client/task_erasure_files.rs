@@ -31,8 +31,9 @@ fn traces(node: &Server, tenant: &str) -> Vec<PathBuf> {
     files_with(&node.directory.path().join("data"), tenant)
 }
 
-/// The tenant's name is in each id, input, chunk, state, question, result and error. A third of its tasks ask.
-fn populate(client: &Client, tenant: &str) {
+/// The tenant's name is in each id, input, chunk, state, question, result and error. A third of its tasks
+/// ask.
+fn populate(client: &Client, tenant: &'static str) {
     let tasks = client.tasks();
     let worker = tasks.worker_with("work", &slots(1), &Default::default()).done();
     for number in 0..TASKS {

@@ -40,8 +40,8 @@ impl Features {
     /// Nodes report their stalled shards, so healthy groups do without ticks.
     pub const STEADY_GROUPS: Features = Features(1 << 12);
 
-    /// Deletions log marks, queues withhold their jobs, and nodes overwrite the bytes of deleted tasks. Queues
-    /// report where their jobs come from and which run has started or ended each.
+    /// Deletions log marks, queues withhold their jobs, and nodes overwrite the bytes of deleted tasks.
+    /// Queues report where their jobs come from and which run has started or ended each.
     pub const TASK_ERASURE: Features = Features(1 << 13);
 
     const NAMES: [(Features, &str); 14] = [

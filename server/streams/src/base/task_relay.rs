@@ -66,7 +66,8 @@ pub enum Body {
     Scrubbed,
 }
 
-/// Has a node overwrite what the streams of an account's tasks have removed. It is answered once that is done.
+/// Has a node overwrite what the streams of an account's tasks have removed. It is answered once that is
+/// done.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ScrubPoll {
     pub account: String,

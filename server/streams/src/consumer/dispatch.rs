@@ -29,8 +29,8 @@ pub struct History {
     pub is_reported: bool,
     /// Set once the job's task has ended: how often its dead letter has been sent.
     pub dead_letter_attempts: Option<u8>,
-    /// What the worker of a task has named with the last failure: its run, and the hashes of the children that
-    /// have caused it.
+    /// What the worker of a task has named with the last failure: its run, and the hashes of the children
+    /// that have caused it.
     pub run: Option<Run>,
     pub causes: Vec<u64>,
 }

@@ -138,7 +138,7 @@ impl Consumer {
         if self.has_task_ended(sequence) {
             self.advance_past(sequence);
             self.settle_task_job(sequence, origin, turn);
-        } else if self.postpone_last_attempt(sequence, turn) {
+        } else if self.delay_if_withheld(sequence, turn) || self.postpone_last_attempt(sequence, turn) {
             self.has_progress_changed = true;
         } else if self.has_reached_max_deliver(sequence) && !self.lanes().unsent.contains(sequence) {
             self.redeliver_or_give_up(sequence, origin, turn);

@@ -137,14 +137,21 @@ impl Consumer {
 
     /// Keeps a job from starting, and frees no key and no slot. The order to drop it follows.
     pub fn withhold_task_job(&mut self, sequence: u64, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
-        let Some(pending) = self.progress.pending.get(&sequence) else {
-            return self.drop_task_job(sequence, false, origin, turn);
-        };
-        let is_dead = pending.death.is_some();
-        let group = self.group();
-        if !is_dead && !group.is_in_flight(sequence) && !group.outcomes.contains_key(&sequence) {
+        if !self.progress.pending.contains_key(&sequence) || self.progress.is_deferred(sequence) {
+            self.drop_task_job(sequence, false, origin, turn);
+        } else if let Some(tasks) = self.tasks_mut() {
+            tasks.withheld.insert(sequence);
+        }
+    }
+
+    /// Call this for a job that is chosen for delivery. Returns whether it waits instead.
+    pub(super) fn delay_if_withheld(&mut self, sequence: u64, turn: &Turn<'_>) -> bool {
+        let is_withheld = self.tasks().is_some_and(|tasks| tasks.withheld.contains(sequence))
+            && self.progress.pending.contains_key(&sequence);
+        if is_withheld {
             self.progress.delay(sequence, WITHHELD_NANOS, turn.clock);
         }
+        is_withheld
     }
 
     /// Ends a job whose task needs it no more. With `has_outcome`, the task has ended with the job's outcome.

@@ -70,6 +70,8 @@ pub struct TaskJobs {
     pub(super) relayed: Sequences,
     /// The jobs that are not settled although their tasks have ended.
     pub(super) ended: Sequences,
+    /// The jobs that get no further delivery, because their tasks are about to be canceled.
+    pub(super) withheld: Sequences,
     /// The jobs whose last attempt waits for another worker.
     pub(super) postponed: Sequences,
     /// The jobs about which another cluster was asked, and those that wait for its answer.
@@ -81,8 +83,8 @@ pub struct TaskJobs {
     pub(super) inherited_end: u64,
     /// Until this monotonic time, dead letters are sent only once.
     pub(super) lacks_dead_letters_until: u64,
-    /// The queue delivers nothing until this monotonic time. It is held while it may not know which tasks have
-    /// ended.
+    /// The queue delivers nothing until this monotonic time. It is held while it may not know which tasks
+    /// have ended.
     pub held_until: Option<u64>,
     /// This cluster has the records of the tasks, so outcomes go there.
     pub has_ledger: bool,
@@ -117,6 +119,7 @@ impl TaskJobs {
         let sets = [
             &self.relayed,
             &self.ended,
+            &self.withheld,
             &self.postponed,
             &self.asked,
             &self.unanswered,
@@ -158,6 +161,7 @@ impl TaskJobs {
     pub(super) fn forget(&mut self, sequence: u64) {
         self.relayed.remove(sequence);
         self.ended.remove(sequence);
+        self.withheld.remove(sequence);
         self.postponed.remove(sequence);
         self.asked.remove(sequence);
         self.unanswered.remove(sequence);

@@ -38,8 +38,9 @@ pub struct Engine {
     pub bindings: BTreeSet<(String, String, StreamId, usize)>,
     /// See [`crate::Streams::set_blocked`].
     pub blocked: BTreeMap<StreamId, u8>,
-    /// By account, the token of the last erasure of tasks for which this shard has scrubbed its volumes.
-    pub task_scrubs: BTreeMap<String, u64>,
+    /// By account, the token of the last erasure of tasks for which this shard has scrubbed its volumes, and
+    /// the number of that scrub on each volume.
+    pub task_scrubs: BTreeMap<String, (u64, Vec<(u16, u64)>)>,
     pub reads: ReadQueue,
     pub cache: Cache,
     pub cluster: ClusterState,

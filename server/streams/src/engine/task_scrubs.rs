@@ -1,8 +1,8 @@
 //! A node's part in the erasure of deleted tasks.
 //!
-//! The ledger repeats one poll until the node answers it. The poll visits every shard, and each takes the next
-//! step that it finds missing, so a restart or a lost message needs no special case. A shard scrubs all of its
-//! volumes, because the bytes may be those of a stream or a replica that no longer exists.
+//! The ledger repeats one poll until the node answers it. The poll visits every shard, and each takes the
+//! next step that it finds missing, so a restart or a lost message needs no special case. A shard scrubs all
+//! of its volumes, because the bytes may be those of a stream or a replica that no longer exists.
 
 use super::state::Engine;
 use super::tasks::is_stream_of_tasks;
@@ -38,13 +38,16 @@ impl Engine {
         turn.budget.charge(self.streams.len());
         let mut is_done = true;
         let mut lacking = Vec::new();
-        for (stream, _) in self.streams.values() {
+        for (&id, (stream, _)) in &mut self.streams {
             let machine = &stream.machine;
             let name = &*machine.config.name;
             let has_tasks = is_stream_of_tasks(name) || [STREAM, LETTER_STREAM].contains(&name);
             if has_tasks && stream.account() == poll.account && stream.is_on_disk() {
                 is_done &= machine.messages.erasing.is_empty() && !machine.is_deleted;
                 lacking.extend((!machine.has_erased(poll.token)).then(|| name.to_owned()));
+                if stream.machine.messages.retry_erasures() {
+                    self.scheduler.wake(id);
+                }
             }
         }
         for name in &lacking {
@@ -54,10 +57,17 @@ impl Engine {
     }
 
     fn has_scrubbed(&mut self, poll: &ScrubPoll, now: u64) -> bool {
-        if self.task_scrubs.insert(poll.account.clone(), poll.token) != Some(poll.token) {
-            self.volumes.values_mut().for_each(|volume| volume.scrub.request(now));
+        let (token, scrubs) = self.task_scrubs.entry(poll.account.clone()).or_default();
+        if std::mem::replace(token, poll.token) != poll.token {
+            scrubs.clear();
+            for (&number, volume) in &mut self.volumes {
+                scrubs.push((number, volume.scrub.next_number()));
+                volume.scrub.request(now);
+            }
         }
-        self.volumes.values().all(|volume| !volume.scrub.needs_scrub_at_start())
+        scrubs
+            .iter()
+            .all(|(volume, scrub)| self.volumes.get(volume).is_none_or(|it| it.scrub.has_finished(*scrub)))
     }
 
     fn tell_of_scrub(&mut self, poll: &ScrubPoll, stream: &str, body: Body, turn: &mut Turn<'_>) {

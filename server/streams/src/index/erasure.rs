@@ -49,6 +49,11 @@ impl Messages {
         self.erasing_from = 0;
     }
 
+    /// Has the chunks whose reads have failed rewritten again. Returns whether there are any.
+    pub fn retry_erasures(&mut self) -> bool {
+        std::mem::take(&mut self.erasing_from) > 0 && !self.erasing.is_empty()
+    }
+
     /// Schedules the overwriting of every removed message.
     pub fn erase_all_removed(&mut self, budget: &mut Budget) {
         if !self.chunks.is_durable {

@@ -29,8 +29,8 @@ use crate::index::tally::Tally;
 const LOST_SHOWN_MAX: usize = 1024;
 /// An entry of [`Counters::positions`], with a name of the usual length.
 const BOOKMARK_BYTES: usize = 160;
-/// The bookmark whose sequence counts the secure erases of a replicated stream. `created` has the token of the
-/// last `Command::EraseRemoved`.
+/// The bookmark whose sequence counts the secure erases of a replicated stream. `created` has the token of
+/// the last `Command::EraseRemoved`.
 pub(super) const ERASURES: &str = " erasures";
 /// The bookmark that stands in for [`Handover::examined`] in a restored work queue, whose copiers have new
 /// ids. Its sequence is the lowest of theirs.

@@ -71,6 +71,8 @@ pub struct Scrub {
     /// The time of the oldest request that no scrub has started on.
     requested_at: Option<u64>,
     started_at: Option<u64>,
+    /// The scrubs that have ended since the server started.
+    finished: u64,
     /// The next scrub does not start before this time, unless the server is stopping.
     cooldown_until: u64,
     /// Set once the server is stopping: when the scrub is suspended.
@@ -99,6 +101,17 @@ fn block_start(offset: u64) -> u64 {
 impl Scrub {
     pub fn request(&mut self, now: u64) {
         self.requested_at.get_or_insert(now);
+    }
+
+    /// The number of the scrub that serves a request which is made now.
+    pub fn next_number(&self) -> u64 {
+        self.finished + 1 + u64::from(self.started_at.is_some())
+    }
+
+    /// Whether the scrub with this number has overwritten all dead bytes. Later ones may be under way.
+    pub fn has_finished(&self, number: u64) -> bool {
+        // A scrub whose checkpoint has failed is merged with the next.
+        (self.finished >= number || !self.is_active()) && !self.is_incomplete
     }
 
     /// Whether files that the volume discards now may hold erased data.
@@ -288,6 +301,7 @@ impl Scrub {
         }
         let is_done = !self.awaits_checkpoint && self.log.is_empty() && self.files.is_empty();
         if let Some(started_at) = self.started_at.take_if(|_| is_done) {
+            self.finished += 1;
             // The cooldown leaves most of the disk's time to the streams, even if erasures are frequent.
             self.cooldown_until = now + (4 * (now - started_at)).min(60 * SECOND);
         }

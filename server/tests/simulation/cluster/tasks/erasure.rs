@@ -105,3 +105,24 @@ fn an_erasure_also_overwrites_what_plain_deletions_and_replaced_streams_have_lef
         }
     }
 }
+
+#[test]
+fn an_erasure_ends_while_a_stream_keeps_erasing_messages() {
+    for mut fleet in Fleet::each(2) {
+        let fleet = &mut fleet;
+        prepare(fleet);
+        let mut ticket = fleet.send("$TASKAPI.delete", &ERASE, "");
+        for round in 0.. {
+            assert!(round < 20_000, "the erasure does not end");
+            let sequence = fleet.request("s", &[], "passing").task_json()["seq"].take();
+            fleet.api("STREAM.MSG.DELETE.S", &json!({ "seq": sequence }));
+            let Some(answer) = fleet.callers.answers.remove(&ticket) else { continue };
+            let Some(cursor) = answer.task_json()["cursor"].as_str().map(|it| format!("Task-Cursor: {it}"))
+            else {
+                break;
+            };
+            ticket = fleet.send("$TASKAPI.delete", &[&ERASE[..], &[&cursor]].concat(), "");
+        }
+        assert!((0..fleet.site.nodes).all(|host| files_with(fleet, host, "doomed").is_empty()));
+    }
+}

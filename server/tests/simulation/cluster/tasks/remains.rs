@@ -136,6 +136,28 @@ fn a_deletion_finds_the_descendants_behind_expired_tasks() {
 }
 
 #[test]
+fn a_repeated_deletion_finds_the_descendants_behind_a_gap_after_their_root_is_gone() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        let fleet = &mut fleet;
+        add_family_with_a_gap(fleet);
+        // Protected output holds the deletion up at the leaf.
+        fleet.give_signal("leaf", "go", "yes");
+        Writer::of_start(fleet, "leaf", 1).write(fleet, &["draft"]);
+        let mut config = fleet.api(&format!("STREAM.INFO.{OUTPUT}"), &json!({}))["config"].take();
+        config["deny_delete"] = true.into();
+        fleet.api(&format!("STREAM.UPDATE.{OUTPUT}"), &config);
+        assert!(fleet.verb("delete", "root", &[CANCEL], "").task_json()["waiting"].is_string());
+        assert_eq!(fleet.verb("retry", "leaf", &[], "").task_status(), 412);
+        fleet.pass(15 * SECOND);
+        assert!(fleet.verb("delete", "root", &[CANCEL], "").task_json()["waiting"].is_string());
+        fleet.order("STREAM.LEADER.STEPDOWN.TASKS");
+        fleet.pass(3 * SECOND);
+        fleet.api(&format!("STREAM.DELETE.{OUTPUT}"), &json!({}));
+        fleet.eventually("the deletion", |fleet| fleet.count_in("TASKS") == 0);
+    }
+}
+
+#[test]
 fn a_parent_forgets_the_id_and_the_result_of_an_expired_child_that_is_deleted() {
     for selector in ["Task-Id: secret", TENANT] {
         for mut fleet in Fleet::each_with_worker(4) {

@@ -25,8 +25,8 @@ impl Ledger {
     }
 }
 
-/// With `Features::TASK_ERASURE`, a dot and an origin may follow the id. Another task with that id then counts
-/// as unknown.
+/// With `Features::TASK_ERASURE`, a dot and an origin may follow the id. Another task with that id then
+/// counts as unknown.
 fn ended_for(name: &str, site: &mut Site<'_, '_>) -> Poll<u64> {
     let (id, origin) =
         name.split_once('.').map_or((name, None), |(id, origin)| (id, origin.parse::<u64>().ok()));

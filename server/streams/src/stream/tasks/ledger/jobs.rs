@@ -100,8 +100,10 @@ fn add_job(link: &mut Link, position: u64, task: &Task, site: &mut Site<'_, '_>)
     if step.as_ref().is_some_and(|step| step.ticket != task.ticket) {
         return Poll::Ready(Err(Damage(CURRENT_STEP)));
     }
-    // Its job may have left the queue because of a suspension or an end whose record is lost.
-    if let Some(lost_until) = site.machine.counters.lost.iter().map(|lost| lost.end).max()
+    // Its job may have left the queue because of a suspension or an end whose record is lost. A
+    // restore has warned of what its backup lacks.
+    let is_later = |&end: &u64| site.machine.restored_until().is_none_or(|last| end > last + 1);
+    if let Some(lost_until) = site.machine.counters.lost.iter().map(|lost| lost.end).max().filter(is_later)
         && ready!(site.machine.task_record(&task.id, CURRENT_STEP)).unwrap_or(0).max(position) < lost_until
     {
         return Poll::Ready(Err(Damage::LATER_RECORDS));

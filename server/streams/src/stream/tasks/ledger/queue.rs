@@ -261,7 +261,8 @@ impl Queue {
         }
     }
 
-    /// Whether no job of a doomed task can start any more. A queue that is silent for long starts none at all.
+    /// Whether no job of a doomed task can start any more. A queue that is silent for long starts none at
+    /// all.
     pub fn has_withheld(&mut self) -> bool {
         match self.link.as_mut().filter(|link| link.next_task.is_some()) {
             _ if !self.can_withhold || self.doomed.is_empty() || self.failures > 1 => true,

@@ -1,8 +1,9 @@
 //! Decides on the jobs that have no record.
 //!
 //! The records are the only truth, so such a job is normally the remains of a task that was deleted, and is
-//! dropped. Two kinds of job are *adopted* as tasks instead: those that a client of version 0.3.0 stores before
-//! their record, and those that have outlived a purge of the records. See [`crate::machine::task_eras`].
+//! dropped. Two kinds of job are *adopted* as tasks instead: those that a client of version 0.3.0 stores
+//! before their record, and those that have outlived a purge of the records. See
+//! [`crate::machine::task_eras`].
 
 use std::task::{Poll, ready};
 

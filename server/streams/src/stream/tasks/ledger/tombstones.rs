@@ -1,10 +1,10 @@
 //! Remembers for a while which ids and tenants were deleted.
 //!
-//! A task's records are what recognises a repeat of its submission, and a deletion removes them. A *tombstone*
-//! takes over: it refuses the submissions that may have been sent before the deletion, and lets later ones
-//! start a new task. It is a bookmark with a keyed hash, so it names nothing. Its time is monotonic and is
-//! known only to its leader. A new leader takes its own start instead, which errs towards refusing, and a
-//! refusal only makes the caller repeat its request.
+//! A task's records are what recognises a repeat of its submission, and a deletion removes them. A
+//! *tombstone* takes over: it refuses the submissions that may have been sent before the deletion, and lets
+//! later ones start a new task. It is a bookmark with a keyed hash, so it names nothing. Its time is
+//! monotonic and is known only to its leader. A new leader takes its own start instead, which errs towards
+//! refusing, and a refusal only makes the caller repeat its request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -40,8 +40,10 @@ pub struct Tombstones {
     is_loaded: bool,
 }
 
-fn hash(header: &str, value: &str, site: &Site<'_, '_>) -> u64 {
-    XxHash3_64::oneshot_with_seed(site.machine.birth.seed, [header, value].join(" ").as_bytes()) | 1
+/// `capability` is the one that the deletion has named, or empty.
+fn hash(header: &str, value: &str, capability: &str, site: &Site<'_, '_>) -> u64 {
+    XxHash3_64::oneshot_with_seed(site.machine.birth.seed, [header, value, capability].join(" ").as_bytes())
+        | 1
 }
 
 fn change(hash: u64, is_kept: bool) -> (String, Option<Position>) {
@@ -89,7 +91,7 @@ impl Tombstones {
     pub fn add(&mut self, deletion: &Request, site: &mut Site<'_, '_>) {
         let (header, value) =
             if deletion.id.is_empty() { (TENANT, &deletion.tenant) } else { (ID, &deletion.id) };
-        let hash = hash(header, value, site);
+        let hash = hash(header, value, &deletion.capability, site);
         let is_stored = site.machine.counters.positions.contains_key(&change(hash, true).0);
         let mut changes =
             Vec::from_iter((!is_stored || !self.times.contains_key(&hash)).then(|| change(hash, true)));
@@ -133,9 +135,15 @@ impl Tombstones {
         };
         let is_too_old = since.is_some_and(|since| since < site.turn.clock.now as i64 - KEPT_NANOS as i64);
         let is_older = |time: &u64| since <= Some(*time as i64);
-        let names = [(ID, &request.id), (ID, &submission.parent), (TENANT, &submission.tenant)];
-        let hashes =
-            names.into_iter().filter(|(_, name)| !name.is_empty()).map(|(kind, name)| hash(kind, name, site));
+        let names = [
+            (ID, &request.id, &request.capability),
+            (ID, &submission.parent, &request.parent_capability),
+            (TENANT, &submission.tenant, &request.capability),
+        ];
+        let hashes = names
+            .into_iter()
+            .filter(|(_, name, _)| !name.is_empty())
+            .flat_map(|(header, name, own)| ["", own].map(|capability| hash(header, name, capability, site)));
         // Most submissions are later than every deletion, and need no hash.
         let is_late = self.order.last().is_some_and(|(latest, _)| is_older(latest))
             && hashes.chain([ANY]).any(|hash| self.times.get(&hash).is_some_and(is_older));

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::task::{Poll, ready};
 
-use super::deletion::state::Deletion;
 use super::state::Ledger;
 use crate::base::scheduler::earliest;
 use crate::base::time::SECOND;
@@ -39,7 +38,7 @@ impl Ledger {
         let deletions = self.serve_deletions(site);
         let queued = self.requests.len();
         // A session would give jobs to the tasks of a resumed deletion that has not found them yet.
-        let has_sessions = !self.deletions.items.iter().any(Deletion::precedes_sessions);
+        let has_sessions = !self.deletions.items.iter().any(|it| it.precedes_sessions(now));
         let queues = if has_sessions { site.run(2 * STEPS, |site| self.serve_queues(site)) } else { None };
         let readings = site.run(STEPS, |site| self.serve_readings(|ledger| &mut ledger.readings, site));
         let lists = site.run(STEPS, |site| self.serve_readings(|ledger| &mut ledger.lists, site));

@@ -1,7 +1,7 @@
 //! Ends the unfinished tasks of a deletion so that none of them starts.
 //!
-//! Each cancellation frees a key or a slot, or wakes a parent. So all tasks are first *doomed*, which is only a
-//! note in their queue's table and an order to withhold their job. They are canceled once every queue has
+//! Each cancellation frees a key or a slot, or wakes a parent. So all tasks are first *doomed*, which is only
+//! a note in their queue's table and an order to withhold their job. They are canceled once every queue has
 //! confirmed that.
 
 use std::task::{Poll, ready};

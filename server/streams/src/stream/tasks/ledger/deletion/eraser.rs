@@ -1,8 +1,9 @@
 //! Has every node overwrite the bytes of the account's deleted tasks.
 //!
 //! A *scrub* covers all that the streams of tasks have removed before it began, so it needs no names, and
-//! deletions that end at the same time share one. Clients wait only for the nodes that can be reached. A bookmark
-//! keeps the scrub going for the others, under any leader, until each has returned. Times are monotonic.
+//! deletions that end at the same time share one. Clients wait only for the nodes that can be reached. A
+//! bookmark keeps the scrub going for the others, under any leader, until each has returned. Times are
+//! monotonic.
 
 use crate::base::features::Features;
 use crate::base::node::NodeId;
@@ -48,11 +49,16 @@ impl Eraser {
         self.is_wanted = machine.counters.positions.contains_key(ERASING);
     }
 
-    /// Returns the number of the scrub that covers what has been removed so far.
-    pub fn request(&mut self, site: &mut Site<'_, '_>) -> u64 {
-        if !std::mem::replace(&mut self.is_wanted, true) {
+    /// Has any later leader start a scrub.
+    pub fn announce(site: &mut Site<'_, '_>) {
+        if !site.machine.counters.positions.contains_key(ERASING) {
             site.set_bookmarks(vec![(ERASING.to_owned(), Some(Position::default()))]);
         }
+    }
+
+    /// Returns the number of the scrub that covers what has been removed so far.
+    pub fn request(&mut self) -> u64 {
+        self.is_wanted = true;
         self.started + 1
     }
 
@@ -116,6 +122,8 @@ impl Eraser {
             return 0;
         }
         if scrub.poll_at <= now {
+            // A full disk may have refused it, or the end of the scrub before has removed it.
+            Eraser::announce(site);
             scrub.poll_at = now + if is_over { SECOND } else { POLL_NANOS };
             reachable
                 .into_iter()

@@ -1,8 +1,8 @@
 //! Finds the links that name a deletion's expired tasks.
 //!
 //! A parent that waits for long keeps the id and the result of a child whose own records have expired, so no
-//! record of that child leads to the link. A link is rewritten at its child's end, and the stream is ordered by
-//! age. So such links are among the few records at the start that have outlived `max_age`.
+//! record of that child leads to the link. A link is rewritten at its child's end, and the stream is ordered
+//! by age. So such links are among the few records at the start that have outlived `max_age`.
 
 use std::task::{Poll, ready};
 
@@ -27,8 +27,8 @@ impl Deletion {
         {
             self.next_record = entry.sequence;
             if let Some((token, "child")) = split_record(site.machine.messages.subject(entry))
-                && let Some((parent, _)) = token.split_once('~')
-                && let Some(headers) = ready!(self.replacement(&parent.to_owned(), site))
+                && let Some(parent) = token.split_once('~').map(|(parent, _)| parent.to_owned())
+                && let Some(headers) = ready!(self.replacement(&parent, site))
             {
                 return Poll::Ready(Some(headers));
             }

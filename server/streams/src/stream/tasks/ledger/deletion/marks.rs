@@ -4,12 +4,16 @@
 //! bookmark's name holds the selection, and its sequence is the last submission that the deletion covers.
 
 use std::ops::Bound::{Included, Unbounded};
+use std::task::Poll;
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
+use super::batch::STORE_IS_FULL;
 use super::state::Deletion;
 use crate::base::task_protocol::{Denied, decode};
+use crate::base::task_relay::hash_of_id;
+use crate::base::time::SECOND;
 use crate::machine::command::Position;
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::ledger::state::Ledger;
@@ -47,8 +51,8 @@ fn resume(name: &str, covered: u64, now: u64) -> Option<Deletion> {
         request: Box::new(request),
         unhindered_at: now,
         covered: Some(covered),
-        mark: Some(name.to_owned()),
-        is_resumed: true,
+        marks: vec![name.to_owned()],
+        resumed_at: Some(now),
         ..Deletion::default()
     })
 }
@@ -57,10 +61,11 @@ impl Deletion {
     /// Covers all that is stored by now. The mark replaces that of a deletion which this one has taken over.
     pub(super) fn propose_mark(&mut self, site: &mut Site<'_, '_>) {
         let request = &self.request;
+        let earlier = self.gaps.iter().rfind(|it| it.id_hash == hash_of_id(&request.id));
         let mark = Mark {
             cursor: self.cursor,
             id: request.id.clone(),
-            origin: self.origin,
+            origin: if self.is_absent { earlier.map_or(0, |it| it.origin) } else { self.origin },
             tenant: request.tenant.clone(),
             capability: request.capability.clone(),
             denied: request.denied.clone(),
@@ -71,16 +76,28 @@ impl Deletion {
         let name = format!("{PREFIX}{}", serde_json::to_string(&mark).expect("a mark is plain data"));
         let position = Position { sequence: site.machine.counters.last, ..Position::default() };
         self.covered = Some(position.sequence);
-        let earlier = self.mark.replace(name.clone()).map(|name| (name, None));
-        self.command = site.set_bookmarks(earlier.into_iter().chain([(name, Some(position))]).collect());
+        let earlier = self.marks.iter().map(|name| (name.clone(), None));
+        self.command = site.set_bookmarks(earlier.chain([(name.clone(), Some(position))]).collect());
+        self.marks.push(name);
     }
 
-    pub(super) fn remove_mark(&mut self, site: &mut Site<'_, '_>) {
-        self.covered = None;
-        if let Some(name) = self.mark.take() {
-            site.set_bookmarks(vec![(name, None)]);
-            site.log.require_sync();
+    /// A full disk may refuse the removal, and a later leader would resume a mark that has stayed.
+    pub(super) fn remove_marks(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+        let now = site.turn.clock.now;
+        if site.log.has_applied(self.command) {
+            self.marks.retain(|name| site.machine.counters.positions.contains_key(name));
+            if self.marks.is_empty() {
+                return Poll::Ready(());
+            } else if now < self.repeat_at {
+                STORE_IS_FULL.clone_into(&mut self.obstacle);
+            } else {
+                self.command =
+                    site.set_bookmarks(self.marks.iter().map(|name| (name.clone(), None)).collect());
+                site.log.require_sync();
+                self.repeat_at = now + SECOND;
+            }
         }
+        Poll::Pending
     }
 }
 
@@ -100,9 +117,12 @@ impl Ledger {
         &self,
         id: &str,
         position: u64,
-        Submission { tenant, capability, .. }: &Submission,
+        submission: &Submission,
     ) -> Result<(), Refusal> {
-        if self.deletions.items.iter().any(|it| it.covers((id, position), tenant, capability)) {
+        let Submission { tenant, capability, .. } = submission;
+        let covers =
+            |it: &Deletion| it.covers((id, position), tenant, capability) || it.covers_descendant(submission);
+        if self.deletions.items.iter().any(covers) {
             return Err(Refusal::new(412, format!("task {:?} is being deleted", decode(id.as_bytes()))));
         }
         Ok(())

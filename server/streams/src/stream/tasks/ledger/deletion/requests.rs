@@ -47,21 +47,15 @@ impl Ledger {
         }
         self.request_bytes -= request.bytes();
         self.tombstones.add(&request, site);
-        // A client that gives up and starts again would otherwise add a mark each time.
-        let is_replaced =
-            |it: &&mut Deletion| it.is_abandoned(now) && is_same_selection(&it.request, &request);
-        let replaced = self.deletions.items.iter_mut().find(is_replaced);
-        let deletion = Deletion {
+        let mut deletion = Deletion {
             cursor: site.turn.random() >> 12 | 1,
             request,
             answer_at: Some(now + ANSWER_NANOS),
             unhindered_at: now,
             ..Deletion::default()
         };
-        match replaced {
-            Some(earlier) => *earlier = Deletion { mark: earlier.mark.take(), ..deletion },
-            None => self.deletions.items.push_back(deletion),
-        }
+        self.deletions.items.iter_mut().for_each(|earlier| deletion.take_over(earlier, now));
+        self.deletions.items.push_back(deletion);
     }
 
     fn check_deletion(&self, request: &Request, site: &mut Site<'_, '_>) -> Result<(), Refusal> {
@@ -97,11 +91,13 @@ impl Ledger {
             if self.advance_deletion(deletion, site).is_pending() && deletion.obstacle.is_empty() {
                 deletion.unhindered_at = now;
             }
-            if deletion.is_abandoned(now) && deletion.unhindered_at + HINDERED_NANOS_MAX <= now {
+            let is_closed = matches!(deletion.stage, Stage::Closing(_) | Stage::Erasing(_) | Stage::Ended(_));
+            if !is_closed && deletion.is_abandoned(now) && deletion.unhindered_at + HINDERED_NANOS_MAX <= now
+            {
                 let (account, obstacle) = (&site.machine.birth.account, &deletion.obstacle);
                 let text = format_args!("a deletion of tasks in account {account:?} is given up: {obstacle}");
                 site.turn.host.log(true, text);
-                deletion.remove_mark(site);
+                deletion.stage = deletion.close(Err(Refusal::new(503, obstacle.clone())), site);
             }
             if deletion.answer(site) { Poll::Pending } else { Poll::Ready(()) }
         });
@@ -130,13 +126,27 @@ impl Deletion {
     /// Whether only its mark keeps the deletion going, and nothing is lost if it ends.
     fn is_abandoned(&self, now: u64) -> bool {
         let has_client = self.answer_at.is_some() || now < self.forget_at;
-        !has_client && self.doomed.is_empty() && !self.precedes_sessions()
+        !has_client && self.doomed.is_empty() && !self.precedes_sessions(now)
+    }
+
+    /// Continues an earlier deletion of the same tasks, which may have removed the root of those behind a
+    /// gap. One without a client ends, because a client that gives up and starts again would add a mark each
+    /// time.
+    fn take_over(&mut self, earlier: &mut Deletion, now: u64) {
+        if !is_same_selection(&earlier.request, &self.request) || earlier.marks.is_empty() {
+            return;
+        }
+        self.gaps.extend(&earlier.gaps);
+        if earlier.is_abandoned(now) {
+            self.marks.append(&mut earlier.marks);
+            (earlier.stage, earlier.covered, earlier.cursor) = (Stage::Ended(Ok(Vec::new())), None, 0);
+        }
     }
 
     /// Answers the request if that is due. Returns whether the deletion stays.
     fn answer(&mut self, site: &mut Site<'_, '_>) -> bool {
         let now = site.turn.clock.now;
-        let Some(due) = self.answer_at else { return !self.is_abandoned(now) || self.mark.is_some() };
+        let Some(due) = self.answer_at else { return !self.is_abandoned(now) || !self.marks.is_empty() };
         let to = self.request.reply.within(&site.machine.birth.account);
         let mut answer = json!({ "deleted": self.deleted });
         match &self.stage {

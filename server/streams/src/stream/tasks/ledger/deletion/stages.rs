@@ -2,6 +2,7 @@
 
 use std::task::{Poll, ready};
 
+use super::eraser::Eraser;
 use super::state::{Deletion, Stage};
 use crate::base::features::Features;
 use crate::base::task_protocol::{CHILD_LINKS, FINAL, SCHEDULE_STREAM, SUBMITTED};
@@ -87,7 +88,7 @@ impl Ledger {
         let has_children = ready!(site.machine.series_record(id, CHILD_LINKS, 1)).is_some();
         let root = ready!(self.check_root(id, deletion, site))?;
         deletion.origin = root.as_ref().map_or(0, |(submission, _)| submission.origin);
-        deletion.has_many = root.is_some() && has_children || deletion.is_resumed;
+        deletion.has_many = root.is_some() && has_children || !deletion.gaps.is_empty();
         deletion.is_absent = records == [None, None];
         deletion.has_remains = deletion.is_absent;
         deletion.has_links_left = root.is_some() && deletion.request.erases;
@@ -112,7 +113,8 @@ impl Ledger {
                 if deletion.is_of_tenant() {
                     ready!(self.doom_tenant(deletion, site));
                 } else {
-                    // The next walk meets a refusal again, after the tasks that are doomed by then have ended.
+                    // The next walk meets a refusal again, after the tasks that are doomed by then have
+                    // ended.
                     ready!(self.walk(deletion, site)).ok();
                 }
                 Stage::Withholding(now + WITHHOLDING_NANOS)
@@ -156,10 +158,14 @@ impl Ledger {
                 ready!(deletion.forget_links(site));
                 self.after_walk(deletion, site)
             }
-            Stage::Closing(_) | Stage::Erasing(_) if !site.log.has_applied(deletion.command) => {
-                return Poll::Pending;
+            Stage::Closing(ref outcome) => {
+                let outcome = outcome.clone();
+                ready!(deletion.remove_marks(site));
+                match outcome {
+                    Ok(()) if deletion.request.erases => Stage::Erasing(self.eraser.request()),
+                    outcome => Stage::Ended(outcome.map(|()| Vec::new())),
+                }
             }
-            Stage::Closing(ref outcome) => Stage::Ended(outcome.clone().map(|()| Vec::new())),
             Stage::Erasing(scrub) => {
                 let Some(unreachable) = self.eraser.outcome(scrub) else {
                     deletion.obstacle = self.eraser.obstacle(site);
@@ -178,12 +184,11 @@ impl Ledger {
         } else if !deletion.batch.is_empty() || std::mem::take(&mut deletion.has_remains) {
             deletion.ask_queues(site);
             Stage::ClearingQueues
-        } else if deletion.request.erases {
-            // In this order, a new leader finds the mark or the eraser's bookmark. The scrub follows both.
-            let scrub = self.eraser.request(site);
-            deletion.close(Ok(()), site);
-            Stage::Erasing(scrub)
         } else {
+            // A new leader finds either the mark or the eraser's bookmark.
+            if deletion.request.erases {
+                Eraser::announce(site);
+            }
             deletion.close(Ok(()), site)
         }
     }
@@ -191,7 +196,7 @@ impl Ledger {
 
 impl Deletion {
     fn unschedule(&mut self, site: &mut Site<'_, '_>) -> Stage {
-        if self.is_resumed {
+        if self.resumed_at.is_some() {
             return self.begin_dooming();
         }
         let has_schedule = self.is_of_tenant() || self.origin != 0 && key_for(&self.request.id).is_some();
@@ -205,8 +210,7 @@ impl Deletion {
     }
 
     pub(super) fn close(&mut self, outcome: Result<(), Refusal>, site: &mut Site<'_, '_>) -> Stage {
-        self.remove_mark(site);
-        self.command = site.log.proposed;
+        (self.covered, self.command, self.repeat_at) = (None, site.log.proposed, 0);
         Stage::Closing(outcome)
     }
 }

@@ -4,14 +4,17 @@ use std::collections::BTreeSet;
 
 use compact_str::CompactString;
 
-use crate::base::task_relay::ErasedTask;
+use crate::base::task_relay::{ErasedTask, hash_of_id};
+use crate::base::time::SECOND;
 use crate::stream::tasks::answers::Refusal;
-use crate::stream::tasks::records::Ancestor;
+use crate::stream::tasks::records::{Ancestor, Submission};
 use crate::stream::tasks::request::Request;
 
 /// With names of the greatest length.
 const TASK_BYTES: usize = 384;
 const ENTRY_BYTES: usize = 48;
+/// All of an account's queues wait for a resumed deletion, but no longer than this.
+const RESUMING_NANOS: u64 = 2 * SECOND;
 
 /// An ended task that is to be deleted.
 #[derive(Clone, Debug)]
@@ -78,10 +81,10 @@ pub struct Deletion {
     pub unhindered_at: u64,
     /// The deletion covers the submissions up to this sequence. Their tasks cannot be retried meanwhile.
     pub covered: Option<u64>,
-    /// The name of its bookmark, once that is proposed.
-    pub mark: Option<String>,
-    /// An earlier leader has logged the mark.
-    pub is_resumed: bool,
+    /// The names of its bookmark and of those that it has taken over, until they are known to be gone.
+    pub marks: Vec<String>,
+    /// Set if an earlier leader has logged the mark.
+    pub resumed_at: Option<u64>,
     /// The origin of the task that the request names, and whether that has no records.
     pub origin: u64,
     pub is_absent: bool,
@@ -132,9 +135,10 @@ impl Deletion {
     }
 
     /// Whether its tasks may be doomed in their queues, although this leader has not found them yet.
-    pub fn precedes_sessions(&self) -> bool {
-        let is_early = matches!(self.stage, Stage::Opening | Stage::Searching) || self.is_surveying();
-        self.is_resumed && self.request.cancels && is_early
+    pub fn precedes_sessions(&self, now: u64) -> bool {
+        // The search behind gaps reads the account's whole history.
+        let is_early = matches!(self.stage, Stage::Opening) || self.is_surveying() && self.next_record == 0;
+        self.request.cancels && is_early && self.resumed_at.is_some_and(|at| now < at + RESUMING_NANOS)
     }
 
     /// Begins a walk from the task that the request names, or through the tenant's.
@@ -142,6 +146,14 @@ impl Deletion {
         self.roots = Vec::from_iter((!self.is_of_tenant()).then(|| self.request.id.clone()));
         self.path.clear();
         self.next_record = 0;
+    }
+
+    /// Whether the mark covers a task as a descendant of the named one.
+    pub fn covers_descendant(&self, submission: &Submission) -> bool {
+        let root = hash_of_id(&self.request.id);
+        let is_below = submission.parent == self.request.id
+            || submission.ancestors.iter().any(|it| it.id_hash == root || self.gaps.contains(it));
+        self.covered.is_some() && !self.is_of_tenant() && is_below
     }
 
     /// Whether the mark covers the task whose record `submitted` has this sequence.

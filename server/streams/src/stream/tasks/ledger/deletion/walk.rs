@@ -105,7 +105,8 @@ impl Ledger {
         Poll::Ready(Ok(root.map(|root| Found { link, ..root })))
     }
 
-    /// Applies the rules for a task whose parent may stay. Returns `None` if the deletion does not concern it.
+    /// Applies the rules for a task whose parent may stay. Returns `None` if the deletion does not concern
+    /// it.
     pub(super) fn check_root(
         &self,
         id: &CompactString,
@@ -240,8 +241,8 @@ impl Ledger {
 }
 
 impl Deletion {
-    /// Examines the next submission. Returns false after the last that the mark covers. Without a mark, a retry
-    /// stores its submission anew, so the search cannot miss it either.
+    /// Examines the next submission. Returns false after the last that the mark covers. Without a mark, a
+    /// retry stores its submission anew, so the search cannot miss it either.
     fn find_root(&mut self, site: &mut Site<'_, '_>) -> Poll<bool> {
         let end = site.machine.end().min(self.covered.map_or(u64::MAX, |last| last.saturating_add(1)));
         let mut range = self.next_record..end.max(self.next_record);
