@@ -6,9 +6,10 @@ use crate::output::Output;
 use crate::task_selection::{Selectors, counted, print_changes_with, print_plan};
 use clap::Args;
 use ringbolt_client::Error;
-use ringbolt_client::tasks::{Deletion, Filter, Task, Tasks};
+use ringbolt_client::tasks::{Deletion, Filter, State, Task, Tasks};
 use ringbolt_protocol::tasks::headers::CANCEL;
 use serde_json::{Value, json};
+use std::cmp::Reverse;
 use std::time::Duration;
 
 #[derive(Args)]
@@ -84,7 +85,10 @@ impl Delete {
         }
         // An invalid id is refused before anything is gone.
         let open = |id: &String| tasks.task(id, self.selectors.capability.as_deref());
-        let named: Vec<_> = self.ids.iter().map(open).collect::<ringbolt_client::Result<_>>()?;
+        let mut named: Vec<_> = self.ids.iter().map(open).collect::<ringbolt_client::Result<_>>()?;
+        if self.flags.options().cancel && named.len() > 1 {
+            named = unstarted_first(named).await;
+        }
         self.delete_named(&named, tasks, out).await
     }
 
@@ -123,6 +127,21 @@ impl Delete {
         }
         print_count(deleted, erase.then_some(&unreachable), out)
     }
+}
+
+/// Puts the tasks that have not started first, and the newest of those ahead, because the end of an earlier
+/// task would give them its key or its slot. A user that may not read the tasks keeps its own order.
+async fn unstarted_first(named: Vec<Task>) -> Vec<Task> {
+    let mut ranked = Vec::new();
+    let mut can_read = true;
+    for task in named {
+        let status = if can_read { Some(task.status().await) } else { None };
+        can_read &= !matches!(status, Some(Err(Error::Refused { .. })));
+        let unstarted = status.and_then(|status| status.ok()).filter(|own| own.state == State::Submitted);
+        ranked.push((Reverse(unstarted.and_then(|own| own.submitted)), task));
+    }
+    ranked.sort_by_key(|&(rank, _)| rank);
+    ranked.into_iter().map(|(_, task)| task).collect()
 }
 
 impl DeleteTenant {

@@ -277,3 +277,20 @@ fn retry_with_a_capability_needs_no_permission_to_read() {
         done"#,
     );
 }
+
+#[test]
+fn deleting_the_holder_of_a_key_with_the_tasks_behind_it_starts_none_of_them() {
+    Shell::start(&[]).run(
+        r#"ringbolt task work desk --command 'echo $TASK_ID >> runs; ringbolt job suspend --signal go' & worker=$!
+        for selection in '--id-prefix ann:' 'ann:h ann:1 ann:2'; do
+            ringbolt task submit desk x --id ann:1 --order-key k --delay 2s
+            ringbolt task submit desk x --id ann:h --order-key k
+            ringbolt task question ann:h
+            ringbolt task submit desk x --id ann:2 --order-key k
+            until [[ $(ringbolt task get ann:1) = *holder* ]]; do sleep 0.1; done
+            ringbolt task delete $selection --cancel
+        done
+        kill $worker; wait $worker
+        test "$(sort -u runs)" = ann:h"#,
+    );
+}

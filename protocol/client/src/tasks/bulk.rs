@@ -199,14 +199,17 @@ fn check_selects(filter: &Filter) -> Result<()> {
     Ok(())
 }
 
-/// Groups tasks by the number of their known ancestors, each group in the given order.
+/// Groups tasks by the number of their known ancestors, each group in the given order. A first group has the
+/// blocked tasks without a parent, which the end of their key's holder would start.
 fn rounds<'a>(tasks: &[Status], order: impl Iterator<Item = &'a Status>) -> Vec<Vec<&'a Status>> {
     let parents =
         BTreeMap::from_iter(tasks.iter().filter_map(|task| Some((&task.id, task.parent.as_ref()?))));
     let mut rounds: BTreeMap<usize, Vec<&Status>> = BTreeMap::new();
     for task in order {
         let ancestors = std::iter::successors(task.parent.as_ref(), |id| parents.get(id).copied());
-        rounds.entry(ancestors.take(ANCESTORS_MAX).count()).or_default().push(task);
+        let depth = ancestors.take(ANCESTORS_MAX).count();
+        let round = if depth == 0 && task.blocked.is_some() { 0 } else { depth + 1 };
+        rounds.entry(round).or_default().push(task);
     }
     rounds.into_values().collect()
 }

@@ -127,7 +127,7 @@ async def delete_all(link: Link, filter: Filter, deletion: Deletion) -> TaskChan
 
 
 def _rounds(found: list[TaskStatus]) -> list[list[TaskStatus]]:
-    """Puts parents before their children, whose end would wake them."""
+    """Puts parents before their children, whose end would wake them, and blocked tasks before both."""
     tasks = {task.id: task for task in found}
     rounds = defaultdict(list)
     for task in tasks.values():
@@ -135,7 +135,7 @@ def _rounds(found: list[TaskStatus]) -> list[list[TaskStatus]]:
         while ancestor.parent in tasks and depth < ANCESTORS_MAX:
             ancestor = tasks[ancestor.parent]
             depth += 1
-        rounds[depth].append(task)
+        rounds[-1 if depth == 0 and task.blocked else depth].append(task)
     return [rounds[depth] for depth in sorted(rounds)]
 
 

@@ -208,14 +208,17 @@ function isRefusal(error: unknown): boolean {
   return hasCode(error, "not_found") || hasStatus(error, PRECONDITION_FAILED);
 }
 
-/** Groups tasks by the number of their known ancestors. */
+/**
+ * Groups tasks by the number of their known ancestors. A first group has the blocked tasks without a parent,
+ * which the end of their key's holder would start.
+ */
 function byDepth(tasks: TaskStatus[]): TaskStatus[][] {
   const parents = new Map(tasks.map(({ id, parent }) => [id, parent]));
   const levels: TaskStatus[][] = [];
   for (const task of tasks) {
     let depth = 0;
     for (let id = task.parent; id && depth < ANCESTORS_MAX; id = parents.get(id)) depth++;
-    (levels[depth] ??= []).push(task);
+    (levels[depth === 0 && task.blocked ? 0 : depth + 1] ??= []).push(task);
   }
   return levels.filter(Boolean);
 }

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 const CANCELLATION_NANOS: u64 = 3 * SECOND;
 
 /// The tasks that a deletion has removed, with the times at which it was first sent, and confirmed.
+#[derive(Debug)]
 pub struct Deletion {
     /// The ids that existed before, without those of descendants.
     pub roots: Vec<String>,
@@ -75,7 +76,12 @@ impl Oracle {
         if let Some(&(asked, from)) = self.ends.get(&(id.clone(), generation)) {
             // A late copy of a deletion may have freed the id at any time.
             let may_be_new = deletions().any(|it| is_submitted_since(it.began));
-            assert!(sent < from || may_be_new, "{id} runs at {sent}, although it had ended at {asked}");
+            assert!(
+                sent < from || may_be_new,
+                "{id} runs at {sent}, although it had ended at {asked}; it was submitted at {:?}, and the deletions are {:?}",
+                fleet.callers.submissions.get(root),
+                self.deletions
+            );
         }
     }
 }

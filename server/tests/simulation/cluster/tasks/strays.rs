@@ -110,6 +110,7 @@ fn tasks_whose_steps_were_in_a_destroyed_page_fail_as_lost() {
         let fleet = &mut fleet;
         fleet.add_worker(Current, 20);
         submit_many(fleet, "t", 20, &[], "hold");
+        fleet.eventually("the starts", |fleet| fleet.starts.len() == 20);
         fleet.configure(&["Task-Ack-Wait: 1h", "Task-Pause: 1h"]);
         fleet.submit("queued", &[], "echo");
         // The steps get a page of their own.
