@@ -1,7 +1,8 @@
-//! Marks the submissions of tasks with how old they may be.
+//! Marks the submissions and deletions of tasks with how old they may be.
 //!
 //! A caller repeats a submission until it is answered, and a copy can wait in the socket of a stalled node
 //! until its task has run and was deleted. Only its age tells such a copy from a new submission of that id.
+//! A late copy of a deletion would likewise remove a task that was submitted after its repeat.
 //! A message counts as sent when its socket was last seen empty. That needs no wall clock and nothing from
 //! the client, and an error only makes the message look older, which costs its caller a repeat.
 
@@ -12,17 +13,18 @@ use crate::event::turn::Turn;
 use crate::message::{Message, parsed_prefix};
 use compact_str::ToCompactString;
 use ringbolt_protocol::{decimal, headers};
-use ringbolt_streams::task_protocol::{AGE, ID, SINCE, is_submission};
+use ringbolt_streams::task_protocol::{AGE, ID, SINCE, is_deletion, is_submission};
 
 /// The socket of a publisher that is faster than the server is never empty, but its input does not get older.
 const BEHIND_NANOS_MAX: u64 = 600_000_000_000;
 
-/// How long ago a submission may have been sent. It is `None` for other messages, and for a submission
-/// without an id, which nobody can repeat.
+/// How long ago a submission or a deletion may have been sent. It is `None` for other messages, and for a
+/// submission without an id, which nobody can repeat.
 fn age_of(message: &Message<'_>, (delivery, own): (&Delivery, ShardId), turn: &Turn<'_>) -> Option<u64> {
     let Message { subject, publication } = *message;
     let block = parsed_prefix(publication.parts().0);
-    if !is_submission(subject) || headers::find(block, ID).is_none() {
+    let is_repeatable = is_submission(subject) && headers::find(block, ID).is_some() || is_deletion(subject);
+    if !is_repeatable {
         return None;
     }
     let (publisher, polled_at) = (publication.publisher, delivery.polled_at);

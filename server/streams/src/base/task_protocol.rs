@@ -118,6 +118,10 @@ pub fn is_submission(subject: &str) -> bool {
     Verb::of(subject).is_some_and(|(verb, _)| verb.submits())
 }
 
+pub fn is_deletion(subject: &str) -> bool {
+    Verb::of(subject).is_some_and(|(verb, _)| verb == Verb::Delete)
+}
+
 /// Whether a quorum must confirm the leader before it serves a request. A commit does that for a change, and
 /// the ledger's answer does it for the end of a task's output.
 pub fn needs_confirmed_leader(subject: &str, is_ledger: impl Fn() -> bool) -> bool {

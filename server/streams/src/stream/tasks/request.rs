@@ -32,7 +32,7 @@ const LISTED_MAX: usize = 1000;
 /// The headers that servers add to a request.
 const ADDED_BYTES_MAX: usize = 128;
 
-/// When a submission may have been sent.
+/// When a submission or a deletion may have been sent.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Sent {
     /// It has no id, or has come through a node that does not measure this. It counts as new.
@@ -281,7 +281,7 @@ impl Request {
                 self.is_replay = true;
             } else if name == SERIES && self.verb.submits() && turn.is_internal(input.client) {
                 self.series = Some(XxHash3_64::oneshot(value.as_bytes()) >> 1 | 1);
-            } else if name == SINCE && self.verb.adds_work() {
+            } else if name == SINCE && (self.verb.adds_work() || self.verb == Verb::Delete) {
                 self.sent = Sent::read(value, input, turn);
             } else if name == ERASE && self.verb == Verb::Delete {
                 // Even `false` is refused, so that a client can ask before it deletes anything.

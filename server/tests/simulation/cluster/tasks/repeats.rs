@@ -1,4 +1,4 @@
-//! Copies of a submission that reach the records only after its task was deleted.
+//! Copies of a submission or a deletion that reach the records only after their task was deleted.
 
 use super::deletion::CANCEL;
 use super::fleet::Version::Current;
@@ -62,6 +62,29 @@ fn a_submission_in_the_socket_of_a_stalled_node_does_not_run_its_deleted_task_ag
             fleet.order("STREAM.LEADER.STEPDOWN.TASKS");
         }
         check_only_a_new_submission_runs(fleet, socket);
+    }
+}
+
+#[test]
+fn a_deletion_in_the_socket_of_a_stalled_node_spares_the_task_that_follows_its_repeat() {
+    for mut fleet in clusters(4) {
+        let fleet = &mut fleet;
+        let selector = SELECTORS[fleet.site.seed as usize % 2];
+        let (host, socket) = connect_aside(fleet);
+        let copy = publish(&format!("$TASKAPI.delete inbox.{socket}.copy"), selector, "");
+        fleet.site.stall(host, 20 * SECOND);
+        fleet.write(socket, &copy);
+        run_and_delete(fleet, selector);
+        fleet.submit("t", &[SELECTORS[1]], "echo");
+        if fleet.site.seed % 4 >= 2 {
+            fleet.order("STREAM.LEADER.STEPDOWN.TASKS");
+        }
+        fleet.pass(30 * SECOND);
+        assert_eq!(fleet.get("t")["state"], "completed");
+        assert!(fleet.read(socket).iter().all(|answer| answer.task_status() == 503));
+        fleet.write(socket, &copy);
+        fleet.pass(5 * SECOND);
+        assert_eq!(fleet.count_in("TASKS"), 0);
     }
 }
 

@@ -10,12 +10,15 @@ use std::collections::BTreeMap;
 
 /// A queue that has lost contact with the records goes on for so long, and may miss a cancellation.
 const CANCELLATION_NANOS: u64 = 3 * SECOND;
+/// A copy of a deletion that is younger than this counts as a new deletion.
+const LATE_DELETION_NANOS: u64 = 2 * SECOND;
 
 /// The tasks that a deletion has removed, with the times at which it was first sent, and confirmed.
 #[derive(Debug)]
 pub struct Deletion {
     /// The ids that existed before, without those of descendants.
     pub roots: Vec<String>,
+    pub tenant: Option<String>,
     pub began: u64,
     pub ended: Option<u64>,
 }
@@ -43,7 +46,8 @@ impl Oracle {
     /// Forgets everything but what a backup holds. `lacks` says whether it has no trace of an id's record.
     pub fn on_restore(&mut self, fleet: &Fleet, lacks: impl Fn(&str) -> bool, began: u64) {
         let ids = fleet.callers.submissions.keys().filter(|id| root_of(id) == *id && lacks(id));
-        self.deletions = vec![Deletion { roots: ids.cloned().collect(), began, ended: Some(fleet.now()) }];
+        self.deletions =
+            vec![Deletion { roots: ids.cloned().collect(), tenant: None, began, ended: Some(fleet.now()) }];
         self.ends.clear();
     }
 
@@ -60,10 +64,8 @@ impl Oracle {
         let time = job.header("Task-Run").and_then(|run| run.rsplit('.').next()?.parse::<u64>().ok());
         let sent = time.expect("a job names its run") - fleet.site.unix_epoch_nanos;
         let root = root_of(id);
-        let is_submitted_since = |since: u64| {
-            let times = fleet.callers.submissions.get(root).map_or(&[][..], Vec::as_slice);
-            times.iter().any(|time| (since..=sent).contains(time))
-        };
+        let times = fleet.callers.submissions.get(root).map_or(&[][..], Vec::as_slice);
+        let is_submitted_since = |since: u64| times.iter().any(|time| (since..=sent).contains(time));
         let deletions = || self.deletions.iter().filter(|it| it.roots.iter().any(|own| own == root));
         for Deletion { began, ended, .. } in deletions() {
             let is_over = ended.is_some_and(|ended| ended < sent);
@@ -74,12 +76,17 @@ impl Oracle {
         }
         let generation = job.header("Task-Generation").map_or(1, |text| text.parse().expect("a number"));
         if let Some(&(asked, from)) = self.ends.get(&(id.clone(), generation)) {
-            // A late copy of a deletion may have freed the id at any time.
-            let may_be_new = deletions().any(|it| is_submitted_since(it.began));
+            // A late copy of a deletion may have freed the id, also one that its tenant has used just after.
+            let is_near = |it: &Deletion| {
+                let window = it.began..=it.ended.map_or(u64::MAX, |ended| ended + LATE_DELETION_NANOS);
+                it.tenant.as_ref().is_some_and(|tenant| root.starts_with(tenant))
+                    && times.iter().any(|time| window.contains(time))
+            };
+            let may_be_new = deletions().any(|it| is_submitted_since(it.began))
+                || is_submitted_since(asked) && self.deletions.iter().any(is_near);
             assert!(
                 sent < from || may_be_new,
-                "{id} runs at {sent}, although it had ended at {asked}; it was submitted at {:?}, and the deletions are {:?}",
-                fleet.callers.submissions.get(root),
+                "{id} runs at {sent} after its end at {asked}; submissions: {times:?}, deletions: {:?}",
                 self.deletions
             );
         }

@@ -140,7 +140,8 @@ impl Run {
         let started = self.fleet.starts.iter().map(|start| &start.id);
         let known = BTreeSet::from_iter(self.fleet.callers.submissions.keys().chain(started));
         let roots = known.into_iter().filter(|id| is_selected(id)).cloned().collect();
-        self.oracle.deletions.push(Deletion { roots, began: self.fleet.now(), ended: None });
+        let tenant = selector.strip_prefix("Task-Tenant: ").map(str::to_owned);
+        self.oracle.deletions.push(Deletion { roots, tenant, began: self.fleet.now(), ended: None });
         let ticket = self.fleet.send("$TASKAPI.delete", &[&selector, CANCEL], "");
         self.requests.push((ticket, Request::Delete(self.oracle.deletions.len() - 1, selector)));
     }
@@ -238,7 +239,12 @@ impl Run {
         self.backups.extend(saved.ok());
         self.requests.extend(ticket.map(|ticket| (ticket, Request::Other)));
         let known = self.fleet.callers.submissions.keys().filter(|id| tenant_of(id) == tenant);
-        self.oracle.deletions.push(Deletion { roots: known.cloned().collect(), began, ended: None });
+        self.oracle.deletions.push(Deletion {
+            roots: known.cloned().collect(),
+            tenant: Some(tenant.to_owned()),
+            began,
+            ended: None,
+        });
     }
 
     fn restore(&mut self) {

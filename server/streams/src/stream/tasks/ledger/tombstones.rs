@@ -23,6 +23,9 @@ use crate::stream::tasks::site::Site;
 const PREFIX: &str = " deleted ";
 /// A submission that may be older than this is refused in any case.
 const KEPT_NANOS: u64 = 3600 * SECOND;
+/// A younger deletion counts as new. An idle shard overestimates ages by its sleep, and a program that
+/// deletes twice in a row must not get a refusal for that.
+const FRESH_DELETION_NANOS: u64 = 2 * SECOND;
 const TOMBSTONES_MAX: usize = 4096;
 const TOMBSTONE_BYTES: usize = 80;
 /// The hash of the tombstone that stands for those beyond the limit, and so matches every submission.
@@ -44,6 +47,11 @@ pub struct Tombstones {
 fn hash(header: &str, value: &str, capability: &str, site: &Site<'_, '_>) -> u64 {
     XxHash3_64::oneshot_with_seed(site.machine.birth.seed, [header, value, capability].join(" ").as_bytes())
         | 1
+}
+
+fn hash_of_deletion(request: &Request, site: &Site<'_, '_>) -> u64 {
+    let (header, value) = if request.id.is_empty() { (TENANT, &request.tenant) } else { (ID, &request.id) };
+    hash(header, value, &request.capability, site)
 }
 
 fn change(hash: u64, is_kept: bool) -> (String, Option<Position>) {
@@ -89,9 +97,7 @@ impl Tombstones {
 
     /// Call this before each command that removes tasks for this request.
     pub fn add(&mut self, deletion: &Request, site: &mut Site<'_, '_>) {
-        let (header, value) =
-            if deletion.id.is_empty() { (TENANT, &deletion.tenant) } else { (ID, &deletion.id) };
-        let hash = hash(header, value, &deletion.capability, site);
+        let hash = hash_of_deletion(deletion, site);
         let is_stored = site.machine.counters.positions.contains_key(&change(hash, true).0);
         let mut changes =
             Vec::from_iter((!is_stored || !self.times.contains_key(&hash)).then(|| change(hash, true)));
@@ -119,6 +125,19 @@ impl Tombstones {
         let changes = Vec::from_iter(expired.copied()).into_iter().map(|it| self.remove(it)).collect();
         site.set_bookmarks(changes);
         Some(0)
+    }
+
+    /// Refuses a deletion that may be a late copy of one that has been made. It would remove the tasks that
+    /// were submitted since.
+    pub fn check_deletion(&self, request: &Request, site: &Site<'_, '_>) -> Result<(), Refusal> {
+        let fresh_since = site.turn.clock.now as i64 - FRESH_DELETION_NANOS as i64;
+        let Sent::Since(since) = request.sent else { return Ok(()) };
+        let mut times =
+            [hash_of_deletion(request, site), ANY].into_iter().filter_map(|it| self.times.get(&it));
+        if since < fresh_since && times.any(|&time| since <= time as i64) {
+            return Err(Refusal::new(503, "the deletion may be a late copy of an earlier one: repeat it"));
+        }
+        Ok(())
     }
 
     /// Refuses a submission for an id without records, if it may be a copy of one whose task was deleted.

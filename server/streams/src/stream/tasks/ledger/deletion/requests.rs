@@ -60,6 +60,7 @@ impl Ledger {
 
     fn check_deletion(&self, request: &Request, site: &mut Site<'_, '_>) -> Result<(), Refusal> {
         TOO_MANY_REQUESTS.when(self.deletions.items.len() >= DELETIONS_MAX)?;
+        self.tombstones.check_deletion(request, site)?;
         if is_protected(site) {
             return Err(Refusal::new(412, format!("stream {STREAM} is sealed, or has deny_delete")));
         }
