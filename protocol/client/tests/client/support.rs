@@ -86,9 +86,14 @@ pub fn cutting_proxy(target: &str, cuts: Vec<u64>) -> String {
             let (client, server) = (listener.accept().unwrap().0, TcpStream::connect(&target).unwrap());
             client.set_nodelay(true).and(server.set_nodelay(true)).unwrap();
             std::thread::scope(|scope| {
-                scope.spawn(|| std::io::copy(&mut &server, &mut &client));
+                scope.spawn(|| {
+                    std::io::copy(&mut &server, &mut &client).ok();
+                    // Otherwise, another shard could serve the next connection before the rest of this one.
+                    std::io::copy(&mut &server, &mut std::io::sink())
+                });
                 std::io::copy(&mut (&client).take(bytes), &mut &server).ok();
-                client.shutdown(Shutdown::Both).and(server.shutdown(Shutdown::Both)).ok();
+                client.shutdown(Shutdown::Both).ok();
+                server.shutdown(Shutdown::Write).ok();
             });
         }
     });
