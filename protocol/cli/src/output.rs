@@ -134,6 +134,7 @@ pub fn task_json(status: &tasks::Status) -> Value {
         "waiting": status.waiting.as_ref().map(waiting_json),
         "signals": (!status.signals.is_empty()).then_some(&status.signals),
         "blocked": status.blocked.as_ref().map(blocked_json),
+        "waits_for": status.waits_for.as_ref().map(waits_for_json),
         "deleted": status.deleted.then_some(true),
     }))
 }
@@ -154,6 +155,10 @@ fn waiting_json(waiting: &tasks::Waiting) -> Value {
         "note": waiting.note,
         "question": waiting.question,
     }))
+}
+
+fn waits_for_json(tasks::WaitsFor { cause, scope, until, text, .. }: &tasks::WaitsFor) -> Value {
+    without_nulls(json!({ "cause": cause, "scope": scope, "until": until.map(time), "text": text }))
 }
 
 fn blocked_json(blocked: &tasks::Blocked) -> Value {

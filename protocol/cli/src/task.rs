@@ -7,6 +7,7 @@ use crate::task_deletion::{Delete, DeleteTenant};
 use crate::task_options::{Delay, Options};
 use crate::task_output::Reading;
 use crate::task_selection::{List, Targets};
+use crate::task_waiting::explain_during;
 use crate::task_worker::Work;
 use crate::{task_settings, task_status};
 use clap::{Args, Subcommand};
@@ -177,7 +178,11 @@ impl NewTask {
             None => {}
         }
         if waits {
-            return print_result(Some(task.id()), &task.result().await?, out);
+            return print_result(
+                Some(task.id()),
+                &explain_during(&task, client, out, task.result()).await?,
+                out,
+            );
         }
         let state = existing_state.unwrap_or(State::Submitted).to_string();
         out.line(&json!({ "id": task.id(), "existed": existing_state.is_some(), "state": state }), task.id())
@@ -204,12 +209,24 @@ impl Action {
             Self::Submit { task, wait } => task.submit(wait, client, out).await,
             Self::Call(task) => {
                 let options = task.options(client).await?;
-                let result = tasks.call(&task.capability, task.body.read(client, out)?, &options).await;
+                let call = tasks.call(&task.capability, task.body.read(client, out)?, &options);
+                let result = match options.id.as_ref().map(|id| tasks.task(id, Some(&task.capability))) {
+                    Some(Ok(handle)) => explain_during(&handle, client, out, call).await,
+                    _ => call.await,
+                };
                 print_result(task.id.as_deref(), &result.map_err(|error| unconfirmed(error, &options))?, out)
             }
             Self::Get { task, inspect } => task_status::print(&open(&task)?, inspect, &tasks, out).await,
             Self::Result { task, within } => {
-                match open(&task)?.result_within(within.unwrap_or(Duration::MAX)).await {
+                let handle = open(&task)?;
+                match explain_during(
+                    &handle,
+                    client,
+                    out,
+                    handle.result_within(within.unwrap_or(Duration::MAX)),
+                )
+                .await
+                {
                     Err(Error::TimedOut) => {
                         Err(Status::Timeout.because(format!("task {} has not ended yet", task.id)))
                     }

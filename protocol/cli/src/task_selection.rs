@@ -3,6 +3,7 @@
 use crate::failure::{Failure, Result, Status};
 use crate::input::past_time;
 use crate::output::{Output, task_json};
+use crate::task_waiting;
 use clap::Args;
 use ringbolt_client::tasks::{self, Blocked, Changes, Filter, State, Tasks, Waiting};
 use ringbolt_commands::error_patterns::{pattern, shared};
@@ -100,7 +101,7 @@ impl List {
         } else {
             print_table(shown, out)?;
         }
-        if has_more && !out.json {
+        if has_more {
             out.note(format!("These are the latest {}; see more with --limit or --count", self.limit));
         }
         Ok(())
@@ -148,7 +149,9 @@ impl Targets {
 pub fn print_table(found: &[tasks::Status], out: Output) -> Result {
     let mut columns = vec!["/id", "/capability", "/state", "/attempt", "/worker"];
     columns.extend(found.iter().any(|task| task.tenant.is_some()).then_some("/tenant"));
-    columns.extend(found.iter().any(|task| task.waiting.is_some()).then_some("/waiting"));
+    let waits =
+        |task: &tasks::Status| task.waiting.is_some() || task.waits_for.is_some() && task.blocked.is_none();
+    columns.extend(found.iter().any(waits).then_some("/waiting"));
     columns.extend(found.iter().any(|task| task.blocked.is_some()).then_some("/blocked"));
     columns.push("/error");
     print_rows(&columns, found, out)
@@ -168,7 +171,9 @@ fn print_rows(columns: &[&str], found: &[tasks::Status], out: Output) -> Result 
 fn text_row(task: &tasks::Status) -> Value {
     let mut row = task_json(task);
     row["state"] = task.label().into();
-    row["waiting"] = task.waiting.as_ref().map(describe).into();
+    // These two columns name the signal and the holder, and so say more.
+    let cause = task.waits_for.as_ref().filter(|_| task.blocked.is_none()).map(task_waiting::describe);
+    row["waiting"] = task.waiting.as_ref().map(describe).or(cause).into();
     row["blocked"] = task.blocked.as_ref().map(describe_blocked).into();
     row["error"] = task.why().into();
     if let Some(question) = task.question() {

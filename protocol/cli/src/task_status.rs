@@ -3,6 +3,7 @@
 use crate::failure::Result;
 use crate::output::{Output, result_json, time, with_bytes};
 use crate::task_selection::print_table;
+use crate::task_waiting::describe;
 use ringbolt_client::tasks::{Attempt, AttemptError, Filter, Inspection, Status, TakenSignal, Task, Tasks};
 use serde_json::{Value, json};
 
@@ -25,6 +26,9 @@ pub async fn print(task: &Task, inspects: bool, tasks: &Tasks, out: Output) -> R
     let members = fields.as_object_mut().expect("an object");
     members.retain(|name, _| !["attempts", "errors", "taken"].contains(&name.as_str()));
     fields["state"] = status.label().into();
+    if let Some(waits_for) = &status.waits_for {
+        fields["waits_for"] = describe(waits_for).into();
+    }
     out.fields(&fields)?;
     print_runs(&status, out)?;
     for TakenSignal { name, step, data, .. } in taken {

@@ -280,17 +280,31 @@ fn retry_with_a_capability_needs_no_permission_to_read() {
 
 #[test]
 fn deleting_the_holder_of_a_key_with_the_tasks_behind_it_starts_none_of_them() {
-    Shell::start(&[]).run(
-        r#"ringbolt task work desk --command 'echo $TASK_ID >> runs; ringbolt job suspend --signal go' & worker=$!
-        for selection in '--id-prefix ann:' 'ann:h ann:1 ann:2'; do
-            ringbolt task submit desk x --id ann:1 --order-key k --delay 2s
-            ringbolt task submit desk x --id ann:h --order-key k
+    let program = "rm fails 2>/dev/null && exit 65; echo $TASK_ID >>runs; ringbolt job suspend --signal go";
+    // The retry puts a task that is older than the holder behind it.
+    let lines = "for selection in '--id-prefix ann:' 'ann:h ann:1 ann:2'; do
+            touch fails; prints 1 failed ringbolt task call work x --id ann:1 --order-key k
+            ringbolt task submit work x --id ann:h --order-key k
             ringbolt task question ann:h
-            ringbolt task submit desk x --id ann:2 --order-key k
-            until [[ $(ringbolt task get ann:1) = *holder* ]]; do sleep 0.1; done
+            ringbolt task retry ann:1
+            ringbolt task submit work x --id ann:2 --order-key k
+            await prints 0 'holder: ann:h' ringbolt task get ann:1
             ringbolt task delete $selection --cancel
-        done
-        kill $worker; wait $worker
-        test "$(sort -u runs)" = ann:h"#,
+        done >/dev/null
+        sort -u runs";
+    assert_eq!(with_worker("", program, lines), "ann:h\n");
+}
+
+#[test]
+fn commands_say_why_a_task_waits_and_keep_waiting() {
+    Shell::start(&[]).run(
+        "\"$PROGRAM\" task call summarise x --id a 2> notes & caller=$!
+        await grep -q 'Task a is not running: no worker serves its capability' notes
+        prints 0 'waits_for: no worker serves' ringbolt task get a
+        prints 0 'WAITING*no worker serves' ringbolt task list
+        ringbolt task pause summarise 1h
+        prints 0 'capability is paused, until 2' ringbolt task get a
+        prints 0 'cause*pause' ringbolt task get a --json
+        kill $caller",
     );
 }

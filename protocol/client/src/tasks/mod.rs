@@ -69,7 +69,7 @@ pub use output_setup::OutputConfig;
 pub use questions::Question;
 pub use schedules::{Overlap, Recurrence, Schedule};
 pub use setup::{Config, Tasks};
-pub use status::{Attempt, AttemptError, Blocked, State, Status, Waiting};
+pub use status::{Attempt, AttemptError, Blocked, State, Status, Waiting, WaitsFor};
 pub use task::Task;
 pub use wake::{Signal, Wake, Woken};
 pub use watch::{Update, Watch};

@@ -102,9 +102,27 @@ pub struct Status {
     pub signals: Vec<String>,
     /// Present while another task keeps this one from starting.
     pub blocked: Option<Blocked>,
+    /// Why an unfinished task does not run. Servers before 0.6.0 do not say.
+    pub waits_for: Option<WaitsFor>,
     /// Marks one of a job's [children](super::Job::children) that was deleted. Only its state is left.
     pub deleted: bool,
     pub(super) witness: Witness,
+}
+
+/// Why a task does not run.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct WaitsFor {
+    /// Such as `no_worker`, `no_slot`, `pause`, `rate`, `concurrency`, `key`, `backoff` or `question`.
+    pub cause: String,
+    /// For a pause or a limit, `capability` or `tenant`.
+    pub scope: Option<String>,
+    /// When the cause ends, if that is known.
+    #[serde(deserialize_with = "from_rfc3339")]
+    pub until: Option<SystemTime>,
+    /// The cause in words.
+    pub text: String,
 }
 
 /// Why a task cannot start.
@@ -237,6 +255,7 @@ pub(super) struct StatusJson {
     #[serde(default)]
     signals: Vec<String>,
     blocked: Option<Blocked>,
+    waits_for: Option<WaitsFor>,
     #[serde(default)]
     deleted: bool,
 }
@@ -279,6 +298,7 @@ impl StatusJson {
             waiting: self.waiting,
             signals: self.signals,
             blocked: self.blocked,
+            waits_for: self.waits_for,
             deleted: self.deleted,
             witness: Witness::default(),
         })

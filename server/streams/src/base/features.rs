@@ -43,8 +43,10 @@ impl Features {
     /// Deletions log marks, queues withhold their jobs, and nodes overwrite the bytes of deleted tasks.
     /// Queues report where their jobs come from and which run has started or ended each.
     pub const TASK_ERASURE: Features = Features(1 << 13);
+    /// Queues tell the ledger why a job does not start.
+    pub const TASK_WAITS: Features = Features(1 << 14);
 
-    const NAMES: [(Features, &str); 14] = [
+    const NAMES: [(Features, &str); 15] = [
         (Features::CLOCKS, "clocks"),
         (Features::CURRENT_REPLICAS, "current_replicas"),
         (Features::LOCAL_ZONE, "local_zone"),
@@ -59,6 +61,7 @@ impl Features {
         (Features::TASK_DELETION, "task_deletion"),
         (Features::STEADY_GROUPS, "steady_groups"),
         (Features::TASK_ERASURE, "task_erasure"),
+        (Features::TASK_WAITS, "task_waits"),
     ];
     pub const ALL: Features = Features((1 << Features::NAMES.len()) - 1);
 

@@ -25,6 +25,7 @@ mod task_access;
 pub mod task_protocol;
 pub mod task_relay;
 pub mod task_run;
+pub mod task_waiting;
 pub mod time;
 pub mod transform;
 pub mod varint;

@@ -18,6 +18,7 @@ use crate::base::task_protocol::{
     FINAL, ID, KEY, RECORDS, TICKET, TOKEN_BYTES_MAX, is_token, is_word_byte, split_record,
 };
 use crate::base::task_run::Run;
+use crate::base::task_waiting::WaitsFor;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Relay {
@@ -179,6 +180,18 @@ pub enum Order {
     /// The job with this sequence must not start, because its task is about to be canceled. Each session
     /// repeats this order. Needs `Features::TASK_ERASURE`.
     Withhold(u64),
+    /// Asks why a job does not start. Needs `Features::TASK_WAITS`.
+    Explain(Inquiry),
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Inquiry {
+    /// The answer repeats these two numbers.
+    pub question: (u64, u32),
+    pub sequence: u64,
+    /// The hashes of the job's tenant and key, which a queue knows only once it has read the job.
+    pub tenant: u64,
+    pub key: Option<u64>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -198,6 +211,8 @@ pub enum Report {
     TenantTasks(u64, u64),
     /// Precedes a report about a job that may have no record. Needs `Features::TASK_ERASURE`.
     Provenance(Provenance),
+    /// Answers [`Order::Explain`]. Without a cause, the job runs or is about to.
+    Explained((u64, u32), Option<WaitsFor>),
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -37,6 +37,11 @@ pub struct KeyOrder {
 }
 
 impl KeyOrder {
+    /// Whether a message is behind the head of its key.
+    pub fn is_queued(&self, key: Key, sequence: u64) -> bool {
+        self.queues.get(&key).is_some_and(|queue| queue.contains(sequence))
+    }
+
     pub fn new(by: OrderedBy) -> KeyOrder {
         KeyOrder {
             by,

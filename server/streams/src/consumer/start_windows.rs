@@ -78,6 +78,11 @@ impl StartWindows {
         self.expiries.first().filter(|_| self.is_loaded).map(|&(due, _)| due)
     }
 
+    /// When the oldest starts leave a window.
+    pub fn due_of(&self, owner: Tenant) -> Option<u64> {
+        self.windows.get(&owner)?.due
+    }
+
     /// The starts and reservations in a window.
     pub fn used(&self, owner: Tenant) -> u64 {
         self.windows.get(&owner).map_or(0, |window| window.started.saturating_add(window.reserved))

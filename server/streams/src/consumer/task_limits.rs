@@ -9,6 +9,7 @@ use compact_str::CompactString;
 
 use super::job_headers::{NO_TENANT, Tenant, tenant_of};
 use super::start_windows::{StartWindows, WHOLE_QUEUE};
+use crate::base::task_waiting::Cause;
 use crate::config::task_limits::{OwnLimits, StartLimits, TaskLimits};
 
 const ENTRY_BYTES: usize = 80;
@@ -154,6 +155,16 @@ impl Limiter {
 
     pub fn holds_tenant(&self, tenant: Tenant) -> bool {
         self.is_reached(self.tenant_limits.of(tenant), tenant, self.usage(tenant).runs)
+    }
+
+    /// The limit that a tenant or the whole queue has reached with so many handlers, and the monotonic time
+    /// at which a rate allows the next start.
+    pub fn reached_by(&self, owner: Tenant, runs: u64) -> Option<(Cause, Option<u64>)> {
+        let limits = if owner == WHOLE_QUEUE { self.limits.queue } else { self.tenant_limits.of(owner) };
+        if self.is_reached(StartLimits { rate: None, ..limits }, owner, runs) {
+            return Some((Cause::Concurrency, None));
+        }
+        self.is_reached(limits, owner, runs).then(|| (Cause::Rate, self.windows.due_of(owner)))
     }
 
     pub fn usage(&self, tenant: Tenant) -> Usage {

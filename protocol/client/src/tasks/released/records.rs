@@ -72,6 +72,7 @@ impl Status {
             step: 1,
             children: 0,
             waiting: None,
+            waits_for: None,
             signals: Vec::new(),
             blocked: None,
             deleted: false,

@@ -232,6 +232,12 @@ impl Feed {
             &Order::Withhold(sequence) => {
                 return self.end_job(site, |it, origin, turn| it.withhold_task_job(sequence, origin, turn));
             }
+            &Order::Explain(inquiry) => {
+                let cause = site.machine.consumers.all[self.consumer].explain_wait(inquiry, site.turn.clock);
+                let session = &mut self.reporter.as_mut().expect("the order is of a session").session;
+                session.push(Report::Explained(inquiry.question, cause), 0);
+                return;
+            }
             Order::Commit => site.propose(Command::Release(Vec::new()), None, waiter),
             Order::Add(job) => {
                 site.turn.budget.charge_bytes(job.bytes());

@@ -4,10 +4,9 @@
 use std::ops::Range;
 use std::task::{Poll, ready};
 
-use serde_json::Value;
+use compact_str::CompactString;
 
 use super::answers::{Refusal, send_json};
-use super::damage::Damage;
 use super::request::{Request, Verb};
 use super::site::{Site, read};
 use super::status::{FindBlock, StatusRead, submission_of};
@@ -15,16 +14,25 @@ use super::step_reads::{ResumeRead, awaited_links, read_child};
 use crate::base::filter::Filter;
 use crate::base::task_protocol::{CHILD_LINKS, ID, SUBMISSION_PATTERN, split_record};
 use crate::base::task_relay::header_text;
+use crate::base::task_waiting::WaitsFor;
 
 /// A page ends after so many tasks were examined, or at this size.
 const EXAMINED_MAX: usize = 4096;
 const PAGE_BYTES_MAX: usize = 512 << 10;
+/// The most that the member `waits_for` adds to a status.
+const EXPLANATION_BYTES: usize = 192;
 
+/// The JSON of an answer.
 #[derive(Debug, Default)]
-struct Page {
+pub struct Page {
     tasks: Vec<String>,
     bytes: usize,
     examined: usize,
+    /// The answer is a list, and not its only task.
+    is_list: bool,
+    cursor: Option<u64>,
+    /// The index and the id of each task whose queue may know why it does not run.
+    pub unexplained: Vec<(usize, CompactString)>,
 }
 
 impl Page {
@@ -33,18 +41,34 @@ impl Page {
             && self.bytes < PAGE_BYTES_MAX.min(site.turn.host.payload_bytes_max() / 2)
     }
 
-    fn push(&mut self, task: &Value) {
-        let text = task.to_string();
-        self.bytes += text.len();
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn push(&mut self, text: String, unexplained: Option<CompactString>) {
+        self.bytes += text.len() + unexplained.as_ref().map_or(0, |_| EXPLANATION_BYTES);
+        self.unexplained.extend(unexplained.map(|id| (self.tasks.len(), id)));
         self.tasks.push(text);
     }
 
-    fn text(&self, cursor: Option<u64>) -> String {
+    fn end_list(&mut self, cursor: Option<u64>) {
+        (self.is_list, self.cursor) = (true, cursor);
+    }
+
+    pub fn explain(&mut self, index: usize, waits_for: WaitsFor) {
+        if let Some(task) = self.tasks.get_mut(index) {
+            task.insert_str(task.len() - 1, &format!(r#","waits_for":{}"#, waits_for.describe()));
+        }
+    }
+
+    pub fn send(&self, request: &Request, site: &mut Site<'_, '_>) {
         let tasks = self.tasks.join(",");
-        match cursor {
+        let text = match self.cursor {
+            _ if !self.is_list => tasks,
             Some(cursor) => format!(r#"{{"tasks":[{tasks}],"cursor":"{cursor}"}}"#),
             None => format!(r#"{{"tasks":[{tasks}]}}"#),
-        }
+        };
+        send_json(request.reply.within(&site.machine.birth.account), &text, request.existed, site.turn);
     }
 }
 
@@ -67,36 +91,35 @@ impl Reading {
         Reading { request, after_command, ..Reading::default() }
     }
 
-    /// Continues until the request is answered. Returns the damage for which it was refused.
-    pub fn advance(&mut self, find_block: FindBlock<'_>, site: &mut Site<'_, '_>) -> Poll<Option<Damage>> {
-        let answer = match self.request.verb {
-            Verb::List => Ok(ready!(self.list(find_block, site))),
-            Verb::Children => ready!(self.children(site)),
-            Verb::Resume => ready!(self.resume.advance(&self.request, site)),
-            _ => ready!(self.status(find_block, site)),
-        };
-        let to = self.request.reply.within(&site.machine.birth.account);
-        match &answer {
-            Ok(text) => send_json(to, text, self.request.existed, site.turn),
-            Err(refusal) => refusal.send(to, site.turn),
-        }
-        Poll::Ready(answer.err().and_then(|refusal| refusal.damage))
-    }
-
-    fn status(
+    /// Continues until the answer is read.
+    pub fn advance(
         &mut self,
         find_block: FindBlock<'_>,
         site: &mut Site<'_, '_>,
-    ) -> Poll<Result<String, Refusal>> {
-        let id = &self.request.id;
-        let current = self.current.get_or_insert_with(|| StatusRead::new(id));
-        match ready!(current.advance(&self.request, find_block, site))? {
-            Some(status) => Poll::Ready(Ok(status.to_string())),
-            None => submission_of(id, site.machine).map(|found| Err(Refusal::unselected(id, &found))),
+    ) -> Poll<Result<Page, Refusal>> {
+        match self.request.verb {
+            Verb::List => ready!(self.list(find_block, site)),
+            Verb::Children => ready!(self.children(site))?,
+            Verb::Resume => self.page.push(ready!(self.resume.advance(&self.request, site))?, None),
+            _ => ready!(self.status(find_block, site))?,
         }
+        Poll::Ready(Ok(std::mem::take(&mut self.page)))
     }
 
-    fn list(&mut self, find_block: FindBlock<'_>, site: &mut Site<'_, '_>) -> Poll<String> {
+    fn status(&mut self, find_block: FindBlock<'_>, site: &mut Site<'_, '_>) -> Poll<Result<(), Refusal>> {
+        let id = &self.request.id;
+        let current = self.current.get_or_insert_with(|| StatusRead::new(id));
+        let Some(status) = ready!(current.advance(&self.request, find_block, site))? else {
+            return submission_of(id, site.machine).map(|found| Err(Refusal::unselected(id, &found)));
+        };
+        // Whoever changes a task does not wait for its queue's opinion.
+        let is_read = matches!(self.request.verb, Verb::Get | Verb::Inspect);
+        let unexplained = self.current.take().filter(|_| is_read).and_then(StatusRead::into_unexplained);
+        self.page.push(status.to_string(), unexplained);
+        Poll::Ready(Ok(()))
+    }
+
+    fn list(&mut self, find_block: FindBlock<'_>, site: &mut Site<'_, '_>) -> Poll<()> {
         let filter = Filter::new([SUBMISSION_PATTERN]);
         let parent = &self.request.parent;
         let end = match &self.range {
@@ -108,10 +131,11 @@ impl Reading {
         while self.page.tasks.len() < self.request.limit && self.page.has_room(site) {
             let messages = &mut site.machine.messages;
             if let Some(current) = &mut self.current {
-                if let Ok(Some(status)) = ready!(current.advance(&self.request, find_block, site)) {
-                    self.page.push(&status);
+                let status = ready!(current.advance(&self.request, find_block, site));
+                let unexplained = self.current.take().and_then(StatusRead::into_unexplained);
+                if let Ok(Some(status)) = status {
+                    self.page.push(status.to_string(), unexplained);
                 }
-                self.current = None;
                 self.page.examined += 1;
                 site.turn.budget.charge_bytes(16 * self.request.denied.bytes());
             } else if let Some(sequence) = self.found {
@@ -126,7 +150,8 @@ impl Reading {
                 self.page.examined += usize::from(self.current.is_none());
                 self.found = None;
             } else if range.end <= range.start {
-                return Poll::Ready(self.page.text(None));
+                self.page.end_list(None);
+                return Poll::Ready(());
             } else if parent.is_empty() {
                 self.found = ready!(messages.next_back(&filter, range, &mut site.turn.budget));
                 range.end = self.found.unwrap_or(0);
@@ -136,10 +161,11 @@ impl Reading {
             }
             ready!(site.turn.budget.take(8));
         }
-        Poll::Ready(self.page.text(Some(range.end)))
+        self.page.end_list(Some(range.end));
+        Poll::Ready(())
     }
 
-    fn children(&mut self, site: &mut Site<'_, '_>) -> Poll<Result<String, Refusal>> {
+    fn children(&mut self, site: &mut Site<'_, '_>) -> Poll<Result<(), Refusal>> {
         let id = &self.request.id;
         let range = match &mut self.range {
             Some(range) => range,
@@ -157,10 +183,11 @@ impl Reading {
                 let text = format!("this user may not read the task's children of capability {capability}");
                 return Poll::Ready(Err(Refusal::new(403, text)));
             }
-            self.page.push(&child);
+            self.page.push(child.to_string(), None);
             range.start += 1;
             ready!(site.turn.budget.take(32));
         }
-        Poll::Ready(Ok(self.page.text((range.start < range.end).then_some(range.start))))
+        self.page.end_list((range.start < range.end).then_some(range.start));
+        Poll::Ready(Ok(()))
     }
 }

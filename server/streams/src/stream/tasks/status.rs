@@ -14,7 +14,7 @@ use super::inspection::Inspection;
 use super::records::{STARTED, State, Submission, job_in};
 use super::request::{Request, Verb};
 use super::site::{Site, read};
-use super::step::Step;
+use super::step::{Condition, Step};
 use crate::base::budget::Budget;
 use crate::base::json::without_empty;
 use crate::base::task_protocol::{
@@ -22,6 +22,7 @@ use crate::base::task_protocol::{
     decode,
 };
 use crate::base::task_relay::{header_number, header_text};
+use crate::base::task_waiting::{Cause, WaitsFor};
 use crate::base::time::Time;
 use crate::machine::state::Machine;
 use crate::machine::task_records::SERIES_MAX;
@@ -111,12 +112,19 @@ pub struct StatusRead {
     attempts: Vec<Value>,
     starts: BTreeSet<u64>,
     errors: Vec<Value>,
+    /// The cause, if the records or the ledger's table show it.
+    waits_for: Option<WaitsFor>,
     inspection: Inspection,
 }
 
 impl StatusRead {
     pub fn new(id: &str) -> StatusRead {
         StatusRead { id: id.into(), ..StatusRead::default() }
+    }
+
+    /// The id of a task that was read, if only its queue can say why it does not run.
+    pub fn into_unexplained(self) -> Option<CompactString> {
+        (self.waits_for.is_none() && matches!(self.version, [_, None])).then_some(self.id)
     }
 
     /// Returns `None` if the request selects no such task.
@@ -272,6 +280,12 @@ impl StatusRead {
             self.fields["state"] = State::Working.name().into();
         }
         if let Some(condition) = step.waiting.as_ref().filter(|_| is_open) {
+            let cause = match condition {
+                Condition { signal: Some(_), .. } => Cause::Question,
+                Condition { children: true, .. } => Cause::Children,
+                _ => Cause::Delay,
+            };
+            self.waits_for = Some(WaitsFor { until: condition.until, ..cause.into() });
             let has_note = request.verb == Verb::List || !is_brief(request);
             self.fields["waiting"] = condition.describe(step.shown_question(site.turn), has_note);
         }
@@ -289,6 +303,7 @@ impl StatusRead {
         let input = if blocked.is_for_key { ready!(machine.task_record(&self.id, INPUT)) } else { None };
         let job = ready!(read(&mut machine.messages, input)).and_then(job_in);
         let key = job.and_then(|(block, _)| header_text(block, KEY)).map(|key| decode(key.as_bytes()));
+        self.waits_for = Some(if blocked.is_for_key { Cause::Key } else { Cause::NoSlot }.into());
         let holder = decode(blocked.holder.as_bytes());
         self.fields["blocked"] =
             without_empty(json!({ "key": key, "holder": holder, "deadlock": blocked.is_deadlock }), "");
@@ -342,6 +357,9 @@ impl StatusRead {
     fn finish(&mut self) -> Value {
         let mut fields = self.fields.take();
         fields["attempt"] = self.attempt.into();
+        if let Some(waits_for) = self.waits_for {
+            fields["waits_for"] = waits_for.describe();
+        }
         if !self.attempts.is_empty() {
             fields["attempts"] = std::mem::take(&mut self.attempts).into();
         }

@@ -72,7 +72,8 @@ fn a_feature_is_used_only_while_every_node_has_it() {
                 "winning_runs",
                 "task_deletion",
                 "steady_groups",
-                "task_erasure"
+                "task_erasure",
+                "task_waits"
             ])
         );
         restart_as(&mut cluster, 2, true);

@@ -40,4 +40,5 @@ mod sweep;
 mod tenant_limits;
 mod tenants;
 mod verbs;
+mod waiting;
 mod workers;

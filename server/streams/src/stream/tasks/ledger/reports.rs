@@ -58,6 +58,7 @@ impl Ledger {
                 link.next_task = Some(0);
                 link.session.confirm_promptly();
             }
+            &Report::Explained(question, cause) => self.explanations.on_answer(question, cause),
             Report::Keeps(keeps) => link.keeps = *keeps,
             Report::Provenance(provenance) => link.provenance = provenance.clone(),
             &Report::TenantTasks(tenant, tasks) => {

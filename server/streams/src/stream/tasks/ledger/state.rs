@@ -9,6 +9,7 @@ use slab::Slab;
 
 use super::deletion::eraser::Eraser;
 use super::deletion::state::Deletion;
+use super::held_answers::Explanations;
 use super::id_map::IdMap;
 use super::lost_tasks::Losses;
 use super::queue::{Queue, TaskCounts};
@@ -126,6 +127,7 @@ pub struct Ledger {
     pub(super) requests: VecDeque<Box<Request>>,
     pub(super) readings: VecDeque<Reading>,
     pub(super) lists: VecDeque<Reading>,
+    pub(super) explanations: Explanations,
     /// The size of all requests that are neither answered nor among the waits.
     pub(super) request_bytes: usize,
     pub(super) waits: Waits,
@@ -150,6 +152,7 @@ impl Ledger {
             + self.waits.bytes()
             + self.losses.bytes()
             + self.tombstones.bytes()
+            + self.explanations.bytes
             + self.deletions.items.iter().map(Deletion::bytes).sum::<usize>()
             + self.queues.len() * QUEUE_BYTES
             + self.proposals.len() * PROPOSAL_BYTES
@@ -207,7 +210,8 @@ impl Ledger {
         let held = queues().flat_map(|queue| &queue.held).map(|(_, request)| request);
         let reading = self.readings.iter().chain(&self.lists).map(|reading| &reading.request);
         let followers = self.proposals.values().flat_map(|proposal| &proposal.followers);
-        deferred.chain(followers).chain(held).chain(&self.requests).chain(reading).map(|request| &**request)
+        let queued = deferred.chain(followers).chain(held).chain(&self.requests).chain(reading);
+        queued.map(|request| &**request).chain(self.explanations.requests())
     }
 
     /// The key of a capability's queue, which is added if necessary, and gets a turn.

@@ -54,6 +54,7 @@ impl Ledger {
             self.losses.due().filter(|_| losses.is_none()),
             self.scheduler.due().filter(|_| has_sessions),
             deletions,
+            self.send_explained(site),
             self.eraser.work(site),
             self.tombstones.expire(site),
         ])
@@ -89,14 +90,13 @@ impl Ledger {
     ) -> Poll<()> {
         while readings(self).front().is_some_and(|reading| site.log.has_applied(reading.after_command)) {
             let mut reading = readings(self).pop_front().expect("there is a first");
-            let Poll::Ready(damage) = reading.advance(&|id, budget| self.blocked(id, budget), site) else {
+            let Poll::Ready(answer) = reading.advance(&|id, budget| self.blocked(id, budget), site) else {
                 readings(self).push_front(reading);
                 return Poll::Pending;
             };
-            let request = reading.request;
-            self.request_bytes -= request.bytes();
-            if let Some(damage) = damage {
-                self.lose_id(&request.id, damage, site);
+            match answer {
+                Ok(page) => self.explain(reading.request, page, site),
+                Err(refusal) => self.refuse(&reading.request, &refusal, site),
             }
             ready!(site.turn.budget.take(16));
         }
