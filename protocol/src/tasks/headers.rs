@@ -97,3 +97,7 @@ pub const NAMES_CAUSE: &str = "Nats-Task-Names-Cause";
 /// With `-NAK` or `+TERM`, the ids of the children whose failure has ended the attempt, separated by spaces.
 /// `*` stands for all failed children of the last wait.
 pub const CAUSE: &str = "Nats-Task-Cause";
+/// With [`HAND_BACK`], says that this worker cannot run the job, so that another gets it.
+pub const DECLINE: &str = "Nats-Task-Decline";
+/// Marks a job that a worker has declined. Its queue provides the backoff, so the worker need not.
+pub const DECLINED: &str = "Nats-Task-Declined";

@@ -40,7 +40,7 @@ impl Ledger {
                     open += 1;
                 }
                 (_, None) if queue.failures > 0 && !task.is_running => {
-                    page.explain(index, Cause::Queue.into())
+                    page.explain(index, Cause::Queue.into());
                 }
                 _ => {}
             }
