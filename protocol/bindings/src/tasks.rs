@@ -4,7 +4,7 @@ use crate::json;
 use crate::options::{choose, duration};
 use crate::source::unix_nanos;
 use ringbolt_client::tasks::{
-    AttemptError, Config, Filter, QueueOptions, Status, Submission, TaskOptions, WorkerOptions,
+    AttemptError, Config, Filter, QueueOptions, Status, Submission, TaskOptions, WaitsFor, WorkerOptions,
 };
 use ringbolt_client::{Error, Priority, Result};
 use serde::Deserialize;
@@ -106,7 +106,13 @@ pub fn status(status: &Status) -> Value {
         "reason": status.reason,
         "error": status.error,
         "errors": Vec::from_iter(status.errors.iter().map(attempt_error)),
+        "waits_for": status.waits_for.as_ref().map(waits_for),
     })
+}
+
+fn waits_for(WaitsFor { cause, scope, until, similar, text, .. }: &WaitsFor) -> Value {
+    let until = until.map(unix_nanos);
+    json!({ "cause": cause, "scope": scope, "until_ns": until, "similar": similar, "text": text })
 }
 
 fn attempt_error(error: &AttemptError) -> Value {

@@ -246,6 +246,9 @@ impl Delivery {
             outcome = Outcome::Failure(Failure::retry(format!("cannot store the output: {error}")));
             verdict = Err(error);
         }
+        if matches!(&outcome, Outcome::Failure(failure) if failure.is_declined()) {
+            Box::pin(self.await_backoff(crew)).await;
+        }
         let start = Instant::now();
         loop {
             match (self.send_outcome(crew, &outcome).await, &outcome) {
@@ -309,6 +312,10 @@ impl Delivery {
             (Some(Stop::Interrupted), _) => {
                 let headers = names::headers(&[(names::HAND_BACK, "true")])?;
                 (Publish::new(subject, b"-NAK the worker has closed"), headers)
+            }
+            (None, Outcome::Failure(failure)) if failure.is_declined() => {
+                let headers = names::headers(&[(names::HAND_BACK, "true"), (names::DECLINE, "true")])?;
+                (Publish::new(subject, b"-NAK the worker has declined the job"), headers)
             }
             (None, Outcome::Failure(failure)) => {
                 payload = failure.payload();

@@ -26,6 +26,7 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 pub struct Failure {
     reason: String,
     is_permanent: bool,
+    is_declined: bool,
     delay: Option<Duration>,
     pause: Option<Duration>,
     is_tenant_only: bool,
@@ -51,6 +52,7 @@ impl Failure {
         let failure = Failure {
             reason: reason.to_string(),
             is_permanent: false,
+            is_declined: false,
             delay: None,
             pause: None,
             is_tenant_only: false,
@@ -65,6 +67,13 @@ impl Failure {
         Failure { is_permanent: true, ..Failure::retry(reason) }
     }
 
+    /// Leaves the job to another worker, such as one with a newer handler. This uses no attempt, and the task
+    /// records no error. If every worker declines a job, it waits with a backoff of its own, which
+    /// [`after`](Self::after) does not change. A server older than 0.5.0 counts the attempt.
+    pub fn decline() -> Failure {
+        Failure { is_declined: true, ..Failure::retry("the worker has declined the job") }
+    }
+
     /// Sets the time until the next attempt, in place of the queue's backoff.
     #[must_use]
     pub fn after(self, delay: Duration) -> Failure {
@@ -76,7 +85,8 @@ impl Failure {
     /// to its queue without using an attempt.
     #[must_use]
     pub fn pause(self, time: Duration) -> Failure {
-        Failure { pause: Some(time.min(PAUSE_MAX)), is_tenant_only: false, is_permanent: false, ..self }
+        let pause = Some(time.min(PAUSE_MAX));
+        Failure { pause, is_tenant_only: false, is_permanent: false, is_declined: false, ..self }
     }
 
     /// Like `pause`, but the tasks of other tenants go on. The tasks without a tenant count as one tenant.
@@ -108,6 +118,10 @@ impl Failure {
 
     pub(super) fn resolve(self, witness: &Witness) -> Failure {
         Failure { cause: witness.resolve(&self.reason, &self.cause), ..self }
+    }
+
+    pub(super) fn is_declined(&self) -> bool {
+        self.is_declined
     }
 
     pub(super) fn pauses_tenant(&self) -> bool {

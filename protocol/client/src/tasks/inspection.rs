@@ -1,12 +1,13 @@
 //! What a task was given: its input, its state and the signals that it has taken.
 
-use super::status::{Status, from_optional_base64, parse_json};
+use super::status::{Status, from_optional_base64, from_rfc3339, parse_json};
 use super::task::Task;
 use crate::error::Result;
 use bytes::Bytes;
 use ringbolt_protocol::tasks::Verb;
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 const FEATURE: &str = "inspecting a task";
 
@@ -39,6 +40,14 @@ pub struct TakenSignal {
     /// `None` if it did not fit into the server's answer.
     #[serde(default, deserialize_with = "from_optional_base64")]
     pub data: Option<Bytes>,
+    /// The note of the suspension that has taken the signal. Servers before 0.6.0 do not record this, the
+    /// time or the user.
+    pub question: Option<String>,
+    /// When the signal was sent.
+    #[serde(default, deserialize_with = "from_rfc3339")]
+    pub time: Option<SystemTime>,
+    /// Who has sent it.
+    pub user: Option<String>,
 }
 
 #[derive(Default, Deserialize)]

@@ -213,9 +213,12 @@ impl Job {
 
     pub(super) fn end(&self, outcome: Outcome) {
         let Handle { crew, delivery, span, .. } = &*self.0;
-        let Outcome::Failure(mut failure) = outcome else {
-            span.end(None);
-            return delivery.conclude(crew, outcome);
+        let mut failure = match outcome {
+            Outcome::Failure(failure) if !failure.is_declined() => failure,
+            outcome => {
+                span.end(None);
+                return delivery.conclude(crew, outcome);
+            }
         };
         failure = failure.resolve(&self.0.witness.get().cloned().unwrap_or_default());
         if delivery.terms.is_released {

@@ -119,6 +119,18 @@ impl<'a> Request<'a> {
         Request { recent: Some((feature, version)), ..self }
     }
 
+    /// Adds the subject to a refusal, and the remedy if the request could have named a capability.
+    fn name_in(&self, error: Error) -> Error {
+        let lacks_capability = Verb::of(&self.subject).is_some_and(|(_, capability)| capability.is_empty());
+        match error.naming(&self.subject) {
+            Error::Refused { code: code @ RefusalCode::NotPermitted, message } if lacks_capability => {
+                let advice = "if the user's rights are for one capability, name it, as with --capability";
+                Error::Refused { code, message: format!("{message}; {advice}") }
+            }
+            error => error,
+        }
+    }
+
     /// The answer from a server that is too old.
     fn unsupported(&self) -> Result<Option<Message>> {
         self.recent.map_or(Ok(None), |(feature, version)| Err(needs_version(feature, version)))
@@ -151,7 +163,7 @@ impl Tasks {
                 Box::pin(await_answer(&self.client, request.payload, grace, time, self.ask_once(request)));
             let error = match attempt.await {
                 Ok(answer) => return Ok(answer),
-                Err(error) => error.naming(&request.subject),
+                Err(error) => request.name_in(error),
             };
             let refuses_any_attempt = matches!(error, Error::Invalid(_) | Error::Api { code: 400..500, .. });
             if may_be_applied && !refuses_any_attempt && !is_worth_repeating(&error) {

@@ -2,6 +2,7 @@
 
 use super::causes::Witness;
 use super::names;
+use super::waits_for::WaitsFor;
 use crate::error::{Error, Result};
 use crate::message::{Message, parse_time};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -109,22 +110,6 @@ pub struct Status {
     pub(super) witness: Witness,
 }
 
-/// Why a task does not run.
-#[derive(Clone, Default, PartialEq, Eq, Debug, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct WaitsFor {
-    /// Such as `no_worker`, `no_slot`, `pause`, `rate`, `concurrency`, `key`, `backoff` or `question`.
-    pub cause: String,
-    /// For a pause or a limit, `capability` or `tenant`.
-    pub scope: Option<String>,
-    /// When the cause ends, if that is known.
-    #[serde(deserialize_with = "from_rfc3339")]
-    pub until: Option<SystemTime>,
-    /// The cause in words.
-    pub text: String,
-}
-
 /// Why a task cannot start.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Deserialize)]
 #[serde(default)]
@@ -147,6 +132,9 @@ pub struct Waiting {
     pub children: bool,
     #[serde(deserialize_with = "from_rfc3339")]
     pub until: Option<SystemTime>,
+    /// When the wait began. Servers before 0.6.0 do not say.
+    #[serde(deserialize_with = "from_rfc3339")]
+    pub since: Option<SystemTime>,
     /// The handler's text.
     pub note: Option<String>,
     /// The token that an [answer](super::Task::answer) names.

@@ -22,7 +22,9 @@ pub struct Task {
     pub(super) tasks: Tasks,
     pub(super) id: Name,
     /// The capability that the caller has named. Reads name it too, since permissions may require that.
-    scope: Option<String>,
+    pub(super) scope: Option<String>,
+    /// A read without that capability was refused.
+    pub(super) needs_scope: OnceLock<()>,
     /// The capability that a status has shown.
     capability: OnceLock<String>,
     pub(super) existing_state: Option<State>,
@@ -44,6 +46,7 @@ impl Tasks {
             tasks: self.clone(),
             id: Name::new("id", id)?,
             scope: capability.map(names::check_capability).transpose()?.map(str::to_owned),
+            needs_scope: OnceLock::new(),
             capability: OnceLock::new(),
             existing_state: None,
             witness: Witness::default(),
@@ -85,6 +88,7 @@ impl Task {
     }
 
     /// Like `result`, but fails with [`Error::TimedOut`] after this time, which does not affect the task.
+    /// [`explain`](Self::explain) then says why the task does not run.
     pub async fn result_within(&self, time: Duration) -> Result<Bytes> {
         self.tasks.client.timeout(time, self.await_outcome(time.min(WAIT_TIME))).await??
     }

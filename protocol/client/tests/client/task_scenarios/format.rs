@@ -78,6 +78,7 @@ pub enum HandlerOperation {
         timeout: Option<u64>,
         note: Option<String>,
     },
+    Decline {},
     Hang {},
 }
 

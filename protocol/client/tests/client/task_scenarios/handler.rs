@@ -87,6 +87,7 @@ impl Handler {
                 return Err(Failure::retry(error).after(millis(delay)));
             }
             HandlerOperation::Reject { error } => return Err(Failure::reject(error)),
+            HandlerOperation::Decline {} => return Err(Failure::decline()),
             HandlerOperation::Pause { time, tenant_only } => {
                 let limited = RateLimited(millis(time));
                 return Err(if tenant_only { limited.tenant_only() } else { limited.into() });
