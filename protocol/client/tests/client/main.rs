@@ -26,4 +26,5 @@ mod task_output;
 mod task_requests;
 mod task_scenarios;
 mod task_steps;
+mod task_waiting;
 mod tasks;
