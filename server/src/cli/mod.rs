@@ -14,6 +14,7 @@ mod nats;
 mod nodes;
 mod realm;
 mod replay;
+mod rule_warnings;
 mod start;
 mod streams;
 mod words;
@@ -79,7 +80,10 @@ pub fn main() -> ExitCode {
     }
     match matches.subcommand_name() {
         Some("print-config") => ExitCode::SUCCESS,
-        Some("check-config") => say(&format!("the configuration is valid\n{}", limited(&sources, &config))),
+        Some("check-config") => {
+            rule_warnings::of_unknown_verbs(&config.access).iter().for_each(complain);
+            say(&format!("the configuration is valid\n{}", limited(&sources, &config)))
+        }
         Some("check-host") => check_host(&config, true),
         _ => {
             start::hide_link_secrets(&sources);

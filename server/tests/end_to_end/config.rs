@@ -44,6 +44,21 @@ fn a_variable_that_is_no_setting_is_told_and_keeps_nothing_from_starting() {
 }
 
 #[test]
+fn check_config_warns_of_rules_for_unknown_task_verbs() {
+    let directory = directory();
+    let users = r#"authorization { users: [{ user: app, password: p, permissions: { publish: {
+        allow: ["$TASKAPI.sumbit.ticket", "$TASKAPI.get", "$TASKAPI.*.a", "$TASKAPI.>", "TASKAPI.x"]
+        deny: "$TASKAPI.Delete"
+    } } }] }"#;
+    let path = file(directory.path(), users);
+    let (code, stdout, stderr) = output(program().args(["check-config", "--access-file", &path]));
+    assert_eq!((code, stdout.as_str()), (Some(0), "the configuration is valid\n"));
+    let [denial, grant] = Vec::from_iter(stderr.lines())[..] else { panic!("{stderr}") };
+    assert!(denial.contains("no verb 'Delete'"), "{denial}");
+    assert!(grant.contains("warning: the rule $TASKAPI.sumbit.ticket of user 'app'"), "{grant}");
+}
+
+#[test]
 fn a_flag_wins_over_the_environment_and_the_environment_over_the_file() {
     let directory = directory();
     let path = file(directory.path(), "wait = \"latency\"\nname = \"file\"\nping_interval = \"9s\"\n");
