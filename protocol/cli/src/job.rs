@@ -76,6 +76,8 @@ pub enum Action {
         #[serde(default)]
         tenant_only: bool,
     },
+    /// End the program without using an attempt, and leave the task to another worker
+    Decline,
 }
 
 #[derive(Args, Serialize, Deserialize)]

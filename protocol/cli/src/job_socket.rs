@@ -39,6 +39,7 @@ pub struct Run {
 pub enum Ending {
     Suspend(Bytes, Wake),
     Pause { time: Duration, tenant_only: bool },
+    Decline,
 }
 
 enum Answer {
@@ -161,6 +162,7 @@ impl Run {
             Action::Pause { time, tenant_only } => {
                 return Ok(Answer::End(Ending::Pause { time, tenant_only }));
             }
+            Action::Decline => return Ok(Answer::End(Ending::Decline)),
         };
         Ok(Answer::Print(if json { json_line(&object).into() } else { text.into() }))
     }

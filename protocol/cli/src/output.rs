@@ -152,13 +152,15 @@ fn waiting_json(waiting: &tasks::Waiting) -> Value {
         "signal": waiting.signal,
         "children": waiting.children.then_some(true),
         "until": waiting.until.map(time),
+        "since": waiting.since.map(time),
         "note": waiting.note,
         "question": waiting.question,
     }))
 }
 
-fn waits_for_json(tasks::WaitsFor { cause, scope, until, text, .. }: &tasks::WaitsFor) -> Value {
-    without_nulls(json!({ "cause": cause, "scope": scope, "until": until.map(time), "text": text }))
+fn waits_for_json(tasks::WaitsFor { cause, scope, until, similar, text, .. }: &tasks::WaitsFor) -> Value {
+    let until = until.map(time);
+    without_nulls(json!({ "cause": cause, "scope": scope, "until": until, "similar": similar, "text": text }))
 }
 
 fn blocked_json(blocked: &tasks::Blocked) -> Value {
@@ -191,7 +193,7 @@ fn error_json(error: &tasks::AttemptError) -> Value {
     }))
 }
 
-fn without_nulls(mut object: Value) -> Value {
+pub fn without_nulls(mut object: Value) -> Value {
     object.as_object_mut().expect("an object").retain(|_, value| !value.is_null());
     object
 }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 /// How often a running job is checked for a cancellation.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The time between SIGTERM and SIGKILL.
-const GRACE: Duration = Duration::from_secs(5);
+pub const GRACE: Duration = Duration::from_secs(5);
 /// A longer line of standard error becomes several reports.
 const REPORT_BYTES_MAX: u64 = 4096;
 /// With the exit status, this fits the 200 characters that the server keeps of a reason.

@@ -7,7 +7,7 @@ use crate::task_deletion::{Delete, DeleteTenant};
 use crate::task_options::{Delay, Options};
 use crate::task_output::Reading;
 use crate::task_selection::{List, Targets};
-use crate::task_waiting::explain_during;
+use crate::task_waiting::{explain_during, timed_out};
 use crate::task_worker::Work;
 use crate::{task_settings, task_status};
 use clap::{Args, Subcommand};
@@ -15,6 +15,8 @@ use ringbolt_client::tasks::{Question, State, Task, TaskOptions};
 use ringbolt_client::{Client, Error};
 use serde_json::json;
 use std::time::Duration;
+
+const NOT_ENDED: &str = "has not ended yet";
 
 #[derive(Subcommand)]
 pub enum Action {
@@ -25,9 +27,18 @@ pub enum Action {
         /// Wait for the result, and print it instead of the id
         #[arg(long)]
         wait: bool,
+        /// Stop waiting after this long, which does not affect the task [default: never]
+        #[arg(long, value_name = "TIME", value_parser = duration, requires = "wait")]
+        within: Option<Duration>,
     },
     /// Submit a task and print its result, with one request
-    Call(NewTask),
+    Call {
+        #[command(flatten)]
+        task: NewTask,
+        /// Stop waiting after this long, which does not affect the task [default: never]
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        within: Option<Duration>,
+    },
     /// Show a task with its attempts, its errors, what it waits for, and its children
     Get {
         #[command(flatten)]
@@ -163,7 +174,7 @@ impl NewTask {
         Ok(options.parent(parent, capability))
     }
 
-    async fn submit(&self, waits: bool, client: &Client, out: Output) -> Result {
+    async fn submit(&self, waits: bool, within: Option<Duration>, client: &Client, out: Output) -> Result {
         let options = self.options(client).await?;
         let input = self.body.read(client, out)?;
         let submitted = client.tasks().submit_with(&self.capability, input, &options).await;
@@ -178,14 +189,23 @@ impl NewTask {
             None => {}
         }
         if waits {
-            return print_result(
-                Some(task.id()),
-                &explain_during(&task, client, out, task.result()).await?,
-                out,
-            );
+            return await_result(&task, within, client, out).await;
         }
         let state = existing_state.unwrap_or(State::Submitted).to_string();
         out.line(&json!({ "id": task.id(), "existed": existing_state.is_some(), "state": state }), task.id())
+    }
+
+    async fn call(&self, within: Option<Duration>, client: &Client, out: Output) -> Result {
+        let (tasks, options) = (client.tasks(), self.options(client).await?);
+        let input = self.body.read(client, out)?;
+        let task = tasks.task(options.id.as_deref().unwrap_or_default(), Some(&self.capability))?;
+        let call =
+            client.timeout(within.unwrap_or(Duration::MAX), tasks.call(&self.capability, input, &options));
+        match explain_during(&task, client, out, call).await {
+            Ok(Ok(result)) => print_result(self.id.as_deref(), &result, out),
+            Err(Error::TimedOut) => Err(timed_out(&task, NOT_ENDED).await),
+            Ok(Err(error)) | Err(error) => Err(unconfirmed(error, &options)),
+        }
     }
 }
 
@@ -206,33 +226,10 @@ impl Action {
         let tasks = client.tasks();
         let open = |task: &Id| tasks.task(&task.id, task.capability.as_deref());
         match self {
-            Self::Submit { task, wait } => task.submit(wait, client, out).await,
-            Self::Call(task) => {
-                let options = task.options(client).await?;
-                let call = tasks.call(&task.capability, task.body.read(client, out)?, &options);
-                let result = match options.id.as_ref().map(|id| tasks.task(id, Some(&task.capability))) {
-                    Some(Ok(handle)) => explain_during(&handle, client, out, call).await,
-                    _ => call.await,
-                };
-                print_result(task.id.as_deref(), &result.map_err(|error| unconfirmed(error, &options))?, out)
-            }
+            Self::Submit { task, wait, within } => task.submit(wait, within, client, out).await,
+            Self::Call { task, within } => task.call(within, client, out).await,
             Self::Get { task, inspect } => task_status::print(&open(&task)?, inspect, &tasks, out).await,
-            Self::Result { task, within } => {
-                let handle = open(&task)?;
-                match explain_during(
-                    &handle,
-                    client,
-                    out,
-                    handle.result_within(within.unwrap_or(Duration::MAX)),
-                )
-                .await
-                {
-                    Err(Error::TimedOut) => {
-                        Err(Status::Timeout.because(format!("task {} has not ended yet", task.id)))
-                    }
-                    result => print_result(Some(&task.id), &result?, out),
-                }
-            }
+            Self::Result { task, within } => await_result(&open(&task)?, within, client, out).await,
             Self::Watch(task) => watch(&open(&task)?, out).await,
             Self::Output { task, reading } => reading.run(&open(&task)?, out).await,
             Self::Question { task, within } => print_question(&open(&task)?, within, out).await,
@@ -266,6 +263,13 @@ impl Action {
     }
 }
 
+async fn await_result(task: &Task, within: Option<Duration>, client: &Client, out: Output) -> Result {
+    match explain_during(task, client, out, task.result_within(within.unwrap_or(Duration::MAX))).await {
+        Err(Error::TimedOut) => Err(timed_out(task, NOT_ENDED).await),
+        result => print_result(Some(task.id()), &result?, out),
+    }
+}
+
 fn print_result(id: Option<&str>, result: &[u8], out: Output) -> Result {
     out.payload(&with_bytes(json!({ "id": id }), "result", result), result, b"")
 }
@@ -273,9 +277,7 @@ fn print_result(id: Option<&str>, result: &[u8], out: Output) -> Result {
 /// Only the token goes to standard output, so that a script can capture it while a person reads the note.
 async fn print_question(task: &Task, within: Option<Duration>, out: Output) -> Result {
     let question = match task.question_within(within.unwrap_or(Duration::MAX)).await {
-        Err(Error::TimedOut) => {
-            return Err(Status::Timeout.because(format!("task {} has no question yet", task.id())));
-        }
+        Err(Error::TimedOut) => return Err(timed_out(task, "has no question yet").await),
         question => question?,
     };
     let Some(Question { token, signal, note, step, .. }) = question else {

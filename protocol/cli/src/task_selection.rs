@@ -3,7 +3,6 @@
 use crate::failure::{Failure, Result, Status};
 use crate::input::past_time;
 use crate::output::{Output, task_json};
-use crate::task_waiting;
 use clap::Args;
 use ringbolt_client::tasks::{self, Blocked, Changes, Filter, State, Tasks, Waiting};
 use ringbolt_commands::error_patterns::{pattern, shared};
@@ -172,7 +171,7 @@ fn text_row(task: &tasks::Status) -> Value {
     let mut row = task_json(task);
     row["state"] = task.label().into();
     // These two columns name the signal and the holder, and so say more.
-    let cause = task.waits_for.as_ref().filter(|_| task.blocked.is_none()).map(task_waiting::describe);
+    let cause = task.waits_for.as_ref().filter(|_| task.blocked.is_none()).map(ToString::to_string);
     row["waiting"] = task.waiting.as_ref().map(describe).or(cause).into();
     row["blocked"] = task.blocked.as_ref().map(describe_blocked).into();
     row["error"] = task.why().into();

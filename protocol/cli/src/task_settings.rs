@@ -5,10 +5,10 @@ use crate::input::{Payload, duration, size};
 use crate::output::{Output, time};
 use crate::task_options::{Keep, Options};
 use clap::{Args, Subcommand};
-use ringbolt_client::Client;
 use ringbolt_client::tasks::{
     Config, Limits, OutputConfig, Overlap, Pause, Rate, Recurrence, Schedule, Tasks, TenantLimits,
 };
+use ringbolt_client::{Client, Error};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -115,7 +115,9 @@ impl Action {
         let tasks = &client.tasks();
         match self {
             Self::Limits(flags) => flags.run(tasks, out).await,
-            Self::Pause { capability, time } => pause(&capability, time, tasks, out).await,
+            Self::Pause { capability, time } => {
+                warning_if_unknown(&capability, tasks, out, pause(&capability, time, tasks, out)).await
+            }
             Self::Resume { capability } => pause(&capability, Duration::ZERO, tasks, out).await,
             Self::Schedule {
                 schedule: Named { capability, name },
@@ -128,9 +130,8 @@ impl Action {
                 let mut recurrence = Recurrence::new(name, cron).overlap(overlap);
                 recurrence.time_zone = time_zone;
                 let options = options.build()?;
-                let stored =
-                    tasks.schedule(&capability, &recurrence, body.read(client, out)?, &options).await?;
-                out.fields(&schedule_json(&stored))
+                let storing = tasks.schedule(&capability, &recurrence, body.read(client, out)?, &options);
+                out.fields(&schedule_json(&warning_if_unknown(&capability, tasks, out, storing).await?))
             }
             Self::Unschedule(Named { capability, name }) => {
                 if !tasks.unschedule(&capability, &name).await? {
@@ -173,7 +174,12 @@ impl LimitFlags {
             limits.tenant.clone_from(&self.tenant);
         }
         limits.keep = self.keep.keep;
-        let mut settings = tasks.configure(&self.capability, &limits).await?;
+        let configuring = tasks.configure(&self.capability, &limits);
+        let mut settings = if limits == Limits::new() {
+            configuring.await?
+        } else {
+            warning_if_unknown(&self.capability, tasks, out, configuring).await?
+        };
         // Version 0.4.0 lists all tenants, and refuses this request.
         if let Some(tenant) = self.tenant.as_ref().filter(|_| limits.tenant.is_none())
             && settings.unlisted_tenants > 0
@@ -223,6 +229,22 @@ impl Setup {
         }
         out.fields(&shown)
     }
+}
+
+/// Makes a change, and warns if its capability had no queue. That is no error, because scripts make such
+/// changes before the first worker starts.
+async fn warning_if_unknown<T, E>(
+    capability: &str,
+    tasks: &Tasks,
+    out: Output,
+    change: impl Future<Output = std::result::Result<T, E>>,
+) -> std::result::Result<T, E> {
+    let settings = Box::pin(tasks.configure(capability, &Limits::new())).await;
+    let changed = change.await?;
+    if matches!(settings, Err(Error::Api { code: 404, .. })) {
+        out.note(format!("Warning: no worker or task has used the capability {capability}; check the name"));
+    }
+    Ok(changed)
 }
 
 async fn pause(capability: &str, length: Duration, tasks: &Tasks, out: Output) -> Result {

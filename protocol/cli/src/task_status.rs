@@ -1,9 +1,8 @@
 //! `ringbolt task get`.
 
 use crate::failure::Result;
-use crate::output::{Output, result_json, time, with_bytes};
+use crate::output::{Output, result_json, time, with_bytes, without_nulls};
 use crate::task_selection::print_table;
-use crate::task_waiting::describe;
 use ringbolt_client::tasks::{Attempt, AttemptError, Filter, Inspection, Status, TakenSignal, Task, Tasks};
 use serde_json::{Value, json};
 
@@ -27,14 +26,11 @@ pub async fn print(task: &Task, inspects: bool, tasks: &Tasks, out: Output) -> R
     members.retain(|name, _| !["attempts", "errors", "taken"].contains(&name.as_str()));
     fields["state"] = status.label().into();
     if let Some(waits_for) = &status.waits_for {
-        fields["waits_for"] = describe(waits_for).into();
+        fields["waits_for"] = waits_for.to_string().into();
     }
     out.fields(&fields)?;
     print_runs(&status, out)?;
-    for TakenSignal { name, step, data, .. } in taken {
-        let data = data.as_deref().unwrap_or(b"(too large to show)");
-        out.line(&Value::Null, [format!("step {step} took the signal {name}: ").as_bytes(), data].concat())?;
-    }
+    taken.iter().try_for_each(|signal| print_signal(signal, out))?;
     if status.children > 0 {
         match tasks.list_with(CHILDREN_SHOWN_MAX, &Filter::new().parent(task.id())).await {
             Ok(children) => print_table(&children, out)?,
@@ -43,6 +39,18 @@ pub async fn print(task: &Task, inspects: bool, tasks: &Tasks, out: Output) -> R
     }
     if status.children > CHILDREN_SHOWN_MAX as u64 {
         out.note("See all children with 'task list --parent ID --limit N'");
+    }
+    Ok(())
+}
+
+fn print_signal(signal: &TakenSignal, out: Output) -> Result {
+    let TakenSignal { name, step, data, question, user, .. } = signal;
+    let data = data.as_deref().unwrap_or(b"(too large to show)");
+    out.line(&Value::Null, [format!("step {step} took the signal {name}: ").as_bytes(), data].concat())?;
+    for (label, text) in [("question", question), ("time", &signal.time.map(time)), ("user", user)] {
+        if let Some(text) = text {
+            out.line(&Value::Null, format!("  {label}: {text}"))?;
+        }
     }
     Ok(())
 }
@@ -85,7 +93,14 @@ fn inspection_json(inspection: &Inspection) -> Value {
 }
 
 fn signal_json(signal: &TakenSignal) -> Value {
-    let object = json!({ "name": signal.name, "number": signal.number, "step": signal.step });
+    let object = without_nulls(json!({
+        "name": signal.name,
+        "number": signal.number,
+        "step": signal.step,
+        "question": signal.question,
+        "time": signal.time.map(time),
+        "user": signal.user,
+    }));
     with_optional_bytes(object, "data", signal.data.as_deref())
 }
 

@@ -18,6 +18,8 @@ use std::thread;
 use std::time::Duration;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How long an aborting worker waits for the server, once its programs have ended.
+const HAND_BACK_TIME: Duration = Duration::from_secs(2);
 /// Linux starts no program with a variable of over 128 KiB.
 const HEADERS_BYTES_MAX: usize = 64 << 10;
 
@@ -28,7 +30,7 @@ pub struct Work {
     /// A shell command. It reads the task from standard input and writes the result to standard output.
     /// Each line on standard error is a progress report. An exit status other than 0 fails the attempt,
     /// and 65 fails the task without a retry. With 75, the output may be the time until the next attempt.
-    /// For checkpoints, signals and children, see 'ringbolt job'
+    /// For checkpoints, signals, children and declining, see 'ringbolt job'
     #[arg(long, value_name = "PROGRAM")]
     command: String,
     /// Also store the program's standard output as it arrives, for 'task output'
@@ -116,7 +118,7 @@ impl Work {
         })
     }
 
-    /// The first signal lets the running jobs finish. The second closes the client, which cancels them.
+    /// The first signal lets the running jobs finish. The second ends their programs and hands them back.
     /// Returns whether there was a second.
     fn obey(&self, mut signals: impl Iterator, worker: &Worker, client: &Client, out: Output) -> bool {
         if signals.next().is_some() {
@@ -124,10 +126,11 @@ impl Work {
                 Some(timeout) => worker.stop_within(timeout),
                 None => worker.stop(),
             }
-            out.note("Finishing the running jobs; interrupt again to abort them");
+            out.note("Finishing the running jobs; interrupt again to abort them and hand them back");
         }
         let aborts = signals.next().is_some();
         if aborts {
+            _ = client.timeout(program::GRACE + HAND_BACK_TIME, worker.close(Duration::ZERO)).wait();
             // Whatever is lost here, the server delivers again.
             _ = client.close().wait();
         }
@@ -173,6 +176,7 @@ impl Work {
             (Some(Ending::Pause { time, .. }), _) => {
                 ("paused".to_owned(), job.fail(RateLimited(*time).into()).wait())
             }
+            (Some(Ending::Decline), _) => ("declined".to_owned(), job.fail(Failure::decline()).wait()),
             (None, Ok(output)) => ("completed".to_owned(), job.complete(output).wait()),
             (None, Err(Failed { reason, is_final: true, errors, .. })) => {
                 (format!("rejected: {reason}"), job.fail(Failure::reject(reason).with_detail(errors)).wait())

@@ -15,5 +15,6 @@ mod replying;
 mod storage;
 mod support;
 mod task_steps;
+mod task_waiting;
 mod tasks;
 mod top;

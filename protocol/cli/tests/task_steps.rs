@@ -6,7 +6,7 @@ use ringbolt_testkit::tool;
 
 /// Runs the lines while a worker of the capability `work` runs the program.
 #[track_caller]
-fn with_worker(flags: &str, program: &str, lines: &str) -> String {
+pub fn with_worker(flags: &str, program: &str, lines: &str) -> String {
     let shell = shell();
     let program = format!("set -e; ringbolt() {{ \"$PROGRAM\" \"$@\"; }}\n{program}");
     std::fs::write(shell.0.directory.path().join("program"), program).unwrap();
@@ -293,18 +293,4 @@ fn deleting_the_holder_of_a_key_with_the_tasks_behind_it_starts_none_of_them() {
         done >/dev/null
         sort -u runs";
     assert_eq!(with_worker("", program, lines), "ann:h\n");
-}
-
-#[test]
-fn commands_say_why_a_task_waits_and_keep_waiting() {
-    Shell::start(&[]).run(
-        "\"$PROGRAM\" task call summarise x --id a 2> notes & caller=$!
-        await grep -q 'Task a is not running: no worker serves its capability' notes
-        prints 0 'waits_for: no worker serves' ringbolt task get a
-        prints 0 'WAITING*no worker serves' ringbolt task list
-        ringbolt task pause summarise 1h
-        prints 0 'capability is paused, until 2' ringbolt task get a
-        prints 0 'cause*pause' ringbolt task get a --json
-        kill $caller",
-    );
 }

@@ -102,7 +102,7 @@ fn cancel_ends_the_script_and_its_children() {
 }
 
 #[test]
-fn first_interrupt_finishes_running_jobs_and_the_second_aborts_them() {
+fn first_interrupt_finishes_running_jobs_and_the_second_hands_them_back() {
     let shell = shell();
     let flags = "--command 'echo x >started-$TASK_ID; until test -e go-$TASK_ID; do sleep 0.02; done; cat'";
     for id in ["a", "b"] {
@@ -116,7 +116,7 @@ fn first_interrupt_finishes_running_jobs_and_the_second_aborts_them() {
     }
     assert_eq!(shell.run("ringbolt task result a"), "done");
     let worker = work(&shell, "--command 'printf $TASK_ATTEMPT'");
-    assert_eq!(shell.run("ringbolt task result b"), "2");
+    assert_eq!(shell.run("ringbolt task result b"), "1");
     stop(&shell, worker);
 }
 
