@@ -18,7 +18,9 @@ use ringbolt_shard::{
     ShardId, StreamsEvent, TICK_NANOS,
 };
 use ringbolt_streams::sim::{Dice, Disk, Fault};
-use ringbolt_streams::{ClusterSettings, Done, Files, Mode, Operation, Recovered, Settings, Sizes, Streams};
+use ringbolt_streams::{
+    ClusterSettings, Done, Files, Mode, Operation, Recovered, Settings, Sizes, Streams, TaskReport,
+};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -428,6 +430,11 @@ impl Network {
 
     pub fn status(&self, host: Host) -> ClusterStatus {
         self.servers[self.running[&host]].shards.last().expect("a server has shards").cluster_status()
+    }
+
+    /// The first page of each shard's figures of tasks.
+    pub fn task_reports(&self, host: Host) -> Vec<TaskReport> {
+        self.servers[self.running[&host]].shards.iter().flat_map(|shard| shard.report_tasks(None).0).collect()
     }
 
     pub fn links(&self, host: Host) -> Vec<LinkReport> {

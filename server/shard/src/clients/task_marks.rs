@@ -1,5 +1,6 @@
 //! Adds to a message of tasks what only its sender's shard knows: the capabilities that the user is denied,
-//! the author of a schedule, and the capability of a worker's progress. All dialects and links pass here.
+//! the author of a schedule or a signal, and the capability of a worker's progress. All dialects and links
+//! pass here.
 
 use super::sender::Sender;
 use crate::auth::{Method, User};
@@ -14,7 +15,7 @@ use crate::message::Publication;
 use ringbolt_protocol::command::{Publish, SubjectRef};
 use ringbolt_protocol::headers;
 use ringbolt_streams::task_protocol::{
-    AUTHORS, Author, AuthorRight, CAPABILITY, CRON, EVENTS, UserKind, Verb,
+    AUTHORS, Author, AuthorRight, CAPABILITY, CRON, EVENTS, ID, QUESTION, SIGNAL, SIGNAL_ID, UserKind, Verb,
 };
 
 /// What a leaf node says about authors must leave room for the link's own user.
@@ -35,17 +36,20 @@ impl Sender {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Option<Rewritten> {
-        if let Some(subject) = schedule_subject(publication, bus) {
+        let authored = authored_request(publication, bus).map(|(_, subject)| {
             let listed = self.principal.user.and_then(|number| bus.accounts.access().user(number));
             let author = self.author(listed, UserKind::Client, subject, bus);
-            return Some(with_authors(publication, author.as_slice(), turn));
-        }
+            with_authors(publication, author.as_slice(), turn)
+        });
         let subject = bus.accounts.namespace(self.account).subjects.text(publication.subject);
-        if subject.starts_with(EVENTS) {
+        if authored.is_none() && subject.starts_with(EVENTS) {
             return self.with_capability(publication, bus, turn);
         }
-        let rights = self.principal.rights.as_ref().filter(|rights| rights.hides_tasks)?;
-        with_denials(&rights.permissions.publish, subject, publication, turn)
+        let Some(rights) = self.principal.rights.as_ref().filter(|rights| rights.hides_tasks) else {
+            return authored;
+        };
+        let request = &authored.as_ref().map_or(*publication, |copy| copy.of(publication));
+        with_denials(&rights.permissions.publish, subject, request, turn).or(authored)
     }
 
     /// The same for a message from a link. `user` is the configured user with which the peer has logged in.
@@ -56,14 +60,26 @@ impl Sender {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Option<Rewritten> {
-        let Some(subject) = schedule_subject(publication, bus) else {
-            let subject = bus.accounts.namespace(publication.account).subjects.text(publication.subject);
-            return with_denials(&link.incoming.0, subject, publication, turn);
-        };
+        let authored = authored_request(publication, bus)
+            .map(|request| self.with_authors_of_link((link, user), request, publication, bus, turn));
+        let subject = bus.accounts.namespace(publication.account).subjects.text(publication.subject);
+        let request = &authored.as_ref().map_or(*publication, |copy| copy.of(publication));
+        with_denials(&link.incoming.0, subject, request, turn).or(authored)
+    }
+
+    fn with_authors_of_link(
+        &self,
+        (link, user): (&Link, Option<&User>),
+        (verb, subject): (Verb, String),
+        publication: &Publication<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Rewritten {
         let block = publication.parts().0;
         let bytes = headers::find(block, AUTHORS).map_or(0, <[u8]>::len);
-        let mut authors =
-            if link.is_leaf() && bytes > CLAIMED_BYTES_MAX { Vec::new() } else { Author::read_all(block) };
+        let is_ignored =
+            link.is_leaf() && bytes > CLAIMED_BYTES_MAX || verb == Verb::Signal && !link.marks_signals;
+        let mut authors = if is_ignored { Vec::new() } else { Author::read_all(block) };
         turn.charge(steps_of_text(8 * bytes));
         for author in &mut authors {
             if let Some(right) = author.right.as_mut().filter(|_| link.is_leaf()) {
@@ -77,7 +93,7 @@ impl Sender {
         if link.is_leaf() {
             authors.extend(self.author(user, UserKind::Leaf, subject, bus));
         }
-        Some(with_authors(publication, &authors, turn))
+        with_authors(publication, &authors, turn)
     }
 
     /// `listed` is the configured user of this kind, if the connection has one. That of a token has no name.
@@ -104,13 +120,24 @@ impl Sender {
     }
 }
 
-/// The subject of a message that creates a schedule. An import may give that request any subject.
-fn schedule_subject(publication: &Publication<'_>, bus: &mut Bus) -> Option<String> {
+/// The verb and the subject of a message that creates a schedule or is a signal. An import may give such a
+/// request any subject, so there its headers tell.
+fn authored_request(publication: &Publication<'_>, bus: &mut Bus) -> Option<(Verb, String)> {
     let Publication { account, subject, .. } = *publication;
-    let is_imported =
-        bus.accounts.exports(account, subject) && headers::find(publication.parts().0, CRON).is_some();
+    let is_request = publication.reply.is_some();
+    let is_exported = bus.accounts.exports(account, subject);
+    let has = |name| is_exported && headers::find(publication.parts().0, name).is_some();
     let text = bus.accounts.namespace(account).subjects.text(subject);
-    (is_imported || matches!(Verb::of(text), Some((Verb::Schedule, _)))).then(|| text.to_owned())
+    let verb = match Verb::of(text) {
+        Some((verb @ (Verb::Schedule | Verb::Signal), _)) => verb,
+        _ if !is_exported => return None,
+        _ if has(CRON) => Verb::Schedule,
+        _ if has(AUTHORS) || is_request && has(ID) && [SIGNAL, SIGNAL_ID, QUESTION].into_iter().any(has) => {
+            Verb::Signal
+        }
+        _ => return None,
+    };
+    Some((verb, text.to_owned()))
 }
 
 /// Replaces any authors that the message names.

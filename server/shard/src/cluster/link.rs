@@ -80,6 +80,11 @@ pub fn shares_guards(version: &str) -> bool {
     shares_work(version) && !version.starts_with("0.3.")
 }
 
+/// Whether a peer with this version replaces the author that its client claims for a task's signal.
+pub fn marks_signals(version: &str) -> bool {
+    shares_guards(version) && !version.starts_with("0.4.") && !version.starts_with("0.5.")
+}
+
 /// The limit of nats-server on a link's control lines.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
 
@@ -120,6 +125,8 @@ pub struct Link {
     pub shares_work: bool,
     /// See [`shares_guards`].
     pub shares_guards: bool,
+    /// See [`marks_signals`].
+    pub marks_signals: bool,
     /// The peer has an MQTT listener, and this is the first route to it.
     pub takes_mqtt_claims: bool,
     /// Both ends are nodes with clustered streams, so each ingests the messages of its own clients.
@@ -187,6 +194,7 @@ impl Link {
             is_ringbolt: false,
             shares_work: false,
             shares_guards: false,
+            marks_signals: false,
             takes_mqtt_claims: false,
             shares_streams: false,
             node: None,

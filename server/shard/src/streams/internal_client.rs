@@ -172,8 +172,8 @@ impl InternalClient {
             Action::Ask(account, request, purpose) => {
                 self.ask(account, request, Pending::Intake(purpose), host);
             }
-            Action::Get(account, id, purpose) => {
-                self.ask_tasks(account, get_request(&id), Pending::Intake(purpose), host);
+            Action::AskTasks(account, request, purpose) => {
+                self.ask_tasks(account, request, Pending::Intake(purpose), host);
             }
             Action::Dispatch(request) => self.released = Some(request),
             Action::Join(join, verdict) => self.verdicts.push((*join, verdict)),

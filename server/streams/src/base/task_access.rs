@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 /// Patterns of the capabilities that the answer must not show, separated by spaces.
 pub const DENIED: &str = "Nats-Task-Denied";
-/// The [`Author`]s of a schedule as a JSON array: the client's user, and then those of any leaf links.
+/// The [`Author`]s of a schedule or a signal as a JSON array: the client's user, and then those of any leaf
+/// links.
 pub const AUTHORS: &str = "Nats-Task-Author";
 const AUTHORS_BYTES_MAX: usize = 32 << 10;
 

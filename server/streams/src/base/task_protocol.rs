@@ -34,6 +34,9 @@ pub const STORED: &str = "Task-Stored";
 pub const SINCE: &str = "Nats-Task-Since";
 /// The nanoseconds for which a submission may have been under way when it entered a link.
 pub const AGE: &str = "Nats-Task-Age";
+/// Only the server sends this header, with the copy of a client's submission for which there is no queue yet.
+/// The copy is refused like the original, but stores nothing. Needs `Features::TASK_WAITS`.
+pub const TRIAL: &str = "Nats-Task-Trial";
 /// In a failure, the hashes of the ids that the worker has named in [`CAUSE`].
 pub const CAUSES: &str = "Task-Causes";
 /// With this bookmark, the leader of the stream of output applies `max_age`, and the replicas do not.

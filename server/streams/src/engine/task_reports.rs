@@ -1,4 +1,4 @@
-//! The figures of the tasks whose records a shard leads, for monitoring.
+//! The figures of the tasks whose records or schedules a shard leads, for monitoring.
 
 use super::entry_points::Streams;
 use crate::context::host::StreamId;
@@ -8,7 +8,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 /// A page ends with the stream at which it has visited this many streams and capabilities.
 const VISITED_MAX: usize = 1024;
 
-/// The tasks of one capability.
+/// The tasks of one capability. The leader of the schedules gives a second report for it, which has only
+/// `stopped_schedules`. So a reader adds up the reports of a capability.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TaskReport {
     pub account: String,

@@ -20,6 +20,7 @@ use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::shard_message::{Listing, ShardMessage};
 use crate::stream::tasks::answers::{Refusal, send_json};
+use crate::stream::tasks::ledger::trials::try_first;
 use crate::stream::tasks::output::request::Request as OutputRequest;
 use crate::stream::tasks::request::{Request, Verb};
 use crate::stream::tasks::role::RoleRequest;
@@ -38,6 +39,12 @@ impl Streams {
     #[doc(hidden)]
     pub fn has_task_deletion(&self) -> bool {
         self.common.network.has(Features::TASK_DELETION)
+    }
+
+    /// Whether every node knows [`crate::task_protocol::TRIAL`].
+    #[doc(hidden)]
+    pub fn has_task_trials(&self) -> bool {
+        self.common.network.has(Features::TASK_WAITS)
     }
 
     /// Whether this shard refuses new tasks, because the unfinished ones need the rest of the memory.
@@ -117,7 +124,7 @@ impl Engine {
                 check_served(input.account, false, turn)?;
             }
             let Some(id) = id else {
-                let text = self.answer_without_stream(&request, input.account)?;
+                let text = self.answer_without_stream(&request, input.account, turn)?;
                 send_json(input.reply().within(input.account), &text, false, turn);
                 return Ok(());
             };
@@ -153,11 +160,19 @@ impl Engine {
         self.streams.get(&id).is_some_and(|(stream, _)| stream.machine.config.name == STREAM)
     }
 
-    fn answer_without_stream(&self, request: &RoleRequest<'_>, account: &str) -> Result<String, Refusal> {
+    fn answer_without_stream(
+        &self,
+        request: &RoleRequest<'_>,
+        account: &str,
+        turn: &Turn<'_>,
+    ) -> Result<String, Refusal> {
         let not_yet = |name| Err(Refusal::new(503, format!("stream {name} does not exist yet")));
         match request {
             RoleRequest::Ledger(request) => match request.verb {
                 Verb::List => Ok(r#"{"tasks":[]}"#.to_owned()),
+                _ if request.is_trial && self.directory.get(account, STREAM).is_none() => {
+                    try_first(request, turn).and_then(|()| not_yet(STREAM))
+                }
                 Verb::Submit | Verb::Call => not_yet(STREAM),
                 // A restore may be about to bring the tasks back, and these streams have their inputs.
                 Verb::Delete if self.directory.of(account).any(|it| is_stream_of_tasks(&it.name)) => Err(

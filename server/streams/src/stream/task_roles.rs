@@ -45,9 +45,14 @@ impl Stream {
         self.ledger().map_or(0, Ledger::open_tasks)
     }
 
-    /// Each capability with the number of its unfinished tasks, if this node leads their records.
+    /// Each capability with the number of its unfinished tasks, if this node leads their records, or with
+    /// that of its stopped schedules, if it leads those.
     pub fn task_counts(&self) -> impl Iterator<Item = (&str, usize, TaskCounts)> {
-        self.ledger().into_iter().flat_map(Ledger::counts)
+        let schedules = if let Some(Role::Schedules(role)) = &self.tasks { Some(&**role) } else { None };
+        let stopped = schedules.into_iter().flat_map(Schedules::stopped).map(|(capability, count)| {
+            (capability, 0, TaskCounts { stopped_schedules: count, ..TaskCounts::default() })
+        });
+        self.ledger().into_iter().flat_map(Ledger::counts).chain(stopped)
     }
 
     pub fn task_request_bytes(&self) -> usize {

@@ -253,6 +253,7 @@ impl LinkClient {
             is_ringbolt,
             shares_work: shares_work(&info.ringbolt),
             shares_guards: false,
+            marks_signals: false,
             shares_streams: false,
             node: None,
             takes_mqtt_claims: false,

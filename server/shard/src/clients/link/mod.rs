@@ -23,7 +23,7 @@ use crate::base::ids::{AccountId, Nanos};
 use crate::budget::steps::INFO_STEPS;
 use crate::bus::Bus;
 use crate::cluster::frame_reader::FrameReader;
-use crate::cluster::link::{LINE_BYTES_MAX, Link, LinkId, shares_guards};
+use crate::cluster::link::{LINE_BYTES_MAX, Link, LinkId, marks_signals, shares_guards};
 use crate::cluster::notes::{Attempt, Dismissal, RegionReport, Report};
 use crate::cluster::{Endpoint, LinkSettings, Liveness, Role};
 use crate::delivery::receiver::Receiver;
@@ -304,7 +304,9 @@ impl LinkClient {
     fn establish(&mut self, link: Link, bus: &mut Bus, turn: &mut Turn<'_>) {
         self.phase = if link.role == Role::Outbound { Phase::Outbound } else { Phase::Established };
         (self.framing, self.established_at) = (link.framing, turn.now);
-        let link = Link { shares_guards: shares_guards(&self.info.ringbolt), ..link };
+        let version = &self.info.ringbolt;
+        let link =
+            Link { shares_guards: shares_guards(version), marks_signals: marks_signals(version), ..link };
         self.link = Some(bus.link_up(link, turn));
         self.change_limits(bus);
         let line = || match self

@@ -1,7 +1,10 @@
 //! Holds task requests and workers' subscriptions while their streams are set up, and serves `configure`.
+//!
+//! A client's submission begins a setup only after a trial, so that a refused one creates nothing.
 
 use super::configure::{QueueChange, describe};
 use super::regions;
+use super::replay::{TaskRequest, get_request};
 use super::request::{Failure, HeldRequest, answer, status_of};
 use super::setup::{Progress, Setup, has_streams};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
@@ -11,8 +14,9 @@ use crate::bus::stream_hooks::DurableJoin;
 use crate::clients::Client;
 use crate::streams::envelope::publisher_of;
 use crate::streams::host::ShardHost;
+use ringbolt_protocol::headers;
 use ringbolt_streams::task_protocol::{
-    Denied, JOBS, NEEDS_DELETION, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, is_capability,
+    Denied, JOBS, NEEDS_DELETION, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, TRIAL, is_capability,
 };
 use ringbolt_streams::{Host, Incident, Incoming, Outgoing, Response, Streams};
 use serde_json::Value;
@@ -37,6 +41,8 @@ pub enum Purpose {
     Setup(QueueKey),
     /// The first held request of this queue changes its consumer.
     Update(QueueKey),
+    /// The first held request of this queue is tried.
+    Trial(QueueKey),
     /// Finding out whether this cluster has the task of the lookup with this number.
     Lookup(u64),
 }
@@ -45,8 +51,7 @@ pub enum Purpose {
 #[derive(Debug)]
 pub enum Action {
     Ask(AccountId, (String, Value), Purpose),
-    /// Sends the verb `get` with this id.
-    Get(AccountId, String, Purpose),
+    AskTasks(AccountId, TaskRequest, Purpose),
     Dispatch(HeldRequest),
     Join(Box<DurableJoin>, Result<(), String>),
 }
@@ -55,6 +60,8 @@ pub enum Action {
 #[derive(Debug)]
 struct PendingQueue {
     setup: Setup,
+    /// The setup may begin. Until then, the requests are tried one by one.
+    is_needed: bool,
     /// In order of arrival. Those of `configure` have their change.
     requests: VecDeque<(HeldRequest, Option<QueueChange>)>,
     bytes: usize,
@@ -111,9 +118,11 @@ impl TaskIntake {
         host: &mut ShardHost<'_, '_>,
     ) -> Result<bool, Failure> {
         let (verb, capability) = split_request(request.subject).unwrap_or_default();
-        let adds_job =
-            matches!(verb, "submit" | "call") || verb == "retry" && host.is_internal(request.asker);
-        if verb == "configure" {
+        let is_internal = host.is_internal(request.asker);
+        let adds_job = matches!(verb, "submit" | "call") || verb == "retry" && is_internal;
+        if is_internal && headers::find(request.headers, TRIAL).is_some() {
+            return Ok(false);
+        } else if verb == "configure" {
             if !is_capability(capability) {
                 return Err(Failure::new(400, format!("\"{capability:.64}\" is not a valid capability")));
             }
@@ -125,17 +134,22 @@ impl TaskIntake {
             if !creates_queue(request.headers) && !self.queues.contains_key(&key) {
                 check_queue_exists(request.account, capability, streams)?;
             }
+            self.prepare(&key, true, host)?;
             self.hold(&key, request, Some(change), host)?;
         } else if adds_job && !has_streams(request.account, capability, streams) && is_capability(capability)
         {
-            self.hold(&(account, capability.to_owned()), request, None, host)?;
+            let key = (account, capability.to_owned());
+            self.prepare(&key, is_internal, host)?;
+            self.hold(&key, request, None, host)?;
         } else if let Some(key) = self.queue_ahead_of(account, capability, request, host) {
             self.hold(&key, request, None, host)?;
         } else if let Some(target) = self.awaited_stream((account, request.account), verb, streams) {
-            self.hold(&(account, target.to_owned()), request, None, host)?;
+            let key = (account, target.to_owned());
+            self.prepare(&key, true, host)?;
+            self.hold(&key, request, None, host)?;
         } else if let Some(id) = regions::id_to_look_up(request, host) {
             let held = self.copy(request, host)?;
-            self.look_up(account, id, held);
+            self.look_up(account, &id, held);
         } else {
             return Ok(false);
         }
@@ -197,7 +211,6 @@ impl TaskIntake {
         change: Option<QueueChange>,
         host: &mut ShardHost<'_, '_>,
     ) -> Result<(), Failure> {
-        self.prepare(key, host)?;
         let held = self.copy(request, host)?;
         let queue = self.queues.get_mut(key).expect("the queue is being set up");
         queue.bytes += held.bytes();
@@ -212,9 +225,15 @@ impl TaskIntake {
         Ok(())
     }
 
-    /// Starts to set up a queue, unless that is under way.
-    fn prepare(&mut self, key: &QueueKey, host: &mut ShardHost<'_, '_>) -> Result<(), Failure> {
-        if self.queues.contains_key(key) {
+    /// Starts to set up a queue, unless that is under way. One that is not needed yet waits for a trial.
+    fn prepare(
+        &mut self,
+        key: &QueueKey,
+        is_needed: bool,
+        host: &mut ShardHost<'_, '_>,
+    ) -> Result<(), Failure> {
+        if let Some(queue) = self.queues.get_mut(key) {
+            queue.is_needed |= is_needed;
             return Ok(());
         }
         let count = self.queues_of(key.0).count();
@@ -224,6 +243,7 @@ impl TaskIntake {
         }
         let queue = PendingQueue {
             setup: Setup::new(key.0, &key.1, host.turn.now),
+            is_needed,
             requests: VecDeque::new(),
             bytes: 0,
             senders: BTreeMap::new(),
@@ -247,7 +267,7 @@ impl TaskIntake {
         } else if exists && streams.lacks_metadata_leader() {
             // A client gives up on a reconnect that stalls.
             Ok(())
-        } else if let Err(failure) = self.prepare(&key, host) {
+        } else if let Err(failure) = self.prepare(&key, true, host) {
             if exists && streams.has_tasks() { Ok(()) } else { Err(failure.description) }
         } else {
             return self.queues.get_mut(&key).expect("the queue is being set up").joins.push(join);
@@ -260,6 +280,7 @@ impl TaskIntake {
         let is_update = matches!(purpose, Purpose::Update(_));
         let key = match purpose {
             Purpose::Setup(key) | Purpose::Update(key) => key,
+            Purpose::Trial(key) => return self.end_trial(key, answer, host),
             Purpose::Lookup(number) => return self.end_lookup(number, status_of(answer) == Some(404), host),
         };
         let queue = self.queues.get_mut(&key).expect("a queue stays while it awaits an answer");
@@ -274,6 +295,21 @@ impl TaskIntake {
             }
         } else {
             queue.setup.on_answer(&answer, host);
+        }
+        queue.is_asking = false;
+        self.timers.insert((host.turn.now, key));
+    }
+
+    fn end_trial(&mut self, key: QueueKey, answer: &[u8], host: &mut ShardHost<'_, '_>) {
+        let queue = self.queues.get_mut(&key).expect("a queue stays while it awaits an answer");
+        if let Some(failure) = Failure::of_trial(answer) {
+            let (held, _) = queue.requests.pop_front().expect("the trial has its request");
+            queue.bytes -= held.bytes();
+            self.bytes -= held.bytes();
+            failure.answer(&held.incoming(), host);
+            queue.setup = Setup::new(key.0, &key.1, host.turn.now);
+        } else {
+            queue.is_needed = true;
         }
         queue.is_asking = false;
         self.timers.insert((host.turn.now, key));
@@ -295,7 +331,7 @@ impl TaskIntake {
     pub fn step(&mut self, streams: &Streams, host: &mut ShardHost<'_, '_>) -> bool {
         if let Some(key) = host.state.task_queue_needs.pop_first() {
             // The engine asks again while the queue is missing.
-            _ = self.prepare(&key, host);
+            _ = self.prepare(&key, true, host);
         } else if self.timers.first().is_some_and(|(at, _)| *at <= host.turn.now) {
             let (_, key) = self.timers.pop_first().expect("there is a first");
             host.turn.charge(MEMBER_STEPS);
@@ -311,6 +347,9 @@ impl TaskIntake {
     /// Returns the time until the next step, unless the queue awaits an answer or is done.
     fn advance(&mut self, key: &QueueKey, streams: &Streams, host: &mut ShardHost<'_, '_>) -> Option<u64> {
         let queue = self.queues.get_mut(key).expect("a timer has its queue");
+        if !queue.is_needed {
+            return self.try_first(key, streams, host);
+        }
         let outcome = match queue.setup.advance(streams, host) {
             Progress::Ask(request) => {
                 queue.is_asking = true;
@@ -342,7 +381,7 @@ impl TaskIntake {
         } else if let Some((held, change)) = queue.requests.pop_front() {
             queue.bytes -= held.bytes();
             self.bytes -= held.bytes();
-            let verb = split_request(held.incoming().subject).unwrap_or_default().0;
+            let verb = held.verb();
             match outcome {
                 Ok(info) if change.is_some() => answer_configure(&held, info, host),
                 Err(Failure { status: 507, .. }) if (verb, &*key.1) == ("write", OUTPUT_PATTERN) => {
@@ -353,15 +392,33 @@ impl TaskIntake {
                 }
                 _ => self.release(key.0, held, host),
             }
-        } else if let Some((sender, is_paused)) = queue.senders.pop_first() {
-            if is_paused {
-                host.bus.sinks.delivery.resume(sender, host.turn);
-            }
-        } else {
+        } else if !release_sender(&mut queue.senders, host) {
             if let Err(Failure { status: 507, description, .. }) = outcome {
                 let account = host.bus.accounts.name(key.0).to_owned();
                 host.report(Incident::Refused, format_args!("tasks of account {account:?}: {description}"));
             }
+            self.queues.remove(key);
+            return None;
+        }
+        Some(0)
+    }
+
+    /// Like [`TaskIntake::advance`], for a queue that no request has needed yet.
+    fn try_first(&mut self, key: &QueueKey, streams: &Streams, host: &mut ShardHost<'_, '_>) -> Option<u64> {
+        let queue = self.queues.get_mut(key).expect("a timer has its queue");
+        let first = queue.requests.front().filter(|(held, _)| needs_target(held.verb(), &key.1));
+        if first.is_some() && (!streams.has_task_trials() || streams.lacks_metadata_leader()) {
+            queue.is_needed = true;
+        } else if let Some((held, _)) = first {
+            host.turn.charge(steps_of(held.bytes()));
+            queue.is_asking = true;
+            self.actions.push_back(Action::AskTasks(key.0, held.trial(), Purpose::Trial(key.clone())));
+            return None;
+        } else if let Some((held, _)) = queue.requests.pop_front() {
+            queue.bytes -= held.bytes();
+            self.bytes -= held.bytes();
+            self.release(key.0, held, host);
+        } else if !release_sender(&mut queue.senders, host) {
             self.queues.remove(key);
             return None;
         }
@@ -374,13 +431,13 @@ impl TaskIntake {
             return self.actions.push_back(Action::Dispatch(held));
         };
         self.bytes += held.bytes();
-        self.look_up(account, id, held);
+        self.look_up(account, &id, held);
     }
 
-    fn look_up(&mut self, account: AccountId, id: String, held: HeldRequest) {
+    fn look_up(&mut self, account: AccountId, id: &str, held: HeldRequest) {
         self.last_lookup += 1;
         self.lookups.insert(self.last_lookup, held);
-        self.actions.push_back(Action::Get(account, id, Purpose::Lookup(self.last_lookup)));
+        self.actions.push_back(Action::AskTasks(account, get_request(id), Purpose::Lookup(self.last_lookup)));
     }
 
     /// Recounts the memory, and verifies that every queue will be advanced.
@@ -397,6 +454,15 @@ impl TaskIntake {
         let waiting = self.queues.iter().filter(|(_, queue)| !queue.is_asking).map(|(key, _)| key);
         assert!(waiting.eq(timed), "each queue has either one timer or a request");
     }
+}
+
+/// Lets one sender go on. Returns false if none is left.
+fn release_sender(senders: &mut BTreeMap<ConnectionId, bool>, host: &mut ShardHost<'_, '_>) -> bool {
+    let Some((sender, is_paused)) = senders.pop_first() else { return false };
+    if is_paused {
+        host.bus.sinks.delivery.resume(sender, host.turn);
+    }
+    true
 }
 
 fn check_queue_exists(account: &str, capability: &str, streams: &Streams) -> Result<(), Failure> {

@@ -1,9 +1,12 @@
 //! A request that the shard holds, and the answers that it gives itself.
 
+use super::replay::TaskRequest;
+use crate::base::task_requests::split_request;
 use crate::streams::host::ShardHost;
-use ringbolt_protocol::decimal;
-use ringbolt_streams::task_protocol::refusal;
-use ringbolt_streams::{Address, Asker, Content, Host, Incoming, Outgoing, Response};
+use ringbolt_protocol::{decimal, headers};
+use ringbolt_streams::task_protocol::{TRIAL, refusal};
+use ringbolt_streams::{Address, Asker, Content, Host, Incoming, Outgoing, Response, codes};
+use serde_json::Value;
 
 /// Why a request is refused.
 #[derive(Clone, Debug)]
@@ -21,6 +24,18 @@ impl Failure {
 
     pub fn older_node() -> Failure {
         Failure::new(501, "tasks in the server need version 0.4.0 on every server of the cluster")
+    }
+
+    /// The refusal in the answer to a trial, unless a setup or a repeat might cure it.
+    pub fn of_trial(answer: &[u8]) -> Option<Failure> {
+        let status =
+            status_of(answer).filter(|status| matches!(status, 400 | 404 | 410 | 412 | 422 | 507))?;
+        let (_, body) = str::from_utf8(answer).ok()?.split_once("\r\n\r\n")?;
+        let body: Value = serde_json::from_str(body).ok()?;
+        let error = body["error"]["err_code"].as_u64()? as u16;
+        let description = body["error"]["description"].as_str()?.to_owned();
+        // The setup explains a stream that only has the name, and creates nothing either.
+        (error != codes::NAME_IN_USE).then_some(Failure { status: status as u16, error, description })
     }
 
     pub fn answer(&self, request: &Incoming<'_>, host: &mut ShardHost<'_, '_>) {
@@ -84,6 +99,17 @@ impl HeldRequest {
     pub fn incoming(&self) -> Incoming<'_> {
         let HeldRequest { account, asker, subject, reply, headers, payload } = self;
         Incoming { account, asker: *asker, subject, reply, headers, payload }
+    }
+
+    pub fn verb(&self) -> &str {
+        split_request(&self.subject).unwrap_or_default().0
+    }
+
+    /// A copy of a submission that stores nothing.
+    pub fn trial(&self) -> TaskRequest {
+        let mut block = Vec::new();
+        headers::with(&self.headers, &[(TRIAL, b"true")], &mut block);
+        (self.subject.to_string(), block, self.payload.to_vec())
     }
 
     /// Turns a `write` for which there is no stream into `cut`, with which the task's records note the loss.

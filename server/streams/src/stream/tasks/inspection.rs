@@ -9,10 +9,12 @@ use serde_json::{Value, json};
 
 use super::damage::read_record;
 use super::records::{fields, is_passed_on, job_in};
+use super::signal_notes;
 use super::site::Site;
 use super::step::{Step, Taken};
 use crate::base::budget::Budget;
 use crate::base::task_protocol::{CHECKPOINT, INPUT, KEY, SIGNALS, decode};
+use crate::base::time::Time;
 
 /// The value of a header is masked if its name contains one of these.
 const SECRET_WORDS: [&str; 10] =
@@ -130,14 +132,15 @@ fn read_input(id: &str, status: &mut Value, site: &mut Site<'_, '_>) -> Poll<boo
 fn read_signal(id: &str, taken: &Taken, bytes: &mut usize, site: &mut Site<'_, '_>) -> Poll<Value> {
     let Taken { signal, step } = taken;
     let mut fields = json!({ "name": decode(signal.name.as_bytes()), "number": signal.number, "step": step });
-    if *bytes <= site.turn.host.payload_bytes_max() {
-        let sequence = ready!(site.machine.series_record(id, SIGNALS, signal.slot));
-        if let Ok(Some(record)) = ready!(read_record(&mut site.machine.messages, SIGNALS, sequence)) {
-            let (_, data) = record.parts();
-            *bytes += data.len();
-            if *bytes <= site.turn.host.payload_bytes_max() {
-                fields["data"] = encode(data, &mut site.turn.budget);
-            }
+    let sequence = ready!(site.machine.series_record(id, SIGNALS, signal.slot));
+    if let Ok(Some(record)) = ready!(read_record(&mut site.machine.messages, SIGNALS, sequence)) {
+        let (block, data) = record.parts();
+        site.turn.budget.charge_bytes(16 * block.len());
+        fields["time"] = json!(Time(record.time));
+        signal_notes::describe(block, &mut fields);
+        *bytes += data.len();
+        if *bytes <= site.turn.host.payload_bytes_max() {
+            fields["data"] = encode(data, &mut site.turn.budget);
         }
     }
     Poll::Ready(fields)

@@ -49,6 +49,7 @@ pub mod role;
 mod rounds;
 pub mod schedules;
 pub mod session;
+mod signal_notes;
 pub mod site;
 mod status;
 mod step;

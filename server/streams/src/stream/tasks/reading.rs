@@ -11,6 +11,7 @@ use super::request::{Request, Verb};
 use super::site::{Site, read};
 use super::status::{FindBlock, StatusRead, submission_of};
 use super::step_reads::{ResumeRead, awaited_links, read_child};
+use crate::base::budget::Budget;
 use crate::base::filter::Filter;
 use crate::base::task_protocol::{CHILD_LINKS, ID, SUBMISSION_PATTERN, split_record};
 use crate::base::task_relay::header_text;
@@ -21,6 +22,16 @@ const EXAMINED_MAX: usize = 4096;
 const PAGE_BYTES_MAX: usize = 512 << 10;
 /// The most that the member `waits_for` adds to a status.
 const EXPLANATION_BYTES: usize = 192;
+
+/// A waiting task, by the sequence of its record `submitted`, and whether a list may select it.
+#[derive(Clone, Copy)]
+pub struct Candidate {
+    pub position: u64,
+    pub is_selected: bool,
+}
+
+/// Finds a list's next candidate before a position.
+pub type FindWaiting<'a> = &'a dyn Fn(u64, &Request, &mut Budget) -> Option<Candidate>;
 
 /// The JSON of an answer.
 #[derive(Debug, Default)]
@@ -95,10 +106,11 @@ impl Reading {
     pub fn advance(
         &mut self,
         find_block: FindBlock<'_>,
+        find_waiting: FindWaiting<'_>,
         site: &mut Site<'_, '_>,
     ) -> Poll<Result<Page, Refusal>> {
         match self.request.verb {
-            Verb::List => ready!(self.list(find_block, site)),
+            Verb::List => ready!(self.list(find_block, find_waiting, site)),
             Verb::Children => ready!(self.children(site))?,
             Verb::Resume => self.page.push(ready!(self.resume.advance(&self.request, site))?, None),
             _ => ready!(self.status(find_block, site))?,
@@ -119,7 +131,12 @@ impl Reading {
         Poll::Ready(Ok(()))
     }
 
-    fn list(&mut self, find_block: FindBlock<'_>, site: &mut Site<'_, '_>) -> Poll<()> {
+    fn list(
+        &mut self,
+        find_block: FindBlock<'_>,
+        find_waiting: FindWaiting<'_>,
+        site: &mut Site<'_, '_>,
+    ) -> Poll<()> {
         let filter = Filter::new([SUBMISSION_PATTERN]);
         let parent = &self.request.parent;
         let end = match &self.range {
@@ -152,6 +169,11 @@ impl Reading {
             } else if range.end <= range.start {
                 self.page.end_list(None);
                 return Poll::Ready(());
+            } else if parent.is_empty() && self.request.only_waiting {
+                let next = find_waiting(range.end, &self.request, &mut site.turn.budget);
+                range.end = next.map_or(0, |task| task.position);
+                self.found = next.filter(|task| task.is_selected).map(|task| task.position);
+                self.page.examined += usize::from(next.is_some_and(|task| !task.is_selected));
             } else if parent.is_empty() {
                 self.found = ready!(messages.next_back(&filter, range, &mut site.turn.budget));
                 range.end = self.found.unwrap_or(0);

@@ -9,6 +9,7 @@ use twox_hash::XxHash3_64;
 use super::answers::Refusal;
 use super::output::cursor::Cursor;
 use super::records::{HEADER_BYTES_MAX, State, fields, has_prefix, is_passed_on};
+use super::signal_notes::user_of;
 use crate::base::error::Error;
 use crate::base::features::Features;
 use crate::base::headers::put;
@@ -17,7 +18,7 @@ use crate::base::task_protocol::{
     AFTER, CANCEL, CHUNK, CURSOR, DEADLINE, DELAY, Denied, ERASE, GENERATION, ID, ID_PREFIX, KEY, LAST_ERROR,
     LENGTHS, LIMIT, NAMES_CAUSE, NEEDS_DELETION, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN,
     QUESTION, RETRY_INPUT, RUN, SERIES, SIGNAL, SIGNAL_ID, SINCE, START, STATE, STEP, STREAM, TENANT,
-    TIMEOUT, TOKEN_BYTES_MAX, UNTIL, WAIT, WORKER_KEPT, is_capability, is_token,
+    TIMEOUT, TOKEN_BYTES_MAX, TRIAL, UNTIL, WAIT, WORKER_KEPT, is_capability, is_token,
 };
 use crate::base::task_run::Run;
 use crate::base::time::{CENTURY, MILLISECOND, parse_duration};
@@ -73,6 +74,8 @@ pub struct Request {
     pub has_key: bool,
     /// The request replays a dead letter, and has its job.
     pub is_replay: bool,
+    /// The submission only asks whether it would be refused. See [`TRIAL`].
+    pub is_trial: bool,
     /// Set if the ledger retries a child for its parent: the parent's id, and the number of the link.
     pub revived_link: Option<Box<(CompactString, u64)>>,
     /// The time from the submission to the deadline.
@@ -102,6 +105,8 @@ pub struct Request {
     /// The name of a signal, and the hash of its id.
     pub signal: Option<CompactString>,
     pub signal_id: Option<u64>,
+    /// The sender of a signal, or empty.
+    pub user: Box<str>,
     /// A signal is refused unless it starts this step.
     pub step: Option<u64>,
     /// The signal is the answer to this question.
@@ -214,6 +219,7 @@ impl Request {
             reply: input.reply(),
             capability: capability.into(),
             denied: if verb.submits() { Denied::default() } else { Denied::read(input.headers) },
+            is_trial: turn.is_internal(input.client) && headers::find(input.headers, TRIAL).is_some(),
             limit: LISTED_DEFAULT,
             ..Request::default()
         });
@@ -225,6 +231,10 @@ impl Request {
         if let Some((id, question)) = request.signal_id.as_mut().zip(request.question.as_ref()) {
             // A caller may give its answers to several questions one id.
             *id ^= XxHash3_64::oneshot(question.as_bytes()).rotate_left(1);
+        }
+        // An older node passes on whatever its client claims.
+        if verb == Verb::Signal && turn.common.network.has(Features::TASK_WAITS) {
+            request.user = user_of(input.headers).into();
         }
         if verb.submits() {
             request.complete_submission(input, turn)?;
@@ -258,8 +268,26 @@ impl Request {
             + self.parent.len()
             + self.after.len()
             + self.id_prefix.len()
+            + self.user.len()
             + self.headers.len()
             + self.input.len()
+    }
+
+    /// Checks the deadline of a task that starts after this many nanoseconds.
+    pub fn check_lifetime(&self, delay: u64) -> Result<(), Refusal> {
+        if self.lifetime.is_some_and(|lifetime| lifetime <= delay || lifetime > CENTURY) {
+            return Err(Refusal::invalid("a task's deadline must be after its start, and within 100 years"));
+        }
+        Ok(())
+    }
+
+    /// The Unix time of the earliest start, if the task is submitted at `unix`.
+    pub fn begin(&self, unix: u64) -> u64 {
+        self.delay.map_or(unix.max(self.start.unwrap_or(0)), |delay| unix.saturating_add(delay))
+    }
+
+    fn is_of_server(&self, input: Input<'_>, turn: &Turn<'_>) -> bool {
+        turn.is_internal(input.client) && !self.is_trial
     }
 
     fn read_headers(&mut self, input: Input<'_>, turn: &Turn<'_>) -> Result<(), Refusal> {
@@ -279,7 +307,7 @@ impl Request {
                 self.headers = block.to_vec();
                 self.input = payload.to_vec();
                 self.is_replay = true;
-            } else if name == SERIES && self.verb.submits() && turn.is_internal(input.client) {
+            } else if name == SERIES && self.verb.submits() && self.is_of_server(input, turn) {
                 self.series = Some(XxHash3_64::oneshot(value.as_bytes()) >> 1 | 1);
             } else if name == SINCE && (self.verb.adds_work() || self.verb == Verb::Delete) {
                 self.sent = Sent::read(value, input, turn);
@@ -409,7 +437,7 @@ impl Request {
             return Err(Refusal::invalid(format!("the header {AFTER} needs {PARENT}")));
         }
         self.has_derived_id =
-            !self.id.is_empty() && (!self.parent.is_empty() || turn.is_internal(input.client));
+            !self.id.is_empty() && (!self.parent.is_empty() || self.is_of_server(input, turn));
         if self.id.is_empty() {
             if headers::find(input.headers, MESSAGE_ID).is_some() {
                 return Err(Refusal::invalid(format!(

@@ -56,6 +56,9 @@ pub struct Condition {
     /// The length of a wait for a signal, which begins anew if its task is retried after it has run out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u64>,
+    /// The time of the suspension. A delay has none, and version 0.5.0 stores none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -146,7 +149,7 @@ pub struct Step {
 impl Condition {
     /// Reads the headers of a suspension.
     pub fn read(block: &[u8], unix: u64) -> Result<Condition, Refusal> {
-        let mut condition = Condition::default();
+        let mut condition = Condition { since: Some(unix), ..Condition::default() };
         for field in fields(block) {
             let (name, value) =
                 field.ok_or_else(|| Refusal::invalid("a header is not `Name: value` in UTF-8"))?;
@@ -183,6 +186,7 @@ impl Condition {
             "signal": self.signal.as_ref().map(|name| decode(name.as_bytes())),
             "question": question,
             "children": self.children,
+            "since": self.since.map(Time),
             "until": self.until.map(Time),
             "note": with_note.then(|| decode(self.note.as_bytes())),
         });
@@ -249,6 +253,9 @@ impl Step {
             self.received = None;
         } else if self.woken.take_if(|cause| *cause == Cause::Children && !has_moved_on).is_some() {
             self.waiting = Some(Condition { children: true, ..Condition::default() });
+        }
+        if let Some(condition) = self.waiting.as_mut().filter(|_| self.number > 1) {
+            condition.since = Some(unix);
         }
         let awaits_children = self.waiting.as_ref().is_some_and(|condition| condition.children);
         let awaited = self.children.clone().filter(|_| awaits_children).unwrap_or_default();

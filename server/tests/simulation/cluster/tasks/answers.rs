@@ -40,7 +40,8 @@ fn a_second_or_late_answer_does_not_approve_the_next_question() {
         fleet.end_step("sleeper", &["Task-Delay: 1h"], "");
         fleet.end_step("t", &[APPROVAL, "Task-Note: Send%20mail%3F"], "mail");
         let mail = &question(fleet, "t");
-        let waiting = json!({ "signal": "approval", "question": mail, "note": "Send mail?" });
+        let since = fleet.get("t")["waiting"]["since"].take();
+        let waiting = json!({ "signal": "approval", "question": mail, "note": "Send mail?", "since": since });
         assert_eq!(Vec::from_iter(asking(fleet).iter().map(|task| &task["waiting"])), [&waiting]);
         let misnamed = fleet.verb("signal", "t", &[&format!("Task-Question: {mail}"), "Task-Signal: x"], "");
         assert_eq!(misnamed.task_status(), 400);

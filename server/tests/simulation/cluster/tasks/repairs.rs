@@ -32,7 +32,7 @@ fn a_retry_reaches_the_descendants_that_ended_with_their_parent_or_failed_it() {
         fleet.verb("retry", "t", &[], "");
         fleet.crash_ledger();
         fleet.pass(5 * SECOND);
-        assert_eq!(fleet.get("t")["waiting"], json!({ "children": true }));
+        assert_eq!(fleet.get("t")["waiting"]["children"], true);
         fleet.update(QUEUE, &[("max_msgs", 100)]);
         fleet.add_worker(Current, 8);
         for id in ["failed", "leaf", "middle"] {

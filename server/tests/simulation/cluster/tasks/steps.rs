@@ -58,7 +58,8 @@ fn a_suspended_task_has_no_job_and_tells_callers_what_it_waits_for() {
             assert_eq!(headers, [Some("working"), Some("a%20b")]);
         }
         let waiting = fleet.get("t")["waiting"].take();
-        assert_eq!(waiting, json!({ "signal": "a b", "note": "Pay?", "question": waiting["question"] }));
+        let [question, since] = ["question", "since"].map(|member| &waiting[member]);
+        assert_eq!(waiting, json!({ "signal": "a b", "note": "Pay?", "question": question, "since": since }));
         assert!(fleet.check_jobs_match().is_empty());
         assert_eq!(fleet.verb("call", "other", &[], "echo").header("Task-State"), Some("completed"));
     }

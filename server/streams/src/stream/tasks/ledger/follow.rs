@@ -103,7 +103,7 @@ impl Ledger {
         task.has_step_record = step.is_err();
         self.insert(place, task);
         if let Some(step) = self.intact(place, step, site).flatten() {
-            self.queues[queue].on_step(position, &step);
+            self.take_step(place, &step);
         }
         // The client's own record has overtaken the adoption of its job.
         if let Some(Proposal { place, purpose: Purpose::Adopt(job, epoch), .. }) =
@@ -133,7 +133,7 @@ impl Ledger {
             ready!(site.turn.budget.take(4));
         }
         let was_holder = self.queues[place.queue].held_keys.contains_key(&place.position);
-        self.queues[place.queue].on_step(place.position, &step);
+        self.take_step(place, &step);
         // The ledger also marks the key before it ends the holder, but a purge or a client may do that first.
         if !was_holder {
             self.mark_key(place, site);

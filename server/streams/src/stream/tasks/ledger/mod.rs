@@ -30,6 +30,8 @@ mod substitutes;
 mod task;
 mod tenants;
 mod tombstones;
+pub mod trials;
 mod turn;
 mod views;
+mod waiting;
 mod wakes;

@@ -27,6 +27,10 @@ pub struct TaskCounts {
     /// These count the tasks that wait now.
     pub delayed: u64,
     pub suspended: u64,
+    /// The suspended tasks that wait for a signal.
+    pub asking: u64,
+    /// The schedules that submit nothing. Their leader reports only this figure, in a report of its own.
+    pub stopped_schedules: u64,
 }
 
 impl TaskCounts {
@@ -316,8 +320,9 @@ impl Queue {
         if let Some(sequence) = job {
             self.order(Order::Drop { sequence, has_outcome: false });
         }
-        if let Phase::Waiting { due, for_children } = phase {
+        if let Phase::Waiting { due, for_children, for_signal } = phase {
             *self.counts.waiting_in(step.number) += 1;
+            self.counts.asking += u64::from(for_signal);
             self.timers.extend((due < u64::MAX).then_some((due, position)));
             self.reviews.extend(for_children.then_some(position));
         } else if let Some(link) = self.link.as_mut().filter(|link| link.next_task > Some(position)) {
@@ -342,8 +347,9 @@ impl Queue {
     }
 
     fn leave(&mut self, position: u64, phase: Phase, step: u32) {
-        if let Phase::Waiting { due, .. } = phase {
+        if let Phase::Waiting { due, for_signal, .. } = phase {
             *self.counts.waiting_in(step) -= 1;
+            self.counts.asking -= u64::from(for_signal);
             self.timers.remove(&(due, position));
         }
     }

@@ -77,6 +77,13 @@ impl Ledger {
             match decision {
                 Err(refusal) => self.refuse(&request, &refusal, site),
                 Ok(Decision::Answered) => self.request_bytes -= request.bytes(),
+                Ok(Decision::Start(start)) if request.is_trial => {
+                    match self.try_start(&request, &start, site) {
+                        Ok(()) => self.answer(request, 0, site),
+                        Err(refusal) => self.refuse(&request, &refusal, site),
+                    }
+                }
+                Ok(_) if request.is_trial => self.answer(request, 0, site),
                 Ok(Decision::Start(start)) => self.start(request, start, site),
                 Ok(Decision::Change(change)) => self.change_step(request, &change, site),
                 Ok(Decision::Wait(place)) => self.wait(*request, place, site),
@@ -413,8 +420,9 @@ impl Ledger {
     /// answered with.
     pub(super) fn answer(&mut self, request: Box<Request>, after_command: u64, site: &mut Site<'_, '_>) {
         match request.verb {
-            Verb::Submit | Verb::Checkpoint => {
-                let state = if request.verb == Verb::Submit { State::Submitted } else { State::Working };
+            // A call gets here only as a trial.
+            Verb::Submit | Verb::Call | Verb::Checkpoint => {
+                let state = if request.verb.submits() { State::Submitted } else { State::Working };
                 self.request_bytes -= request.bytes();
                 let to = request.reply.within(&site.machine.birth.account);
                 send_state(to, &request.id, state, false, site.turn);

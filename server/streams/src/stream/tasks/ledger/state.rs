@@ -16,6 +16,7 @@ use super::queue::{Queue, TaskCounts};
 use super::task::Task;
 use super::tenants::Tenant;
 use super::tombstones::Tombstones;
+use super::waiting::Waiting;
 use crate::base::headers::with_header;
 use crate::base::node::NodeId;
 use crate::base::scheduler::Scheduler;
@@ -98,6 +99,7 @@ pub struct Ledger {
     pub(super) losses: Losses,
     pub(super) places: IdMap<Place>,
     pub(super) task_bytes: usize,
+    pub(super) waiting: Waiting,
     /// The queue of each unfinished child, by the hash of its parent's id and its own position.
     pub(super) children: BTreeMap<(u128, u64), usize>,
     /// For each parent that has failed, or was canceled or retried, the next of those keys to review.
@@ -149,6 +151,7 @@ impl Ledger {
     pub fn bytes(&self) -> usize {
         self.task_bytes
             + self.request_bytes
+            + self.waiting.bytes()
             + self.waits.bytes()
             + self.losses.bytes()
             + self.tombstones.bytes()
@@ -242,6 +245,9 @@ impl Ledger {
         let task = self.queues[place.queue].remove(place.position)?;
         self.queues[place.queue].tenants.remove(task.tenant, &mut self.task_bytes);
         self.places.remove(&task.id);
+        if task.is_waiting() {
+            self.waiting.remove(place.position);
+        }
         if let Some((parent, _)) = task.parent() {
             self.remove_child(place, parent);
         }
@@ -335,6 +341,7 @@ impl Ledger {
         assert_eq!(task_bytes + tenant_bytes, self.task_bytes, "the memory of tasks");
         queues().flat_map(|queue| &queue.link).for_each(|link| link.session.check());
         self.waits.check();
+        self.check_waiting();
     }
 }
 

@@ -20,6 +20,7 @@ use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::clock_lag::Lag;
 use crate::stream::tasks::records::{HEADER_BYTES_MAX, failure, input_headers};
 use crate::stream::tasks::request::{Request, Verb};
+use crate::stream::tasks::signal_notes;
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::tasks::step::{ANY_SIGNAL, Condition, SIGNALS_MAX, Step};
 
@@ -30,6 +31,7 @@ pub(super) struct StepChange {
     place: Place,
     step: Step,
     content: Option<CompactString>,
+    content_headers: Vec<u8>,
 }
 
 fn check_size(payload: &[u8], site: &Site<'_, '_>) -> Result<(), Refusal> {
@@ -75,7 +77,7 @@ impl Ledger {
         if request.verb == Verb::Checkpoint {
             step.on_checkpoint(request.kept);
         }
-        Poll::Ready(Ok(StepChange { place, step, content }))
+        Poll::Ready(Ok(StepChange { place, step, content, content_headers: Vec::new() }))
     }
 
     /// Decides on a signal that the step has not had. A full store takes one that the task waits for.
@@ -98,6 +100,7 @@ impl Ledger {
         }
         let name = request.signal.as_deref().or(awaited).unwrap_or(DEFAULT_SIGNAL).into();
         let slot = step.add_signal(name, request.signal_id);
+        let note = step.waiting.as_ref().map(|condition| condition.note.clone());
         let is_taken = self.wake(place, &mut step, agreed_time(site)?, site) && step.received.is_some();
         if let Some(number) = request.step.filter(|&number| !is_taken || number != u64::from(step.number)) {
             return Err(Refusal::new(412, format!("step {number} is not waiting for this signal")));
@@ -117,7 +120,10 @@ impl Ledger {
             }
             None => {}
         }
-        Ok(StepChange { place, step, content: Some(format_compact!("{SIGNALS}{slot}")) })
+        let is_answer = step.received.as_ref().is_some_and(|signal| signal.slot == slot);
+        let note = note.filter(|_| is_answer).unwrap_or_default();
+        let content_headers = signal_notes::write(&request.user, &note);
+        Ok(StepChange { place, step, content: Some(format_compact!("{SIGNALS}{slot}")), content_headers })
     }
 
     pub(super) fn change_step(
@@ -128,7 +134,8 @@ impl Ledger {
     ) {
         // The request keeps its payload, because it is decided again if the task ends first.
         let payload = &request.input.clone();
-        let content = change.content.as_ref().map(|subject| Message { subject, headers: b"", payload });
+        let headers = &change.content_headers;
+        let content = change.content.as_ref().map(|subject| Message { subject, headers, payload });
         self.propose_step(change.place, &change.step, content.as_slice(), Some(request), site);
     }
 

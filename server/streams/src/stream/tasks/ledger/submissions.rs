@@ -10,6 +10,7 @@ use crate::base::task_protocol::{
 };
 use crate::base::task_relay::{Parts, QueueLimits, header_text, key_of};
 use crate::base::time::{CENTURY, SECOND};
+use crate::context::turn::Turn;
 use crate::machine::command::{ChildLink, Message, TaskRecords};
 use crate::machine::task_eras::TICKET_BITS;
 use crate::stream::tasks::answers::Refusal;
@@ -133,7 +134,7 @@ impl Ledger {
     }
 
     /// `block` has the headers for the job.
-    fn submission_for(
+    pub(super) fn submission_for(
         &self,
         request: &Request,
         start: &Start,
@@ -205,11 +206,8 @@ fn times_of(request: &Request, site: &Site<'_, '_>) -> Result<Times, Refusal> {
     if site.turn.is_time_vague() && (request.lifetime.is_some() || request.start.is_some()) {
         return Err(Refusal::new(503, "a deadline or a delay needs the clocks of the servers to agree"));
     }
-    let begin =
-        request.delay.map_or(unix.max(request.start.unwrap_or(0)), |delay| unix.saturating_add(delay));
-    if request.lifetime.is_some_and(|lifetime| lifetime <= begin - unix || lifetime > CENTURY) {
-        return Err(Refusal::invalid("a task's deadline must be after its start, and within 100 years"));
-    }
+    let begin = request.begin(unix);
+    request.check_lifetime(begin - unix)?;
     // Only durations move with a correction of the clock. A time that the caller has named stays.
     let delay = (begin > unix).then(|| {
         let lag = request.delay.and(Lag::of(site));
@@ -261,21 +259,33 @@ fn check_share(queue: &Queue, limits: &QueueLimits, submission: &Submission) -> 
     Err(Error::new(codes::STORE_FAILED, text))
 }
 
-/// Checks the limits of both streams for a job of this size.
-fn check_room(queue: &Queue, limits: &QueueLimits, bytes: u64, site: &Site<'_, '_>) -> Result<(), Error> {
-    let config = &site.machine.config;
-    let messages = &site.machine.messages;
-    let bytes_max =
-        limits.job_bytes_max.min(config.max_msg_size as u64).min(site.turn.host.payload_bytes_max() as u64);
-    SEALED.when(config.sealed)?;
+pub(super) fn check_size(bytes: u64, bytes_max: u64, turn: &Turn<'_>) -> Result<(), Error> {
+    let bytes_max = bytes_max.min(turn.host.payload_bytes_max() as u64);
     refuse! {
         bytes > bytes_max
             => codes::MESSAGE_TOO_LARGE, "a task may have {bytes_max} bytes with its headers, not {bytes}";
+    }
+    Ok(())
+}
+
+/// Checks the limits of `TASKS` for a job of this size, whose queue takes `bytes_max`.
+pub(super) fn check_records(bytes: u64, bytes_max: u64, site: &Site<'_, '_>) -> Result<(), Error> {
+    let config = &site.machine.config;
+    let messages = &site.machine.messages;
+    SEALED.when(config.sealed)?;
+    check_size(bytes, bytes_max.min(config.max_msg_size as u64), site.turn)?;
+    refuse! {
         messages.count >= config.max_msgs as u64
             => codes::STORE_FAILED, "stream {STREAM} refused the task: maximum messages exceeded";
         messages.bytes + site.log.bytes as u64 + bytes > config.max_bytes as u64
             => codes::STORE_FAILED, "stream {STREAM} refused the task: maximum bytes exceeded";
     }
+    Ok(())
+}
+
+/// Checks the limits of both streams for a job of this size.
+fn check_room(queue: &Queue, limits: &QueueLimits, bytes: u64, site: &Site<'_, '_>) -> Result<(), Error> {
+    check_records(bytes, limits.job_bytes_max, site)?;
     let (amount, setting) = match queue.tasks.len() + queue.reserved {
         count if count as u64 >= limits.jobs_max => ("messages", "max_msgs"),
         _ if limits.is_full => ("bytes", "max_bytes and the free storage"),

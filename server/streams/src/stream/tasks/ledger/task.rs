@@ -19,7 +19,7 @@ pub enum Phase {
     /// The queue has reported the job with this sequence. That counts only while `epoch` is the queue's.
     Queued { epoch: u32, job: u64 },
     /// The task is delayed or suspended. `due` is the Unix time of its wake or its deadline, or `u64::MAX`.
-    Waiting { due: u64, for_children: bool },
+    Waiting { due: u64, for_children: bool, for_signal: bool },
 }
 
 impl Phase {
@@ -27,6 +27,7 @@ impl Phase {
         step.waiting.as_ref().map_or(Phase::Ready, |condition| Phase::Waiting {
             due: earliest([condition.until, step.running_deadline()]).unwrap_or(u64::MAX),
             for_children: condition.children,
+            for_signal: condition.signal.is_some(),
         })
     }
 }

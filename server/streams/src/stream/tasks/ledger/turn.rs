@@ -90,7 +90,11 @@ impl Ledger {
     ) -> Poll<()> {
         while readings(self).front().is_some_and(|reading| site.log.has_applied(reading.after_command)) {
             let mut reading = readings(self).pop_front().expect("there is a first");
-            let Poll::Ready(answer) = reading.advance(&|id, budget| self.blocked(id, budget), site) else {
+            let Poll::Ready(answer) = reading.advance(
+                &|id, budget| self.blocked(id, budget),
+                &|end, list, budget| self.waiting_before(end, list, budget),
+                site,
+            ) else {
                 readings(self).push_front(reading);
                 return Poll::Pending;
             };

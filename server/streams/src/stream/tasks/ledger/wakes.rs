@@ -101,7 +101,9 @@ impl Ledger {
             ready!(self.revive_children(place, unix, site));
         }
         let task = self.task(place);
-        let Phase::Waiting { due, for_children } = task.phase else { return self.extend(place, unix, site) };
+        let Phase::Waiting { due, for_children, .. } = task.phase else {
+            return self.extend(place, unix, site);
+        };
         if due > unix && (!for_children || self.has_open_children(place)) {
             // The clock may have stepped back since the timer was taken.
             self.queues[place.queue].timers.extend((due < u64::MAX).then_some((due, place.position)));

@@ -4,6 +4,7 @@
 //! *firing*, which names that time. The leader submits the task of each firing until `TASKS` confirms it, and
 //! then removes the firing. The id follows from the time, so a repeat adds no task.
 
+mod census;
 mod erasure;
 pub mod firings;
 mod plan;

@@ -5,6 +5,7 @@ use std::task::{Poll, ready};
 
 use serde_json::json;
 
+use super::census::Census;
 use super::erasure;
 use super::firings::Firings;
 use super::plan::{FIRING, PLAN, capability_of, describe, describe_unreadable, subject, tenant_of};
@@ -39,12 +40,18 @@ pub struct Schedules {
     proposal: Option<u64>,
     outcome: Option<Outcome>,
     pub firings: Firings,
+    census: Census,
     erasures: Erasures<erasure::Progress>,
 }
 
 impl Schedules {
     pub fn bytes(&self) -> usize {
-        self.request_bytes + self.firings.bytes() + self.erasures.bytes()
+        self.request_bytes + self.firings.bytes() + self.census.bytes() + self.erasures.bytes()
+    }
+
+    /// Each capability that has stopped schedules, with their number.
+    pub fn stopped(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.census.stopped()
     }
 
     pub fn request_bytes(&self) -> usize {
@@ -78,6 +85,7 @@ impl Schedules {
         earliest([
             site.run(STEPS, |site| self.serve_requests(site)).map(due),
             site.run(STEPS, |site| self.firings.work(site)).map(due).or(self.firings.due()),
+            site.run(STEPS, |site| self.census.work(site)).map(due).or(self.census.due()),
             self.erasures.serve(site, |it, done, site| erasure::erase(it, done, &self.firings, site)),
         ])
     }
