@@ -11,6 +11,7 @@ mod clock_steps;
 mod damage;
 mod deletion;
 mod erasure;
+mod first_submissions;
 mod fleet;
 mod full_stores;
 mod fuzz;
