@@ -4,7 +4,7 @@ use ringbolt_testkit::{command_program, server_program};
 use std::env;
 use std::time::Duration;
 
-use super::page::{blocks, read, run_in, shell};
+use super::page::{Block, blocks, read, run_in, shell};
 
 const SETUP: &str = r#"
 PATH=${SERVER%/*}:${CLIENT%/*}:$PATH
@@ -34,24 +34,33 @@ fn product_recipes_upgrade_store_stream_and_share_a_limit() {
     follow(&read("docs/guides/product-recipes.md"));
 }
 
-/// Installs the clients and saves the programs of the agent guide, with the connections of the page.
+/// Installs the clients and saves the programs of the agent guide and of a recipe, with the page's connections.
 #[test]
 #[ignore = "run by `.ci/long recipes`"]
 fn agent_system_goes_to_production_on_three_nodes() {
     let (guide, production) = (read("docs/guides/agent-system.md"), read("docs/production.md"));
     let (_, guide) = guide.split_once("Install the Python client").expect("the guide's first client");
-    let mut page = String::new();
+    let (mut page, connections) = (String::new(), blocks(&production));
     for block in
         blocks(guide).iter().filter(|block| block.file_name().is_some() || block.body.contains("$DIST"))
     {
-        let mut body = block.body.to_owned();
-        if block.file_name().is_some_and(|name| name.starts_with("worker.")) {
-            let language = if block.language == "python" { "py" } else { block.language };
-            let new = blocks(&production).into_iter().find(|one| one.language == language);
-            let old = block.body.split_inclusive('\n').find(|line| line.contains("connect("));
-            body = body.replace(old.expect("a connection"), new.expect("its replacement").body);
-        }
-        page += &format!("```{}\n{body}```\n", block.language);
+        let language = if block.language == "python" { "py" } else { block.language };
+        let is_worker = block.file_name().is_some_and(|name| name.starts_with("worker."));
+        let connection = connections.iter().find(|one| is_worker && one.language == language);
+        page += &fenced(block, connection);
     }
+    let recipes = read("docs/guides/product-recipes.md");
+    let contexts = blocks(&recipes).into_iter().find(|block| block.file_name() == Some("contexts.py"));
+    page += &fenced(&contexts.expect("the recipe"), connections.iter().rfind(|one| one.language == "py"));
     follow(&(page + &production));
+}
+
+/// The block as Markdown, with `connection` in place of its line that connects.
+fn fenced(block: &Block<'_>, connection: Option<&Block<'_>>) -> String {
+    let mut body = block.body.to_owned();
+    if let Some(connection) = connection {
+        let old = block.body.split_inclusive('\n').find(|line| line.contains("connect("));
+        body = body.replace(old.expect("a connection"), connection.body);
+    }
+    format!("```{}\n{body}```\n", block.language)
 }
