@@ -26,6 +26,8 @@ pub struct Deletion {
 #[derive(Default)]
 pub struct Oracle {
     pub deletions: Vec<Deletion>,
+    /// When a server without replicas has lost both copies of some records.
+    pub losses: Vec<u64>,
     /// By id and generation: the time at which a question was sent whose answer was an end, and the time from
     /// which no job may follow.
     ends: BTreeMap<(String, u64), (u64, u64)>,
@@ -83,6 +85,7 @@ impl Oracle {
                     && times.iter().any(|time| window.contains(time))
             };
             let may_be_new = deletions().any(|it| is_submitted_since(it.began))
+                || self.losses.iter().any(|&lost| lost > asked && is_submitted_since(lost))
                 || is_submitted_since(asked) && self.deletions.iter().any(is_near);
             assert!(
                 sent < from || may_be_new,

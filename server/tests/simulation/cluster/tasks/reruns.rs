@@ -272,6 +272,7 @@ impl Run {
         if nodes == 1 {
             self.freed_approvals = self.approvals;
             self.fleet.has_lost_records = true;
+            self.oracle.losses.push(self.fleet.now());
         }
         self.pass(10 * SECOND);
     }
