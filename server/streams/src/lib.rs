@@ -63,6 +63,8 @@ pub use config::shared::is_name;
 pub use consumer::job_acks::job_verb;
 pub use consumer::lanes::GROUPS;
 #[doc(hidden)]
+pub use consumer::task_backlog::TaskBacklog;
+#[doc(hidden)]
 pub use context::block::{Block, BlockWriter};
 pub use context::content::{Content, DeliveryInfo, Response};
 pub use context::host::{

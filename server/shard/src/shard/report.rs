@@ -23,7 +23,7 @@ use crate::monitoring::connections::{
 };
 use crate::monitoring::latency::LatencyHistogram;
 use crate::monitoring::queues::QueueReport;
-use ringbolt_streams::{StreamId, TaskReport};
+use ringbolt_streams::{Clock, StreamId, TaskReport};
 
 /// Where the next page of [`Shard::report_queues`] starts.
 #[derive(Debug)]
@@ -84,9 +84,9 @@ impl Shard {
                 (reports, next.map(QueuePlace::Memory).or(durable))
             }
             QueuePlace::Durable(after) => {
-                let unix_nanos = self.state.bus.identity.unix_epoch_nanos + now.0;
-                let page =
-                    self.state.streams.as_ref().map(|own| own.streams.group_reports(after, unix_nanos));
+                let unix = self.state.bus.sinks.delivery.system_epoch_nanos() + now.0;
+                let clock = Clock { now: now.0, unix };
+                let page = self.state.streams.as_ref().map(|own| own.streams.group_reports(after, clock));
                 let (reports, last) = page.unwrap_or_default();
                 let next = last.map(|last| QueuePlace::Durable(Some(last)));
                 (reports.into_iter().map(QueueReport::from).collect(), next)

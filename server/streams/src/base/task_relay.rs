@@ -213,6 +213,8 @@ pub enum Report {
     Provenance(Provenance),
     /// Answers [`Order::Explain`]. Without a cause, the job runs or is about to.
     Explained((u64, u32), Option<WaitsFor>),
+    /// Whether the queue has a worker. A session begins without. Needs `Features::TASK_WAITS`.
+    Served(bool),
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

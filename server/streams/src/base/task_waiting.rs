@@ -24,6 +24,13 @@ pub enum Cause {
     Children,
     /// The queue does not answer, or has yet to hear which of its jobs may run.
     Queue,
+    Declined,
+}
+
+impl Cause {
+    pub fn name(self) -> String {
+        json!(self).as_str().unwrap_or_default().to_owned()
+    }
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -57,6 +64,7 @@ impl WaitsFor {
             Cause::Question => "it waits for an answer",
             Cause::Children => "it waits for its children",
             Cause::Queue => "its queue is not available",
+            Cause::Declined => "every worker has declined it",
         };
         let scope = matches!(self.cause, Cause::Pause | Cause::Rate | Cause::Concurrency).then_some(owner);
         without_empty(
@@ -64,4 +72,12 @@ impl WaitsFor {
             "",
         )
     }
+}
+
+/// The member `waits_for` of a task whose capability has no worker, while one with a `similar` name has.
+pub fn describe_misspelt(similar: &str) -> Value {
+    let mut fields = WaitsFor::from(Cause::NoWorker).describe();
+    fields["text"] = format!("no worker serves its capability, but one serves {similar}").into();
+    fields["similar"] = similar.into();
+    fields
 }

@@ -13,7 +13,7 @@ use super::task_attempts::STOPPED;
 use super::task_pauses::INVALID_PAUSE;
 use crate::base::delivery::Delivery;
 use crate::base::features::Features;
-use crate::base::task_protocol::HAND_BACK;
+use crate::base::task_protocol::{DECLINE, HAND_BACK};
 use crate::base::task_run::Run;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
@@ -41,7 +41,7 @@ fn reason_of(nak: Input<'_>, words: &[u8]) -> String {
     nak_reason(nak.payload).map_or_else(|| String::from_utf8_lossy(words).into_owned(), Into::into)
 }
 
-/// Whether a `-NAK` comes from a worker that is closing, and so says nothing about the task.
+/// Whether a `-NAK` comes from a worker that is closing or declines the job, and so is no failure.
 fn hands_back(nak: Input<'_>) -> bool {
     headers::find(nak.headers, HAND_BACK) == Some(b"true")
 }
@@ -177,7 +177,11 @@ impl Consumer {
                 self.progress.reschedule(sequence, Next::Timer(due.min(end)));
             }
             Some((AckKind::Nak(_), _)) if has_valid_pause.unwrap_or_else(|| is_task && hands_back(input)) => {
-                self.recall(sequence);
+                let is_declined = headers::find(input.headers, DECLINE) == Some(b"true");
+                match is_declined || has_valid_pause.is_some() {
+                    true => self.take_refused(sequence, has_valid_pause.is_none(), turn),
+                    false => self.recall(sequence),
+                }
             }
             Some((AckKind::Nak(delay), words)) => {
                 self.advise("MSG_NAKED", "nak", delivery.fields(), origin.stream_name(), turn);
@@ -236,6 +240,9 @@ impl Consumer {
             load.acknowledged_after(turn.clock.now - hold.since);
             load.reported_percent = argument.and_then(reported_load).unwrap_or(load.reported_percent);
             group.members.record(key, true, origin.account, turn);
+        }
+        if let Some(member) = holder.map(|(key, _)| group.members.all[key].id.2) {
+            self.offer_freed_slot(member);
         }
         self.on_attempt_succeeded(sequence, origin.account, turn);
         if holder.is_some_and(|(_, hold)| !hold.may_want_outcome) {

@@ -35,6 +35,7 @@ impl Consumer {
             self.group().members.readmit(origin.account, turn);
         }
         ready!(self.sweep_members(origin, turn));
+        ready!(self.offer_to_new_worker(turn));
         while let Some((_, sequence)) = self.progress.timer().filter(|&(due, _)| due <= now) {
             ready!(turn.budget.take(8));
             self.on_job_timer(sequence, origin, turn);
@@ -46,7 +47,7 @@ impl Consumer {
         if self.has_task_ended(sequence) {
             return self.settle_task_job(sequence, origin, turn);
         }
-        if self.on_shared_records(sequence, None, origin, turn) {
+        if self.resume_declined(sequence) || self.on_shared_records(sequence, None, origin, turn) {
             return;
         }
         let pending = self.progress.pending[&sequence];
@@ -109,6 +110,7 @@ impl Consumer {
             is_unexplained && self.explain_attempt(sequence, failure == Failure::MemberGone, turn);
         let group = self.group();
         group.orphans.remove(sequence);
+        group.tasks.iter_mut().for_each(|tasks| tasks.refusals.forget(sequence));
         let holder = match is_running {
             true => group.members.stop(sequence, "timeout", origin.account, turn),
             false => group.members.release(sequence),

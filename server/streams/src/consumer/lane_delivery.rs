@@ -138,7 +138,10 @@ impl Consumer {
         if self.has_task_ended(sequence) {
             self.advance_past(sequence);
             self.settle_task_job(sequence, origin, turn);
-        } else if self.delay_if_withheld(sequence, turn) || self.postpone_last_attempt(sequence, turn) {
+        } else if self.delay_if_withheld(sequence, turn)
+            || self.hold_if_declined(sequence, turn)
+            || self.postpone_last_attempt(sequence, turn)
+        {
             self.has_progress_changed = true;
         } else if self.has_reached_max_deliver(sequence) && !self.lanes().unsent.contains(sequence) {
             self.redeliver_or_give_up(sequence, origin, turn);
@@ -403,7 +406,10 @@ impl Consumer {
             self.record_delivery(sequence, hold.deliveries, turn);
             return None;
         }
-        let tried = group.histories.get(&sequence).map_or(&[][..], |history| &history.tried);
+        let tried = match group.tasks.as_ref().map(|tasks| tasks.refusals.decliners(sequence)) {
+            Some(decliners @ [_, ..]) => decliners,
+            _ => group.histories.get(&sequence).map_or(&[][..], |history| &history.tried),
+        };
         let Some(key) = group.members.choose(tried, is_step, stream.account, turn) else {
             // Other jobs go on if the workers have turned out to be congested.
             return (group.members.free_slots == 0 || !is_step).then_some(StopReason::Blocked);

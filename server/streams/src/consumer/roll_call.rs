@@ -151,6 +151,9 @@ impl Consumer {
         // report that follows a later mark lists all that the member holds.
         let is_complete = report.mark >= group.given_up_serial
             && (report.from == 0 || group.members.all[key].next_page == Some(report.from));
+        if let Some(tasks) = group.tasks.as_mut().filter(|_| !group.members.all[key].is_listed) {
+            tasks.refusals.offer_from = Some(0);
+        }
         group.members.change(key, |member| {
             member.presence = report.presence;
             member.slots = report.slots;

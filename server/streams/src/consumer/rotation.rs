@@ -14,11 +14,14 @@ const SEQUENCE: u64 = WOKEN - 1;
 const NO_DEADLINE: u64 = u64::MAX;
 const JOB_BYTES: usize = 48;
 const TENANT_BYTES: usize = 24;
+const LENGTH_BYTES: usize = 32;
 
 #[derive(Debug, Default)]
 pub struct Rotation {
     /// The deadline of each job, by tenant and place.
     jobs: BTreeMap<(Tenant, u64), u64>,
+    /// The number of each tenant's jobs.
+    lengths: BTreeMap<Tenant, usize>,
     pub retries: usize,
     /// Each tenant with a job is in one of these.
     turns: VecDeque<Tenant>,
@@ -34,7 +37,18 @@ impl Rotation {
 
     pub fn bytes(&self) -> usize {
         self.jobs.len() * JOB_BYTES
+            + self.lengths.len() * LENGTH_BYTES
             + (self.turns.len() + self.blocked.len() + self.owe_fresh.len()) * TENANT_BYTES
+    }
+
+    /// Each tenant with the length of its line.
+    pub fn lines(&self) -> impl Iterator<Item = (Tenant, usize)> {
+        self.lengths.iter().map(|(&tenant, &length)| (tenant, length))
+    }
+
+    /// The sequences of a tenant's jobs.
+    pub fn line(&self, tenant: Tenant) -> impl Iterator<Item = u64> {
+        self.jobs.range((tenant, 0)..=(tenant, u64::MAX)).map(|(&(_, place), _)| place & SEQUENCE)
     }
 
     /// The place and the deadline of a tenant's first job.
@@ -61,12 +75,15 @@ impl Rotation {
 
     pub fn insert(&mut self, traits: Traits, sequence: u64, deadline: Option<u64>, is_retry: bool) {
         let Traits { tenant, is_step, .. } = traits;
-        if self.head(tenant).is_none() {
+        let length = self.lengths.entry(tenant).or_default();
+        if *length == 0 {
             self.turns.push_back(tenant);
         }
         let kind = if is_step { WOKEN } else { FRESH };
         let place = if is_retry { sequence } else { sequence | kind };
-        if self.jobs.insert((tenant, place), deadline.unwrap_or(NO_DEADLINE)).is_none() && is_retry {
+        let is_new = self.jobs.insert((tenant, place), deadline.unwrap_or(NO_DEADLINE)).is_none();
+        *length += usize::from(is_new);
+        if is_new && is_retry {
             self.retries += 1;
             self.unblock(tenant);
         }
@@ -85,7 +102,10 @@ impl Rotation {
         } else if has_started && place & FRESH != 0 && !self.owe_fresh.is_empty() {
             self.owe_fresh.remove(&tenant);
         }
-        if self.head(tenant).is_none() {
+        let length = self.lengths.get_mut(&tenant).expect("the tenant had a job");
+        *length -= 1;
+        if *length == 0 {
+            self.lengths.remove(&tenant);
             self.owe_fresh.remove(&tenant);
             self.turns.pop_front();
         } else if has_started {
@@ -104,6 +124,7 @@ impl Rotation {
 
     pub fn check(&self) {
         let mut tenants = Vec::from_iter(self.jobs.keys().map(|(tenant, _)| tenant));
+        assert_eq!(tenants.len(), self.lengths.values().sum::<usize>(), "the lengths of the lines");
         tenants.dedup();
         assert_eq!(tenants.len(), self.turns.len() + self.blocked.len(), "a tenant has a turn or is blocked");
     }

@@ -13,7 +13,7 @@ use super::task_jobs::{Note, TaskJobs};
 use crate::base::delivery::Delivery;
 use crate::base::features::Features;
 use crate::base::headers::put;
-use crate::base::task_protocol::{CAUSE, ERROR_DETAIL, LEASE, RESUME, RUN, TIMEOUT, decode};
+use crate::base::task_protocol::{CAUSE, DECLINED, ERROR_DETAIL, LEASE, RESUME, RUN, TIMEOUT, decode};
 use crate::base::task_relay::{AttemptError, hash_of_id, header_text};
 use crate::base::task_run::Run;
 use crate::base::time::{CENTURY, MILLISECOND, SECOND, Time, parse_duration};
@@ -85,6 +85,13 @@ impl Consumer {
         }
         if deliveries > 1 {
             put(&mut whole, format_args!("{DELIVERIES}: {deliveries}\r\n"));
+        }
+        if self
+            .tasks()
+            .and_then(|tasks| tasks.refusals.jobs.get(&job.sequence))
+            .is_some_and(|it| it.is_declined)
+        {
+            headers::put(DECLINED, b"true", &mut whole);
         }
         let timeout = self.tasks().and_then(|tasks| tasks.options.timeout);
         if let Some(timeout) = timeout.filter(|_| !task.has_timeout) {

@@ -30,7 +30,7 @@ enum Obstacle {
 }
 
 impl Consumer {
-    fn task_lanes(&self) -> &TaskLanes {
+    pub(super) fn task_lanes(&self) -> &TaskLanes {
         self.lanes().tasks.as_deref().expect("the queue is that of a capability")
     }
 
@@ -155,7 +155,7 @@ impl Consumer {
     }
 
     /// The key for which a job has to wait, because a task holds it or may do so.
-    fn held_key_of(&self, sequence: u64) -> Option<Key> {
+    pub(super) fn held_key_of(&self, sequence: u64) -> Option<Key> {
         let key = *self.lanes().order.as_ref()?.heads.get(&sequence)?;
         let is_unknown = self.tasks().is_some_and(|tasks| !tasks.knows_held_keys);
         (is_unknown || self.task_lanes().is_held(key)).then_some(key)

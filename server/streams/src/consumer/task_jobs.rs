@@ -6,6 +6,7 @@ use compact_str::CompactString;
 
 use super::task_limits::Limiter;
 use super::task_pauses::Pauses;
+use super::task_refusals::Refusals;
 use crate::base::task_relay::AttemptError;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::config::group_options::TaskOptions;
@@ -92,6 +93,7 @@ pub struct TaskJobs {
     pub has_lost_job: bool,
     /// The jobs that were taken back without counting their delivery.
     pub(super) recalled: Sequences,
+    pub(super) refusals: Refusals,
     /// Under a limit on concurrency, the orphans whose handlers report progress through a new connection.
     pub(super) attended: Sequences,
     /// The sweeps within which the members report the handlers that an earlier leader has told to stop.
@@ -131,6 +133,7 @@ impl TaskJobs {
             + self.note_bytes
             + self.limiter.bytes()
             + self.pauses.bytes()
+            + self.refusals.bytes()
             + self.timeouts.len() * TIMEOUT_BYTES
             + sets.iter().sum::<usize>()
     }
@@ -167,6 +170,7 @@ impl TaskJobs {
         self.unanswered.remove(sequence);
         self.timeouts.remove(&sequence);
         self.recalled.remove(sequence);
+        self.refusals.forget(sequence);
         self.attended.remove(sequence);
         self.limiter.revoke(sequence);
     }

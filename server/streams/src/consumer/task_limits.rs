@@ -157,14 +157,13 @@ impl Limiter {
         self.is_reached(self.tenant_limits.of(tenant), tenant, self.usage(tenant).runs)
     }
 
-    /// The limit that a tenant or the whole queue has reached with so many handlers, and the monotonic time
-    /// at which a rate allows the next start.
-    pub fn reached_by(&self, owner: Tenant, runs: u64) -> Option<(Cause, Option<u64>)> {
+    /// The starts that the tighter limit of a tenant or of the whole queue allows beside so many handlers.
+    pub fn room_of(&self, owner: Tenant, runs: u64) -> Option<(u64, Cause)> {
         let limits = if owner == WHOLE_QUEUE { self.limits.queue } else { self.tenant_limits.of(owner) };
-        if self.is_reached(StartLimits { rate: None, ..limits }, owner, runs) {
-            return Some((Cause::Concurrency, None));
-        }
-        self.is_reached(limits, owner, runs).then(|| (Cause::Rate, self.windows.due_of(owner)))
+        let slots = limits.concurrency.map(|most| (most.saturating_sub(runs), Cause::Concurrency));
+        let starts =
+            limits.rate.map(|rate| (rate.starts.saturating_sub(self.windows.used(owner)), Cause::Rate));
+        slots.into_iter().chain(starts).min_by_key(|&(room, _)| room)
     }
 
     pub fn usage(&self, tenant: Tenant) -> Usage {

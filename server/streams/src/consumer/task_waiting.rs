@@ -1,7 +1,7 @@
 //! Says why a queue does not start a job.
 //!
 //! This reads the state by which the queue chooses its jobs, and keeps none of its own, so it costs nothing
-//! while nobody asks. Of several causes, it names one that lasts until somebody acts before one that passes.
+//! while nobody asks. It names workers or slots only if a free slot would start the job.
 
 use super::job_headers::NO_TENANT;
 use super::start_windows::WHOLE_QUEUE;
@@ -28,9 +28,12 @@ impl Consumer {
         let paused = self.pause_remaining(clock.unix);
         let tenant_pause = tasks.pauses.get(Some(tenant)).map(|&(_, end)| end);
         let backoff = pending.map(|pending| pending.not_before).filter(|&end| end > clock.unix);
+        let unix_of = |due: u64| clock.unix + due.saturating_sub(clock.now);
+        let declined =
+            tasks.refusals.jobs.get(&sequence).filter(|_| tasks.refusals.resting.contains(sequence));
         let limit = |owner, runs| {
-            let (cause, due) = tasks.limiter.reached_by(owner, runs)?;
-            let until = due.map(|due| clock.unix + due.saturating_sub(clock.now));
+            let (_, cause) = tasks.limiter.room_of(owner, runs).filter(|&(room, _)| room == 0)?;
+            let until = tasks.limiter.windows.due_of(owner).filter(|_| cause == Cause::Rate).map(unix_of);
             Some(WaitsFor { cause, is_of_tenant: owner != WHOLE_QUEUE, until })
         };
         let tenant_limit = || limit(tenant, tasks.limiter.usage(tenant).runs).filter(|_| tenant != NO_TENANT);
@@ -39,18 +42,32 @@ impl Consumer {
         if paused > 0 || tenant_pause.is_some() {
             let end = tenant_pause.unwrap_or(0).max(clock.unix + paused);
             Some(until(Cause::Pause, tenant_pause == Some(end), end))
-        } else if group.members.all.is_empty() {
-            Some(Cause::NoWorker.into())
+        } else if let Some(refusal) = declined {
+            Some(until(Cause::Declined, false, unix_of(refusal.rests_until)))
         } else if let Some(end) = backoff.filter(|_| !tasks.postponed.contains(sequence)) {
             Some(until(Cause::Backoff, false, end))
         } else if key.is_some_and(is_behind_key) {
             Some(Cause::Key.into())
         } else if let Some(limit) = tenant_limit().or_else(|| limit(WHOLE_QUEUE, group.handlers())) {
             Some(limit)
-        } else if group.members.free_slots == 0 || backoff.is_some() {
-            Some(Cause::NoSlot.into())
         } else {
-            (!tasks.may_deliver()).then(|| Cause::Queue.into())
+            let awaits_busy_worker = backoff.is_some() || tasks.refusals.awaiting_worker.contains(sequence);
+            self.lack_of_slot().or(awaits_busy_worker.then_some(Cause::NoSlot)).map(WaitsFor::from)
+        }
+    }
+
+    pub fn has_members(&self) -> bool {
+        self.dispatch.as_ref().is_some_and(|group| !group.members.all.is_empty())
+    }
+
+    /// Why no job starts, although nothing holds it.
+    pub(super) fn lack_of_slot(&self) -> Option<Cause> {
+        if !self.has_members() {
+            Some(Cause::NoWorker)
+        } else if self.dispatch.as_ref()?.members.free_slots == 0 {
+            Some(Cause::NoSlot)
+        } else {
+            (!self.tasks()?.may_deliver()).then_some(Cause::Queue)
         }
     }
 }

@@ -19,7 +19,7 @@ impl Member {
         self.presence == Presence::Ready && !self.is_suspect() && self.failures_in_row() == 0
     }
 
-    fn is_among(&self, numbers: &[u64]) -> bool {
+    pub(super) fn is_among(&self, numbers: &[u64]) -> bool {
         let (.., number) = self.id;
         numbers.contains(&number)
     }

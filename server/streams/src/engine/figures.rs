@@ -40,8 +40,9 @@ impl StreamFigures {
     }
 
     pub(super) fn of(stream: &Stream, turn: &mut Turn<'_>) -> StreamFigures {
-        let group = report_of(stream, turn.clock.unix);
-        turn.budget.charge(8 + group.as_ref().map_or(0, |group| group.members as usize));
+        let mut cost = 8;
+        let group = report_of(stream, turn.clock, &mut cost);
+        turn.budget.charge(cost);
         let messages = stream.machine.messages.count;
         let mut figures = StreamFigures { messages, group, ..StreamFigures::default() };
         for (capability, unfinished, counts) in stream.task_counts() {

@@ -4,6 +4,8 @@ use super::entry_points::Streams;
 use crate::base::features::Features;
 use crate::base::group_protocol::{GROUP_CONSUMER, GROUP_STREAM, Presence};
 use crate::base::scheduler::earliest;
+use crate::base::time::Clock;
+use crate::consumer::task_backlog::TaskBacklog;
 use crate::consumer::task_jobs::START_WAIT_BOUNDS;
 use crate::context::host::StreamId;
 use crate::stream::state::Stream;
@@ -29,7 +31,8 @@ pub struct GroupReport {
     pub in_backoff: u64,
     /// Jobs that members hold.
     pub in_flight: u64,
-    /// The age of the oldest job that waits for a member or for its key. 0 if there is none.
+    /// The age of the oldest job that waits for a member or for its key, or that handlers keep handing back.
+    /// 0 if there is none.
     pub oldest_waiting_nanos: u64,
     /// The subscribed members. This and the following counts are 0 while a node runs version 0.2.0.
     pub members: u64,
@@ -49,6 +52,9 @@ pub struct GroupReport {
     pub start_waits: [u64; START_WAIT_BOUNDS.len() + 1],
     /// The sum of those times.
     pub start_wait_micros: u64,
+    /// Only the queue of a capability has this, under a leader of version 0.6.0 or later.
+    #[doc(hidden)]
+    pub tasks: TaskBacklog,
 }
 
 impl GroupReport {
@@ -71,15 +77,18 @@ impl Streams {
     }
 
     /// A page of the durable groups that this shard leads. `after` is `None` for the first page. Also returns
-    /// its value for the next page, if there is one. `unix` is the time in nanoseconds.
+    /// its value for the next page, if there is one.
     #[doc(hidden)]
-    pub fn group_reports(&self, after: Option<StreamId>, unix: u64) -> (Vec<GroupReport>, Option<StreamId>) {
+    pub fn group_reports(
+        &self,
+        after: Option<StreamId>,
+        clock: Clock,
+    ) -> (Vec<GroupReport>, Option<StreamId>) {
         let mut reports = Vec::new();
         let mut visited = 0;
         for (&id, (stream, _)) in self.engine.streams.range((after.map_or(Unbounded, Excluded), Unbounded)) {
-            let report = report_of(stream, unix);
-            visited += 1 + report.as_ref().map_or(0, |report| 8 + report.members as usize);
-            reports.extend(report);
+            visited += 1;
+            reports.extend(report_of(stream, clock, &mut visited));
             if visited >= VISITED_MAX {
                 return (reports, Some(id));
             }
@@ -88,7 +97,8 @@ impl Streams {
     }
 }
 
-pub(super) fn report_of(stream: &Stream, unix: u64) -> Option<GroupReport> {
+/// Adds the steps that it takes to `cost`.
+pub(super) fn report_of(stream: &Stream, clock: Clock, cost: &mut usize) -> Option<GroupReport> {
     let machine = &stream.machine;
     let name = machine.config.name.strip_prefix(GROUP_STREAM)?;
     let consumer = &machine.consumers.all[machine.consumers.find(GROUP_CONSUMER)?];
@@ -105,7 +115,7 @@ pub(super) fn report_of(stream: &Stream, unix: u64) -> Option<GroupReport> {
         // Without the members' reports, any removal of a job counts.
         progress: machine.counters.last.saturating_sub(machine.messages.count),
         wait_nanos: consumer.config.wait(1),
-        is_paused: consumer.pause_remaining(unix) > 0,
+        is_paused: consumer.pause_remaining(clock.unix) > 0,
         ..GroupReport::default()
     };
     let mut finished = 0;
@@ -123,20 +133,27 @@ pub(super) fn report_of(stream: &Stream, unix: u64) -> Option<GroupReport> {
     let retries = unfinished.saturating_sub(report.in_flight + finished);
     report.in_backoff = retries.saturating_sub(consumer.due_retries() as u64);
     report.waiting = consumer.backlog.count() + progress.exhausted.count() + retries;
+    let age_of = |first: Option<u64>| {
+        let time = first.and_then(|first| match machine.messages.at_least(first) {
+            Poll::Ready(entry) => entry.map(|entry| entry.time),
+            // The index page is on disk, and the stream's first job is at least as old.
+            Poll::Pending => machine.messages.first().map(|(_, time)| time),
+        });
+        time.map_or(0, |time| clock.unix.saturating_sub(time))
+    };
+    let mut first_refused = None;
     if let Some(tasks) = consumer.tasks() {
         report.is_limited = report.waiting > report.in_backoff && consumer.is_limited();
         report.start_waits = tasks.start_waits;
         report.start_wait_micros = tasks.start_wait_micros;
+        let (backlog, findings) = consumer.count_backlog((report.waiting, report.in_backoff), clock);
+        report.tasks = TaskBacklog { oldest_startable_nanos: age_of(findings.first_startable), ..backlog };
+        first_refused = findings.first_refused;
+        *cost += findings.examined / 2;
     }
     let unparked = (consumer.backlog.count() > 0).then(|| consumer.backlog.next());
-    if let Some(first) = earliest([progress.redeliveries().next(), progress.exhausted.at_least(0), unparked])
-    {
-        let time = match machine.messages.at_least(first) {
-            Poll::Ready(entry) => entry.map(|entry| entry.time),
-            // The index page is on disk, and the stream's first job is at least as old.
-            Poll::Pending => machine.messages.first().map(|(_, time)| time),
-        };
-        report.oldest_waiting_nanos = time.map_or(0, |time| unix.saturating_sub(time));
-    }
+    let firsts = [progress.redeliveries().next(), progress.exhausted.at_least(0), unparked, first_refused];
+    report.oldest_waiting_nanos = age_of(earliest(firsts));
+    *cost += 8 + report.members as usize;
     Some(report)
 }

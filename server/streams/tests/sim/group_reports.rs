@@ -6,7 +6,7 @@ use ringbolt_streams::group_protocol::{GroupRequest, MemberReport, Presence};
 use serde_json::json;
 
 fn report(world: &World) -> GroupReport {
-    let (mut reports, more) = world.shards[0].group_reports(None, world.clock.unix);
+    let (mut reports, more) = world.shards[0].group_reports(None, world.clock);
     assert_eq!((reports.len(), more), (1, None));
     reports.remove(0)
 }

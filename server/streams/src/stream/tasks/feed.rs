@@ -145,6 +145,7 @@ impl Feed {
                     limits: None,
                     next_tenant: Some(0),
                     keeps: false,
+                    is_served: false,
                     next_job: 0,
                     earlier_command: log.proposed,
                     listed_in: None,
@@ -367,6 +368,11 @@ impl Feed {
         if options.keeps != reporter.keeps && site.turn.common.network.has(Features::TASK_DELETION) {
             reporter.keeps = options.keeps;
             reporter.session.push(Report::Keeps(options.keeps), 0);
+        }
+        let is_served = site.machine.consumers.all[self.consumer].has_members();
+        if is_served != reporter.is_served && site.turn.common.network.has(Features::TASK_WAITS) {
+            reporter.is_served = is_served;
+            reporter.session.push(Report::Served(is_served), 0);
         }
         let limited = site.run(STEPS, |site| limits::report(reporter, self.consumer, site));
         let noted = site.run(STEPS, |site| self.report_notes(reporter, site));

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::task::{Poll, ready};
 
 use compact_str::CompactString;
+use serde_json::Value;
 
 use super::answers::{Refusal, send_json};
 use super::request::{Request, Verb};
@@ -15,7 +16,6 @@ use crate::base::budget::Budget;
 use crate::base::filter::Filter;
 use crate::base::task_protocol::{CHILD_LINKS, ID, SUBMISSION_PATTERN, split_record};
 use crate::base::task_relay::header_text;
-use crate::base::task_waiting::WaitsFor;
 
 /// A page ends after so many tasks were examined, or at this size.
 const EXAMINED_MAX: usize = 4096;
@@ -66,9 +66,9 @@ impl Page {
         (self.is_list, self.cursor) = (true, cursor);
     }
 
-    pub fn explain(&mut self, index: usize, waits_for: WaitsFor) {
+    pub fn explain(&mut self, index: usize, waits_for: &Value) {
         if let Some(task) = self.tasks.get_mut(index) {
-            task.insert_str(task.len() - 1, &format!(r#","waits_for":{}"#, waits_for.describe()));
+            task.insert_str(task.len() - 1, &format!(r#","waits_for":{waits_for}"#));
         }
     }
 

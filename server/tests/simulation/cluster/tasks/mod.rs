@@ -9,6 +9,7 @@ mod causes;
 mod children;
 mod clock_steps;
 mod damage;
+mod declining;
 mod deletion;
 mod erasure;
 mod first_submissions;

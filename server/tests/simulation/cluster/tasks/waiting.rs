@@ -4,13 +4,30 @@ use super::agents::{ANY_SIGNAL, CHILDREN};
 use super::fleet::Version::Current;
 use super::fleet::{Fleet, QUEUE};
 use crate::simulation::cluster::world::{SECOND, World, publish};
+use ringbolt_streams::{GroupReport, StreamFigures};
 use serde_json::{Value, json};
 
 const TENANT: &str = "Task-Tenant: blue";
 
+pub fn queue_report(fleet: &mut Fleet) -> GroupReport {
+    let (subject, payload) = StreamFigures::request(QUEUE);
+    let ticket = fleet.site.administer(0, "A", &subject, &payload);
+    fleet.eventually("the figures", |fleet| fleet.site.answers.contains_key(&ticket));
+    StreamFigures::read(&fleet.site.answers[&ticket]).and_then(|figures| figures.group).expect("a report")
+}
+
+/// The waiting jobs by cause, and then those that could start.
+pub fn backlog_of(fleet: &mut Fleet) -> String {
+    fleet.pass(2 * SECOND);
+    let backlog = queue_report(fleet).tasks;
+    assert_eq!(backlog.startable > 0, backlog.oldest_startable_nanos > 0, "{backlog:?}");
+    let causes = backlog.by_cause.iter().map(|(cause, count)| format!("{count} {cause}"));
+    Vec::from_iter(causes.chain([format!("{} startable", backlog.startable)])).join(", ")
+}
+
 /// The cause of the task `t` with its scope, and whether its end is known.
 #[track_caller]
-fn cause_of(fleet: &mut Fleet) -> String {
+pub fn cause_of(fleet: &mut Fleet) -> String {
     fleet.pass(2 * SECOND);
     let mut answers = Vec::new();
     for host in 0..fleet.site.nodes {
@@ -28,6 +45,10 @@ fn cause_of(fleet: &mut Fleet) -> String {
         }
     }
     answers.dedup();
+    let cause = answers[0].split(' ').next().unwrap_or_default();
+    if !["", "delay", "question", "children"].contains(&cause) {
+        assert!(queue_report(fleet).tasks.by_cause.contains_key(cause), "the metrics lack {cause}");
+    }
     answers.join(", ")
 }
 
@@ -105,6 +126,75 @@ fn a_task_names_the_wait_that_its_own_handler_has_caused() {
             fleet.add_child("t", "child", "hold");
             fleet.end_step("t", &[condition], "");
             assert_eq!(cause_of(&mut fleet), expected);
+        }
+    }
+}
+
+fn submit_all(fleet: &mut Fleet, prefix: &str, count: usize, headers: &[&str]) {
+    for number in 0..count {
+        fleet.submit(&format!("{prefix}{number}"), headers, "hold");
+    }
+}
+
+#[test]
+fn only_the_jobs_that_a_free_slot_could_start_count_as_startable() {
+    for mut fleet in with_slots(2, &["Task-Tenant-Concurrency: 3"]) {
+        let fleet = &mut fleet;
+        fleet.submit("approval", &["Task-Key: k"], "hold");
+        fleet.end_step("approval", &[ANY_SIGNAL], "");
+        submit_all(fleet, "runs", 2, &[TENANT]);
+        // No slot is free, so the queue has not tried these.
+        submit_all(fleet, "behind", 4, &["Task-Key: k"]);
+        assert_eq!(backlog_of(fleet), "4 key, 0 startable");
+        submit_all(fleet, "blue", 300, &[TENANT]);
+        submit_all(fleet, "plain", 5, &[]);
+        assert_eq!(backlog_of(fleet), "299 concurrency, 4 key, 6 no_slot, 6 startable");
+        for number in 0..5 {
+            fleet.verb("cancel", &format!("plain{number}"), &[], "");
+        }
+        assert_eq!(backlog_of(fleet), "299 concurrency, 4 key, 1 no_slot, 1 startable");
+        assert!(queue_report(fleet).tasks.oldest_running_nanos >= 6 * SECOND);
+        fleet.configure(&["Task-Concurrency: 2"]);
+        assert_eq!(backlog_of(fleet), "300 concurrency, 4 key, 0 startable");
+    }
+}
+
+#[test]
+fn the_waiting_time_of_a_job_continues_through_its_pauses() {
+    for mut fleet in with_slots(1, &[]) {
+        fleet.submit("t", &[TENANT], "hold");
+        for round in 0..4 {
+            let job = fleet.running_job("t");
+            fleet.request(&job.reply, &["Task-Pause: 20s", "Task-Pause-Scope: tenant"], "-NAK");
+            fleet.restart_worker(0);
+            fleet.pass(10 * SECOND);
+            let report = queue_report(&mut fleet);
+            assert_eq!(report.tasks.handed_back_nanos / (20 * SECOND), round);
+            assert_eq!(report.oldest_waiting_nanos / (20 * SECOND), round);
+            assert!(report.oldest_waiting_nanos >= 10 * SECOND);
+        }
+        fleet.pass(60 * SECOND);
+        let report = queue_report(&mut fleet);
+        assert_eq!((report.tasks.handed_back_nanos, report.oldest_waiting_nanos), (0, 0));
+    }
+}
+
+#[test]
+fn a_task_without_a_worker_names_a_similar_capability_that_its_reader_may_see() {
+    for mut fleet in with_slots(1, &[]) {
+        for (capability, id) in [("d", "t"), ("b", "unserved"), ("other", "far")] {
+            fleet.request(&format!("$TASKAPI.submit.{capability}"), &[&format!("Task-Id: {id}")], "");
+        }
+        fleet.pass(2 * SECOND);
+        for (subject, headers, similar) in [
+            ("$TASKAPI.get", &["Task-Id: t"][..], json!("c")),
+            ("$TASKAPI.get", &["Task-Id: far"], Value::Null),
+            ("$TASKAPI.get", &["Task-Id: t", "Nats-Task-Denied: c"], Value::Null),
+            ("$TASKAPI.get.d", &["Task-Id: t"], Value::Null),
+        ] {
+            let waits_for = &fleet.request(subject, headers, "").task_json()["waits_for"];
+            assert_eq!((&waits_for["cause"], &waits_for["similar"]), (&json!("no_worker"), &similar));
+            assert_eq!(waits_for["text"].as_str().is_some_and(|text| text.ends_with(" c")), similar == "c");
         }
     }
 }

@@ -66,6 +66,8 @@ pub struct Worker {
     pub socket: Option<Socket>,
     /// Every job fails at once.
     pub is_broken: bool,
+    /// Jobs whose input ends with `new` are declined at once.
+    pub is_outdated: bool,
     is_stopped: bool,
     runs: Vec<Run>,
     deliveries: usize,
@@ -104,6 +106,7 @@ impl Fleet {
             slots,
             socket: None,
             is_broken: false,
+            is_outdated: false,
             is_stopped: false,
             runs: Vec::new(),
             deliveries: 0,
@@ -314,6 +317,14 @@ impl Fleet {
         let worker = &mut self.workers[place];
         let run = &mut worker.runs[position];
         if let Phase::Running { until } = run.phase {
+            if worker.is_outdated && run.job.body.ends_with("new") {
+                run.phase = Phase::Done;
+                return Some(publish(
+                    &run.job.reply,
+                    "Task-Hand-Back: true\r\nNats-Task-Decline: true",
+                    "-NAK",
+                ));
+            }
             let is_stopped = self.starts[run.start].stop.is_some();
             if until <= now && run.agent.is_none() || is_stopped && run.word(0) != "hang" {
                 let failure = match run.word(0) {

@@ -15,6 +15,8 @@ pub struct Reporter {
     pub next_tenant: Option<u64>,
     /// Whether completed tasks keep their input, as last reported.
     pub keeps: bool,
+    /// Whether the queue has a worker, as last reported.
+    pub is_served: bool,
     /// The next sequence to list.
     pub next_job: u64,
     /// The last command that was proposed before the session, which its first listing must cover.

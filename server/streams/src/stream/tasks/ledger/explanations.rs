@@ -7,16 +7,18 @@ use super::held_answers::{Explanations, Held};
 use super::state::Ledger;
 use crate::base::features::Features;
 use crate::base::task_relay::{Inquiry, Order};
-use crate::base::task_waiting::Cause;
+use crate::base::task_waiting::{Cause, WaitsFor, describe_misspelt};
 use crate::base::time::SECOND;
 use crate::consumer::job_headers::tenant_of;
 use crate::stream::tasks::reading::Page;
-use crate::stream::tasks::request::Request;
+use crate::stream::tasks::request::{Request, Verb};
 use crate::stream::tasks::site::Site;
 
 /// After this time, or beyond this much in held answers, an answer goes out without the missing causes.
 const PATIENCE_NANOS: u64 = SECOND / 2;
 const HELD_BYTES_MAX: usize = 4 << 20;
+/// The work of a search for a similar name, in pairs of characters.
+const COMPARISONS_MAX: usize = 1 << 18;
 
 impl Ledger {
     /// Sends an answer, once the queues have explained its tasks.
@@ -25,6 +27,9 @@ impl Ledger {
             site.turn.common.network.has(Features::TASK_WAITS) && self.explanations.bytes < HELD_BYTES_MAX;
         let question = self.explanations.last_question + 1;
         let mut open = 0;
+        // The rights of a request that names a capability say nothing about the others.
+        let may_name_others = request.verb != Verb::List && request.capability.is_empty();
+        let mut capability = None;
         for (index, id) in std::mem::take(&mut page.unexplained) {
             site.turn.budget.charge(4);
             // A task that counts as running is asked about too: a pause hands its job back without a report.
@@ -38,9 +43,10 @@ impl Ledger {
                     link.session.push(Order::Explain(inquiry), 0);
                     self.scheduler.wake(place.queue);
                     open += 1;
+                    capability = may_name_others.then(|| queue.capability.clone());
                 }
                 (_, None) if queue.failures > 0 && !task.is_running => {
-                    page.explain(index, Cause::Queue.into());
+                    page.explain(index, &WaitsFor::from(Cause::Queue).describe());
                 }
                 _ => {}
             }
@@ -52,24 +58,58 @@ impl Ledger {
         let explanations = &mut self.explanations;
         explanations.last_question = question;
         explanations.bytes += page.bytes();
+        let until = site.turn.clock.now + PATIENCE_NANOS;
         explanations
             .held
-            .insert(question, Held { request, page, open, until: site.turn.clock.now + PATIENCE_NANOS });
+            .insert(question, Held { request, page, open, until, capability, is_unserved: false });
     }
 
     /// Sends the answers that are complete or overdue. Returns when the next is due.
     pub(super) fn send_explained(&mut self, site: &mut Site<'_, '_>) -> Option<u64> {
-        let Explanations { held, complete, bytes, .. } = &mut self.explanations;
         loop {
+            let Explanations { held, complete, bytes, .. } = &mut self.explanations;
             let (&oldest, &Held { until, .. }) = held.first_key_value()?;
             let Some(question) = complete.pop().or((until <= site.turn.clock.now).then_some(oldest)) else {
                 return Some(until);
             };
-            let Held { request, page, .. } = held.remove(&question).expect("an answer is completed once");
+            let Held { request, mut page, capability, is_unserved, .. } =
+                held.remove(&question).expect("an answer is completed once");
             *bytes -= page.bytes();
+            if let Some(capability) = capability.filter(|_| is_unserved) {
+                let similar = self.served_name_like(&capability, &request, site);
+                page.explain(
+                    0,
+                    &similar.map_or_else(|| WaitsFor::from(Cause::NoWorker).describe(), describe_misspelt),
+                );
+            }
             self.request_bytes -= request.bytes();
             site.turn.budget.charge_bytes(page.bytes());
             page.send(&request, site);
         }
+    }
+
+    /// The capability with a worker whose name is nearest to this one, if that could be a typing error.
+    fn served_name_like(&self, name: &str, reader: &Request, site: &mut Site<'_, '_>) -> Option<&str> {
+        let edits_max = (name.len() / 3).clamp(1, 3);
+        let mut comparisons = 0;
+        let mut best = None;
+        for (_, queue) in &self.queues {
+            let other = queue.capability.as_str();
+            comparisons += 16;
+            if queue.link.as_ref().is_some_and(|link| link.is_served)
+                && other.len().abs_diff(name.len()) <= edits_max
+            {
+                comparisons += name.len() * other.len() + reader.denied.bytes();
+                let edits = strsim::osa_distance(name, other);
+                if (1..=edits_max).contains(&edits) && !reader.denied.covers(other) {
+                    best = Some(best.map_or((edits, other), |best| (edits, other).min(best)));
+                }
+            }
+            if comparisons > COMPARISONS_MAX {
+                break;
+            }
+        }
+        site.turn.budget.charge(comparisons / 32);
+        best.map(|(_, other)| other)
     }
 }

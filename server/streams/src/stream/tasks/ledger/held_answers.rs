@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::task_waiting::WaitsFor;
+use compact_str::CompactString;
+
+use crate::base::task_waiting::{Cause, WaitsFor};
 use crate::stream::tasks::reading::Page;
 use crate::stream::tasks::request::Request;
 
@@ -13,6 +15,10 @@ pub struct Held {
     /// The number of unanswered inquiries, and the monotonic time at which they are given up.
     pub open: usize,
     pub until: u64,
+    /// The capability of the answer's only task, if its reader may learn the names of others.
+    pub capability: Option<CompactString>,
+    /// That capability has no worker, which the page does not say yet.
+    pub is_unserved: bool,
 }
 
 #[derive(Debug, Default)]
@@ -31,8 +37,12 @@ impl Explanations {
 
     pub fn on_answer(&mut self, (question, index): (u64, u32), cause: Option<WaitsFor>) {
         let Some(held) = self.held.get_mut(&question).filter(|held| held.open > 0) else { return };
-        if let Some(cause) = cause {
-            held.page.explain(index as usize, cause);
+        match cause {
+            Some(WaitsFor { cause: Cause::NoWorker, .. }) if held.capability.is_some() => {
+                held.is_unserved = true
+            }
+            Some(cause) => held.page.explain(index as usize, &cause.describe()),
+            None => {}
         }
         held.open -= 1;
         self.complete.extend((held.open == 0).then_some(question));

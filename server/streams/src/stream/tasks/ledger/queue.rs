@@ -84,6 +84,8 @@ pub struct Link {
     pub next_canceled: u64,
     /// Completed tasks keep their input, state and signals.
     pub keeps: bool,
+    /// The queue has a worker.
+    pub is_served: bool,
     /// The queue has reported its limits.
     pub has_limits: bool,
     /// As last reported.

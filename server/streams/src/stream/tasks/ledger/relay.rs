@@ -143,6 +143,7 @@ impl Ledger {
             elsewhere: Default::default(),
             next_canceled: 0,
             keeps: false,
+            is_served: false,
             has_limits: false,
             provenance: Default::default(),
             has_strays: false,

@@ -59,6 +59,7 @@ impl Ledger {
                 link.session.confirm_promptly();
             }
             &Report::Explained(question, cause) => self.explanations.on_answer(question, cause),
+            Report::Served(is_served) => link.is_served = *is_served,
             Report::Keeps(keeps) => link.keeps = *keeps,
             Report::Provenance(provenance) => link.provenance = provenance.clone(),
             &Report::TenantTasks(tenant, tasks) => {

@@ -1,0 +1,135 @@
+//! Finds a worker for a job that others have declined.
+//!
+//! A declined job is handed back like that of a closing worker, so the log shows a delivery that has reached
+//! nobody, and no leader counts an attempt. The job is then offered to each worker once per *round*. After a
+//! round in which all have declined, it rests for a backoff, which a new worker ends.
+
+use std::task::{Poll, ready};
+
+use super::progress::Next;
+use super::state::Consumer;
+use super::task_refusals::{DECLINERS_MAX, Refusals};
+use crate::base::group_protocol::Presence;
+use crate::base::scheduler::earliest;
+use crate::base::time::SECOND;
+use crate::context::turn::Turn;
+
+const BACKOFF: (u64, u64) = (SECOND, 30 * SECOND);
+/// The interval at which a job looks whether the worker that it waits for is free, or gone.
+const LOOK_NANOS: u64 = 2 * SECOND;
+
+impl Consumer {
+    fn refusals(&mut self) -> &mut Refusals {
+        &mut self.tasks_mut().expect("the queue is that of a capability").refusals
+    }
+
+    /// Takes back the current delivery of a task's job, which its handler has declined or met with a pause.
+    pub(super) fn take_refused(&mut self, sequence: u64, is_declined: bool, turn: &mut Turn<'_>) {
+        let members = &self.group().members;
+        let decliner = members.holder(sequence).filter(|_| is_declined).map(|(key, _)| members.all[key].id.2);
+        self.recall(sequence);
+        if self.has_task_ended(sequence) {
+            return;
+        }
+        self.refusals().note(sequence, turn.clock.now);
+        // A job can return to a worker that has declined it, as when the way to the other is congested.
+        if let Some(member) = decliner
+            && (!self.refusals().add_decliner(sequence, member, turn.clock.now) || self.is_unwanted(sequence))
+        {
+            self.hold_declined(sequence, turn);
+        }
+    }
+
+    /// Whether every member that takes jobs has declined this one.
+    fn is_unwanted(&self, sequence: u64) -> bool {
+        let Some((group, tasks)) = self.dispatch.as_ref().zip(self.tasks()) else { return false };
+        let decliners = tasks.refusals.decliners(sequence);
+        let mut ready = group.members.all.iter().filter(|(_, member)| member.presence == Presence::Ready);
+        decliners.len() == DECLINERS_MAX || ready.all(|(_, member)| member.is_among(decliners))
+    }
+
+    fn hold_declined(&mut self, sequence: u64, turn: &mut Turn<'_>) {
+        turn.budget.charge(self.group().members.all.len() / 8);
+        let is_unwanted = self.is_unwanted(sequence);
+        let refusals = self.refusals();
+        let due = match refusals.jobs.get_mut(&sequence).filter(|_| is_unwanted) {
+            Some(refusal) => {
+                let delay = (BACKOFF.0 << refusal.rounds.min(8)).min(BACKOFF.1);
+                refusal.rounds = refusal.rounds.saturating_add(1);
+                // Jobs that were declined together do not return together.
+                refusal.rests_until = turn.clock.now + delay - turn.random() % (delay / 4);
+                refusals.resting.insert(sequence);
+                refusal.rests_until
+            }
+            None => {
+                refusals.awaiting_worker.insert(sequence);
+                turn.clock.now + LOOK_NANOS
+            }
+        };
+        // A logged delay would tell the next leader to count an attempt.
+        self.progress.reschedule(sequence, Next::Timer(due));
+    }
+
+    /// Call this for a job that is chosen for delivery. Returns whether it waits instead, because each free
+    /// worker has declined it.
+    pub(super) fn hold_if_declined(&mut self, sequence: u64, turn: &mut Turn<'_>) -> bool {
+        let Some((group, tasks)) = self.dispatch.as_ref().zip(self.tasks()) else { return false };
+        let decliners = tasks.refusals.decliners(sequence);
+        let is_decliner = |&key: &usize| group.members.all[key].is_among(decliners);
+        let waits = !decliners.is_empty() && group.members.available.iter().all(is_decliner);
+        if waits {
+            self.hold_declined(sequence, turn);
+        }
+        waits
+    }
+
+    /// Call this when the timer of a job is due. Returns whether that was the timer of a declined job.
+    pub(super) fn resume_declined(&mut self, sequence: u64) -> bool {
+        let Some(tasks) = self.tasks_mut() else { return false };
+        if tasks.refusals.resting.contains(sequence) {
+            tasks.refusals.begin_round(sequence);
+        }
+        self.offer_declined(sequence)
+    }
+
+    fn offer_declined(&mut self, sequence: u64) -> bool {
+        let is_idle = self.progress.pending.get(&sequence).is_some_and(|pending| pending.death.is_none())
+            && self.lanes().unsent.contains(sequence)
+            && !self.group().outcomes.contains_key(&sequence)
+            && !self.has_task_ended(sequence);
+        let is_offered = self.refusals().end_wait(sequence) && is_idle;
+        if is_offered {
+            self.progress.queue_redelivery(sequence);
+        }
+        is_offered
+    }
+
+    /// Gives the slot of a member that has finished a job to one that waits for this member.
+    pub(super) fn offer_freed_slot(&mut self, member: u64) {
+        const EXAMINED_MAX: usize = 32;
+        let Some(refusals) = self.tasks().map(|tasks| &tasks.refusals).filter(|it| !it.jobs.is_empty())
+        else {
+            return;
+        };
+        let mut waiting = refusals.awaiting_worker.iter().take(EXAMINED_MAX);
+        let found = waiting.find(|&sequence| !refusals.decliners(sequence).contains(&member));
+        drop(waiting);
+        if let Some(sequence) = found {
+            self.offer_declined(sequence);
+        }
+    }
+
+    /// Queues the declined jobs for a worker that has joined.
+    pub(super) fn offer_to_new_worker(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
+        while let Some(first) = self.tasks().and_then(|tasks| tasks.refusals.offer_from) {
+            ready!(turn.budget.take(8));
+            let refusals = self.refusals();
+            let next = earliest([refusals.resting.at_least(first), refusals.awaiting_worker.at_least(first)]);
+            refusals.offer_from = next.map(|sequence| sequence + 1);
+            if let Some(sequence) = next {
+                self.offer_declined(sequence);
+            }
+        }
+        Poll::Ready(())
+    }
+}

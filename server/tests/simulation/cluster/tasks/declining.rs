@@ -1,0 +1,91 @@
+//! Jobs that some workers decline.
+
+use super::fleet::Version::Current;
+use super::fleet::{Fleet, MINUTE, QUEUE};
+use super::waiting::{backlog_of, cause_of, queue_report};
+use crate::simulation::cluster::world::{SECOND, World};
+
+/// The headers of a task and the limits of its queue, which choose its way through the queue.
+const KINDS: [(&[&str], &[&str]); 4] = [
+    (&[], &[]),
+    (&["Task-Key: k"], &[]),
+    (&["Task-Tenant: blue"], &[]),
+    (&["Task-Tenant: blue"], &["Task-Concurrency: 100"]),
+];
+
+/// With a single attempt, a decline that counted would fail its task.
+fn with_outdated(count: usize) -> impl Iterator<Item = (Fleet, &'static [&'static str])> {
+    KINDS.into_iter().flat_map(move |(headers, limits)| {
+        World::each(1).map(move |world| {
+            let mut fleet = Fleet::new(world, 3);
+            fleet.configure(&[&["Task-Attempts: 1"], limits].concat());
+            for _ in 0..count {
+                let place = fleet.add_worker(Current, 2);
+                fleet.workers[place].is_outdated = true;
+            }
+            fleet.pass(2 * SECOND);
+            (fleet, headers)
+        })
+    })
+}
+
+#[test]
+fn declined_jobs_wait_for_the_one_busy_worker_that_can_run_them() {
+    for (mut fleet, headers) in with_outdated(5) {
+        fleet.add_worker(Current, 1);
+        fleet.pass(2 * SECOND);
+        let began = fleet.now();
+        for number in 0..12 {
+            fleet.submit(&format!("t{number}"), headers, "echo 200 new");
+        }
+        fleet.submit("old", &[], "echo");
+        fleet.ends("old", "completed");
+        for number in 0..12 {
+            let status = fleet.ends(&format!("t{number}"), "completed");
+            assert!(status["attempt"] == 1 && status["errors"].is_null(), "{status}");
+            assert!(fleet.starts_of(&format!("t{number}")).len() <= 8, "{status}");
+        }
+        assert!(fleet.now() - began < 8 * SECOND, "the worker was idle between the jobs");
+    }
+}
+
+#[test]
+fn a_job_that_all_decline_rests_until_a_worker_joins() {
+    for (mut fleet, headers) in with_outdated(2) {
+        let fleet = &mut fleet;
+        fleet.submit("t", headers, "echo 0 new");
+        fleet.pass(2 * MINUTE);
+        let starts = fleet.starts_of("t");
+        assert!((14..=20).contains(&starts.len()), "{} starts", starts.len());
+        assert!(starts[1..].iter().all(|start| start.job.header("Nats-Task-Declined") == Some("true")));
+        let count = starts.len();
+        fleet.await_starts("t", count + 2, MINUTE);
+        assert_eq!(cause_of(fleet), "declined until");
+        assert_eq!(backlog_of(fleet), "1 declined, 0 startable");
+        assert!(queue_report(fleet).tasks.handed_back_nanos > 2 * MINUTE);
+        fleet.add_worker(Current, 1);
+        fleet.await_starts("t", count + 3, 2 * SECOND);
+        assert_eq!(fleet.ends("t", "completed")["attempt"], 1);
+    }
+}
+
+#[test]
+fn a_declined_job_keeps_its_attempt_through_new_leaders_and_can_be_canceled_or_expire() {
+    for (mut fleet, headers) in with_outdated(1) {
+        fleet.submit("t", headers, "echo 0 new");
+        fleet.submit("canceled", &[], "echo 0 new");
+        fleet.submit("expires", &["Task-Deadline: 20s"], "echo 0 new");
+        fleet.pass(10 * SECOND);
+        fleet.verb("cancel", "canceled", &[], "");
+        fleet.pass(15 * SECOND);
+        assert_eq!(fleet.get("expires")["reason"], "expired");
+        for _ in 0..3 {
+            fleet.order(&format!("STREAM.LEADER.STEPDOWN.{QUEUE}"));
+            fleet.pass(10 * SECOND);
+        }
+        fleet.add_worker(Current, 1);
+        assert_eq!(fleet.ends("t", "completed")["attempt"], 1);
+        assert_eq!(backlog_of(&mut fleet), "0 startable");
+        assert!(fleet.check_jobs_match().is_empty());
+    }
+}
