@@ -554,7 +554,7 @@ ringbolt_status_t ringbolt_task_submit(const ringbolt_client_t *client,
                                        ringbolt_task_t **out_task);
 
 // Does ringbolt_task_submit() and ringbolt_task_result() with one request. After a timeout the task may
-// exist: give it an id to find it again.
+// exist: give it an id to find it again. A timeout is explained as by ringbolt_task_result().
 ringbolt_status_t ringbolt_task_call(const ringbolt_client_t *client,
                                      const char *capability,
                                      const void *data,
@@ -594,12 +594,14 @@ const char *ringbolt_task_existing_state(const ringbolt_task_t *task);
 
 // Gives "id", "capability", "state", "generation", "attempt", "worker", "submitted_ns", "deadline_ns",
 // "finished_ns", and the "reason" and "error" of a failed task. Each of its "errors" is a failed attempt,
-// with "generation", "attempt", "worker", "time_ns", "cause", "error" and "detail". Fields that do not apply
-// are null.
+// with "generation", "attempt", "worker", "time_ns", "cause", "error" and "detail". "waits_for" says why an
+// unfinished task does not run, with "cause", "text", "scope", "until_ns" and "similar". Fields that do not
+// apply are null.
 ringbolt_status_t ringbolt_task_status(const ringbolt_task_t *task, char **out_json);
 
 // Waits for the result, across reconnects. A task without one gives RINGBOLT_TASK_FAILED or
-// RINGBOLT_TASK_CANCELED. A timeout does not affect the task.
+// RINGBOLT_TASK_CANCELED. A timeout does not affect the task. After one of at least 1000 ms, the call takes
+// up to a second more to ask why the task does not run, and ringbolt_last_error() has the answer.
 ringbolt_status_t ringbolt_task_result(const ringbolt_task_t *task,
                                        int32_t timeout_ms,
                                        ringbolt_message_t **out_result);

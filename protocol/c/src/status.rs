@@ -78,6 +78,11 @@ pub fn guard(body: impl FnOnce() -> Result<()>) -> Status {
     status
 }
 
+/// Replaces the text of this thread's last failure.
+pub fn reword_last_error(text: &str) {
+    LAST_ERROR.try_with(|last| last.borrow_mut().0 = c_string(text)).ok();
+}
+
 /// Like `guard`, for a function with a required out parameter.
 pub fn produce<T: Default>(out: Option<&mut MaybeUninit<T>>, body: impl FnOnce() -> Result<T>) -> Status {
     guard(|| {

@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::message::{Message, export_message};
 use crate::pointers::{Text, c_string, export, export_string, required, slice};
-use crate::status::{Status, guard, guard_value, produce};
+use crate::status::{Status, guard, guard_value, produce, reword_last_error};
 use crate::subscription::{Subscription, poll_until_stalled};
 use ringbolt_bindings::{Received, json, tasks as documents};
 use ringbolt_client::{Bytes, Error, Result, tasks};
@@ -15,6 +15,10 @@ use std::task::Poll;
 
 /// cbindgen:ignore
 type Waiting = Pin<Box<dyn Future<Output = Result<Bytes>> + Send>>;
+
+/// cbindgen:ignore
+/// A shorter timeout is taken for polling, which a request for the cause would slow down.
+const EXPLAINED_MILLIS_MIN: i32 = 1000;
 
 /// A handle to a stored task. Freeing it does not cancel the task.
 pub struct Task {
@@ -50,6 +54,19 @@ impl Task {
     }
 }
 
+/// Adds to the error of a wait that has timed out why its task does not run.
+fn explained(status: Status, timeout_ms: i32, task: Option<(&Client, &tasks::Task)>) -> Status {
+    if let Some((client, task)) = task
+        && status == Status::RINGBOLT_TIMED_OUT
+        && timeout_ms >= EXPLAINED_MILLIS_MIN
+        && let Some(text) =
+            guard_value(|| client.wait(async { Ok(task.explain(&Error::TimedOut).await) }).ok())
+    {
+        reword_last_error(&text);
+    }
+    status
+}
+
 /// Creates or changes the storage of tasks, as in {"replicas":1,"max_age":"2d"}. Without this call, the first
 /// submitter or worker creates it with the defaults. In the JSON of tasks, a duration may also be in seconds.
 #[unsafe(no_mangle)]
@@ -83,7 +100,7 @@ pub unsafe extern "C" fn ringbolt_task_submit(
 }
 
 /// Does ringbolt_task_submit() and ringbolt_task_result() with one request. After a timeout the task may
-/// exist: give it an id to find it again.
+/// exist: give it an id to find it again. A timeout is explained as by ringbolt_task_result().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ringbolt_task_call(
     client: Option<&Client>,
@@ -94,15 +111,20 @@ pub unsafe extern "C" fn ringbolt_task_call(
     timeout_ms: i32,
     out_result: Option<&mut MaybeUninit<*mut Message>>,
 ) -> Status {
-    produce(out_result, || {
+    let mut task = None;
+    let status = produce(out_result, || {
         let client = required(client, "client")?;
-        let options = documents::submission(options_json.optional("options_json")?.unwrap_or("{}"))?;
+        let mut options = documents::submission(options_json.optional("options_json")?.unwrap_or("{}"))?;
         // SAFETY: `data` has `size` bytes.
         let data: &[u8] = unsafe { slice(data.cast(), size, "data") }?;
-        let call = client.tasks.call(capability.get("capability")?, data, &options);
-        let result = client.wait_for(timeout_ms, call)?;
-        Ok(export_message(Received::new(options.id.unwrap_or_default(), result)))
-    })
+        let (capability, subject) = (capability.get("capability")?, options.id.clone().unwrap_or_default());
+        // Explaining a timeout needs the id.
+        let random = || client.inner.new_inbox().rsplit('.').next().unwrap_or_default().to_owned();
+        task = client.tasks.task(options.id.get_or_insert_with(random), Some(capability)).ok();
+        let result = client.wait_for(timeout_ms, client.tasks.call(capability, data, &options))?;
+        Ok(export_message(Received::new(subject, result)))
+    });
+    explained(status, timeout_ms, client.zip(task.as_ref()))
 }
 
 /// Makes a handle to a task that may not exist, without a request. With the optional `capability`, the handle
@@ -179,8 +201,9 @@ pub extern "C" fn ringbolt_task_existing_state(task: Option<&Task>) -> *const c_
 
 /// Gives "id", "capability", "state", "generation", "attempt", "worker", "submitted_ns", "deadline_ns",
 /// "finished_ns", and the "reason" and "error" of a failed task. Each of its "errors" is a failed attempt,
-/// with "generation", "attempt", "worker", "time_ns", "cause", "error" and "detail". Fields that do not apply
-/// are null.
+/// with "generation", "attempt", "worker", "time_ns", "cause", "error" and "detail". "waits_for" says why an
+/// unfinished task does not run, with "cause", "text", "scope", "until_ns" and "similar". Fields that do not
+/// apply are null.
 #[unsafe(no_mangle)]
 pub extern "C" fn ringbolt_task_status(
     task: Option<&Task>,
@@ -193,17 +216,19 @@ pub extern "C" fn ringbolt_task_status(
 }
 
 /// Waits for the result, across reconnects. A task without one gives RINGBOLT_TASK_FAILED or
-/// RINGBOLT_TASK_CANCELED. A timeout does not affect the task.
+/// RINGBOLT_TASK_CANCELED. A timeout does not affect the task. After one of at least 1000 ms, the call takes
+/// up to a second more to ask why the task does not run, and ringbolt_last_error() has the answer.
 #[unsafe(no_mangle)]
 pub extern "C" fn ringbolt_task_result(
     task: Option<&Task>,
     timeout_ms: i32,
     out_result: Option<&mut MaybeUninit<*mut Message>>,
 ) -> Status {
-    produce(out_result, || {
+    let status = produce(out_result, || {
         let task = required(task, "task")?;
         task.result(|waiting| task.client.wait_for(timeout_ms, async { Ok(waiting.await) }))
-    })
+    });
+    explained(status, timeout_ms, task.map(|task| (&task.client, &task.inner)))
 }
 
 /// For event loops: like ringbolt_task_result(), but succeeds with NULL instead of waiting.

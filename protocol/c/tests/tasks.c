@@ -139,6 +139,16 @@ static void bad_arguments(void) {
     EXPECT(NOT_FOUND, ringbolt_task_get(client, "none", &task));
 }
 
+static void unserved(void) {
+    EXPECT(TIMED_OUT, ringbolt_task_call(client, "idle", "", 0, NULL, 2000, &message));
+    assert(strstr(ringbolt_last_error(), "is not running: no worker serves"));
+    ringbolt_task_free(task);
+    OK(ringbolt_task_submit(client, "idle", "", 0, NULL, &task));
+    EXPECT(TIMED_OUT, ringbolt_task_result(task, 1000, &message));
+    assert(strstr(ringbolt_last_error(), "is not running: no worker serves"));
+    CONTAINS(ringbolt_task_status(task, &string), "\"cause\":\"no_worker\"");
+}
+
 static void outcomes(void) {
     OK(ringbolt_task_setup(client, "{\"max_age\":86400}"));
     bad_arguments();
@@ -148,6 +158,7 @@ static void outcomes(void) {
     event_loop();
     failed();
     retried();
+    unserved();
     // The handles are freed while a wait for a result is unfinished.
     submit(NULL);
     EXPECT(TIMED_OUT, ringbolt_task_result(task, 0, &message));

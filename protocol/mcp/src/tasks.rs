@@ -148,7 +148,8 @@ impl Bus {
     /// Returns the state of a task: submitted, working, completed, failed or canceled. The payload of a
     /// completed task is its result, and `errors` explains its failed attempts. A delayed or suspended task
     /// has `waiting`, and a wait ends as soon as the task has a question: `waiting.note` is its text, and
-    /// `waiting.question` its token. `blocked` names another task that keeps this one from starting.
+    /// `waiting.question` its token. `blocked` names another task that keeps this one from starting, and
+    /// `waits_for.text` says why an unfinished task does not run.
     #[tool]
     async fn task_get(&self, Parameters(wanted): Parameters<Get>) -> Outcome {
         let Get { id, state, tenant, parent, error, capability, seconds } = wanted;
@@ -260,7 +261,14 @@ async fn show(task: &Task, time: Option<Duration>, answers: &Answers) -> Outcome
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(status_reply(task.status().await?, answers))
+    let mut status = task.status().await?;
+    // A status that is read by capability lacks the similar name.
+    if status.waits_for.as_ref().is_some_and(|own| own.cause == "no_worker" && own.similar.is_none())
+        && let Ok(Some(cause)) = task.waits_for().await
+    {
+        status.waits_for = Some(cause);
+    }
+    Ok(status_reply(status, answers))
 }
 
 fn status_reply(mut status: Status, answers: &Answers) -> Reply {

@@ -106,7 +106,7 @@ async def main() -> None:
         await fails("no task", reader, "task_get", id="a")
 
         waiting = await call(writer, "task_submit", capability="shout", payload="ahoy", id="a", seconds=1)
-        assert waiting["state"] == "submitted"
+        assert (waiting["state"], waiting["waits_for"]["cause"]) == ("submitted", "no_worker")
         await bus.subscribe(
             "$TASK.job.shout", queue="task-shout;ack;durable;ordered=header:Task-Key;prefetch=1", cb=shout
         )
@@ -142,6 +142,9 @@ async def main() -> None:
         await output_and_signals(bus, approver)
         await characters_between_parts(bus, reader)
         await arguments_as_models_write_them(approver)
+        async with connect(PROGRAM, NATIVE, "--allow-call=asc") as typist:
+            misspelt = await call(typist, "task_submit", capability="asc", seconds=1)
+            assert misspelt["waits_for"]["similar"] == "ask"
         await deletion(deleter)
 
 

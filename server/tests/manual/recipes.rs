@@ -34,7 +34,7 @@ fn product_recipes_upgrade_store_stream_and_share_a_limit() {
     follow(&read("docs/guides/product-recipes.md"));
 }
 
-/// Installs the clients and saves the programs of the agent guide and of a recipe, with the page's connections.
+/// Installs the clients, and saves the programs of the agent guide and a recipe with the page's connections.
 #[test]
 #[ignore = "run by `.ci/long recipes`"]
 fn agent_system_goes_to_production_on_three_nodes() {
