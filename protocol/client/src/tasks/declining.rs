@@ -1,10 +1,6 @@
 //! A worker's own backoff for the jobs that it declines. A leader before 0.6.0 has none, and would send such
 //! a job straight back, without end.
 
-use super::crew::{Crew, until};
-use super::hold::Delivery;
-use super::names;
-use crate::client::{lock, race};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -21,7 +17,7 @@ pub struct Declined(VecDeque<(JobName, Duration)>);
 
 impl Declined {
     /// Remembers a job, and returns for how long to hold it. `is_marked` says that its queue has a backoff.
-    fn note(&mut self, job: JobName, is_marked: bool) -> Duration {
+    pub fn note(&mut self, job: JobName, is_marked: bool) -> Duration {
         match self.0.iter_mut().rfind(|(own, _)| *own == job) {
             Some(_) if is_marked => Duration::ZERO,
             Some((_, next)) => std::mem::replace(next, (*next * 2).min(DELAY_MAX)),
@@ -32,25 +28,6 @@ impl Declined {
                 self.0.push_back((job, FIRST_DELAY));
                 Duration::ZERO
             }
-        }
-    }
-}
-
-impl Delivery {
-    /// Waits until this declined job may return to its queue.
-    pub async fn await_backoff(&self, crew: &Crew) {
-        let (latest, client) = (self.latest(), &crew.tasks.client);
-        let ordinal = |header| names::ordinal(&latest, header);
-        let job = (self.id.token.clone(), ordinal(names::GENERATION), ordinal(names::STEP));
-        let mut delay = lock(&crew.roster).declined.note(job, latest.headers.get(names::DECLINED).is_some());
-        // The timeout would use an attempt.
-        if let Some(timeout) = names::millis(&latest, names::TIMEOUT) {
-            delay = delay.min(timeout.saturating_sub(lock(&self.hold).received.elapsed()) / 2);
-        }
-        if !delay.is_zero() {
-            let stopped = async { drop(until(client, &self.hold, |hold| hold.stop).await) };
-            let closing = async { drop(crew.until(|roster| roster.should_end().then_some(())).await) };
-            race(client.sleep(delay), race(stopped, closing)).await;
         }
     }
 }

@@ -274,6 +274,23 @@ impl Delivery {
         }
     }
 
+    /// Waits until this declined job may return to its queue.
+    async fn await_backoff(&self, crew: &Crew) {
+        let (latest, client) = (self.latest(), &crew.tasks.client);
+        let ordinal = |header| names::ordinal(&latest, header);
+        let job = (self.id.token.clone(), ordinal(names::GENERATION), ordinal(names::STEP));
+        let mut delay = lock(&crew.roster).declined.note(job, latest.headers.get(names::DECLINED).is_some());
+        // The timeout would use an attempt.
+        if let Some(timeout) = names::millis(&latest, names::TIMEOUT) {
+            delay = delay.min(timeout.saturating_sub(lock(&self.hold).received.elapsed()) / 2);
+        }
+        if !delay.is_zero() {
+            let stopped = async { drop(until(client, &self.hold, |hold| hold.stop).await) };
+            let closing = async { drop(crew.until(|roster| roster.should_end().then_some(())).await) };
+            race(client.sleep(delay), race(stopped, closing)).await;
+        }
+    }
+
     /// Makes one attempt, unless the outcome no longer concerns the server.
     async fn send_outcome(&self, crew: &Crew, outcome: &Outcome) -> Result<()> {
         let connection = crew.connection();

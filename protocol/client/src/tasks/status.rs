@@ -2,9 +2,8 @@
 
 use super::causes::Witness;
 use super::names;
-use super::waits_for::WaitsFor;
 use crate::error::{Error, Result};
-use crate::message::{Message, parse_time};
+use crate::message::{Message, format_time, parse_time};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use ringbolt_protocol::headers::{ERROR, REASON};
@@ -108,6 +107,34 @@ pub struct Status {
     /// Marks one of a job's [children](super::Job::children) that was deleted. Only its state is left.
     pub deleted: bool,
     pub(super) witness: Witness,
+}
+
+/// Why a task does not run. It displays as its text and its end.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct WaitsFor {
+    /// Such as `no_worker`, `no_slot`, `pause`, `rate`, `concurrency`, `key`, `backoff` or `question`.
+    pub cause: String,
+    /// For a pause or a limit, `capability` or `tenant`.
+    pub scope: Option<String>,
+    /// When the cause ends, if that is known.
+    #[serde(deserialize_with = "from_rfc3339")]
+    pub until: Option<SystemTime>,
+    /// For `no_worker`, the nearest capability that has a worker. The server names it only to a request
+    /// without a capability, which [`waits_for`](super::Task::waits_for) makes.
+    pub similar: Option<String>,
+    /// The cause in words.
+    pub text: String,
+}
+
+impl fmt::Display for WaitsFor {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.text)?;
+        let Some(Ok(until)) = self.until.map(format_time) else { return Ok(()) };
+        let seconds = until.split(['.', 'Z']).next().unwrap_or_default();
+        write!(out, ", until {seconds}Z")
+    }
 }
 
 /// Why a task cannot start.
