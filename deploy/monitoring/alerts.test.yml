@@ -381,10 +381,51 @@ tests:
 
   - interval: 30s
     input_series:
-      - {series: 'ringbolt_task_oldest_waiting_seconds{instance="good"}', values: '300+0x80'}
-      - {series: 'ringbolt_task_oldest_waiting_seconds{instance="bad"}', values: '301+0x80'}
+      - {series: 'ringbolt_task_oldest_startable_seconds{instance="good"}', values: '300+0x80'}
+      - {series: 'ringbolt_task_oldest_startable_seconds{instance="bad"}', values: '301+0x80'}
+      - {series: 'ringbolt_task_oldest_waiting_seconds{instance="good"}', values: '9000+0x80'}
+      - {series: 'ringbolt_task_workers{instance="bad"}', values: '1+0x80'}
+      - {series: 'ringbolt_task_oldest_startable_seconds{instance="unserved"}', values: '301+0x80'}
+      - {series: 'ringbolt_task_workers{instance="unserved"}', values: '0+0x80'}
     promql_expr_test:
       - expr: count by (instance) (ALERTS{alertname="RingboltTasksWaiting",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_tasks_waiting{instance="good",cause="key"}', values: '9+0x80'}
+      - {series: 'ringbolt_tasks_waiting{instance="good",cause="no_worker"}', values: '0+0x75 1+0x4'}
+      - {series: 'ringbolt_tasks_waiting{instance="bad",cause="no_worker"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltTasksNoWorker",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_task_handed_back_seconds{instance="good"}', values: '300+0x80'}
+      - {series: 'ringbolt_task_handed_back_seconds{instance="bad"}', values: '301+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltTaskHandedBack",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_task_oldest_running_seconds{instance="good"}', values: '1800+0x80'}
+      - {series: 'ringbolt_task_oldest_running_seconds{instance="bad"}', values: '1801+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltTaskHung",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_task_schedules_stopped{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_task_schedules_stopped{instance="bad"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltSchedulesStopped",alertstate="firing"})
         eval_time: 40m
         exp_samples: [{labels: '{instance="bad"}', value: 1}]
 

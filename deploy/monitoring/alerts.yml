@@ -136,13 +136,51 @@ groups:
             is stuck: {{ $labels.cause | reReplaceAll "_" " " }}
           runbook: docs/operating/troubleshooting.md#a-queue-is-stuck
 
+      # A job that waits for its key, a limit, a pause or a time is not startable.
       - alert: RingboltTasksWaiting
-        expr: ringbolt_task_oldest_waiting_seconds > 300
+        expr: ringbolt_task_oldest_startable_seconds > 300 unless ringbolt_task_workers == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Tasks of {{ $labels.capability }} in account {{ $labels.account }} wait over 5 minutes to start"
-          runbook: docs/operating/troubleshooting.md#jobs-fail-or-pile-up
+          summary: >-
+            Tasks of {{ $labels.capability }} in account {{ $labels.account }} wait over 5 minutes for a slot
+          runbook: docs/operating/troubleshooting.md#a-task-does-not-run
+
+      - alert: RingboltTasksNoWorker
+        expr: ringbolt_tasks_waiting{cause="no_worker"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Tasks of {{ $labels.capability }} in account {{ $labels.account }} have no worker
+          runbook: docs/operating/troubleshooting.md#a-task-does-not-run
+
+      # One long pause is expected waiting, and counts as 0.
+      - alert: RingboltTaskHandedBack
+        expr: ringbolt_task_handed_back_seconds > 300
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Handlers of {{ $labels.capability }} in account {{ $labels.account }} keep pausing or declining
+            the same task
+          runbook: docs/operating/troubleshooting.md#a-task-does-not-run
+
+      - alert: RingboltTaskHung
+        expr: ringbolt_task_oldest_running_seconds > 1800
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            A handler of {{ $labels.capability }} in account {{ $labels.account }} has run for over 30 minutes
+          runbook: docs/operating/troubleshooting.md#a-handler-hangs
+
+      - alert: RingboltSchedulesStopped
+        expr: ringbolt_task_schedules_stopped > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Schedules of {{ $labels.capability }} in account {{ $labels.account }} have stopped
+          runbook: docs/operating/troubleshooting.md#a-schedule-has-stopped
 
       # increase() would miss the failures of a new capability before its first scrape.
       - alert: RingboltTasksFailing

@@ -131,3 +131,20 @@ fn tasks_have_their_counts_and_pauses_and_a_deleted_one_leaves_the_screen() {
         has_left() { [[ $(t capture-pane -p) != *'page 1'* ]]; }; await has_left"#;
     shell.run(&(TERMINAL.to_owned() + session));
 }
+
+#[test]
+fn a_token_for_tasks_opens_on_them_and_shows_why_they_wait() {
+    let Some(_) = ringbolt_testkit::tool("tmux") else { return };
+    let files = Shell::start(&[]);
+    files.run(r#""$SERVER" keys new token token"#);
+    let token = files.0.directory.path().join("token").display().to_string();
+    let shell = Shell::start(&[&format!("--admin-tasks-token-file={token}")]);
+    let session = r#"
+        ringbolt task submit ocr 'page 1' --id a
+        t new -d -x 120 -y 30 '"$PROGRAM" top --timeout 60s; sleep 100'
+        see '1 queued*a  *submitted*no worker serves its capability'
+        [[ $(t capture-pane -p) != *Connections* && $(ringbolt top) = *'no worker serves'* ]]
+        t send Right Enter; see 'Not running  *no worker serves its capability*page 1'"#;
+    shell.run(&format!("export RINGBOLT_ADMIN_TOKEN_FILE={token}{TERMINAL}{session}"));
+    shell.fails(&format!("ringbolt top queues --admin-token-file {token}"), 3, "only reads tasks");
+}

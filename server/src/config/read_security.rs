@@ -6,8 +6,7 @@ use std::time::Duration;
 
 impl Reader<'_> {
     pub(super) fn security(&mut self) -> Security {
-        let tokens = ["admin_reader_token_file", "admin_token_file"]
-            .map(|key| AdminToken::load(self.path(key)?).map_err(|why| self.fail(key, why)).ok());
+        let tokens = self.admin_tokens();
         let names = ["admin_readers", "admin_operators"].map(|key| self.list(key));
         let (threads, watch) = ("tls_handshake_threads", "tls_watch");
         Security {
@@ -23,6 +22,22 @@ impl Reader<'_> {
             handshake_threads: (self.text(threads) != "auto").then(|| self.count(threads, 0, 64)),
             tls_watch: (self.text(watch) != "off").then(|| Duration::from_nanos(self.duration(watch))),
         }
+    }
+
+    /// Whoever gets the token for tasks must not gain another role with it, nor a reader the tasks.
+    fn admin_tokens(&mut self) -> [Option<AdminToken>; 3] {
+        let keys @ [.., tasks_key] =
+            ["admin_reader_token_file", "admin_token_file", "admin_tasks_token_file"];
+        let tokens =
+            keys.map(|key| AdminToken::load(self.path(key)?).map_err(|why| self.fail(key, why)).ok());
+        let [others @ .., for_tasks] = &tokens;
+        for (key, other) in keys.into_iter().zip(others) {
+            if other.as_ref().zip(for_tasks.as_ref()).is_some_and(|(one, other)| one.equals(other)) {
+                let cure = "create its own with `ringbolt-server keys new token FILE`";
+                self.fail(tasks_key, format!("has the same token as {key}: {cure}"));
+            }
+        }
+        tokens
     }
 
     fn audit(&mut self) -> Option<Audit> {

@@ -40,18 +40,20 @@ pub struct Audit {
     pub refuses_when_full: bool,
 }
 
-/// A caller's level of access to the admin API.
+/// A caller's access to the admin API.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Role {
     Reader,
     Operator,
+    /// Reads the views of tasks, and nothing else.
+    TaskReader,
 }
 
 /// The credentials for the admin API, indexed by [`Role`].
 #[derive(Clone, Default, Debug)]
 pub struct AdminCredentials {
-    pub tokens: [Option<AdminToken>; 2],
-    /// Names in client certificates.
+    pub tokens: [Option<AdminToken>; 3],
+    /// Names in client certificates. No certificate makes a reader of tasks.
     pub names: [Vec<String>; 2],
 }
 
@@ -60,13 +62,14 @@ impl AdminCredentials {
         self.tokens.iter().any(Option::is_some) || self.names.iter().any(|names| !names.is_empty())
     }
 
-    /// The role of a caller that presents this token and a certificate with these names.
-    pub fn role(&self, bearer: Option<&[u8]>, names: &[String]) -> Option<Role> {
-        [Role::Operator, Role::Reader].into_iter().find(|&role| {
+    /// The roles of a caller that presents this token and a certificate with these names.
+    pub fn roles(&self, bearer: Option<&[u8]>, names: &[String]) -> Vec<Role> {
+        let has_role = |&role: &Role| {
             let token = self.tokens[role as usize].as_ref().zip(bearer);
             token.is_some_and(|(token, shown)| token.is(shown))
-                || self.names[role as usize].iter().any(|name| names.contains(name))
-        })
+                || self.names.get(role as usize).into_iter().flatten().any(|name| names.contains(name))
+        };
+        [Role::Operator, Role::Reader, Role::TaskReader].into_iter().filter(has_role).collect()
     }
 }
 
@@ -144,6 +147,10 @@ impl AdminToken {
             ));
         }
         Ok(token)
+    }
+
+    pub(super) fn equals(&self, other: &AdminToken) -> bool {
+        self.digest == other.digest
     }
 
     /// Compares digests, so the time taken reveals nothing about the token.

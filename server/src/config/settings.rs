@@ -688,6 +688,9 @@ settings! {
              On a non-loopback admin address, every path except /healthz and /readyz requires credentials.";
         admin_reader_token_file: "PATH" = "", Normal Reload Public,
             "File with a bearer token for read-only access to the admin API.";
+        admin_tasks_token_file: "PATH" = "", Normal Reload Public,
+            "File with a bearer token that only reads the tasks of all accounts, with their payloads, on the \
+             live page and in `ringbolt top`. It must differ from the other two tokens.";
         admin_operators: "LIST" = "", Normal Reload Public,
             "Client certificate names (DNS, email or URI) with administrator access to the admin API. \
              Requires `tls_admin` and `tls_ca_file`.";

@@ -150,11 +150,13 @@ async function followParent() {
   }
   job.respond("", block({ Ack: "result", Suspend: "true", Signal: "approval", Note: "Send%20it%3F" }));
   await see("#fields", 'Waits forthe signal "approval"');
+  await see("#fields", "Not runningit waits for an answer");
   await see("pre", "Send it?");
   await inspect("suspended");
   await page.click("#rows >> text=chart-1");
   await see("#task-id", "chart-1");
   await confirm("Cancel", "Canceled 1 of 1");
+  await see("#task-state", "canceled");
   await page.click("#fields a[href]");
   await see("#rows", /chart-2submitted.*chart-1canceled/);
 }
@@ -235,6 +237,31 @@ async function signIn() {
   await see("#rows", "chart-2canceled");
 }
 
+// Only a listener for other hosts asks for a token at once. This one is alone in its network namespace.
+async function readWithTokenForTasks(browser) {
+  const refusals = [];
+  bus = await connect({ servers: "127.0.0.1:4222", reconnect: false, timeout });
+  const jobs = work("ticket")[Symbol.asyncIterator]();
+  await ask("submit.ticket", { Id: "ticket-1" }, "My parcel is late.");
+  const { value: job } = await jobs.next();
+  job.respond("", block({ Ack: "result", Suspend: "true", Signal: "approval", Note: "Send%20it%3F" }));
+  page = await browser.newPage();
+  page.setDefaultTimeout(timeout);
+  await page.goto(`${ADMIN}/live#/connections`);
+  await page.fill("#token", TOKEN);
+  page.on("response", (response) => response.status() >= 400 && refusals.push(response.url()));
+  await page.keyboard.press("Enter");
+  await see("#questions", "Send it?");
+  await see("#rows", "it waits for an answer");
+  const actions = page.locator("button:visible", { hasText: /^(Answer|Retry|Cancel)/ });
+  assert.deepEqual([await page.locator("nav a").allTextContents(), await actions.count()], [["Tasks"], 0]);
+  await inspect("support");
+  await page.click("#questions a");
+  await see("#sections", "My parcel is late.");
+  await inspect("support-task");
+  assert.deepEqual([await actions.count(), refusals], [0, []]);
+}
+
 async function main() {
   const server = await start();
   const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--no-proxy-server"] });
@@ -258,8 +285,13 @@ async function main() {
   server.kill();
   await once(server, "exit");
   fs.writeFileSync("token", TOKEN, { mode: 0o600 });
-  await start("--admin-token-file=token");
+  const guarded = await start("--admin-token-file=token");
   await signIn();
+  await page.close();
+  guarded.kill();
+  await once(guarded, "exit");
+  await start("--admin-tasks-token-file=token", "--admin=0.0.0.0:9090");
+  await readWithTokenForTasks(browser);
   assert.deepEqual(faults, []);
   await browser.close();
 }

@@ -4,4 +4,7 @@ mod diagnostics;
 mod prometheus;
 mod queues;
 mod task_board;
+mod task_causes;
+mod task_token;
 mod tasks;
+mod waiting_tasks;

@@ -1,14 +1,18 @@
 //! Checks `/metrics` and the files in `deploy/monitoring` with promtool and Prometheus.
 
+use super::tasks::{send, start};
+use super::waiting_tasks::{CAUSES, Scene};
 use crate::harness::http;
 use crate::harness::nats::Nats;
 use crate::harness::server::{Running, Server, await_some, scratch};
 use crate::replication::support::{Cluster, await_replicas};
 use ringbolt_testkit::tool;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/monitoring");
 
@@ -87,15 +91,16 @@ struct Prometheus {
 
 impl Prometheus {
     /// Runs the example configuration with other targets and short intervals.
-    fn start(program: &Path, folder: &Path, targets: &[&String]) -> Prometheus {
+    fn start(program: &Path, folder: &Path, targets: &[&String], rules: &str) -> Prometheus {
+        static PORT: AtomicU16 = AtomicU16::new(19091);
         let config = read("prometheus.yml")
             .replace("[\"127.0.0.1:9090\"]", &format!("{targets:?}"))
-            .replace("15s", "1s")
-            .replace("alerts.yml", &format!("\"{FILES}/alerts.yml\""));
+            .replace("15s", "1s");
+        fs::write(folder.join("alerts.yml"), rules).expect("a writable directory");
         fs::write(folder.join("prometheus.yml"), config).expect("a writable directory");
         // No other test process uses this loopback address.
         let [low, high, ..] = std::process::id().to_le_bytes();
-        let address = format!("127.{high}.{low}.251:19091");
+        let address = format!("127.{high}.{low}.251:{}", PORT.fetch_add(1, Ordering::Relaxed));
         let mut command = Command::new(program);
         command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--log.level=error"]);
         command.args(["--web.listen-address", &address]).current_dir(folder).stdin(Stdio::null());
@@ -103,6 +108,17 @@ impl Prometheus {
         await_some("Prometheus's listener", || std::net::TcpStream::connect(&address).ok());
         await_some("Prometheus", || (http::get(&address, "/-/ready").status == 200).then_some(()));
         Prometheus { _process: process, address }
+    }
+
+    /// The firing alerts that name a capability or a queue, each with that name.
+    fn alerts(&self) -> BTreeSet<String> {
+        let response = http::get(&self.address, "/api/v1/alerts").json();
+        let alerts = response["data"]["alerts"].as_array().expect("alerts").iter();
+        let describe = |alert: &Value| {
+            let label = |name: &str| alert["labels"][name].as_str();
+            Some(format!("{} {}", label("alertname")?, label("capability").or(label("queue"))?))
+        };
+        alerts.filter(|alert| alert["state"] == "firing").filter_map(describe).collect()
     }
 
     /// The finite values of a query.
@@ -134,8 +150,8 @@ fn dashboard_queries() -> Vec<String> {
 fn every_dashboard_query_returns_data_from_a_loaded_cluster() {
     let Some(program) = tool("prometheus") else { return };
     let (cluster, folder) = (Cluster::start(3, ""), scratch());
-    let prometheus =
-        Prometheus::start(&program, folder.path(), &[0, 1, 2].map(|node| &cluster.node(node).admin));
+    let targets = [0, 1, 2].map(|node| &cluster.node(node).admin);
+    let prometheus = Prometheus::start(&program, folder.path(), &targets, &read("alerts.yml"));
     let mut clients = [0, 1, 2].map(|node| Nats::connect(cluster.node(node), ""));
     await_some("the stream", || {
         let config = r#"{"name":"ORDERS","subjects":["orders"],"num_replicas":3}"#;
@@ -170,4 +186,54 @@ fn every_dashboard_query_returns_data_from_a_loaded_cluster() {
     values(&read("alerts.yml"), "- record: ").iter().for_each(|record| await_series(record, 3));
     let rules = http::get(&prometheus.address, "/api/v1/rules").body;
     assert!(rules.contains(r#""health":"ok""#) && !rules.contains(r#""health":"err""#), "{rules}");
+}
+
+#[test]
+fn tasks_that_need_a_person_fire_alerts_and_expected_waiting_fires_none() {
+    let Some(program) = tool("prometheus") else { return };
+    let users =
+        "authorization { users: [{ user: app, password: app }, { user: planner, password: planner }] }";
+    let (server, folder) = (start("--access-file access", users), scratch());
+    let headers = ["Task-Schedule: digest", "Task-Cron: @yearly"];
+    send(&mut Nats::connect(&server, "planner"), "schedule.mail", &headers, b"");
+    fs::write(server.folder.path().join("access"), users.replace("planner", "successor")).expect("a file");
+    server.signal("HUP");
+    // The queue without a worker comes last, so all others have waited longer when it is stuck.
+    let names = ["key_unserved", "hung", "paused_again"].into_iter().chain(CAUSES);
+    let mut scenes = Vec::from_iter(names.map(|name| Scene::start(&server, name)));
+    let mut rules = read("alerts.yml").replace("for: 5m", "for: 2s").replace("for: 1m", "for: 2s");
+    for limit in [120, 300, 1800] {
+        rules = rules.replace(&format!("_seconds > {limit}"), "_seconds > 2");
+    }
+    let prometheus = Prometheus::start(&program, folder.path(), &[&server.admin], &rules);
+    let mut expected = BTreeSet::from(
+        [
+            "RingboltTasksNoWorker no_worker",
+            "RingboltQueueStuck task-no_worker",
+            "RingboltSchedulesStopped mail",
+            "RingboltTaskHandedBack paused_again",
+            "RingboltTaskHandedBack declined",
+            "RingboltTasksWaiting no_slot",
+        ]
+        .map(str::to_owned),
+    );
+    // No worker of these ends its job.
+    for capability in ["hung", "no_slot", "rate", "concurrency", "children"] {
+        expected.insert(format!("RingboltTaskHung {capability}"));
+    }
+    let mut fired = BTreeSet::new();
+    for alert in &expected {
+        await_some(alert, || {
+            scenes.iter_mut().for_each(Scene::work);
+            fired.extend(prometheus.alerts());
+            fired.contains(alert).then_some(())
+        });
+    }
+    assert_eq!(fired, expected);
+    let manual = read("../../docs/operating/monitoring.md");
+    let (_, recipe) = manual.split_once("query: ").expect("the recipe for scaling");
+    for (capability, slots) in [("no_worker", 1.0), ("no_slot", 2.0), ("key", 0.0), ("key_unserved", 0.0)] {
+        let query = recipe.lines().next().expect("a line").replace("summarize", capability);
+        assert_eq!(prometheus.query(&query), [slots], "{capability}");
+    }
 }

@@ -8,7 +8,7 @@ use crate::harness::server::{Server, await_some};
 use crate::replication::support::Cluster;
 use serde_json::{Value, json};
 
-fn await_page(server: &Server, rest: &str, is_right: impl Fn(&Value) -> bool) -> Value {
+pub(super) fn await_page(server: &Server, rest: &str, is_right: impl Fn(&Value) -> bool) -> Value {
     let get = || Some(ask(server, "GET", rest)).filter(|page| page.status == 200);
     await_some(rest, || get().map(|page| page.json()).filter(&is_right))
 }
@@ -20,7 +20,7 @@ fn counts(board: &Value) -> Value {
 }
 
 /// The text of a field or the lines of a section.
-fn part<'t>(task: &'t Value, title: &str) -> &'t Value {
+pub(super) fn part<'t>(task: &'t Value, title: &str) -> &'t Value {
     let parts = ["fields", "sections"].into_iter().flat_map(|kind| task[kind].as_array().expect("parts"));
     let found = parts.into_iter().find(|part| part["title"] == title);
     found.map_or(&Value::Null, |part| part.get("text").unwrap_or(&part["lines"]))
@@ -30,7 +30,7 @@ fn next_job(client: &mut Nats) -> Message {
     await_some("a job", || Some(client.message("$TASK.job.ocr")).filter(|job| !job.reply.is_empty()))
 }
 
-fn suspend(client: &mut Nats, job: &Message, note: &str) {
+pub(super) fn suspend(client: &mut Nats, job: &Message, note: &str) {
     let note = format!("Task-Note: {note}");
     let headers = ["Ringbolt-Ack: result", "Task-Suspend: true", "Task-Signal: approval", &note];
     client.publish(&job.reply, "", &headers, "draft");
@@ -112,7 +112,10 @@ fn an_answer_reaches_only_the_question_that_the_view_has_shown() {
     assert_eq!((&task["question"], part(&task, "Unread signals")), (&second, &Value::Null));
     assert_eq!([part(&task, "Input"), part(&task, "State")], [&json!(["page 1"]), &json!(["draft"])]);
     let taken = part(&task, "Signals taken").to_string();
-    assert!(["approval", "yes", "please"].iter().all(|word| taken.contains(word)), "{task}");
+    assert!(
+        ["approval at 2", "> Pay?", "> 5 EUR", "yes", "please"].iter().all(|word| taken.contains(word)),
+        "{task}"
+    );
     assert_eq!(reply(&second, text).json()["changed"], 1);
 }
 

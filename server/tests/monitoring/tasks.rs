@@ -11,10 +11,10 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 
-const INTENT: &str = "Ringbolt-Admin: 1";
-const ADMINISTRATOR: &str = "administrator-0123456789abcdef";
-const READER: &str = "reader-0123456789abcdefghijklm";
-const ROUTES: [&str; 7] = [
+pub(super) const INTENT: &str = "Ringbolt-Admin: 1";
+pub(super) const ADMINISTRATOR: &str = "administrator-0123456789abcdef";
+pub(super) const READER: &str = "reader-0123456789abcdefghijklm";
+pub(super) const ROUTES: [&str; 7] = [
     "GET /overview/tasks",
     "GET /overview/tasks/show?id=a",
     "GET /overview/tasks/output?id=a",

@@ -33,9 +33,9 @@ const INPUT_WAIT: Duration = Duration::from_millis(50);
 
 #[derive(Args)]
 pub struct Top {
-    /// The table to show first
-    #[arg(default_value = TABLES[0], value_parser = tables())]
-    table: String,
+    /// The table to show first [default: connections, or tasks if the token reads only those]
+    #[arg(value_parser = tables())]
+    table: Option<String>,
     /// Sort by this column, named as in the JSON output
     #[arg(long, value_name = "COLUMN")]
     sort: Option<String>,
@@ -64,13 +64,14 @@ fn tables() -> PossibleValuesParser {
 impl Top {
     pub fn run(self, admin: Admin, out: Output) -> Result {
         let Top { table, sort, filter, limit, interval, once, tasks, .. } = self;
-        if table != tasks::TABLE && tasks != Selectors::default() {
+        if table.as_deref() != Some(tasks::TABLE) && tasks != Selectors::default() {
             return Err(Status::Usage.because("the flags that select tasks need 'ringbolt top tasks'"));
         }
         let task = tasks.id.clone().map(|id| TaskView::new(id, tasks.account.clone()));
+        let summary = admin.get(SUMMARY, &Value::Null)?;
+        let table = first_table(table, &parse(summary.clone())?)?;
         let selection =
             Selection { table, sort, filter: filter.unwrap_or_default(), limit, reverse: false, tasks };
-        let summary = admin.get(SUMMARY, &Value::Null)?;
         if once || out.json || !io::stdout().is_terminal() {
             if let Some(task) = task {
                 let (value, text) = task.read_once(&admin)?;
@@ -87,6 +88,16 @@ impl Top {
         let result =
             ratatui::try_init().and_then(|mut terminal| watch(&mut terminal, view, &admin, interval));
         result.and(ratatui::try_restore()).map_err(|error| Status::Failed.because(error).about("terminal"))
+    }
+}
+
+fn first_table(wanted: Option<String>, summary: &Summary) -> Result<String> {
+    match wanted {
+        Some(table) if summary.has_only_tasks() && table != tasks::TABLE => {
+            Err(Status::Connection.because("this token only reads tasks: use 'ringbolt top tasks'"))
+        }
+        Some(table) => Ok(table),
+        None => Ok(if summary.has_only_tasks() { tasks::TABLE } else { TABLES[0] }.to_owned()),
     }
 }
 

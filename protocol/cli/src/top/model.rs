@@ -21,6 +21,13 @@ pub struct Summary {
     pub tasks: TaskSummary,
 }
 
+impl Summary {
+    /// Whether the token reads no other table. Such a summary has no figures.
+    pub fn has_only_tasks(&self) -> bool {
+        matches!(&self.tables[..], [only] if only.name == "tasks")
+    }
+}
+
 #[derive(Default, Deserialize)]
 pub struct TaskSummary {
     failed_in_last_hour: u64,

@@ -15,6 +15,7 @@ pub fn draw(frame: &mut Frame<'_>, view: &mut View) {
     let area = frame.area();
     let (meters, hints, tabs) = (meters(view, area.width), hints(view, area.width), tabs(view, area.width));
     let figure_height = match area.height {
+        _ if view.summary.figures.is_empty() => 0,
         0..14 => 0,
         14..32 => 4,
         _ => 6,
@@ -81,6 +82,9 @@ fn draw_figure(frame: &mut Frame<'_>, figure: &Figure, history: &VecDeque<f64>, 
 /// A meter for each shard, or one character each if the meters do not fit.
 fn meters(view: &View, width: u16) -> Line<'static> {
     let busy = &view.summary.busy;
+    if busy.is_empty() {
+        return Line::default();
+    }
     let mut line = Line::from(" Shards busy ".dim());
     let has_room = line.width() + busy.len() * (METER_WIDTH + 9) <= width.into();
     for (shard, share) in busy.iter().map(|share| share.clamp(0.0, 1.0)).enumerate() {

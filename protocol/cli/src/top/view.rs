@@ -1,7 +1,7 @@
 //! What `top` shows, and how keys change it.
 
 use super::board::Board;
-use super::model::{Row, Summary, Table};
+use super::model::{Row, Summary, Tab, Table};
 use super::tasks::{self, Selectors, TaskView};
 use super::text::describe;
 use crate::failure::Result;
@@ -119,6 +119,9 @@ impl View {
         if self.task.is_none() && self.selection.table == tasks::TABLE {
             keys.insert(4, ("f", "state"));
         }
+        if self.summary.has_only_tasks() {
+            keys.retain(|(_, action)| *action != "table");
+        }
         keys
     }
 
@@ -180,7 +183,8 @@ impl View {
     }
 
     fn move_table(&mut self, step: isize) {
-        if let Some(tab) = neighbour(&self.summary.tables, step, |tab| tab.name == self.selection.table) {
+        let is_current = |tab: &Tab| tab.name == self.selection.table;
+        if let Some(tab) = neighbour(&self.summary.tables, step, is_current).filter(|tab| !is_current(tab)) {
             self.selection.table = tab.name.clone();
             (self.table, self.board, self.table_error, self.widths) = Default::default();
             self.clear();

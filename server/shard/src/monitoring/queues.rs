@@ -1,6 +1,6 @@
 //! What a shard reports about an ack group, in memory or durable.
 
-use ringbolt_streams::GroupReport;
+use ringbolt_streams::{GroupReport, TaskBacklog};
 
 /// One shard's part of a group.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -14,6 +14,9 @@ pub struct QueueReport {
 
 impl From<GroupReport> for QueueReport {
     fn from(group: GroupReport) -> QueueReport {
+        let TaskBacklog { by_cause, startable, .. } = &group.tasks;
+        // Neither a free slot nor a new worker would move such a queue. An older leader names no causes.
+        let is_held = group.waiting > group.in_backoff && !by_cause.is_empty() && *startable == 0;
         let figures = QueueFigures {
             waiting: group.waiting - group.in_backoff,
             in_backoff: group.in_backoff,
@@ -23,11 +26,12 @@ impl From<GroupReport> for QueueReport {
             free_slots: group.free_slots,
             open_breakers: group.open_breakers,
             is_paused: group.is_paused,
-            is_limited: group.is_limited,
+            is_limited: group.is_limited || is_held,
             start_waits: group.start_waits,
             start_wait_micros: group.start_wait_micros,
             progress: group.progress,
             wait_nanos: group.wait_nanos,
+            tasks: TaskFigures::from(&group.tasks),
         };
         QueueReport {
             account: QueueAccount::Name(group.account),
@@ -63,11 +67,13 @@ pub struct QueueFigures {
     pub wait_nanos: u64,
     /// The consumer of a durable group is paused.
     pub is_paused: bool,
-    /// Members have free slots, but a limit of the capability or a key holds the waiting tasks.
+    /// A limit, the pause of a tenant or a key holds the waiting tasks, so a free slot does not start them.
     pub is_limited: bool,
     /// The jobs of tasks that have started under this leader, by their waiting time, and its sum.
     pub start_waits: [u64; GroupReport::START_WAIT_BOUNDS.len() + 1],
     pub start_wait_micros: u64,
+    #[doc(hidden)]
+    pub tasks: TaskFigures,
 }
 
 impl QueueFigures {
@@ -88,10 +94,51 @@ impl QueueFigures {
             *count += more;
         }
         self.start_wait_micros += other.start_wait_micros;
+        self.tasks.add(&other.tasks);
     }
 
     /// The messages that are not finished.
     pub fn depth(&self) -> u64 {
         self.waiting + self.in_backoff + self.in_flight
+    }
+}
+
+/// A [`TaskBacklog`] in a form that can be copied and added up.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct TaskFigures {
+    /// The waiting jobs for each of [`TaskFigures::CAUSES`].
+    pub by_cause: [u64; TaskFigures::CAUSES.len()],
+    pub startable: u64,
+    pub oldest_startable_nanos: u64,
+    pub oldest_running_nanos: u64,
+    pub handed_back_nanos: u64,
+}
+
+impl TaskFigures {
+    /// The causes that a queue counts. A task that waits for any other has no job.
+    pub const CAUSES: [&'static str; 9] =
+        ["no_worker", "no_slot", "pause", "rate", "concurrency", "key", "backoff", "declined", "queue"];
+
+    pub fn add(&mut self, other: &TaskFigures) {
+        for (count, more) in self.by_cause.iter_mut().zip(other.by_cause) {
+            *count += more;
+        }
+        self.startable += other.startable;
+        self.oldest_startable_nanos = self.oldest_startable_nanos.max(other.oldest_startable_nanos);
+        self.oldest_running_nanos = self.oldest_running_nanos.max(other.oldest_running_nanos);
+        self.handed_back_nanos = self.handed_back_nanos.max(other.handed_back_nanos);
+    }
+}
+
+impl From<&TaskBacklog> for TaskFigures {
+    fn from(backlog: &TaskBacklog) -> TaskFigures {
+        TaskFigures {
+            by_cause: TaskFigures::CAUSES.map(|cause| backlog.by_cause.get(cause).copied().unwrap_or(0)),
+            startable: backlog.startable,
+            oldest_startable_nanos: backlog.oldest_startable_nanos,
+            oldest_running_nanos: backlog.oldest_running_nanos,
+            handed_back_nanos: backlog.handed_back_nanos,
+        }
     }
 }

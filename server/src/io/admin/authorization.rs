@@ -5,7 +5,7 @@ use super::cluster;
 use super::dead_letters;
 use super::http::Request;
 use super::operations;
-use super::overview::tasks;
+use super::overview::{self, tasks};
 use super::state::{AdminState, Response, TEXT};
 use crate::audit::Event;
 use crate::config::Role;
@@ -57,12 +57,47 @@ pub(super) fn is_admin_path(path: &str) -> bool {
         || tasks::is_path(path)
 }
 
-/// Whether a caller may use the tasks of the default account without credentials, as it could over a client
-/// connection. Admin credentials, a proxy or a public name suggest callers that cannot reach a client port.
-pub(super) fn is_guest(state: &AdminState, caller: Caller, request: &Request) -> bool {
-    matches!(caller, Caller::Remote(address) if address.is_loopback())
-        && request.is_direct
-        && state.admits_guests()
+fn permits(role: Role, path: &str) -> bool {
+    match role {
+        Role::Operator => true,
+        Role::Reader => !is_admin_path(path),
+        Role::TaskReader => path == overview::PATH || tasks::is_view(path),
+    }
+}
+
+/// What a caller has shown. It is judged once per request, so that a reload cannot change it halfway.
+#[derive(Debug)]
+pub(super) struct Rights {
+    roles: Vec<Role>,
+    /// The caller may use the tasks of the default account without credentials, as it could over a client
+    /// connection. Admin credentials, a proxy or a public name suggest callers that cannot reach a client
+    /// port.
+    is_guest: bool,
+}
+
+impl Rights {
+    pub fn of(state: &AdminState, caller: Caller, request: &Request, names: &[String]) -> Rights {
+        match caller {
+            Caller::Administrator => Rights { roles: vec![Role::Operator], is_guest: false },
+            Caller::Remote(address) => {
+                let roles = state.credentials().roles(request.bearer.as_deref(), names);
+                Rights {
+                    roles,
+                    is_guest: address.is_loopback() && request.is_direct && state.admits_guests(),
+                }
+            }
+        }
+    }
+
+    pub fn viewer(&self) -> tasks::Viewer {
+        match &self.roles[..] {
+            _ if self.is_guest => tasks::Viewer::Guest,
+            roles if roles.contains(&Role::Operator) => tasks::Viewer::Administrator,
+            [Role::TaskReader] => tasks::Viewer::OnlyTasks,
+            roles if roles.contains(&Role::TaskReader) => tasks::Viewer::ReadsAll,
+            _ => tasks::Viewer::Stranger,
+        }
+    }
 }
 
 /// Applies rate limits and access rules to callers.
@@ -100,9 +135,7 @@ impl Guard {
         state: &AdminState,
         caller: Caller,
         path: &str,
-        bearer: Option<&[u8]>,
-        names: &[String],
-        is_guest: bool,
+        rights: &Rights,
     ) -> Option<Response> {
         let Caller::Remote(address) = caller else { return None };
         let too_many = || Some((429, TEXT, "too many requests: try again later\n".to_owned()));
@@ -112,33 +145,37 @@ impl Guard {
         if !self.try_acquire(state, address) {
             return too_many();
         }
-        let (limiter, credentials) = (&state.info.limiter, state.credentials());
-        let is_guarded = is_admin_path(path) || state.info.is_exposed && credentials.exist();
-        if !is_guarded || is_guest || path == LIVE_PAGE {
+        let limiter = &state.info.limiter;
+        // The token for tasks has the same reach on every listener.
+        let reads_tasks = rights.roles.contains(&Role::TaskReader);
+        let is_guarded =
+            is_admin_path(path) || reads_tasks || state.info.is_exposed && state.credentials().exist();
+        if !is_guarded || rights.is_guest && tasks::is_path(path) || path == LIVE_PAGE {
             return None;
         }
         if !limiter.allows(address, Activity::AdminFailure, self.now()) {
             self.report(state, address, "address_failures_per_minute_max");
             return too_many();
         }
-        match credentials.role(bearer, names) {
-            Some(Role::Reader) if is_admin_path(path) => {
-                self.report(state, address, "the credentials are read-only");
-                return Some((
-                    403,
-                    TEXT,
-                    "these credentials are read-only: use the token in admin_token_file\n".to_owned(),
-                ));
-            }
-            Some(_) => return None,
-            None => {}
+        if rights.roles.iter().any(|&role| permits(role, path)) {
+            return None;
+        }
+        let cure = match tasks::is_view(path) {
+            true => "admin_tasks_token_file or admin_token_file",
+            false => "admin_token_file",
+        };
+        if !rights.roles.is_empty() {
+            let limit = if reads_tasks { "only read tasks" } else { "are read-only" };
+            self.report(state, address, &format!("the credentials {limit}"));
+            return Some((403, TEXT, format!("these credentials {limit}: use the token in {cure}\n")));
         }
         limiter.count(address, Activity::AdminFailure, self.now());
         self.report(state, address, "no valid token");
-        let text = "authentication required: send the token in admin_token_file as \
-                     'Authorization: Bearer TOKEN', or run the CLI on the server's host as root or \
-                     as the server's user";
-        Some((401, TEXT, format!("{text}\n")))
+        let text = format!(
+            "authentication required: send the token in {cure} as 'Authorization: Bearer TOKEN', or run the \
+             CLI on the server's host as root or as the server's user\n"
+        );
+        Some((401, TEXT, text))
     }
 
     /// Whether the audit log has a recent event with this data. If not, the caller must write one.

@@ -26,7 +26,7 @@ pub(super) fn page(state: &AdminState, path: &str, query: &Query<'_>) -> Respons
         "/stalls" => stalls(history),
         _ => {
             let file_bytes_max = state.info.streams.as_ref().and_then(|own| own.rules.stored_bytes_max[1]);
-            json!({ "hints": hints(history, state.queues.latest().as_deref(), file_bytes_max.unwrap_or(0)) })
+            json!({ "hints": hints(history, &state.queues.surveys(), file_bytes_max.unwrap_or(0)) })
         }
     };
     (200, JSON, format!("{page:#}\n"))

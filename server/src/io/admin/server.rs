@@ -1,7 +1,7 @@
 //! The admin listener on a single-threaded tokio runtime, which works with and without io_uring.
 
 use super::authorization::{
-    Caller, Guard, LIVE_PAGE, PUBLIC_PATHS, is_admin_path, is_administrator, is_guest, local_socket,
+    Caller, Guard, LIVE_PAGE, PUBLIC_PATHS, Rights, is_admin_path, is_administrator, local_socket,
 };
 use super::backup::{self, Sessions};
 use super::cluster;
@@ -13,7 +13,8 @@ use super::http::{self, Method, Parsed, Request};
 use super::liveness::Liveness;
 use super::nats;
 use super::operations;
-use super::overview::{self, Baselines, tasks};
+use super::overview::tasks::{self, Viewer};
+use super::overview::{self, Baselines};
 use super::query::Query;
 use super::queues;
 use super::shard_queries::REQUEST_TIME_MAX;
@@ -130,6 +131,12 @@ struct Context {
     baselines: Baselines,
 }
 
+impl Context {
+    fn is_responsive(&self) -> bool {
+        self.liveness.borrow().unresponsive(Instant::now()).is_none()
+    }
+}
+
 /// Hands the listener to tokio. Returns the configured address with the actual port.
 fn register(listener: std::net::TcpListener, address: SocketAddr) -> io::Result<(SocketAddr, TcpListener)> {
     listener.set_nonblocking(true)?;
@@ -161,6 +168,7 @@ async fn serve(
     });
     spawn_local(accept(listener, Rc::clone(&context)));
     spawn_local(survey_queues(Rc::clone(&context)));
+    spawn_local(survey_others(Rc::clone(&context)));
     spawn_local(watch_tasks(Rc::clone(&context)));
     while !context.state.stop.load(Ordering::Relaxed) {
         context.state.observe(&mut context.liveness.borrow_mut());
@@ -177,13 +185,15 @@ async fn serve(
 }
 
 async fn survey_queues(context: Rc<Context>) {
-    let is_responsive = || context.liveness.borrow().unresponsive(Instant::now()).is_none();
-    queues::keep_surveying(&context.state, is_responsive).await;
+    queues::keep_surveying(&context.state, || context.is_responsive()).await;
+}
+
+async fn survey_others(context: Rc<Context>) {
+    queues::keep_surveying_others(&context.state, || context.is_responsive()).await;
 }
 
 async fn watch_tasks(context: Rc<Context>) {
-    let is_responsive = || context.liveness.borrow().unresponsive(Instant::now()).is_none();
-    queues::keep_watching_tasks(&context.state, is_responsive).await;
+    queues::keep_watching_tasks(&context.state, || context.is_responsive()).await;
 }
 
 async fn accept(listener: TcpListener, context: Rc<Context>) {
@@ -312,26 +322,25 @@ async fn answer(request: &Request, caller: Caller, names: &[String], context: &C
             "browser requests are refused: send 'Ringbolt-Admin: 1' and no Origin\n".to_owned(),
         );
     }
-    let is_guest = is_for_tasks && is_guest(state, caller, request);
-    if let Some(refusal) =
-        context.guard.borrow_mut().refusal(state, caller, path, request.bearer.as_deref(), names, is_guest)
-    {
+    let rights = Rights::of(state, caller, request, names);
+    if let Some(refusal) = context.guard.borrow_mut().refusal(state, caller, path, &rights) {
         return refusal;
     }
+    let viewer = rights.viewer();
     let was_starting = !state.ready.load(Ordering::Relaxed);
     let mut answer = if backup::is_path(&request.path) {
         context.backups.admit(state, caller)
     } else if is_for_tasks {
-        tasks::answer(state, request, path, &query, is_guest).await
+        tasks::answer(state, request, path, &query, viewer).await
     } else {
-        route(request.method, path, &query, context).await
+        route(request.method, path, &query, viewer, context).await
     };
     if path == "/metrics" && answer.0 == 200 && exposition::prefers_plain_text(&request.accept) {
         (answer.1, answer.2) = exposition::to_plain_text(&answer.2);
     }
     if was_starting && answer.0 >= 500 && NEED_READINESS.contains(&path) {
         await_ready(state).await;
-        answer = route(request.method, path, &query, context).await;
+        answer = route(request.method, path, &query, viewer, context).await;
     }
     if is_admin_path(path) || backup::is_path(path) && caller == Caller::Administrator {
         let address = if let Caller::Remote(address) = caller { Some(address) } else { None };
@@ -359,8 +368,11 @@ async fn await_ready(state: &AdminState) {
     }
 }
 
-async fn route(method: Method, path: &str, query: &Query<'_>, context: &Context) -> Response {
+async fn route(method: Method, path: &str, query: &Query<'_>, viewer: Viewer, context: &Context) -> Response {
     let state = &*context.state;
+    if ["/hints", overview::PATH, "/overview/hints"].contains(&path) && context.is_responsive() {
+        queues::ask_about_others(state).await;
+    }
     match (method, path) {
         (Method::Post, operations::RELOAD) => operations::to_response(operations::reload(state).await),
         (Method::Post, operations::KICK) => match query.number("cid") {
@@ -381,7 +393,7 @@ async fn route(method: Method, path: &str, query: &Query<'_>, context: &Context)
         (_, LIVE_PAGE) => overview::live_page(),
         _ if path.starts_with(overview::PATH) => {
             let stuck = context.liveness.borrow().unresponsive(Instant::now());
-            overview::answer(state, &context.baselines, stuck, path, query).await
+            overview::answer(state, &context.baselines, stuck, path, query, viewer).await
         }
         _ => nats::page(state, path, query)
             .await

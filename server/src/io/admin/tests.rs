@@ -64,7 +64,7 @@ fn ready_only_between_start_and_drain() {
 #[test]
 fn dead_letters_are_not_for_pages_in_a_browser() {
     let (handle, state, _) = start();
-    state.apply_security(AdminCredentials { tokens: [None, token()], ..AdminCredentials::default() }, &[]);
+    state.apply_security(AdminCredentials { tokens: [None, token(), None], ..Default::default() }, &[]);
     let request = |line: &str, header: &str| {
         ask(
             &handle,
@@ -248,7 +248,7 @@ fn exposed_listener_requires_a_token_except_for_probes() {
     let handle = spawn(SocketAddr::from(([127, 0, 0, 1], 0)), Arc::clone(&state)).expect("a free port");
     state.apply_security(AdminCredentials::default(), &[Listener::Admin]);
     assert!(get(&handle, "/metrics").contains("ringbolt_listener_open{listener=\"admin\"} 1\n"));
-    state.apply_security(AdminCredentials { tokens: [None, token()], ..AdminCredentials::default() }, &[]);
+    state.apply_security(AdminCredentials { tokens: [None, token(), None], ..Default::default() }, &[]);
     for (path, status) in [("/metrics", "401"), ("/varz", "401"), ("/", "401"), ("/healthz", "200")] {
         assert_eq!(&get(&handle, path)[9..12], status, "{path}");
     }

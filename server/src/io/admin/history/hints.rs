@@ -3,12 +3,13 @@
 use super::recorder::History;
 use super::trends::Trend;
 use super::window::{Window, family};
-use crate::io::admin::queues::Survey;
+use crate::io::admin::queues::Surveys;
 use crate::io::telemetry::profile::StallCause;
 use ringbolt_protocol::text;
 use ringbolt_shard::limits::LANES;
 use ringbolt_shard::metrics::Counter;
 use serde::Serialize;
+use std::cmp::Reverse;
 
 /// Above this utilisation, queueing delays grow quickly.
 const BUSY_MAX: f64 = 0.7;
@@ -69,7 +70,7 @@ struct Facts<'a> {
     history: &'a History,
     recent: Window<'a>,
     minute: Window<'a>,
-    queues: Option<&'a Survey>,
+    queues: &'a Surveys,
     stored_bytes_max: u64,
 }
 
@@ -130,6 +131,14 @@ pub const RULES: &[Rule] = &[
         advice: "See their errors with `ringbolt top tasks`.",
         runbook: "docs/operating/troubleshooting.md#jobs-fail-or-pile-up",
         check: failed_tasks,
+    },
+    Rule {
+        id: "stopped_schedules",
+        severity: Severity::Warning,
+        kind: Kind::Fault,
+        advice: "See the reasons with `ringbolt top tasks`, and create them again.",
+        runbook: "docs/operating/troubleshooting.md#a-schedule-has-stopped",
+        check: stopped_schedules,
     },
     Rule {
         id: "slow_consumer",
@@ -253,7 +262,7 @@ pub const RULES: &[Rule] = &[
     },
 ];
 
-pub fn hints(history: &History, queues: Option<&Survey>, stored_bytes_max: u64) -> Vec<Hint> {
+pub fn hints(history: &History, queues: &Surveys, stored_bytes_max: u64) -> Vec<Hint> {
     let (recent, minute) = (history.recent(), history.last_minute());
     let facts = Facts { history, recent, minute, queues, stored_bytes_max };
     RULES.iter().filter_map(|rule| Some(Hint { rule, summary: (rule.check)(&facts)? })).collect()
@@ -324,20 +333,24 @@ fn memory_pressure(facts: &Facts<'_>) -> Option<String> {
 }
 
 fn stuck_queue(facts: &Facts<'_>) -> Option<String> {
-    let survey = facts.queues?;
-    let (queue, cause) = survey.most_stuck()?;
+    let (queue, cause) = facts.queues.stuck().min_by_key(|(queue, _)| Reverse(queue.stalled))?;
+    let count = facts.queues.stuck().count();
     let (id, waiting, seconds) = (&queue.id, queue.figures.waiting, queue.stalled.as_secs());
     let mut summary = format!("Queue {} is stuck: {}.", text::quoted(&id.name), cause.words());
     summary += &format!(" It has {waiting} waiting and no progress for {seconds} s");
     summary += &format!(" ({}, account {}).", id.storage(), id.account);
-    if survey.stuck_count > 1 {
-        summary += &format!(" Stuck queues in total: {}.", survey.stuck_count);
+    if count > 1 {
+        summary += &format!(" Stuck queues in total: {count}.");
     }
     Some(summary)
 }
 
 fn failed_tasks(facts: &Facts<'_>) -> Option<String> {
-    list("Tasks in the last minute", [(facts.queues?.failed_tasks, "failed")])
+    list("Tasks in the last minute", [(facts.queues.own.as_ref()?.failed_tasks, "failed")])
+}
+
+fn stopped_schedules(facts: &Facts<'_>) -> Option<String> {
+    list("Schedules of tasks", [(facts.queues.stopped_schedules(), "stopped")])
 }
 
 fn slow_consumer(facts: &Facts<'_>) -> Option<String> {

@@ -4,6 +4,7 @@ use super::hints::{Hint, RULES, hints};
 use super::recorder::History;
 use super::subjects::{ROWS_MAX, SubjectTable};
 use super::window::ShardSnapshot;
+use crate::io::admin::queues::Surveys;
 use crate::io::telemetry::metrics::SharedCounters;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::metrics::subject_counts::{SubjectCount, SubjectKey};
@@ -30,7 +31,7 @@ fn history(change: impl Fn(&mut ShardSnapshot, u64)) -> History {
 }
 
 fn after(change: impl Fn(&mut ShardSnapshot, u64)) -> Vec<Hint> {
-    hints(&history(change), None, LIMIT)
+    hints(&history(change), &Surveys::default(), LIMIT)
 }
 
 fn ids(change: impl Fn(&mut ShardSnapshot, u64)) -> Vec<&'static str> {

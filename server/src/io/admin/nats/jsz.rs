@@ -227,6 +227,17 @@ pub async fn list(
     }
 }
 
+/// The names of the accounts that have streams.
+pub async fn accounts_with_streams(state: &AdminState) -> Result<Vec<String>, Response> {
+    if state.metadata_problem().is_some() {
+        let problem = "streams cannot be listed: this node lacks the cluster's current metadata\n";
+        return Err((503, TEXT, problem.to_owned()));
+    }
+    let all = infos(state).await?;
+    let in_use = all.iter().filter(|info| info["streams"] != 0);
+    Ok(in_use.filter_map(|info| info["id"].as_str()).map(str::to_owned).collect())
+}
+
 /// Removes null, false and empty members.
 fn without_empty(mut object: Value) -> Value {
     object

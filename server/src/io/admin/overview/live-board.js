@@ -53,7 +53,7 @@ const noteOf = ({ note, signal }) => note.join("\n") || `Waits for the signal "$
 
 // `question` is null for a task that asks nothing.
 function offerAnswer(button, question) {
-  button.hidden = !question || isFramed;
+  button.hidden = !question || !mayChange();
   button.onclick = question && (() => askForAnswer(selection.account, question));
 }
 

@@ -26,6 +26,10 @@ const ACTIONS = {
 // In a frame, another site could trick the user into a click.
 const isFramed = window.top !== window;
 
+// The server would refuse a change by this token.
+let isReadOnly = true;
+const mayChange = () => !isFramed && !isReadOnly;
+
 let outputCursor = "";
 // The time of the open task's submission. Another time means that its id may name a new task.
 let shownSubmission;
@@ -88,6 +92,7 @@ function refreshTasks() {
 
 function drawTaskList(page) {
   const { account, accounts, causes, cursor, rows } = page;
+  isReadOnly = page.read_only;
   // The default account changes when another one gets its first task.
   if (accounts.length) selection.account = account;
   $("back").href = `#${selectionPath()}`;
@@ -114,6 +119,7 @@ function drawTaskList(page) {
 
 function drawTask(task) {
   selection.account = task.account;
+  isReadOnly = task.read_only;
   $("task").hidden = false;
   setText($("task-id"), task.id);
   setText($("task-state"), task.state);
@@ -170,7 +176,7 @@ function drawActions(tasks, isPartial = false) {
   for (const [verb, { title, states }] of Object.entries(ACTIONS)) {
     const chosen = tasks.filter(({ state }) => states.includes(state));
     const mayHaveMore = isPartial && (!selection.state || states.includes(selection.state));
-    $(verb).hidden = !(chosen.length || mayHaveMore) || isFramed;
+    $(verb).hidden = !(chosen.length || mayHaveMore) || !mayChange();
     setText($(verb), selection.id ? title : `${title} ${isPartial ? "all…" : counted(chosen.length)}`);
     $(verb).onclick = () => (isPartial ? confirmForAllPages(verb) : confirmChange(verb, chosen));
   }

@@ -15,6 +15,8 @@ let isPaused = false;
 let selection;
 // The table for an address that names none.
 let firstTable = "connections";
+// The token reads no other table.
+let hasOnlyTasks = false;
 
 // Leaves unchanged text alone, so that it stays selected.
 function setText(element, text) {
@@ -89,12 +91,14 @@ function markCurrentTab() {
 }
 
 function chooseFirstTable({ exist, need_token }) {
-  firstTable = exist && (!need_token || sessionStorage.getItem(TASK_TOKEN)) ? "tasks" : "connections";
+  const mayRead = !need_token || sessionStorage.getItem(TASK_TOKEN);
+  firstTable = hasOnlyTasks || (exist && mayRead) ? "tasks" : "connections";
   readAddress();
 }
 
 function drawSummary({ server, version, uptime, status, figures, busy, hints, tables, tasks }) {
   const time = Date.now();
+  hasOnlyTasks = tables.every(({ name }) => name === "tasks");
   if (!tablePoll.isActive) chooseFirstTable(tasks);
   samples = [...samples.filter((sample) => time - sample.time < HISTORY_MS.max), { time, figures }];
   $("outage").hidden = true;
@@ -252,6 +256,7 @@ function select(change, delay) {
 function readAddress() {
   const [, table = firstTable, query] = location.hash.match(/^#\/([a-z-]+)(\?.*)?$/) ?? [];
   selection = { ...Object.fromEntries(new URLSearchParams(query)), table };
+  if (hasOnlyTasks && table !== "tasks") selection = { table: "tasks" };
   $("filter").value = selection.filter ?? "";
   markCurrentTab();
   resetTasks();

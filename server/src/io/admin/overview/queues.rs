@@ -1,7 +1,6 @@
 //! The table of ack groups.
 
 use super::columns::{Column, Unit::*};
-use super::storage::accounts;
 use super::table::{Layout, Table};
 use super::tasks::time;
 use crate::io::admin::queues::{Queue, fresh_survey, is_by_handler, led_elsewhere, pauses};
@@ -42,7 +41,7 @@ pub async fn queues(state: &AdminState, table: &mut Table) -> Result<(), Respons
     let mut of_others = None;
     if state.is_clustered() {
         // This node's groups stay visible while the cluster is unavailable.
-        let found = async { led_elsewhere(state, &accounts(state).await?, &own).await }.await;
+        let found = led_elsewhere(state, &own).await;
         table.is_partial = found.is_err();
         of_others = found.ok();
     }

@@ -3,6 +3,7 @@
 use super::rates::{Baselines, SPAN_MIN};
 use super::summary::{TABLES, summary};
 use super::table::Table;
+use super::tasks::Viewer;
 use super::{clients, load, peers, queues, storage};
 use crate::io::admin::query::Query;
 use crate::io::admin::state::{AdminState, JSON, Response, TEXT};
@@ -18,9 +19,10 @@ pub async fn answer(
     stuck: Option<usize>,
     path: &str,
     query: &Query<'_>,
+    viewer: Viewer,
 ) -> Response {
     let page = match path.strip_prefix("/overview/") {
-        None if path == PATH => summary(state, stuck),
+        None if path == PATH => summary(state, stuck, viewer),
         name => table(state, baselines, name.unwrap_or_default(), query).await,
     };
     page.map_or_else(|refusal| refusal, |page| (200, JSON, page.to_string()))

@@ -71,19 +71,6 @@ pub const DEAD_LETTERS: Layout = Layout {
     ],
 };
 
-/// The accounts that have streams.
-pub async fn accounts(state: &AdminState) -> Result<Vec<String>, Response> {
-    if state.metadata_problem().is_some() {
-        return Err((
-            503,
-            TEXT,
-            "streams cannot be listed: this node lacks the cluster's current metadata\n".into(),
-        ));
-    }
-    let all = jsz::infos(state).await?;
-    Ok(all.iter().filter(|info| info["streams"] != 0).map(|info| Text.format(&info["id"])).collect())
-}
-
 /// A stream without a leader has only its name.
 async fn streams_of(state: &AdminState, account: &str) -> Result<Vec<Value>, Response> {
     let mut all = Vec::new();
@@ -104,7 +91,7 @@ async fn streams_of(state: &AdminState, account: &str) -> Result<Vec<Value>, Res
 }
 
 pub async fn streams(state: &AdminState, table: &mut Table) -> Result<(), Response> {
-    for account in &accounts(state).await? {
+    for account in &jsz::accounts_with_streams(state).await? {
         for info in streams_of(state, account).await? {
             let (config, stored, cluster) = (&info["config"], &info["state"], &info["cluster"]);
             let share = |(used, max): (&str, &str)| {
@@ -136,7 +123,7 @@ pub async fn streams(state: &AdminState, table: &mut Table) -> Result<(), Respon
 
 pub async fn consumers(state: &AdminState, table: &mut Table) -> Result<(), Response> {
     let mut allowance = 0..STREAMS_WITH_CONSUMERS_MAX;
-    for account in &accounts(state).await? {
+    for account in &jsz::accounts_with_streams(state).await? {
         let streams = streams_of(state, account).await?;
         for info in streams.iter().filter(|info| info["state"]["consumer_count"].as_u64() > Some(0)) {
             if allowance.next().is_none() {
@@ -179,7 +166,9 @@ pub async fn dead_letters(state: &AdminState, table: &mut Table) -> Result<(), R
         table.is_partial |= next.is_some();
     }
     // Dead letters in memory stay visible while streams are unavailable.
-    for account in accounts(state).await.inspect_err(|_| table.is_partial = true).unwrap_or_default() {
+    for account in
+        jsz::accounts_with_streams(state).await.inspect_err(|_| table.is_partial = true).unwrap_or_default()
+    {
         let (subject, body) =
             (format!("STREAM.INFO.{DEAD_LETTERS_STREAM}"), json!({ "subjects_filter": ">" }));
         let info = response(request(state, &account, &subject, body.to_string())).await?;

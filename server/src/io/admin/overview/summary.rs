@@ -2,7 +2,8 @@
 
 use super::columns::Unit::{self, *};
 use super::table::{Layout, items};
-use super::{clients, load, peers, queues, storage, tasks};
+use super::tasks::{self, Viewer};
+use super::{clients, load, peers, queues, storage};
 use crate::io::admin::state::{AdminState, Response};
 use ringbolt_shard::metrics::Counter;
 use serde_json::{Value, json};
@@ -26,7 +27,7 @@ pub const TABLES: [&Layout; 14] = [
     &load::HINTS,
 ];
 
-pub fn summary(state: &AdminState, stuck: Option<usize>) -> Result<Value, Response> {
+pub fn summary(state: &AdminState, stuck: Option<usize>, viewer: Viewer) -> Result<Value, Response> {
     let (load, hints) = (load::source(state, "/shards")?, load::source(state, "/hints")?["hints"].take());
     let stuck = stuck.filter(|_| !state.draining.load(Ordering::Relaxed)).map(|shard| {
         json!({
@@ -55,24 +56,40 @@ pub fn summary(state: &AdminState, stuck: Option<usize>) -> Result<Value, Respon
         _ => false,
     };
     let tab = |one: &Layout| json!({ "name": one.name, "title": one.title, "alert": has_alert(one.name) });
-    let tasks = task_summary(state);
+    let tasks = task_summary(state, viewer);
     let mut tables = TABLES;
     if tasks["exist"] == true {
         tables.sort_by_key(|one| one.name != tasks::TASKS.name);
     }
-    Ok(json!({
+    let mut page = json!({
         "server": state.info.server_name, "version": env!("CARGO_PKG_VERSION"),
         "uptime": Seconds.format(&state.running_since.elapsed().as_secs().into()),
         "status": states.iter().find(|(applies, _)| *applies).map_or("healthy", |found| found.1),
         "figures": figures(&load, has_hint("id", "latency"), sum.get(Counter::EmergencyLevel) > 0),
         "busy": items(&load["shards"]).map(|shard| shard["busy"].as_f64().unwrap_or(0.0)).collect::<Value>(),
         "hints": hints, "tables": tables.map(tab), "tasks": tasks,
-    }))
+    });
+    if viewer == Viewer::OnlyTasks {
+        page = about_tasks(&page);
+    }
+    Ok(page)
+}
+
+/// What the views need to show tasks. Other hints can name queues, subjects and clients.
+fn about_tasks(page: &Value) -> Value {
+    let select = |list: &str, member: &str| -> Value {
+        items(&page[list]).filter(|item| item[member] == tasks::TASKS.name).cloned().collect()
+    };
+    json!({
+        "server": page["server"], "version": page["version"], "uptime": page["uptime"],
+        "status": page["status"], "figures": [], "busy": [], "hints": select("hints", "table"),
+        "tables": select("tables", "name"), "tasks": page["tasks"],
+    })
 }
 
 /// The page opens with tasks only if it can read them, because a refusal counts as a failed login.
-fn task_summary(state: &AdminState) -> Value {
-    let needs_token = !state.admits_guests();
+fn task_summary(state: &AdminState, viewer: Viewer) -> Value {
+    let needs_token = viewer == Viewer::Stranger;
     let watch = state.queues.watch();
     let failed = watch.failed_in_hour(Instant::now());
     json!({ "exist": watch.has_tasks(), "need_token": needs_token, "failed_in_last_hour": failed })
@@ -87,7 +104,7 @@ fn with_table(mut hint: Value) -> Value {
         "stalls" => load::STALLS,
         "storage" | "storage_limit" => storage::STREAMS,
         "stuck_queue" => queues::QUEUES,
-        "failed_tasks" => tasks::TASKS,
+        "failed_tasks" | "stopped_schedules" => tasks::TASKS,
         "dead_letters" => storage::DEAD_LETTERS,
         "no_leader" | "replication" => peers::NODES,
         _ => return hint,

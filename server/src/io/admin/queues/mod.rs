@@ -14,5 +14,7 @@ mod tests;
 pub(super) use leaders::{figures, groups, is_by_handler, led_elsewhere, pauses};
 pub use monitor::QueueMonitor;
 pub use survey::Census;
-pub(super) use survey::{Queue, Survey};
-pub(super) use surveyor::{fresh_survey, keep_surveying, keep_watching_tasks};
+pub(super) use survey::{Queue, Surveys};
+pub(super) use surveyor::{
+    ask_about_others, fresh_survey, keep_surveying, keep_surveying_others, keep_watching_tasks,
+};

@@ -5,6 +5,7 @@ use ringbolt_streams::TaskReport;
 use sha2::{Digest, Sha256};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long jobs may wait without progress, in addition to the time allowed for those in flight.
@@ -106,6 +107,7 @@ impl Queue {
 pub struct Census {
     queues: BTreeMap<QueueId, QueueFigures>,
     pub tasks: Vec<TaskReport>,
+    pub(super) stopped_schedules: u64,
 }
 
 impl Census {
@@ -133,6 +135,7 @@ pub struct Survey {
     pub stuck_count: usize,
     /// The tasks that have failed in the minute before, on any node.
     pub failed_tasks: u64,
+    pub stopped_schedules: u64,
     /// Indexes of the queues that are stuck longest, deepest and oldest, in turn.
     featured: Vec<usize>,
 }
@@ -148,7 +151,15 @@ impl Survey {
         });
         let queues: Vec<Queue> = queues.collect();
         let stuck_count = queues.iter().filter(|queue| queue.stuck().is_some()).count();
-        Survey { started, stuck_count, failed_tasks: 0, featured: feature(&queues), queues }
+        let stopped_schedules = census.stopped_schedules;
+        Survey {
+            started,
+            stuck_count,
+            failed_tasks: 0,
+            stopped_schedules,
+            featured: feature(&queues),
+            queues,
+        }
     }
 
     /// Up to [`FEATURED_MAX`] queues, which include those that most need attention.
@@ -156,9 +167,31 @@ impl Survey {
         self.featured.iter().map(|&index| &self.queues[index])
     }
 
-    /// The queue that has been stuck longest.
-    pub fn most_stuck(&self) -> Option<(&Queue, Cause)> {
-        self.featured().find_map(|queue| Some((queue, queue.stuck()?)))
+    pub fn has(&self, id: &QueueId) -> bool {
+        self.queues.binary_search_by(|queue| queue.id.cmp(id)).is_ok()
+    }
+}
+
+/// What this node knows of its own groups, and of those that other nodes lead.
+#[derive(Debug, Default)]
+pub struct Surveys {
+    pub own: Option<Arc<Survey>>,
+    pub others: Option<Arc<Survey>>,
+}
+
+impl Surveys {
+    /// The rows that the table of queues shows as stuck.
+    pub fn stuck(&self) -> impl Iterator<Item = (&Queue, Cause)> {
+        let own = self.own.iter().filter(|own| own.stuck_count > 0).flat_map(|own| &own.queues);
+        // This node may have become the leader since.
+        let is_foreign = |queue: &&Queue| self.own.as_ref().is_none_or(|own| !own.has(&queue.id));
+        let others = self.others.iter().flat_map(|others| &others.queues).filter(is_foreign);
+        own.chain(others).filter_map(|queue| Some((queue, queue.stuck()?)))
+    }
+
+    /// The survey of other nodes counts those of the whole cluster.
+    pub fn stopped_schedules(&self) -> u64 {
+        self.own.iter().chain(&self.others).map(|survey| survey.stopped_schedules).max().unwrap_or(0)
     }
 }
 

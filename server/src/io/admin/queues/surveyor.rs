@@ -1,13 +1,13 @@
 //! Queries the shards for their groups, one page at a time, and paces the surveys.
 
-use super::leaders::figures;
+use super::leaders::{figures, led_elsewhere};
 use super::survey::{Census, Survey};
 use crate::io::admin::shard_queries::query_shard;
 use crate::io::admin::state::{AdminState, Response, TEXT};
 use crate::io::channels::commands::ShardQuery;
 use ringbolt_streams::task_protocol::STREAM;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -54,6 +54,42 @@ pub async fn keep_watching_tasks(state: &AdminState, is_responsive: impl Fn() ->
         let round = figures(state, &streams).await;
         state.queues.watch().record(accounts.into_iter().zip(round), Instant::now());
         sleep((PAUSE_FACTOR * started.elapsed()).clamp(INTERVAL, PAUSE_MAX)).await;
+    }
+}
+
+/// Surveys what other nodes lead, but only while somebody asks for hints.
+pub async fn keep_surveying_others(state: &AdminState, is_responsive: impl Fn() -> bool) {
+    let monitor = &state.queues;
+    while state.is_clustered() && !state.draining.load(Ordering::Relaxed) {
+        if !monitor.are_others_wanted.swap(false, Ordering::Relaxed) {
+            sleep(POLL).await;
+            continue;
+        }
+        let started = Instant::now();
+        let own = monitor.latest().filter(|_| is_responsive());
+        if let Some(own) = own {
+            let _absent_from_hints = led_elsewhere(state, &own).await;
+        }
+        monitor.rounds_of_others.fetch_add(1, Ordering::Relaxed);
+        sleep((PAUSE_FACTOR * started.elapsed()).clamp(INTERVAL, PAUSE_MAX)).await;
+    }
+}
+
+/// Call this before showing hints. A view that keeps asking gets the previous survey at once, and only its
+/// first request waits for one.
+pub async fn ask_about_others(state: &AdminState) {
+    let (monitor, asked) = (&state.queues, Instant::now());
+    if !state.is_clustered() || state.metadata_problem().is_some() {
+        return;
+    }
+    let before = monitor.hints_asked_at.lock().unwrap_or_else(PoisonError::into_inner).replace(asked);
+    let rounds = monitor.rounds_of_others.load(Ordering::Relaxed);
+    monitor.are_others_wanted.store(true, Ordering::Relaxed);
+    while before.is_none_or(|before| asked - before > 2 * INTERVAL)
+        && asked.elapsed() < INTERVAL
+        && monitor.rounds_of_others.load(Ordering::Relaxed) == rounds
+    {
+        sleep(POLL / 5).await;
     }
 }
 

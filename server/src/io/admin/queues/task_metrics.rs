@@ -10,6 +10,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use ringbolt_protocol::text;
+use ringbolt_shard::monitoring::queues::{QueueFigures, TaskFigures};
 use ringbolt_streams::task_protocol::is_capability;
 use ringbolt_streams::{GroupReport, TaskReport};
 use std::collections::BTreeMap;
@@ -32,10 +33,44 @@ const COUNTERS: [Metric; 6] = [
     ("task_attempts_failed", "Failed attempts at tasks", |report| report.counts.failed_attempts),
     ("task_stray_jobs", "Jobs that were dropped because they had no task", |report| report.counts.stray_jobs),
 ];
-const GAUGES: [Metric; 3] = [
+const GAUGES: [Metric; 4] = [
     ("tasks_unfinished", "Tasks that have not ended", |report| report.unfinished),
     ("tasks_delayed", "Tasks that wait for their start time", |report| report.counts.delayed),
     ("tasks_suspended", "Tasks that wait between two steps", |report| report.counts.suspended),
+    ("task_schedules_stopped", "Schedules that submit no tasks", |report| report.counts.stopped_schedules),
+];
+
+/// The causes of tasks that have no job, each with its count.
+type Cause = (&'static str, fn(&TaskReport) -> u64);
+
+const CAUSES: [Cause; 3] = [
+    ("delay", |report| report.counts.delayed),
+    ("question", |report| report.counts.asking),
+    ("children", |report| report.counts.suspended.saturating_sub(report.counts.asking)),
+];
+
+type QueueMetric = (&'static str, &'static str, fn(&QueueFigures) -> f64);
+
+const QUEUE_GAUGES: [QueueMetric; 7] = [
+    (
+        "task_oldest_waiting_seconds",
+        "Age of a capability's oldest job that waits for a worker, its key or a limit, or 0",
+        |queue| seconds(queue.oldest_nanos),
+    ),
+    ("task_startable_jobs", "Jobs that a free slot could start now", |queue| queue.tasks.startable as f64),
+    ("task_oldest_startable_seconds", "Age of the oldest job that a free slot could start, or 0", |queue| {
+        seconds(queue.tasks.oldest_startable_nanos)
+    }),
+    ("task_running_jobs", "Jobs that workers hold", |queue| queue.in_flight as f64),
+    ("task_oldest_running_seconds", "Age of the oldest running attempt, or 0", |queue| {
+        seconds(queue.tasks.oldest_running_nanos)
+    }),
+    (
+        "task_handed_back_seconds",
+        "How long handlers have kept handing one job back, by a pause or by declining it, or 0",
+        |queue| seconds(queue.tasks.handed_back_nanos),
+    ),
+    ("task_workers", "Connections that serve a capability", |queue| queue.members as f64),
 ];
 
 /// Account and capability.
@@ -48,8 +83,9 @@ type Waits = [u64; GroupReport::START_WAIT_BOUNDS.len() + 2];
 struct Series {
     counters: Counts,
     gauges: [u64; GAUGES.len()],
+    by_cause: [u64; CAUSES.len()],
     waits: Waits,
-    oldest_nanos: u64,
+    queue: QueueFigures,
     reported_at: Option<Instant>,
 }
 
@@ -66,19 +102,21 @@ impl TaskMetrics {
         let now = survey.started;
         for series in self.series.values_mut() {
             series.gauges.fill(0);
-            series.oldest_nanos = 0;
+            series.by_cause.fill(0);
+            series.queue = QueueFigures::default();
         }
         let earlier = std::mem::take(&mut self.counts);
         for report in reports {
-            let counts = COUNTERS.map(|(.., value)| value(&report));
-            let gauges = GAUGES.map(|(.., value)| value(&report));
-            let key = (report.account, report.capability);
+            let key = (report.account.clone(), report.capability.clone());
             let series = self.series_of(key.clone(), now);
-            add_increase(&mut series.counters, earlier.get(&key), &counts);
-            for (total, value) in series.gauges.iter_mut().zip(gauges) {
-                *total += value;
-            }
-            self.counts.insert(key, counts);
+            add(&mut series.gauges, GAUGES.map(|(.., value)| value(&report)));
+            add(&mut series.by_cause, CAUSES.map(|(_, value)| value(&report)));
+            add(self.counts.entry(key).or_default(), COUNTERS.map(|(.., value)| value(&report)));
+        }
+        // The leader of the schedules gives a second report, whose counts of 0 are no restart.
+        for (key, counts) in self.counts.clone() {
+            let before = earlier.get(&key);
+            add_increase(&mut self.series_of(key, now).counters, before, &counts);
         }
         let earlier = std::mem::take(&mut self.waits);
         for queue in survey.queues.iter().filter(|queue| queue.id.is_durable) {
@@ -91,7 +129,7 @@ impl TaskMetrics {
                 self.waits.insert(key.clone(), waits);
                 let series = self.series_of(key.clone(), now);
                 add_increase(&mut series.waits, earlier.get(&key), &waits);
-                series.oldest_nanos = series.oldest_nanos.max(queue.figures.oldest_nanos);
+                series.queue.add(&queue.figures);
             }
         }
         self.series.retain(|_, series| series.reported_at.is_some_and(|time| now - time <= ABSENCE_MAX));
@@ -131,8 +169,21 @@ impl TaskMetrics {
         for (index, (name, help, _)) in GAUGES.into_iter().enumerate() {
             encode_gauge(name, help, &|series| series.gauges[index] as f64)?;
         }
-        let help = "Age of a capability's oldest job that waits for a worker, its key or a limit, or 0";
-        encode_gauge("task_oldest_waiting_seconds", help, &|series| seconds(series.oldest_nanos))
+        for (name, help, value) in QUEUE_GAUGES {
+            encode_gauge(name, help, &|series| value(&series.queue))?;
+        }
+        let help = "Unfinished tasks that do not run, by the cause that their status names";
+        let mut metric = encoder.encode_descriptor("tasks_waiting", help, None, MetricType::Gauge)?;
+        for ([account, capability], series) in &all {
+            let of_queue = TaskFigures::CAUSES.into_iter().zip(series.queue.tasks.by_cause);
+            for (cause, count) in
+                of_queue.chain(CAUSES.map(|(name, _)| name).into_iter().zip(series.by_cause))
+            {
+                let labels = [account.clone(), capability.clone(), ("cause", cause.to_owned())];
+                ConstGauge::new(count as f64).encode(metric.encode_family(&labels)?)?;
+            }
+        }
+        Ok(())
     }
 
     fn series_of(&mut self, key: Key, now: Instant) -> &mut Series {
@@ -141,6 +192,12 @@ impl TaskMetrics {
         let series = self.series.entry(key).or_default();
         series.reported_at = Some(now);
         series
+    }
+}
+
+fn add<const N: usize>(totals: &mut [u64; N], more: [u64; N]) {
+    for (total, value) in totals.iter_mut().zip(more) {
+        *total += value;
     }
 }
 

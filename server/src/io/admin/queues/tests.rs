@@ -99,7 +99,7 @@ fn the_hint_names_the_queue_that_is_stuck_longest() {
         let since = [("a", 15), ("b", 0), ("c", 25)].into_iter().filter(|(_, start)| now >= *start);
         since.map(|(name, _)| (name.to_owned(), backlog(0, 0, 0))).collect()
     });
-    let [hint] = &hints(&History::new(1), monitor.latest().as_deref(), 0)[..] else { panic!("one hint") };
+    let [hint] = &hints(&History::new(1), &monitor.surveys(), 0)[..] else { panic!("one hint") };
     let summary = "Queue \"b\" is stuck: no members. It has 500 waiting and no progress for 30 s (memory, \
                    account A). Stuck queues in total: 2.";
     assert_eq!((hint.rule.id, &*hint.summary), ("stuck_queue", summary));
@@ -169,4 +169,23 @@ fn capabilities_beyond_the_limit_share_a_series_until_others_are_gone() {
     assert!(text.contains("tasks_failed_total{account=\"*\",capability=\"*\"} 3000\n"), "{text}");
     let text = scrape_tasks(&[(0..1200, 1), (999..1000, 1), (999..1000, 1), (999..1000, 5)]);
     assert!(text.contains("tasks_failed_total{account=\"A\",capability=\"999\"} 4\n"), "{text}");
+}
+
+#[test]
+fn the_report_of_stopped_schedules_leaves_the_counters_alone_and_gives_a_hint() {
+    let monitor = QueueMonitor::default();
+    for _ in 0..3 {
+        let mut census = Census::default();
+        census
+            .tasks
+            .resize(2, TaskReport { account: "A".into(), capability: "c".into(), ..Default::default() });
+        census.tasks[0].counts.failed = 5;
+        census.tasks[1].counts.stopped_schedules = 63;
+        monitor.record(census, Instant::now());
+    }
+    let [hint] = &hints(&History::new(1), &monitor.surveys(), 0)[..] else { panic!("one hint") };
+    assert_eq!(hint.summary, "Schedules of tasks: 63 stopped.");
+    let text = scrape(monitor);
+    assert!(text.contains("tasks_failed_total{account=\"A\",capability=\"c\"} 5\n"), "{text}");
+    assert!(text.contains("task_schedules_stopped{account=\"A\",capability=\"c\"} 63"), "{text}");
 }

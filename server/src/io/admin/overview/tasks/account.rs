@@ -33,10 +33,30 @@ pub fn lines(bytes: impl AsRef<[u8]>) -> Value {
     text::lines(bytes).replace('\t', "    ").split('\n').collect()
 }
 
+/// What a caller may do with tasks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Viewer {
+    /// Nothing.
+    Stranger,
+    /// Everything, in the default account.
+    Guest,
+    /// Read them, and no other page.
+    OnlyTasks,
+    /// Read them, and the pages of a reader.
+    ReadsAll,
+    Administrator,
+}
+
+impl Viewer {
+    pub fn may_change(self) -> bool {
+        matches!(self, Viewer::Guest | Viewer::Administrator)
+    }
+}
+
 pub struct Account<'s> {
     pub state: &'s AdminState,
     pub name: String,
-    is_guest: bool,
+    pub viewer: Viewer,
 }
 
 impl<'s> Account<'s> {
@@ -44,12 +64,12 @@ impl<'s> Account<'s> {
     pub async fn select(
         state: &'s AdminState,
         name: Option<&str>,
-        is_guest: bool,
+        viewer: Viewer,
     ) -> Result<Account<'s>, Response> {
-        let default = Account { state, name: GLOBAL_ACCOUNT.to_owned(), is_guest };
+        let default = Account { state, name: GLOBAL_ACCOUNT.to_owned(), viewer };
         let name = match name {
             Some(name) if default.permitted().iter().any(|known| known == name) => Some(name.to_owned()),
-            Some(_) if is_guest => {
+            Some(_) if viewer == Viewer::Guest => {
                 return Err(problem(403, "other accounts need the token in admin_token_file"));
             }
             Some(name) => return Err(problem(400, format!("there is no account {name:?}"))),
@@ -110,7 +130,10 @@ impl<'s> Account<'s> {
     }
 
     fn permitted(&self) -> Vec<String> {
-        if self.is_guest { vec![GLOBAL_ACCOUNT.to_owned()] } else { self.state.settings().account_names() }
+        match self.viewer {
+            Viewer::Guest => vec![GLOBAL_ACCOUNT.to_owned()],
+            _ => self.state.settings().account_names(),
+        }
     }
 }
 

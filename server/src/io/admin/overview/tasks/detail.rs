@@ -1,7 +1,7 @@
 //! One task, as fields and sections of text, so that the page and `top` show the same.
 
 use super::account::{Account, encode, lines, text_of};
-use super::list::{self, TASKS, awaited, blocked, label, time};
+use super::list::{self, TASKS, awaited, blocked, label, time, waits_for};
 use super::{causes, changes, questions};
 use crate::io::admin::overview::table::{Table, items, joined};
 use crate::io::admin::query::Query;
@@ -40,7 +40,8 @@ pub async fn show(account: &Account<'_>, id: &str) -> Result<Value, Response> {
         "id": id, "state": label(&status), "key": changes::key(&status), "account": account.name,
         "parent": status["parent"].as_str().map(encode), "fields": fields(&status, &inspected),
         "holder": status["blocked"]["holder"].as_str().map(encode), "submitted": status["submitted"],
-        "question": questions::describe(&status),
+        "question": questions::describe(&status), "waits_for": status["waits_for"],
+        "read_only": !account.viewer.may_change(),
         "sections": sections.collect::<Value>(), "children": children.finish(),
     }))
 }
@@ -53,6 +54,7 @@ fn fields(status: &Value, inspected: &Value) -> Value {
     };
     let fields = [
         ("Error", causes::why(status)),
+        ("Not running", if status["waits_for"].is_object() { waits_for(status) } else { String::new() }),
         ("Blocked", blocked(status)),
         ("Waits for", awaited(status)),
         ("Capability", plain("capability")),
@@ -122,7 +124,14 @@ fn headers(headers: &Value) -> String {
 }
 
 fn signal(taken: &Value) -> String {
-    let mut text = format!("step {}: {}\n", taken["step"], text::line(text_of(taken, "name")));
+    let mut text = format!("step {}: {}", taken["step"], text::line(text_of(taken, "name")));
+    for (word, value) in [("at", time(&taken["time"])), ("from", text::line(text_of(taken, "user")))] {
+        text.extend((!value.is_empty()).then(|| format!(" {word} {value}")));
+    }
+    text.push('\n');
+    for line in text_of(taken, "question").lines() {
+        text.extend(["  > ", line, "\n"]);
+    }
     let data = match taken.get("data") {
         Some(_) => payload(&bytes_of(taken, "data"), false),
         None => "(too large to show)".to_owned(),

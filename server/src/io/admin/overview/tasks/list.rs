@@ -75,6 +75,7 @@ pub async fn page(account: &Account<'_>, query: &Query<'_>) -> Result<Value, Res
     page["accounts"] = choices.iter().map(choice).collect();
     page["account"] = account.name.as_str().into();
     page["causes"] = causes.into();
+    page["read_only"] = (!account.viewer.may_change()).into();
     Ok(page)
 }
 
@@ -145,11 +146,21 @@ pub fn push(status: &Value, table: &mut Table) {
 
 fn detail(status: &Value) -> String {
     let note = text_of(&status["waiting"], "note").lines().next().unwrap_or_default();
-    let parts = [&*causes::why(status), &blocked(status), &awaited(status), note].map(str::to_owned);
+    let parts = [&*causes::why(status), &waits_for(status), &blocked(status), note].map(str::to_owned);
     Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(": ")
 }
 
-/// Why a task cannot start, or nothing.
+/// The server's answer to why a task does not run, or nothing. A leader before version 0.6.0 gives none.
+pub fn waits_for(status: &Value) -> String {
+    let cause = &status["waits_for"];
+    match (text_of(cause, "text"), time(&cause["until"])) {
+        ("", _) => awaited(status),
+        (text, end) if end.is_empty() => text.to_owned(),
+        (text, end) => format!("{text} (until {end})"),
+    }
+}
+
+/// The task that keeps another from starting, or nothing.
 pub fn blocked(status: &Value) -> String {
     let blocked = &status["blocked"];
     let Some(holder) = blocked["holder"].as_str() else { return String::new() };
@@ -174,7 +185,7 @@ pub fn label(status: &Value) -> &str {
     }
 }
 
-/// What a task waits for, or nothing.
+/// The events that end a delay or a suspension, or nothing.
 pub fn awaited(status: &Value) -> String {
     let waiting = &status["waiting"];
     let signal = waiting["signal"].as_str().map(|name| match name {

@@ -1,7 +1,8 @@
 //! `/overview/tasks`: shows and changes tasks, with the requests that a client would send. Nothing is
 //! cached, so a deleted task is gone from the next response.
 //!
-//! Unlike the other tables, these routes expose payloads and change state, so readers may not use them.
+//! Unlike the other tables, these routes expose payloads and change state, so readers may not use them. The
+//! token for tasks has those that change nothing.
 
 mod account;
 mod board;
@@ -13,5 +14,6 @@ mod output;
 mod questions;
 mod routes;
 
+pub(in crate::io::admin) use account::Viewer;
 pub(super) use list::{TASKS, time};
-pub(in crate::io::admin) use routes::{answer, is_path};
+pub(in crate::io::admin) use routes::{answer, is_path, is_view};

@@ -1,6 +1,6 @@
 //! Checks a request's method and parameters, and passes it on.
 
-use super::account::{Account, problem};
+use super::account::{Account, Viewer, problem};
 use super::{board, changes, detail, list, output, questions};
 use crate::io::admin::http::{Method, Request};
 use crate::io::admin::overview::table;
@@ -15,15 +15,19 @@ pub fn is_path(path: &str) -> bool {
     path.starts_with(PATH)
 }
 
-/// A guest has only the default account.
+/// Whether a path only reads tasks.
+pub fn is_view(path: &str) -> bool {
+    matches!(path.strip_prefix(PATH), Some("" | "/show" | "/output" | "/board"))
+}
+
 pub(in crate::io::admin) async fn answer(
     state: &AdminState,
     request: &Request,
     path: &str,
     query: &Query<'_>,
-    is_guest: bool,
+    viewer: Viewer,
 ) -> Response {
-    let page = route(state, request, &path[PATH.len()..], query, is_guest).await;
+    let page = route(state, request, &path[PATH.len()..], query, viewer).await;
     page.map_or_else(|refusal| refusal, |page| (200, JSON, page.to_string()))
 }
 
@@ -32,7 +36,7 @@ async fn route(
     request: &Request,
     name: &str,
     query: &Query<'_>,
-    is_guest: bool,
+    viewer: Viewer,
 ) -> Result<Value, Response> {
     let (is_change, parameters) = match name {
         "" => (false, [&list::PARAMETERS[..], &table::PARAMETERS].concat()),
@@ -58,7 +62,7 @@ async fn route(
     if !state.ready.load(Ordering::Relaxed) {
         return Err(problem(503, "the server is starting"));
     }
-    let account = &Account::select(state, query.text("account").as_deref(), is_guest).await?;
+    let account = &Account::select(state, query.text("account").as_deref(), viewer).await?;
     let id = || query.text("id").ok_or_else(|| problem(400, "select a task with ?id=ID"));
     match name {
         "" => list::page(account, query).await,
