@@ -8,6 +8,7 @@ export type { CallContext, CallHandler } from "./agents/responder.js";
 export type { AgentChange, AgentInfo, AgentState, Found, Query, Registration } from "./agents/types.js";
 export { type Bus, type BusOptions, type PublishOptions, ringbolt } from "./bus.js";
 export {
+  Decline,
   type ErrorCode,
   type FailureReason,
   RateLimited,
@@ -46,7 +47,15 @@ export type { OutputEvent, OutputOptions } from "./tasks/output.js";
 export type { Question } from "./tasks/question.js";
 export type { Schedule, ScheduleOptions } from "./tasks/schedules.js";
 export type { BulkOutcome, Filter } from "./tasks/selection.js";
-export type { Attempt, AttemptError, Blocked, TaskState, TaskStatus, Waiting } from "./tasks/status.js";
+export type {
+  Attempt,
+  AttemptError,
+  Blocked,
+  TaskState,
+  TaskStatus,
+  Waiting,
+  WaitsFor,
+} from "./tasks/status.js";
 export type { TaskStorage } from "./tasks/storage.js";
 export type { SubmitOptions } from "./tasks/submission.js";
 export type { SuspendOptions, Suspension } from "./tasks/suspension.js";

@@ -49,7 +49,8 @@ class FakeTask {
 
   async #runStep(): Promise<FakeOutcome<Content, Content>> {
     for (let attempt = 1; ; attempt++) {
-      const outcome = await this.job.run();
+      let outcome = await this.job.run();
+      while (outcome.type === "declined") outcome = await this.job.run();
       if (outcome.type === "suspended") this.step++;
       if ("error" in outcome) this.causes.push(outcome.type);
       if (outcome.type !== "failed" || attempt === this.caller.attempts) return outcome;

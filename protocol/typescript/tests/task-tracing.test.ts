@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { SpanStatusCode, trace } from "@opentelemetry/api";
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
+import { Decline } from "ringbolt";
 import { start } from "./support/servers.js";
 import { test } from "./support/waiting.js";
 
@@ -58,4 +59,16 @@ test("a traced program still submits to an older server", async (t) => {
   const { nc, bus } = await start(t);
   Object.assign(nc.info ?? {}, { ringbolt: "0.3.0" });
   assert.equal((await bus.tasks.submit("a")).state, "submitted");
+});
+
+test("a declined run is no error", async (t) => {
+  const { tasks } = (await start(t)).bus;
+  let runs = 0;
+  await tasks.work("picky", () => (++runs === 1 ? Promise.reject(new Decline()) : ""));
+  await tasks.call("picky");
+  const spans = exporter.getFinishedSpans().filter(({ name }) => name === "run picky");
+  assert.deepEqual(
+    spans.map((span) => pathOf(span.spanContext().spanId)),
+    ["/submit picky/run picky", "/submit picky/run picky"],
+  );
 });

@@ -174,9 +174,26 @@ export class RateLimited extends Retry {
   }
 }
 
+/**
+ * Thrown by a task's handler to leave its job to another worker, such as one with a newer handler. The task
+ * loses no attempt, and waits with a backoff if every worker declines it.
+ * In a work queue it fails the attempt.
+ */
+export class Decline extends Error {
+  override name = "Decline";
+
+  static {
+    share(this, "Decline");
+  }
+
+  constructor(message = "the worker has declined the job") {
+    super(message);
+  }
+}
+
 /** A handler's way to end an attempt, as opposed to an accident. */
-export function isDeliberate(error: unknown): error is Reject | Retry {
-  return error instanceof Reject || error instanceof Retry;
+export function isDeliberate(error: unknown): error is Reject | Retry | Decline {
+  return error instanceof Reject || error instanceof Retry || error instanceof Decline;
 }
 
 /** Error codes of the JetStream API. */

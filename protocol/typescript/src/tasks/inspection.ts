@@ -1,6 +1,7 @@
 // What a task was given and has stored, beyond its status.
 
 import { OutgoingHeaders } from "../core/header-block.js";
+import { parseTime } from "../core/headers.js";
 import { Content, fromBase64 } from "../core/payload.js";
 import type { Limit } from "../core/time.js";
 import type { Target } from "./operations.js";
@@ -16,6 +17,11 @@ export interface TakenSignal {
   step: number;
   /** Absent if it did not fit into the server's answer. */
   data: Content | undefined;
+  /** The note of the suspension that has taken it. Servers before 0.6.0 have no question, time or user. */
+  question?: string;
+  time?: Date;
+  /** Who has sent it. */
+  user?: string;
 }
 
 /** A completed task has more than its status only if its capability has the option `keep`. */
@@ -38,8 +44,10 @@ interface InspectionJson extends StatusJson {
   headers?: Record<string, string>;
   key?: string;
   checkpoint?: string;
-  taken?: (Omit<TakenSignal, "data"> & { data?: string })[];
+  taken?: TakenJson[];
 }
+
+type TakenJson = Omit<TakenSignal, "data" | "time"> & { data?: string; time?: string };
 
 export async function inspect(
   requester: Requester,
@@ -58,8 +66,12 @@ export async function inspect(
     headers: json.headers ?? {},
     key: json.key,
     checkpoint: contentOf(json.checkpoint),
-    taken: json.taken?.map((signal) => ({ ...signal, data: contentOf(signal.data) })) ?? [],
+    taken: json.taken?.map(parseTaken) ?? [],
   };
+}
+
+function parseTaken({ data, time, ...rest }: TakenJson): TakenSignal {
+  return { ...rest, data: contentOf(data), ...(time && { time: parseTime(time) }) };
 }
 
 function contentOf(base64: string | undefined): Content | undefined {

@@ -114,6 +114,11 @@ export class BaseJob<Saved, State, Signal> extends Content {
     return this.#run.delivery.isCanceled();
   }
 
+  /** Parses the input. Its error rejects the task unless the handler catches it. */
+  override json<T = unknown>(): T {
+    return markingIncurable("decode the input", () => super.json<T>());
+  }
+
   /** Sends a report to those who are watching the task now. It never waits. */
   progress(report: Payload): void {
     const data = toBytes(report);

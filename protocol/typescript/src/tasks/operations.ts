@@ -17,6 +17,7 @@ import { OutgoingHeaders } from "../core/header-block.js";
 import { buildHeaders, type Deadline, timeUntil } from "../core/headers.js";
 import { Content } from "../core/payload.js";
 import type { Limit } from "../core/time.js";
+import { explaining } from "./explanation.js";
 import { additionOf, type Limits, parseLimits, queueHeaders, type QueueLimits } from "./limits.js";
 import type { Name } from "./names.js";
 import { ReleasedSteps } from "./released/steps.js";
@@ -61,7 +62,7 @@ export class Operations {
   }
 
   call(submission: Submission): Promise<Content> {
-    return traced(submission, () => this.#call(submission));
+    return traced(submission, () => explaining(this, submission, submission.limit, this.#call(submission)));
   }
 
   async #submit(submission: Submission): Promise<Receipt> {

@@ -3,7 +3,15 @@
 import type { Msg } from "@nats-io/nats-core";
 import { NO_RESPONDERS_MAX, type Retry, uncertain } from "../core/api.js";
 import type { Connection } from "../core/connection.js";
-import { API, describe, hasStatus, isTransient, needsUpgrade, RingboltError } from "../core/errors.js";
+import {
+  API,
+  describe,
+  hasStatus,
+  isDenial,
+  isTransient,
+  needsUpgrade,
+  RingboltError,
+} from "../core/errors.js";
 import { HeaderBlock, type OutgoingHeaders } from "../core/header-block.js";
 import { ATTEMPT_TIME, bounded, type Limit, REQUEST_TIMEOUT, RETRY_DELAY, timeLeft } from "../core/time.js";
 import { needsStreams, tooFewNodes } from "./storage.js";
@@ -124,6 +132,7 @@ export class Requester {
         message = await connection.exchange(outgoing, request.isPatient ? callerLimit : limit, answerTime);
       } catch (error) {
         limit.signal?.throwIfAborted();
+        if (capability === undefined && isDenial(error) && error.subject === subject) throw withAdvice(error);
         if (retry === "unapplied" || !isTransient(error) || timeLeft(limit) <= 0) throw error;
         unanswered = error as Error;
         attemptTime = Math.min(2 * attemptTime, REQUEST_TIMEOUT);
@@ -167,6 +176,13 @@ export class Requester {
     const { info } = this.connection.nc;
     return info !== undefined && !("ringbolt" in info && info.jetstream);
   }
+}
+
+/** A copy of the same class, because nats.js gives one error to all requests and listeners. */
+function withAdvice(denial: Error): Error {
+  const advice = "if the user's rights are for one capability, name it, as with the option capability";
+  const copy = Object.assign(new Error(`${denial.message}; ${advice}`), denial);
+  return Object.setPrototypeOf(copy, Object.getPrototypeOf(denial) as object) as Error;
 }
 
 function refusal(subject: string, status: number, answer: Msg): RingboltError {

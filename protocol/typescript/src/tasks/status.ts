@@ -32,6 +32,22 @@ export interface Waiting {
   note: string | undefined;
   /** The token with which `answer` reaches this wait for a signal, and no other. */
   question: string | undefined;
+  /** When the wait began. Servers before 0.6.0 do not say. */
+  since?: Date;
+}
+
+/** Why a task does not run. */
+export interface WaitsFor {
+  /** Such as `no_worker`, `no_slot`, `pause`, `rate`, `key`, `backoff`, `declined` or `question`. */
+  cause: string;
+  /** The cause in words. */
+  text: string;
+  /** Whose pause or limit it is. */
+  scope: "capability" | "tenant" | undefined;
+  /** When the cause ends, if that is known. */
+  until: Date | undefined;
+  /** For `no_worker`, the nearest capability that has a worker. Only a read without a capability gets it. */
+  similar: string | undefined;
 }
 
 /** Why a task cannot start. */
@@ -63,6 +79,8 @@ export interface TaskStatus {
   /** Present while a `submitted` task is delayed, or a `working` one is suspended. */
   waiting: Waiting | undefined;
   blocked: Blocked | undefined;
+  /** Why the task does not run. Servers before 0.6.0 do not say. */
+  waitsFor?: WaitsFor;
   /** The names of the signals that no suspension has taken yet. */
   signals: string[];
   attempts: Attempt[];
@@ -88,13 +106,16 @@ export type Ending = Partial<Pick<TaskStatus, "result" | "reason" | "error">>;
 
 type Json<T> = { [K in keyof T]?: NonNullable<T[K]> extends Date | Content ? string : T[K] };
 
-export interface StatusJson extends Json<Omit<TaskStatus, "errors" | "attempts" | "waiting" | "blocked">> {
+export interface StatusJson extends Json<
+  Omit<TaskStatus, "errors" | "attempts" | "waiting" | "blocked" | "waitsFor">
+> {
   id: string;
   state: TaskState;
   errors?: Json<AttemptError>[];
   attempts?: Json<Attempt>[];
   waiting?: Json<Waiting>;
   blocked?: Json<Blocked>;
+  waits_for?: Json<WaitsFor>;
 }
 
 export function parseStatus(json: StatusJson): TaskStatus {
@@ -109,6 +130,7 @@ export function parseStatus(json: StatusJson): TaskStatus {
     children: json.children ?? 0,
     waiting: json.waiting && parseWaiting(json.waiting),
     blocked: json.blocked && parseBlocked(json.blocked),
+    ...(json.waits_for && { waitsFor: parseWaitsFor(json.waits_for) }),
     signals: json.signals ?? [],
     attempts: json.attempts?.map(parseAttempt) ?? [],
     attempt: json.attempt ?? 0,
@@ -123,8 +145,19 @@ export function parseStatus(json: StatusJson): TaskStatus {
   };
 }
 
-function parseWaiting({ signal, children = false, until, note, question }: Json<Waiting>): Waiting {
-  return { signal, children, until: parseTime(until), note, question };
+function parseWaiting({ signal, children = false, until, note, question, since }: Json<Waiting>): Waiting {
+  return {
+    signal,
+    children,
+    until: parseTime(until),
+    note,
+    question,
+    ...(since && { since: parseTime(since) }),
+  };
+}
+
+function parseWaitsFor({ cause = "", text = "", scope, until, similar }: Json<WaitsFor>): WaitsFor {
+  return { cause, text, scope, until: parseTime(until), similar };
 }
 
 function parseBlocked({ key, holder = "", deadlock = false }: Json<Blocked>): Blocked {

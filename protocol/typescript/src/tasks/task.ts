@@ -17,6 +17,7 @@ import {
   type Erasure,
   type MayErase,
 } from "./deletion.js";
+import { explaining } from "./explanation.js";
 import type { Format } from "./format.js";
 import { inspect, type Inspection } from "./inspection.js";
 import { Name, tokenOf } from "./names.js";
@@ -88,9 +89,11 @@ export class TypedTask<Result, Signal = unknown> {
   /**
    * Waits for the final state, across reconnects and elections, by default without a timeout. Throws
    * `TaskFailedError` or `TaskCanceledError` if there is no result. Ending the wait does not cancel the task.
+   * After a timeout, it takes up to a second to learn why the task does not run, for the error's message.
    */
   async result(options: WaitOptions = {}): Promise<Result> {
-    const ending = await this.#operations.wait(this.#target, limitOf(options));
+    const limit = limitOf(options);
+    const ending = await this.#explaining(limit, this.#operations.wait(this.#target, limit));
     return this.#formats.result.decode(resultOf(this.#target.id, ending));
   }
 
@@ -98,8 +101,8 @@ export class TypedTask<Result, Signal = unknown> {
   async wait(options: UntilOptions = {}): Promise<TaskStatus> {
     const limit = limitOf(options, ["until"]);
     checkChoice("until", options.until, ["signal"]);
-    if (options.until) return this.#operations.waitForSignal(this.#target, limit);
-    await this.#operations.wait(this.#target, limit);
+    if (options.until) return this.#explaining(limit, this.#operations.waitForSignal(this.#target, limit));
+    await this.#explaining(limit, this.#operations.wait(this.#target, limit));
     return this.#persist(limit, () => this.#operations.status(this.#target, limit));
   }
 
@@ -118,7 +121,8 @@ export class TypedTask<Result, Signal = unknown> {
 
   /** Waits as `result` does until the task is suspended for a signal. Undefined if it has ended instead. */
   async question(options: WaitOptions = {}): Promise<Question | undefined> {
-    return awaitQuestion(this.#operations, this.#target, limitOf(options));
+    const limit = limitOf(options);
+    return this.#explaining(limit, awaitQuestion(this.#operations, this.#target, limit));
   }
 
   /**
@@ -247,6 +251,10 @@ export class TypedTask<Result, Signal = unknown> {
       events.interrupt();
     });
     return watch;
+  }
+
+  #explaining<T>(limit: Limit, wait: Promise<T>): Promise<T> {
+    return explaining(this.#operations, this.#target, limit, wait);
   }
 
   #persist<T>(limit: Limit, action: () => Promise<T>): Promise<T> {

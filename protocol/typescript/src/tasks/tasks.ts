@@ -166,7 +166,8 @@ export class Tasks {
 
   /**
    * Starts a worker, and returns once it has joined the queue. The handler returns the result. An exception
-   * fails the attempt, `Retry` also names the delay until the next, and `Reject` fails the task.
+   * fails the attempt, `Retry` also names the delay until the next, and `Reject` fails the task. `Decline`
+   * leaves the job to another worker.
    */
   async work(
     capability: string,

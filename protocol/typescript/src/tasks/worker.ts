@@ -10,6 +10,7 @@ import { type Outcome, resultOfRun } from "../workers/acks.js";
 import { type Assignment, DEFAULT_WAIT, type Delivery } from "../workers/delivery.js";
 import { CONCURRENCY_MAX, Member, type Role, type Worker } from "../workers/member.js";
 import { causeHeader } from "./causes.js";
+import { DeclinedJobs } from "./declined.js";
 import type { Format } from "./format.js";
 import { rejectingIncurable } from "./incurable.js";
 import type { Job } from "./job.js";
@@ -63,6 +64,7 @@ export async function startWorker(
   };
   const group = await prepare(options, limit);
   const presence = await Presence.register(connection, report, { name, caps: [capability] }, limit);
+  const declined = new DeclinedJobs();
   const role: Role = {
     connection,
     report,
@@ -74,7 +76,7 @@ export async function startWorker(
     isGroupOutdated: () => requester.isServerOlder !== (duties !== undefined),
     refreshGroup: (rejoining) => prepare({}, rejoining),
     assign: (message) => {
-      const assignment = new TaskAssignment(operations, capability, handling, message);
+      const assignment = new TaskAssignment(operations, capability, handling, message, declined);
       return duties ? Object.assign(assignment, duties.of(assignment.name)) : assignment;
     },
     onLoad: (load) => presence?.setLoad(load),
@@ -95,6 +97,7 @@ export class TaskAssignment implements Assignment {
     readonly capability: string,
     readonly handling: Handling,
     readonly message: Msg,
+    readonly declined?: DeclinedJobs,
   ) {
     this.#headers = new HeaderBlock(message);
     const name = Name.fromToken(this.#headers.get("Task-Id"));
@@ -115,6 +118,10 @@ export class TaskAssignment implements Assignment {
 
   get runToken(): string | undefined {
     return this.#headers.get("Task-Run");
+  }
+
+  noteDecline(): number {
+    return this.declined?.note(this.#headers) ?? 0;
   }
 
   run(delivery: Delivery): Promise<Uint8Array | Outcome> {

@@ -2,7 +2,7 @@
 
 import type { Payload } from "@nats-io/nats-core";
 import { checkOptions, DAY } from "../core/checks.js";
-import { invalid, RateLimited, Reject } from "../core/errors.js";
+import { Decline, invalid, RateLimited, Reject } from "../core/errors.js";
 import { parseTime, toDate } from "../core/headers.js";
 import { concat, Content, toBase64, toBytes } from "../core/payload.js";
 import { ignore } from "../core/time.js";
@@ -25,9 +25,9 @@ export interface FakeJobOptions extends Pick<SubmitOptions, (typeof OPTIONS)[num
   parent?: string | undefined;
 }
 
-/** How one attempt has ended. After `failed` and `paused`, the step can run again. */
+/** How one attempt has ended. After `failed`, `paused` and `declined`, the step can run again. */
 export interface FakeOutcome<Result, State> {
-  type: "completed" | "suspended" | "failed" | "paused" | "rejected" | "canceled";
+  type: "completed" | "suspended" | "failed" | "paused" | "rejected" | "canceled" | "declined";
   result?: Result;
   /** The state of a suspension. */
   state?: State;
@@ -191,6 +191,7 @@ export class FakeJob<Result, State, Signal> {
   }
 
   #fail(error: unknown): FakeOutcome<Result, State> {
+    if (error instanceof Decline) return { type: "declined" };
     if (error instanceof RateLimited) return { type: "paused", error };
     if (error instanceof Reject) this.#end = "rejected";
     else this.#backend.attempt++;

@@ -21,6 +21,12 @@ export const HANDED_BACK: Outcome = {
   headers: new OutgoingHeaders().put("Task-Hand-Back", "true"),
 };
 
+/** Asks for another worker too. A leader older than 0.6.0 only takes the job back. */
+export const DECLINED: Outcome = {
+  ...failure("the worker has declined the job"),
+  headers: new OutgoingHeaders().put("Task-Hand-Back", "true").put("Nats-Task-Decline", "true"),
+};
+
 export interface AckSubject {
   subject: string;
   attempt: number;

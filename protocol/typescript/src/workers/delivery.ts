@@ -9,6 +9,7 @@
 
 import type { Connection, Outgoing } from "../core/connection.js";
 import {
+  Decline,
   describe,
   hasCode,
   hasStatus,
@@ -24,9 +25,10 @@ import {
   RingboltError,
 } from "../core/errors.js";
 import { OutgoingHeaders } from "../core/header-block.js";
-import { after, ATTEMPT_TIME, ignore, type Limit, RETRY_DELAY, within } from "../core/time.js";
+import { after, ATTEMPT_TIME, ignore, type Limit, onAbort, RETRY_DELAY, within } from "../core/time.js";
 import {
   type AckSubject,
+  DECLINED,
   detailedFailure,
   failure,
   HANDED_BACK,
@@ -73,6 +75,8 @@ export interface Assignment {
   /** Precedes the handler, and returns false if the job needs only an acknowledgement. */
   admit?(delivery: Delivery): Promise<boolean>;
   run(delivery: Delivery): Promise<Uint8Array | Outcome | undefined>;
+  /** Returns for how long to hold a job that its handler has declined. */
+  noteDecline?(): number;
   /** Resolves when the job has ended elsewhere. */
   watch?(limit: Limit): Promise<void>;
 }
@@ -231,6 +235,7 @@ export class Delivery {
       if (!this.isCanceled() && !isDeliberate(error)) {
         this.#context.report(`attempt ${this.attempt} of ${assignment.label} failed`, error);
       }
+      if (error instanceof Decline) await this.#awaitBackoff();
       this.#outcome = this.#failure(error);
     }
     return this.#outcome;
@@ -293,6 +298,20 @@ export class Delivery {
     for (const cleanUp of this.#cleanUps.splice(0)) cleanUp();
   }
 
+  /** Waits until this declined job may return to its queue. */
+  async #awaitBackoff(): Promise<void> {
+    const { connection, stopping } = this.#context;
+    // The timeout would use an attempt.
+    const left = this.#arrival + (this.assignment.timeout ?? Infinity) - performance.now();
+    const delay = Math.min(this.latest.noteDecline?.() ?? 0, left / 2);
+    if (delay <= 0 || stopping.aborted) return;
+    await connection
+      .wait("the backoff", within(delay, { signal: this.signal }), ({ resolve }) =>
+        onAbort(stopping, () => resolve(undefined)),
+      )
+      .catch(ignore);
+  }
+
   /** The subject of an outcome has only the number of the attempt, which can repeat. */
   #namingRun(headers: Outgoing["headers"]): Outgoing["headers"] {
     const { runToken } = this.hasWritten ? this.assignment : this.latest;
@@ -345,6 +364,7 @@ export class Delivery {
   #failure(error: unknown): Outcome {
     const { connection, hasTasks, report } = this.#context;
     if (!hasTasks) return failure(error);
+    if (error instanceof Decline) return DECLINED;
     if (error instanceof RateLimited && error.tenantOnly && connection.isOlderThan(5)) {
       // Such a server would ignore the scope, and pause all tenants.
       const cause = needsUpgrade("the option tenantOnly", "0.5.0");

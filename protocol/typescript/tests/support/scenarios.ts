@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { type Job, RateLimited, Reject, Retry, type Suspension } from "ringbolt";
+import { Decline, type Job, RateLimited, Reject, Retry, type Suspension } from "ringbolt";
 import { setting } from "./processes.js";
 import { aborted, eventually, sleep } from "./waiting.js";
 
@@ -211,6 +211,8 @@ export class Script {
         throw new Reject(error);
       case "pause":
         throw new RateLimited(operation.time, { tenantOnly: operation.tenant_only });
+      case "decline":
+        throw new Decline();
       case "hang":
         this.#marks.add("hanging");
         await aborted(job.signal);
