@@ -167,6 +167,9 @@ class Handler(Player):
     async def op_pause(self, time: int, tenant_only: bool = False) -> None:
         raise ringbolt.RateLimited(seconds(time), tenant_only=tenant_only)
 
+    async def op_decline(self) -> None:
+        raise ringbolt.Decline
+
     async def op_suspend(
         self,
         text: str = "",

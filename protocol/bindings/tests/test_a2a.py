@@ -207,6 +207,24 @@ def test_list_is_ordered_by_the_last_update(client: Client, agent: Agent) -> Non
     assert recent["tasks"] == [answered]
 
 
+def test_list_orders_a_question_by_its_own_time(client: Client, agent: Agent) -> None:
+    def handle(job: Job) -> ringbolt.Suspension:
+        if job.data == b"slow":
+            running.set()
+            may_ask.wait(60)
+        return job.suspend(signal="go")
+
+    running, may_ask = threading.Event(), threading.Event()
+    with client.tasks.work("work", handle, concurrency=2):
+        slow = agent.send(message("slow"), wait=False)
+        assert running.wait(60)
+        quick = agent.send(message("quick"))
+        time.sleep(0.002)
+        may_ask.set()
+        client.tasks.get(slow["id"]).question(60)
+    assert [task["id"] for task in agent.call("ListTasks")["tasks"]] == [slow["id"], quick["id"]]
+
+
 def test_card_can_be_cached(agent: Agent) -> None:
     headers = agent.http.get(CARD).headers
     assert "max-age=" in headers["Cache-Control"]

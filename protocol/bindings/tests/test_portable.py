@@ -194,3 +194,23 @@ print(*(task.id for task in inherited.tasks.list_tasks()))
 def test_benchmark_runs() -> None:
     flags = [f"--server={PROGRAM}", "--tasks=20", "--rounds=1"]
     assert "| portable wheel |" in run(sys.executable, ROOT / "benches/portable_worker.py", *flags)
+
+
+def test_own_backoff_doubles_only_while_the_queue_has_none() -> None:
+    from ringbolt._portable.declined import JOBS_MAX, DeclinedJobs
+    from ringbolt._portable.message import Message, header_block
+
+    def note(id: object, more: dict[str, object] | None = None) -> float:
+        return declined.note(Message("a", "", b"", header_block({"Task-Id": id, **(more or {})})))
+
+    declined = DeclinedJobs()
+    assert [note("a") for _ in range(9)] == [0, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5, 5]
+    for other in (
+        {"Nats-Task-Declined": "true"},
+        {"Task-Step": 2},
+        {"Task-Generation": 2},
+    ):
+        assert note("a", other) == 0
+    for number in range(JOBS_MAX):
+        note(number)
+    assert (note(0), note("a")) == (0.1, 0)

@@ -57,6 +57,19 @@ with connect(sys.argv[1]) as bus, bus.tasks.work("parent", parent):
     bus.tasks.call("parent", headers={"Traceparent": f"00-{'a' * 32}-{'b' * 16}-01"})
 """
 
+DECLINE = """
+from ringbolt import Decline
+
+def handle(job):
+    runs.append(job)
+    if len(runs) == 1:
+        raise Decline
+
+runs = []
+with connect(sys.argv[1]) as bus, bus.tasks.work("a", handle, attempts=1):
+    bus.tasks.call("a")
+"""
+
 
 def spans_of(flavor: str, program: str, server: Server) -> list[dict]:
     return json.loads(run(sys.executable, "-c", in_flavor(flavor, SETUP + program + REPORT), server.stable))
@@ -93,3 +106,8 @@ def test_one_trace_covers_a_task_its_steps_and_its_children(server: Server, flav
 def test_given_trace_reaches_a_child_that_another_thread_spawns(server: Server) -> None:
     spans = spans_of("blocking", THREAD, server)
     assert [span["context"]["trace_id"] for span in spans] == ["0x" + "a" * 32] * 3
+
+
+def test_declined_run_is_no_error(server: Server) -> None:
+    spans = spans_of("blocking", DECLINE, server)
+    assert [(span["status"]["status_code"], span["events"]) for span in spans] == [("UNSET", [])] * 3

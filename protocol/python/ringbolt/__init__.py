@@ -35,6 +35,7 @@ from .errors import (
     ClosedError,
     CodecError,
     ConnectError,
+    Decline,
     DisconnectedError,
     Error,
     InvalidError,
@@ -72,6 +73,7 @@ from .types import (
     Suspension,
     TaskStatus,
     TaskUpdate,
+    WaitsFor,
 )
 
 __all__ = [
@@ -85,6 +87,7 @@ __all__ = [
     "CodecError",
     "ConnectError",
     "Consumer",
+    "Decline",
     "DisconnectedError",
     "Download",
     "Entry",
@@ -138,6 +141,7 @@ __all__ = [
     "UncertainError",
     "UnsupportedError",
     "Upload",
+    "WaitsFor",
     "Worker",
     "WrongRevisionError",
     "connect",

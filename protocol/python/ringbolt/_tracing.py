@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from .errors import Decline
 from .types import Headers
 
 if TYPE_CHECKING:
@@ -56,13 +57,20 @@ def run_span(capability: str, id: str, step: int, attempt: int, headers: Headers
     attributes = _attributes("run", "process", capability)
     attributes.update({TASK_ID: id, "ringbolt.task.step": step, "ringbolt.task.attempt": attempt})
     token = context.attach(propagate.extract(_carrier(headers)))
+    declined = None
     try:
         with trace.get_tracer("ringbolt").start_as_current_span(
             f"run {capability}", kind=trace.SpanKind.CONSUMER, attributes=attributes
         ):
-            yield
+            try:
+                yield
+            except Decline as error:
+                # The span must not record it as an error.
+                declined = error
     finally:
         context.detach(token)
+    if declined:
+        raise declined
 
 
 def _attributes(operation: str, operation_type: str, capability: str) -> dict[str, str | int]:

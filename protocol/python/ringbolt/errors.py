@@ -163,6 +163,13 @@ class RateLimited(Error):
         return str(self.args[1])
 
 
+class Decline(Error):
+    """A handler raises this to leave its job to another worker, such as one with a newer handler.
+
+    It uses up no attempt, and is no error of the task. A job that every worker declines waits with a backoff.
+    """
+
+
 class CodecError(Error, ValueError):
     """A typed message, an envelope, a transfer or a task's JSON breaks its format."""
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import UTC, datetime
 from os import PathLike
 from typing import Any, ClassVar, Literal, NotRequired, Protocol, Required, Self, TypedDict
 
@@ -566,6 +566,27 @@ class Waiting:
     note: str | None
     question: str | None = None
     """The token for Task.answer(), if the task waits for a signal."""
+    since: float | None = field(default=None, compare=False)
+    """When the wait began. Servers before 0.6.0 do not say."""
+
+
+@dataclass(frozen=True, slots=True)
+class WaitsFor:
+    """Why a task does not run. str() gives its `text` and its end."""
+
+    cause: str
+    """Such as "no_worker", "no_slot", "pause", "rate", "key", "backoff", "declined" or "question"."""
+    text: str
+    scope: Literal["capability", "tenant"] | None = None
+    """Whose pause or limit it is."""
+    until: float | None = None
+    similar: str | None = None
+    """For "no_worker", the nearest capability that has a worker. Only a read without a capability gets it."""
+
+    def __str__(self) -> str:
+        if self.until is None:
+            return self.text
+        return f"{self.text}, until {datetime.fromtimestamp(self.until, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -638,6 +659,8 @@ class TaskStatus:
     blocked: Blocked | None = None
     deleted: bool = False
     """Marks a deleted child in Job.children(). Only its `state` is left."""
+    waits_for: WaitsFor | None = field(default=None, compare=False)
+    """Why the task does not run. Servers before 0.6.0 do not say."""
 
     def json(self) -> Any:
         """Parses the result. Raises TaskFailedError or TaskCanceledError if the task ended without one."""
@@ -689,6 +712,11 @@ class TakenSignal:
     number: int
     step: int
     data: bytes | None
+    question: str | None = field(default=None, compare=False)
+    """The note of the suspension that has taken it. Servers before 0.6.0 have no question, time or user."""
+    time: float | None = field(default=None, compare=False)
+    user: str | None = field(default=None, compare=False)
+    """Who has sent it."""
 
     def json(self) -> Any:
         return decode("signal", self.data)

@@ -56,6 +56,8 @@ pub fn exception<'py>(py: Python<'py>, error: &Error) -> PyResult<Bound<'py, PyA
         }
         Error::StaleAnswer(_) => return errors.call_method1("StaleAnswerError", (text, 412)),
         Error::Refused { code, .. } => {
+            // The Rust client's advice names the flag of the command.
+            let text = text.replace("with --capability", "with capability=");
             return errors.call_method1("RefusedError", (text, format!("{code:?}")));
         }
         Error::SlowConsumer { dropped } => return errors.call_method1("SlowConsumerError", (text, dropped)),

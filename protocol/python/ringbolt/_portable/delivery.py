@@ -17,7 +17,8 @@ from urllib.parse import quote
 from .._fields import Fields, one_line, parse_millis
 from ..errors import Error, InvalidError, NoRespondersError, NotFoundError, TaskCanceledError
 from .alarms import Alarms
-from .link import ATTEMPT_SECONDS, LOG, Link
+from .declined import DeclinedJobs
+from .link import ATTEMPT_SECONDS, LOG, Link, wait_for
 from .message import Message, header_block, ordinal
 from .requests import GONE, RETRY_SECONDS, Request, ask, checked, has_status, is_transient
 
@@ -45,6 +46,11 @@ class Outcome(NamedTuple):
 # Only frees the slot of a job that the server has stopped.
 STOPPED = Outcome(False, b"-NAK")
 HANDED_BACK = Outcome(False, b"-NAK", header_block({"Task-Hand-Back": "true"}))
+DECLINED = Outcome(
+    False,
+    b"-NAK the worker has declined the job",
+    header_block({"Task-Hand-Back": "true", "Nats-Task-Decline": "true"}),
+)
 
 
 def failure(reason: str, detail: str = "", delay: float | None = None) -> Outcome:
@@ -81,6 +87,7 @@ class Owner(Protocol):
     capability: str
     is_stopping: bool
     extensions: Alarms["Delivery"]
+    declined: DeclinedJobs
 
     def on_canceled(self, delivery: "Delivery") -> None: ...
     def on_stopped(self, delivery: "Delivery", reason: str) -> None: ...
@@ -119,6 +126,7 @@ class Delivery:
         # The job may be with another worker, which a message about it could disturb.
         self._is_lost = False
         self._outcome: Outcome | None = None
+        self._backoff_ended = asyncio.Event()
         self._requests: set[asyncio.Timeout] = set()
         self._extender: asyncio.Task[None] | None = None
         owner.extensions.add(self, min(UNSUBSCRIBED_SECONDS, self._lease / 3))
@@ -187,6 +195,18 @@ class Delivery:
     async def write(self, first: int, chunks: list[bytes]) -> Message:
         self.has_written = True
         return await self.ask_in_run(lambda _: self._write_request(first, chunks))
+
+    async def await_backoff(self) -> None:
+        """Waits until this declined job may return to its queue."""
+        delay = self.owner.declined.note(self._latest)
+        if self.timeout is not None:
+            # The timeout would use an attempt.
+            delay = min(delay, (self._arrival + self.timeout - self.link.loop.time()) / 2)
+        if delay > 0 and not self.owner.is_stopping:
+            await wait_for(self._backoff_ended, delay)
+
+    def end_backoff(self) -> None:
+        self._backoff_ended.set()
 
     async def settle(self, outcome: Outcome) -> None:
         """Sends the outcome until the server confirms it, or the job must have passed to another worker."""
@@ -313,6 +333,7 @@ class Delivery:
     def _cancel(self) -> None:
         if self._outcome is None and not self.canceled.is_set():
             self.canceled.set()
+            self.end_backoff()
             for limit in self._requests:
                 limit.reschedule(0)
             self.owner.on_canceled(self)

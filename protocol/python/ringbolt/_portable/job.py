@@ -13,7 +13,7 @@ from .._requests import Submission
 from ..errors import Error, InvalidError, RefusedError
 from ..types import Payload, Priority, Signal, Suspension, TaskStatus
 from . import records
-from .delivery import HANDED_BACK, RESULT, Delivery, Outcome, failure, rejection
+from .delivery import DECLINED, HANDED_BACK, RESULT, Delivery, Outcome, failure, rejection
 from .message import Message, header_block, ordinal
 from .requests import PRECONDITION_FAILED, Request, has_server_of_0_4, has_status, needs_upgrade, parse
 from .runtime import Operation, operation
@@ -219,6 +219,9 @@ class Job:
         fields = {"Task-Pause": millis(duration, 1), "Task-Pause-Scope": "tenant" if tenant_only else None}
         return self._end(failure(reason)._replace(block=header_block(fields)))
 
+    def decline(self) -> Operation[None]:
+        return self._end(DECLINED)
+
     @operation
     async def hand_back(self) -> None:
         self._delivery.interrupt()
@@ -233,6 +236,8 @@ class Job:
         if outcome.is_success and self._delivery.kept and not self._verdict:
             self._output().begin()
         try:
+            if outcome is DECLINED:
+                await self._delivery.await_backoff()
             if self._writer or self._turns.is_busy():
                 async with self._turns.take():
                     await self._output().flush()
@@ -240,9 +245,7 @@ class Job:
             if outcome.is_success:
                 outcome = failure(f"cannot store the output: {error}")
         except asyncio.CancelledError:
-            self.link.spawn(
-                self._delivery.owner.give_up(self._delivery, failure("the worker was interrupted"))
-            )
+            self.link.spawn(self._delivery.owner.give_up(self._delivery, HANDED_BACK))
             raise
         await self._delivery.owner.finish(self._delivery, self._verdict or outcome)
 

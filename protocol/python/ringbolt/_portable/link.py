@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 from .._fields import check_timeout
+from .._values import HANDLER_STOP_SECONDS
 from ..errors import (
     ClosedError,
     ConnectError,
@@ -59,6 +60,8 @@ class Link:
         self.has_task_answer = False
         # Called after each connect and disconnect, and at the close.
         self.listeners: set[Callable[[], None]] = set()
+        # Awaited before the link closes because its event loop has cancelled all tasks.
+        self.last_duties: set[Callable[[], Awaitable[None]]] = set()
         self._thread: int | None = None
         self._addresses = addresses
         self._discovered: list[Address] = []
@@ -151,8 +154,11 @@ class Link:
                         self._change(session)
                         await session.ended.wait()
                 except asyncio.CancelledError:
-                    self.abort()
-                    await session.dispose()
+                    try:
+                        await self._finish_duties(session)
+                    finally:
+                        self.abort()
+                        await session.dispose()
                     raise
                 await session.dispose()
                 self._discover(session)
@@ -160,6 +166,15 @@ class Link:
             self._failure = error
         finally:
             self.abort()
+
+    async def _finish_duties(self, session: Session) -> None:
+        if self.is_closed or not self.last_duties:
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(HANDLER_STOP_SECONDS):
+                await session.resume_reading()
+                for duty in list(self.last_duties):
+                    await duty()
 
     async def _dial(self) -> Session:
         options = self.options

@@ -16,6 +16,7 @@ from ..types import (
     TaskStatus,
     TenantLimits,
     Waiting,
+    WaitsFor,
 )
 
 Document = dict[str, Any]
@@ -47,6 +48,7 @@ def status(task: Document) -> TaskStatus:
         signals=tuple(task.get("signals", ())),
         blocked=None if task.get("blocked") is None else _blocked(task["blocked"]),
         deleted=task.get("deleted", False),
+        waits_for=None if task.get("waits_for") is None else _waits_for(task["waits_for"]),
     )
 
 
@@ -102,7 +104,20 @@ def _blocked(cause: Document) -> Blocked:
 
 
 def _taken_signal(signal: Document) -> TakenSignal:
-    return TakenSignal(signal["name"], signal["number"], signal["step"], _bytes(signal.get("data")))
+    return TakenSignal(
+        name=signal["name"],
+        number=signal["number"],
+        step=signal["step"],
+        data=_bytes(signal.get("data")),
+        question=signal.get("question"),
+        time=parse_time(signal.get("time")),
+        user=signal.get("user"),
+    )
+
+
+def _waits_for(answer: Document) -> WaitsFor:
+    until = parse_time(answer.get("until"))
+    return WaitsFor(answer["cause"], answer["text"], answer.get("scope"), until, answer.get("similar"))
 
 
 def _pause(pause: Document) -> Pause:
@@ -134,6 +149,7 @@ def _waiting(condition: Document) -> Waiting:
         until=parse_time(condition.get("until")),
         note=condition.get("note"),
         question=condition.get("question"),
+        since=parse_time(condition.get("since")),
     )
 
 

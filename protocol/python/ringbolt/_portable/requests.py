@@ -68,6 +68,19 @@ class Request:
         self.data = data
         self.wait = wait or 0
         self.is_write = verb not in READS
+        self._lacks_capability = capability is None
+
+    def name_in(self, refusal: RefusedError) -> RefusedError:
+        """Adds the subject, and the remedy if the request could have named a capability."""
+        text = str(refusal).removeprefix("refused: ")
+        if not text.startswith("this user may not "):
+            text = f"{self.subject}: {text}"
+        elif not text.endswith(self.subject):
+            # The right that is missing is that for the inbox.
+            return refusal
+        if self._lacks_capability:
+            text += "; if the user's rights are for one capability, name it, as with capability="
+        return RefusedError(f"refused: {text}", refusal.code)
 
 
 def has_status(error: Exception, *codes: int) -> bool:
@@ -172,6 +185,8 @@ async def ask(link: Link, request: Request, *, is_patient: bool = False) -> Mess
                     raise UncertainError(
                         f"one attempt got no answer, and the next failed: {error}"
                     ) from error
+                if isinstance(error, RefusedError):
+                    raise request.name_in(error) from None
                 raise
             failure = error
         if isinstance(failure, NoRespondersError):

@@ -120,6 +120,12 @@ class Session(nats.aio.client.Client):
         while self._pings:
             self._settle_ping(_lost())
 
+    async def resume_reading(self) -> None:
+        """Replaces the reading task of nats-py, if that has been cancelled."""
+        if (reading := self._reading_task) and (reading.done() or reading.cancelling()):
+            await asyncio.wait([reading])
+            self._reading_task = self._loop.create_task(self._read_loop())
+
     async def dispose(self) -> None:
         self.end()
         if self.socket:
@@ -199,9 +205,9 @@ class Session(nats.aio.client.Client):
         if not (pong := self._pings.popleft()).done():
             pong.set_result(error)
 
-    def _fail_requests(self, error: Error, denied: str | None = None) -> None:
-        for subject, reply in self._requests.values():
-            if denied in (None, subject.lower()) and not reply.done():
+    def _fail_requests(self, error: Error) -> None:
+        for _, reply in self._requests.values():
+            if not reply.done():
                 reply.set_exception(error)
 
     def _on_reply(self, message: Message) -> None:
@@ -254,18 +260,28 @@ class Session(nats.aio.client.Client):
         self._error_since_pong = None
 
     async def _process_err(self, err_msg: str) -> None:
-        violation = VIOLATION.search(err_msg)
-        error = RefusedError("refused: " + err_msg.strip("'"), "NotPermitted" if violation else "")
-        self._error_since_pong = error
-        if violation and violation[1] == "subscription":
+        if not (violation := VIOLATION.search(err_msg)):
+            self._error_since_pong = RefusedError("refused: " + err_msg.strip("'"))
+            return
+        action = "subscribe" if violation[1] == "subscription" else "publish"
+        self._error_since_pong = _denial(action, violation[2])
+        if action == "subscribe":
             for receiver in list(self._receivers.values()):
                 if receiver.pattern.lower() == violation[2]:
+                    self._error_since_pong = error = _denial(action, receiver.pattern)
                     receiver.fail(error)
-        elif violation:
-            self._fail_requests(error, violation[2])
+        else:
+            for subject, reply in self._requests.values():
+                if subject.lower() == violation[2] and not reply.done():
+                    reply.set_exception(_denial(action, subject))
 
     async def _process_op_err(self, e: Exception) -> None:
         self.end()
+
+
+def _denial(action: str, subject: str) -> RefusedError:
+    """In the words of the native protocol."""
+    return RefusedError(f"refused: this user may not {action} to {subject}", "NotPermitted")
 
 
 def _lost() -> Error:

@@ -16,6 +16,7 @@ from .._requests import Deletion, Submission
 from ..errors import (
     Error,
     InvalidError,
+    RefusedError,
     StaleAnswerError,
     TaskCanceledError,
     TaskFailedError,
@@ -34,6 +35,7 @@ from ..types import (
     Question,
     TaskState,
     TaskStatus,
+    WaitsFor,
 )
 from . import records
 from .deletion import delete
@@ -66,6 +68,8 @@ CURSOR = re.compile(r"(?P<position>[^~]*)(~(?P<partial>([0-9a-f]{2}){1,3}))?")
 NO_GENERATION = 2**32 - 1
 # A slow watcher loses the oldest.
 UPDATES_MAX = 4096
+# A caller whose time is up should not wait much longer for the reason.
+EXPLAIN_SECONDS = 1
 
 
 def submission(
@@ -98,6 +102,8 @@ class Task:
         self._scope = capability
         self._capability = capability
         self._existing_state: str | None = None
+        # A read without the capability was refused, which the server logs each time.
+        self._needs_scope = False
 
     def id(self) -> str:
         return self._id
@@ -130,6 +136,19 @@ class Task:
                 return result
 
     status = operation(read_status)
+
+    @operation
+    async def waits_for(self) -> WaitsFor | None:
+        deadline = self.link.loop.time() + EXPLAIN_SECONDS
+        found = (await within(EXPLAIN_SECONDS, self.read_status())).waits_for
+        if found and found.cause == "no_worker" and self._scope and not self._needs_scope:
+            # The server names a similar capability only to a request without one.
+            try:
+                unscoped = Task(self.link, self._id, None).read_status()
+                return (await within(deadline - self.link.loop.time(), unscoped)).waits_for or found
+            except Error as error:
+                self._needs_scope = isinstance(error, RefusedError)
+        return found
 
     @operation
     async def result(self, timeout: float | None) -> bytes:

@@ -47,9 +47,12 @@ class Tasks:
                     may_wait = False
         return result
 
+    def task(self, id: str, capability: str | None) -> Task:
+        return Task(self.link, check_text("id", id), capability)
+
     @operation
     async def get(self, id: str, capability: str | None) -> Task:
-        task = Task(self.link, check_text("id", id), capability)
+        task = self.task(id, capability)
         await task.read_status()
         return task
 

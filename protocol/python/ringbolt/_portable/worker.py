@@ -12,6 +12,7 @@ from functools import partial
 from .._fields import check_capability, check_text, count, encode
 from ..errors import Error, InvalidError, NoRespondersError, ProtocolError, RefusedError
 from .alarms import Alarms
+from .declined import DeclinedJobs
 from .delivery import ACK_PREFIX, HANDED_BACK, STOPPED, Delivery, Outcome, failure, rejection
 from .job import Job
 from .link import ATTEMPT_SECONDS, Link, Subscription, within
@@ -31,6 +32,7 @@ class Worker:
         self.capability = check_capability(capability)
         self.is_stopping = False
         self.extensions = Alarms(link.loop, Delivery.start_extending)
+        self.declined = DeclinedJobs()
         count("concurrency", concurrency, 1, CONCURRENCY_MAX)
         if len(check_text("worker name", name).encode()) > NAME_BYTES_MAX:
             raise InvalidError(f"worker name {name!r} must have at most {NAME_BYTES_MAX} bytes")
@@ -64,6 +66,7 @@ class Worker:
                 delivery.dispose()
             raise
         self.link.listeners.add(self._on_link_change)
+        self.link.last_duties.add(self._await_end)
 
     @operation
     async def next(self) -> Job | None:
@@ -71,6 +74,7 @@ class Worker:
         while not self._ready:
             if (self._is_drained and not self._all) or self.link.is_closed:
                 self.link.listeners.discard(self._on_link_change)
+                self.link.last_duties.discard(self._await_end)
                 if self._failure:
                     raise self._failure
                 if not self.is_stopping:
@@ -90,19 +94,22 @@ class Worker:
         self._running.discard(delivery)
         self._release_key(delivery)
         self._schedule()
+        is_over = True
         try:
             await delivery.settle(outcome)
+        except asyncio.CancelledError:
+            # The loop has cancelled all tasks. The link stays open for a result, which is safe to repeat.
+            if outcome.is_success and not delivery.canceled.is_set() and not self.link.is_closed:
+                is_over = False
+                self.link.spawn(self.give_up(delivery, outcome))
+            raise
         except RefusedError as error:
             # Without a permission, the worker would use up the attempts of every job.
             self._fail(error)
             raise
         finally:
-            delivery.dispose()
-            self._all.discard(delivery)
-            self._release_id(delivery)
-            if self._waiting or self.is_stopping:
-                self._schedule()
-                self._changed.set()
+            if is_over:
+                self._forget(delivery)
 
     async def give_up(self, delivery: Delivery, outcome: Outcome) -> None:
         """Like finish(), for a failure that no handler waits for. If it is lost, the lease runs out."""
@@ -121,6 +128,11 @@ class Worker:
         if reason != "ended":
             self._release_key(delivery)
         self._schedule()
+
+    async def _await_end(self) -> None:
+        while self.link.session and (self._all or not self._is_drained):
+            self._changed.clear()
+            await self._changed.wait()
 
     def _receive(self, message: Message) -> None:
         if message.reply is None and "Task-Stop" in message.headers:
@@ -173,6 +185,9 @@ class Worker:
             await job.resume()
         except Error as error:
             await self.give_up(delivery, failure(f"cannot resume the task: {error}"))
+        except asyncio.CancelledError:
+            self._hand_back(delivery)
+            raise
         else:
             self._offer(delivery, job)
 
@@ -186,6 +201,14 @@ class Worker:
     def _hand_back(self, unstarted: Delivery) -> None:
         unstarted.interrupt()
         self.link.spawn(self.give_up(unstarted, HANDED_BACK))
+
+    def _forget(self, delivery: Delivery) -> None:
+        delivery.dispose()
+        self._all.discard(delivery)
+        self._release_id(delivery)
+        if self._waiting or self.is_stopping:
+            self._schedule()
+            self._changed.set()
 
     def _release_id(self, delivery: Delivery) -> None:
         if self._ids.get(delivery.token) is delivery:
@@ -208,6 +231,8 @@ class Worker:
         if not self.is_stopping:
             self.is_stopping = True
             self.link.spawn(self._leave())
+            for delivery in self._all:
+                delivery.end_backoff()
 
     def _stop_within(self, timeout: float) -> None:
         self._stop()
@@ -229,8 +254,10 @@ class Worker:
             delivery.interrupt()
 
     async def _leave(self) -> None:
-        await self._jobs.drain()
-        with suppress(Error):
-            await within(ATTEMPT_SECONDS, self._presence.leave())
-        self._is_drained = True
-        self._changed.set()
+        try:
+            await self._jobs.drain()
+            with suppress(Error):
+                await within(ATTEMPT_SECONDS, self._presence.leave())
+        finally:
+            self._is_drained = True
+            self._changed.set()

@@ -132,9 +132,10 @@ def state_of(status: TaskStatus) -> proto.TaskState:
 
 
 def millis_of(status: TaskStatus) -> int:
-    """The time of the last update. The status has no time for a suspension, so its attempt's start counts."""
+    """The time of the last update. Before 0.6.0 a suspension has no time, so its attempt's start counts."""
     starts = (attempt.time or 0 for attempt in status.attempts)
-    return round((status.finished or max([status.submitted or 0, *starts])) * 1000)
+    suspended = status.waiting.since if status.waiting else None
+    return round((status.finished or max([status.submitted or 0, suspended or 0, *starts])) * 1000)
 
 
 def status_of(status: TaskStatus) -> proto.TaskStatus:

@@ -1,6 +1,7 @@
 """Connecting and messaging."""
 
 import json
+import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -172,6 +173,8 @@ class Client:
 
     async def _end(self, closing: _native.Operation[object], timeout: float | None = None) -> None:
         try:
+            if is_interrupt(sys.exception()):
+                await self.tasks._hand_back_jobs()
             await self._runner.run(closing, timeout)
         except BaseException as error:
             if is_interrupt(error):

@@ -12,6 +12,7 @@ from .._requests import Submission
 from .._values import decode, duration, encode, unix_time
 from ..errors import (
     CodecError,
+    Decline,
     InvalidError,
     RateLimited,
     RejectTask,
@@ -206,6 +207,8 @@ class Job:
             return job.reject(printable(str(error)), stack(error), children)
         if isinstance(error, RetryTask):
             return job.fail(printable(str(error)), stack(error), error.delay, children)
+        if isinstance(error, Decline):
+            return job.decline()
         if isinstance(error, RateLimited):
             return job.pause(printable(str(error)), error.duration, bool(error.tenant_only))
         if not (isinstance(error, TaskCanceledError) and job.is_canceled()):

@@ -277,6 +277,10 @@ class Activity:
     def is_done(self) -> bool:
         return self._task.done()
 
+    @property
+    def is_cancelled(self) -> bool:
+        return self._task.cancelling() > 0
+
     async def join(self, timeout: float | None = None) -> None:
         """Cancelling the wait leaves the function running."""
         await asyncio.wait([self._task], timeout=timeout)

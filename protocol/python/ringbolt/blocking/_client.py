@@ -2,6 +2,7 @@
 """Connecting and messaging."""
 
 import json
+import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -173,6 +174,8 @@ class Client:
 
     def _end(self, closing: _native.Operation[object], timeout: float | None = None) -> None:
         try:
+            if is_interrupt(sys.exception()):
+                self.tasks._hand_back_jobs()
             self._runner.run(closing, timeout)
         except BaseException as error:
             if is_interrupt(error):

@@ -87,6 +87,10 @@ class Activity:
     def is_done(self) -> bool:
         return self._done.is_set()
 
+    @property
+    def is_cancelled(self) -> bool:
+        return False
+
     def join(self, timeout: float | None = None) -> None:
         self._done.wait(timeout)
 

@@ -2,12 +2,13 @@
 """A stored task, as its submitter and its viewers see it."""
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Any, TypeVar
 
 from .. import _native, _tracing
 from .._requests import Deletion, Submission
 from .._values import decode, encode, lifetime
-from ..errors import ApiError, TaskCanceledError, TaskFailedError
+from ..errors import ApiError, Error, TaskCanceledError, TaskFailedError, TimedOutError
 from ..types import (
     Deleted,
     Headers,
@@ -48,9 +49,15 @@ class Task:
         return self._runner.run(self._task.inspect())
 
     def result(self, timeout: float | None = None) -> bytes:
-        """Waits for the final state. Raises TaskFailedError or TaskCanceledError if it has no result."""
+        """Waits for the final state. Raises TaskFailedError or TaskCanceledError if it has no result.
+
+        After the `timeout`, it takes up to a second to learn why the task does not run, for TimedOutError.
+        """
         try:
             return self._runner.run(self._task.result(timeout))
+        except TimedOutError as error:
+            self._explain(error, timeout)
+            raise
         except (TaskFailedError, TaskCanceledError) as error:
             error._tasks = (self.id,)
             raise
@@ -61,11 +68,11 @@ class Task:
 
     def wait_for_signal(self, timeout: float | None = None) -> TaskStatus:
         """Waits until the task is suspended for a signal, which `waiting` then names, or has ended."""
-        return self._runner.run(self._task.wait_for_signal(), timeout)
+        return self._wait(self._task.wait_for_signal(), timeout)
 
     def question(self, timeout: float | None = None) -> Question | None:
         """Waits until the task is suspended for a signal. Returns None if it has ended."""
-        return self._runner.run(self._task.question(), timeout)
+        return self._wait(self._task.question(), timeout)
 
     def answer(self, question: Question | str, data: Value = None, *, id: str | None = None) -> TaskStatus:
         """Sends the signal that a question waits for. Unlike signal(), it never reaches a later question.
@@ -122,6 +129,20 @@ class Task:
         minutes. The number's `unreachable` names the nodes that are down. They erase when they return.
         """
         return self._runner.run(self._task.delete(Deletion(cancel, timeout, erase).checked()))
+
+    def _wait(self, operation: _native.Operation[T], timeout: float | None) -> T:
+        try:
+            return self._runner.run(operation, timeout)
+        except TimedOutError as error:
+            self._explain(error, timeout)
+            raise
+
+    def _explain(self, error: TimedOutError, timeout: float | None) -> None:
+        """Adds why the task does not run. A timeout of 0 is a poll, which must stay cheap."""
+        if timeout and self._runner.connection.client.is_connected():
+            with suppress(Error):
+                if cause := self._runner.run(self._task.waits_for()):
+                    error.args = (f"{error}: task {self.id!r} is not running: {cause}",)
 
 
 def submit_traced(

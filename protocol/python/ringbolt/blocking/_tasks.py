@@ -1,14 +1,17 @@
 # Generated from aio/_tasks.py by unasync.py. Do not edit.
 """Submits, lists, limits and schedules tasks, and starts workers."""
 
+import secrets
+import time
 from datetime import datetime
 from functools import partial
 from typing import Any, Literal, Unpack
+from weakref import WeakSet
 
 from .. import _native
 from .._requests import Deletion, Filter, Limits, Recurrence, Submission
-from .._values import decode, duration, encode, flag
-from ..errors import InvalidError
+from .._values import HANDLER_STOP_SECONDS, decode, duration, encode, flag
+from ..errors import InvalidError, TimedOutError
 from ..types import (
     Deleted,
     Headers,
@@ -35,6 +38,7 @@ class Tasks:
     def __init__(self, runner: Runner, tasks: _native.Tasks) -> None:
         self._runner = runner
         self._tasks = tasks
+        self._workers: WeakSet[Worker] = WeakSet()
 
     def submit(
         self,
@@ -69,9 +73,20 @@ class Tasks:
         timeout: float | None = None,
         **options: Unpack[SubmitOptions],
     ) -> bytes:
-        """Submits a task and waits for its result, with one request. `timeout` ends only the waiting."""
+        """Submits a task and waits for its result, with one request.
+
+        `timeout` ends only the waiting, and its error says why the task does not run, as for Task.result().
+        """
         send = partial(self._tasks.call, capability, encode(data))
-        return submit_traced(self._runner, capability, Submission(**options), send, timeout=timeout)
+        if timeout and options.get("id") is None:
+            options["id"] = secrets.token_hex(12)
+        submission = Submission(**options)
+        try:
+            return submit_traced(self._runner, capability, submission, send, timeout=timeout)
+        except TimedOutError as error:
+            if submission.id is not None:
+                Task(self._runner, self._tasks.task(submission.id, capability))._explain(error, timeout)
+            raise
 
     def call_json(
         self,
@@ -220,7 +235,9 @@ class Tasks:
             duration("backoff", seconds)
         queue = (attempts, duration("wait", wait), backoff, duration("attempt_timeout", attempt_timeout))
         worker = self._runner.run(self._tasks.worker(capability, name, concurrency, queue))
-        return Worker(self._runner, worker, handler, interrupt)
+        started = Worker(self._runner, worker, handler, interrupt)
+        self._workers.add(started)
+        return started
 
     def setup(self, *, replicas: int | None = None, max_age: float | None = None) -> None:
         """Chooses on how many nodes the account's tasks are stored, and how long results are kept."""
@@ -231,3 +248,13 @@ class Tasks:
     ) -> None:
         """Like setup(), for the output of the account's tasks."""
         self._runner.run(self._tasks.setup_output(replicas, max_age, max_bytes))
+
+    def _hand_back_jobs(self) -> None:
+        """Stops the handlers for a client that closes after an interrupt, which would fail their attempts."""
+        # A thread cannot be interrupted.
+        workers = [] if self._runner.has_thread else list(self._workers)
+        for worker in workers:
+            worker._cancel_handlers()
+        deadline = time.monotonic() + HANDLER_STOP_SECONDS
+        for worker in workers:
+            worker._join_while_connected(deadline)

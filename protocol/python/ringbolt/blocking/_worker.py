@@ -1,6 +1,10 @@
 # Generated from aio/_worker.py by unasync.py. Do not edit.
 """Workers, which run a handler for each job."""
 
+import math
+import sys
+import time
+from contextlib import suppress
 from functools import partial
 from typing import Self
 
@@ -16,6 +20,8 @@ from ._runner import Activity, Handler, Interrupts, Runner, call_handler
 CHECK_SECONDS = 0.1
 # How long after its timeout a handler may still return by itself.
 GRACE_SECONDS = 1
+# With this timeout, a worker that stops hands back only the jobs that have not started.
+DAY_SECONDS = 86_400
 
 
 class Worker:
@@ -30,6 +36,8 @@ class Worker:
         self._interrupt = interrupt
         self._interrupts = Interrupts()
         self._failure: Error | None = None
+        # A task that is cancelled before its first turn runs none of its code.
+        self._unstarted: set[_native.Job] = set()
         self._activity = Activity(self._serve)
 
     def wait(self) -> None:
@@ -62,29 +70,60 @@ class Worker:
             self.close()
             return
         self._worker.stop()
-        # Without a connection, the server gives the running jobs to other workers.
-        while not self._activity.is_done and self._runner.connection.client.is_connected():
+        self._join_while_connected(math.inf)
+
+    def _join_while_connected(self, deadline: float) -> None:
+        """Without a connection, the server gives the running jobs to other workers."""
+        client = self._runner.connection.client
+        while not self._activity.is_done and client.is_connected() and time.monotonic() < deadline:
             self._activity.join(CHECK_SECONDS)
+
+    def _cancel_handlers(self) -> None:
+        # A second cancellation would cut their cleanup short.
+        if not self._activity.is_done and not self._activity.is_cancelled:
+            self._worker.stop_within(DAY_SECONDS)
+            self._interrupts.send()
 
     def _serve(self) -> None:
         running: list[Activity] = []
+        try:
+            self._take_jobs(running)
+            for activity in running:
+                activity.join()
+        finally:
+            if is_interrupt(sys.exception()):
+                self._wind_up(running)
+
+    def _wind_up(self, running: list[Activity]) -> None:
+        """The end of asyncio.run() cancels all tasks, and runs the loop only until they have ended."""
+        run, connection = self._runner.run, self._runner.connection
+        self._worker.stop_within(DAY_SECONDS)
+        for activity in running:
+            activity.join()
+        with suppress(Error):
+            while self._unstarted:
+                run(self._unstarted.pop().hand_back(), connection.grace)
+            while job := run(self._worker.next(), connection.grace):
+                run(job.hand_back(), connection.grace)
+
+    def _take_jobs(self, running: list[Activity]) -> None:
         kept = 0
         try:
             while job := self._runner.run(self._worker.next()):
                 # Pruning only a list that has doubled keeps the cost per job constant.
                 if len(running) > 2 * kept:
-                    running = [activity for activity in running if not activity.is_done]
+                    running[:] = [activity for activity in running if not activity.is_done]
                     kept = len(running)
+                self._unstarted.add(job)
                 running.append(Activity(partial(self._handle, job)))
         except Error as error:
             LOG.warning("a worker has ended: %s", error)
             self._failure = error
         finally:
             self._worker.stop()
-        for activity in running:
-            activity.join()
 
     def _handle(self, backend: _native.Job) -> None:
+        self._unstarted.discard(backend)
         job = Job(self._runner, backend)
         timeout = None
         try:
@@ -95,13 +134,23 @@ class Worker:
         except _Interrupted:
             outcome = backend.hand_back()
         except BaseException as error:  # noqa: BLE001
-            outcome = job._fail(error)
+            if self._is_program_ending(error):
+                self._worker.stop_within(DAY_SECONDS)
+                outcome = backend.hand_back()
+            else:
+                outcome = job._fail(error)
             if is_interrupt(error):
                 timeout = self._runner.connection.grace
         try:
             self._runner.run(outcome, timeout)
         except Error as error:
             LOG.warning("the outcome of task %r was not stored: %s", job.id, error)
+
+    def _is_program_ending(self, error: BaseException) -> bool:
+        """A cancellation of the handler alone is its own fault, and would come again with each delivery."""
+        if self._runner.has_thread:
+            return False
+        return isinstance(error, KeyboardInterrupt) or (is_interrupt(error) and self._activity.is_cancelled)
 
     def _call_handler(self, job: Job) -> Value | Suspension:
         if job.timeout is None and not self._interrupt:

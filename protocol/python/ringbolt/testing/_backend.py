@@ -16,7 +16,7 @@ from ._runners import done
 if TYPE_CHECKING:
     from ._task import FakeTask
 
-Outcome = Literal["completed", "suspended", "failed", "rejected", "paused", "canceled"]
+Outcome = Literal["completed", "suspended", "failed", "rejected", "paused", "canceled", "declined"]
 
 
 @dataclass(slots=True)
@@ -30,7 +30,7 @@ class Run:
     result: bytes | None = None
     suspension: Suspension | None = None
     error: BaseException | None = None
-    """What the handler has raised."""
+    """What the handler has raised, unless that is Decline."""
     reason: str | None = None
     """The text of a failure or a pause, as the task's status would have it."""
     writes: list[bytes] = field(default_factory=list)
@@ -194,6 +194,9 @@ class Backend:
 
     def pause(self, reason: str, _duration: float, _tenant_only: bool) -> Future[bool]:
         return done(self._end("paused", reason))
+
+    def decline(self) -> Future[bool]:
+        return done(self._end("declined"))
 
     def _end(self, outcome: Outcome, reason: str | None = None, children: Collection[str] = ()) -> bool:
         """Returns whether this outcome counts."""

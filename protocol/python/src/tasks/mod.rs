@@ -79,6 +79,10 @@ impl Tasks {
         )
     }
 
+    fn task(&self, id: &str, capability: Option<&str>) -> PyResult<Task> {
+        Ok(Task(ProcessLocal::new(self.0.get()?.task(id, capability).map_err(raise)?)))
+    }
+
     fn get(&self, id: String, capability: Text) -> PyResult<Operation> {
         Operation::on(&self.0, |tasks| async move {
             let task = tasks.task(&id, capability.as_deref())?;
@@ -189,6 +193,10 @@ impl Task {
 
     fn status(&self) -> PyResult<Operation> {
         Operation::on(&self.0, |task| async move { task.status().await.map(PyRecord) })
+    }
+
+    fn waits_for(&self) -> PyResult<Operation> {
+        Operation::on(&self.0, |task| async move { Ok(task.waits_for().await?.map(PyRecord)) })
     }
 
     fn result(&self, timeout: Time) -> PyResult<Operation> {

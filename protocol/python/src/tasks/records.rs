@@ -6,7 +6,7 @@ use pyo3::types::{IntoPyDict, PyDict, PyList, PyTuple};
 use ringbolt_client::Error;
 use ringbolt_client::tasks::{
     Attempt, AttemptError, Blocked, Changes, Deleted, Inspection, OutputEvent, Pause, Question, Schedule,
-    Settings, Signal, Status, TakenSignal, TenantLimits, Waiting,
+    Settings, Signal, Status, TakenSignal, TenantLimits, Waiting, WaitsFor,
 };
 use std::time::SystemTime;
 
@@ -60,6 +60,7 @@ impl Record for Status {
         keywords.set_item("signals", PyTuple::new(py, self.signals)?)?;
         keywords.set_item("blocked", self.blocked.map(PyRecord))?;
         keywords.set_item("deleted", self.deleted)?;
+        keywords.set_item("waits_for", self.waits_for.map(PyRecord))?;
         let fields = (
             self.id,
             self.capability,
@@ -93,8 +94,15 @@ impl Record for Attempt {
 
 impl Record for Waiting {
     fn build<'py>(self, types: &Types<'py>) -> PyResult<Bound<'py, PyAny>> {
-        let fields = (self.signal, self.children, unix_seconds(self.until), self.note, self.question);
-        types.call_method1("Waiting", fields)
+        let (until, since) = (unix_seconds(self.until), unix_seconds(self.since));
+        types.call_method1("Waiting", (self.signal, self.children, until, self.note, self.question, since))
+    }
+}
+
+impl Record for WaitsFor {
+    fn build<'py>(self, types: &Types<'py>) -> PyResult<Bound<'py, PyAny>> {
+        let fields = (self.cause, self.text, self.scope, unix_seconds(self.until), self.similar);
+        types.call_method1("WaitsFor", fields)
     }
 }
 
@@ -127,7 +135,9 @@ impl Record for Inspection {
 
 impl Record for TakenSignal {
     fn build<'py>(self, types: &Types<'py>) -> PyResult<Bound<'py, PyAny>> {
-        types.call_method1("TakenSignal", (self.name, self.number, self.step, self.data.map(Vec::from)))
+        let TakenSignal { name, number, step, data, question, time, user, .. } = self;
+        let fields = (name, number, step, data.map(Vec::from), question, unix_seconds(time), user);
+        types.call_method1("TakenSignal", fields)
     }
 }
 

@@ -175,6 +175,10 @@ impl Job {
         Operation::on(&self.0, |job| async move { job.fail(failure).await })
     }
 
+    fn decline(&self) -> PyResult<Operation> {
+        Operation::on(&self.0, |job| async move { job.fail(Failure::decline()).await })
+    }
+
     fn hand_back(&self) -> PyResult<Operation> {
         Operation::on(&self.0, |job| async move { job.hand_back().await })
     }
