@@ -1,6 +1,6 @@
 // Adds why a task does not run to the timeout of a wait for it.
 
-import { describe, hasCode, isDenial, RingboltError } from "../core/errors.js";
+import { describe, hasCode, isDenial } from "../core/errors.js";
 import { type Limit, within } from "../core/time.js";
 import type { Operations, Target } from "./operations.js";
 import type { WaitsFor } from "./status.js";
@@ -14,18 +14,21 @@ const needingCapability = new WeakSet<Target>();
 export async function explaining<T>(
   operations: Operations,
   target: Target,
-  { signal }: Limit,
+  { end, signal }: Limit,
   wait: Promise<T>,
 ): Promise<T> {
+  // A timeout of 0 is a poll, which should cost one request.
+  const isPoll = end !== undefined && end <= performance.now();
   try {
     return await wait;
   } catch (error) {
-    if (!hasCode(error, "timeout") || operations.connection.epoch === undefined) throw error;
+    if (isPoll || !(error instanceof Error) || !hasCode(error, "timeout")) throw error;
+    if (operations.connection.epoch === undefined) throw error;
     const found = await findCause(operations, target, within(PATIENCE, { signal }));
     if (!found) throw error;
     const until = found.until ? `, until ${found.until.toISOString().replace(/\.\d+/, "")}` : "";
     const text = `${describe(error)}: ${target.id.label} is not running: ${found.text}${until}`;
-    throw new RingboltError("timeout", text);
+    throw Object.assign(error, { message: text, stack: error.stack?.replace(error.message, () => text) });
   }
 }
 

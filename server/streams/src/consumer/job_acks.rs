@@ -121,6 +121,15 @@ impl Consumer {
             || delivery.deliveries < self.sent_deliveries(delivery.sequence)
     }
 
+    /// Whether a hand-back is a repeat that would take the job from its next run, which has the same number.
+    fn is_of_earlier_run(&self, sequence: u64, nak: Input<'_>, turn: &Turn<'_>) -> bool {
+        let Some((group, tasks)) = self.dispatch.as_ref().zip(self.tasks()) else { return false };
+        group.members.holder(sequence).is_some_and(|(key, hold)| match Run::of_outcome(nak.headers) {
+            Some(run) if hold.sent_at > 0 => run.time != hold.sent_at,
+            _ => tasks.recalled.contains(sequence) && !group.members.is_client(key, nak.client, turn),
+        })
+    }
+
     /// Returns whether the member gets a confirmation as soon as the progress is logged.
     fn acknowledge_job(
         &mut self,
@@ -179,6 +188,7 @@ impl Consumer {
             Some((AckKind::Nak(_), _)) if has_valid_pause.unwrap_or_else(|| is_task && hands_back(input)) => {
                 let is_declined = headers::find(input.headers, DECLINE) == Some(b"true");
                 match is_declined || has_valid_pause.is_some() {
+                    _ if self.is_of_earlier_run(sequence, input, turn) => {}
                     true => self.take_refused(sequence, has_valid_pause.is_none(), turn),
                     false => self.recall(sequence),
                 }

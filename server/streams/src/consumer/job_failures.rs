@@ -108,9 +108,9 @@ impl Consumer {
         }
         let is_running =
             is_unexplained && self.explain_attempt(sequence, failure == Failure::MemberGone, turn);
+        self.forget_refusals(sequence);
         let group = self.group();
         group.orphans.remove(sequence);
-        group.tasks.iter_mut().for_each(|tasks| tasks.refusals.forget(sequence));
         let holder = match is_running {
             true => group.members.stop(sequence, "timeout", origin.account, turn),
             false => group.members.release(sequence),

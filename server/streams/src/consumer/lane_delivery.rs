@@ -420,6 +420,7 @@ impl Consumer {
             serial: group.serial,
             since: turn.clock.now,
             stored_at: Some(job.time),
+            sent_at: turn.clock.unix,
             may_want_outcome,
         };
         group.members.assign(key, sequence, hold);

@@ -50,6 +50,8 @@ pub struct Hold {
     pub since: u64,
     /// The job's timestamp, unless an earlier leader made the delivery.
     pub stored_at: Option<u64>,
+    /// The Unix time of the delivery, which tells apart the runs of one attempt, or 0 if it is unknown.
+    pub sent_at: u64,
     /// False if the job is known to have no result subject.
     pub may_want_outcome: bool,
 }
@@ -89,7 +91,7 @@ pub struct Member {
     pub load: Load,
     pub(super) breaker: Breaker,
     is_congested: bool,
-    free_slots: u32,
+    pub(super) free_slots: u32,
 }
 
 impl Member {
@@ -113,8 +115,8 @@ pub struct Members {
     /// The sequence and member of each *stray*: a delivery that a member holds, but that the consumer does
     /// not count as current. An earlier leader has made it without logging it, or the member was given up.
     strays: BTreeSet<(u64, usize)>,
-    /// The member of each entry in [`Member::stopping`].
-    pub(super) stopping: BTreeMap<(u64, u64), usize>,
+    /// The member of each entry in [`Member::stopping`], and the monotonic time of that delivery.
+    pub(super) stopping: BTreeMap<(u64, u64), (usize, u64)>,
     /// The members that have free slots, and the sum of those slots.
     pub(super) available: BTreeSet<usize>,
     pub free_slots: u64,

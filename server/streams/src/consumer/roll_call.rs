@@ -192,6 +192,7 @@ impl Consumer {
                 serial: 0,
                 since: turn.clock.now,
                 stored_at: None,
+                sent_at: 0,
                 may_want_outcome: true,
             };
             if member.is_listed {

@@ -1,6 +1,7 @@
 //! The order of the tasks in one priority lane. Tenants take turns. Each has a *line*, in which its retries
 //! come first. Then the steps of woken tasks alternate with its new tasks, each in the order of their
 //! arrival. So an approved task does not wait behind a backlog, and woken tasks cannot starve new ones.
+//! The jobs that every worker has declined come last, so that they cannot use up a rate.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,6 +11,8 @@ use super::task_lanes::Traits;
 /// One of these is added to the sequence of a job that is no retry, which gives its place in its line.
 const WOKEN: u64 = 1 << 62;
 const FRESH: u64 = 1 << 63;
+/// This is added to that of a retry that goes last.
+const UNWANTED: u64 = WOKEN | FRESH;
 const SEQUENCE: u64 = WOKEN - 1;
 const NO_DEADLINE: u64 = u64::MAX;
 const JOB_BYTES: usize = 48;
@@ -56,10 +59,10 @@ impl Rotation {
         let lowest = self.jobs.first_key_value().filter(|&(&(own, _), _)| own >= tenant);
         let (&(own, place), &deadline) = lowest.or_else(|| self.jobs.range((tenant, 0)..).next())?;
         if own == tenant
-            && place & WOKEN != 0
+            && place & UNWANTED == WOKEN
             && self.owe_fresh.contains(&tenant)
             && let Some((&(_, fresh), &deadline)) =
-                self.jobs.range((tenant, FRESH)..=(tenant, u64::MAX)).next()
+                self.jobs.range((tenant, FRESH)..(tenant, UNWANTED)).next()
         {
             return Some((fresh, deadline));
         }
@@ -74,13 +77,14 @@ impl Rotation {
     }
 
     pub fn insert(&mut self, traits: Traits, sequence: u64, deadline: Option<u64>, is_retry: bool) {
-        let Traits { tenant, is_step, .. } = traits;
+        let Traits { tenant, is_step, is_unwanted, .. } = traits;
         let length = self.lengths.entry(tenant).or_default();
         if *length == 0 {
             self.turns.push_back(tenant);
         }
         let kind = if is_step { WOKEN } else { FRESH };
-        let place = if is_retry { sequence } else { sequence | kind };
+        let retry_kind = if is_unwanted { UNWANTED } else { 0 };
+        let place = sequence | if is_retry { retry_kind } else { kind };
         let is_new = self.jobs.insert((tenant, place), deadline.unwrap_or(NO_DEADLINE)).is_none();
         *length += usize::from(is_new);
         if is_new && is_retry {
@@ -96,10 +100,11 @@ impl Rotation {
             return;
         };
         self.jobs.remove(&(tenant, place));
-        self.retries -= usize::from(place < WOKEN);
-        if has_started && place & WOKEN != 0 {
+        let kind = place & UNWANTED;
+        self.retries -= usize::from(kind == 0 || kind == UNWANTED);
+        if has_started && kind == WOKEN {
             self.owe_fresh.insert(tenant);
-        } else if has_started && place & FRESH != 0 && !self.owe_fresh.is_empty() {
+        } else if has_started && kind == FRESH && !self.owe_fresh.is_empty() {
             self.owe_fresh.remove(&tenant);
         }
         let length = self.lengths.get_mut(&tenant).expect("the tenant had a job");

@@ -31,7 +31,8 @@ pub struct TaskBacklog {
     /// The jobs that a free slot could start now, and the age of the oldest.
     pub startable: u64,
     pub oldest_startable_nanos: u64,
-    /// Counts from the attempt's start, or from when this leader has learned of it.
+    /// Counts from the attempt's start, or from when this leader has learned of it, also for a handler that
+    /// was told to stop.
     pub oldest_running_nanos: u64,
     /// The longest time between the first and the last pause or decline of a job that has yet to run.
     pub handed_back_nanos: u64,
@@ -91,7 +92,10 @@ impl Consumer {
         // Jobs start roughly in the order of their sequences, so a hung one soon is among the first.
         let running = group.members.holders.keys().take(JOBS_MAX);
         findings.examined += running.len();
-        backlog.oldest_running_nanos = running.filter_map(|&sequence| age_of(sequence)).max().unwrap_or(0);
+        let stopping = group.members.stopping.values().take(JOBS_MAX);
+        let ages = stopping.map(|&(_, since)| now.saturating_sub(since));
+        backlog.oldest_running_nanos =
+            running.filter_map(|&sequence| age_of(sequence)).chain(ages).max().unwrap_or(0);
         for (&sequence, refusal) in tasks.refusals.jobs.iter().take(JOBS_MAX) {
             findings.examined += 1;
             if age_of(sequence).is_none_or(|age| age < ACCEPTED_NANOS) {
@@ -116,7 +120,7 @@ impl Consumer {
             self.progress.redeliveries().next(),
             (self.backlog.count() > 0).then(|| self.backlog.next()),
         ]);
-        let (lines, unexamined) = self.examine_lines(&mut census.findings);
+        let (lines, unexamined) = self.examine_lines(census);
         let mut ready = choosy + (steps.len() + retries) as u64 + self.backlog.count() + unexamined;
         for (tenant, (count, head)) in lines {
             let room = match tenant {
@@ -132,7 +136,11 @@ impl Consumer {
             census.limit(ready.min(census.uncounted), tasks.limiter.room_of(WHOLE_QUEUE, group.handlers()));
         census.backlog.startable = census.add(self.lack_of_slot().unwrap_or(Cause::NoSlot), ready);
         census.findings.first_startable = first.filter(|_| census.backlog.startable > 0);
-        census.add(Cause::Key, if self.has_jobs_behind_keys() { census.uncounted } else { 0 });
+        if !tasks.knows_held_keys {
+            census.add(Cause::Queue, census.uncounted);
+        } else if self.has_jobs_behind_keys() {
+            census.add(Cause::Key, census.uncounted);
+        }
     }
 
     fn has_jobs_behind_keys(&self) -> bool {
@@ -140,20 +148,23 @@ impl Consumer {
     }
 
     /// For each tenant, the jobs that no key holds and the first of those. Also the jobs of further tenants.
-    fn examine_lines(&self, findings: &mut Findings) -> (BTreeMap<Tenant, (u64, Option<u64>)>, u64) {
+    fn examine_lines(&self, census: &mut Census) -> (BTreeMap<Tenant, (u64, Option<u64>)>, u64) {
         let mut lines = BTreeMap::<Tenant, (u64, Option<u64>)>::new();
         let mut unexamined = 0;
-        let end = findings.examined + JOBS_MAX;
+        let end = census.findings.examined + JOBS_MAX;
         for rotation in self.lanes().parked.iter().flat_map(|lane| &lane.rotation) {
             unexamined += rotation.count();
             for (tenant, length) in rotation.lines().take(LINES_MAX) {
                 unexamined -= length;
                 let (count, first) = lines.entry(tenant).or_default();
                 *count += length as u64;
-                let most = end.saturating_sub(findings.examined).clamp(1, LINE_JOBS_MAX);
+                let most = end.saturating_sub(census.findings.examined).clamp(1, LINE_JOBS_MAX);
                 for sequence in rotation.line(tenant).take(most) {
-                    findings.examined += 1;
-                    if self.progress.is_in_lanes(sequence) && self.held_key_of(sequence).is_none() {
+                    census.findings.examined += 1;
+                    if self.is_unwanted(sequence) {
+                        census.add(Cause::Declined, 1);
+                        *count -= 1;
+                    } else if self.progress.is_in_lanes(sequence) && self.held_key_of(sequence).is_none() {
                         *first = earliest([*first, Some(sequence)]);
                     } else {
                         *count -= 1;

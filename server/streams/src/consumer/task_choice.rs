@@ -121,8 +121,12 @@ impl Consumer {
             ready!(turn.budget.take(4));
         }
         loop {
-            let must_wait =
-                |&retry: &u64| has_tenants || self.has_start_limits() || self.obstacle(retry, 0).is_some();
+            let must_wait = |&retry: &u64| {
+                has_tenants
+                    || self.has_start_limits()
+                    || self.task_lanes().traits(retry).is_unwanted
+                    || self.obstacle(retry, 0).is_some()
+            };
             let Some(retry) = self.progress.redeliveries().next().filter(must_wait) else {
                 return Poll::Ready(());
             };

@@ -2,7 +2,8 @@
 //!
 //! A declined job is handed back like that of a closing worker, so the log shows a delivery that has reached
 //! nobody, and no leader counts an attempt. The job is then offered to each worker once per *round*. After a
-//! round in which all have declined, it rests for a backoff, which a new worker ends.
+//! round in which all have declined, it rests for a backoff, and then waits behind the other jobs. A new
+//! worker ends both.
 
 use std::task::{Poll, ready};
 
@@ -10,13 +11,14 @@ use super::progress::Next;
 use super::state::Consumer;
 use super::task_refusals::{DECLINERS_MAX, Refusals};
 use crate::base::group_protocol::Presence;
-use crate::base::scheduler::earliest;
 use crate::base::time::SECOND;
 use crate::context::turn::Turn;
 
 const BACKOFF: (u64, u64) = (SECOND, 30 * SECOND);
 /// The interval at which a job looks whether the worker that it waits for is free, or gone.
 const LOOK_NANOS: u64 = 2 * SECOND;
+/// The other declined jobs that one decision looks at.
+const EXAMINED_MAX: usize = 32;
 
 impl Consumer {
     fn refusals(&mut self) -> &mut Refusals {
@@ -34,14 +36,23 @@ impl Consumer {
         self.refusals().note(sequence, turn.clock.now);
         // A job can return to a worker that has declined it, as when the way to the other is congested.
         if let Some(member) = decliner
-            && (!self.refusals().add_decliner(sequence, member, turn.clock.now) || self.is_unwanted(sequence))
+            && (!self.refusals().add_decliner(sequence, member, turn.clock.now)
+                || self.have_all_declined(sequence))
         {
             self.hold_declined(sequence, turn);
         }
     }
 
+    /// Call this when an attempt has failed, and so has run.
+    pub(super) fn forget_refusals(&mut self, sequence: u64) {
+        if let Some(tasks) = self.tasks_mut() {
+            tasks.refusals.forget(sequence);
+            self.task_lanes_mut().set_unwanted(sequence, false);
+        }
+    }
+
     /// Whether every member that takes jobs has declined this one.
-    fn is_unwanted(&self, sequence: u64) -> bool {
+    fn have_all_declined(&self, sequence: u64) -> bool {
         let Some((group, tasks)) = self.dispatch.as_ref().zip(self.tasks()) else { return false };
         let decliners = tasks.refusals.decliners(sequence);
         let mut ready = group.members.all.iter().filter(|(_, member)| member.presence == Presence::Ready);
@@ -50,7 +61,7 @@ impl Consumer {
 
     fn hold_declined(&mut self, sequence: u64, turn: &mut Turn<'_>) {
         turn.budget.charge(self.group().members.all.len() / 8);
-        let is_unwanted = self.is_unwanted(sequence);
+        let is_unwanted = self.have_all_declined(sequence);
         let refusals = self.refusals();
         let due = match refusals.jobs.get_mut(&sequence).filter(|_| is_unwanted) {
             Some(refusal) => {
@@ -73,10 +84,23 @@ impl Consumer {
     /// Call this for a job that is chosen for delivery. Returns whether it waits instead, because each free
     /// worker has declined it.
     pub(super) fn hold_if_declined(&mut self, sequence: u64, turn: &mut Turn<'_>) -> bool {
+        let refusal = self.tasks_mut().and_then(|tasks| tasks.refusals.jobs.get_mut(&sequence));
+        let Some(refusal) = refusal else { return false };
+        // A worker that has joined meanwhile gets the job before the others are asked again.
+        if std::mem::take(&mut refusal.has_rested) && self.have_all_declined(sequence) {
+            self.refusals().begin_round(sequence);
+        }
         let Some((group, tasks)) = self.dispatch.as_ref().zip(self.tasks()) else { return false };
         let decliners = tasks.refusals.decliners(sequence);
-        let is_decliner = |&key: &usize| group.members.all[key].is_among(decliners);
-        let waits = !decliners.is_empty() && group.members.available.iter().all(is_decliner);
+        if decliners.is_empty() {
+            return false;
+        }
+        // The declined jobs that are staged will take slots of the same workers.
+        let is_declined = |&&staged: &&u64| !tasks.refusals.decliners(staged).is_empty();
+        let staged = self.lanes().staged.iter().take(EXAMINED_MAX).filter(is_declined).count();
+        let free = group.members.available.iter().map(|&key| &group.members.all[key]);
+        let willing = free.filter(|member| !member.is_among(decliners)).take(staged + 1);
+        let waits = willing.map(|member| member.free_slots as usize).sum::<usize>() <= staged;
         if waits {
             self.hold_declined(sequence, turn);
         }
@@ -86,8 +110,10 @@ impl Consumer {
     /// Call this when the timer of a job is due. Returns whether that was the timer of a declined job.
     pub(super) fn resume_declined(&mut self, sequence: u64) -> bool {
         let Some(tasks) = self.tasks_mut() else { return false };
-        if tasks.refusals.resting.contains(sequence) {
-            tasks.refusals.begin_round(sequence);
+        let Refusals { jobs, resting, .. } = &mut tasks.refusals;
+        if let Some(refusal) = jobs.get_mut(&sequence).filter(|_| resting.contains(sequence)) {
+            refusal.has_rested = true;
+            self.task_lanes_mut().set_unwanted(sequence, true);
         }
         self.offer_declined(sequence)
     }
@@ -106,7 +132,6 @@ impl Consumer {
 
     /// Gives the slot of a member that has finished a job to one that waits for this member.
     pub(super) fn offer_freed_slot(&mut self, member: u64) {
-        const EXAMINED_MAX: usize = 32;
         let Some(refusals) = self.tasks().map(|tasks| &tasks.refusals).filter(|it| !it.jobs.is_empty())
         else {
             return;
@@ -124,10 +149,14 @@ impl Consumer {
         while let Some(first) = self.tasks().and_then(|tasks| tasks.refusals.offer_from) {
             ready!(turn.budget.take(8));
             let refusals = self.refusals();
-            let next = earliest([refusals.resting.at_least(first), refusals.awaiting_worker.at_least(first)]);
+            let next = refusals.jobs.range(first..).next().map(|(&sequence, _)| sequence);
             refusals.offer_from = next.map(|sequence| sequence + 1);
-            if let Some(sequence) = next {
-                self.offer_declined(sequence);
+            let Some(sequence) = next else { break };
+            let was_last =
+                self.task_lanes().traits(sequence).is_unwanted && self.progress.is_deferred(sequence);
+            self.task_lanes_mut().set_unwanted(sequence, false);
+            if !self.offer_declined(sequence) && was_last {
+                self.progress.queue_redelivery(sequence);
             }
         }
         Poll::Ready(())

@@ -17,6 +17,8 @@ pub struct Traits {
     pub is_step: bool,
     /// The key that its task has kept through a suspension.
     pub held_key: Option<Key>,
+    /// Every worker has declined it, so it is offered again only while no other job of its tenant waits.
+    pub is_unwanted: bool,
 }
 
 /// What waits outside the rotations. It is dropped when the lanes are rebuilt.
@@ -88,6 +90,12 @@ impl TaskLanes {
         self.traits.get(&sequence).copied().unwrap_or_default()
     }
 
+    pub fn set_unwanted(&mut self, sequence: u64, is_unwanted: bool) {
+        if is_unwanted || self.traits.contains_key(&sequence) {
+            self.traits.entry(sequence).or_default().is_unwanted = is_unwanted;
+        }
+    }
+
     pub fn first_job(&self) -> Option<u64> {
         self.traits.keys().next().copied().into_iter().chain(self.extended.at_least(0)).min()
     }
@@ -96,7 +104,7 @@ impl TaskLanes {
     /// its complement, so that they pass the jobs that wait for it.
     pub fn admit(&mut self, sequence: u64, job: &JobHeaders, key: Option<Key>) -> Option<Key> {
         let held_key = key.filter(|_| job.holds_key);
-        let traits = Traits { tenant: job.tenant, is_step: job.is_step, held_key };
+        let traits = Traits { tenant: job.tenant, is_step: job.is_step, held_key, ..self.traits(sequence) };
         if traits != Traits::default() {
             self.traits.insert(sequence, traits);
             self.has_tenants |= job.tenant != NO_TENANT;

@@ -21,6 +21,8 @@ pub struct Refusal {
     /// The rounds in which all members have declined it, and the end of the backoff after the last.
     pub rounds: u32,
     pub rests_until: u64,
+    /// That backoff is over, and no round has begun since.
+    pub has_rested: bool,
 }
 
 #[derive(Debug, Default)]
@@ -31,7 +33,7 @@ pub struct Refusals {
     /// The declined jobs in their backoff, and those that wait for a busy worker that has not declined them.
     pub resting: Sequences,
     pub awaiting_worker: Sequences,
-    /// A worker has joined. The jobs of both sets from this sequence on have yet to be offered to it.
+    /// A worker has joined. The declined jobs from this sequence on have yet to be offered to it.
     pub offer_from: Option<u64>,
 }
 

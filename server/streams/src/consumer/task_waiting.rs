@@ -44,6 +44,8 @@ impl Consumer {
             Some(until(Cause::Pause, tenant_pause == Some(end), end))
         } else if let Some(refusal) = declined {
             Some(until(Cause::Declined, false, unix_of(refusal.rests_until)))
+        } else if self.is_unwanted(sequence) {
+            Some(Cause::Declined.into())
         } else if let Some(end) = backoff.filter(|_| !tasks.postponed.contains(sequence)) {
             Some(until(Cause::Backoff, false, end))
         } else if key.is_some_and(is_behind_key) {
@@ -54,6 +56,13 @@ impl Consumer {
             let awaits_busy_worker = backoff.is_some() || tasks.refusals.awaiting_worker.contains(sequence);
             self.lack_of_slot().or(awaits_busy_worker.then_some(Cause::NoSlot)).map(WaitsFor::from)
         }
+    }
+
+    /// Whether a job waits behind all others, for workers that have declined it before.
+    pub(super) fn is_unwanted(&self, sequence: u64) -> bool {
+        self.task_lanes().traits(sequence).is_unwanted
+            && self.progress.is_deferred(sequence)
+            && self.has_members()
     }
 
     pub fn has_members(&self) -> bool {

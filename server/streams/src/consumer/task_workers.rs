@@ -67,13 +67,13 @@ impl Members {
         self.tell_to_stop(sequence, reason, account, turn);
         let (key, hold) = self.release(sequence)?;
         self.on_stopped(sequence, hold.deliveries);
-        self.stopping.insert((sequence, hold.deliveries), key);
+        self.stopping.insert((sequence, hold.deliveries), (key, hold.since));
         self.change(key, |member| member.stopping.insert((sequence, hold.deliveries), turn.clock.now));
         Some((key, hold))
     }
 
     pub fn on_stopped(&mut self, sequence: u64, deliveries: u64) {
-        if let Some(key) = self.stopping.remove(&(sequence, deliveries)) {
+        if let Some((key, _)) = self.stopping.remove(&(sequence, deliveries)) {
             self.note_change(sequence);
             self.change(key, |member| member.stopping.remove(&(sequence, deliveries)));
         }
@@ -88,7 +88,7 @@ impl Members {
                 hold.since = now;
             }
         }
-        let Some(&key) = self.stopping.get(&(sequence, deliveries)) else { return false };
+        let Some(&(key, _)) = self.stopping.get(&(sequence, deliveries)) else { return false };
         self.all[key].stopping.insert((sequence, deliveries), now);
         true
     }

@@ -19,8 +19,14 @@ pub struct StreamFigures {
     pub unfinished_tasks: u64,
     pub delayed_tasks: u64,
     pub suspended_tasks: u64,
+    /// A leader before version 0.6.0 does not count these.
+    #[doc(hidden)]
+    pub asking_tasks: Option<u64>,
     /// The failures under this leader, by capability.
     pub failed_tasks: BTreeMap<String, u64>,
+    /// Only the stream of schedules has this.
+    #[doc(hidden)]
+    pub stopped_schedules: u64,
 }
 
 impl StreamFigures {
@@ -50,6 +56,8 @@ impl StreamFigures {
             figures.unfinished_tasks += unfinished as u64;
             figures.delayed_tasks += counts.delayed;
             figures.suspended_tasks += counts.suspended;
+            *figures.asking_tasks.get_or_insert(0) += counts.asking;
+            figures.stopped_schedules += counts.stopped_schedules;
             if counts.failed > 0 {
                 figures.failed_tasks.insert(capability.to_owned(), counts.failed);
             }

@@ -4,8 +4,8 @@
 
 use super::configure::{QueueChange, describe};
 use super::regions;
-use super::replay::{TaskRequest, get_request};
-use super::request::{Failure, HeldRequest, answer, status_of};
+use super::replay::get_request;
+use super::request::{Failure, HeldRequest, TaskRequest, answer, status_of};
 use super::setup::{Progress, Setup, has_streams};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::base::task_requests::{creates_queue, split_request};
@@ -301,13 +301,19 @@ impl TaskIntake {
     }
 
     fn end_trial(&mut self, key: QueueKey, answer: &[u8], host: &mut ShardHost<'_, '_>) {
+        // A child's parent may be held for another queue.
+        let senders = &self.queues[&key].senders;
+        let is_behind_others = self.queues_of(key.0).any(|(other, queue)| {
+            *other != key && senders.keys().next().is_some_and(|sender| queue.senders.contains_key(sender))
+        });
+        let may_pass_later = |failure: &Failure| is_behind_others && matches!(failure.status, 404 | 412);
         let queue = self.queues.get_mut(&key).expect("a queue stays while it awaits an answer");
-        if let Some(failure) = Failure::of_trial(answer) {
+        queue.setup = Setup::new(key.0, &key.1, host.turn.now);
+        if let Some(failure) = Failure::of_trial(answer).filter(|failure| !may_pass_later(failure)) {
             let (held, _) = queue.requests.pop_front().expect("the trial has its request");
             queue.bytes -= held.bytes();
             self.bytes -= held.bytes();
             failure.answer(&held.incoming(), host);
-            queue.setup = Setup::new(key.0, &key.1, host.turn.now);
         } else {
             queue.is_needed = true;
         }

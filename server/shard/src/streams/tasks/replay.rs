@@ -1,7 +1,7 @@
 //! Replays the dead letter of a task as a retry. Publishing its job again would not run it, because the task
 //! has ended.
 
-use super::request::status_of;
+use super::request::{TaskRequest, status_of};
 use crate::base::ids::Nanos;
 use crate::streams::dead_letters::part;
 use ringbolt_protocol::headers::{self, DELIVERED, MESSAGE_ID, UNROUTABLE};
@@ -11,9 +11,6 @@ use ringbolt_streams::task_protocol::{
 };
 use ringbolt_streams::without_headers;
 use serde_json::Value;
-
-/// The subject, headers and payload of a task request.
-pub type TaskRequest = (String, Vec<u8>, Vec<u8>);
 
 pub fn get_request(id: &str) -> TaskRequest {
     let mut block = Vec::new();

@@ -1,12 +1,14 @@
 //! A request that the shard holds, and the answers that it gives itself.
 
-use super::replay::TaskRequest;
 use crate::base::task_requests::split_request;
 use crate::streams::host::ShardHost;
 use ringbolt_protocol::{decimal, headers};
 use ringbolt_streams::task_protocol::{TRIAL, refusal};
 use ringbolt_streams::{Address, Asker, Content, Host, Incoming, Outgoing, Response, codes};
 use serde_json::Value;
+
+/// The subject, headers and payload of a task request.
+pub type TaskRequest = (String, Vec<u8>, Vec<u8>);
 
 /// Why a request is refused.
 #[derive(Clone, Debug)]

@@ -4,9 +4,8 @@ use super::survey::{Census, QueueId, Survey};
 use crate::io::admin::nats::jsz;
 use crate::io::admin::shard_queries::{await_reply, request, send_request};
 use crate::io::admin::state::{AdminState, Response};
-use ringbolt_protocol::headers;
 use ringbolt_streams::group_protocol::{GROUP_CONSUMER, GROUP_STREAM};
-use ringbolt_streams::task_protocol::{CURSOR, REQUESTS};
+use ringbolt_streams::task_protocol::SCHEDULE_STREAM;
 use ringbolt_streams::{GroupReport, StreamFigures};
 use serde_json::Value;
 use std::sync::Arc;
@@ -69,9 +68,12 @@ pub async fn led_elsewhere(
 ) -> Result<(Arc<Survey>, Vec<QueueId>), Response> {
     let mut census = Census::default();
     let mut unreported = Vec::new();
-    for account in &jsz::accounts_with_streams(state).await? {
+    let accounts = jsz::accounts_with_streams(state).await?;
+    let schedules = Vec::from_iter(accounts.iter().map(|account| (account.as_str(), SCHEDULE_STREAM)));
+    census.stopped_schedules =
+        figures(state, &schedules).await.iter().flatten().map(|it| it.stopped_schedules).sum();
+    for account in &accounts {
         let id_of = |name: &str| QueueId::new(account.clone(), name.to_owned(), true);
-        census.stopped_schedules += stopped_schedules(state, account).await;
         for (name, report) in groups(state, account, |name| !own.has(&id_of(name))).await? {
             match report {
                 Some(report) => census.add(report.into(), |_| account.clone()),
@@ -80,28 +82,6 @@ pub async fn led_elsewhere(
         }
     }
     Ok((state.queues.record_of_others(census, std::time::Instant::now()), unreported))
-}
-
-/// Counts as far as the leader of the schedules answers.
-async fn stopped_schedules(state: &AdminState, account: &str) -> u64 {
-    let mut count = 0;
-    let mut cursor = String::new();
-    loop {
-        let mut block = Vec::new();
-        headers::with(b"", &[(CURSOR, cursor.as_bytes())], &mut block);
-        let ask =
-            |block: &Vec<u8>| send_request(state, account, format!("{REQUESTS}schedules"), block.clone());
-        let answer = ask_all(&[block], ask).await.concat();
-        // An answer in JSON may have no headers.
-        let body = answer.rsplit(|&byte| byte == b'\n').next().unwrap_or_default();
-        let page: Value = serde_json::from_slice(body).unwrap_or_default();
-        let schedules = page["schedules"].as_array().into_iter().flatten();
-        count += schedules.filter(|schedule| schedule["stopped"].is_string()).count() as u64;
-        match page["cursor"].as_str().filter(|next| !next.is_empty()) {
-            Some(next) => next.clone_into(&mut cursor),
-            None => return count,
-        }
-    }
 }
 
 /// The pauses of each queue of tasks, named by its account and its group. They have the texts of users.

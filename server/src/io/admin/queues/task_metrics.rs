@@ -44,9 +44,12 @@ const GAUGES: [Metric; 4] = [
 type Cause = (&'static str, fn(&TaskReport) -> u64);
 
 const CAUSES: [Cause; 3] = [
-    ("delay", |report| report.counts.delayed),
+    // A task that sleeps between two steps is suspended, but waits only for a time.
+    ("delay", |TaskReport { counts, .. }| {
+        (counts.delayed + counts.suspended).saturating_sub(counts.asking + counts.awaiting_children)
+    }),
     ("question", |report| report.counts.asking),
-    ("children", |report| report.counts.suspended.saturating_sub(report.counts.asking)),
+    ("children", |report| report.counts.awaiting_children),
 ];
 
 type QueueMetric = (&'static str, &'static str, fn(&QueueFigures) -> f64);

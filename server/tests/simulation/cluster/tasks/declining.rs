@@ -89,3 +89,51 @@ fn a_declined_job_keeps_its_attempt_through_new_leaders_and_can_be_canceled_or_e
         assert!(fleet.check_jobs_match().is_empty());
     }
 }
+
+#[test]
+fn a_repeated_hand_back_leaves_the_job_with_its_next_run() {
+    for names_run in [true, false] {
+        for world in World::each(1) {
+            let mut fleet = Fleet::new(world, 3);
+            fleet.checks_keys = false;
+            fleet.add_worker(Current, 1);
+            fleet.submit("t", &["Task-Key: k"], "hold");
+            let job = fleet.running_job("t");
+            for _ in 0..2 {
+                fleet.add_worker(Current, 1);
+            }
+            fleet.pass(2 * SECOND);
+            let run = format!("Nats-Task-Run: {}", job.header("Task-Run").expect("a run"));
+            let headers = ["Task-Hand-Back: true", "Nats-Task-Decline: true", &run];
+            for _ in 0..3 {
+                fleet.request(&job.reply, &headers[..2 + usize::from(names_run)], "-NAK");
+                fleet.pass(2 * SECOND);
+                assert_eq!(fleet.starts_of("t").len(), 2);
+            }
+        }
+    }
+}
+
+#[test]
+fn jobs_that_all_decline_leave_the_rate_to_other_tasks() {
+    for (mut fleet, headers) in with_outdated(5).filter(|(_, headers)| !headers.contains(&"Task-Key: k")) {
+        let fleet = &mut fleet;
+        fleet.configure(&["Task-Rate: 2/1s"]);
+        for number in 0..20 {
+            fleet.submit(&format!("t{number}"), headers, "echo 0 new");
+        }
+        fleet.pass(2 * MINUTE);
+        fleet.submit("good", headers, "echo");
+        fleet.await_starts("good", 1, 2 * SECOND);
+        assert!(backlog_of(fleet).ends_with(" 0 startable"));
+        // A new worker gets them although other tasks keep waiting.
+        for number in 0..200 {
+            fleet.submit(&format!("later{number}"), headers, "echo");
+        }
+        fleet.add_worker(Current, 20);
+        fleet.pass(20 * SECOND);
+        for number in 0..20 {
+            assert_eq!(fleet.get(&format!("t{number}"))["state"], "completed");
+        }
+    }
+}

@@ -165,7 +165,8 @@ fn the_waiting_time_of_a_job_continues_through_its_pauses() {
         fleet.submit("t", &[TENANT], "hold");
         for round in 0..4 {
             let job = fleet.running_job("t");
-            fleet.request(&job.reply, &["Task-Pause: 20s", "Task-Pause-Scope: tenant"], "-NAK");
+            let run = format!("Nats-Task-Run: {}", job.header("Task-Run").expect("a run"));
+            fleet.request(&job.reply, &["Task-Pause: 20s", "Task-Pause-Scope: tenant", &run], "-NAK");
             fleet.restart_worker(0);
             fleet.pass(10 * SECOND);
             let report = queue_report(&mut fleet);
@@ -196,5 +197,14 @@ fn a_task_without_a_worker_names_a_similar_capability_that_its_reader_may_see() 
             assert_eq!((&waits_for["cause"], &waits_for["similar"]), (&json!("no_worker"), &similar));
             assert_eq!(waits_for["text"].as_str().is_some_and(|text| text.ends_with(" c")), similar == "c");
         }
+    }
+}
+
+#[test]
+fn a_handler_that_ignores_its_timeout_counts_as_running() {
+    for mut fleet in with_slots(1, &["Task-Ack-Wait: 30s", "Task-Timeout: 1s"]) {
+        fleet.submit("t", &[], "hang 600000");
+        fleet.pass(60 * SECOND);
+        assert!(queue_report(&mut fleet).tasks.oldest_running_nanos > 55 * SECOND);
     }
 }

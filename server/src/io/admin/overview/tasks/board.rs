@@ -78,7 +78,10 @@ async fn counts(
                 count("Running", "working", running, false),
                 count("Delayed", "delayed", figures.delayed_tasks, false),
                 count("Suspended", "suspended", figures.suspended_tasks, false),
-                found("Asking", "asking", &asking),
+                match figures.asking_tasks {
+                    Some(exact) => count("Asking", "asking", exact, false),
+                    None => found("Asking", "asking", &asking),
+                },
             ]);
         }
         None => notes.push("The leader of the tasks has not counted the unfinished ones.".to_owned()),

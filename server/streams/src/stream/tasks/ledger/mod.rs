@@ -34,4 +34,5 @@ pub mod trials;
 mod turn;
 mod views;
 mod waiting;
+mod waiting_index;
 mod wakes;

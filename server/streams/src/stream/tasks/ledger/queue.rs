@@ -29,6 +29,8 @@ pub struct TaskCounts {
     pub suspended: u64,
     /// The suspended tasks that wait for a signal.
     pub asking: u64,
+    /// Those that wait for their children, and for no signal.
+    pub awaiting_children: u64,
     /// The schedules that submit nothing. Their leader reports only this figure, in a report of its own.
     pub stopped_schedules: u64,
 }
@@ -325,6 +327,7 @@ impl Queue {
         if let Phase::Waiting { due, for_children, for_signal } = phase {
             *self.counts.waiting_in(step.number) += 1;
             self.counts.asking += u64::from(for_signal);
+            self.counts.awaiting_children += u64::from(for_children && !for_signal);
             self.timers.extend((due < u64::MAX).then_some((due, position)));
             self.reviews.extend(for_children.then_some(position));
         } else if let Some(link) = self.link.as_mut().filter(|link| link.next_task > Some(position)) {
@@ -349,9 +352,10 @@ impl Queue {
     }
 
     fn leave(&mut self, position: u64, phase: Phase, step: u32) {
-        if let Phase::Waiting { due, for_signal, .. } = phase {
+        if let Phase::Waiting { due, for_children, for_signal } = phase {
             *self.counts.waiting_in(step) -= 1;
             self.counts.asking -= u64::from(for_signal);
+            self.counts.awaiting_children -= u64::from(for_children && !for_signal);
             self.timers.remove(&(due, position));
         }
     }

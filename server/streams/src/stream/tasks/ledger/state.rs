@@ -16,7 +16,7 @@ use super::queue::{Queue, TaskCounts};
 use super::task::Task;
 use super::tenants::Tenant;
 use super::tombstones::Tombstones;
-use super::waiting::Waiting;
+use super::waiting_index::Waiting;
 use crate::base::headers::with_header;
 use crate::base::node::NodeId;
 use crate::base::scheduler::Scheduler;
