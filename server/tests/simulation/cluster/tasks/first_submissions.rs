@@ -30,7 +30,7 @@ fn check_invalid_requests(fleet: &mut Fleet) {
     ] {
         check_refusal(fleet, headers, "", 400);
     }
-    let input = "x".repeat(fleet.site.payload_bytes_max as usize - 32);
+    let input = "x".repeat(fleet.site.payload_bytes_max - 32);
     check_refusal(fleet, &["Task-Id: big"], &input, 400);
     let child = ["Task-Id: child", "Task-Parent: absent", "Task-Parent-Capability: c"];
     check_refusal(fleet, &child, "", 404);

@@ -39,7 +39,7 @@ impl Explanations {
         let Some(held) = self.held.get_mut(&question).filter(|held| held.open > 0) else { return };
         match cause {
             Some(WaitsFor { cause: Cause::NoWorker, .. }) if held.capability.is_some() => {
-                held.is_unserved = true
+                held.is_unserved = true;
             }
             Some(cause) => held.page.explain(index as usize, &cause.describe()),
             None => {}
