@@ -116,6 +116,14 @@ fn a_client_that_never_says_hello_is_closed() {
 }
 
 #[test]
+fn a_silent_client_is_closed_after_two_pings() {
+    let server = Server::start(&["--cores", "0", "--ping-interval", "200ms"]);
+    let (_, heard) = converse(&server.nats, b"CONNECT {}\r\n", "Stale Connection'\r\n");
+    assert!(heard.ends_with("PING\r\nPING\r\n-ERR 'Stale Connection'\r\n"), "{heard}");
+}
+
+#[test]
+#[ignore = "its client must answer within 400 ms: .ci/long timed"]
 fn a_silent_client_is_closed_and_one_that_answers_pings_is_not() {
     let server = Server::start(&["--cores", "0", "--ping-interval", "200ms"]);
     let mut lives = server.connect();

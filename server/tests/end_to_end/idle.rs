@@ -12,6 +12,7 @@ fn idle_share(server: &Server) -> f64 {
 }
 
 #[test]
+#[ignore = "measures processor time: .ci/long timed"]
 fn an_idle_server_takes_less_than_a_hundredth_of_a_core() {
     for wait in ["balanced", "efficient"] {
         let server = Server::start(&["--cores", "0,1", "--wait", wait]);

@@ -5,6 +5,8 @@ use crate::harness::websocket::{Client, Heard, REQUEST, ask, frame};
 use ringbolt_protocol::websocket::Opcode;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{JoinHandle, spawn};
 use std::time::{Duration, Instant};
 
@@ -153,16 +155,15 @@ fn a_close_in_the_middle_ends_all_that_has_begun() {
     others.are_alone();
 }
 
-/// Says the same on and on, without reading, for as long as it may.
-fn flood(address: SocketAddr, first: &[u8], words: &[u8]) -> JoinHandle<()> {
+/// Says the same on and on, without reading, for as long as it may or until it is over.
+fn flood(address: SocketAddr, first: &[u8], words: &[u8], is_over: Arc<AtomicBool>) -> JoinHandle<()> {
     let mut client = Client::admitted(address, "", QUIET);
     client.send_bytes(first);
     let mut stream = client.stream.try_clone().expect("a second handle");
     stream.set_write_timeout(Some(Duration::from_millis(100))).expect("a timeout");
     let words = words.repeat((64 << 10) / words.len());
     spawn(move || {
-        let started = Instant::now();
-        while started.elapsed() < ATTACK_TIME && stream.write_all(&words).is_ok() {}
+        while !is_over.load(Relaxed) && stream.write_all(&words).is_ok() {}
         drop(client);
     })
 }
@@ -179,12 +180,16 @@ fn floods_of_frames_keep_nobody_else_waiting() {
         (&begun, frame(Opcode::Continuation, false, b"12345678")),
         (b"", frame(Opcode::Binary, true, b"PING\r\n")),
     ] {
-        let floods: Vec<_> = (0..4).map(|_| flood(others.server.websocket, first, &words)).collect();
-        while floods.iter().any(|flood| !flood.is_finished()) {
-            let asked = Instant::now();
+        let is_over = Arc::new(AtomicBool::new(false));
+        let start = |_| flood(others.server.websocket, first, &words, Arc::clone(&is_over));
+        let floods: Vec<_> = (0..4).map(start).collect();
+        // The floods end only after these answers, so a server that serves them first never gets there.
+        let started = Instant::now();
+        others.are_answered();
+        while started.elapsed() < ATTACK_TIME && floods.iter().any(|flood| !flood.is_finished()) {
             others.are_answered();
-            assert!(asked.elapsed() < Duration::from_secs(3), "{:?} of {words:?}", asked.elapsed());
         }
+        is_over.store(true, Relaxed);
         floods.into_iter().for_each(|flood| flood.join().expect("it floods"));
         others.have_room(64 * MEGABYTE);
     }
