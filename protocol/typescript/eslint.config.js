@@ -4,7 +4,10 @@ import js from "@eslint/js";
 import { defineConfig } from "eslint/config";
 import ts from "typescript-eslint";
 
-export default defineConfig({ ignores: ["dist", "out"] }, js.configs.recommended, {
+// The server joins the scripts of its page into one, so they are no modules.
+const page = { files: ["others/**/live-*.js"], languageOptions: { sourceType: "script" } };
+
+export default defineConfig({ ignores: ["dist", "out"] }, js.configs.recommended, page, {
   files: ["**/*.ts"],
   extends: [ts.configs.strictTypeChecked],
   languageOptions: { parserOptions: { project: ["tsconfig.json", "tests/tsconfig.json"] } },

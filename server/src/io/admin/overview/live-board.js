@@ -1,5 +1,9 @@
 // The board above the table of tasks, and the dialog that answers a question.
 
+/* global TextEncoder, $, setText, setLink, drawEach, drawOutcome, request, queryOf, taskLink, idOf */
+/* global selection, mayChange, refreshTasks, TASKS, SELECTORS, TIMEOUT_MS, INTERVAL_MS, LIST_BACKOFF */
+/* exported shownBoard, boardUrl, boardPause, drawBoardError, listenForAnswers */
+
 const ANSWER_BYTES_MAX = 64 << 10;
 const EMPTY_BOARD = { counts: [], questions: [], pauses: [], schedules: [], notes: [] };
 
