@@ -68,7 +68,10 @@ test("a connection that takes addresses from the greeting before TLS gets a warn
   await server.connect({ tls, reconnect: false });
   await first.connect({ tls: { ...tls, handshakeFirst: true } });
   assert.equal(warn.mock.callCount(), 0);
-  imported.ringbolt((await server.connect({ tls })).nc);
-  assert.equal(warn.mock.callCount(), 1);
-  assert.match(String(warn.mock.calls[0]?.arguments[0]), /ignoreClusterUpdates/);
+  const { nc } = await server.connect({ tls });
+  imported.ringbolt(nc);
+  // nats.js 3.5 ignores that greeting, and needs no warning.
+  const { version } = (nc as unknown as { protocol: { transport: { version: string } } }).protocol.transport;
+  const advice = warn.mock.calls.map((call) => String(call.arguments[0]).includes("ignoreClusterUpdates"));
+  assert.deepEqual(advice, /^3\.[34]\./.test(version) ? [true] : []);
 });

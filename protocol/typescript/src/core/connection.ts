@@ -62,7 +62,7 @@ interface Pending extends Settler<Msg> {
 /** What the package uses of nats.js beyond its declared interface. */
 interface Internals {
   options?: Partial<ConnectionOptions>;
-  protocol?: { transport?: { discard?(): void; socket?: { encrypted?: boolean } } };
+  protocol?: { transport?: { discard?(): void; tlsUpgraded?: boolean; socket?: { encrypted?: boolean } } };
 }
 
 const SUBSCRIPTION_ERROR = /^(invalid (durable group|queue group)|maximum subscriptions)/i;
@@ -351,6 +351,8 @@ export class Connection {
 /** Only a TCP socket is `encrypted`. Over a WebSocket, TLS always precedes the greeting. */
 function trustsPlainGreeting({ options = {}, protocol }: Internals): boolean {
   if (options.ignoreClusterUpdates || options.reconnect === false) return false;
+  // From version 3.5 on, nats.js notes the upgrade, and ignores the addresses that came before it.
+  if (protocol?.transport?.tlsUpgraded) return false;
   return protocol?.transport?.socket?.encrypted === true && !options.tls?.handshakeFirst;
 }
 
