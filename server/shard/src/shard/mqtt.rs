@@ -113,7 +113,7 @@ impl ShardState {
         let mut led = Vec::new();
         if !bus.mqtt.peers.is_empty() {
             turn.charge(bus.mqtt.stores.len());
-            for &account in bus.mqtt.stores.iter().filter(|&&account| bus.keeps_mqtt_store(account)) {
+            for &account in bus.mqtt.stores.iter().filter(|&&account| bus.mqtt_stores().is_local(account)) {
                 let name = bus.accounts.access().account(account.0).map(|account| &account.name);
                 let stream = name.and_then(|name| bridge.streams.served_mqtt_store(name));
                 led.extend(stream.map(|stream| (account, stream)));

@@ -80,7 +80,7 @@ impl Entry {
         let (StoreRequest::Write { batch, .. }, None) = (&mut self.request, &self.outboxes) else {
             return true;
         };
-        let outboxes = self.outboxes.insert(host.bus.mqtt_outboxes(self.client, self.account));
+        let outboxes = self.outboxes.insert(host.bus.mqtt_stores().outboxes(self.client, self.account));
         if outboxes.is_empty() || streams.has_mqtt_outboxes() == Some(false) {
             outboxes.clear();
             return true;
@@ -226,7 +226,7 @@ impl MqttStore {
         let stream =
             host.bus.accounts.access().account(account.0).and_then(|own| streams.find(&own.name, STREAM));
         if let StoreRequest::Settle(key, sequence, settlement) = &entry.request {
-            host.bus.on_mqtt_settlement(entry.client, account);
+            host.bus.mqtt.on_settlement(entry.client, account);
             return stream
                 .map(|_| (0, account, Dispatch::Api(requests::settle(key, *sequence, *settlement))));
         }
@@ -312,7 +312,7 @@ impl MqttStore {
     }
 
     fn without_stream(&mut self, entry: Entry, streams: &Streams, host: &mut ShardHost<'_, '_>) {
-        if !host.bus.may_store_mqtt(entry.account) {
+        if !host.bus.mqtt_stores().may_store(entry.account) {
             return fail(&entry, true, "the account has no streams", host);
         }
         if streams.lacks_metadata_leader() {

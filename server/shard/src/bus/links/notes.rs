@@ -93,7 +93,7 @@ impl Bus {
                 if let Some(view) = self.accounts.shared_index.as_ref().filter(|_| !link.is_leaf()) {
                     view.add_link(Rc::clone(&link));
                 }
-                self.on_mqtt_link_up(link);
+                self.mqtt.on_link_up(link);
             }
             Note::Interest { link, account, key, weight } => {
                 self.apply_peer_interest(link, account, &key, weight, turn);
@@ -104,7 +104,7 @@ impl Bus {
                 links.count_place(&Rc::clone(&links.directory[&link]), false);
                 links.outbound_gateways.retain(|other| other.id != link);
                 links.mqtt_routes.retain(|other| other.id != link);
-                self.on_mqtt_link_down(link);
+                self.mqtt.on_link_down(link);
             }
             Note::RoundTrip(link, nanos) => links.directory[&link].gateway.round_trip_nanos.set(nanos),
             Note::Gone(link) => {
@@ -131,9 +131,9 @@ impl Bus {
                 self.record_interest(&topic, &Holder::Clients(shard), is_slow.into(), turn);
             }
             Note::MqttClaim(account, claim) => self.apply_claim(account, claim, turn),
-            Note::MqttLeaseLapse(account) => self.on_lease_lapse(account, turn),
+            Note::MqttLeaseLapse(account) => self.mqtt.on_lease_lapse(account, turn),
             Note::MqttClaimAnswer(answer) => turn.follow_ups.push(FollowUp::MqttClaimAnswer(answer)),
-            Note::MqttFrame(frame) => self.take_mqtt_frame(frame, turn),
+            Note::MqttFrame(frame) => self.mqtt.take_frame(frame, &self.sinks.limits, turn),
             Note::Trace(part) => self.add_trace_part(&part, turn),
             Note::Capacity { shard, account, name, pattern, weight } => {
                 self.apply_shard_capacity(shard, &(account, name.into()), &pattern, weight, turn);

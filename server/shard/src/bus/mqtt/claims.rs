@@ -1,7 +1,7 @@
 //! Leaves one connection per client id in a cluster. A new connection claims its id on all shards and nodes,
 //! and each shard answers.
 
-use crate::base::ids::{AccountId, ConnectionId};
+use crate::base::ids::AccountId;
 use crate::bus::Bus;
 use crate::bus::fan_out::FanOut;
 use crate::cluster::link::Link;
@@ -25,35 +25,6 @@ enum Frame<'a> {
 }
 
 impl Bus {
-    /// A token above those of all claims that this shard has seen. Its low bits tell simultaneous ones apart.
-    pub fn next_claim_token(&mut self, turn: &mut Turn<'_>) -> u64 {
-        let tick = (self.identity.unix_epoch_nanos + turn.now.0).max(self.mqtt.last_token) >> 16;
-        self.mqtt.last_token =
-            (tick + 1) << 16 | u64::from(turn.random.below(1 << 9)) << 7 | u64::from(self.sinks.own);
-        self.mqtt.last_token
-    }
-
-    pub fn note_claim_token(&mut self, token: u64) {
-        self.mqtt.last_token = self.mqtt.last_token.max(token.min(u64::MAX / 2));
-    }
-
-    /// Makes a connection the owner of its client id on this shard.
-    pub fn own_client_id(&mut self, id: ConnectionId, account: AccountId, client_id: &Rc<str>) {
-        self.mqtt.owners.insert((account, Rc::clone(client_id)), id);
-    }
-
-    /// The same, unless the id has an owner.
-    pub fn own_free_client_id(&mut self, id: ConnectionId, account: AccountId, client_id: &Rc<str>) {
-        self.mqtt.owners.entry((account, Rc::clone(client_id))).or_insert(id);
-    }
-
-    pub fn release_client_id(&mut self, id: ConnectionId, account: AccountId, client_id: &Rc<str>) {
-        let key = (account, Rc::clone(client_id));
-        if self.mqtt.owners.get(&key) == Some(&id) {
-            self.mqtt.owners.remove(&key);
-        }
-    }
-
     /// Sends a claim to the other shards and nodes. Returns the sum of the shares of all answers, including
     /// that of this shard.
     pub fn announce_claim(&mut self, account: AccountId, claim: MqttClaim, turn: &mut Turn<'_>) -> u64 {
@@ -102,9 +73,9 @@ impl Bus {
 
     /// Tells this shard's owner of the client id, or answers if there is none.
     pub fn apply_claim(&mut self, account: AccountId, claim: Box<MqttClaim>, turn: &mut Turn<'_>) {
-        self.note_claim_token(claim.token);
-        match self.mqtt.owners.get(&(account, claim.client_id.as_str().into())) {
-            Some(&owner) => turn.follow_ups.push(FollowUp::MqttClaim(owner, claim)),
+        self.mqtt.note_claim_token(claim.token);
+        match self.mqtt.owner(account, &claim.client_id) {
+            Some(owner) => turn.follow_ups.push(FollowUp::MqttClaim(owner, claim)),
             None => self.answer_claim(&claim, turn),
         }
     }

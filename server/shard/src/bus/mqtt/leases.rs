@@ -1,12 +1,9 @@
 //! The name under which a run of a server stores its clients' wills.
 
-use super::state::LeaseHistory;
+use super::store_access::MqttStores;
 use crate::base::ids::AccountId;
 use crate::base::random::stable_hash;
-use crate::bus::Bus;
-use crate::event::turn::Turn;
 use serde::{Deserialize, Serialize};
-use std::rc::Rc;
 
 /// Names a record that a server keeps rewriting, to show that it is alive.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -38,30 +35,16 @@ impl Lease {
     }
 }
 
-impl Bus {
-    pub fn lease_history(&self, account: AccountId) -> LeaseHistory {
-        self.mqtt.leases.get(&account).copied().unwrap_or_default()
-    }
-
+impl MqttStores<'_> {
     pub fn own_lease(&self, account: AccountId) -> Lease {
-        let identity = &self.identity;
-        let run = stable_hash(self.lease_history(account).deletions, identity.server_id.as_bytes());
-        if !self.is_mqtt_store_remote() {
+        let identity = self.identity;
+        let run = stable_hash(self.mqtt.lease_history(account).deletions, identity.server_id.as_bytes());
+        if !self.is_remote() {
             return Lease { site: 0, run };
         }
         // A server without a name has its id instead, which its next run would not know.
         let names = [&self.sinks.links.settings.cluster_name, &identity.server_name];
         let name = names.into_iter().find(|&name| !name.is_empty() && *name != identity.server_id);
         Lease { site: stable_hash(0, name.map_or(b"", |name| name.as_bytes())) | 1, run }
-    }
-
-    /// Has the account's clients check that their wills are still stored.
-    pub fn on_lease_lapse(&mut self, account: AccountId, turn: &mut Turn<'_>) {
-        self.mqtt.leases.entry(account).or_default().lapses += 1;
-        let owners = self.mqtt.owners.range((account, Rc::default())..);
-        for (_, &id) in owners.take_while(|((own, _), _)| *own == account) {
-            turn.charge(1);
-            self.mqtt.ready.push_back((id, None));
-        }
     }
 }

@@ -1,9 +1,14 @@
 //! Which accounts have an MQTT store, and how a client waits for the other shards.
+//!
+//! The answers depend on the accounts, the links and the limits, which a reload or a peer can change at any
+//! time. [`MqttStores`] therefore borrows them for each question and keeps no copy. It changes nothing.
 
-use super::store_requests::StoreAnswer;
+use super::state::Mqtt;
+use crate::accounts::Accounts;
 use crate::base::ids::{AccountId, ConnectionId};
 use crate::base::random::stable_hash;
-use crate::bus::Bus;
+use crate::bus::sinks::Sinks;
+use crate::bus::{Bus, ServerIdentity};
 use crate::cluster::link::{Link, Place};
 use crate::event::turn::Turn;
 use crate::monitoring::incidents::SlowConsumerCause;
@@ -15,93 +20,100 @@ pub(super) fn store_id(place: &str, account: &str) -> u64 {
     stable_hash(stable_hash(0, place.as_bytes()), account.as_bytes())
 }
 
-impl Bus {
+/// Where the MQTT stores are, as this server sees them.
+#[derive(Clone, Copy)]
+pub struct MqttStores<'b> {
+    pub(super) mqtt: &'b Mqtt,
+    pub(super) sinks: &'b Sinks,
+    pub(super) identity: &'b ServerIdentity,
+    accounts: &'b Accounts,
+    has_streams: bool,
+}
+
+impl<'b> MqttStores<'b> {
     /// Whether a hub keeps this server's sessions.
     #[inline]
-    pub fn is_mqtt_store_remote(&self) -> bool {
-        !self.limits().mqtt.domain.is_empty()
+    pub fn is_remote(&self) -> bool {
+        !self.sinks.limits.mqtt.domain.is_empty()
     }
 
-    pub fn accounts_with_remote_mqtt_store(&self) -> Vec<AccountId> {
+    pub fn remote_accounts(&self) -> Vec<AccountId> {
         let hubs = self.mqtt.peers.hubs.iter();
         let accounts =
             hubs.filter_map(|link| if let Place::Leaf(account) = link.place { Some(account) } else { None });
-        accounts.filter(|&account| self.mqtt_hub(account).is_some()).collect()
+        accounts.filter(|&account| self.hub(account).is_some()).collect()
     }
 
     /// Whether the account may have sessions, here or on a hub. The first write creates the store.
-    pub fn may_store_mqtt(&self, account: AccountId) -> bool {
-        self.keeps_mqtt_store(account) || self.is_mqtt_store_remote() && self.sinks.links.has_hub(account)
+    pub fn may_store(&self, account: AccountId) -> bool {
+        self.is_local(account) || self.is_remote() && self.sinks.links.has_hub(account)
     }
 
     /// Whether any store may take the account's retained messages.
-    pub fn may_retain_mqtt(&self, account: AccountId) -> bool {
-        self.may_store_mqtt(account) || self.peer_stores(account).next().is_some()
+    pub fn may_retain(&self, account: AccountId) -> bool {
+        self.may_store(account) || self.peers(account).next().is_some()
     }
 
     /// Whether any store may have sessions or retained messages of the account.
-    pub fn takes_mqtt_messages(&self, account: AccountId) -> bool {
-        self.has_mqtt_store(account) || self.peer_stores(account).next().is_some()
+    pub fn takes_messages(&self, account: AccountId) -> bool {
+        self.may_exist(account) || self.peers(account).next().is_some()
     }
 
     /// Whether acknowledgements depend on another server's store, even if none is known yet.
-    pub fn awaits_peer_store(&self, account: AccountId) -> bool {
-        self.limits().mqtt.awaits_store && !self.may_store_mqtt(account)
+    pub fn awaits_peer(&self, account: AccountId) -> bool {
+        self.sinks.limits.mqtt.awaits_store && !self.may_store(account)
     }
 
     /// The link on which a server without a store sends messages to one.
-    pub fn link_to_mqtt_store(&self, account: AccountId) -> Option<&Rc<Link>> {
-        if self.keeps_mqtt_store(account) {
+    pub fn link(&self, account: AccountId) -> Option<&'b Rc<Link>> {
+        if self.is_local(account) {
             return None;
         }
-        self.mqtt_hub(account).or_else(|| Some(self.nearest_peer_store(account)?.1))
+        self.hub(account).or_else(|| Some(self.nearest_peer(account)?.1))
     }
 
     /// Whether this server's own streams hold the account's store.
-    pub fn keeps_mqtt_store(&self, account: AccountId) -> bool {
-        self.stream_hooks.is_some()
-            && !self.is_mqtt_store_remote()
+    pub fn is_local(&self, account: AccountId) -> bool {
+        self.has_streams
+            && !self.is_remote()
             && self.accounts.access().account(account.0).is_some_and(|own| own.streams.is_some())
     }
 
     /// Whether the account may have sessions or retained messages. In a cluster, another node may just have
     /// created the store.
-    pub fn has_mqtt_store(&self, account: AccountId) -> bool {
-        (self.sinks.links.channels.node.is_some()
-            || self.is_mqtt_store_remote()
-            || self.mqtt.stores.contains(&account))
-            && self.may_store_mqtt(account)
-    }
-
-    /// Notes whether the account has a store. Its clients are notified of a deletion.
-    pub fn set_mqtt_store(&mut self, account: AccountId, exists: bool, turn: &mut Turn<'_>) {
-        if self.is_mqtt_store_remote() {
-            return;
-        }
-        if exists {
-            self.mqtt.stores.insert(account);
-        } else if self.mqtt.stores.remove(&account) {
-            self.mqtt.leases.entry(account).or_default().deletions += 1;
-            let owners = self.mqtt.owners.range((account, Rc::default())..);
-            for (_, &id) in owners.take_while(|((own, _), _)| *own == account) {
-                turn.charge(1);
-                self.mqtt.ready.push_back((id, Some((account, StoreAnswer::Deleted))));
-            }
-        }
-        self.announce_mqtt_store(account, turn);
+    pub fn may_exist(&self, account: AccountId) -> bool {
+        (self.sinks.links.channels.node.is_some() || self.is_remote() || self.mqtt.stores.contains(&account))
+            && self.may_store(account)
     }
 
     /// A number that is equal on all servers that share the account's store.
-    pub fn mqtt_store_id(&self, account: AccountId) -> u64 {
+    pub fn id(&self, account: AccountId) -> u64 {
         let links = &self.sinks.links;
         let place =
             if links.channels.node.is_some() { &links.view.name.text } else { &self.identity.server_id };
         let name = self.accounts.access().account(account.0).map_or("", |own| &own.name);
-        if self.is_mqtt_store_remote() {
-            !store_id(&self.limits().mqtt.domain, name)
-        } else {
-            store_id(place, name)
+        if self.is_remote() { !store_id(&self.sinks.limits.mqtt.domain, name) } else { store_id(place, name) }
+    }
+}
+
+impl Bus {
+    #[inline]
+    pub fn mqtt_stores(&self) -> MqttStores<'_> {
+        let Bus { mqtt, sinks, identity, accounts, .. } = self;
+        MqttStores { mqtt, sinks, identity, accounts, has_streams: self.stream_hooks.is_some() }
+    }
+
+    /// Notes whether the account has a store. Its clients are notified of a deletion.
+    pub fn set_mqtt_store(&mut self, account: AccountId, exists: bool, turn: &mut Turn<'_>) {
+        if self.mqtt_stores().is_remote() {
+            return;
         }
+        if exists {
+            self.mqtt.stores.insert(account);
+        } else {
+            self.mqtt.remove_store(account, turn);
+        }
+        self.announce_mqtt_store(account, turn);
     }
 
     /// Has an MQTT client continue once all shards have confirmed the interest so far. It has an empty

@@ -1,11 +1,13 @@
 //! Announces this server's MQTT stores, and finds those of others.
 
-use super::store_peers::{OUTAGE_NANOS_MAX, PeerStore, PresumedStore, StoreName};
+use super::store_access::MqttStores;
+use super::store_peers::{OUTAGE_NANOS_MAX, PeerStore, PeerStores, PresumedStore, StoreName};
 use crate::base::ids::{AccountId, Nanos};
 use crate::base::random::stable_hash;
 use crate::base::reserved::MQTT_PEERS;
 use crate::budget::steps::MEMBER_STEPS;
 use crate::bus::Bus;
+use crate::bus::links::state::Links;
 use crate::cluster::Role;
 use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{Link, MQTT_STORE_GROUP, Place};
@@ -25,8 +27,8 @@ fn parse_pattern(pattern: &str) -> Option<(StoreName, u64)> {
     name.parse().ok().zip(id.parse().ok())
 }
 
-impl Bus {
-    pub fn mqtt_store_name(&self) -> StoreName {
+impl<'b> MqttStores<'b> {
+    pub fn name(&self) -> StoreName {
         let links = &self.sinks.links;
         let is_whole_cluster =
             links.channels.node.is_some() || links.reply_prefix.is_some() && links.settings.routes.is_none();
@@ -34,42 +36,75 @@ impl Bus {
     }
 
     /// The stores that get a copy of this server's messages. A leaf node with a store keeps them to itself.
-    pub fn peer_stores(&self, account: AccountId) -> impl Iterator<Item = (StoreName, &PeerStore)> {
+    pub fn peers(self, account: AccountId) -> impl Iterator<Item = (StoreName, &'b PeerStore)> {
         let all = self.mqtt.peers.all.range((account, 0)..=(account, StoreName::MAX));
         let own = self.mqtt.peers.reviewed.map(|(_, name, _)| name);
         all.map(|(&(_, name), store)| (name, store)).filter(move |&(name, store)| {
-            !self.is_mqtt_store_remote()
+            !self.is_remote()
                 && !store.is_absent
-                && (!self.may_store_mqtt(account) || name & 1 == 0 && own.is_some_and(|own| own != name))
+                && (!self.may_store(account) || name & 1 == 0 && own.is_some_and(|own| own != name))
         })
     }
 
     /// The reachable store on which a server without one relies.
-    pub fn nearest_peer_store(&self, account: AccountId) -> Option<(StoreName, &Rc<Link>)> {
-        let reachable = self.peer_stores(account).filter_map(|(name, store)| Some((name, store.link()?)));
+    pub fn nearest_peer(&self, account: AccountId) -> Option<(StoreName, &'b Rc<Link>)> {
+        let reachable = self.peers(account).filter_map(|(name, store)| Some((name, store.link()?)));
         reachable
             .min_by_key(|(_, link)| (link.is_gateway(), link.is_leaf(), link.gateway.round_trip_nanos.get()))
     }
 
     /// The link to the hub that keeps this server's sessions.
-    pub fn mqtt_hub(&self, account: AccountId) -> Option<&Rc<Link>> {
-        let domain = &self.limits().mqtt.domain;
-        let mut hubs = self.mqtt.peers.hubs.iter().filter(|_| self.is_mqtt_store_remote());
+    pub fn hub(&self, account: AccountId) -> Option<&'b Rc<Link>> {
+        let domain = &self.sinks.limits.mqtt.domain;
+        let mut hubs = self.mqtt.peers.hubs.iter().filter(|_| self.is_remote());
         hubs.find(|link| link.place == Place::Leaf(account) && link.leaf.domain == *domain)
     }
 
     /// The stores to which this leaf node sends messages now. That of `mqtt_domain` has the name 0.
-    pub fn mqtt_stores_of_hubs(&self) -> impl Iterator<Item = (AccountId, StoreName)> {
-        self.mqtt.peers.hubs.iter().filter_map(|link| {
+    pub fn of_hubs(self) -> impl Iterator<Item = (AccountId, StoreName)> {
+        self.mqtt.peers.hubs.iter().filter_map(move |link| {
             let Place::Leaf(account) = link.place else { return None };
-            if self.mqtt_hub(account).is_some() {
+            if self.hub(account).is_some() {
                 return Some((account, 0));
             }
             let name = name_of(&link.leaf.remote, true);
-            self.peer_stores(account).any(|(other, _)| other == name).then_some((account, name))
+            self.peers(account).any(|(other, _)| other == name).then_some((account, name))
         })
     }
 
+    /// The name of a store's region, if the settings list it.
+    pub fn configured_region(&self, store: StoreName) -> Option<&'b str> {
+        let remotes = self.sinks.links.settings.gateways.iter().flat_map(|gateways| &gateways.remotes);
+        remotes.map(|remote| remote.name.as_str()).find(|name| name_of(name, false) == store)
+    }
+}
+
+impl PeerStores {
+    /// A server that starts while another region is down must hold copies for it too.
+    fn presume_regions(&mut self, account: AccountId, links: &Links, turn: &mut Turn<'_>) {
+        for remote in links.settings.gateways.iter().flat_map(|gateways| &gateways.remotes) {
+            turn.charge(MEMBER_STEPS);
+            let key = (account, name_of(&remote.name, false));
+            if remote.name != links.view.name.text && self.presume(key, turn.now) {
+                self.presumed.insert(key, PresumedStore { cluster: remote.name.clone(), linked_since: None });
+            }
+        }
+    }
+
+    fn review_presumed(&mut self, links: &Links, turn: &mut Turn<'_>) {
+        turn.charge(self.presumed.len());
+        self.presumed.retain(|key, presumed| {
+            let Some(store) = self.all.get_mut(key) else { return false };
+            let gateway = links.outbound_to(&presumed.cluster);
+            presumed.linked_since = gateway.map(|_| presumed.linked_since.unwrap_or(turn.now));
+            store.is_absent = gateway.is_some_and(|link| !link.leads_to_mqtt_stores())
+                || presumed.linked_since.is_some_and(|at| turn.now.since(at) >= ANNOUNCEMENT_NANOS);
+            !store.is_absent
+        });
+    }
+}
+
+impl Bus {
     /// Call this on each tick.
     pub fn review_mqtt_stores(&mut self, has_outboxes: Option<bool>, turn: &mut Turn<'_>) {
         if !self.sinks.links.is_enabled {
@@ -78,14 +113,14 @@ impl Bus {
         if self.mqtt.peers.expires_at.is_some_and(|at| at <= turn.now) {
             self.forget_unreachable_stores(turn);
         }
-        self.review_presumed_stores(turn);
+        self.mqtt.peers.review_presumed(&self.sinks.links, turn);
         self.review_own_stores(has_outboxes, turn);
     }
 
     /// Call this before a write too: the first one of a server or of an account may precede the next tick.
     pub fn review_own_stores(&mut self, has_outboxes: Option<bool>, turn: &mut Turn<'_>) {
         self.mqtt.peers.has_outboxes = has_outboxes;
-        let current = (self.accounts.revision(), self.mqtt_store_name(), has_outboxes);
+        let current = (self.accounts.revision(), self.mqtt_stores().name(), has_outboxes);
         if self.mqtt.peers.reviewed.replace(current) != Some(current) {
             for number in 0..self.accounts.access().account_numbers() {
                 self.announce_mqtt_store(AccountId(number as u16), turn);
@@ -95,14 +130,15 @@ impl Bus {
 
     /// A server with a listener needs the retained messages before its first client has created the store.
     pub(super) fn announce_mqtt_store(&mut self, account: AccountId, turn: &mut Turn<'_>) {
+        let stores = self.mqtt_stores();
         let is_needed = self.limits().mqtt.is_enabled || self.mqtt.stores.contains(&account);
-        let is_offered = is_needed && self.mqtt.peers.reviewed.is_some() && self.keeps_mqtt_store(account);
+        let is_offered = is_needed && self.mqtt.peers.reviewed.is_some() && stores.is_local(account);
         let pattern = (is_offered && self.mqtt.peers.has_outboxes == Some(true))
-            .then(|| format!("{MQTT_PEERS}{}.{}", self.mqtt_store_name(), self.mqtt_store_id(account)));
+            .then(|| format!("{MQTT_PEERS}{}.{}", stores.name(), stores.id(account)));
         let topic = |pattern: &str| Topic::new(account, pattern, Some(MQTT_STORE_GROUP));
         let before = self.mqtt.peers.announced.remove(&account);
         if is_offered && before.is_none() {
-            self.presume_stores(account, turn);
+            self.mqtt.peers.presume_regions(account, &self.sinks.links, turn);
         }
         if let Some(before) = before.filter(|before| Some(before) != pattern.as_ref()) {
             self.record_interest(&topic(&before), &Holder::Server, 0, turn);
@@ -111,27 +147,6 @@ impl Bus {
             self.record_interest(&topic(&pattern), &Holder::Server, 1, turn);
             self.mqtt.peers.announced.insert(account, pattern);
         }
-    }
-
-    /// A server that starts while another region is down must hold copies for it too.
-    fn presume_stores(&mut self, account: AccountId, turn: &mut Turn<'_>) {
-        let links = &self.sinks.links;
-        let peers = &mut self.mqtt.peers;
-        for remote in links.settings.gateways.iter().flat_map(|gateways| &gateways.remotes) {
-            turn.charge(MEMBER_STEPS);
-            let key = (account, name_of(&remote.name, false));
-            if remote.name != links.view.name.text && peers.presume(key, turn.now) {
-                peers
-                    .presumed
-                    .insert(key, PresumedStore { cluster: remote.name.clone(), linked_since: None });
-            }
-        }
-    }
-
-    /// The name of a store's region, if the settings list it.
-    pub fn configured_region(&self, store: StoreName) -> Option<&str> {
-        let remotes = self.sinks.links.settings.gateways.iter().flat_map(|gateways| &gateways.remotes);
-        remotes.map(|remote| remote.name.as_str()).find(|name| name_of(name, false) == store)
     }
 
     /// A configured region is presumed again instead, until it connects without a store.
@@ -145,13 +160,13 @@ impl Bus {
             if expiry(store).is_none_or(|at| at > turn.now) {
                 return true;
             }
-            let is_own = name == self.mqtt_store_name();
-            let needs_no_copies = self.may_store_mqtt(account) && (is_own || name & 1 == 1);
+            let is_own = name == self.mqtt_stores().name();
+            let needs_no_copies = self.mqtt_stores().may_store(account) && (is_own || name & 1 == 1);
             if store.is_absent || needs_no_copies || !self.accounts.has(account) {
                 return false;
             }
             turn.charge(MEMBER_STEPS);
-            if let Some(cluster) = self.configured_region(name).map(str::to_owned) {
+            if let Some(cluster) = self.mqtt_stores().configured_region(name).map(str::to_owned) {
                 store.changed_at = turn.now;
                 self.mqtt
                     .peers
@@ -171,19 +186,6 @@ impl Bus {
         });
         self.mqtt.peers.expires_at = all.values().filter_map(expiry).min();
         self.mqtt.peers.all = all;
-    }
-
-    fn review_presumed_stores(&mut self, turn: &mut Turn<'_>) {
-        let peers = &mut self.mqtt.peers;
-        turn.charge(peers.presumed.len());
-        peers.presumed.retain(|key, presumed| {
-            let Some(store) = peers.all.get_mut(key) else { return false };
-            let gateway = self.sinks.links.outbound_to(&presumed.cluster);
-            presumed.linked_since = gateway.map(|_| presumed.linked_since.unwrap_or(turn.now));
-            store.is_absent = gateway.is_some_and(|link| !link.leads_to_mqtt_stores())
-                || presumed.linked_since.is_some_and(|at| turn.now.since(at) >= ANNOUNCEMENT_NANOS);
-            !store.is_absent
-        });
     }
 
     /// Takes an announcement and passes it on. It stays out of the router, so no publish can follow it.

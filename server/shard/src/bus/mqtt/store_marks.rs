@@ -1,6 +1,6 @@
 //! Marks a live message for each store that has it, so that the sessions of those stores skip it.
 
-use super::store_access::store_id;
+use super::store_access::{MqttStores, store_id};
 use crate::base::ids::AccountId;
 use crate::bus::Bus;
 use crate::bus::tracing::recording::Rewritten;
@@ -22,7 +22,7 @@ fn id_for_hub(hub: &Link) -> u64 {
     store_id(&hub.server_id, &hub.remote_account)
 }
 
-impl Bus {
+impl MqttStores<'_> {
     /// Adds the marks to the header block at the end of `bytes`. `own` is the id of this server's store.
     pub fn mark_as_stored(&self, (account, own): (AccountId, u64), subject: &str, bytes: &mut Vec<u8>) {
         bytes.truncate(bytes.len() - b"\r\n".len());
@@ -44,19 +44,21 @@ impl Bus {
         mark_of: MarkOf,
         add: &mut dyn FnMut(u64),
     ) {
-        let is_copied = self.mqtt.peers.has_outboxes != Some(false) || !self.keeps_mqtt_store(account);
-        let willing = self.peer_stores(account).filter(|(_, store)| is_copied && !store.is_refusing);
+        let is_copied = self.mqtt.peers.has_outboxes != Some(false) || !self.is_local(account);
+        let willing = self.peers(account).filter(|(_, store)| is_copied && !store.is_refusing);
         for (link, id) in willing.filter_map(|(_, store)| store.source()).take(MARKS_MAX) {
             add(copied_mark(if link.is_leaf() { id_for_hub(link) } else { *id }, subject));
         }
-        if let Some(hub) = self.mqtt_hub(account) {
+        if let Some(hub) = self.hub(account) {
             add(mark_of(id_for_hub(hub), subject));
         }
-        if self.may_store_mqtt(account) {
+        if self.may_store(account) {
             add(mark_of(own, subject));
         }
     }
+}
 
+impl Bus {
     /// Gives a message from a leaf link the marks of this side. `sent` is its header block on the wire. A
     /// false mark only keeps the peer's own message from sessions.
     #[inline(never)]
@@ -67,8 +69,8 @@ impl Bus {
         &Message { subject, publication }: &Message<'_>,
         turn: &mut Turn<'_>,
     ) -> Option<Rewritten> {
-        let account = publication.account;
-        if !self.takes_mqtt_messages(account) {
+        let (account, stores) = (publication.account, self.mqtt_stores());
+        if !stores.takes_messages(account) {
             return None;
         }
         let mut marks: Vec<u64> = marks_in(sent).take(2 * MARKS_MAX).collect();
@@ -80,14 +82,14 @@ impl Bus {
             let kinds: [MarkOf; 2] = [stored_mark, copied_mark];
             kinds.into_iter().find(|mark_of| marks.contains(&mark_of(id, subject)))
         };
-        let own = self.mqtt_store_id(account);
+        let own = stores.id(account);
         if link.role == Role::Hub {
             let id = store_id(&self.identity.server_id, self.sinks.links.name_of(account));
             let mark_of = find(id, unmapped.unwrap_or(subject))?;
             marks.clear();
-            self.each_mark((account, own), subject, mark_of, &mut |mark| marks.push(mark));
+            stores.each_mark((account, own), subject, mark_of, &mut |mark| marks.push(mark));
         } else {
-            self.mqtt_hub(account).filter(|hub| hub.id == link.id)?;
+            stores.hub(account).filter(|hub| hub.id == link.id)?;
             let ids = [&link.origin, &link.server_id].map(|place| store_id(place, &link.remote_account));
             let mark_of = ids.into_iter().find_map(|id| find(id, subject))?;
             marks = vec![mark_of(own, subject)];

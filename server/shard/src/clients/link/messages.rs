@@ -338,8 +338,9 @@ fn receive_reserved(link: &Link, message: &Message<'_>, bus: &mut Bus, turn: &mu
     if message.subject.starts_with(reserved::MQTT_PEERS) {
         if link.shares_guards && queues == MQTT_STORE_GROUP.as_bytes() {
             let account = publication.account;
-            bus.take_mqtt_frame(
+            bus.mqtt.take_frame(
                 MqttFrame { stage: FrameStage::Piece, link: link.id, account, bytes: whole.to_vec() },
+                &bus.sinks.limits,
                 turn,
             );
         }

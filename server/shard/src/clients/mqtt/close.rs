@@ -222,7 +222,7 @@ impl MqttClient {
 
     /// Removes a finished client from the bus.
     pub fn release(&mut self, bus: &mut Bus) {
-        bus.release_client_id(self.sender.id, self.sender.account, &self.client_id);
+        bus.mqtt.release_client_id(self.sender.id, self.sender.account, &self.client_id);
         self.set_timer(None, bus);
     }
 }

@@ -140,17 +140,17 @@ impl MqttClient {
     fn claim_client_id(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> Result<(), Violation> {
         let (id, account, limits) = (self.sender.id, self.sender.account, &bus.limits().mqtt);
         let login = self.login.as_deref().expect("the CONNECT was read");
-        let may_store = bus.may_store_mqtt(account);
+        let may_store = bus.mqtt_stores().may_store(account);
         NO_SESSIONS.when(login.expiry_seconds > 0 && !may_store)?;
         if let Some(will) = &self.will {
             TASK_AS_WILL.when(will.is_task_request())?;
-            NO_RETAIN.when(will.retain && !bus.may_retain_mqtt(account))?;
+            NO_RETAIN.when(will.retain && !bus.mqtt_stores().may_retain(account))?;
             NO_QOS2.when(will.qos == Qos::ExactlyOnce && !limits.publishes_qos2)?;
             Violation::new(Reason::TOO_LARGE, "the will exceeds payload_bytes_max")
                 .when(will.payload.len() > self.payload_bytes_max(bus))?;
         }
         Violation::new(Reason::UNAVAILABLE, "the server is shutting down").when(bus.draining)?;
-        self.store_id = bus.mqtt_store_id(account);
+        self.store_id = bus.mqtt_stores().id(account);
         let window = login.receive_max.min(limits.in_flight_max).into();
         let mut output = MqttOutput::new(self.version, login.packet_bytes_max, window, self.store_id);
         output.resends = Resends::new(self.version, bus.limits(), turn.now);
@@ -158,12 +158,13 @@ impl MqttClient {
             receiver.mqtt = Some(Box::new(output));
         }
         let may_exist = !login.is_id_assigned;
-        let needs_record = login.expiry_seconds > 0 || may_exist && bus.has_mqtt_store(account);
-        (self.claim_token, self.claimed_at) = (bus.next_claim_token(turn), turn.now);
+        let needs_record = login.expiry_seconds > 0 || may_exist && bus.mqtt_stores().may_exist(account);
+        self.claim_token = bus.mqtt.next_claim_token(bus.identity.unix_epoch_nanos, bus.sinks.own, turn);
+        self.claimed_at = turn.now;
         if may_exist {
             self.claim_everywhere(bus, turn);
         }
-        bus.own_client_id(id, account, &self.client_id);
+        bus.mqtt.own_client_id(id, account, &self.client_id);
         self.open_will_slot(may_exist, bus);
         self.phase = Phase::Claiming;
         if needs_record {
@@ -203,7 +204,7 @@ impl MqttClient {
         if !limits.publishes_qos2 {
             put(property::MAXIMUM_QOS, Value::Flag(1));
         }
-        if !bus.may_retain_mqtt(self.sender.account) {
+        if !bus.mqtt_stores().may_retain(self.sender.account) {
             put(property::RETAIN_AVAILABLE, Value::Flag(0));
         }
         let Some(connack) = self.encode_connack(&login, &properties, bus) else {

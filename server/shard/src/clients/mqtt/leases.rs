@@ -58,8 +58,8 @@ impl Leases {
         }
         self.next_round = Nanos(turn.now.0 + ROUND_NANOS);
         let mut accounts = bus.mqtt.stores.clone();
-        accounts.extend(bus.accounts_with_remote_mqtt_store());
-        accounts.retain(|&account| bus.may_store_mqtt(account));
+        accounts.extend(bus.mqtt_stores().remote_accounts());
+        accounts.retain(|&account| bus.mqtt_stores().may_store(account));
         self.accounts.retain(|account, watch| accounts.contains(account) || watch.started_at.is_some());
         for account in accounts {
             turn.charge(4);
@@ -122,7 +122,7 @@ impl Watch {
         if let Some(last) = page.messages.back().filter(|_| page.has_more) {
             return list(account, last.sequence + 1, bus);
         }
-        let own = bus.own_lease(account);
+        let own = bus.mqtt_stores().own_lease(account);
         let own_sequence = self.listed.get(&own).copied();
         self.compare_others(own, bus, turn.now);
         let is_alone = bus.sinks.links.channels.node.is_none() && own.site == 0;
@@ -174,12 +174,13 @@ impl Watch {
 }
 
 fn list(account: AccountId, from: u64, bus: &mut Bus) {
-    ask(account, StoreRequest::ReadRecords { pattern: bus.own_lease(account).site_pattern(), from }, bus);
+    let pattern = bus.mqtt_stores().own_lease(account).site_pattern();
+    ask(account, StoreRequest::ReadRecords { pattern, from }, bus);
 }
 
 fn renew(account: AccountId, bus: &mut Bus) {
     let mut batch = Batch::default();
-    let lease = bus.own_lease(account);
+    let lease = bus.mqtt_stores().own_lease(account);
     batch.renew(lease);
     let record = Some((lease.key().into(), Vec::new()));
     ask(account, StoreRequest::Write { batch: batch.bytes, record }, bus);

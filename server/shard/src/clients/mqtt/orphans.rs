@@ -181,12 +181,12 @@ impl MqttClient {
         client.client_id = record.client_id.into();
         client.claim_token = record.token;
         client.phase = Phase::Closed;
-        client.store_id = bus.mqtt_store_id(account);
+        client.store_id = bus.mqtt_stores().id(account);
         client.will = Some(Box::new(record.will()));
         client.will_slot = Some(Box::new(slot));
         client.take_rights(record.rights, bus, turn);
         // A login with this id now waits for the will, as at a takeover.
-        bus.own_free_client_id(id, account, &client.client_id);
+        bus.mqtt.own_free_client_id(id, account, &client.client_id);
         client.wake(bus);
         client
     }

@@ -195,7 +195,8 @@ impl MqttClient {
             return;
         }
         let is_lost = self.session.as_ref().is_some_and(|own| own.is_lost);
-        let bytes_max = WRITE_BYTES_MAX.min(STORED_BYTES_MAX / 2 / bus.mqtt_regions(self.sender.account));
+        let bytes_max =
+            WRITE_BYTES_MAX.min(STORED_BYTES_MAX / 2 / bus.mqtt_stores().regions(self.sender.account));
         let (mut end, mut bytes) = (first, 0);
         while end < self.pipeline.steps.len().min(first + WRITE_STEPS_MAX) {
             bytes += self.pipeline.steps[end].bytes() / 2;
@@ -222,7 +223,7 @@ impl MqttClient {
         }
         let has_record = is_dirty(self);
         let mut batch = Batch::default();
-        if !has_record && (bus.sinks.links.channels.node.is_some() || bus.is_mqtt_store_remote()) {
+        if !has_record && (bus.sinks.links.channels.node.is_some() || bus.mqtt_stores().is_remote()) {
             batch.conditions = self.cluster_conditions();
         }
         self.add_messages(first..end, &mut batch);

@@ -131,12 +131,12 @@ impl MqttClient {
         let publish = &Publish { retain: publish.retain && !is_request, ..*publish };
         let Publish { qos, retain, id, properties, payload, .. } = *publish;
         let account = self.sender.account;
-        let stays_here = bus.link_to_mqtt_store(account).is_some_and(|link| !link.may_send(subject));
+        let stays_here = bus.mqtt_stores().link(account).is_some_and(|link| !link.may_send(subject));
         if retain && stays_here {
             self.deny("Retained subject", subject.as_bytes(), publish, bus, turn);
             return Ok(());
         }
-        NO_RETAIN.when(retain && !bus.may_retain_mqtt(account))?;
+        NO_RETAIN.when(retain && !bus.mqtt_stores().may_retain(account))?;
         NO_QOS2.when(qos == Qos::ExactlyOnce && !bus.limits().mqtt.publishes_qos2)?;
         let mut reply = None;
         if let Some(topic) = properties.text(RESPONSE_TOPIC) {
@@ -177,16 +177,16 @@ impl MqttClient {
         let is_queued = qos > Qos::AtMostOnce
             && !stays_here
             && !is_request
-            && (bus.takes_mqtt_messages(account) || bus.awaits_peer_store(account));
+            && (bus.mqtt_stores().takes_messages(account) || bus.mqtt_stores().awaits_peer(account));
         if is_queued || retain {
             TOO_LARGE_TO_COPY.when(!fits_in_write(
                 whole_bytes,
                 is_queued && retain,
-                bus.mqtt_regions(account),
+                bus.mqtt_stores().regions(account),
             ))?;
         }
         if is_queued {
-            bus.mark_as_stored((account, self.store_id), subject, &mut bytes);
+            bus.mqtt_stores().mark_as_stored((account, self.store_id), subject, &mut bytes);
         }
         let header_bytes = bytes.len() - subject.len();
         bytes.extend_from_slice(payload);

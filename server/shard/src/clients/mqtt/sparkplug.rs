@@ -46,8 +46,8 @@ impl MqttClient {
     ) -> Result<(), Violation> {
         too_long(subject.len(), bus)?;
         let account = self.sender.account;
-        let retain = bus.may_retain_mqtt(account)
-            && bus.link_to_mqtt_store(account).is_none_or(|link| link.may_send(&subject));
+        let retain = bus.mqtt_stores().may_retain(account)
+            && bus.mqtt_stores().link(account).is_none_or(|link| link.may_send(&subject));
         let publish =
             Publish { qos: Qos::AtMostOnce, retain, id: 0, properties: Properties::default(), ..*birth };
         if !retain {

@@ -139,7 +139,7 @@ impl MqttClient {
         let wants_retained =
             handling == RetainHandling::Always || handling == RetainHandling::IfNew && is_new;
         let replays =
-            wants_retained && filter.group.is_none() && bus.takes_mqtt_messages(self.sender.account);
+            wants_retained && filter.group.is_none() && bus.mqtt_stores().takes_messages(self.sender.account);
         granted.push((filter, options, replays));
         Ok(Reason(options.qos as u8))
     }
@@ -184,7 +184,7 @@ impl MqttClient {
 
     fn live_options(&self, filter: &Filter, options: SubscriptionOptions, bus: &Bus) -> MqttSubscription {
         let is_stored = match filter.group {
-            Some(_) => bus.may_store_mqtt(self.sender.account),
+            Some(_) => bus.mqtt_stores().may_store(self.sender.account),
             None => self.session.is_some() && options.qos > Qos::AtMostOnce,
         };
         MqttSubscription { options, is_stored }
@@ -264,7 +264,7 @@ impl MqttClient {
             }
             match &filter.group {
                 Some(_) if !change.is_subscribe => self.leave_group(filter, bus),
-                Some(group) if bus.may_store_mqtt(self.sender.account) => {
+                Some(group) if bus.mqtt_stores().may_store(self.sender.account) => {
                     self.join_group(filter, group, options);
                 }
                 None if !change.is_subscribe => self.replays.cancel(&filter.pattern),

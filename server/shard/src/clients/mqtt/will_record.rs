@@ -79,7 +79,7 @@ impl MqttClient {
             None => self.will_delay_seconds(),
         };
         let record = WillRecord {
-            lease: bus.own_lease(self.sender.account),
+            lease: bus.mqtt_stores().own_lease(self.sender.account),
             token: self.claim_token,
             client_id: &self.client_id,
             rights,

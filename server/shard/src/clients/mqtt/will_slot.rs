@@ -38,8 +38,8 @@ impl MqttClient {
     /// `may_exist` is false for a client id that the server has assigned.
     pub(super) fn open_will_slot(&mut self, may_exist: bool, bus: &Bus) {
         let account = self.sender.account;
-        let may_be_filled = may_exist && bus.has_mqtt_store(account);
-        if may_be_filled || self.will.is_some() && bus.may_store_mqtt(account) {
+        let may_be_filled = may_exist && bus.mqtt_stores().may_exist(account);
+        if may_be_filled || self.will.is_some() && bus.mqtt_stores().may_store(account) {
             let content = if may_be_filled { Content::Unknown } else { Content::Empty };
             self.will_slot = Some(Box::new(WillSlot { content, ..WillSlot::default() }));
         }
@@ -59,7 +59,7 @@ impl MqttClient {
     /// A login that no earlier will can harm does not depend on the store.
     fn awaits_will_slot_until(&self, bus: &Bus) -> Option<Nanos> {
         let account = self.sender.account;
-        let may_have_store = bus.mqtt.stores.contains(&account) || bus.is_mqtt_store_remote();
+        let may_have_store = bus.mqtt.stores.contains(&account) || bus.mqtt_stores().is_remote();
         let is_first = self.login.as_ref()?.is_id_assigned || !may_have_store;
         is_first.then_some(Nanos(self.claimed_at.0 + SLOW_LOGIN_NANOS))
     }
@@ -100,7 +100,9 @@ impl MqttClient {
             Content::Own | Content::Empty if is_closed && !slot.earlier.is_empty() => Request::PutBack,
             Content::Own if !wants_filling => Request::Empty,
             Content::Own if slot.is_outdated => Request::Fill,
-            Content::Own if slot.lapses != bus.lease_history(self.sender.account).lapses => Request::Read,
+            Content::Own if slot.lapses != bus.mqtt.lease_history(self.sender.account).lapses => {
+                Request::Read
+            }
             Content::Own => return,
             _ if is_closed => return self.will_slot = None,
             // An earlier connection that is alive publishes its will first.
@@ -118,7 +120,7 @@ impl MqttClient {
         let slot = self.will_slot.as_deref_mut().expect("the client has a slot");
         slot.request = Some(request);
         slot.is_outdated &= request != Request::Fill;
-        slot.lapses = bus.lease_history(self.sender.account).lapses;
+        slot.lapses = bus.mqtt.lease_history(self.sender.account).lapses;
     }
 
     fn will_slot_write(
@@ -132,7 +134,7 @@ impl MqttClient {
         let mut headers = format!("{EXPECTED_SEQUENCE}: {}\r\n", slot.sequence);
         let mut bytes = Vec::new();
         if let Some(will) = self.will.as_ref().filter(|_| request == Request::Fill) {
-            batch.renew(bus.own_lease(self.sender.account));
+            batch.renew(bus.mqtt_stores().own_lease(self.sender.account));
             bytes = self.encode_will(will, bus);
             if bytes.len() > slot.earlier.len() {
                 headers.extend([GROWS, ": 1\r\n"]);
@@ -191,7 +193,7 @@ impl MqttClient {
             return;
         }
         // The next login of this shard then counts as later, whatever the clocks say.
-        bus.note_claim_token(token.unwrap_or(0));
+        bus.mqtt.note_claim_token(token.unwrap_or(0));
         let is_overtaken =
             token > Some(self.claim_token) && turn.now.since(self.claimed_at) > SLOW_LOGIN_NANOS;
         if slot.has_been_own || is_overtaken {
@@ -224,7 +226,7 @@ impl MqttClient {
             && self.will.as_ref().is_some_and(|will| will.retain)
             && self.pipeline.steps.range(steps).any(is_retained)
         {
-            batch.renew(bus.own_lease(self.sender.account));
+            batch.renew(bus.mqtt_stores().own_lease(self.sender.account));
         }
     }
 }

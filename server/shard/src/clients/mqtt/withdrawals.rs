@@ -93,7 +93,10 @@ impl Withdrawals {
         }
         for old in before.users() {
             let account = AccountId(old.account);
-            if has_lost_rights(old, bus, turn) && bus.has_mqtt_store(account) && !bus.is_mqtt_store_remote() {
+            if has_lost_rights(old, bus, turn)
+                && bus.mqtt_stores().may_exist(account)
+                && !bus.mqtt_stores().is_remote()
+            {
                 self.waiting.entry(account).or_default().insert(old.name.clone());
             }
         }

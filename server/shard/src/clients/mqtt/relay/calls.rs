@@ -64,8 +64,8 @@ impl Call {
 }
 
 pub(super) fn link_to_store((account, store): Destination, bus: &mut Bus) -> Option<Rc<Link>> {
-    if bus.is_mqtt_store_remote() {
-        return bus.mqtt_hub(account).cloned();
+    if bus.mqtt_stores().is_remote() {
+        return bus.mqtt_stores().hub(account).cloned();
     }
     bus.mqtt.peers.get(account, store)?.link().cloned()
 }
@@ -143,7 +143,7 @@ impl Calls {
         }
         match (call.caller, &call.request) {
             (Caller::Session(client), StoreRequest::Settle(..)) => {
-                bus.on_mqtt_settlement(client, call.account);
+                bus.mqtt.on_settlement(client, call.account);
             }
             _ => self.keep(number, Call { due: Nanos(turn.now.0 + wait).min(call.deadline), ..call }),
         }
@@ -242,7 +242,7 @@ impl Calls {
             return self.answer(call, StoreAnswer::Pulled(pull.key.clone(), pull.serial, end), bus);
         }
         let why = match call.caller {
-            Caller::Session(_) if bus.mqtt_hub(call.account).is_none() => {
+            Caller::Session(_) if bus.mqtt_stores().hub(call.account).is_none() => {
                 "no leaf connection leads to a ringbolt hub of version 0.4 or later in mqtt_domain"
             }
             _ => "another server does not answer",
@@ -261,10 +261,10 @@ impl Calls {
             }
             // The clients of a server without a store go on while it is cut off.
             (Caller::Reader(client, _), StoreAnswer::Failed(_)) if listed_origin(&call.request).is_none() => {
-                bus.answer_mqtt_client(client, call.account, StoreAnswer::Retained(Page::default()));
+                bus.mqtt.answer_client(client, call.account, StoreAnswer::Retained(Page::default()));
             }
             (Caller::Session(client) | Caller::Reader(client, _), answer) => {
-                bus.answer_mqtt_client(client, call.account, answer);
+                bus.mqtt.answer_client(client, call.account, answer);
             }
         }
     }

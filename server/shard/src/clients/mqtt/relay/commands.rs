@@ -61,7 +61,7 @@ impl Sender {
         headers::with(block, &[(QOS, b"1"), (EXPECTED_STREAM, b"")], &mut own);
         let mut whole = Vec::new();
         headers::write(flags, 0, &own, &mut whole);
-        bus.mark_as_stored((account, bus.mqtt_store_id(account)), &subject, &mut whole);
+        bus.mqtt_stores().mark_as_stored((account, bus.mqtt_stores().id(account)), &subject, &mut whole);
         let header_bytes = whole.len();
         whole.extend_from_slice(payload);
         let id = publication.header_options.message_id.map(|id| format!("{subject} {}", id.escape_ascii()));
@@ -79,7 +79,7 @@ impl Sender {
             return command.refuse(refusal, bus, turn);
         }
         bus.mqtt.relay.command_bytes += command.bytes();
-        bus.tell_relay(RelayEvent::Command(command));
+        bus.mqtt.tell_relay(RelayEvent::Command(command));
     }
 }
 
@@ -110,14 +110,15 @@ impl Command {
         let is_imported =
             imports.iter().any(|import| import.kind == LinkKind::Service && import.map(subject).is_some());
         let is_reserved = reserved::is_special(subject.as_bytes()) || reserved::is_stream_request(subject);
-        let link = bus.link_to_mqtt_store(account);
+        let stores = bus.mqtt_stores();
+        let link = stores.link(account);
         let checks = [
             (is_reserved || !is_literal(subject) || !has_topic(subject.as_bytes()), NO_TOPIC),
             (is_imported, IMPORTED),
             (!has_valid_headers(block), BAD_HEADER),
             (self.whole.len() > STORED_BYTES_MAX, TOO_LARGE),
-            (!fits_in_write(self.whole.len(), self.author.is_some(), bus.mqtt_regions(account)), TOO_LARGE),
-            (!bus.keeps_mqtt_store(account) && !link.is_some_and(|link| link.may_send(subject)), NO_STORE),
+            (!fits_in_write(self.whole.len(), self.author.is_some(), stores.regions(account)), TOO_LARGE),
+            (!stores.is_local(account) && !link.is_some_and(|link| link.may_send(subject)), NO_STORE),
             (!has_capacity(0, bus.mqtt.relay.command_bytes, bus), BUSY),
         ];
         checks.into_iter().find_map(|(applies, refusal)| applies.then_some(refusal))

@@ -94,14 +94,14 @@ pub(super) fn copy_of(mut entry: Entry) -> Entry {
 
 /// Whether a client is still connected, and may get no acknowledgement before a store has its message.
 fn needs_confirmation(client: ConnectionId, account: AccountId, bus: &Bus) -> bool {
-    bus.awaits_peer_store(account) && bus.sinks.delivery.is_open(client)
+    bus.mqtt_stores().awaits_peer(account) && bus.sinks.delivery.is_open(client)
 }
 
 /// Answers a client for which no store has confirmed the write. Only MQTT clients may go on without that.
 fn release(client: ConnectionId, account: AccountId, bus: &mut Bus) {
     let has_failed = is_relay(client) || needs_confirmation(client, account, bus);
     let answer = if has_failed { StoreAnswer::Failed(UNANSWERED) } else { StoreAnswer::Written(0) };
-    bus.answer_mqtt_client(client, account, answer);
+    bus.mqtt.answer_client(client, account, answer);
 }
 
 impl Copies {
@@ -113,7 +113,7 @@ impl Copies {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        let nearest = bus.nearest_peer_store(account).map(|(name, _)| name);
+        let nearest = bus.mqtt_stores().nearest_peer(account).map(|(name, _)| name);
         if is_relay(client) && nearest.is_none() {
             return release(client, account, bus);
         }
@@ -121,7 +121,8 @@ impl Copies {
         let entries: Rc<[Entry]> = all.into_iter().filter(Entry::is_message).map(copy_of).collect();
         let bytes = entries.iter().map(Entry::bytes).sum();
         turn.charge(8 * entries.len() + 2 * steps_of(bytes));
-        let stores: Vec<_> = bus.peer_stores(account).map(|(name, store)| (name, store.is_behind)).collect();
+        let stores: Vec<_> =
+            bus.mqtt_stores().peers(account).map(|(name, store)| (name, store.is_behind)).collect();
         let is_strict = needs_confirmation(client, account, bus);
         let has_acks = entries.iter().any(|entry| entry.prefix == QUEUED);
         let awaited = match stores.first() {
@@ -151,7 +152,7 @@ impl Copies {
             self.push((account, name), part, bus, turn);
         }
         if let Some(client) = client {
-            bus.answer_mqtt_client(client, account, StoreAnswer::Written(0));
+            bus.mqtt.answer_client(client, account, StoreAnswer::Written(0));
         }
     }
 
@@ -366,10 +367,10 @@ impl Copies {
         if let Some((.., client, _)) = part.waiter.filter(|waiter| self.waiters.remove(waiter)) {
             match result {
                 Ok(sequence) if !self.is_stopping => {
-                    bus.answer_mqtt_client(client, account, StoreAnswer::Written(sequence));
+                    bus.mqtt.answer_client(client, account, StoreAnswer::Written(sequence));
                 }
                 Err(failure) if is_relay(client) || needs_confirmation(client, account, bus) => {
-                    return bus.answer_mqtt_client(client, account, StoreAnswer::Failed(failure));
+                    return bus.mqtt.answer_client(client, account, StoreAnswer::Failed(failure));
                 }
                 _ => release(client, account, bus),
             }

@@ -178,10 +178,10 @@ impl Relay {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        if bus.is_mqtt_store_remote() {
+        if bus.mqtt_stores().is_remote() {
             return self.calls.start((Caller::Session(client), account), request, bus, turn);
         }
-        match (&request, bus.nearest_peer_store(account)) {
+        match (&request, bus.mqtt_stores().nearest_peer(account)) {
             (StoreRequest::Write { batch, record: None }, _) => {
                 self.copies.add((client, account), batch, bus, turn);
             }
@@ -190,15 +190,15 @@ impl Relay {
             }
             // An empty list would end a withdrawal.
             (_, None) if authors::listed_origin(&request).is_some() => {
-                bus.answer_mqtt_client(client, account, request.failure(false));
+                bus.mqtt.answer_client(client, account, request.failure(false));
             }
             (StoreRequest::ReadRetained { .. }, None) => {
-                bus.answer_mqtt_client(client, account, StoreAnswer::Retained(Page::default()));
+                bus.mqtt.answer_client(client, account, StoreAnswer::Retained(Page::default()));
             }
-            (StoreRequest::Settle(..), _) => bus.on_mqtt_settlement(client, account),
+            (StoreRequest::Settle(..), _) => bus.mqtt.on_settlement(client, account),
             _ => {
                 calls::report_failure(account, "the account has no streams", bus, turn);
-                bus.answer_mqtt_client(client, account, request.failure(true));
+                bus.mqtt.answer_client(client, account, request.failure(true));
             }
         }
     }
@@ -217,7 +217,8 @@ impl Relay {
         let next = match frame.body {
             Body::Request(..) if !link.offers_mqtt_stores() => None,
             Body::Request(store, request)
-                if link.is_leaf() || store == bus.mqtt_store_name() && bus.keeps_mqtt_store(account) =>
+                if link.is_leaf()
+                    || store == bus.mqtt_stores().name() && bus.mqtt_stores().is_local(account) =>
             {
                 return self.service.start((link, account, ticket), request, bus, turn);
             }

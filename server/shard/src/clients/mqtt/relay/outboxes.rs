@@ -93,7 +93,7 @@ struct Outbox {
 }
 
 fn position_key(bus: &Bus) -> String {
-    format!("{POSITIONS}{:x}", bus.mqtt_store_name())
+    format!("{POSITIONS}{:x}", bus.mqtt_stores().name())
 }
 
 impl Outbox {
@@ -123,7 +123,7 @@ impl Outbox {
     /// The consumer of an unreachable store gets no pulls, and so expires unless its region is configured.
     fn renew(&mut self, bus: &mut Bus, turn: &Turn<'_>) {
         self.renew_at = Nanos(turn.now.0 + RENEWAL_NANOS);
-        if bus.configured_region(self.store).is_some() {
+        if bus.mqtt_stores().configured_region(self.store).is_some() {
             let request = StoreRequest::Settle(self.key.clone(), 0, Settlement::InProgress);
             bus.ask_mqtt_store(self.id, self.account, request);
         }
@@ -309,7 +309,7 @@ impl Outboxes {
     ) {
         let mut previous = std::mem::take(&mut self.numbers);
         for &(account, stream) in led {
-            for store in bus.peer_stores(account).map(|(name, _)| name).collect::<Vec<_>>() {
+            for store in bus.mqtt_stores().peers(account).map(|(name, _)| name).collect::<Vec<_>>() {
                 let number = previous.remove(&(account, store, stream)).unwrap_or_else(|| {
                     self.last = self.last.wrapping_add(1);
                     self.all.insert(self.last, Outbox::new(self.last, account, store));

@@ -54,7 +54,7 @@ impl RemoteWithdrawals {
             if has_lost_rights(old, bus, turn) {
                 turn.charge(self.checked_hubs.len() / 4);
                 self.checked_hubs.retain(|hub| hub.0 != account);
-                for (store, _) in bus.peer_stores(account) {
+                for (store, _) in bus.mqtt_stores().peers(account) {
                     self.schedule((account, store), DELAY_NANOS, turn).insert(old.name.clone());
                 }
             }
@@ -66,7 +66,7 @@ impl RemoteWithdrawals {
         // To its hub, each run of a leaf node without a name is a new server.
         let may_have_any = calls.have_users_changed || bus.identity.server_name != bus.identity.server_id;
         if bus.sinks.own == 0 && may_have_any && bus.accounts.access().required(ConnectionType::MQTT) {
-            for hub in bus.mqtt_stores_of_hubs() {
+            for hub in bus.mqtt_stores().of_hubs() {
                 turn.charge(1);
                 if self.checked_hubs.insert(hub) {
                     self.schedule(hub, DELAY_NANOS, turn);

@@ -108,7 +108,7 @@ impl Service {
         if matches!(&request, StoreRequest::Write { batch, .. } if batch.is_empty()) {
             return job.answer(StoreAnswer::Written(0), bus, turn);
         }
-        job.listed_origin = listed_origin(&request).filter(|_| bus.keeps_mqtt_store(account));
+        job.listed_origin = listed_origin(&request).filter(|_| bus.mqtt_stores().is_local(account));
         if let (StoreRequest::ReadRetained { pattern, .. }, Some(_)) = (&mut request, job.listed_origin) {
             ">".clone_into(pattern);
         }
