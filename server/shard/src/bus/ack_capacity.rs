@@ -4,8 +4,9 @@
 //! a reserved queue group whose weight is the capacity. Links therefore carry them in order with the interest
 //! of the members, repeat them after a reconnect and withdraw them when they end.
 
-use super::Bus;
+use super::ack_exchange::AckExchange;
 use super::fan_out::FanOut;
+use super::links::announce::Announcer;
 use crate::ack_groups::capacity::{Capacity, Conditions};
 use crate::ack_groups::directory::{Draw, GroupId, Site, SiteId};
 use crate::ack_groups::hand_over::STEPS_AT_ONCE;
@@ -24,7 +25,7 @@ use crate::router::{GroupMatch, PeerInterest};
 use smallvec::SmallVec;
 use std::rc::Rc;
 
-impl Bus {
+impl AckExchange<'_> {
     /// Announces a new member's pattern. This precedes its interest, so that a publisher's shard that knows
     /// the group also knows that it is an ack group.
     #[cold]
@@ -82,9 +83,9 @@ impl Bus {
 
     /// Measures a group and announces what has changed.
     fn measure(&mut self, key: Key, id: &GroupId, turn: &mut Turn<'_>) {
-        let (own, bytes_max) = (self.sinks.own, self.limits().work_bytes_max);
+        let (own, bytes_max) = (self.sinks.own, self.sinks.limits.work_bytes_max);
         // A shard that does not read its input must not collect announcements without limit.
-        let is_jammed = (0..self.limits().shards as ShardId)
+        let is_jammed = (0..self.sinks.limits.shards as ShardId)
             .any(|shard| shard != own && self.sinks.mesh.is_overfull(shard));
         let ack_groups = &mut self.sinks.ack_groups;
         let has_memory = ack_groups.bounded_bytes() < bytes_max / 2;
@@ -142,8 +143,8 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) {
         let (shard, weight) = (self.sinks.own, capacity.map_or(0, Capacity::encode));
-        if self.limits().shards > 1 {
-            turn.charge(MEMBER_STEPS + self.limits().shards * (1 + steps_of_text(pattern.len())));
+        if self.sinks.limits.shards > 1 {
+            turn.charge(MEMBER_STEPS + self.sinks.limits.shards * (1 + steps_of_text(pattern.len())));
             let (account, name) = (group.0, group.1.to_string());
             let note = Note::Capacity { shard, account, name, pattern: pattern.to_owned(), weight };
             let bytes = postcard::to_extend(&note, Vec::new()).expect("a vector has no size limit");
@@ -163,7 +164,9 @@ impl Bus {
     ) {
         if self.sinks.links.is_enabled && !group.1.starts_with(RESERVED_GROUPS) {
             let name = CapacityName { shard, zone: self.zone(), group: &group.1 }.to_string();
-            self.record_interest(&Topic::new(group.0, pattern, Some(&name)), &Holder::Server, weight, turn);
+            let topic = Topic::new(group.0, pattern, Some(&name));
+            let mut announcer = Announcer { sinks: self.sinks, accounts: self.accounts };
+            announcer.record_interest(&topic, &Holder::Server, weight, turn);
         }
         self.apply_capacity(group, (SiteId::new(pattern, None, shard), None, false), weight, turn);
     }

@@ -1,6 +1,6 @@
 //! Sends and receives offers of ack group messages that no local member may receive.
 
-use super::Bus;
+use super::ack_exchange::AckExchange;
 use super::fan_out::{FanOut, PlainMember};
 use crate::ack_groups::hand_over::{STEPS_AT_ONCE, Taker};
 use crate::ack_groups::offers::Target;
@@ -14,7 +14,7 @@ use crate::message::{HeaderOptions, Message, Publication};
 use crate::metrics::Counter;
 use ringbolt_protocol::subject::Subject;
 
-impl Bus {
+impl AckExchange<'_> {
     /// Offers the stranded messages among those scheduled for checking.
     pub fn hand_over(&mut self, turn: &mut Turn<'_>) {
         let (groups, messages) = self.sinks.ack_groups.stranded.take();
@@ -110,7 +110,7 @@ impl Bus {
             ..task.publication(&header_options, payload, task.header_bytes)
         };
         let message = Message { subject: &task.subject, publication: &publication };
-        let sinks = &mut self.sinks;
+        let sinks = &mut *self.sinks;
         let mut fan_out = FanOut { sinks, subject_hash, hops: 0, foreign: task.foreign };
         let peers = match_set.peers.of(Some(&name));
         let Some(group) = match_set.group(&name) else {
@@ -168,7 +168,7 @@ impl Bus {
         };
         let foreign = match_set.foreign || self.sinks.delivery.is_foreign(publication.reply);
         let message = Message { subject, publication: &publication };
-        let sinks = &mut self.sinks;
+        let sinks = &mut *self.sinks;
         let subscriptions = &sinks.delivery.subscriptions;
         // All acknowledging members with one group name share an ack group.
         let ack_group =

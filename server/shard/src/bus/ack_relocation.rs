@@ -5,6 +5,7 @@
 //! shard holds the message at all times. A message that no shard accepts is delivered locally.
 
 use super::Bus;
+use super::ack_exchange::AckExchange;
 use super::fan_out::{FanOut, balancing_key};
 use super::sinks::Sinks;
 use crate::ack_groups::hand_over::{STEPS_AT_ONCE, Taker};
@@ -63,7 +64,7 @@ impl Request {
     }
 }
 
-impl Bus {
+impl AckExchange<'_> {
     /// Offers due retries and backlogs to other shards. Must run before the local members are served.
     #[cold]
     pub fn relocate(&mut self, turn: &mut Turn<'_>) {
@@ -114,7 +115,7 @@ impl Bus {
 
     fn offer_relocation(&mut self, id: TaskId, task: &Task, cause: Cause, turn: &mut Turn<'_>) -> Taker {
         turn.charge(RETAIN_STEPS);
-        let Sinks { ack_groups, delivery, limits, seed, .. } = &mut self.sinks;
+        let Sinks { ack_groups, delivery, limits, seed, .. } = &mut *self.sinks;
         let group = &ack_groups.groups[task.group];
         let is_suitable = |member: &Member| {
             !member.is_failing() && (cause == Cause::Backlog || !task.tried.contains(&member.connection))
@@ -146,13 +147,52 @@ impl Bus {
             let publication = &Publication { deliveries: task.attempts, ..publication };
             let (peers, message) =
                 (match_set.peers.of(Some(&members.name)), Message { subject: &task.subject, publication });
-            let mut fan_out = FanOut { sinks: &mut self.sinks, subject_hash, hops: 0, foreign: false };
+            let mut fan_out = FanOut { sinks: self.sinks, subject_hash, hops: 0, foreign: false };
             return fan_out.offer_to_peer(peers, (id, task.group, Some(cause)), &message, turn);
         }
         let Taker::Elsewhere(Target::Shard(shard)) = taker else { return taker };
         if self.sinks.offer_to_shard(shard, (id, task), cause, turn) { taker } else { Taker::Later }
     }
 
+    /// Takes an offered message if a local member is likely to process it. Returns its new id.
+    pub(super) fn adopt(
+        &mut self,
+        offer: MeshPublish<'_>,
+        cause: Cause,
+        tried: Tried,
+        turn: &mut Turn<'_>,
+    ) -> Result<TaskId, OfferAnswer> {
+        let Sinks { ack_groups, delivery, own, .. } = &*self.sinks;
+        let account = offer.publication.account;
+        let refusal = if cause == Cause::Idle { OfferAnswer::Busy } else { OfferAnswer::Unwanted };
+        let key = offer.way.group().and_then(|name| ack_groups.names.get(&(account, name.into())));
+        let &key = key.filter(|_| ack_groups.accepts_acks && self.accounts.has(account)).ok_or(refusal)?;
+        let headers = &offer.publication.payload.bytes()[..offer.publication.header_bytes as usize];
+        let header_options = &HeaderOptions::read(headers, self.identity.unix_epoch_nanos);
+        let subject = str::from_utf8(offer.subject).expect("another shard validated the subject");
+        let message = Message { subject, publication: &Publication { header_options, ..offer.publication } };
+        let is_suitable = |member: &Member| {
+            !member.is_failing() || cause == Cause::Retry && !tried.contains(&(*own, member.connection))
+        };
+        let group = &ack_groups.groups[key];
+        if cause != Cause::Idle
+            && !group.has_member(Envelope::of(&message, true), is_suitable, delivery, turn)
+            || cause == Cause::Backlog && group.waiting() >= BACKLOG_MAX
+        {
+            return Err(OfferAnswer::Unwanted);
+        }
+        let (here, elsewhere): (Tried, Tried) = tried.into_iter().partition(|(shard, _)| shard == own);
+        let mut task = Task::of(&message, key, turn.now);
+        task.tried = here.into_iter().map(|(_, connection)| connection).collect();
+        task.tried_elsewhere = elsewhere.into();
+        if cause == Cause::Idle {
+            return self.sinks.take_over_for_idle(task, turn);
+        }
+        self.sinks.take_over(task, turn).ok_or(OfferAnswer::Full)
+    }
+}
+
+impl Bus {
     /// Handles a [`Record::Relocation`] from another shard.
     #[cold]
     #[inline(never)]
@@ -167,7 +207,7 @@ impl Bus {
         match postcard::from_bytes(bytes).expect("another shard encoded the request") {
             Request::Offer { id, cause, tried } => {
                 debug_assert_eq!(reader.kind(), Some(Kind::Message));
-                match self.adopt(reader.message(), cause, tried, turn) {
+                match self.ack_exchange().adopt(reader.message(), cause, tried, turn) {
                     Ok(new_id) => self.sinks.send_request(from, &Request::Taken { id, new_id }, turn),
                     Err(answer) => {
                         self.sinks.mesh.push(from, &Record::OfferAnswered { number: id, answer }, turn);
@@ -195,43 +235,6 @@ impl Bus {
             },
             Request::Result { id } => _ = self.take_result(id, &reader.message().publication, turn),
         }
-    }
-
-    /// Takes an offered message if a local member is likely to process it. Returns its new id.
-    pub(super) fn adopt(
-        &mut self,
-        offer: MeshPublish<'_>,
-        cause: Cause,
-        tried: Tried,
-        turn: &mut Turn<'_>,
-    ) -> Result<TaskId, OfferAnswer> {
-        let Sinks { ack_groups, delivery, own, .. } = &self.sinks;
-        let account = offer.publication.account;
-        let refusal = if cause == Cause::Idle { OfferAnswer::Busy } else { OfferAnswer::Unwanted };
-        let key = offer.way.group().and_then(|name| ack_groups.names.get(&(account, name.into())));
-        let &key = key.filter(|_| ack_groups.accepts_acks && self.accounts.has(account)).ok_or(refusal)?;
-        let headers = &offer.publication.payload.bytes()[..offer.publication.header_bytes as usize];
-        let header_options = &HeaderOptions::read(headers, self.identity.unix_epoch_nanos);
-        let subject = str::from_utf8(offer.subject).expect("another shard validated the subject");
-        let message = Message { subject, publication: &Publication { header_options, ..offer.publication } };
-        let is_suitable = |member: &Member| {
-            !member.is_failing() || cause == Cause::Retry && !tried.contains(&(*own, member.connection))
-        };
-        let group = &ack_groups.groups[key];
-        if cause != Cause::Idle
-            && !group.has_member(Envelope::of(&message, true), is_suitable, delivery, turn)
-            || cause == Cause::Backlog && group.waiting() >= BACKLOG_MAX
-        {
-            return Err(OfferAnswer::Unwanted);
-        }
-        let (here, elsewhere): (Tried, Tried) = tried.into_iter().partition(|(shard, _)| shard == own);
-        let mut task = Task::of(&message, key, turn.now);
-        task.tried = here.into_iter().map(|(_, connection)| connection).collect();
-        task.tried_elsewhere = elsewhere.into();
-        if cause == Cause::Idle {
-            return self.sinks.take_over_for_idle(task, turn);
-        }
-        self.sinks.take_over(task, turn).ok_or(OfferAnswer::Full)
     }
 }
 

@@ -3,7 +3,7 @@
 //! A shard offers its most urgent messages, up to the number of slots that a site has announced. The site
 //! takes a message only if it can deliver it at once, so a message never moves from one backlog to another.
 
-use super::Bus;
+use super::ack_exchange::AckExchange;
 use super::fan_out::FanOut;
 use crate::ack_groups::AckGroups;
 use crate::ack_groups::directory::{GroupId, Site, SiteId};
@@ -27,7 +27,7 @@ struct Choice {
     serial: u32,
 }
 
-impl Bus {
+impl AckExchange<'_> {
     /// Offers messages until no site has a free slot for one, or the budget is down to `until`.
     pub(super) fn share_backlog(&mut self, key: Key, group: &GroupId, until: i64, turn: &mut Turn<'_>) {
         if !self.sinks.ack_groups.accepts_acks || !self.accounts.has(group.0) {
@@ -100,7 +100,7 @@ impl Bus {
                 let publication = task.publication(&header_options, task.content(&limits), task.header_bytes);
                 let publication = &Publication { deliveries: task.attempts, ..publication };
                 let message = Message { subject: &task.subject, publication };
-                let mut fan_out = FanOut { sinks: &mut self.sinks, subject_hash: 0, hops: 0, foreign: false };
+                let mut fan_out = FanOut { sinks: self.sinks, subject_hash: 0, hops: 0, foreign: false };
                 fan_out.offer_to_idle((link, choice.site.shard), (choice.id, &group.1), &message, turn)
             }
         };

@@ -45,7 +45,7 @@ impl Bus {
                 Record::Fence => fenced = Some(Fenced(from)),
                 Record::Offer { number } => {
                     turn.charge(RETAIN_STEPS);
-                    self.offered(from, number, &mut reader, turn);
+                    self.ack_exchange().offered(from, number, &mut reader, turn);
                 }
                 Record::Relocation { bytes } => self.receive_relocation(from, bytes, &mut reader, turn),
                 Record::Relay { bytes } => self.receive_relay(bytes, &mut reader, turn),

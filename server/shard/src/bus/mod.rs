@@ -2,6 +2,7 @@
 
 mod ack_capacity;
 mod ack_dispatch;
+mod ack_exchange;
 mod ack_hand_over;
 mod ack_relocation;
 pub mod ack_results;

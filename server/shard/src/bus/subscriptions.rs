@@ -62,7 +62,7 @@ impl Bus {
             let before =
                 self.sinks.ack_groups.interest_bytes() + self.sinks.ack_groups.sharing.directory.bytes();
             let group = self.sinks.ack_groups.join(account, name, options, pattern.as_str(), member);
-            self.announce_member(group, pattern.as_str(), turn);
+            self.ack_exchange().announce_member(group, pattern.as_str(), turn);
             let ack_groups = &self.sinks.ack_groups;
             member_bytes = ack_groups.interest_bytes() + ack_groups.sharing.directory.bytes() - before;
             turn.charge(self.sinks.ack_groups.membership_steps(group));
@@ -181,7 +181,9 @@ impl Bus {
         let group = subscription.details.group.as_deref();
         let member = subscription.ack_group().zip(group.map(|name| (account, name, pattern.as_str())));
         if !self.accounts.has(account) {
-            member.into_iter().for_each(|(key, member)| self.withdraw_member(key, member, true, turn));
+            if let Some((key, member)) = member {
+                self.ack_exchange().withdraw_member(key, member, true, turn);
+            }
             return self.end_interest_of_removed(account, pattern, group);
         }
         let target = Target { subscription: key.index(), slot: subscription.details.slot };
@@ -194,7 +196,7 @@ impl Bus {
         let left = left.max(is_held.into());
         self.interest_changed(account, pattern, group, (left, left == 0), turn);
         if let Some((key, member)) = member {
-            self.withdraw_member(key, member, left == 0, turn);
+            self.ack_exchange().withdraw_member(key, member, left == 0, turn);
         }
         if !gone && let Some(receiver) = self.sinks.delivery.receivers.at(subscription.details.slot) {
             let id = receiver.id;
@@ -281,7 +283,7 @@ impl Bus {
             router.set_remote(pattern, group, shard, count);
         });
         if self.sinks.links.is_enabled {
-            self.record_clients(shard, account, (pattern, group), count, turn);
+            self.announcer().record_clients(shard, account, (pattern, group), count, turn);
         }
         if let Some(group) = group.filter(|_| count > 0) {
             // Messages that lacked a member may now have one.
@@ -396,7 +398,8 @@ impl Bus {
         self.accounts.namespace(account).invalidate(pattern);
         self.notify_streams(account, pattern.as_str());
         if self.sinks.links.is_enabled && (group.is_some() || turned) {
-            self.record_clients(self.sinks.own, account, (pattern.as_str(), group), count, turn);
+            let own = self.sinks.own;
+            self.announcer().record_clients(own, account, (pattern.as_str(), group), count, turn);
         }
         if self.limits().shards == 1 || (group.is_none() && !turned) {
             return 0;

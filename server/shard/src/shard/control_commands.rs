@@ -38,7 +38,7 @@ pub fn apply(
         ControlCommand::InteractiveShards(shards) => bus.sinks.mesh.set_interactive_shards(shards),
         ControlCommand::ClusterName(_) if bus.sinks.links.is_enabled => {}
         ControlCommand::ClusterName(ref name) => bus.sinks.links.view.name.text.clone_from(name),
-        ControlCommand::RemoteStreams(ref patterns) => bus.restore_remote_streams(patterns, turn),
+        ControlCommand::RemoteStreams(ref patterns) => bus.announcer().restore_remote_streams(patterns, turn),
         ControlCommand::SharedMemory(id) => clients.get_mut(id)?.sender_mut().uses_shm = true,
         ControlCommand::AskToLeave(id) => match clients.get_mut(id)? {
             Client::Nats(client) => client.send_info_again(true, bus, turn),

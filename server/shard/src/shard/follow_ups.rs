@@ -38,7 +38,7 @@ impl ShardState {
             // Processing a client in between resets the step count.
             let before = turn.taken();
             if self.bus.sinks.ack_groups.has_relocations() {
-                self.bus.relocate(turn);
+                self.bus.ack_exchange().relocate(turn);
             }
             self.bus.sinks.serve_ready(turn);
             self.bus.remove_expired(turn);
@@ -46,11 +46,11 @@ impl ShardState {
                 self.run_follow_up(follow_up, turn);
                 true
             } else if self.bus.sinks.ack_groups.has_stranded() {
-                self.bus.hand_over(turn);
+                self.bus.ack_exchange().hand_over(turn);
                 true
             } else if self.bus.sinks.ack_groups.sharing.has_due() && may_review {
                 // Reviews that exceed the budget continue in the next turn.
-                self.bus.review_ack_groups(turn);
+                self.bus.ack_exchange().review_ack_groups(turn);
                 may_review =
                     turn.taken() - before < REVIEW_STEPS && !self.bus.sinks.ack_groups.sharing.has_due();
                 true

@@ -866,7 +866,7 @@ fn announce_task_stream(
 ) {
     let is_shared = streams.is_shared(name, task_protocol::STREAM);
     let has_records = is_shared && streams.stores(name, task_protocol::STREAM, RECORD_PATTERN);
-    bus.share_task_stream(account, [is_shared, has_records], turn);
+    bus.announcer().share_task_stream(account, [is_shared, has_records], turn);
 }
 
 /// The headers with a native message's flags, and without a result subject that nobody has checked.

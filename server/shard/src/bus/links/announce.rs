@@ -1,5 +1,9 @@
 //! Records interest in the ledger and tells this shard's links of each change.
+//!
+//! An announcement is written to a link and never published, so [`Announcer`] borrows only the sinks and the
+//! accounts. The parts of the bus that have no more than those can announce too.
 
+use crate::accounts::Accounts;
 use crate::base::ids::{AccountId, ShardId, StreamTarget};
 use crate::base::reserved::LOOP_PREFIX;
 use crate::budget::steps::{MEMBER_STEPS, MEMBERS_PER_STEP, steps_of_rules, steps_of_text};
@@ -20,7 +24,12 @@ use std::collections::BTreeSet;
 /// Acknowledgements, flow control replies and snapshot transfers, followed by the name of the stream.
 const CONSUMER_REPLIES: [&str; 3] = ["$JS.ACK.", "$JS.FC.", "$JS.SNAPSHOT.*."];
 
-impl Bus {
+pub struct Announcer<'b> {
+    pub(in crate::bus) sinks: &'b mut Sinks,
+    pub(in crate::bus) accounts: &'b mut Accounts,
+}
+
+impl Announcer<'_> {
     /// Records the number of subscriptions on a shard.
     #[cold]
     #[inline(never)]
@@ -35,32 +44,6 @@ impl Bus {
         // A client must not fake a loop, or pose as a server's group.
         if !pattern.starts_with(LOOP_PREFIX) && !group.is_some_and(|name| name.starts_with(RESERVED_GROUPS)) {
             self.record_interest(&Topic::new(account, pattern, group), &Holder::Clients(shard), count, turn);
-        }
-    }
-
-    /// Starts or stops routing a pattern to a stream or to the JetStream API, also from other servers.
-    pub fn route_to_stream(
-        &mut self,
-        account: AccountId,
-        pattern: &str,
-        (target, listens): (StreamTarget, bool),
-        turn: &mut Turn<'_>,
-    ) {
-        self.edit_router(account, pattern, turn, |router, pattern| {
-            router.set_stream(pattern, target, listens);
-        });
-        if target != StreamTarget::Api || !CONSUMER_REPLIES.iter().any(|prefix| pattern.starts_with(prefix)) {
-            self.record_stream(account, pattern, (target, listens), turn);
-        }
-    }
-
-    /// Asks other servers for the replies to one stream's consumers. They need not send those of all streams.
-    pub fn announce_stream(&mut self, account: AccountId, name: &str, exists: bool, turn: &mut Turn<'_>) {
-        if name == mqtt_protocol::STREAM {
-            self.set_mqtt_store(account, exists, turn);
-        }
-        for prefix in CONSUMER_REPLIES {
-            self.record_stream(account, &format!("{prefix}{name}.>"), (StreamTarget::Api, exists), turn);
         }
     }
 
@@ -83,27 +66,8 @@ impl Bus {
     ) {
         if self.sinks.links.is_enabled {
             for group in [None, Some(STREAMS_GROUP)] {
-                self.record_interest(
-                    &Topic::new(account, pattern, group),
-                    &Holder::Stream(target),
-                    listens.into(),
-                    turn,
-                );
-            }
-        }
-    }
-
-    /// Asks a peer for its clients' registry requests. This interest never changes, so the ledger omits it.
-    pub(super) fn announce_registry(&mut self, link: &Link, account: AccountId, turn: &mut Turn<'_>) {
-        let Sinks { links, delivery, .. } = &mut self.sinks;
-        // Each server of a leaf cluster asks the hub itself.
-        let is_needed = link.needs_registry() && !(link.is_route() && links.has_hub(account));
-        let is_carried =
-            self.accounts.has(account) && links.places_of(account).any(|place| place == link.place);
-        if self.registry.settings.is_some() && is_needed && is_carried {
-            for pattern in PATTERNS {
-                let topic = Topic::new(account, pattern, Some(REGISTRY_GROUP));
-                write(delivery, (link, ""), (links, &topic), 1, turn);
+                let topic = Topic::new(account, pattern, group);
+                self.record_interest(&topic, &Holder::Stream(target), listens.into(), turn);
             }
         }
     }
@@ -170,6 +134,58 @@ impl Bus {
             }
             if !self.accounts.has(topic.account) {
                 self.record_interest(topic, &holder, 0, turn);
+            }
+        }
+    }
+}
+
+impl Bus {
+    pub fn announcer(&mut self) -> Announcer<'_> {
+        Announcer { sinks: &mut self.sinks, accounts: &mut self.accounts }
+    }
+
+    /// Starts or stops routing a pattern to a stream or to the JetStream API, also from other servers.
+    pub fn route_to_stream(
+        &mut self,
+        account: AccountId,
+        pattern: &str,
+        (target, listens): (StreamTarget, bool),
+        turn: &mut Turn<'_>,
+    ) {
+        self.edit_router(account, pattern, turn, |router, pattern| {
+            router.set_stream(pattern, target, listens);
+        });
+        if target != StreamTarget::Api || !CONSUMER_REPLIES.iter().any(|prefix| pattern.starts_with(prefix)) {
+            self.announcer().record_stream(account, pattern, (target, listens), turn);
+        }
+    }
+
+    /// Asks other servers for the replies to one stream's consumers. They need not send those of all streams.
+    pub fn announce_stream(&mut self, account: AccountId, name: &str, exists: bool, turn: &mut Turn<'_>) {
+        if name == mqtt_protocol::STREAM {
+            self.set_mqtt_store(account, exists, turn);
+        }
+        for prefix in CONSUMER_REPLIES {
+            self.announcer().record_stream(
+                account,
+                &format!("{prefix}{name}.>"),
+                (StreamTarget::Api, exists),
+                turn,
+            );
+        }
+    }
+
+    /// Asks a peer for its clients' registry requests. This interest never changes, so the ledger omits it.
+    pub(super) fn announce_registry(&mut self, link: &Link, account: AccountId, turn: &mut Turn<'_>) {
+        let Sinks { links, delivery, .. } = &mut self.sinks;
+        // Each server of a leaf cluster asks the hub itself.
+        let is_needed = link.needs_registry() && !(link.is_route() && links.has_hub(account));
+        let is_carried =
+            self.accounts.has(account) && links.places_of(account).any(|place| place == link.place);
+        if self.registry.settings.is_some() && is_needed && is_carried {
+            for pattern in PATTERNS {
+                let topic = Topic::new(account, pattern, Some(REGISTRY_GROUP));
+                write(delivery, (link, ""), (links, &topic), 1, turn);
             }
         }
     }

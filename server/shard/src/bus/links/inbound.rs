@@ -262,7 +262,7 @@ impl Bus {
                 let publication = &Publication { header_options, ..*publication };
                 self.continue_search(search, &Message { subject, publication }, turn);
             }
-            Relay::Offer(ticket, cause) => self.answer_offer((ticket, cause), publish, turn),
+            Relay::Offer(ticket, cause) => self.ack_exchange().answer_offer((ticket, cause), publish, turn),
         }
     }
 }

@@ -137,7 +137,7 @@ impl Bus {
                 links.jobs.extend(peers.map(|(&id, _)| Job::Adopt(id, account, first.clone())));
                 self.update_server_interest(account, turn);
                 if is_new {
-                    self.announce_remote_streams(account, turn);
+                    self.announcer().announce_remote_streams(account, turn);
                 }
                 let ports = self.sinks.links.ports.values().filter(|port| is_new && port.link.is_route());
                 for link in ports.map(|port| Rc::clone(&port.link)).collect::<Vec<_>>() {
@@ -152,7 +152,7 @@ impl Bus {
                 let places = links.places_of(topic.account).filter(|_| is_new);
                 let untold: Vec<Rc<Link>> =
                     places.filter_map(|place| links.by_place.get(&place)).flatten().cloned().collect();
-                self.review_topic(&topic, turn);
+                self.announcer().review_topic(&topic, turn);
                 untold.iter().for_each(|link| self.sinks.announce_topic(link, &topic, turn));
                 return Some(Job::Review { after: topic, is_new });
             }
@@ -192,10 +192,11 @@ impl Bus {
             .map(|interest| (interest, 0));
         for ((pattern, holder), count) in ended.chain(now.iter().map(|interest| (interest, 1))) {
             turn.charge(MEMBER_STEPS);
-            self.record_interest(&Topic::new(account, pattern, None), holder, count, turn);
+            self.announcer().record_interest(&Topic::new(account, pattern, None), holder, count, turn);
             // A mapping may lead to a stream, so the hub of a leaf cluster must choose the node that stores.
             if *holder == Holder::Import && self.sinks.links.channels.node.is_some() {
-                self.record_interest(&Topic::new(account, pattern, Some(STREAMS_GROUP)), holder, count, turn);
+                let topic = Topic::new(account, pattern, Some(STREAMS_GROUP));
+                self.announcer().record_interest(&topic, holder, count, turn);
             }
         }
         self.sinks.links.server_interest.insert(account, now);

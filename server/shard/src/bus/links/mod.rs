@@ -1,6 +1,6 @@
 //! Messages and interest on their way to and from other servers.
 
-mod announce;
+pub(super) mod announce;
 mod backlog;
 mod channels;
 pub mod choice;

@@ -118,17 +118,17 @@ impl Bus {
             Note::StreamsListed(link) => {
                 let link = Rc::clone(&links.directory[&link]);
                 link.gateway.has_listed_streams.set(true);
-                self.forget_remote_streams(&link.gateway.cluster, false, turn);
+                self.announcer().forget_remote_streams(&link.gateway.cluster, false, turn);
             }
             Note::StreamsSettled(link) => {
                 let link = Rc::clone(&links.directory[&link]);
-                self.forget_remote_streams(&link.gateway.cluster, true, turn);
+                self.announcer().forget_remote_streams(&link.gateway.cluster, true, turn);
             }
             Note::Region(name, report) => self.apply_region_report(name, report, turn),
-            Note::ForgetCluster(name) => self.forget_remote_streams(&name, false, turn),
+            Note::ForgetCluster(name) => self.announcer().forget_remote_streams(&name, false, turn),
             Note::SlowReader { shard, account, subject, is_slow } => {
                 let topic = Topic::new(account, &subject, Some(SLOW_GROUP));
-                self.record_interest(&topic, &Holder::Clients(shard), is_slow.into(), turn);
+                self.announcer().record_interest(&topic, &Holder::Clients(shard), is_slow.into(), turn);
             }
             Note::MqttClaim(account, claim) => self.apply_claim(account, claim, turn),
             Note::MqttLeaseLapse(account) => self.mqtt.on_lease_lapse(account, turn),
@@ -136,7 +136,8 @@ impl Bus {
             Note::MqttFrame(frame) => self.mqtt.take_frame(frame, &self.sinks.limits, turn),
             Note::Trace(part) => self.add_trace_part(&part, turn),
             Note::Capacity { shard, account, name, pattern, weight } => {
-                self.apply_shard_capacity(shard, &(account, name.into()), &pattern, weight, turn);
+                let group = (account, name.into());
+                self.ack_exchange().apply_shard_capacity(shard, &group, &pattern, weight, turn);
             }
             Note::MemberFilter(filter, joins) => self.sinks.member_filters.apply(*filter, joins, turn),
             Note::PushConsumers { shard, has_some: true } => {
@@ -146,7 +147,7 @@ impl Bus {
             Note::PassesOnInterest(shard) => self.begin_listing(shard, turn),
             Note::SharedInterest { link, account, pattern } => {
                 let holder = Holder::Peer(Rc::clone(&links.directory[&link]), None);
-                self.record_interest(&Topic::new(account, &pattern, None), &holder, 1, turn);
+                self.announcer().record_interest(&Topic::new(account, &pattern, None), &holder, 1, turn);
             }
             Note::Barrier => {}
             Note::Emptied => links.emptied_shards += 1,

@@ -10,6 +10,7 @@ use crate::ack_groups::offers::Target;
 use crate::base::ids::ShardId;
 use crate::budget::steps::RETAIN_STEPS;
 use crate::bus::Bus;
+use crate::bus::ack_exchange::AckExchange;
 use crate::bus::fan_out::FanOut;
 use crate::bus::sinks::Sinks;
 use crate::cluster::link::{Link, LinkId};
@@ -194,6 +195,32 @@ impl Sinks {
     }
 }
 
+impl AckExchange<'_> {
+    pub(super) fn answer_offer(
+        &mut self,
+        (ticket, cause): (&str, Option<Cause>),
+        mut offer: MeshPublish<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let Publication { publisher: link, account, .. } = offer.publication;
+        // A message that returns to its publisher's server must still not be echoed.
+        let origin = Origin::of(offer.publication.parts().0);
+        let local = origin.filter(|origin| origin.server_id == self.identity.server_id);
+        let local = local.filter(|origin| usize::from(origin.client.shard) < self.sinks.limits.shards);
+        offer.publication.publisher = local.map_or(link, |origin| origin.client);
+        let is_taken = self.sinks.ack_groups.accepts_acks
+            && match cause {
+                None => self.take_over(offer, turn) == OfferAnswer::Taken,
+                Some(cause) => self.adopt(offer, cause, Default::default(), turn).is_ok(),
+            };
+        let queues = format!("{} {ticket}", if is_taken { TAKEN } else { REFUSED });
+        // Permissions exempt this subject.
+        let answer =
+            Message { subject: "_R_.offer", publication: &Publication { account, ..Publication::EMPTY } };
+        self.sinks.reply_on_link(link, queues.as_bytes(), &answer, turn);
+    }
+}
+
 impl Bus {
     /// Handles a frame from a link if it is an offer or an answer.
     #[cold]
@@ -232,36 +259,12 @@ impl Bus {
         }) {
             let way =
                 Routing { subject_hash, plain: false, recipient: Some(Recipient::Group(name)), hops: 0 };
-            self.answer_offer(
+            self.ack_exchange().answer_offer(
                 (ticket, cause),
                 MeshPublish { subject: subject.as_bytes(), publication, way },
                 turn,
             );
         }
         Some(())
-    }
-
-    pub(super) fn answer_offer(
-        &mut self,
-        (ticket, cause): (&str, Option<Cause>),
-        mut offer: MeshPublish<'_>,
-        turn: &mut Turn<'_>,
-    ) {
-        let Publication { publisher: link, account, .. } = offer.publication;
-        // A message that returns to its publisher's server must still not be echoed.
-        let origin = Origin::of(offer.publication.parts().0);
-        let local = origin.filter(|origin| origin.server_id == self.identity.server_id);
-        let local = local.filter(|origin| usize::from(origin.client.shard) < self.limits().shards);
-        offer.publication.publisher = local.map_or(link, |origin| origin.client);
-        let is_taken = self.sinks.ack_groups.accepts_acks
-            && match cause {
-                None => self.take_over(offer, turn) == OfferAnswer::Taken,
-                Some(cause) => self.adopt(offer, cause, Default::default(), turn).is_ok(),
-            };
-        let queues = format!("{} {ticket}", if is_taken { TAKEN } else { REFUSED });
-        // Permissions exempt this subject.
-        let answer =
-            Message { subject: "_R_.offer", publication: &Publication { account, ..Publication::EMPTY } };
-        self.sinks.reply_on_link(link, queues.as_bytes(), &answer, turn);
     }
 }

@@ -190,13 +190,14 @@ impl Bus {
             return self.apply_shared_interest(link, (indexed, pattern), weight > 0, turn);
         }
         if let Some(name) = group.and_then(CapacityName::parse) {
-            return self.apply_peer_capacity(link, (account, pattern), name, weight, turn);
+            return self.ack_exchange().apply_peer_capacity(link, (account, pattern), name, weight, turn);
         }
         if group == Some(MQTT_STORE_GROUP) {
             return self.apply_peer_store(link, (account, pattern), weight > 0, turn);
         }
         if let Some(cluster) = group.and_then(|name| name.strip_prefix(REMOTE_GROUP)) {
-            return self.apply_remembered_stream(&link, (account, pattern, cluster), weight > 0, turn);
+            let stream = (account, pattern, cluster);
+            return self.announcer().apply_remembered_stream(&link, stream, weight > 0, turn);
         }
         if link.role == Role::Outbound && group == Some(STREAMS_GROUP) {
             self.apply_gateway_stream(&link, (account, pattern), weight > 0, turn);
@@ -212,7 +213,7 @@ impl Bus {
         let group = group.filter(|_| !is_reply);
         // A server with a registry has announced that group to its own leaf nodes for good.
         if group != Some(REGISTRY_GROUP) || self.registry.settings.is_none() {
-            self.record_interest(&Topic::new(account, pattern, group), &holder, weight, turn);
+            self.announcer().record_interest(&Topic::new(account, pattern, group), &holder, weight, turn);
         }
         if let Some(group) = group.filter(|_| weight > 0) {
             self.sinks.ack_groups.members_elsewhere(account, group);

@@ -93,8 +93,8 @@ impl Bus {
         let pattern = serde_json::to_string(&report.nodes).expect("lists of texts are JSON");
         let entry = RemotePattern { account: NODES_ACCOUNT.to_owned(), pattern, cluster };
         if let Some(before) = before.filter(|before| *before != entry) {
-            self.edit_remote_stream(&before, turn, |sources| sources.is_remembered = false);
+            self.announcer().edit_remote_stream(&before, turn, |sources| sources.is_remembered = false);
         }
-        self.edit_remote_stream(&entry, turn, |sources| sources.is_remembered = true);
+        self.announcer().edit_remote_stream(&entry, turn, |sources| sources.is_remembered = true);
     }
 }

@@ -4,6 +4,7 @@ use crate::base::ids::AccountId;
 use crate::base::reserved::split_api_prefix;
 use crate::budget::steps::MEMBER_STEPS;
 use crate::bus::Bus;
+use crate::bus::links::announce::Announcer;
 use crate::bus::links::state::Links;
 use crate::cluster::coordinator::COORDINATOR;
 use crate::cluster::ledger::{Holder, Topic};
@@ -71,34 +72,14 @@ impl Links {
         counters.set(Counter::RemoteStreamsUnreachable, unreachable);
         counters.set(Counter::StreamConflicts, self.remote_streams.conflicts);
     }
+
+    fn remote_pattern(&self, account: AccountId, pattern: &str, cluster: &str) -> RemotePattern {
+        let account = self.name_of(account).to_owned();
+        RemotePattern { account, pattern: pattern.to_owned(), cluster: cluster.to_owned() }
+    }
 }
 
-impl Bus {
-    /// Records that the streams beyond a gateway begin or stop to listen to a pattern.
-    pub(super) fn apply_gateway_stream(
-        &mut self,
-        link: &Link,
-        (account, pattern): (AccountId, &str),
-        listens: bool,
-        turn: &mut Turn<'_>,
-    ) {
-        if self.stream_hooks.is_none() || !RemotePattern::is_kept(pattern) {
-            return;
-        }
-        let key = self.remote_pattern(account, pattern, &link.gateway.cluster);
-        link.gateway.streams_changed_at.set(Some(turn.now));
-        self.edit_remote_stream(&key, turn, |sources| {
-            if listens {
-                sources.gateway = Some(link.id);
-                sources.is_remembered = true;
-            } else if sources.gateway == Some(link.id) {
-                // The streams remain if the link has closed, or perhaps just a route of its peer.
-                sources.gateway = None;
-                sources.is_remembered &= !(link.is_up.get() && link.gateway.has_streams);
-            }
-        });
-    }
-
+impl Announcer<'_> {
     /// Records that another node begins or stops to remember a pattern of a cluster.
     pub(super) fn apply_remembered_stream(
         &mut self,
@@ -107,7 +88,7 @@ impl Bus {
         remembers: bool,
         turn: &mut Turn<'_>,
     ) {
-        let key = self.remote_pattern(account, pattern, cluster);
+        let key = self.sinks.links.remote_pattern(account, pattern, cluster);
         self.edit_remote_stream(&key, turn, |sources| {
             sources.routes.retain(|other| *other != route.id);
             sources.routes.extend(remembers.then_some(route.id));
@@ -152,11 +133,6 @@ impl Bus {
         }
     }
 
-    fn remote_pattern(&self, account: AccountId, pattern: &str, cluster: &str) -> RemotePattern {
-        let account = self.sinks.links.name_of(account).to_owned();
-        RemotePattern { account, pattern: pattern.to_owned(), cluster: cluster.to_owned() }
-    }
-
     pub(super) fn edit_remote_stream(
         &mut self,
         key: &RemotePattern,
@@ -177,5 +153,32 @@ impl Bus {
             let topic = Topic::new(account, &key.pattern, Some(&format!("{REMOTE_GROUP}{}", key.cluster)));
             self.record_interest(&topic, &Holder::Server, is_remembered.into(), turn);
         }
+    }
+}
+
+impl Bus {
+    /// Records that the streams beyond a gateway begin or stop to listen to a pattern.
+    pub(super) fn apply_gateway_stream(
+        &mut self,
+        link: &Link,
+        (account, pattern): (AccountId, &str),
+        listens: bool,
+        turn: &mut Turn<'_>,
+    ) {
+        if self.stream_hooks.is_none() || !RemotePattern::is_kept(pattern) {
+            return;
+        }
+        let key = self.sinks.links.remote_pattern(account, pattern, &link.gateway.cluster);
+        link.gateway.streams_changed_at.set(Some(turn.now));
+        self.announcer().edit_remote_stream(&key, turn, |sources| {
+            if listens {
+                sources.gateway = Some(link.id);
+                sources.is_remembered = true;
+            } else if sources.gateway == Some(link.id) {
+                // The streams remain if the link has closed, or perhaps just a route of its peer.
+                sources.gateway = None;
+                sources.is_remembered &= !(link.is_up.get() && link.gateway.has_streams);
+            }
+        });
     }
 }

@@ -67,7 +67,7 @@ impl Bus {
         shared.divide_memory(self.sinks.own, self.sinks.limits.shards, &links.settings);
         if shared.recording.contains(self.sinks.own) {
             let topic = Topic::new(indexed.account, pattern, None);
-            self.record_interest(&topic, &Holder::Peer(link, None), begins.into(), turn);
+            self.announcer().record_interest(&topic, &Holder::Peer(link, None), begins.into(), turn);
         } else if begins && link.is_route() && links.reply_prefix.is_some() {
             links.recent.add(indexed.account, pattern, turn.now);
         }

@@ -141,10 +141,10 @@ impl Bus {
             self.mqtt.peers.presume_regions(account, &self.sinks.links, turn);
         }
         if let Some(before) = before.filter(|before| Some(before) != pattern.as_ref()) {
-            self.record_interest(&topic(&before), &Holder::Server, 0, turn);
+            self.announcer().record_interest(&topic(&before), &Holder::Server, 0, turn);
         }
         if let Some(pattern) = pattern {
-            self.record_interest(&topic(&pattern), &Holder::Server, 1, turn);
+            self.announcer().record_interest(&topic(&pattern), &Holder::Server, 1, turn);
             self.mqtt.peers.announced.insert(account, pattern);
         }
     }
@@ -212,6 +212,6 @@ impl Bus {
             store.sources.push(source);
         }
         let topic = Topic::new(account, pattern, Some(MQTT_STORE_GROUP));
-        self.record_interest(&topic, &Holder::Peer(link, None), exists.into(), turn);
+        self.announcer().record_interest(&topic, &Holder::Peer(link, None), exists.into(), turn);
     }
 }
