@@ -10,6 +10,7 @@ use crate::auth::{Access, AccountLink, Delegation, Permissions, User};
 use crate::base::ids::{AccountId, HashSeed};
 use crate::budget::steps::TurnLength;
 use crate::limits::Limits;
+use crate::metrics::{Counter, Counters};
 use crate::router::subjects::{Quota, Round, SubjectId};
 use crate::router::{IndexView, Patterns, Rules};
 use imports::Imports;
@@ -391,5 +392,27 @@ impl Accounts {
             let namespace = self.new_namespace(self.namespaces.len());
             self.namespaces.push(namespace);
         }
+    }
+
+    /// Updates the gauges that are sums over all accounts.
+    pub fn count_subjects(&self, counters: &mut Counters) {
+        let (mut cached, mut hits, mut misses, mut receivers, mut widest) = (0, 0, 0, 0, 0);
+        let (mut match_sets_bytes, mut bytes) = (0, 0);
+        for subjects in self.namespaces().map(|namespace| &namespace.subjects) {
+            cached += subjects.len();
+            hits += subjects.hits;
+            misses += subjects.misses;
+            receivers += subjects.receivers;
+            widest = subjects.receivers_max.max(widest);
+            match_sets_bytes += subjects.match_sets_bytes();
+            bytes += subjects.bytes();
+        }
+        counters.set(Counter::SubjectsCached, cached as u64);
+        counters.set(Counter::RouteCacheHits, hits);
+        counters.set(Counter::RouteCacheMisses, misses);
+        counters.set(Counter::RouteReceivers, receivers);
+        counters.set(Counter::RouteReceiversMax, widest);
+        counters.set(Counter::RoutesBytes, match_sets_bytes as u64);
+        counters.set(Counter::MemorySubjects, bytes as u64);
     }
 }

@@ -31,6 +31,7 @@ mod publish;
 mod pullers;
 pub mod rate_limit_buckets;
 mod registry;
+mod replies;
 mod requests;
 pub mod runs;
 pub mod sinks;
@@ -56,7 +57,7 @@ use crate::event::incident_log::IncidentLog;
 use crate::event::turn::Turn;
 use crate::limits::{Limits, UNADMITTED_BYTES_MAX};
 use crate::metrics::{Counter, Counters};
-use crate::monitoring::incidents::{self, SlowConsumerCause};
+use crate::monitoring::incidents;
 use crate::monitoring::sampling::SubjectTraffic;
 use fan_out_queue::FanOutQueue;
 use mqtt::state::Mqtt;
@@ -66,13 +67,9 @@ use registry::state::Registry;
 use requests::Requests;
 use serde::{Deserialize, Serialize};
 use sinks::Sinks;
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use stream_hooks::StreamHooks;
-
-/// Limit on protocol replies, over all connections, that wait for other shards.
-pub const PENDING_REPLIES_MAX: usize = 1 << 16;
 
 /// With more accounts, subject gauges are updated once per second instead of before each sleep.
 const FEW_ACCOUNTS: usize = 64;
@@ -113,7 +110,7 @@ pub struct Bus {
     /// The drain deadline is near: publishers no longer wait for slow consumers or for memory.
     pub ignores_backpressure: bool,
     /// The last subject checked does not accept runs.
-    pub refuses_runs: bool,
+    refuses_runs: bool,
     pub traffic: SubjectTraffic,
     pub incidents: IncidentLog,
     /// Expiry times of grants, in Unix nanoseconds.
@@ -129,7 +126,7 @@ pub struct Bus {
     pub mqtt: Mqtt,
     traces: Reports,
     /// While a mapped message is published, the subject that it came with.
-    pub unmapped: Option<Vec<u8>>,
+    unmapped: Option<Vec<u8>>,
 }
 
 impl Bus {
@@ -238,59 +235,17 @@ impl Bus {
         self.sinks.memory.set(MemoryKind::Others, bytes + self.traces.bytes);
     }
 
-    /// Whether the limit on replies that wait for other shards is reached.
-    pub fn has_too_many_pending_replies(&self) -> bool {
-        self.sinks.mesh.interest.waiting() >= PENDING_REPLIES_MAX
-    }
-
-    /// Sends a reply after the client's pending ones. A reply that confirms earlier subscriptions waits until
-    /// they are active on all shards.
-    pub fn reply_in_order(
-        &mut self,
-        id: ConnectionId,
-        answer: Cow<'static, [u8]>,
-        promises: bool,
-        turn: &mut Turn<'_>,
-    ) {
-        let interest = &self.sinks.mesh.interest;
-        let (confirmed, full) = (interest.is_in_force(), self.has_too_many_pending_replies());
-        let Some(receiver) = self.sinks.delivery.receivers.get(id) else { return };
-        if receiver.answers.is_empty() && (confirmed || !promises) {
-            return self.sinks.delivery.send_reply(id, &answer, turn);
-        }
-        if full {
-            // The protocol has no error for this, so treat the client as one that does not read its replies.
-            return self.sinks.delivery.disconnect(id, SlowConsumerCause::Answers, turn);
-        }
-        self.hold_reply(id, answer);
-    }
-
-    /// Holds a reply until the interest announced so far holds on all shards.
-    pub fn hold_reply(&mut self, id: ConnectionId, answer: Cow<'static, [u8]>) {
-        let Some(receiver) = self.sinks.delivery.receivers.get_mut(id) else { return };
-        assert!(self.sinks.mesh.interest.waiting() < PENDING_REPLIES_MAX, "too many pending replies");
-        receiver.answers.push(self.sinks.mesh.interest.hold(id), answer);
-    }
-
     /// Sends the replies whose interest is now confirmed.
     pub fn release_replies(&mut self, turn: &mut Turn<'_>) {
         while let Some((sequence, id)) = self.sinks.mesh.interest.release() {
             let receiver = self.sinks.delivery.receivers.get_mut(id);
             let next = receiver.and_then(|own| own.answers.pop_of(sequence));
             match next.as_deref() {
-                // See `Bus::await_shards`.
+                // See `Sinks::await_shards`.
                 Some([]) => self.mqtt.ready.push_back((id, None)),
                 Some(answer) => self.sinks.delivery.send_reply(id, answer, turn),
                 None => {}
             }
-        }
-    }
-
-    /// Sends all pending replies of a client that is closing.
-    pub fn release_replies_of(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
-        let Some(receiver) = self.sinks.delivery.receivers.get_mut(id) else { return };
-        for answer in receiver.answers.take().filter(|answer| !answer.is_empty()) {
-            self.sinks.delivery.send_reply(id, &answer, turn);
         }
     }
 
@@ -353,7 +308,7 @@ impl Bus {
         counters.set(Counter::PublishersPaused, paused);
         counters.set(Counter::SubscriptionsMade, delivery.subscriptions_made);
         if self.accounts.access().account_numbers() <= FEW_ACCOUNTS {
-            self.count_subjects(counters);
+            self.accounts.count_subjects(counters);
         }
         counters.set(Counter::BufferPoolHits, delivery.pool.hits);
         counters.set(Counter::BufferPoolMisses, delivery.pool.misses);
@@ -378,7 +333,7 @@ impl Bus {
             (Counter::MemoryBegun, memory.of(MemoryKind::Partial)),
             (Counter::MemoryDeferred, memory.of(MemoryKind::Deferred) + memory.of(MemoryKind::FanOuts)),
             (Counter::MemoryGathered, memory.of(MemoryKind::Reassembly)),
-            (Counter::MemoryInterest, self.interest_taken()),
+            (Counter::MemoryInterest, self.sinks.interest_taken()),
             (Counter::MemoryRequests, self.requests.bytes()),
             (Counter::MemoryConnections, memory.of(MemoryKind::Connections)),
         ] {
@@ -389,28 +344,6 @@ impl Bus {
         let (bytes, batches) = self.sinks.mesh.pending();
         counters.set(Counter::MeshPendingBytes, bytes as u64);
         counters.set(Counter::MeshDepthBatches, batches as u64);
-    }
-
-    /// Updates the gauges that are sums over all accounts.
-    pub fn count_subjects(&self, counters: &mut Counters) {
-        let (mut cached, mut hits, mut misses, mut receivers, mut widest) = (0, 0, 0, 0, 0);
-        let (mut match_sets_bytes, mut bytes) = (0, 0);
-        for subjects in self.accounts.namespaces().map(|namespace| &namespace.subjects) {
-            cached += subjects.len();
-            hits += subjects.hits;
-            misses += subjects.misses;
-            receivers += subjects.receivers;
-            widest = subjects.receivers_max.max(widest);
-            match_sets_bytes += subjects.match_sets_bytes();
-            bytes += subjects.bytes();
-        }
-        counters.set(Counter::SubjectsCached, cached as u64);
-        counters.set(Counter::RouteCacheHits, hits);
-        counters.set(Counter::RouteCacheMisses, misses);
-        counters.set(Counter::RouteReceivers, receivers);
-        counters.set(Counter::RouteReceiversMax, widest);
-        counters.set(Counter::RoutesBytes, match_sets_bytes as u64);
-        counters.set(Counter::MemorySubjects, bytes as u64);
     }
 
     /// Verifies the running totals and indexes by recounting.

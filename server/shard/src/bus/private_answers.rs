@@ -60,6 +60,13 @@ impl Sinks {
         let whole = private_reply(self.origin_of(publication), reply);
         Some(if whole.len() <= TEXT_BYTES_MAX { whole } else { Vec::new() })
     }
+
+    /// Sends an answer over the link that its request came from.
+    fn return_on_link(&mut self, link: &Link, behind: &str, answer: &Message<'_>, turn: &mut Turn<'_>) {
+        let is_private = !behind.is_empty() && (link.shares_work || link.shares_guards);
+        let queues = if is_private { format!("{PRIVATE_ANSWER}{behind}") } else { String::new() };
+        self.reply_on_link(link.id, queues.as_bytes(), answer, turn);
+    }
 }
 
 impl Bus {
@@ -143,7 +150,7 @@ impl Bus {
         let links = &self.sinks.links;
         let cluster = ReplyPrefix::parse(origin.server_id.as_bytes());
         if let Some(gateway) = cluster.and_then(|prefix| links.outbound_with(prefix.cluster)) {
-            return self.return_on_link(&Rc::clone(gateway), origin.behind, answer, turn);
+            return self.sinks.return_on_link(&Rc::clone(gateway), origin.behind, answer, turn);
         }
         let PublisherId { shard, connection } = origin.client;
         // Another server has applied a service import, and must restore the client's reply subject first.
@@ -171,13 +178,6 @@ impl Bus {
         let copy = without_result_headers(&publication, turn);
         let publication = &copy.as_ref().map_or(publication, |copy| copy.of(&publication));
         self.answer_privately(origin, &Message { subject: &subject, publication }, turn);
-    }
-
-    /// Sends an answer over the link that its request came from.
-    fn return_on_link(&mut self, link: &Link, behind: &str, answer: &Message<'_>, turn: &mut Turn<'_>) {
-        let is_private = !behind.is_empty() && (link.shares_work || link.shares_guards);
-        let queues = if is_private { format!("{PRIVATE_ANSWER}{behind}") } else { String::new() };
-        self.sinks.reply_on_link(link.id, queues.as_bytes(), answer, turn);
     }
 
     /// Sends an answer to its origin's server, or else to all routes and leaf links that may lead there.
@@ -217,7 +217,7 @@ impl Bus {
         }
         for link in links {
             turn.charge(steps_of(publication.size(subject).copied_bytes(self.limits())));
-            self.return_on_link(&link, origin, answer, turn);
+            self.sinks.return_on_link(&link, origin, answer, turn);
         }
     }
 
@@ -241,7 +241,7 @@ impl Bus {
             && self.requests.late(account, subject, publication.correlation_id, turn).is_some();
         match link {
             _ if is_late => {}
-            Some(link) => self.return_on_link(&link, behind, answer, turn),
+            Some(link) => self.sinks.return_on_link(&link, behind, answer, turn),
             None if publication.reply.and_then(split_delivery_reply).is_some() => {
                 self.deliver_to(Audience::Client(connection), answer, turn);
             }

@@ -3,9 +3,10 @@
 use super::links::state::Links;
 use super::member_filters::MemberFilters;
 use crate::ack_groups::AckGroups;
-use crate::base::ids::{HashSeed, PublisherId, ShardId};
+use crate::base::ids::{ConnectionId, HashSeed, PublisherId, ShardId};
 use crate::budget::memory_accounting::{MemoryAccounting, MemoryKind};
 use crate::delivery::Delivery;
+use crate::event::turn::Turn;
 use crate::limits::Limits;
 use crate::mesh::{Mesh, WindowKey};
 use std::rc::Rc;
@@ -83,5 +84,22 @@ impl Sinks {
         self.links.check();
         self.member_filters.check();
         self.ack_groups.check(&self.delivery);
+    }
+
+    /// Memory of all subscriptions, patterns and groups.
+    pub fn interest_taken(&self) -> usize {
+        self.memory.of(MemoryKind::Interest)
+            + self.ack_groups.interest_bytes()
+            + self.ack_groups.sharing.directory.bytes()
+            + self.links.bytes()
+            + self.member_filters.bytes()
+    }
+
+    /// Pauses a client that changes interest faster than other shards confirm it.
+    pub(super) fn pause_on_interest_backlog(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        let mesh = &mut self.mesh;
+        if mesh.is_flooded_with_interest() && mesh.interest.pause(id) {
+            self.delivery.pause_and_yield(id, turn);
+        }
     }
 }

@@ -96,7 +96,7 @@ impl Bus {
         if let Some(receiver) = self.sinks.delivery.receivers.get_mut(id) {
             receiver.interest_bytes += bytes;
         }
-        self.pause_on_interest_backlog(id, turn);
+        self.sinks.pause_on_interest_backlog(id, turn);
         Some(key)
     }
 
@@ -200,7 +200,7 @@ impl Bus {
         }
         if !gone && let Some(receiver) = self.sinks.delivery.receivers.at(subscription.details.slot) {
             let id = receiver.id;
-            self.pause_on_interest_backlog(id, turn);
+            self.sinks.pause_on_interest_backlog(id, turn);
         }
     }
 
@@ -223,14 +223,6 @@ impl Bus {
     pub fn prune_shared_index(&mut self, turn: &mut Turn<'_>) {
         if let Some(view) = &self.accounts.shared_index {
             turn.charge(INDEX_STEPS * view.prune(self.sinks.mesh.interest.settled(), PRUNED_MAX));
-        }
-    }
-
-    /// Pauses a client that changes interest faster than other shards confirm it.
-    pub(super) fn pause_on_interest_backlog(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
-        let mesh = &mut self.sinks.mesh;
-        if mesh.is_flooded_with_interest() && mesh.interest.pause(id) {
-            self.sinks.delivery.pause_and_yield(id, turn);
         }
     }
 
@@ -336,17 +328,8 @@ impl Bus {
         let own = own + kept.leaving_bytes;
         // A client that uses almost nothing cannot have grown a member table.
         let own = if own + more > OWN_BYTES_MIN { own + kept.places_bytes } else { own };
-        may_have(own, more, self.interest_taken(), self.limits().interest_bytes_max())
+        may_have(own, more, self.sinks.interest_taken(), self.limits().interest_bytes_max())
             && width.is_none_or(|width| width <= width_max)
-    }
-
-    /// Memory of all subscriptions, patterns and groups.
-    pub fn interest_taken(&self) -> usize {
-        self.sinks.memory.of(MemoryKind::Interest)
-            + self.sinks.ack_groups.interest_bytes()
-            + self.sinks.ack_groups.sharing.directory.bytes()
-            + self.sinks.links.bytes()
-            + self.sinks.member_filters.bytes()
     }
 
     /// Recounts the memory of all subscriptions and patterns.

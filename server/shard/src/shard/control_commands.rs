@@ -86,7 +86,7 @@ pub fn apply(
                 words,
             }));
         }
-        ControlCommand::Served(id) => bus.request_served(id, turn),
+        ControlCommand::Served(id) => bus.sinks.request_served(id, turn),
         ControlCommand::Lease(ref lease) => bus.buckets.leased(lease, turn.now),
     }
     None

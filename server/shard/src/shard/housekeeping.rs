@@ -46,7 +46,7 @@ impl ShardState {
         debug_assert!(self.scanned_at <= turn.now, "time went backwards");
         let elapsed = turn.now.since(self.scanned_at).min(SCAN_NANOS);
         if turn.now.0 / SCAN_NANOS != self.scanned_at.0 / SCAN_NANOS {
-            self.bus.count_subjects(turn.counters);
+            self.bus.accounts.count_subjects(turn.counters);
         }
         if turn.now.0 / UNUSED_NANOS != self.scanned_at.0 / UNUSED_NANOS {
             self.bus.accounts.begin_eviction();

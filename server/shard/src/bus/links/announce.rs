@@ -166,12 +166,8 @@ impl Bus {
             self.set_mqtt_store(account, exists, turn);
         }
         for prefix in CONSUMER_REPLIES {
-            self.announcer().record_stream(
-                account,
-                &format!("{prefix}{name}.>"),
-                (StreamTarget::Api, exists),
-                turn,
-            );
+            let pattern = format!("{prefix}{name}.>");
+            self.announcer().record_stream(account, &pattern, (StreamTarget::Api, exists), turn);
         }
     }
 

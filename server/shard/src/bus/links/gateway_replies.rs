@@ -7,7 +7,6 @@
 
 use super::choice::Chosen;
 use super::peer_memory::ENTRY_BYTES;
-use super::state::Job;
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::base::reserved::LOOP_PREFIX;
 use crate::budget::memory_accounting::may_have;
@@ -44,7 +43,7 @@ impl Bus {
         let name = if link.is_leaf() { "" } else { links.name_of(account) };
         let start = format!("{name} {subject} {REPLY_GROUP}");
         let is_expected =
-            self.peer_interest_after(id, &start).is_some_and(|(key, _)| key.starts_with(&start));
+            self.sinks.links.peer_interest_after(id, &start).is_some_and(|(key, _)| key.starts_with(&start));
         if !is_allowed || is_expected {
             return;
         }
@@ -59,23 +58,13 @@ impl Bus {
         self.set_peer_interest(id, &key, (1, Some(account)), turn);
         let port = self.sinks.links.ports.get_mut(&id).expect("the link was established");
         port.gateway_replies.push_back((Nanos(turn.now.0 + REPLY_NANOS), key.into()));
-        self.pause_on_interest_backlog(id, turn);
+        self.sinks.pause_on_interest_backlog(id, turn);
     }
 
     /// These entries stop at half of the memory that the link's announced interest may take.
     fn has_memory_for_reply(&self, id: ConnectionId, bytes: usize) -> bool {
         let used = self.sinks.links.ports[&id].bytes;
-        may_have(8 * used, bytes, self.interest_taken(), self.limits().interest_bytes_max())
-    }
-
-    /// Starts the job that withdraws a link's expired replies, if it has any.
-    pub fn expire_gateway_replies(&mut self, id: ConnectionId, now: Nanos) {
-        let links = &mut self.sinks.links;
-        let Some(port) = links.ports.get_mut(&id) else { return };
-        if !port.is_expiring && port.gateway_replies.front().is_some_and(|&(expiry, _)| expiry <= now) {
-            port.is_expiring = true;
-            links.jobs.push_back(Job::Expire(id));
-        }
+        may_have(8 * used, bytes, self.sinks.interest_taken(), self.limits().interest_bytes_max())
     }
 
     /// Withdraws one expired reply. Returns false if none was left.

@@ -5,6 +5,7 @@ use crate::auth::{Delegation, LinkKind};
 use crate::base::ids::{AccountId, Nanos};
 use crate::base::reserved::SERVER_INBOX;
 use crate::budget::steps::MEMBER_STEPS;
+use crate::bus::sinks::Sinks;
 use crate::bus::{Bus, system_requests};
 use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{Link, Place, STREAMS_GROUP};
@@ -15,6 +16,38 @@ use std::rc::Rc;
 
 /// How long a job waits for an outbox or for other shards.
 const RETRY_NANOS: u64 = 1_000_000;
+
+impl Sinks {
+    fn must_wait(&self, job: &Job) -> bool {
+        let exceeds = |link: &Link, bytes| {
+            let receiver = self.delivery.receivers.get(link.id.connection);
+            link.is_up.get() && receiver.is_some_and(|receiver| receiver.outbox.queued_bytes() > bytes)
+        };
+        match job {
+            Job::Announce(link, _) | Job::Registry(link, _) => {
+                exceeds(link, self.limits.outbox_bytes_max / 4 * 3)
+            }
+            Job::Watch(link) => exceeds(link, self.congestion_bytes() / 2),
+            Job::Withdraw(_) | Job::Expire(_) | Job::Adopt(..) => self.mesh.is_flooded_with_interest(),
+            Job::List(shard, ..) => self.mesh.has_long_control(*shard),
+            Job::UnmarkSlow(reader, _) => {
+                let reader = self.delivery.receivers.get(*reader).filter(|reader| reader.open);
+                reader.is_some_and(|reader| reader.outbox.queued_bytes() > self.congestion_bytes() / 2)
+            }
+            Job::MarkSlow(..) | Job::Account { .. } | Job::Review { .. } => false,
+        }
+    }
+
+    fn announce_next(&mut self, link: Rc<Link>, after: &Topic, turn: &mut Turn<'_>) -> Option<Job> {
+        let topic = self.links.ledger.after(after).filter(|_| link.is_up.get())?.0.clone();
+        if self.links.places_of(topic.account).any(|place| place == link.place) {
+            self.announce_topic(&link, &topic, turn);
+            return Some(Job::Announce(link, topic));
+        }
+        let next = topic.account.0.checked_add(1).filter(|_| !matches!(link.place, Place::Leaf(_)))?;
+        Some(Job::Announce(link, Topic::before(AccountId(next))))
+    }
+}
 
 impl Bus {
     /// Learns the names of new accounts, and schedules a review of those and of the `changed` ones.
@@ -56,7 +89,7 @@ impl Bus {
         }
         while let Some(job) = self.sinks.links.jobs.pop_front() {
             turn.charge(MEMBER_STEPS);
-            if self.must_wait(&job) {
+            if self.sinks.must_wait(&job) {
                 self.sinks.links.waiting.push(job);
                 self.sinks.links.retry_at.get_or_insert(Nanos(turn.now.0 + RETRY_NANOS));
             } else if let Some(rest) = self.run_job(job, turn) {
@@ -68,31 +101,11 @@ impl Bus {
         }
     }
 
-    fn must_wait(&self, job: &Job) -> bool {
-        let exceeds = |link: &Link, bytes| {
-            let receiver = self.sinks.delivery.receivers.get(link.id.connection);
-            link.is_up.get() && receiver.is_some_and(|receiver| receiver.outbox.queued_bytes() > bytes)
-        };
-        match job {
-            Job::Announce(link, _) | Job::Registry(link, _) => {
-                exceeds(link, self.limits().outbox_bytes_max / 4 * 3)
-            }
-            Job::Watch(link) => exceeds(link, self.sinks.congestion_bytes() / 2),
-            Job::Withdraw(_) | Job::Expire(_) | Job::Adopt(..) => self.sinks.mesh.is_flooded_with_interest(),
-            Job::List(shard, ..) => self.sinks.mesh.has_long_control(*shard),
-            Job::UnmarkSlow(reader, _) => {
-                let reader = self.sinks.delivery.receivers.get(*reader).filter(|reader| reader.open);
-                reader.is_some_and(|reader| reader.outbox.queued_bytes() > self.sinks.congestion_bytes() / 2)
-            }
-            Job::MarkSlow(..) | Job::Account { .. } | Job::Review { .. } => false,
-        }
-    }
-
     /// Handles one item, and returns the rest of the job.
     fn run_job(&mut self, job: Job, turn: &mut Turn<'_>) -> Option<Job> {
         let links = &self.sinks.links;
         match job {
-            Job::Announce(link, after) => return self.announce_next(link, &after, turn),
+            Job::Announce(link, after) => return self.sinks.announce_next(link, &after, turn),
             Job::Registry(link, account) => {
                 let next = account
                     .0
@@ -111,7 +124,7 @@ impl Bus {
             }
             Job::UnmarkSlow(_, topic) => self.mark_slow(&topic, false, turn),
             Job::Withdraw(id) => {
-                if let Some((key, _)) = self.peer_interest_after(id, "") {
+                if let Some((key, _)) = self.sinks.links.peer_interest_after(id, "") {
                     self.set_peer_interest(id, &key, (0, None), turn);
                     return Some(job);
                 }
@@ -125,7 +138,7 @@ impl Bus {
             Job::Adopt(id, account, after) => {
                 let is_of_account = |key: &str| key.split(' ').next() == Some(links.name_of(account));
                 let (key, weight) =
-                    self.peer_interest_after(id, &after).filter(|(key, _)| is_of_account(key))?;
+                    self.sinks.links.peer_interest_after(id, &after).filter(|(key, _)| is_of_account(key))?;
                 self.set_peer_interest(id, &key, (weight, Some(account)), turn);
                 return Some(Job::Adopt(id, account, key));
             }
@@ -158,16 +171,6 @@ impl Bus {
             }
         }
         None
-    }
-
-    fn announce_next(&mut self, link: Rc<Link>, after: &Topic, turn: &mut Turn<'_>) -> Option<Job> {
-        let topic = self.sinks.links.ledger.after(after).filter(|_| link.is_up.get())?.0.clone();
-        if self.sinks.links.places_of(topic.account).any(|place| place == link.place) {
-            self.sinks.announce_topic(&link, &topic, turn);
-            return Some(Job::Announce(link, topic));
-        }
-        let next = topic.account.0.checked_add(1).filter(|_| !matches!(link.place, Place::Leaf(_)))?;
-        Some(Job::Announce(link, Topic::before(AccountId(next))))
     }
 
     fn update_server_interest(&mut self, account: AccountId, turn: &mut Turn<'_>) {

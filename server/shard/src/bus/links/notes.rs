@@ -34,6 +34,35 @@ impl Sinks {
             self.mesh.announce(&Record::Link { sequence, bytes: &encoded(note) }, acting, turn);
         }
     }
+
+    /// Returns a sequence by whose confirmation this shard knows all interest that the others have now.
+    pub fn send_barrier(&mut self, turn: &mut Turn<'_>) -> u64 {
+        let sequence = self.mesh.interest.next_sequence();
+        self.tell_other_shards(&Note::Barrier, turn);
+        sequence
+    }
+
+    /// Defers a connection's input unless all shards have confirmed this sequence. Any confirmation may
+    /// resume the connection, which must then ask again.
+    pub fn pause_until_confirmed(&mut self, id: ConnectionId, sequence: u64, turn: &mut Turn<'_>) -> bool {
+        let interest = &mut self.mesh.interest;
+        if interest.settled() >= sequence {
+            return false;
+        }
+        if interest.pause(id) {
+            self.delivery.pause(id, turn);
+        }
+        turn.end();
+        true
+    }
+
+    /// Completes a `$SYS` request. A client was paused for it, but a link was not.
+    pub fn request_served(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        match self.links.ports.get_mut(&id) {
+            Some(port) => port.requests = port.requests.saturating_sub(1),
+            None => self.delivery.resume(id, turn),
+        }
+    }
 }
 
 impl Bus {
@@ -49,27 +78,6 @@ impl Bus {
     pub fn tell_all_shards(&mut self, note: Note, turn: &mut Turn<'_>) {
         self.sinks.tell_other_shards(&note, turn);
         self.apply_note(note, turn);
-    }
-
-    /// Returns a sequence by whose confirmation this shard knows all interest that the others have now.
-    pub fn send_barrier(&mut self, turn: &mut Turn<'_>) -> u64 {
-        let sequence = self.sinks.mesh.interest.next_sequence();
-        self.sinks.tell_other_shards(&Note::Barrier, turn);
-        sequence
-    }
-
-    /// Defers a connection's input unless all shards have confirmed this sequence. Any confirmation may
-    /// resume the connection, which must then ask again.
-    pub fn pause_until_confirmed(&mut self, id: ConnectionId, sequence: u64, turn: &mut Turn<'_>) -> bool {
-        let interest = &mut self.sinks.mesh.interest;
-        if interest.settled() >= sequence {
-            return false;
-        }
-        if interest.pause(id) {
-            self.sinks.delivery.pause(id, turn);
-        }
-        turn.end();
-        true
     }
 
     pub fn tell_coordinator(&mut self, report: Report, turn: &mut Turn<'_>) {
@@ -193,13 +201,5 @@ impl Bus {
             links.by_place.remove(&link.place);
         }
         links.jobs.push_back(Job::Withdraw(link.id.connection));
-    }
-
-    /// Completes a `$SYS` request. A client was paused for it, but a link was not.
-    pub fn request_served(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
-        match self.sinks.links.ports.get_mut(&id) {
-            Some(port) => port.requests = port.requests.saturating_sub(1),
-            None => self.sinks.delivery.resume(id, turn),
-        }
     }
 }

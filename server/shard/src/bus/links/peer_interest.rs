@@ -19,7 +19,6 @@ use crate::queue_groups::options::durable_name;
 use crate::router::{PeerInterest, Router, WIDTH_MAX};
 use ringbolt_protocol::nats::link::{Framing, Interest};
 use ringbolt_protocol::subject::{Pattern, overlap};
-use std::ops::Bound;
 use std::rc::Rc;
 
 /// Limit on a leaf node's queue groups per pattern, since each message visits them all in one turn.
@@ -69,15 +68,16 @@ impl Bus {
         if interest.weight > 0 && !port.interest.contains_key(&*key) {
             let more = ENTRY_BYTES + 3 * key.len() + Router::bytes_of(pattern);
             // The routers and the ledger take several times what the port does.
-            let has_memory =
-                may_have(4 * port.bytes, more, self.interest_taken(), self.limits().interest_bytes_max());
+            let taken = self.sinks.interest_taken();
+            let has_memory = may_have(4 * port.bytes, more, taken, self.limits().interest_bytes_max());
             let announced = port.interest.len().saturating_sub(port.gateway_replies.len());
             let has_room = has_memory && announced < count_max;
             let limited = account.filter(|_| !link.is_trusted);
             let width =
                 limited.and_then(|account| self.accounts.namespace(account).router.widened_by(pattern, None));
-            let has_too_many_groups =
-                !link.is_trusted && group.is_some() && self.groups_of(id, pattern, turn) >= GROUPS_MAX;
+            let has_too_many_groups = !link.is_trusted
+                && group.is_some()
+                && self.sinks.links.groups_of(id, pattern, turn) >= GROUPS_MAX;
             if !has_room || has_too_many_groups || width.is_some_and(|width| width > WIDTH_MAX / 2) {
                 return Err("maximum subscriptions exceeded");
             }
@@ -90,11 +90,11 @@ impl Bus {
         while interest.weight == 0
             && matches!(link.framing, Framing::Route { unsubscribes_by_origin: false, .. })
             && let Some((other, _)) =
-                self.peer_interest_after(id, &key).filter(|(other, _)| other.starts_with(&key))
+                self.sinks.links.peer_interest_after(id, &key).filter(|(other, _)| other.starts_with(&key))
         {
             self.set_peer_interest(id, &other, (0, None), turn);
         }
-        self.pause_on_interest_backlog(id, turn);
+        self.sinks.pause_on_interest_backlog(id, turn);
         Ok(())
     }
 
@@ -105,7 +105,7 @@ impl Bus {
         let is_needed = match link.role {
             Role::Route => {
                 let start = format!("{account} ");
-                let known = self.peer_interest_after(link.id.connection, &start);
+                let known = self.sinks.links.peer_interest_after(link.id.connection, &start);
                 link.gateway.is_in_supercluster && !known.is_some_and(|(key, _)| key.starts_with(&start))
             }
             _ => queue == STREAMS_GROUP && link.role == Role::Outbound && self.stream_hooks.is_some(),
@@ -113,24 +113,6 @@ impl Bus {
         if is_needed && self.accounts.access().delegation == Delegation::Operator {
             turn.effects.notices.push(ControlEvent::StreamAccount(account.into()));
         }
-    }
-
-    fn groups_of(&self, leaf: ConnectionId, pattern: Pattern<'_>, turn: &mut Turn<'_>) -> usize {
-        let first = format!(" {} ", pattern.as_str());
-        let keys = self.sinks.links.ports[&leaf]
-            .interest
-            .range::<str, _>((Bound::Included(&*first), Bound::Unbounded));
-        let count = keys.take_while(|(key, _)| key.starts_with(&first)).count();
-        turn.charge(count / 4);
-        count
-    }
-
-    /// The next key of a port, with its weight.
-    pub(super) fn peer_interest_after(&self, id: ConnectionId, key: &str) -> Option<(Box<str>, u32)> {
-        let interest = &self.sinks.links.ports.get(&id)?.interest;
-        let (key, &(weight, _)) =
-            interest.range::<str, _>((Bound::Excluded(key), Bound::Unbounded)).next()?;
-        Some((key.clone(), weight))
     }
 
     pub(super) fn set_peer_interest(

@@ -101,7 +101,7 @@ impl Bus {
         after: &str,
         turn: &mut Turn<'_>,
     ) -> Option<Box<str>> {
-        let (key, _) = self.peer_interest_after(id, after)?;
+        let (key, _) = self.sinks.links.peer_interest_after(id, after)?;
         let port = &self.sinks.links.ports[&id];
         let (_, rest) = key.split_once(' ').expect("a key has four parts");
         if let (_, Some(account)) = port.interest[&key]

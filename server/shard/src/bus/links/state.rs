@@ -11,9 +11,12 @@ use crate::cluster::link::{Link, LinkId, Place};
 use crate::cluster::notes::{Attempt, View};
 use crate::cluster::remote_streams::RemoteStreams;
 use crate::cluster::{LinkSettings, Role};
+use crate::event::turn::Turn;
 use crate::metrics::{Counter, Counters};
 use ringbolt_protocol::nats::link::{is_word, pool_index};
+use ringbolt_protocol::subject::Pattern;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 use std::rc::Rc;
 
 #[derive(Debug, Default)]
@@ -303,5 +306,30 @@ impl Links {
             "links"
         );
         assert_eq!(self.waiting.is_empty(), self.retry_at.is_none(), "waiting jobs have a timer");
+    }
+
+    /// Starts the job that withdraws a link's expired replies, if it has any.
+    pub fn expire_gateway_replies(&mut self, id: ConnectionId, now: Nanos) {
+        let Some(port) = self.ports.get_mut(&id) else { return };
+        if !port.is_expiring && port.gateway_replies.front().is_some_and(|&(expiry, _)| expiry <= now) {
+            port.is_expiring = true;
+            self.jobs.push_back(Job::Expire(id));
+        }
+    }
+
+    pub(super) fn groups_of(&self, leaf: ConnectionId, pattern: Pattern<'_>, turn: &mut Turn<'_>) -> usize {
+        let first = format!(" {} ", pattern.as_str());
+        let keys = self.ports[&leaf].interest.range::<str, _>((Bound::Included(&*first), Bound::Unbounded));
+        let count = keys.take_while(|(key, _)| key.starts_with(&first)).count();
+        turn.charge(count / 4);
+        count
+    }
+
+    /// The next key of a port, with its weight.
+    pub(super) fn peer_interest_after(&self, id: ConnectionId, key: &str) -> Option<(Box<str>, u32)> {
+        let interest = &self.ports.get(&id)?.interest;
+        let (key, &(weight, _)) =
+            interest.range::<str, _>((Bound::Excluded(key), Bound::Unbounded)).next()?;
+        Some((key.clone(), weight))
     }
 }

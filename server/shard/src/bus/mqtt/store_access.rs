@@ -1,18 +1,16 @@
-//! Which accounts have an MQTT store, and how a client waits for the other shards.
+//! Which accounts have an MQTT store.
 //!
 //! The answers depend on the accounts, the links and the limits, which a reload or a peer can change at any
 //! time. [`MqttStores`] therefore borrows them for each question and keeps no copy. It changes nothing.
 
 use super::state::Mqtt;
 use crate::accounts::Accounts;
-use crate::base::ids::{AccountId, ConnectionId};
+use crate::base::ids::AccountId;
 use crate::base::random::stable_hash;
 use crate::bus::sinks::Sinks;
 use crate::bus::{Bus, ServerIdentity};
 use crate::cluster::link::{Link, Place};
 use crate::event::turn::Turn;
-use crate::monitoring::incidents::SlowConsumerCause;
-use std::borrow::Cow;
 use std::rc::Rc;
 
 /// `place` names a cluster, a single server or a domain.
@@ -114,24 +112,5 @@ impl Bus {
             self.mqtt.remove_store(account, turn);
         }
         self.announce_mqtt_store(account, turn);
-    }
-
-    /// Has an MQTT client continue once all shards have confirmed the interest so far. It has an empty
-    /// pending reply until then.
-    pub fn await_shards(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
-        if self.sinks.mesh.interest.is_confirmed() {
-            return;
-        }
-        if self.has_too_many_pending_replies() {
-            return self.sinks.delivery.disconnect(id, SlowConsumerCause::Answers, turn);
-        }
-        // The retained messages are read next. A publish that another shard has received but not matched yet
-        // would be neither among them nor delivered, so that shard must have applied the subscription.
-        self.send_barrier(turn);
-        self.hold_reply(id, Cow::Borrowed(b""));
-    }
-
-    pub fn awaits_shards(&self, id: ConnectionId) -> bool {
-        self.sinks.delivery.receivers.get(id).is_some_and(|receiver| !receiver.answers.is_empty())
     }
 }

@@ -168,10 +168,8 @@ impl Bus {
             turn.charge(MEMBER_STEPS);
             if let Some(cluster) = self.mqtt_stores().configured_region(name).map(str::to_owned) {
                 store.changed_at = turn.now;
-                self.mqtt
-                    .peers
-                    .presumed
-                    .insert((account, name), PresumedStore { cluster, linked_since: None });
+                let presumed = PresumedStore { cluster, linked_since: None };
+                self.mqtt.peers.presumed.insert((account, name), presumed);
                 return true;
             }
             let account = self.accounts.name(account);

@@ -63,7 +63,7 @@ impl Bus {
         turn.counters.add(Counter::RequestsUnwatched, u64::from(number.is_none()));
         if number.is_some() && is_watched {
             self.hold_interest(asker.account, reply.as_str(), turn);
-            self.pause_on_interest_backlog(asker.client.connection, turn);
+            self.sinks.pause_on_interest_backlog(asker.client.connection, turn);
         }
         number
     }

@@ -41,8 +41,8 @@ impl InboxBarrier {
                 return false;
             }
             self.covered = self.received;
-            self.sequence = bus.send_barrier(turn);
+            self.sequence = bus.sinks.send_barrier(turn);
         }
-        bus.pause_until_confirmed(link.id.connection, self.sequence, turn)
+        bus.sinks.pause_until_confirmed(link.id.connection, self.sequence, turn)
     }
 }

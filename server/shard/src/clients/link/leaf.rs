@@ -293,7 +293,7 @@ impl LinkClient {
         }
         self.establish(link, bus, turn);
         // The subject may come back on any shard, so it waits until all know the link.
-        bus.reply_in_order(self.sender.id, line.into(), true, turn);
+        bus.sinks.reply_in_order(self.sender.id, line.into(), true, turn);
     }
 
     /// Whether the subject is this server's own, or an accepted peer repeats one that came from elsewhere.

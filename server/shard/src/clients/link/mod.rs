@@ -377,7 +377,7 @@ impl LinkClient {
 
     /// Enforces the timeouts. Pings are sent whatever the traffic, and any input answers them.
     pub fn tick(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
-        bus.expire_gateway_replies(self.sender.id, turn.now);
+        bus.sinks.links.expire_gateway_replies(self.sender.id, turn.now);
         self.complete_stream_list(bus, turn);
         self.settle_stream_list(bus, turn);
         self.report_region(bus, turn);
@@ -461,7 +461,7 @@ impl LinkClient {
     }
 
     pub fn close(&mut self, reason: CloseReason, error: Option<&str>, bus: &mut Bus, turn: &mut Turn<'_>) {
-        bus.release_replies_of(self.sender.id, turn);
+        bus.sinks.release_replies_of(self.sender.id, turn);
         let partial = self.sender.take_partial(bus);
         bus.sinks.delivery.pool.give_partial(partial);
         self.sender.discard_deferred(&mut bus.sinks.memory);

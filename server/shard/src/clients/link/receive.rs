@@ -235,7 +235,7 @@ impl LinkClient {
             }
             (Op::Ping, phase) if phase != Phase::Sending => {
                 self.phase = if phase == Phase::ChannelPing { Phase::Receiving } else { phase };
-                bus.reply_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn);
+                bus.sinks.reply_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn);
             }
             (Op::Pong, _) => self.on_pong(bus, turn)?,
             (Op::Ignored, _) => {}

@@ -82,7 +82,7 @@ impl MqttClient {
             }
             _ => {}
         }
-        bus.release_replies_of(id, turn);
+        bus.sinks.release_replies_of(id, turn);
         let partial = self.sender.take_partial(bus);
         bus.sinks.delivery.pool.give_partial(partial);
         self.sender.discard_deferred(&mut bus.sinks.memory);

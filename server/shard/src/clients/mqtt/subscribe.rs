@@ -67,7 +67,7 @@ impl MqttClient {
             let Some((text, options, handling)) = change.entries.get(change.reasons.len()) else {
                 change.stage = ChangeStage::Confirming;
                 if !change.granted.is_empty() && change.is_subscribe {
-                    bus.await_shards(self.sender.id, turn);
+                    bus.sinks.await_shards(self.sender.id, turn);
                 }
                 break;
             };
@@ -84,7 +84,7 @@ impl MqttClient {
             }
             change.reasons.push(result.unwrap_or_else(|violation| violation.reason));
         }
-        if change.stage == ChangeStage::Confirming && !bus.awaits_shards(self.sender.id) {
+        if change.stage == ChangeStage::Confirming && !bus.sinks.awaits_shards(self.sender.id) {
             self.commit(&change, bus, turn);
             change.stage = ChangeStage::Storing;
         }

@@ -36,7 +36,7 @@ impl NativeClient {
             Control::Intern(intern) => self.intern(intern, bus, turn),
             Control::Ping(ping) => {
                 let correlation_id = ping.correlation_id;
-                if bus.has_too_many_pending_replies() {
+                if bus.sinks.has_too_many_pending_replies() {
                     let refusal = (RefusalCode::Overloaded, OVERLOADED);
                     return self.refuse(FrameType::Ping, (correlation_id, 0), refusal, bus, turn);
                 }
@@ -68,7 +68,7 @@ impl NativeClient {
         }
         let mut frame = Vec::new();
         encode_control(answer, &mut frame);
-        bus.hold_reply(id, Cow::Owned(frame));
+        bus.sinks.hold_reply(id, Cow::Owned(frame));
     }
 
     /// `group_exists` means that streams have confirmed that the durable group exists.
@@ -80,7 +80,7 @@ impl NativeClient {
         turn: &mut Turn<'_>,
     ) {
         let about = (subscribe.correlation_id, subscribe.id);
-        if bus.has_too_many_pending_replies() {
+        if bus.sinks.has_too_many_pending_replies() {
             let refusal = (RefusalCode::Overloaded, OVERLOADED);
             return self.refuse(FrameType::Subscribe, about, refusal, bus, turn);
         }

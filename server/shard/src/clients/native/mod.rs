@@ -119,7 +119,7 @@ impl NativeClient {
         self.sender.discard_deferred(&mut bus.sinks.memory);
         self.unpin_subjects(bus);
         if reason == CloseReason::Client {
-            bus.release_replies_of(id, turn);
+            bus.sinks.release_replies_of(id, turn);
         }
         let frame = Control::Close(Close { correlation_id: 0, code: reason.native().0, message });
         bus.sinks.delivery.send_control(id, &frame, turn);

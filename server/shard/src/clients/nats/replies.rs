@@ -103,7 +103,7 @@ impl NatsClient {
         self.needs_info |= !self.has_pinged;
         if self.has_pinged && self.options.protocol >= PROTOCOL_WITH_INFO {
             turn.charge(INFO_STEPS);
-            bus.reply_in_order(self.sender.id, Cow::Owned(self.info(false, false, bus)), false, turn);
+            bus.sinks.reply_in_order(self.sender.id, Cow::Owned(self.info(false, false, bus)), false, turn);
         }
     }
 
@@ -115,7 +115,7 @@ impl NatsClient {
     #[inline]
     pub(super) fn answer_ok(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         if self.options.verbose {
-            bus.reply_in_order(self.sender.id, Cow::Borrowed(encode::OK), false, turn);
+            bus.sinks.reply_in_order(self.sender.id, Cow::Borrowed(encode::OK), false, turn);
         }
     }
 
@@ -124,7 +124,7 @@ impl NatsClient {
         turn.charge(REFUSAL_STEPS + 4 * steps_of_text(message.len()));
         let mut line = Vec::with_capacity(message.len() + ERROR_BYTES);
         encode::error(&mut line, message);
-        bus.reply_in_order(self.sender.id, Cow::Owned(line), false, turn);
+        bus.sinks.reply_in_order(self.sender.id, Cow::Owned(line), false, turn);
     }
 
     /// Logs a repeatable client error, within the connection's log limit.
@@ -135,13 +135,14 @@ impl NatsClient {
 
     /// A `PONG` confirms that all earlier operations have taken effect.
     pub(super) fn pong(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
-        bus.reply_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn);
+        bus.sinks.reply_in_order(self.sender.id, Cow::Borrowed(encode::PONG), true, turn);
         let is_first = !std::mem::replace(&mut self.has_pinged, true);
         let needs_info = std::mem::take(&mut self.needs_info)
             || is_first && (self.has_named_account() || self.needs_urls_over_tls(bus));
         if needs_info && self.options.protocol >= PROTOCOL_WITH_INFO {
             turn.charge(INFO_STEPS);
-            bus.reply_in_order(self.sender.id, Cow::Owned(self.info(false, is_first, bus)), false, turn);
+            let info = self.info(false, is_first, bus);
+            bus.sinks.reply_in_order(self.sender.id, Cow::Owned(info), false, turn);
         }
     }
 
@@ -151,7 +152,7 @@ impl NatsClient {
         if !bus.sinks.delivery.is_open(id) {
             return;
         }
-        bus.release_replies_of(id, turn);
+        bus.sinks.release_replies_of(id, turn);
         let partial = self.sender.take_partial(bus);
         bus.sinks.delivery.pool.give_partial(partial);
         self.sender.discard_deferred(&mut bus.sinks.memory);
