@@ -34,6 +34,35 @@ impl Sinks {
             self.mesh.announce(&Record::Link { sequence, bytes: &encoded(note) }, acting, turn);
         }
     }
+
+    /// Returns a sequence by whose confirmation this shard knows all interest that the others have now.
+    pub fn send_barrier(&mut self, turn: &mut Turn<'_>) -> u64 {
+        let sequence = self.mesh.interest.next_sequence();
+        self.tell_other_shards(&Note::Barrier, turn);
+        sequence
+    }
+
+    /// Defers a connection's input unless all shards have confirmed this sequence. Any confirmation may
+    /// resume the connection, which must then ask again.
+    pub fn pause_until_confirmed(&mut self, id: ConnectionId, sequence: u64, turn: &mut Turn<'_>) -> bool {
+        let interest = &mut self.mesh.interest;
+        if interest.settled() >= sequence {
+            return false;
+        }
+        if interest.pause(id) {
+            self.delivery.pause(id, turn);
+        }
+        turn.end();
+        true
+    }
+
+    /// Completes a `$SYS` request. A client was paused for it, but a link was not.
+    pub fn request_served(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
+        match self.links.ports.get_mut(&id) {
+            Some(port) => port.requests = port.requests.saturating_sub(1),
+            None => self.delivery.resume(id, turn),
+        }
+    }
 }
 
 impl Bus {
@@ -49,27 +78,6 @@ impl Bus {
     pub fn tell_all_shards(&mut self, note: Note, turn: &mut Turn<'_>) {
         self.sinks.tell_other_shards(&note, turn);
         self.apply_note(note, turn);
-    }
-
-    /// Returns a sequence by whose confirmation this shard knows all interest that the others have now.
-    pub fn send_barrier(&mut self, turn: &mut Turn<'_>) -> u64 {
-        let sequence = self.sinks.mesh.interest.next_sequence();
-        self.sinks.tell_other_shards(&Note::Barrier, turn);
-        sequence
-    }
-
-    /// Defers a connection's input unless all shards have confirmed this sequence. Any confirmation may
-    /// resume the connection, which must then ask again.
-    pub fn pause_until_confirmed(&mut self, id: ConnectionId, sequence: u64, turn: &mut Turn<'_>) -> bool {
-        let interest = &mut self.sinks.mesh.interest;
-        if interest.settled() >= sequence {
-            return false;
-        }
-        if interest.pause(id) {
-            self.sinks.delivery.pause(id, turn);
-        }
-        turn.end();
-        true
     }
 
     pub fn tell_coordinator(&mut self, report: Report, turn: &mut Turn<'_>) {
@@ -93,7 +101,7 @@ impl Bus {
                 if let Some(view) = self.accounts.shared_index.as_ref().filter(|_| !link.is_leaf()) {
                     view.add_link(Rc::clone(&link));
                 }
-                self.on_mqtt_link_up(link);
+                self.mqtt.on_link_up(link);
             }
             Note::Interest { link, account, key, weight } => {
                 self.apply_peer_interest(link, account, &key, weight, turn);
@@ -104,7 +112,7 @@ impl Bus {
                 links.count_place(&Rc::clone(&links.directory[&link]), false);
                 links.outbound_gateways.retain(|other| other.id != link);
                 links.mqtt_routes.retain(|other| other.id != link);
-                self.on_mqtt_link_down(link);
+                self.mqtt.on_link_down(link);
             }
             Note::RoundTrip(link, nanos) => links.directory[&link].gateway.round_trip_nanos.set(nanos),
             Note::Gone(link) => {
@@ -118,25 +126,26 @@ impl Bus {
             Note::StreamsListed(link) => {
                 let link = Rc::clone(&links.directory[&link]);
                 link.gateway.has_listed_streams.set(true);
-                self.forget_remote_streams(&link.gateway.cluster, false, turn);
+                self.announcer().forget_remote_streams(&link.gateway.cluster, false, turn);
             }
             Note::StreamsSettled(link) => {
                 let link = Rc::clone(&links.directory[&link]);
-                self.forget_remote_streams(&link.gateway.cluster, true, turn);
+                self.announcer().forget_remote_streams(&link.gateway.cluster, true, turn);
             }
             Note::Region(name, report) => self.apply_region_report(name, report, turn),
-            Note::ForgetCluster(name) => self.forget_remote_streams(&name, false, turn),
+            Note::ForgetCluster(name) => self.announcer().forget_remote_streams(&name, false, turn),
             Note::SlowReader { shard, account, subject, is_slow } => {
                 let topic = Topic::new(account, &subject, Some(SLOW_GROUP));
-                self.record_interest(&topic, &Holder::Clients(shard), is_slow.into(), turn);
+                self.announcer().record_interest(&topic, &Holder::Clients(shard), is_slow.into(), turn);
             }
             Note::MqttClaim(account, claim) => self.apply_claim(account, claim, turn),
-            Note::MqttLeaseLapse(account) => self.on_lease_lapse(account, turn),
+            Note::MqttLeaseLapse(account) => self.mqtt.on_lease_lapse(account, turn),
             Note::MqttClaimAnswer(answer) => turn.follow_ups.push(FollowUp::MqttClaimAnswer(answer)),
-            Note::MqttFrame(frame) => self.take_mqtt_frame(frame, turn),
+            Note::MqttFrame(frame) => self.mqtt.take_frame(frame, &self.sinks.limits, turn),
             Note::Trace(part) => self.add_trace_part(&part, turn),
             Note::Capacity { shard, account, name, pattern, weight } => {
-                self.apply_shard_capacity(shard, &(account, name.into()), &pattern, weight, turn);
+                let group = (account, name.into());
+                self.ack_exchange().apply_shard_capacity(shard, &group, &pattern, weight, turn);
             }
             Note::MemberFilter(filter, joins) => self.sinks.member_filters.apply(*filter, joins, turn),
             Note::PushConsumers { shard, has_some: true } => {
@@ -146,7 +155,7 @@ impl Bus {
             Note::PassesOnInterest(shard) => self.begin_listing(shard, turn),
             Note::SharedInterest { link, account, pattern } => {
                 let holder = Holder::Peer(Rc::clone(&links.directory[&link]), None);
-                self.record_interest(&Topic::new(account, &pattern, None), &holder, 1, turn);
+                self.announcer().record_interest(&Topic::new(account, &pattern, None), &holder, 1, turn);
             }
             Note::Barrier => {}
             Note::Emptied => links.emptied_shards += 1,
@@ -192,13 +201,5 @@ impl Bus {
             links.by_place.remove(&link.place);
         }
         links.jobs.push_back(Job::Withdraw(link.id.connection));
-    }
-
-    /// Completes a `$SYS` request. A client was paused for it, but a link was not.
-    pub fn request_served(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
-        match self.sinks.links.ports.get_mut(&id) {
-            Some(port) => port.requests = port.requests.saturating_sub(1),
-            None => self.sinks.delivery.resume(id, turn),
-        }
     }
 }

@@ -67,7 +67,7 @@ impl Bus {
         shared.divide_memory(self.sinks.own, self.sinks.limits.shards, &links.settings);
         if shared.recording.contains(self.sinks.own) {
             let topic = Topic::new(indexed.account, pattern, None);
-            self.record_interest(&topic, &Holder::Peer(link, None), begins.into(), turn);
+            self.announcer().record_interest(&topic, &Holder::Peer(link, None), begins.into(), turn);
         } else if begins && link.is_route() && links.reply_prefix.is_some() {
             links.recent.add(indexed.account, pattern, turn.now);
         }
@@ -101,7 +101,7 @@ impl Bus {
         after: &str,
         turn: &mut Turn<'_>,
     ) -> Option<Box<str>> {
-        let (key, _) = self.peer_interest_after(id, after)?;
+        let (key, _) = self.sinks.links.peer_interest_after(id, after)?;
         let port = &self.sinks.links.ports[&id];
         let (_, rest) = key.split_once(' ').expect("a key has four parts");
         if let (_, Some(account)) = port.interest[&key]

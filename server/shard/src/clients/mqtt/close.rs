@@ -82,7 +82,7 @@ impl MqttClient {
             }
             _ => {}
         }
-        bus.release_replies_of(id, turn);
+        bus.sinks.release_replies_of(id, turn);
         let partial = self.sender.take_partial(bus);
         bus.sinks.delivery.pool.give_partial(partial);
         self.sender.discard_deferred(&mut bus.sinks.memory);
@@ -222,7 +222,7 @@ impl MqttClient {
 
     /// Removes a finished client from the bus.
     pub fn release(&mut self, bus: &mut Bus) {
-        bus.release_client_id(self.sender.id, self.sender.account, &self.client_id);
+        bus.mqtt.release_client_id(self.sender.id, self.sender.account, &self.client_id);
         self.set_timer(None, bus);
     }
 }

@@ -67,7 +67,7 @@ impl MqttClient {
             let Some((text, options, handling)) = change.entries.get(change.reasons.len()) else {
                 change.stage = ChangeStage::Confirming;
                 if !change.granted.is_empty() && change.is_subscribe {
-                    bus.await_shards(self.sender.id, turn);
+                    bus.sinks.await_shards(self.sender.id, turn);
                 }
                 break;
             };
@@ -84,7 +84,7 @@ impl MqttClient {
             }
             change.reasons.push(result.unwrap_or_else(|violation| violation.reason));
         }
-        if change.stage == ChangeStage::Confirming && !bus.awaits_shards(self.sender.id) {
+        if change.stage == ChangeStage::Confirming && !bus.sinks.awaits_shards(self.sender.id) {
             self.commit(&change, bus, turn);
             change.stage = ChangeStage::Storing;
         }
@@ -139,7 +139,7 @@ impl MqttClient {
         let wants_retained =
             handling == RetainHandling::Always || handling == RetainHandling::IfNew && is_new;
         let replays =
-            wants_retained && filter.group.is_none() && bus.takes_mqtt_messages(self.sender.account);
+            wants_retained && filter.group.is_none() && bus.mqtt_stores().takes_messages(self.sender.account);
         granted.push((filter, options, replays));
         Ok(Reason(options.qos as u8))
     }
@@ -184,7 +184,7 @@ impl MqttClient {
 
     fn live_options(&self, filter: &Filter, options: SubscriptionOptions, bus: &Bus) -> MqttSubscription {
         let is_stored = match filter.group {
-            Some(_) => bus.may_store_mqtt(self.sender.account),
+            Some(_) => bus.mqtt_stores().may_store(self.sender.account),
             None => self.session.is_some() && options.qos > Qos::AtMostOnce,
         };
         MqttSubscription { options, is_stored }
@@ -264,7 +264,7 @@ impl MqttClient {
             }
             match &filter.group {
                 Some(_) if !change.is_subscribe => self.leave_group(filter, bus),
-                Some(group) if bus.may_store_mqtt(self.sender.account) => {
+                Some(group) if bus.mqtt_stores().may_store(self.sender.account) => {
                     self.join_group(filter, group, options);
                 }
                 None if !change.is_subscribe => self.replays.cancel(&filter.pattern),
