@@ -122,11 +122,16 @@ impl Consumer {
     }
 
     /// Whether a hand-back is a repeat that would take the job from its next run, which has the same number.
-    fn is_of_earlier_run(&self, sequence: u64, nak: Input<'_>, turn: &Turn<'_>) -> bool {
+    fn is_of_earlier_run(&self, sequence: u64, nak: Input<'_>, turn: &mut Turn<'_>) -> bool {
         let Some((group, tasks)) = self.dispatch.as_ref().zip(self.tasks()) else { return false };
         group.members.holder(sequence).is_some_and(|(key, hold)| match Run::of_outcome(nak.headers) {
             Some(run) if hold.sent_at > 0 => run.time != hold.sent_at,
-            _ => tasks.recalled.contains(sequence) && !group.members.is_client(key, nak.client, turn),
+            // Workers before version 0.6.0 do not name their run.
+            _ => {
+                tasks.recalled.contains(sequence)
+                    && !group.members.is_client(key, nak.client, turn)
+                    && group.members.is_worker(nak.client, turn)
+            }
         })
     }
 

@@ -3,7 +3,7 @@
 use super::fleet::Version::Current;
 use super::fleet::{Fleet, MINUTE, QUEUE};
 use super::waiting::{backlog_of, cause_of, queue_report};
-use crate::simulation::cluster::world::{SECOND, World};
+use crate::simulation::cluster::world::{SECOND, World, publish};
 
 /// The headers of a task and the limits of its queue, which choose its way through the queue.
 const KINDS: [(&[&str], &[&str]); 4] = [
@@ -105,8 +105,12 @@ fn a_repeated_hand_back_leaves_the_job_with_its_next_run() {
             fleet.pass(2 * SECOND);
             let run = format!("Nats-Task-Run: {}", job.header("Task-Run").expect("a run"));
             let headers = ["Task-Hand-Back: true", "Nats-Task-Decline: true", &run];
+            let socket = fleet.workers[0].socket.expect("the worker is connected");
             for _ in 0..3 {
-                fleet.request(&job.reply, &headers[..2 + usize::from(names_run)], "-NAK");
+                fleet.write(
+                    socket,
+                    &publish(&job.reply, &headers[..2 + usize::from(names_run)].join("\r\n"), "-NAK"),
+                );
                 fleet.pass(2 * SECOND);
                 assert_eq!(fleet.starts_of("t").len(), 2);
             }

@@ -208,3 +208,14 @@ fn a_handler_that_ignores_its_timeout_counts_as_running() {
         assert!(queue_report(&mut fleet).tasks.oldest_running_nanos > 55 * SECOND);
     }
 }
+
+#[test]
+fn a_taken_id_does_not_reveal_its_capability() {
+    for mut fleet in with_slots(1, &[]) {
+        fleet.request("$TASKAPI.submit.secret", &["Task-Id: t"], "");
+        for verb in ["submit", "call"] {
+            let answer = fleet.verb(verb, "t", &[], "");
+            assert!(answer.task_status() == 422 && !format!("{answer:?}").contains("secret"), "{answer:?}");
+        }
+    }
+}

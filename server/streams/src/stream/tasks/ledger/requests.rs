@@ -448,8 +448,9 @@ fn check_capability(request: &Request, capability: &str) -> Result<(), Refusal> 
     if request.reaches(capability) {
         Ok(())
     } else if request.verb.submits() {
+        // The sender's rights may not cover that capability, so it stays unnamed.
         let id = decode(request.id.as_bytes());
-        Err(Refusal::new(422, format!("task {id:?} exists with the capability {capability:?}")))
+        Err(Refusal::new(422, format!("task {id:?} exists with another capability")))
     } else {
         Err(Refusal::no_task(&request.id))
     }
