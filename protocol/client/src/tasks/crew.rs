@@ -159,6 +159,10 @@ impl Roster {
         }
     }
 
+    pub fn is_key_taken(&self, delivery: &Delivery) -> bool {
+        delivery.key.as_ref().is_some_and(|key| self.keys.contains_key(key))
+    }
+
     pub fn free_key(&mut self, delivery: &Delivery) {
         if let Some(key) = delivery.key.as_ref().filter(|&key| self.keys.get(key) == Some(&delivery.place)) {
             self.keys.remove(key);
@@ -181,9 +185,7 @@ impl Roster {
     fn admit(&mut self) -> Vec<Arc<Delivery>> {
         let mut admitted = Vec::new();
         while self.running.len() < self.concurrency {
-            let has_free_key =
-                |own: &Arc<Delivery>| own.key.as_ref().is_none_or(|key| !self.keys.contains_key(key));
-            let position = self.waiting.iter().position(has_free_key);
+            let position = self.waiting.iter().position(|own| !self.is_key_taken(own));
             let Some(delivery) = position.and_then(|position| self.waiting.remove(position)) else { break };
             self.running.insert(delivery.place);
             self.keys.extend(delivery.key.clone().map(|key| (key, delivery.place)));

@@ -22,6 +22,9 @@ use std::time::{Duration, Instant};
 
 /// Without a subscription, a worker learns that a job should stop only by extending it.
 const DRAINING_INTERVAL: Duration = Duration::from_secs(1);
+/// The bounds of a job's wait for a slot. The lower one keeps a tiny timeout from causing a busy loop.
+const PATIENCE_MIN: Duration = Duration::from_millis(50);
+const PATIENCE_MAX: Duration = Duration::from_secs(1);
 
 impl Delivery {
     /// Takes a message from the queue.
@@ -216,13 +219,39 @@ impl Delivery {
         change(&crew.tasks.client, &self.hold, |hold| hold.verdict = Some(verdict));
     }
 
+    /// Waits for a slot and the key, which a run from an earlier connection may still have. The server counts
+    /// the attempt's time meanwhile, so this returns false if the job should go back to its queue instead.
+    async fn await_slot(&self, crew: &Crew) -> Result<bool> {
+        let tasks = &crew.tasks;
+        let arrival = match &*lock(&self.hold) {
+            hold if hold.has_slot => return Ok(true),
+            hold => hold.received,
+        };
+        let is_decided = |hold: &mut Hold| (hold.has_slot || hold.stop.is_some()).then_some(true);
+        let decided = until(&tasks.client, &self.hold, is_decided);
+        // Such a server counts a job that is handed back as an attempt.
+        if self.terms.is_released || tasks.has_older_server() || tasks.has_server_of_0_4() {
+            return decided.await;
+        }
+        let timeout = names::millis(&self.message, names::TIMEOUT).unwrap_or(names::CENTURY);
+        let mut patience = (timeout / 2).max(PATIENCE_MIN);
+        // Another worker would not wait for the key, and the leader behind a server of 0.5.0 may be older.
+        if !lock(&crew.roster).is_key_taken(self) && !tasks.has_server_of_0_5() {
+            patience = patience.min(PATIENCE_MAX);
+        }
+        match tasks.client.timeout(patience.saturating_sub(arrival.elapsed()), decided).await {
+            Err(Error::TimedOut) => Ok(false),
+            decided => Ok(decided?? && arrival.elapsed() <= timeout / 100),
+        }
+    }
+
     /// Waits for a slot, and offers the job to the program.
     async fn start(self: &Arc<Self>, crew: &Crew) -> Result<()> {
-        let is_decided = |hold: &mut Hold| (hold.has_slot || hold.stop.is_some()).then_some(());
-        until(&crew.tasks.client, &self.hold, is_decided).await?;
+        let is_in_time = self.await_slot(crew).await?;
         let may_have_state = !self.terms.is_released && self.message.headers.get(names::RESUME).is_some();
         let is_abandoned = lock(&crew.roster).is_abandoned;
-        let is_offered = !is_abandoned
+        let is_offered = is_in_time
+            && !is_abandoned
             && !self.is_canceled(crew)
             && (!self.terms.is_released || Box::pin(self.record_run(crew)).await?)
             && (!may_have_state || Box::pin(self.resume(crew)).await)

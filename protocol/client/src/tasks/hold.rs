@@ -29,7 +29,7 @@ pub enum Stop {
     Ended,
     /// The job has a key and may be with another worker, which a message about it could disturb.
     Lost,
-    /// The worker closes, and hands the job back when the handler has returned.
+    /// The worker closes or has no slot for the job, and hands it back once no handler runs it.
     Interrupted,
 }
 

@@ -20,7 +20,17 @@ from .alarms import Alarms
 from .declined import DeclinedJobs
 from .link import ATTEMPT_SECONDS, LOG, Link, wait_for
 from .message import Message, header_block, ordinal
-from .requests import GONE, RETRY_SECONDS, Request, ask, checked, has_status, is_transient
+from .requests import (
+    GONE,
+    RETRY_SECONDS,
+    Request,
+    ask,
+    checked,
+    has_server_of_0_4,
+    has_server_of_0_5,
+    has_status,
+    is_transient,
+)
 
 ACK_PREFIX = "$JS.ACK."
 TOKEN = re.compile(r"[\w%-]{1,200}", re.ASCII)
@@ -29,6 +39,9 @@ LEASE_SECONDS = 30
 UNSUBSCRIBED_SECONDS = 1
 # A client of 0.3.0 stores the record of a task after its job.
 RECORD_SECONDS = 2
+# The bounds of a job's wait for a slot. The lower one keeps a tiny timeout from causing a busy loop.
+PATIENCE_SECONDS_MIN = 0.05
+PATIENCE_SECONDS_MAX = 1
 DETAIL_BYTES_MAX = 8192
 OMISSION = b"\n[...]\n"
 UNESCAPED = string.punctuation.replace("%", " ")
@@ -129,6 +142,7 @@ class Delivery:
         self._backoff_ended = asyncio.Event()
         self._requests: set[asyncio.Timeout] = set()
         self._extender: asyncio.Task[None] | None = None
+        self._patience: asyncio.TimerHandle | None = None
         owner.extensions.add(self, min(UNSUBSCRIBED_SECONDS, self._lease / 3))
 
     def is_canceled(self) -> bool:
@@ -155,6 +169,25 @@ class Delivery:
         if self._outcome is None and not self.has_handler_ended and not self.is_canceled():
             self._release = HANDED_BACK
             self._cancel()
+
+    def limit_wait(self, is_key_taken: bool) -> None:
+        """Hands the job back unless it can start soon, because the server counts the attempt's time."""
+        # That server counts a job that is handed back as an attempt.
+        if has_server_of_0_4(self.link):
+            return
+        patience = max((self.timeout or math.inf) / 2, PATIENCE_SECONDS_MIN)
+        # Another worker would not wait for the key, and the leader behind a server of 0.5.0 may be older.
+        if not is_key_taken and not has_server_of_0_5(self.link):
+            patience = min(patience, PATIENCE_SECONDS_MAX)
+        if patience < math.inf:
+            self._patience = self.link.loop.call_at(self._arrival + patience, self.interrupt)
+
+    def end_wait(self) -> bool:
+        """Returns whether the job may start, which it may not if its wait has shortened its timeout."""
+        if self._patience is None:
+            return True
+        self._patience.cancel()
+        return self.link.loop.time() - self._arrival <= (self.timeout or math.inf) / 100
 
     def adopt(self, message: Message) -> bool:
         """Continues this run, or sends its result, under a new delivery of the job. Otherwise gives way."""
@@ -258,6 +291,8 @@ class Delivery:
 
     def dispose(self) -> None:
         self.owner.extensions.discard(self)
+        if self._patience:
+            self._patience.cancel()
         if self._extender:
             self._extender.cancel()
 

@@ -107,6 +107,10 @@ def has_server_of_0_4(link: Link) -> bool:
     return str(link.info.get("ringbolt")).startswith("0.4.")
 
 
+def has_server_of_0_5(link: Link) -> bool:
+    return str(link.info.get("ringbolt")).startswith("0.5.")
+
+
 def longest_wait(link: Link) -> float:
     return WAIT_SECONDS if has_streams(link) else LEAF_WAIT_SECONDS
 

@@ -1,7 +1,7 @@
 """A worker's membership of its queue, and the order in which its jobs start.
 
 The server sends no more jobs than the worker has slots. A job waits here only while one that the server has
-taken back still has its slot, id or key.
+taken back still has its slot, id or key. If that takes long, the job is handed back.
 """
 
 import asyncio
@@ -152,6 +152,8 @@ class Worker:
             if self._is_closing:
                 delivery.interrupt()
             self._schedule()
+            if delivery in self._waiting:
+                delivery.limit_wait(delivery.key in self._keys)
 
     def _adopt(self, message: Message) -> bool:
         token = message.headers.get("Task-Id", "")
@@ -166,7 +168,10 @@ class Worker:
                 break
             if delivery.token not in self._ids and delivery.key not in self._keys:
                 self._waiting.remove(delivery)
-                self._begin(delivery)
+                if delivery.end_wait():
+                    self._begin(delivery)
+                else:
+                    self._hand_back(delivery)
         self._presence.set_load(len(self._running) / self._concurrency)
 
     def _begin(self, delivery: Delivery) -> None:

@@ -45,6 +45,9 @@ const UNSUBSCRIBED_INTERVAL = 1000;
 const ENDED = "the task was canceled, has expired or was finished elsewhere";
 /** A job that ends sooner needs no extension, and no watch on its task. */
 const ASSIST_DELAY = 100;
+/** The bounds of a task's wait for a slot. The lower one keeps a tiny timeout from causing a busy loop. */
+const PATIENCE_MIN = 50;
+const PATIENCE_MAX = 1000;
 /** Gives the server time to notice a deadline, and does not count against the circuit breaker. */
 const EXPIRED_DELAY_NANOS = 1e9;
 
@@ -110,6 +113,7 @@ export class Delivery {
   #isLost = false;
   #outcome: Outcome | undefined;
   #controller: AbortController | undefined;
+  #endPatience: (() => void) | undefined;
   readonly #cleanUps: (() => void)[] = [];
 
   constructor(
@@ -174,6 +178,25 @@ export class Delivery {
   handBack(): void {
     if (this.hasHandlerEnded) return;
     this.cancel("the worker was closed", this.#context.hasTasks ? HANDED_BACK : undefined);
+  }
+
+  /** Hands back a task's job unless it can start soon, because the server counts the attempt's time. */
+  limitWait(isKeyTaken: boolean): void {
+    const { connection, hasTasks } = this.#context;
+    // An older server counts a job that is handed back as an attempt.
+    if (!hasTasks || connection.isOlderThan(5)) return;
+    let patience = Math.max((this.assignment.timeout ?? Infinity) / 2, PATIENCE_MIN);
+    // Another worker would not wait for the key, and the leader behind a server of 0.5.0 may be older.
+    if (!isKeyTaken && !connection.isOlderThan(6)) patience = Math.min(patience, PATIENCE_MAX);
+    this.#endPatience = after(patience, () => this.#giveWay());
+    this.#cleanUps.push(this.#endPatience);
+  }
+
+  /** Hands the job back if its wait has shortened its timeout. */
+  endWait(): void {
+    if (!this.#endPatience) return;
+    this.#endPatience();
+    if (performance.now() - this.#arrival > (this.assignment.timeout ?? Infinity) / 100) this.#giveWay();
   }
 
   /** Obeys the server, if it names this delivery. */
@@ -354,6 +377,10 @@ export class Delivery {
     this.#isLost = true;
     this.cancel(reason);
     this.dispose();
+  }
+
+  #giveWay(): void {
+    this.cancel("the worker has no slot for the job", HANDED_BACK);
   }
 
   #end(): void {

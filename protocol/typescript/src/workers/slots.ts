@@ -1,7 +1,8 @@
 // Decides when a worker's deliveries run.
 //
 // The server sends no more jobs than the worker has slots. A delivery waits here only while a job that the
-// server has taken back still has its slot, id or key, or if an in-memory group has a larger prefetch.
+// server has taken back still has its slot, id or key, or if an in-memory group has a larger prefetch. If
+// that takes long, the job of a task is handed back.
 
 import { Alarm } from "../core/alarm.js";
 import { TransientMap, TransientSet } from "../core/transient.js";
@@ -66,6 +67,7 @@ export class Slots {
       delivery.signal.addEventListener("abort", () => {
         if (this.#waiting.delete(delivery)) void this.#finish(delivery, delivery.run());
       });
+      delivery.limitWait(this.#runningKeys.has(assignment.key));
     }
   }
 
@@ -101,8 +103,9 @@ export class Slots {
     for (const delivery of this.#waiting) {
       if (this.busy >= this.concurrency) break;
       if (!this.#canStart(delivery)) continue;
-      this.#waiting.delete(delivery);
-      void this.#finish(delivery, this.#run(delivery));
+      // A job that this hands back stops waiting at once.
+      delivery.endWait();
+      if (this.#waiting.delete(delivery)) void this.#finish(delivery, this.#run(delivery));
     }
     this.events.changed();
   }

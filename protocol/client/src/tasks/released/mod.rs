@@ -26,8 +26,16 @@ impl Tasks {
 
     /// Such a server ignores the headers of a `-NAK` that it does not know.
     pub(super) fn has_server_of_0_4(&self) -> bool {
+        self.has_server_of("0.4.")
+    }
+
+    pub(super) fn has_server_of_0_5(&self) -> bool {
+        self.has_server_of("0.5.")
+    }
+
+    fn has_server_of(&self, prefix: &str) -> bool {
         self.client
-            .session(|session| session.server_info().is_some_and(|server| server.version.starts_with("0.4.")))
+            .session(|session| session.server_info().is_some_and(|server| server.version.starts_with(prefix)))
     }
 
     pub(super) fn note_older_node(&self) {
