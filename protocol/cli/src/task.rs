@@ -7,7 +7,7 @@ use crate::task_deletion::{Delete, DeleteTenant};
 use crate::task_options::{Delay, Options};
 use crate::task_output::Reading;
 use crate::task_selection::{List, Targets};
-use crate::task_waiting::{explain_during, timed_out};
+use crate::task_waiting::{explain_during, has_ended, timed_out};
 use crate::task_worker::Work;
 use crate::{task_settings, task_status};
 use clap::{Args, Subcommand};
@@ -265,6 +265,10 @@ impl Action {
 
 async fn await_result(task: &Task, within: Option<Duration>, client: &Client, out: Output) -> Result {
     match explain_during(task, client, out, task.result_within(within.unwrap_or(Duration::MAX))).await {
+        // A very short wait can end before the answer about a finished task arrives.
+        Err(Error::TimedOut) if has_ended(task, client).await => {
+            print_result(Some(task.id()), &task.result().await?, out)
+        }
         Err(Error::TimedOut) => Err(timed_out(task, NOT_ENDED).await),
         result => print_result(Some(task.id()), &result?, out),
     }

@@ -53,3 +53,9 @@ async fn print_causes(task: &Task, client: &Client, out: Output) {
         client.sleep(pause).await;
     }
 }
+
+/// False if the status cannot be read within a second.
+pub async fn has_ended(task: &Task, client: &Client) -> bool {
+    let status = client.timeout(Duration::from_secs(1), task.status()).await;
+    matches!(status, Ok(Ok(status)) if status.state.is_final())
+}

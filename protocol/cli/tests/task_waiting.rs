@@ -19,7 +19,8 @@ fn commands_say_why_a_task_waits_and_keep_waiting() {
 
 #[test]
 fn call_and_timeouts_name_the_cause_and_the_nearest_capability() {
-    let lines = r#"ringbolt task call work x
+    let lines = r#"ringbolt task call work x --id done
+        await prints 0 x ringbolt task result done --within 1ns
         cause='no worker serves its capability, but one serves work'
         "$PROGRAM" task call wrok x 2>notes & caller=$!
         await grep -q "is not running: $cause" notes; kill $caller
