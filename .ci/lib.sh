@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Shared by the scripts in this directory. Source it from the repository root to let `cargo test` find the
-# tools that .ci/tools installed.
+# Shared by the scripts in this directory. The variables name the tools that .ci/tools installs, for the
+# scripts and the tests of the clients. `cargo test` finds them by itself.
 
 TOOLS=$(realpath -m "${CARGO_TARGET_DIR:-target}/ci-tools")
 export RINGBOLT_PYTHON=$TOOLS/python/bin/python

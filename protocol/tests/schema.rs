@@ -1,8 +1,9 @@
 //! The schema, the code generated from it, and the crate's own numbers agree.
 
+use ringbolt_needs::needs;
 use ringbolt_protocol::native::control::{CloseCode, RefusalCode, SlowConsumer};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 const SCHEMA: &str = include_str!("../schema/control.fbs");
@@ -137,14 +138,12 @@ fn the_codes_of_the_crate_are_those_of_the_schema() {
     assert_eq!(values, 5 + 18 + 13);
 }
 
-/// Needs flatc of the right version, in PATH or named by RINGBOLT_FLATC; without it the structural
-/// test above is what there is.
+/// Without flatc, only the structural test above runs.
 #[test]
+#[needs(flatc)]
 fn generating_again_changes_nothing() {
-    let Some(flatc) = flatc() else {
-        ringbolt_testkit::skip(format!("needs {FLATC_VERSION} in PATH or RINGBOLT_FLATC"));
-        return;
-    };
+    let flatc = ringbolt_testkit::tool("flatc");
+    assert!(is_right_version(&flatc), "RINGBOLT_FLATC must name a {FLATC_VERSION}");
     let out = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("schema-{}", std::process::id()));
     fs::create_dir_all(&out).expect("the build's temporary folder is writable");
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("schema/generate");
@@ -153,16 +152,6 @@ fn generating_again_changes_nothing() {
     let again = fs::read_to_string(out.join("control.rs")).expect("flatc wrote it");
     fs::remove_dir_all(&out).expect("it was made above");
     assert!(again == GENERATED, "run protocol/schema/generate and commit what it writes");
-}
-
-fn flatc() -> Option<PathBuf> {
-    if let Some(named) = std::env::var_os("RINGBOLT_FLATC") {
-        let flatc = PathBuf::from(named);
-        assert!(is_right_version(&flatc), "RINGBOLT_FLATC must name a {FLATC_VERSION}");
-        return Some(flatc);
-    }
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|folder| folder.join("flatc")).find(|flatc| is_right_version(flatc))
 }
 
 fn is_right_version(flatc: &Path) -> bool {

@@ -3,8 +3,7 @@
 use crate::liar::{self, Fault};
 use crate::support::{Finished, Running, Secrets, brief_run, command, counted_run, loadgen, words};
 use ringbolt_testkit::Server;
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
+use ringbolt_testkit::nats::RawNats;
 
 /// The limits that a client on another host meets.
 const REMOTE: &str = "--trusted-addresses none --log off";
@@ -33,9 +32,9 @@ fn fails(flags: &str, reason: &str) {
 
 /// The names of the streams of a server without TLS, as JSON.
 pub fn streams(server: &Server) -> String {
-    let mut client = TcpStream::connect(&server.nats).expect("it listens");
-    client.write_all(b"CONNECT {}\r\nSUB r 1\r\nPUB $JS.API.STREAM.NAMES r 0\r\n\r\n").expect("writes");
-    BufReader::new(client).lines().map_while(Result::ok).find(|line| line.starts_with('{')).expect("a reply")
+    let mut client = RawNats::connect(&server.nats, r#"{"verbose":false}"#);
+    client.say("SUB r 1\r\nPUB $JS.API.STREAM.NAMES r 0\r\n\r\n");
+    client.message().json().to_string()
 }
 
 #[test]
@@ -68,9 +67,9 @@ fn two_production_runs_on_one_server_do_not_meet() {
 #[test]
 fn a_wildcard_over_the_subjects_of_a_group_is_noticed() {
     let server = Server::start(&[]);
-    let mut other = TcpStream::connect(&server.nats).expect("it listens");
-    other.write_all(b"CONNECT {}\r\nSUB rb.> others 1\r\nPING\r\n").expect("writes");
-    assert!(BufReader::new(&other).lines().any(|line| line.expect("a line") == "PONG"));
+    let mut other = RawNats::connect(&server.nats, "{}");
+    other.say("SUB rb.> others 1\r\n");
+    other.settle();
     for dialect in dialects(&server) {
         let stdout = passes(&format!("{dialect} --workload queue --rate 200")).stdout;
         assert!(stdout.contains("another client subscribes to rb."), "{stdout}");

@@ -5,6 +5,7 @@ use crate::support::{command, server_program};
 use ringbolt_loadgen::builds::OWN;
 use ringbolt_loadgen::output::grouped;
 use ringbolt_loadgen::result::RunResult;
+use ringbolt_needs::needs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -35,8 +36,9 @@ fn demo(directory: &Path) -> Command {
 }
 
 #[test]
+#[needs(nats_server)]
 fn demo_shows_histograms_beside_nats_server_before_the_tuning_comparison() {
-    let Some(nats_server) = ringbolt_testkit::nats_server() else { return };
+    let nats_server = ringbolt_testkit::nats_server();
     let directory = TempDir::with_prefix("with space").expect("a directory");
     symlink(nats_server.get_program(), directory.path().join("nats-server")).expect("a link");
     let text = finished(&mut demo(directory.path()));

@@ -4,6 +4,7 @@ use crate::support::{Finished, command};
 use ringbolt_loadgen::histogram::LatencySet;
 use ringbolt_loadgen::output::write_all;
 use ringbolt_loadgen::result::{Histograms, Interval, RunResult};
+use ringbolt_needs::needs;
 use serde_json::Value;
 use std::path::Path;
 use tempfile::TempDir;
@@ -293,6 +294,7 @@ Requests/sec:   2000.28\n";
 }
 
 #[test]
+#[needs(python)]
 fn files_written_by_python_are_read() {
     const SCRIPT: &str = r#"
 from hdrh.histogram import HdrHistogram
@@ -312,7 +314,7 @@ for name, use_csv in (("py.hgrm", False), ("py.csv", True)):
     with open(name, "wb") as table:
         total.output_percentile_distribution(table, 1000, use_csv=use_csv)
 "#;
-    let Some(mut python) = ringbolt_testkit::python() else { return };
+    let mut python = ringbolt_testkit::python();
     let runs = Runs::new();
     let output = python.current_dir(runs.0.path()).args(["-c", SCRIPT]).output().expect("Python runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

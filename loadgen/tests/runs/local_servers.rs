@@ -3,7 +3,8 @@
 use crate::liar::{self, Fault};
 use crate::support::{WHATEVER_RATE, brief_run, command, loadgen, server_program};
 use ringbolt_loadgen::server_process::{Door, ServerProcess};
-use ringbolt_testkit::{Server, require};
+use ringbolt_needs::needs;
+use ringbolt_testkit::Server;
 use socket2::{Domain, Socket, Type};
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpListener};
@@ -85,8 +86,9 @@ fn commands_run_on_the_only_allowed_core_and_warn_that_it_is_shared() {
 }
 
 #[test]
+#[needs(two_cores)]
 fn the_driver_avoids_the_core_of_the_server_unless_it_is_told_otherwise() {
-    let Some([_, last]) = require(cores().last_chunk().copied(), "2 cores") else { return };
+    let [_, last] = *cores().last_chunk().expect("two cores");
     let server = start(last, Door::Nats);
     let address = format!("--address={}", server.address);
     for flag in [&address, &format!("--server-cores={last}")] {
@@ -102,16 +104,9 @@ fn the_driver_avoids_the_core_of_the_server_unless_it_is_told_otherwise() {
 }
 
 #[test]
+#[needs(namespaces, two_cores)]
 fn a_driver_on_the_sibling_thread_of_the_servers_core_is_named() {
-    let Some([first, last]) = require(cores().last_chunk().copied(), "2 cores") else { return };
-    let unshare = || {
-        let mut unshare = std::process::Command::new("unshare");
-        unshare.args(["--map-root-user", "--mount", "sh", "-ec"]);
-        unshare
-    };
-    if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
-        return ringbolt_testkit::skip("needs user namespaces");
-    }
+    let [first, last] = *cores().last_chunk().expect("two cores");
     let list = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&list, format!("{first},{last}\n")).unwrap();
     let script = format!(
@@ -120,7 +115,8 @@ fn a_driver_on_the_sibling_thread_of_the_servers_core_is_named() {
          done
          exec \"$0\" --server-cores {first} --driver-cores {last} {BRIEF}"
     );
-    let mut generator = unshare();
+    let mut generator = std::process::Command::new("unshare");
+    generator.args(["--map-root-user", "--mount", "sh", "-ec"]);
     generator.arg(script).arg(command().get_program()).arg(list.path());
     let output = generator.env("RINGBOLT_SERVER", server_program()).output().unwrap();
     assert!(String::from_utf8_lossy(&output.stdout).contains("threads of one physical core"), "{output:?}");

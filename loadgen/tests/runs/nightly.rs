@@ -1,9 +1,11 @@
 //! `benches/nightly`, with a stand-in for the instruction benchmark that prints planted counts.
 
+use ringbolt_needs::needs;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 #[test]
+#[needs(python)]
 fn a_planted_regression_of_five_percent_is_flagged_until_it_is_accepted() {
     let directory = tempfile::tempdir().expect("a directory");
     let counter = directory.path().join("counter");
@@ -18,7 +20,7 @@ fn a_planted_regression_of_five_percent_is_flagged_until_it_is_accepted() {
         ("1050.0", Some("--accept"), 0, "1 of 2 series"),
         ("1050.0", None, 0, "0 of 2 series"),
     ] {
-        let Some(mut python) = ringbolt_testkit::python() else { return };
+        let mut python = ringbolt_testkit::python();
         python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../benches/nightly")).arg(directory.path());
         python.args(["--only", "instructions", "--counter"]).arg(&counter).args(flags).env("COUNT", count);
         let output = python.output().expect("the script runs");

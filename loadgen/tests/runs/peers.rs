@@ -1,9 +1,11 @@
-//! Other servers, where they are installed.
+//! Other servers.
 
 use crate::support::{WHATEVER_RATE, await_true, command, loadgen};
+use ringbolt_needs::needs;
+use ringbolt_testkit::launch::Running;
 use ringbolt_testkit::{nats_server, tool};
 use std::net::TcpListener;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
 /// Runs the same load against `line` and against ringbolt.
 fn compare(dialect: &str, line: impl Fn(u16) -> String) {
@@ -20,30 +22,30 @@ fn compare(dialect: &str, line: impl Fn(u16) -> String) {
 }
 
 #[test]
+#[needs(nats_server)]
 fn nats_server_is_driven_by_the_same_load() {
-    if let Some(command) = nats_server() {
-        let program = command.get_program();
-        compare("nats", |port| format!("{} -a 127.0.0.1 -p {port}", program.display()));
-    }
+    let command = nats_server();
+    let program = command.get_program();
+    compare("nats", |port| format!("{} -a 127.0.0.1 -p {port}", program.display()));
 }
 
 #[test]
+#[needs(redis_server)]
 fn redis_is_driven_by_the_same_load() {
-    if let Some(program) = tool("redis-server") {
-        compare("redis", |port| format!("{} --bind 127.0.0.1 --port {port} --save", program.display()));
-    }
+    let program = tool("redis-server");
+    compare("redis", |port| format!("{} --bind 127.0.0.1 --port {port} --save", program.display()));
 }
 
 #[test]
+#[needs(mosquitto)]
 fn mosquitto_is_driven_by_the_same_load() {
-    if let Some(program) = tool("mosquitto") {
-        let config = tempfile::NamedTempFile::new().expect("a temporary file");
-        compare("mqtt", |port| {
-            let text = format!("listener {port} 127.0.0.1\nallow_anonymous true\n");
-            std::fs::write(config.path(), text).expect("it is writable");
-            format!("{} -c {}", program.display(), config.path().display())
-        });
-    }
+    let program = tool("mosquitto");
+    let config = tempfile::NamedTempFile::new().expect("a temporary file");
+    compare("mqtt", |port| {
+        let text = format!("listener {port} 127.0.0.1\nallow_anonymous true\n");
+        std::fs::write(config.path(), text).expect("it is writable");
+        format!("{} -c {}", program.display(), config.path().display())
+    });
 }
 
 #[test]
@@ -59,23 +61,13 @@ fn ringbolt_is_driven_over_mqtt_with_each_qos() {
     }
 }
 
-/// Stopped by its pid, whatever happens.
-struct Relay(Child);
-
-impl Drop for Relay {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[test]
 fn the_limit_relays_every_workload_it_can_and_says_what_it_cannot() {
     let port =
         TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port").port();
     let address = format!("127.0.0.1:{port}");
     let relay = command().args(["limit", "--listen", &address]).stderr(Stdio::null()).spawn();
-    let _relay = Relay(relay.expect("it starts"));
+    let _relay = Running(relay.expect("it starts"));
     await_true("relay", || std::net::TcpStream::connect(&address).is_ok());
     let run = |more: &[&str]| {
         let common =

@@ -3,6 +3,7 @@
 
 use crate::support::{command, loadgen, server_program};
 use ringbolt_loadgen::result::RunResult;
+use ringbolt_needs::needs;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ fn write_wrapper(folder: &Path, first: &str) -> PathBuf {
 }
 
 fn observe(system: &str, server: &Path) {
-    let Some(mut python) = ringbolt_testkit::python() else { return };
+    let mut python = ringbolt_testkit::python();
     let folder = tempfile::tempdir().expect("a directory");
     let wrapper = write_wrapper(folder.path(), r#"printf '%s\n' "$@" >"$0.arguments""#);
     python.arg(OBSERVER).arg(command().get_program()).arg(system).arg(&wrapper);
@@ -28,20 +29,22 @@ fn observe(system: &str, server: &Path) {
 }
 
 #[test]
+#[needs(python)]
 fn the_row_uses_every_ingredient_on_ringbolt() {
     observe("ringbolt", server_program());
 }
 
 #[test]
+#[needs(nats_server, python)]
 fn the_row_uses_every_ingredient_on_nats_server() {
-    if let Some(server) = ringbolt_testkit::nats_server() {
-        observe("nats-server", Path::new(server.get_program()));
-    }
+    let server = ringbolt_testkit::nats_server();
+    observe("nats-server", Path::new(server.get_program()));
 }
 
 #[test]
+#[needs(nats_server)]
 fn both_servers_deliver_every_message_of_the_row() {
-    let Some(server) = ringbolt_testkit::nats_server() else { return };
+    let server = ringbolt_testkit::nats_server();
     let line = "peers --rows production --rounds 1 --warm-up 0s -d 500ms --quiet --nats-server";
     let finished = loadgen(&line.split(' ').chain(server.get_program().to_str()).collect::<Vec<_>>());
     let report = finished.stdout;

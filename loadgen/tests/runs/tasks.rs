@@ -4,10 +4,12 @@ use crate::support::{Finished, loadgen, server_program};
 use ringbolt_loadgen::server_process::{Door, ServerProcess};
 use ringbolt_loadgen::tasks::shard_of;
 use ringbolt_loadgen::transport::Transport;
+use ringbolt_needs::needs;
 use ringbolt_ring::Address;
+use ringbolt_testkit::nats::RawNats;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use tempfile::TempDir;
 
@@ -41,11 +43,11 @@ fn column(figures: &Value, name: &str) -> Vec<u64> {
     workers.iter().map(|worker| worker[name].as_u64().expect("a number")).collect()
 }
 
-/// The first `count` cores, as a list. Without them the test is skipped.
-fn cores(count: usize) -> Option<String> {
+/// The first `count` cores, as a list.
+fn cores(count: usize) -> String {
     let available = core_affinity::get_core_ids().unwrap_or_default();
-    let cores = ringbolt_testkit::require(available.get(..count), format_args!("{count} cores"))?;
-    Some(cores.iter().map(|core| core.id.to_string()).collect::<Vec<_>>().join(","))
+    let cores = &available[..count];
+    cores.iter().map(|core| core.id.to_string()).collect::<Vec<_>>().join(",")
 }
 
 fn start(cores: &str, flags: &str) -> (ServerProcess, SocketAddr) {
@@ -142,8 +144,9 @@ fn the_trip_is_measured_only_for_jobs_that_waited_for_an_answer() {
 }
 
 #[test]
+#[needs(two_cores)]
 fn workers_are_spread_over_shards() {
-    let Some(cores) = cores(2) else { return };
+    let cores = cores(2);
     let layout = format!("--shards 2 --server-cores {cores}");
     assert_eq!(column(&passes(&format!("{WAITING} {layout}")), "shard"), [0, 1, 1, 1]);
     let figures = passes(&format!("saturated --workers 4x0s --inflight 4 --window 64 {layout}"));
@@ -154,14 +157,16 @@ fn workers_are_spread_over_shards() {
 
 /// NATS clients are not told their shard, so the placement relies on how the server numbers connections.
 #[test]
+#[needs(two_cores)]
 fn the_number_of_a_connection_shows_its_shard() {
-    let Some(cores) = cores(2) else { return };
+    let cores = cores(2);
     let (server, address) = start(&cores, "--admin 127.0.0.1:0");
     let connect = |_| {
-        let mut socket = BufReader::new(TcpStream::connect(address).expect("it listens"));
-        socket.get_mut().write_all(b"CONNECT {\"verbose\":false}\r\nPING\r\n").expect("it reads");
-        let lines: Vec<String> = socket.by_ref().lines().take(2).map(|line| line.expect("a line")).collect();
-        let info: Value = serde_json::from_str(&lines[0]["INFO ".len()..]).expect("JSON");
+        let mut socket = RawNats::over(TcpStream::connect(address).expect("it listens"));
+        let greeting = socket.read_past("\r\n");
+        socket.say("CONNECT {\"verbose\":false}\r\n");
+        socket.settle();
+        let info: Value = serde_json::from_str(&greeting["INFO ".len()..]).expect("JSON");
         (info["client_id"].as_u64().expect("a number"), socket)
     };
     let clients: BTreeMap<u64, _> = (0..40).map(connect).collect();
@@ -187,8 +192,9 @@ fn workers_are_spread_over_the_nodes_of_a_cluster() {
 }
 
 #[test]
+#[needs(nats_server)]
 fn nats_server_serves_the_same_workers_with_a_pull_consumer() {
-    let Some(command) = ringbolt_testkit::nats_server() else { return };
+    let command = ringbolt_testkit::nats_server();
     let figures = passes(&format!("{WAITING} --nats-server {}", command.get_program().display()));
     assert_eq!(figures["group"], Value::Null);
 }
@@ -210,7 +216,7 @@ fn every_call_of_a_task_returns_its_result() {
 
 #[test]
 fn a_running_server_is_measured_without_a_claim_about_shards() {
-    let Some(cores) = cores(1) else { return };
+    let cores = cores(1);
     let store = tempfile::tempdir().expect("a temporary directory");
     let (server, address) = start(&cores, &format!("--streams-directory={}", store.path().display()));
     let flags = format!("--queue pull --window 16 --prefetch 2 --server-pid {}", server.pid());

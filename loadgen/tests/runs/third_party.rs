@@ -2,6 +2,7 @@
 
 use crate::histogram_files::run_of;
 use ringbolt_loadgen::output::write_all;
+use ringbolt_needs::needs;
 
 /// Prints the count and percentiles of the log's response lines, then what each tag has in each second, read
 /// by time; then how many samples are no greater than the value of each line of the percentile file, beside
@@ -37,8 +38,9 @@ for line in open(sys.argv[2]):
 "#;
 
 #[test]
+#[needs(python)]
 fn python_reads_the_same_percentiles_from_our_files() {
-    let Some(mut python) = ringbolt_testkit::python() else { return };
+    let mut python = ringbolt_testkit::python();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let run = run_of(20_000, 30_000_000);
     write_all(folder.path(), &run).expect("the run is written");

@@ -1,8 +1,10 @@
 //! Reaching a server without flags, or through its NATS address.
 
 use crate::support::isolated;
+use ringbolt_needs::needs;
 
 #[test]
+#[needs(ip, namespaces)]
 fn server_in_nats_mode_is_reached_after_following_the_advice() {
     isolated(
         "prints 3 'start ringbolt-server' ringbolt pub a x; prints 3 'start ringbolt-server' ringbolt top
@@ -18,6 +20,7 @@ fn server_in_nats_mode_is_reached_after_following_the_advice() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn nats_address_never_leads_to_another_server_on_the_host() {
     isolated(
         "serve; serve nats -a 127.0.0.1 -p 4223
@@ -27,6 +30,7 @@ fn nats_address_never_leads_to_another_server_on_the_host() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn nats_contexts_work_with_tls_and_never_fall_back_to_plain_text() {
     isolated(
         r#""$SERVER" dev-certs .; mkdir -p .config/nats/context
@@ -47,6 +51,7 @@ fn nats_contexts_work_with_tls_and_never_fall_back_to_plain_text() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn commands_wait_for_a_local_server_that_is_starting() {
     isolated(
         r#"printf '#!/bin/sh\ntouch launched; sleep 1; exec "$SERVER" "$@"' >ringbolt-server
@@ -62,6 +67,7 @@ fn commands_wait_for_a_local_server_that_is_starting() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn the_wait_for_a_server_ends_with_the_timeout_and_needs_one_that_is_starting() {
     isolated(
         r#"serve

@@ -1,6 +1,7 @@
 //! `pub`, `sub`, `request` and `reply`, and how they read and print data.
 
 use crate::support::{Shell, objects};
+use ringbolt_needs::needs;
 use serde_json::json;
 
 #[test]
@@ -38,8 +39,8 @@ fn requests_carry_any_bytes_and_survive_a_message_without_reply_subject() {
 }
 
 #[test]
+#[needs(script)]
 fn control_characters_never_reach_a_terminal() {
-    let Some(_) = ringbolt_testkit::tool("script") else { return };
     let shell = Shell::start(&[]);
     let echo = shell.listen("ringbolt reply echo --echo -n 2");
     let on_terminal = |flag| {

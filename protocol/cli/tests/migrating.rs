@@ -2,11 +2,12 @@
 //! scenarios.
 
 use crate::support::{PROGRAM, isolated};
+use ringbolt_needs::needs;
 use ringbolt_testkit::{Server, nats_server, nats_server_2_10, python, server_program};
 use std::process::Command;
 
-fn migrate_from(source: Option<Command>, script: &str) {
-    let (Some(source), Some(mut python)) = (source, python()) else { return };
+fn migrate_from(source: Command, script: &str) {
+    let mut python = python();
     let target = Server::start(&["--shards", "2"]);
     python.arg(format!("{}/tests/{script}", env!("CARGO_MANIFEST_DIR"))).arg(source.get_program());
     let output = python.args([PROGRAM, &target.nats]).current_dir(&target.directory).output().unwrap();
@@ -14,26 +15,31 @@ fn migrate_from(source: Option<Command>, script: &str) {
 }
 
 #[test]
+#[needs(nats_server, python)]
 fn streams_consumers_buckets_and_objects_arrive_unchanged() {
     migrate_from(nats_server(), "migrating.py");
 }
 
 #[test]
+#[needs(nats_server_2_10, python)]
 fn the_same_holds_for_nats_server_2_10() {
     migrate_from(nats_server_2_10(), "migrating.py");
 }
 
 #[test]
+#[needs(nats_server, python)]
 fn redeliveries_after_leaving_a_cluster_are_counted_and_can_be_accepted() {
     migrate_from(nats_server(), "migrating_cluster.py");
 }
 
 #[test]
+#[needs(nats_server_2_10, python)]
 fn consumers_that_a_snapshot_of_a_2_10_cluster_lacks_are_copied_too() {
     migrate_from(nats_server_2_10(), "migrating_cluster.py");
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn native_port_is_named_as_such() {
     isolated(
         r#"serve
@@ -46,8 +52,9 @@ fn native_port_is_named_as_such() {
 }
 
 #[test]
+#[needs(python)]
 fn address_in_the_unencrypted_greeting_gets_no_login() {
-    let Some(mut python) = python() else { return };
+    let mut python = python();
     let target = Server::start(&[]);
     python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/migrating_tls.py")).arg(server_program());
     let output = python.args([PROGRAM, &target.nats]).current_dir(&target.directory).output().unwrap();

@@ -1,8 +1,10 @@
 //! `dlq` and `nodes`.
 
 use crate::support::isolated;
+use ringbolt_needs::needs;
 
 #[test]
+#[needs(ip, namespaces)]
 fn dead_letters_are_managed_over_tls_with_a_token() {
     isolated(
         r#""$SERVER" dev-certs .; "$SERVER" keys new token token; "$SERVER" keys new token wrong
@@ -30,6 +32,7 @@ fn dead_letters_are_managed_over_tls_with_a_token() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn admin_commands_name_what_to_add_and_change_nothing_if_the_variable_names_another_host() {
     isolated(
         r#"serve
@@ -48,6 +51,7 @@ fn admin_commands_name_what_to_add_and_change_nothing_if_the_variable_names_anot
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn cluster_is_found_and_managed_even_without_its_first_node() {
     isolated(
         r#"mkdir -p project/below; cd project; "$SERVER" keys new token token
@@ -73,6 +77,7 @@ fn cluster_is_found_and_managed_even_without_its_first_node() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn stream_whose_node_is_down_is_listed_and_reported_as_offline() {
     isolated(
         r#""$SERVER" cluster start --streams
@@ -86,6 +91,7 @@ fn stream_whose_node_is_down_is_listed_and_reported_as_offline() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn stream_whose_node_is_down_is_listed_from_another_region() {
     isolated(
         r#""$SERVER" cluster start --clusters 2 --streams

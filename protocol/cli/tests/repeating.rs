@@ -1,6 +1,7 @@
 //! Many messages from one command: `pub --count` and `stream pub --lines`.
 
 use crate::support::{Shell, isolated};
+use ringbolt_needs::needs;
 
 #[test]
 fn count_numbers_the_subject_the_headers_and_the_text() {
@@ -55,6 +56,7 @@ fn failed_lines_are_named() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn lines_continue_in_order_after_a_leader_change() {
     isolated(
         r#""$SERVER" cluster start --streams; ringbolt stream add S s --replicas 3
@@ -67,6 +69,7 @@ fn lines_continue_in_order_after_a_leader_change() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn graceful_restart_leaves_no_gap_between_lines() {
     isolated(
         r#"serve --streams-directory data; server=$!

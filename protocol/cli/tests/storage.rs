@@ -1,6 +1,7 @@
 //! `stream` and `kv`.
 
 use crate::support::{Shell, isolated};
+use ringbolt_needs::needs;
 use serde_json::json;
 
 #[test]
@@ -126,6 +127,7 @@ fn edit_changes_only_what_is_given_and_asks_before_deleting() {
 }
 
 #[test]
+#[needs(script)]
 fn info_has_units_for_people_and_every_field_in_a_pipe() {
     let shell = Shell::start(&[]);
     shell.run(
@@ -134,7 +136,6 @@ fn info_has_units_for_people_and_every_field_in_a_pipe() {
         prints 0 'config.max_age: 7776000000000000' ringbolt stream info S
         prints 0 'a?u{1b}*90d*1.0 GiB*1,002,003*unlimited' ringbolt stream info S --pretty",
     );
-    let Some(_) = ringbolt_testkit::tool("script") else { return };
     let shown = shell.run(r#"script -qec '"$PROGRAM" stream info S --timeout 60s' /dev/null"#);
     assert!(shown.replace('\r', "").ends_with(&shell.run("ringbolt stream info S --pretty")), "{shown}");
 }
@@ -157,6 +158,7 @@ fn keys_expire_after_their_own_ttl() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn domain_reaches_the_storage_of_a_hub() {
     isolated(
         "serve --streams-directory hub --streams-domain hub --name hub --leaf 127.0.0.1:7422 \

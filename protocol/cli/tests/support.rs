@@ -1,6 +1,6 @@
 //! Runs shell lines in which `ringbolt` talks to a test server.
 
-use ringbolt_testkit::{Server, server_program, skip, tool};
+use ringbolt_testkit::{Server, server_program};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -86,10 +86,6 @@ impl Background {
 /// its servers. `serve FLAGS...` starts one.
 #[track_caller]
 pub fn isolated(lines: &str) {
-    let Some(_) = tool("unshare").zip(tool("ip")) else { return };
-    if !Command::new("unshare").args(ISOLATION).arg("true").status().unwrap().success() {
-        return skip("needs user namespaces");
-    }
     let start = r#"ip link set lo up
         export RINGBOLT_SHARDS=2 RINGBOLT_WAIT=efficient RINGBOLT_LOG=error
         serve() { rm -f ports; RINGBOLT_PORTS_FILE=ports "$SERVER" "$@" & await test -s ports; }

@@ -2,7 +2,7 @@
 
 use crate::support::{Shell, isolated, objects};
 use crate::tasks::{await_file, shell, stop, work};
-use ringbolt_testkit::tool;
+use ringbolt_needs::needs;
 
 /// Runs the lines while a worker of the capability `work` runs the program.
 #[track_caller]
@@ -50,6 +50,7 @@ fn program_pauses_its_capability_and_continues_from_its_checkpoint() {
 }
 
 #[test]
+#[needs(script)]
 fn output_is_followed_live_and_is_harmless_on_a_terminal() {
     let shell = shell();
     let script = r#"printf "\033[2J\303"; until test -e go; do sleep 0.02; done; printf "\251"; exit 1"#;
@@ -68,7 +69,6 @@ fn output_is_followed_live_and_is_harmless_on_a_terminal() {
     assert_eq!(shell.run(&resume), "é\x1b[2Jé");
     shell.fails("ringbolt task output a --cursor nonsense", 2, "ursor");
     shell.fails("ringbolt task output b", 5, "no task");
-    let Some(_) = tool("script") else { return };
     let shown = shell.run("script -qc '$PROGRAM task output a' /dev/null");
     assert!(!shown.contains('\x1b') && shown.contains("[2Jé\r\nGeneration"), "{shown:?}");
 }
@@ -134,6 +134,7 @@ fn commands_that_read_create_no_stream() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn refused_permissions_name_their_subject() {
     isolated(
         r#"rules='{ publish: other, subscribe: "_INBOX.>" }'
@@ -265,6 +266,7 @@ fn pauses_skipped_children_and_oversized_checkpoints_are_explained() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn retry_with_a_capability_needs_no_permission_to_read() {
     isolated(
         r#"rules='{ publish: ["$TASKAPI.submit.work", "$TASKAPI.cancel.work", "$TASKAPI.retry.work"] }'

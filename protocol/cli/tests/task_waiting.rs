@@ -2,6 +2,7 @@
 
 use crate::support::{Shell, isolated};
 use crate::task_steps::with_worker;
+use ringbolt_needs::needs;
 
 #[test]
 fn commands_say_why_a_task_waits_and_keep_waiting() {
@@ -71,6 +72,7 @@ fn declined_task_runs_on_another_worker_under_its_first_attempt() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn user_of_one_capability_is_advised_and_its_answer_is_attributed() {
     isolated(
         r#"ann='{ user: ann, password: p, permissions: { publish: "$TASKAPI.*.work" } }'

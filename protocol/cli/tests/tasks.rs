@@ -1,6 +1,7 @@
 //! `task`, and `reply` in ack groups.
 
 use crate::support::{Background, Shell, isolated, objects};
+use ringbolt_needs::needs;
 
 pub fn shell() -> Shell {
     Shell::start(&["--shards", "2"])
@@ -185,6 +186,7 @@ fn submission_that_times_out_names_its_random_id() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn worker_starts_once_a_stalled_cluster_answers_again() {
     isolated(
         r#""$SERVER" cluster start --streams >nodes; ringbolt task submit a ahoy --id first
@@ -211,6 +213,7 @@ fn stop_timeout_hands_the_task_back_without_using_an_attempt() {
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn worker_as_process_1_reaps_orphans_and_stops_in_order() {
     // A zombie keeps its entry in /proc.
     isolated(

@@ -2,6 +2,7 @@
 
 use crate::support::Shell;
 use ringbolt_cli::admin::TABLES;
+use ringbolt_needs::needs;
 use serde_json::{Value, json};
 
 /// Shell functions that drive tmux.
@@ -70,8 +71,8 @@ fn admin_api_is_reached_over_tls() {
 }
 
 #[test]
+#[needs(tmux)]
 fn terminal_shows_a_slow_consumer_as_text_and_follows_keys() {
-    let Some(_) = ringbolt_testkit::tool("tmux") else { return };
     let shell = Shell::start(&["--send-stall-time-max=10m"]);
     let session = r#"
         t new -d -x 120 -y 30 '"$PROGRAM" top --timeout 60s; echo "exit $?"; stty -a; sleep 100'
@@ -89,8 +90,8 @@ fn terminal_shows_a_slow_consumer_as_text_and_follows_keys() {
 }
 
 #[test]
+#[needs(tmux)]
 fn tasks_are_listed_with_their_causes_and_one_is_shown_with_its_output() {
-    let Some(_) = ringbolt_testkit::tool("tmux") else { return };
     let shell = Shell::start(&[]);
     let address = shell.0.nats.replace(':', "/");
     let session = r#"
@@ -115,8 +116,8 @@ fn tasks_are_listed_with_their_causes_and_one_is_shown_with_its_output() {
 }
 
 #[test]
+#[needs(tmux)]
 fn tasks_have_their_counts_and_pauses_and_a_deleted_one_leaves_the_screen() {
-    let Some(_) = ringbolt_testkit::tool("tmux") else { return };
     let shell = Shell::start(&[]);
     let session = r#"
         ringbolt task submit ocr 'page 1' --id a
@@ -133,8 +134,8 @@ fn tasks_have_their_counts_and_pauses_and_a_deleted_one_leaves_the_screen() {
 }
 
 #[test]
+#[needs(tmux)]
 fn a_token_for_tasks_opens_on_them_and_shows_why_they_wait() {
-    let Some(_) = ringbolt_testkit::tool("tmux") else { return };
     let files = Shell::start(&[]);
     files.run(r#""$SERVER" keys new token token"#);
     let token = files.0.directory.path().join("token").display().to_string();

@@ -2,6 +2,7 @@
 
 mod released_interface;
 
+use ringbolt_needs::needs;
 use ringbolt_testkit::{Server, python};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -31,8 +32,9 @@ fn run(command: &mut Command) -> [String; 2] {
 }
 
 #[test]
+#[needs(python)]
 fn client_finds_a_slow_consumer_and_a_dead_letter_and_calls_an_agent() {
-    let Some(mut python) = python() else { return };
+    let mut python = python();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "\u{feff}0123456789abcdef0123456789abcdef\r\n").unwrap();
     let token = file.path().to_str().unwrap();
@@ -43,23 +45,26 @@ fn client_finds_a_slow_consumer_and_a_dead_letter_and_calls_an_agent() {
 }
 
 #[test]
+#[needs(python)]
 fn client_submits_reads_and_cancels_tasks() {
-    let Some(mut python) = python() else { return };
+    let mut python = python();
     let server = Server::start(&["--shards=2"]);
     let [_, log] = run(python.args(["tests/tasks.py", PROGRAM, &server.nats, &server.native]));
     assert!(log.contains("refused task_cancel deploy"), "{log}");
 }
 
 #[test]
+#[needs(python)]
 fn client_reads_long_payloads_in_pages() {
-    let Some(mut python) = python() else { return };
+    let mut python = python();
     let server = Server::start(&["--shards=2"]);
     run(python.args(["tests/pages.py", PROGRAM, &server.nats, &server.native]));
 }
 
 #[test]
+#[needs(python)]
 fn client_finds_services_and_prompts_agents_across_a_cluster() {
-    let Some(mut python) = python() else { return };
+    let mut python = python();
     let mut nodes = cluster();
     python.args(["tests/services.py", PROGRAM, &nodes[0].native]).args(nodes.iter().map(|node| &node.nats));
     let mut script = in_package(&mut python).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
@@ -72,8 +77,9 @@ fn client_finds_services_and_prompts_agents_across_a_cluster() {
 }
 
 #[test]
+#[needs(python)]
 fn example_prints_what_the_guide_shows() {
-    let Some(mut python) = python() else { return };
+    let mut python = python();
     let server = Server::start(&["--shards=2"]);
     let [printed, _] = run(python.args(["examples/agents.py", &server.nats]));
     assert!(GUIDE.contains(&format!("```text\n{printed}```")), "{printed}");

@@ -2,6 +2,7 @@
 
 use crate::support::fixture;
 use ringbolt_messages::*;
+use ringbolt_needs::needs;
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -85,13 +86,18 @@ fn repeated_offsets_cannot_multiply_memory() {
 }
 
 #[test]
+#[needs(flatc)]
 fn generated_code_matches_a_schema_that_conforms_to_the_released_one() {
-    if std::env::var_os("RINGBOLT_FLATC").is_none() {
-        return ringbolt_testkit::skip("needs flatc 25.12.19 in RINGBOLT_FLATC");
-    }
     let out = tempfile::tempdir().unwrap();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/schema/generate");
-    assert!(Command::new(script).arg(out.path()).status().unwrap().success());
+    assert!(
+        Command::new(script)
+            .env("RINGBOLT_FLATC", ringbolt_testkit::tool("flatc"))
+            .arg(out.path())
+            .status()
+            .unwrap()
+            .success()
+    );
     let generated = std::fs::read_to_string(out.path().join("messages.rs")).unwrap();
     assert!(generated == include_str!("../src/generated/messages.rs"), "run {script}");
 }

@@ -1,9 +1,10 @@
 //! A server process for the tests of clients.
 
+use crate::launch::{Running, await_some, program, spawn};
 use std::net::TcpStream;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// A server with one shard and streams. Dropping it kills the process.
@@ -11,10 +12,11 @@ pub struct Server {
     pub native: String,
     pub nats: String,
     pub admin: String,
+    // The process must end before its directory is removed.
+    process: Option<Running>,
     /// The server's working directory.
     pub directory: TempDir,
     command: Command,
-    process: Option<Child>,
 }
 
 impl Server {
@@ -25,7 +27,7 @@ impl Server {
         let [low, high, ..] = std::process::id().to_le_bytes();
         let any = format!("127.{}.{low}.{}:0", high % 128 + 64, NEXT.fetch_add(1, Ordering::Relaxed));
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut command = Command::new(crate::programs::server_program());
+        let mut command = program();
         command.current_dir(&directory).args(["--ports-file", "ports"]).args(flags);
         let defaults =
             [("SHARDS", "1"), ("LOG", "error"), ("WAIT", "efficient"), ("STREAMS_DIRECTORY", "data")];
@@ -40,14 +42,12 @@ impl Server {
 
     /// Ends the process with SIGKILL.
     pub fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            process.kill().and_then(|()| process.wait()).expect("the server is a child process");
-        }
+        self.process = None;
     }
 
     /// Stops the process with SIGSTOP, and returns. It continues after this time.
     pub fn freeze(&self, time: Duration) {
-        let id = self.process.as_ref().expect("the server runs").id();
+        let id = self.process.as_ref().expect("the server runs").0.id();
         let send = move |signal: &str| {
             let kill = Command::new("sh").args(["-c", &format!("kill -{signal} {id}")]).status();
             kill.is_ok_and(|status| status.success())
@@ -68,30 +68,10 @@ impl Server {
             self.command.env("RINGBOLT_NATIVE", &self.native);
         }
         let file = self.directory.path().join("ports");
-        let process = self.process.insert(self.command.spawn().expect("the server starts"));
-        let ports: serde_json::Value = await_some("the server", || {
-            assert_eq!(process.try_wait().expect("a child process"), None, "the server exited");
-            serde_json::from_slice(&std::fs::read(&file).ok()?).ok()
-        });
+        let (process, ports) = spawn(&mut self.command, || Some(file.clone())).expect("the server starts");
+        self.process = Some(process);
         std::fs::remove_file(file).expect("the file exists");
         [self.native, self.nats, self.admin] =
             ["native", "nats", "admin"].map(|key| ports[key].as_str().unwrap_or_default().to_owned());
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
-fn await_some<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let start = Instant::now();
-    loop {
-        if let Some(found) = poll() {
-            return found;
-        }
-        assert!(start.elapsed() < Duration::from_secs(60), "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(5));
     }
 }

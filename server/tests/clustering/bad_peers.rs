@@ -8,7 +8,7 @@ use crate::harness::server::await_some;
 use std::net::{TcpListener, TcpStream};
 
 fn start(text: &str) -> Node {
-    Node::start(RINGBOLT, text).expect("ringbolt")
+    Node::start(RINGBOLT, text)
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn misconfigured_routes_are_explained() {
 #[test]
 fn garbage_and_silence_close_only_that_connection() {
     let listener = format!("leafnodes {{ {LISTEN}, authorization {{ timeout: 0.3 }} }}");
-    let nodes = cluster(&[RINGBOLT; 2], &listener).expect("ringbolt");
+    let nodes = cluster(&[RINGBOLT; 2], &listener);
     let (route, leaf) = (nodes[0].route_address(), nodes[0].leaf_address());
     for (address, text) in [
         (&route, "GET / HTTP/1.1\r\n\r\n"),
@@ -51,8 +51,7 @@ fn garbage_and_silence_close_only_that_connection() {
 
 #[test]
 fn silent_hub_times_out_and_the_next_url_is_tried() {
-    let (silent, hub) =
-        (TcpListener::bind("127.0.0.1:0").expect("a port"), Node::hub(RINGBOLT, "").expect("ringbolt"));
+    let (silent, hub) = (TcpListener::bind("127.0.0.1:0").expect("a port"), Node::hub(RINGBOLT, ""));
     let options =
         format!("urls: [{:?}], no_randomize: true, first_info_timeout: \"500ms\"", hub.leaf_address());
     let leaf = start(&remote(&silent.local_addr().expect("an address").to_string(), &options));
@@ -63,8 +62,7 @@ fn silent_hub_times_out_and_the_next_url_is_tried() {
 #[test]
 fn failed_leaf_logins_do_not_lock_out_clients_of_that_host() {
     let limits = "ringbolt { trusted_addresses: none, address_failures_per_minute_max: 1 }";
-    let hub =
-        Node::hub(RINGBOLT, &format!("authorization {{ user: a, pass: a }}\n{limits}")).expect("ringbolt");
+    let hub = Node::hub(RINGBOLT, &format!("authorization {{ user: a, pass: a }}\n{limits}"));
     await_some("the block", || {
         let mut peer = RawNats::over(TcpStream::connect(hub.leaf_address()).expect("it accepts"));
         peer.try_send("CONNECT {\"name\":\"raw\",\"user\":\"a\",\"pass\":\"b\"}\r\n");
@@ -77,8 +75,7 @@ fn failed_leaf_logins_do_not_lock_out_clients_of_that_host() {
 fn stalled_peer_is_dropped_while_the_others_get_every_message() {
     let hub =
         start(&format!("{}leafnodes {{ {LISTEN}, write_deadline: \"500ms\" }}", cluster_block(&[], "")));
-    let nodes = [Node::member(RINGBOLT, &[&hub], ""), Node::leaf(RINGBOLT, &hub, "")]
-        .map(|node| node.expect("ringbolt"));
+    let nodes = [Node::member(RINGBOLT, &[&hub], ""), Node::leaf(RINGBOLT, &hub, "")].map(|node| node);
     let [mut healthy, _stalled] = nodes.each_ref().map(|node| {
         let mut client = Nats::connect(node, "");
         client.subscribe("bulk");
@@ -104,7 +101,7 @@ fn failed_leaf_logins_over_websocket_do_not_lock_out_clients_either() {
         "authorization {{ user: a, pass: a }}, websocket {{ {LISTEN}, no_tls: true }}
          ringbolt {{ trusted_addresses: none, address_failures_per_minute_max: 1 }}"
     );
-    let hub = Node::hub(RINGBOLT, &file).expect("ringbolt");
+    let hub = Node::hub(RINGBOLT, &file);
     let _leaves = [(); 3].map(|()| start(&remote(&format!("ws://a:b@{}", hub.websocket), "")));
     hub.await_log("connection refused");
     assert!(Nats::connect(&hub, "a").drain().is_empty());

@@ -6,14 +6,13 @@ use crate::harness::nats::Nats;
 use crate::harness::raw_nats::RawNats;
 use crate::harness::relay::Relay;
 use crate::harness::server::await_some;
+use ringbolt_needs::on_both_servers;
 use ringbolt_protocol::nats::link::CompressionLevel;
 use ringbolt_protocol::nats::link::s2::{Encoder, STREAM_START};
 use std::net::TcpStream;
 use std::time::Duration;
 
-const PAIRS: [[Kind; 2]; 3] = [[RINGBOLT, Kind::Nats], [Kind::Nats, RINGBOLT], [RINGBOLT, RINGBOLT]];
-
-fn hub(kind: Kind, options: &str) -> Option<Node> {
+fn hub(kind: Kind, options: &str) -> Node {
     Node::start(kind, &format!("leafnodes {{ {LISTEN}\n{options} }}\nmax_payload: 8MB"))
 }
 
@@ -47,8 +46,8 @@ fn exchange(nodes: [&Node; 2]) -> usize {
     2 * bodies.iter().map(String::len).sum::<usize>()
 }
 
-#[test]
-fn each_mode_of_a_leaf_link_carries_messages() {
+#[on_both_servers]
+fn each_mode_of_a_leaf_link_carries_messages(peer: Kind) {
     for (modes, expected) in [
         (["s2_fast", "s2_best"], ["s2_fast", "s2_best"]),
         (["s2_better", "accept"], ["s2_better"; 2]),
@@ -56,11 +55,11 @@ fn each_mode_of_a_leaf_link_carries_messages() {
         (["s2_fast", "off"], ["off"; 2]),
         (["off", "s2_fast"], ["off"; 2]),
     ] {
-        for [accepting, dialling] in PAIRS {
-            let Some(hub) = hub(accepting, &format!("compression: {}", modes[0])) else { return };
+        for [accepting, dialling] in peer.pairings() {
+            let hub = hub(accepting, &format!("compression: {}", modes[0]));
             let relay = Relay::start("127.0.0.1:0", &hub.leaf_address(), Duration::ZERO);
             let file = remote(&format!("nats://{}", relay.address), &format!("compression: {}", modes[1]));
-            let Some(leaf) = Node::start(dialling, &(file + "max_payload: 8MB")) else { return };
+            let leaf = Node::start(dialling, &(file + "max_payload: 8MB"));
             let bytes = exchange([&hub, &leaf]);
             [&hub, &leaf].into_iter().zip(expected).for_each(|(node, mode)| await_mode(node, mode));
             let is_compressed = !["off", "s2_uncompressed"].contains(&expected[0]);
@@ -69,54 +68,52 @@ fn each_mode_of_a_leaf_link_carries_messages() {
     }
 }
 
-#[test]
-fn routes_are_compressed_inside_tls_if_one_side_asks() {
+#[on_both_servers]
+fn routes_are_compressed_inside_tls_if_one_side_asks(peer: Kind) {
     let tls = Certificates::new();
-    for (options, [accepting, dialling]) in
-        ["".to_owned(), tls.block("")].iter().flat_map(|own| PAIRS.map(|pair| (own, pair)))
+    for (options, [accepting, dialling]) in ["".to_owned(), tls.block("")]
+        .iter()
+        .flat_map(|own| peer.pairings().into_iter().map(move |pair| (own, pair)))
     {
         for modes in [["compression: s2_fast", ""], ["", "compression: s2_fast"]] {
             let start = |kind, seeds: &[&Node], mode| {
                 Node::start(kind, &(cluster_block(seeds, &format!("{options}\n{mode}")) + "max_payload: 8MB"))
             };
-            let Some(first) = start(accepting, &[], modes[0]) else { return };
-            let Some(second) = start(dialling, &[&first], modes[1]) else { return };
+            let first = start(accepting, &[], modes[0]);
+            let second = start(dialling, &[&first], modes[1]);
             exchange([&first, &second]);
             [&first, &second].into_iter().for_each(|node| await_mode(node, "s2_fast"));
         }
     }
 }
 
-#[test]
-fn the_default_of_leaf_links_follows_the_round_trip() {
+#[on_both_servers]
+fn the_default_of_leaf_links_follows_the_round_trip(peer: Kind) {
     let thresholds = "compression { mode: s2_auto, rtt_thresholds: [\"200ms\", \"20s\"] }";
-    for [accepting, dialling] in PAIRS {
-        let Some(hub) = hub(accepting, thresholds) else { return };
+    for [accepting, dialling] in peer.pairings() {
+        let hub = hub(accepting, thresholds);
         let relay = Relay::start("127.0.0.1:0", &hub.leaf_address(), Duration::from_millis(110));
-        let Some(far) = Node::start(dialling, &remote(&format!("nats://{}", relay.address), thresholds))
-        else {
-            return;
-        };
+        let far = Node::start(dialling, &remote(&format!("nats://{}", relay.address), thresholds));
         assert_connected(&hub, &far, "");
         await_mode(if accepting == RINGBOLT { &hub } else { &far }, "s2_fast");
     }
     // Two ringbolt servers that are close to each other do without the framing.
     let patient = "compression { mode: s2_auto, rtt_thresholds: [\"20s\"] }";
-    let hub = hub(RINGBOLT, patient).expect("ringbolt");
+    let hub = hub(RINGBOLT, patient);
     let near = Node::start(RINGBOLT, &remote(&format!("nats://{}", hub.leaf_address()), patient));
-    await_mode(&near.expect("ringbolt"), "off");
+    await_mode(&near, "off");
 }
 
 #[test]
 fn a_reload_changes_the_level_and_reconnects_only_to_switch_compression_off() {
-    let hub = hub(RINGBOLT, "compression: s2_fast").expect("ringbolt");
+    let hub = hub(RINGBOLT, "compression: s2_fast");
     let leaf =
         Node::start(RINGBOLT, &remote(&format!("nats://{}", hub.leaf_address()), "compression: accept"));
     await_mode(&hub, "s2_fast");
     for (mode, lost) in [("s2_best", 0.0), ("off", 1.0)] {
         assert!(hub.reload(&format!("leafnodes {{ {LISTEN}, compression: {mode} }}\nmax_payload: 8MB")));
         await_mode(&hub, mode);
-        assert_connected(&hub, leaf.as_ref().expect("ringbolt"), "");
+        assert_connected(&hub, &leaf, "");
         assert_eq!(hub.metric("ringbolt_links_lost_total"), lost);
     }
 }
@@ -131,7 +128,7 @@ fn a_stranger_cannot_make_the_hub_decompress_much() {
         (&[STREAM_START, b"\x01\x05\x00\x00sum!x"].concat(), "an S2 block is corrupt"),
         (&spaces, "Leafnode error"),
     ] {
-        let hub = hub(RINGBOLT, "authorization { user: u, password: p, timeout: 20 }").expect("ringbolt");
+        let hub = hub(RINGBOLT, "authorization { user: u, password: p, timeout: 20 }");
         let mut peer = RawNats::over(TcpStream::connect(hub.leaf_address()).expect("it accepts"));
         peer.read_until("\r\n");
         peer.say("INFO {\"compression\":\"s2_uncompressed\"}\r\n");
@@ -149,7 +146,6 @@ fn a_compressed_route_may_lead_to_the_node_itself() {
     let nodes = hosts.each_ref().map(|host| {
         let cluster = format!("name: c, listen: \"{host}:16222\", routes: {routes:?}, compression: s2_fast");
         Node::start(RINGBOLT, &format!("cluster {{ {cluster} }}\njetstream {{ store_dir: store }}"))
-            .expect("ringbolt")
     });
     nodes[0].await_metric("ringbolt_cluster_nodes", |count| count == 2.0);
     assert!(!nodes[0].log().contains("duplicate name"));

@@ -4,6 +4,7 @@ use super::support::{RINGBOLT, remote};
 use crate::harness::cluster::{Kind, Node, await_interest};
 use crate::harness::nats::Nats;
 use crate::harness::raw_nats::RawNats;
+use ringbolt_needs::on_both_servers;
 
 const HUB: &str = r#"
     jetstream { store_dir: store, domain: hub }
@@ -16,15 +17,13 @@ const HUB: &str = r#"
         } }
     ] }"#;
 
-#[test]
-fn a_leaf_user_needs_only_the_subjects_of_the_domain() {
-    for kinds in [[Kind::Nats, Kind::Nats], [RINGBOLT, Kind::Nats], [RINGBOLT, RINGBOLT]] {
-        let Some(hub) = Node::hub(kinds[0], HUB) else { continue };
-        let Some(leaf) =
-            Node::start(kinds[1], &remote(&format!("nats://site:site@{}", hub.leaf_address()), ""))
-        else {
-            continue;
-        };
+#[on_both_servers]
+fn a_leaf_user_needs_only_the_subjects_of_the_domain(peer: Kind) {
+    let mut pairs = vec![[peer, peer], [RINGBOLT, peer]];
+    pairs.dedup();
+    for kinds in pairs {
+        let hub = Node::hub(kinds[0], HUB);
+        let leaf = Node::start(kinds[1], &remote(&format!("nats://site:site@{}", hub.leaf_address()), ""));
         await_interest(&leaf, &hub, "all");
         let mut client = Nats::connect(&leaf, "");
         let mut call = |rest: &str, payload: &str| client.request(&format!("$JS.hub.API.{rest}"), payload);
@@ -39,7 +38,7 @@ fn a_leaf_user_needs_only_the_subjects_of_the_domain() {
 
 #[test]
 fn refused_requests_to_a_domain_are_logged() {
-    let hub = Node::hub(RINGBOLT, HUB).expect("ringbolt");
+    let hub = Node::hub(RINGBOLT, HUB);
     let login = r#"{"name":"site","user":"site","pass":"site"}"#;
     let mut leaf = RawNats::connect(&hub.leaf_address(), login);
     for subject in ["$JS.hub.API.STREAM.DELETE.S", "$JS.API.INFO"] {

@@ -11,6 +11,7 @@ use crate::identity::wire;
 use async_nats::jetstream::consumer::{pull, push};
 use async_nats::jetstream::{self, kv, object_store, stream};
 use futures_util::{StreamExt, TryStreamExt};
+use ringbolt_needs::{needs, on_both_servers};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
@@ -19,18 +20,19 @@ use tokio::io::AsyncReadExt;
 const STREAMS: &str = "jetstream { store_dir: store }";
 
 /// A cluster of one server. `options` go inside its `gateway` block.
-fn site(kind: Kind, name: &str, remotes: &[(&str, &Node)], [options, extra]: [&str; 2]) -> Option<Node> {
+fn site(kind: Kind, name: &str, remotes: &[(&str, &Node)], [options, extra]: [&str; 2]) -> Node {
     Node::start(kind, &(gateway_block(name, remotes, options) + extra))
 }
 
 #[test]
+#[needs(nats_server)]
 fn clusters_discover_each_other_with_tls_and_a_password() {
     let certificates = Certificates::new();
     let options = certificates.block("") + "\nauthorization { user: g, password: secret, timeout: 20 }";
     both_ways(|seed, other| {
-        let a = site(seed, "a", &[], [&options, ACCOUNTS])?;
-        let b = site(other, "b", &[("a", &a)], [&options, ACCOUNTS])?;
-        let c = site(RINGBOLT, "c", &[("a", &a)], [&options, ACCOUNTS])?;
+        let a = site(seed, "a", &[], [&options, ACCOUNTS]);
+        let b = site(other, "b", &[("a", &a)], [&options, ACCOUNTS]);
+        let c = site(RINGBOLT, "c", &[("a", &a)], [&options, ACCOUNTS]);
         for (one, other) in [(&a, &b), (&b, &c), (&c, &a)] {
             assert_connected(one, other, "a");
         }
@@ -42,19 +44,19 @@ fn clusters_discover_each_other_with_tls_and_a_password() {
                 |answer: &Value| answer["statsz"]["gateways"].as_array().is_some_and(|all| all.len() == 2);
             (system.drain().iter().filter(|answer| has_both(&answer.json())).count() == 3).then_some(())
         });
-        let plain = site(RINGBOLT, "d", &[("c", &c)], ["authorization { timeout: 0.3 }", ""])?;
+        let plain = site(RINGBOLT, "d", &[("c", &c)], ["authorization { timeout: 0.3 }", ""]);
         plain.await_log("does only one side use TLS?");
-        let wrong = site(RINGBOLT, "e", &[("a", &a)], [&options.replace("secret", "wr0ng"), ""])?;
+        let wrong = site(RINGBOLT, "e", &[("a", &a)], [&options.replace("secret", "wr0ng"), ""]);
         wrong.await_log("Authorization Violation");
         assert!(!(wrong.log() + &a.log()).contains("wr0ng"));
-        Some(())
     });
 }
 
 #[test]
+#[needs(nats_server)]
 fn monitoring_shows_gateways_as_nats_server_does() {
-    let Some(theirs) = site(Kind::Nats, "theirs", &[], ["", ""]) else { return };
-    let ours = site(RINGBOLT, "ours", &[("theirs", &theirs)], ["", ""]).expect("ringbolt");
+    let theirs = site(Kind::Nats, "theirs", &[], ["", ""]);
+    let ours = site(RINGBOLT, "ours", &[("theirs", &theirs)], ["", ""]);
     assert_connected(&ours, &theirs, "");
     let clients = [&ours, &theirs].map(|node| {
         let mut client = Nats::connect(node, "");
@@ -98,16 +100,15 @@ fn monitoring_shows_gateways_as_nats_server_does() {
     await_some("the cluster to be shown as unreachable", || row().contains("unreachable").then_some(()));
 }
 
-#[test]
-fn a_cluster_without_streams_uses_those_of_another() {
-    for entry in [RINGBOLT, Kind::Nats] {
-        let storing = site(RINGBOLT, "a", &[], ["", STREAMS]).expect("ringbolt");
-        let Some(entry) = site(entry, "b", &[("a", &storing)], ["", ""]) else { return };
-        use_streams(&entry, &storing, None);
-    }
+#[on_both_servers]
+fn a_cluster_without_streams_uses_those_of_another(entry: Kind) {
+    let storing = site(RINGBOLT, "a", &[], ["", STREAMS]);
+    let entry = site(entry, "b", &[("a", &storing)], ["", ""]);
+    use_streams(&entry, &storing, None);
 }
 
 #[test]
+#[needs(nats_server)]
 fn a_cluster_without_streams_uses_those_of_nats_server() {
     let [first, second, own] = [131, 132, 133].map(private_host);
     let routes = [&first, &second].map(|host| format!("nats://{host}:16222"));
@@ -117,12 +118,12 @@ fn a_cluster_without_streams_uses_those_of_nats_server() {
         );
         format!("gateway {{ name: {name}, listen: \"{host}:17222\", gateways: {list} }}\n")
     };
-    let entry = Node::start(RINGBOLT, &gateway("b", &own)).expect("ringbolt");
+    let entry = Node::start(RINGBOLT, &gateway("b", &own));
     let start = |host: &String| {
         let cluster = format!("cluster {{ name: a, listen: \"{host}:16222\", routes: {routes:?} }}\n");
         Node::start(Kind::Nats, &(cluster + &gateway("a", host) + STREAMS))
     };
-    let [Some(_first), Some(_second)] = [&first, &second].map(start) else { return };
+    let _nodes = [&first, &second].map(start);
     let mut client = Nats::connect(&entry, "");
     await_some("a stream", || {
         client
@@ -176,8 +177,8 @@ async fn use_remotely(near: &Node, far: &Node) -> Result<(), async_nats::Error> 
 
 #[test]
 fn unchanged_clients_use_the_streams_of_another_cluster() {
-    let near = site(RINGBOLT, "a", &[], ["", STREAMS]).expect("ringbolt");
-    let far = site(RINGBOLT, "b", &[("a", &near)], ["", STREAMS]).expect("ringbolt");
+    let near = site(RINGBOLT, "a", &[], ["", STREAMS]);
+    let far = site(RINGBOLT, "b", &[("a", &near)], ["", STREAMS]);
     assert_connected(&near, &far, "");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let flows = async { tokio::time::timeout(2 * PATIENCE, use_remotely(&near, &far)).await };
@@ -189,7 +190,6 @@ fn unchanged_clients_use_the_streams_of_another_cluster() {
 
 fn with_store(store: &Path, remotes: &[(&str, &Node)], key: &str) -> Node {
     site(RINGBOLT, "b", remotes, ["", &format!("jetstream {{ store_dir: {store:?}\n{key} }}")])
-        .expect("ringbolt")
 }
 
 fn error_code(node: &Node) -> Value {
@@ -199,7 +199,7 @@ fn error_code(node: &Node) -> Value {
 #[test]
 fn a_restarted_server_remembers_an_unreachable_cluster_until_it_is_forgotten() {
     for [key, next_key] in [["", ""], ["key: first", "key: second, prev_key: first"]] {
-        let (store, gone) = (scratch(), site(RINGBOLT, "a", &[], ["", STREAMS]).expect("ringbolt"));
+        let (store, gone) = (scratch(), site(RINGBOLT, "a", &[], ["", STREAMS]));
         let restart = |mut node: Node, key| {
             node.signal("TERM");
             node.await_exit();
@@ -255,12 +255,12 @@ fn a_node_passes_on_the_messages_of_an_account_that_it_has_no_client_in() {
     let operator = Operator::new();
     let account = nkeys::KeyPair::new_account();
     let file = operator.file(&json!({}), "MEMORY", &[operator.account(&account, &json!({}))]);
-    let entry = site(RINGBOLT, "test", &[], ["", &(cluster_block(&[], "") + &file)]).expect("ringbolt");
+    let entry = site(RINGBOLT, "test", &[], ["", &(cluster_block(&[], "") + &file)]);
     let cluster = cluster_block(&[&entry], "");
     // The other cluster is told of the first node only.
     let advertise = format!("advertise: {:?}", entry.gateway_address());
-    let inner = site(RINGBOLT, "test", &[], [&advertise, &(cluster + &file)]).expect("ringbolt");
-    let other = site(RINGBOLT, "other", &[("test", &entry)], ["", &file]).expect("ringbolt");
+    let inner = site(RINGBOLT, "test", &[], [&advertise, &(cluster + &file)]);
+    let other = site(RINGBOLT, "other", &[("test", &entry)], ["", &file]);
     let [mut subscriber, mut publisher] =
         [&inner, &other].map(|node| wire::Nats::of(node, &Creds::plain(&account)));
     subscriber.say("SUB a 1\r\n");
@@ -271,12 +271,12 @@ fn a_node_passes_on_the_messages_of_an_account_that_it_has_no_client_in() {
 }
 
 #[test]
+#[needs(nats_server)]
 fn a_leaf_node_reaches_the_streams_of_all_clusters_through_one_domain() {
     let streams = "jetstream { store_dir: store, domain: hub }\n";
-    let far = site(RINGBOLT, "far", &[], ["", streams]).expect("ringbolt");
-    let hub =
-        Node::hub(RINGBOLT, &(gateway_block("near", &[("far", &far)], "") + streams)).expect("ringbolt");
-    let Some(leaf) = Node::leaf(Kind::Nats, &hub, "") else { return };
+    let far = site(RINGBOLT, "far", &[], ["", streams]);
+    let hub = Node::hub(RINGBOLT, &(gateway_block("near", &[("far", &far)], "") + streams));
+    let leaf = Node::leaf(Kind::Nats, &hub, "");
     Nats::connect(&far, "").api("STREAM.CREATE.S", r#"{"name":"S"}"#);
     assert_connected(&leaf, &far, "");
     let mut client = Nats::connect(&leaf, "");
@@ -304,10 +304,10 @@ fn await_clusters(node: &Node, expected: &[&str]) {
 
 #[test]
 fn a_reload_cuts_off_a_removed_region_until_it_is_listed_again() {
-    let west = site(RINGBOLT, "west", &[], ["connect_retries: 100", ""]).expect("ringbolt");
-    let north = site(RINGBOLT, "north", &[("west", &west)], ["", ""]).expect("ringbolt");
+    let west = site(RINGBOLT, "west", &[], ["connect_retries: 100", ""]);
+    let north = site(RINGBOLT, "north", &[("west", &west)], ["", ""]);
     let both = [("north", &north), ("west", &west)];
-    let east = site(RINGBOLT, "east", &both, ["", ""]).expect("ringbolt");
+    let east = site(RINGBOLT, "east", &both, ["", ""]);
     await_both_directions(&east, &west);
     for options in ["", "connect_retries: 1", "reject_unknown: true"] {
         assert!(east.reload(&gateway_block("east", &both[..1], options)));
@@ -324,8 +324,8 @@ fn a_reload_cuts_off_a_removed_region_until_it_is_listed_again() {
 #[test]
 fn a_reload_cuts_off_a_region_that_lacks_the_new_password() {
     let login = |password: &str| format!("authorization {{ user: g, password: {password} }}");
-    let west = site(RINGBOLT, "west", &[], [&login("old"), ""]).expect("ringbolt");
-    let east = site(RINGBOLT, "east", &[("west", &west)], [&login("old"), ""]).expect("ringbolt");
+    let west = site(RINGBOLT, "west", &[], [&login("old"), ""]);
+    let east = site(RINGBOLT, "east", &[("west", &west)], [&login("old"), ""]);
     await_both_directions(&east, &west);
     assert!(east.reload(&gateway_block("east", &[("west", &west)], &login("new"))));
     await_clusters(&east, &[]);
@@ -338,9 +338,8 @@ fn regions_of_one_server_are_healthy_and_place_streams_by_their_tags() {
     let address = format!("{}:16222", private_host(139));
     let cluster = format!("cluster {{ name: west, listen: {address:?}, routes: [\"nats://{address}\"] }}");
     let tagged = |name: &str| format!("{STREAMS}\nserver_tags: [\"geo:{name}\"]\n");
-    let east = site(RINGBOLT, "east", &[], ["", &tagged("east")]).expect("ringbolt");
-    let west =
-        site(RINGBOLT, "west", &[("east", &east)], ["", &(tagged("west") + &cluster)]).expect("ringbolt");
+    let east = site(RINGBOLT, "east", &[], ["", &tagged("east")]);
+    let west = site(RINGBOLT, "west", &[("east", &east)], ["", &(tagged("west") + &cluster)]);
     await_some("health", || (west.page("/healthz")["status"] == "ok").then_some(()));
     for (from, to, name) in [(&east, &west, "west"), (&west, &east, "east")] {
         let tag = format!("geo:{name}");

@@ -9,6 +9,7 @@ use async_nats::jetstream::context::PublishErrorKind;
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::{self, Context, kv, stream};
 use futures_util::TryStreamExt;
+use ringbolt_needs::needs;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -18,22 +19,23 @@ fn storage(domain: &str) -> String {
     format!("jetstream {{ store_dir: store, domain: {domain} }}")
 }
 
-fn through_a_leaf(hub: Kind, leaf: Kind, has_own: bool) -> Option<()> {
-    let hub = Node::hub(hub, &storage("hub"))?;
-    let leaf = Node::leaf(leaf, &hub, &if has_own { storage("edge") } else { String::new() })?;
+fn through_a_leaf(hub: Kind, leaf: Kind, has_own: bool) {
+    let hub = Node::hub(hub, &storage("hub"));
+    let leaf = Node::leaf(leaf, &hub, &if has_own { storage("edge") } else { String::new() });
     use_streams(&leaf, &hub, Some("hub"));
     if has_own {
         use_streams(&hub, &leaf, Some("edge"));
     }
-    Some(())
 }
 
 #[test]
+#[needs(nats_server)]
 fn clients_of_a_leaf_use_the_streams_of_the_hub() {
     both_ways(|hub, leaf| through_a_leaf(hub, leaf, false));
 }
 
 #[test]
+#[needs(nats_server)]
 fn hub_and_leaf_use_each_others_domains() {
     both_ways(|hub, leaf| through_a_leaf(hub, leaf, true));
     through_a_leaf(RINGBOLT, RINGBOLT, true);
@@ -42,16 +44,16 @@ fn hub_and_leaf_use_each_others_domains() {
 #[test]
 fn clients_of_any_node_use_the_streams_of_one() {
     let file = "jetstream { store_dir: store }\nringbolt { cluster_streams: local }";
-    let storing = Node::member(RINGBOLT, &[], file).expect("ringbolt");
-    use_streams(&Node::member(RINGBOLT, &[&storing], "").expect("ringbolt"), &storing, None);
+    let storing = Node::member(RINGBOLT, &[], file);
+    use_streams(&Node::member(RINGBOLT, &[&storing], ""), &storing, None);
 }
 
 #[test]
+#[needs(nats_server)]
 fn default_domain_serves_clients_that_name_none() {
     both_ways(|hub, leaf| {
-        let hub = Node::hub(hub, &storage("hub"))?;
-        use_streams(&Node::leaf(leaf, &hub, "default_js_domain { \"$G\": hub }")?, &hub, None);
-        Some(())
+        let hub = Node::hub(hub, &storage("hub"));
+        use_streams(&Node::leaf(leaf, &hub, "default_js_domain { \"$G\": hub }"), &hub, None);
     });
 }
 
@@ -73,6 +75,7 @@ fn eventually(node: &Node, subject: &str, payload: &str) -> Value {
 }
 
 #[test]
+#[needs(nats_server)]
 fn members_and_leaves_use_the_replicated_streams_of_nats_server() {
     let hosts = [111, 112].map(private_host);
     let routes = hosts.each_ref().map(|host| format!("nats://{host}:16222"));
@@ -80,10 +83,10 @@ fn members_and_leaves_use_the_replicated_streams_of_nats_server() {
         let cluster = format!("cluster {{ name: test, listen: \"{host}:16222\", routes: {routes:?} }}\n");
         Node::hub(Kind::Nats, &(cluster + &storage("hub")))
     };
-    let [Some(first), Some(_second)] = hosts.each_ref().map(start) else { return };
+    let [first, _second] = hosts.each_ref().map(start);
     eventually(&first, "$JS.API.STREAM.NAMES", "");
-    let member = Node::member(RINGBOLT, &[&first], "").expect("ringbolt");
-    let leaf = Node::leaf(RINGBOLT, &first, "").expect("ringbolt");
+    let member = Node::member(RINGBOLT, &[&first], "");
+    let leaf = Node::leaf(RINGBOLT, &first, "");
     for (node, api, name) in [(&member, "$JS.API", "M"), (&leaf, "$JS.hub.API", "L")] {
         let created = eventually(
             node,

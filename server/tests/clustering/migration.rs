@@ -9,6 +9,7 @@ use crate::harness::http;
 use crate::harness::server::await_some;
 use async_nats::{Client, ConnectOptions, Event};
 use futures_util::StreamExt;
+use ringbolt_needs::needs;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -77,7 +78,7 @@ impl Clusters {
     }
 }
 
-fn start(kind: Kind, clusters: Clusters, index: usize) -> Option<Node> {
+fn start(kind: Kind, clusters: Clusters, index: usize) -> Node {
     let (host, name, routes) = (clusters.host(index), index % clusters.0, clusters.urls(index, 16222));
     let login = "authorization { user: r, password: pw, timeout: 20 }";
     let mut file = format!(
@@ -89,9 +90,9 @@ fn start(kind: Kind, clusters: Clusters, index: usize) -> Option<Node> {
         let all = (0..clusters.0).map(remote).collect::<Vec<_>>().join(", ");
         file += &format!("gateway {{ name: m{name}, listen: \"{host}:17222\", gateways: [{all}], {login} }}");
     }
-    let mut command = kind.command()?;
+    let mut command = kind.command();
     command.args((kind == RINGBOLT).then_some("-lame_duck_time=200ms"));
-    Some(Node::start_with(command, (&host, CLIENT_PORT), &file))
+    Node::start_with(command, (&host, CLIENT_PORT), &file)
 }
 
 /// The client is given one node, and learns the others from it.
@@ -176,18 +177,19 @@ fn await_mesh(nodes: &[Node], Clusters(count): Clusters) {
 }
 
 #[test]
+#[needs(nats_server)]
 fn cluster_is_replaced_under_load_and_back() {
     replace_and_back(Clusters(1));
 }
 
 #[test]
+#[needs(nats_server)]
 fn supercluster_is_replaced_under_load_and_back() {
     replace_and_back(Clusters(2));
 }
 
 fn replace_and_back(clusters: Clusters) {
-    let nodes: Option<Vec<Node>> = (0..NODES).map(|index| start(Kind::Nats, clusters, index)).collect();
-    let Some(mut nodes) = nodes else { return };
+    let mut nodes: Vec<Node> = (0..NODES).map(|index| start(Kind::Nats, clusters, index)).collect();
     await_mesh(&nodes, clusters);
     let record = Record::default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -206,7 +208,7 @@ fn replace_and_back(clusters: Clusters) {
             record.lock().may_lose_gateways = false;
             record.await_traffic();
             record.lock().disturbed.retain(|&pair| clusters.are_together(pair));
-            nodes[index] = start(kind, clusters, index).expect("it started before");
+            nodes[index] = start(kind, clusters, index);
             await_mesh(&nodes, clusters);
             record.await_traffic();
             let mut seen = record.lock();
@@ -222,6 +224,7 @@ fn replace_and_back(clusters: Clusters) {
 }
 
 #[test]
+#[needs(nats_server)]
 fn no_stream_cluster_forms_beside_a_nats_server_with_jetstream() {
     let hosts = [121, 122, 123].map(private_host);
     let routes = hosts.each_ref().map(|host| format!("nats://{host}:16222"));
@@ -233,8 +236,8 @@ fn no_stream_cluster_forms_beside_a_nats_server_with_jetstream() {
         )
     };
     let streams = "jetstream { store_dir: store }";
-    let Some(last) = start(Kind::Nats, 2, streams) else { return };
-    let nodes = [0, 1].map(|index| start(RINGBOLT, index, streams).expect("ringbolt"));
+    let last = start(Kind::Nats, 2, streams);
+    let nodes = [0, 1].map(|index| start(RINGBOLT, index, streams));
     for node in &nodes {
         node.await_log(&format!("route peer \"{}\" is a nats-server with JetStream", last.name));
         node.await_peers(2);

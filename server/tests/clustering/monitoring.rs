@@ -4,6 +4,7 @@ use super::support::{ACCOUNTS, RINGBOLT, assert_connected, both_ways};
 use crate::harness::cluster::{Kind, Node, await_interest, cluster};
 use crate::harness::nats::{INBOX, Nats};
 use crate::harness::server::await_some;
+use ringbolt_needs::needs;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -40,8 +41,9 @@ fn compare_links(ours: &Node, theirs: &Node, page: &str, list: &str) -> Value {
 }
 
 #[test]
+#[needs(nats_server)]
 fn routez_has_the_fields_of_nats_server() {
-    let Some(nodes) = cluster(&[Kind::Nats, RINGBOLT], "") else { return };
+    let nodes = cluster(&[Kind::Nats, RINGBOLT], "");
     let route = compare_links(&nodes[1], &nodes[0], "/routez", "routes");
     assert!(route["remote_name"] == nodes[0].name && route["did_solicit"] == true, "{route}");
     nodes[1].await_metric("ringbolt_routes", |routes| routes == 4.0);
@@ -56,9 +58,10 @@ fn routez_has_the_fields_of_nats_server() {
 }
 
 #[test]
+#[needs(nats_server)]
 fn leafz_has_the_fields_of_nats_server() {
-    let hub = Node::hub(RINGBOLT, "").expect("ringbolt");
-    let Some(leaf) = Node::leaf(Kind::Nats, &hub, "") else { return };
+    let hub = Node::hub(RINGBOLT, "");
+    let leaf = Node::leaf(Kind::Nats, &hub, "");
     let link = compare_links(&hub, &leaf, "/leafz", "leafs");
     assert!(link["name"] == leaf.name && link["is_spoke"] == false && link["account"] == "$G", "{link}");
     assert_eq!(hub.page("/leafz?acc=other")["leafnodes"], 0);
@@ -66,9 +69,10 @@ fn leafz_has_the_fields_of_nats_server() {
 }
 
 #[test]
+#[needs(nats_server)]
 fn system_requests_and_events_cover_all_nodes() {
     both_ways(|near, far| {
-        let nodes = cluster(&[near, far], ACCOUNTS)?;
+        let nodes = cluster(&[near, far], ACCOUNTS);
         let id = nodes[1].page("/varz")["server_id"].as_str().expect("an id").to_owned();
         let (mut client, shutdown) = (Nats::connect(&nodes[0], "sys"), format!("$SYS.SERVER.{id}.SHUTDOWN"));
         client.subscribe("$SYS.ACCOUNT.A.CONNECT");
@@ -94,6 +98,5 @@ fn system_requests_and_events_cover_all_nodes() {
             nodes[1].signal("INT");
             assert_eq!(client.message(&shutdown).json()["id"], id);
         }
-        Some(())
     });
 }

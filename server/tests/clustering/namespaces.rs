@@ -37,7 +37,7 @@ pub fn build_network(hosts: usize) {
 
 /// The command of a server in a namespace.
 pub fn command_in(index: usize, kind: Kind) -> Command {
-    let (server, mut command) = (kind.command().expect("it is installed"), Command::new("ip"));
+    let (server, mut command) = (kind.command(), Command::new("ip"));
     command.args(["netns", "exec", &format!("n{index}")]).arg(server.get_program()).args(server.get_args());
     command
 }
@@ -47,14 +47,7 @@ pub fn run_inside(name: &str, test: fn()) {
     if std::env::var_os(INSIDE).is_some() {
         return test();
     }
-    if Kind::Nats.command().is_none()
-        || ["unshare", "ip", "nft"].into_iter().any(|name| ringbolt_testkit::tool(name).is_none())
-    {
-        return;
-    }
-    if !rustix::process::geteuid().is_root() {
-        return ringbolt_testkit::skip("needs root for network namespaces");
-    }
+    ringbolt_testkit::require_root();
     let mut command = Command::new("unshare");
     command.args(["--net", "--mount"]).arg(std::env::current_exe().expect("the test executable"));
     command.args([name, "--ignored"]).env(INSIDE, "1");

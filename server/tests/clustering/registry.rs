@@ -5,6 +5,7 @@ use crate::harness::cluster::{Kind, Node, await_interest, cluster, unique};
 use crate::harness::native::publish_frame;
 use crate::harness::nats::Nats;
 use crate::harness::server::{Server, await_some, program, scratch};
+use ringbolt_needs::needs;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -52,15 +53,17 @@ fn assert_served(outside: &Node, registries: &[Node], user: &str) {
 }
 
 #[test]
+#[needs(nats_server)]
 fn clients_of_a_nats_server_peer_use_the_registry() {
-    let Some(nodes) = cluster(&[RINGBOLT, RINGBOLT, Kind::Nats], ACCOUNTS) else { return };
+    let nodes = cluster(&[RINGBOLT, RINGBOLT, Kind::Nats], ACCOUNTS);
     assert_served(&nodes[2], &nodes[..2], "a");
 }
 
 #[test]
+#[needs(nats_server)]
 fn clients_of_a_nats_server_leaf_use_the_registry() {
-    let hub = Node::hub(RINGBOLT, "").expect("ringbolt");
-    let Some(leaf) = Node::leaf(Kind::Nats, &hub, "") else { return };
+    let hub = Node::hub(RINGBOLT, "");
+    let leaf = Node::leaf(Kind::Nats, &hub, "");
     assert_served(&leaf, &[hub], "");
 }
 
@@ -130,14 +133,15 @@ fn assert_calls_are_followed(agents_at: &Node, callers_at: &Node, registry: &Nod
 
 #[test]
 fn calls_are_followed_across_a_route() {
-    let nodes = cluster(&[RINGBOLT, RINGBOLT], "").expect("ringbolt");
+    let nodes = cluster(&[RINGBOLT, RINGBOLT], "");
     assert_calls_are_followed(&nodes[0], &nodes[1], &nodes[1]);
 }
 
 #[test]
+#[needs(nats_server)]
 fn calls_from_a_nats_server_leaf_are_followed() {
-    let hub = Node::hub(RINGBOLT, "").expect("ringbolt");
-    let Some(leaf) = Node::leaf(Kind::Nats, &hub, "") else { return };
+    let hub = Node::hub(RINGBOLT, "");
+    let leaf = Node::leaf(Kind::Nats, &hub, "");
     assert_calls_are_followed(&hub, &leaf, &hub);
 }
 
@@ -149,7 +153,7 @@ fn the_subjects_are_ordinary_when_the_registry_is_off() {
 
 #[test]
 fn a_stream_that_names_the_subjects_keeps_them() {
-    let node = Node::start(RINGBOLT, "jetstream { store_dir: store }").expect("ringbolt");
+    let node = Node::start(RINGBOLT, "jetstream { store_dir: store }");
     let mut client = Nats::connect(&node, "");
     client.api("STREAM.CREATE.S", r#"{"name":"S","subjects":["$REG.>"],"storage":"memory"}"#);
     assert_eq!(ask(&mut client, "register", &json!({"name": "a"}))["seq"], 1);

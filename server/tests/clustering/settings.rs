@@ -4,10 +4,11 @@ use super::support::{Certificates, RINGBOLT, assert_connected};
 use crate::harness::cluster::{Kind, Node};
 use crate::harness::server::{Server, nats_mode};
 use crate::identity::wire::Place;
+use ringbolt_needs::on_both_servers;
 use serde_json::Value;
 
-#[test]
-fn every_option_of_nats_server_is_accepted() {
+#[on_both_servers]
+fn every_option_of_nats_server_is_accepted(kind: Kind) {
     let place = Place::with(
         r#"accounts { A {} }
         cluster {
@@ -37,29 +38,25 @@ fn every_option_of_nats_server_is_accepted() {
           }]
         }"#,
     );
-    place.must("nats -t -c conf");
-    if let Some(command) = Kind::Nats.command() {
-        let output = place.within(command).args(["-t", "-c", "conf"]).output().expect("it runs");
-        assert!(output.status.success(), "{output:?}");
-    }
+    let command = kind.command();
+    let output = place.within(command).args(["-t", "-c", "conf"]).output().expect("it runs");
+    assert!(output.status.success(), "{output:?}");
 }
 
-#[test]
-fn a_route_without_a_host_is_reported_and_the_others_are_dialled() {
-    for kind in [Kind::Nats, RINGBOLT] {
-        let Some(seed) = Node::member(kind, &[], "") else { continue };
-        let address = seed.route_address();
-        let (_, port) = address.rsplit_once(':').expect("a port");
-        let block =
-            |routes: &str| format!("cluster {{ name: test, listen: \"127.0.0.1:-1\", routes: [{routes}] }}");
-        let hostless = format!("\"nats-route://u:s3cret@:{port}\"");
-        let node = Node::start(kind, &block(&hostless)).expect("the same kind");
-        node.await_log(if kind == RINGBOLT { "route 1 has no host" } else { "lookup for host \"\"" });
-        assert!(!node.log().contains("s3cret"));
-        assert_eq!(node.page("/routez")["num_routes"], 0, "an empty host is not this host");
-        let other = Node::start(kind, &block(&format!("{hostless}, \"nats://{address}\"")));
-        assert_connected(&other.expect("the same kind"), &seed, "");
-    }
+#[on_both_servers]
+fn a_route_without_a_host_is_reported_and_the_others_are_dialled(kind: Kind) {
+    let seed = Node::member(kind, &[], "");
+    let address = seed.route_address();
+    let (_, port) = address.rsplit_once(':').expect("a port");
+    let block =
+        |routes: &str| format!("cluster {{ name: test, listen: \"127.0.0.1:-1\", routes: [{routes}] }}");
+    let hostless = format!("\"nats-route://u:s3cret@:{port}\"");
+    let node = Node::start(kind, &block(&hostless));
+    node.await_log(if kind == RINGBOLT { "route 1 has no host" } else { "lookup for host \"\"" });
+    assert!(!node.log().contains("s3cret"));
+    assert_eq!(node.page("/routez")["num_routes"], 0, "an empty host is not this host");
+    let other = Node::start(kind, &block(&format!("{hostless}, \"nats://{address}\"")));
+    assert_connected(&other, &seed, "");
 }
 
 #[test]

@@ -7,6 +7,7 @@ use crate::harness::http;
 use crate::harness::nats::{INBOX, Nats};
 use crate::harness::server::{await_some, program, scratch};
 use crate::identity::mint::{Creds, Operator};
+use ringbolt_needs::{needs, on_both_servers};
 use ringbolt_protocol::native::control::{Control, Stream};
 use ringbolt_protocol::native::streams::{Operation, StreamAnswer, StreamRequest};
 use serde_json::{Value, json};
@@ -24,7 +25,7 @@ fn start([cluster, own, top]: [&str; 3]) -> Vec<Node> {
              ringbolt {{ cluster_election_timeout: \"1s\", ports_file: ports\n{own} }}",
             cluster_block(nodes.first().as_slice(), cluster)
         );
-        nodes.extend(Node::start(RINGBOLT, &file));
+        nodes.push(Node::start(RINGBOLT, &file));
     }
     for node in &nodes {
         await_some("three voters", || {
@@ -111,7 +112,6 @@ fn large_messages_and_flow_control_cross_authenticated_tls_channels() {
     }
     let alone = RINGBOLT
         .command()
-        .expect("ringbolt")
         .current_dir(&nodes[0].folder)
         .args(["-js", "-sd", "store", "-a", "127.0.0.1", "-p", "-1"])
         .output()
@@ -122,7 +122,6 @@ fn large_messages_and_flow_control_cross_authenticated_tls_channels() {
     std::fs::write(nodes[0].folder.path().join("clone.conf"), file).expect("it is written");
     let clone = RINGBOLT
         .command()
-        .expect("ringbolt")
         .current_dir(&nodes[0].folder)
         .args(["-c", "clone.conf"])
         .output()
@@ -163,13 +162,14 @@ fn nodes_load_the_account_jwts_of_their_streams_without_a_login() {
 }
 
 #[test]
+#[needs(nats_server)]
 fn clients_of_nats_server_use_the_streams_as_member_leaf_and_hub() {
-    let Some(hub) = Node::hub(Kind::Nats, "") else { return };
+    let hub = Node::hub(Kind::Nats, "");
     let links = format!("leafnodes {{ {LISTEN}, remotes: [{{ url: \"nats://{}\" }}] }}", hub.leaf_address());
     let nodes = start(["", "", &links]);
     hub.await_leaves(3);
-    let member = Node::member(Kind::Nats, &[&nodes[0]], "").expect("nats-server");
-    let leaf = Node::leaf(Kind::Nats, &nodes[1], "").expect("nats-server");
+    let member = Node::member(Kind::Nats, &[&nodes[0]], "");
+    let leaf = Node::leaf(Kind::Nats, &nodes[1], "");
     for (entry, domain) in [(&nodes[2], None), (&member, None), (&leaf, Some("d")), (&hub, Some("d"))] {
         nodes.iter().for_each(|node| await_interest(node, entry, ""));
         use_streams(entry, &nodes[0], domain);
@@ -232,8 +232,8 @@ fn native_clients_dead_letters_and_backups_work_on_a_follower() {
     });
 }
 
-#[test]
-fn only_operators_change_the_cluster_and_monitoring_shows_it() {
+#[on_both_servers]
+fn only_operators_change_the_cluster_and_monitoring_shows_it(kind: Kind) {
     let (folder, secret) = (scratch(), "0123456789abcdef0123456789abcdef");
     let mut token = tempfile::NamedTempFile::new_in(&folder).expect("a writable directory");
     std::io::Write::write_all(&mut token, secret.as_bytes()).expect("it is written");
@@ -260,7 +260,8 @@ fn only_operators_change_the_cluster_and_monitoring_shows_it() {
     assert!(node.page("/cluster")["nodes"].as_array().expect("nodes").iter().any(|node| node["zone"] == "2"));
 
     // nats-server passes the requests of all its clients through the system account.
-    let peer = Node::member(Kind::Nats, &[node], &ACCOUNTS.replace("jetstream: on,", ""));
+    let without_streams = ACCOUNTS.replace("jetstream: on,", "");
+    let peer = (kind == Kind::Nats).then(|| Node::member(kind, &[node], &without_streams));
     for entry in peer.iter().chain([node]) {
         for (other, user) in nodes.iter().flat_map(|other| [(other, "a"), (other, "sys")]) {
             await_interest(entry, other, user);

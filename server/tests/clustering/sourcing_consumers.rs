@@ -4,6 +4,7 @@ use super::support::RINGBOLT;
 use crate::harness::cluster::{Kind, Node, await_interest};
 use crate::harness::nats::Nats;
 use crate::harness::server::await_some;
+use ringbolt_needs::needs;
 use serde_json::{Value, json};
 
 fn must(client: &mut Nats, domain: &str, call: &str, body: &Value) -> Value {
@@ -21,11 +22,10 @@ fn await_messages(client: &mut Nats, domain: &str, stream: &str, count: u64) {
 }
 
 #[test]
+#[needs(nats_server)]
 fn nats_server_copies_streams_of_every_retention() {
-    let hub = Node::hub(RINGBOLT, "jetstream { store_dir: store, domain: hub }").expect("ringbolt");
-    let Some(leaf) = Node::leaf(Kind::Nats, &hub, "jetstream { store_dir: store, domain: edge }") else {
-        return;
-    };
+    let hub = Node::hub(RINGBOLT, "jetstream { store_dir: store, domain: hub }");
+    let leaf = Node::leaf(Kind::Nats, &hub, "jetstream { store_dir: store, domain: edge }");
     await_interest(&leaf, &hub, "");
     let client = &mut Nats::connect(&leaf, "");
     let retentions = ["limits", "workqueue", "interest"];

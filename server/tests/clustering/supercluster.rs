@@ -6,19 +6,20 @@ use crate::harness::cluster::{Kind, Node, await_interest, cluster_block, unique}
 use crate::harness::native::Client;
 use crate::harness::nats::Nats;
 use crate::harness::raw_nats::Message;
+use ringbolt_needs::needs;
 use serde_json::Value;
 
 /// Returns the servers of the clusters `west` and `test`. `extra` is configuration for the second.
-fn supercluster(extra: &str) -> Option<[Node; 2]> {
+fn supercluster(extra: &str) -> [Node; 2] {
     let system = "accounts { SYS {} }\nsystem_account: SYS";
-    let west = Node::start(Kind::Nats, &format!("gateway {{ name: west, {LISTEN} }}\n{system}"))?;
+    let west = Node::start(Kind::Nats, &format!("gateway {{ name: west, {LISTEN} }}\n{system}"));
     let address = west.await_log("Listening for gateways connections on ");
     let gateways = format!("gateways: [{{ name: west, url: \"nats://{address}\" }}]");
     let east = Node::start(
         Kind::Nats,
         &format!("gateway {{ name: test, {LISTEN}, {gateways} }}\n{system}\n{extra}"),
-    )?;
-    Some([west, east])
+    );
+    [west, east]
 }
 
 /// Sends a request from a new connection with a new inbox, runs `respond`, and returns the first answer.
@@ -59,10 +60,11 @@ fn assert_clients_answer(west: &Node, east: &Node, leaf: &Node) {
 const OWN_SETTINGS: &str = "ringbolt { native: \"127.0.0.1:0\", ports_file: ports }";
 
 #[test]
+#[needs(nats_server)]
 fn clients_and_streams_of_a_leaf_answer_the_other_cluster() {
-    let Some([west, east]) = supercluster(&format!("leafnodes {{ {LISTEN} }}")) else { return };
+    let [west, east] = supercluster(&format!("leafnodes {{ {LISTEN} }}"));
     let file = format!("jetstream {{ store_dir: store, domain: edge }}\n{OWN_SETTINGS}");
-    let leaf = Node::leaf(RINGBOLT, &east, &file).expect("ringbolt");
+    let leaf = Node::leaf(RINGBOLT, &east, &file);
     assert_clients_answer(&west, &east, &leaf);
     let api = |call: &str, payload: &str| ask(&west, &format!("$JS.edge.API.{call}"), payload, || {});
     assert_eq!(api("STREAM.CREATE.S", r#"{"name":"S"}"#).json()["config"]["name"], "S");
@@ -77,17 +79,16 @@ fn clients_and_streams_of_a_leaf_answer_the_other_cluster() {
 }
 
 #[test]
+#[needs(nats_server)]
 fn clients_of_a_hub_answer_the_other_cluster_of_its_leaf() {
-    let hub = Node::hub(RINGBOLT, OWN_SETTINGS).expect("ringbolt");
-    let Some([west, east]) = supercluster(&remote(&format!("nats://{}", hub.leaf_address()), "hub: true"))
-    else {
-        return;
-    };
+    let hub = Node::hub(RINGBOLT, OWN_SETTINGS);
+    let [west, east] = supercluster(&remote(&format!("nats://{}", hub.leaf_address()), "hub: true"));
     assert_clients_answer(&west, &east, &hub);
 }
 
 #[test]
+#[needs(nats_server)]
 fn a_node_that_joins_over_a_route_logs_that_it_cannot_reach_the_other_cluster() {
-    let Some([_west, east]) = supercluster(&cluster_block(&[], "")) else { return };
-    Node::member(RINGBOLT, &[&east], "").expect("ringbolt").await_log("The peer has gateways");
+    let [_west, east] = supercluster(&cluster_block(&[], ""));
+    Node::member(RINGBOLT, &[&east], "").await_log("The peer has gateways");
 }

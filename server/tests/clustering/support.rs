@@ -12,8 +12,7 @@ pub const ACCOUNTS: &str = "
     system_account: SYS\n";
 
 /// Runs a test with ringbolt on the accepting side and nats-server on the dialling side, and the reverse.
-/// The test returns `None` if a program is not installed.
-pub fn both_ways(test: impl Fn(Kind, Kind) -> Option<()> + Sync) {
+pub fn both_ways(test: impl Fn(Kind, Kind) + Sync) {
     std::thread::scope(|scope| {
         scope.spawn(|| test(RINGBOLT, Kind::Nats));
         test(Kind::Nats, RINGBOLT);

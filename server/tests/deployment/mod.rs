@@ -1,8 +1,9 @@
 //! The examples in `deploy/`: their schemas, and their configuration run as local processes.
 
 use crate::harness::server::scratch;
+use ringbolt_needs::needs;
 use ringbolt_testkit::server_program;
-use ringbolt_testkit::{command_program, python, skip, tool};
+use ringbolt_testkit::{command_program, python, tool};
 use std::process::Command;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -13,46 +14,35 @@ fn assert_succeeds(command: &mut Command) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
 }
 
-fn run(scenario: &str, tools: &[&str]) {
-    let Some(python) = python() else { return };
-    if ["unshare", "ip", "setpriv"].iter().chain(tools).any(|name| tool(name).is_none()) {
-        return;
-    }
-    let isolated = || {
-        let mut command = Command::new("unshare");
-        command.args(["--net", "--pid", "--mount-proc", "--kill-child"]);
-        command
-    };
-    if !isolated()
-        .args(["ip", "link", "add", "type", "veth"])
-        .output()
-        .is_ok_and(|probe| probe.status.success())
-    {
-        return skip("needs root for network namespaces");
-    }
-    let (directory, mut command) = (scratch(), isolated());
-    command.arg(python.get_program()).arg("-B").arg(format!("{ROOT}/server/tests/deployment/scenarios.py"));
+fn run(scenario: &str) {
+    ringbolt_testkit::require_root();
+    let (directory, mut command) = (scratch(), Command::new("unshare"));
+    command.args(["--net", "--pid", "--mount-proc", "--kill-child"]);
+    command.arg(tool("python")).arg("-B").arg(format!("{ROOT}/server/tests/deployment/scenarios.py"));
     command.arg(scenario).arg(server_program()).arg(command_program());
     assert_succeeds(command.current_dir(&directory));
 }
 
 #[test]
+#[needs(python)]
 fn the_manifests_match_the_kubernetes_and_compose_schemas() {
     for arguments in [
         "-m kubernetes_validate --strict deploy/kubernetes/ringbolt.yaml",
         "-m check_jsonschema --builtin-schema compose-spec deploy/compose/compose.yaml",
     ] {
-        let Some(mut python) = python() else { return };
+        let mut python = python();
         assert_succeeds(python.args(arguments.split(' ')).current_dir(ROOT));
     }
 }
 
 #[test]
+#[ignore = "long tier: needs root"]
 fn the_stateful_set_keeps_a_stream_while_each_pod_moves_to_a_new_address() {
-    run("kubernetes", &[]);
+    run("kubernetes");
 }
 
 #[test]
+#[ignore = "long tier: needs root"]
 fn haproxy_and_nginx_front_the_compose_cluster_and_avoid_a_dead_node() {
-    run("compose", &["haproxy", "nginx"]);
+    run("compose");
 }

@@ -3,6 +3,7 @@
 use super::nats_interoperation::RawNats;
 use crate::harness::native::{Client, Got};
 use crate::harness::server::{PATIENCE, Server};
+use ringbolt_needs::needs;
 use ringbolt_protocol::native::control::CloseCode;
 use ringbolt_testkit::server_program;
 use std::process::Command;
@@ -17,17 +18,6 @@ const BYTES_A_CONNECTION_MAX: u64 = 4 << 10;
 const IDLE_CLIENTS: u64 = 12_000;
 /// And for an idle client that subscribed to nothing.
 const BYTES_AN_IDLE_CLIENT_MAX: u64 = 1 << 10;
-
-/// Descriptors this process may have; tests that need more say so and pass.
-fn may_open(descriptors: u64) -> bool {
-    ringbolt_ring::raise_descriptor_limit().expect("the soft limit can be raised");
-    let limit = ringbolt_ring::descriptor_limit();
-    let enough = u64::from(limit) >= descriptors;
-    if !enough {
-        ringbolt_testkit::skip(format!("{descriptors} open files are needed, and the hard limit is {limit}"));
-    }
-    enough
-}
 
 /// Tests that need most of the descriptors of this process take turns.
 fn alone() -> MutexGuard<'static, ()> {
@@ -46,11 +36,10 @@ fn subscribed(server: &Server, count: u64) -> Vec<Client> {
 }
 
 #[test]
+#[needs(open_files)]
 fn ten_thousand_connections_take_4_kib_each_and_all_get_the_message() {
     let _alone = alone();
-    if !may_open(CONNECTIONS + 200) {
-        return;
-    }
+    ringbolt_ring::raise_descriptor_limit().expect("the soft limit can be raised");
     let server = Server::start(&["--cores", "0,1"]);
     // What the first connections touch is not the others' share.
     let warm = subscribed(&server, 100);
@@ -68,11 +57,10 @@ fn ten_thousand_connections_take_4_kib_each_and_all_get_the_message() {
 }
 
 #[test]
+#[needs(open_files)]
 fn an_idle_nats_client_takes_one_kib_at_most() {
     let _alone = alone();
-    if !may_open(IDLE_CLIENTS + 2_400) {
-        return;
-    }
+    ringbolt_ring::raise_descriptor_limit().expect("the soft limit can be raised");
     let server = Server::start(&["--cores", "0", "--connections-max", "16000"]);
     let idle = |count: u64| -> Vec<RawNats> {
         (0..count)
@@ -95,10 +83,9 @@ fn an_idle_nats_client_takes_one_kib_at_most() {
 }
 
 #[test]
+#[needs(open_files)]
 fn connections_that_come_and_go_leave_nothing_behind() {
-    if !may_open(2_200) {
-        return;
-    }
+    ringbolt_ring::raise_descriptor_limit().expect("the soft limit can be raised");
     // Tables and pools keep what they grew to; small ones have done so after a few rounds.
     let bounds = ["--connections-max", "1200", "--outbox-segment-bytes", "4KiB"];
     let server = Server::start(&[&["--cores", "0,1"], &bounds[..]].concat());

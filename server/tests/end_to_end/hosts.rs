@@ -3,8 +3,9 @@
 use super::store::Store;
 use crate::harness::nats::Nats;
 use crate::harness::server::{Server, await_some};
+use ringbolt_needs::needs;
 use ringbolt_testkit::server_program;
-use ringbolt_testkit::{block_io_uring, has_io_uring, skip};
+use ringbolt_testkit::{block_io_uring, require_root};
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -41,10 +42,8 @@ fn log_of_a_start(mut command: Command) -> String {
 }
 
 #[test]
+#[needs(io_uring)]
 fn blocked_io_uring_falls_back_to_epoll_with_one_log_line() {
-    if !has_io_uring() {
-        return;
-    }
     assert!(run(under("exec"), &["check-host"]).1.contains("I/O: io_uring\n"));
     assert!(run(under("exec"), &["check-host", "--io", "epoll"]).1.contains("I/O: epoll\n"));
     assert!(log_of_a_start(under("exec")).contains("io=io_uring"));
@@ -97,14 +96,6 @@ fn on_mock_host(mock: &str) -> Command {
     under(&format!("exec unshare -rm sh -c '{mock} && exec \"$@\"' sh"))
 }
 
-fn can_mock(mock: &str) -> bool {
-    let works = run(on_mock_host(mock), &["--version"]).0 == Some(0);
-    if !works {
-        skip("needs a mount namespace and the default hard limits");
-    }
-    works
-}
-
 /// Sets the limit, and shows the version of a kernel that charges rings to it.
 fn charging_kernel(memlock_kibibytes: u32) -> String {
     format!(
@@ -114,39 +105,32 @@ fn charging_kernel(memlock_kibibytes: u32) -> String {
 }
 
 #[test]
+#[needs(io_uring, namespaces)]
 fn a_memlock_limit_too_low_for_the_rings_is_named_and_the_server_uses_epoll() {
     let mock = charging_kernel(32);
-    if has_io_uring() && can_mock(&mock) {
-        for text in [log_of_a_start(on_mock_host(&mock)), run(on_mock_host(&mock), &["check-host"]).1] {
-            assert!(text.contains("epoll") && text.contains("RLIMIT_MEMLOCK"), "{text}");
-        }
+    for text in [log_of_a_start(on_mock_host(&mock)), run(on_mock_host(&mock), &["check-host"]).1] {
+        assert!(text.contains("epoll") && text.contains("RLIMIT_MEMLOCK"), "{text}");
     }
 }
 
 #[test]
+#[needs(default_memlock, io_uring, namespaces)]
 fn sixty_four_shards_use_io_uring_under_the_default_memlock_limit() {
     let mock = charging_kernel(8192);
-    if has_io_uring() && can_mock(&mock) {
-        let text = run(on_mock_host(&mock), &["check-host", "--shards", "64", "--oversubscribe", "yes"]).1;
-        assert!(text.contains("I/O: io_uring\nshards: 64 ") && text.contains("55 of 64 shards"), "{text}");
-    }
+    let text = run(on_mock_host(&mock), &["check-host", "--shards", "64", "--oversubscribe", "yes"]).1;
+    assert!(text.contains("I/O: io_uring\nshards: 64 ") && text.contains("55 of 64 shards"), "{text}");
 }
 
+/// Where the kernel charges rings, all processes of a user share the limit, so other tests would count too.
 #[test]
+#[needs(namespaces, uncharged_rings)]
 fn shards_with_and_without_an_executor_are_pinned_and_serve() {
-    // All processes of a user share the limit, so the rings of other tests would count too.
-    if run(on_mock_host("ulimit -l 0"), &["check-host"]).1.contains("epoll") {
-        return skip("needs io_uring, on a kernel that does not charge rings to RLIMIT_MEMLOCK");
-    }
     let core = core_affinity::get_core_ids().expect("the allowed cores")[0].id.to_string();
     for (mock, executors, reason) in [
         (charging_kernel(1024), 2, "RLIMIT_MEMLOCK is 1024 KiB"),
         (charging_kernel(256), 0, "RLIMIT_MEMLOCK is 256 KiB"),
         ("mount -t tmpfs none /sys/devices/system".to_owned(), 0, "the CPU topology"),
     ] {
-        if !can_mock(&mock) {
-            return;
-        }
         let log = tempfile::NamedTempFile::new().expect("a file");
         let mut command = on_mock_host(&mock);
         command.stderr(File::create(&log).expect("a file"));
@@ -174,10 +158,10 @@ fn shards_with_and_without_an_executor_are_pinned_and_serve() {
 }
 
 #[test]
+#[needs(two_cores)]
 fn a_named_core_outside_the_inherited_affinity_is_used() {
-    let [first, second, ..] = core_affinity::get_core_ids().expect("the allowed cores")[..] else {
-        return skip("needs two cores");
-    };
+    let cores = core_affinity::get_core_ids().expect("the allowed cores");
+    let (first, second) = (cores[0], cores[1]);
     let command = under(&format!("exec taskset -c {}", first.id));
     let flags = ["--cores", &second.id.to_string(), "--shards", "1"];
     let server = Server::start_in(tempfile::tempdir().expect("a directory"), command, &flags);
@@ -190,14 +174,14 @@ fn a_named_core_outside_the_inherited_affinity_is_used() {
 
 /// A virtual machine lists the CPUs that could be plugged in.
 #[test]
+#[needs(namespaces)]
 fn cpus_that_are_allowed_but_absent_get_no_shard() {
     let status = tempfile::NamedTempFile::new().expect("a file");
     fs::write(&status, "Cpus_allowed_list:\t0-1000\n").expect("a file");
     let mock = format!("mount --bind {} /proc/$$/status", status.path().display());
-    if can_mock(&mock) {
-        let shards = |command| run(command, &["check-host", "--io", "epoll"]).1;
-        assert_eq!(shards(on_mock_host(&mock)), shards(on_mock_host("true")));
-    }
+
+    let shards = |command| run(command, &["check-host", "--io", "epoll"]).1;
+    assert_eq!(shards(on_mock_host(&mock)), shards(on_mock_host("true")));
 }
 
 fn cgroup_with(file: &str, value: &str) -> String {
@@ -205,6 +189,7 @@ fn cgroup_with(file: &str, value: &str) -> String {
 }
 
 #[test]
+#[needs(namespaces)]
 fn cgroup_limits_lower_the_default_shard_count() {
     for (file, value, limit) in [
         ("cpu.max", "50000 100000", "0.5 CPUs"),
@@ -213,9 +198,6 @@ fn cgroup_limits_lower_the_default_shard_count() {
         ("memory.stat", "hierarchical_memory_limit 104857600", "100 MiB"),
     ] {
         let mock = cgroup_with(file, value);
-        if !can_mock(&mock) {
-            return;
-        }
         let limited = || on_mock_host(&mock);
         for text in [log_of_a_start(limited()), run(limited(), &["check-host"]).1] {
             assert!(text.contains("shards: 1 ") && text.contains(limit), "{text}");
@@ -250,22 +232,22 @@ fn every_limit_on_address_space_gives_a_clear_error_or_a_server_within_it() {
 }
 
 #[test]
+#[needs(namespaces)]
 fn receive_buffers_beyond_the_memory_limit_prevent_the_start() {
     let mock = cgroup_with("memory.max", "104857600");
-    if can_mock(&mock) {
-        for command in [&["check-host"][..], &[]] {
-            let flags = ["--shards", "32", "--oversubscribe", "yes", "--huge-pages", "off"];
-            let (code, text) = run(on_mock_host(&mock), &[command, &flags].concat());
-            assert!(code == Some(1) && text.contains("this process can have 100 MiB"), "{text}");
-        }
+
+    for command in [&["check-host"][..], &[]] {
+        let flags = ["--shards", "32", "--oversubscribe", "yes", "--huge-pages", "off"];
+        let (code, text) = run(on_mock_host(&mock), &[command, &flags].concat());
+        assert!(code == Some(1) && text.contains("this process can have 100 MiB"), "{text}");
     }
 }
 
 #[test]
+#[ignore = "long tier: needs root"]
 fn every_thread_limit_gives_a_clear_error_or_working_streams() {
-    if !rustix::process::geteuid().is_root() {
-        return skip("needs root, to run the server as a user without other processes");
-    }
+    // The server runs as a user without other processes.
+    require_root();
     let folder = tempfile::tempdir().expect("a directory");
     fs::set_permissions(&folder, fs::Permissions::from_mode(0o777)).expect("chmod");
     let (path, user) = (folder.path().display().to_string(), 100_000 + std::process::id());
@@ -329,6 +311,7 @@ fn is_unpinned(server: &Server) -> bool {
 }
 
 #[test]
+#[needs(two_cores)]
 fn a_shard_on_a_shared_core_releases_its_pin_unless_cores_were_given() {
     let core = core_affinity::get_core_ids().expect("the allowed cores")[0];
     let running = Arc::new(());

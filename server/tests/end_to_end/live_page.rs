@@ -1,5 +1,6 @@
 //! The live page in headless Chromium.
 
+use ringbolt_needs::needs;
 use ringbolt_testkit::server_program;
 use std::process::Command;
 
@@ -11,22 +12,21 @@ fn isolated() -> Command {
 }
 
 #[test]
+#[needs(chromium, ip, namespaces, node)]
 fn live_page_signs_in_shows_problems_as_text_and_survives_a_restart() {
     run("live_page.cjs");
 }
 
 #[test]
+#[needs(chromium, ip, namespaces, node)]
 fn live_page_shows_why_tasks_have_failed_and_retries_only_those() {
     run("live_tasks.cjs");
 }
 
 fn run(script: &str) {
-    let Some(node) = ringbolt_testkit::node() else { return };
-    let Some(chromium) = ringbolt_testkit::tool("chromium") else { return };
-    let probe = isolated().arg("true").status().ok().filter(|status| status.success());
-    let Some(_) = ringbolt_testkit::require(probe, "network namespaces") else { return };
+    let (node, chromium) = (ringbolt_testkit::node(), ringbolt_testkit::tool("chromium"));
     let (mut command, directory) = (isolated(), tempfile::tempdir().unwrap());
-    command.env("NODE_PATH", std::env::var_os("RINGBOLT_NODE_MODULES").expect("checked above"));
+    command.envs(node.get_envs().filter_map(|(name, value)| Some((name, value?))));
     command.arg(node.get_program()).arg(format!("{}/end_to_end/{script}", env!("CARGO_MANIFEST_DIR")));
     command.arg(server_program()).arg(chromium).current_dir(&directory);
     let output = command.output().unwrap();

@@ -1,7 +1,7 @@
-//! nats-py and the client of npm, unchanged, where they are installed: `RINGBOLT_PYTHON` names a Python that
-//! has nats-py, `RINGBOLT_NODE_MODULES` a folder of modules with `@nats-io/transport-node`.
+//! nats-py and the client of npm, unchanged.
 
 use crate::harness::server::{Server, program, scratch};
+use ringbolt_needs::needs;
 use ringbolt_testkit::{node, python};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -20,26 +20,30 @@ enum By {
 }
 
 #[test]
+#[needs(python)]
 fn nats_py_works_unchanged() {
-    let Some(command) = python() else { return };
+    let command = python();
     run(command, "flows.py", By::Tcp);
 }
 
 #[test]
+#[needs(python)]
 fn nats_py_works_unchanged_over_websocket() {
-    let Some(command) = python() else { return };
+    let command = python();
     run(command, "flows.py", By::WebSocket);
 }
 
 #[test]
+#[needs(node)]
 fn the_client_of_npm_works_unchanged() {
-    let Some(command) = node() else { return };
+    let command = node();
     run(command, "flows.cjs", By::Tcp);
 }
 
 #[test]
+#[needs(node)]
 fn the_client_of_npm_works_unchanged_over_websocket() {
-    let Some(command) = node() else { return };
+    let command = node();
     run(command, "flows.cjs", By::WebSocket);
 }
 

@@ -77,7 +77,7 @@ impl Peer {
 }
 
 fn start(extra: &str) -> Node {
-    Node::start(RINGBOLT, &(cluster_block(&[], "pool_size: 1") + extra)).expect("ringbolt")
+    Node::start(RINGBOLT, &(cluster_block(&[], "pool_size: 1") + extra))
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn channels_keep_their_login_and_framing_in_both_directions() {
 
 /// The recorded bytes of 0.3.0 are those of a server with one shard.
 fn start_with_one_shard(extra: &str) -> Node {
-    Node::start(Kind::Ringbolt(1), &(cluster_block(&[], "pool_size: 1") + extra)).expect("ringbolt")
+    Node::start(Kind::Ringbolt(1), &(cluster_block(&[], "pool_size: 1") + extra))
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::peers::{Authority, ask, from, program, server};
 use crate::harness::server::{Server, await_some};
 use ringbolt_server::io::admin::local_socket;
-use rustix::process::{Uid, geteuid};
+use rustix::process::Uid;
 use std::io::Write;
 use std::os::unix::net::{UnixListener, UnixStream};
 
@@ -29,9 +29,13 @@ fn loopback_is_no_authority_and_the_servers_user_is() {
     let purged =
         program().args(["dlq", "--admin", &server.admin, "purge", "--all"]).output().expect("it runs");
     assert_eq!(purged.stdout, b"0 purged\n");
-    if !geteuid().is_root() {
-        return ringbolt_testkit::skip("connecting as another user needs root");
-    }
+}
+
+#[test]
+#[ignore = "long tier: needs root"]
+fn another_user_of_the_host_is_no_authority() {
+    ringbolt_testkit::require_root();
+    let server = server("");
     let name = local_socket(server.admin.parse().expect("an address")).expect("a name");
     let as_nobody = std::thread::spawn(move || {
         rustix::thread::set_thread_uid(Uid::from_raw(65_534)).expect("root may");

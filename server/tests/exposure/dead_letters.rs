@@ -51,7 +51,7 @@ fn denied_dead_letters_reach_no_subscription_on_any_shard() {
 
 #[test]
 fn a_reload_withholds_dead_letters_from_another_node() {
-    let nodes = cluster(&[Kind::Ringbolt(1); 2], &users("")).expect("ringbolt");
+    let nodes = cluster(&[Kind::Ringbolt(1); 2], &users(""));
     let mut client = Nats::connect(&nodes[1], "some");
     client.subscribe("$DLQ.>");
     client.drain();
@@ -65,10 +65,10 @@ fn a_reload_withholds_dead_letters_from_another_node() {
 #[test]
 fn denied_dead_letters_do_not_cross_a_leaf_link() {
     for (permissions, option) in [(DENIED, ""), ("", r#"deny_imports: ["secret.>"]"#)] {
-        let hub = Node::hub(Kind::Ringbolt(1), &users(permissions)).expect("ringbolt");
+        let hub = Node::hub(Kind::Ringbolt(1), &users(permissions));
         let remote = format!(r#"{{ url: "nats://some:some@{}", {option} }}"#, hub.leaf_address());
         let leaf = Node::start(Kind::Ringbolt(1), &format!("leafnodes {{ remotes: [{remote}] }}"));
-        let leaf = leaf.expect("ringbolt");
+        let leaf = leaf;
         leaf.await_leaves(1);
         let mut client = Nats::connect(&leaf, "");
         client.subscribe("$DLQ.>");

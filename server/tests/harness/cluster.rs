@@ -3,6 +3,7 @@
 use super::http;
 use super::nats::Nats;
 use super::server::{Server, await_some, nats_mode, scratch};
+use ringbolt_testkit::Program;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
@@ -20,12 +21,34 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// `None`, and a reported skip, if the program is not installed.
-    pub fn command(self) -> Option<Command> {
+    pub fn command(self) -> Command {
         match self {
-            Kind::Ringbolt(shards) => Some(nats_mode(shards)),
+            Kind::Ringbolt(shards) => nats_mode(shards),
             Kind::Nats => ringbolt_testkit::nats_server(),
             Kind::Nats2_10 => ringbolt_testkit::nats_server_2_10(),
+        }
+    }
+
+    pub fn is_ringbolt(self) -> bool {
+        matches!(self, Kind::Ringbolt(_))
+    }
+
+    pub fn on_one_shard(self) -> Kind {
+        if self.is_ringbolt() { Kind::Ringbolt(1) } else { self }
+    }
+
+    /// The two ends of a link between this program and ringbolt, in each order that differs.
+    pub fn pairings(self) -> Vec<[Kind; 2]> {
+        let ringbolt = Program::Ringbolt.into();
+        if self == ringbolt { vec![[ringbolt; 2]] } else { vec![[ringbolt, self], [self, ringbolt]] }
+    }
+}
+
+impl From<Program> for Kind {
+    fn from(program: Program) -> Kind {
+        match program {
+            Program::Ringbolt => Kind::Ringbolt(2),
+            Program::NatsServer => Kind::Nats,
         }
     }
 }
@@ -38,8 +61,8 @@ pub struct Node {
 
 impl Node {
     /// Starts a node with a unique name, and free client and monitoring ports.
-    pub fn start(kind: Kind, configuration: &str) -> Option<Node> {
-        Some(Node::start_with(kind.command()?, ("127.0.0.1", -1), configuration))
+    pub fn start(kind: Kind, configuration: &str) -> Node {
+        Node::start_with(kind.command(), ("127.0.0.1", -1), configuration)
     }
 
     pub fn start_with(mut command: Command, (host, port): (&str, i32), configuration: &str) -> Node {
@@ -55,20 +78,20 @@ impl Node {
     }
 
     /// Starts a member of the cluster `test` that dials `seeds`. `extra` is more top-level configuration.
-    pub fn member(kind: Kind, seeds: &[&Node], extra: &str) -> Option<Node> {
+    pub fn member(kind: Kind, seeds: &[&Node], extra: &str) -> Node {
         Node::start(kind, &format!("{}\n{extra}", cluster_block(seeds, "")))
     }
 
-    pub fn hub(kind: Kind, extra: &str) -> Option<Node> {
+    pub fn hub(kind: Kind, extra: &str) -> Node {
         Node::start(kind, &format!("leafnodes {{ listen: \"127.0.0.1:-1\" }}\n{extra}"))
     }
 
     /// Starts a leaf of `hub` without credentials, and waits for the link.
-    pub fn leaf(kind: Kind, hub: &Node, extra: &str) -> Option<Node> {
+    pub fn leaf(kind: Kind, hub: &Node, extra: &str) -> Node {
         let remote = format!("{{ url: \"nats://{}\" }}", hub.leaf_address());
-        let leaf = Node::start(kind, &format!("leafnodes {{ remotes: [{remote}] }}\n{extra}"))?;
+        let leaf = Node::start(kind, &format!("leafnodes {{ remotes: [{remote}] }}\n{extra}"));
         leaf.await_leaves(1);
-        Some(leaf)
+        leaf
     }
 
     pub fn route_address(&self) -> String {
@@ -140,13 +163,13 @@ pub fn gateway_block(name: &str, remotes: &[(&str, &Node)], options: &str) -> St
 
 /// Starts a cluster whose nodes find each other through the first, and waits for the full mesh. A route pool
 /// may still be filling: use [`await_interest`] before publishing.
-pub fn cluster(kinds: &[Kind], extra: &str) -> Option<Vec<Node>> {
+pub fn cluster(kinds: &[Kind], extra: &str) -> Vec<Node> {
     let mut nodes: Vec<Node> = Vec::new();
     for &kind in kinds {
-        nodes.push(Node::member(kind, nodes.first().as_slice(), extra)?);
+        nodes.push(Node::member(kind, nodes.first().as_slice(), extra));
         nodes.iter().for_each(|node| node.await_peers(nodes.len() - 1));
     }
-    Some(nodes)
+    nodes
 }
 
 /// Waits until the publisher's node knows the subscriptions that the subscriber's node has confirmed so far

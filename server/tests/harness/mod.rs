@@ -8,7 +8,8 @@ pub mod http;
 pub mod mqtt;
 pub mod native;
 pub mod nats;
-pub mod raw_nats;
 pub mod relay;
 pub mod server;
 pub mod websocket;
+
+pub use ringbolt_testkit::nats as raw_nats;

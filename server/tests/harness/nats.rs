@@ -1,20 +1,17 @@
 //! A NATS client for subscriptions, requests and the JetStream API. Any `-ERR` fails the test.
-//! It uses the codec of the protocol crate; `raw_nats` is the independent client.
 
 pub use super::raw_nats::Message;
-use super::server::{PATIENCE, Server};
-use ringbolt_protocol::nats::client::{Limits, Parsed, ServerOp, encode, parse};
+use super::raw_nats::{RawNats, Received};
+use super::server::Server;
+use ringbolt_protocol::nats::client::encode;
 use serde_json::{Value, json};
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 /// The reply subject of requests.
 pub const INBOX: &str = "_INBOX.a";
 
 pub struct Nats {
-    stream: TcpStream,
-    unparsed: Vec<u8>,
+    raw: RawNats,
     heard: Vec<Message>,
 }
 
@@ -25,17 +22,14 @@ impl Nats {
             "user": user, "pass": user, "verbose": false, "pedantic": false,
             "headers": true, "no_responders": true,
         });
-        let stream = TcpStream::connect(&server.nats).expect("the server accepts");
-        stream.set_read_timeout(Some(PATIENCE)).and(stream.set_nodelay(true)).expect("a socket");
-        let mut client = Nats { stream, unparsed: Vec::new(), heard: Vec::new() };
-        client.receive();
-        client.say(&format!("CONNECT {options}\r\n"));
+        let mut client =
+            Nats { raw: RawNats::connect(&server.nats, &options.to_string()), heard: Vec::new() };
         client.subscribe(INBOX);
         client
     }
 
     pub fn say(&mut self, words: &str) {
-        self.stream.write_all(words.as_bytes()).expect("the connection is open");
+        self.raw.say(words);
     }
 
     /// A subject, which is also the sid, and perhaps a group behind it.
@@ -56,7 +50,7 @@ impl Nats {
         let (mut out, reply) = (Vec::new(), Some(reply.as_bytes()).filter(|reply| !reply.is_empty()));
         encode::publish(&mut out, subject.as_bytes(), reply, block.as_bytes(), payload)
             .expect("a valid message");
-        self.stream.write_all(&out).expect("the connection is open");
+        self.raw.send(&out);
     }
 
     /// Waits for the next message of this subscription. Others are kept.
@@ -103,30 +97,13 @@ impl Nats {
 
     /// Handles one operation. Returns whether it was a `PONG`.
     fn receive(&mut self) -> bool {
-        let (op, consumed) = loop {
-            if let Parsed::Op { op, consumed } = parse(&self.unparsed, &Limits::DEFAULT).expect("valid NATS")
-            {
-                break (op, consumed);
-            }
-            let mut chunk = [0; 8192];
-            let bytes = self.stream.read(&mut chunk).expect("the server answers");
-            assert!(bytes > 0, "the server closed the connection");
-            self.unparsed.extend_from_slice(&chunk[..bytes]);
-        };
-        let (is_pong, text) = (op == ServerOp::Pong, |bytes| String::from_utf8_lossy(bytes).into_owned());
-        match op {
-            ServerOp::Message(message) => self.heard.push(Message {
-                subject: text(message.subject),
-                sid: text(message.sid),
-                reply: text(message.reply.unwrap_or_default()),
-                headers: text(message.headers),
-                payload: message.payload.to_vec(),
-            }),
-            ServerOp::Ping => self.stream.write_all(encode::PONG).expect("the connection is open"),
-            ServerOp::Info(_) | ServerOp::Pong => {}
-            _ => panic!("unexpected {:?}", text(&self.unparsed[..consumed])),
+        match self.raw.receive() {
+            Received::Message(message) => self.heard.push(message),
+            Received::Line(line) if line == "PONG" => return true,
+            Received::Line(line) if line == "PING" => self.say("PONG\r\n"),
+            Received::Line(line) => assert!(line.starts_with("INFO "), "unexpected {line:?}"),
+            Received::Closed => panic!("the server closed the connection"),
         }
-        self.unparsed.drain(..consumed);
-        is_pong
+        false
     }
 }

@@ -2,30 +2,13 @@
 
 use super::http;
 use super::native::Client;
-use ringbolt_testkit::server_program;
+pub use ringbolt_testkit::launch::{PATIENCE, Running, await_some, program};
+use ringbolt_testkit::launch::{remove_inherited_settings, spawn};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
-
-/// Only a broken server takes this long for anything.
-pub const PATIENCE: Duration = Duration::from_secs(30);
-
-/// The server binary, without the settings in the environment of the test run.
-pub fn program() -> Command {
-    let mut command = Command::new(server_program());
-    remove_inherited_settings(&mut command);
-    command
-}
-
-fn remove_inherited_settings(command: &mut Command) {
-    for (name, _) in std::env::vars_os() {
-        if name.to_str().is_some_and(|name| name.starts_with("RINGBOLT_")) {
-            command.env_remove(name);
-        }
-    }
-}
+use std::path::Path;
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::Duration;
 
 /// `ringbolt-server nats`, which takes the flags of nats-server.
 pub fn nats_mode(shards: u16) -> Command {
@@ -37,9 +20,6 @@ pub fn nats_mode(shards: u16) -> Command {
 pub fn scratch() -> tempfile::TempDir {
     tempfile::tempdir().expect("a temporary directory")
 }
-
-/// A child process that is killed when the test ends or fails.
-pub struct Running(pub Child);
 
 pub struct Server {
     process: Running,
@@ -74,7 +54,8 @@ impl Server {
             }
         }
         command.arg("--ports-file").arg(&ports).args(flags);
-        let (process, ports) = spawn(command, || Some(ports.clone())).expect("the server starts");
+        remove_inherited_settings(&mut command);
+        let (process, ports) = spawn(&mut command, || Some(ports.clone())).expect("the server starts");
         let field = |name: &str| ports[name].as_str().unwrap_or_default().to_owned();
         let [native, nats, websocket, admin] = ["native", "nats", "websocket", "admin"].map(field);
         Server { process, native, nats, websocket, admin, folder }
@@ -98,7 +79,8 @@ impl Server {
         mut command: Command,
     ) -> Result<Server, ExitStatus> {
         command.arg("-ports_file_dir").arg(folder.path());
-        let (process, ports) = spawn(command, || {
+        remove_inherited_settings(&mut command);
+        let (process, ports) = spawn(&mut command, || {
             let mut paths = folder.path().read_dir().ok()?.flatten().map(|entry| entry.path());
             paths.find(|path| path.extension().is_some_and(|extension| extension == "ports"))
         })?;
@@ -194,14 +176,6 @@ impl Server {
     }
 }
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        // Already gone is as good.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// Sends the signal of that name, such as `TERM`. A minimal system has no kill(1).
 pub fn send_signal(pid: u32, name: &str) {
     let signal = match name {
@@ -217,27 +191,4 @@ pub fn send_signal(pid: u32, name: &str) {
     };
     let pid = Pid::from_raw(pid.cast_signed()).expect("a process id");
     kill_process(pid, signal).unwrap_or_else(|error| panic!("cannot send {name}: {error}"));
-}
-
-/// Starts a server and waits for the JSON file that lists its addresses.
-fn spawn(mut command: Command, ports: impl Fn() -> Option<PathBuf>) -> Result<(Running, Value), ExitStatus> {
-    remove_inherited_settings(&mut command);
-    let mut process = Running(command.stdin(Stdio::null()).spawn().expect("the server binary runs"));
-    let ports = await_some("the server's ports file", || match process.0.try_wait().expect("a child") {
-        Some(status) => Some(Err(status)),
-        None => serde_json::from_slice(&std::fs::read(ports()?).ok()?).ok().map(Ok),
-    })?;
-    Ok((process, ports))
-}
-
-/// Waits for the thing itself.
-pub fn await_some<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let limit = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < limit, "waited in vain for {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }

@@ -6,6 +6,7 @@ use super::mint::{Creds, Operator, claims_of, now};
 use super::wire::{FULL, Nats, Place};
 use async_nats::{ConnectOptions, Event};
 use nkeys::KeyPair;
+use ringbolt_needs::needs;
 use serde_json::json;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -50,8 +51,7 @@ fn stage(flows: impl FnOnce(&str, &Place, &dyn Fn())) {
     answering.join().expect("it was asked twice");
 }
 
-fn run(program: Option<Command>, script: &str) {
-    let Some(program) = program else { return };
+fn run(program: Command, script: &str) {
     stage(|address, place, issue_brief| {
         let script = format!("{}/identity/{script}", env!("CARGO_MANIFEST_DIR"));
         let mut command = place.within(program);
@@ -66,11 +66,13 @@ fn run(program: Option<Command>, script: &str) {
 }
 
 #[test]
+#[needs(python)]
 fn nats_py() {
     run(ringbolt_testkit::python(), "flows.py");
 }
 
 #[test]
+#[needs(node)]
 fn nats_js() {
     run(ringbolt_testkit::node(), "flows.cjs");
 }

@@ -3,8 +3,10 @@
 
 use super::make::{Dice, PATTERNS, SUBJECTS, Tenant};
 use super::mint::{Creds, Operator, claims_of, jwt};
-use super::wire::{FULL, Nats, both};
+use super::wire::{FULL, Nats, serve};
+use crate::harness::cluster::Kind;
 use crate::harness::server::Server;
+use ringbolt_needs::needs;
 use ringbolt_shard::internal::random::Random;
 use ringbolt_testkit::seeds;
 use serde_json::json;
@@ -155,12 +157,14 @@ fn describe(step: &Step) -> String {
 }
 
 #[test]
+#[needs(nats_server)]
 fn random_set_ups_admit_deliver_and_refuse_as_nats_server() {
     let (mut seen, mut differing) = (BTreeMap::<String, u64>::new(), Vec::new());
     for seeds in seeds::range(200).collect::<Vec<u64>>().chunks(AT_ONCE) {
         let operator = Operator::new();
         let said = json!({ "strict_signing_key_usage": seeds[0] as usize / AT_ONCE % 4 == 3 });
-        let [(ours, _), (theirs, _)] = &both(&operator.file(&said, FULL, &[]))[..] else { return };
+        let file = operator.file(&said, FULL, &[]);
+        let [(ours, _), (theirs, _)] = &[Kind::Ringbolt(1), Kind::Nats].map(|kind| serve(kind, &file));
         let mut servers = [ours, theirs].map(|server| (server, Nats::administrator(server, &operator)));
         for &seed in seeds {
             let mut run = |millis| {

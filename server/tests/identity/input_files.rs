@@ -1,11 +1,13 @@
 //! Configuration, certificate and token files as editors and tools write them, and misplaced stores.
 
 use super::mint::{Creds, Operator};
-use super::wire::{Nats, Place, REFUSED, TOKEN, admin, both, reload};
+use super::wire::{Nats, Place, REFUSED, TOKEN, admin, reload, serve};
 use crate::exposure::peers::{Authority, from, is_served};
+use crate::harness::cluster::Kind;
 use crate::harness::server::{Server, await_some, program};
 use nkeys::KeyPair;
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, date_time_ymd};
+use ringbolt_needs::on_both_servers;
 use serde_json::json;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -109,17 +111,15 @@ fn toml_accepts_booleans_floats_and_kubernetes_sizes() {
     }
 }
 
-#[test]
-fn a_user_jwt_may_end_in_a_newline() {
+#[on_both_servers]
+fn a_user_jwt_may_end_in_a_newline(kind: Kind) {
     let (operator, account) = (Operator::new(), KeyPair::new_account());
-    for (server, _place) in
-        both(&operator.file(&json!({}), "MEMORY", &[operator.account(&account, &json!({}))]))
-    {
-        for (ending, is_admitted) in [("\n", true), ("\r\n", true), ("\nx", false)] {
-            let mut creds = Creds::plain(&account);
-            creds.jwt += ending;
-            assert_eq!(Nats::with(&server, &creds).is_ok(), is_admitted, "{ending:?}");
-        }
+    let (server, _place) =
+        serve(kind, &operator.file(&json!({}), "MEMORY", &[operator.account(&account, &json!({}))]));
+    for (ending, is_admitted) in [("\n", true), ("\r\n", true), ("\nx", false)] {
+        let mut creds = Creds::plain(&account);
+        creds.jwt += ending;
+        assert_eq!(Nats::with(&server, &creds).is_ok(), is_admitted, "{ending:?}");
     }
 }
 

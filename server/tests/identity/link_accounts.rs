@@ -5,6 +5,7 @@ use crate::harness::cluster::{Kind, Node, unique};
 use crate::harness::nats::Nats;
 use crate::harness::raw_nats::read_until;
 use crate::harness::server::await_some;
+use ringbolt_needs::on_both_servers;
 
 const RINGBOLT: Kind = Kind::Ringbolt(2);
 const SYSTEM: &str = "accounts { S { users: [{user: s, pass: s}] } }\nsystem_account: S\n";
@@ -20,12 +21,12 @@ fn await_monitoring(asked: &Node, other: &Node) {
     });
 }
 
-#[test]
-fn remote_joins_the_implicit_system_account() {
-    for (hub, leaf) in [(RINGBOLT, RINGBOLT), (Kind::Nats, RINGBOLT), (RINGBOLT, Kind::Nats)] {
-        let Some(hub) = Node::hub(hub, SYSTEM) else { continue };
+#[on_both_servers]
+fn remote_joins_the_implicit_system_account(peer: Kind) {
+    for [hub, leaf] in peer.pairings() {
+        let hub = Node::hub(hub, SYSTEM);
         let remote = format!("{{ url: \"nats://s:s@{}\", account: \"$SYS\" }}", hub.leaf_address());
-        let Some(leaf) = Node::start(leaf, &format!("leafnodes {{ remotes: [{remote}] }}")) else { continue };
+        let leaf = Node::start(leaf, &format!("leafnodes {{ remotes: [{remote}] }}"));
         await_monitoring(&hub, &leaf);
         // Clients still need no login.
         Nats::connect(&leaf, "").drain();
@@ -36,10 +37,9 @@ fn remote_joins_the_implicit_system_account() {
 fn leaf_user_joins_the_implicit_system_account() {
     let file =
         "leafnodes { listen: \"127.0.0.1:-1\", authorization { user: l, pass: l, account: \"$SYS\" } }";
-    let hub = Node::start(RINGBOLT, file).expect("ringbolt");
+    let hub = Node::start(RINGBOLT, file);
     let remote = format!("{{ url: \"nats://l:l@{}\", account: S }}", hub.leaf_address());
-    let leaf =
-        Node::start(RINGBOLT, &format!("{SYSTEM}leafnodes {{ remotes: [{remote}] }}")).expect("ringbolt");
+    let leaf = Node::start(RINGBOLT, &format!("{SYSTEM}leafnodes {{ remotes: [{remote}] }}"));
     await_monitoring(&leaf, &hub);
 }
 
@@ -54,7 +54,7 @@ fn reload_that_maps_leaf_certificates_disconnects_logins_by_name() {
                  tls {{ cert_file: {own:?}, key_file: {own:?}, ca_file: {ca:?}, {option}: true }} }}"
         )
     };
-    let hub = Node::start(RINGBOLT, &file("verify")).expect("ringbolt");
+    let hub = Node::start(RINGBOLT, &file("verify"));
     let (mut client, mut leaf) = (from(1, &hub.nats), from(1, &hub.leaf_address()));
     assert!(ask(&mut client, "CONNECT {\"user\":\"ann\"}\r\nPING\r\n", "PONG").contains("PONG"));
     read_until(&mut leaf, "\n");

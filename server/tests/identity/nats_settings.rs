@@ -1,9 +1,11 @@
 //! ringbolt's own settings in `nats` mode.
 
 use super::input_files::{USERS, assert_refused, start_as_nats};
-use super::wire::{Nats, Place, REFUSED, both};
+use super::wire::{Nats, Place, REFUSED, serve};
 use crate::exposure::peers::{ask, from};
+use crate::harness::cluster::Kind;
 use crate::harness::server::await_some;
+use ringbolt_needs::on_both_servers;
 use ringbolt_server::config::nats::{Surroundings, flags, sources};
 use ringbolt_server::config::settings::SETTINGS;
 use serde_json::json;
@@ -109,25 +111,24 @@ fn an_unknown_host_name_is_told_the_setting_that_allows_it() {
     assert!(["421", "'nats.prod'", "admin_hosts"].iter().all(|part| reply.contains(part)), "{reply}");
 }
 
-#[test]
-fn clients_can_ask_about_themselves_without_a_system_account() {
+#[on_both_servers]
+fn clients_can_ask_about_themselves_without_a_system_account(kind: Kind) {
     let accounts = "accounts { A { users: [{user: a, pass: a}] } }";
     for (conf, account) in
         [("debug: false", Some("$G")), (accounts, Some("A")), ("no_system_account: true", None)]
     {
-        for (server, _place) in both(conf) {
-            let options = json!({ "user": "a", "pass": "a", "headers": true, "no_responders": true });
-            let mut client = Nats::knock(1, &server, |_| options);
-            let subjects = ["USER.INFO", "ACCOUNT.PING.CONNZ", "SERVER.PING.CONNZ", "SERVER.PING.VARZ"];
-            let replies = subjects.map(|subject| client.request(&format!("$SYS.REQ.{subject}"), ""));
-            let is_on = account.is_some();
-            // ringbolt lists other clients only where a system account is configured.
-            let lists_others = is_on && !client.info.to_string().contains("ringbolt");
-            let answered = replies.each_ref().map(|reply| !reply.headers.contains("503"));
-            assert_eq!(answered, [is_on, lists_others, lists_others, false], "{conf}: {}", client.info);
-            if let Some(account) = account {
-                assert_eq!(replies[0].json()["data"]["account"], account);
-            }
+        let (server, _place) = serve(kind, conf);
+        let options = json!({ "user": "a", "pass": "a", "headers": true, "no_responders": true });
+        let mut client = Nats::knock(1, &server, |_| options);
+        let subjects = ["USER.INFO", "ACCOUNT.PING.CONNZ", "SERVER.PING.CONNZ", "SERVER.PING.VARZ"];
+        let replies = subjects.map(|subject| client.request(&format!("$SYS.REQ.{subject}"), ""));
+        let is_on = account.is_some();
+        // ringbolt lists other clients only where a system account is configured.
+        let lists_others = is_on && !client.info.to_string().contains("ringbolt");
+        let answered = replies.each_ref().map(|reply| !reply.headers.contains("503"));
+        assert_eq!(answered, [is_on, lists_others, lists_others, false], "{conf}: {}", client.info);
+        if let Some(account) = account {
+            assert_eq!(replies[0].json()["data"]["account"], account);
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::harness::cluster::{Kind, Node, cluster_block};
 use crate::harness::http;
 use crate::harness::server::{await_some, scratch};
 use nkeys::KeyPair;
+use ringbolt_needs::needs;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -56,7 +57,7 @@ impl Realm {
     }
 
     fn start(&self, store: &str, seeds: &[&Node], options: &str) -> Node {
-        Node::member(RINGBOLT, seeds, &self.file(store, options)).expect("ringbolt")
+        Node::member(RINGBOLT, seeds, &self.file(store, options))
     }
 }
 
@@ -128,7 +129,7 @@ fn empty_nodes_are_unhealthy_while_the_only_copy_is_paused() {
 #[test]
 fn new_cluster_and_lone_servers_become_healthy() {
     let realm = Realm::new();
-    let unclustered = Node::start(RINGBOLT, &realm.file("single", SELDOM)).expect("ringbolt");
+    let unclustered = Node::start(RINGBOLT, &realm.file("single", SELDOM));
     assert_eq!(health(&unclustered), 200);
     // A loopback network of this process alone, in which each node lists all routes.
     let [low, high, ..] = std::process::id().to_le_bytes();
@@ -136,7 +137,7 @@ fn new_cluster_and_lone_servers_become_healthy() {
     let routes = addresses.each_ref().map(|address| format!("nats://{address}"));
     let members = addresses.each_ref().map(|address| {
         let cluster = format!("cluster {{ name: new, listen: {address:?}, routes: {routes:?} }}\n");
-        Node::start(RINGBOLT, &(cluster + &realm.file(address, SELDOM))).expect("ringbolt")
+        Node::start(RINGBOLT, &(cluster + &realm.file(address, SELDOM)))
     });
     let without_peers = realm.start("seed", &[], SELDOM);
     for node in members.iter().chain([&without_peers]) {
@@ -145,11 +146,10 @@ fn new_cluster_and_lone_servers_become_healthy() {
 }
 
 #[test]
+#[needs(nats_server)]
 fn peer_that_never_answers_is_waited_for_until_the_marker_is_removed() {
     let realm = Realm::new();
-    let Some(silent) = Node::member(Kind::Nats, &[], &realm.operator.file(&json!({}), "MEMORY", &[])) else {
-        return;
-    };
+    let silent = Node::member(Kind::Nats, &[], &realm.operator.file(&json!({}), "MEMORY", &[]));
     let node = realm.start("a", &[&silent], SELDOM);
     await_some("the reason", || {
         let response = http::get(&node.admin, "/healthz");
@@ -161,6 +161,7 @@ fn peer_that_never_answers_is_waited_for_until_the_marker_is_removed() {
 }
 
 #[test]
+#[needs(nats_server)]
 fn resolvers_exchange_accounts_with_nats_server_and_keep_the_newer_jwt() {
     let realm = Realm::new();
     let [ours, theirs] = ["ours", "theirs"].map(|store| {
@@ -172,7 +173,7 @@ fn resolvers_exchange_accounts_with_nats_server_and_keep_the_newer_jwt() {
     for (store, [_, (key, _)]) in [("ours", &theirs), ("theirs", &ours)] {
         realm.put(store, key, &realm.operator.account(key, &json!({})));
     }
-    let Some(peer) = Node::member(Kind::Nats, &[], &realm.file("theirs", OFTEN)) else { return };
+    let peer = Node::member(Kind::Nats, &[], &realm.file("theirs", OFTEN));
     let node = realm.start("ours", &[&peer], OFTEN);
     for store in ["ours", "theirs"] {
         for (key, jwt) in ours.iter().chain(&theirs) {
@@ -189,7 +190,7 @@ fn missed_accounts_arrive_at_the_interval_over_routes_and_leaf_links() {
     let realm = Realm::new();
     let (key, jwt) = realm.account(&json!({}));
     realm.put("hub", &key, &jwt);
-    let hub = Node::hub(RINGBOLT, &(cluster_block(&[], "") + &realm.file("hub", SELDOM))).expect("ringbolt");
+    let hub = Node::hub(RINGBOLT, &(cluster_block(&[], "") + &realm.file("hub", SELDOM)));
     let _member = realm.start("member", &[&hub], OFTEN);
     let creds = realm.stores.path().join("system.creds").display().to_string();
     std::fs::write(&creds, realm.operator.administrator().file()).expect("a file");

@@ -2,49 +2,45 @@
 
 use super::advisories::Realm;
 use super::mint::{Creds, Operator, jwt, with};
-use super::wire::{FULL, Nats, Place, REFUSED, TOKEN, admin, both, reload};
+use super::wire::{FULL, Nats, Place, REFUSED, TOKEN, admin, reload, serve};
 use crate::exposure::peers::ask;
+use crate::harness::cluster::Kind;
 use nkeys::KeyPair;
+use ringbolt_needs::on_both_servers;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::sync::{Arc, Mutex};
 
-#[test]
-fn nsc_pushes_lists_pulls_and_deletes_as_with_nats_server() {
+#[on_both_servers]
+fn nsc_pushes_lists_pulls_and_deletes_as_with_nats_server(kind: Kind) {
     let (operator, account) = (Operator::new(), KeyPair::new_account());
     let (key, text) = (account.public_key(), operator.account(&account, &json!({})));
-    for (server, place) in both(&operator.file(&json!({}), FULL, &[])) {
-        let mut nsc = Nats::administrator(&server, &operator);
-        let pushed = nsc.request("$SYS.REQ.CLAIMS.UPDATE", &text).json();
-        assert_eq!(pushed["data"], json!({ "account": key, "code": 200, "message": "jwt updated" }));
-        assert_eq!(place.read(&format!("jwts/{key}.jwt")), text);
-        assert!(
-            nsc.request("$SYS.REQ.CLAIMS.LIST", "").json()["data"]
-                .as_array()
-                .expect("keys")
-                .contains(&json!(key))
-        );
-        assert_eq!(
-            nsc.request(&format!("$SYS.REQ.ACCOUNT.{key}.CLAIMS.LOOKUP"), "").payload,
-            text.as_bytes()
-        );
-        let pack =
-            [nsc.request("$SYS.REQ.CLAIMS.PACK", ""), nsc.message(), nsc.message()].map(|one| one.payload);
-        assert!(pack.contains(&format!("{key}|{text}").into()) && pack[2].is_empty());
-        let mut client = Nats::of(&server, &Creds::plain(&account));
-        let mut deletes = |signer: &KeyPair, key: &str| {
-            let order = jwt("generic", &signer.public_key(), signer, &json!({ "accounts": [key] }));
-            nsc.request("$SYS.REQ.CLAIMS.DELETE", &order).json()["data"]["code"] == 200
-        };
-        assert!(
-            !deletes(&KeyPair::new_operator(), &key)
-                && !deletes(&operator.key, &operator.system.public_key())
-        );
-        assert!(deletes(&operator.signer, &key));
-        assert_eq!(client.rest(), "-ERR 'Account Authentication Expired'\nEND\n");
-        assert_eq!(place.read(&format!("jwts/{key}.jwt.deleted")), text);
-    }
+    let (server, place) = serve(kind, &operator.file(&json!({}), FULL, &[]));
+    let mut nsc = Nats::administrator(&server, &operator);
+    let pushed = nsc.request("$SYS.REQ.CLAIMS.UPDATE", &text).json();
+    assert_eq!(pushed["data"], json!({ "account": key, "code": 200, "message": "jwt updated" }));
+    assert_eq!(place.read(&format!("jwts/{key}.jwt")), text);
+    assert!(
+        nsc.request("$SYS.REQ.CLAIMS.LIST", "").json()["data"]
+            .as_array()
+            .expect("keys")
+            .contains(&json!(key))
+    );
+    assert_eq!(nsc.request(&format!("$SYS.REQ.ACCOUNT.{key}.CLAIMS.LOOKUP"), "").payload, text.as_bytes());
+    let pack = [nsc.request("$SYS.REQ.CLAIMS.PACK", ""), nsc.message(), nsc.message()].map(|one| one.payload);
+    assert!(pack.contains(&format!("{key}|{text}").into()) && pack[2].is_empty());
+    let mut client = Nats::of(&server, &Creds::plain(&account));
+    let mut deletes = |signer: &KeyPair, key: &str| {
+        let order = jwt("generic", &signer.public_key(), signer, &json!({ "accounts": [key] }));
+        nsc.request("$SYS.REQ.CLAIMS.DELETE", &order).json()["data"]["code"] == 200
+    };
+    assert!(
+        !deletes(&KeyPair::new_operator(), &key) && !deletes(&operator.key, &operator.system.public_key())
+    );
+    assert!(deletes(&operator.signer, &key));
+    assert_eq!(client.rest(), "-ERR 'Account Authentication Expired'\nEND\n");
+    assert_eq!(place.read(&format!("jwts/{key}.jwt.deleted")), text);
 }
 
 #[test]
@@ -146,8 +142,8 @@ fn a_url_is_asked_once_for_an_account_and_its_exporters_and_again_at_a_reload() 
     assert_eq!(publisher.rest(), "-ERR 'Account Authentication Expired'\nEND\n");
 }
 
-#[test]
-fn keys_makes_a_realm_for_either_server_and_revokes_a_user() {
+#[on_both_servers]
+fn keys_makes_a_realm_for_either_server_and_revokes_a_user(kind: Kind) {
     let place = Place::with("include realm/access.conf");
     let words = [
         "init realm",
@@ -176,14 +172,13 @@ fn keys_makes_a_realm_for_either_server_and_revokes_a_user() {
         assert!(!said.concat().contains(seed) && !said.concat().contains(jwt));
         Creds { jwt: jwt.to_owned(), key: KeyPair::from_seed(seed).expect("a seed") }
     });
-    for (server, _place) in both(
-        &place.read("realm/access.conf").replace("include accounts.conf", &place.read("realm/accounts.conf")),
-    ) {
-        assert_eq!(
-            Nats::of(&server, &ann).ask("PUB a.b 0\r\n\r\nPUB b 0\r\n\r\n"),
-            "-ERR 'Permissions Violation for Publish to \"b\"'\n"
-        );
-    }
+    let accounts = place.read("realm/accounts.conf");
+    let (server, _place) =
+        serve(kind, &place.read("realm/access.conf").replace("include accounts.conf", &accounts));
+    assert_eq!(
+        Nats::of(&server, &ann).ask("PUB a.b 0\r\n\r\nPUB b 0\r\n\r\n"),
+        "-ERR 'Permissions Violation for Publish to \"b\"'\n"
+    );
     let server = place.start("");
     let [mut ann, mut bob] = [ann, bob].map(|creds| Nats::of(&server, &creds));
     place.must("keys revoke realm ann");

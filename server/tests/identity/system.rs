@@ -3,8 +3,10 @@
 use super::advisories::Realm;
 use super::mint::Creds;
 use super::native::named;
-use super::wire::{Nats, Place, both};
+use super::wire::{Nats, Place, serve};
+use crate::harness::cluster::Kind;
 use crate::harness::native::{Got, publish_frame, publish_frame_with};
+use ringbolt_needs::on_both_servers;
 use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::native::batch::BatchWriter;
 use serde_json::{Value, json};
@@ -39,8 +41,8 @@ fn lacking(ours: &Value, theirs: &Value, at: &str) -> Vec<String> {
     }
 }
 
-#[test]
-fn surveyor_and_the_nats_command_are_answered_with_the_fields_of_nats_server() {
+#[on_both_servers]
+fn surveyor_and_the_nats_command_are_answered_with_the_fields_of_nats_server(kind: Kind) {
     const ASKED: &str = r#"SERVER.PING SERVER.PING={"tags":["edge"]} SERVER.PING.STATSZ SERVER.@.STATSZ
         SERVER.PING.IDZ SERVER.@.VARZ SERVER.PING.CONNZ={"auth":true,"acc":"A","subscriptions":true,"state":2}
         SERVER.PING.SUBSZ SERVER.PING.HEALTHZ SERVER.PING.JSZ={"accounts":true,"streams":true}
@@ -48,7 +50,7 @@ fn surveyor_and_the_nats_command_are_answered_with_the_fields_of_nats_server() {
         SERVER.PING.ACCOUNTZ ACCOUNT.PING.STATZ={"include_unused":true} ACCOUNT.A.STATZ ACCOUNT.A.CONNS
         ACCOUNT.A.CONNZ ACCOUNT.A.INFO ACCOUNT.Z.INFO ACCOUNT.A.JSZ USER.INFO SERVER.PING.CONNZ={
         SERVER.PING.CONNZ={"sort":"x"} SERVER.@.KICK={"cid":999} SERVER.@.RELOAD"#;
-    let transcript = |(server, _): &(_, Place)| {
+    let transcript = |(server, _): &(_, Place)| -> Value {
         let (mut sys, mut all) = (Nats::named(server, "sys"), json!({}));
         sys.ask("SUB $SYS.ACCOUNT.A.* 1\r\nSUB $SYS.SERVER.*.CLIENT.AUTH.ERR 2\r\n");
         drop(Nats::named(server, "ann"));
@@ -73,24 +75,25 @@ fn surveyor_and_the_nats_command_are_answered_with_the_fields_of_nats_server() {
         all["heartbeat"] = sys.message().json();
         all
     };
-    let [ours, theirs] = &both(FILE).iter().map(transcript).collect::<Vec<Value>>()[..] else { return };
-    assert_eq!(lacking(ours, theirs, ""), [""; 0]);
+    let ours = transcript(&serve(Kind::Ringbolt(1), FILE));
+    if kind == Kind::Nats {
+        assert_eq!(lacking(&ours, &transcript(&serve(kind, FILE)), ""), [""; 0]);
+    }
 }
 
-#[test]
-fn a_client_is_asked_to_leave_and_kicked_by_its_number() {
-    for (server, _place) in both(FILE) {
-        let [mut sys, mut ann] = ["sys", "ann"].map(|name| Nats::named(&server, name));
-        let (id, options) = (
-            sys.info["server_id"].as_str().expect("an id").to_owned(),
-            json!({ "cid": ann.info["client_id"] }).to_string(),
-        );
-        ann.publish(&format!("$SYS.REQ.SERVER.{id}.KICK r"), &options);
-        sys.request(&format!("$SYS.REQ.SERVER.{id}.LDM"), &options);
-        assert_eq!((ann.ask(""), &ann.info["ldm"]), (String::new(), &json!(true)));
-        sys.request(&format!("$SYS.REQ.SERVER.{id}.KICK"), &options);
-        assert_eq!(ann.rest(), "END\n");
-    }
+#[on_both_servers]
+fn a_client_is_asked_to_leave_and_kicked_by_its_number(kind: Kind) {
+    let (server, _place) = serve(kind, FILE);
+    let [mut sys, mut ann] = ["sys", "ann"].map(|name| Nats::named(&server, name));
+    let (id, options) = (
+        sys.info["server_id"].as_str().expect("an id").to_owned(),
+        json!({ "cid": ann.info["client_id"] }).to_string(),
+    );
+    ann.publish(&format!("$SYS.REQ.SERVER.{id}.KICK r"), &options);
+    sys.request(&format!("$SYS.REQ.SERVER.{id}.LDM"), &options);
+    assert_eq!((ann.ask(""), &ann.info["ldm"]), (String::new(), &json!(true)));
+    sys.request(&format!("$SYS.REQ.SERVER.{id}.KICK"), &options);
+    assert_eq!(ann.rest(), "END\n");
 }
 
 #[test]

@@ -2,8 +2,10 @@
 //! admits.
 
 use super::mint::{Creds, HEADER, Operator, base64, claims_of, jwt, seal, sign};
-use super::wire::{FULL, Nats, Place, REFUSED, both};
+use super::wire::{FULL, Nats, Place, REFUSED, serve};
+use crate::harness::cluster::Kind;
 use nkeys::KeyPair;
+use ringbolt_needs::on_both_servers;
 use serde_json::{Value, json};
 
 /// Signed anew, with the claim at that JSON pointer replaced by this text.
@@ -100,10 +102,12 @@ fn advisory_2026_23_keys_of_every_length_and_kind_in_every_place_are_refused() {
 
 /// A member that is null is absent, as nats-server has it and as nsc writes: such a token is worth what it is
 /// without that.
-#[test]
-fn cve_2020_26521_nulls_and_giants_in_signed_tokens_admit_nobody_whom_nats_server_refuses() {
+#[on_both_servers]
+fn cve_2020_26521_nulls_and_giants_in_signed_tokens_admit_nobody_whom_nats_server_refuses(kind: Kind) {
     let (operator, other) = (Operator::new(), KeyPair::new_account());
-    let servers = both(&(operator.file(&json!({}), FULL, &[]) + "max_control_line: 32KB"));
+    let file = operator.file(&json!({}), FULL, &[]) + "max_control_line: 32KB";
+    let kinds = [Kind::Ringbolt(1)].into_iter().chain((kind == Kind::Nats).then_some(kind));
+    let servers: Vec<_> = kinds.map(|kind| serve(kind, &file)).collect();
     let mut administrators: Vec<Nats> =
         servers.iter().map(|(server, _)| Nats::administrator(server, &operator)).collect();
     let rules = json!({ "allow": ["a"], "deny": ["b"] });
@@ -148,8 +152,8 @@ fn cve_2020_26521_nulls_and_giants_in_signed_tokens_admit_nobody_whom_nats_serve
     assert_eq!(wrong, [""; 0]);
 }
 
-#[test]
-fn tokens_of_version_1_are_taken() {
+#[on_both_servers]
+fn tokens_of_version_1_are_taken(kind: Kind) {
     let (operator, account, key) = (Operator::new(), KeyPair::new_account(), KeyPair::new_user());
     let old = |kind: &str, subject: &KeyPair, signer: &KeyPair, said: Value| {
         let mut claims = claims_of(&jwt(kind, &subject.public_key(), signer, &said));
@@ -162,10 +166,10 @@ fn tokens_of_version_1_are_taken() {
         format!("{}.{body}.{}", base64(r#"{"typ":"jwt","alg":"ed25519"}"#), sign(signer, &body))
     };
     let creds = Creds { jwt: old("user", &key, &account, json!({ "pub": { "deny": ["b"] } })), key };
-    for (server, _place) in
-        both(&operator.file(&json!({}), "MEMORY", &[old("account", &account, &operator.key, json!({}))]))
-    {
-        let told = Nats::of(&server, &creds).ask("SUB * 1\r\nPUB a 1\r\nx\r\nPUB b 0\r\n\r\n");
-        assert_eq!(told, "MSG a 1 x\n-ERR 'Permissions Violation for Publish to \"b\"'\n");
-    }
+    let (server, _place) = serve(
+        kind,
+        &operator.file(&json!({}), "MEMORY", &[old("account", &account, &operator.key, json!({}))]),
+    );
+    let told = Nats::of(&server, &creds).ask("SUB * 1\r\nPUB a 1\r\nx\r\nPUB b 0\r\n\r\n");
+    assert_eq!(told, "MSG a 1 x\n-ERR 'Permissions Violation for Publish to \"b\"'\n");
 }

@@ -2,10 +2,10 @@
 
 use super::mint::{Creds, Operator, with};
 use crate::exposure::peers::{from, program};
+use crate::harness::cluster::Kind;
 pub use crate::harness::raw_nats::Message;
 use crate::harness::raw_nats::{RawNats, Received};
 use crate::harness::server::Server;
-use crate::harness::server::nats_mode;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::process::Command;
@@ -83,14 +83,11 @@ pub fn reload(server: &Server) {
     assert!(answer.starts_with("200"), "{answer}");
 }
 
-/// ringbolt in the place of nats-server on one shard, and nats-server if `RINGBOLT_NATS_SERVER` names it.
-pub fn both(conf: &str) -> Vec<(Server, Place)> {
-    let start = |mut command: Command| {
-        let place = Place::with(conf);
-        command.args("-a 127.0.0.1 -p -1 -m -1 -c conf -l log".split(' '));
-        (Server::start_with_urls(Place::with("").0, place.within(command)), place)
-    };
-    [nats_mode(1)].into_iter().chain(ringbolt_testkit::nats_server()).map(start).collect()
+/// nats-server, or ringbolt in its place on one shard.
+pub fn serve(kind: Kind, conf: &str) -> (Server, Place) {
+    let (mut command, place) = (kind.on_one_shard().command(), Place::with(conf));
+    command.args("-a 127.0.0.1 -p -1 -m -1 -c conf -l log".split(' '));
+    (Server::start_with_urls(Place::with("").0, place.within(command)), place)
 }
 
 pub struct Nats {

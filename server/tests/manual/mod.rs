@@ -18,12 +18,14 @@ mod readme;
 mod recipes;
 
 use page::{blocks, read, run};
+use ringbolt_needs::needs;
 
 macro_rules! pages {
     ($($test:ident: $path:literal,)*) => {$(
         #[test]
+        #[needs(curl, python)]
         fn $test() {
-            let Some(python) = python_and_curl() else { return };
+            let python = ringbolt_testkit::tool("python").into_os_string();
             run(&read($path), &python).unwrap_or_else(|error| panic!("{}: {error}", $path));
         }
     )*};
@@ -59,11 +61,6 @@ pages! {
     diagnostics_page_reports_a_stall: "docs/operating/diagnostics.md",
     live_views_page_prints_a_table: "docs/operating/live-views.md",
     troubleshooting_page_finds_a_slow_consumer: "docs/operating/troubleshooting.md",
-}
-
-fn python_and_curl() -> Option<std::ffi::OsString> {
-    ringbolt_testkit::tool("curl")?;
-    Some(ringbolt_testkit::python()?.get_program().to_owned())
 }
 
 #[test]

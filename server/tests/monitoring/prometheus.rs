@@ -6,6 +6,7 @@ use crate::harness::http;
 use crate::harness::nats::Nats;
 use crate::harness::server::{Running, Server, await_some, scratch};
 use crate::replication::support::{Cluster, await_replicas};
+use ringbolt_needs::needs;
 use ringbolt_testkit::tool;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -44,8 +45,9 @@ fn each_alert_has_a_test_a_runbook_and_documented_metrics() {
 }
 
 #[test]
+#[needs(promtool)]
 fn promtool_finds_that_each_alert_fires_only_beyond_its_threshold() {
-    let Some(promtool) = tool("promtool") else { return };
+    let promtool = tool("promtool");
     for arguments in [["check", "config", "prometheus.yml"], ["test", "rules", "alerts.test.yml"]] {
         let output = Command::new(&promtool).args(arguments).current_dir(FILES).output().expect("it runs");
         assert!(output.status.success(), "{output:?}");
@@ -63,8 +65,9 @@ fn metrics_follow_the_accept_header() {
 }
 
 #[test]
+#[needs(promtool)]
 fn promtool_accepts_the_metrics() {
-    let Some(promtool) = tool("promtool") else { return };
+    let promtool = tool("promtool");
     let folder = scratch();
     let server = Server::start(&["--streams-directory", folder.path().to_str().expect("UTF-8")]);
     let mut member = Nats::connect(&server, "");
@@ -147,8 +150,9 @@ fn dashboard_queries() -> Vec<String> {
 }
 
 #[test]
+#[needs(prometheus)]
 fn every_dashboard_query_returns_data_from_a_loaded_cluster() {
-    let Some(program) = tool("prometheus") else { return };
+    let program = tool("prometheus");
     let (cluster, folder) = (Cluster::start(3, ""), scratch());
     let targets = [0, 1, 2].map(|node| &cluster.node(node).admin);
     let prometheus = Prometheus::start(&program, folder.path(), &targets, &read("alerts.yml"));
@@ -189,8 +193,9 @@ fn every_dashboard_query_returns_data_from_a_loaded_cluster() {
 }
 
 #[test]
+#[needs(prometheus)]
 fn tasks_that_need_a_person_fire_alerts_and_expected_waiting_fires_none() {
-    let Some(program) = tool("prometheus") else { return };
+    let program = tool("prometheus");
     let users =
         "authorization { users: [{ user: app, password: app }, { user: planner, password: planner }] }";
     let (server, folder) = (start("--access-file access", users), scratch());

@@ -3,6 +3,7 @@
 use super::{free_address, start, start_mosquitto, v5};
 use crate::harness::mqtt::Mqtt;
 use crate::harness::server::{Server, scratch};
+use ringbolt_needs::needs;
 use ringbolt_server::sim::mqtt_client::Message;
 
 fn listener(address: &str, filter: &str) -> Mqtt {
@@ -24,6 +25,7 @@ fn await_payload(client: &mut Mqtt, payload: &str) {
 }
 
 #[test]
+#[needs(mosquitto)]
 fn a_bridge_carries_each_message_once_with_its_retain_flag_and_reports_its_state() {
     let version = |name| format!("bridge_protocol_version {name}");
     for (qos, option) in
@@ -34,7 +36,7 @@ fn a_bridge_carries_each_message_once_with_its_retain_flag_and_reports_its_state
         // Its arrival shows that the bridge has subscribed.
         Mqtt::connect(&remote, v5("")).send(Message::new("home/ready", "ready", 1).retained());
         let lines = format!("connection up\naddress {remote}\ntopic home/# both {qos}\n{option}");
-        let Some((mosquitto, local)) = start_mosquitto(&lines) else { return };
+        let (mosquitto, local) = start_mosquitto(&lines);
         let mut clients = [&local, &remote].map(|address| listener(address, "home/#"));
         clients.iter_mut().for_each(|client| assert_eq!(client.payloads(1), ["ready"]));
         await_state(&remote, "1");
@@ -53,6 +55,7 @@ fn a_bridge_carries_each_message_once_with_its_retain_flag_and_reports_its_state
 }
 
 #[test]
+#[needs(mosquitto)]
 fn a_bridge_with_qos_1_loses_nothing_when_either_side_restarts() {
     let store = scratch();
     let remote = free_address().to_string();
@@ -63,7 +66,7 @@ fn a_bridge_with_qos_1_loses_nothing_when_either_side_restarts() {
     logger.listen("home/up", 1);
     logger.send(Message::new("home/ready", "ready", 1).retained());
     let lines = format!("connection up\naddress {remote}\ntopic home/# both 1\nrestart_timeout 1");
-    let Some((mosquitto, local)) = start_mosquitto(&lines) else { return };
+    let (mosquitto, local) = start_mosquitto(&lines);
     let mut device = listener(&local, "home/#");
     await_payload(&mut device, "ready");
 
@@ -79,7 +82,7 @@ fn a_bridge_with_qos_1_loses_nothing_when_either_side_restarts() {
     drop(mosquitto);
     await_state(&remote, "0");
     logger.send(Message::new("home/down", "while Mosquitto was down", 1).retained());
-    let (_mosquitto, local) = start_mosquitto(&lines).unwrap();
+    let (_mosquitto, local) = start_mosquitto(&lines);
     await_payload(&mut listener(&local, "home/down"), "while Mosquitto was down");
     await_state(&remote, "1");
 }

@@ -4,6 +4,7 @@ use super::{start, v5};
 use crate::exposure::peers::Authority;
 use crate::harness::mqtt::Mqtt;
 use crate::harness::server::Server;
+use ringbolt_needs::needs;
 use ringbolt_testkit::{node, python, tool};
 use std::process::Command;
 
@@ -14,14 +15,14 @@ fn output_of(command: &mut Command) -> String {
 }
 
 /// Runs a script with a URL and a CA file, on each transport.
-fn run_flows(interpreter: fn() -> Option<Command>, script: &str) {
+fn run_flows(interpreter: fn() -> Command, script: &str) {
     let files = Authority::new();
     let (certificate, websocket) = (files.path("localhost"), ["--websocket", "127.0.0.1:0"]);
     let tls = ["--tls-cert-file", &certificate, "--tls-key-file", &certificate];
     let (plain, secured) = (start(&websocket), start(&[&websocket[..], &tls].concat()));
     let of = |server: &Server| [server.mqtt(), format!("{}/mqtt", server.websocket)];
     for (scheme, address) in ["mqtt", "ws", "mqtts", "wss"].iter().zip([of(&plain), of(&secured)].concat()) {
-        let Some(mut command) = interpreter() else { return };
+        let mut command = interpreter();
         command.arg(format!("{}/mqtt/{script}", env!("CARGO_MANIFEST_DIR")));
         command.args([format!("{scheme}://{}", address.replace("127.0.0.1", "localhost")), files.path("ca")]);
         assert_eq!(output_of(&mut command), "passed 4\npassed 5\n");
@@ -29,18 +30,21 @@ fn run_flows(interpreter: fn() -> Option<Command>, script: &str) {
 }
 
 #[test]
+#[needs(python)]
 fn paho_mqtt_works_unchanged() {
     run_flows(python, "flows.py");
 }
 
 #[test]
+#[needs(node)]
 fn mqtt_js_works_unchanged() {
     run_flows(node, "flows.cjs");
 }
 
 #[test]
+#[needs(mosquitto_pub, mosquitto_sub)]
 fn the_programs_of_mosquitto_work_unchanged() {
-    let Some((publish, subscribe)) = tool("mosquitto_pub").zip(tool("mosquitto_sub")) else { return };
+    let (publish, subscribe) = (tool("mosquitto_pub"), tool("mosquitto_sub"));
     let server = start(&[]);
     let address = server.mqtt();
     let (host, port) = address.split_once(':').unwrap();

@@ -5,17 +5,19 @@ use crate::harness::cluster::{Kind, Node, await_interest};
 use crate::harness::mqtt::Mqtt;
 use crate::harness::nats::Nats;
 use crate::harness::server::{await_some, nats_mode, scratch};
+use ringbolt_needs::{needs, on_both_servers};
 use ringbolt_protocol::mqtt::Version;
 use ringbolt_server::sim::mqtt_client::{Heard, Login, Message};
 
 #[test]
+#[needs(nats_server)]
 fn topics_have_the_subjects_and_the_qos_header_that_they_have_on_nats_server() {
     let topics = ["a", "/a", "a/", "a//b", "/", "a.b/c", "./..", "spBv1.0/x/", "$a/b", "küche/a*"];
     let play = |kind| {
         // nats-server logs the port that it was given.
         let address = free_address().to_string();
         let node =
-            Node::start(kind, &format!("jetstream {{ store_dir: store }}\nmqtt {{ listen: {address:?} }}"))?;
+            Node::start(kind, &format!("jetstream {{ store_dir: store }}\nmqtt {{ listen: {address:?} }}"));
         let (mut nats, mut mqtt) =
             (Nats::connect(&node, ""), Mqtt::connect(&address, Login::new(Version::V3_1_1, "d")));
         mqtt.listen("back/#", 0);
@@ -25,7 +27,8 @@ fn topics_have_the_subjects_and_the_qos_header_that_they_have_on_nats_server() {
         for topic in topics {
             mqtt.send(Message::new(topic, "mark", 1));
             let message = std::iter::repeat_with(|| nats.message(">"))
-                .find(|own| own.payload == b"mark" && !own.subject.starts_with("$MQTT"))?;
+                .find(|own| own.payload == b"mark" && !own.subject.starts_with("$MQTT"))
+                .expect("an endless iterator");
             nats.publish(&format!("back.{}", message.subject), "", &[], "");
             mqtt.until(|own| !own.messages.is_empty());
             seen.push((
@@ -34,18 +37,18 @@ fn topics_have_the_subjects_and_the_qos_header_that_they_have_on_nats_server() {
                 mqtt.messages.remove(0).topic,
             ));
         }
-        Some(seen)
+        seen
     };
-    let Some(expected) = play(Kind::Nats) else { return };
-    assert_eq!(play(Kind::Ringbolt(2)), Some(expected));
+    assert_eq!(play(Kind::Ringbolt(2)), play(Kind::Nats));
 }
 
 #[test]
+#[needs(nats_server)]
 fn sparkplug_births_and_deaths_arrive_as_on_nats_server() {
     let play = |kind| {
         let address = free_address().to_string();
         let _node =
-            Node::start(kind, &format!("jetstream {{ store_dir: store }}\nmqtt {{ listen: {address:?} }}"))?;
+            Node::start(kind, &format!("jetstream {{ store_dir: store }}\nmqtt {{ listen: {address:?} }}"));
         let connect = |id| Mqtt::connect(&address, Login::new(Version::V3_1_1, id));
         let mut client = connect("edge");
         client.listen("spBv1.0/#", 0);
@@ -69,10 +72,9 @@ fn sparkplug_births_and_deaths_arrive_as_on_nats_server() {
         };
         let mut seen: Vec<_> = client.messages.iter().chain(&retained).map(describe).collect();
         seen.sort();
-        Some(seen)
+        seen
     };
-    let Some(expected) = play(Kind::Nats) else { return };
-    assert_eq!(play(Kind::Ringbolt(2)), Some(expected));
+    assert_eq!(play(Kind::Ringbolt(2)), play(Kind::Nats));
 }
 
 #[test]
@@ -84,7 +86,7 @@ fn the_keys_of_the_block_take_effect_or_are_reported() {
         "jetstream {{ store_dir: store, domain: hub }}\n{}",
         LISTENER.replace('}', &format!("\n{keys} }}"))
     );
-    let node = Node::start(Kind::Ringbolt(2), &text).unwrap();
+    let node = Node::start(Kind::Ringbolt(2), &text);
     let output = nats_mode(1).current_dir(&node.folder).args(["-c", "nats.conf", "-t"]).output().unwrap();
     assert!(output.status.success());
     assert!(String::from_utf8_lossy(&output.stderr).contains("consumer_memory_storage has no effect"));
@@ -117,27 +119,23 @@ fn a_wrong_block_is_refused_with_its_reason() {
     }
 }
 
-#[test]
-fn with_js_domain_the_hub_keeps_the_sessions_of_a_leaf_node_as_nats_server_does() {
-    for kind in [Kind::Ringbolt(2), Kind::Nats] {
-        let Some(hub) = Node::hub(kind, "jetstream { store_dir: store, domain: hub }") else { return };
-        let start_leaf = || {
-            let address =
-                std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-            let leaf =
-                Node::leaf(kind, &hub, &format!("mqtt {{ listen: {address:?}, js_domain: hub }}")).unwrap();
-            leaf.await_leaves(1);
-            await_interest(&leaf, &hub, "");
-            (leaf, address)
-        };
-        let login = Login::new(Version::V3_1_1, "d").persistent(60);
-        let (first, address) = start_leaf();
-        let mut device = Mqtt::connect(&address, login.clone());
-        device.listen("t", 1);
-        device.close(true);
-        Mqtt::connect(&address, Login::new(Version::V3_1_1, "p")).send(Message::new("t", "kept", 1));
-        drop(first);
-        let (_second, address) = start_leaf();
-        assert_eq!(Mqtt::connect(&address, login).payloads(1), ["kept"]);
-    }
+#[on_both_servers]
+fn with_js_domain_the_hub_keeps_the_sessions_of_a_leaf_node_as_nats_server_does(kind: Kind) {
+    let hub = Node::hub(kind, "jetstream { store_dir: store, domain: hub }");
+    let start_leaf = || {
+        let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let leaf = Node::leaf(kind, &hub, &format!("mqtt {{ listen: {address:?}, js_domain: hub }}"));
+        leaf.await_leaves(1);
+        await_interest(&leaf, &hub, "");
+        (leaf, address)
+    };
+    let login = Login::new(Version::V3_1_1, "d").persistent(60);
+    let (first, address) = start_leaf();
+    let mut device = Mqtt::connect(&address, login.clone());
+    device.listen("t", 1);
+    device.close(true);
+    Mqtt::connect(&address, Login::new(Version::V3_1_1, "p")).send(Message::new("t", "kept", 1));
+    drop(first);
+    let (_second, address) = start_leaf();
+    assert_eq!(Mqtt::connect(&address, login).payloads(1), ["kept"]);
 }

@@ -8,6 +8,7 @@ use crate::harness::cluster::await_interest;
 use crate::harness::dice::Dice;
 use crate::harness::mqtt::Mqtt;
 use crate::replication::support::Cluster;
+use ringbolt_needs::needs;
 use ringbolt_protocol::mqtt::Version;
 use ringbolt_protocol::mqtt::properties::{self as property, Properties, Value};
 use ringbolt_server::sim::mqtt_client::{Heard, Login, Message};
@@ -169,7 +170,7 @@ impl<'a> Players<'a> {
 }
 
 fn compare(addresses: &[String], spread: &dyn Fn(usize), seeds: u64) {
-    let Some((_mosquitto, address)) = start_mosquitto("") else { return };
+    let (_mosquitto, address) = start_mosquitto("");
     let reference = [address];
     for seed in ringbolt_testkit::seeds::range(seeds) {
         let steps = transcript(seed);
@@ -187,12 +188,14 @@ fn compare(addresses: &[String], spread: &dyn Fn(usize), seeds: u64) {
 }
 
 #[test]
+#[needs(mosquitto)]
 fn random_transcripts_give_the_results_of_mosquitto_on_two_shards() {
     let server = start(&[]);
     compare(&[server.mqtt()], &|_| {}, 30);
 }
 
 #[test]
+#[needs(mosquitto)]
 fn random_transcripts_give_the_results_of_mosquitto_on_three_nodes() {
     let cluster = Cluster::start(3, LISTENER);
     let spread = |node| {

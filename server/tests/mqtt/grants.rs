@@ -9,6 +9,7 @@ use crate::identity::callout::{self, serving};
 use crate::identity::mint::{Creds, Operator, claims_of};
 use crate::identity::wire::{FULL, Nats};
 use nkeys::KeyPair;
+use ringbolt_needs::on_both_servers;
 use ringbolt_protocol::mqtt::Version;
 use ringbolt_protocol::mqtt::properties::{self, WILL_DELAY};
 use ringbolt_server::sim::mqtt_client::{Heard, Login, Message};
@@ -19,7 +20,7 @@ use std::net::TcpStream;
 /// A JWT that is not one of NATS.
 const PROVIDER_TOKEN: &str = "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJhbm4ifQ.c2ln";
 
-fn start(kind: Kind, users: &str) -> Option<Node> {
+fn start(kind: Kind, users: &str) -> Node {
     Node::start(kind, &format!("{users}\njetstream {{ store_dir: store }}\n{LISTENER}"))
 }
 
@@ -40,38 +41,36 @@ fn secrets_of_login(node: &Node, service: &mut Nats, password: &str) -> Value {
     next_secrets(service)
 }
 
-#[test]
-fn a_callout_gets_the_password_as_a_token_and_a_jwt_as_with_nats_server() {
+#[on_both_servers]
+fn a_callout_gets_the_password_as_a_token_and_a_jwt_as_with_nats_server(kind: Kind) {
     let issuer = KeyPair::new_account();
     let jwt = &*bearer(&issuer).jwt;
-    for kind in [Kind::Nats, Kind::Ringbolt(1)] {
-        let Some(node) = start(kind, &callout::file(&issuer, "")) else { continue };
-        let mut service = serving(Nats::named(&node, "auth"));
-        for (password, as_jwt) in [("plain", None), (PROVIDER_TOKEN, None), (jwt, Some(jwt))] {
-            let secrets = secrets_of_login(&node, &mut service, password);
-            assert_eq!(secrets, json!([password, password, as_jwt]), "{kind:?}");
-        }
+
+    let node = start(kind.on_one_shard(), &callout::file(&issuer, ""));
+    let mut service = serving(Nats::named(&node, "auth"));
+    for (password, as_jwt) in [("plain", None), (PROVIDER_TOKEN, None), (jwt, Some(jwt))] {
+        let secrets = secrets_of_login(&node, &mut service, password);
+        assert_eq!(secrets, json!([password, password, as_jwt]), "{kind:?}");
     }
 }
 
-#[test]
-fn the_default_sentinel_stands_in_for_the_token_of_a_provider_as_with_nats_server() {
+#[on_both_servers]
+fn the_default_sentinel_stands_in_for_the_token_of_a_provider_as_with_nats_server(kind: Kind) {
     let operator = Operator::new();
     let account = KeyPair::new_account();
     let responder = Creds::plain(&account);
     let [sentinel, own] = &[(); 2].map(|()| bearer(&account).jwt);
     let claims = json!({ "authorization": { "auth_users": [responder.key.public_key()] } });
     let users = operator.file(&json!({}), FULL, &[operator.account(&account, &claims)]);
-    for kind in [Kind::Nats, Kind::Ringbolt(1)] {
-        let Some(node) = start(kind, &format!("{users}default_sentinel: {sentinel}")) else { continue };
-        let mut service = serving(Nats::of(&node, &responder));
-        for (password, jwt) in [("plain", sentinel), (PROVIDER_TOKEN, sentinel), (own.as_str(), own)] {
-            let secrets = secrets_of_login(&node, &mut service, password);
-            assert_eq!(secrets, json!([password, password, jwt]), "{kind:?}");
-        }
-        let _client = Nats::knock(1, &node, |_| json!({ "jwt": PROVIDER_TOKEN }));
-        assert_eq!(next_secrets(&mut service), json!([null, null, sentinel]), "{kind:?}");
+
+    let node = start(kind.on_one_shard(), &format!("{users}default_sentinel: {sentinel}"));
+    let mut service = serving(Nats::of(&node, &responder));
+    for (password, jwt) in [("plain", sentinel), (PROVIDER_TOKEN, sentinel), (own.as_str(), own)] {
+        let secrets = secrets_of_login(&node, &mut service, password);
+        assert_eq!(secrets, json!([password, password, jwt]), "{kind:?}");
     }
+    let _client = Nats::knock(1, &node, |_| json!({ "jwt": PROVIDER_TOKEN }));
+    assert_eq!(next_secrets(&mut service), json!([null, null, sentinel]), "{kind:?}");
 }
 
 #[test]
@@ -81,7 +80,7 @@ fn a_delayed_will_is_dropped_when_its_user_is_revoked_or_loses_the_permission() 
     // A will that waits does not count as a connection.
     let limits = json!({ "disk_storage": -1, "streams": -1, "consumer": -1, "conn": 2 });
     let users = operator.file(&json!({}), FULL, &[operator.account(&account, &json!({ "limits": limits }))]);
-    let node = start(Kind::Ringbolt(2), &users).unwrap();
+    let node = start(Kind::Ringbolt(2), &users);
     let connect = |login: Login, user: &Creds| {
         await_some("the previous connection to end", || {
             let mut client = Mqtt::open(&node.mqtt_address(), login.clone().as_user("u", &user.jwt));

@@ -11,7 +11,7 @@ use std::path::Path;
 
 #[test]
 fn the_start_warns_if_a_crash_can_lose_acknowledged_messages() {
-    let hub = Node::hub(Kind::Ringbolt(1), "").expect("ringbolt");
+    let hub = Node::hub(Kind::Ringbolt(1), "");
     let leaf = format!("leafnodes {{ remotes: [{{ url: \"nats://{}\" }}] }}", hub.leaf_address());
     for (configuration, awaits, warns) in [
         (format!("{leaf}\n{LISTENER}"), "no", true),

@@ -43,8 +43,8 @@ pub fn free_address() -> SocketAddr {
 }
 
 /// Starts Mosquitto with further lines of configuration. Returns it with its address.
-fn start_mosquitto(lines: &str) -> Option<(Running, String)> {
-    let program = ringbolt_testkit::tool("mosquitto")?;
+fn start_mosquitto(lines: &str) -> (Running, String) {
+    let program = ringbolt_testkit::tool("mosquitto");
     let folder = scratch();
     let address = free_address();
     let common = "allow_anonymous true\nset_tcp_nodelay true\nlog_dest none";
@@ -52,7 +52,7 @@ fn start_mosquitto(lines: &str) -> Option<(Running, String)> {
     std::fs::write(&path, format!("listener {} 127.0.0.1\n{common}\n{lines}\n", address.port())).unwrap();
     let process = Running(Command::new(program).arg("-c").arg(path).spawn().unwrap());
     await_some("Mosquitto", || TcpStream::connect(address).ok());
-    Some((process, address.to_string()))
+    (process, address.to_string())
 }
 
 fn v5(client_id: &str) -> Login {

@@ -30,7 +30,7 @@ fn clients_show_in_the_connection_list_and_the_metrics() {
 #[test]
 fn a_trace_shows_no_password_and_a_client_id_stays_on_its_line() {
     let text = format!("trace: true, debug: true\nauthorization {{ user: pam, pass: hunter2 }}\n{LISTENER}");
-    let node = Node::start(Kind::Ringbolt(2), &text).unwrap();
+    let node = Node::start(Kind::Ringbolt(2), &text);
     let mut client = Mqtt::connect(&node.mqtt_address(), v5("a\nforged\x1b").as_user("pam", "hunter2"));
     client.written.push_back(vec![0, 0]);
     client.until(|_| false);

@@ -7,6 +7,7 @@ use crate::harness::server::{Running, Server, await_some, program, scratch};
 use crate::identity::mint::{Creds, Operator};
 use crate::identity::wire::{FULL, Nats};
 use nkeys::KeyPair;
+use ringbolt_needs::needs;
 use ringbolt_server::sim::mqtt_client::{Login, Message};
 use ringbolt_testkit::tool;
 use serde_json::json;
@@ -34,8 +35,9 @@ fn await_wills(address: &str, login: Login) -> Vec<String> {
 }
 
 #[test]
+#[needs(mosquitto_pub, mosquitto_sub)]
 fn after_restarts_only_the_mosquitto_clients_that_stay_away_are_offline() {
-    let Some((publish, subscribe)) = tool("mosquitto_pub").zip(tool("mosquitto_sub")) else { return };
+    let (publish, subscribe) = (tool("mosquitto_pub"), tool("mosquitto_sub"));
     let command = |program, server: &Server, flags: &str| {
         let address = server.mqtt();
         let (host, port) = address.split_once(':').unwrap();
@@ -98,7 +100,7 @@ fn the_stored_will_of_a_jwt_user_has_its_last_permissions() {
     let configuration =
         format!("{users}\njetstream {{ store_dir: \"{}\" }}\n{LISTENER}", store.path().display());
     let jwt = &Creds::new(&account, &json!({ "bearer_token": true })).jwt;
-    let node = Node::start(Kind::Ringbolt(2), &configuration).unwrap();
+    let node = Node::start(Kind::Ringbolt(2), &configuration);
     let mut devices = ["denied", "permitted"]
         .map(|name| Mqtt::connect(&node.mqtt_address(), with_will(name).as_user("u", jwt)));
     claims["iat"] = json!(2000);
@@ -106,7 +108,7 @@ fn the_stored_will_of_a_jwt_user_has_its_last_permissions() {
     assert!(Nats::administrator(&node, &operator).push(&operator.account(&account, &claims)));
     devices.iter_mut().for_each(|device| device.send(Message::new("other", "x", 1).retained()));
     drop(node);
-    let node = Node::start(Kind::Ringbolt(2), &configuration).unwrap();
+    let node = Node::start(Kind::Ringbolt(2), &configuration);
     assert_eq!(await_wills(&node.mqtt_address(), v5("").as_user("u", jwt)), ["permitted"]);
 }
 

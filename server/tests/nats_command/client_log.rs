@@ -1,7 +1,9 @@
 //! The log says who did what: as nats-server words it, and in the same order.
 
 use super::{Server, await_some, read_past};
-use crate::harness::server::{self, nats_mode, scratch};
+use crate::harness::cluster::Kind;
+use crate::harness::server::{self, scratch};
+use ringbolt_needs::on_both_servers;
 use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
@@ -125,16 +127,14 @@ fn without_numbers(line: &str) -> String {
     format!("{level} cid{rest}")
 }
 
-#[test]
-fn the_log_says_who_did_what() {
-    let last = "[ERR] cid - maximum connections exceeded".to_owned();
-    let all = conversations();
-    let ours = all.iter().flat_map(|(_, ours, _)| ours.clone()).chain([last.clone()]);
-    assert_eq!(lines_of(nats_mode(1)), ours.collect::<Vec<_>>());
-    if let Some(peer) = ringbolt_testkit::nats_server() {
-        let theirs = all.into_iter().flat_map(|(_, ours, theirs)| theirs.unwrap_or(ours)).chain([last]);
-        assert_eq!(lines_of(peer), theirs.collect::<Vec<_>>());
+#[on_both_servers]
+fn the_log_says_who_did_what(kind: Kind) {
+    let mut expected = Vec::new();
+    for (_, ours, theirs) in conversations() {
+        expected.extend(theirs.filter(|_| kind == Kind::Nats).unwrap_or(ours));
     }
+    expected.push("[ERR] cid - maximum connections exceeded".to_owned());
+    assert_eq!(lines_of(kind.on_one_shard().command()), expected);
 }
 
 /// Waits for a line about a client that says these words, and then neither speaks nor reads.

@@ -1,5 +1,6 @@
 //! Where it listens if nothing is said: as programs in Go do, at every address, of IPv6 as well.
 
+use ringbolt_needs::needs;
 use ringbolt_testkit::server_program;
 use std::process::{Command, Stdio};
 
@@ -20,28 +21,22 @@ tr -d ' \n' <nats-server_$!.ports
 kill $! && wait $!
 "#;
 
-fn in_a_network_of_its_own(script: &str) -> Option<(String, String)> {
+fn in_a_network_of_its_own(script: &str) -> (String, String) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new("unshare");
     command.args(["--user", "--map-root-user", "--net", "bash", "-c", script]);
     command.arg(server_program()).current_dir(folder.path()).stdin(Stdio::null());
-    let Ok(output) = command.output() else {
-        ringbolt_testkit::skip("needs unshare");
-        return None;
-    };
+    let output = command.output().expect("unshare runs");
     let [told, wrong] =
         [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
-    if wrong.contains("unshare") || output.status.code() == Some(9) {
-        ringbolt_testkit::skip(format!("needs a network namespace: {wrong}"));
-        return None;
-    }
-    Some((told, wrong))
+    (told, wrong)
 }
 
 #[test]
+#[needs(ip, namespaces)]
 fn without_a_host_it_listens_at_every_address_and_its_ports_file_lists_them() {
     for (flags, host) in [("", "0.0.0.0"), ("-a 0.0.0.0", "0.0.0.0"), ("-a ::", "[::]")] {
-        let Some((told, wrong)) = in_a_network_of_its_own(&SCRIPT.replace("HOST", flags)) else { return };
+        let (told, wrong) = in_a_network_of_its_own(&SCRIPT.replace("HOST", flags));
         let urls = |scheme, port| format!(r#"["{scheme}://127.0.0.1:{port}","{scheme}://[::1]:{port}"]"#);
         let (nats, monitoring) = (urls("nats", 4222), urls("http", 8222));
         let expected = format!(
@@ -63,8 +58,9 @@ kill $! && wait $!
 "#;
 
 #[test]
+#[needs(ip, namespaces)]
 fn port_0_is_as_good_as_none() {
-    let Some((told, wrong)) = in_a_network_of_its_own(ZEROS) else { return };
+    let (told, wrong) = in_a_network_of_its_own(ZEROS);
     assert!(told.contains(":4222\"") && !told.contains("http://"), "{told} {wrong}");
 }
 
@@ -78,7 +74,8 @@ kill $! && wait $!
 "#;
 
 #[test]
+#[needs(ip, namespaces)]
 fn a_signal_finds_its_server_by_whatever_name_it_is_installed() {
-    let Some((told, wrong)) = in_a_network_of_its_own(RENAMED) else { return };
+    let (told, wrong) = in_a_network_of_its_own(RENAMED);
     assert_eq!(told, "found\n", "{wrong}");
 }

@@ -12,6 +12,7 @@ use crate::harness::dice::Dice;
 use crate::harness::nats::Nats;
 use crate::harness::raw_nats::{RawNats, Received};
 use crate::harness::server::PATIENCE;
+use ringbolt_needs::needs;
 use std::time::Instant;
 
 const STEPS: usize = 40;
@@ -62,17 +63,17 @@ struct Player {
 }
 
 impl Player {
-    fn start(topology: Topology, kinds: [Kind; 2]) -> Option<Player> {
+    fn start(topology: Topology, kinds: [Kind; 2]) -> Player {
         let nodes = match topology {
-            Topology::Route => cluster(&kinds, "")?,
-            Topology::RouteWithImports => cluster(&kinds, ACCOUNTS)?,
+            Topology::Route => cluster(&kinds, ""),
+            Topology::RouteWithImports => cluster(&kinds, ACCOUNTS),
             Topology::Gateways | Topology::Supercluster => unreachable!("those have more nodes"),
             Topology::Leaf => {
-                let hub = Node::hub(kinds[0], "")?;
-                vec![Node::leaf(kinds[1], &hub, "")?, hub]
+                let hub = Node::hub(kinds[0], "");
+                vec![Node::leaf(kinds[1], &hub, ""), hub]
             }
         };
-        Some(Player::on(nodes, topology))
+        Player::on(nodes, topology)
     }
 
     /// For a leaf link, the leaf node comes first.
@@ -253,9 +254,9 @@ fn operation(client: &mut Client, (number, step): (usize, usize), dice: &mut Dic
     }
 }
 
-fn compare(topology: Topology, nats: Kind, transcripts: u64) -> Option<()> {
+fn compare(topology: Topology, nats: Kind, transcripts: u64) {
     let seeds = ringbolt_testkit::seeds::range(transcripts);
-    let mut reference = Player::start(topology, [nats, nats])?;
+    let mut reference = Player::start(topology, [nats, nats]);
     let expected: Vec<_> = seeds.clone().map(|seed| reference.play(seed)).collect();
     assert!(expected.iter().flatten().any(|(_, results)| !results.is_empty()), "nothing was delivered");
     // The 503 status of nats-server 2.10 lacks a header.
@@ -268,7 +269,7 @@ fn compare(topology: Topology, nats: Kind, transcripts: u64) -> Option<()> {
     for kinds in
         [[nats, Kind::Ringbolt(2)], [Kind::Ringbolt(1), nats], [Kind::Ringbolt(2), Kind::Ringbolt(1)]]
     {
-        let mut player = Player::start(topology, kinds)?;
+        let mut player = Player::start(topology, kinds);
         for (seed, expected) in seeds.clone().zip(&expected) {
             let played = player.play(seed);
             for (step, ((_, ours), (_, theirs))) in played.iter().zip(expected).enumerate() {
@@ -282,25 +283,28 @@ fn compare(topology: Topology, nats: Kind, transcripts: u64) -> Option<()> {
             }
         }
     }
-    Some(())
 }
 
 #[test]
+#[needs(nats_server)]
 fn transcripts_over_a_route_match_nats_server() {
     compare(Topology::Route, Kind::Nats, 3);
 }
 
 #[test]
+#[needs(nats_server)]
 fn transcripts_with_imports_over_a_route_match_nats_server() {
     compare(Topology::RouteWithImports, Kind::Nats, 3);
 }
 
 #[test]
+#[needs(nats_server)]
 fn transcripts_over_a_leaf_link_match_nats_server() {
     compare(Topology::Leaf, Kind::Nats, 3);
 }
 
 #[test]
+#[needs(nats_server_2_10)]
 fn transcripts_match_nats_server_2_10() {
     compare(Topology::Route, Kind::Nats2_10, 1);
     compare(Topology::Leaf, Kind::Nats2_10, 1);

@@ -10,6 +10,7 @@ mod transcript;
 
 use compare::difference;
 use play::play;
+use ringbolt_needs::needs;
 use serde_json::Value;
 use servers::Servers;
 use std::io::{BufRead, BufReader};
@@ -23,9 +24,7 @@ const PLAYERS: u64 = 4;
 
 fn compare_all(shards: u16, users: Option<&str>, offset: u64) {
     let seeds = ringbolt_testkit::seeds::range(TRANSCRIPTS);
-    let Some(servers) = Servers::start(shards, users) else {
-        return;
-    };
+    let servers = Servers::start(shards, users);
     let next = AtomicU64::new(seeds.start);
     std::thread::scope(|scope| {
         for _ in 0..PLAYERS {
@@ -49,20 +48,21 @@ fn compare_all(shards: u16, users: Option<&str>, offset: u64) {
 }
 
 #[test]
+#[needs(nats_server)]
 fn transcripts_are_answered_like_nats_server_does() {
     compare_all(1, None, 0);
 }
 
 #[test]
+#[needs(nats_server)]
 fn transcripts_across_shards_are_answered_like_nats_server_does() {
     compare_all(2, None, 1 << 32);
 }
 
 #[test]
+#[needs(nats_server)]
 fn info_says_by_what_clients_decide_which_features_they_use() {
-    let Some(servers) = Servers::start(1, None) else {
-        return;
-    };
+    let servers = Servers::start(1, None);
     let [theirs, ours] = [servers.nats, servers.ringbolt].map(|address| {
         let mut line = String::new();
         BufReader::new(TcpStream::connect(address).expect("it accepts")).read_line(&mut line).expect("INFO");
@@ -75,6 +75,7 @@ fn info_says_by_what_clients_decide_which_features_they_use() {
 const USERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/nats_differential/users.conf");
 
 #[test]
+#[needs(nats_server)]
 fn users_may_what_they_may_with_nats_server() {
     compare_all(1, Some(USERS), 1 << 33);
 }

@@ -12,15 +12,14 @@ pub struct Servers {
 }
 
 impl Servers {
-    /// `None` if there is no nats-server to compare with.
-    pub fn start(shards: u16, configuration: Option<&str>) -> Option<Servers> {
-        let running = [ringbolt_testkit::nats_server()?, nats_mode(shards)].map(|mut command| {
+    pub fn start(shards: u16, configuration: Option<&str>) -> Servers {
+        let running = [ringbolt_testkit::nats_server(), nats_mode(shards)].map(|mut command| {
             command.args(["-a", "127.0.0.1", "-p", "-1"]);
             command.args(configuration.iter().flat_map(|path| ["-c", path]));
             Server::start_with_urls(scratch(), command)
         });
         let [nats, ringbolt] = running.each_ref().map(|server| server.nats.parse().expect("an address"));
         let monitoring = running.each_ref().map(|server| server.admin.parse().ok());
-        Some(Servers { nats, ringbolt, monitoring, _running: running })
+        Servers { nats, ringbolt, monitoring, _running: running }
     }
 }

@@ -5,6 +5,7 @@
 
 use super::effect;
 use super::server::{Claim, ENVIRONMENT, nats_server, ringbolt, verdict};
+use ringbolt_needs::needs;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -140,10 +141,8 @@ fn subjects(words: &[String]) -> Vec<String> {
 }
 
 #[test]
+#[needs(nats_server)]
 fn files_as_people_write_them_come_to_the_same_as_with_nats_server() {
-    if nats_server().is_none() {
-        return;
-    }
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("nats_files/corpus");
     let copies = tempfile::tempdir().expect("a temporary directory");
     let (whole, without) = (copies.path().join("whole"), copies.path().join("served"));
@@ -183,7 +182,6 @@ fn compare(theirs: &Path, ours: &Path, words: &[String]) -> Result<usize, String
         command.args(["--ignore", &NOT_SERVED.join(",")]);
         command
     };
-    let nats_server = || nats_server().expect("it was there");
     let (taken, their_words) = verdict(nats_server(), theirs);
     let (own, own_words) = verdict(ringbolt(), ours);
     let is_mistaken = theirs.parent().is_some_and(|folder| folder.ends_with("mistakes"));

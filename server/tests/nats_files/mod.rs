@@ -10,6 +10,7 @@ mod rights;
 mod server;
 mod warnings;
 
+use ringbolt_needs::needs;
 use server::{Claim, nats_server, ringbolt, verdict};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -32,11 +33,13 @@ fn digest(words: &str) -> Option<&str> {
 }
 
 #[test]
+#[needs(nats_server)]
 fn files_are_valid_where_nats_server_takes_them_and_come_to_the_same() {
     compare_files(&Grammar { file: make::file, claims: claims_in, subjects: &["a"], started_of: 20 });
 }
 
 #[test]
+#[needs(nats_server)]
 fn files_give_the_rights_that_they_give_with_nats_server() {
     let claims = |_: &str| {
         let users = rights::USERS.map(|name| Claim::User(name.to_owned(), name.to_owned()));
@@ -46,9 +49,6 @@ fn files_give_the_rights_that_they_give_with_nats_server() {
 }
 
 fn compare_files(grammar: &Grammar) {
-    if nats_server().is_none() {
-        return;
-    }
     let std::ops::Range { start: first, end: last } = ringbolt_testkit::seeds::range(FILES);
     let (next, valid, let_in) = (AtomicU64::new(first), AtomicU64::new(0), AtomicUsize::new(0));
     std::thread::scope(|scope| {
@@ -61,7 +61,7 @@ fn compare_files(grammar: &Grammar) {
                 {
                     let text = (grammar.file)(seed);
                     std::fs::write(&file, &text).expect("writes");
-                    let (taken, words) = verdict(nats_server().expect("it was there"), &file);
+                    let (taken, words) = verdict(nats_server(), &file);
                     let (own, own_words) = verdict(ringbolt(), &file);
                     let is_started = taken && (last - first == 1 || seed % grammar.started_of == 0);
                     let is_alike = taken == own && digest(&words) == digest(&own_words);
@@ -103,6 +103,5 @@ fn claims_in(text: &str) -> Vec<Claim> {
 /// How many were let in, or what differs.
 fn compare(grammar: &Grammar, file: &Path, text: &str) -> Result<usize, String> {
     let subjects: Vec<String> = grammar.subjects.iter().map(ToString::to_string).collect();
-    let nats_server = || nats_server().expect("it was there");
     effect::compare((&nats_server, file), (&ringbolt, file), &(grammar.claims)(text), &subjects)
 }

@@ -1,6 +1,8 @@
 //! What a file that is read again does to who is connected, with both servers.
 
 use super::server::{Claim, Client, Server, nats_server, ringbolt};
+use crate::harness::cluster::Kind;
+use ringbolt_needs::on_both_servers;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -34,35 +36,33 @@ fn stays(client: &mut Client) -> bool {
     client.ask("").ends_with("PONG\r\n")
 }
 
-#[test]
-fn who_knows_the_password_stays_however_it_is_written_anew() {
+#[on_both_servers]
+fn who_knows_the_password_stays_however_it_is_written_anew(kind: Kind) {
     let hashed = |password: &str| bcrypt::hash(password, 4).expect("a hash");
-    let theirs = nats_server().map(|command| (command, false));
-    for (command, is_ringbolt) in theirs.into_iter().chain([(ringbolt(), true)]) {
-        let file = |password: &str| {
-            // Guests said no password, and so have none that could be wrong; nats-server judges them by it.
-            let secret = if is_ringbolt { hashed("guest") } else { "guest".to_owned() };
-            let users = [("ann", password), ("guest", &secret)];
-            let users = users.map(|(name, password)| format!("{{user: {name}, password: '{password}'}}"));
-            format!("no_auth_user: guest\nauthorization {{ users: [{}] }}", users.join(", "))
-        };
-        let run = Run::start(command, &file("open"));
-        let mut ann = run.join(&Claim::User("ann".to_owned(), "open".to_owned()));
-        let mut guest = run.join(&Claim::Nobody);
-        for password in [hashed("open"), hashed("open"), "open".to_owned(), hashed("open")] {
-            run.reload(&file(&password));
-            assert!(stays(&mut ann) && stays(&mut guest), "{password}");
-        }
-        run.reload(&file(&hashed("shut")));
-        assert!(!stays(&mut ann), "the password changed");
-        assert!(stays(&mut guest));
-        run.reload("authorization { users: [{user: ann, password: shut}] }");
-        assert!(!stays(&mut guest), "there are no guests any more");
+
+    let file = |password: &str| {
+        // Guests said no password, and so have none that could be wrong; nats-server judges them by it.
+        let secret = if kind.is_ringbolt() { hashed("guest") } else { "guest".to_owned() };
+        let users = [("ann", password), ("guest", &secret)];
+        let users = users.map(|(name, password)| format!("{{user: {name}, password: '{password}'}}"));
+        format!("no_auth_user: guest\nauthorization {{ users: [{}] }}", users.join(", "))
+    };
+    let run = Run::start(kind.on_one_shard().command(), &file("open"));
+    let mut ann = run.join(&Claim::User("ann".to_owned(), "open".to_owned()));
+    let mut guest = run.join(&Claim::Nobody);
+    for password in [hashed("open"), hashed("open"), "open".to_owned(), hashed("open")] {
+        run.reload(&file(&password));
+        assert!(stays(&mut ann) && stays(&mut guest), "{password}");
     }
+    run.reload(&file(&hashed("shut")));
+    assert!(!stays(&mut ann), "the password changed");
+    assert!(stays(&mut guest));
+    run.reload("authorization { users: [{user: ann, password: shut}] }");
+    assert!(!stays(&mut guest), "there are no guests any more");
 }
 
-#[test]
-fn the_log_says_what_changed_and_the_digest_of_the_file() {
+#[on_both_servers]
+fn the_log_says_what_changed_and_the_digest_of_the_file(kind: Kind) {
     let before = "max_payload: 1000\nping_interval: 60s\n";
     let after = "max_payload: 2000\nping_interval: 500ms\nmax_connections: 10\nwrite_deadline: 5s\n";
     let said = |command: Command| {
@@ -78,8 +78,8 @@ fn the_log_says_what_changed_and_the_digest_of_the_file() {
         ["max_connections = 10", "max_payload = 2000", "ping_interval = 500ms", "write_deadline = 5s"];
     assert_eq!(changed, expected.map(|line| format!("Reloaded: {line}")));
     assert_eq!(file.len(), 2, "at the start and when it is read again: {file:?}");
-    if let Some(command) = nats_server() {
-        let mut theirs = said(command);
+    if kind == Kind::Nats {
+        let mut theirs = said(nats_server());
         // Said each time, whether they changed or not.
         theirs.1.retain(|line| line.contains('='));
         assert_eq!((file, changed), theirs);
@@ -87,17 +87,17 @@ fn the_log_says_what_changed_and_the_digest_of_the_file() {
 }
 
 /// The youngest, as here, or any, as with nats-server.
-#[test]
-fn when_fewer_may_be_connected_those_who_are_too_many_go() {
+#[on_both_servers]
+fn when_fewer_may_be_connected_those_who_are_too_many_go(kind: Kind) {
     let crowd = |command: Command| {
         let run = Run::start(command, "max_connections: 10");
         let clients: Vec<Client> = (0..8).map(|_| run.join(&Claim::Nobody)).collect();
         run.reload("max_connections: 3");
         (run, clients)
     };
-    if let Some(command) = nats_server() {
-        let (_run, mut clients) = crowd(command);
-        assert_eq!(clients.iter_mut().filter_map(|client| stays(client).then_some(())).count(), 3);
+    if kind == Kind::Nats {
+        let (_run, mut clients) = crowd(nats_server());
+        return assert_eq!(clients.iter_mut().filter_map(|client| stays(client).then_some(())).count(), 3);
     }
     for shards in ["1", "2"] {
         let mut command = ringbolt();

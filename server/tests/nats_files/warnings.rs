@@ -37,7 +37,7 @@ fn assert_warnings(output: &str, times: usize) {
 
 #[test]
 fn limits_without_effect_are_reported_at_the_start_on_reload_and_by_the_check() {
-    let node = Node::start(Kind::Ringbolt(1), FILE).expect("ringbolt");
+    let node = Node::start(Kind::Ringbolt(1), FILE);
     node.await_log("response_threshold has no effect");
     assert_warnings(&node.log(), 1);
     assert!(node.reload(FILE));

@@ -1,7 +1,4 @@
 //! TLS for NATS clients as nats-server does it: the same clients come in, and the others see the same errors.
-//!
-//! `RINGBOLT_NATS_SERVER` names the nats-server to compare with and `RINGBOLT_PYTHON` a Python that has
-//! nats-py; without them nothing is compared, and the tests say so.
 
 mod certificates;
 mod reload;
@@ -10,6 +7,7 @@ mod servers;
 
 use crate::harness::server::{Server, nats_mode};
 use certificates::Certificates;
+use ringbolt_needs::needs;
 use ringbolt_testkit::{nats_server, node, python};
 use std::path::Path;
 use std::process::Command;
@@ -28,19 +26,13 @@ fn seen(server: &Server, folder: &Path, greets: &str) -> String {
     };
     let [port, monitoring, websocket] =
         [&server.nats, &server.admin, &server.websocket].map(|address| servers::port_of(address));
-    let python = python().expect("it was there");
-    let mut lines = run(python, "clients.py", &[port, monitoring, websocket, greets]);
-    if let Some(node) = node() {
-        lines += &run(node, "clients.cjs", &[port, websocket, greets]);
-    }
+    let mut lines = run(python(), "clients.py", &[port, monitoring, websocket, greets]);
+    lines += &run(node(), "clients.cjs", &[port, websocket, greets]);
     lines + &rust::seen(port, folder, greets == "later")
 }
 
 /// Both servers run with this configuration, and with its first line for WebSocket too. Clients see the same.
 fn compare(name: &str, configuration: &str) {
-    if nats_server().is_none() || python().is_none() {
-        return;
-    }
     let folder = tempfile::tempdir().expect("a temporary directory");
     let pins = Certificates::write(folder.path()).client_pin;
     let tls = configuration.lines().next().expect("a block");
@@ -54,7 +46,7 @@ fn compare(name: &str, configuration: &str) {
     };
     // Clients mostly wait: for what does not come.
     let (theirs, ours) = thread::scope(|scope| {
-        let theirs = scope.spawn(|| seen_on(nats_server().expect("it was there")));
+        let theirs = scope.spawn(|| seen_on(nats_server()));
         let ours = seen_on(nats_mode(1));
         (theirs.join().expect("nats-server serves"), ours)
     });
@@ -82,16 +74,19 @@ fn compare_all(all: &[(&str, String)]) {
 }
 
 #[test]
+#[needs(nats_server, node, python)]
 fn info_comes_in_clear_and_all_else_protected() {
     compare("plain", &format!("tls {{ {TLS} }}"));
 }
 
 #[test]
+#[needs(nats_server, node, python)]
 fn clients_show_certificates_that_the_server_trusts() {
     compare("verify", &format!("tls {{ {MUTUAL}, verify: true }}"));
 }
 
 #[test]
+#[needs(nats_server, node, python)]
 fn clients_are_who_their_certificates_say() {
     let users = r#"authorization { users: [
         { user: "ann@example.org", permissions: { publish: "ann.>" } }
@@ -101,16 +96,19 @@ fn clients_are_who_their_certificates_say() {
 }
 
 #[test]
+#[needs(nats_server, node, python)]
 fn only_pinned_keys_come_in() {
     compare("pins", &format!("tls {{ {MUTUAL}, verify: true, pinned_certs: [\"PIN\"] }}"));
 }
 
 #[test]
+#[needs(nats_server, node, python)]
 fn clients_may_do_without_where_that_is_allowed() {
     compare("allow_non_tls", &format!("tls {{ {TLS} }}\nallow_non_tls: true"));
 }
 
 #[test]
+#[needs(nats_server, node, python)]
 fn the_handshake_may_come_first() {
     compare_all(&[
         ("first", format!("tls {{ {TLS}, handshake_first: true }}")),
@@ -120,6 +118,7 @@ fn the_handshake_may_come_first() {
 }
 
 #[test]
+#[needs(nats_server, node, python)]
 fn old_versions_may_be_refused_and_groups_be_chosen() {
     let suites = "cipher_suites: [TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384]";
     compare_all(&[

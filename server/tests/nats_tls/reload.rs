@@ -3,13 +3,15 @@
 use super::certificates::Certificates;
 use super::servers::{port_of, start};
 use crate::harness::server::nats_mode;
+use ringbolt_needs::needs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::Stdio;
 
 #[test]
+#[needs(python)]
 fn certificates_are_read_again_and_nobody_is_dropped() {
-    let Some(mut client) = ringbolt_testkit::python() else { return };
+    let mut client = ringbolt_testkit::python();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = |name: &str| folder.path().join(name);
     Certificates::write(folder.path());

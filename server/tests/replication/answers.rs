@@ -42,7 +42,6 @@ fn ringbolt_gives_the_expected_answers() {
 #[test]
 #[ignore = "must wait for nats-server after each call; part of the long tier"]
 fn nats_server_gives_the_expected_answers() {
-    let Some(_) = Kind::Nats.command() else { return };
     let cluster = Cluster::start_in(scratch(), Kind::Nats, 3, "");
     let mut client = Nats::connect(cluster.node(0), "");
     await_some("the cluster", || {

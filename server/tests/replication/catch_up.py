@@ -130,8 +130,7 @@ def main() -> None:
         try:
             limits = [cleanup.enter_context(cgroup.limited(f"n{n}", options.memory << 20)) for n in NUMBERS]
         except OSError as error:
-            print(f"SKIPPED catch-up: needs root and a memory cgroup: {error}")
-            return
+            raise SystemExit(f"catch-up: needs root and a memory cgroup: {error}") from error
         groups = {Node(server, n, wrapper=group.wrapper): group for n, group in zip(NUMBERS, limits)}
         with workspace(list(groups), "ringbolt-catch-up-", options.directory):
             asyncio.run(run(groups, [f"S{number}" for number in range(options.streams)]))

@@ -2,6 +2,7 @@
 
 use super::support::Cluster;
 use crate::streams::clients::{run_async_nats, run_script};
+use ringbolt_needs::needs;
 
 /// Each node's clients have an account of their own, so the flows run at the same time.
 fn through_every_node(flows: impl Fn(&str) + Sync) {
@@ -17,14 +18,16 @@ fn through_every_node(flows: impl Fn(&str) + Sync) {
 }
 
 #[test]
+#[needs(python)]
 fn nats_py_works_unchanged() {
-    let Some(python) = ringbolt_testkit::python() else { return };
+    let python = ringbolt_testkit::python();
     through_every_node(|address| run_script(&python, "flows.py", address, 3));
 }
 
 #[test]
+#[needs(node)]
 fn nats_js_works_unchanged() {
-    let Some(node) = ringbolt_testkit::node() else { return };
+    let node = ringbolt_testkit::node();
     through_every_node(|address| run_script(&node, "flows.cjs", address, 3));
 }
 

@@ -6,6 +6,7 @@ use crate::harness::cluster::await_interest;
 use crate::harness::nats::{INBOX, Nats};
 use crate::harness::server::await_some;
 use crate::streams::clients::run_script;
+use ringbolt_needs::needs;
 use serde_json::{Value, json};
 
 const ACCOUNTS: &str = "system_account: SYS, accounts { SYS { users: [{ user: s, pass: s }] }
@@ -16,8 +17,9 @@ fn event(client: &mut Nats, subject: &str) -> Value {
 }
 
 #[test]
+#[needs(node)]
 fn nats_js_pauses_resets_and_pins() {
-    let Some(node) = ringbolt_testkit::node() else { return };
+    let node = ringbolt_testkit::node();
     run_script(&node, "consumer_features.cjs", &Cluster::start(3, "").node(0).nats, 3);
 }
 

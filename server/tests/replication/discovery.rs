@@ -14,9 +14,7 @@ fn isolated(test: impl Fn(&Path)) {
     if let Some(folder) = std::env::var_os(INSIDE) {
         return test(folder.as_ref());
     }
-    if !rustix::process::geteuid().is_root() {
-        return ringbolt_testkit::skip("needs root for network namespaces");
-    }
+    ringbolt_testkit::require_root();
     let setup = "ip link set lo up; touch hosts; echo 'hosts: files' >nsswitch.conf
         for file in *; do mount --bind $file /etc/$file; done; exec \"$0\" --exact \"$1\" --ignored";
     let (folder, mut command) = (scratch(), Command::new("unshare"));

@@ -5,6 +5,7 @@ use crate::harness::cluster::Kind;
 use crate::harness::http;
 use crate::harness::nats::Nats;
 use crate::harness::server::{await_some, scratch};
+use ringbolt_needs::on_both_servers;
 use serde_json::{Value, json};
 
 const ACCOUNTS: &str = "system_account: SYS, accounts {
@@ -49,11 +50,6 @@ fn filled(kind: Kind) -> Cluster {
     cluster
 }
 
-/// A cluster of ringbolt, and one of nats-server if it is installed.
-fn both() -> impl Iterator<Item = Cluster> {
-    [RINGBOLT, Kind::Nats].into_iter().filter(|kind| kind.command().is_some()).map(filled)
-}
-
 fn page(cluster: &Cluster, node: usize, path: &str) -> Value {
     http::get(&cluster.node(node).admin, path).json()
 }
@@ -79,94 +75,92 @@ fn system_request(cluster: &Cluster, node: usize, name: &str, options: &Value) -
     Nats::connect(cluster.node(node), "sys").request(&subject, &options.to_string()).json()
 }
 
-#[test]
-fn each_node_reports_its_own_replicas_and_usage() {
-    for cluster in both() {
-        let pages = [0, 1, 2].map(|node| page(&cluster, node, "/jsz?consumers=1&raft=1"));
-        let of_nodes = |pointer: &str| -> Vec<u64> {
-            pages.iter().map(|page| page.pointer(pointer).and_then(Value::as_u64).unwrap_or(0)).collect()
-        };
-        assert_eq!(pages.each_ref().map(stream_names), [vec!["S"], vec!["ONE", "S"], vec!["S"]]);
-        for (pointer, expected) in [
-            ("/streams", [1, 2, 1]),
-            ("/consumers", [1, 2, 1]),
-            ("/streams_leader", [1, 1, 0]),
-            ("/messages", [5, 6, 5]),
-            ("/storage", [180; 3]),
-            ("/memory", [0, 24, 0]),
-            ("/bytes", [180, 204, 180]),
-            ("/reserved_storage", [7000; 3]),
-            ("/reserved_memory", [0, 500, 0]),
-            ("/meta_cluster/quorum_needed", [2; 3]),
-        ] {
-            assert_eq!(of_nodes(pointer), expected, "{pointer}");
-        }
-        assert_eq!(of_nodes("/consumers_leader").iter().sum::<u64>(), 2);
+#[on_both_servers]
+fn each_node_reports_its_own_replicas_and_usage(kind: Kind) {
+    let cluster = filled(kind);
+    let pages = [0, 1, 2].map(|node| page(&cluster, node, "/jsz?consumers=1&raft=1"));
+    let of_nodes = |pointer: &str| -> Vec<u64> {
+        pages.iter().map(|page| page.pointer(pointer).and_then(Value::as_u64).unwrap_or(0)).collect()
+    };
+    assert_eq!(pages.each_ref().map(stream_names), [vec!["S"], vec!["ONE", "S"], vec!["S"]]);
+    for (pointer, expected) in [
+        ("/streams", [1, 2, 1]),
+        ("/consumers", [1, 2, 1]),
+        ("/streams_leader", [1, 1, 0]),
+        ("/messages", [5, 6, 5]),
+        ("/storage", [180; 3]),
+        ("/memory", [0, 24, 0]),
+        ("/bytes", [180, 204, 180]),
+        ("/reserved_storage", [7000; 3]),
+        ("/reserved_memory", [0, 500, 0]),
+        ("/meta_cluster/quorum_needed", [2; 3]),
+    ] {
+        assert_eq!(of_nodes(pointer), expected, "{pointer}");
+    }
+    assert_eq!(of_nodes("/consumers_leader").iter().sum::<u64>(), 2);
 
-        let replicas = pages.each_ref().map(|page| stream(page, "S").expect("a replica"));
-        let mut pending = 0;
-        for (node, replica) in replicas.iter().enumerate() {
-            assert_eq!(replica["state"], replicas[0]["state"]);
-            assert_eq!(replica["stream_raft_group"], replicas[0]["cluster"]["raft_group"]);
-            assert_eq!(replica["consumer_raft_groups"], replicas[0]["consumer_raft_groups"]);
-            assert_eq!(replica["cluster"]["leader"], "n0");
-            let peers = replica["cluster"]["replicas"].as_array().expect("the other replicas");
-            assert!(peers.len() == 2 && peers.iter().all(|peer| peer["name"] != format!("n{node}")));
-            let consumer = &replica["consumer_detail"][0];
-            assert_eq!([&consumer["delivered"]["stream_seq"], &consumer["num_ack_pending"]], [3, 2]);
-            pending += consumer["num_pending"].as_u64().expect("a count");
-        }
-        assert_eq!(pending, 2, "only the consumer's leader counts its backlog");
+    let replicas = pages.each_ref().map(|page| stream(page, "S").expect("a replica"));
+    let mut pending = 0;
+    for (node, replica) in replicas.iter().enumerate() {
+        assert_eq!(replica["state"], replicas[0]["state"]);
+        assert_eq!(replica["stream_raft_group"], replicas[0]["cluster"]["raft_group"]);
+        assert_eq!(replica["consumer_raft_groups"], replicas[0]["consumer_raft_groups"]);
+        assert_eq!(replica["cluster"]["leader"], "n0");
+        let peers = replica["cluster"]["replicas"].as_array().expect("the other replicas");
+        assert!(peers.len() == 2 && peers.iter().all(|peer| peer["name"] != format!("n{node}")));
+        let consumer = &replica["consumer_detail"][0];
+        assert_eq!([&consumer["delivered"]["stream_seq"], &consumer["num_ack_pending"]], [3, 2]);
+        pending += consumer["num_pending"].as_u64().expect("a count");
+    }
+    assert_eq!(pending, 2, "only the consumer's leader counts its backlog");
 
-        for (node, jsz) in pages.iter().enumerate() {
-            let varz = page(&cluster, node, "/varz")["jetstream"].take();
-            let statsz = system_request(&cluster, node, "STATSZ", &json!({}))["statsz"]["jetstream"].take();
-            for section in [&varz, &statsz] {
-                for key in ["memory", "storage", "reserved_memory", "reserved_storage", "ha_assets"] {
-                    assert_eq!(section["stats"][key], jsz[key], "{key} in {section}");
-                }
-                assert_eq!(section["meta"]["leader"], jsz["meta_cluster"]["leader"]);
+    for (node, jsz) in pages.iter().enumerate() {
+        let varz = page(&cluster, node, "/varz")["jetstream"].take();
+        let statsz = system_request(&cluster, node, "STATSZ", &json!({}))["statsz"]["jetstream"].take();
+        for section in [&varz, &statsz] {
+            for key in ["memory", "storage", "reserved_memory", "reserved_storage", "ha_assets"] {
+                assert_eq!(section["stats"][key], jsz[key], "{key} in {section}");
             }
-            assert_eq!(statsz["meta"]["replicas"].is_array(), statsz["meta"]["leader"] == format!("n{node}"));
-            // An account's usage covers the cluster, and its limits are shown as reserved.
-            let account = await_some("the account's usage", || {
-                let account = page(&cluster, node, "/jsz?acc=A&offset=1")["account_details"][0].take();
-                (account["storage"] == 3 * 180 && account["memory"] == 24).then_some(account)
-            });
-            assert_eq!([&account["reserved_memory"], &account["reserved_storage"]], [100_000, u64::MAX]);
+            assert_eq!(section["meta"]["leader"], jsz["meta_cluster"]["leader"]);
         }
+        assert_eq!(statsz["meta"]["replicas"].is_array(), statsz["meta"]["leader"] == format!("n{node}"));
+        // An account's usage covers the cluster, and its limits are shown as reserved.
+        let account = await_some("the account's usage", || {
+            let account = page(&cluster, node, "/jsz?acc=A&offset=1")["account_details"][0].take();
+            (account["storage"] == 3 * 180 && account["memory"] == 24).then_some(account)
+        });
+        assert_eq!([&account["reserved_memory"], &account["reserved_storage"]], [100_000, u64::MAX]);
     }
 }
 
-#[test]
-fn leader_options_select_nodes_and_streams() {
-    for cluster in both() {
-        let leader = page(&cluster, 0, "/jsz")["meta_cluster"]["leader"].take();
-        for (node, led) in [vec!["S"], vec!["ONE"], vec![]].into_iter().enumerate() {
-            let status = |query: &str| http::get(&cluster.node(node).admin, &format!("/jsz?{query}")).status;
-            assert_eq!(status("leader-only=1"), if leader == format!("n{node}") { 200 } else { 400 });
-            for option in ["leader-only", "stream-leader-only", "raft", "direct-consumers"] {
-                assert_eq!(status(&format!("{option}=x")), 400, "{option}");
-            }
-            let plain = page(&cluster, node, "/jsz?streams=1&stream-leader-only=1");
-            assert_eq!(stream_names(&plain), led);
-            assert!(!plain.to_string().contains("stream_raft_group") && plain["streams_leader"].is_null());
-            let options = json!({ "streams": true, "stream_leader_only": true, "raft": true });
-            let data = system_request(&cluster, node, "JSZ", &options)["data"].take();
-            assert_eq!(stream_names(&data), led);
-            assert!(streams(&data).all(|stream| stream["stream_raft_group"].is_string()));
+#[on_both_servers]
+fn leader_options_select_nodes_and_streams(kind: Kind) {
+    let cluster = filled(kind);
+    let leader = page(&cluster, 0, "/jsz")["meta_cluster"]["leader"].take();
+    for (node, led) in [vec!["S"], vec!["ONE"], vec![]].into_iter().enumerate() {
+        let status = |query: &str| http::get(&cluster.node(node).admin, &format!("/jsz?{query}")).status;
+        assert_eq!(status("leader-only=1"), if leader == format!("n{node}") { 200 } else { 400 });
+        for option in ["leader-only", "stream-leader-only", "raft", "direct-consumers"] {
+            assert_eq!(status(&format!("{option}=x")), 400, "{option}");
         }
-        let mut system = Nats::connect(cluster.node(0), "sys");
-        for (inbox, options) in [("leader", r#"{"leader_only":true}"#), ("all", "{}")] {
-            system.subscribe(inbox);
-            system.publish("$SYS.REQ.SERVER.PING.JSZ", inbox, &[], options);
-        }
-        assert_eq!(system.message("leader").json()["server"]["name"], leader);
-        for _ in 0..3 {
-            system.message("all");
-        }
-        assert!(system.drain().is_empty(), "the other nodes do not answer");
+        let plain = page(&cluster, node, "/jsz?streams=1&stream-leader-only=1");
+        assert_eq!(stream_names(&plain), led);
+        assert!(!plain.to_string().contains("stream_raft_group") && plain["streams_leader"].is_null());
+        let options = json!({ "streams": true, "stream_leader_only": true, "raft": true });
+        let data = system_request(&cluster, node, "JSZ", &options)["data"].take();
+        assert_eq!(stream_names(&data), led);
+        assert!(streams(&data).all(|stream| stream["stream_raft_group"].is_string()));
     }
+    let mut system = Nats::connect(cluster.node(0), "sys");
+    for (inbox, options) in [("leader", r#"{"leader_only":true}"#), ("all", "{}")] {
+        system.subscribe(inbox);
+        system.publish("$SYS.REQ.SERVER.PING.JSZ", inbox, &[], options);
+    }
+    assert_eq!(system.message("leader").json()["server"]["name"], leader);
+    for _ in 0..3 {
+        system.message("all");
+    }
+    assert!(system.drain().is_empty(), "the other nodes do not answer");
 }
 
 #[test]

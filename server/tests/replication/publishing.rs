@@ -4,11 +4,13 @@ use super::support::{Cluster, await_replicas, move_leader};
 use crate::harness::nats::Nats;
 use crate::streams::clients::run_script;
 use crate::streams::external::{ACCOUNTS, await_state, create};
+use ringbolt_needs::needs;
 use serde_json::json;
 
 #[test]
+#[needs(node)]
 fn nats_js_uses_batches_counters_schedules_and_a_source_consumer() {
-    let Some(node) = ringbolt_testkit::node() else { return };
+    let node = ringbolt_testkit::node();
     run_script(&node, "publishing.cjs", &Cluster::start(3, "").node(0).nats, 3);
 }
 
@@ -30,7 +32,8 @@ fn an_external_source_continues_under_each_leader() {
 }
 
 #[test]
+#[needs(python)]
 fn nats_py_copies_streams_of_another_account_and_gets_from_the_mirror() {
-    let Some(python) = ringbolt_testkit::python() else { return };
+    let python = ringbolt_testkit::python();
     run_script(&python, "external.py", &Cluster::start(3, ACCOUNTS).node(0).nats, 3);
 }

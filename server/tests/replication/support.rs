@@ -48,7 +48,7 @@ impl Cluster {
             self.extra.replace("NODE", &name)
         );
         std::fs::write(self.path(index, "conf"), text).expect("a writable directory");
-        let mut command = self.kind.command().expect("it is installed");
+        let mut command = self.kind.command();
         command.current_dir(&self.folder).args(format!("-a 127.0.0.1 -p -1 -m -1 -c {name}.conf").split(' '));
         if self.kind != Kind::Nats {
             // A busy test machine must not cause elections.

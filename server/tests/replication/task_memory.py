@@ -192,8 +192,7 @@ def main() -> None:
         try:
             group = cleanup.enter_context(cgroup.limited("tasks", options.memory << 20))
         except OSError as error:
-            print(f"SKIPPED task-memory: needs root and a memory cgroup: {error}")
-            return
+            raise SystemExit(f"task-memory: needs root and a memory cgroup: {error}") from error
         node = Node(server, 1, wrapper=group.wrapper)
         with workspace([node], "ringbolt-task-memory-", options.directory):
             run(node, group, options.tasks, options.waiting)

@@ -1,11 +1,13 @@
 //! The `limits` of accounts in a file, and `no_header_support`.
 
 use super::support::{RINGBOLT, compared, hpub, join, try_join};
+use crate::harness::cluster::Kind;
 use crate::harness::cluster::Node;
 use crate::harness::native::Client;
 use crate::harness::server::{Server, await_some};
 use crate::identity::callout;
 use crate::identity::wire::{Nats, Place};
+use ringbolt_needs::{needs, on_both_servers};
 use serde_json::json;
 
 fn file(limits: &str) -> String {
@@ -17,9 +19,9 @@ fn file(limits: &str) -> String {
     )
 }
 
-#[test]
-fn limits_apply_to_their_account_like_in_nats_server() {
-    let lines = compared(&file("max_connections: 3, max_subs: 2, max_payload: 8"), |node| {
+#[on_both_servers]
+fn limits_apply_to_their_account_like_in_nats_server(kind: Kind) {
+    let lines = compared(kind, &file("max_connections: 3, max_subs: 2, max_payload: 8"), |node| {
         let mut clients = ["a", "hashed", "a"].map(|user| join(node, user, &["one", "two"]));
         let mut lines =
             ["a", "hashed", "b"].map(|user| try_join(node, user).err().unwrap_or_default()).to_vec();
@@ -36,9 +38,10 @@ fn limits_apply_to_their_account_like_in_nats_server() {
 }
 
 #[test]
+#[needs(nats_server)]
 fn zero_limits_mean_the_same_as_in_nats_server() {
     for limits in ["max_conn: 0", "max_payload: 0", "max_conn: -1, max_subs: -1, max_pay: -1"] {
-        compared(&file(limits), |node| {
+        compared(Kind::Nats, &file(limits), |node| {
             let answer = try_join(node, "a").map(|mut client| client.ask("SUB a 1\r\nPUB b 1\r\nx\r\n"));
             vec![format!("{limits}: {answer:?}")]
         });
@@ -47,14 +50,14 @@ fn zero_limits_mean_the_same_as_in_nats_server() {
 
 #[test]
 fn concurrent_logins_on_all_shards_get_exactly_the_limit() {
-    let node = Node::start(RINGBOLT, &file("max_conn: 5")).expect("ringbolt");
+    let node = Node::start(RINGBOLT, &file("max_conn: 5"));
     let clients = [(); 24].map(|()| Nats::knock(1, &node, |_| json!({ "user": "a", "pass": "a" })));
     assert_eq!(clients.map(Nats::admitted).iter().flatten().count(), 5);
 }
 
 #[test]
 fn a_reload_disconnects_the_newest_clients_above_the_limit() {
-    let node = Node::start(RINGBOLT, &file("")).expect("ringbolt");
+    let node = Node::start(RINGBOLT, &file(""));
     let mut clients: Vec<Nats> = (0..6).map(|_| join(&node, "a", &["one", "two"])).collect();
     for limit in [4, 2] {
         assert!(node.reload(&file(&format!("max_conn: {limit}"))));
@@ -82,22 +85,22 @@ fn native_clients_count_towards_the_limit() {
 
 #[test]
 fn leaf_nodes_have_a_limit_of_their_own() {
-    let hub = Node::hub(RINGBOLT, &file("max_leafnodes: 1, max_conn: 1")).expect("ringbolt");
+    let hub = Node::hub(RINGBOLT, &file("max_leafnodes: 1, max_conn: 1"));
     let remote = format!(
         "leafnodes {{ reconnect: '100ms', remotes: [{{url: 'nats://a:a@{}'}}] }}",
         hub.leaf_address()
     );
     let (_client, first) = (join(&hub, "a", &[]), Node::start(RINGBOLT, &remote));
     hub.await_leaves(1);
-    let second = Node::start(RINGBOLT, &remote).expect("ringbolt");
+    let second = Node::start(RINGBOLT, &remote);
     hub.await_log("limit of connections");
     drop(first);
     await_some("the second leaf", || (hub.page("/leafz")["leafs"][0]["name"] == *second.name).then_some(()));
 }
 
-#[test]
-fn no_header_support_refuses_headers() {
-    let lines = compared("no_header_support: true", |node| {
+#[on_both_servers]
+fn no_header_support_refuses_headers(kind: Kind) {
+    let lines = compared(kind, "no_header_support: true", |node| {
         let mut client = join(node, "a", &["a"]);
         let refused = Nats::knock(1, node, |_| json!({ "headers": true, "no_responders": true })).ask("");
         vec![
@@ -114,7 +117,7 @@ fn no_header_support_refuses_headers() {
 fn the_users_of_a_callout_count_towards_the_limit() {
     let issuer = &nkeys::KeyPair::new_account();
     let file = callout::file(issuer, "").replace("APP {}", "APP { limits { max_conn: 1 } }");
-    let node = Node::start(RINGBOLT, &(file + "\nringbolt { hello_timeout: '30s' }")).expect("ringbolt");
+    let node = Node::start(RINGBOLT, &(file + "\nringbolt { hello_timeout: '30s' }"));
     let mut service = callout::serving(join(&node, "auth", &[]));
     let answer = |question: &_| callout::answer(question, [issuer; 2], &json!({ "aud": "APP" }), &json!({}));
     let [first, second] =

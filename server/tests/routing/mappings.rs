@@ -1,13 +1,15 @@
 //! Subject transform functions and account mappings, compared with nats-server.
 
 use super::support::{PARENT, RINGBOLT, compared, hpub, join, until_end};
+use crate::harness::cluster::Kind;
 use crate::harness::cluster::{Node, cluster_block};
 use crate::harness::native::Got;
-use crate::harness::server::{Server, await_some, nats_mode, program, scratch};
+use crate::harness::server::{Server, await_some, program, scratch};
 use crate::identity::mint::{Creds, Operator, with};
 use crate::identity::wire::{Nats, Place};
 use crate::replication::support::{Cluster, await_replicas, move_leader};
 use nkeys::KeyPair;
+use ringbolt_needs::on_both_servers;
 use ringbolt_protocol::command::{Flags, Publish, SubjectRef};
 use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_protocol::native::control::{Control, Intern};
@@ -45,42 +47,43 @@ fn echo(client: &mut Nats, subjects: &[impl AsRef<str>]) -> Vec<String> {
     until_end(client)
 }
 
-#[test]
-fn every_function_maps_and_stores_like_nats_server() {
+#[on_both_servers]
+fn every_function_maps_and_stores_like_nats_server(kind: Kind) {
     let destination = |number: usize| format!("out.{number}.{{{{{}}}}}", FUNCTIONS[number]);
     let rules: String =
         (0..FUNCTIONS.len()).map(|n| format!("'in{n}.*.*': '{}'\n", destination(n))).collect();
-    let lines = compared(&format!("jetstream {{ store_dir: store }}\nmappings {{ {rules} }}"), |node| {
-        let (mut client, mut lines) = (join(node, "a", &["out.>", "end"]), Vec::new());
-        for n in 0..FUNCTIONS.len() {
-            lines.push(echo(&mut client, &TOKENS.map(|token| format!("in{n}.{token}.z"))).join(" "));
-            let (name, source) = (format!("S{n}"), format!("s{n}.*.*"));
-            let transform = json!({ "src": source, "dest": destination(n) });
-            let config = json!({
-                "name": name, "subjects": [source], "storage": "memory", "subject_transform": transform,
-            });
-            let created =
-                client.request(&format!("$JS.API.STREAM.CREATE.{name}"), &config.to_string()).json();
-            assert!(created["error"].is_null(), "{created}");
-            client.request(&format!("s{n}.abc-defg.z"), "");
-            let stored = client.request(&format!("$JS.API.STREAM.MSG.GET.{name}"), r#"{"seq":1}"#).json();
-            lines.push(stored["message"]["subject"].to_string());
-        }
-        for call in
-            ["nope(1)", "left(1)", "left(3,1)", "partition(x,1)", "split(1)", "random()", "wildcard(1,2)"]
-        {
-            let transform = json!({ "src": "*", "dest": format!("{{{{{call}}}}}") });
-            let config = json!({ "name": "T", "subject_transform": transform });
-            let answer = client.request("$JS.API.STREAM.CREATE.T", &config.to_string()).json();
-            lines.push(format!("{call}: {}", answer["error"]["err_code"]));
-        }
-        lines
-    });
+    let lines =
+        compared(kind, &format!("jetstream {{ store_dir: store }}\nmappings {{ {rules} }}"), |node| {
+            let (mut client, mut lines) = (join(node, "a", &["out.>", "end"]), Vec::new());
+            for n in 0..FUNCTIONS.len() {
+                lines.push(echo(&mut client, &TOKENS.map(|token| format!("in{n}.{token}.z"))).join(" "));
+                let (name, source) = (format!("S{n}"), format!("s{n}.*.*"));
+                let transform = json!({ "src": source, "dest": destination(n) });
+                let config = json!({
+                    "name": name, "subjects": [source], "storage": "memory", "subject_transform": transform,
+                });
+                let created =
+                    client.request(&format!("$JS.API.STREAM.CREATE.{name}"), &config.to_string()).json();
+                assert!(created["error"].is_null(), "{created}");
+                client.request(&format!("s{n}.abc-defg.z"), "");
+                let stored = client.request(&format!("$JS.API.STREAM.MSG.GET.{name}"), r#"{"seq":1}"#).json();
+                lines.push(stored["message"]["subject"].to_string());
+            }
+            for call in
+                ["nope(1)", "left(1)", "left(3,1)", "partition(x,1)", "split(1)", "random()", "wildcard(1,2)"]
+            {
+                let transform = json!({ "src": "*", "dest": format!("{{{{{call}}}}}") });
+                let config = json!({ "name": "T", "subject_transform": transform });
+                let answer = client.request("$JS.API.STREAM.CREATE.T", &config.to_string()).json();
+                lines.push(format!("{call}: {}", answer["error"]["err_code"]));
+            }
+            lines
+        });
     assert_eq!(lines[29], r#""out.14.ab.c-d.efg""#);
 }
 
-#[test]
-fn weights_divide_messages_and_can_drop_them() {
+#[on_both_servers]
+fn weights_divide_messages_and_can_drop_them(kind: Kind) {
     let rules = "mappings {
         both: [{dest: one, weight: 75%}, {destination: two, weight: 25}]
         rest: [{dest: one, weight: 25%}]
@@ -89,7 +92,7 @@ fn weights_divide_messages_and_can_drop_them() {
         there: [{dest: one, weight: 100%, cluster: other}, {dest: two, weight: 100%}]
         dice: '{{random(2)}}'
     }";
-    let lines = compared(&(cluster_block(&[], "") + rules), |node| {
+    let lines = compared(kind, &(cluster_block(&[], "") + rules), |node| {
         let mut client = join(node, "a", &["*"]);
         let in_quarters = |subject| {
             let mut seen = echo(&mut client, &[subject; 1000]);
@@ -103,8 +106,8 @@ fn weights_divide_messages_and_can_drop_them() {
     assert_eq!(lines, ["one=3 two=1 ", "one=1 rest=3 ", "lossy=2 ", "one=4 ", "two=4 ", "0=2 1=2 "]);
 }
 
-#[test]
-fn mappings_apply_once_before_permissions_and_follow_a_reload() {
+#[on_both_servers]
+fn mappings_apply_once_before_permissions_and_follow_a_reload(kind: Kind) {
     let file = |rules: &str| {
         format!(
             "accounts {{
@@ -113,7 +116,7 @@ fn mappings_apply_once_before_permissions_and_follow_a_reload() {
             B {{ users: [{{user: b, pass: b}}], imports: [{{service: {{account: A, subject: a}}}}] }} }}"
         )
     };
-    let lines = compared(&file("a: b, b: c, hidden: shown, open: denied, 'x.>': 'y.>'"), |node| {
+    let lines = compared(kind, &file("a: b, b: c, hidden: shown, open: denied, 'x.>': 'y.>'"), |node| {
         let mut client = join(node, "a", &[">"]);
         let mut lines = echo(&mut client, &["a", "a", "b", "b", "c", "hidden", "x.1.2"]);
         lines.push(client.ask("PUB open 0\r\n\r\n"));
@@ -133,14 +136,14 @@ fn mappings_apply_once_before_permissions_and_follow_a_reload() {
 #[test]
 fn the_most_specific_mapping_wins_and_reserved_subjects_stay_closed() {
     let rules = "mappings { 'a.>': 'wide.>', 'a.*': narrow, a.b: exact, forge: '$EVENTS.emergency' }";
-    let node = Node::start(RINGBOLT, rules).expect("ringbolt");
+    let node = Node::start(RINGBOLT, rules);
     let mut client = join(&node, "a", &[">"]);
     assert_eq!(echo(&mut client, &["a.b", "a.c", "a.b.c"]), ["exact", "narrow", "wide.b.c"]);
     assert!(client.ask("PUB forge 0\r\n\r\n").contains("Permissions Violation"));
 }
 
-#[test]
-fn a_jwt_maps_subjects_in_their_case_and_samples_traces() {
+#[on_both_servers]
+fn a_jwt_maps_subjects_in_their_case_and_samples_traces(kind: Kind) {
     let (operator, key) = (Operator::new(), KeyPair::new_account());
     let rules = json!({
         "Orders.*": [{ "subject": "Upper.$1" }], "orders.*": [{ "subject": "lower.$1", "weight": 100 }],
@@ -148,7 +151,7 @@ fn a_jwt_maps_subjects_in_their_case_and_samples_traces() {
     });
     let first = operator.account(&key, &json!({ "mappings": rules, "trace": { "dest": "Trace" } }));
     let creds = Creds::plain(&key);
-    let lines = compared(&operator.file(&json!({}), "{ type: full, dir: jwt }", &[first]), |node| {
+    let lines = compared(kind, &operator.file(&json!({}), "{ type: full, dir: jwt }", &[first]), |node| {
         let mut client =
             Nats::knock(1, node, |nonce| with(creds.options(nonce), &json!({ "headers": true })));
         client.ask("SUB > 1\r\n");
@@ -194,8 +197,8 @@ fn native_frames_runs_and_batches_are_mapped() {
     assert_eq!(until_end(&mut reader), ["new"; 10]);
 }
 
-#[test]
-fn invalid_account_settings_are_refused_with_their_place() {
+#[on_both_servers]
+fn invalid_account_settings_are_refused_with_their_place(kind: Kind) {
     for text in [
         "mappings { a: [{dest: b, weight: 60}, {dest: c, weight: 60}] }",
         "mappings { a: [{dest: b, weight: 10}, {dest: b, weight: 10}] }",
@@ -213,12 +216,10 @@ fn invalid_account_settings_are_refused_with_their_place() {
         "exports: [{stream: a, allow_trace: true}]",
     ] {
         let place = Place::with(&format!("accounts {{ A {{\n{text}\n}} }}"));
-        for mut command in [nats_mode(1)].into_iter().chain(ringbolt_testkit::nats_server()) {
-            let output =
-                command.args(["-t", "-c"]).arg(place.0.path().join("conf")).output().expect("it runs");
-            let said = String::from_utf8_lossy(&output.stderr);
-            assert!(!output.status.success() && said.contains("conf:2"), "{command:?} {text}: {said}");
-        }
+        let mut command = kind.command();
+        let output = command.args(["-t", "-c"]).arg(place.0.path().join("conf")).output().expect("it runs");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && said.contains("conf:2"), "{command:?} {text}: {said}");
     }
 }
 

@@ -6,6 +6,7 @@ use crate::harness::native::publish_frame_with;
 use crate::harness::server::{Running, Server, await_some, program, scratch};
 use crate::identity::mint::now;
 use crate::identity::wire::Place;
+use ringbolt_needs::needs;
 use serde_json::{Value, json};
 
 struct Collector {
@@ -14,11 +15,11 @@ struct Collector {
 }
 
 impl Collector {
-    fn start(statuses: &[&str]) -> Option<Collector> {
-        let (mut python, place) = (ringbolt_testkit::python()?, Place::with(""));
+    fn start(statuses: &[&str]) -> Collector {
+        let (mut python, place) = (ringbolt_testkit::python(), Place::with(""));
         python.args(["-c", include_str!("collector.py")]).args(statuses);
         python.stdout(std::fs::File::create(place.0.path().join("spans")).expect("a file"));
-        Some(Collector { place, _process: Running(python.spawn().expect("it runs")) })
+        Collector { place, _process: Running(python.spawn().expect("it runs")) }
     }
 
     fn url(&self) -> String {
@@ -39,8 +40,9 @@ impl Collector {
 }
 
 #[test]
+#[needs(python)]
 fn spans_of_both_shards_decode_and_survive_a_retry_and_a_shutdown() {
-    let Some(collector) = Collector::start(&["503"]) else { return };
+    let collector = Collector::start(&["503"]);
     collector.place.write("headers", "\u{feff}# The token\r\nAuthorization: Bearer x\r\n\r\n");
     let file = collector.place.0.path().join("headers").display().to_string();
     let mut server = Server::start(&["--otlp-endpoint", &collector.url(), "--otlp-headers-file", &file]);
@@ -77,10 +79,11 @@ fn spans_of_both_shards_decode_and_survive_a_retry_and_a_shutdown() {
 }
 
 #[test]
+#[needs(python)]
 fn each_node_exports_its_own_span() {
-    let Some(collector) = Collector::start(&[]) else { return };
+    let collector = Collector::start(&[]);
     let settings = format!("ringbolt {{ otlp_endpoint: '{}' }}", collector.url());
-    let nodes = cluster(&[Kind::Ringbolt(1); 2], &settings).expect("ringbolt");
+    let nodes = cluster(&[Kind::Ringbolt(1); 2], &settings);
     let mut reader = join(&nodes[1], "a", &["a"]);
     await_interest(&nodes[0], &nodes[1], "a");
     join(&nodes[0], "a", &[]).ask(&hpub("a", &[PARENT]));

@@ -8,11 +8,12 @@ use serde_json::json;
 pub const RINGBOLT: Kind = Kind::Ringbolt(2);
 pub const PARENT: &str = "traceparent: 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
-/// Returns ringbolt's lines.
-pub fn compared(configuration: &str, scenario: impl Fn(&Node) -> Vec<String>) -> Vec<String> {
-    let theirs = Node::start(Kind::Nats, configuration).map(|node| scenario(&node));
-    let ours = scenario(&Node::start(RINGBOLT, configuration).expect("ringbolt"));
-    theirs.inspect(|theirs| assert_same(&ours, theirs));
+/// Returns ringbolt's lines. If `kind` is nats-server, its lines must be the same.
+pub fn compared(kind: Kind, configuration: &str, scenario: impl Fn(&Node) -> Vec<String>) -> Vec<String> {
+    let ours = scenario(&Node::start(RINGBOLT, configuration));
+    if kind == Kind::Nats {
+        assert_same(&ours, &scenario(&Node::start(kind, configuration)));
+    }
     ours
 }
 

@@ -5,6 +5,7 @@ use crate::harness::cluster::{Kind, Node, await_interest, cluster};
 use crate::harness::native::publish_frame_with;
 use crate::harness::server::{Server, program, scratch};
 use crate::identity::wire::Nats;
+use ringbolt_needs::{needs, on_both_servers};
 use serde_json::{Value, json};
 
 const DEST: &str = "Nats-Trace-Dest: trace";
@@ -52,9 +53,9 @@ fn report(tracer: &mut Nats) -> String {
     report.to_string()
 }
 
-#[test]
-fn reports_and_deliveries_equal_those_of_nats_server() {
-    let lines = compared(ACCOUNTS, |node| {
+#[on_both_servers]
+fn reports_and_deliveries_equal_those_of_nats_server(kind: Kind) {
+    let lines = compared(kind, ACCOUNTS, |node| {
         let (mut tracer, mut publisher) = (join(node, "a", &["trace"]), join(node, "weak", &[]));
         let mut readers = [
             join(node, "a", &["plain.*", "jobs workers", "end"]),
@@ -82,9 +83,9 @@ fn reports_and_deliveries_equal_those_of_nats_server() {
     assert!(lines[4].contains(r#""sub":"plain.*""#), "{}", lines[4]);
 }
 
-#[test]
-fn a_stream_is_reported_and_keeps_the_trace_parent() {
-    let lines = compared("jetstream { store_dir: store }", |node| {
+#[on_both_servers]
+fn a_stream_is_reported_and_keeps_the_trace_parent(kind: Kind) {
+    let lines = compared(kind, "jetstream { store_dir: store }", |node| {
         let (mut tracer, mut client) = (join(node, "a", &["trace"]), join(node, "a", &[]));
         client.request("$JS.API.STREAM.CREATE.S", r#"{"name":"S","storage":"memory","allow_direct":true}"#);
         let mut lines = Vec::new();
@@ -123,32 +124,35 @@ fn across(from: &Node, to: &Node, subjects: &[&str], headers: &[&[&str]]) -> Vec
     lines
 }
 
-fn in_every_pairing(scenario: impl Fn([Kind; 2]) -> Option<Vec<String>>) {
-    let ours = scenario([RINGBOLT; 2]).expect("ringbolt");
-    for kinds in [[Kind::Nats; 2], [RINGBOLT, Kind::Nats], [Kind::Nats, RINGBOLT]] {
-        scenario(kinds).inspect(|theirs| assert_same(&ours, theirs));
+fn in_every_pairing(kind: Kind, scenario: impl Fn([Kind; 2]) -> Vec<String>) {
+    let ours = scenario([RINGBOLT; 2]);
+    if kind == Kind::Nats {
+        for kinds in [[kind; 2], [RINGBOLT, kind], [kind, RINGBOLT]] {
+            assert_same(&ours, &scenario(kinds));
+        }
     }
 }
 
-#[test]
-fn a_trace_crosses_routes() {
-    in_every_pairing(|kinds| {
-        let nodes = cluster(&kinds, ACCOUNTS)?;
-        Some(across(&nodes[0], &nodes[1], &["old", "jobs", "ask.open"], &[&[DEST], &[DEST, ONLY], &[PARENT]]))
+#[on_both_servers]
+fn a_trace_crosses_routes(kind: Kind) {
+    in_every_pairing(kind, |kinds| {
+        let nodes = cluster(&kinds, ACCOUNTS);
+        across(&nodes[0], &nodes[1], &["old", "jobs", "ask.open"], &[&[DEST], &[DEST, ONLY], &[PARENT]])
+    });
+}
+
+#[on_both_servers]
+fn a_trace_crosses_a_leaf_link_into_the_mappings_of_the_hub(kind: Kind) {
+    in_every_pairing(kind, |[hub, leaf]| {
+        let hub = Node::hub(hub, "mappings { old: plain.new }");
+        across(&Node::leaf(leaf, &hub, ""), &hub, &["old", "jobs"], &[&[DEST], &[DEST, ONLY]])
     });
 }
 
 #[test]
-fn a_trace_crosses_a_leaf_link_into_the_mappings_of_the_hub() {
-    in_every_pairing(|[hub, leaf]| {
-        let hub = Node::hub(hub, "mappings { old: plain.new }")?;
-        Some(across(&Node::leaf(leaf, &hub, "")?, &hub, &["old", "jobs"], &[&[DEST], &[DEST, ONLY]]))
-    });
-}
-
-#[test]
+#[needs(nats_server_2_10)]
 fn a_trace_only_message_does_not_go_to_a_server_that_would_deliver_it() {
-    let Some(nodes) = cluster(&[RINGBOLT, Kind::Nats2_10], "") else { return };
+    let nodes = cluster(&[RINGBOLT, Kind::Nats2_10], "");
     let (mut tracer, mut reader) = (join(&nodes[0], "a", &["trace"]), join(&nodes[1], "a", &["a", "end"]));
     await_interest(&nodes[0], &nodes[1], "a");
     tracer.say(hpub("a", &[DEST, ONLY]) + "PUB end 0\r\n\r\n");
@@ -209,7 +213,7 @@ fn a_large_fan_out_is_delivered_in_full_and_reported_in_part() {
 
 #[test]
 fn a_client_cannot_direct_reports_to_reserved_subjects_or_other_accounts() {
-    let nodes = cluster(&[RINGBOLT; 2], ACCOUNTS).expect("ringbolt");
+    let nodes = cluster(&[RINGBOLT; 2], ACCOUNTS);
     let (mut client, _reader) = (join(&nodes[0], "a", &["trace"]), join(&nodes[1], "a", &["plain.a"]));
     await_interest(&nodes[0], &nodes[1], "a");
     await_interest(&nodes[1], &nodes[0], "a");
@@ -224,7 +228,7 @@ fn a_client_cannot_direct_reports_to_reserved_subjects_or_other_accounts() {
 
 #[test]
 fn an_account_samples_a_share_of_traces() {
-    let node = Node::start(RINGBOLT, &ACCOUNTS.replace("100%", "25%")).expect("ringbolt");
+    let node = Node::start(RINGBOLT, &ACCOUNTS.replace("100%", "25%"));
     let (mut tracer, mut publisher) = (join(&node, "a", &["trace", "end"]), join(&node, "a", &[]));
     publisher.ask(&hpub("a", &[PARENT]).repeat(600));
     publisher.publish("end", "");
@@ -234,7 +238,7 @@ fn an_account_samples_a_share_of_traces() {
 
 #[test]
 fn an_unchecked_destination_does_not_reach_another_server() {
-    let nodes = cluster(&[RINGBOLT; 2], ACCOUNTS).expect("ringbolt");
+    let nodes = cluster(&[RINGBOLT; 2], ACCOUNTS);
     let (mut client, mut agent) = (join(&nodes[0], "weak", &[]), join(&nodes[0], "a", &[]));
     let mut reader = join(&nodes[1], "a", &["$REG.agent.w.x", "plain.a", "denied"]);
     await_interest(&nodes[0], &nodes[1], "a");
@@ -256,7 +260,7 @@ fn an_unchecked_destination_does_not_reach_another_server() {
 #[test]
 fn denied_messages_do_not_publish_reports_past_a_rate_limit() {
     let limited = format!("{ACCOUNTS}\nringbolt {{ messages_per_second_max: \"user:weak=10\" }}");
-    let node = Node::start(RINGBOLT, &limited).expect("ringbolt");
+    let node = Node::start(RINGBOLT, &limited);
     let (mut tracer, mut publisher) = (join(&node, "a", &["trace", "end"]), join(&node, "weak", &[]));
     assert!(publisher.ask(&hpub("denied", &[DEST]).repeat(50)).contains("Permissions Violation"));
     publisher.publish("end", "");

@@ -1,21 +1,18 @@
 //! An imported API, removed accounts and tiered limits. Single servers are compared with nats-server.
 
 use super::bus::{consume, create};
-use super::wire::{INBOX, Nats, Store, ours, theirs};
+use super::wire::{INBOX, Nats, Store, ours};
+use crate::harness::cluster::Kind;
 use crate::harness::http;
 use crate::harness::server::{Server, await_some};
 use crate::identity::mint::{Creds, Operator};
 use crate::identity::wire::Nats as JwtClient;
 use crate::replication::support::Cluster;
+use ringbolt_needs::on_both_servers;
 use serde_json::{Value, json};
 use std::path::Path;
-use std::process::Command;
 
 const PURGED: &str = r#"{"initiated":true,"type":"io.nats.jetstream.api.v1.account_purge_response"}"#;
-
-fn both() -> impl Iterator<Item = Command> {
-    [ours(2)].into_iter().chain(theirs())
-}
 
 fn account(name: &str, more: &str) -> String {
     format!("{name} {{ users: [{{ user: {name}, pass: {name} }}]\n{more} }}\n")
@@ -40,8 +37,8 @@ fn pull_and_ack(client: &mut Nats, stream: &str) {
     assert!(client.drain().is_empty());
 }
 
-#[test]
-fn an_api_imported_without_to_replies_once() {
+#[on_both_servers]
+fn an_api_imported_without_to_replies_once(kind: Kind) {
     let imports = |api: &str| {
         let service = |subject| format!("{{ service: {{ account: A, subject: {subject:?} }} }}");
         format!("imports: [{}]", [api, "$JS.ACK.>"].map(service).join(","))
@@ -52,21 +49,20 @@ fn an_api_imported_without_to_replies_once() {
         account("B", &imports("$JS.API.>")),
         account("C", &format!("jetstream: on, {}", imports("$JS.API.CONSUMER.MSG.NEXT.>"))),
     ];
-    for command in both() {
-        let store = Store::in_memory();
-        let server = store.start(command, &format!("accounts {{ {} }}", all.concat()));
-        let [mut owner, mut guest, mut mixed] = ["A", "B", "C"].map(|user| Nats::connect(&server, user));
-        fill(&mut owner, "S");
-        fill(&mut mixed, "OWN");
-        assert_eq!(guest.api("STREAM.INFO.NONE", "")["error"]["err_code"], 10059);
-        pull_and_ack(&mut guest, "S");
-        pull_and_ack(&mut mixed, "S");
-        pull_and_ack(&mut mixed, "OWN");
-    }
+
+    let store = Store::in_memory();
+    let server = store.start(kind.command(), &format!("accounts {{ {} }}", all.concat()));
+    let [mut owner, mut guest, mut mixed] = ["A", "B", "C"].map(|user| Nats::connect(&server, user));
+    fill(&mut owner, "S");
+    fill(&mut mixed, "OWN");
+    assert_eq!(guest.api("STREAM.INFO.NONE", "")["error"]["err_code"], 10059);
+    pull_and_ack(&mut guest, "S");
+    pull_and_ack(&mut mixed, "S");
+    pull_and_ack(&mut mixed, "OWN");
 }
 
-#[test]
-fn an_account_that_imports_the_account_info_has_no_responders_for_other_calls() {
+#[on_both_servers]
+fn an_account_that_imports_the_account_info_has_no_responders_for_other_calls(kind: Kind) {
     let imports = |calls: &[&str]| {
         let service = |call| format!("{{ service: {{ account: A, subject: \"$JS.API.{call}\" }} }}");
         format!("imports: [{}]", calls.iter().map(service).collect::<Vec<_>>().join(","))
@@ -77,21 +73,19 @@ fn an_account_that_imports_the_account_info_has_no_responders_for_other_calls() 
         account("C", &imports(&["CONSUMER.MSG.NEXT.S.C"])),
     ];
     let conf = format!("jetstream {{ domain: d }}\naccounts {{ {} }}", all.concat());
-    for command in both() {
-        let store = Store::in_memory();
-        let server = store.start(command, &conf);
-        let [mut owner, mut with_info, mut without] =
-            ["A", "B", "C"].map(|user| Nats::connect(&server, user));
-        fill(&mut owner, "S");
-        for subject in ["$JS.API.CONSUMER.INFO.S.C", "$JS.d.API.STREAM.NAMES", "$JS.API.UNKNOWN"] {
-            let answer = with_info.request(subject, "");
-            assert_eq!(answer.headers, format!("NATS/1.0 503\r\nNats-Subject: {subject}\r\n\r\n"));
-        }
-        assert_eq!(with_info.api("INFO", "")["streams"], 1);
-        assert_eq!(with_info.request("$JS.API.CONSUMER.MSG.NEXT.S.C", "1").payload, b"job");
-        assert!(with_info.drain().is_empty());
-        assert_eq!(without.api("CONSUMER.INFO.S.C", "")["error"]["err_code"], 10039);
+
+    let store = Store::in_memory();
+    let server = store.start(kind.command(), &conf);
+    let [mut owner, mut with_info, mut without] = ["A", "B", "C"].map(|user| Nats::connect(&server, user));
+    fill(&mut owner, "S");
+    for subject in ["$JS.API.CONSUMER.INFO.S.C", "$JS.d.API.STREAM.NAMES", "$JS.API.UNKNOWN"] {
+        let answer = with_info.request(subject, "");
+        assert_eq!(answer.headers, format!("NATS/1.0 503\r\nNats-Subject: {subject}\r\n\r\n"));
     }
+    assert_eq!(with_info.api("INFO", "")["streams"], 1);
+    assert_eq!(with_info.request("$JS.API.CONSUMER.MSG.NEXT.S.C", "1").payload, b"job");
+    assert!(with_info.drain().is_empty());
+    assert_eq!(without.api("CONSUMER.INFO.S.C", "")["error"]["err_code"], 10039);
 }
 
 #[test]
@@ -137,29 +131,27 @@ fn count_streams(server: &Server, user: &str) -> Value {
     Nats::connect(server, user).api("STREAM.NAMES", "")["total"].take()
 }
 
-#[test]
-fn a_removed_account_reserves_nothing_and_keeps_its_streams_until_a_purge() {
-    for (kind, _) in both().enumerate() {
-        let store = Store::in_memory();
-        let run = |names: &[&str], act: &dyn Fn(&Server)| {
-            let conf = format!("jetstream {{ max_file_store: 10MB }}\n{}", accounts(names));
-            act(&store.start(both().nth(kind).expect("a server"), &conf));
-        };
-        run(&["A", "B"], &|server| {
-            assert_eq!(["A", "B"].map(|user| reserve(server, user, 1)), [Value::Null, json!(10047)]);
-        });
-        run(&["B"], &|server| {
-            assert_eq!(reserve(server, "B", 1), Value::Null);
-            (kind == 0).then(|| await_orphan_report(&store.0.path().join("log")));
-            let mut stranger = Nats::connect(server, "B");
-            stranger.publish("$JS.API.ACCOUNT.PURGE.A", INBOX, &[], "");
-            stranger.drain();
-            ["B", "UNKNOWN"].into_iter().for_each(|account| purge(server, account));
-        });
-        run(&["A", "B"], &|server| assert_eq!(["A", "B"].map(|user| count_streams(server, user)), [1, 0]));
-        run(&["B"], &|server| purge(server, "A"));
-        run(&["A"], &|server| assert_eq!(count_streams(server, "A"), 0));
-    }
+#[on_both_servers]
+fn a_removed_account_reserves_nothing_and_keeps_its_streams_until_a_purge(kind: Kind) {
+    let store = Store::in_memory();
+    let run = |names: &[&str], act: &dyn Fn(&Server)| {
+        let conf = format!("jetstream {{ max_file_store: 10MB }}\n{}", accounts(names));
+        act(&store.start(kind.command(), &conf));
+    };
+    run(&["A", "B"], &|server| {
+        assert_eq!(["A", "B"].map(|user| reserve(server, user, 1)), [Value::Null, json!(10047)]);
+    });
+    run(&["B"], &|server| {
+        assert_eq!(reserve(server, "B", 1), Value::Null);
+        kind.is_ringbolt().then(|| await_orphan_report(&store.0.path().join("log")));
+        let mut stranger = Nats::connect(server, "B");
+        stranger.publish("$JS.API.ACCOUNT.PURGE.A", INBOX, &[], "");
+        stranger.drain();
+        ["B", "UNKNOWN"].into_iter().for_each(|account| purge(server, account));
+    });
+    run(&["A", "B"], &|server| assert_eq!(["A", "B"].map(|user| count_streams(server, user)), [1, 0]));
+    run(&["B"], &|server| purge(server, "A"));
+    run(&["A"], &|server| assert_eq!(count_streams(server, "A"), 0));
 }
 
 #[test]
@@ -182,18 +174,16 @@ fn a_cluster_releases_and_purges_a_removed_account() {
     }
 }
 
-#[test]
-fn monitoring_requests_are_not_counted_as_api_calls() {
-    for command in both() {
-        let store = Store::in_memory();
-        let server = store.start(command, "");
-        let mut client = Nats::connect(&server, "");
-        fill(&mut client, "S");
-        for page in ["/varz", "/jsz?consumers=true", "/healthz"] {
-            assert_eq!(http::get(&server.admin, page).status, 200);
-        }
-        assert_eq!(client.api("INFO", "")["api"]["total"], 2);
+#[on_both_servers]
+fn monitoring_requests_are_not_counted_as_api_calls(kind: Kind) {
+    let store = Store::in_memory();
+    let server = store.start(kind.command(), "");
+    let mut client = Nats::connect(&server, "");
+    fill(&mut client, "S");
+    for page in ["/varz", "/jsz?consumers=true", "/healthz"] {
+        assert_eq!(http::get(&server.admin, page).status, 200);
     }
+    assert_eq!(client.api("INFO", "")["api"]["total"], 2);
 }
 
 /// A configuration with one account that has these tiers, and a user of it.
@@ -219,14 +209,14 @@ fn add_consumer(client: &mut JwtClient, stream: &str, name: &str) -> u64 {
     code(client, &format!("$JS.API.CONSUMER.CREATE.{stream}.{name}"), &body.to_string())
 }
 
-#[test]
-fn account_info_shows_tiers_as_nats_server_does() {
+#[on_both_servers]
+fn account_info_shows_tiers_as_nats_server_does(kind: Kind) {
     let tier = json!({ "disk_storage": 5000, "streams": 2, "consumer": 1 });
     for (tiers, created) in [(json!({ "R1": tier, "R3": tier }), 0), (json!({ "R3": tier }), 10120)] {
         let ((conf, creds), mut first) = (with_tiers(&tiers), None);
-        for command in both() {
+        for kind in [Kind::Ringbolt(2)].into_iter().chain((kind == Kind::Nats).then_some(kind)) {
             let store = Store::in_memory();
-            let server = store.start(command, &conf);
+            let server = store.start(kind.command(), &conf);
             let client = &mut JwtClient::of(&server, &creds);
             assert_eq!(configure(client, ("CREATE", "S", 1, 1000)), created);
             if created == 0 {

@@ -1,64 +1,57 @@
 //! nats-py, `@nats-io` and async-nats, unchanged: streams, buckets and object stores. Each flow also runs
 //! against nats-server, which shows that it expects the right things.
 
-use super::wire::{Store, ours, theirs};
+use super::wire::{Store, ours};
+use crate::harness::cluster::Kind;
 use crate::harness::server::PATIENCE;
 use async_nats::jetstream::consumer::{pull, push};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::{self, AckKind, Context, kv, object_store, stream};
 use futures_util::{StreamExt, TryStreamExt};
+use ringbolt_needs::{needs, on_both_servers};
 use std::process::Command;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 
 type Outcome = Result<(), async_nats::Error>;
 
-fn against_both(flows: impl Fn(&str) + Sync) {
-    std::thread::scope(|scope| {
-        for command in theirs().into_iter().chain([ours(2)]) {
-            let thread = std::thread::Builder::new().name(command.get_program().display().to_string());
-            let run = || flows(&Store::on_disk().start(command, "").nats);
-            thread.spawn_scoped(scope, run).expect("a thread");
-        }
-    });
-}
-
-fn run(program: Option<Command>, script: &str) {
-    let Some(program) = program else { return };
-    against_both(|address| run_script(&program, script, address, 1));
-}
-
 pub fn run_script(program: &Command, script: &str, address: &str, replicas: usize) {
     let script = format!("{}/streams/{script}", env!("CARGO_MANIFEST_DIR"));
-    let output = Command::new(program.get_program()).args([&script, address, &replicas.to_string()]).output();
+    let output = ringbolt_testkit::copy_of(program).args([&script, address, &replicas.to_string()]).output();
     let output = output.expect("it runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-#[test]
-fn nats_py_works_unchanged() {
-    run(ringbolt_testkit::python(), "flows.py");
+#[on_both_servers(python)]
+fn nats_py_works_unchanged(kind: Kind) {
+    run_script(&ringbolt_testkit::python(), "flows.py", &Store::on_disk().start(kind.command(), "").nats, 1);
 }
 
 #[test]
+#[needs(python)]
 fn nats_py_returns_the_results_of_durable_jobs() {
-    let Some(python) = ringbolt_testkit::python() else { return };
+    let python = ringbolt_testkit::python();
     run_script(&python, "durable_results.py", &Store::on_disk().start(ours(2), "").nats, 1);
 }
 
-#[test]
-fn nats_js_works_unchanged() {
-    run(ringbolt_testkit::node(), "flows.cjs");
+#[on_both_servers(node)]
+fn nats_js_works_unchanged(kind: Kind) {
+    run_script(&ringbolt_testkit::node(), "flows.cjs", &Store::on_disk().start(kind.command(), "").nats, 1);
 }
 
-#[test]
-fn nats_js_pauses_resets_and_pins() {
-    run(ringbolt_testkit::node(), "consumer_features.cjs");
+#[on_both_servers(node)]
+fn nats_js_pauses_resets_and_pins(kind: Kind) {
+    run_script(
+        &ringbolt_testkit::node(),
+        "consumer_features.cjs",
+        &Store::on_disk().start(kind.command(), "").nats,
+        1,
+    );
 }
 
-#[test]
-fn async_nats_works_unchanged() {
-    against_both(|address| run_async_nats(address, 1));
+#[on_both_servers]
+fn async_nats_works_unchanged(kind: Kind) {
+    run_async_nats(&Store::on_disk().start(kind.command(), "").nats, 1);
 }
 
 pub fn run_async_nats(address: &str, replicas: usize) {

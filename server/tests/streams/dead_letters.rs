@@ -93,8 +93,8 @@ fn a_shrunken_stream_refuses_dead_letters_instead_of_discarding_them() {
 
 #[test]
 fn a_message_id_does_not_choose_the_stream_of_a_replay() {
-    let hub = Node::hub(Kind::Ringbolt(1), "").expect("ringbolt");
-    let leaf = Node::leaf(Kind::Ringbolt(1), &hub, "jetstream { store_dir: store }").expect("ringbolt");
+    let hub = Node::hub(Kind::Ringbolt(1), "");
+    let leaf = Node::leaf(Kind::Ringbolt(1), &hub, "jetstream { store_dir: store }");
     let [mut publisher, mut client] = [&hub, &leaf].map(|node| Nats::connect(node, ""));
     client.api("STREAM.CREATE.DEAD_LETTERS", r#"{"name":"DEAD_LETTERS","subjects":["$DLQ.>"]}"#);
     client.api("STREAM.CREATE.S", r#"{"name":"S"}"#);

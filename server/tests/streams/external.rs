@@ -4,6 +4,7 @@ use super::clients::run_script;
 use super::wire::{INBOX, Nats};
 use crate::harness::cluster::{Kind, Node, await_interest};
 use crate::harness::server::await_some;
+use ringbolt_needs::{needs, on_both_servers};
 use serde_json::{Value, json};
 
 const RINGBOLT: Kind = Kind::Ringbolt(2);
@@ -18,14 +19,14 @@ pub const ACCOUNTS: &str = r#"accounts {
 }"#;
 
 /// A hub and its leaf. Their clients have the same inbox, which the link does not carry.
-fn domains(hub: Kind, leaf: Kind) -> Option<[Node; 2]> {
+fn domains(hub: Kind, leaf: Kind) -> [Node; 2] {
     let domain = |name| format!("jetstream {{ store_dir: store, domain: {name} }}");
-    let hub = Node::hub(hub, &domain("hub"))?;
+    let hub = Node::hub(hub, &domain("hub"));
     let url = format!("nats://{}", hub.leaf_address());
     let remote = json!({ "url": url, "deny_imports": [INBOX], "deny_exports": [INBOX] });
-    let leaf = Node::start(leaf, &format!("leafnodes {{ remotes: [{remote:#}] }}\n{}", domain("leaf")))?;
+    let leaf = Node::start(leaf, &format!("leafnodes {{ remotes: [{remote:#}] }}\n{}", domain("leaf")));
     await_interest(&leaf, &hub, "");
-    Some([hub, leaf])
+    [hub, leaf]
 }
 
 pub fn create(client: &mut Nats, name: &str, mut config: Value) {
@@ -75,56 +76,51 @@ fn copy_streams(origin: &mut Nats, copy: &mut Nats, external: &Value, has_queue:
     source.expect("a source header").split(' ').take(5).collect::<Vec<&str>>().join(" ")
 }
 
-#[test]
-fn streams_are_copied_from_another_account_as_in_nats_server() {
-    let [ours, theirs] = [RINGBOLT, Kind::Nats].map(|kind| {
-        let node = Node::start(kind, &format!("jetstream {{ store_dir: store }}\n{ACCOUNTS}"))?;
+#[on_both_servers]
+fn streams_are_copied_from_another_account_as_in_nats_server(kind: Kind) {
+    let copied_by = |kind| {
+        let node = Node::start(kind, &format!("jetstream {{ store_dir: store }}\n{ACCOUNTS}"));
         let [mut origin, mut copy] = ["origin", "copy"].map(|user| Nats::connect(&node, user));
-        Some(copy_streams(&mut origin, &mut copy, &json!({ "api": "far", "deliver": "copies" }), true))
-    });
-    assert!(theirs.is_none() || ours == theirs, "{ours:?} and {theirs:?}");
-}
-
-#[test]
-fn nats_py_copies_streams_of_another_account_and_gets_from_the_mirror() {
-    let Some(python) = ringbolt_testkit::python() else { return };
-    let conf = format!("jetstream {{ store_dir: store, key: secret }}\n{ACCOUNTS}");
-    for node in [RINGBOLT, Kind::Nats].into_iter().filter_map(|kind| Node::start(kind, &conf)) {
-        run_script(&python, "external.py", &node.nats, 1);
+        copy_streams(&mut origin, &mut copy, &json!({ "api": "far", "deliver": "copies" }), true)
+    };
+    let ours = copied_by(RINGBOLT);
+    if kind == Kind::Nats {
+        assert_eq!(ours, copied_by(kind));
     }
 }
 
-#[test]
-fn a_source_follows_a_recreated_origin_and_a_mirror_stops() {
-    let check = |kind| {
-        let [hub, leaf] = domains(kind, RINGBOLT)?;
-        let [mut origin, mut copy] = [&hub, &leaf].map(|node| Nats::connect(node, ""));
-        let source = json!({ "name": "S", "filter_subject": "a", "external": { "api": "$JS.hub.API" } });
-        let mut recreate = |subjects: [&str; 3]| {
-            origin.api("STREAM.DELETE.S", "");
-            create(&mut origin, "S", json!({ "subjects": ["a", "b"] }));
-            subjects.iter().for_each(|subject| drop(origin.request(subject, "")));
-        };
-        recreate(["a", "a", "b"]);
-        create(&mut copy, "M", json!({ "mirror": source }));
-        create(&mut copy, "T", json!({ "sources": [source] }));
-        ["M", "T"].iter().for_each(|name| await_state(&mut copy, name, "messages", 2));
-        recreate(["a", "b", "a"]);
-        await_state(&mut copy, "T", "messages", 4);
-        await_some("the mirror's error", || {
-            copy.api("STREAM.INFO.M", "")["mirror"]["error"]["description"].as_str()?.find("no longer has")
-        });
-        await_state(&mut copy, "M", "messages", 2);
-        Some(())
+#[on_both_servers(python)]
+fn nats_py_copies_streams_of_another_account_and_gets_from_the_mirror(kind: Kind) {
+    let python = ringbolt_testkit::python();
+    let conf = format!("jetstream {{ store_dir: store, key: secret }}\n{ACCOUNTS}");
+    let node = Node::start(kind, &conf);
+    run_script(&python, "external.py", &node.nats, 1);
+}
+
+#[on_both_servers]
+fn a_source_follows_a_recreated_origin_and_a_mirror_stops(kind: Kind) {
+    let [hub, leaf] = domains(kind, RINGBOLT);
+    let [mut origin, mut copy] = [&hub, &leaf].map(|node| Nats::connect(node, ""));
+    let source = json!({ "name": "S", "filter_subject": "a", "external": { "api": "$JS.hub.API" } });
+    let mut recreate = |subjects: [&str; 3]| {
+        origin.api("STREAM.DELETE.S", "");
+        create(&mut origin, "S", json!({ "subjects": ["a", "b"] }));
+        subjects.iter().for_each(|subject| drop(origin.request(subject, "")));
     };
-    std::thread::scope(|scope| {
-        scope.spawn(|| check(Kind::Nats));
-        check(RINGBOLT);
+    recreate(["a", "a", "b"]);
+    create(&mut copy, "M", json!({ "mirror": source }));
+    create(&mut copy, "T", json!({ "sources": [source] }));
+    ["M", "T"].iter().for_each(|name| await_state(&mut copy, name, "messages", 2));
+    recreate(["a", "b", "a"]);
+    await_state(&mut copy, "T", "messages", 4);
+    await_some("the mirror's error", || {
+        copy.api("STREAM.INFO.M", "")["mirror"]["error"]["description"].as_str()?.find("no longer has")
     });
+    await_state(&mut copy, "M", "messages", 2);
 }
 
 fn copy_from_hub(hub_kind: Kind, leaf_kind: Kind) {
-    let Some([hub, leaf]) = domains(hub_kind, leaf_kind) else { return };
+    let [hub, leaf] = domains(hub_kind, leaf_kind);
     let [mut origin, mut copy] = [&hub, &leaf].map(|node| Nats::connect(node, ""));
     let source =
         copy_streams(&mut origin, &mut copy, &json!({ "api": "$JS.hub.API" }), hub_kind != Kind::Nats2_10);
@@ -137,12 +133,14 @@ fn streams_are_copied_from_another_domain() {
 }
 
 #[test]
+#[needs(nats_server, nats_server_2_10)]
 fn streams_are_copied_from_nats_server() {
     copy_from_hub(Kind::Nats, RINGBOLT);
     copy_from_hub(Kind::Nats2_10, RINGBOLT);
 }
 
 #[test]
+#[needs(nats_server)]
 fn nats_server_copies_streams() {
     copy_from_hub(RINGBOLT, Kind::Nats);
 }

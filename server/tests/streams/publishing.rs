@@ -2,14 +2,17 @@
 
 use super::bus::create;
 use super::clients::run_script;
-use super::wire::{INBOX, Nats, Store, ours, theirs};
+use super::wire::{INBOX, Nats, Store, ours};
+use crate::harness::cluster::Kind;
 use crate::harness::server::{Server, await_some};
 use crate::replication::support::Cluster;
+use ringbolt_needs::{needs, on_both_servers};
 use serde_json::{Value, json};
 
 #[test]
+#[needs(node)]
 fn nats_js_uses_batches_counters_schedules_and_a_source_consumer() {
-    let Some(node) = ringbolt_testkit::node() else { return };
+    let node = ringbolt_testkit::node();
     let store = Store::in_memory();
     run_script(&node, "publishing.cjs", &store.start(ours(2), "").nats, 1);
 }
@@ -64,20 +67,19 @@ fn a_rollup_or_a_schedule_on_a_wildcard_subject_is_refused() {
     }
 }
 
-#[test]
-fn an_expectation_on_a_wildcard_subject_covers_all_matching_subjects() {
-    for command in [ours(2)].into_iter().chain(theirs()) {
-        let store = Store::in_memory();
-        let server = store.start(command, "");
-        let client = &mut Nats::connect(&server, "");
-        create(client, "S", json!({}));
-        for subject in ["S.*", "S.a", "S.a.b"] {
-            publish(client, subject, &[]);
-        }
-        for (expected, sequence) in [(1, 0), (3, 0), (2, 4)] {
-            let header = format!("Nats-Expected-Last-Subject-Sequence: {expected}");
-            assert_eq!(publish(client, "S.*", &[&header])["seq"], sequence, "{header}");
-        }
+#[on_both_servers]
+fn an_expectation_on_a_wildcard_subject_covers_all_matching_subjects(kind: Kind) {
+    let command = kind.command();
+    let store = Store::in_memory();
+    let server = store.start(command, "");
+    let client = &mut Nats::connect(&server, "");
+    create(client, "S", json!({}));
+    for subject in ["S.*", "S.a", "S.a.b"] {
+        publish(client, subject, &[]);
+    }
+    for (expected, sequence) in [(1, 0), (3, 0), (2, 4)] {
+        let header = format!("Nats-Expected-Last-Subject-Sequence: {expected}");
+        assert_eq!(publish(client, "S.*", &[&header])["seq"], sequence, "{header}");
     }
 }
 
@@ -107,8 +109,8 @@ fn fired(server: &Server, schedules: &[(String, &str)]) -> Vec<Option<bool>> {
     accepted.iter().enumerate().map(|(number, is_accepted)| is_accepted.then(|| has_fired(number))).collect()
 }
 
-#[test]
-fn cron_patterns_and_the_local_zone_fire_as_in_nats_server() {
+#[on_both_servers]
+fn cron_patterns_and_the_local_zone_fire_as_in_nats_server(kind: Kind) {
     // Each pattern gives the same result if the hour or the day ends during the test.
     let now = jiff::Timestamp::now().to_zoned_datetime(jiff::tz::TimeZone::UTC);
     let other_weekday = (now.weekday().to_sunday_zero_offset() + 3) % 7;
@@ -130,9 +132,8 @@ fn cron_patterns_and_the_local_zone_fire_as_in_nats_server() {
     ];
     let expected = cases.each_ref().map(|case| case.2);
     let schedules = cases.map(|(pattern, zone, _)| (pattern, zone));
-    for mut command in [ours(2)].into_iter().chain(theirs()) {
-        command.env("TZ", "Asia/Tokyo");
-        let store = Store::in_memory();
-        assert_eq!(fired(&store.start(command, ""), &schedules), expected);
-    }
+    let mut command = kind.command();
+    command.env("TZ", "Asia/Tokyo");
+    let store = Store::in_memory();
+    assert_eq!(fired(&store.start(command, ""), &schedules), expected);
 }

@@ -2,6 +2,7 @@
 
 use super::wire::{INBOX, Nats, Store, ours, theirs};
 use crate::harness::server::await_some;
+use ringbolt_needs::needs;
 use serde_json::{Value, json};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/nats-snapshots");
@@ -100,8 +101,9 @@ fn await_messages(client: &mut Nats, name: &str, count: u64) {
 
 /// With `RINGBOLT_BLESS_SNAPSHOT=2.10`, this records that fixture from `RINGBOLT_NATS_SERVER`.
 #[test]
+#[needs(nats_server)]
 fn a_stream_moves_from_nats_server_and_back() {
-    let Some(command) = theirs() else { return };
+    let command = theirs();
     let stores = [Store::in_memory(), Store::in_memory()];
     let servers = [stores[0].start(command, ""), stores[1].start(ours(2), "")];
     let [mut nats, mut ringbolt] = servers.each_ref().map(|server| Nats::connect(server, ""));
@@ -141,8 +143,9 @@ fn a_stream_moves_from_nats_server_and_back() {
 }
 
 #[test]
+#[needs(nats_server)]
 fn mirrors_and_sources_of_nats_server_continue_after_a_restore() {
-    let Some(command) = theirs() else { return };
+    let command = theirs();
     let stores = [Store::in_memory(), Store::in_memory()];
     let servers = [stores[0].start(command, ""), stores[1].start(ours(1), "")];
     let [mut nats, mut ringbolt] = servers.each_ref().map(|server| Nats::connect(server, ""));

@@ -13,18 +13,15 @@ use std::process::Command;
 struct Volume(tempfile::TempDir);
 
 impl Volume {
-    fn mount(kind: &str, mebibytes: u64) -> Option<Volume> {
+    fn mount(kind: &str, mebibytes: u64) -> Volume {
         let volume = Volume(scratch());
         let script = format!(
             "truncate -s {mebibytes}M image && mkfs.{kind} -q image && mkdir mount && \
              mount -o loop image mount"
         );
         let output = Command::new("sh").args(["-c", &script]).current_dir(&volume.0).output().expect("sh");
-        if !output.status.success() {
-            let why = String::from_utf8_lossy(&output.stderr);
-            ringbolt_testkit::skip(format!("cannot mount a {kind} image: {}", why.trim()));
-        }
-        output.status.success().then_some(volume)
+        assert!(output.status.success(), "cannot mount a {kind} image: {output:?}");
+        volume
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -64,8 +61,9 @@ fn publish(client: &mut Nats, subject: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "long tier: needs root"]
 fn a_stream_limited_to_half_of_a_small_volume_never_fills_it() {
-    let Some(volume) = Volume::mount("ext4", 100) else { return };
+    let volume = Volume::mount("ext4", 100);
     let (_server, mut client) = volume.start();
     create(&mut client, "S", json!({ "max_bytes": 50 << 20 }));
     for round in 0..120 {
@@ -74,7 +72,7 @@ fn a_stream_limited_to_half_of_a_small_volume_never_fills_it() {
 }
 
 fn recovers_from_being_full(kind: &str, mebibytes: u64) {
-    let Some(volume) = Volume::mount(kind, mebibytes) else { return };
+    let volume = Volume::mount(kind, mebibytes);
     File::create(volume.path("filler")).expect("there is space");
     let (mut server, mut client) = volume.start();
     create(&mut client, "S", json!({}));
@@ -105,13 +103,13 @@ fn recovers_from_being_full(kind: &str, mebibytes: u64) {
 }
 
 #[test]
-#[ignore = "long tier"]
+#[ignore = "long tier: needs root"]
 fn a_full_btrfs_allows_purges_deletes_and_restarts() {
     recovers_from_being_full("btrfs", 128);
 }
 
 #[test]
-#[ignore = "long tier"]
+#[ignore = "long tier: needs root"]
 fn a_full_ext4_or_xfs_allows_purges_deletes_and_restarts() {
     recovers_from_being_full("ext4", 100);
     recovers_from_being_full("xfs", 320);
@@ -119,6 +117,7 @@ fn a_full_ext4_or_xfs_allows_purges_deletes_and_restarts() {
 
 /// NFS shows other hosts only locks on regular files, and version 0.1.0 looks only at the directory.
 #[test]
+#[ignore = "long tier: needs root"]
 fn a_server_locks_both_its_directory_and_a_file_in_it() {
     let store = Store::in_memory();
     let _server = store.start(ours(1), "");

@@ -85,6 +85,7 @@ const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
     ("benches/instructions", &[]),
     ("sysctl", &[]),
     ("server/testkit", &[]),
+    ("server/testkit/needs", &[]),
     ("server/tests", &[]),
 ];
 

@@ -1,15 +1,16 @@
 //! The client for browsers, its page, and the NATS client of npm, in headless Chromium.
 
+use ringbolt_needs::needs;
 use ringbolt_testkit::server_program;
 use std::path::Path;
 
 #[test]
+#[needs(chromium, node)]
 fn pages_in_chromium_speak_both_dialects_with_tls_and_without() {
-    let Some(mut node) = ringbolt_testkit::node() else { return };
-    let Some(chromium) = ringbolt_testkit::tool("chromium") else { return };
-    let modules = std::env::var_os("RINGBOLT_NODE_MODULES").expect("checked above");
+    let mut node = ringbolt_testkit::node();
+    let chromium = ringbolt_testkit::tool("chromium");
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("websocket/browser.cjs");
-    node.env("NODE_PATH", modules).arg(script).arg(server_program()).arg(chromium);
+    node.arg(script).arg(server_program()).arg(chromium);
     let output = node.output().expect("node runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
 }

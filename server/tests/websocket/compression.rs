@@ -1,7 +1,9 @@
 //! permessage-deflate, as nats-server agrees on it.
 
 use super::servers::{Server, section};
+use crate::harness::cluster::Kind;
 use crate::harness::websocket::{Client, Heard, REQUEST, ask, compressed};
+use ringbolt_needs::on_both_servers;
 use ringbolt_protocol::websocket::deflate::AGREED;
 use std::io::Write;
 use std::net::Shutdown;
@@ -9,27 +11,24 @@ use std::net::Shutdown;
 const OFFER: &str = "Sec-WebSocket-Extensions: permessage-deflate; client_max_window_bits\r\n";
 const QUIET: &str = "{\"verbose\":false}";
 
-#[test]
-fn an_offer_is_taken_where_that_is_set() {
+#[on_both_servers]
+fn an_offer_is_taken_where_that_is_set(kind: Kind) {
     for wanted in [true, false] {
-        for server in Server::both(&section(&format!("compression: {wanted}"))) {
-            let agrees =
-                |offer| ask(server.websocket, format!("{REQUEST}{offer}\r\n").as_bytes()).1.contains(AGREED);
-            assert_eq!([agrees(OFFER), agrees("")], [wanted, false]);
-        }
+        let server = Server::start(kind, &section(&format!("compression: {wanted}")));
+        let agrees =
+            |offer| ask(server.websocket, format!("{REQUEST}{offer}\r\n").as_bytes()).1.contains(AGREED);
+        assert_eq!([agrees(OFFER), agrees("")], [wanted, false]);
     }
 }
 
-#[test]
-fn messages_are_compressed_both_ways() {
+#[on_both_servers]
+fn messages_are_compressed_both_ways(kind: Kind) {
     let payload = "the same words ".repeat(20_000);
-    for server in Server::both(&section("compression: true")) {
-        let mut client = Client::admitted(server.websocket, OFFER, QUIET);
-        client
-            .send_bytes(&compressed(format!("SUB a 1\r\nPUB a 300000\r\n{payload}\r\nPING\r\n").as_bytes()));
-        assert!(client.hear_past("PONG\r\n") == format!("MSG a 1 300000\r\n{payload}\r\nPONG\r\n"));
-        assert!(client.read_bytes < 30_000, "{}", client.read_bytes);
-    }
+    let server = Server::start(kind, &section("compression: true"));
+    let mut client = Client::admitted(server.websocket, OFFER, QUIET);
+    client.send_bytes(&compressed(format!("SUB a 1\r\nPUB a 300000\r\n{payload}\r\nPING\r\n").as_bytes()));
+    assert!(client.hear_past("PONG\r\n") == format!("MSG a 1 300000\r\n{payload}\r\nPONG\r\n"));
+    assert!(client.read_bytes < 30_000, "{}", client.read_bytes);
 }
 
 /// Many turns of inflating lie between the last byte of the socket and the last message.

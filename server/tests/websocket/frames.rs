@@ -1,7 +1,9 @@
 //! Wrong frames end a connection as with nats-server, and this server says why.
 
 use super::servers::{Server, section};
+use crate::harness::cluster::Kind;
 use crate::harness::websocket::{Client, Heard};
+use ringbolt_needs::on_both_servers;
 use ringbolt_protocol::websocket::Opcode;
 
 /// What wrong frames are closed with.
@@ -21,44 +23,39 @@ const WRONG: &[(&str, &[u8], u16)] = &[
     ("a close that is no text", b"\x88\x83\0\0\0\0\x03\xe8\xff", 1007),
 ];
 
-#[test]
-fn wrong_frames_end_the_connection_as_with_nats_server() {
-    for (is_ours, server) in
-        Server::both(&section("")).into_iter().rev().zip([true, false]).map(|(s, o)| (o, s))
-    {
-        for &(name, bytes, code) in WRONG {
-            let mut client = Client::admitted(server.websocket, "", "{\"verbose\":false}");
-            client.say("PING\r\n");
-            client.hear_past("PONG\r\n");
-            client.send_bytes(bytes);
-            // nats-server says why only sometimes.
-            match client.hear_all()[..] {
-                [Heard::Close(said, _)] => assert_eq!(said, code, "{name}"),
-                ref heard => assert!(heard.is_empty() && !is_ours, "{name}: {heard:?}"),
-            }
-        }
-    }
-}
-
-#[test]
-fn closes_are_answered_as_by_nats_server() {
-    for server in Server::both(&section("")) {
-        for (payload, code) in [(&b"\x03\xe8bye"[..], 1000), (b"\x0f\xa0", 4000)] {
-            let mut client = Client::admitted(server.websocket, "", "{\"verbose\":false}");
-            client.send(Opcode::Close, payload);
-            let heard = client.hear_all();
-            assert!(matches!(heard[..], [Heard::Close(said, _)] if said == code), "{heard:?}");
-        }
-    }
-}
-
-#[test]
-fn pings_are_answered_while_nothing_else_is_said() {
-    for server in Server::both(&section("")) {
+#[on_both_servers]
+fn wrong_frames_end_the_connection_as_with_nats_server(kind: Kind) {
+    let server = Server::start(kind, &section(""));
+    for &(name, bytes, code) in WRONG {
         let mut client = Client::admitted(server.websocket, "", "{\"verbose\":false}");
-        client.send(Opcode::Ping, b"who");
-        assert_eq!(client.hear(), Heard::Pong(b"who".to_vec()));
+        client.say("PING\r\n");
+        client.hear_past("PONG\r\n");
+        client.send_bytes(bytes);
+        // nats-server says why only sometimes.
+        match client.hear_all()[..] {
+            [Heard::Close(said, _)] => assert_eq!(said, code, "{name}"),
+            ref heard => assert!(heard.is_empty() && kind == Kind::Nats, "{name}: {heard:?}"),
+        }
     }
+}
+
+#[on_both_servers]
+fn closes_are_answered_as_by_nats_server(kind: Kind) {
+    let server = Server::start(kind, &section(""));
+    for (payload, code) in [(&b"\x03\xe8bye"[..], 1000), (b"\x0f\xa0", 4000)] {
+        let mut client = Client::admitted(server.websocket, "", "{\"verbose\":false}");
+        client.send(Opcode::Close, payload);
+        let heard = client.hear_all();
+        assert!(matches!(heard[..], [Heard::Close(said, _)] if said == code), "{heard:?}");
+    }
+}
+
+#[on_both_servers]
+fn pings_are_answered_while_nothing_else_is_said(kind: Kind) {
+    let server = Server::start(kind, &section(""));
+    let mut client = Client::admitted(server.websocket, "", "{\"verbose\":false}");
+    client.send(Opcode::Ping, b"who");
+    assert_eq!(client.hear(), Heard::Pong(b"who".to_vec()));
 }
 
 /// nats-server CVE-2026-27889, CVE-2026-33219: before it is known who a client is.

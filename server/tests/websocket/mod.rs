@@ -1,4 +1,4 @@
-//! WebSocket through the real server, and beside nats-server where `RINGBOLT_NATS_SERVER` names one.
+//! WebSocket through the real server, and beside nats-server.
 
 mod answers;
 mod browser;

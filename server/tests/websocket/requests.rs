@@ -1,7 +1,9 @@
 //! Requests to begin a WebSocket are answered as by nats-server.
 
 use super::servers::{Server, section};
+use crate::harness::cluster::Kind;
 use crate::harness::websocket::{REQUEST, ask};
+use ringbolt_needs::{needs, on_both_servers};
 use std::time::{Duration, Instant};
 
 /// Lines of the answer that clients look at.
@@ -34,12 +36,13 @@ fn without(name: &str) -> String {
 }
 
 #[test]
+#[needs(nats_server)]
 fn requests_are_accepted_and_refused_as_by_nats_server() {
     let file = section(
         "allowed_origins: [\"https://a.example\", \"http://b.example:81\"], \
          headers { X-Mine: \"yes\" }",
     );
-    let (Some(theirs), ours) = (Server::nats_server(&file), Server::ringbolt(&file)) else { return };
+    let (theirs, ours) = (Server::start(Kind::Nats, &file), Server::ringbolt(&file));
     let with = |line: &str| format!("{REQUEST}{line}\r\n");
     let requests = [
         REQUEST.to_owned(),
@@ -86,26 +89,24 @@ fn requests_are_accepted_and_refused_as_by_nats_server() {
     }
 }
 
-#[test]
-fn pages_of_the_same_host_are_admitted_as_by_nats_server() {
+#[on_both_servers]
+fn pages_of_the_same_host_are_admitted_as_by_nats_server(kind: Kind) {
     let file = section("same_origin: true");
-    for server in Server::both(&file) {
-        let status = |origin: &str| {
-            let (_, head, _) = ask(server.websocket, format!("{REQUEST}Origin: {origin}\r\n\r\n").as_bytes());
-            head[9..12].to_owned()
-        };
-        let origins = ["http://localhost", "http://localhost:80", "http://localhost:81", "http://other"];
-        assert_eq!(origins.map(status), ["101", "101", "403", "403"]);
-    }
+    let server = Server::start(kind, &file);
+    let status = |origin: &str| {
+        let (_, head, _) = ask(server.websocket, format!("{REQUEST}Origin: {origin}\r\n\r\n").as_bytes());
+        head[9..12].to_owned()
+    };
+    let origins = ["http://localhost", "http://localhost:80", "http://localhost:81", "http://other"];
+    assert_eq!(origins.map(status), ["101", "101", "403", "403"]);
 }
 
 /// What a client sends before it is answered could have been put there by somebody else.
-#[test]
-fn bytes_behind_the_request_end_the_connection() {
-    for server in Server::both(&section("")) {
-        let (_, head, _) = ask(server.websocket, format!("{REQUEST}\r\nmore").as_bytes());
-        assert!(!head.contains(" 101 "), "{head}");
-    }
+#[on_both_servers]
+fn bytes_behind_the_request_end_the_connection(kind: Kind) {
+    let server = Server::start(kind, &section(""));
+    let (_, head, _) = ask(server.websocket, format!("{REQUEST}\r\nmore").as_bytes());
+    assert!(!head.contains(" 101 "), "{head}");
 }
 
 #[test]

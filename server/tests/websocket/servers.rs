@@ -1,9 +1,9 @@
 //! Servers with a WebSocket listener.
 
+use crate::harness::cluster::Kind;
 use crate::harness::http;
-use crate::harness::server::{self, nats_mode, scratch};
+use crate::harness::server::{self, scratch};
 use std::net::SocketAddr;
-use std::process::Command;
 
 pub struct Server {
     pub websocket: SocketAddr,
@@ -19,7 +19,7 @@ pub fn section(keys: &str) -> String {
 
 impl Server {
     pub fn ringbolt(file: &str) -> Server {
-        Server::start(nats_mode(2), file)
+        Server::start(Kind::Ringbolt(2), file)
     }
 
     /// ringbolt configured by its own flags.
@@ -27,17 +27,8 @@ impl Server {
         Server::of(server::Server::start(&["--websocket", "127.0.0.1:0", "--shards", "2", "--log", "off"]))
     }
 
-    pub fn nats_server(file: &str) -> Option<Server> {
-        Some(Server::start(ringbolt_testkit::nats_server()?, file))
-    }
-
-    /// nats-server, if there is one, and ringbolt.
-    pub fn both(file: &str) -> Vec<Server> {
-        Server::nats_server(file).into_iter().chain([Server::ringbolt(file)]).collect()
-    }
-
-    fn start(mut command: Command, file: &str) -> Server {
-        let folder = scratch();
+    pub fn start(kind: Kind, file: &str) -> Server {
+        let (mut command, folder) = (kind.command(), scratch());
         let path = folder.path().join("nats.conf");
         std::fs::write(&path, file).expect("writes");
         command.args(["-a", "127.0.0.1", "-p", "-1", "-m", "-1", "-c"]).arg(path);

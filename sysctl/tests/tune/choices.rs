@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use crate::fake::{Answer, FakeHost, is_root, sysctl_directory, tune};
+use crate::fake::{Answer, FakeHost, sysctl_directory, tune};
 
 #[test]
 fn rows_can_be_added_changed_and_left_out() {
@@ -176,7 +176,7 @@ fn without_root_changing_commands_are_refused_politely() {
     for arguments in [&["apply", "latency"][..], &["revert"], &["irq", "revert", "--nic", "lo"]] {
         let mut command = Command::new(directory.path().join("sysctl/ringbolt-tune"));
         command.args(arguments).current_dir("/");
-        if is_root() {
+        if ringbolt_testkit::is_root() {
             command.uid(65534).gid(65534);
         }
         let answer = Answer::of(&command.output().expect("it starts")).expect(77);

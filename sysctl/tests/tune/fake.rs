@@ -18,11 +18,6 @@ pub fn sysctl_directory() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-pub fn is_root() -> bool {
-    let status = fs::read_to_string("/proc/self/status").expect("/proc is mounted");
-    status.lines().any(|line| line.starts_with("Uid:") && line.split_whitespace().nth(2) == Some("0"))
-}
-
 /// What a run of `ringbolt-tune` said and how it ended.
 pub struct Answer {
     pub code: Option<i32>,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::fake::{Answer, is_root, tune};
+use crate::fake::{Answer, tune};
 
 static TURN: Mutex<()> = Mutex::new(());
 
@@ -20,14 +20,10 @@ struct Host {
 }
 
 impl Host {
-    /// None, and a word about it, where the tests may not change the host.
-    fn take() -> Option<Host> {
-        if !is_root() {
-            ringbolt_testkit::skip("changing this host's settings needs root");
-            return None;
-        }
+    fn take() -> Host {
+        ringbolt_testkit::require_root();
         let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-        Some(Host { state: TempDir::new().expect("a temporary directory"), _turn: turn })
+        Host { state: TempDir::new().expect("a temporary directory"), _turn: turn }
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
@@ -83,8 +79,9 @@ fn values() -> BTreeMap<String, String> {
 }
 
 #[test]
+#[ignore = "long tier: needs root"]
 fn apply_verify_revert_leaves_every_value_as_it_was() {
-    let Some(host) = Host::take() else { return };
+    let host = Host::take();
     let before = values();
     for profile in ["latency", "throughput", "development"] {
         let applied = host.apply(profile);
@@ -97,8 +94,9 @@ fn apply_verify_revert_leaves_every_value_as_it_was() {
 }
 
 #[test]
+#[ignore = "long tier: needs root"]
 fn a_change_of_profile_and_a_second_apply_keep_the_first_old_values() {
-    let Some(host) = Host::take() else { return };
+    let host = Host::take();
     let before = values();
     for profile in ["latency", "latency", "throughput", "development", "latency"] {
         host.apply(profile);
@@ -108,8 +106,9 @@ fn a_change_of_profile_and_a_second_apply_keep_the_first_old_values() {
 }
 
 #[test]
+#[ignore = "long tier: needs root"]
 fn killed_after_any_write_every_value_goes_back() {
-    let Some(host) = Host::take() else { return };
+    let host = Host::take();
     let before = values();
     for writes in 1.. {
         let mut apply = host.command(&["apply", "latency"]);
@@ -127,8 +126,9 @@ fn killed_after_any_write_every_value_goes_back() {
 }
 
 #[test]
+#[ignore = "long tier: needs root"]
 fn killed_by_someone_else_at_any_moment_every_value_goes_back() {
-    let Some(host) = Host::take() else { return };
+    let host = Host::take();
     let before = values();
     for round in 0..12 {
         let mut apply = host.command(&["apply", "latency"]);
@@ -142,8 +142,9 @@ fn killed_by_someone_else_at_any_moment_every_value_goes_back() {
 }
 
 #[test]
+#[ignore = "long tier: needs root"]
 fn a_value_that_cannot_be_written_back_as_it_reads_goes_back_by_its_pair() {
-    let Some(host) = Host::take() else { return };
+    let host = Host::take();
     let pair = || ["bytes", "ratio"].map(|name| fs::read_to_string(format!("/proc/sys/vm/dirty_{name}")));
     let before = pair().map(|value| value.expect("readable"));
     for row in ["sysctl:vm.dirty_bytes set 268435456", "sysctl:vm.dirty_ratio set 33"] {
@@ -183,8 +184,9 @@ impl Drop for Sleeper {
 }
 
 #[test]
+#[ignore = "long tier: needs root"]
 fn the_priority_of_a_running_process_is_changed_and_restored() {
-    let Some(host) = Host::take() else { return };
+    let host = Host::take();
     let sleeper = Sleeper::start(host.state.path());
     let before = sleeper.scheduling();
     for (value, policy, nice) in [("other:5", "0", "5"), ("batch:3", "3", "3")] {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 
-use crate::fake::{Answer, FakeHost, WRITE_ANSWERS_EIO, is_root};
+use crate::fake::{Answer, FakeHost, WRITE_ANSWERS_EIO};
 
 /// A card on PCI with `queues` queues, whose interrupts begin at 97 with one for events.
 pub fn multi_queue_host(cpus: usize, queues: usize) -> FakeHost {
@@ -127,11 +127,10 @@ fn a_virtio_card_finds_its_interrupts_at_the_pci_function_above() {
 }
 
 #[test]
+#[ignore = "long tier: needs root"]
 fn managed_interrupts_are_named_and_left() {
-    if !is_root() {
-        ringbolt_testkit::skip("only root may open the file that answers EIO");
-        return;
-    }
+    // Only root may open the file that answers EIO.
+    ringbolt_testkit::require_root();
     let host = multi_queue_host(8, 4);
     host.link("proc/irq/99/smp_affinity_list", WRITE_ANSWERS_EIO);
     let answer = host.run(&["irq", "apply", "--nic", "eth2", "--cores", "4-7"]).expect(0);

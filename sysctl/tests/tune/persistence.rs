@@ -128,8 +128,8 @@ fn the_unit_finds_the_interrupts_again_and_outlives_revert() {
     assert!(host.exists(ENABLED));
 }
 
-#[test]
-fn systemd_accepts_the_unit_and_odd_paths_reach_the_tuner() {
+/// A host whose unit has an odd path, which must reach the tuner after a reboot.
+fn persist_with_odd_path() -> FakeHost {
     let host = two_sockets(4);
     let state = host.path().join("100% \"odd\" $HOME \\;");
     let tune = |line: &str| {
@@ -142,11 +142,19 @@ fn systemd_accepts_the_unit_and_odd_paths_reach_the_tuner() {
     reboot(&host);
     assert_eq!(run_unit(&host, "ExecStart"), [Some(0); 2]);
     tune("verify").says("Applied: latency");
+    host
+}
 
-    if !ringbolt_testkit::is_long() && ringbolt_testkit::find_in_path("systemd-analyze").is_none() {
-        return ringbolt_testkit::skip("needs systemd-analyze, which the long tier installs");
-    }
-    let Some(analyze) = ringbolt_testkit::tool("systemd-analyze") else { return };
+#[test]
+fn odd_paths_reach_the_tuner() {
+    persist_with_odd_path();
+}
+
+#[test]
+#[ignore = "long tier: needs systemd-analyze"]
+fn systemd_accepts_the_unit() {
+    let host = persist_with_odd_path();
+    let analyze = ringbolt_testkit::tool("systemd-analyze");
     let mut verify = Command::new(analyze);
     verify.args(["verify", "--man=no", "--recursive-errors=no"]).arg(host.path().join(UNIT));
     Answer::of(&verify.output().expect("it starts")).expect(0).never_says("ringbolt-tune.service");

@@ -1,5 +1,6 @@
 //! The files that ship: every row explained, every value the judged one, the scripts sound.
 
+use ringbolt_needs::needs;
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
@@ -143,6 +144,7 @@ fn the_guide_lists_every_value_as_it_ships() {
 }
 
 #[test]
+#[needs(shellcheck)]
 fn the_scripts_are_sound() {
     let directory = sysctl_directory();
     let mut scripts = vec![directory.join("ringbolt-tune")];
@@ -156,7 +158,7 @@ fn the_scripts_are_sound() {
         assert!(text.lines().count() <= 600, "{}", script.display());
         assert!(!text.contains("shellcheck disable"), "{} hides a warning", script.display());
     }
-    let Some(shellcheck) = ringbolt_testkit::tool("shellcheck") else { return };
+    let shellcheck = ringbolt_testkit::tool("shellcheck");
     let checked =
         Command::new(shellcheck).args(["-x", "-a", "ringbolt-tune"]).current_dir(&directory).output();
     let checked = checked.expect("shellcheck runs");

@@ -1,5 +1,6 @@
 //! What is written, what is left alone, and what is said about it.
 
+use ringbolt_needs::needs;
 use std::process::Command;
 
 use crate::fake::{Answer, FakeHost, READ_ONLY_NUMBER};
@@ -98,6 +99,7 @@ fn huge_pages_are_asked_for_on_every_numa_node() {
 }
 
 #[test]
+#[needs(namespaces)]
 fn a_read_only_sys_is_not_taken_for_fragmented_memory() {
     let host = FakeHost::plain();
     host.put(&huge_pages(0), "0");
@@ -105,10 +107,7 @@ fn a_read_only_sys_is_not_taken_for_fragmented_memory() {
     let script = r#"mount --bind -o ro "$0/sys" "$0/sys" && echo mounted && exec "$@""#;
     let mut container = Command::new("unshare");
     container.args(["--user", "--map-root-user", "--mount", "sh", "-c", script]).arg(host.path());
-    let output = container.arg(tune.get_program()).args(tune.get_args()).output().ok();
-    let Some(output) = output.filter(|output| output.stdout.starts_with(b"mounted")) else {
-        return ringbolt_testkit::skip("nothing can be mounted here");
-    };
+    let output = container.arg(tune.get_program()).args(tune.get_args()).output().expect("unshare runs");
     let answer = Answer::of(&output).expect(1);
     let line = answer.line("node/node0/hugepages/hugepages-2048kB/nr_hugepages");
     assert!(line.contains("read-only") && !line.contains("fragmented"), "{line}");

@@ -2,7 +2,7 @@
 
 use crate::support::*;
 use ringbolt_client::*;
-use std::io::{BufRead, BufReader, Write};
+use ringbolt_testkit::nats::{RawNats, Received};
 use std::time::{Duration, SystemTime};
 
 #[test]
@@ -53,15 +53,12 @@ fn requests_gather_time_out_and_reach_nats_clients() {
         Error::TimedOut
     );
 
-    let mut nats = std::net::TcpStream::connect(&server.nats).unwrap();
-    nats.write_all(b"CONNECT {\"verbose\":false}\r\nSUB ask 1\r\nSUB ask 2\r\nSUB ask 3\r\nPING\r\n")
-        .unwrap();
-    let mut lines = BufReader::new(nats.try_clone().unwrap()).lines().map_while(std::io::Result::ok);
-    lines.find(|line| line == "PONG").unwrap();
+    let mut nats = RawNats::connect(&server.nats, r#"{"verbose":false}"#);
+    nats.say("SUB ask 1\r\nSUB ask 2\r\nSUB ask 3\r\n");
+    nats.settle();
     std::thread::spawn(move || {
-        while let Some((head, body)) = lines.find(|line| line.starts_with("MSG")).zip(lines.next()) {
-            nats.write_all(format!("PUB {} 1\r\n{body}\r\n", head.split(' ').nth(3).unwrap()).as_bytes())
-                .ok();
+        while let Received::Message(request) = nats.receive() {
+            nats.try_send(format!("PUB {} 1\r\n{}\r\n", request.reply, request.payload.escape_ascii()));
         }
     });
     for body in ["a", "b", "c"] {

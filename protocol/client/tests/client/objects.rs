@@ -4,6 +4,7 @@ use crate::cluster::cluster;
 use crate::support::*;
 use ringbolt_client::objects::{Config, Meta, Store};
 use ringbolt_client::*;
+use ringbolt_needs::needs;
 
 pub fn config() -> Config {
     Config { bucket: "files".into(), ..Default::default() }
@@ -145,13 +146,15 @@ fn exchange_with(mut peer: std::process::Command, script: &str) {
 }
 
 #[test]
+#[needs(python)]
 fn objects_are_exchanged_with_nats_py() {
-    let Some(python) = ringbolt_testkit::python() else { return };
+    let python = ringbolt_testkit::python();
     exchange_with(python, "objects.py");
 }
 
 #[test]
+#[needs(node)]
 fn objects_are_exchanged_with_nats_js() {
-    let Some(node) = ringbolt_testkit::node() else { return };
+    let node = ringbolt_testkit::node();
     exchange_with(node, "objects.mjs");
 }

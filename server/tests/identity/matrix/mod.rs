@@ -8,12 +8,14 @@ mod transports;
 
 use super::callout;
 use super::mint::claims_of;
+use crate::harness::cluster::Kind;
 use crate::harness::cluster::Node;
 use crate::harness::raw_nats::{RawNats, Received};
 use crate::harness::server::{Server, nats_mode, program, scratch};
 use listeners::{Attempt, LISTENERS, Listener, Outcome};
 use logins::{Login, STRANGER, Secrets};
 use nkeys::KeyPair;
+use ringbolt_needs::on_both_servers;
 use serde_json::{Value, json};
 use setups::Setup;
 use std::sync::Mutex;
@@ -30,29 +32,29 @@ const ANY_PORT: (&str, i32) = ("127.0.0.1", -1);
 const FLAGS: &str = "--native-unix socket --websocket-demo yes --trusted-addresses * --hello-timeout 30s \
                      --leaf-hello-timeout 30s --cluster-hello-timeout 30s --gateway-hello-timeout 30s";
 
-#[test]
-fn users_of_the_top_level_log_in_on_all_listeners() {
-    check(setups::SHARED_USERS);
+#[on_both_servers]
+fn users_of_the_top_level_log_in_on_all_listeners(kind: Kind) {
+    check(kind, setups::SHARED_USERS);
 }
 
-#[test]
-fn operators_and_callouts_decide_on_all_listeners() {
-    check(setups::DELEGATED);
+#[on_both_servers]
+fn operators_and_callouts_decide_on_all_listeners(kind: Kind) {
+    check(kind, setups::DELEGATED);
 }
 
-#[test]
-fn no_auth_user_applies_to_its_connection_types() {
-    check(setups::NO_AUTH_USERS);
+#[on_both_servers]
+fn no_auth_user_applies_to_its_connection_types(kind: Kind) {
+    check(kind, setups::NO_AUTH_USERS);
 }
 
-#[test]
-fn users_of_one_listener_open_no_other() {
-    check(setups::USERS_OF_ONE_LISTENER);
+#[on_both_servers]
+fn users_of_one_listener_open_no_other(kind: Kind) {
+    check(kind, setups::USERS_OF_ONE_LISTENER);
 }
 
-#[test]
-fn certificate_user_needs_its_certificate_on_all_listeners() {
-    check(setups::CERTIFICATES);
+#[on_both_servers]
+fn certificate_user_needs_its_certificate_on_all_listeners(kind: Kind) {
+    check(kind, setups::CERTIFICATES);
 }
 
 /// A running server.
@@ -103,11 +105,11 @@ impl<'a> Target<'a> {
     }
 }
 
-fn check(setups: &[Setup]) {
+fn check(kind: Kind, setups: &[Setup]) {
     let (secrets, mut faults) = (&Secrets::new(), Vec::new());
     for setup in setups {
         let file = secrets.expand(&nats_conf(setup, &[]));
-        let peer = start_nats_servers(setup, secrets);
+        let peer = (kind == Kind::Nats).then(|| start_nats_servers(setup, secrets));
         let reference = peer.as_ref().map(|nodes| Target::of_nats_server(nodes, setup, secrets));
         let mut command = nats_mode(2);
         command.args(FLAGS.split(' ')).args(["--native", "127.0.0.1:0", "--ports-file", "ports"]);
@@ -128,18 +130,14 @@ fn check(setups: &[Setup]) {
 
 /// nats-server has leaf nodes beside gateways only with a system account. MQTT needs JetStream, which a
 /// cluster of one cannot start.
-fn start_nats_servers(setup: &Setup, secrets: &Secrets) -> Option<[Node; 3]> {
+fn start_nats_servers(setup: &Setup, secrets: &Secrets) -> [Node; 3] {
     let without = |omitted: &[&str]| secrets.expand(&nats_conf(setup, omitted));
-    let start = |file: &str| Some(Node::start_with(ringbolt_testkit::nats_server()?, ANY_PORT, file));
+    let start = |file: &str| Node::start_with(ringbolt_testkit::nats_server(), ANY_PORT, file);
     let mut with_mqtt = without(&["leafnodes", "cluster", "gateway"]) + "jetstream { store_dir: store }";
     for account in [" A {", " B {", " APP {"] {
         with_mqtt = with_mqtt.replace(account, &format!("{account} jetstream: enabled\n"));
     }
-    Some([
-        start(&without(&["gateway", "mqtt"]))?,
-        start(&without(&["leafnodes", "mqtt"]))?,
-        start(&with_mqtt)?,
-    ])
+    [start(&without(&["gateway", "mqtt"])), start(&without(&["leafnodes", "mqtt"])), start(&with_mqtt)]
 }
 
 fn compare_all(target: &Target<'_>, reference: Option<&Target<'_>>) -> Vec<String> {

@@ -4,6 +4,7 @@
 
 use super::{Player, Topology};
 use crate::harness::cluster::{Kind, Node, cluster_block};
+use ringbolt_needs::needs;
 
 const RINGBOLT: Kind = Kind::Ringbolt(2);
 const LOGIN: &str = "authorization { user: u, password: p, timeout: 20 }";
@@ -51,57 +52,60 @@ const CLUSTER_OPTIONS: [(&str, &str); 12] = [
 ];
 
 /// Plays the transcripts on each pair of nodes, and compares them with those of two plain nats-servers.
-fn compare(topology: Topology, pairs: impl Iterator<Item = (String, Option<Vec<Node>>)>) -> Option<()> {
+fn compare(topology: Topology, pairs: impl Iterator<Item = (String, Vec<Node>)>) {
     let seeds = ringbolt_testkit::seeds::range(1);
-    let mut reference = Player::start(topology, [Kind::Nats; 2])?;
+    let mut reference = Player::start(topology, [Kind::Nats; 2]);
     let expected: Vec<_> = seeds.clone().map(|seed| reference.play(seed)).collect();
     for (options, nodes) in pairs {
         // A link that never comes up ends in a timeout, which does not name the options.
         println!("{options}");
-        let mut player = Player::on(nodes?, topology);
+        let mut player = Player::on(nodes, topology);
         for (seed, expected) in seeds.clone().zip(&expected) {
             assert_eq!(&player.play(seed), expected, "RINGBOLT_SEED={seed} {options}");
         }
     }
-    Some(())
 }
 
-fn leaf_and_hub([leaf, hub]: [Kind; 2], remote_options: &str, hub_options: &str) -> Option<Vec<Node>> {
-    let hub = Node::start(hub, &format!("leafnodes {{ listen: \"127.0.0.1:-1\"\n{hub_options} }}"))?;
+fn leaf_and_hub([leaf, hub]: [Kind; 2], remote_options: &str, hub_options: &str) -> Vec<Node> {
+    let hub = Node::start(hub, &format!("leafnodes {{ listen: \"127.0.0.1:-1\"\n{hub_options} }}"));
     let remote = format!("{{ url: \"nats://u:p@{}\"\n{remote_options} }}", hub.leaf_address());
-    Some(vec![Node::start(leaf, &format!("leafnodes {{ remotes: [{remote}] }}"))?, hub])
+    vec![Node::start(leaf, &format!("leafnodes {{ remotes: [{remote}] }}")), hub]
 }
 
 /// The second node dials the first.
-fn members(kinds: [Kind; 2], (own, common): (&str, &str)) -> Option<Vec<Node>> {
+fn members(kinds: [Kind; 2], (own, common): (&str, &str)) -> Vec<Node> {
     let mut nodes: Vec<Node> = Vec::new();
     for kind in kinds {
         let options = format!("{common}\n{}", if kind == Kind::Nats { own } else { "" });
         let file = cluster_block(nodes.first().as_slice(), &options).replace("nats://", "nats://u:p@");
-        nodes.push(Node::start(kind, &file)?);
+        nodes.push(Node::start(kind, &file));
     }
-    Some(nodes)
+    nodes
 }
 
 #[test]
+#[needs(nats_server)]
 fn transcripts_match_with_each_option_of_a_hub() {
     let start = |options: &str| (options.to_owned(), leaf_and_hub([RINGBOLT, Kind::Nats], "", options));
     compare(Topology::Leaf, HUB_OPTIONS.into_iter().map(start));
 }
 
 #[test]
+#[needs(nats_server)]
 fn transcripts_match_with_each_option_of_a_remote() {
     let start = |options: &str| (options.to_owned(), leaf_and_hub([Kind::Nats, RINGBOLT], options, ""));
     compare(Topology::Leaf, REMOTE_OPTIONS.into_iter().map(start));
 }
 
 #[test]
+#[needs(nats_server)]
 fn transcripts_match_with_each_option_of_a_member_that_accepts() {
     let start = |options| (format!("{options:?}"), members([Kind::Nats, RINGBOLT], options));
     compare(Topology::Route, CLUSTER_OPTIONS.into_iter().map(start));
 }
 
 #[test]
+#[needs(nats_server)]
 fn transcripts_match_with_each_option_of_a_member_that_dials() {
     let start = |options| (format!("{options:?}"), members([RINGBOLT, Kind::Nats], options));
     compare(Topology::Route, CLUSTER_OPTIONS.into_iter().map(start));

@@ -8,6 +8,7 @@ mod queries;
 use super::servers::Servers;
 use crate::harness::dice::Dice;
 use people::People;
+use ringbolt_needs::needs;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -37,12 +38,14 @@ fn differences(place: &str, theirs: &Value, ours: &Value) -> Vec<String> {
 }
 
 #[test]
+#[needs(nats_server)]
 fn pages_say_of_the_same_clients_what_nats_server_says() {
     compare(1);
 }
 
 /// Each shard numbers its connections, so that these are in another order, and on other parts of a list.
 #[test]
+#[needs(nats_server)]
 fn pages_say_of_clients_on_several_shards_what_nats_server_says() {
     compare(2);
 }
@@ -51,9 +54,7 @@ fn compare(shards: u16) {
     let Range { start: first, end: last } = ringbolt_testkit::seeds::range(POPULATIONS);
     // What is closed stays on the pages: new servers have less to say.
     for first in (first..last).step_by(GENERATIONS as usize) {
-        let Some(servers) = Servers::start(shards, Some(CONFIGURATION)) else {
-            return;
-        };
+        let servers = Servers::start(shards, Some(CONFIGURATION));
         compare_generations(&servers, first..last.min(first + GENERATIONS), shards > 1);
     }
 }

@@ -5,6 +5,7 @@ use crate::harness::cluster::Kind;
 use crate::harness::server::await_some;
 use crate::replication::support::{Cluster, RINGBOLT, await_replicas};
 use crate::streams::wire::{Nats, Store};
+use ringbolt_needs::needs;
 use serde_json::{Value, json};
 
 const CONF: &str = "jetstream { store_dir: NODE, domain: d }
@@ -71,8 +72,8 @@ fn reply(client: &mut Nats, line: &str) -> Value {
 }
 
 #[test]
+#[needs(nats_server)]
 fn a_cluster_gives_the_whole_replies_of_a_nats_server_cluster() {
-    let Some(_) = Kind::Nats.command() else { return };
     let clusters = [RINGBOLT, Kind::Nats].map(|kind| Cluster::start_in(Store::in_memory().0, kind, 3, CONF));
     clusters[0].await_nodes(3);
     let mut clients = clusters.each_ref().map(|cluster| Nats::connect(cluster.node(0), "A"));

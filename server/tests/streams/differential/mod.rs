@@ -17,6 +17,7 @@ use crate::harness::server::Server;
 use crate::replication::support::{Cluster, RINGBOLT};
 use make::Maker;
 use play::Play;
+use ringbolt_needs::needs;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -54,12 +55,12 @@ struct Stage {
 }
 
 impl Stage {
-    fn new(setup: Setup) -> Option<Stage> {
+    fn new(setup: Setup) -> Stage {
         let account =
             |n| format!("a{n} {{ jetstream: enabled, users: [{{ user: u{n}, password: u{n} }}] }}\n");
         let key = if setup == Setup::Encrypted { "jetstream { key: secret }" } else { "" };
         let conf = format!("{key}\naccounts {{\n{}}}", (0..ACCOUNTS).map(account).collect::<String>());
-        let (theirs, stores) = (theirs()?, [Store::in_memory(), Store::in_memory()]);
+        let (theirs, stores) = (theirs(), [Store::in_memory(), Store::in_memory()]);
         let ours = if setup == Setup::Replicated {
             let cluster = Cluster::start_in(Store::in_memory().0, RINGBOLT, 3, &conf);
             cluster.await_nodes(3);
@@ -67,12 +68,7 @@ impl Stage {
         } else {
             Ringbolt::Standalone(stores[0].start(ours(2), &conf))
         };
-        Some(Stage {
-            ours,
-            theirs: stores[1].start(theirs, &conf),
-            _stores: stores,
-            excused: Mutex::default(),
-        })
+        Stage { ours, theirs: stores[1].start(theirs, &conf), _stores: stores, excused: Mutex::default() }
     }
 
     fn play(&self, user: &str, rest: Duration) -> Play {
@@ -159,6 +155,7 @@ fn transcript(failure: &Failure) -> String {
 }
 
 #[test]
+#[needs(nats_server)]
 fn random_sequences_get_the_answers_and_deliveries_of_nats_server() {
     play_random_sequences(Setup::Plain);
 }
@@ -170,7 +167,7 @@ fn random_sequences_behave_the_same_with_three_replicas() {
 }
 
 fn play_random_sequences(setup: Setup) {
-    let Some(stage) = Stage::new(setup) else { return };
+    let stage = Stage::new(setup);
     let mut kinds = BTreeMap::<String, Vec<Failure>>::new();
     for failure in lasting(ringbolt_testkit::seeds::range(30).collect(), |user, rest, seed| {
         stage.seed(user, rest, *seed)
@@ -187,37 +184,43 @@ fn play_random_sequences(setup: Setup) {
 }
 
 #[test]
+#[needs(nats_server)]
 fn scripts_get_the_answers_and_deliveries_of_nats_server() {
     play_scripts("scripts.txt", Setup::Plain);
 }
 
 #[test]
+#[needs(nats_server)]
 fn consumer_options_behave_as_in_nats_server() {
     play_scripts("consumers.txt", Setup::Plain);
 }
 
 #[test]
+#[needs(nats_server)]
 fn batches_counters_schedules_and_sources_behave_as_in_nats_server() {
     play_scripts("publishing.txt", Setup::Plain);
 }
 
 #[test]
+#[needs(nats_server)]
 fn consumer_options_behave_the_same_with_three_replicas() {
     play_scripts("consumers.txt", Setup::Replicated);
 }
 
 #[test]
+#[needs(nats_server)]
 fn batches_counters_schedules_and_sources_behave_the_same_with_three_replicas() {
     play_scripts("publishing.txt", Setup::Replicated);
 }
 
 #[test]
+#[needs(nats_server)]
 fn encrypted_streams_behave_as_in_nats_server() {
     play_scripts("publishing.txt", Setup::Encrypted);
 }
 
 fn play_scripts(file: &str, setup: Setup) {
-    let Some(stage) = Stage::new(setup) else { return };
+    let stage = Stage::new(setup);
     let text = std::fs::read_to_string(format!("{}/streams/differential/{file}", env!("CARGO_MANIFEST_DIR")));
     let text = text.expect("the scripts").replace("\n    ", "").replace("LARGE", &"x".repeat(400_000));
     let scripts = text.split("\n\n").map(|script| script.lines().map(str::to_owned).collect::<Vec<_>>());

@@ -1,6 +1,6 @@
 //! A blocking NATS connection that exposes every byte and shares no code with the server.
 
-use super::server::PATIENCE;
+use crate::launch::PATIENCE;
 use serde_json::Value;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -63,7 +63,11 @@ impl RawNats {
     }
 
     pub fn say(&mut self, text: &str) {
-        self.0.get_mut().write_all(text.as_bytes()).expect("the connection is open");
+        self.send(text.as_bytes());
+    }
+
+    pub fn send(&mut self, bytes: &[u8]) {
+        self.0.get_mut().write_all(bytes).expect("the connection is open");
     }
 
     /// Sends to a server that may already have closed the connection. The next read reports that.
@@ -87,6 +91,17 @@ impl RawNats {
     pub fn settle(&mut self) -> String {
         self.say("PING\r\n");
         self.read_past("PONG\r\n").trim_end_matches("PONG\r\n").to_owned()
+    }
+
+    /// Waits for the next message, and skips other operations.
+    pub fn message(&mut self) -> Message {
+        loop {
+            match self.receive() {
+                Received::Message(message) => return message,
+                Received::Line(_) => {}
+                Received::Closed => panic!("the server closed the connection"),
+            }
+        }
     }
 
     /// Reads one operation.
