@@ -21,10 +21,10 @@ jobs:
   run:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    # The default seccomp profile denies io_uring.
+    # An ordinary container denies io_uring, and the mounts that tests make in their own namespaces.
     container:
       image: node:22-bookworm
-      options: --init --security-opt seccomp=unconfined --ulimit memlock=-1
+      options: --init --privileged --ulimit memlock=-1
     steps:
       - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false}

@@ -139,8 +139,8 @@ fn the_codes_of_the_crate_are_those_of_the_schema() {
 }
 
 /// Without flatc, only the structural test above runs.
-#[test]
 #[needs(flatc)]
+#[test]
 fn generating_again_changes_nothing() {
     let flatc = ringbolt_testkit::tool("flatc");
     assert!(is_right_version(&flatc), "RINGBOLT_FLATC must name a {FLATC_VERSION}");

@@ -35,8 +35,8 @@ fn demo(directory: &Path) -> Command {
     demo
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn demo_shows_histograms_beside_nats_server_before_the_tuning_comparison() {
     let nats_server = ringbolt_testkit::nats_server();
     let directory = TempDir::with_prefix("with space").expect("a directory");

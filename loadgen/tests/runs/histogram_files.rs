@@ -293,8 +293,8 @@ Requests/sec:   2000.28\n";
     assert_near(&rows, "p50", "after", 6671.0, 0.001);
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn files_written_by_python_are_read() {
     const SCRIPT: &str = r#"
 from hdrh.histogram import HdrHistogram

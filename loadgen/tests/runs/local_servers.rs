@@ -85,8 +85,8 @@ fn commands_run_on_the_only_allowed_core_and_warn_that_it_is_shared() {
     std::thread::spawn(confined).join().expect("it passes");
 }
 
-#[test]
 #[needs(two_cores)]
+#[test]
 fn the_driver_avoids_the_core_of_the_server_unless_it_is_told_otherwise() {
     let [_, last] = *cores().last_chunk().expect("two cores");
     let server = start(last, Door::Nats);
@@ -103,8 +103,8 @@ fn the_driver_avoids_the_core_of_the_server_unless_it_is_told_otherwise() {
     }
 }
 
-#[test]
 #[needs(namespaces, two_cores)]
+#[test]
 fn a_driver_on_the_sibling_thread_of_the_servers_core_is_named() {
     let [first, last] = *cores().last_chunk().expect("two cores");
     let list = tempfile::NamedTempFile::new().unwrap();

@@ -4,8 +4,8 @@ use ringbolt_needs::needs;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-#[test]
 #[needs(python)]
+#[test]
 fn a_planted_regression_of_five_percent_is_flagged_until_it_is_accepted() {
     let directory = tempfile::tempdir().expect("a directory");
     let counter = directory.path().join("counter");

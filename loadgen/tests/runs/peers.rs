@@ -21,23 +21,23 @@ fn compare(dialect: &str, line: impl Fn(u16) -> String) {
     }
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn nats_server_is_driven_by_the_same_load() {
     let command = nats_server();
     let program = command.get_program();
     compare("nats", |port| format!("{} -a 127.0.0.1 -p {port}", program.display()));
 }
 
-#[test]
 #[needs(redis_server)]
+#[test]
 fn redis_is_driven_by_the_same_load() {
     let program = tool("redis-server");
     compare("redis", |port| format!("{} --bind 127.0.0.1 --port {port} --save", program.display()));
 }
 
-#[test]
 #[needs(mosquitto)]
+#[test]
 fn mosquitto_is_driven_by_the_same_load() {
     let program = tool("mosquitto");
     let config = tempfile::NamedTempFile::new().expect("a temporary file");

@@ -28,21 +28,21 @@ fn observe(system: &str, server: &Path) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn the_row_uses_every_ingredient_on_ringbolt() {
     observe("ringbolt", server_program());
 }
 
-#[test]
 #[needs(nats_server, python)]
+#[test]
 fn the_row_uses_every_ingredient_on_nats_server() {
     let server = ringbolt_testkit::nats_server();
     observe("nats-server", Path::new(server.get_program()));
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn both_servers_deliver_every_message_of_the_row() {
     let server = ringbolt_testkit::nats_server();
     let line = "peers --rows production --rounds 1 --warm-up 0s -d 500ms --quiet --nats-server";

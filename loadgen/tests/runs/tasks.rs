@@ -143,8 +143,8 @@ fn the_trip_is_measured_only_for_jobs_that_waited_for_an_answer() {
     assert_eq!(trips("--prefetch 2 --window 8")[0], 0);
 }
 
-#[test]
 #[needs(two_cores)]
+#[test]
 fn workers_are_spread_over_shards() {
     let cores = cores(2);
     let layout = format!("--shards 2 --server-cores {cores}");
@@ -156,8 +156,8 @@ fn workers_are_spread_over_shards() {
 }
 
 /// NATS clients are not told their shard, so the placement relies on how the server numbers connections.
-#[test]
 #[needs(two_cores)]
+#[test]
 fn the_number_of_a_connection_shows_its_shard() {
     let cores = cores(2);
     let (server, address) = start(&cores, "--admin 127.0.0.1:0");
@@ -191,8 +191,8 @@ fn workers_are_spread_over_the_nodes_of_a_cluster() {
     }
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn nats_server_serves_the_same_workers_with_a_pull_consumer() {
     let command = ringbolt_testkit::nats_server();
     let figures = passes(&format!("{WAITING} --nats-server {}", command.get_program().display()));

@@ -37,8 +37,8 @@ for line in open(sys.argv[2]):
         print(count, found)
 "#;
 
-#[test]
 #[needs(python)]
+#[test]
 fn python_reads_the_same_percentiles_from_our_files() {
     let mut python = ringbolt_testkit::python();
     let folder = tempfile::tempdir().expect("a temporary directory");

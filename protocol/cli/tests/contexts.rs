@@ -5,8 +5,8 @@ use ringbolt_needs::needs;
 
 const NATS_CONTEXT: &str = include_str!("fixtures/nats-context.json");
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn secrets_are_private_and_go_only_to_the_server_of_their_context() {
     // Both servers accept the token, so a refusal shows that it was not sent.
     isolated(
@@ -37,8 +37,8 @@ fn secrets_are_private_and_go_only_to_the_server_of_their_context() {
     );
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn nats_contexts_are_read_as_editors_save_them_and_used_only_on_request() {
     let script = r#"echo 'authorization { user: ops, password: sesame }' >access; serve --access-file access
         export XDG_CONFIG_HOME=$PWD/xdg; mkdir -p xdg/nats/context; file=xdg/nats/context/n.json
@@ -59,8 +59,8 @@ fn nats_contexts_are_read_as_editors_save_them_and_used_only_on_request() {
     isolated(&format!("echo '{NATS_CONTEXT}' >clean\n{script}"));
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn admin_settings_apply_only_to_the_server_of_their_context() {
     isolated(
         r#"echo sesame-sesame-sesame >token
@@ -81,8 +81,8 @@ fn admin_settings_apply_only_to_the_server_of_their_context() {
     );
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn logins_of_nats_contexts_mean_what_they_mean_to_the_nats_command() {
     let key = nkeys::KeyPair::new_user();
     let script = r#"echo "authorization { users: [{ user: ops, password: sesame }, { nkey: $KEY }] }" >access

@@ -3,8 +3,8 @@
 use crate::support::isolated;
 use ringbolt_needs::needs;
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn server_in_nats_mode_is_reached_after_following_the_advice() {
     isolated(
         "prints 3 'start ringbolt-server' ringbolt pub a x; prints 3 'start ringbolt-server' ringbolt top
@@ -19,8 +19,8 @@ fn server_in_nats_mode_is_reached_after_following_the_advice() {
     );
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn nats_address_never_leads_to_another_server_on_the_host() {
     isolated(
         "serve; serve nats -a 127.0.0.1 -p 4223
@@ -29,8 +29,8 @@ fn nats_address_never_leads_to_another_server_on_the_host() {
     );
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn nats_contexts_work_with_tls_and_never_fall_back_to_plain_text() {
     isolated(
         r#""$SERVER" dev-certs .; mkdir -p .config/nats/context
@@ -50,8 +50,8 @@ fn nats_contexts_work_with_tls_and_never_fall_back_to_plain_text() {
     );
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn commands_wait_for_a_local_server_that_is_starting() {
     isolated(
         r#"printf '#!/bin/sh\ntouch launched; sleep 1; exec "$SERVER" "$@"' >ringbolt-server
@@ -66,8 +66,8 @@ fn commands_wait_for_a_local_server_that_is_starting() {
     );
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn the_wait_for_a_server_ends_with_the_timeout_and_needs_one_that_is_starting() {
     isolated(
         r#"serve

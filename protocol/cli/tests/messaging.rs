@@ -38,8 +38,8 @@ fn requests_carry_any_bytes_and_survive_a_message_without_reply_subject() {
     echo.exits(0);
 }
 
-#[test]
 #[needs(script)]
+#[test]
 fn control_characters_never_reach_a_terminal() {
     let shell = Shell::start(&[]);
     let echo = shell.listen("ringbolt reply echo --echo -n 2");

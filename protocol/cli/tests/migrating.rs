@@ -14,32 +14,32 @@ fn migrate_from(source: Command, script: &str) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-#[test]
 #[needs(nats_server, python)]
+#[test]
 fn streams_consumers_buckets_and_objects_arrive_unchanged() {
     migrate_from(nats_server(), "migrating.py");
 }
 
-#[test]
 #[needs(nats_server_2_10, python)]
+#[test]
 fn the_same_holds_for_nats_server_2_10() {
     migrate_from(nats_server_2_10(), "migrating.py");
 }
 
-#[test]
 #[needs(nats_server, python)]
+#[test]
 fn redeliveries_after_leaving_a_cluster_are_counted_and_can_be_accepted() {
     migrate_from(nats_server(), "migrating_cluster.py");
 }
 
-#[test]
 #[needs(nats_server_2_10, python)]
+#[test]
 fn consumers_that_a_snapshot_of_a_2_10_cluster_lacks_are_copied_too() {
     migrate_from(nats_server_2_10(), "migrating_cluster.py");
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn native_port_is_named_as_such() {
     isolated(
         r#"serve
@@ -51,8 +51,8 @@ fn native_port_is_named_as_such() {
     );
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn address_in_the_unencrypted_greeting_gets_no_login() {
     let mut python = python();
     let target = Server::start(&[]);

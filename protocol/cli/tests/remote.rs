@@ -3,8 +3,8 @@
 use crate::support::isolated;
 use ringbolt_needs::needs;
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn dead_letters_are_managed_over_tls_with_a_token() {
     isolated(
         r#""$SERVER" dev-certs .; "$SERVER" keys new token token; "$SERVER" keys new token wrong
@@ -31,8 +31,8 @@ fn dead_letters_are_managed_over_tls_with_a_token() {
     );
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn admin_commands_name_what_to_add_and_change_nothing_if_the_variable_names_another_host() {
     isolated(
         r#"serve
@@ -50,8 +50,8 @@ fn admin_commands_name_what_to_add_and_change_nothing_if_the_variable_names_anot
     );
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn cluster_is_found_and_managed_even_without_its_first_node() {
     isolated(
         r#"mkdir -p project/below; cd project; "$SERVER" keys new token token
@@ -76,8 +76,8 @@ fn cluster_is_found_and_managed_even_without_its_first_node() {
     );
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn stream_whose_node_is_down_is_listed_and_reported_as_offline() {
     isolated(
         r#""$SERVER" cluster start --streams
@@ -90,8 +90,8 @@ fn stream_whose_node_is_down_is_listed_and_reported_as_offline() {
     );
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn stream_whose_node_is_down_is_listed_from_another_region() {
     isolated(
         r#""$SERVER" cluster start --clusters 2 --streams

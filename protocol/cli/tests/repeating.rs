@@ -55,8 +55,8 @@ fn failed_lines_are_named() {
     assert_eq!(shell.run("ringbolt stream read S --raw"), "a\nb\na\nc\n");
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn lines_continue_in_order_after_a_leader_change() {
     isolated(
         r#""$SERVER" cluster start --streams; ringbolt stream add S s --replicas 3
@@ -68,8 +68,8 @@ fn lines_continue_in_order_after_a_leader_change() {
     );
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn graceful_restart_leaves_no_gap_between_lines() {
     isolated(
         r#"serve --streams-directory data; server=$!

@@ -126,8 +126,8 @@ fn edit_changes_only_what_is_given_and_asks_before_deleting() {
     assert_eq!(shell.run("ringbolt stream read S --raw"), "2\n3\n");
 }
 
-#[test]
 #[needs(script)]
+#[test]
 fn info_has_units_for_people_and_every_field_in_a_pipe() {
     let shell = Shell::start(&[]);
     shell.run(
@@ -157,8 +157,8 @@ fn keys_expire_after_their_own_ttl() {
     assert_eq!(shell.run("ringbolt kv list B"), "kept\n");
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn domain_reaches_the_storage_of_a_hub() {
     isolated(
         "serve --streams-directory hub --streams-domain hub --name hub --leaf 127.0.0.1:7422 \

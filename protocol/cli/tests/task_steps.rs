@@ -49,8 +49,8 @@ fn program_pauses_its_capability_and_continues_from_its_checkpoint() {
     assert_eq!(with_worker("--attempts 1", program, lines), "a\nResumed\nhalf 1\n");
 }
 
-#[test]
 #[needs(script)]
+#[test]
 fn output_is_followed_live_and_is_harmless_on_a_terminal() {
     let shell = shell();
     let script = r#"printf "\033[2J\303"; until test -e go; do sleep 0.02; done; printf "\251"; exit 1"#;
@@ -133,8 +133,8 @@ fn commands_that_read_create_no_stream() {
     );
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn refused_permissions_name_their_subject() {
     isolated(
         r#"rules='{ publish: other, subscribe: "_INBOX.>" }'
@@ -265,8 +265,8 @@ fn pauses_skipped_children_and_oversized_checkpoints_are_explained() {
     with_worker("", program, lines);
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn retry_with_a_capability_needs_no_permission_to_read() {
     isolated(
         r#"rules='{ publish: ["$TASKAPI.submit.work", "$TASKAPI.cancel.work", "$TASKAPI.retry.work"] }'

@@ -71,8 +71,8 @@ fn declined_task_runs_on_another_worker_under_its_first_attempt() {
     assert_eq!(with_worker("--attempts 1", "ringbolt job decline; touch went-on", lines), "1\n");
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn user_of_one_capability_is_advised_and_its_answer_is_attributed() {
     isolated(
         r#"ann='{ user: ann, password: p, permissions: { publish: "$TASKAPI.*.work" } }'

@@ -185,8 +185,8 @@ fn submission_that_times_out_names_its_random_id() {
     assert_eq!(Vec::from_iter(tasks.iter().map(|task| &task["id"])), [id.trim_end()]);
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn worker_starts_once_a_stalled_cluster_answers_again() {
     isolated(
         r#""$SERVER" cluster start --streams >nodes; ringbolt task submit a ahoy --id first
@@ -212,8 +212,8 @@ fn stop_timeout_hands_the_task_back_without_using_an_attempt() {
     stop(&shell, worker);
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn worker_as_process_1_reaps_orphans_and_stops_in_order() {
     // A zombie keeps its entry in /proc.
     isolated(

@@ -70,8 +70,8 @@ fn admin_api_is_reached_over_tls() {
     files.fails(&format!("{top} --admin-key server-key.pem --admin-ca ca.pem"), 2, "server-key.pem");
 }
 
-#[test]
 #[needs(tmux)]
+#[test]
 fn terminal_shows_a_slow_consumer_as_text_and_follows_keys() {
     let shell = Shell::start(&["--send-stall-time-max=10m"]);
     let session = r#"
@@ -89,8 +89,8 @@ fn terminal_shows_a_slow_consumer_as_text_and_follows_keys() {
     shell.run(&(slow_client(&shell) + TERMINAL + session));
 }
 
-#[test]
 #[needs(tmux)]
+#[test]
 fn tasks_are_listed_with_their_causes_and_one_is_shown_with_its_output() {
     let shell = Shell::start(&[]);
     let address = shell.0.nats.replace(':', "/");
@@ -115,8 +115,8 @@ fn tasks_are_listed_with_their_causes_and_one_is_shown_with_its_output() {
     shell.fails("ringbolt top queues --state failed", 2, "top tasks");
 }
 
-#[test]
 #[needs(tmux)]
+#[test]
 fn tasks_have_their_counts_and_pauses_and_a_deleted_one_leaves_the_screen() {
     let shell = Shell::start(&[]);
     let session = r#"
@@ -133,8 +133,8 @@ fn tasks_have_their_counts_and_pauses_and_a_deleted_one_leaves_the_screen() {
     shell.run(&(TERMINAL.to_owned() + session));
 }
 
-#[test]
 #[needs(tmux)]
+#[test]
 fn a_token_for_tasks_opens_on_them_and_shows_why_they_wait() {
     let files = Shell::start(&[]);
     files.run(r#""$SERVER" keys new token token"#);

@@ -31,8 +31,8 @@ fn run(command: &mut Command) -> [String; 2] {
     [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn client_finds_a_slow_consumer_and_a_dead_letter_and_calls_an_agent() {
     let mut python = python();
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -44,8 +44,8 @@ fn client_finds_a_slow_consumer_and_a_dead_letter_and_calls_an_agent() {
     assert!(log.contains("refused publish notes.rollup"), "{log}");
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn client_submits_reads_and_cancels_tasks() {
     let mut python = python();
     let server = Server::start(&["--shards=2"]);
@@ -53,16 +53,16 @@ fn client_submits_reads_and_cancels_tasks() {
     assert!(log.contains("refused task_cancel deploy"), "{log}");
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn client_reads_long_payloads_in_pages() {
     let mut python = python();
     let server = Server::start(&["--shards=2"]);
     run(python.args(["tests/pages.py", PROGRAM, &server.nats, &server.native]));
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn client_finds_services_and_prompts_agents_across_a_cluster() {
     let mut python = python();
     let mut nodes = cluster();
@@ -76,8 +76,8 @@ fn client_finds_services_and_prompts_agents_across_a_cluster() {
     assert!(script.wait().unwrap().success());
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn example_prints_what_the_guide_shows() {
     let mut python = python();
     let server = Server::start(&["--shards=2"]);

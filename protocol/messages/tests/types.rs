@@ -85,8 +85,8 @@ fn repeated_offsets_cannot_multiply_memory() {
     assert!(decode(out.finished_data()).is_err_and(|error| error.to_string().contains("too large")));
 }
 
-#[test]
 #[needs(flatc)]
+#[test]
 fn generated_code_matches_a_schema_that_conforms_to_the_released_one() {
     let out = tempfile::tempdir().unwrap();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/schema/generate");

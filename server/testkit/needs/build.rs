@@ -56,7 +56,7 @@ fn lack_of_program(name: &str) -> String {
             println!("cargo::rerun-if-env-changed={variable}");
         }
         None if found.is_none() => {
-            installed::directories().iter().filter(|path| path.is_absolute()).for_each(|path| watch(path));
+            ["/usr/bin", "/usr/sbin", "/usr/local/bin"].map(Path::new).into_iter().for_each(watch);
         }
         _ => {}
     }

@@ -16,7 +16,7 @@ pub const PINNED: [(&str, &str, &str); 5] = [
 ];
 
 /// The directories of `PATH`, and one that Debian leaves out of an ordinary user's.
-pub fn directories() -> Vec<PathBuf> {
+fn directories() -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).chain(["/usr/sbin".into()]).collect()
 }

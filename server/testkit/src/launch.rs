@@ -27,8 +27,10 @@ pub fn program() -> Command {
 }
 
 pub fn remove_inherited_settings(command: &mut Command) {
+    // The long tier sets this one for the servers of a whole test run.
+    const KEPT: &str = "RINGBOLT_ORDINARY_DESCRIPTORS";
     for (name, _) in std::env::vars_os() {
-        if name.to_str().is_some_and(|name| name.starts_with("RINGBOLT_")) {
+        if name.to_str().is_some_and(|name| name.starts_with("RINGBOLT_") && name != KEPT) {
             command.env_remove(name);
         }
     }

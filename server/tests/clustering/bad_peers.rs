@@ -75,7 +75,7 @@ fn failed_leaf_logins_do_not_lock_out_clients_of_that_host() {
 fn stalled_peer_is_dropped_while_the_others_get_every_message() {
     let hub =
         start(&format!("{}leafnodes {{ {LISTEN}, write_deadline: \"500ms\" }}", cluster_block(&[], "")));
-    let nodes = [Node::member(RINGBOLT, &[&hub], ""), Node::leaf(RINGBOLT, &hub, "")].map(|node| node);
+    let nodes = [Node::member(RINGBOLT, &[&hub], ""), Node::leaf(RINGBOLT, &hub, "")];
     let [mut healthy, _stalled] = nodes.each_ref().map(|node| {
         let mut client = Nats::connect(node, "");
         client.subscribe("bulk");

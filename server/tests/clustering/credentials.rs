@@ -20,8 +20,8 @@ fn await_message(mut publisher: Nats, mut subscriber: Nats) {
     });
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn leaves_log_in_with_a_password_or_an_nkey() {
     let key = KeyPair::new_user();
     let hash = bcrypt::hash("secret", 4).expect("a hash");
@@ -38,8 +38,8 @@ fn leaves_log_in_with_a_password_or_an_nkey() {
     });
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn leaves_log_in_with_a_token() {
     both_ways(|hub, leaf| {
         let hub = Node::hub(hub, "authorization { token: t0ken }");
@@ -48,8 +48,8 @@ fn leaves_log_in_with_a_token() {
     });
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn leaves_log_in_with_a_credentials_file_until_revoked() {
     both_ways(|hub, leaf| {
         let (operator, account, folder) = (Operator::new(), KeyPair::new_account(), scratch());
@@ -121,8 +121,8 @@ fn websocket_is_no_way_around_leaf_certificates() {
     assert_eq!(hub.page("/leafz")["leafnodes"], 0);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn auth_callout_service_on_another_node_decides() {
     both_ways(|first, second| {
         let issuer = KeyPair::new_account();
@@ -135,8 +135,8 @@ fn auth_callout_service_on_another_node_decides() {
     });
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn account_jwts_reach_a_new_node_and_updates_reach_all() {
     both_ways(|first, second| {
         let (operator, account) = (Operator::new(), KeyPair::new_account());
@@ -200,8 +200,8 @@ fn a_leaf_user_can_be_bound_to_trusted_proxies(kind: Kind) {
     }
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn deny_imports_stops_the_same_messages_as_in_nats_server() {
     both_ways(|hub, leaf| {
         let hub = Node::hub(hub, "");

@@ -24,8 +24,8 @@ fn site(kind: Kind, name: &str, remotes: &[(&str, &Node)], [options, extra]: [&s
     Node::start(kind, &(gateway_block(name, remotes, options) + extra))
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn clusters_discover_each_other_with_tls_and_a_password() {
     let certificates = Certificates::new();
     let options = certificates.block("") + "\nauthorization { user: g, password: secret, timeout: 20 }";
@@ -52,8 +52,8 @@ fn clusters_discover_each_other_with_tls_and_a_password() {
     });
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn monitoring_shows_gateways_as_nats_server_does() {
     let theirs = site(Kind::Nats, "theirs", &[], ["", ""]);
     let ours = site(RINGBOLT, "ours", &[("theirs", &theirs)], ["", ""]);
@@ -107,8 +107,8 @@ fn a_cluster_without_streams_uses_those_of_another(entry: Kind) {
     use_streams(&entry, &storing, None);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn a_cluster_without_streams_uses_those_of_nats_server() {
     let [first, second, own] = [131, 132, 133].map(private_host);
     let routes = [&first, &second].map(|host| format!("nats://{host}:16222"));
@@ -270,8 +270,8 @@ fn a_node_passes_on_the_messages_of_an_account_that_it_has_no_client_in() {
     });
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn a_leaf_node_reaches_the_streams_of_all_clusters_through_one_domain() {
     let streams = "jetstream { store_dir: store, domain: hub }\n";
     let far = site(RINGBOLT, "far", &[], ["", streams]);

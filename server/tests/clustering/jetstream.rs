@@ -28,14 +28,14 @@ fn through_a_leaf(hub: Kind, leaf: Kind, has_own: bool) {
     }
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn clients_of_a_leaf_use_the_streams_of_the_hub() {
     both_ways(|hub, leaf| through_a_leaf(hub, leaf, false));
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn hub_and_leaf_use_each_others_domains() {
     both_ways(|hub, leaf| through_a_leaf(hub, leaf, true));
     through_a_leaf(RINGBOLT, RINGBOLT, true);
@@ -48,8 +48,8 @@ fn clients_of_any_node_use_the_streams_of_one() {
     use_streams(&Node::member(RINGBOLT, &[&storing], ""), &storing, None);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn default_domain_serves_clients_that_name_none() {
     both_ways(|hub, leaf| {
         let hub = Node::hub(hub, &storage("hub"));
@@ -74,8 +74,8 @@ fn eventually(node: &Node, subject: &str, payload: &str) -> Value {
     })
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn members_and_leaves_use_the_replicated_streams_of_nats_server() {
     let hosts = [111, 112].map(private_host);
     let routes = hosts.each_ref().map(|host| format!("nats://{host}:16222"));

@@ -176,14 +176,14 @@ fn await_mesh(nodes: &[Node], Clusters(count): Clusters) {
     (0..NODES).for_each(|index| await_interest(&nodes[index], &nodes[(index + 1) % NODES], ""));
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn cluster_is_replaced_under_load_and_back() {
     replace_and_back(Clusters(1));
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn supercluster_is_replaced_under_load_and_back() {
     replace_and_back(Clusters(2));
 }
@@ -223,8 +223,8 @@ fn replace_and_back(clusters: Clusters) {
     runtime.block_on(runtime.spawn_blocking(replace)).expect("the migration succeeds");
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn no_stream_cluster_forms_beside_a_nats_server_with_jetstream() {
     let hosts = [121, 122, 123].map(private_host);
     let routes = hosts.each_ref().map(|host| format!("nats://{host}:16222"));

@@ -40,8 +40,8 @@ fn compare_links(ours: &Node, theirs: &Node, page: &str, list: &str) -> Value {
     own
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn routez_has_the_fields_of_nats_server() {
     let nodes = cluster(&[Kind::Nats, RINGBOLT], "");
     let route = compare_links(&nodes[1], &nodes[0], "/routez", "routes");
@@ -57,8 +57,8 @@ fn routez_has_the_fields_of_nats_server() {
     });
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn leafz_has_the_fields_of_nats_server() {
     let hub = Node::hub(RINGBOLT, "");
     let leaf = Node::leaf(Kind::Nats, &hub, "");
@@ -68,8 +68,8 @@ fn leafz_has_the_fields_of_nats_server() {
     assert_eq!(hub.page("/accstatz")["account_statz"][0]["leafnodes"], 1);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn system_requests_and_events_cover_all_nodes() {
     both_ways(|near, far| {
         let nodes = cluster(&[near, far], ACCOUNTS);

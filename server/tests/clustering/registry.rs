@@ -52,15 +52,15 @@ fn assert_served(outside: &Node, registries: &[Node], user: &str) {
     assert_eq!(ask(&mut owner, &format!("leave.{id}"), &json!({}))["error"]["code"], 403);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn clients_of_a_nats_server_peer_use_the_registry() {
     let nodes = cluster(&[RINGBOLT, RINGBOLT, Kind::Nats], ACCOUNTS);
     assert_served(&nodes[2], &nodes[..2], "a");
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn clients_of_a_nats_server_leaf_use_the_registry() {
     let hub = Node::hub(RINGBOLT, "");
     let leaf = Node::leaf(Kind::Nats, &hub, "");
@@ -137,8 +137,8 @@ fn calls_are_followed_across_a_route() {
     assert_calls_are_followed(&nodes[0], &nodes[1], &nodes[1]);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn calls_from_a_nats_server_leaf_are_followed() {
     let hub = Node::hub(RINGBOLT, "");
     let leaf = Node::leaf(Kind::Nats, &hub, "");

@@ -161,8 +161,8 @@ fn nodes_load_the_account_jwts_of_their_streams_without_a_login() {
     });
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn clients_of_nats_server_use_the_streams_as_member_leaf_and_hub() {
     let hub = Node::hub(Kind::Nats, "");
     let links = format!("leafnodes {{ {LISTEN}, remotes: [{{ url: \"nats://{}\" }}] }}", hub.leaf_address());

@@ -21,8 +21,8 @@ fn await_messages(client: &mut Nats, domain: &str, stream: &str, count: u64) {
     });
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn nats_server_copies_streams_of_every_retention() {
     let hub = Node::hub(RINGBOLT, "jetstream { store_dir: store, domain: hub }");
     let leaf = Node::leaf(Kind::Nats, &hub, "jetstream { store_dir: store, domain: edge }");

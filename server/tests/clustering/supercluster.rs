@@ -59,8 +59,8 @@ fn assert_clients_answer(west: &Node, east: &Node, leaf: &Node) {
 
 const OWN_SETTINGS: &str = "ringbolt { native: \"127.0.0.1:0\", ports_file: ports }";
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn clients_and_streams_of_a_leaf_answer_the_other_cluster() {
     let [west, east] = supercluster(&format!("leafnodes {{ {LISTEN} }}"));
     let file = format!("jetstream {{ store_dir: store, domain: edge }}\n{OWN_SETTINGS}");
@@ -78,16 +78,16 @@ fn clients_and_streams_of_a_leaf_answer_the_other_cluster() {
     assert_eq!(api("CONSUMER.INFO.S.C", "").json()["ack_floor"]["stream_seq"], 1);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn clients_of_a_hub_answer_the_other_cluster_of_its_leaf() {
     let hub = Node::hub(RINGBOLT, OWN_SETTINGS);
     let [west, east] = supercluster(&remote(&format!("nats://{}", hub.leaf_address()), "hub: true"));
     assert_clients_answer(&west, &east, &hub);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn a_node_that_joins_over_a_route_logs_that_it_cannot_reach_the_other_cluster() {
     let [_west, east] = supercluster(&cluster_block(&[], ""));
     Node::member(RINGBOLT, &[&east], "").await_log("The peer has gateways");

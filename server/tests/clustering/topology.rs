@@ -17,15 +17,13 @@ fn mixed_cluster_with_leaves(other: Kind) {
     assert_connected(&leaves[0], &leaves[1], "");
 }
 
-#[test]
-#[needs(nats_server)]
-fn messages_cross_a_leaf_a_route_and_a_leaf() {
-    mixed_cluster_with_leaves(RINGBOLT);
-    mixed_cluster_with_leaves(Kind::Nats);
+#[on_both_servers]
+fn messages_cross_a_leaf_a_route_and_a_leaf(other: Kind) {
+    mixed_cluster_with_leaves(other);
 }
 
-#[test]
 #[needs(nats_server_2_10)]
+#[test]
 fn nats_server_2_10_is_a_peer_a_hub_and_a_leaf() {
     mixed_cluster_with_leaves(Kind::Nats2_10);
 }
@@ -36,8 +34,8 @@ fn epoll_dials_and_accepts() {
     assert_connected(&nodes[0], &nodes[1], "");
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn leaf_fails_over_to_a_discovered_hub() {
     both_ways(|hub, leaf| {
         let mut hubs = cluster(&[hub; 2], &format!("leafnodes {{ {LISTEN} }}"));

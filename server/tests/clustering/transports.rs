@@ -7,8 +7,8 @@ use ringbolt_needs::needs;
 use std::io::{Write, copy};
 use std::net::{TcpListener, TcpStream};
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn routes_use_mutual_tls_and_a_password() {
     let certificates = Certificates::new();
     let options = certificates.block("") + "\nauthorization { user: r, password: \"p,w\", timeout: 20 }";
@@ -22,8 +22,8 @@ fn routes_use_mutual_tls_and_a_password() {
     });
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn leaves_use_mutual_tls_before_or_after_info() {
     let certificates = Certificates::new();
     both_ways(|hub, leaf| {
@@ -40,8 +40,8 @@ fn leaves_use_mutual_tls_before_or_after_info() {
     });
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn leaves_connect_over_websocket() {
     let certificates = Certificates::new();
     let tls = &*certificates.block("");

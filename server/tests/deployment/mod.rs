@@ -23,8 +23,8 @@ fn run(scenario: &str) {
     assert_succeeds(command.current_dir(&directory));
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn the_manifests_match_the_kubernetes_and_compose_schemas() {
     for arguments in [
         "-m kubernetes_validate --strict deploy/kubernetes/ringbolt.yaml",

@@ -35,8 +35,8 @@ fn subscribed(server: &Server, count: u64) -> Vec<Client> {
         .collect()
 }
 
-#[test]
 #[needs(open_files)]
+#[test]
 fn ten_thousand_connections_take_4_kib_each_and_all_get_the_message() {
     let _alone = alone();
     ringbolt_ring::raise_descriptor_limit().expect("the soft limit can be raised");
@@ -56,8 +56,8 @@ fn ten_thousand_connections_take_4_kib_each_and_all_get_the_message() {
     server.await_metric("ringbolt_connections", |count| count <= 1.0);
 }
 
-#[test]
 #[needs(open_files)]
+#[test]
 fn an_idle_nats_client_takes_one_kib_at_most() {
     let _alone = alone();
     ringbolt_ring::raise_descriptor_limit().expect("the soft limit can be raised");
@@ -82,8 +82,8 @@ fn an_idle_nats_client_takes_one_kib_at_most() {
     drop((warm, clients));
 }
 
-#[test]
 #[needs(open_files)]
+#[test]
 fn connections_that_come_and_go_leave_nothing_behind() {
     ringbolt_ring::raise_descriptor_limit().expect("the soft limit can be raised");
     // Tables and pools keep what they grew to; small ones have done so after a few rounds.

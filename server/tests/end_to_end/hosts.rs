@@ -41,8 +41,8 @@ fn log_of_a_start(mut command: Command) -> String {
     fs::read_to_string(&log).expect("the log")
 }
 
-#[test]
 #[needs(io_uring)]
+#[test]
 fn blocked_io_uring_falls_back_to_epoll_with_one_log_line() {
     assert!(run(under("exec"), &["check-host"]).1.contains("I/O: io_uring\n"));
     assert!(run(under("exec"), &["check-host", "--io", "epoll"]).1.contains("I/O: epoll\n"));
@@ -104,8 +104,8 @@ fn charging_kernel(memlock_kibibytes: u32) -> String {
     )
 }
 
-#[test]
 #[needs(io_uring, namespaces)]
+#[test]
 fn a_memlock_limit_too_low_for_the_rings_is_named_and_the_server_uses_epoll() {
     let mock = charging_kernel(32);
     for text in [log_of_a_start(on_mock_host(&mock)), run(on_mock_host(&mock), &["check-host"]).1] {
@@ -113,8 +113,8 @@ fn a_memlock_limit_too_low_for_the_rings_is_named_and_the_server_uses_epoll() {
     }
 }
 
-#[test]
 #[needs(default_memlock, io_uring, namespaces)]
+#[test]
 fn sixty_four_shards_use_io_uring_under_the_default_memlock_limit() {
     let mock = charging_kernel(8192);
     let text = run(on_mock_host(&mock), &["check-host", "--shards", "64", "--oversubscribe", "yes"]).1;
@@ -122,8 +122,8 @@ fn sixty_four_shards_use_io_uring_under_the_default_memlock_limit() {
 }
 
 /// Where the kernel charges rings, all processes of a user share the limit, so other tests would count too.
-#[test]
 #[needs(namespaces, uncharged_rings)]
+#[test]
 fn shards_with_and_without_an_executor_are_pinned_and_serve() {
     let core = core_affinity::get_core_ids().expect("the allowed cores")[0].id.to_string();
     for (mock, executors, reason) in [
@@ -157,8 +157,8 @@ fn shards_with_and_without_an_executor_are_pinned_and_serve() {
     }
 }
 
-#[test]
 #[needs(two_cores)]
+#[test]
 fn a_named_core_outside_the_inherited_affinity_is_used() {
     let cores = core_affinity::get_core_ids().expect("the allowed cores");
     let (first, second) = (cores[0], cores[1]);
@@ -173,8 +173,8 @@ fn a_named_core_outside_the_inherited_affinity_is_used() {
 }
 
 /// A virtual machine lists the CPUs that could be plugged in.
-#[test]
 #[needs(namespaces)]
+#[test]
 fn cpus_that_are_allowed_but_absent_get_no_shard() {
     let status = tempfile::NamedTempFile::new().expect("a file");
     fs::write(&status, "Cpus_allowed_list:\t0-1000\n").expect("a file");
@@ -188,8 +188,8 @@ fn cgroup_with(file: &str, value: &str) -> String {
     format!("mount -t tmpfs none /sys/fs/cgroup && echo {value} >/sys/fs/cgroup/{file}")
 }
 
-#[test]
 #[needs(namespaces)]
+#[test]
 fn cgroup_limits_lower_the_default_shard_count() {
     for (file, value, limit) in [
         ("cpu.max", "50000 100000", "0.5 CPUs"),
@@ -231,8 +231,8 @@ fn every_limit_on_address_space_gives_a_clear_error_or_a_server_within_it() {
     }
 }
 
-#[test]
 #[needs(namespaces)]
+#[test]
 fn receive_buffers_beyond_the_memory_limit_prevent_the_start() {
     let mock = cgroup_with("memory.max", "104857600");
 
@@ -310,8 +310,8 @@ fn is_unpinned(server: &Server) -> bool {
     statuses.filter(|status| status.contains("shard-0")).any(|status| status.lines().any(has_several_cores))
 }
 
-#[test]
 #[needs(two_cores)]
+#[test]
 fn a_shard_on_a_shared_core_releases_its_pin_unless_cores_were_given() {
     let core = core_affinity::get_core_ids().expect("the allowed cores")[0];
     let running = Arc::new(());

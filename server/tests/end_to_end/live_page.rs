@@ -11,14 +11,14 @@ fn isolated() -> Command {
     command
 }
 
-#[test]
 #[needs(chromium, ip, namespaces, node)]
+#[test]
 fn live_page_signs_in_shows_problems_as_text_and_survives_a_restart() {
     run("live_page.cjs");
 }
 
-#[test]
 #[needs(chromium, ip, namespaces, node)]
+#[test]
 fn live_page_shows_why_tasks_have_failed_and_retries_only_those() {
     run("live_tasks.cjs");
 }

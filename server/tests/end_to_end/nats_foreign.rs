@@ -19,29 +19,29 @@ enum By {
     WebSocket,
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn nats_py_works_unchanged() {
     let command = python();
     run(command, "flows.py", By::Tcp);
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn nats_py_works_unchanged_over_websocket() {
     let command = python();
     run(command, "flows.py", By::WebSocket);
 }
 
-#[test]
 #[needs(node)]
+#[test]
 fn the_client_of_npm_works_unchanged() {
     let command = node();
     run(command, "flows.cjs", By::Tcp);
 }
 
-#[test]
 #[needs(node)]
+#[test]
 fn the_client_of_npm_works_unchanged_over_websocket() {
     let command = node();
     run(command, "flows.cjs", By::WebSocket);

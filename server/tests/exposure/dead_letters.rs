@@ -68,7 +68,6 @@ fn denied_dead_letters_do_not_cross_a_leaf_link() {
         let hub = Node::hub(Kind::Ringbolt(1), &users(permissions));
         let remote = format!(r#"{{ url: "nats://some:some@{}", {option} }}"#, hub.leaf_address());
         let leaf = Node::start(Kind::Ringbolt(1), &format!("leafnodes {{ remotes: [{remote}] }}"));
-        let leaf = leaf;
         leaf.await_leaves(1);
         let mut client = Nats::connect(&leaf, "");
         client.subscribe("$DLQ.>");

@@ -65,14 +65,14 @@ fn run(program: Command, script: &str) {
     });
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn nats_py() {
     run(ringbolt_testkit::python(), "flows.py");
 }
 
-#[test]
 #[needs(node)]
+#[test]
 fn nats_js() {
     run(ringbolt_testkit::node(), "flows.cjs");
 }

@@ -156,8 +156,8 @@ fn describe(step: &Step) -> String {
     }
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn random_set_ups_admit_deliver_and_refuse_as_nats_server() {
     let (mut seen, mut differing) = (BTreeMap::<String, u64>::new(), Vec::new());
     for seeds in seeds::range(200).collect::<Vec<u64>>().chunks(AT_ONCE) {

@@ -145,8 +145,8 @@ fn new_cluster_and_lone_servers_become_healthy() {
     }
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn peer_that_never_answers_is_waited_for_until_the_marker_is_removed() {
     let realm = Realm::new();
     let silent = Node::member(Kind::Nats, &[], &realm.operator.file(&json!({}), "MEMORY", &[]));
@@ -160,8 +160,8 @@ fn peer_that_never_answers_is_waited_for_until_the_marker_is_removed() {
     await_health(&node);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn resolvers_exchange_accounts_with_nats_server_and_keep_the_newer_jwt() {
     let realm = Realm::new();
     let [ours, theirs] = ["ours", "theirs"].map(|store| {

@@ -44,8 +44,8 @@ fn each_alert_has_a_test_a_runbook_and_documented_metrics() {
     }
 }
 
-#[test]
 #[needs(promtool)]
+#[test]
 fn promtool_finds_that_each_alert_fires_only_beyond_its_threshold() {
     let promtool = tool("promtool");
     for arguments in [["check", "config", "prometheus.yml"], ["test", "rules", "alerts.test.yml"]] {
@@ -64,8 +64,8 @@ fn metrics_follow_the_accept_header() {
     assert!(plain.body.contains("\n# TYPE ringbolt_messages_in_total counter\n"));
 }
 
-#[test]
 #[needs(promtool)]
+#[test]
 fn promtool_accepts_the_metrics() {
     let promtool = tool("promtool");
     let folder = scratch();
@@ -149,8 +149,8 @@ fn dashboard_queries() -> Vec<String> {
     queries
 }
 
-#[test]
 #[needs(prometheus)]
+#[test]
 fn every_dashboard_query_returns_data_from_a_loaded_cluster() {
     let program = tool("prometheus");
     let (cluster, folder) = (Cluster::start(3, ""), scratch());
@@ -192,8 +192,8 @@ fn every_dashboard_query_returns_data_from_a_loaded_cluster() {
     assert!(rules.contains(r#""health":"ok""#) && !rules.contains(r#""health":"err""#), "{rules}");
 }
 
-#[test]
 #[needs(prometheus)]
+#[test]
 fn tasks_that_need_a_person_fire_alerts_and_expected_waiting_fires_none() {
     let program = tool("prometheus");
     let users =

@@ -24,8 +24,8 @@ fn await_payload(client: &mut Mqtt, payload: &str) {
     assert!(client.is_open);
 }
 
-#[test]
 #[needs(mosquitto)]
+#[test]
 fn a_bridge_carries_each_message_once_with_its_retain_flag_and_reports_its_state() {
     let version = |name| format!("bridge_protocol_version {name}");
     for (qos, option) in
@@ -54,8 +54,8 @@ fn a_bridge_carries_each_message_once_with_its_retain_flag_and_reports_its_state
     }
 }
 
-#[test]
 #[needs(mosquitto)]
+#[test]
 fn a_bridge_with_qos_1_loses_nothing_when_either_side_restarts() {
     let store = scratch();
     let remote = free_address().to_string();

@@ -29,20 +29,20 @@ fn run_flows(interpreter: fn() -> Command, script: &str) {
     }
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn paho_mqtt_works_unchanged() {
     run_flows(python, "flows.py");
 }
 
-#[test]
 #[needs(node)]
+#[test]
 fn mqtt_js_works_unchanged() {
     run_flows(node, "flows.cjs");
 }
 
-#[test]
 #[needs(mosquitto_pub, mosquitto_sub)]
+#[test]
 fn the_programs_of_mosquitto_work_unchanged() {
     let (publish, subscribe) = (tool("mosquitto_pub"), tool("mosquitto_sub"));
     let server = start(&[]);

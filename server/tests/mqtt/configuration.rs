@@ -9,8 +9,8 @@ use ringbolt_needs::{needs, on_both_servers};
 use ringbolt_protocol::mqtt::Version;
 use ringbolt_server::sim::mqtt_client::{Heard, Login, Message};
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn topics_have_the_subjects_and_the_qos_header_that_they_have_on_nats_server() {
     let topics = ["a", "/a", "a/", "a//b", "/", "a.b/c", "./..", "spBv1.0/x/", "$a/b", "küche/a*"];
     let play = |kind| {
@@ -42,8 +42,8 @@ fn topics_have_the_subjects_and_the_qos_header_that_they_have_on_nats_server() {
     assert_eq!(play(Kind::Ringbolt(2)), play(Kind::Nats));
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn sparkplug_births_and_deaths_arrive_as_on_nats_server() {
     let play = |kind| {
         let address = free_address().to_string();

@@ -187,15 +187,15 @@ fn compare(addresses: &[String], spread: &dyn Fn(usize), seeds: u64) {
     }
 }
 
-#[test]
 #[needs(mosquitto)]
+#[test]
 fn random_transcripts_give_the_results_of_mosquitto_on_two_shards() {
     let server = start(&[]);
     compare(&[server.mqtt()], &|_| {}, 30);
 }
 
-#[test]
 #[needs(mosquitto)]
+#[test]
 fn random_transcripts_give_the_results_of_mosquitto_on_three_nodes() {
     let cluster = Cluster::start(3, LISTENER);
     let spread = |node| {

@@ -34,8 +34,8 @@ fn await_wills(address: &str, login: Login) -> Vec<String> {
     watcher.messages.drain(..).map(|message| message.payload).collect()
 }
 
-#[test]
 #[needs(mosquitto_pub, mosquitto_sub)]
+#[test]
 fn after_restarts_only_the_mosquitto_clients_that_stay_away_are_offline() {
     let (publish, subscribe) = (tool("mosquitto_pub"), tool("mosquitto_sub"));
     let command = |program, server: &Server, flags: &str| {

@@ -32,8 +32,8 @@ fn in_a_network_of_its_own(script: &str) -> (String, String) {
     (told, wrong)
 }
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn without_a_host_it_listens_at_every_address_and_its_ports_file_lists_them() {
     for (flags, host) in [("", "0.0.0.0"), ("-a 0.0.0.0", "0.0.0.0"), ("-a ::", "[::]")] {
         let (told, wrong) = in_a_network_of_its_own(&SCRIPT.replace("HOST", flags));
@@ -57,8 +57,8 @@ cat nats-server_$!.ports
 kill $! && wait $!
 "#;
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn port_0_is_as_good_as_none() {
     let (told, wrong) = in_a_network_of_its_own(ZEROS);
     assert!(told.contains(":4222\"") && !told.contains("http://"), "{told} {wrong}");
@@ -73,8 +73,8 @@ until grep -q "Server is ready" log; do kill -0 $! || exit 1; sleep 0.1; done
 kill $! && wait $!
 "#;
 
-#[test]
 #[needs(ip, namespaces)]
+#[test]
 fn a_signal_finds_its_server_by_whatever_name_it_is_installed() {
     let (told, wrong) = in_a_network_of_its_own(RENAMED);
     assert_eq!(told, "found\n", "{wrong}");

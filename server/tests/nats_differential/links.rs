@@ -285,26 +285,26 @@ fn compare(topology: Topology, nats: Kind, transcripts: u64) {
     }
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn transcripts_over_a_route_match_nats_server() {
     compare(Topology::Route, Kind::Nats, 3);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn transcripts_with_imports_over_a_route_match_nats_server() {
     compare(Topology::RouteWithImports, Kind::Nats, 3);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn transcripts_over_a_leaf_link_match_nats_server() {
     compare(Topology::Leaf, Kind::Nats, 3);
 }
 
-#[test]
 #[needs(nats_server_2_10)]
+#[test]
 fn transcripts_match_nats_server_2_10() {
     compare(Topology::Route, Kind::Nats2_10, 1);
     compare(Topology::Leaf, Kind::Nats2_10, 1);

@@ -47,20 +47,20 @@ fn compare_all(shards: u16, users: Option<&str>, offset: u64) {
     });
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn transcripts_are_answered_like_nats_server_does() {
     compare_all(1, None, 0);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn transcripts_across_shards_are_answered_like_nats_server_does() {
     compare_all(2, None, 1 << 32);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn info_says_by_what_clients_decide_which_features_they_use() {
     let servers = Servers::start(1, None);
     let [theirs, ours] = [servers.nats, servers.ringbolt].map(|address| {
@@ -74,8 +74,8 @@ fn info_says_by_what_clients_decide_which_features_they_use() {
 
 const USERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/nats_differential/users.conf");
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn users_may_what_they_may_with_nats_server() {
     compare_all(1, Some(USERS), 1 << 33);
 }

@@ -140,8 +140,8 @@ fn subjects(words: &[String]) -> Vec<String> {
     literal.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn files_as_people_write_them_come_to_the_same_as_with_nats_server() {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("nats_files/corpus");
     let copies = tempfile::tempdir().expect("a temporary directory");

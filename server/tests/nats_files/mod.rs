@@ -32,14 +32,14 @@ fn digest(words: &str) -> Option<&str> {
     Some(words.split_once("(sha256:")?.1.split_once(')')?.0)
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn files_are_valid_where_nats_server_takes_them_and_come_to_the_same() {
     compare_files(&Grammar { file: make::file, claims: claims_in, subjects: &["a"], started_of: 20 });
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn files_give_the_rights_that_they_give_with_nats_server() {
     let claims = |_: &str| {
         let users = rights::USERS.map(|name| Claim::User(name.to_owned(), name.to_owned()));

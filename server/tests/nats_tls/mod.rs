@@ -73,20 +73,20 @@ fn compare_all(all: &[(&str, String)]) {
     });
 }
 
-#[test]
 #[needs(nats_server, node, python)]
+#[test]
 fn info_comes_in_clear_and_all_else_protected() {
     compare("plain", &format!("tls {{ {TLS} }}"));
 }
 
-#[test]
 #[needs(nats_server, node, python)]
+#[test]
 fn clients_show_certificates_that_the_server_trusts() {
     compare("verify", &format!("tls {{ {MUTUAL}, verify: true }}"));
 }
 
-#[test]
 #[needs(nats_server, node, python)]
+#[test]
 fn clients_are_who_their_certificates_say() {
     let users = r#"authorization { users: [
         { user: "ann@example.org", permissions: { publish: "ann.>" } }
@@ -95,20 +95,20 @@ fn clients_are_who_their_certificates_say() {
     compare("map", &format!("tls {{ {MUTUAL}, verify_and_map: true }}\n{users}"));
 }
 
-#[test]
 #[needs(nats_server, node, python)]
+#[test]
 fn only_pinned_keys_come_in() {
     compare("pins", &format!("tls {{ {MUTUAL}, verify: true, pinned_certs: [\"PIN\"] }}"));
 }
 
-#[test]
 #[needs(nats_server, node, python)]
+#[test]
 fn clients_may_do_without_where_that_is_allowed() {
     compare("allow_non_tls", &format!("tls {{ {TLS} }}\nallow_non_tls: true"));
 }
 
-#[test]
 #[needs(nats_server, node, python)]
+#[test]
 fn the_handshake_may_come_first() {
     compare_all(&[
         ("first", format!("tls {{ {TLS}, handshake_first: true }}")),
@@ -117,8 +117,8 @@ fn the_handshake_may_come_first() {
     ]);
 }
 
-#[test]
 #[needs(nats_server, node, python)]
+#[test]
 fn old_versions_may_be_refused_and_groups_be_chosen() {
     let suites = "cipher_suites: [TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384]";
     compare_all(&[

@@ -8,8 +8,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::Stdio;
 
-#[test]
 #[needs(python)]
+#[test]
 fn certificates_are_read_again_and_nobody_is_dropped() {
     let mut client = ringbolt_testkit::python();
     let folder = tempfile::tempdir().expect("a temporary directory");

@@ -17,15 +17,15 @@ fn through_every_node(flows: impl Fn(&str) + Sync) {
     });
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn nats_py_works_unchanged() {
     let python = ringbolt_testkit::python();
     through_every_node(|address| run_script(&python, "flows.py", address, 3));
 }
 
-#[test]
 #[needs(node)]
+#[test]
 fn nats_js_works_unchanged() {
     let node = ringbolt_testkit::node();
     through_every_node(|address| run_script(&node, "flows.cjs", address, 3));

@@ -16,8 +16,8 @@ fn event(client: &mut Nats, subject: &str) -> Value {
     serde_json::from_slice(&client.message(subject).payload).expect("JSON")
 }
 
-#[test]
 #[needs(node)]
+#[test]
 fn nats_js_pauses_resets_and_pins() {
     let node = ringbolt_testkit::node();
     run_script(&node, "consumer_features.cjs", &Cluster::start(3, "").node(0).nats, 3);

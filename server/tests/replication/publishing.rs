@@ -7,8 +7,8 @@ use crate::streams::external::{ACCOUNTS, await_state, create};
 use ringbolt_needs::needs;
 use serde_json::json;
 
-#[test]
 #[needs(node)]
+#[test]
 fn nats_js_uses_batches_counters_schedules_and_a_source_consumer() {
     let node = ringbolt_testkit::node();
     run_script(&node, "publishing.cjs", &Cluster::start(3, "").node(0).nats, 3);
@@ -31,8 +31,8 @@ fn an_external_source_continues_under_each_leader() {
     await_state(&mut origin, "Q", "messages", 0);
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn nats_py_copies_streams_of_another_account_and_gets_from_the_mirror() {
     let python = ringbolt_testkit::python();
     run_script(&python, "external.py", &Cluster::start(3, ACCOUNTS).node(0).nats, 3);

@@ -37,8 +37,8 @@ fn limits_apply_to_their_account_like_in_nats_server(kind: Kind) {
     assert!(lines[3].contains("maximum subscriptions") && lines[6].contains("Maximum Payload"), "{lines:?}");
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn zero_limits_mean_the_same_as_in_nats_server() {
     for limits in ["max_conn: 0", "max_payload: 0", "max_conn: -1, max_subs: -1, max_pay: -1"] {
         compared(Kind::Nats, &file(limits), |node| {

@@ -39,8 +39,8 @@ impl Collector {
     }
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn spans_of_both_shards_decode_and_survive_a_retry_and_a_shutdown() {
     let collector = Collector::start(&["503"]);
     collector.place.write("headers", "\u{feff}# The token\r\nAuthorization: Bearer x\r\n\r\n");
@@ -78,8 +78,8 @@ fn spans_of_both_shards_decode_and_survive_a_retry_and_a_shutdown() {
     assert_eq!((&failed["status"], &failed["error.type"]), (&json!(2), &json!("no_responders")));
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn each_node_exports_its_own_span() {
     let collector = Collector::start(&[]);
     let settings = format!("ringbolt {{ otlp_endpoint: '{}' }}", collector.url());

@@ -149,8 +149,8 @@ fn a_trace_crosses_a_leaf_link_into_the_mappings_of_the_hub(kind: Kind) {
     });
 }
 
-#[test]
 #[needs(nats_server_2_10)]
+#[test]
 fn a_trace_only_message_does_not_go_to_a_server_that_would_deliver_it() {
     let nodes = cluster(&[RINGBOLT, Kind::Nats2_10], "");
     let (mut tracer, mut reader) = (join(&nodes[0], "a", &["trace"]), join(&nodes[1], "a", &["a", "end"]));

@@ -27,8 +27,8 @@ fn nats_py_works_unchanged(kind: Kind) {
     run_script(&ringbolt_testkit::python(), "flows.py", &Store::on_disk().start(kind.command(), "").nats, 1);
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn nats_py_returns_the_results_of_durable_jobs() {
     let python = ringbolt_testkit::python();
     run_script(&python, "durable_results.py", &Store::on_disk().start(ours(2), "").nats, 1);

@@ -132,15 +132,15 @@ fn streams_are_copied_from_another_domain() {
     copy_from_hub(RINGBOLT, RINGBOLT);
 }
 
-#[test]
 #[needs(nats_server, nats_server_2_10)]
+#[test]
 fn streams_are_copied_from_nats_server() {
     copy_from_hub(Kind::Nats, RINGBOLT);
     copy_from_hub(Kind::Nats2_10, RINGBOLT);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn nats_server_copies_streams() {
     copy_from_hub(RINGBOLT, Kind::Nats);
 }

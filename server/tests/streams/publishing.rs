@@ -9,8 +9,8 @@ use crate::replication::support::Cluster;
 use ringbolt_needs::{needs, on_both_servers};
 use serde_json::{Value, json};
 
-#[test]
 #[needs(node)]
+#[test]
 fn nats_js_uses_batches_counters_schedules_and_a_source_consumer() {
     let node = ringbolt_testkit::node();
     let store = Store::in_memory();

@@ -100,8 +100,8 @@ fn await_messages(client: &mut Nats, name: &str, count: u64) {
 }
 
 /// With `RINGBOLT_BLESS_SNAPSHOT=2.10`, this records that fixture from `RINGBOLT_NATS_SERVER`.
-#[test]
 #[needs(nats_server)]
+#[test]
 fn a_stream_moves_from_nats_server_and_back() {
     let command = theirs();
     let stores = [Store::in_memory(), Store::in_memory()];
@@ -142,8 +142,8 @@ fn a_stream_moves_from_nats_server_and_back() {
     assert_eq!(heard, events.map(|event| format!("$JS.EVENT.ADVISORY.STREAM.{event}.T")));
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn mirrors_and_sources_of_nats_server_continue_after_a_restore() {
     let command = theirs();
     let stores = [Store::in_memory(), Store::in_memory()];

@@ -117,7 +117,6 @@ fn a_full_ext4_or_xfs_allows_purges_deletes_and_restarts() {
 
 /// NFS shows other hosts only locks on regular files, and version 0.1.0 looks only at the directory.
 #[test]
-#[ignore = "long tier: needs root"]
 fn a_server_locks_both_its_directory_and_a_file_in_it() {
     let store = Store::in_memory();
     let _server = store.start(ours(1), "");

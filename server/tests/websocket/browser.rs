@@ -4,8 +4,8 @@ use ringbolt_needs::needs;
 use ringbolt_testkit::server_program;
 use std::path::Path;
 
-#[test]
 #[needs(chromium, node)]
+#[test]
 fn pages_in_chromium_speak_both_dialects_with_tls_and_without() {
     let mut node = ringbolt_testkit::node();
     let chromium = ringbolt_testkit::tool("chromium");

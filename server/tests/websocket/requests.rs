@@ -35,8 +35,8 @@ fn without(name: &str) -> String {
     REQUEST.split_inclusive("\r\n").filter(|line| !line.starts_with(name)).collect()
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn requests_are_accepted_and_refused_as_by_nats_server() {
     let file = section(
         "allowed_origins: [\"https://a.example\", \"http://b.example:81\"], \

@@ -144,7 +144,6 @@ fn the_guide_lists_every_value_as_it_ships() {
 }
 
 #[test]
-#[needs(shellcheck)]
 fn the_scripts_are_sound() {
     let directory = sysctl_directory();
     let mut scripts = vec![directory.join("ringbolt-tune")];
@@ -158,9 +157,14 @@ fn the_scripts_are_sound() {
         assert!(text.lines().count() <= 600, "{}", script.display());
         assert!(!text.contains("shellcheck disable"), "{} hides a warning", script.display());
     }
+}
+
+#[needs(shellcheck)]
+#[test]
+fn shellcheck_accepts_the_scripts() {
     let shellcheck = ringbolt_testkit::tool("shellcheck");
     let checked =
-        Command::new(shellcheck).args(["-x", "-a", "ringbolt-tune"]).current_dir(&directory).output();
+        Command::new(shellcheck).args(["-x", "-a", "ringbolt-tune"]).current_dir(sysctl_directory()).output();
     let checked = checked.expect("shellcheck runs");
     assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stdout));
 }

@@ -98,8 +98,8 @@ fn huge_pages_are_asked_for_on_every_numa_node() {
     assert_eq!(host.value(&huge_pages(0)), "0");
 }
 
-#[test]
 #[needs(namespaces)]
+#[test]
 fn a_read_only_sys_is_not_taken_for_fragmented_memory() {
     let host = FakeHost::plain();
     host.put(&huge_pages(0), "0");

@@ -145,15 +145,15 @@ fn exchange_with(mut peer: std::process::Command, script: &str) {
     assert_eq!(store.list().done().len(), 3);
 }
 
-#[test]
 #[needs(python)]
+#[test]
 fn objects_are_exchanged_with_nats_py() {
     let python = ringbolt_testkit::python();
     exchange_with(python, "objects.py");
 }
 
-#[test]
 #[needs(node)]
+#[test]
 fn objects_are_exchanged_with_nats_js() {
     let node = ringbolt_testkit::node();
     exchange_with(node, "objects.mjs");

@@ -149,7 +149,7 @@ fn a_dropped_ring_frees_the_files_that_it_held_or_was_closing() {
 }
 
 #[test]
-fn a_receive_with_a_limit_leaves_the_rest_in_its_socket() {
+fn a_limit_on_receives_leaves_the_rest_in_the_socket_or_an_older_kernel_refuses_it() {
     let mut ring = ring(64, 256);
     if !ring.limit_receives(1024).expect("a probe") {
         // On an older kernel, the right behaviour is that the probe refuses.

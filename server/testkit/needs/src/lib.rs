@@ -7,7 +7,7 @@
 
 use proc_macro::{Delimiter, Group, TokenStream, TokenTree};
 
-/// `#[needs(python, nats_server)]`, below `#[test]`, ignores the test where one of these is missing.
+/// `#[needs(python, nats_server)]`, above `#[test]`, ignores the test where one of these is missing.
 /// `build.rs` has the names.
 #[proc_macro_attribute]
 pub fn needs(names: TokenStream, test: TokenStream) -> TokenStream {
@@ -18,6 +18,10 @@ pub fn needs(names: TokenStream, test: TokenStream) -> TokenStream {
     let lacks: Vec<&str> = lacks.collect();
 
     let mut tokens: Vec<TokenTree> = test.into_iter().collect();
+    // Attributes expand from the top, so a `#[test]` above this one would never see the `#[ignore]`.
+    let is_test =
+        |token: &TokenTree| matches!(token, TokenTree::Group(one) if one.stream().to_string() == "test");
+    assert!(tokens.iter().any(is_test), "put this attribute above #[test]");
     let Some(TokenTree::Group(body)) = tokens.pop() else { panic!("this attribute is for a function") };
     let mut statements = code(&format!("::ringbolt_testkit::declare(&{names:?});"));
     statements.extend(body.stream());
@@ -41,12 +45,12 @@ pub fn on_both_servers(names: TokenStream, function: TokenStream) -> TokenStream
     let name = words.find(|word| word == "fn").and(words.next()).expect("this attribute is for a function");
     let mut output = code(&format!(
         "mod {name} {{
-            #[test]
             #[::ringbolt_needs::needs({names})]
+            #[test]
             fn ringbolt() {{ super::{name}(::ringbolt_testkit::Program::Ringbolt.into()); }}
 
-            #[test]
             #[::ringbolt_needs::needs(nats_server, {names})]
+            #[test]
             fn nats_server() {{ super::{name}(::ringbolt_testkit::Program::NatsServer.into()); }}
         }}"
     ));

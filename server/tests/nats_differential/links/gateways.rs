@@ -57,20 +57,20 @@ fn compare(topology: Topology, choices: &[u32], start: impl Fn(&[Kind]) -> Vec<N
     }
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn transcripts_on_three_clusters_match_in_every_pairing() {
     compare(Topology::Gateways, &[1, 2, 3, 4, 5, 6, 7], |kinds| three_clusters(kinds, ""));
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn transcripts_with_imports_on_three_clusters_match() {
     compare(Topology::Supercluster, &[0b001, 0b110, 0b111], |kinds| three_clusters(kinds, ACCOUNTS));
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn transcripts_match_with_mixed_clusters_and_leaf_nodes_on_both_sides() {
     compare(Topology::Supercluster, &[0b10_0101, 0b01_1010, 0b11_1111], with_routes_and_leaves);
 }

@@ -83,29 +83,29 @@ fn members(kinds: [Kind; 2], (own, common): (&str, &str)) -> Vec<Node> {
     nodes
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn transcripts_match_with_each_option_of_a_hub() {
     let start = |options: &str| (options.to_owned(), leaf_and_hub([RINGBOLT, Kind::Nats], "", options));
     compare(Topology::Leaf, HUB_OPTIONS.into_iter().map(start));
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn transcripts_match_with_each_option_of_a_remote() {
     let start = |options: &str| (options.to_owned(), leaf_and_hub([Kind::Nats, RINGBOLT], options, ""));
     compare(Topology::Leaf, REMOTE_OPTIONS.into_iter().map(start));
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn transcripts_match_with_each_option_of_a_member_that_accepts() {
     let start = |options| (format!("{options:?}"), members([Kind::Nats, RINGBOLT], options));
     compare(Topology::Route, CLUSTER_OPTIONS.into_iter().map(start));
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn transcripts_match_with_each_option_of_a_member_that_dials() {
     let start = |options| (format!("{options:?}"), members([RINGBOLT, Kind::Nats], options));
     compare(Topology::Route, CLUSTER_OPTIONS.into_iter().map(start));

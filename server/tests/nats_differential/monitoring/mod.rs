@@ -37,15 +37,15 @@ fn differences(place: &str, theirs: &Value, ours: &Value) -> Vec<String> {
     }
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn pages_say_of_the_same_clients_what_nats_server_says() {
     compare(1);
 }
 
 /// Each shard numbers its connections, so that these are in another order, and on other parts of a list.
-#[test]
 #[needs(nats_server)]
+#[test]
 fn pages_say_of_clients_on_several_shards_what_nats_server_says() {
     compare(2);
 }

@@ -71,8 +71,8 @@ fn reply(client: &mut Nats, line: &str) -> Value {
     reply
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn a_cluster_gives_the_whole_replies_of_a_nats_server_cluster() {
     let clusters = [RINGBOLT, Kind::Nats].map(|kind| Cluster::start_in(Store::in_memory().0, kind, 3, CONF));
     clusters[0].await_nodes(3);

@@ -154,8 +154,8 @@ fn transcript(failure: &Failure) -> String {
     format!("{}\n{steps}{}\n", failure.name, failure.difference.detail)
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn random_sequences_get_the_answers_and_deliveries_of_nats_server() {
     play_random_sequences(Setup::Plain);
 }
@@ -183,38 +183,38 @@ fn play_random_sequences(setup: Setup) {
     assert!(reports.is_empty(), "{}", reports.concat());
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn scripts_get_the_answers_and_deliveries_of_nats_server() {
     play_scripts("scripts.txt", Setup::Plain);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn consumer_options_behave_as_in_nats_server() {
     play_scripts("consumers.txt", Setup::Plain);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn batches_counters_schedules_and_sources_behave_as_in_nats_server() {
     play_scripts("publishing.txt", Setup::Plain);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn consumer_options_behave_the_same_with_three_replicas() {
     play_scripts("consumers.txt", Setup::Replicated);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn batches_counters_schedules_and_sources_behave_the_same_with_three_replicas() {
     play_scripts("publishing.txt", Setup::Replicated);
 }
 
-#[test]
 #[needs(nats_server)]
+#[test]
 fn encrypted_streams_behave_as_in_nats_server() {
     play_scripts("publishing.txt", Setup::Encrypted);
 }
