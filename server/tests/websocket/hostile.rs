@@ -23,7 +23,10 @@ struct Others {
 
 impl Others {
     fn new(keys: &str) -> Others {
-        let server = Server::ringbolt(&section(keys));
+        Others::of(Server::ringbolt(&section(keys)))
+    }
+
+    fn of(server: Server) -> Others {
         let clients = (0..8).map(|_| Client::admitted(server.websocket, "", QUIET)).collect();
         let mut others = Others { server, clients, memory: 0 };
         others.are_answered();
@@ -170,7 +173,8 @@ fn flood(address: SocketAddr, first: &[u8], words: &[u8], is_over: Arc<AtomicBoo
 
 #[test]
 fn floods_of_frames_keep_nobody_else_waiting() {
-    let mut others = Others::new("");
+    // Unread PONGs may fill a client's outbox, so with the default size a longer flood would take more.
+    let mut others = Others::of(Server::ringbolt(&format!("max_pending: 2MB\n{}", section(""))));
     let begun = frame(Opcode::Binary, false, b"PUB a 1000000\r\n");
     for (first, words) in [
         (&b""[..], frame(Opcode::Ping, true, b"")),
