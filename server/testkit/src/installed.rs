@@ -5,8 +5,8 @@
 
 use std::path::PathBuf;
 
-/// A name for `#[needs]`, the variable that overrides its place, and its place among the files of `.ci/tools`.
-/// `PATH` is not searched for these, because the results depend on their versions.
+/// A name for `#[needs]`, the variable that overrides its place, and its place among the files of
+/// `.ci/tools`. `PATH` is not searched for these, because the results depend on their versions.
 pub const PINNED: [(&str, &str, &str); 5] = [
     ("nats_server", "RINGBOLT_NATS_SERVER", "python/bin/nats-server"),
     ("nats_server_2_10", "RINGBOLT_NATS_SERVER_2_10", "python/nats-2.10/bin/nats-server"),

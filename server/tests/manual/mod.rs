@@ -46,7 +46,8 @@ pages! {
     agent_guide_finds_and_calls_by_capability: "docs/guides/agents.md",
     migration_guide_starts_from_a_nats_conf: "docs/guides/migrating-from-nats.md",
     clustering_guide_runs_a_local_cluster: "docs/guides/clustering.md",
-    mqtt_guide_keeps_a_session_and_calls_a_service: "docs/guides/mqtt.md" needs mosquitto_pub and mosquitto_sub,
+    mqtt_guide_keeps_a_session_and_calls_a_service: "docs/guides/mqtt.md"
+        needs mosquitto_pub and mosquitto_sub,
     regions_guide_uses_a_remote_stream: "docs/guides/regions.md",
     replication_guide_survives_the_loss_of_a_leader: "docs/guides/replication.md",
     cluster_runbook_lists_nodes_and_streams: "docs/operating/cluster.md",

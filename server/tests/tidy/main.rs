@@ -144,7 +144,7 @@ const MAY_BE_UNSAFE: &[&str] = &[
 const BANNED_MACROS: &[&str] = &["dbg!", "todo!", "unimplemented!"];
 const PRINTING_MACROS: &[&str] = &["println!", "print!", "eprintln!", "eprint!"];
 /// Tests may say why they were skipped. Programs write by functions that look whether it could be written.
-const MAY_PRINT: &[&str] = &["benches/", "protocol/c/build.rs"];
+const MAY_PRINT: &[&str] = &["benches/", "protocol/c/build.rs", "server/testkit/needs/build.rs"];
 /// Marks of unfinished work, in comments too.
 const BANNED_MARKS: &[&str] = &[concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X")];
 /// Names that say nothing.
