@@ -194,33 +194,33 @@ fn replace_and_back(clusters: Clusters) {
     let record = Record::default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     (0..NODES).for_each(|own| drop(runtime.spawn(run_client(own, clusters, record.clone()))));
-    let replace = move || {
+    // The clients run until this test ends.
+    let (_running, ended) = tokio::sync::oneshot::channel::<()>();
+    std::thread::spawn(move || runtime.block_on(ended));
+    record.await_traffic();
+    record.lock().disturbed.clear();
+    let mut reconnects = 0;
+    for (kind, index) in
+        [RINGBOLT, Kind::Nats].into_iter().flat_map(|kind| (0..NODES).map(move |index| (kind, index)))
+    {
+        record.lock().may_lose_gateways = clusters.0 > 1;
+        nodes[index].signal("USR2");
+        assert!(nodes[index].await_exit().success());
         record.await_traffic();
-        record.lock().disturbed.clear();
-        let mut reconnects = 0;
-        for (kind, index) in
-            [RINGBOLT, Kind::Nats].into_iter().flat_map(|kind| (0..NODES).map(move |index| (kind, index)))
-        {
-            record.lock().may_lose_gateways = clusters.0 > 1;
-            nodes[index].signal("USR2");
-            assert!(nodes[index].await_exit().success());
-            record.await_traffic();
-            record.lock().may_lose_gateways = false;
-            record.await_traffic();
-            record.lock().disturbed.retain(|&pair| clusters.are_together(pair));
-            nodes[index] = start(kind, clusters, index);
-            await_mesh(&nodes, clusters);
-            record.await_traffic();
-            let mut seen = record.lock();
-            let moved = std::mem::take(&mut seen.disconnected);
-            seen.disturbed.retain(|pair| !pair.iter().any(|client| moved.contains(client)));
-            assert!(seen.disturbed.is_empty(), "node {index} to {kind:?} disturbed {:?}", seen.disturbed);
-            assert_eq!(seen.errors, [""; 0]);
-            reconnects += moved.len();
-        }
-        assert!(reconnects >= 2 * NODES, "each client has left both kinds of server");
-    };
-    runtime.block_on(runtime.spawn_blocking(replace)).expect("the migration succeeds");
+        record.lock().may_lose_gateways = false;
+        record.await_traffic();
+        record.lock().disturbed.retain(|&pair| clusters.are_together(pair));
+        nodes[index] = start(kind, clusters, index);
+        await_mesh(&nodes, clusters);
+        record.await_traffic();
+        let mut seen = record.lock();
+        let moved = std::mem::take(&mut seen.disconnected);
+        seen.disturbed.retain(|pair| !pair.iter().any(|client| moved.contains(client)));
+        assert!(seen.disturbed.is_empty(), "node {index} to {kind:?} disturbed {:?}", seen.disturbed);
+        assert_eq!(seen.errors, [""; 0]);
+        reconnects += moved.len();
+    }
+    assert!(reconnects >= 2 * NODES, "each client has left both kinds of server");
 }
 
 #[needs(nats_server)]
