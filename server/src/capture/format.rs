@@ -64,7 +64,7 @@ pub struct Digest(pub [u8; 8]);
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Entry<'a> {
     Opened(ConnectionId, Opening),
-    /// Received bytes, as [`Piece`]s.
+    /// Received bytes, as `Piece`s.
     Bytes(ConnectionId, #[serde(borrow)] &'a Bytes),
     Verified(ConnectionId, Verdict),
     Sent(ConnectionId),

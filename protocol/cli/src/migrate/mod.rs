@@ -21,7 +21,7 @@ use verify::{Compared, Stop, Verified, copier_of, verify};
 
 #[derive(clap::Args)]
 pub struct Migrate {
-    /// The nats-server, as [nats://|tls://][USER:PASSWORD@|TOKEN@]HOST:PORT
+    #[arg(help = "The nats-server, as [nats://|tls://][USER:PASSWORD@|TOKEN@]HOST:PORT")]
     source: String,
     /// The NATS listener of ringbolt, in the same form
     target: String,
