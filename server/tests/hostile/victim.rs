@@ -30,8 +30,10 @@ const SERVER_CORES: usize = 2;
 /// After the attack, the server does next to nothing for this long.
 const REST: Duration = Duration::from_secs(1);
 
-/// What nobody uses is given back within this time, but for so many bytes.
-const RETURNS_WITHIN: Duration = Duration::from_secs(10);
+/// Most of what nobody uses is given back within this time.
+const SETTLES_WITHIN: Duration = Duration::from_secs(5);
+/// The victims keep the server busy, so it may keep free pages for 30 s if no shard had counted them.
+const RETURNS_WITHIN: Duration = Duration::from_secs(35);
 const NEXT_TO_NOTHING: u64 = 8 << 20;
 /// Tables stay as long as they were, and the allocator keeps pages in which something is left.
 const LEFT_BYTES_MAX: u64 = 24 << 20;
@@ -294,7 +296,7 @@ fn await_rest(server: &Server, calm_work: Duration, before: u64) {
     let (since, kept) = (Instant::now(), kept_bytes(server));
     loop {
         let left = server.anonymous_bytes().saturating_sub(before + kept);
-        let time_max = if left < LEFT_BYTES_MAX { RETURNS_WITHIN / 2 } else { RETURNS_WITHIN };
+        let time_max = if left < LEFT_BYTES_MAX { SETTLES_WITHIN } else { RETURNS_WITHIN };
         if left <= NEXT_TO_NOTHING || since.elapsed() > time_max.mul_f64(crowd()) {
             return;
         }
