@@ -21,7 +21,7 @@ fn assert_contains(actual: &Value, recorded: &Value, path: &str) {
 
 #[test]
 fn run_file_loads_whole_and_can_be_compared() {
-    for version in ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "builds-1", "0.5.0", "server-1"] {
+    for version in ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "builds-1", "0.5.0", "server-1", "0.6.0"] {
         assert_run_loads(&format!("{}/tests/fixtures/{version}/run.json", env!("CARGO_MANIFEST_DIR")));
     }
 }
@@ -29,7 +29,7 @@ fn run_file_loads_whole_and_can_be_compared() {
 #[test]
 fn histogram_files_can_be_compared_with_their_run() {
     for (version, name) in
-        ["0.5.0", "server-1"].into_iter().flat_map(|one| [(one, "run.hlog"), (one, "run.hgrm")])
+        ["0.5.0", "server-1", "0.6.0"].into_iter().flat_map(|one| [(one, "run.hlog"), (one, "run.hgrm")])
     {
         let path = |name| format!("{}/tests/fixtures/{version}/{name}", env!("CARGO_MANIFEST_DIR"));
         let finished = loadgen(&["compare", &path("run.json"), &path(name)]);

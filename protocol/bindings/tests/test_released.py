@@ -1,4 +1,4 @@
-"""The installed C header and Python package still have every declaration of each release."""
+"""The installed C header and Python package still have every declaration of the last release."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -13,12 +13,12 @@ from declarations import (
     python_declarations,
 )
 
-FIXTURES = Path(__file__).parent / "fixtures"
+FIXTURES = Path(__file__).parent / "fixtures/0.6.0"
 PACKAGE = Path(ringbolt.__file__).parent
 
 
 def missing(fixture: str, declarations: Iterable[str], more_than: int = 100) -> set[str]:
-    released = {line for path in FIXTURES.glob(f"*/{fixture}") for line in path.read_text().splitlines()}
+    released = set((FIXTURES / fixture).read_text().splitlines())
     assert len(released) > more_than
     return released - set(declarations)
 

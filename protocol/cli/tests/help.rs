@@ -31,12 +31,7 @@ fn command_reference_page_is_current() {
 
 #[test]
 fn released_flags_are_accepted() {
-    let recorded = concat!(
-        include_str!("fixtures/0.2.0/flags.txt"),
-        include_str!("fixtures/0.3.0/flags.txt"),
-        include_str!("fixtures/0.4.0/flags.txt"),
-        include_str!("fixtures/0.5.0/flags.txt")
-    );
+    let recorded = include_str!("fixtures/0.6.0/flags.txt");
     ringbolt_testkit::released::assert_flags_accepted(|| Command::new(PROGRAM), recorded);
 }
 

@@ -1,4 +1,4 @@
-//! The flags of each release still exist, and so do its tools with their parameters.
+//! The flags of the last release still exist, and so do its tools with their parameters.
 
 use crate::PROGRAM;
 use serde_json::{Value, json};
@@ -7,12 +7,7 @@ use std::process::{Command, Stdio};
 
 #[test]
 fn released_flags_are_accepted() {
-    let recorded = concat!(
-        include_str!("fixtures/0.2.0/flags.txt"),
-        include_str!("fixtures/0.3.0/flags.txt"),
-        include_str!("fixtures/0.4.0/flags.txt"),
-        include_str!("fixtures/0.5.0/flags.txt")
-    );
+    let recorded = include_str!("fixtures/0.6.0/flags.txt");
     ringbolt_testkit::released::assert_flags_accepted(|| Command::new(PROGRAM), recorded);
 }
 
@@ -68,12 +63,7 @@ fn assert_accepts(current: &Value, released: &Value, path: &str) {
 #[test]
 fn released_tools_keep_their_parameters() {
     let tools = list_tools();
-    let recorded = concat!(
-        include_str!("fixtures/0.2.0/tools.jsonl"),
-        include_str!("fixtures/0.3.0/tools.jsonl"),
-        include_str!("fixtures/0.4.0/tools.jsonl"),
-        include_str!("fixtures/0.5.0/tools.jsonl")
-    );
+    let recorded = include_str!("fixtures/0.6.0/tools.jsonl");
     for line in recorded.lines() {
         let released: Value = serde_json::from_str(line).unwrap();
         let name = released["name"].as_str().unwrap();

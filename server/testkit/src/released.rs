@@ -1,6 +1,5 @@
 //! Comparisons with the fixtures that a released version recorded.
 
-use std::collections::BTreeSet;
 use std::process::Command;
 
 /// Asserts that a program accepts each recorded command line. Hidden aliases count.
@@ -12,11 +11,10 @@ pub fn assert_flags_accepted(program: impl Fn() -> Command, recorded: &str) {
         output.expect("the program runs").status.success()
     };
     assert!(recorded.contains("--"), "the fixture lists no flags");
-    // Most lines are the same in every release, and each costs a process.
-    let lines: BTreeSet<&str> = recorded.lines().collect();
-    for command in lines.iter().filter(|line| !line.starts_with('-') && !line.contains(" -")).chain([&""]) {
+    for command in recorded.lines().filter(|line| !line.starts_with('-') && !line.contains(" -")).chain([""])
+    {
         assert!(!is_accepted(&format!("{command} --no-such-flag")), "{command} --help hides unknown flags");
     }
-    let rejected: Vec<&str> = lines.into_iter().filter(|line| !is_accepted(line)).collect();
+    let rejected: Vec<&str> = recorded.lines().filter(|line| !is_accepted(line)).collect();
     assert!(rejected.is_empty(), "released command lines are rejected: {rejected:#?}");
 }

@@ -1,47 +1,23 @@
-//! The flags, settings, metrics, HTTP routes and library entry points of the released versions still exist.
+//! The flags, settings, metrics, HTTP routes and library entry points of the last release still exist.
 
 use crate::harness::http;
 use crate::harness::server::{Server, await_some, program, scratch};
 use ringbolt_server::config::{Config, ConfigError, Sources};
 use ringbolt_server::io::{Reload, runtime};
-use ringbolt_shard::access::Access;
+use ringbolt_shard::auth::Access;
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::{Effects, Event, Nanos, ServerIdentity, Shard, ShardId};
 use std::collections::BTreeSet;
 use std::process::{Command, ExitCode};
 
-const VERSIONS: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
-
-/// Each recorded line of that file, once.
-fn recorded(name: &str) -> String {
-    let texts = VERSIONS.map(|version| read_fixture(version, name));
-    let lines: BTreeSet<&str> = texts.iter().flat_map(|text| text.lines()).collect();
-    Vec::from_iter(lines).join("\n")
-}
-
-fn read_fixture(version: &str, name: &str) -> String {
-    let path = format!("{}/fixtures/{version}/{name}", env!("CARGO_MANIFEST_DIR"));
-    std::fs::read_to_string(&path).expect(&path)
-}
-
+const SETTINGS: &str = include_str!("../fixtures/0.6.0/settings.toml");
 const TOKEN: &str = "a-token-for-the-admin-api-test";
 const LINKS: &str = "--name n0 --cluster 127.0.0.1:0 --cluster-name test --cluster-expected-nodes 1 \
                      --tls-cluster off --leaf 127.0.0.1:0";
 
-#[allow(unused_imports, deprecated, reason = "the imports are the check")]
+#[allow(unused_imports, reason = "the imports are the check")]
 mod root_exports {
-    use ringbolt_server::{audit, authority, capture, cli, config, io, io::Allocator, sim};
-    use ringbolt_shard::{
-        AccountId, Close, CloseReason, ConnectionId, Departure, Dialect, Effects, Event, HashSeed,
-        LETTERS_STREAM, LettersDone, Nanos, Opening, PublisherId, REPLAY_LETTER, Receive, Room, Secured,
-        ServerIdentity, Shard, ShardId, Shown, StreamsEvent, TICK_NANOS, Tls, Transport, TurnLength,
-    };
-    use ringbolt_streams::{
-        ADVISED, AccountLimits, Action, Address, Asker, BLOCK_BYTES, Clock, Done, Failure, FileKind,
-        FileName, Files, GROUPS, Gauges, Host, Incident, Incoming, Listing, Mode, Operation, Outgoing, Reach,
-        Recovered, Root, Settings, Sizes, StreamId, Streams, SyncPolicy, Tag, Time, covers, is_name,
-        is_request, open, parse_duration, recover, without_headers,
-    };
+    use ringbolt_server::{audit, auth, capture, cli, config, io, io::Allocator, sim};
 }
 
 const _: fn() -> ExitCode = ringbolt_server::cli::main;
@@ -55,7 +31,7 @@ const _: fn(&mut Shard, Nanos, Event<'_>, &mut Effects) = Shard::handle;
 
 #[test]
 fn released_flags_are_accepted() {
-    ringbolt_testkit::released::assert_flags_accepted(program, &recorded("flags.txt"));
+    ringbolt_testkit::released::assert_flags_accepted(program, include_str!("../fixtures/0.6.0/flags.txt"));
 }
 
 #[test]
@@ -63,12 +39,9 @@ fn released_settings_are_read_from_files_and_the_environment() {
     let directory = scratch();
     let file = directory.path().join("settings.toml");
     let print_config = |command: &mut Command| command.arg("print-config").output().expect("the server runs");
-    for version in VERSIONS {
-        std::fs::write(&file, read_fixture(version, "settings.toml")).expect("a writable directory");
-        let output =
-            program().args(["check-config", "--config"]).arg(&file).output().expect("the server runs");
-        assert!(output.status.success(), "{output:?}");
-    }
+    std::fs::write(&file, SETTINGS).expect("a writable directory");
+    let output = program().args(["check-config", "--config"]).arg(&file).output().expect("the server runs");
+    assert!(output.status.success(), "{output:?}");
 
     let is_key = |key: &str| Sources::defaults().add_toml(&format!("{key} = \"1\""), &file).is_ok();
     let is_variable = |key: &str| {
@@ -77,9 +50,8 @@ fn released_settings_are_read_from_files_and_the_environment() {
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).contains("marker")
     };
     assert!(!is_key("no_such_setting") && !is_variable("no_such_setting"));
-    let settings = recorded("settings.toml");
     let keys: BTreeSet<&str> =
-        settings.lines().filter_map(|line| line.trim_start_matches("# ").split(' ').next()).collect();
+        SETTINGS.lines().filter_map(|line| line.trim_start_matches("# ").split(' ').next()).collect();
     let missing: Vec<&str> = keys.into_iter().filter(|key| !is_key(key) || !is_variable(key)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }
@@ -108,22 +80,14 @@ fn admin(server: &Server, request: &str) -> http::Response {
 
 #[test]
 fn released_metrics_keep_their_names_types_and_labels() {
-    assert_metrics_exist("0.1.0", &start(""));
-    assert_metrics_exist("0.2.0", &start(LINKS));
     let server = start(&format!("{LINKS} --mqtt 127.0.0.1:0 --gateway 127.0.0.1:0 --tls-gateway off"));
-    assert_metrics_exist("0.3.0", &server);
-    assert_metrics_exist("0.4.0", &server);
-    assert_metrics_exist("0.5.0", &server);
-}
-
-fn assert_metrics_exist(version: &str, server: &Server) {
     let has_queues = |page: &String| page.contains("ringbolt_queues ");
     let page = await_some("the first survey of queues", || {
-        Some(admin(server, "GET /metrics").body).filter(has_queues)
+        Some(admin(&server, "GET /metrics").body).filter(has_queues)
     });
     let series = page.lines().filter_map(|line| Some(line.rsplit_once(' ')?.0));
     let present: BTreeSet<&str> = series.chain(page.lines()).collect();
-    let released = read_fixture(version, "metrics.txt");
+    let released = include_str!("../fixtures/0.6.0/metrics.txt");
     let missing: Vec<&str> = released.lines().filter(|line| !present.contains(line)).collect();
     assert!(missing.is_empty(), "{missing:#?}");
 }

@@ -9,7 +9,9 @@ use crate::streams::released_customers::{
 use crate::streams::released_data::{assert_recorded_answers, assert_work_resumes, unpack};
 use crate::streams::released_fleet::{West, assert_fleet_resumes};
 use crate::streams::released_tasks::assert_later_clock_applies;
+use crate::streams::released_unfinished::{assert_erasure_is_pending, assert_unfinished_work_ends};
 use serde_json::Value;
+use tempfile::TempDir;
 
 fn records(cluster: &Cluster) -> Vec<Value> {
     let text =
@@ -103,7 +105,15 @@ fn encrypted_stores_of_a_killed_0_4_0_cluster_open_whole() {
 
 #[test]
 fn encrypted_stores_of_a_killed_0_5_0_cluster_open_whole() {
-    let fixture = "0.5.0/cluster-encrypted-killed";
+    assert_region_with_customers_resumes("0.5.0/cluster-encrypted-killed");
+}
+
+#[test]
+fn encrypted_stores_of_a_killed_0_6_0_cluster_open_whole() {
+    assert_region_with_customers_resumes("0.6.0/cluster-encrypted-killed");
+}
+
+fn assert_region_with_customers_resumes(fixture: &str) {
     let stores = unpack(fixture);
     for node in ["n0", "n1", "n2"] {
         FingerprintTables::find(&stores.path().join(node));
@@ -129,23 +139,33 @@ fn assert_region_resumes(fixture: &str) -> Cluster {
 }
 
 #[test]
-fn stores_of_0_4_0_keep_the_later_of_two_disputed_clocks() {
-    assert_later_clock_applies(start_fleet("0.4.0/disputed-clocks").node(2));
+fn stores_keep_the_later_of_two_disputed_clocks() {
+    for stores in ["0.4.0/disputed-clocks", "0.5.0/disputed-clocks", "0.6.0/disputed-clocks"].map(unpack) {
+        assert_later_clock_applies(start_fleet(stores, "").node(2));
+    }
 }
 
 #[test]
-fn stores_of_0_5_0_keep_the_later_of_two_disputed_clocks() {
-    assert_later_clock_applies(start_fleet("0.5.0/disputed-clocks").node(2));
+fn pauses_in_the_stores_of_a_killed_cluster_hold() {
+    for stores in ["0.5.0/pauses", "0.6.0/pauses"].map(unpack) {
+        let cluster = start_fleet(stores, "");
+        assert_pauses_hold(cluster.node(0), &cluster.folder.path().join("cluster.jsonl"));
+    }
 }
 
+/// The last node was down when the others erased a task.
 #[test]
-fn pauses_in_the_stores_of_a_killed_0_5_0_cluster_hold() {
-    let cluster = start_fleet("0.5.0/pauses");
-    assert_pauses_hold(cluster.node(0), &cluster.folder.path().join("cluster.jsonl"));
+fn unfinished_work_in_the_stores_of_a_killed_0_6_0_cluster_ends() {
+    let stores = unpack("0.6.0/unfinished");
+    let behind = stores.path().join("n2");
+    assert_erasure_is_pending(&behind);
+    let cluster = start_fleet(stores, r#"leafnodes { listen: "127.0.0.1:-1" }"#);
+    let leaf = cluster.logged_address(0, "Listening for leafnode connections on ");
+    assert_unfinished_work_ends(cluster.node(0), &leaf, &behind);
 }
 
-fn start_fleet(fixture: &str) -> Cluster {
-    let cluster = Cluster::start_in(unpack(fixture), RINGBOLT, 3, "include access.conf");
+fn start_fleet(stores: TempDir, configuration: &str) -> Cluster {
+    let cluster = Cluster::start_in(stores, RINGBOLT, 3, &format!("include access.conf\n{configuration}"));
     cluster.await_nodes(3);
     await_fleet_replicas(&cluster);
     cluster

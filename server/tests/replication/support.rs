@@ -68,10 +68,15 @@ impl Cluster {
 
     /// The address of a running node, if `extra` has an `mqtt` block.
     pub fn mqtt_address(&self, index: usize) -> String {
-        await_some("the MQTT address", || {
+        self.logged_address(index, "MQTT clients on mqtt://")
+    }
+
+    /// The address that follows these words in the log of a running node.
+    pub fn logged_address(&self, index: usize, words: &str) -> String {
+        await_some(words, || {
             let log = std::fs::read_to_string(self.path(index, "log")).ok()?;
             let start = log.rsplit_once("Server is ready")?.0;
-            Some(start.rsplit_once("MQTT clients on mqtt://")?.1.lines().next()?.to_owned())
+            Some(start.rsplit_once(words)?.1.lines().next()?.to_owned())
         })
     }
 

@@ -15,6 +15,7 @@ pub mod released_customers;
 pub mod released_data;
 pub mod released_fleet;
 pub mod released_tasks;
+pub mod released_unfinished;
 mod restore_refusals;
 pub mod snapshots;
 mod unserved;

@@ -4,7 +4,7 @@
 //! wakes its task, a limit refuses one, and a pause holds one back.
 
 use super::released_data::assert_contains;
-use super::released_tasks::{ask, assert_next_job_completes, replay, text};
+use super::released_tasks::{ask, assert_next_job_completes, replay, text, work};
 use crate::harness::nats::Nats;
 use crate::harness::server::{Server, await_some};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -19,10 +19,6 @@ const LATER: &str = "Task-Delay: 24h";
 fn ask_about(client: &mut Nats, verb: &str, tag: &str, id: &str, headers: &[&str]) -> Value {
     let id = format!("Task-Id: {id}");
     ask(client, &format!("$TASKAPI.{verb}.orders{tag}"), &[&[&*id], headers].concat(), "")
-}
-
-fn work(client: &mut Nats, capability: &str) {
-    client.subscribe(&format!("$TASK.job.{capability} task-{capability};ack;durable;task;slots=1"));
 }
 
 /// Call this after the replay of `tasks.jsonl`, whose answers it changes.

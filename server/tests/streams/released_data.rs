@@ -5,7 +5,8 @@ use super::released_customers::{
     assert_schedules_depend_on_their_author,
 };
 use super::released_fleet::{MQTT_FLAGS, West, assert_fleet_resumes};
-use super::released_tasks::assert_later_clock_applies;
+use super::released_tasks::{assert_later_clock_applies, work};
+use super::released_unfinished::{assert_erasure_is_pending, assert_unfinished_work_ends};
 use super::snapshots::restore;
 use super::wire::{INBOX, Nats};
 use crate::harness::server::{Server, await_some, program};
@@ -18,6 +19,7 @@ use tempfile::TempDir;
 
 /// Stands for a recorded value that must be present, but may differ.
 pub const ANY: &str = "<any>";
+const FLAGS: &str = "--access-file access.conf --shards 2";
 
 pub fn unpack(name: &str) -> TempDir {
     let archive = format!("{}/fixtures/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
@@ -190,7 +192,7 @@ pub fn assert_task_steps_resume(client: &mut Nats, tag: &str) {
     }
     let output = ask(client, "output", &[id]);
     assert!(output.headers.contains("Task-Lengths: 3,3") && output.payload == b"onetwo", "{output:?}");
-    client.subscribe(&format!("$TASK.job.{name} task-{name};ack;durable;task;slots=1"));
+    work(client, &name);
     let job = client.message(&format!("$TASK.job.{name}"));
     let run = job.headers.lines().find(|line| line.starts_with("Task-Run:")).expect("a run");
     assert_eq!(ask(client, "resume", &[id, run]).json()["state"], BASE64_STANDARD.encode("state"));
@@ -205,7 +207,7 @@ fn store_with_named_rows_and_task_commands_opens_whole() {
     assert_store_opens("tasks-1/store-killed", &["A", "B"], |client, tag| {
         client.publish("$TASKAPI.wait", INBOX, &[&format!("Task-Id: {tag}7")], "");
         assert_eq!(client.message(INBOX).payload, b"7");
-        client.subscribe(&format!("$TASK.job.{tag} task-{tag};ack;durable;task;slots=1"));
+        work(client, tag);
         assert_eq!(client.message(&format!("$TASK.job.{tag}")).payload, b"retried");
         assert_task_steps_resume(client, tag);
     });
@@ -244,8 +246,17 @@ fn store_of_a_killed_0_4_0_server_opens_whole() {
 
 #[test]
 fn store_of_a_killed_0_5_0_server_opens_whole() {
+    assert_store_with_customers_opens("0.5.0/store-killed");
+}
+
+#[test]
+fn store_of_a_killed_0_6_0_server_opens_whole() {
+    assert_store_with_customers_opens("0.6.0/store-killed");
+}
+
+fn assert_store_with_customers_opens(fixture: &str) {
     let (west, tags) = (West::start(), ["A", "B"]);
-    let opened = assert_store_opens_with(&west.peer_flags(), "0.5.0/store-killed", &tags, |client, tag| {
+    let opened = assert_store_opens_with(&west.peer_flags(), fixture, &tags, |client, tag| {
         assert_work_resumes(client, tag);
         assert_features_resume(client, tag);
     });
@@ -257,19 +268,30 @@ fn store_of_a_killed_0_5_0_server_opens_whole() {
 
 /// This is the first start. At a later one, a checkpoint of this build may have replaced the tables.
 #[test]
-fn ids_in_the_fingerprints_of_0_5_0_are_known() {
-    let directory = unpack("0.5.0/store-killed");
-    let tables = FingerprintTables::find(&directory.path().join("store"));
-    let server = start(directory.path(), "--access-file access.conf --streams-directory store --shards 2");
-    tables.assert_accepted();
-    assert_history_is_known(&mut Nats::connect(&server, "fleet"), "A");
+fn ids_in_released_fingerprints_are_known() {
+    for directory in ["0.5.0/store-killed", "0.6.0/store-killed"].map(unpack) {
+        let tables = FingerprintTables::find(&directory.path().join("store"));
+        let server = start_on_store(directory.path(), FLAGS);
+        tables.assert_accepted();
+        assert_history_is_known(&mut Nats::connect(&server, "fleet"), "A");
+    }
 }
 
 #[test]
-fn pauses_in_a_store_of_0_5_0_hold() {
-    let directory = unpack("0.5.0/pauses");
-    let server = start(directory.path(), "--access-file access.conf --streams-directory store --shards 2");
-    assert_pauses_hold(&server, &directory.path().join("standalone.jsonl"));
+fn pauses_in_a_store_hold() {
+    for directory in ["0.5.0/pauses", "0.6.0/pauses"].map(unpack) {
+        let server = start_on_store(directory.path(), FLAGS);
+        assert_pauses_hold(&server, &directory.path().join("standalone.jsonl"));
+    }
+}
+
+#[test]
+fn unfinished_work_in_a_store_of_0_6_0_ends() {
+    let (directory, leaf) = (unpack("0.6.0/unfinished"), crate::mqtt::free_address().to_string());
+    let store = directory.path().join("store");
+    assert_erasure_is_pending(&store);
+    let server = start_on_store(directory.path(), &format!("{FLAGS} --leaf {leaf}"));
+    assert_unfinished_work_ends(&server, &leaf, &store);
 }
 
 #[test]
@@ -293,7 +315,16 @@ fn backup_of_0_4_0_is_restored_whole() {
 
 #[test]
 fn backup_of_0_5_0_is_restored_whole() {
-    let (west, directory) = (West::start(), unpack("0.5.0/backup"));
+    assert_backup_with_customers_is_restored("0.5.0/backup");
+}
+
+#[test]
+fn backup_of_0_6_0_is_restored_whole() {
+    assert_backup_with_customers_is_restored("0.6.0/backup");
+}
+
+fn assert_backup_with_customers_is_restored(fixture: &str) {
+    let (west, directory) = (West::start(), unpack(fixture));
     let server = assert_backup_is_restored(directory.path(), &west.peer_flags());
     west.assert_peer_resumes(&server, &server.mqtt(), directory.path(), &["A"]);
     assert_customers_resume(&server, &["A"]);
@@ -302,19 +333,33 @@ fn backup_of_0_5_0_is_restored_whole() {
 
 #[test]
 fn backups_keep_the_later_of_two_disputed_clocks() {
-    for fixture in ["0.4.0/disputed-clocks", "0.5.0/disputed-clocks"] {
-        assert_later_clock_applies(&start_from_backup(unpack(fixture).path()));
+    for fixture in ["0.4.0/disputed-clocks", "0.5.0/disputed-clocks", "0.6.0/disputed-clocks"] {
+        assert_later_clock_applies(&start_from_backup(unpack(fixture).path(), FLAGS));
     }
 }
 
 #[test]
-fn pauses_in_a_backup_of_0_5_0_hold() {
-    let directory = unpack("0.5.0/pauses");
-    assert_pauses_hold(&start_from_backup(directory.path()), &directory.path().join("standalone.jsonl"));
+fn pauses_in_a_backup_hold() {
+    for directory in ["0.5.0/pauses", "0.6.0/pauses"].map(unpack) {
+        let server = start_from_backup(directory.path(), FLAGS);
+        assert_pauses_hold(&server, &directory.path().join("standalone.jsonl"));
+    }
 }
 
-fn start_from_backup(directory: &Path) -> Server {
-    let server = start(directory, "--access-file access.conf --streams-directory restored --shards 2");
+#[test]
+fn unfinished_work_in_a_backup_of_0_6_0_ends() {
+    let (directory, leaf) = (unpack("0.6.0/unfinished"), crate::mqtt::free_address().to_string());
+    assert_erasure_is_pending(&directory.path().join("all"));
+    let server = start_from_backup(directory.path(), &format!("{FLAGS} --leaf {leaf}"));
+    assert_unfinished_work_ends(&server, &leaf, &directory.path().join("restored"));
+}
+
+fn start_on_store(directory: &Path, flags: &str) -> Server {
+    start(directory, &format!("{flags} --streams-directory store"))
+}
+
+fn start_from_backup(directory: &Path, flags: &str) -> Server {
+    let server = start(directory, &format!("{flags} --streams-directory restored"));
     assert_exit_code(directory, &format!("streams restore all --admin {}", server.admin), 0);
     server
 }
@@ -336,12 +381,13 @@ fn snapshot_is_restored_with_its_messages_and_consumers() {
     assert_snapshot_is_restored("0.3.0/backup");
     assert_snapshot_is_restored("0.4.0/backup");
     assert_snapshot_is_restored("0.5.0/backup");
+    assert_snapshot_is_restored("0.6.0/backup");
 }
 
 fn assert_snapshot_is_restored(fixture: &str) {
     let directory = unpack(fixture);
     let read = |name| std::fs::read(directory.path().join(name)).expect(name);
-    let server = start(directory.path(), "--access-file access.conf --streams-directory store --shards 2");
+    let server = start_on_store(directory.path(), FLAGS);
     let mut client = Nats::connect(&server, "shop");
     let request = serde_json::from_slice(&read("snapshot.json")).expect("JSON");
     assert_eq!(restore(&mut client, &(request, read("snapshot.s2")))["state"]["messages"], 21);
@@ -370,6 +416,7 @@ fn audit_log_verifies_and_can_be_continued() {
     assert_audit_log_continues("0.3.0/audit");
     assert_audit_log_continues("0.4.0/audit");
     assert_audit_log_continues("0.5.0/audit");
+    assert_audit_log_continues("0.6.0/audit");
 }
 
 fn assert_audit_log_continues(fixture: &str) {

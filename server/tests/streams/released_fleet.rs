@@ -1,10 +1,10 @@
 //! Continues the tasks and MQTT sessions that `fixtures/record_fleet.py` left in a store.
 
-use super::released_data::start;
-use super::released_tasks::assert_long_tasks_resume;
+use super::released_data::{ANY, assert_contains, start};
+use super::released_tasks::{ask, assert_long_tasks_resume};
 use crate::harness::mqtt::Mqtt;
-use crate::harness::nats::{INBOX, Nats};
-use crate::harness::server::{Server, scratch};
+use crate::harness::nats::Nats;
+use crate::harness::server::{Server, await_some, scratch};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ringbolt_protocol::mqtt::Version;
 use ringbolt_server::sim::mqtt_client::{Heard, Login, Message};
@@ -22,55 +22,47 @@ pub fn assert_fleet_resumes(server: &Server, mqtt_address: &str, tag: &str) {
 
 pub fn worker(server: &Server, tag: &str) -> Nats {
     let mut worker = Nats::connect(server, "fleet");
-    worker.subscribe(&format!("$TASK.job.{tag} task-{tag};ack;durable;ordered=header:Task-Key;prefetch=1"));
+    worker.subscribe(&format!("$TASK.job.{tag} task-{tag};ack;durable;task=resumer;slots=1"));
     worker
 }
 
-/// The headers and the payload of a task's record.
-fn record(client: &mut Nats, id: &str, kind: &str) -> Option<String> {
-    let request = json!({ "last_by_subj": format!("$TASK.state.{id}.{kind}") });
-    let answer = client.api("STREAM.MSG.GET.TASKS", &request.to_string());
-    let message = answer.get("message")?;
-    let decode = |part| BASE64_STANDARD.decode(message[part].as_str().unwrap_or_default()).expect("base64");
-    String::from_utf8(["hdrs", "data"].map(decode).concat()).ok()
-}
-
+/// Each of the four unfinished tasks runs once. In the fixtures of 0.3.0, a client has written them.
 pub fn assert_tasks_resume(worker: &mut Nats, tag: &str) {
+    const UNFINISHED: [&str; 4] = ["submitted", "working", "second", "third"];
     let mut inputs = Vec::new();
-    while inputs.len() < 4 {
+    for _ in UNFINISHED {
         let job = worker.message(&format!("$TASK.job.{tag}"));
-        let input = String::from_utf8(job.payload).expect("text");
-        worker.publish(&job.reply, INBOX, &["Ringbolt-Ack: result"], "resumed");
-        worker.message(INBOX);
-        // The server drops the job of the canceled task, unless a worker receives it first.
-        if input != "canceled" {
-            inputs.push(input);
-        }
+        ask(worker, &job.reply, &["Ringbolt-Ack: result"], "resumed");
+        inputs.push(String::from_utf8(job.payload).expect("text"));
     }
-    inputs.retain(|input| input != "submitted");
-    assert_eq!(inputs, ["working", "second", "third"], "the jobs of one key keep their order");
+    inputs.sort_by_key(|input| input != "submitted");
+    assert_eq!(inputs, UNFINISHED, "the jobs of one key keep their order");
 
-    for (name, kind, content) in [
-        ("completed", "final", "done"),
-        ("expired", "final", "Ringbolt-Reason: expired"),
-        ("rejected", "final", "Ringbolt-Reason: rejected"),
-        ("exhausted", "final", "Ringbolt-Reason: exhausted"),
-        ("canceled", "final", "Task-Canceled: true"),
-        ("submitted", "submitted", "Task-Deadline"),
-        ("submitted", "final", "resumed"),
-        ("working", "working.1", "Task-Attempt: 1"),
-        ("working", "final", "resumed"),
-        ("second", "final", "resumed"),
-        ("third", "final", "resumed"),
-    ] {
-        let found = record(worker, &format!("{name}-{tag}"), kind);
-        assert!(found.as_ref().is_some_and(|text| text.contains(content)), "{name} {kind}: {found:?}");
-    }
-    // A client of version 0.3.0 writes a claim, and the server a ticket.
-    let mut has = |kind, header: &str| {
-        record(worker, &format!("submitted-{tag}"), kind).is_some_and(|text| text.contains(header))
+    let mut ask_about = |verb: &str, name: &str| {
+        let id = format!("Task-Id: {name}-{tag}");
+        ask(worker, &format!("$TASKAPI.{verb}.{tag}"), &[&id], "")["body"].take()
     };
-    assert_ne!(has("claimed", "Task-Capability"), has("submitted", "Task-Ticket"));
+    for name in UNFINISHED {
+        assert_eq!(ask_about("wait", name), "resumed", "{name}");
+        let status = ask_about("get", name);
+        let runs = status["attempts"].as_array().expect("runs");
+        assert_eq!(runs.iter().filter(|run| run["worker"] == "resumer").count(), 1, "{status}");
+        assert_eq!(runs.len(), 1 + usize::from(name == "working"), "{status}");
+    }
+    for (name, status) in [
+        ("completed", json!({ "result": BASE64_STANDARD.encode("done"), "deadline": ANY })),
+        ("expired", json!({ "reason": "expired" })),
+        ("rejected", json!({ "reason": "rejected" })),
+        ("exhausted", json!({ "reason": "exhausted" })),
+        ("canceled", json!({ "state": "canceled" })),
+    ] {
+        assert_contains(&ask_about("get", name), &status, name);
+    }
+
+    let info = format!("STREAM.INFO.GROUP_task-{tag}");
+    await_some("an empty queue", || (worker.api(&info, "")["state"]["messages"] == 0).then_some(()));
+    let jobs = worker.drain();
+    assert!(jobs.is_empty(), "{jobs:?}");
 }
 
 pub fn device_login(name: &str, tag: &str) -> Login {

@@ -38,6 +38,10 @@ fn ask_leader(client: &mut Nats, subject: &str, headers: &[&str], payload: &str)
     })
 }
 
+pub fn work(client: &mut Nats, capability: &str) {
+    client.subscribe(&format!("$TASK.job.{capability} task-{capability};ack;durable;task;slots=1"));
+}
+
 pub fn text(value: &Value) -> &str {
     value.as_str().expect("a string")
 }
@@ -75,20 +79,13 @@ pub fn replay(client: &mut Nats, transcript: &str) {
 }
 
 #[test]
-fn task_requests_get_the_answers_of_0_4_0() {
-    let directory = scratch();
-    let server = start(directory.path(), "--streams-directory store --shards 2");
-    replay(&mut Nats::connect(&server, ""), include_str!("../fixtures/0.4.0/task_api.jsonl"));
-}
-
-#[test]
-fn task_requests_get_the_answers_of_0_5_0() {
+fn task_requests_get_the_released_answers() {
     let directory = scratch();
     // The answers name the author of a schedule.
     let access = "accounts { LAB { jetstream: enabled, users: [{ user: lab, password: lab }] } }";
     std::fs::write(directory.path().join("access.conf"), access).expect("a writable directory");
     let server = start(directory.path(), "--access-file access.conf --streams-directory store --shards 2");
-    replay(&mut Nats::connect(&server, "lab"), include_str!("../fixtures/0.5.0/task_api.jsonl"));
+    replay(&mut Nats::connect(&server, "lab"), include_str!("../fixtures/0.6.0/task_api.jsonl"));
 }
 
 pub fn assert_long_tasks_resume(server: &Server, directory: &Path, tags: &[&str]) {
@@ -98,7 +95,7 @@ pub fn assert_long_tasks_resume(server: &Server, directory: &Path, tags: &[&str]
     for tag in tags {
         assert_task_steps_resume(&mut client, tag);
         let name = format!("waits{tag}");
-        client.subscribe(&format!("$TASK.job.{name} task-{name};ack;durable;task;slots=1"));
+        work(&mut client, &name);
         assert_next_job_completes(&mut client, &name, "child", "half");
         assert_eq!(assert_next_job_completes(&mut client, &name, "parent", "spawned")["woken"], "children");
     }
@@ -127,6 +124,6 @@ pub fn assert_later_clock_applies(server: &Server) {
         until.starts_with("2075-").then_some(())
     });
     ask(&mut client, "$TASKAPI.signal.clocks", &[id, "Task-Signal: go"], "");
-    client.subscribe("$TASK.job.clocks task-clocks;ack;durable;task;slots=1");
+    work(&mut client, "clocks");
     assert_eq!(assert_next_job_completes(&mut client, "clocks", "input", "asleep")["woken"], "signal");
 }

@@ -9,6 +9,7 @@ fn journal_restores_every_original_value() {
     assert_reverts(include_str!("../fixtures/0.3.0/journal"));
     assert_reverts(include_str!("../fixtures/0.4.0/journal"));
     assert_reverts(include_str!("../fixtures/0.5.0/journal"));
+    assert_reverts(include_str!("../fixtures/0.6.0/journal"));
 }
 
 fn assert_reverts(journal: &str) {
