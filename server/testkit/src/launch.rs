@@ -1,5 +1,6 @@
 //! Starts the server processes of all test suites, and waits for things with one patience.
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -42,12 +43,19 @@ pub fn spawn(
     command: &mut Command,
     ports: impl Fn() -> Option<PathBuf>,
 ) -> Result<(Running, Value), ExitStatus> {
+    raise_open_file_limit();
     let mut process = Running(command.stdin(Stdio::null()).spawn().expect("the server binary runs"));
     let ports = await_some("the server's ports file", || match process.0.try_wait().expect("a child") {
         Some(status) => Some(Err(status)),
         None => serde_json::from_slice(&std::fs::read(ports()?).ok()?).ok().map(Ok),
     })?;
     Ok((process, ports))
+}
+
+/// A login's soft limit is 1024, and the clients of all tests that run at the same time share it.
+fn raise_open_file_limit() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("the soft limit can be raised");
 }
 
 /// Waits for the thing itself.

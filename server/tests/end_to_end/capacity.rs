@@ -39,7 +39,6 @@ fn subscribed(server: &Server, count: u64) -> Vec<Client> {
 #[test]
 fn ten_thousand_connections_take_4_kib_each_and_all_get_the_message() {
     let _alone = alone();
-    ringbolt_ring::raise_descriptor_limit().expect("the soft limit can be raised");
     let server = Server::start(&["--cores", "0,1"]);
     // What the first connections touch is not the others' share.
     let warm = subscribed(&server, 100);
@@ -60,7 +59,6 @@ fn ten_thousand_connections_take_4_kib_each_and_all_get_the_message() {
 #[test]
 fn an_idle_nats_client_takes_one_kib_at_most() {
     let _alone = alone();
-    ringbolt_ring::raise_descriptor_limit().expect("the soft limit can be raised");
     let server = Server::start(&["--cores", "0", "--connections-max", "16000"]);
     let idle = |count: u64| -> Vec<RawNats> {
         (0..count)
@@ -85,7 +83,6 @@ fn an_idle_nats_client_takes_one_kib_at_most() {
 #[needs(open_files)]
 #[test]
 fn connections_that_come_and_go_leave_nothing_behind() {
-    ringbolt_ring::raise_descriptor_limit().expect("the soft limit can be raised");
     // Tables and pools keep what they grew to; small ones have done so after a few rounds.
     let bounds = ["--connections-max", "1200", "--outbox-segment-bytes", "4KiB"];
     let server = Server::start(&[&["--cores", "0,1"], &bounds[..]].concat());

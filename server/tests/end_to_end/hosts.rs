@@ -341,14 +341,15 @@ fn open_file_limit_below_connections_max_is_logged_once() {
 #[test]
 fn epoll_serves_as_many_clients_as_check_host_reports() {
     let folder = tempfile::tempdir().expect("a directory");
-    let (limited, flags) = (|| under("ulimit -n 1024 && exec"), ["--io", "epoll", "--shards", "1"]);
+    // The server must raise its soft limit to the hard one. In other tests it inherits a raised limit.
+    let limited = || under("ulimit -n 1024 && ulimit -Sn 256 && exec");
+    let flags = ["--io", "epoll", "--shards", "1"];
     let check = |more: &[&str]| run(limited(), &[&["check-host"], &flags[..], more].concat()).1;
     assert!(check(&[]).contains("allows 912 connections"));
     let store = folder.path().display().to_string();
     assert!(check(&["--streams-directory", &store]).contains("allows 688 connections"));
     assert!(!check(&["--connections-max", "912"]).contains("open-file"));
 
-    ringbolt_ring::raise_descriptor_limit().expect("the soft limit can be raised");
     let server = Server::start_in(folder, limited(), &flags);
     let _clients: Vec<_> = (0..912).map(|_| server.connect()).collect();
     server.await_metric("ringbolt_connections", |count| count == 912.0);
