@@ -42,7 +42,7 @@ jobs:
       image: node:22-bookworm
       options: --init --privileged --cgroupns host --volume /tmp
     steps:
-      # The upgrade tests build the releases from the history.
+      # The upgrade tests build the last release from the history.
       - uses: actions/checkout@v5
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: ./.github/actions/toolchain

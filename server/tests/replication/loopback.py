@@ -44,7 +44,6 @@ async def ignore_error(_error: Exception) -> None:
 class Node:
     client: Client
     process: subprocess.Popen[bytes] | None = None
-    native = "off"
 
     def __init__(self, program: Path, number: int, flags: str = "", wrapper: Sequence[str] = ()) -> None:
         """The command `wrapper` receives the server's command as arguments, and must exec it."""
@@ -55,8 +54,7 @@ class Node:
         routes = ",".join(f"{HOST}:{16222 + other}" for other in NUMBERS)
         flags = (
             f"--name {self.name} --shards 2 --wait efficient --streams-directory {self.name}"
-            f" --native {self.native}"
-            f" --nats {HOST}:{14222 + self.number} --admin {HOST}:{18222 + self.number}"
+            f" --native off --nats {HOST}:{14222 + self.number} --admin {HOST}:{18222 + self.number}"
             f" --cluster {HOST}:{16222 + self.number} --cluster-name test --cluster-routes {routes}"
             f" --cluster-no-advertise yes --admin-token-file token {self.flags}"
         )

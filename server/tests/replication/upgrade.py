@@ -5,11 +5,14 @@ Usage: upgrade.py RELEASED_SERVER CURRENT_SERVER LINEARIZABILITY_CHECKER
 
 import asyncio
 import base64
+import itertools
 import json
 import signal
 import subprocess
 import sys
 import time
+from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 
 from loopback import HOST, NUMBERS, PATIENCE, Node, eventually, workspace
@@ -20,8 +23,9 @@ sys.path.append(str(Path(__file__).resolve().parent / "faults"))
 import verdict
 import workload
 
-STREAMS = ["ORDERS", "KV_state", *workload.STREAMS]
+STREAMS = ["ORDERS", "KV_state", "TASKS", "GROUP_task-load", *workload.STREAMS]
 MQTT_PORT = 11883
+RESULT = {"Ringbolt-Ack": "result"}
 # The index of the node that restarts, and its build from then on.
 STEPS = [(0, "current"), (1, "current"), (1, "released"), (1, "current"), (2, "current")]
 
@@ -39,29 +43,92 @@ class Agent(Node):
         await message.respond(self.name.encode())
 
 
+async def send(client: Client, subject: str, payload: bytes, headers: dict[str, str]) -> Msg:
+    answer = await client.request(subject, payload, 5, headers=headers)
+    assert "Status" not in (answer.headers or {}), answer
+    return answer
+
+
+class Tasks:
+    """Each run has a result of its own, so a task that ends a second time changes its result."""
+
+    def __init__(self) -> None:
+        self.numbers = itertools.count()
+        # The first result that a caller has seen, by id.
+        self.results: dict[str, bytes] = {}
+        # The tasks that have ended, by the node of their caller.
+        self.progress: Counter[str] = Counter()
+
+    async def set_up(self, client: Client) -> None:
+        """A worker that loses its node uses up an attempt."""
+        options = {"Task-Attempts": "100", "Task-Ack-Wait": "2s", "Task-Backoff": "100ms..1s"}
+        await eventually(send, client, "$TASKAPI.configure.load", b"", options)
+
+    async def work(self, client: Client) -> None:
+        async def run(job: Msg) -> None:
+            if job.reply:
+                # The task runs again if its result is lost.
+                with suppress(*workload.FAILURES):
+                    await client.publish(job.reply, b"%b %d" % (job.data, next(self.numbers)), headers=RESULT)
+
+        await client.subscribe("$TASK.job.load", "task-load;ack;durable;task;slots=2", cb=run)
+
+    async def call(self, node: str, client: Client, load: workload.Workload) -> None:
+        """A task is not submitted again once it is accepted, so a lost one fails the wait."""
+        while load.is_writing:
+            id = f"{node}-{next(self.numbers)}"
+            await eventually(send, client, "$TASKAPI.submit.load", id.encode(), {"Task-Id": id})
+            self.results[id] = await eventually(self.result, client, id)
+            self.progress[node] += 1
+            await asyncio.sleep(0.1)
+
+    async def result(self, client: Client, id: str) -> bytes:
+        answer = await send(client, "$TASKAPI.wait.load", b"", {"Task-Id": id, "Task-Wait": "3s"})
+        assert (answer.headers or {})["Task-State"] == "completed", (id, answer)
+        return answer.data
+
+    async def verify(self, leader: Node) -> None:
+        async def is_queue_empty() -> None:
+            state = (await leader.ask("$JS.API.STREAM.INFO.GROUP_task-load"))["state"]
+            assert state["messages"] == 0, state
+
+        await lead_everything(leader)
+        await eventually(is_queue_empty)
+        for id, first in self.results.items():
+            last = await eventually(self.result, leader.client, id)
+            assert last == first, f"{id} has ended with {first!r} and with {last!r}"
+            assert first.split()[0] == id.encode(), f"{id} has the result {first!r}"
+
+
 class Load:
-    """The clients of the fault test. Each stays with one node, and reconnects when that node restarts."""
+    """The clients of the fault test, and those of tasks. Each stays with one node over its restarts."""
 
     def __init__(self) -> None:
         self.record = workload.Workload(seed=0)
+        self.tasks = Tasks()
         self.writers: list[asyncio.Task[None]] = []
         self.readers: list[asyncio.Task[None]] = []
 
     async def start(self, nodes: list[Node], tasks: asyncio.TaskGroup) -> None:
         await eventually(workload.create, nodes[0].client, len(nodes))
+        await self.tasks.set_up(nodes[0].client)
         for node in nodes:
             client = await workload.connect(node.url)
             bucket = await eventually(client.jetstream(timeout=workload.TIMEOUT).key_value, "B")
             self.writers.append(tasks.create_task(self.record.use_bucket(node.name, bucket)))
             self.writers.append(tasks.create_task(self.record.publish(node.name, client)))
             self.readers.append(tasks.create_task(self.record.consume(node.name, client)))
+            await self.tasks.work(client)
+            self.writers.append(tasks.create_task(self.tasks.call(node.name, client, self.record)))
 
     async def is_served(self, nodes: list[Node]) -> None:
         """Waits until each kind of call has succeeded several more times through each of these nodes."""
-        before = self.record.progress.copy()
+        before, ended = self.record.progress.copy(), self.tasks.progress.copy()
 
         async def progress() -> None:
             assert not (stuck := self.record.stuck([node.name for node in nodes], before)), stuck
+            for node in nodes:
+                assert self.tasks.progress[node.name] >= ended[node.name] + 5, f"{node.name} ends no tasks"
 
         await eventually(progress)
 
@@ -81,6 +148,7 @@ class Load:
             copies.append([await eventually(self.read_replica, node, name) for name in workload.STREAMS])
             await eventually(is_consumed)
             assert copies[-1] == copies[0], f"the replicas of {node.name} and {nodes[0].name} differ"
+            await self.tasks.verify(node)
         return copies[0]
 
     async def read_replica(self, node: Node, stream: str) -> workload.Contents:
@@ -186,42 +254,30 @@ async def complete_job(submitter: Node, worker: Node) -> None:
         member = await client.subscribe("keyed", "keyed;ack;durable;ordered=header:Key;replicas=3")
         await eventually(lambda: streams.publish("keyed", subject.encode(), headers=headers))
         job = await member.next_msg(PATIENCE)
-        await eventually(lambda: client.request(job.reply, job.data, 5, headers={"Ringbolt-Ack": "result"}))
+        await eventually(lambda: client.request(job.reply, job.data, 5, headers=RESULT))
     assert (await eventually(streams.get_last_msg, "RESULTS", subject)).data == subject.encode()
 
 
 async def resume_task(submitter: Node, worker: Node) -> None:
-    """A task writes output, suspends, and completes after a signal.
-
-    If all nodes can, the signal answers a question, and the task is inspected and deleted.
-    """
-    has_deletion = "task_deletion" in (await submitter.cluster())["features"]
+    """A task writes output, asks a question and completes. It is inspected on the way, and then deleted."""
     own = {"Task-Id": str(time.monotonic_ns())}
-    result = {"Ringbolt-Ack": "result"}
-
-    async def send(client: Client, subject: str, payload: bytes, headers: dict[str, str]) -> bytes:
-        answer = await client.request(subject, payload, 5, headers=headers)
-        assert "Status" not in (answer.headers or {}), answer
-        return answer.data
 
     async def ask(node: Node, verb: str, payload: bytes, headers: dict[str, str]) -> bytes:
-        return await eventually(send, node.client, f"$TASKAPI.{verb}.steps", payload, own | headers)
+        return (await eventually(send, node.client, f"$TASKAPI.{verb}.steps", payload, own | headers)).data
 
     await ask(submitter, "submit", b"input", {})
     async with await worker.connect() as client:
         member = await client.subscribe("$TASK.job.steps", "task-steps;ack;durable;task;slots=1")
         job = await member.next_msg(PATIENCE)
         await ask(worker, "write", b"draft", {"Task-Run": (job.headers or {})["Task-Run"], "Task-Chunk": "0"})
-        await eventually(send, client, job.reply, b"", result | {"Task-Suspend": "true", "Task-Signal": "*"})
-        answer = {"Task-Signal-Id": "1"}
-        if has_deletion:
-            await ask(submitter, "wait", b"", {"Task-Until": "signal"})
-            status = json.loads(await ask(submitter, "inspect", b"", {}))
-            assert base64.b64decode(status["input"]) == b"input", status
-            answer["Task-Question"] = status["waiting"]["question"]
+        await eventually(send, client, job.reply, b"", RESULT | {"Task-Suspend": "true", "Task-Signal": "*"})
+        await ask(submitter, "wait", b"", {"Task-Until": "signal"})
+        status = json.loads(await ask(submitter, "inspect", b"", {}))
+        assert base64.b64decode(status["input"]) == b"input", status
+        answer = {"Task-Signal-Id": "1", "Task-Question": status["waiting"]["question"]}
         await ask(submitter, "signal", b"", answer)
         job = await member.next_msg(PATIENCE)
-        await eventually(send, client, job.reply, (job.headers or {})["Task-Step"].encode(), result)
+        await eventually(send, client, job.reply, (job.headers or {})["Task-Step"].encode(), RESULT)
     assert await ask(submitter, "wait", b"", {}) == b"2"
     assert await ask(submitter, "output", b"", {}) == b"draft"
 
@@ -230,8 +286,7 @@ async def resume_task(submitter: Node, worker: Node) -> None:
         gone = await submitter.client.request("$TASKAPI.get.steps", b"", 5, headers=own)
         assert (gone.headers or {}).get("Status") == "404", gone
 
-    if has_deletion:
-        await eventually(delete)
+    await eventually(delete)
 
 
 async def move_session(first: Node, second: Node) -> None:
@@ -257,12 +312,9 @@ async def exercise(nodes: list[Node], orders: Orders, has_failovers: bool) -> No
         for node in others:
             await eventually(reach, leader, node)
             await hand_over(leader, node)
-            # Keys and results came with the same release as MQTT.
-            if "--mqtt" in node.flags:
-                await complete_job(leader, node)
-                await move_session(leader, node)
-            if "tasks" in (await leader.cluster()).get("features", []):
-                await resume_task(leader, node)
+            await complete_job(leader, node)
+            await move_session(leader, node)
+            await resume_task(leader, node)
         await orders.archive(others[0])
         await orders.verify(leader)
         if has_failovers:
@@ -278,8 +330,8 @@ async def lead_everything(node: Node) -> None:
         await eventually(node.lead, stream)
 
 
-async def create_without(absent: Node, leader: Node, stream: str) -> bool:
-    """Returns whether this metadata leader creates a stream with three replicas while a node is down."""
+async def create_without(absent: Node, leader: Node, stream: str) -> None:
+    """This metadata leader creates a stream with three replicas while a node is down."""
 
     async def is_down() -> None:
         online = {node["name"]: node["online"] for node in (await leader.cluster())["nodes"]}
@@ -291,20 +343,13 @@ async def create_without(absent: Node, leader: Node, stream: str) -> bool:
 
     await eventually(is_down)
     await eventually(leader.lead_metadata)
-    try:
-        await eventually(create, seconds=10)
-    except AssertionError as error:
-        print(f"{leader.name} refuses to create {stream} while {absent.name} is down: {error}", flush=True)
-        return False
+    await eventually(create, seconds=10)
     streams = leader.client.jetstream(timeout=5)
     await eventually(lambda: streams.publish(stream, stream.encode(), headers={"Nats-Msg-Id": stream}))
-    print(f"{leader.name} creates {stream} while {absent.name} is down", flush=True)
-    return True
 
 
-async def upgrade(nodes: list[Node], builds: dict[str, Path], load: Load) -> list[str]:
-    """Returns the streams that the current build refused to create."""
-    orders, refused = Orders(), []
+async def upgrade(nodes: list[Node], builds: dict[str, Path], load: Load) -> None:
+    orders = Orders()
     await orders.set_up(nodes[0])
     await exercise(nodes, orders, has_failovers=False)
     for step, (index, build) in enumerate(STEPS, 1):
@@ -314,22 +359,19 @@ async def upgrade(nodes: list[Node], builds: dict[str, Path], load: Load) -> lis
         await load.is_served(others)
         for other in others:
             await orders.order(other)
-        stream, is_created = f"STEP_{step}", False
-        if upgraded := [other for other in others if other.program == builds["current"]]:
-            is_created = await create_without(node, upgraded[0], stream)
-            refused += [] if is_created else [stream]
+        # From the second step on, the first of the others is upgraded.
+        stream = f"STEP_{step}"
+        await create_without(node, others[0], stream)
         node.program = builds[build]
         await node.start()
         await eventually(node.is_healthy)
         await load.is_served(nodes)
-        if is_created:
-            await eventually(node.lead, stream)
-            assert (await eventually(node.client.jetstream().get_msg, stream, 1)).data == stream.encode()
+        await eventually(node.lead, stream)
+        assert (await eventually(node.client.jetstream().get_msg, stream, 1)).data == stream.encode()
         await exercise(nodes, orders, has_failovers=step < len(STEPS))
         print(
             f"{node.name} runs the {build} build, and all {orders.count} orders are on each node", flush=True
         )
-    return refused
 
 
 async def run(nodes: list[Node], builds: dict[str, Path], checker: Path) -> None:
@@ -337,14 +379,14 @@ async def run(nodes: list[Node], builds: dict[str, Path], checker: Path) -> None
     await asyncio.gather(*(node.start() for node in nodes))
     async with asyncio.TaskGroup() as tasks:
         await load.start(nodes, tasks)
-        refused = await upgrade(nodes, builds, load)
+        await upgrade(nodes, builds, load)
         log, bucket = await load.finish(nodes)
     for node in nodes:
         await node.stop(signal.SIGTERM)
     verdict.check_log(load.record, log)
     print(f"All {len(log)} acknowledged messages are stored once on each node, and were delivered")
     verdict.check_bucket(load.record.history, bucket, checker, Path.cwd())
-    assert not refused, f"the current build did not create {refused} while a node was down"
+    print(f"All {len(load.tasks.results)} accepted tasks have ended once, with the same result on each node")
 
 
 def main() -> None:
@@ -352,9 +394,8 @@ def main() -> None:
         sys.exit(__doc__)
     released, current, checker = (Path(path).resolve(strict=True) for path in sys.argv[1:])
     nodes: list[Node] = [Agent(released, number, "--cluster-election-timeout 1s") for number in NUMBERS]
-    if "mqtt" in subprocess.check_output([released, "print-config"], text=True, env={}):
-        for node in nodes:
-            node.flags += f" --mqtt {HOST}:{MQTT_PORT + node.number}"
+    for node in nodes:
+        node.flags += f" --mqtt {HOST}:{MQTT_PORT + node.number}"
     with workspace(nodes, "ringbolt-upgrade-"):
         asyncio.run(run(nodes, {"released": released, "current": current}, checker))
     print("PASS")
