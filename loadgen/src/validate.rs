@@ -67,8 +67,8 @@ pub const ROWS: &[Row] = &[
 
 pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
     let mut all = true;
-    for (name, row) in chosen(&plan.rows)? {
-        let run = row.trial(name, plan, read)?.measure(&mut Reporter::new(plan.quiet))?;
+    for row in chosen(&plan.rows)? {
+        let run = row.trial(plan, read)?.measure(&mut Reporter::new(plan.quiet))?;
         all &= run.verdict.pass;
         if plan.quiet {
             say(summary(&run) + &run.builds.line("      "));
@@ -76,7 +76,7 @@ pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
             say(output::table(&run));
         }
         if let Some(directory) = &plan.out {
-            let directory = directory.join(name);
+            let directory = directory.join(row.name);
             output::write_all(&directory, &run)
                 .map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;
         }
@@ -90,15 +90,14 @@ pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
     Ok(if all { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The selected rows, each with the name it was selected by: `s47-N` is an alias of `connections-N`.
-fn chosen<'a>(names: &'a [String]) -> Result<Vec<(&'a str, &'static Row)>, String> {
+fn chosen(names: &[String]) -> Result<Vec<&'static Row>, String> {
     if names.is_empty() {
-        return Ok(ROWS.iter().map(|row| (row.name, row)).collect());
+        return Ok(ROWS.iter().collect());
     }
-    let find = |name: &'a String| {
+    let find = |name: &String| {
         let known = || ROWS.iter().map(|row| row.name).collect::<Vec<_>>().join(", ");
-        let row = ROWS.iter().find(|row| row.name == name.replace("s47-", "connections-"));
-        Ok((name.as_str(), row.ok_or_else(|| format!("unknown row '{name}': choose from {}", known()))?))
+        let row = ROWS.iter().find(|row| row.name == name);
+        row.ok_or_else(|| format!("unknown row '{name}': choose from {}", known()))
     };
     names.iter().map(find).collect()
 }
@@ -108,10 +107,10 @@ impl Row {
         self.targets.iter().map(|text| text.parse()).collect()
     }
 
-    fn trial(&self, name: &str, plan: &Plan, read: Read) -> Result<Trial, String> {
+    fn trial(&self, plan: &Plan, read: Read) -> Result<Trial, String> {
         let mut trial = read(self.flags).map_err(|error| format!("row {}: {error}", self.name))?;
         trial.targets = self.targets()?;
-        trial.workload.name = name.to_owned();
+        trial.workload.name = self.name.to_owned();
         trial.workload.dialect = plan.dialect;
         trial.workload.transport = plan.transport.clone();
         trial.workload.prefix = plan.prefix.clone();
@@ -150,8 +149,6 @@ mod tests {
     fn rows_are_chosen_by_name() {
         assert_eq!(chosen(&[]).map(|rows| rows.len()).ok(), Some(ROWS.len()));
         assert!(chosen(&["latency".to_owned(), "none".to_owned()]).is_err());
-        let alias = ["s47-5000".to_owned()];
-        let (name, row) = chosen(&alias).expect("a known alias")[0];
-        assert_eq!((name, row.name), ("s47-5000", "connections-5000"));
+        assert_eq!(chosen(&["connections-5000".to_owned()]).expect("a row")[0].name, "connections-5000");
     }
 }

@@ -10,7 +10,3 @@ pub mod cli;
 pub mod config;
 pub mod io;
 pub mod sim;
-
-// The name of version 0.1.0.
-#[doc(hidden)]
-pub use auth as authority;

@@ -51,7 +51,6 @@ const PRESETS: [(u32, f64, usize); 3] =
 
 fn preset_value((connections, rate, payload): (u32, f64, usize)) -> PossibleValue {
     PossibleValue::new(format!("connections-{connections}"))
-        .alias(format!("s47-{connections}"))
         .help(format!("{connections} connections, {rate} msg/s, {payload}-byte payloads"))
 }
 
@@ -453,13 +452,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_preset_sets_the_load_under_its_name_and_its_alias() {
-        for name in ["connections-5000", "s47-5000"] {
-            let workload = read(&format!("--preset {name}")).expect("valid").workload;
-            assert_eq!(workload.name, name);
-            assert_eq!(workload.connections(), 5_000);
-            assert_eq!(workload.payload, Sizes::Fixed(512));
-            assert_eq!(workload.pacing, Pacing::Open { rate: Ramp::constant(50_000.0), poisson: false });
-        }
+    fn a_preset_sets_the_load() {
+        let workload = read("--preset connections-5000").expect("valid").workload;
+        assert_eq!(workload.name, "connections-5000");
+        assert_eq!(workload.connections(), 5_000);
+        assert_eq!(workload.payload, Sizes::Fixed(512));
+        assert_eq!(workload.pacing, Pacing::Open { rate: Ramp::constant(50_000.0), poisson: false });
     }
 }

@@ -13,7 +13,6 @@ mod bus;
 mod clients;
 pub mod cluster;
 mod collections;
-mod compat;
 pub mod control;
 pub mod delivery;
 pub mod event;
@@ -36,7 +35,6 @@ pub use base::close_reason::CloseReason;
 pub use base::ids::{AccountId, ConnectionId, HashSeed, Nanos, PublisherId, ShardId, TICK_NANOS};
 pub use budget::steps::TurnLength;
 pub use bus::ServerIdentity;
-pub use compat::*;
 pub use delivery::Segment;
 pub use event::{
     Capacity, Close, DeadLettersDone, Departure, Dialect, Effects, Event, Opening, Receive, StreamsEvent,

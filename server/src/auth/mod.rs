@@ -29,13 +29,6 @@ pub use server_keys::ServerKeys;
 pub use store::Store;
 pub use sync_state::Peers;
 
-// The names of version 0.1.0.
-#[doc(hidden)]
-pub use self::{
-    AccountJwt as Charter, AuthService as Authority, ServerKeys as Server, VerifiedLogin as Checked,
-    jwt::claims, jwt::token,
-};
-
 use pending_logins::{PendingLogins, Source, WaitReason};
 use registry::Registry;
 use ringbolt_shard::auth::Access;

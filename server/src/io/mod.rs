@@ -37,10 +37,3 @@ pub(crate) use channels::{control, hand_overs, mailbox, placer};
 pub(crate) use os::{files, huge_pages, memory_purge, secrets};
 pub(crate) use ringbolt_ring::reserve_sparingly;
 pub(crate) use transport::connection_limiter::ConnectionLimiter;
-
-// The names of version 0.1.0.
-#[doc(hidden)]
-pub use self::{
-    Commands as Orders, ConnectionKind as Listening, LayerFactory as Wrap, ListenerSpec as Entrance,
-    LoopSetup as Parts, ReloadedSettings as Changed,
-};

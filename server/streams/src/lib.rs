@@ -67,11 +67,11 @@ pub use consumer::task_backlog::TaskBacklog;
 #[doc(hidden)]
 pub use context::block::{Block, BlockWriter};
 pub use context::content::{Content, DeliveryInfo, Response};
+#[doc(hidden)]
+pub use context::host::PubAcks;
 pub use context::host::{
     ADVISED, Address, Gauges, Host, Incident, Incoming, Outgoing, Reach, Requester as Asker, StreamId,
 };
-#[doc(hidden)]
-pub use context::host::{PubAcks, Requester};
 #[doc(hidden)]
 pub use engine::{ConsumerReport, GroupReport, ReplicaCursor, ReplicaPage, ReplicaQuery, ReplicaReport};
 #[doc(hidden)]

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use proptest::prelude::*;
 use ringbolt_server::config::nats::{ThisProcess, flags, sources};
 use ringbolt_server::config::{Config, Exposure, Listener, Sources};
-use ringbolt_server::io::tls::Renewal;
+use ringbolt_server::io::tls::LoadedTls;
 use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject;
 
@@ -85,7 +85,7 @@ fn a_list_of_revocations_that_is_damaged_anywhere_ends_no_server() {
     let is_refused = |&(place, byte): &(usize, u8)| {
         let damaged = STANDARD.encode([&whole[..place], &[byte], &whole[place + 1..]].concat());
         files.write("crl", &format!("-----BEGIN X509 CRL-----\n{damaged}\n-----END X509 CRL-----\n"));
-        Renewal::load(&config.tls).is_err()
+        LoadedTls::load(&config.tls).is_err()
     };
     let damages = (0..whole.len()).flat_map(|place| [0, 1, 0x80, 0xff].map(|byte| (place, byte)));
     assert!((100..4 * whole.len()).contains(&damages.filter(is_refused).count()));

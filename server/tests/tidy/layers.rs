@@ -23,7 +23,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
             &["clients"],
             &["streams"],
             &["shard"],
-            &["compat", "internal"],
+            &["internal"],
         ],
     ),
     (

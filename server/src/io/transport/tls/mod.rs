@@ -20,7 +20,3 @@ pub use certificates::sha256;
 pub use connector::Connector;
 pub use dialled_layer::DialledTls;
 pub use outbound::https_client;
-
-// The names of version 0.1.0.
-#[doc(hidden)]
-pub use acceptors::{LoadedTls as Renewal, TlsAcceptors as Protections};
