@@ -97,7 +97,7 @@ spec:
       containers:
         - name: ringbolt
           # Build deploy/Containerfile, and name your registry here.
-          image: localhost/ringbolt:0.6.0
+          image: localhost/ringbolt:0.7.0
           env:
             - name: RINGBOLT_NAME
               valueFrom:
