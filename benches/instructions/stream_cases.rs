@@ -130,7 +130,7 @@ fn shards_for(conditions: &[Condition]) -> [Core; 2] {
 fn open_gateway(cores: &mut [Core; 2]) {
     const PEER: [&str; 3] = [
         "INFO {\"server_id\":\"W\",\"server_name\":\"w\",\"headers\":true,\"gateway\":\"west\",\
-         \"gateway_iom\":true,\"gateway_nrp\":true,\"ringbolt\":\"0.4.0\",\"has_streams\":true}\r\n",
+         \"gateway_iom\":true,\"gateway_nrp\":true,\"ringbolt\":\"0.6.0\",\"has_streams\":true}\r\n",
         "PONG\r\n",
         "RS+ $G $JS.API.> $RB.streams 1\r\nRS+ $G $JS.ACK.WEST.> $RB.streams 1\r\n",
     ];

@@ -25,7 +25,7 @@ pub(super) const INBOX: &str = "sync.";
 struct Listing {
     server: ListingServer,
     data: Option<BTreeSet<String>>,
-    /// nats-server and earlier versions send neither of these.
+    /// nats-server sends neither of these.
     contents: Option<Contents>,
     #[serde(default)]
     deletions: Deletions,

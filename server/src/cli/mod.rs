@@ -82,6 +82,7 @@ pub fn main() -> ExitCode {
         Some("print-config") => ExitCode::SUCCESS,
         Some("check-config") => {
             rule_warnings::of_unknown_verbs(&config.access).iter().for_each(complain);
+            rule_warnings::of_withdrawn_requests(&config.access).for_each(complain);
             say(&format!("the configuration is valid\n{}", limited(&sources, &config)))
         }
         Some("check-host") => check_host(&config, true),

@@ -49,6 +49,7 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
     if flags.action == Action::Test {
         // A running server logs these.
         config.links.warnings.iter().for_each(complain);
+        super::rule_warnings::of_withdrawn_requests(&config.access).for_each(complain);
         let file = flags.config.as_deref().map_or("the flags".to_owned(), |path| path.display().to_string());
         let digest = &config.file.digest;
         let digest = if digest.is_empty() { "" } else { &format!(" ({digest})") };

@@ -1,4 +1,4 @@
-//! The rules of users that `check-config` warns of, because they can have no effect.
+//! The rules of users that `check-config` warns of, because they may not do what they were written for.
 
 use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::subjects::split_request;
@@ -24,4 +24,19 @@ pub(super) fn of_unknown_verbs(access: &Access) -> BTreeSet<String> {
         }
     }
     warnings
+}
+
+/// A warning for each user that has lost task requests with the upgrade from version 0.6.0.
+pub(super) fn of_withdrawn_requests(access: &Access) -> impl Iterator<Item = String> {
+    access.users().iter().filter_map(|user| {
+        let requests = Vec::from_iter(user.permissions.as_ref()?.withdrawn_task_requests());
+        (!requests.is_empty()).then(|| {
+            format!(
+                "warning: user '{}' may no longer send {}, because rules for $JS.API and $TASK grant no task \
+                 requests; if it uses tasks, allow the requests that it needs",
+                user.name,
+                requests.join(", ")
+            )
+        })
+    })
 }

@@ -423,8 +423,8 @@ settings! {
              Beyond that, it is deleted.";
         mqtt_queued_percent: "PERCENT|auto" = "auto", Normal Restart Public,
             "Share of the available storage that an account's queued messages may take. Beyond that, the \
-             longest queues lose messages. 100 refuses publishers instead. auto is 50, or 90 for a store \
-             that version 0.3.0 created.";
+             longest queues lose messages. 100 refuses publishers instead. auto is 50, unless the \
+             upgrade page names another share for an old store.";
         mqtt_session_expiry_max: "TIME" = "8760h", Normal Restart Public,
             "Longest time that a session is kept after its connection has closed. It is also the lifetime \
              of persistent 3.1.1 sessions.";

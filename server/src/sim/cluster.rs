@@ -119,10 +119,8 @@ pub struct Network {
     pub stored_bytes_max: Option<u64>,
     /// The memory for streams of each shard of servers that start later.
     pub stream_memory_bytes_max: usize,
-    /// From their next start on, the streams of these hosts advertise an older release.
-    pub older_hosts: BTreeSet<Host>,
-    /// Makes them do so. By default they advertise no version and no features.
-    pub older_release: fn(&mut Streams),
+    /// Publishers may write the records and the queues of tasks on servers that start later.
+    pub takes_task_writes: bool,
     /// The JetStream domains of the hosts that have one.
     pub domains: BTreeMap<Host, String>,
     /// The versions that hosts announce on their links, if not the current one.
@@ -178,8 +176,7 @@ impl Network {
             store_sizes: Sizes { wal_bytes: 64 << 10, ..Sizes::default() },
             stored_bytes_max: None,
             stream_memory_bytes_max: 256 << 20,
-            older_hosts: BTreeSet::new(),
-            older_release: ringbolt_streams::sim::hide_release,
+            takes_task_writes: false,
             domains: BTreeMap::new(),
             versions: BTreeMap::new(),
             answers: BTreeMap::new(),
@@ -234,8 +231,7 @@ impl Network {
                 sizes: self.store_sizes,
                 ..Settings::default()
             };
-            let age = if self.older_hosts.contains(&host) { self.older_release } else { |_: &mut _| () };
-            start_streams(&mut shards, disk, &store, (settings, age), seed);
+            start_streams(&mut shards, disk, &store, (settings, self.takes_task_writes), seed);
         }
         let mailboxes =
             shards.iter().map(|_| Mailboxes::new(limits.shards, limits.mesh_batch_bytes)).collect();
@@ -823,7 +819,7 @@ fn start_streams(
     shards: &mut [Shard],
     disk: &mut Disk,
     settings: &Settings,
-    (links, age): (&LinkSettings, fn(&mut Streams)),
+    (links, takes_task_writes): (&LinkSettings, bool),
     seed: u64,
 ) {
     let (count, mut cluster) = (shards.len() as u16, ClusterSettings::default());
@@ -843,7 +839,9 @@ fn start_streams(
         } else {
             Streams::clustered((settings, cluster.clone()), (id, count), seed, own, all.clone())
         };
-        age(&mut streams);
+        if takes_task_writes {
+            ringbolt_streams::sim::allow_task_writes(&mut streams);
+        }
         shard.start_streams(streams);
     }
 }

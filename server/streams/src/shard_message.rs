@@ -51,17 +51,9 @@ pub struct Listing {
     /// The id of the `STREAM.RESTORE` that is filling the stream.
     pub(crate) restore: Option<String>,
     pub(crate) holds_tasks: bool,
-    /// The stream holds the task records of its own cluster only.
-    pub(crate) stays_in_cluster: bool,
 }
 
 impl Listing {
-    /// The key and value in the metadata of a stream of task records that other clusters are not told of.
-    #[doc(hidden)]
-    pub const SCOPE_KEY: &str = "ringbolt.task_scope";
-    #[doc(hidden)]
-    pub const CLUSTER_SCOPE: &str = "cluster";
-
     pub(crate) fn new(id: StreamId, account: &str, config: &StreamConfig) -> Listing {
         let pattern_of = |origin: &Source| {
             if origin.filter_subject.is_empty() { ">".to_owned() } else { origin.filter_subject.clone() }
@@ -89,11 +81,6 @@ impl Listing {
             tier: Tier::of(config.num_replicas),
             restore: Marker::of(config).map(|marker| marker.id),
             holds_tasks: config.holds_tasks(),
-            stays_in_cluster: config.holds_tasks()
-                && config
-                    .metadata
-                    .get(Listing::SCOPE_KEY)
-                    .is_some_and(|scope| scope == Listing::CLUSTER_SCOPE),
             config_bytes: config.to_json().to_string().len(),
         }
     }

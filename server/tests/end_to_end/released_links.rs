@@ -10,21 +10,15 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 /// Taken from the connections between two released servers.
-const RECORDED: &str = include_str!("../fixtures/0.2.0/links.json");
-const RECORDED_0_3: &str = include_str!("../fixtures/0.3.0/links.json");
+const RECORDED: &str = include_str!("../fixtures/0.6.0/links.json");
 const RECORDED_ADDRESS: &str = "127.0.77.1:17001";
 
-fn recorded(name: &str) -> Value {
-    serde_json::from_str::<Value>(RECORDED).expect("JSON")[name].take()
+fn recorded<T: DeserializeOwned>(name: &str) -> T {
+    serde_json::from_value(serde_json::from_str::<Value>(RECORDED).expect("JSON")[name].take()).expect(name)
 }
 
 fn text(name: &str) -> String {
-    recorded(name).as_str().expect(name).to_owned()
-}
-
-fn recorded_0_3<T: DeserializeOwned>(name: &str) -> T {
-    serde_json::from_value(serde_json::from_str::<Value>(RECORDED_0_3).expect("JSON")[name].take())
-        .expect(name)
+    recorded(name)
 }
 
 struct Peer(BufReader<TcpStream>);
@@ -116,7 +110,7 @@ fn ack_group_takes_the_offer_of_a_released_server_and_offers_in_the_same_form() 
 fn channels_keep_their_login_and_framing_in_both_directions() {
     let node = start("jetstream { store_dir: store }");
     let (_route, listener, info) = Peer::route(&node, &text("info"));
-    let heartbeat: Vec<u8> = serde_json::from_value(recorded("channel_heartbeat")).expect("bytes");
+    let heartbeat: Vec<u8> = recorded("channel_heartbeat");
     let mut inbound = Peer::log_in(&node, "channel_connect");
     inbound.await_line("+OK");
 
@@ -130,7 +124,7 @@ fn channels_keep_their_login_and_framing_in_both_directions() {
     });
     outbound.await_line("PING");
     outbound.send("PONG\r\n");
-    let sent_time = &heartbeat[40..45];
+    let sent_time = &heartbeat[40..44];
     await_some("a heartbeat that echoes the time of the released one", || {
         inbound.send([&[0; 4], &heartbeat[..]].concat());
         let mut length = [0; 4];
@@ -146,16 +140,16 @@ fn channels_keep_their_login_and_framing_in_both_directions() {
     assert_eq!(node.metric("ringbolt_cluster_invalid_frames_total"), 0.0);
 }
 
-/// The recorded bytes of 0.3.0 are those of a server with one shard.
+/// These recorded bytes are those of a server with one shard.
 fn start_with_one_shard(extra: &str) -> Node {
     Node::start(Kind::Ringbolt(1), &(cluster_block(&[], "pool_size: 1") + extra))
 }
 
 #[test]
-fn ack_group_announces_capacity_and_fills_free_slots_as_0_3_0_does() {
+fn ack_group_announces_capacity_and_fills_free_slots_as_the_release_does() {
     let node = start_with_one_shard("");
-    let (mut peer, _listener, _) = Peer::route(&node, &recorded_0_3::<String>("info"));
-    let free_slot: String = recorded_0_3("free_slot");
+    let (mut peer, _listener, _) = Peer::route(&node, &text("info_without_streams"));
+    let free_slot: String = recorded("free_slot");
     let mut member = Nats::connect(&node, "");
     member.subscribe("jobs workers;ack;prefetch=1");
     peer.await_line(&free_slot);
@@ -164,16 +158,16 @@ fn ack_group_announces_capacity_and_fills_free_slots_as_0_3_0_does() {
     }
     member.drain();
     peer.send(text("member") + &free_slot);
-    peer.await_message(&recorded_0_3::<String>("idle_offer"));
+    peer.await_message(&text("idle_offer"));
 }
 
 #[test]
-fn mqtt_claim_of_0_3_0_gets_the_released_answer() {
+fn mqtt_claim_of_the_release_gets_the_released_answer() {
     let node = start_with_one_shard(r#"mqtt { listen: "127.0.0.1:-1" }"#);
-    let (mut peer, _listener, _) = Peer::route(&node, &recorded_0_3::<String>("info"));
-    peer.send(recorded_0_3::<Vec<u8>>("claim"));
+    let (mut peer, _listener, _) = Peer::route(&node, &text("info_without_streams"));
+    peer.send(recorded::<Vec<u8>>("claim"));
     peer.await_line("RMSG $G $MQTT.claim | $RB.mqtt ");
-    let released: Vec<u8> = recorded_0_3("claim_answer");
+    let released: Vec<u8> = recorded("claim_answer");
     let mut answer = vec![0; released.len()];
     peer.0.read_exact(&mut answer).expect("an answer");
     assert_eq!(answer, released);

@@ -246,29 +246,26 @@ fn a_replay_runs_a_failed_task_again_or_keeps_its_dead_letter() {
         client.message(INBOX)
     };
     client.subscribe(&format!("{JOBS} task-echo;ack;durable;task"));
-    // A client of version 0.3.0 stores no input.
-    client.publish(JOBS, "", &["Task-Id: old", "Ringbolt-Result: $TASK.state.old.final"], "old");
-    client.publish("$TASK.state.old.submitted", "", &["Task-Capability: echo"], "");
     for id in ["new", "purged", "retried"] {
         ask(&mut client, "submit", id, id);
     }
-    for _ in 0..4 {
+    for _ in 0..3 {
         let job = client.message(JOBS);
         client.request(&job.reply, "+TERM");
     }
-    await_some("the dead letters", || letters(&mut client).filter(|&count| count == 4));
-    for id in ["old", "new", "purged", "retried"] {
+    await_some("the dead letters", || letters(&mut client).filter(|&count| count == 3));
+    for id in ["new", "purged", "retried"] {
         assert!(ask(&mut client, "wait", id, "").headers.contains("Task-State: failed"), "{id}");
     }
     client.api("STREAM.PURGE.TASKS", r#"{"filter":"$TASK.state.purged.>"}"#);
     ask(&mut client, "retry", "retried", "");
     let (_, printed, kept) = dlq(&server, &["replay", "--all"]);
-    assert_eq!((printed.as_str(), letters(&mut client)), ("3 replayed\n", Some(1)), "{kept}");
-    for _ in 0..4 {
+    assert_eq!((printed.as_str(), letters(&mut client)), ("2 replayed\n", Some(1)), "{kept}");
+    for _ in 0..3 {
         let job = client.message(JOBS);
         client.publish_bytes(&job.reply, "", &["Ringbolt-Ack: result"], &job.payload);
     }
-    for id in ["old", "new", "purged", "retried"] {
+    for id in ["new", "purged", "retried"] {
         assert_eq!(ask(&mut client, "wait", id, "").payload, id.as_bytes());
     }
 }

@@ -207,7 +207,7 @@ impl Sites {
             MEMBERS_MAX => u32::MAX,
             _ => sum.saturating_add(count),
         });
-        // Members that do not acknowledge, and those of older servers, keep their share.
+        // Members that do not acknowledge, and those of nats-server, keep their share.
         if announced < draw.members {
             return None;
         }

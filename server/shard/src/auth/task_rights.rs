@@ -1,9 +1,9 @@
 //! Permissions for task requests.
 //!
-//! An allow rule under `$TASKAPI.` grants a verb by itself. Without one, a user has a verb if it may publish
-//! to the subjects with which a client could do the same step by step. So rules that were written for those
-//! subjects keep their meaning, whether they allow or deny. The verbs of workers follow from the right to
-//! work.
+//! A caller's verb is granted by an allow rule under `$TASKAPI.`, or by one that allows everything. The verbs
+//! of workers follow from the right to work. A rule for the streams of tasks grants no verb, but one that
+//! denies them also denies the verbs that use them, unless an allow rule names the request. Otherwise a
+//! request would get around a rule such as `$JS.API.>`.
 //!
 //! A deny rule covers more than its subject: the verbs with the same effect here, and the other ways to name
 //! a task in `task_visibility`.
@@ -13,8 +13,9 @@ use crate::base::task_requests::{GET_RECORD, group_of, is_task_request, split_re
 use ringbolt_protocol::subject::{matches, overlap};
 use ringbolt_streams::group_protocol::GROUP_CONSUMER;
 use ringbolt_streams::task_protocol::{
-    JOBS, SUBMISSION_PATTERN as SUBMISSIONS, Verb, is_capability, queue_stream,
+    JOBS, QUEUES, SUBMISSION_PATTERN as SUBMISSIONS, Verb, is_capability, queue_stream,
 };
+use std::collections::BTreeSet;
 
 const DESCRIBE_RECORDS: &str = "$JS.API.STREAM.INFO.TASKS";
 const DELETE_RECORD: &str = "$JS.API.STREAM.MSG.DELETE.TASKS";
@@ -27,7 +28,7 @@ const DELETE_SCHEDULE: &str = "$JS.API.STREAM.MSG.DELETE.TASK_SCHEDULES";
 const SIGNALS: &str = "$TASK.state.*.signal.*";
 const ENDS: &str = "$TASK.state.*.final";
 
-/// The subjects that a verb stands for, where `*` is any token. `None` for the verbs of workers, and for a
+/// The subjects that stand for the effect of a verb on the streams, where `*` is any token. `None` for the verbs of workers, and for a
 /// request that is refused anyway.
 fn equivalents(verb: Verb, capability: &str) -> Option<Vec<String>> {
     let job = format!("{JOBS}{capability}");
@@ -80,18 +81,15 @@ impl Rules {
         self.deny.iter().any(|rule| names(rule, request))
     }
 
-    /// Whether the allow rules for other subjects amount to a request.
-    fn implies(&self, subject: &str, verb: Verb, capability: &str) -> bool {
-        let is_allowed = |other: &String| self.allows_subject(other);
-        match equivalents(verb, capability) {
-            // No allow list that was written before this verb may come to grant it.
-            _ if verb == Verb::Delete => self.allow.is_none(),
-            // A user that may read all inputs and results needs no further rule for these.
-            Some(subjects) if matches!(verb, Verb::Output | Verb::Schedules) => {
-                subjects.iter().any(is_allowed)
-            }
-            Some(subjects) => subjects.iter().all(is_allowed),
-            None => self.allows_subject(subject),
+    /// Whether a rule that is not about task requests grants this one.
+    fn grants_otherwise(&self, request: &str, verb: Verb) -> bool {
+        let Some(rules) = &self.allow else { return true };
+        let is_catch_all = |rule: &&Rule| rule.pattern.trim_start_matches("*.") == ">";
+        match verb {
+            Verb::Delete => false,
+            // A user that may read all inputs and results needs no further rule.
+            Verb::Inspect => self.allows_subject(GET_RECORD),
+            _ => rules.iter().filter(is_catch_all).any(|rule| matches(&rule.pattern, request)),
         }
     }
 
@@ -132,7 +130,7 @@ impl Permissions {
         let rules = &self.publish;
         let Some((verb, capability)) = Verb::of(subject) else { return rules.permits(subject) };
         let is_granted = if !verb.is_of_worker() || !is_capability(capability) {
-            rules.grants(subject, verb) || rules.implies(subject, verb, capability)
+            rules.grants(subject, verb) || rules.grants_otherwise(subject, verb)
         } else if self.may_work_on(capability) {
             // Like its acks, a worker's requests need no publish permission.
             return !rules.denies_by_name(subject);
@@ -163,6 +161,33 @@ impl Permissions {
             || self.publish.grants_by_name(&Verb::Configure.subject(capability));
         let is_barred = [DESCRIBE_RECORDS, ENDS].iter().any(|other| self.publish.denies_any_of(other));
         self.may_subscribe(&job, Some(GroupName { own, whole })) && (is_named || !is_barred)
+    }
+
+    /// The requests that the user may not send, although it may publish to the subjects that stand for them.
+    /// Version 0.6.0 took that for a grant. `*` stands for each capability that no rule names.
+    pub fn withdrawn_task_requests(&self) -> BTreeSet<String> {
+        const OTHER: &str = "_other_";
+        let rules = &self.publish;
+        let named = rules.allow.iter().flatten().filter_map(|rule| {
+            let queue = || rule.pattern.split('.').find_map(|token| token.strip_prefix(QUEUES));
+            let name = rule.pattern.strip_prefix(JOBS).or_else(queue)?;
+            Some(name.replace('~', ".").replace(['*', '>'], OTHER))
+        });
+        let capabilities = BTreeSet::from_iter(named.chain([String::new(), OTHER.to_owned()]));
+        let mut withdrawn = BTreeSet::new();
+        for &verb in Verb::ALL.iter().filter(|verb| !verb.needs_own_rule()) {
+            for capability in &capabilities {
+                let Some(subjects) = equivalents(verb, capability) else { continue };
+                let allowed = subjects.iter().filter(|other| rules.allows_subject(other)).count();
+                let needed = if matches!(verb, Verb::Output | Verb::Schedules) { 1 } else { subjects.len() };
+                let request = verb.subject(capability);
+                let is_denied = self.denies_publish(&request) || rules.bars_task_request(&request);
+                if allowed >= needed && !is_denied && !self.may_request_task(&request) {
+                    withdrawn.insert(request.replace(OTHER, "*"));
+                }
+            }
+        }
+        withdrawn
     }
 
     /// Whether the subject is that of `configure`, and the user may send it without options.

@@ -91,7 +91,7 @@ pub struct TaskObserver<'a> {
 
 impl<'a> TaskObserver<'a> {
     /// The capabilities that a deny rule hides. A rule for the job subject leaves the events to a user that
-    /// may read the records, because a worker of version 0.3.0 needs them.
+    /// may read the records, which say more.
     fn denied(self) -> impl Iterator<Item = &'a str> {
         let reads_records = self.publish.permits(GET_RECORD);
         let jobs = self.publish.denied_jobs().filter(move |_| !reads_records);
@@ -159,8 +159,8 @@ impl<'a> TaskObserver<'a> {
                 || self.denied().any(has_letters_of))
     }
 
-    /// Whether a message is neither an event nor a dead letter of a hidden task. The events of older servers
-    /// and clients may name no capability. Those are only for a receiver that `knows_id`.
+    /// Whether a message is neither an event nor a dead letter of a hidden task. A worker's progress may name
+    /// no capability, and is then only for a receiver that `knows_id`.
     #[cold]
     pub fn may_see(self, subject: &str, block: &[u8], knows_id: bool) -> bool {
         if subject.starts_with(EVENTS) {

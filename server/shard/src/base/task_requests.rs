@@ -6,7 +6,7 @@ pub use ringbolt_protocol::tasks::subjects::{
 };
 use ringbolt_streams::task_protocol::{PARENT_CAPABILITY, Verb, is_submission};
 
-/// The request with which clients of version 0.3.0 read a record.
+/// The JetStream request that reads a record, and so any input or result.
 pub const GET_RECORD: &str = "$JS.API.STREAM.MSG.GET.TASKS";
 /// With this header line, `configure` creates no queue.
 const NO_CREATION: &[u8] = b"Task-Create: false";

@@ -23,7 +23,7 @@ impl Sinks {
     ) -> bool {
         turn.charge(members.len());
         let is_able =
-            |peer: &&PeerInterest| peer.link.shares_work && Source::LOCAL.reaches(peer, message.subject);
+            |peer: &&PeerInterest| peer.link.shares_work() && Source::LOCAL.reaches(peer, message.subject);
         let Some(name) = members.iter().find(is_able).and_then(|peer| peer.group.clone()) else {
             return false;
         };

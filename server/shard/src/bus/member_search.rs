@@ -106,7 +106,7 @@ impl FanOut<'_> {
         }
         visited.push(&own_tag);
         let is_able = |peer: &&PeerInterest| {
-            peer.link.shares_guards
+            peer.link.is_ringbolt
                 && !search.group.starts_with(RESERVED_GROUPS)
                 && Source::LOCAL.reaches(peer, message.subject)
         };

@@ -63,7 +63,7 @@ impl Sinks {
 
     /// Sends an answer over the link that its request came from.
     fn return_on_link(&mut self, link: &Link, behind: &str, answer: &Message<'_>, turn: &mut Turn<'_>) {
-        let is_private = !behind.is_empty() && (link.shares_work || link.shares_guards);
+        let is_private = !behind.is_empty() && link.is_ringbolt;
         let queues = if is_private { format!("{PRIVATE_ANSWER}{behind}") } else { String::new() };
         self.reply_on_link(link.id, queues.as_bytes(), answer, turn);
     }
@@ -112,7 +112,7 @@ impl Bus {
         let ack_groups = &self.sinks.ack_groups;
         // The capacity of a leaf node is known only to its own hub.
         let is_hidden = |peer: &PeerInterest| {
-            peer.group.is_some() && peer.origin.is_some() && peer.link.is_route() && peer.link.shares_work
+            peer.group.is_some() && peer.origin.is_some() && peer.link.is_route() && peer.link.is_ringbolt
         };
         if match_set.peers.all().iter().any(is_hidden) {
             return true;
@@ -199,7 +199,7 @@ impl Bus {
         let source = publication.source();
         let leads_on = |peer: &&PeerInterest| {
             peer.group.as_ref().is_none_or(|name| name.starts_with(REPLY_GROUP))
-                && peer.link.shares_work
+                && peer.link.shares_work()
                 && source.reaches(peer, subject)
         };
         let mut links: Vec<Rc<Link>> =

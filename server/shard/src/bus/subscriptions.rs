@@ -116,10 +116,17 @@ impl Bus {
             return Err("a durable group name must be one token without *, > or slashes");
         }
         let capability = wanted.pattern.as_str().strip_prefix(JOBS).filter(|name| is_capability(name));
-        if options.worker.is_some() && capability.map(group_of).as_deref() != durable_name(group) {
-            return Err(
-                "the option task needs the subject $TASK.job.CAPABILITY and the group task-CAPABILITY",
-            );
+        match (capability.map(group_of).as_deref() == durable_name(group), options.worker.is_some()) {
+            (true, false) => {
+                return Err("a queue of tasks takes only members with the option task: add that option, or \
+                            upgrade this client to ringbolt 0.6.0 or later");
+            }
+            (false, true) => {
+                return Err(
+                    "the option task needs the subject $TASK.job.CAPABILITY and the group task-CAPABILITY",
+                );
+            }
+            _ => {}
         }
         if wanted.filter.is_some() {
             return Err("a durable group member needs permission for all of the group's subjects");

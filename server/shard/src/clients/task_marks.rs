@@ -78,7 +78,7 @@ impl Sender {
         let block = publication.parts().0;
         let bytes = headers::find(block, AUTHORS).map_or(0, <[u8]>::len);
         let is_ignored =
-            link.is_leaf() && bytes > CLAIMED_BYTES_MAX || verb == Verb::Signal && !link.marks_signals;
+            link.is_leaf() && bytes > CLAIMED_BYTES_MAX || verb == Verb::Signal && !link.is_ringbolt;
         let mut authors = if is_ignored { Vec::new() } else { Author::read_all(block) };
         turn.charge(steps_of_text(8 * bytes));
         for author in &mut authors {
@@ -110,7 +110,7 @@ impl Sender {
         (!name.is_empty()).then(|| Author { user: name.clone(), right })
     }
 
-    /// Workers before version 0.5.0 do not name the capability in their progress. Most have only one.
+    /// A plain NATS worker may not name the capability in its progress. Most have only one.
     fn with_capability(&self, event: &Publication<'_>, bus: &Bus, turn: &mut Turn<'_>) -> Option<Rewritten> {
         if headers::find(event.parts().0, CAPABILITY).is_some() {
             return None;

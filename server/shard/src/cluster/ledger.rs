@@ -2,7 +2,7 @@
 //! link needs no record of what it has sent.
 
 use super::link::Link;
-use super::remote_streams::TASK_STREAM_PATTERNS;
+use super::remote_streams::TASK_STREAM_PATTERN;
 use super::reports::Role;
 use crate::base::ids::{AccountId, ShardId, StreamTarget};
 use crate::base::reserved::LOOP_PREFIX;
@@ -45,8 +45,8 @@ impl Topic {
 pub enum Holder {
     Clients(ShardId),
     Stream(StreamTarget),
-    /// A stream `TASKS` that other clusters may use.
-    SharedTasks,
+    /// An ordinary stream with the name `TASKS`. Gateways are told of no other stream of that name.
+    Namesake,
     /// The server's own services and reply subjects.
     Server,
     /// A service import or a subject mapping. A route's peer applies its own.
@@ -63,7 +63,7 @@ impl Holder {
     pub fn follows_imports(&self) -> bool {
         match self {
             Holder::Clients(_) | Holder::Stream(_) => true,
-            Holder::Server | Holder::SharedTasks | Holder::Import => false,
+            Holder::Server | Holder::Namesake | Holder::Import => false,
             Holder::Peer(link, _) | Holder::Requester(link, _) => link.is_leaf(),
         }
     }
@@ -79,10 +79,10 @@ impl Holder {
             Holder::Stream(StreamTarget::Api) if is_task_request(&topic.pattern) => {
                 return (topic.group.is_some() && to.may_send_task_requests()).then_some("");
             }
-            Holder::Stream(_) if to.is_gateway() && TASK_STREAM_PATTERNS.contains(&&*topic.pattern) => {
+            Holder::Stream(_) if to.is_gateway() && *topic.pattern == *TASK_STREAM_PATTERN => {
                 return None;
             }
-            Holder::SharedTasks => return to.is_gateway().then_some(""),
+            Holder::Namesake => return to.is_gateway().then_some(""),
             Holder::Stream(_) => return (to.streams_group.is_some() == topic.group.is_some()).then_some(""),
             Holder::Import if topic.group.is_some() && to.streams_group.is_none() => return None,
             Holder::Import => return to.is_leaf().then_some(""),

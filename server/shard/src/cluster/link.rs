@@ -70,21 +70,6 @@ pub fn permitted_group(name: &str) -> &str {
     CapacityName::parse(name).map_or(name, |name| name.group)
 }
 
-/// Whether a peer with this version of ringbolt announces capacity, and forwards the results of jobs.
-pub fn shares_work(version: &str) -> bool {
-    !version.is_empty() && !version.starts_with("0.1.") && !version.starts_with("0.2.")
-}
-
-/// Whether a peer with this version of ringbolt keeps answers private, and searches for permitted members.
-pub fn shares_guards(version: &str) -> bool {
-    shares_work(version) && !version.starts_with("0.3.")
-}
-
-/// Whether a peer with this version replaces the author that its client claims for a task's signal.
-pub fn marks_signals(version: &str) -> bool {
-    shares_guards(version) && !version.starts_with("0.4.") && !version.starts_with("0.5.")
-}
-
 /// The limit of nats-server on a link's control lines.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
 
@@ -121,12 +106,6 @@ pub struct Link {
     pub origin: String,
     pub remote_account: String,
     pub is_ringbolt: bool,
-    /// See [`shares_work`].
-    pub shares_work: bool,
-    /// See [`shares_guards`].
-    pub shares_guards: bool,
-    /// See [`marks_signals`].
-    pub marks_signals: bool,
     /// The peer has an MQTT listener, and this is the first route to it.
     pub takes_mqtt_claims: bool,
     /// Both ends are nodes with clustered streams, so each ingests the messages of its own clients.
@@ -192,9 +171,6 @@ impl Link {
             origin: String::new(),
             remote_account: String::new(),
             is_ringbolt: false,
-            shares_work: false,
-            shares_guards: false,
-            marks_signals: false,
             takes_mqtt_claims: false,
             shares_streams: false,
             node: None,
@@ -232,6 +208,12 @@ impl Link {
         self.role.is_gateway()
     }
 
+    /// Whether the peer announces the capacity of ack groups, and forwards the results of their jobs.
+    #[inline]
+    pub fn shares_work(&self) -> bool {
+        self.is_ringbolt && !self.is_gateway()
+    }
+
     /// Whether the peer is told of other clusters. One route of a pool is enough.
     pub fn spreads_clusters(&self) -> bool {
         self.gateway.is_in_supercluster
@@ -260,10 +242,9 @@ impl Link {
         self.role == Role::Hub || self.is_route() && !self.is_ringbolt
     }
 
-    /// Whether this server answers the task requests of the peer's clients. A hub does not use its leaf
-    /// nodes, and a server of version 0.3.0 would not apply its users' deny rules to them.
+    /// Whether this server answers the task requests of the peer's clients. A hub does not use its leaf nodes.
     pub fn may_send_task_requests(&self) -> bool {
-        self.role != Role::Spoke && (self.shares_guards || !self.is_ringbolt)
+        self.role != Role::Spoke
     }
 
     /// Whether the peer's interest in task requests may be that of a server. A hub announces a service import
@@ -271,25 +252,25 @@ impl Link {
     pub fn may_answer_task_requests(&self, group: Option<&str>) -> bool {
         match group {
             Some(name) => self.role != Role::Hub && is_streams_group(name),
-            None => self.role == Role::Spoke && self.shares_guards,
+            None => self.role == Role::Spoke && self.is_ringbolt,
         }
     }
 
     /// Whether this server may use the MQTT stores behind the link. A hub uses none of its leaf nodes.
     pub fn leads_to_mqtt_stores(&self) -> bool {
-        self.shares_guards && self.is_trusted && self.role != Role::Hub
+        self.is_ringbolt && self.is_trusted && self.role != Role::Hub
     }
 
     /// Whether the peer may use this server's MQTT stores. A leaf node uses only a hub that it has dialled.
     pub fn offers_mqtt_stores(&self) -> bool {
-        self.shares_guards && (!self.is_leaf() || self.role == Role::Hub && !self.is_trusted)
+        self.is_ringbolt && (!self.is_leaf() || self.role == Role::Hub && !self.is_trusted)
     }
 
     /// Whether the peer is told of local interest.
     pub fn may_announce(&self, pattern: &str, group: Option<&str>) -> bool {
         (self.shares_streams || group != Some(SLOW_GROUP))
             && (group != Some(MQTT_STORE_GROUP) || self.offers_mqtt_stores())
-            && (self.shares_work || !group.is_some_and(|name| name.starts_with(CAPACITY_GROUP)))
+            && (self.shares_work() || !group.is_some_and(|name| name.starts_with(CAPACITY_GROUP)))
             && (self.shares_remote_streams() || !group.is_some_and(|name| name.starts_with(REMOTE_GROUP)))
             && !(self.is_gateway() && group == Some(STREAMS_GROUP) && stays_in_cluster(pattern))
             && !self.excludes(pattern, true)

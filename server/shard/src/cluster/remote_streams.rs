@@ -18,8 +18,8 @@ use std::ops::Bound;
 pub const API_PATTERN: &str = "$JS.API.>";
 /// The stream in which each cluster keeps the dead letters of an account.
 pub const DEAD_LETTERS_STREAM: &str = "DEAD_LETTERS";
-/// The patterns that announce the name of the stream `TASKS`, and its records.
-pub const TASK_STREAM_PATTERNS: [&str; 2] = ["$JS.ACK.TASKS.>", RECORD_PATTERN];
+/// The pattern that announces a stream with the name `TASKS`.
+pub const TASK_STREAM_PATTERN: &str = "$JS.ACK.TASKS.>";
 /// No account has this name. Under it, a cluster's one pattern is the tags of its nodes, as JSON.
 pub const NODES_ACCOUNT: &str = "";
 /// Far above the streams that the memory of a cluster allows.
@@ -48,6 +48,7 @@ pub fn is_per_cluster(stream: &str) -> bool {
 pub fn stays_in_cluster(pattern: &str) -> bool {
     pattern.starts_with(DEAD_LETTERS)
         || pattern.starts_with(task_protocol::JOBS)
+        || pattern == RECORD_PATTERN
         || pattern == mqtt_protocol::SUBJECT
         || stream_in(pattern).is_some_and(is_per_cluster)
 }

@@ -15,7 +15,7 @@ pub struct QueueReport {
 impl From<GroupReport> for QueueReport {
     fn from(group: GroupReport) -> QueueReport {
         let TaskBacklog { by_cause, startable, .. } = &group.tasks;
-        // Neither a free slot nor a new worker would move such a queue. An older leader names no causes.
+        // Neither a free slot nor a new worker would move such a queue. Only a queue of tasks names causes.
         let is_held = group.waiting > group.in_backoff && !by_cause.is_empty() && *startable == 0;
         let figures = QueueFigures {
             waiting: group.waiting - group.in_backoff,

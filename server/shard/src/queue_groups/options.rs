@@ -45,8 +45,6 @@ pub struct AckOptions {
     pub slots: Option<u32>,
     /// With the option `task`: the worker's percent-encoded name, or empty for that of its capability.
     pub worker: Option<Box<str>>,
-    /// An option of a durable group that version 0.2.0 does not support, if one is given.
-    pub later_option: Option<&'static str>,
 }
 
 impl Default for AckOptions {
@@ -68,7 +66,6 @@ impl Default for AckOptions {
             declares: false,
             slots: None,
             worker: None,
-            later_option: None,
         }
     }
 }
@@ -92,9 +89,6 @@ const WAIT_NANOS_MAX: u64 = 24 * 3_600_000_000_000;
 const PENDING_MAX: u32 = 1 << 20;
 /// The default of `inflight` in a durable group that limits its members with `prefetch`.
 const DURABLE_IN_FLIGHT_MAX: u32 = 1 << 16;
-
-const LATER_DURABLE_OPTIONS: [&str; 7] =
-    ["slots", "prefetch", "balance", "breaker", "poison", "ordered", "update"];
 
 /// An invalid option.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -157,9 +151,6 @@ pub fn parse_group(text: &str) -> Result<(Cow<'_, str>, Option<AckOptions>), Opt
     }
     for part in parts.clone() {
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
-        if is_durable && options.later_option.is_none() {
-            options.later_option = LATER_DURABLE_OPTIONS.into_iter().find(|&name| name == key);
-        }
         let understood = match key {
             "durable" if part == key => Some(()),
             "reserve" | "key" if is_durable => {

@@ -107,7 +107,7 @@ pub enum Frame {
         after: u64,
         until: u64,
         changes: Vec<(u32, Change)>,
-        /// In a heartbeat, the sender's unanswered calls. Version 0.2.0 neither sends nor reads this.
+        /// In a heartbeat, the sender's unanswered calls.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         running: Vec<(Callee, u32)>,
     },

@@ -34,8 +34,8 @@ impl ShardState {
         self.bus.sinks.tick(turn);
         self.bus.requests.tick(turn);
         self.bus.expire_traces(turn);
-        let has_outboxes = self.streams.as_ref().and_then(|bridge| bridge.streams.has_mqtt_outboxes());
-        self.bus.review_mqtt_stores(has_outboxes, turn);
+        let is_loaded = self.streams.as_ref().is_some_and(|bridge| bridge.streams.is_loaded());
+        self.bus.review_mqtt_stores(is_loaded, turn);
         self.bus.prune_shared_index(turn);
         self.bus.traffic.tick();
         self.bus.sinks.delivery.latency.tick(turn.now);

@@ -10,15 +10,12 @@ use super::orphans::Orphans;
 use super::other_clusters::{ConflictSearch, Responder};
 use super::outputs::Outputs;
 use super::pulls::CloseNotice;
-use super::tasks::regions::marked_creation;
 use super::tasks::request::Failure;
 use super::tasks::routes::{TaskRoutes, is_imported};
 use crate::auth::Delegation;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::base::reserved::ACKNOWLEDGEMENTS;
-use crate::base::task_requests::{
-    GET_RECORD, RECORD_PATTERN, has_crossed_import, is_privileged_request, is_task_request,
-};
+use crate::base::task_requests::{has_crossed_import, is_privileged_request, is_task_request};
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::durable_members::GROUP_ACKS;
@@ -460,7 +457,7 @@ impl Dispatcher<'_, '_> {
         let until = self.host.turn.taken() + i64::from(self.host.bus.limits().turn_steps) / 2;
         for _ in 0..REPORTS_PER_TURN {
             let Some(number) = self.host.next_due_member() else { break };
-            if let Some(report) = self.host.report_of(number, self.streams) {
+            if let Some(report) = self.host.report_of(number) {
                 let incoming = Incoming {
                     account: &self.names[usize::from(report.account.0)],
                     asker: self.administrator(0),
@@ -525,9 +522,8 @@ impl Dispatcher<'_, '_> {
             ..asker_of(publication.publisher)
         };
         let reply = reply.unwrap_or_default();
-        // A copier answers by itself, and a leader of version 0.3.0 would find no interest in such a subject.
-        let keeps_origin = !matches!(target, StreamTarget::Inbox(_)) && self.streams.takes_private_replies();
-        let reply = if keeps_origin { reply } else { split_reply(reply).1 };
+        // A copier answers by itself.
+        let reply = if matches!(target, StreamTarget::Inbox(_)) { split_reply(reply).1 } else { reply };
         // Dead letters of ack groups stay in memory until the internal client stores them.
         if publication.publisher.is_dead_letter_publisher()
             && Some(target) == self.streams.find(account, DEAD_LETTERS_STREAM).map(StreamTarget::Stream)
@@ -553,11 +549,6 @@ impl Dispatcher<'_, '_> {
 
     /// Handles a JetStream request. `published` is its subject before a domain was removed.
     fn ingest_request(&mut self, (incoming, published): (Incoming<'_>, &str), publication: &Publication<'_>) {
-        let has_other_clusters = self.host.has_other_clusters();
-        if has_other_clusters && let Some(body) = marked_creation(&incoming, self.streams, &mut self.host) {
-            self.host.audit(&incoming);
-            return self.dispatch(StreamTarget::Api, Incoming { payload: body.as_bytes(), ..incoming });
-        }
         if !self.host.bus.sinks.links.remote_streams.is_empty() {
             match self.host.pass_to_other_cluster((&incoming, published), publication, self.streams) {
                 Responder::ThisCluster => {}
@@ -568,9 +559,6 @@ impl Dispatcher<'_, '_> {
             }
         }
         self.note_request(&incoming);
-        if has_other_clusters && published == GET_RECORD {
-            return self.dispatch_task_request(publication.account, incoming);
-        }
         self.dispatch(StreamTarget::Api, incoming);
     }
 
@@ -856,7 +844,7 @@ impl Dispatcher<'_, '_> {
     }
 }
 
-/// Tells gateways of an account's stream `TASKS`, unless it belongs to this cluster alone.
+/// Tells gateways of a stream that only has the name `TASKS`. The records of tasks stay in their cluster.
 #[cold]
 fn announce_task_stream(
     (account, name): (AccountId, &str),
@@ -864,9 +852,7 @@ fn announce_task_stream(
     bus: &mut Bus,
     turn: &mut Turn<'_>,
 ) {
-    let is_shared = streams.is_shared(name, task_protocol::STREAM);
-    let has_records = is_shared && streams.stores(name, task_protocol::STREAM, RECORD_PATTERN);
-    bus.announcer().share_task_stream(account, [is_shared, has_records], turn);
+    bus.announcer().announce_namesake(account, streams.is_ordinary(name, task_protocol::STREAM), turn);
 }
 
 /// The headers with a native message's flags, and without a result subject that nobody has checked.

@@ -99,7 +99,6 @@ impl Returned {
             stream: stream.to_owned(),
             subject: format!("{}{subject}", Incoming::REPLAYED),
             reply: replay_reply(letter)?,
-            // The id stays, because a leader of an earlier version recognises a repeated replay only by that.
             headers: without_headers(&headers::without_owned(&block)?, &[UNROUTABLE]),
             payload: part(letter, "data")?,
         })

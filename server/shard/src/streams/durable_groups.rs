@@ -8,7 +8,6 @@ use crate::limits::Limits;
 use crate::queue_groups::options::{AckOptions, base_name};
 use ringbolt_streams::codes;
 use ringbolt_streams::group_protocol::{GROUP_CONSUMER, GROUP_STREAM};
-use ringbolt_streams::task_protocol::JOBS;
 use serde_json::{Value, json};
 
 /// JetStream error codes.
@@ -42,8 +41,6 @@ pub enum Stage {
 
 /// What the choice of the next stage needs, and what it reports.
 pub struct Setup<'a> {
-    /// Every node supports the options that are stored in the consumer's metadata.
-    pub is_upgraded: bool,
     /// Whether the member may publish to an API subject.
     pub may_request: &'a mut dyn FnMut(&str) -> bool,
     /// A line for the log.
@@ -52,13 +49,7 @@ pub struct Setup<'a> {
 
 impl Stage {
     /// The subject and body of this stage's request. `answer` is that of the stage before.
-    pub fn request(
-        self,
-        durable_join: &DurableJoin,
-        answer: &Value,
-        is_upgraded: bool,
-        limits: &Limits,
-    ) -> (String, Value) {
+    pub fn request(self, durable_join: &DurableJoin, answer: &Value, limits: &Limits) -> (String, Value) {
         let DurableJoin { pattern, group, options, .. } = durable_join;
         let stream = format!("{GROUP_STREAM}{}", base_name(group));
         match self {
@@ -79,10 +70,10 @@ impl Stage {
                 config["max_msgs"] = json!(options.pending_max);
                 (stream_update(&stream), config)
             }
-            Stage::Consumer => consumer_creation(group, pattern, options, is_upgraded),
+            Stage::Consumer => consumer_creation(group, pattern, options),
             Stage::UpdateConsumer => {
                 let mut config = durable_join.found.clone();
-                group_options::write(options, is_upgraded, &mut config);
+                group_options::write(options, &mut config);
                 (
                     consumer_update(&stream),
                     json!({ "stream_name": stream, "config": config, "action": "update" }),
@@ -107,13 +98,6 @@ impl Stage {
             Stage::LookAtLetters => stream_update(DEAD_LETTERS_STREAM),
             _ => format!("$JS.API.STREAM.CREATE.{GROUP_STREAM}{}", base_name(&durable_join.group)),
         });
-        // Without a leader's answer, this node may not know the versions of the others.
-        let is_answered =
-            config.is_object() || matches!(error["err_code"].as_u64(), Some(NO_STREAM | NO_CONSUMER));
-        if let Some(option) = durable_join.options.later_option.filter(|_| is_answered && !setup.is_upgraded)
-        {
-            return Err(format!("the option {option} needs a later version on every server of the cluster"));
-        }
         match (self, error["err_code"].as_u64()) {
             _ if answer.is_null() => Err("the JetStream API request timed out".to_owned()),
             (Stage::Look, None) if is_same => {
@@ -162,10 +146,6 @@ impl Stage {
                 Err("the group is being restored, so its options and replicas cannot change".to_owned())
             }
             (Stage::Stream, None) => Ok(Some(Stage::Consumer)),
-            // The server has just created the queue of this capability, with its own limit.
-            (Stage::Stream, Some(NAME_IN_USE)) if durable_join.pattern.starts_with(JOBS) => {
-                Ok(Some(Stage::Consumer))
-            }
             (Stage::Consumer, Some(CONSUMER_EXISTS)) => Ok(Some(Stage::Look)),
             _ => Err(error["description"].as_str().unwrap_or_default().to_owned()),
         }
@@ -182,19 +162,14 @@ pub fn stream_creation(group: &str, pattern: &str, options: &AckOptions) -> (Str
     (format!("$JS.API.STREAM.CREATE.{stream}"), config)
 }
 
-/// The request that creates its consumer. See [`Setup::is_upgraded`].
-pub fn consumer_creation(
-    group: &str,
-    pattern: &str,
-    options: &AckOptions,
-    is_upgraded: bool,
-) -> (String, Value) {
+/// The request that creates its consumer.
+pub fn consumer_creation(group: &str, pattern: &str, options: &AckOptions) -> (String, Value) {
     let stream = format!("{GROUP_STREAM}{}", base_name(group));
     let mut config = json!({
         "durable_name": GROUP_CONSUMER, "filter_subject": pattern, "ack_policy": "explicit",
         "deliver_subject": address_of(base_name(group)), "deliver_group": group,
     });
-    group_options::write(options, is_upgraded, &mut config);
+    group_options::write(options, &mut config);
     (consumer_update(&stream), json!({ "stream_name": stream, "config": config, "action": "create" }))
 }
 

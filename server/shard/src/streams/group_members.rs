@@ -20,7 +20,7 @@ use ringbolt_streams::group_protocol::{
 };
 use ringbolt_streams::task_protocol::{DELIVERY, STOP};
 use ringbolt_streams::{
-    Address, Content, DeliveryInfo, GROUPS, Incoming, Outgoing, Reach, Response, Streams, job_verb,
+    Address, Content, DeliveryInfo, GROUPS, Incoming, Outgoing, Reach, Response, job_verb,
 };
 use serde_json::json;
 use std::cell::OnceCell;
@@ -77,9 +77,8 @@ impl ShardHost<'_, '_> {
         (due <= self.turn.now).then_some(number)
     }
 
-    /// Handles a member's timer, and returns its report if one is due. None is sent until every node
-    /// understands it.
-    pub fn report_of(&mut self, number: u64, streams: &Streams) -> Option<Report> {
+    /// Handles a member's timer, and returns its report if one is due.
+    pub fn report_of(&mut self, number: u64) -> Option<Report> {
         let now = self.turn.now;
         let is_paused = self.has_output_backlog(self.member(number)?);
         self.turn.charge(MEMBER_STEPS);
@@ -91,7 +90,7 @@ impl ShardHost<'_, '_> {
         let check_at = if is_paused { Nanos(now.0 + PAUSED_NANOS) } else { member.report_at };
         let (due, is_over) = (member.report_at.min(check_at), member.idle_reports > IDLE_REPORTS_MAX);
         let (account, is_closed) = (member.account, member.is_closed);
-        let worker = member.worker.clone().filter(|_| streams.has_tasks());
+        let worker = member.worker.clone();
         let subject =
             is_due.then(|| format!("{GROUP_REQUESTS}{GROUP_STREAM}{}.{GROUP_CONSUMER}", member.name));
         match (is_over, is_closed) {
@@ -99,7 +98,7 @@ impl ShardHost<'_, '_> {
             (true, false) => members.set_closed(number),
             (false, _) => members.set_timer(number, due),
         }
-        let report = report.filter(|_| streams.has_group_members())?;
+        let report = report?;
         self.turn.charge(8 * MEMBER_STEPS + report.held.len());
         let request = match worker {
             Some(name) => GroupRequest::Worker(report, name),

@@ -2,7 +2,6 @@
 
 use crate::bus::stream_hooks::DurableJoin;
 use crate::queue_groups::options::AckOptions;
-use ringbolt_streams::task_protocol::JOBS;
 use ringbolt_streams::{GroupOptions, duration_text};
 use serde_json::{Value, json};
 
@@ -17,22 +16,10 @@ fn stored_options(options: &AckOptions) -> GroupOptions {
     }
 }
 
-/// The ack wait of each delivery in a group of version 0.2.0, which includes the whole backoff.
-fn waits_with_backoff(options: &AckOptions) -> Value {
-    let (least, most) = options.backoff_nanos;
-    let wait = |doublings: u16| options.wait_nanos + least.saturating_mul(1 << doublings).min(most);
-    (0..options.deliveries_max.min(32)).map(wait).collect()
-}
-
-/// Sets the options in a consumer's configuration. Until every node `is_upgraded`, they take the form that
-/// version 0.2.0 understands.
-pub fn write(options: &AckOptions, is_upgraded: bool, config: &mut Value) {
+/// Sets the options in a consumer's configuration.
+pub fn write(options: &AckOptions, config: &mut Value) {
     config["max_deliver"] = json!(options.deliveries_max);
     config["max_ack_pending"] = json!(options.in_flight_max);
-    if !is_upgraded {
-        config["backoff"] = waits_with_backoff(options);
-        return;
-    }
     config["ack_wait"] = json!(options.wait_nanos);
     config["backoff"] = json!([]);
     let mut metadata = config["metadata"].as_object().cloned().unwrap_or_default();
@@ -71,17 +58,7 @@ pub fn needs_update(join: &DurableJoin) -> bool {
 pub fn differences(join: &DurableJoin, stream: &Value) -> Vec<String> {
     let DurableJoin { options, found, .. } = join;
     let mut values = values(options, found);
-    // The queues that the server creates for tasks hold more than the default.
-    if !join.pattern.starts_with(JOBS) || options.pending_max != AckOptions::default().pending_max {
-        values.push(("pending", options.pending_max.to_string(), stream["max_msgs"].to_string()));
-    }
-    // A group of version 0.2.0 has what its members ask for if their options are unchanged.
-    if found["backoff"] == waits_with_backoff(options) {
-        let asks_for_more = options.later_option.is_some();
-        values.retain(|&(name, ..)| {
-            !matches!(name, "wait" | "backoff") && (asks_for_more || name != "breaker")
-        });
-    }
+    values.push(("pending", options.pending_max.to_string(), stream["max_msgs"].to_string()));
     let differing = values.into_iter().filter(|(_, wanted, found)| wanted != found);
     differing.map(|(name, wanted, found)| format!("{name}={wanted} (the group has {found})")).collect()
 }

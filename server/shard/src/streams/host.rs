@@ -558,10 +558,6 @@ impl Host for ShardHost<'_, '_> {
         }
     }
 
-    fn has_other_clusters(&self) -> bool {
-        self.bus.sinks.links.settings.gateways.is_some()
-    }
-
     fn reports_members(&self) -> bool {
         true
     }
@@ -572,10 +568,6 @@ impl Host for ShardHost<'_, '_> {
 
     fn store_outcome(&mut self, outcome: Incoming<'_>) -> bool {
         self.send_outcome_to_stream(outcome)
-    }
-
-    fn publish_in_other_cluster(&mut self, message: Incoming<'_>) -> bool {
-        self.send_to_remote_stream(message)
     }
 
     fn publish_outcome(&mut self, to: Address<'_>, outcome: Outgoing<'_>) {

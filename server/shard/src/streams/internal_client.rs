@@ -130,7 +130,7 @@ impl InternalClient {
             } else if streams.lacks_metadata_leader() {
                 self.join_without_leader(durable_join, streams, host);
             } else {
-                self.join(durable_join, None, streams, host);
+                self.join(durable_join, None, host);
             }
         } else if let Some((account, replicas)) = host.state.dead_letter_needs.pop_first() {
             // A consumer asks again whenever a dead letter is not confirmed.
@@ -234,7 +234,7 @@ impl InternalClient {
                 self.join_without_leader(DurableJoin { retries: join.retries + 1, ..*join }, streams, host);
             }
             Pending::Join(durable_join, stage) => {
-                self.join(*durable_join, Some((stage, answer)), streams, host);
+                self.join(*durable_join, Some((stage, answer)), host);
             }
             Pending::Inspect(replicas) => {
                 if let Some(request) = dead_letters::provision(answer, host.bus.limits(), replicas) {
@@ -254,16 +254,14 @@ impl InternalClient {
             // Storing failed, so the dead letter stays in memory.
             Pending::File(_) => {}
             Pending::Read(replay) => self.return_letter(account, replay, &answer["message"], streams, host),
-            Pending::FindTask(replay, job) => {
-                match job.retry_request(response, streams.has_task_deletion()) {
-                    Some(request) if is_unknown(response) => {
-                        let request = sent_since(request, host.turn.now);
-                        self.ask(account, read_request(&replay), Pending::Reread(replay, job, request), host);
-                    }
-                    Some(request) => self.ask_tasks(account, request, Pending::RetryTask(replay), host),
-                    None => self.end_replay(account, &replay, false, host),
+            Pending::FindTask(replay, job) => match job.retry_request(response) {
+                Some(request) if is_unknown(response) => {
+                    let request = sent_since(request, host.turn.now);
+                    self.ask(account, read_request(&replay), Pending::Reread(replay, job, request), host);
                 }
-            }
+                Some(request) => self.ask_tasks(account, request, Pending::RetryTask(replay), host),
+                None => self.end_replay(account, &replay, false, host),
+            },
             Pending::Reread(replay, job, request)
                 if FailedJob::of(&answer["message"]).as_ref() == Some(&job) =>
             {
@@ -368,7 +366,7 @@ impl InternalClient {
             self.verdicts.push((join.clone(), Ok(())));
         }
         if !join.is_admitted || self.outstanding.count() < BACKGROUND_MAX {
-            self.join(join, None, streams, host);
+            self.join(join, None, host);
         }
     }
 
@@ -376,13 +374,11 @@ impl InternalClient {
         &mut self,
         mut durable_join: DurableJoin,
         answered: Option<(Stage, &Value)>,
-        streams: &Streams,
         host: &mut ShardHost<'_, '_>,
     ) {
         let Some(client) = host.clients.get(durable_join.client) else { return };
         let account = client.sender().account;
         let mut setup = Setup {
-            is_upgraded: streams.has_group_members(),
             may_request: &mut |subject| client.sender().may_publish_to(subject.as_bytes(), host.turn),
             warning: None,
         };
@@ -396,8 +392,7 @@ impl InternalClient {
         match next {
             Ok(Some(stage)) => {
                 let answer = answered.map_or(&Value::Null, |(_, answer)| answer);
-                let request =
-                    stage.request(&durable_join, answer, streams.has_group_members(), host.bus.limits());
+                let request = stage.request(&durable_join, answer, host.bus.limits());
                 self.ask(account, request, Pending::Join(Box::new(durable_join), stage), host);
             }
             _ if durable_join.is_admitted => {}

@@ -76,13 +76,12 @@ impl Entry {
 
     /// Adds the copies for other regions to a write, before its first attempt. Returns false if they do not
     /// fit. Writing them separately would let another write come between, and the regions disagree.
-    fn add_copies(&mut self, streams: &Streams, host: &mut ShardHost<'_, '_>) -> bool {
+    fn add_copies(&mut self, host: &mut ShardHost<'_, '_>) -> bool {
         let (StoreRequest::Write { batch, .. }, None) = (&mut self.request, &self.outboxes) else {
             return true;
         };
         let outboxes = self.outboxes.insert(host.bus.mqtt_stores().outboxes(self.client, self.account));
-        if outboxes.is_empty() || streams.has_mqtt_outboxes() == Some(false) {
-            outboxes.clear();
+        if outboxes.is_empty() {
             return true;
         }
         let Some(whole) = with_copies(batch, outboxes, host.turn) else { return false };
@@ -246,13 +245,13 @@ impl MqttStore {
         }
         if matches!((entry.stage, &entry.request), (Stage::Own, StoreRequest::Write { .. })) {
             if host.bus.sinks.links.is_enabled && !host.bus.draining {
-                host.bus.review_own_stores(streams.has_mqtt_outboxes(), host.turn);
+                host.bus.review_own_stores(streams.is_loaded(), host.turn);
             }
             if host.bus.sinks.links.settings.gateways.is_some() && !self.searched.contains(&account) {
                 self.queue(Entry { stage: Stage::FindOutboxes(0), ..entry });
                 return None;
             }
-            if !entry.add_copies(streams, host) {
+            if !entry.add_copies(host) {
                 fail(&entry, true, "a message is too large with its copies for other regions", host);
                 return None;
             }

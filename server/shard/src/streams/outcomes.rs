@@ -104,17 +104,8 @@ impl ShardHost<'_, '_> {
         true
     }
 
-    pub fn send_to_remote_stream(&mut self, message: Incoming<'_>) -> bool {
-        let Some(&account) = self.state.accounts.get(message.account) else { return false };
-        let Some(Location::Gateway(link)) = self.cluster_of(message.account, message.subject) else {
-            return false;
-        };
-        self.send_outcome_to_cluster(link.id, (account, &message.reply[OUTCOME_REPLIES.len()..]), message);
-        true
-    }
-
-    /// Nobody subscribes to the reply subject. The answer returns as a private one, or from a server of
-    /// version 0.3.0 by the gateway's prefix.
+    /// Nobody subscribes to the reply subject. The answer returns as a private one, or from nats-server by
+    /// the gateway's prefix.
     fn send_outcome_to_cluster(
         &mut self,
         gateway: LinkId,

@@ -32,11 +32,11 @@ pub enum Request<'a> {
     Import(&'a Bytes),
     /// Fails if a volume is damaged or has failed, or else with `NO_LEADER` if the metadata is not current.
     Health,
-    /// Asks the node that leads the stream for its [`Capacity`]. This and the next need version 0.5.0.
+    /// Asks the node that leads the stream for its [`Capacity`].
     Capacity,
     /// Asks the leader of the stream for its figures.
     Figures,
-    /// Has the node that leads the stream measure its free disk space. This and the next need version 0.6.0.
+    /// Has the node that leads the stream measure its free disk space.
     MeasureDisk,
     /// Asks for the result, and is answered with `Busy` until there is one.
     FreeDisk,

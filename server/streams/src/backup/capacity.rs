@@ -112,7 +112,7 @@ pub(super) fn check(
     let deleted = replaced.iter().map(|(section, info)| existing(&section.account, info)).collect();
     let restored = sections.iter().map(|section| saved(reader, section, is_standalone));
     let change = Change { deleted, restored: restored.collect::<Result<_, _>>()? };
-    // A server older than version 0.5.0 does not say how large a message may be.
+    // A node that has not joined its cluster does not answer.
     let payload_bytes_max = nodes.first().map_or(1 << 20, |(node, _)| node.payload_bytes_max);
     let mut overruns = [0; 2];
     for account in BTreeSet::from_iter(sections.iter().map(|section| &*section.account)) {
@@ -155,7 +155,7 @@ fn capacities<'a>(
     Ok(nodes.into_values().collect())
 }
 
-/// `None` if the node cannot tell, as one before version 0.6.0.
+/// `None` if the node cannot tell.
 fn free_disk_bytes(server: &mut dyn Server, stream: StreamKey<'_>) -> Result<Option<u64>, String> {
     let mut buffer = Vec::new();
     for request in std::iter::once(Request::MeasureDisk).chain([Request::FreeDisk; MEASUREMENT_WAITS_MAX]) {

@@ -33,7 +33,7 @@ const IMPLICIT_STREAMS: [&str; 4] = ["TASKS", "TASK_OUTPUT", "TASK_SCHEDULES", "
 /// The empty stream that shows whether the server can place another.
 const TRIAL_STREAM: &str = "_ringbolt-restore-trial";
 /// How often a stream is deleted, if clients create it again before the restore does. They can if the
-/// metadata leader changes, or is older than version 0.5.0.
+/// metadata leader changes.
 const REPLACEMENTS_MAX: usize = 20;
 /// How often a batch is repeated while its account is full. A deleted stream counts against the account until
 /// every node has reported its usage again.

@@ -50,7 +50,7 @@ pub enum GroupRequest {
         ticket: u64,
         answer: StoreAnswer,
     },
-    /// The report of a member with the option `task`, and its name. Needs `Features::TASKS`.
+    /// The report of a member with the option `task`, and its name.
     Worker(MemberReport, String),
 }
 
@@ -134,7 +134,7 @@ pub struct QueuePatch {
     pub pause: Option<u64>,
     /// Here `None` removes the key.
     pub metadata: BTreeMap<String, Option<String>>,
-    /// The encoded name of the tenant whose limits the answer must show. Version 0.4.0 omits it.
+    /// The encoded name of the tenant whose limits the answer must show.
     pub tenant: Option<String>,
 }
 

@@ -40,13 +40,12 @@ pub const RENEWAL_NANOS: u64 = 60_000_000_000;
 pub const GROWS: &str = "Ringbolt-Grows";
 
 /// The subject and headers of a publish whose payload is a whole atomic batch. No client can reach that
-/// subject, and an older version refuses these headers.
+/// subject.
 pub const BATCH: &str = "batch";
 pub const BATCH_HEADERS: &[u8] = b"NATS/1.0\r\nNats-Batch-Id: packed\r\n\r\n";
 
 /// The start of a pull that replaces all waiting pulls and has the unacknowledged messages sent again. The
-/// consumer replies with a heartbeat first, whose numbers the deliveries continue. Version 0.3.0 finds the
-/// field only in this place.
+/// consumer replies with a heartbeat first, whose numbers the deliveries continue.
 pub const REWIND: &str = r#"{"rewind":true,"#;
 
 /// The reply subject of the requests to the stream. Their correlation ids tell them apart.

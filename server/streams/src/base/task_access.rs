@@ -1,8 +1,5 @@
 //! What a request carries about its sender. Only the sender's own server knows the user and its rules, and
 //! only the leader that serves the request knows which task it reaches.
-//!
-//! The two headers begin with `Nats-`, because a leader of version 0.4.0 ignores those. It would refuse an
-//! unknown `Task-` header, and pass any other on to the job.
 
 use ringbolt_protocol::headers;
 use ringbolt_protocol::subject::matches;

@@ -19,7 +19,7 @@ pub const RESUMED_KEY: &str = "ringbolt.task_resumed";
 
 /// The stream of an account's dead letters.
 pub const LETTER_STREAM: &str = "DEAD_LETTERS";
-/// The record with which a client of version 0.3.0 reserves an id.
+/// The record with which clients of version 0.3.0 have reserved an id. A deletion removes it.
 pub const CLAIMED: &str = "claimed";
 /// Marks a parent's link to a deleted child.
 pub const DELETED: &str = "Task-Deleted";
@@ -35,15 +35,12 @@ pub const SINCE: &str = "Nats-Task-Since";
 /// The nanoseconds for which a submission may have been under way when it entered a link.
 pub const AGE: &str = "Nats-Task-Age";
 /// Only the server sends this header, with the copy of a client's submission for which there is no queue yet.
-/// The copy is refused like the original, but stores nothing. Needs `Features::TASK_WAITS`.
+/// The copy is refused like the original, but stores nothing.
 pub const TRIAL: &str = "Nats-Task-Trial";
 /// In a failure, the hashes of the ids that the worker has named in [`CAUSE`].
 pub const CAUSES: &str = "Task-Causes";
 /// With this bookmark, the leader of the stream of output applies `max_age`, and the replicas do not.
 pub const OWN_EXPIRY: &str = " own expiry";
-
-/// The refusal of what only a cluster with `Features::TASK_DELETION` can do.
-pub const NEEDS_DELETION: &str = "this request needs version 0.5.0 on every server of the cluster";
 
 /// How much output one run and one task may store.
 #[derive(Clone, Copy, Debug)]

@@ -47,16 +47,16 @@ pub enum Body {
     Ended(Vec<CompactString>),
     /// These tasks have stored output, which their records must say. The `session` is 0.
     Mark(Vec<CompactString>),
-    /// Replaces `Tell` once all nodes have `Features::WINNING_RUNS`.
+    /// Like `Tell`, with the run that has ended each step.
     TellWinners(Vec<ToldTask>),
-    /// This and the following need `Features::TASK_DELETION`. Their `session` is the number of a question.
+    /// The `session` of this and the following is the number of a question.
     Erase(Box<Erasure>),
     /// The stream with this name has carried out the erasure.
     Erased(CompactString),
     /// The stream with this name asks how long the tasks with these ids have been over.
     AskAges(CompactString, Vec<CompactString>),
     TellAges(CompactString, TaskAges),
-    /// This and the following need `Features::TASK_ERASURE`. The engine answers an erasure for the stream
+    /// The engine answers an erasure for the stream
     /// `QUEUES` with the names of the queues that it concerns.
     Queues(Vec<CompactString>),
     /// The ledger has the engine send a [`ScrubPoll`] to this node. The `session` is its token.
@@ -178,9 +178,9 @@ pub enum Order {
     /// The deadline in the job with this sequence no longer applies. Each session repeats this order.
     Extend(u64),
     /// The job with this sequence must not start, because its task is about to be canceled. Each session
-    /// repeats this order. Needs `Features::TASK_ERASURE`.
+    /// repeats this order.
     Withhold(u64),
-    /// Asks why a job does not start. Needs `Features::TASK_WAITS`.
+    /// Asks why a job does not start.
     Explain(Inquiry),
 }
 
@@ -204,16 +204,16 @@ pub enum Report {
     Listed,
     /// An administrator is about to remove the jobs with these sequences.
     Removing(Range<u64>),
-    /// Whether completed tasks keep their input. A session begins without. Needs `Features::TASK_DELETION`.
+    /// Whether completed tasks keep their input. A session begins without.
     Keeps(bool),
     /// The hash of a tenant that `Limits` does not name, and the limit on its unfinished tasks, or 0. A
-    /// session reports all of these before its first `Limits`. Needs `Features::TASK_DELETION`.
+    /// session reports all of these before its first `Limits`.
     TenantTasks(u64, u64),
-    /// Precedes a report about a job that may have no record. Needs `Features::TASK_ERASURE`.
+    /// Precedes a report about a job that may have no record.
     Provenance(Provenance),
     /// Answers [`Order::Explain`]. Without a cause, the job runs or is about to.
     Explained((u64, u32), Option<WaitsFor>),
-    /// Whether the queue has a worker. A session begins without. Needs `Features::TASK_WAITS`.
+    /// Whether the queue has a worker. A session begins without.
     Served(bool),
 }
 
@@ -240,7 +240,7 @@ pub enum JobEvent {
     Failed(ByteBuf, Parts),
     /// A result that suspends the task, and the job itself.
     Suspended(Box<(Parts, Parts)>),
-    /// Replaces `Started` once all nodes have `Features::TASK_ERASURE`. `time` is that of the run.
+    /// Like `Started`, which only a node of version 0.6.0 sends. `time` is that of the run.
     StartedAt {
         attempt: u64,
         worker: CompactString,

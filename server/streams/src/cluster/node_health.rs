@@ -67,7 +67,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    pub fn on_heartbeat(&mut self, cluster: u64, beat: Beat, advertisement: Option<Advertisement>, now: u64) {
+    pub fn on_heartbeat(&mut self, cluster: u64, beat: Beat, advertisement: Advertisement, now: u64) {
         if beat.boot != self.beat.boot {
             self.changes += 1;
             self.successes = 0;
@@ -77,15 +77,13 @@ impl Peer {
         }
         self.measure_offset(&beat, now);
         self.rtt = beat.echo.map_or(self.rtt, |echo| now.saturating_sub(echo));
-        let can_measure_clock = beat.echo.is_some() && self.rtt <= CLOCK_RTT_MAX;
-        if can_measure_clock && let Some(advertisement) = &advertisement {
+        if beat.echo.is_some() && self.rtt <= CLOCK_RTT_MAX {
             let ahead = beat.time.wrapping_add(self.rtt / 2).wrapping_sub(now) as i64;
             self.clock = Some(advertisement.clock.shifted(ahead));
         }
-        self.reported =
-            advertisement.as_ref().map(|advertisement| advertisement.problems).unwrap_or_default();
-        self.misses_probes = advertisement.as_ref().is_some_and(|advertisement| advertisement.misses_probes);
-        self.release = advertisement.map(|advertisement| advertisement.release).unwrap_or_default();
+        self.reported = advertisement.problems;
+        self.misses_probes = advertisement.misses_probes;
+        self.release = advertisement.release;
         self.beat = beat;
         self.cluster = cluster;
         self.heard_at = now;

@@ -86,8 +86,7 @@ pub enum CatchUpStep<'a> {
     },
     /// Sent outside of a catch-up session: the stream has no message below this sequence.
     Trim(u64),
-    /// Sent outside of a catch-up session: the stream has no messages in these ranges. Needs
-    /// `Features::NODE_HEALTH`.
+    /// Sent outside of a catch-up session: the stream has no messages in these ranges.
     Removed(Vec<Range<u64>>),
 }
 
@@ -140,8 +139,8 @@ pub struct Beat {
     pub replicas: u64,
 }
 
-/// Follows a [`Beat`] in its item. A decoder ignores the bytes after the value that it knows, so version
-/// 0.2.0 ignores the advertisement, and later versions can append to it.
+/// Follows a [`Beat`] in its item. A decoder ignores the bytes after the value that it knows, so later
+/// versions can append to it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Advertisement {
     pub release: Release,
@@ -171,7 +170,7 @@ pub enum Request<'a> {
     },
     /// A stream is newer than its record, or has none.
     Adopt(GroupId, NodeId, Box<StreamRecord>),
-    /// For the records or a queue of tasks. Needs `Features::TASKS`.
+    /// For the records or a queue of tasks.
     Relay(Box<Relay>),
 }
 
@@ -198,21 +197,19 @@ pub enum ReplicaMessage<'a> {
     /// The response to a catch-up from an earlier term. It is needed because a former member receives no Raft
     /// message that it could reject.
     LaterTerm(u64),
-    /// A follower asks whether it is a voter and up to date. Needs `Features::CURRENT_REPLICAS`.
+    /// A follower asks whether it is a voter and up to date.
     AskCurrent(ReplicaId),
     /// The response to `AskCurrent`: the leader of this term confirms that the replica is up to date.
     Current(ReplicaId, u64),
-    /// The replica has been behind the leader for a while. This and the following variants need
-    /// `Features::NODE_HEALTH`.
+    /// The replica has been behind the leader for a while.
     Lagging(ReplicaId),
     /// A follower asks whether the leader has the same message.
     Compare(Landmark),
     /// The response to `Compare`: whether the leader's history differs.
     Compared(Landmark, bool),
-    /// From a follower with a full disk: whether its log is too full even for accepted tasks. Needs
-    /// `Features::TASKS`.
+    /// From a follower with a full disk: whether its log is too full even for accepted tasks.
     LogFull(ReplicaId, bool),
-    /// Like `Quiesce`, with the shard that runs the leader. Needs `Features::STEADY_GROUPS`.
+    /// Like `Quiesce`, which only a node of version 0.6.0 sends, with the shard that runs the leader.
     QuiesceOn(Point, u16),
 }
 
@@ -253,13 +250,12 @@ pub enum Message<'a> {
     },
     /// The reason why a stream cannot be adopted.
     Conflict(&'a str),
-    /// Tests the data lane: the sender's monotonic time, and padding. Needs `Features::NODE_HEALTH`.
+    /// Tests the data lane: the sender's monotonic time, and padding.
     LinkProbe(u64, &'a Bytes),
-    /// The receiver passes this on to the stream's leader. Needs `Features::TASKS`.
+    /// The receiver passes this on to the stream's leader.
     Detour(Box<Relay>),
-    /// Follows each heartbeat while these shards of the sender are stalled. Needs `Features::STEADY_GROUPS`.
+    /// Follows each heartbeat while these shards of the sender are stalled.
     StalledShards(Vec<u16>),
-    /// Needs `Features::TASK_ERASURE`.
     Scrub(ScrubPoll),
 }
 
@@ -267,9 +263,7 @@ impl<'a> Message<'a> {
     /// Decodes the value of an item. Only a heartbeat has an advertisement.
     pub fn decode(bytes: &'a [u8]) -> Option<(Message<'a>, Option<Advertisement>)> {
         match postcard::take_from_bytes(bytes).ok()? {
-            (message @ Message::Beat(_), rest @ [_, ..]) => {
-                Some((message, Some(postcard::from_bytes(rest).ok()?)))
-            }
+            (message @ Message::Beat(_), rest) => Some((message, Some(postcard::from_bytes(rest).ok()?))),
             (message, _) => Some((message, None)),
         }
     }
@@ -307,17 +301,12 @@ impl<'a> Message<'a> {
 }
 
 impl Beat {
-    pub fn send(self, advertisement: Option<&Advertisement>, node: NodeId, turn: &mut Turn<'_>) {
-        let message = Message::Beat(Box::new(self));
+    pub fn send(self, advertisement: &Advertisement, node: NodeId, turn: &mut Turn<'_>) {
         let network = &mut turn.common.network;
-        let bytes = match advertisement {
-            _ if node == network.node => 0,
-            Some(advertisement) => {
-                network.push(node, Lane::Control, METADATA, &(message, advertisement), turn.host)
-            }
-            None => network.push(node, Lane::Control, METADATA, &message, turn.host),
-        };
-        turn.budget.charge_bytes(bytes);
+        if node != network.node {
+            let item = (Message::Beat(Box::new(self)), advertisement);
+            turn.budget.charge_bytes(network.push(node, Lane::Control, METADATA, &item, turn.host));
+        }
     }
 }
 

@@ -200,7 +200,7 @@ impl ConsumerConfig {
     }
 
     /// The first of these options that the metadata sets.
-    pub fn first_group_option(&self) -> Option<&'static str> {
+    fn first_group_option(&self) -> Option<&'static str> {
         GROUP_KEYS.into_iter().chain([ORDERED_BY]).find(|&key| self.metadata.contains_key(key))
     }
 

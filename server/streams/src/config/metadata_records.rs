@@ -118,7 +118,7 @@ impl StreamRecord {
 pub enum MetadataRecord {
     Node(NodeId, NodeRecord),
     Stream(GroupId, StreamRecord),
-    /// The version and features that a member last advertised. Version 0.2.0 skips this record.
+    /// The version and features that a member last advertised.
     Release(NodeId, Release),
 }
 

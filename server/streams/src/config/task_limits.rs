@@ -1,5 +1,6 @@
 //! The limits of a capability, which are stored in the metadata of its queue's consumer. That has room for
-//! only a few tenants, so the queue keeps the [`OwnLimits`] of the others in bookmarks.
+//! only a few tenants, so the queue keeps their [`OwnLimits`] in bookmarks. A store of version 0.6.0 may have
+//! some tenants in the metadata, and those stay there until they have no limits.
 
 use std::collections::BTreeMap;
 
@@ -102,12 +103,6 @@ impl TaskLimits {
         !name.is_empty() && (self.tenants.contains_key(name) || self.tenant_tasks.contains_key(name))
     }
 
-    /// The number of tenants with limits of their own.
-    pub fn tenant_count(&self) -> usize {
-        let others = self.tenant_tasks.keys().filter(|name| !self.tenants.contains_key(*name));
-        self.tenants.keys().chain(others).filter(|name| !name.is_empty()).count()
-    }
-
     fn tenant(&mut self, name: &str) -> &mut StartLimits {
         self.tenants.entry(name.into()).or_default()
     }
@@ -116,10 +111,6 @@ impl TaskLimits {
 impl ConsumerConfig {
     fn limit_entries(&self) -> impl Iterator<Item = (&str, &str)> {
         self.metadata.iter().filter_map(|(key, text)| Some((key.strip_prefix(LIMIT_KEYS)?, text.as_str())))
-    }
-
-    pub fn has_task_limits(&self) -> bool {
-        self.limit_entries().next().is_some()
     }
 
     /// Earlier versions stored any metadata, so invalid values count as absent.

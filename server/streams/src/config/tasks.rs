@@ -1,4 +1,4 @@
-//! Recognises the streams of tasks by their configuration, which clients of version 0.3.0 write themselves.
+//! Recognises the streams of tasks by their configuration, because an administrator may create them.
 
 use crate::base::codes;
 use crate::base::error::{Result, refuse};

@@ -158,7 +158,7 @@ impl Consumer {
     /// Queues a pull request, or replies with a status if the request is refused or need not wait.
     pub fn pull(&mut self, payload: &[u8], reply: Reply, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) {
         if reply.subject.is_empty() {
-            // A shard reports a closed connection in this way. Older leaders ignore such a request.
+            // A shard reports a closed connection in this way.
             if turn.is_internal(reply.client)
                 && let Ok((node, requester)) = postcard::from_bytes::<(Option<NodeId>, _)>(payload)
             {

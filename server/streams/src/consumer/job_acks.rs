@@ -12,7 +12,6 @@ use super::state::Consumer;
 use super::task_attempts::STOPPED;
 use super::task_pauses::INVALID_PAUSE;
 use crate::base::delivery::Delivery;
-use crate::base::features::Features;
 use crate::base::task_protocol::{DECLINE, HAND_BACK};
 use crate::base::task_run::Run;
 use crate::context::input::Input;
@@ -58,9 +57,6 @@ impl Consumer {
     ) -> bool {
         if self.update_dispatch(origin, turn) {
             return self.acknowledge_job(delivery, input, origin, turn);
-        }
-        if self.awaits_upgrade(origin, turn) {
-            return false;
         }
         let is_retry = matches!(job_verb(b"", input.payload), Some((AckKind::Nak(_) | AckKind::Progress, _)));
         if self.is_ordered()
@@ -126,7 +122,7 @@ impl Consumer {
         let Some((group, tasks)) = self.dispatch.as_ref().zip(self.tasks()) else { return false };
         group.members.holder(sequence).is_some_and(|(key, hold)| match Run::of_outcome(nak.headers) {
             Some(run) if hold.sent_at > 0 => run.time != hold.sent_at,
-            // Workers before version 0.6.0 do not name their run.
+            // A plain NATS worker need not name its run.
             _ => {
                 tasks.recalled.contains(sequence)
                     && !group.members.is_client(key, nak.client, turn)
@@ -266,11 +262,9 @@ impl Consumer {
         } else {
             // A recalled job has had a delivery that its count omits.
             let is_overtaken = self.tasks().is_some_and(|tasks| is_late || tasks.recalled.contains(sequence));
-            // An older leader of the output would show a gap for a winner that has written nothing.
-            let names_all = turn.common.network.has(Features::TASK_ERASURE);
             let attempt = delivery.deliveries;
-            let has_rivals = is_overtaken || names_all && self.has_earlier_runs(sequence, attempt);
-            let winner = has_rivals.then(|| (attempt, Run::of_outcome(input.headers).filter(|_| names_all)));
+            let has_rivals = is_overtaken || self.has_earlier_runs(sequence, attempt);
+            let winner = has_rivals.then(|| (attempt, Run::of_outcome(input.headers)));
             self.accept_result(sequence, Some(input).filter(|_| argument.is_none()), winner, origin, turn);
         }
     }

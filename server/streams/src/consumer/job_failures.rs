@@ -47,7 +47,7 @@ impl Consumer {
         if self.has_task_ended(sequence) {
             return self.settle_task_job(sequence, origin, turn);
         }
-        if self.resume_declined(sequence) || self.on_shared_records(sequence, None, origin, turn) {
+        if self.resume_declined(sequence) {
             return;
         }
         let pending = self.progress.pending[&sequence];

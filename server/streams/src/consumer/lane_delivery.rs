@@ -19,7 +19,7 @@ use crate::base::headers::put_headers;
 use crate::base::scheduler::earliest;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::context::content::Content;
-use crate::context::host::{Incident, Outgoing, Reach};
+use crate::context::host::{Outgoing, Reach};
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 use crate::index::messages::{ReadError, Stored};
@@ -39,9 +39,6 @@ impl Consumer {
         turn: &mut Turn<'_>,
     ) -> Poll<Option<StopReason>> {
         if !self.update_dispatch(origin, turn) {
-            if self.awaits_upgrade(origin, turn) {
-                return self.pause_until_upgraded(origin.name, turn).map(Some);
-            }
             let is_bound = self.is_bound;
             self.lanes_mut().has_pushed |= is_bound;
             if !self.is_ordered() {
@@ -65,20 +62,6 @@ impl Consumer {
         let retry = if let StopReason::Until(due) = halt { Some(due) } else { None };
         let due = earliest([retry, self.dispatch.as_ref().and_then(|group| group.due())]);
         Poll::Ready(Some(due.map_or(halt, StopReason::Until)))
-    }
-
-    /// Postpones all that is due by a second.
-    #[cold]
-    fn pause_until_upgraded(&mut self, stream: &str, turn: &mut Turn<'_>) -> Poll<StopReason> {
-        let text = format_args!("stream {stream:?}: jobs wait until no node runs version 0.2.0");
-        turn.host.report(Incident::Refused, text);
-        let until = turn.clock.now + SECOND;
-        while let Some((_, sequence)) = self.progress.timer().filter(|&(due, _)| due <= turn.clock.now) {
-            ready!(turn.budget.take(4));
-            self.progress.reschedule(sequence, Next::Timer(until));
-        }
-        self.lanes_mut().due = None;
-        Poll::Ready(StopReason::Until(until))
     }
 
     fn run_lanes(&mut self, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) -> Poll<StopReason> {
@@ -126,7 +109,7 @@ impl Consumer {
         }
         if self.chooses_tasks() {
             ready!(self.review_attempts(origin, turn));
-            if self.is_at_limit(origin.name, turn) {
+            if self.is_at_limit() {
                 return Poll::Ready(Some(StopReason::Blocked));
             }
         }
@@ -379,9 +362,6 @@ impl Consumer {
         turn: &mut Turn<'_>,
     ) -> Option<StopReason> {
         let sequence = job.sequence;
-        if self.ask_shared_records(job, stream, turn) {
-            return None;
-        }
         let may_want_outcome = match result_subject(job, turn) {
             Ok(subject) => subject.is_some(),
             Err(error) => {
@@ -392,7 +372,6 @@ impl Consumer {
         };
         let deliveries = self.sent_deliveries(sequence) + 1;
         let task = if self.chooses_tasks() { JobHeaders::read(job.parts().0) } else { JobHeaders::default() };
-        let is_step = self.lanes().tasks.as_ref().is_some_and(|tasks| tasks.traits(sequence).is_step);
         let group = self.group();
         // A member may already have this delivery from an earlier leader.
         let members = &group.members;
@@ -410,9 +389,8 @@ impl Consumer {
             Some(decliners @ [_, ..]) => decliners,
             _ => group.histories.get(&sequence).map_or(&[][..], |history| &history.tried),
         };
-        let Some(key) = group.members.choose(tried, is_step, stream.account, turn) else {
-            // Other jobs go on if the workers have turned out to be congested.
-            return (group.members.free_slots == 0 || !is_step).then_some(StopReason::Blocked);
+        let Some(key) = group.members.choose(tried, stream.account, turn) else {
+            return Some(StopReason::Blocked);
         };
         group.serial += 1;
         let hold = Hold {

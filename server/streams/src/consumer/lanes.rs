@@ -232,10 +232,6 @@ impl Lanes {
         chosen.map_or(DEFAULT_URGENCY, |chosen| chosen.urgency)
     }
 
-    pub fn choose_out_of_turn(&mut self, sequence: u64, urgency: Urgency) {
-        self.chosen = Some(Choice { sequence, urgency, credits: self.credits });
-    }
-
     /// Indexes an open message. A parked message enters its lane, unless it must wait for its key.
     pub fn admit(
         &mut self,

@@ -95,10 +95,6 @@ pub struct Member {
 }
 
 impl Member {
-    fn free_worker_slots(&self) -> u64 {
-        if self.worker.is_some() { self.free_slots.into() } else { 0 }
-    }
-
     /// Whether its breaker is open or half-open.
     pub fn is_suspect(&self) -> bool {
         self.breaker.state() != breaker::State::Closed
@@ -120,8 +116,6 @@ pub struct Members {
     /// The members that have free slots, and the sum of those slots.
     pub(super) available: BTreeSet<usize>,
     pub free_slots: u64,
-    /// Those of members with the option `task`.
-    pub free_worker_slots: u64,
     /// The jobs whose handlers have changed, once [`Members::watch`] was called.
     pub changed: Option<Vec<u64>>,
     /// The member with which the next choice starts.
@@ -202,7 +196,6 @@ impl Members {
     /// Changes a member, and counts its free slots again.
     pub fn change<R>(&mut self, key: usize, change: impl FnOnce(&mut Member) -> R) -> R {
         let member = &mut self.all[key];
-        self.free_worker_slots -= member.free_worker_slots();
         let result = change(member);
         let takes_jobs = member.is_listed && member.presence == Presence::Ready && !member.is_congested;
         let slots = member.slots.or(self.options.prefetch).unwrap_or(HELD_MAX);
@@ -214,7 +207,6 @@ impl Members {
         let free_slots = if takes_jobs { slots.saturating_sub(member.load.outstanding) } else { 0 };
         let before = std::mem::replace(&mut member.free_slots, free_slots);
         self.free_slots = self.free_slots + u64::from(free_slots) - u64::from(before);
-        self.free_worker_slots += member.free_worker_slots();
         match (before, free_slots) {
             (0, 1..) => _ = self.available.insert(key),
             (1.., 0) => _ = self.available.remove(&key),
@@ -294,15 +286,9 @@ impl Members {
     }
 
     /// Chooses a member that can take a job now, if possible one whose number is not in `tried`.
-    pub fn choose(
-        &mut self,
-        tried: &[u64],
-        needs_worker: bool,
-        account: &str,
-        turn: &mut Turn<'_>,
-    ) -> Option<usize> {
+    pub fn choose(&mut self, tried: &[u64], account: &str, turn: &mut Turn<'_>) -> Option<usize> {
         loop {
-            let key = self.balance(tried, needs_worker, turn)?;
+            let key = self.balance(tried, turn)?;
             let member = &self.all[key];
             // A node that has restarted no longer has the member.
             if member.node_changes != turn.common.network.view.changes(member.id.0) {
@@ -320,9 +306,8 @@ impl Members {
         }
     }
 
-    fn balance(&self, tried: &[u64], needs_worker: bool, turn: &mut Turn<'_>) -> Option<usize> {
+    fn balance(&self, tried: &[u64], turn: &mut Turn<'_>) -> Option<usize> {
         let rotation = self.available.range(self.cursor..).chain(self.available.range(..self.cursor));
-        let rotation = rotation.filter(|&&key| !needs_worker || self.all[key].worker.is_some());
         let mut keys = [0; COMPARED_MAX];
         let mut count = 0;
         for (place, &key) in keys.iter_mut().zip(rotation) {

@@ -44,6 +44,5 @@ pub mod task_limits;
 pub mod task_pauses;
 mod task_pausing;
 mod task_refusals;
-mod task_regions;
 mod task_waiting;
 mod task_workers;

@@ -87,7 +87,8 @@ impl Consumer {
             }
         }
         let outcome = Outcome {
-            is_suspension: result.is_some_and(|input| self.is_suspension(sequence, input, turn)),
+            is_suspension: self.lanes().tasks.is_some()
+                && result.is_some_and(|input| headers::find(input.headers, SUSPEND).is_some()),
             headers: block,
             payload: result.map(|input| input.payload.to_vec()).unwrap_or_default(),
             ticket: turn.random(),
@@ -96,12 +97,6 @@ impl Consumer {
         self.lanes_mut().unsent.remove(sequence);
         self.group().insert_outcome(sequence, outcome);
         self.send_outcome(sequence, origin, turn);
-    }
-
-    fn is_suspension(&mut self, sequence: u64, result: Input<'_>, turn: &mut Turn<'_>) -> bool {
-        let Some(tasks) = &self.lanes().tasks else { return false };
-        headers::find(result.headers, SUSPEND).is_some()
-            && (tasks.traits(sequence).is_step || !self.group().members.is_plain_member(result.client, turn))
     }
 
     /// Starts to publish the failure of a job that has become a dead letter.
@@ -200,9 +195,6 @@ impl Consumer {
         origin: &mut StreamView<'_>,
         turn: &mut Turn<'_>,
     ) {
-        if ticket == self.group().tenure && self.on_shared_records(sequence, Some(&answer), origin, turn) {
-            return;
-        }
         let outcome = self.group().outcomes.get(&sequence);
         let Some(outcome) = outcome.filter(|outcome| outcome.ticket == ticket) else { return };
         if let StoreAnswer::Unavailable(why) | StoreAnswer::Refused(why) = &answer {

@@ -11,7 +11,6 @@ use super::dispatch::Dispatch;
 use super::job_failures::Failure;
 use super::members::{Hold, node_of, notify};
 use super::state::Consumer;
-use crate::base::features::Features;
 use crate::base::group_protocol::{
     GroupRequest, MemberNotice, MemberReport, Presence, REPORTED_MAX, is_same_consumer, new_tenure,
 };
@@ -34,12 +33,10 @@ impl Consumer {
         self.dispatch.as_deref_mut().expect("the consumer chooses its members")
     }
 
-    /// Starts or stops choosing members, and returns whether the consumer does. While a node lacks the
-    /// feature, jobs go to the deliver subject instead.
+    /// Starts or stops choosing members, and returns whether the consumer does. If the host reports no
+    /// members, jobs go to the deliver subject instead.
     pub(super) fn update_dispatch(&mut self, origin: &StreamView<'_>, turn: &mut Turn<'_>) -> bool {
-        let is_wanted = self.config.is_group_of(origin.name)
-            && turn.common.network.has(Features::GROUP_MEMBERS)
-            && turn.host.reports_members();
+        let is_wanted = self.config.is_group_of(origin.name) && turn.host.reports_members();
         if !is_wanted {
             self.dispatch = None;
             return false;
@@ -49,14 +46,6 @@ impl Consumer {
         }
         self.update_tasks(origin, turn);
         true
-    }
-
-    /// Whether a group that cannot choose its members must pause instead. An older node has joined or been
-    /// rolled back, and jobs would end without their outcomes.
-    pub(super) fn awaits_upgrade(&self, origin: &StreamView<'_>, turn: &Turn<'_>) -> bool {
-        self.is_ordered()
-            && self.config.is_group_of(origin.name)
-            && !turn.common.network.has(Features::GROUP_MEMBERS)
     }
 
     #[cold]
@@ -93,6 +82,8 @@ impl Consumer {
             return;
         }
         match postcard::from_bytes(input.payload) {
+            // A node of version 0.6.0 lets a member without the option `task` join a queue of tasks.
+            Ok(GroupRequest::Member(_)) if self.tasks().is_some() => {}
             Ok(GroupRequest::Member(report)) => self.on_report(&report, None, input, origin, turn),
             Ok(GroupRequest::Worker(report, name)) => {
                 self.on_report(&report, Some(name), input, origin, turn);

@@ -11,7 +11,6 @@ use super::progress::Next;
 use super::state::Consumer;
 use super::task_jobs::{Note, TaskJobs};
 use crate::base::delivery::Delivery;
-use crate::base::features::Features;
 use crate::base::headers::put;
 use crate::base::task_protocol::{CAUSE, DECLINED, ERROR_DETAIL, LEASE, RESUME, RUN, TIMEOUT, decode};
 use crate::base::task_relay::{AttemptError, hash_of_id, header_text};
@@ -200,10 +199,8 @@ impl Consumer {
     }
 
     /// The run that a worker has named with a failure, if viewers may have seen another.
-    fn named_run(&self, sequence: u64, attempt: u64, block: &[u8], turn: &Turn<'_>) -> Option<Run> {
-        Run::of_outcome(block).filter(|_| {
-            self.has_earlier_runs(sequence, attempt) && turn.common.network.has(Features::TASK_ERASURE)
-        })
+    fn named_run(&self, sequence: u64, attempt: u64, block: &[u8]) -> Option<Run> {
+        Run::of_outcome(block).filter(|_| self.has_earlier_runs(sequence, attempt))
     }
 
     /// Notes why the current attempt has failed. `block` has the headers that the member has sent with that.
@@ -215,7 +212,7 @@ impl Consumer {
         turn: &Turn<'_>,
     ) {
         let attempt = self.sent_deliveries(sequence);
-        let run = self.named_run(sequence, attempt, block, turn);
+        let run = self.named_run(sequence, attempt, block);
         let group = self.group();
         let Some(tasks) = &mut group.tasks else { return };
         let history = group.histories.entry(sequence).or_default();

@@ -111,17 +111,15 @@ impl Consumer {
         // These have timers too, but wait for a busy worker.
         let choosy = tasks.refusals.awaiting_worker.count() + tasks.postponed.count();
         census.add(Cause::Backoff, in_backoff.saturating_sub(declined + choosy));
-        let steps = &self.task_lanes().aside.for_worker;
         let retries = self.progress.redeliveries().len();
         let mut first = earliest([
             tasks.refusals.awaiting_worker.at_least(0),
             tasks.postponed.at_least(0),
-            steps.keys().next().map(|&(_, sequence)| sequence),
             self.progress.redeliveries().next(),
             (self.backlog.count() > 0).then(|| self.backlog.next()),
         ]);
         let (lines, unexamined) = self.examine_lines(census);
-        let mut ready = choosy + (steps.len() + retries) as u64 + self.backlog.count() + unexamined;
+        let mut ready = choosy + retries as u64 + self.backlog.count() + unexamined;
         for (tenant, (count, head)) in lines {
             let room = match tenant {
                 _ if tasks.pauses.holds(tenant) => Some((0, Cause::Pause)),

@@ -1,5 +1,5 @@
-//! Chooses the next job of a capability's queue: one whose turn it is, and that no limit, held key or lack of
-//! workers keeps from starting.
+//! Chooses the next job of a capability's queue: one whose turn it is, and that no limit or held key
+//! keeps from starting.
 //!
 //! A retry normally goes ahead of all waiting jobs. With tenants or limits, or if it cannot start, it is
 //! *deferred* instead: it stays pending, and waits in the line of its tenant.
@@ -9,21 +9,19 @@ use std::task::{Poll, ready};
 use super::delivery::{StopReason, StreamView};
 use super::job_headers::{Tenant, tenant_of};
 use super::key_order::Key;
-use super::lanes::{Urgency, urgency_of};
+use super::lanes::urgency_of;
 use super::progress::{DEFERRED, Pending, Standing};
 use super::state::Consumer;
 use super::task_lanes::TaskLanes;
 use super::task_limits::Usage;
 use crate::base::budget::Budget;
 use crate::config::task_limits::OwnLimits;
-use crate::context::host::Incident;
 use crate::context::turn::Turn;
 
 /// Why a job cannot start, although others may.
 #[derive(Clone, Copy, Debug)]
 enum Obstacle {
     HeldKey(Key),
-    NoWorker,
     TenantLimit,
     /// The job's tenant needs this much room for pending jobs.
     NoRoom(usize, Tenant),
@@ -165,14 +163,6 @@ impl Consumer {
         (is_unknown || self.task_lanes().is_held(key)).then_some(key)
     }
 
-    /// Whether a worker has a slot that none of the first `staged` deliveries may need.
-    fn has_slot_for_step(&self, staged: usize) -> bool {
-        let Some(group) = self.dispatch.as_ref().filter(|group| group.tasks.is_some()) else { return false };
-        let slots = group.members.free_worker_slots as usize;
-        let is_step = |&&sequence: &&u64| self.task_lanes().traits(sequence).is_step;
-        slots > staged || self.lanes().staged.iter().take(staged).filter(is_step).take(slots).count() < slots
-    }
-
     fn is_paused_for(&self, sequence: u64) -> bool {
         let pauses = self.tasks().map(|tasks| &tasks.pauses).filter(|pauses| !pauses.is_idle());
         pauses.is_some_and(|pauses| pauses.holds(self.task_lanes().traits(sequence).tenant))
@@ -193,23 +183,13 @@ impl Consumer {
         } else if room <= retries && !self.progress.pending.contains_key(&sequence) {
             Some(Obstacle::NoRoom(retries + 1, traits.tenant))
         } else {
-            (traits.is_step && !self.has_slot_for_step(self.lanes().staged.len()))
-                .then_some(Obstacle::NoWorker)
+            None
         }
     }
 
     /// Whether the limits of the whole queue allow no further start now.
-    pub(super) fn is_at_limit(&self, stream: &str, turn: &mut Turn<'_>) -> bool {
-        let Some((group, tasks)) = self.dispatch.as_ref().zip(self.tasks()) else {
-            let has_limits = self.config.has_task_limits();
-            if has_limits {
-                let text = format_args!(
-                    "stream {stream:?}: jobs wait, because limits need version 0.4.0 on every node"
-                );
-                turn.host.report(Incident::Refused, text);
-            }
-            return has_limits;
-        };
+    pub(super) fn is_at_limit(&self) -> bool {
+        let Some((group, tasks)) = self.dispatch.as_ref().zip(self.tasks()) else { return false };
         tasks.limiter.has_limits() && tasks.limiter.holds_queue(group.handlers())
             || tasks.limiter.has_concurrency && tasks.roll_call_sweeps > 0
     }
@@ -218,12 +198,9 @@ impl Consumer {
         let finished = self.group().results;
         let room = match self.check_room(finished, turn) {
             None => self.room(finished).max(1),
-            Some(_) if self.lanes().deferred() + self.task_lanes().aside.for_worker.len() > 0 => 0,
+            Some(_) if self.lanes().deferred() > 0 => 0,
             Some(halt) => return Poll::Ready(Err(halt)),
         };
-        if let Some(step) = ready!(self.choose_step(room, turn)) {
-            return Poll::Ready(Ok(step));
-        }
         loop {
             let lanes = self.lanes.as_deref_mut().expect("the consumer has lanes");
             let crowded = lanes.tasks.as_mut().map(|tasks| &mut tasks.aside.for_room);
@@ -243,33 +220,13 @@ impl Consumer {
         }
     }
 
-    /// A step that was set aside has had its turn, so it gets the first slot of a worker.
-    fn choose_step(&mut self, room: usize, turn: &mut Turn<'_>) -> Poll<Option<u64>> {
-        while let Some((&(lane, sequence), &deadline)) = self.task_lanes().aside.for_worker.first_key_value()
-            && self.has_slot_for_step(self.lanes().staged.len())
-        {
-            ready!(turn.budget.take(4));
-            if self.progress.is_in_lanes(sequence) {
-                let urgency = Urgency { lane, deadline };
-                if self.obstacle(sequence, room).is_none() {
-                    self.lanes_mut().choose_out_of_turn(sequence, urgency);
-                    return Poll::Ready(Some(sequence));
-                }
-                let is_retry = self.progress.is_deferred(sequence);
-                self.lanes_mut().enter(sequence, urgency, is_retry);
-            }
-            self.task_lanes_mut().aside.for_worker.pop_first();
-        }
-        Poll::Ready(None)
-    }
-
     /// Sets the chosen job aside, or blocks its tenant.
     fn pass_over(&mut self, sequence: u64, obstacle: Obstacle) {
         let lanes = self.lanes_mut();
         let urgency = lanes.urgency_of_choice(sequence);
         let rotation = lanes.parked[urgency.lane].rotation.as_mut().expect("tasks have rotations");
         match obstacle {
-            Obstacle::HeldKey(_) | Obstacle::NoWorker => rotation.remove(sequence, false),
+            Obstacle::HeldKey(_) => rotation.remove(sequence, false),
             Obstacle::TenantLimit | Obstacle::NoRoom(..) => rotation.block_first(),
         }
         let aside = &mut self.task_lanes_mut().aside;
@@ -277,7 +234,6 @@ impl Consumer {
             Obstacle::HeldKey(key) => {
                 _ = aside.for_key.insert(key, (sequence, urgency.lane, urgency.deadline));
             }
-            Obstacle::NoWorker => _ = aside.for_worker.insert((urgency.lane, sequence), urgency.deadline),
             Obstacle::NoRoom(needed, tenant) => _ = aside.for_room.insert((needed, tenant)),
             Obstacle::TenantLimit => {}
         }
@@ -304,9 +260,8 @@ impl Consumer {
         if !self.chooses_tasks() {
             return Some(true);
         }
-        let lacks_worker = self.task_lanes().traits(sequence).is_step && !self.has_slot_for_step(0);
         match self.tasks() {
-            _ if lacks_worker || self.held_key_of(sequence).is_some() || self.is_paused_for(sequence) => None,
+            _ if self.held_key_of(sequence).is_some() || self.is_paused_for(sequence) => None,
             Some(tasks) if tasks.limiter.has_limits() => tasks.limiter.is_permit_saved(sequence),
             _ => Some(true),
         }

@@ -9,13 +9,12 @@ use super::roll_call::ORPHAN_SWEEPS;
 use super::state::Consumer;
 use super::task_jobs::{Note, TaskJobs, UNTIL_RECONCILED};
 use crate::base::delivery::Delivery;
-use crate::base::features::Features;
 use crate::base::task_protocol::{FINAL, record_subject};
 use crate::base::task_relay::JobName;
 use crate::base::time::SECOND;
 use crate::context::turn::Turn;
 
-/// The timer of a relayed outcome matters only if an older node joins, which ends the relay.
+/// The session repeats a relayed outcome by itself, so this timer only keeps its job pending.
 const RELAYED_NANOS: u64 = 10 * SECOND;
 /// A failed task keeps its input, so its job does not wait indefinitely for a dead letter to be stored.
 const DEAD_LETTER_ATTEMPTS: u8 = 3;
@@ -37,7 +36,7 @@ impl Consumer {
     /// Starts or stops treating the group's jobs as those of tasks.
     pub(super) fn update_tasks(&mut self, origin: &StreamView<'_>, turn: &Turn<'_>) {
         let now = turn.clock.now;
-        if !self.config.delivers_tasks() || !turn.common.network.has(Features::TASKS) {
+        if !self.config.delivers_tasks() {
             if self.group().tasks.take().is_some() {
                 self.lanes_mut().clear();
             }
@@ -125,7 +124,7 @@ impl Consumer {
         if !tasks.relayed.contains(sequence) {
             let job = origin.messages.read(sequence, false).ok();
             let name = job.and_then(|job| JobName::read(sequence, job.parts().0));
-            let Some(name) = name.filter(|name| name.ticket != 0 || tasks.has_ledger) else { return false };
+            let Some(name) = name else { return false };
             group.outcomes.get_mut(&sequence).expect("the job has an outcome").subject =
                 record_subject(&name.id, FINAL);
             tasks.relayed.insert(sequence);

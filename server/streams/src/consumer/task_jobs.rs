@@ -75,9 +75,6 @@ pub struct TaskJobs {
     pub(super) withheld: Sequences,
     /// The jobs whose last attempt waits for another worker.
     pub(super) postponed: Sequences,
-    /// The jobs about which another cluster was asked, and those that wait for its answer.
-    pub(super) asked: Sequences,
-    pub(super) unanswered: Sequences,
     /// The monotonic time at which each attempt with a timeout fails.
     pub(super) timeouts: BTreeMap<u64, u64>,
     /// The stream's next sequence when this leader began. No earlier leader has delivered a later job.
@@ -87,8 +84,6 @@ pub struct TaskJobs {
     /// The queue delivers nothing until this monotonic time. It is held while it may not know which tasks
     /// have ended.
     pub held_until: Option<u64>,
-    /// This cluster has the records of the tasks, so outcomes go there.
-    pub has_ledger: bool,
     /// A job was removed although its task may be unfinished.
     pub has_lost_job: bool,
     /// The jobs that were taken back without counting their delivery.
@@ -118,17 +113,9 @@ impl TaskJobs {
     }
 
     pub fn bytes(&self) -> usize {
-        let sets = [
-            &self.relayed,
-            &self.ended,
-            &self.withheld,
-            &self.postponed,
-            &self.asked,
-            &self.unanswered,
-            &self.recalled,
-            &self.attended,
-        ]
-        .map(Sequences::heap_bytes);
+        let sets =
+            [&self.relayed, &self.ended, &self.withheld, &self.postponed, &self.recalled, &self.attended]
+                .map(Sequences::heap_bytes);
         size_of::<TaskJobs>()
             + self.note_bytes
             + self.limiter.bytes()
@@ -166,8 +153,6 @@ impl TaskJobs {
         self.ended.remove(sequence);
         self.withheld.remove(sequence);
         self.postponed.remove(sequence);
-        self.asked.remove(sequence);
-        self.unanswered.remove(sequence);
         self.timeouts.remove(&sequence);
         self.recalled.remove(sequence);
         self.refusals.forget(sequence);

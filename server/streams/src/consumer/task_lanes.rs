@@ -29,8 +29,6 @@ pub struct Aside {
     /// The keys that may have become free. All may have, with `frees_all_keys`.
     pub freed_keys: Vec<Key>,
     pub frees_all_keys: bool,
-    /// The deadlines of the steps that only a busy or absent worker can run, by lane and sequence.
-    pub for_worker: BTreeMap<(usize, u64), Option<u64>>,
     /// Blocked tenants, each after the room for pending jobs that it needs.
     pub for_room: BTreeSet<(usize, Tenant)>,
     /// Jobs with a key whose default deadline has passed, until the ledger has said whether it is extended.
@@ -48,7 +46,7 @@ pub struct Aside {
 
 impl Aside {
     pub fn count(&self) -> usize {
-        self.for_key.len() + self.for_worker.len() + self.expired.len()
+        self.for_key.len() + self.expired.len()
     }
 
     /// Has a job return to its rotation, if it is among the expired ones.

@@ -42,12 +42,6 @@ impl Members {
         self.all.iter().any(|(key, member)| member.worker.is_some() && self.is_client(key, client, turn))
     }
 
-    /// Whether a client is a member without the option `task`. A new leader may know it as neither.
-    pub fn is_plain_member(&self, client: Client, turn: &mut Turn<'_>) -> bool {
-        turn.budget.charge(self.all.len() / 8);
-        self.all.iter().any(|(key, member)| member.worker.is_none() && self.is_client(key, client, turn))
-    }
-
     pub fn tell_to_stop(&self, sequence: u64, reason: &str, account: &str, turn: &mut Turn<'_>) {
         if let Some((key, hold)) = self.holder(sequence).filter(|&(key, _)| self.all[key].worker.is_some()) {
             let notice =

@@ -208,12 +208,6 @@ pub trait Host {
         false
     }
 
-    /// Like [`Host::store_outcome`], for a stream of another cluster that is reachable now.
-    #[doc(hidden)]
-    fn publish_in_other_cluster(&mut self, _message: Incoming<'_>) -> bool {
-        false
-    }
-
     /// Sends a job's outcome to the subscribers of its subject, but not to the stream that stores it.
     #[doc(hidden)]
     fn publish_outcome(&mut self, _to: Address<'_>, _outcome: Outgoing<'_>) {}
@@ -234,12 +228,6 @@ pub trait Host {
     #[doc(hidden)]
     fn may_receive_task_events(&mut self, _account: &str) -> bool {
         true
-    }
-
-    /// Whether gateways are configured, so that a job of version 0.3.0 may be in another cluster's queue.
-    #[doc(hidden)]
-    fn has_other_clusters(&self) -> bool {
-        false
     }
 
     /// The configured share of the store that the queues of MQTT sessions may take.

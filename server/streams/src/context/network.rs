@@ -8,7 +8,7 @@ use super::election_log::ElectionLog;
 use super::forwarded_pulls::ForwardedPulls;
 use super::host::Host;
 use super::reply::Ingress;
-use crate::base::features::{Features, Release};
+use crate::base::features::Features;
 use crate::base::frame;
 use crate::base::members::GroupId;
 use crate::base::node::{ClusterGauges, ClusterSettings, Lane, NodeId};
@@ -58,7 +58,6 @@ pub struct NodeView {
     pub is_stable: bool,
     /// The node's shards that lead streams and do not respond.
     pub stalled_shards: Vec<u16>,
-    pub features: Features,
 }
 
 /// This node's view of the cluster. Shard 0 maintains it, and sends each change to all shards.
@@ -144,8 +143,6 @@ pub struct Network {
     pub catch_ups: CatchUpBudget,
     pub election_log: ElectionLog,
     pub pulls: ForwardedPulls,
-    /// The version and features that this node advertises. Simulations remove them to act as version 0.2.0.
-    pub release: Option<Release>,
     /// The node is not ready until this monotonic time, because it has received input that it cannot decode.
     pub unsupported_until: Option<u64>,
     /// The monotonic time from which the next warning may be logged.
@@ -158,7 +155,7 @@ pub struct Network {
 
 impl Network {
     pub fn new(node: NodeId, settings: ClusterSettings) -> Network {
-        Network { is_enabled: true, node, settings, release: Some(Release::current()), ..Network::default() }
+        Network { is_enabled: true, node, settings, ..Network::default() }
     }
 
     pub fn set_view(&mut self, view: View, now: u64) {
@@ -179,9 +176,9 @@ impl Network {
         ingress.arrival().is_some_and(|arrival| arrival < restart)
     }
 
-    /// Whether this server may use a feature.
-    pub fn has(&self, feature: Features) -> bool {
-        !self.is_enabled || self.view.features.has(feature)
+    /// False while a node of a cluster may not know the streams and the nodes that it had before its start.
+    pub fn is_loaded(&self) -> bool {
+        !self.is_enabled || self.view.is_loaded
     }
 
     /// Counts and logs input that this version cannot decode. Returns the monotonic time until which the node

@@ -65,6 +65,8 @@ pub struct Common {
     pub batch_limits: BatchLimits,
     /// Simulations narrow the marks of new task directories, so that a short history makes them ambiguous.
     pub task_slot_bits: Option<u32>,
+    /// Simulations publish records and jobs, to stage what only damage or an old store can hold.
+    pub takes_task_writes: bool,
     /// The time zone `Local` of schedules. `None` is UTC.
     pub local_zone: Option<jiff::tz::TimeZone>,
     /// Each open batch holds a clone of one of these, so their reference counts give the number of open

@@ -7,7 +7,6 @@ use super::state::Engine;
 use super::usage::Amount;
 use crate::base::codes;
 use crate::base::error::{ACCOUNT_FULL, DISK_FULL, Result, SERVER_FULL, TOO_MANY_REQUESTS, refuse};
-use crate::base::features::Features;
 use crate::base::members::METADATA;
 use crate::base::task_protocol;
 use crate::base::task_protocol::STREAM;
@@ -325,16 +324,6 @@ impl Engine {
             && self.streams.get(&id).is_some_and(|(stream, _)| stream.is_exempt_upkeep(&input, turn))
         {
             return self.admit_to_memory_and_disk(id, 0, true, turn);
-        }
-        if admitted.is_err()
-            && let Some((stream, _)) = self.streams.get(&id)
-            && turn.common.network.has(Features::TASKS)
-            && stream.is_for_tasks
-            && let conditions = self.conditions(id, turn)
-            && stream.is_task_upkeep(&input, conditions)
-            && stream.can_log_for_tasks(conditions)
-        {
-            return TOO_MANY_REQUESTS.when(self.usage.all.here.pending() > turn.overflow_bytes());
         }
         admitted
     }

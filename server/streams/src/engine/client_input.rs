@@ -11,7 +11,6 @@ use crate::api::subjects::{RequestKind, Target, Verb};
 use crate::api::{restore, unserved};
 use crate::base::codes;
 use crate::base::error::{Error, NOT_ENABLED};
-use crate::base::features::Features;
 use crate::base::headers::put;
 use crate::cluster::wire::Request;
 use crate::context::content::{Content, Status};
@@ -132,10 +131,7 @@ impl Engine {
             };
         }
         match self.directory.serving(input.account, target) {
-            listing
-                if matches!(target.kind, RequestKind::Task)
-                    && (listing.is_none() || !turn.common.network.has(Features::TASKS)) =>
-            {
+            None if matches!(target.kind, RequestKind::Task) => {
                 self.serve_task_request(None, target.rest, input, turn);
             }
             Some(listing) if is_clustered => {

@@ -19,7 +19,7 @@ pub struct StreamFigures {
     pub unfinished_tasks: u64,
     pub delayed_tasks: u64,
     pub suspended_tasks: u64,
-    /// A leader before version 0.6.0 does not count these.
+    /// `None` stands for 0.
     #[doc(hidden)]
     pub asking_tasks: Option<u64>,
     /// The failures under this leader, by capability.
@@ -35,8 +35,7 @@ impl StreamFigures {
         (format!("{CALL}{stream}"), frame::encode(&Request::Figures))
     }
 
-    /// A stream that does not exist has the default figures. Returns `None` if the stream has no leader, or
-    /// one that is older than version 0.5.0.
+    /// A stream that does not exist has the default figures. Returns `None` if the stream has no leader.
     pub fn read(answer: &[u8]) -> Option<StreamFigures> {
         match postcard::from_bytes::<Result<Answer<'_>>>(answer).ok()? {
             Ok(Answer::Figures(text)) => serde_json::from_str(&text).ok(),

@@ -1,7 +1,6 @@
 //! The state of the durable groups that a shard leads, for monitoring.
 
 use super::entry_points::Streams;
-use crate::base::features::Features;
 use crate::base::group_protocol::{GROUP_CONSUMER, GROUP_STREAM, Presence};
 use crate::base::scheduler::earliest;
 use crate::base::time::Clock;
@@ -34,7 +33,7 @@ pub struct GroupReport {
     /// The age of the oldest job that waits for a member or for its key, or that handlers keep handing back.
     /// 0 if there is none.
     pub oldest_waiting_nanos: u64,
-    /// The subscribed members. This and the following counts are 0 while a node runs version 0.2.0.
+    /// The subscribed members.
     pub members: u64,
     /// The further jobs that the members can take now.
     pub free_slots: u64,
@@ -52,7 +51,7 @@ pub struct GroupReport {
     pub start_waits: [u64; START_WAIT_BOUNDS.len() + 1],
     /// The sum of those times.
     pub start_wait_micros: u64,
-    /// Only the queue of a capability has this, under a leader of version 0.6.0 or later.
+    /// Only the queue of a capability has this.
     #[doc(hidden)]
     pub tasks: TaskBacklog,
 }
@@ -63,19 +62,6 @@ impl GroupReport {
 }
 
 impl Streams {
-    /// Whether every node supports the members and options of durable groups.
-    #[doc(hidden)]
-    pub fn has_group_members(&self) -> bool {
-        self.common.network.has(Features::GROUP_MEMBERS)
-    }
-
-    /// Whether the hosts of all nodes understand a reply subject that includes its requester.
-    #[doc(hidden)]
-    #[inline]
-    pub fn takes_private_replies(&self) -> bool {
-        self.common.network.has(Features::PRIVATE_REPLIES)
-    }
-
     /// A page of the durable groups that this shard leads. `after` is `None` for the first page. Also returns
     /// its value for the next page, if there is one.
     #[doc(hidden)]

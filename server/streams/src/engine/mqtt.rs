@@ -1,18 +1,9 @@
 //! What the server needs to know about the stream of an account's MQTT state.
 
 use super::entry_points::Streams;
-use crate::base::features::Features;
 use crate::base::mqtt_protocol::STREAM;
 
 impl Streams {
-    /// Whether every node can exchange MQTT messages with other stores. `None` until the nodes are known.
-    #[doc(hidden)]
-    pub fn has_mqtt_outboxes(&self) -> Option<bool> {
-        let network = &self.common.network;
-        let has_feature = network.has(Features::MQTT_OUTBOXES);
-        (has_feature || network.view.is_loaded).then_some(has_feature)
-    }
-
     /// The server's limit on the messages of one pull.
     #[doc(hidden)]
     pub fn pull_messages_max(&self) -> usize {

@@ -127,10 +127,10 @@ impl Streams {
         self.common.network.is_alone = is_alone;
     }
 
-    /// Whether the stream exists, and is not marked as this cluster's own.
+    /// Whether the stream exists, and does not hold the records of tasks.
     #[doc(hidden)]
-    pub fn is_shared(&self, account: &str, name: &str) -> bool {
-        self.engine.directory.get(account, name).is_some_and(|listing| !listing.stays_in_cluster)
+    pub fn is_ordinary(&self, account: &str, name: &str) -> bool {
+        self.engine.directory.get(account, name).is_some_and(|listing| !listing.holds_tasks)
     }
 
     /// The name of a stream with a subject that overlaps the pattern. Adds its work to `comparisons`.

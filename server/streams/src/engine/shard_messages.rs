@@ -255,7 +255,7 @@ impl Engine {
             answer["streams"] = json!([]);
         }
         // NATS clients would take a stream without a leader for empty. Native clients, whose requests have a
-        // correlation id, recognise such an info, and those of version 0.3.0 fail without it.
+        // correlation id, recognise such an info.
         let is_native = call.reply.client.requester.correlation_id != 0;
         // nats.go asks for further pages until it has `total` infos, so the last page must not count others.
         let end = answer["offset"].as_u64().unwrap_or(0) + infos.len() as u64;

@@ -7,7 +7,6 @@ use super::entry_points::Streams;
 use super::state::Engine;
 use crate::api::subjects::first;
 use crate::base::error::{NO_LEADER, NOT_ENABLED};
-use crate::base::features::Features;
 use crate::base::members::GroupId;
 use crate::base::task_protocol::{
     OUTPUT_STREAM, QUEUES, SCHEDULE_STREAM, STREAM, ScheduledTask, queue_stream, stream_of,
@@ -29,24 +28,6 @@ use crate::stream::tasks::schedules::request::{Operation, Request as ScheduleReq
 use crate::stream::tasks::schedules::state::removal;
 
 impl Streams {
-    /// Whether every node serves the requests of tasks.
-    #[doc(hidden)]
-    pub fn has_tasks(&self) -> bool {
-        self.common.network.has(Features::TASKS)
-    }
-
-    /// Whether every node can delete tasks, and keep their inputs.
-    #[doc(hidden)]
-    pub fn has_task_deletion(&self) -> bool {
-        self.common.network.has(Features::TASK_DELETION)
-    }
-
-    /// Whether every node knows [`crate::task_protocol::TRIAL`].
-    #[doc(hidden)]
-    pub fn has_task_trials(&self) -> bool {
-        self.common.network.has(Features::TASK_WAITS)
-    }
-
     /// Whether this shard refuses new tasks, because the unfinished ones need the rest of the memory.
     #[doc(hidden)]
     pub fn lacks_task_memory(&self) -> bool {
@@ -98,11 +79,8 @@ pub(super) fn is_stream_of_tasks(name: &str) -> bool {
 fn check_served(account: &str, has_records: bool, turn: &mut Turn<'_>) -> Result<(), Refusal> {
     NOT_ENABLED.when(turn.host.allowance(account).is_none())?;
     let network = &turn.common.network;
-    // A node that is behind the metadata knows neither all streams nor the versions of the others.
+    // A node that is behind the metadata may not know all streams.
     NO_LEADER.when(!has_records && network.is_enabled && !network.view.is_current)?;
-    if !network.has(Features::TASKS) {
-        return Err(Refusal::new(501, "these requests need version 0.4.0 on every server of the cluster"));
-    }
     Ok(())
 }
 

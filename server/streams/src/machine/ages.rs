@@ -115,11 +115,6 @@ impl Machine {
         stepped_sequence >= self.first()
     }
 
-    /// Whether a message is shifted, which a node without `Features::CLOCKS` would ignore.
-    pub fn has_shifted_messages(&self) -> bool {
-        self.ages().shift.sequence >= self.first()
-    }
-
     /// Whether the stream has ever applied a `Command::Clock`.
     pub fn has_logged_clock(&self) -> bool {
         self.counters.positions.contains_key(DOUBT)

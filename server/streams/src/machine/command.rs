@@ -126,24 +126,21 @@ pub enum Command<'a> {
     /// Removes a message, and has each replica overwrite its bytes.
     Erase(u64),
     /// The clock has stepped, or may have. `reached` is `None` if the clock now counts as correct. Otherwise
-    /// it is the time before the step back, or 0 if that is unknown. Needs `Features::CLOCKS`.
+    /// it is the time before the step back, or 0 if that is unknown.
     Clock {
         reached: Option<u64>,
     },
-    /// Changes the records of one task, whatever the stream's limits. Needs `Features::TASKS`.
+    /// Changes the records of one task, whatever the stream's limits.
     TaskRecords(TaskRecords<'a>),
-    /// Stores the job of an accepted task, whatever the stream's limits. Needs `Features::TASKS`.
+    /// Stores the job of an accepted task, whatever the stream's limits.
     TaskJob(Message<'a>),
-    /// Sets or removes bookmarks. Needs `Features::TASKS`.
+    /// Sets or removes bookmarks.
     Bookmarks(Vec<(String, Option<Position>)>),
-    /// The next command that applies `max_age` does so only below this sequence. Needs
-    /// `Features::TASK_DELETION`.
+    /// The next command that applies `max_age` does so only below this sequence.
     LimitExpiry(u64),
-    /// Replaces the bookmark with the limits of the tenant with this encoded name. Needs
-    /// `Features::TASK_DELETION`.
+    /// Replaces the bookmark with the limits of the tenant with this encoded name.
     TenantLimits(&'a str, OwnLimits),
-    /// Like `Expire`, but ends after a portion of the records of one task. This and the following need
-    /// `Features::TASK_ERASURE`.
+    /// Like `Expire`, but ends after a portion of the records of one task.
     ExpirePortion,
     /// Gives the link with this sequence these headers and no payload, unless it is gone.
     ForgetChild(u64, &'a serde_bytes::Bytes),

@@ -60,10 +60,6 @@ fn time_zone(name: &str, local: Option<&TimeZone>) -> Result<TimeZone> {
         .ok_or(Error::new(codes::SCHEDULE_ZONE_INVALID, "message schedules time zone is invalid"))
 }
 
-pub fn has_local_zone(block: &[u8]) -> bool {
-    header(block, "Nats-Schedule-Time-Zone") == Some("Local")
-}
-
 fn is_subject(text: &str) -> bool {
     filter::is_valid(text) && filter::is_literal(text)
 }

@@ -15,10 +15,7 @@ pub use dice::Dice;
 pub use disk::{Disk, Fault, File, SECTOR};
 pub use inspect::{check, check_replication, describe, log_bounds, records, reseal_flush};
 pub use log_feed::feed_record;
-pub use replicas::{
-    ReplicaView, describe_frame, hide_release, narrow_task_slots, replica, show_release_0_4_0,
-    show_release_0_5_0,
-};
+pub use replicas::{ReplicaView, allow_task_writes, describe_frame, narrow_task_slots, replica};
 
 use crate::base::settings::Settings;
 use crate::engine::Streams;

@@ -1,6 +1,5 @@
 //! Lets tests inspect replicas and the frames between nodes.
 
-use crate::base::features::{Features, Release};
 use crate::base::node::NodeId;
 use crate::cluster::wire::Message;
 use crate::context::host::StreamId;
@@ -58,21 +57,9 @@ pub fn replica(streams: &Streams, id: StreamId) -> Option<ReplicaView> {
     })
 }
 
-/// Makes a node advertise no release, like a node of version 0.2.0.
-pub fn hide_release(streams: &mut Streams) {
-    streams.common.network.release = None;
-}
-
-/// Makes a node advertise the features of version 0.4.0.
-pub fn show_release_0_4_0(streams: &mut Streams) {
-    streams.common.network.release =
-        Some(Release { version: "0.4.0".to_owned(), features: Features::OF_0_4_0 });
-}
-
-/// The same for version 0.5.0.
-pub fn show_release_0_5_0(streams: &mut Streams) {
-    streams.common.network.release =
-        Some(Release { version: "0.5.0".to_owned(), features: Features::OF_0_5_0 });
+/// Lets publishers write the records and the queues of tasks.
+pub fn allow_task_writes(streams: &mut Streams) {
+    streams.common.takes_task_writes = true;
 }
 
 /// Makes the directories of new streams of tasks tell only 2 to the power of `bits` chunks apart.

@@ -2,7 +2,6 @@
 
 use super::state::Stream;
 use super::waiters::Waiter;
-use crate::base::features::Features;
 use crate::base::wall_clock::{CLOCK_TOLERANCE, RETURN_NANOS_MAX};
 use crate::context::turn::Turn;
 use crate::machine::ages::{CLOCK_STEP_MAX, Doubt};
@@ -35,7 +34,7 @@ impl Stream {
             && machine.counters.index > 0
             && !machine.is_deleted
             && !self.is_read_only
-            && turn.common.network.has(Features::CLOCKS);
+            && turn.common.network.is_loaded();
         self.clock.review_at = None;
         if !self.clock.is_checked {
             return;

@@ -7,7 +7,6 @@ use crate::api::requests::{Action, Call, Define, INFOS_PER_PAGE, NAMES_PER_PAGE,
 use crate::api::subjects::Verb;
 use crate::base::codes;
 use crate::base::error::{Result, SERVER_FULL, refuse};
-use crate::base::features::Features;
 use crate::base::filter::{Filter, overlap};
 use crate::config::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::config::stream::Retention;
@@ -33,17 +32,6 @@ pub const SHAPE_BYTES_MAX: usize = 256 << 10;
 /// consumers' filters.
 const COMPARED_BYTES_MAX: usize = 4 << 20;
 
-/// Refuses the options that a node of the cluster would ignore.
-fn check_features(config: &ConsumerConfig, turn: &Turn<'_>) -> Result<()> {
-    let Some(key) = config.first_group_option() else { return Ok(()) };
-    let network = &turn.common.network;
-    refuse! {
-        !network.has(Features::GROUP_MEMBERS) || !network.has(Features::KEY_ORDER)
-            => codes::CONSUMER_INVALID, "{key} needs a later version on every server of the cluster";
-    }
-    Ok(())
-}
-
 impl Stream {
     /// Validates a request to create or update a consumer, and starts carrying it out.
     pub fn define_consumer(
@@ -58,7 +46,6 @@ impl Stream {
             TierLimits::of(self.account(), Tier::of(self.machine.config.num_replicas), turn)?;
         let config = &mut define.config;
         config.normalise(&self.machine.config, &turn.common.settings, limits, define.pedantic)?;
-        check_features(config, turn)?;
         let consumers = &self.machine.consumers;
         let old = consumers.find(&config.name).map(|key| (key, &consumers.all[key]));
         if let Some((key, _)) = old.filter(|(_, old)| old.config == *config && !config.sourcing) {

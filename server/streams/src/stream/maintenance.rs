@@ -5,7 +5,6 @@ use super::state::Stream;
 use super::tasks::session::next_period;
 use super::waiters::Waiter;
 use crate::base::error::{DISK_FULL, READ_ONLY};
-use crate::base::features::Features;
 use crate::base::mqtt_protocol::RENEWAL_NANOS;
 use crate::base::scheduler::earliest;
 use crate::base::time::{MILLISECOND, SECOND};
@@ -103,9 +102,7 @@ impl Stream {
             if !conditions.is_disk_full {
                 self.limit_expiry(None, turn);
             }
-            let has_portions = !conditions.is_disk_full
-                && self.machine.config.holds_tasks()
-                && turn.common.network.has(Features::TASK_ERASURE);
+            let has_portions = !conditions.is_disk_full && self.machine.config.holds_tasks();
             let command = if has_portions { Command::ExpirePortion } else { Command::Expire };
             self.expiry_command = self.log.propose(unix, &command, Waiter::Nobody);
             self.expiry_proposed_at = now;
@@ -117,7 +114,7 @@ impl Stream {
     /// Keeps the next command from expiring too many tasks. `update` is the configuration that it brings.
     pub(super) fn limit_expiry(&mut self, update: Option<&StreamConfig>, turn: &Turn<'_>) {
         let config = update.unwrap_or(&self.machine.config);
-        if !config.holds_tasks() || !turn.common.network.has(Features::TASK_DELETION) {
+        if !config.holds_tasks() {
             return;
         }
         // A run of portions advances faster than records are stored, or it might never end.

@@ -2,7 +2,6 @@
 
 use super::state::Stream;
 use crate::base::budget::Budget;
-use crate::base::features::Features;
 use crate::base::task_protocol::{RECORDS, STREAM};
 use crate::context::turn::Turn;
 use crate::index::chunk::{Summary, UNWRITTEN};
@@ -46,8 +45,7 @@ pub fn serve_volume(stream: &mut Stream, volume: &mut Volume, has_memory: bool, 
     is_compacting || is_erasing || is_naming || is_saving
 }
 
-/// Moves the subjects of a task stream to its index pages, once every node can read such pages. Returns
-/// whether the stream needs another turn.
+/// Moves the subjects of a task stream to its index pages. Returns whether the stream needs another turn.
 #[inline(never)]
 fn name_rows(stream: &mut Stream, volume: &mut Volume, has_memory: bool, turn: &mut Turn<'_>) -> bool {
     // The second pass of a checkpoint needs a subject table and pages that agree.
@@ -64,8 +62,7 @@ fn name_rows(stream: &mut Stream, volume: &mut Volume, has_memory: bool, turn: &
         // A stream gets its real configuration only at the end of a restore.
         let restores_tasks =
             machine.is_restoring && messages.subjects.name(0).is_some_and(|name| name.starts_with(RECORDS));
-        if !(machine.config.holds_tasks() || restores_tasks) || !turn.common.network.has(Features::TASK_PAGES)
-        {
+        if !(machine.config.holds_tasks() || restores_tasks) {
             return false;
         }
         messages.use_named_rows(machine.birth.seed, turn.common.task_slot_bits);

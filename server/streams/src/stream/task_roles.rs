@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::task::{Poll, ready};
 
-use super::conditions::{Conditions, OVERRUN_RUNS_MAX};
+use super::conditions::Conditions;
 use super::state::{JobRemoval, Step, Stream};
 use super::tasks::answers::Refusal;
 use super::tasks::feed::Feed;
@@ -19,21 +19,16 @@ use super::waiters::Waiter;
 use crate::api::requests::StepDown;
 use crate::base::codes;
 use crate::base::error::{Error, Result, TOO_MANY_REQUESTS};
-use crate::base::features::Features;
 use crate::base::filter::Filter;
 use crate::base::group_protocol::GROUP_CONSUMER;
 use crate::base::node::NodeId;
-use crate::base::task_protocol::{FINAL, RUNS, STREAM, SUBMITTED, split_record};
+use crate::base::task_protocol::STREAM;
 use crate::base::task_relay::{Body, Relay, TaskAges};
-use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome};
-use crate::machine::task_records::SERIES_MAX;
 
 /// Clients pause while a role holds this much in requests.
 const BACKLOG_BYTES: usize = 4 << 20;
-/// The largest headers of a record that a full store takes from a client.
-const UPKEEP_BYTES_MAX: usize = 1024;
 
 impl Stream {
     fn ledger(&self) -> Option<&Ledger> {
@@ -67,27 +62,6 @@ impl Stream {
         self.task_request_bytes() > BACKLOG_BYTES
     }
 
-    /// Whether a publish starts or cancels an unfinished task, as clients of version 0.3.0 do.
-    pub fn is_task_upkeep(&self, input: &Input<'_>, conditions: Conditions) -> bool {
-        let Some((id, kind)) = split_record(input.subject).filter(|_| self.machine.config.holds_tasks())
-        else {
-            return false;
-        };
-        // A new leader's ledger does not know all tasks yet, so the records decide. A lookup waits for a
-        // page only if the index has a trace of the record there, so an evicted page is no reason to refuse.
-        let has_record = |kind| self.machine.task_record(id, kind).map(|sequence| sequence.is_some());
-        let has_room = conditions.has_task_room(self.machine.messages.bytes + self.log.bytes as u64);
-        let runs_max = if has_room { SERIES_MAX } else { OVERRUN_RUNS_MAX };
-        let is_run = |number: &str| {
-            !number.starts_with(['0', '+']) && number.parse().is_ok_and(|run: u64| run <= runs_max)
-        };
-        (kind == FINAL || kind.strip_prefix(RUNS).is_some_and(is_run))
-            && input.payload.is_empty()
-            && input.headers.len() <= UPKEEP_BYTES_MAX
-            && has_record(SUBMITTED) != Poll::Ready(false)
-            && (kind == FINAL || has_record(FINAL) != Poll::Ready(true))
-    }
-
     /// Whether the ledger has to read the applied records before the stream applies more.
     pub(super) fn awaits_ledger(&self) -> bool {
         self.ledger().is_some_and(|ledger| ledger.is_behind(self.machine.end()))
@@ -109,7 +83,6 @@ impl Stream {
     pub(super) fn update_task_role(&mut self, turn: &mut Turn<'_>) {
         let machine = &self.machine;
         let is_able = self.is_serving()
-            && turn.common.network.has(Features::TASKS)
             && machine.counters.index > 0
             && !(machine.is_deleted || machine.is_restoring || machine.is_broken);
         let is_current = match &self.tasks {
@@ -117,7 +90,7 @@ impl Stream {
             Some(Role::Feed(feed)) => feed.is_current(machine),
             Some(Role::Output(_)) => machine.config.holds_task_output(),
             Some(Role::Schedules(_)) => machine.config.holds_task_schedules(),
-            Some(Role::Letters(_)) => turn.common.network.has(Features::TASK_DELETION),
+            Some(Role::Letters(_)) => true,
             None => false,
         };
         if !is_able || !is_current {
@@ -135,7 +108,7 @@ impl Stream {
         } else if machine.config.holds_task_schedules() {
             return Some(Role::Schedules(Box::<Schedules>::default()));
         } else if self.holds_dead_letters {
-            return turn.common.network.has(Features::TASK_DELETION).then(|| Role::Letters(Box::default()));
+            return Some(Role::Letters(Box::default()));
         }
         let key = machine.consumers.find(GROUP_CONSUMER)?;
         let group = machine.consumers.all[key].dispatch.as_ref().filter(|group| group.tasks.is_some())?;

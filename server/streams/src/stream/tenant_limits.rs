@@ -1,4 +1,4 @@
-//! Changes and shows the limits of the tenants for which the metadata of a queue's consumer has no room.
+//! Changes and shows the limits of the tenants of a queue, which it keeps in bookmarks.
 
 use compact_str::CompactString;
 use serde_json::{Map, Value, json};
@@ -6,16 +6,12 @@ use serde_json::{Map, Value, json};
 use super::state::Stream;
 use crate::base::codes;
 use crate::base::error::{Result, SERVER_FULL, refuse};
-use crate::base::features::Features;
 use crate::base::group_protocol::{QueuePatch, SHOWN_TENANTS, STORED_TENANTS};
 use crate::base::json::without_empty;
-use crate::base::task_protocol::NEEDS_DELETION;
 use crate::config::task_limits::{OwnLimits, patched_tenant};
 use crate::context::turn::Turn;
 use crate::machine::tenant_limits::stored_bytes;
 
-/// The first tenants stay in the metadata, where version 0.4.0 finds them. Each change rewrites all of that.
-const CONFIGURED_MAX: usize = 16;
 /// One record of a backup or a catch-up has all bookmarks.
 const STORED_BYTES_MAX: u64 = 12 << 20;
 /// An answer lists at least as many tenants as the metadata can hold.
@@ -38,13 +34,8 @@ impl Stream {
         }
         let tenant = CompactString::from(patched_tenant(patch));
         self.calls[0].shown_tenant = Some(tenant.clone());
-        let has_feature = turn.common.network.has(Features::TASK_DELETION);
         let before = self.machine.tenant_limits(&tenant);
-        let stays_in_metadata = || {
-            let configured = config.task_limits();
-            !has_feature || configured.has_tenant(&tenant) || configured.tenant_count() < CONFIGURED_MAX
-        };
-        if tenant.is_empty() || before.is_empty() && stays_in_metadata() {
+        if tenant.is_empty() || before.is_empty() && config.task_limits().has_tenant(&tenant) {
             return Ok(None);
         }
         let mut limits = before.clone();
@@ -55,7 +46,6 @@ impl Stream {
         let (count, bytes) = self.machine.tenant_totals();
         let added = stored_bytes(&tenant, &limits).saturating_sub(stored_bytes(&tenant, &before));
         refuse! {
-            !has_feature => codes::CONSUMER_INVALID, "{NEEDS_DELETION}";
             added > 0 && bytes.saturating_add(added) > STORED_BYTES_MAX => codes::CONSUMER_INVALID,
                 "the limits of {count} tenants leave no room for more: remove those that the defaults cover";
         }

@@ -243,13 +243,10 @@ impl World {
                 all.extract_if(.., |volume| volume.volume() % shards == shard).collect(),
                 self.dice.below(usize::MAX),
             );
-            self.shards.push(Streams::new(
-                self.settings.clone(),
-                (shard, shards),
-                seed as u64,
-                own,
-                listings.clone(),
-            ));
+            let mut streams =
+                Streams::new(self.settings.clone(), (shard, shards), seed as u64, own, listings.clone());
+            ringbolt_streams::sim::allow_task_writes(&mut streams);
+            self.shards.push(streams);
         }
     }
 

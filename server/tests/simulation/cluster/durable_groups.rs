@@ -404,7 +404,7 @@ fn differing_options_are_logged_and_changed_by_a_permitted_update() {
 }
 
 #[test]
-fn a_group_of_the_released_version_retries_at_once_and_can_be_updated() {
+fn a_stored_group_with_a_list_of_backoffs_retries_at_once_and_can_be_updated() {
     let mut site = Site::new(World::new(0), 1, 3);
     let stream =
         json!({ "name": "GROUP_w", "subjects": ["jobs.*"], "retention": "workqueue", "max_msgs": 65536 });
@@ -422,7 +422,7 @@ fn a_group_of_the_released_version_retries_at_once_and_can_be_updated() {
         site.answer(member, &job, "-NAK");
         site.run(5 * MILLISECOND);
     }
-    assert_eq!((site.messages(member).len(), site.logged("The group keeps its options")), (1, 0));
+    assert_eq!((site.messages(member).len(), site.logged("The group keeps its options")), (1, 1));
     site.join("prefetch=1;update");
     let config = site.api("CONSUMER.INFO.GROUP_w.members", &json!({}))["config"].take();
     assert!(config["backoff"].is_null() && config["metadata"]["ringbolt.prefetch"] == "1", "{config}");

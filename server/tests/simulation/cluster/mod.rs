@@ -16,6 +16,7 @@ mod machine_faults;
 mod mappings;
 mod moves;
 mod mqtt;
+mod older_peers;
 mod peers;
 mod random;
 mod registry;

@@ -198,8 +198,8 @@ fn a_job_is_not_echoed_to_its_publisher_when_it_returns_from_another_server() {
 }
 
 #[test]
-fn a_released_server_gets_no_announcements_and_keeps_its_share() {
-    for (version, expects_announcements) in [("0.2.0", false), (env!("CARGO_PKG_VERSION"), true)] {
+fn nats_server_gets_no_announcements_and_keeps_its_share() {
+    for (version, expects_announcements) in [("", false), (env!("CARGO_PKG_VERSION"), true)] {
         let mut world = World::new(1);
         world.cluster(1);
         let worker = world.client(0, "", "SUB jobs w;ack;prefetch=1000 1\r\n");

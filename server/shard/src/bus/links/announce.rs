@@ -13,7 +13,7 @@ use crate::bus::sinks::Sinks;
 use crate::cluster::Role;
 use crate::cluster::ledger::{Entry, Holder, Share, Topic};
 use crate::cluster::link::{LINE_BYTES_MAX, Link, REGISTRY_GROUP, RESERVED_GROUPS, STREAMS_GROUP};
-use crate::cluster::remote_streams::TASK_STREAM_PATTERNS;
+use crate::cluster::remote_streams::TASK_STREAM_PATTERN;
 use crate::delivery::Delivery;
 use crate::event::turn::Turn;
 use crate::registry::api::PATTERNS;
@@ -47,13 +47,11 @@ impl Announcer<'_> {
         }
     }
 
-    /// Sets which of the [`TASK_STREAM_PATTERNS`] gateways are told of.
-    pub fn share_task_stream(&mut self, account: AccountId, shared: [bool; 2], turn: &mut Turn<'_>) {
+    /// Sets whether the account has an ordinary stream with the name `TASKS`.
+    pub fn announce_namesake(&mut self, account: AccountId, exists: bool, turn: &mut Turn<'_>) {
         if self.sinks.links.is_enabled {
-            for (pattern, is_shared) in TASK_STREAM_PATTERNS.into_iter().zip(shared) {
-                let topic = Topic::new(account, pattern, Some(STREAMS_GROUP));
-                self.record_interest(&topic, &Holder::SharedTasks, is_shared.into(), turn);
-            }
+            let topic = Topic::new(account, TASK_STREAM_PATTERN, Some(STREAMS_GROUP));
+            self.record_interest(&topic, &Holder::Namesake, exists.into(), turn);
         }
     }
 
@@ -246,7 +244,7 @@ fn is_announced_to_gateways(holder: &Holder) -> bool {
     match holder {
         Holder::Clients(_) | Holder::Stream(StreamTarget::Inbox(_)) | Holder::Server => true,
         Holder::Peer(link, _) => matches!(link.role, Role::Route | Role::Hub),
-        Holder::Stream(_) | Holder::SharedTasks | Holder::Import | Holder::Requester(..) => false,
+        Holder::Stream(_) | Holder::Namesake | Holder::Import | Holder::Requester(..) => false,
     }
 }
 

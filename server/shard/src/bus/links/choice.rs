@@ -127,10 +127,10 @@ impl FanOut<'_> {
             chosen.extend(link.zip(Some(name)));
         }
         if message.publication.header_options.is_stored {
-            // A server of version 0.3.0 has passed the copy for its stream to its subscribers too.
+            // nats-server has passed the copy for its stream to its subscribers too.
             let storing = peers.of(Some(STREAMS_GROUP));
             let has_copy = |link: &Link| {
-                link.is_gateway() && !link.shares_guards && storing.iter().any(|peer| *peer.link == *link)
+                link.is_gateway() && !link.is_ringbolt && storing.iter().any(|peer| *peer.link == *link)
             };
             chosen.retain(|(link, name)| {
                 !(name.is_empty() && match_set.streams().is_empty() && has_copy(link))

@@ -50,10 +50,8 @@ impl FanOut<'_> {
         turn.charge(members.len());
         let is_able = |peer: &&PeerInterest| {
             let is_direct = !peer.link.is_route() || peer.origin.is_none();
-            let is_passed_on = peer.link.shares_work && cause.is_none();
-            peer.link.is_ringbolt
-                && !peer.link.is_gateway()
-                && (is_direct || is_passed_on)
+            peer.link.shares_work()
+                && (is_direct || cause.is_none())
                 && Source::LOCAL.reaches(peer, message.subject)
                 && !self.sinks.links.offers.contains(peer.link.id, task)
         };

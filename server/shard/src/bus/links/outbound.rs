@@ -20,7 +20,7 @@ use crate::event::turn::Turn;
 use crate::limits::SlowConsumerPolicy;
 use crate::mesh::Forwarded;
 use crate::message::mesh_batch::{Forward, Recipient, Record, Routing};
-use crate::message::origin::{Origin, PRIVATE_ANSWER, PRIVATE_REQUEST};
+use crate::message::origin::{PRIVATE_ANSWER, PRIVATE_REQUEST};
 use crate::message::retained::Cause;
 use crate::message::{Message, Payload, Publication, TRACE_DESTINATION, TRACE_DISABLED};
 use crate::metrics::Counter;
@@ -113,32 +113,10 @@ impl FanOut<'_> {
             turn.counters.add(Counter::DropsLink, 1);
             return false;
         }
-        if message.publication.header_bytes > 0
-            && !link.shares_guards
-            && is_beyond_gateway(link, message.publication)
-        {
-            return self.send_without_origin(link, queues, message, turn);
-        }
         if lacks_headers || !link.takes_headers {
             return self.with_other_headers(link, queues, message, turn);
         }
         self.frame(link, queues, message, turn)
-    }
-
-    /// A server of version 0.3.0 would drop a private result that must cross a gateway.
-    #[cold]
-    #[inline(never)]
-    fn send_without_origin(
-        &mut self,
-        link: &Link,
-        queues: &[u8],
-        message: &Message<'_>,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        let copy = Rewritten::new(message.publication, &[(headers::PUBLISHER, b"")], turn);
-        let publication = &copy.of(message.publication);
-        debug_assert!(!is_beyond_gateway(link, publication), "the header is gone");
-        self.send_as_is(link, queues, &Message { publication, ..*message }, turn)
     }
 
     /// Writes a native message's flags and correlation id as headers, or removes headers for a very old peer.
@@ -242,7 +220,7 @@ impl FanOut<'_> {
         turn: &Turn<'_>,
     ) {
         let publication = message.publication;
-        let is_private = publication.header_options.requester.is_private() && link.shares_guards;
+        let is_private = publication.header_options.requester.is_private() && link.is_ringbolt;
         let with_origin = is_private.then(|| self.queues_with_origin(head.queues, publication));
         let head = &Head { queues: with_origin.as_deref().unwrap_or(head.queues), ..*head };
         if link.gateway.is_in_supercluster {
@@ -377,13 +355,6 @@ impl FanOut<'_> {
             forwarded => self.apply_mesh_backpressure(forwarded, message.publication, turn),
         }
     }
-}
-
-/// Whether a message has an origin in its headers that is in another cluster than the link's peer.
-#[inline(never)]
-fn is_beyond_gateway(link: &Link, publication: &Publication<'_>) -> bool {
-    Origin::of(publication.parts().0)
-        .is_some_and(|origin| link.is_gateway() || ReplyPrefix::starts(origin.server_id.as_bytes()))
 }
 
 /// The subjects of clients have passed a parser, but those of the server may come from JSON. The peer also

@@ -212,7 +212,7 @@ fn is_reserved(link: &Link, pattern: Pattern<'_>, queue: &str) -> bool {
         && queue != REGISTRY_GROUP
         && !(queue == MQTT_STORE_GROUP && link.leads_to_mqtt_stores())
         && !(link.shares_remote_streams() && queue.starts_with(REMOTE_GROUP))
-        && !(link.shares_work && CapacityName::parse(queue).is_some())
+        && !(link.shares_work() && CapacityName::parse(queue).is_some())
         // A leaf cluster appends its name.
         || queue == STREAMS_GROUP && link.role == Role::Hub
         || (is_durable || queue == SLOW_GROUP) && !link.shares_streams

@@ -106,7 +106,7 @@ impl PeerStores {
 
 impl Bus {
     /// Call this on each tick.
-    pub fn review_mqtt_stores(&mut self, has_outboxes: Option<bool>, turn: &mut Turn<'_>) {
+    pub fn review_mqtt_stores(&mut self, is_loaded: bool, turn: &mut Turn<'_>) {
         if !self.sinks.links.is_enabled {
             return;
         }
@@ -114,13 +114,13 @@ impl Bus {
             self.forget_unreachable_stores(turn);
         }
         self.mqtt.peers.review_presumed(&self.sinks.links, turn);
-        self.review_own_stores(has_outboxes, turn);
+        self.review_own_stores(is_loaded, turn);
     }
 
     /// Call this before a write too: the first one of a server or of an account may precede the next tick.
-    pub fn review_own_stores(&mut self, has_outboxes: Option<bool>, turn: &mut Turn<'_>) {
-        self.mqtt.peers.has_outboxes = has_outboxes;
-        let current = (self.accounts.revision(), self.mqtt_stores().name(), has_outboxes);
+    pub fn review_own_stores(&mut self, is_loaded: bool, turn: &mut Turn<'_>) {
+        self.mqtt.peers.is_loaded = is_loaded;
+        let current = (self.accounts.revision(), self.mqtt_stores().name(), is_loaded);
         if self.mqtt.peers.reviewed.replace(current) != Some(current) {
             for number in 0..self.accounts.access().account_numbers() {
                 self.announce_mqtt_store(AccountId(number as u16), turn);
@@ -133,7 +133,7 @@ impl Bus {
         let stores = self.mqtt_stores();
         let is_needed = self.limits().mqtt.is_enabled || self.mqtt.stores.contains(&account);
         let is_offered = is_needed && self.mqtt.peers.reviewed.is_some() && stores.is_local(account);
-        let pattern = (is_offered && self.mqtt.peers.has_outboxes == Some(true))
+        let pattern = (is_offered && self.mqtt.peers.is_loaded)
             .then(|| format!("{MQTT_PEERS}{}.{}", stores.name(), stores.id(account)));
         let topic = |pattern: &str| Topic::new(account, pattern, Some(MQTT_STORE_GROUP));
         let before = self.mqtt.peers.announced.remove(&account);

@@ -35,8 +35,7 @@ impl MqttStores<'_> {
         bytes.extend_from_slice(b"\r\n");
     }
 
-    /// The sessions of a store that refuses copies get the live message too. This server's mark comes last,
-    /// where version 0.3.0 reads it.
+    /// The sessions of a store that refuses copies get the live message too.
     fn each_mark(
         &self,
         (account, own): (AccountId, u64),
@@ -44,8 +43,7 @@ impl MqttStores<'_> {
         mark_of: MarkOf,
         add: &mut dyn FnMut(u64),
     ) {
-        let is_copied = self.mqtt.peers.has_outboxes != Some(false) || !self.is_local(account);
-        let willing = self.peers(account).filter(|(_, store)| is_copied && !store.is_refusing);
+        let willing = self.peers(account).filter(|(_, store)| !store.is_refusing);
         for (link, id) in willing.filter_map(|(_, store)| store.source()).take(MARKS_MAX) {
             add(copied_mark(if link.is_leaf() { id_for_hub(link) } else { *id }, subject));
         }

@@ -60,11 +60,10 @@ pub struct PeerStores {
     pub(super) presumed: BTreeMap<(AccountId, StoreName), PresumedStore>,
     /// The pattern that this server announces in each account.
     pub(super) announced: BTreeMap<AccountId, String>,
-    /// The revision of the accounts, the name and `has_outboxes`, which `announced` follows.
-    pub(super) reviewed: Option<(u64, StoreName, Option<bool>)>,
-    /// Whether all nodes of this cluster have outboxes, if that is known. A node of 0.3.0 would hold up the
-    /// copies in both directions, so its cluster exchanges only live messages.
-    pub(super) has_outboxes: Option<bool>,
+    /// The revision of the accounts, the name and `is_loaded`, which `announced` follows.
+    pub(super) reviewed: Option<(u64, StoreName, bool)>,
+    /// The streams have loaded their metadata. Until then, the store could not serve its peers.
+    pub(super) is_loaded: bool,
     pub(super) expires_at: Option<Nanos>,
     /// The links on which this server is a leaf node.
     pub(super) hubs: Vec<Rc<Link>>,

@@ -28,7 +28,7 @@ impl MqttStores<'_> {
     /// The number of times that a write holds each message: for this store, and for each other region.
     pub fn regions(&self, account: AccountId) -> usize {
         let peers = &self.mqtt.peers;
-        let has_copies = !peers.is_empty() && peers.has_outboxes != Some(false) && self.is_local(account);
+        let has_copies = !peers.is_empty() && self.is_local(account);
         1 + if has_copies { self.peers(account).count() } else { 0 }
     }
 }

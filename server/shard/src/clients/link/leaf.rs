@@ -3,13 +3,13 @@
 //! The side that accepts sends `INFO`, the other answers with `CONNECT`, and a second `INFO` carries the
 //! account and its permissions.
 
-use super::{ADDED_HEADER_BYTES, LinkClient, Outcome, PROTOCOL_VERSION, Phase};
+use super::{ADDED_HEADER_BYTES, LinkClient, Outcome, PROTOCOL_VERSION, Phase, check_release};
 use crate::base::reserved::LOOP_PREFIX;
 use crate::bus::Bus;
 use crate::cluster::filter::Filter;
 use crate::cluster::gateway::{GATEWAY_REPLY_PATTERN, GatewayState};
 use crate::cluster::ledger::{Holder, Share, Topic};
-use crate::cluster::link::{LeafState, Link, Place, STREAMS_GROUP, shares_work};
+use crate::cluster::link::{LeafState, Link, Place, STREAMS_GROUP};
 use crate::cluster::notes::Report;
 use crate::cluster::{Endpoint, LeafRemote, LinkEffect, Role};
 use crate::event::Transport;
@@ -63,6 +63,7 @@ impl LinkClient {
         if connect.deny_pub.len() > DENIED_MAX {
             return Err(format!("deny_imports has more than {DENIED_MAX} subjects").into());
         }
+        check_release(&connect.ringbolt)?;
         let mut numbers = connect.version.split(['.', '-']).map(|number| number.parse().unwrap_or(0));
         let version: [u32; 3] = std::array::from_fn(|_| numbers.next().unwrap_or(0));
         let least = links.settings.leaf_listener.as_ref().and_then(|listener| listener.min_version);
@@ -251,9 +252,6 @@ impl LinkClient {
             origin: info.cluster.clone(),
             remote_account: info.remote_account.clone(),
             is_ringbolt,
-            shares_work: shares_work(&info.ringbolt),
-            shares_guards: false,
-            marks_signals: false,
             shares_streams: false,
             node: None,
             takes_mqtt_claims: false,

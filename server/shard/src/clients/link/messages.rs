@@ -336,7 +336,7 @@ fn receive_reserved(link: &Link, message: &Message<'_>, bus: &mut Bus, turn: &mu
     let whole = publication.payload.bytes();
     // These subjects are exempt from permissions, so no subscriber gets them.
     if message.subject.starts_with(reserved::MQTT_PEERS) {
-        if link.shares_guards && queues == MQTT_STORE_GROUP.as_bytes() {
+        if link.is_ringbolt && queues == MQTT_STORE_GROUP.as_bytes() {
             let account = publication.account;
             bus.mqtt.take_frame(
                 MqttFrame { stage: FrameStage::Piece, link: link.id, account, bytes: whole.to_vec() },

@@ -23,7 +23,7 @@ use crate::base::ids::{AccountId, Nanos};
 use crate::budget::steps::INFO_STEPS;
 use crate::bus::Bus;
 use crate::cluster::frame_reader::FrameReader;
-use crate::cluster::link::{LINE_BYTES_MAX, Link, LinkId, marks_signals, shares_guards};
+use crate::cluster::link::{LINE_BYTES_MAX, Link, LinkId};
 use crate::cluster::notes::{Attempt, Dismissal, RegionReport, Report};
 use crate::cluster::{Endpoint, LinkSettings, Liveness, Role};
 use crate::delivery::receiver::Receiver;
@@ -90,6 +90,20 @@ impl<T: Into<String>> From<T> for Fault {
 }
 
 type Outcome = Result<(), Fault>;
+
+/// Refuses a peer that is older than the previous release. `version` is empty for nats-server.
+fn check_release(version: &str) -> Outcome {
+    let minor = version.strip_prefix("0.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
+    match minor {
+        Some(minor @ ..6) => Err(format!(
+            "ringbolt {} links only to 0.6.0 and later, and not to 0.{minor}: upgrade the older servers to \
+             0.6.0 first, or stop all servers and upgrade them together",
+            env!("CARGO_PKG_VERSION")
+        )
+        .into()),
+        _ => Ok(()),
+    }
+}
 
 #[derive(Debug)]
 pub struct LinkClient {
@@ -304,9 +318,6 @@ impl LinkClient {
     fn establish(&mut self, link: Link, bus: &mut Bus, turn: &mut Turn<'_>) {
         self.phase = if link.role == Role::Outbound { Phase::Outbound } else { Phase::Established };
         (self.framing, self.established_at) = (link.framing, turn.now);
-        let version = &self.info.ringbolt;
-        let link =
-            Link { shares_guards: shares_guards(version), marks_signals: marks_signals(version), ..link };
         self.link = Some(bus.link_up(link, turn));
         self.change_limits(bus);
         let line = || match self

@@ -1,6 +1,6 @@
 //! Splits a peer's input into operations, and passes each to the phase that expects it.
 
-use super::{Fault, LinkClient, Outcome, Phase};
+use super::{Fault, LinkClient, Outcome, Phase, check_release};
 use crate::base::close_reason::CloseReason;
 use crate::budget::steps::{CONNECT_STEPS, steps_of, steps_of_text};
 use crate::bus::Bus;
@@ -228,6 +228,10 @@ impl LinkClient {
             }
             (Op::Info(json), _) => {
                 let (info, extension) = read_info(json, turn)?;
+                // A later `INFO` may describe another server.
+                if self.phase == Phase::Info {
+                    check_release(&info.ringbolt).inspect_err(|_| self.is_fatal = true)?;
+                }
                 // Rust 1.94 does not coerce these to one type inside an argument.
                 let handlers = [Self::on_route_info, Self::on_gateway_info, Self::on_hub_info];
                 let handle = self.by_kind(handlers);

@@ -7,7 +7,7 @@ use crate::cluster::notes::{Note, RegionReport};
 use crate::event::turn::Turn;
 use ringbolt_protocol::nats::link::{Info, InfoExtension};
 
-/// The `gateway_cmd` of an `INFO` whose payload is a report. Version 0.3.0 ignores it.
+/// The `gateway_cmd` of an `INFO` whose payload is a report.
 pub(super) const REGION_COMMAND: u8 = 64;
 /// This leaves room to escape every byte in the line.
 const REPORT_BYTES_MAX: usize = LINE_BYTES_MAX / 3;

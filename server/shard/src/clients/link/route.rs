@@ -8,7 +8,7 @@ use super::{LinkClient, Outcome, PROTOCOL_VERSION, Phase};
 use crate::bus::Bus;
 use crate::cluster::filter::Filter;
 use crate::cluster::gateway::{GatewayState, NameHash};
-use crate::cluster::link::{Link, Place, STREAMS_GROUP, shares_work};
+use crate::cluster::link::{Link, Place, STREAMS_GROUP};
 use crate::cluster::notes::{ClusterName, Gossip, Peer, Report, Urls};
 use crate::cluster::{Endpoint, Role, RouteSettings};
 use crate::event::Transport;
@@ -194,7 +194,6 @@ impl LinkClient {
             server_id: self.info.server_id.clone(),
             server_name: self.info.server_name.clone(),
             is_ringbolt: !self.info.ringbolt.is_empty(),
-            shares_work: shares_work(&self.info.ringbolt),
             takes_mqtt_claims: self.peer_has_mqtt && matches!(place, Place::Only | Place::Pooled(0)),
             shares_streams: self.info.stream_node.and(bus.sinks.links.channels.node).is_some(),
             node: self.info.stream_node.map(NodeId),

@@ -124,7 +124,7 @@ impl Watch {
         }
         let own = bus.mqtt_stores().own_lease(account);
         let own_sequence = self.listed.get(&own).copied();
-        self.compare_others(own, bus, turn.now);
+        self.compare_others(own, turn.now);
         let is_alone = bus.sinks.links.channels.node.is_none() && own.site == 0;
         match own_sequence {
             // Only its next run reads the lease of a single server, so an idle one writes nothing.
@@ -144,12 +144,8 @@ impl Watch {
         }
     }
 
-    fn compare_others(&mut self, own: Lease, bus: &Bus, now: Nanos) {
-        let mut before = std::mem::take(&mut self.others);
-        // A device that has moved to a node of version 0.3.0 has left its will in the store.
-        if bus.sinks.links.mqtt_routes.iter().any(|route| !route.shares_guards) {
-            before.clear();
-        }
+    fn compare_others(&mut self, own: Lease, now: Nanos) {
+        let before = std::mem::take(&mut self.others);
         for (&lease, &sequence) in self.listed.iter().filter(|&(&lease, _)| lease != own) {
             let seen = match before.get(&lease).filter(|seen| seen.sequence == sequence) {
                 Some(seen) => Sighting { rounds: seen.rounds + 1, ..*seen },

@@ -84,7 +84,7 @@ pub struct RemoteAuthor<'a> {
 }
 
 impl RemoteAuthor<'_> {
-    /// No [`Author`] starts with these bytes, so version 0.4.0 finds none.
+    /// No [`Author`] starts with these bytes.
     const MARK: [u8; 2] = [0, 2];
 
     pub fn append(&self, out: &mut Vec<u8>) {

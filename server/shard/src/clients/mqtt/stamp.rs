@@ -1,7 +1,7 @@
 //! Tells which login of which device has retained a message, so that regions agree on the state of a device
 //! that moves between them. A stamp takes the place of the publisher, which a retained message does not need.
 
-/// The highest bits tell a stamp from the hash that version 0.3.0 writes.
+/// The highest bits tell a stamp from the hash that version 0.3.0 has stored.
 const TAG: u64 = 0x1a5b << 51;
 const TAG_MASK: u64 = u64::MAX << 51;
 const COPY: u64 = 1 << 50;

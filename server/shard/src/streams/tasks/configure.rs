@@ -122,10 +122,6 @@ impl QueueChange {
         Ok(true)
     }
 
-    pub fn keeps_inputs(&self) -> bool {
-        self.0.metadata.get(KEEP_KEY).is_some_and(Option::is_some)
-    }
-
     /// The configuration with which to update the consumer, unless it is known to stay the same. Only the
     /// consumer's leader knows whether a pause is over, and the limits that the metadata lacks.
     pub fn apply(&self, info: &Value) -> Option<Value> {

@@ -3,9 +3,7 @@
 //! A client's submission begins a setup only after a trial, so that a refused one creates nothing.
 
 use super::configure::{QueueChange, describe};
-use super::regions;
-use super::replay::get_request;
-use super::request::{Failure, HeldRequest, TaskRequest, answer, status_of};
+use super::request::{Failure, HeldRequest, TaskRequest, answer};
 use super::setup::{Progress, Setup, has_streams};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::base::task_requests::{creates_queue, split_request};
@@ -16,7 +14,7 @@ use crate::streams::envelope::publisher_of;
 use crate::streams::host::ShardHost;
 use ringbolt_protocol::headers;
 use ringbolt_streams::task_protocol::{
-    Denied, JOBS, NEEDS_DELETION, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, TRIAL, is_capability,
+    Denied, JOBS, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, TRIAL, is_capability,
 };
 use ringbolt_streams::{Host, Incident, Incoming, Outgoing, Response, Streams};
 use serde_json::Value;
@@ -43,8 +41,6 @@ pub enum Purpose {
     Update(QueueKey),
     /// The first held request of this queue is tried.
     Trial(QueueKey),
-    /// Finding out whether this cluster has the task of the lookup with this number.
-    Lookup(u64),
 }
 
 /// What the intake needs of its caller.
@@ -78,11 +74,8 @@ struct PendingQueue {
 pub struct TaskIntake {
     queues: BTreeMap<QueueKey, PendingQueue>,
     timers: BTreeSet<(Nanos, QueueKey)>,
-    /// Requests for tasks that may be in another cluster.
-    lookups: BTreeMap<u64, HeldRequest>,
-    last_lookup: u64,
     actions: VecDeque<Action>,
-    /// The memory of the requests in `queues` and `lookups`.
+    /// The memory of the requests in `queues`.
     bytes: usize,
 }
 
@@ -127,9 +120,6 @@ impl TaskIntake {
                 return Err(Failure::new(400, format!("\"{capability:.64}\" is not a valid capability")));
             }
             let change = QueueChange::read(request.headers).map_err(|text| Failure::new(400, text))?;
-            if change.keeps_inputs() && !streams.has_task_deletion() && !streams.lacks_metadata_leader() {
-                return Err(Failure::new(501, NEEDS_DELETION));
-            }
             let key = (account, capability.to_owned());
             if !creates_queue(request.headers) && !self.queues.contains_key(&key) {
                 check_queue_exists(request.account, capability, streams)?;
@@ -147,9 +137,6 @@ impl TaskIntake {
             let key = (account, target.to_owned());
             self.prepare(&key, true, host)?;
             self.hold(&key, request, None, host)?;
-        } else if let Some(id) = regions::id_to_look_up(request, host) {
-            let held = self.copy(request, host)?;
-            self.look_up(account, &id, held);
         } else {
             return Ok(false);
         }
@@ -194,16 +181,6 @@ impl TaskIntake {
         found.map(|(key, _)| key.clone())
     }
 
-    fn copy(&mut self, request: &Incoming<'_>, host: &mut ShardHost<'_, '_>) -> Result<HeldRequest, Failure> {
-        if self.bytes > host.bus.limits().memory_bytes_max / MEMORY_DIVISOR {
-            return Err(overloaded());
-        }
-        let held = HeldRequest::new(request);
-        host.turn.charge(steps_of(held.bytes()));
-        self.bytes += held.bytes();
-        Ok(held)
-    }
-
     fn hold(
         &mut self,
         key: &QueueKey,
@@ -211,7 +188,12 @@ impl TaskIntake {
         change: Option<QueueChange>,
         host: &mut ShardHost<'_, '_>,
     ) -> Result<(), Failure> {
-        let held = self.copy(request, host)?;
+        if self.bytes > host.bus.limits().memory_bytes_max / MEMORY_DIVISOR {
+            return Err(overloaded());
+        }
+        let held = HeldRequest::new(request);
+        host.turn.charge(steps_of(held.bytes()));
+        self.bytes += held.bytes();
         let queue = self.queues.get_mut(key).expect("the queue is being set up");
         queue.bytes += held.bytes();
         queue.requests.push_back((held, change));
@@ -268,7 +250,7 @@ impl TaskIntake {
             // A client gives up on a reconnect that stalls.
             Ok(())
         } else if let Err(failure) = self.prepare(&key, true, host) {
-            if exists && streams.has_tasks() { Ok(()) } else { Err(failure.description) }
+            if exists { Ok(()) } else { Err(failure.description) }
         } else {
             return self.queues.get_mut(&key).expect("the queue is being set up").joins.push(join);
         };
@@ -281,7 +263,6 @@ impl TaskIntake {
         let key = match purpose {
             Purpose::Setup(key) | Purpose::Update(key) => key,
             Purpose::Trial(key) => return self.end_trial(key, answer, host),
-            Purpose::Lookup(number) => return self.end_lookup(number, status_of(answer) == Some(404), host),
         };
         let queue = self.queues.get_mut(&key).expect("a queue stays while it awaits an answer");
         let answer: Value = serde_json::from_slice(answer).unwrap_or_default();
@@ -319,14 +300,6 @@ impl TaskIntake {
         }
         queue.is_asking = false;
         self.timers.insert((host.turn.now, key));
-    }
-
-    fn end_lookup(&mut self, number: u64, is_unknown: bool, host: &mut ShardHost<'_, '_>) {
-        let held = self.lookups.remove(&number).expect("a lookup has one answer");
-        self.bytes -= held.bytes();
-        if !(is_unknown && regions::pass_to_shared_records(&held.incoming(), host)) {
-            self.actions.push_back(Action::Dispatch(held));
-        }
     }
 
     pub fn next_action(&mut self) -> Option<Action> {
@@ -396,7 +369,7 @@ impl TaskIntake {
                 Err(failure) if needs_target(verb, &key.1) => {
                     failure.answer(&held.incoming(), host);
                 }
-                _ => self.release(key.0, held, host),
+                _ => self.actions.push_back(Action::Dispatch(held)),
             }
         } else if !release_sender(&mut queue.senders, host) {
             if let Err(Failure { status: 507, description, .. }) = outcome {
@@ -413,7 +386,7 @@ impl TaskIntake {
     fn try_first(&mut self, key: &QueueKey, streams: &Streams, host: &mut ShardHost<'_, '_>) -> Option<u64> {
         let queue = self.queues.get_mut(key).expect("a timer has its queue");
         let first = queue.requests.front().filter(|(held, _)| needs_target(held.verb(), &key.1));
-        if first.is_some() && (!streams.has_task_trials() || streams.lacks_metadata_leader()) {
+        if first.is_some() && streams.lacks_metadata_leader() {
             queue.is_needed = true;
         } else if let Some((held, _)) = first {
             host.turn.charge(steps_of(held.bytes()));
@@ -423,7 +396,7 @@ impl TaskIntake {
         } else if let Some((held, _)) = queue.requests.pop_front() {
             queue.bytes -= held.bytes();
             self.bytes -= held.bytes();
-            self.release(key.0, held, host);
+            self.actions.push_back(Action::Dispatch(held));
         } else if !release_sender(&mut queue.senders, host) {
             self.queues.remove(key);
             return None;
@@ -431,24 +404,9 @@ impl TaskIntake {
         Some(0)
     }
 
-    /// Passes on a request that no longer waits for its queue.
-    fn release(&mut self, account: AccountId, held: HeldRequest, host: &mut ShardHost<'_, '_>) {
-        let Some(id) = regions::id_to_look_up(&held.incoming(), host) else {
-            return self.actions.push_back(Action::Dispatch(held));
-        };
-        self.bytes += held.bytes();
-        self.look_up(account, &id, held);
-    }
-
-    fn look_up(&mut self, account: AccountId, id: &str, held: HeldRequest) {
-        self.last_lookup += 1;
-        self.lookups.insert(self.last_lookup, held);
-        self.actions.push_back(Action::AskTasks(account, get_request(id), Purpose::Lookup(self.last_lookup)));
-    }
-
     /// Recounts the memory, and verifies that every queue will be advanced.
     pub fn check(&self) {
-        let mut bytes: usize = self.lookups.values().map(HeldRequest::bytes).sum();
+        let mut bytes = 0;
         for queue in self.queues.values() {
             let held: usize = queue.requests.iter().map(|(held, _)| held.bytes()).sum();
             assert_eq!(queue.bytes, held, "bytes of a queue's held requests");
@@ -476,8 +434,6 @@ fn check_queue_exists(account: &str, capability: &str, streams: &Streams) -> Res
         Ok(())
     } else if streams.lacks_metadata_leader() {
         Err(Failure::new(503, "the cluster has no metadata leader"))
-    } else if !streams.has_tasks() {
-        Err(Failure::older_node())
     } else {
         let text =
             format!("capability {capability} has no queue: its first task, worker or limit creates one");

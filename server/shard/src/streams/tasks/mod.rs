@@ -3,7 +3,6 @@
 
 mod configure;
 pub mod intake;
-pub mod regions;
 pub mod replay;
 pub mod request;
 pub mod routes;

@@ -54,9 +54,9 @@ impl FailedJob {
     /// The retry, from the answer to `get`. Only a task that has failed or has no records runs again: one
     /// that a client has canceled or retried since stays as it is.
     ///
-    /// With `guards_children`, so does a child for which its parent does not wait, because the parent may
-    /// have had the work done another way. A cluster with an older node cannot check that.
-    pub fn retry_request(&self, answer: &[u8], guards_children: bool) -> Option<TaskRequest> {
+    /// So does a child for which its parent does not wait, because the parent may have had the work done
+    /// another way.
+    pub fn retry_request(&self, answer: &[u8]) -> Option<TaskRequest> {
         let (generation, has_parent) = if is_unknown(answer) {
             (String::new(), false)
         } else {
@@ -65,11 +65,11 @@ impl FailedJob {
             (status["state"] == "failed").then_some((generation, status["parent"].is_string()))?
         };
         // A child that has lost its records would run as a task of its own, for which no parent waits.
-        if guards_children && !has_parent && headers::find(&self.headers, PARENT).is_some() {
+        if !has_parent && headers::find(&self.headers, PARENT).is_some() {
             return None;
         }
         let header_bytes = self.headers.len().to_string();
-        let only_awaited = if guards_children && has_parent { "true" } else { "" };
+        let only_awaited = if has_parent { "true" } else { "" };
         let lines = [
             (ID, &*self.id),
             (GENERATION, &generation),

@@ -24,10 +24,6 @@ impl Failure {
         Failure { status, error: 0, description: description.into() }
     }
 
-    pub fn older_node() -> Failure {
-        Failure::new(501, "tasks in the server need version 0.4.0 on every server of the cluster")
-    }
-
     /// The refusal in the answer to a trial, unless a setup or a repeat might cure it.
     pub fn of_trial(answer: &[u8]) -> Option<Failure> {
         let status =

@@ -16,7 +16,7 @@ use ringbolt_streams::task_protocol::{
     EVENT_PATTERN, JOBS, OUTPUT_PATTERN, OUTPUT_STREAM, SCHEDULE_PATTERN, SCHEDULE_STREAM, STREAM,
     queue_stream,
 };
-use ringbolt_streams::{AccountLimits, Listing, Streams};
+use ringbolt_streams::{AccountLimits, Streams};
 use serde_json::{Value, json};
 
 const SECOND: u64 = 1_000_000_000;
@@ -140,9 +140,9 @@ impl Setup {
             Stage::Failed(_) => false,
             // The leader's answer can arrive before this shard lists the new streams.
             Stage::Found(_) => !has_streams(host.bus.accounts.name(self.account), &self.target, streams),
-            // Without the metadata, this node knows neither the number of nodes nor their versions.
+            // Without the metadata, this node does not know the number of nodes.
             Stage::CreateRecords => streams.lacks_metadata_leader(),
-            _ => streams.lacks_metadata_leader() && !streams.has_tasks(),
+            _ => !streams.is_loaded(),
         };
         let has_time = host.turn.now.since(self.since) < PATIENCE_NANOS;
         if std::mem::take(&mut self.must_pause) || is_blocked && has_time {
@@ -150,8 +150,6 @@ impl Setup {
             return Progress::Pause;
         } else if is_blocked {
             self.stage = Stage::Failed(Failure::new(503, "the cluster has no metadata leader"));
-        } else if !streams.has_tasks() && !matches!(self.stage, Stage::Failed(_)) {
-            self.stage = Stage::Failed(Failure::older_node());
         }
         Progress::Ask(match self.stage {
             Stage::LookAtRecords => (format!("$JS.API.STREAM.INFO.{STREAM}"), json!({})),
@@ -164,9 +162,7 @@ impl Setup {
                 config["max_bytes"] = host.required_bytes(self.account, self.replicas, QUEUE_DIVISOR).into();
                 (subject, config)
             }
-            Stage::CreateConsumer => {
-                consumer_creation(&self.group(), &self.jobs(), &self.options(host), true)
-            }
+            Stage::CreateConsumer => consumer_creation(&self.group(), &self.jobs(), &self.options(host)),
             Stage::LookAtStream => (format!("$JS.API.STREAM.INFO.{}", self.stream()), json!({})),
             Stage::CreateStream => self.stream_creation(streams, host),
             Stage::Found(ref info) => return Progress::Ended(Ok(info)),
@@ -311,14 +307,15 @@ impl Setup {
             "max_age": MAX_AGE_NANOS,
             "max_bytes": host.required_bytes(self.account, replicas, RECORDS_DIVISOR),
             "republish": { "src": RECORD_PATTERN, "dest": EVENT_PATTERN, "headers_only": true },
-            "metadata": { Listing::SCOPE_KEY: Listing::CLUSTER_SCOPE },
+            // Without this mark, a node of version 0.6.0 would offer the stream to other clusters.
+            "metadata": { "ringbolt.task_scope": "cluster" },
         });
         (format!("$JS.API.STREAM.CREATE.{STREAM}"), config)
     }
 }
 
 /// Whether a stream with this configuration can hold the records of tasks.
-pub fn holds_records(config: &Value) -> bool {
+fn holds_records(config: &Value) -> bool {
     config["subjects"] == json!([RECORD_PATTERN])
         && config["max_msgs_per_subject"] == 1
         && config["discard_new_per_subject"] == true

@@ -45,6 +45,12 @@ impl Streams {
         self.common.network.is_enabled && !self.common.network.view.is_current
     }
 
+    /// False while a node of a cluster may not know the streams and the nodes that it had before its start.
+    #[doc(hidden)]
+    pub fn is_loaded(&self) -> bool {
+        self.common.network.is_loaded()
+    }
+
     /// This node's id, or `None` on a standalone server.
     pub fn node_id(&self) -> Option<NodeId> {
         self.common.network.is_enabled.then_some(self.common.network.node)

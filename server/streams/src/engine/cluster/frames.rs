@@ -65,7 +65,10 @@ impl Engine {
             && matches!(message, Message::Replica(ReplicaMessage::Unable(..) | ReplicaMessage::Refusal(_)));
         match message {
             _ if turn.common.is_stopping || from == turn.common.network.node => {}
-            Message::Beat(beat) => self.on_heartbeat(from, cluster, *beat, advertisement, turn),
+            Message::Beat(beat) => {
+                let advertisement = advertisement.expect("a heartbeat is decoded with its advertisement");
+                self.on_heartbeat(from, cluster, *beat, advertisement, turn);
+            }
             _ if cluster != this_cluster && !is_invitation && !lacks_metadata => {}
             Message::Gossip(packet) => {
                 if let Some(detector) = &mut self.cluster.nodes.detector {

@@ -1,6 +1,5 @@
 //! Finds the problems of this node. Each shard reports its own to shard 0, whose heartbeats carry them all.
 
-use crate::base::features::Features;
 use crate::base::health::{Problem, Problems};
 use crate::base::members::METADATA;
 use crate::base::scheduler::earliest;
@@ -75,9 +74,7 @@ impl Engine {
     /// Sends a large frame to each node in the data lane. Heartbeats are small and have their own lane, so
     /// they pass a link that replication cannot use.
     pub(super) fn probe_links(&mut self, turn: &mut Turn<'_>) {
-        if turn.common.network.has(Features::NODE_HEALTH) {
-            Message::LinkProbe(turn.clock.now, PROBE_PADDING[..].into()).broadcast(METADATA, turn);
-        }
+        Message::LinkProbe(turn.clock.now, PROBE_PADDING[..].into()).broadcast(METADATA, turn);
     }
 
     /// Tells the other shards when this one starts or stops receiving catch-ups.

@@ -17,10 +17,6 @@ impl Engine {
         advertised.or(self.cluster.metadata.releases.get(&node))
     }
 
-    pub(super) fn features_of(&self, node: NodeId) -> Features {
-        self.release_of(node).map(|release| release.features).unwrap_or_default()
-    }
-
     /// The members, and the nodes that are about to join.
     fn participants(&self) -> BTreeSet<NodeId> {
         let records = &self.cluster.metadata.nodes;
@@ -39,7 +35,9 @@ impl Engine {
         // A removed node keeps its replicas until they are moved.
         let reachable = self.cluster.nodes.peers.iter().filter(|(_, peer)| peer.is_reachable);
         let nodes = self.participants().into_iter().chain(reachable.map(|(&node, _)| node));
-        nodes.fold(Features::ALL, |shared, node| shared.shared_with(self.features_of(node)))
+        let features =
+            nodes.map(|node| self.release_of(node).map(|release| release.features).unwrap_or_default());
+        features.fold(Features::ALL, Features::shared_with)
     }
 
     /// Compares the clocks that the nodes have reported, and updates each peer's offset from the agreed time.
@@ -59,13 +57,8 @@ impl Engine {
             peers.filter(|peer| peer.has_recent_heartbeat()).filter_map(|peer| peer.clock).collect();
         // Without the metadata, the size of a majority is unknown.
         let nodes = if self.cluster.metadata.is_loaded { others.len() + 1 } else { usize::MAX };
-        let mut agreement = agree(network.view.clock, own_epoch, &reports, nodes);
+        let agreement = agree(network.view.clock, own_epoch, &reports, nodes);
         let agreed = agreement.filter(|agreement| !agreement.is_disputed);
-        // Nodes that report no clock may keep a majority from forming. Each node then uses its own clock.
-        let has_old_node = others.iter().any(|&node| !self.features_of(node).has(Features::CLOCKS));
-        if agreed.is_none() && has_old_node && self.cluster.metadata.is_loaded {
-            agreement = Some(Agreement { is_disputed: true, ..Agreement::on(own_epoch) });
-        }
         for (&node, peer) in &mut self.cluster.nodes.peers {
             let epoch =
                 if node == network.node { Some(own_epoch) } else { peer.clock.map(|clock| clock.system) };
@@ -79,7 +72,6 @@ impl Engine {
     pub(super) fn warn_without_agreed_time(&self, turn: &mut Turn<'_>) {
         let consequence = match turn.common.network.view.clock {
             Some(agreement) if !agreement.is_disputed => return,
-            Some(_) if !turn.common.network.has(Features::CLOCKS) => return,
             Some(_) => "streams use the earlier of the clocks",
             None => "no message expires and no schedule fires on this server",
         };

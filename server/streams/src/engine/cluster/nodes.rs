@@ -1,7 +1,7 @@
 //! Exchanges heartbeats between nodes, derives the view of the cluster from them, and forms a new cluster.
 
 use super::state::{METADATA_ID, Nodes};
-use crate::base::features::Features;
+use crate::base::features::Release;
 use crate::base::health::Problem;
 use crate::base::members::{METADATA, Point};
 use crate::base::node::NodeId;
@@ -111,18 +111,15 @@ impl Engine {
             agreed: agreement.map(|agreement| agreement.epoch),
         };
         let problems = self.own_problems(turn);
-        let release = common.network.release.clone();
         let mut advertisement =
-            release.map(|release| Advertisement { release, clock, problems, misses_probes: false });
+            Advertisement { release: Release::current(), clock, problems, misses_probes: false };
         let stalled = nodes.shard_watch.stalled();
         for &node in &nodes.linked {
             let peer = nodes.peers.get(&node);
-            if let Some(advertisement) = &mut advertisement {
-                advertisement.misses_probes = peer.is_some_and(Peer::are_probes_late);
-            }
+            advertisement.misses_probes = peer.is_some_and(Peer::are_probes_late);
             let echo = peer.and_then(|peer| peer.echo(now));
-            Beat { echo, ..beat.clone() }.send(advertisement.as_ref(), node, turn);
-            if !stalled.is_empty() && turn.common.network.has(Features::STEADY_GROUPS) {
+            Beat { echo, ..beat.clone() }.send(&advertisement, node, turn);
+            if !stalled.is_empty() {
                 Message::StalledShards(stalled.clone()).send(node, METADATA, turn);
             }
         }
@@ -136,7 +133,7 @@ impl Engine {
         from: NodeId,
         cluster: u64,
         beat: Beat,
-        advertisement: Option<Advertisement>,
+        advertisement: Advertisement,
         turn: &mut Turn<'_>,
     ) {
         let this_cluster = self.cluster_id();
@@ -153,7 +150,8 @@ impl Engine {
             let message = ClusterMessage::MonotonicOffset(from, peer.monotonic_offset);
             ShardMessage::Cluster(message).send_to_all_shards(turn);
         }
-        if !turn.common.network.has(Features::NODE_HEALTH) {
+        // A node drops the probes of a cluster that it has not joined.
+        if !self.cluster.metadata.is_loaded {
             peer.excuse_probes();
         }
         self.cluster.nodes.is_view_stale |= affects_view;
@@ -271,7 +269,6 @@ impl Engine {
             can_store: peer.is_some_and(Peer::can_store),
             is_stable: peer.is_some_and(Peer::is_stable),
             stalled_shards: peer.map(|peer| peer.stalled_shards.clone()).unwrap_or_default(),
-            features: self.features_of(node),
         }
     }
 

@@ -3,9 +3,7 @@
 
 use super::eviction::evicts_unroutable;
 use super::state::Publishing;
-use crate::base::codes;
-use crate::base::error::{Result, refuse};
-use crate::base::features::Features;
+use crate::base::error::Result;
 use crate::base::headers::put;
 use crate::base::scheduler::earliest;
 use crate::context::content::Content;
@@ -84,11 +82,6 @@ impl Stream {
         }
         schedule_headers::check_cancellation(subject, headers)?;
         let Some(schedule) = Schedule::read(headers)? else { return Ok(None) };
-        refuse! {
-            schedule_headers::has_local_zone(headers) && !turn.common.network.has(Features::LOCAL_ZONE)
-                => codes::SCHEDULE_ZONE_INVALID,
-                "message schedules time zone Local needs all servers of the cluster to be upgraded";
-        }
         turn.budget.charge(schedule.steps() + config.subjects.len());
         schedule.admit(subject, headers, config, turn.clock.unix).map(Some)
     }

@@ -1,5 +1,6 @@
 //! Proposes a published message, and acknowledges or refuses it.
 
+use crate::base::codes;
 use crate::base::error::{Error, RESTORING, Result, SUBJECT_FULL, TOO_LARGE_TO_STORE, TOO_MANY_REQUESTS};
 use crate::base::group_protocol::is_outcome_reply;
 use crate::base::headers::{put, without_headers};
@@ -59,9 +60,8 @@ impl Stream {
     /// Handles a message that is refused or rewritten, or that may use a feature.
     #[inline(never)]
     fn publish_slow_path(&mut self, input: Input<'_>, room: Result<()>, turn: &mut Turn<'_>) {
-        let is_copy = || input.reply.is_empty() && headers::find(input.headers, STORED).is_some();
-        if self.is_for_tasks && self.machine.config.holds_tasks() && is_copy() {
-            return;
+        if self.is_written_by_server() && !turn.common.takes_task_writes {
+            return self.refuse_task_write(&input, turn);
         }
         if self.machine.is_restoring {
             return self.publish_with_features(&input, Err(RESTORING), turn);
@@ -87,6 +87,25 @@ impl Stream {
             return self.publish_with_features(&input, Ok(message), turn);
         }
         self.propose_message(message, input.client, self.reply_subject(&input), turn);
+    }
+
+    /// Whether this is `TASKS` or a queue of tasks. A publish there could start or end any task.
+    fn is_written_by_server(&self) -> bool {
+        let config = &self.machine.config;
+        self.is_for_tasks && (config.holds_tasks() || config.task_capability().is_some())
+    }
+
+    #[cold]
+    fn refuse_task_write(&self, input: &Input<'_>, turn: &mut Turn<'_>) {
+        // A leaf link brings the copies of the other side's outcomes, which are meant for subscribers.
+        if input.reply.is_empty() && headers::find(input.headers, STORED).is_some() {
+            return;
+        }
+        let text = "only the server writes the records and the jobs of tasks: send a request to $TASKAPI, or \
+                    upgrade this client to ringbolt 0.6.0 or later";
+        let error = Error::new(codes::BAD_REQUEST, text);
+        let error = turn.report_refusal(self.account(), &self.machine.config.name, error);
+        self.confirm(&self.reply_to(input), 0, &Err(error), turn);
     }
 
     /// The address for the publish ack.

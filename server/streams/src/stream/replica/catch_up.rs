@@ -8,7 +8,6 @@ use super::messages::takes_messages;
 use super::state::{CatchUpStart, Group, IncomingCatchUp, OutgoingCatchUp, Pin, Replicator, put_local};
 use super::trimming::find_gaps;
 use crate::base::budget::Budget;
-use crate::base::features::Features;
 use crate::base::members::{Assignment, METADATA, Point};
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
@@ -139,10 +138,7 @@ impl Replicator<'_> {
         nodes.retain(|node| !stalled.contains(node));
         let node = nodes[turn.random() as usize % nodes.len()];
         let ticket = turn.random() >> 1;
-        if !self.can_copy_to(node, turn)
-            || self.needs_slot()
-                && !turn.common.network.catch_ups.may_send(self.group.id, node, turn.clock.now)
-        {
+        if self.needs_slot() && !turn.common.network.catch_ups.may_send(self.group.id, node, turn.clock.now) {
             return;
         }
         let node_changes = turn.common.network.view.changes(node);
@@ -168,21 +164,6 @@ impl Replicator<'_> {
     /// The metadata and new streams are small, and clients wait for them.
     fn needs_slot(&self) -> bool {
         self.group.id != METADATA && !self.is_new
-    }
-
-    /// Whether the node's version can hold this stream. A version that ignores shifted message times would
-    /// expire those messages early, and diverge from the other replicas.
-    fn can_copy_to(&self, node: NodeId, turn: &mut Turn<'_>) -> bool {
-        let network = &mut turn.common.network;
-        if network.view.nodes[&node].features.has(Features::CLOCKS) || !self.machine.has_shifted_messages() {
-            return true;
-        }
-        let stream = &self.machine.config.name;
-        let server = network.view.name(node);
-        let text =
-            format_args!("stream {stream:?} is not copied to server {server:?} until that is upgraded");
-        network.warn(text, turn.clock.now, turn.host);
-        false
     }
 
     /// Sends the next step. It refers to the end of the export, or before that to the last committed entry.

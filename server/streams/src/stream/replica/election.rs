@@ -10,7 +10,6 @@ use super::state::{Group, Pace, Replicator, SLOW_TICKS};
 use crate::api::requests::StepDown;
 use crate::base::codes;
 use crate::base::error::{NOT_CLUSTERED, Result, refuse};
-use crate::base::features::Features;
 use crate::base::members::ReplicaId;
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
@@ -188,8 +187,7 @@ impl Group {
         let is_unable = self.is_stalled(turn.clock.now) || turn.common.is_shutting_down;
         let can_store = network.view.can_store(node) && !(replica == self.base.replica && is_unable);
         match self.health_of(replica) {
-            // An unfit leader of an earlier version would hand the stream back to a full replica.
-            Health::Unfit if can_store && network.has(Features::NODE_HEALTH) => (Health::Fit, true),
+            Health::Unfit if can_store => (Health::Fit, true),
             Health::Unfit => (Health::Unfit, !can_store),
             health => (health, false),
         }

@@ -8,7 +8,6 @@
 //! quorum.
 
 use super::state::{Comparison, Group, Replicator};
-use crate::base::features::Features;
 use crate::base::members::{EPOCH_SHIFT, Point, ReplicaId};
 use crate::base::node::NodeId;
 use crate::cluster::wire::{Health, Landmark, RaftMessage, ReplicaMessage};
@@ -73,12 +72,10 @@ impl Replicator<'_> {
 
     /// On a follower: asks the leader about the landmark, until it has answered.
     pub(super) fn compare_history(&mut self, turn: &mut Turn<'_>) {
-        let network = &turn.common.network;
-        let cannot_compare =
-            self.group.is_leader() || network.view.is_loaded && !network.has(Features::NODE_HEALTH);
+        let is_leader = self.group.is_leader();
         let comparison = &mut self.group.comparison;
-        comparison.landmark.take_if(|_| cannot_compare);
-        if let Some(landmark) = comparison.landmark.filter(|_| network.has(Features::NODE_HEALTH)) {
+        comparison.landmark.take_if(|_| is_leader);
+        if let Some(landmark) = comparison.landmark {
             ReplicaMessage::Compare(landmark).send(comparison.node, self.group.id, turn);
         }
     }

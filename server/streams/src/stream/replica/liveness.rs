@@ -4,7 +4,6 @@
 //! steps down when it has lost its quorum, and gives way when its followers respond but nothing commits.
 
 use super::state::{Cause, Replicator, SLOW_TICKS, Vacancy};
-use crate::base::features::Features;
 use crate::base::members::{METADATA, ReplicaId};
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
@@ -211,7 +210,7 @@ impl Replicator<'_> {
             let is_behind = view.is_reachable(node) && !group.is_current(replica, view);
             let Some(contact) = group.contacts.get_mut(&replica) else { continue };
             contact.behind_checks = if is_behind { contact.behind_checks + 1 } else { 0 };
-            if contact.behind_checks >= BEHIND_CHECKS_MAX && turn.common.network.has(Features::NODE_HEALTH) {
+            if contact.behind_checks >= BEHIND_CHECKS_MAX {
                 ReplicaMessage::Lagging(replica).send(node, group.id, turn);
             }
         }

@@ -1,14 +1,13 @@
 //! Membership changes: the leader moves the Raft configuration towards the assigned targets and replaces
 //! damaged replicas, and each replica finds out whether it is a current voter.
 
-use super::state::{Inquiry, Replicator, SLOW_TICKS};
-use crate::base::features::Features;
+use super::state::{Inquiry, Replicator};
 use crate::base::members::{Members, Point, ReplicaId};
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
 use crate::cluster::wire::{Health, ReplicaMessage};
 use crate::config::stream::Storage;
-use crate::context::network::{NodeView, View};
+use crate::context::network::View;
 use crate::context::turn::Turn;
 use crate::machine::command::ClusterCommand;
 use crate::stream::state::Stream;
@@ -131,14 +130,8 @@ impl Replicator<'_> {
         }
         if group.is_leader() {
             group.is_confirmed = self.is_serving && group.has_current_voter(network.node, &network.view);
-        } else if network.has(Features::CURRENT_REPLICAS) {
-            // An older leader confirms a replica that has what was committed two periodic checks ago.
-            let is_exact = |node: &NodeView| node.features.has(Features::STEADY_GROUPS);
-            if group.ticks > 2 * SLOW_TICKS || network.view.nodes.get(&leader).is_some_and(is_exact) {
-                ReplicaMessage::AskCurrent(group.base.replica).send(leader, group.id, turn);
-            }
         } else {
-            group.is_confirmed = network.view.is_current;
+            ReplicaMessage::AskCurrent(group.base.replica).send(leader, group.id, turn);
         }
     }
 

@@ -1,10 +1,8 @@
 //! Receives and sends the messages between a stream's replicas, and moves entries between the log and Raft.
 
 use super::state::{Cause, Contact, Leading, RaftJournal, Replicator, SLOW_TICKS};
-use crate::base::features::Features;
 use crate::base::members::{EPOCH_SHIFT, METADATA, Point, ReplicaId};
 use crate::base::node::NodeId;
-use crate::base::task_protocol::{FINAL, RUNS, split_record};
 use crate::cluster::consensus::Consensus;
 use crate::cluster::wire::{Health, RaftMessage, ReplicaMessage};
 use crate::context::turn::Turn;
@@ -25,14 +23,9 @@ pub(super) fn takes_messages(conditions: Conditions, leader: Health) -> bool {
     }
 }
 
-/// Whether an entry of the stream of task records only advances accepted tasks. Clients of version 0.3.0 do
-/// that with empty messages.
+/// Whether an entry of the stream of task records only advances accepted tasks.
 fn only_advances_tasks(commands: &[u8]) -> bool {
     command::read_all(commands).all(|command| match command {
-        Command::Publish(record) => {
-            let kind = split_record(record.subject).map_or("", |(_, kind)| kind);
-            record.payload.is_empty() && (kind == FINAL || kind.starts_with(RUNS))
-        }
         Command::TaskRecords(records) => !records.is_new,
         Command::Bookmarks(_) | Command::ForgetChild(..) => true,
         command => matches!(command, Command::Expire | Command::ExpirePortion | Command::LimitExpiry(_)),
@@ -179,7 +172,7 @@ impl Replicator<'_> {
         turn: &mut Turn<'_>,
     ) {
         let group = &*self.group;
-        if group.health != Health::Full || !turn.common.network.has(Features::TASKS) {
+        if group.health != Health::Full {
             return;
         }
         let largest = message.entries.iter().map(|(_, commands)| commands.len()).max().unwrap_or(0);

@@ -12,7 +12,6 @@
 
 use super::state::{Awaited, Pace, Replicator, SLOW_TICKS};
 use super::tail::QUIESCED_TAIL_BYTES;
-use crate::base::features::Features;
 use crate::base::members::{METADATA, Point, ReplicaId};
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
@@ -134,7 +133,7 @@ impl Replicator<'_> {
     fn is_healthy(&self, network: &Network) -> bool {
         let group = &*self.group;
         let members = &group.consensus.members;
-        let is_fit = network.has(Features::STEADY_GROUPS)
+        let is_fit = network.is_loaded()
             // With a long election timeout, a follower's wait would delay the election. Such ticks are cheap.
             && network.pause_ticks() > FOLLOWER_WAIT_TICKS
             && group.ticks >= group.abstains_until
@@ -272,14 +271,7 @@ impl Replicator<'_> {
     pub(super) fn quiesce_group(&mut self, turn: &mut Turn<'_>) {
         let last = self.group.consensus.last();
         for (_, node) in self.group.consensus.members.all() {
-            // An absent node may return with an older release.
-            let network = &turn.common.network;
-            let message = if network.has(Features::STEADY_GROUPS) && network.view.is_reachable(node) {
-                ReplicaMessage::QuiesceOn(last, turn.common.shard)
-            } else {
-                ReplicaMessage::Quiesce(last)
-            };
-            message.send(node, self.group.id, turn);
+            ReplicaMessage::QuiesceOn(last, turn.common.shard).send(node, self.group.id, turn);
         }
         self.quiesce(turn);
     }

@@ -3,7 +3,6 @@
 
 use super::state::{Group, Replicator};
 use crate::base::budget::Budget;
-use crate::base::features::Features;
 use crate::base::node::NodeId;
 use crate::cluster::wire::{CatchUp, CatchUpStep, Health, ReplicaMessage};
 use crate::context::content::Status;
@@ -57,13 +56,11 @@ impl Replicator<'_> {
             return;
         }
         let mut gaps = Vec::new();
-        if turn.common.network.has(Features::NODE_HEALTH) {
-            let mut unchecked = self.group.leading.trim_from..self.machine.end();
-            let mut budget = Budget(OFFER_STEPS);
-            _ = find_gaps(self.machine, &mut unchecked, &mut gaps, &mut budget);
-            turn.budget.charge((OFFER_STEPS - budget.0) as usize);
-            self.group.leading.trim_from = if unchecked.is_empty() { 0 } else { unchecked.start };
-        }
+        let mut unchecked = self.group.leading.trim_from..self.machine.end();
+        let mut budget = Budget(OFFER_STEPS);
+        _ = find_gaps(self.machine, &mut unchecked, &mut gaps, &mut budget);
+        turn.budget.charge((OFFER_STEPS - budget.0) as usize);
+        self.group.leading.trim_from = if unchecked.is_empty() { 0 } else { unchecked.start };
         let consensus = &self.group.consensus;
         for node in nodes {
             let step = if gaps.is_empty() || turn.host.is_congested(node) {

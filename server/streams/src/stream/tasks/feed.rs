@@ -21,7 +21,6 @@ use self::start_log::StartLog;
 use super::erasures::Erasures;
 use super::session::{Session, detour, next_period, next_second, post};
 use super::site::{Site, read, read_in_order};
-use crate::base::features::Features;
 use crate::base::scheduler::earliest;
 use crate::base::task_relay::{Body, JobEvent, JobName, Order, Parts, Relay, Report};
 use crate::base::time::SECOND;
@@ -365,12 +364,12 @@ impl Feed {
         self.on_confirmations(reporter, site);
         let TaskJobs { options, .. } =
             site.machine.consumers.all[self.consumer].tasks().expect("the feed is current");
-        if options.keeps != reporter.keeps && site.turn.common.network.has(Features::TASK_DELETION) {
+        if options.keeps != reporter.keeps {
             reporter.keeps = options.keeps;
             reporter.session.push(Report::Keeps(options.keeps), 0);
         }
         let is_served = site.machine.consumers.all[self.consumer].has_members();
-        if is_served != reporter.is_served && site.turn.common.network.has(Features::TASK_WAITS) {
+        if is_served != reporter.is_served {
             reporter.is_served = is_served;
             reporter.session.push(Report::Served(is_served), 0);
         }
@@ -401,7 +400,6 @@ impl Feed {
         reporter.notes.drain(..confirmed);
         let may_resume = self.change_jobs(machine, |jobs| {
             let was_paused = !jobs.may_deliver();
-            jobs.has_ledger = true;
             jobs.confirm_notes(confirmed);
             // No job starts while its records or its progress cannot be stored.
             if site.conditions.lacks_log_space() || reporter.listed_in.is_some() && !is_reconciled {
@@ -470,11 +468,7 @@ impl Feed {
             }
             let batch = named.and_then(|(job, name)| match note {
                 &Note::Started { attempt, ref worker, time } => {
-                    let worker = worker.clone();
-                    let event = match site.turn.common.network.has(Features::TASK_ERASURE) {
-                        true => JobEvent::StartedAt { attempt, worker, time },
-                        false => JobEvent::Started { attempt, worker },
-                    };
+                    let event = JobEvent::StartedAt { attempt, worker: worker.clone(), time };
                     Some(session.push_lazily(Report::Job(name, event), 0, site.turn.clock.now))
                 }
                 Note::AttemptFailed(failure) => Some(

@@ -11,14 +11,13 @@ use super::output::cursor::Cursor;
 use super::records::{HEADER_BYTES_MAX, State, fields, has_prefix, is_passed_on};
 use super::signal_notes::user_of;
 use crate::base::error::Error;
-use crate::base::features::Features;
 use crate::base::headers::put;
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
     AFTER, CANCEL, CHUNK, CURSOR, DEADLINE, DELAY, Denied, ERASE, GENERATION, ID, ID_PREFIX, KEY, LAST_ERROR,
-    LENGTHS, LIMIT, NAMES_CAUSE, NEEDS_DELETION, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN,
-    QUESTION, RETRY_INPUT, RUN, SERIES, SIGNAL, SIGNAL_ID, SINCE, START, STATE, STEP, STREAM, TENANT,
-    TIMEOUT, TOKEN_BYTES_MAX, TRIAL, UNTIL, WAIT, WORKER_KEPT, is_capability, is_token,
+    LENGTHS, LIMIT, NAMES_CAUSE, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN, QUESTION, RETRY_INPUT,
+    RUN, SERIES, SIGNAL, SIGNAL_ID, SINCE, START, STATE, STEP, STREAM, TENANT, TIMEOUT, TOKEN_BYTES_MAX,
+    TRIAL, UNTIL, WAIT, WORKER_KEPT, is_capability, is_token,
 };
 use crate::base::task_run::Run;
 use crate::base::time::{CENTURY, MILLISECOND, parse_duration};
@@ -27,7 +26,6 @@ use crate::context::input::Input;
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
 
-const NEEDS_ERASURE: &str = "an erasure needs version 0.6.0 on every server of the cluster";
 const LISTED_DEFAULT: usize = 100;
 const LISTED_MAX: usize = 1000;
 /// The headers that servers add to a request.
@@ -198,11 +196,6 @@ fn flag(name: &str, value: &str) -> Result<bool, Refusal> {
     value.parse().map_err(|_| wrong(name, "true or false", value))
 }
 
-pub fn check_deletion_feature(turn: &Turn<'_>) -> Result<(), Refusal> {
-    let has_feature = turn.common.network.has(Features::TASK_DELETION);
-    if has_feature { Ok(()) } else { Err(Refusal::new(501, NEEDS_DELETION)) }
-}
-
 impl Request {
     /// `tokens` are those of the subject after the prefix of requests.
     pub fn read(tokens: &str, input: Input<'_>, turn: &mut Turn<'_>) -> Result<Box<Request>, Refusal> {
@@ -224,16 +217,11 @@ impl Request {
             ..Request::default()
         });
         request.read_headers(input, turn)?;
-        if verb.needs_own_rule() || request.question.is_some() || request.only_awaited || request.only_asking
-        {
-            check_deletion_feature(turn)?;
-        }
         if let Some((id, question)) = request.signal_id.as_mut().zip(request.question.as_ref()) {
             // A caller may give its answers to several questions one id.
             *id ^= XxHash3_64::oneshot(question.as_bytes()).rotate_left(1);
         }
-        // An older node passes on whatever its client claims.
-        if verb == Verb::Signal && turn.common.network.has(Features::TASK_WAITS) {
+        if verb == Verb::Signal {
             request.user = user_of(input.headers).into();
         }
         if verb.submits() {
@@ -312,10 +300,6 @@ impl Request {
             } else if name == SINCE && (self.verb.adds_work() || self.verb == Verb::Delete) {
                 self.sent = Sent::read(value, input, turn);
             } else if name == ERASE && self.verb == Verb::Delete {
-                // Even `false` is refused, so that a client can ask before it deletes anything.
-                if !turn.common.network.has(Features::TASK_ERASURE) {
-                    return Err(Refusal::new(501, NEEDS_ERASURE));
-                }
                 self.erases = flag(name, value)?;
             } else {
                 self.read_header(name, value, turn.clock.unix)?;

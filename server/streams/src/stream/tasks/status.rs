@@ -287,7 +287,7 @@ impl StatusRead {
             };
             self.waits_for = Some(WaitsFor { until: condition.until, ..cause.into() });
             let has_note = request.verb == Verb::List || !is_brief(request);
-            self.fields["waiting"] = condition.describe(step.shown_question(site.turn), has_note);
+            self.fields["waiting"] = condition.describe(step.question(), has_note);
         }
         if !step.signals.is_empty() {
             self.fields["signals"] =

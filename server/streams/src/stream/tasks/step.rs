@@ -19,7 +19,6 @@ use super::damage::{Damage, Found, read_record, read_record_in_order};
 use super::records::{Block, Submission, fields, has_prefix};
 use super::request::{start_time, token, wrong};
 use super::site::Site;
-use crate::base::features::Features;
 use crate::base::json::{self, without_empty};
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
@@ -30,7 +29,6 @@ use crate::base::task_relay::hash_of_id;
 use crate::base::task_run::Run;
 use crate::base::time::Time;
 use crate::consumer::lanes::parse_deadline;
-use crate::context::turn::Turn;
 use crate::machine::task_records::SERIES_MAX;
 
 /// The signals that a task has not taken. With the one that it has received, they fit into one series.
@@ -334,20 +332,9 @@ impl Step {
         self.awaited_signal().map(|_| format_compact!("{}-{hash:08x}", self.number))
     }
 
-    /// While an older node is present, no answer would be accepted. So callers are given no token, as by an
-    /// older server.
-    pub fn shown_question(&self, turn: &Turn<'_>) -> Option<CompactString> {
-        self.question().filter(|_| turn.common.network.has(Features::TASK_DELETION))
-    }
-
-    pub fn asking(&self, turn: &Turn<'_>) -> Option<Asking<'_>> {
+    pub fn asking(&self) -> Option<Asking<'_>> {
         let Condition { signal, note, .. } = self.waiting.as_ref()?;
-        Some(Asking {
-            signal: signal.as_ref()?,
-            question: self.shown_question(turn),
-            step: self.number,
-            note,
-        })
+        Some(Asking { signal: signal.as_ref()?, question: self.question(), step: self.number, note })
     }
 
     /// Begins the next step, which waits. The task has `links` children by now.

@@ -35,9 +35,7 @@ impl Cluster {
             } else {
                 Streams::new(settings, place, seed, volumes, listings.clone())
             };
-            if own.is_old {
-                ringbolt_streams::sim::hide_release(&mut streams);
-            }
+            ringbolt_streams::sim::allow_task_writes(&mut streams);
             own.listeners.extend(streams.patterns(ACCOUNT).map(|(text, id)| (shard, text.to_owned(), id)));
             own.shards.push(streams);
         }

@@ -47,8 +47,6 @@ fn have_quorum(cluster: &Cluster, nodes: &[usize], name: &str) -> bool {
 
 /// Returns how long each stream with a healthy majority took to commit.
 pub fn assert_progress(cluster: &mut Cluster, workload: &mut Workload) -> Vec<u64> {
-    // Only a cluster whose nodes all probe their links finds a leader that large requests do not reach.
-    let padding = if cluster.nodes.iter().any(|node| node.is_old) { 0 } else { 2000 };
     let mut times = Vec::new();
     for name in workload.written_streams() {
         let start = cluster.env.now;
@@ -63,7 +61,7 @@ pub fn assert_progress(cluster: &mut Cluster, workload: &mut Workload) -> Vec<u6
             assert!(waited < COMMIT_NANOS_MAX, "{name} does not commit on {nodes:?}\n{}", cluster.summary());
             // One node's link to the leader may be broken.
             for &node in nodes.iter().take(5) {
-                workload.publish_padded(cluster, node, name, padding);
+                workload.publish_padded(cluster, node, name, 2000);
             }
             cluster.pass((20 * MILLISECOND + waited / 2).min(SECOND / 2));
             workload.collect(cluster);

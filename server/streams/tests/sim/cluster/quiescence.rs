@@ -192,22 +192,6 @@ fn a_shard_that_stalls_for_a_second_causes_no_election() {
 }
 
 #[test]
-fn groups_send_heartbeats_while_a_node_is_older() {
-    let (mut cluster, _) = quiesced(0, json!({}));
-    let [leader, follower] = cluster.roles("S");
-    cluster.kill(follower);
-    cluster.nodes[follower].is_old = true;
-    cluster.form();
-    cluster.pass(SECOND);
-    let messages = replica_messages(&mut cluster, |cluster| {
-        cluster.fill(leader, "S", 1);
-        cluster.pass(SECOND);
-    });
-    assert!(messages.iter().any(|message| message.starts_with("Raft(RaftMessage { kind: 2,")));
-    assert!(messages.last().is_some_and(|message| message.starts_with("Quiesce(")), "{messages:#?}");
-}
-
-#[test]
 fn a_group_with_a_long_election_timeout_keeps_its_ticks_while_it_is_in_use() {
     let mut cluster = Cluster::new(0, 3);
     cluster.nodes.iter_mut().for_each(|node| node.cluster.election_nanos = 600 * MILLISECOND);

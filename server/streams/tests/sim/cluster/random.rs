@@ -62,8 +62,6 @@ fn inject_fault(cluster: &mut Cluster, names: &[&str], may_wipe: &mut bool) {
         5..9 | 26 => degrade_node(cluster, node),
         27 => {
             cluster.kill(node);
-            cluster.nodes[node].is_old =
-                cluster.nodes.iter().any(|node| node.is_old) && cluster.env.dice.one_in(3);
             cluster.start(node);
         }
         9 => cluster.kill(node),
@@ -83,12 +81,11 @@ fn inject_fault(cluster: &mut Cluster, names: &[&str], may_wipe: &mut bool) {
     }
 }
 
-/// Ends all faults, and upgrades all nodes. A volume that had an I/O error needs a restart.
+/// Ends all faults. A volume that had an I/O error needs a restart.
 fn recover(cluster: &mut Cluster) {
     cluster.heal();
     for node in cluster.all() {
-        let was_old = std::mem::take(&mut cluster.nodes[node].is_old);
-        if was_old || cluster.nodes[node].shards.iter().any(|streams| streams.gauges().volumes_failed > 0) {
+        if cluster.nodes[node].shards.iter().any(|streams| streams.gauges().volumes_failed > 0) {
             cluster.reboot(node);
         }
     }
@@ -101,9 +98,7 @@ pub fn cluster_for(seed: u64) -> Cluster {
 
 fn cluster_of(seed: u64, nodes: usize) -> Cluster {
     let mut cluster = Cluster::new(seed, nodes);
-    let is_mixed = cluster.env.dice.one_in(5);
     for node in &mut cluster.nodes {
-        node.is_old = is_mixed && cluster.env.dice.one_in(2);
         node.turn_steps = cluster.env.dice.pick(&[40, 10_000, 10_000]);
         node.settings.sizes.chunk_bytes = cluster.env.dice.pick(&[128, 512, 8192]);
         node.settings.sizes.checkpoint_bytes = cluster.env.dice.pick(&[48 << 10, 256 << 10]);

@@ -1,4 +1,4 @@
-//! Replicas of the stream of tasks move subjects to their pages only once every node can read those.
+//! Replicas of the stream of tasks keep its subjects in their pages.
 
 use super::client::error_code;
 use super::world::{Cluster, each_seed};
@@ -19,21 +19,13 @@ fn claim(cluster: &mut Cluster, id: usize) -> Option<u64> {
 }
 
 #[test]
-fn all_replicas_convert_after_the_last_upgrade_and_catch_up_afterwards() {
+fn all_replicas_move_subjects_to_their_pages_and_catch_up_afterwards() {
     each_seed(3, |seed| {
-        let mut cluster = Cluster::new(seed, 3);
-        cluster.nodes[2].is_old = true;
-        cluster.form();
+        let mut cluster = Cluster::formed(seed, 3);
         let mut config = config();
         config["num_replicas"] = 3.into();
         cluster.create_exactly("TASKS", config);
         assert!((0..40).all(|id| claim(&mut cluster, id).is_none()));
-        cluster.pass(35 * SECOND);
-        assert!(!has_names_in_pages(&cluster, 0) && !has_names_in_pages(&cluster, 1));
-
-        cluster.stop(2);
-        cluster.nodes[2].is_old = false;
-        cluster.start(2);
         cluster.pass(40 * SECOND);
         assert!(cluster.all().all(|node| has_names_in_pages(&cluster, node)));
 

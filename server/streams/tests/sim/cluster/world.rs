@@ -39,8 +39,6 @@ pub struct Node {
     pub is_paused: bool,
     /// This shard gets no events, while the others go on. It is not shard 0, which then gets its links.
     pub stalled_shard: Option<u16>,
-    /// From its next start on, the node advertises no version and no features.
-    pub is_old: bool,
     /// How far the node's clocks are ahead of simulated time.
     pub skew: Clock,
 }
@@ -119,7 +117,6 @@ impl Cluster {
             is_disk_hung: false,
             is_paused: false,
             stalled_shard: None,
-            is_old: false,
             skew: Clock { now: 0, unix: 1_800_000_000 * SECOND + dice.below(2000) as u64 * MILLISECOND },
         });
         node

@@ -2,10 +2,8 @@
 
 use super::site::{A, B, FAR, Hop, Site, add_import};
 use crate::simulation::cluster::mqtt::device::{Device, v5};
-use crate::simulation::cluster::peers::ROUTE_LOGIN;
 use crate::simulation::cluster::world::{SECOND, World, publish};
 use ringbolt_protocol::mqtt::properties::{self, RESPONSE_TOPIC};
-use ringbolt_server::sim::cluster::ROUTE_PORT;
 use ringbolt_server::sim::mqtt_client;
 use ringbolt_shard::auth::LinkKind;
 use ringbolt_shard::auth::account_policy::{Destination, SubjectMapping};
@@ -150,21 +148,6 @@ fn only_the_caller_gets_the_answers_of_a_hubs_registry_and_its_agents() {
         site.run(SECOND);
         assert_eq!(site.bodies(caller), ["question"]);
         assert!(site.messages(other).is_empty());
-    }
-}
-
-/// Such a node would drop the result, because it cannot send a private one over a gateway.
-#[test]
-fn a_node_of_the_previous_release_gets_no_origin_beyond_a_gateway() {
-    for mut site in Site::each(&[Hop::Gateway], |_| ()) {
-        let login = ROUTE_LOGIN.replace(r#""ringbolt":"1""#, r#""ringbolt":"0.3.0""#);
-        let worker = site.client(1, "A", "SUB jobs w;ack 1\r\n");
-        let old_node = site.connect(1, ROUTE_PORT);
-        site.say(old_node, &format!("{login}RS+ A jobs\r\n"));
-        site.near_client("a", &publish("jobs inbox.1", "", "question"));
-        site.exactly(1, worker);
-        let frames = site.text(old_node);
-        assert!(frames.contains("question") && !frames.contains("/private"), "{frames}");
     }
 }
 

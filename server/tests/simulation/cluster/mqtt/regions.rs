@@ -136,24 +136,6 @@ fn messages_arrive_once_and_in_order_through_broken_links_and_a_restart_of_the_o
 }
 
 #[test]
-fn a_region_of_version_0_3_gets_live_messages_and_keeps_its_store_through_the_upgrade() {
-    for mut world in regions(1, |world| _ = world.versions.insert(EAST, "0.3.0")) {
-        let world = &mut world;
-        let mut device = session(world, EAST, "d", "t");
-        send(world, WEST, Message::new("t", "live", 1));
-        device.expect(world, "live");
-        device.leave(world);
-        send(world, EAST, Message::new("t", "before", 1));
-        world.kill(EAST);
-        world.versions.clear();
-        start_east(world);
-        world.run(5 * SECOND);
-        send(world, WEST, Message::new("t", "after", 1));
-        resume(world, EAST, "d").expect(world, "before after");
-    }
-}
-
-#[test]
 fn a_leaf_node_that_is_cut_off_goes_on_and_counts_the_messages_that_it_cannot_hold() {
     for (_, mut world) in Site::worlds(&[Site::Single], 1, |world| world.payload_bytes_max = 64 << 10) {
         let world = &mut world;

@@ -372,29 +372,6 @@ fn a_full_store_admits_devices_and_keeps_none_online_that_is_gone() {
 }
 
 #[test]
-fn wills_wait_while_a_device_could_be_on_a_node_of_version_0_3() {
-    for (site, mut world) in Site::worlds(&[Site::Cluster], 1, |world| _ = world.versions.insert(2, "0.3.0"))
-    {
-        let world = &mut world;
-        announce(world, 0, login("d"));
-        world.kill(0);
-        site.start(0, world);
-        // The older node is simulated by this version, which must not get to the will.
-        for _ in 0..3 {
-            world.run(8 * SECOND);
-            world.kill(2);
-            site.start(2, world);
-        }
-        let mut watcher = watch(world, 1);
-        watcher.expect(world, "online");
-        world.versions.clear();
-        world.kill(2);
-        site.start(2, world);
-        watcher.expect(world, "offline");
-    }
-}
-
-#[test]
 fn a_device_reconnects_when_its_will_is_purged_or_deleted() {
     for (_, mut world) in Site::worlds(&Site::STORING, 1, quick) {
         let world = &mut world;

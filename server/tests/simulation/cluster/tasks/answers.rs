@@ -2,7 +2,6 @@
 
 use super::agents::ANY_SIGNAL;
 use super::callers::Ticket;
-use super::fleet::Version::Current;
 use super::fleet::{Fleet, MINUTE, QUEUE};
 use super::limits::submit_many;
 use super::oracle::decode;
@@ -102,7 +101,7 @@ fn converse(world: World, conversations: usize) {
     let fleet = &mut Fleet::new(world, 3);
     fleet.configure(&["Task-Ack-Wait: 5s", "Task-Backoff: 10ms..100ms", "Task-Attempts: 100"]);
     for _ in 0..3 {
-        fleet.add_worker(Current, 8);
+        fleet.add_worker(8);
     }
     submit_many(fleet, "t", conversations, &[], "agent 0 signal signal signal");
     let mut seen: Vec<(String, String)> = Vec::new();

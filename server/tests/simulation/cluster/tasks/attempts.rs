@@ -1,6 +1,5 @@
 //! Retries, timeouts, kept errors and circuit breakers, mostly with the default options.
 
-use super::fleet::Version::Current;
 use super::fleet::{Fleet, MINUTE, QUEUE};
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
 use serde_json::Value;
@@ -26,11 +25,11 @@ fn a_provider_outage_of_two_minutes_fails_no_task() {
     for mut fleet in Fleet::each(1) {
         fleet.configure(&[]);
         for _ in 0..3 {
-            fleet.add_worker(Current, 4);
+            fleet.add_worker(4);
         }
         fleet.is_provider_down = true;
         for number in 0..60 {
-            fleet.send_task(Current, &format!("t{number}"), &[], "echo 20");
+            fleet.send_verb("submit", &format!("t{number}"), &[], "echo 20");
             fleet.pass(if number < 20 { 0 } else { 3 * SECOND });
         }
         fleet.is_provider_down = false;
@@ -45,12 +44,12 @@ fn a_tenth_of_bad_inputs_leaves_no_slot_idle_beside_a_waiting_task() {
     for mut fleet in Fleet::each(2) {
         for number in 0..300 {
             let input = if fleet.site.below(10) == 0 { "fail" } else { "echo 1500" };
-            fleet.send_task(Current, &format!("t{number}"), &[], input);
+            fleet.send_verb("submit", &format!("t{number}"), &[], input);
         }
         fleet.pass(2 * SECOND);
         fleet.submit("last", &[], "echo");
         for slots in [1, 4, 8] {
-            fleet.add_worker(Current, slots);
+            fleet.add_worker(slots);
         }
         fleet.pass(SECOND);
         let mut full_at = [fleet.now(); 3];
@@ -71,7 +70,7 @@ fn a_tenth_of_bad_inputs_leaves_no_slot_idle_beside_a_waiting_task() {
 fn bad_inputs_do_not_idle_a_worker_that_runs_a_long_job() {
     for mut fleet in Fleet::each(2) {
         fleet.submit("long", &[], "echo 80000");
-        fleet.add_worker(Current, 16);
+        fleet.add_worker(16);
         fleet.submit("bad", &[], "fail");
         fleet.await_starts("bad", 3, 10 * SECOND);
         fleet.submit("urgent", &["Ringbolt-Priority: critical"], "echo");
@@ -88,8 +87,8 @@ fn bad_inputs_do_not_idle_a_worker_that_runs_a_long_job() {
 fn a_broken_worker_beside_a_busy_one_fails_no_task_and_gets_its_slots_back() {
     for mut fleet in Fleet::each(1) {
         fleet.configure(&[]);
-        fleet.add_worker(Current, 1);
-        let broken = fleet.add_worker(Current, 4);
+        fleet.add_worker(1);
+        let broken = fleet.add_worker(4);
         fleet.workers[broken].is_broken = true;
         fleet.pass(SECOND);
         for number in 0..30 {
@@ -111,7 +110,7 @@ fn a_broken_worker_beside_a_busy_one_fails_no_task_and_gets_its_slots_back() {
 fn attempts_follow_the_default_backoff_the_queues_or_the_handlers_delay() {
     for mut fleet in Fleet::each(1) {
         fleet.submit("default", &[], "fail");
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         assert_eq!(fleet.ends("default", "failed")["reason"], "exhausted");
         check_pauses(&fleet, "default", &[1, 5, 25, 125]);
         fleet.configure(&["Task-Attempts: 4", "Task-Backoff: 2s..5s"]);
@@ -126,7 +125,7 @@ fn attempts_follow_the_default_backoff_the_queues_or_the_handlers_delay() {
 fn each_error_and_the_input_are_kept_through_a_restart_and_a_retry() {
     for mut fleet in Fleet::each(2) {
         fleet.configure(&["Task-Attempts: 2"]);
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.is_provider_down = true;
         let answer = fleet.verb("call", "t", &["Tenant: blue"], "echo 0 input");
         let failure =
@@ -154,7 +153,7 @@ fn each_error_and_the_input_are_kept_through_a_restart_and_a_retry() {
 fn each_failure_names_its_cause() {
     for mut fleet in Fleet::each(2) {
         fleet.configure(&["Task-Attempts: 1", "Task-Ack-Wait: 5s"]);
-        let worker = fleet.add_worker(Current, 1);
+        let worker = fleet.add_worker(1);
         let cases: [(&str, &[&str], &str); 6] = [
             ("failed", &[], "fail"),
             ("rejected", &[], "reject"),
@@ -182,7 +181,7 @@ fn each_failure_names_its_cause() {
 fn a_timeout_stops_each_attempt_in_spite_of_heartbeats() {
     for mut fleet in Fleet::each(2) {
         fleet.configure(&["Task-Attempts: 2", "Task-Timeout: 2s"]);
-        fleet.add_worker(Current, 2);
+        fleet.add_worker(2);
         fleet.submit("slow", &[], "echo 4000");
         fleet.submit("patient", &["Task-Timeout: 10s"], "echo 4000");
         assert_eq!(errors(&fleet.ends("slow", "failed"), "cause"), ["timeout"; 2]);
@@ -197,7 +196,7 @@ fn a_timeout_stops_each_attempt_in_spite_of_heartbeats() {
 fn a_worker_whose_handler_hangs_takes_no_job() {
     for mut fleet in Fleet::each(2) {
         fleet.configure(&["Task-Attempts: 1", "Task-Ack-Wait: 5s"]);
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         for (id, header) in
             [("expired", "Task-Deadline: 2s"), ("timeout", "Task-Timeout: 1s"), ("ended", "A: b")]
         {
@@ -211,7 +210,7 @@ fn a_worker_whose_handler_hangs_takes_no_job() {
             assert_eq!((fleet.starts_of(&next)[0].time - hanging.time) / SECOND, 10, "{id}");
         }
         fleet.verb("call", "stuck", &["Task-Deadline: 1s"], "hang 60000");
-        let idle = fleet.add_worker(Current, 1);
+        let idle = fleet.add_worker(1);
         fleet.verb("call", "next", &[], "echo");
         assert_eq!(fleet.starts_of("next")[0].worker, idle);
     }
@@ -221,7 +220,7 @@ fn a_worker_whose_handler_hangs_takes_no_job() {
 fn an_orderly_restart_costs_no_attempt() {
     for mut fleet in Fleet::each(2) {
         fleet.configure(&["Task-Attempts: 1", "Task-Ack-Wait: 5s"]);
-        fleet.add_worker(Current, 2);
+        fleet.add_worker(2);
         for host in 0..fleet.site.nodes {
             let [plain, keyed] = [format!("plain{host}"), format!("keyed{host}")];
             fleet.submit(&plain, &[], "echo 15000");
@@ -242,10 +241,10 @@ fn a_leader_change_around_the_delivery_costs_no_attempt() {
     for world in World::each(1) {
         let mut fleet = Fleet::new(world, 3);
         fleet.configure(&["Task-Attempts: 1", "Task-Ack-Wait: 5s"]);
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         for round in 0..24 {
             let id = format!("t{round}");
-            let ticket = fleet.send_task(Current, &id, &["Task-Key: k"][..round % 2], "echo");
+            let ticket = fleet.send_verb("submit", &id, &["Task-Key: k"][..round % 2], "echo");
             fleet.pass(round as u64 * MILLISECOND / 4);
             fleet.order(&format!("STREAM.LEADER.STEPDOWN.{QUEUE}"));
             fleet.succeed(ticket);

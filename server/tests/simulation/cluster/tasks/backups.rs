@@ -1,7 +1,6 @@
 //! Backups and restores with the client code of the command line, while callers and workers go on.
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
-use super::fleet::Version::{Current, Released};
 use super::fleet::{DAY, Fleet, MINUTE, QUEUE};
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World, member};
 use ringbolt_shard::cluster::LinkSettings;
@@ -94,8 +93,7 @@ impl Fleet {
     /// Submits `new` and `old`. Only the queue has the input of the second.
     fn submit_both_kinds(&mut self) {
         self.submit("new", &[], "echo");
-        let ticket = self.send_task(Released, "old", &[], "echo");
-        self.succeed(ticket);
+        self.store_old_task("old", &[], "echo");
     }
 }
 
@@ -106,22 +104,20 @@ fn every_task_of_a_backup_made_during_submissions_runs_or_ends() {
         let mut count = 0;
         let mut submit = |fleet: &mut Fleet| {
             count += 1;
-            fleet.send_task(Current, &format!("new{count}"), &[], "echo");
-            fleet.send_task(Released, &format!("old{count}"), &[], "echo");
+            fleet.send_verb("submit", &format!("new{count}"), &[], "echo");
             fleet.pass(20 * MILLISECOND);
         };
         let file = fleet.save(&mut submit).expect("a backup");
         let mut fleet = Fleet::by_seed(World::new(fleet.site.seed + 1));
         fleet.restore(&file, &[], &RestoreOptions::default()).expect("a restore");
         fleet.check_jobs_match();
-        fleet.add_worker(Current, 4);
+        fleet.add_worker(4);
         fleet.check_all_end();
         let records = fleet.records("*.submitted");
         assert!(records.len() > 4);
         for id in records.iter().filter_map(|record| record.strip_suffix(".submitted")) {
             let status = fleet.check_ended_once(id, None);
-            let is_lost = id.starts_with("old") && id != "old" && status["reason"] == "lost";
-            assert!(status["state"] == "completed" || is_lost, "{status}");
+            assert_eq!(status["state"], "completed", "{status}");
         }
     }
 }
@@ -135,7 +131,7 @@ fn a_restore_replaces_the_streams_that_a_waiting_worker_has_created() {
         for options in [RestoreOptions::default(), skipping, replacing()] {
             let mut fleet = Fleet::by_seed(World::new(fleet.site.seed + 2));
             fleet.configure(&[]);
-            fleet.add_worker(Current, 1);
+            fleet.add_worker(1);
             fleet.pass(SECOND);
             fleet.restore(&file, &[], &options).expect("a restore");
             fleet.ends("new", "completed");
@@ -162,7 +158,7 @@ fn a_backup_replaces_the_streams_of_an_account_that_is_in_its_overrun() {
         fleet.pass(5 * SECOND);
         assert_eq!(fleet.verb("submit", "refused", &[], "echo").task_status(), 507);
         fleet.restore_while(&file, &[], &replacing(), &mut |_, _| Ok(())).expect("a restore");
-        fleet.add_worker(Current, 4);
+        fleet.add_worker(4);
         fleet.ends("31", "completed");
     }
 }
@@ -177,14 +173,14 @@ fn a_slow_restore_succeeds_while_tasks_arrive_and_loses_none_after_its_first_del
         let restored = fleet.restore_while(&file, &[], &replacing(), &mut |fleet, subject| {
             if has_deleted {
                 let id = format!("t{}", submissions.len());
-                submissions.push((fleet.send_task(Current, &id, &[], "echo"), id));
+                submissions.push((fleet.send_verb("submit", &id, &[], "echo"), id));
                 fleet.pass(300 * MILLISECOND);
             }
             has_deleted |= subject.contains("DELETE") && !subject.ends_with("trial");
             Ok(())
         });
         restored.expect("a restore");
-        fleet.add_worker(Current, 4);
+        fleet.add_worker(4);
         fleet.ends("new", "completed");
         fleet.ends("old", "completed");
         assert!(!submissions.is_empty());
@@ -228,7 +224,7 @@ fn streams_with_waiting_tasks_can_be_replaced_together_or_alone() {
             fleet.pass(5 * SECOND);
             assert_eq!(fleet.check_jobs_match(), ["new", "old"], "{streams:?}");
         }
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.ends("new", "completed");
         fleet.ends("old", "completed");
     }
@@ -238,7 +234,7 @@ fn streams_with_waiting_tasks_can_be_replaced_together_or_alone() {
 fn a_task_that_older_records_open_again_does_not_rely_on_its_dropped_job() {
     for mut fleet in Fleet::each(2) {
         fleet.submit("t", &["Task-Key: k"], "hang 8000");
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.await_starts("t", 1, 2 * SECOND);
         let file = fleet.save(&mut |_| ()).expect("a backup");
         fleet.verb("cancel", "t", &[], "");
@@ -252,7 +248,7 @@ fn an_older_queue_runs_no_finished_task_again_and_loses_no_later_one() {
     for mut fleet in Fleet::each(2) {
         fleet.submit_both_kinds();
         let file = fleet.save(&mut |_| ()).expect("a backup");
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.check_all_end();
         fleet.submit("running", &[], "echo 5000");
         fleet.submit("waiting", &[], "echo");
@@ -289,7 +285,7 @@ fn a_restore_keeps_waiting_tasks_signals_children_output_schedules_and_limits() 
 
         let mut fleet = Fleet::by_seed(World::new(fleet.site.seed + 1));
         fleet.restore(&file, &[], &RestoreOptions::default()).expect("a restore");
-        fleet.add_worker(Current, 4);
+        fleet.add_worker(4);
         assert_eq!(ids.map(|id| fleet.get(id)), statuses);
         assert_eq!(fleet.configure(&[]), limits);
         let output = fleet.verb("output", "t", &[], "");

@@ -1,6 +1,6 @@
 //! Requests that are repeated until they have a definite answer, as the real clients repeat them.
 
-use super::fleet::{Fleet, MINUTE, Version};
+use super::fleet::{Fleet, MINUTE};
 use crate::simulation::cluster::world::{MILLISECOND, Message, SECOND, publish};
 use ringbolt_server::sim::cluster::Socket;
 use serde_json::{Value, json};
@@ -25,6 +25,8 @@ struct Operation {
     send_at: u64,
     /// The last answer after which a request was repeated.
     refusal: String,
+    /// An earlier request has succeeded, so an unknown task is about to be adopted.
+    has_begun: bool,
 }
 
 #[derive(Default)]
@@ -46,13 +48,8 @@ impl Request {
     }
 }
 
-/// Whether `TASKS` has refused a record because it has one of that subject.
-pub fn is_preceded(answer: &Message) -> bool {
-    answer.body.contains("maximum messages per subject")
-}
-
 pub fn is_success(answer: &Message) -> bool {
-    answer.task_status() == 200 && (!answer.body.contains(r#""error":{"#) || is_preceded(answer))
+    answer.task_status() == 200 && !answer.body.contains(r#""error":{"#)
 }
 
 fn should_repeat(answer: &Message) -> bool {
@@ -114,11 +111,12 @@ impl Fleet {
         else {
             return;
         };
-        if should_repeat(&message) {
+        if should_repeat(&message) || operation.has_begun && message.task_status() == 404 {
             operation.send_at = now + PAUSE_NANOS;
             operation.refusal = message.headers;
         } else if left > 1 && is_success(&message) {
             operation.requests.pop_front();
+            operation.has_begun = true;
             operation.send_at = now;
         } else {
             callers.operations.remove(&ticket);
@@ -128,8 +126,12 @@ impl Fleet {
 
     fn begin(&mut self, requests: impl IntoIterator<Item = Request>) -> Ticket {
         self.callers.tickets += 1;
-        let operation =
-            Operation { requests: VecDeque::from_iter(requests), send_at: 0, refusal: String::new() };
+        let operation = Operation {
+            requests: VecDeque::from_iter(requests),
+            send_at: 0,
+            refusal: String::new(),
+            has_begun: false,
+        };
         self.callers.operations.insert(self.callers.tickets, operation);
         self.serve_callers();
         self.callers.tickets
@@ -167,40 +169,26 @@ impl Fleet {
         self.answer(ticket)
     }
 
-    pub fn send_task(&mut self, version: Version, id: &str, headers: &[&str], input: &str) -> Ticket {
-        match version {
-            Version::Current => self.send_verb("submit", id, headers, input),
-            Version::Released => self.send_released_steps(3, id, headers, input),
-        }
-    }
-
-    /// Makes the first `count` of the three writes with which version 0.3.0 submits a task.
-    pub fn send_released_steps(&mut self, count: usize, id: &str, headers: &[&str], input: &str) -> Ticket {
+    /// Stores a job as a client of version 0.3.0 did, with the only copy of its input, and waits until the
+    /// server has made a task of it. The world must take task writes.
+    pub fn send_old_task(&mut self, id: &str, headers: &[&str], input: &str) -> Ticket {
         let nanos = self.site.unix_epoch_nanos + self.now() + 7 * 24 * 60 * MINUTE;
         let deadline = jiff::Timestamp::from_nanosecond(nanos.into()).expect("a time");
-        let records = format!("$TASK.state.{id}");
+        let name = format!("Task-Id: {id}");
         let job = format!(
-            "Task-Id: {id}\r\nNats-Msg-Id: {id}\r\nRingbolt-Result: {records}.final\r\n\
+            "{name}\r\nNats-Msg-Id: {id}\r\nRingbolt-Result: $TASK.state.{id}.final\r\n\
              Ringbolt-Deadline: {deadline}"
         );
-        let capability = "Task-Capability: c";
-        let steps = [
-            Request::new(&format!("{records}.claimed"), &[capability], ""),
+        self.begin([
             Request::new("$TASK.job.c", &[&[&*job], headers].concat(), input),
-            Request::new(
-                &format!("{records}.submitted"),
-                &[capability, &format!("Task-Deadline: {deadline}")],
-                "",
-            ),
-        ];
-        self.begin(steps.into_iter().take(count))
+            Request::new("$TASKAPI.get.c", &[&name], ""),
+        ])
     }
 
-    pub fn send_cancel(&mut self, version: Version, id: &str) -> Ticket {
-        match version {
-            Version::Current => self.send_verb("cancel", id, &[], ""),
-            Version::Released => self.send(&format!("$TASK.state.{id}.final"), &["Task-Canceled: true"], ""),
-        }
+    #[track_caller]
+    pub fn store_old_task(&mut self, id: &str, headers: &[&str], input: &str) {
+        let ticket = self.send_old_task(id, headers, input);
+        self.succeed(ticket);
     }
 
     #[track_caller]

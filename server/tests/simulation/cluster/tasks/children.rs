@@ -1,7 +1,6 @@
 //! Parents and children: waiting, cancellation, retries, limits, and the removal of their records.
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
-use super::fleet::Version::{Current, Released};
 use super::fleet::{Fleet, QUEUE};
 use crate::simulation::cluster::world::SECOND;
 use serde_json::json;
@@ -38,7 +37,7 @@ fn a_wait_covers_the_children_since_the_last_one_that_they_have_ended() {
         assert_eq!(fleet.joined("t"), ["a working", "b failed", "c working"]);
         fleet.end_step("t", &[CHILDREN], "x");
         assert!(fleet.end_run("a", &[], "found"));
-        fleet.send_cancel(Released, "c");
+        fleet.send_verb("cancel", "c", &[], "");
         assert_eq!(fleet.joined("t"), ["a completed found", "b failed", "c canceled"]);
         fleet.add_child("t", "d", "reject");
         fleet.end_step("t", &[CHILDREN], "x");
@@ -49,11 +48,11 @@ fn a_wait_covers_the_children_since_the_last_one_that_they_have_ended() {
 }
 
 #[test]
-fn a_parent_gets_more_children_than_fit_a_page_from_a_released_worker() {
+fn a_parent_gets_more_children_than_fit_a_page() {
     for mut fleet in Fleet::each_with_worker(1) {
         fleet.submit("t", &[], "hold");
         fleet.running_job("t");
-        fleet.add_worker(Released, 16);
+        fleet.add_worker(16);
         let ids = Vec::from_iter((0..150).map(|number| format!("{number:0>100}")));
         for ticket in Vec::from_iter(ids.iter().map(|id| fleet.send_child("t", id, &[], "echo"))) {
             fleet.succeed(ticket);
@@ -88,7 +87,7 @@ fn a_child_does_not_overtake_the_sibling_that_it_names() {
 #[test]
 fn a_cancellation_or_a_failure_reaches_all_descendants_and_a_completion_none() {
     for mut fleet in Fleet::each_with_worker(8) {
-        for end in ["canceled", "released", "failed", "completed"] {
+        for end in ["canceled", "failed", "completed"] {
             let ids = ["suspended", "running", "delayed"].map(|kind| format!("{end}-{kind}"));
             let [suspended, running, delayed] = &ids;
             fleet.submit(end, &[], "hold");
@@ -98,8 +97,7 @@ fn a_cancellation_or_a_failure_reaches_all_descendants_and_a_completion_none() {
             fleet.end_step(suspended, &[CHILDREN], "");
             fleet.running_job(running);
             match end {
-                "canceled" => _ = fleet.send_cancel(Current, end),
-                "released" => _ = fleet.send_cancel(Released, end),
+                "canceled" => _ = fleet.send_verb("cancel", end, &[], ""),
                 "failed" => fleet.end_step(end, &[], "an invalid suspension"),
                 _ => assert!(fleet.end_run(end, &[], "")),
             }
@@ -151,7 +149,7 @@ fn a_parent_that_is_retried_after_its_child_waits_for_the_new_result() {
             fleet.crash_ledger();
         }
         assert_eq!(fleet.check_jobs_match(), ["a"]);
-        fleet.add_worker(Current, 4);
+        fleet.add_worker(4);
         assert!(fleet.end_run("a", &[], "found"));
         assert_eq!(fleet.resumed("t"), "2 state children");
         assert_eq!(fleet.joined("t"), ["a completed found"]);
@@ -163,8 +161,7 @@ fn a_child_cannot_wait_for_the_key_of_an_ancestor() {
     for mut fleet in Fleet::each_with_worker(4) {
         fleet.submit("t", &["Task-Key: k"], "hold");
         assert_eq!(status_of_child(&mut fleet, "t", "a", "Task-Key: other"), 200);
-        let ticket = fleet.send_task(Released, "old", &["Task-Key: own"], "hold");
-        fleet.succeed(ticket);
+        fleet.store_old_task("old", &["Task-Key: own"], "hold");
         fleet.running_job("old");
         for (parent, key) in [("t", "Task-Key: k"), ("a", "Task-Key: k"), ("old", "Task-Key: own")] {
             assert_eq!(status_of_child(&mut fleet, parent, "b", key), 400, "{parent}");
@@ -183,7 +180,7 @@ fn a_tenants_limit_counts_waiting_tasks_and_admits_children() {
         fleet.end_step("t", &[ANY_SIGNAL], "");
         fleet.crash_ledger();
         fleet.get("t");
-        let tickets = ["a", "b"].map(|id| fleet.send_task(Current, id, &[blue, "Task-Delay: 1h"], ""));
+        let tickets = ["a", "b"].map(|id| fleet.send_verb("submit", id, &[blue, "Task-Delay: 1h"], ""));
         let mut statuses = tickets.map(|ticket| fleet.answer(ticket).task_status());
         statuses.sort_unstable();
         assert_eq!(statuses, [200, 507]);
@@ -200,13 +197,10 @@ fn a_tenants_limit_counts_waiting_tasks_and_admits_children() {
 #[test]
 fn expiry_leaves_no_record_of_a_family() {
     for mut fleet in Fleet::each_with_worker(4) {
-        for (version, id, input) in [
-            (Current, "t", "agent 0 fork signal signal"),
-            (Current, "failed", "agent 0 signal signal nest"),
-            (Released, "old", "agent 0 fork signal signal"),
-        ] {
-            let ticket = fleet.send_task(version, id, &[], input);
-            fleet.succeed(ticket);
+        fleet.submit("t", &[], "agent 0 fork signal signal");
+        fleet.submit("failed", &[], "agent 0 signal signal nest");
+        fleet.store_old_task("old", &[], "agent 0 fork signal signal");
+        for id in ["t", "failed", "old"] {
             for data in ["a", "b", "c"] {
                 fleet.give_signal(id, "go", data);
             }

@@ -1,6 +1,5 @@
 //! Deadlines and waits that begin after all clocks have stepped back.
 
-use super::fleet::Version::Current;
 use super::fleet::{DAY, Fleet, MINUTE};
 use super::steps::restart_all;
 use crate::simulation::cluster::world::SECOND;
@@ -57,7 +56,7 @@ fn a_step_that_undoes_another_ends_no_deadline_and_no_wait() {
             check_durations(&mut fleet, false);
             fleet.put_clocks_ahead(step + 61 * MINUTE);
             check_durations(&mut fleet, true);
-            fleet.add_worker(Current, 4);
+            fleet.add_worker(4);
             fleet.ends("plain", "completed");
         }
     }

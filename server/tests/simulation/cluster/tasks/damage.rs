@@ -1,7 +1,6 @@
 //! Bits that flip in the records of tasks, in a segment of a standalone server.
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
-use super::fleet::Version::Current;
 use super::fleet::{Fleet, QUEUE};
 use super::oracle::decode;
 use super::output::{Viewer, Writer};
@@ -21,9 +20,10 @@ fn servers() -> impl Iterator<Item = Fleet> {
             chunk_bytes: 4096,
             cache_bytes_max: 1024,
         };
+        world.takes_task_writes = true;
         let mut fleet = Fleet::new(world, 1);
         fleet.configure(&["Task-Ack-Wait: 5s", "Task-Backoff: 10ms..100ms"]);
-        fleet.add_worker(Current, 4);
+        fleet.add_worker(4);
         fleet
     })
 }

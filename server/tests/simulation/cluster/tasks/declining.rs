@@ -1,6 +1,5 @@
 //! Jobs that some workers decline.
 
-use super::fleet::Version::Current;
 use super::fleet::{Fleet, MINUTE, QUEUE};
 use super::waiting::{backlog_of, cause_of, queue_report};
 use crate::simulation::cluster::world::{SECOND, World, publish};
@@ -20,7 +19,7 @@ fn with_outdated(count: usize) -> impl Iterator<Item = (Fleet, &'static [&'stati
             let mut fleet = Fleet::new(world, 3);
             fleet.configure(&[&["Task-Attempts: 1"], limits].concat());
             for _ in 0..count {
-                let place = fleet.add_worker(Current, 2);
+                let place = fleet.add_worker(2);
                 fleet.workers[place].is_outdated = true;
             }
             fleet.pass(2 * SECOND);
@@ -32,7 +31,7 @@ fn with_outdated(count: usize) -> impl Iterator<Item = (Fleet, &'static [&'stati
 #[test]
 fn declined_jobs_wait_for_the_one_busy_worker_that_can_run_them() {
     for (mut fleet, headers) in with_outdated(5) {
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.pass(2 * SECOND);
         let began = fleet.now();
         for number in 0..12 {
@@ -63,7 +62,7 @@ fn a_job_that_all_decline_rests_until_a_worker_joins() {
         assert_eq!(cause_of(fleet), "declined until");
         assert_eq!(backlog_of(fleet), "1 declined, 0 startable");
         assert!(queue_report(fleet).tasks.handed_back_nanos > 2 * MINUTE);
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.await_starts("t", count + 3, 2 * SECOND);
         assert_eq!(fleet.ends("t", "completed")["attempt"], 1);
     }
@@ -83,7 +82,7 @@ fn a_declined_job_keeps_its_attempt_through_new_leaders_and_can_be_canceled_or_e
             fleet.order(&format!("STREAM.LEADER.STEPDOWN.{QUEUE}"));
             fleet.pass(10 * SECOND);
         }
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         assert_eq!(fleet.ends("t", "completed")["attempt"], 1);
         assert_eq!(backlog_of(&mut fleet), "0 startable");
         assert!(fleet.check_jobs_match().is_empty());
@@ -96,11 +95,11 @@ fn a_repeated_hand_back_leaves_the_job_with_its_next_run() {
         for world in World::each(1) {
             let mut fleet = Fleet::new(world, 3);
             fleet.checks_keys = false;
-            fleet.add_worker(Current, 1);
+            fleet.add_worker(1);
             fleet.submit("t", &["Task-Key: k"], "hold");
             let job = fleet.running_job("t");
             for _ in 0..2 {
-                fleet.add_worker(Current, 1);
+                fleet.add_worker(1);
             }
             fleet.pass(2 * SECOND);
             let run = format!("Nats-Task-Run: {}", job.header("Task-Run").expect("a run"));
@@ -134,7 +133,7 @@ fn jobs_that_all_decline_leave_the_rate_to_other_tasks() {
         for number in 0..200 {
             fleet.submit(&format!("later{number}"), headers, "echo");
         }
-        fleet.add_worker(Current, 20);
+        fleet.add_worker(20);
         fleet.pass(20 * SECOND);
         for number in 0..20 {
             assert_eq!(fleet.get(&format!("t{number}"))["state"], "completed");

@@ -1,7 +1,6 @@
 //! Deleting tasks and tenants, and the expiry of what other streams hold of a task.
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
-use super::fleet::Version::{Current, Released};
 use super::fleet::{DAY, Fleet, MINUTE, QUEUE};
 use super::limits::submit_many;
 use super::output::{OUTPUT, Viewer, Writer};
@@ -99,7 +98,7 @@ fn a_tenant_with_tasks_in_every_state_is_deleted_through_a_leader_change() {
     for mut fleet in Fleet::each(4) {
         let fleet = &mut fleet;
         fleet.configure(&["Task-Ack-Wait: 5s", "Task-Keep: true", "Task-Attempts: 100"]);
-        fleet.add_worker(Current, 32);
+        fleet.add_worker(32);
         let [doomed, others] = ["doomed", "spared"].map(|name| populate(fleet, name));
         fleet.pass(2 * SECOND);
         assert!(fleet.stores("doomed"));
@@ -238,12 +237,11 @@ fn a_tenant_with_more_tasks_than_one_batch_is_deleted_from_a_full_stream() {
 }
 
 #[test]
-fn a_task_of_a_released_client_is_deleted_and_a_protected_stream_is_not_changed() {
+fn an_old_task_is_deleted_and_a_protected_stream_is_not_changed() {
     for mut fleet in Fleet::each(2) {
         fleet.configure(&[]);
-        fleet.add_worker(Released, 1);
-        let ticket = fleet.send_task(Released, "secret", &[], "reject");
-        fleet.succeed(ticket);
+        fleet.add_worker(1);
+        fleet.store_old_task("secret", &[], "reject");
         fleet.ends("secret", "failed");
         assert_eq!((fleet.delete(&["Task-Id: secret"]), fleet.stores("secret")), (1, false));
         let mut config = fleet.api("STREAM.INFO.TASKS", &json!({}))["config"].take();
@@ -259,7 +257,7 @@ fn deletions_race_with_submissions_retries_and_leader_changes() {
         let mut fleet = Fleet::by_seed(world);
         let fleet = &mut fleet;
         fleet.configure(&["Task-Ack-Wait: 5s", "Task-Backoff: 10ms..100ms"]);
-        fleet.add_worker(Current, 4);
+        fleet.add_worker(4);
         let mut tickets = Vec::new();
         for _ in 0..80 {
             let id = &format!("t{}", fleet.site.below(5));

@@ -3,7 +3,6 @@
 use super::backups::replacing;
 use super::deletion::{CANCEL, populate};
 use super::fleet::Fleet;
-use super::fleet::Version::Current;
 use super::limits::submit_many;
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
 use ringbolt_server::sim::cluster::Host;
@@ -25,7 +24,7 @@ fn files_with(fleet: &Fleet, host: Host, text: &str) -> Vec<FileName> {
 /// Two tenants with tasks in every state, partly in segments, beside an ordinary stream.
 fn prepare(fleet: &mut Fleet) -> Vec<String> {
     fleet.configure(&["Task-Ack-Wait: 5s", "Task-Attempts: 100"]);
-    fleet.add_worker(Current, 32);
+    fleet.add_worker(32);
     let config = json!({ "name": "S", "subjects": ["s"], "num_replicas": fleet.site.nodes });
     fleet.api("STREAM.CREATE.S", &config);
     fleet.request("s", &[], "ordinary");

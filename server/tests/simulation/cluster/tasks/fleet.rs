@@ -17,13 +17,6 @@ pub const QUEUE: &str = "GROUP_task-c";
 /// Clients look at their timers this often.
 const TICK_NANOS: u64 = 20 * MILLISECOND;
 
-/// The protocol that a client follows.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Version {
-    Current,
-    Released,
-}
-
 pub struct Fleet {
     pub site: Site,
     pub callers: Callers,
@@ -40,6 +33,10 @@ pub struct Fleet {
     pub transfers_max: u64,
     /// No caller or worker connects to this node.
     pub avoided: Option<Host>,
+    /// The callers and a worker move to each node that starts, before it has loaded its metadata.
+    pub rushes_starts: bool,
+    /// The starting node to which they have moved.
+    rushed: Option<Host>,
     is_traced: bool,
 }
 
@@ -70,20 +67,26 @@ impl Fleet {
             has_lost_records: false,
             transfers_max: u64::MAX,
             avoided: None,
+            rushes_starts: false,
+            rushed: None,
             is_traced: std::env::var_os("RINGBOLT_TRACE").is_some(),
         }
     }
 
-    /// Standalone servers and clusters in turn. With `quick` 1, only the long tier has clusters.
+    /// Standalone servers and clusters in turn. With `quick` 1, only the long tier has clusters. A test may
+    /// publish records and jobs to these.
     pub fn each(quick: u64) -> impl Iterator<Item = Fleet> {
-        World::each(quick).map(Fleet::by_seed)
+        World::each(quick).map(|mut world| {
+            world.takes_task_writes = true;
+            Fleet::by_seed(world)
+        })
     }
 
     /// A standalone server and a cluster, each with a worker that has these slots.
     pub fn each_with_worker(slots: usize) -> impl Iterator<Item = Fleet> {
         Fleet::each(2).map(move |mut fleet| {
             fleet.configure(&["Task-Ack-Wait: 5s", "Task-Backoff: 10ms..100ms"]);
-            fleet.add_worker(Version::Current, slots);
+            fleet.add_worker(slots);
             fleet
         })
     }
@@ -112,7 +115,10 @@ impl Fleet {
 
     /// Connects a client, whose inbox is `inbox.SOCKET.>` with the subscription id `inbox`.
     pub fn connect(&mut self) -> Option<Socket> {
-        self.serving_host().map(|host| self.connect_to(host))
+        self.rushed
+            .filter(|&host| self.site.is_running(host))
+            .or_else(|| self.serving_host())
+            .map(|host| self.connect_to(host))
     }
 
     pub fn connect_to(&mut self, host: Host) -> Socket {
@@ -157,8 +163,23 @@ impl Fleet {
                 || network.answers.len() > answers
                 || sockets.iter().any(|&socket| network.has_input(socket))
         });
+        if self.rushes_starts && self.site.nodes > 1 {
+            self.rush_starting_node();
+        }
         self.serve_callers();
         self.serve_workers();
+    }
+
+    fn rush_starting_node(&mut self) {
+        let mut hosts = 0..self.site.nodes;
+        let site = &mut self.site;
+        let is_starting =
+            |&host: &Host| site.is_running(host) && site.count(host, Counter::ClusterStarted) == 0;
+        let starting = hosts.find(is_starting);
+        if std::mem::replace(&mut self.rushed, starting) != starting && starting.is_some() {
+            self.reconnect_callers();
+            self.restart_worker(0);
+        }
     }
 
     pub fn pass(&mut self, nanos: u64) {

@@ -2,8 +2,7 @@
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
 use super::callers::is_success;
-use super::fleet::Version::{Current, Released};
-use super::fleet::{Fleet, QUEUE, Version};
+use super::fleet::{Fleet, QUEUE};
 use crate::simulation::cluster::world::{SECOND, World};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_streams::Sizes;
@@ -67,15 +66,13 @@ impl Fleet {
 
     fn finish_backlog(&mut self, count: usize) {
         for number in (0..count).filter(|&number| plan(number).2 == "canceled") {
-            let ticket = self.send_cancel([Current, Released][number % 2], &format!("t{number}"));
+            let ticket = self.send_verb("cancel", &format!("t{number}"), &[], "");
             self.succeed(ticket);
         }
-        self.add_worker(Current, 8);
-        let released = self.add_worker(Released, 8);
+        self.add_worker(16);
         for number in 0..count {
             self.ends(&format!("t{number}"), plan(number).2);
         }
-        assert!(self.starts.iter().any(|start| start.worker == released));
     }
 
     fn limit_disks(&mut self) {
@@ -93,17 +90,17 @@ impl Fleet {
     }
 
     /// Starts a worker on more tasks than the log has space for.
-    fn use_up_log(&mut self, worker: Version) {
+    fn use_up_log(&mut self) {
         self.configure(&["Task-Attempts: 1"]);
         let count = LARGE_BACKLOG * (self.site.store_sizes.wal_bytes >> 16) as usize;
         let tickets = Vec::from_iter(
-            (0..count).map(|number| self.send_task(Current, &format!("t{number}"), &[], "echo 10")),
+            (0..count).map(|number| self.send_verb("submit", &format!("t{number}"), &[], "echo 10")),
         );
         for ticket in tickets {
             self.succeed(ticket);
         }
         self.fill_disks();
-        self.add_worker(worker, 1);
+        self.add_worker(1);
         self.pass(20 * SECOND);
         assert!(!self.unfinished().is_empty(), "the log has had space for all");
     }
@@ -187,9 +184,9 @@ fn a_small_backlog_ends_on_a_disk_that_another_program_has_filled() {
 #[test]
 fn a_backlog_that_uses_up_the_log_waits_for_space_without_failing() {
     for mut fleet in fleets(None) {
-        fleet.use_up_log(Current);
+        fleet.use_up_log();
         fleet.limit_disks();
-        fleet.add_worker(Current, 16);
+        fleet.add_worker(16);
         for number in 0..LARGE_BACKLOG {
             fleet.ends(&format!("t{number}"), "completed");
         }
@@ -200,8 +197,7 @@ fn a_backlog_that_uses_up_the_log_waits_for_space_without_failing() {
 fn streams_can_be_purged_and_deleted_when_tasks_have_used_up_the_log() {
     // Elections and these six calls need more than the 8 flushes that the smaller log reserves.
     for mut fleet in fleets_with_log(None, 128 << 10) {
-        let worker = fleet.site.pick(&[Current, Released]);
-        fleet.use_up_log(worker);
+        fleet.use_up_log();
         for verb in ["PURGE", "DELETE"] {
             for stream in ["OTHER", QUEUE, "TASKS"] {
                 fleet.api(&format!("STREAM.{verb}.{stream}"), &json!({}));
@@ -218,7 +214,7 @@ fn a_full_store_takes_checkpoints_suspensions_and_the_signal_that_a_task_waits_f
         fleet.add_child("t", "a", "agent 0 sleep");
         fleet.fill_other_stream(8000);
         let large = "x".repeat(16_000);
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.end_step("t", &[CHILDREN], "x");
         fleet.end_step("t", &["Task-Signal: go"], "y");
         if fleet.site.stored_bytes_max.is_some() {
@@ -241,11 +237,11 @@ fn tasks_behind_a_held_key_outlast_a_default_deadline_that_no_record_could_exten
         fleet.submit("holder", &[key[0], "Task-Deadline: 20s"], "hold");
         fleet.update("TASKS", &[("max_age", 40 * SECOND), ("duplicate_window", SECOND)]);
         let ids = Vec::from_iter((0..6 * LARGE_BACKLOG).map(|number| format!("t{number}")));
-        for ticket in Vec::from_iter(ids.iter().map(|id| fleet.send_task(Current, id, key, "echo"))) {
+        for ticket in Vec::from_iter(ids.iter().map(|id| fleet.send_verb("submit", id, key, "echo"))) {
             fleet.succeed(ticket);
         }
         fleet.update("TASKS", &[("max_age", 1000 * SECOND)]);
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.fill_disks();
         fleet.end_step("holder", &[ANY_SIGNAL], "state");
         fleet.pass(25 * SECOND);
@@ -261,7 +257,7 @@ fn tasks_behind_a_held_key_outlast_a_default_deadline_that_no_record_could_exten
         fleet.pass(3 * SECOND);
         let leader = fleet.leader(QUEUE);
         fleet.crash(leader, SECOND);
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         for id in &ids {
             fleet.ends(id, "completed");
         }
@@ -273,14 +269,14 @@ fn a_task_whose_job_has_its_only_input_does_not_fail_for_the_overrun() {
     for mut world in World::each(1) {
         world.stored_bytes_max = Some(64 << 10);
         world.payload_bytes_max = 16 << 10;
+        world.takes_task_writes = true;
         let mut fleet = Fleet::by_seed(world);
         fleet.configure(&[]);
         let ids = Vec::from_iter((0..8).map(|number| format!("t{number}")));
         for id in &ids {
-            let ticket = fleet.send_task(Released, id, &[], "hold");
-            fleet.succeed(ticket);
+            fleet.store_old_task(id, &[], "hold");
         }
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         for id in &ids {
             assert!(fleet.end_run(id, &[], &"x".repeat(14_000)));
             fleet.ends(id, "completed");

@@ -1,7 +1,6 @@
 //! Random requests, records, jobs and acks, most of them invalid. The servers must go on serving tasks.
 
 use super::fleet::Fleet;
-use super::fleet::Version::Current;
 use crate::simulation::cluster::world::{MILLISECOND, Message, World, publish};
 use ringbolt_testkit::seeds;
 use std::time::{Duration, Instant};
@@ -118,7 +117,7 @@ fn operation(world: &mut World, inbox: &str, jobs: &[Message]) -> String {
 
 fn fuzz(mut fleet: Fleet) {
     fleet.configure(&[]);
-    fleet.add_worker(Current, 1);
+    fleet.add_worker(1);
     for round in 0..3 {
         let mut socket = None;
         fleet.eventually("a node", |fleet| {

@@ -1,7 +1,6 @@
 //! Many tasks or schedules cost no other request its time, and no other stream its memory.
 
 use super::callers::is_success;
-use super::fleet::Version::Current;
 use super::fleet::{Fleet, MINUTE, QUEUE};
 use crate::simulation::cluster::world::{MILLISECOND, Message, SECOND, World};
 use ringbolt_server::sim::some_steps;
@@ -93,15 +92,6 @@ fn tasks_expire_in_portions_between_which_submissions_pass() {
 }
 
 #[test]
-fn tasks_expire_with_the_command_of_version_0_4_0_while_it_has_a_replica() {
-    for mut world in World::each(1) {
-        world.older_hosts.insert(2);
-        world.older_release = ringbolt_streams::sim::show_release_0_4_0;
-        assert_eq!(submit_during_expiry(&mut Fleet::new(world, 3), true), 0);
-    }
-}
-
-#[test]
 fn jobs_that_wait_for_their_expiry_hold_up_no_other_and_run_if_the_clock_returns() {
     for mut fleet in Fleet::each(2) {
         fleet.configure(&[]);
@@ -112,7 +102,7 @@ fn jobs_that_wait_for_their_expiry_hold_up_no_other_and_run_if_the_clock_returns
         fleet.ask_each("submit", 0..600, &due);
         fleet.ask_each("submit", 600..900, &[&due[..], &["Task-Key: k#"]].concat());
         fleet.put_clocks_ahead(120 * MINUTE);
-        fleet.add_worker(Current, 4);
+        fleet.add_worker(4);
         fleet.pass(3 * SECOND);
         for (id, headers) in [("b", &["Task-Tenant: b"][..]), ("n", &[]), ("later", &["Task-Tenant: a"])] {
             fleet.submit(id, headers, "echo");
@@ -145,7 +135,7 @@ fn delayed_tasks_leave_memory_for_other_streams_and_for_running_tasks() {
         let other =
             json!({ "name": "OTHER", "subjects": ["other.*"], "num_replicas": fleet.site.replicas() });
         fleet.api("STREAM.CREATE.OTHER", &other);
-        fleet.add_worker(Current, 2);
+        fleet.add_worker(2);
         fleet.submit("parent", &[], "hold");
         fleet.running_job("parent");
         assert_eq!(fleet.total(Counter::StreamTaskMemoryFull), 0);

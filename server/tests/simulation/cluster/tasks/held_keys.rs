@@ -1,13 +1,11 @@
-//! The queue's part in steps: the headers of a run, who gets a step, and the keys of suspended tasks.
+//! The queue's part in steps: the headers of a run and the keys of suspended tasks.
 
-use super::fleet::Version::{Current, Released};
 use super::fleet::{DAY, Fleet, QUEUE};
 use super::steps::restart_all;
 use crate::simulation::cluster::world::{Message, SECOND, World, publish};
 use ringbolt_server::sim::cluster::Socket;
 
 const SUSPENSION: &str = "Ringbolt-Ack: result\r\nTask-Suspend: true\r\nTask-Signal: *";
-const RELEASED: &str = "ordered=header:Task-Key;prefetch=1";
 const KEY: &str = "Task-Key: k";
 
 /// A member of the queue that does only what its test says.
@@ -15,14 +13,14 @@ const KEY: &str = "Task-Key: k";
 pub struct Puppet(pub Socket);
 
 impl Puppet {
-    pub fn join(fleet: &mut Fleet, options: &str) -> Puppet {
+    pub fn join(fleet: &mut Fleet) -> Puppet {
         let mut socket = None;
         fleet.eventually("a node", |fleet| {
             socket = fleet.connect();
             socket.is_some()
         });
         let socket = socket.expect("it has connected");
-        fleet.write(socket, &format!("SUB $TASK.job.c task-c;ack;durable;{options};slots=4 jobs\r\n"));
+        fleet.write(socket, &format!("SUB $TASK.job.c task-c;ack;durable;task;slots=4 jobs\r\n"));
         Puppet(socket)
     }
 
@@ -44,7 +42,7 @@ impl Puppet {
 /// Submits the task `holder`, and suspends it.
 fn suspend_holder(fleet: &mut Fleet) -> Puppet {
     fleet.submit("holder", &[KEY], "");
-    let worker = Puppet::join(fleet, "task");
+    let worker = Puppet::join(fleet);
     let [job] = worker.gets(fleet, 2, ["holder"]);
     worker.answers(fleet, &job, SUSPENSION, "state");
     fleet.verb("wait", "holder", &["Task-Until: signal"], "");
@@ -55,7 +53,7 @@ fn suspend_holder(fleet: &mut Fleet) -> Puppet {
 fn only_a_job_that_may_have_run_before_asks_its_worker_to_resume() {
     for mut fleet in Fleet::each(2) {
         fleet.submit("t", &[KEY], "");
-        let worker = Puppet::join(&mut fleet, "task");
+        let worker = Puppet::join(&mut fleet);
         let [first] = worker.gets(&mut fleet, 2, ["t"]);
         assert_eq!(first.header("Task-Resume"), None);
         let mut last = first;
@@ -76,37 +74,12 @@ fn headers_that_a_client_has_copied_into_its_job_have_no_effect() {
     for mut fleet in Fleet::each(1) {
         let worker = suspend_holder(&mut fleet);
         let copied = [KEY, "task-run: 1.2.3", "Task-Step: 2", "Task-Holds-Key: true", "Task-Resume: true"];
-        fleet.send_task(Released, "copy", &copied, "");
+        fleet.send_old_task("copy", &copied, "");
         worker.gets(&mut fleet, 2, []);
         fleet.verb("cancel", "holder", &[], "");
         let [job] = worker.gets(&mut fleet, 1, ["copy"]);
         assert!(job.header("Task-Run").is_some_and(|run| run.starts_with("0.1.")), "{job:?}");
         assert!(copied[1..].iter().all(|line| !job.headers.contains(line)), "{job:?}");
-    }
-}
-
-#[test]
-fn a_released_worker_neither_suspends_a_task_nor_gets_a_step() {
-    for mut fleet in Fleet::each(2) {
-        let worker = suspend_holder(&mut fleet);
-        fleet.site.close(worker.0);
-        let released = Puppet::join(&mut fleet, RELEASED);
-        fleet.pass(SECOND);
-        fleet.verb("signal", "holder", &[], "");
-        fleet.submit("plain", &[], "");
-        let [job] = released.gets(&mut fleet, 2, ["plain"]);
-        released.answers(&mut fleet, &job, SUSPENSION, "result");
-        fleet.ends("plain", "completed");
-        for attempt in [None, Some("2")] {
-            let worker = Puppet::join(&mut fleet, "task");
-            let [step] = worker.gets(&mut fleet, 2, ["holder"]);
-            assert_eq!([step.header("Task-Step"), step.header("Ringbolt-Deliveries")], [Some("2"), attempt]);
-            fleet.site.close(worker.0);
-            let id = &format!("after{}", attempt.unwrap_or("1"));
-            fleet.pass(SECOND);
-            fleet.submit(id, &[], "");
-            released.gets(&mut fleet, 1, [id]);
-        }
     }
 }
 
@@ -122,7 +95,7 @@ fn a_suspended_task_keeps_its_key_when_either_leader_crashes() {
             fleet.crash(leader, 5 * SECOND);
             worker.gets(&mut fleet, 5, []);
             fleet.site.close(worker.0);
-            worker = Puppet::join(&mut fleet, "task");
+            worker = Puppet::join(&mut fleet);
             worker.gets(&mut fleet, 3, []);
         }
         fleet.submit("other", &["Task-Key: other"], "");
@@ -152,7 +125,7 @@ fn a_canceled_step_keeps_its_key_until_its_handler_has_stopped() {
 fn purging_the_records_frees_their_keys() {
     for mut fleet in Fleet::each(2) {
         let worker = suspend_holder(&mut fleet);
-        fleet.send_task(Current, "next", &[KEY], "");
+        fleet.send_verb("submit", "next", &[KEY], "");
         worker.gets(&mut fleet, 1, []);
         fleet.order("STREAM.PURGE.TASKS");
         worker.gets(&mut fleet, 5, ["next"]);
@@ -188,7 +161,7 @@ fn tasks_that_were_queued_before_a_suspension_outlast_the_default_deadline() {
         fleet.submit("hurried", &[KEY, "Task-Deadline: 10s"], "");
         fleet.submit("third", &[KEY], "");
         fleet.update("TASKS", &[("max_age", 1000 * SECOND)]);
-        let worker = Puppet::join(fleet, "task");
+        let worker = Puppet::join(fleet);
         let [job] = worker.gets(fleet, 2, ["holder"]);
         worker.answers(fleet, &job, SUSPENSION, "state");
         worker.gets(fleet, 12, []);
@@ -199,7 +172,7 @@ fn tasks_that_were_queued_before_a_suspension_outlast_the_default_deadline() {
         let leader = fleet.leader(QUEUE);
         fleet.crash(leader, SECOND);
         fleet.pass(10 * SECOND);
-        let worker = Puppet::join(fleet, if fleet.site.seed % 4 < 2 { "task" } else { RELEASED });
+        let worker = Puppet::join(fleet);
         for id in ["second", "third"] {
             let [job] = worker.gets(fleet, 2, [id]);
             let status = fleet.get(id);
@@ -218,13 +191,13 @@ fn the_deadline_of_a_caller_ends_a_keyed_job_while_the_records_have_no_leader() 
         let fleet = &mut Fleet::new(world, 3);
         fleet.submit("t", &[KEY, "Task-Deadline: 25s"], "");
         fleet.update("TASKS", &[("num_replicas", 1)]);
-        let [job] = Puppet::join(fleet, "task").gets(fleet, 5, ["t"]);
+        let [job] = Puppet::join(fleet).gets(fleet, 5, ["t"]);
         let [records, _] = fleet.separate_leaders();
         fleet.site.kill(records);
         fleet.pass(3 * SECOND);
         fleet.order(&format!("STREAM.LEADER.STEPDOWN.{QUEUE}"));
         fleet.pass(18 * SECOND);
-        Puppet::join(fleet, "task").answers(fleet, &job, "Ringbolt-Ack: result", "late");
+        Puppet::join(fleet).answers(fleet, &job, "Ringbolt-Ack: result", "late");
         fleet.pass(SECOND);
         fleet.site.start_node(records);
         assert_eq!(fleet.ends("t", "failed")["reason"], "expired");
@@ -238,21 +211,21 @@ fn tasks_behind_a_key_run_if_its_holder_ends_and_the_leader_changes_before_their
         fleet.submit("holder", &[KEY], "");
         // The leader needs many turns for so many records.
         let ids = Vec::from_iter((0..1000).map(|number| format!("t{number}")));
-        for ticket in Vec::from_iter(ids.iter().map(|id| fleet.send_task(Current, id, &[KEY], "echo"))) {
+        for ticket in Vec::from_iter(ids.iter().map(|id| fleet.send_verb("submit", id, &[KEY], "echo"))) {
             fleet.succeed(ticket);
         }
-        let worker = Puppet::join(fleet, "task");
+        let worker = Puppet::join(fleet);
         let [job] = worker.gets(fleet, 2, ["holder"]);
         worker.answers(fleet, &job, SUSPENSION, "state");
         fleet.verb("wait", "holder", &["Task-Until: signal"], "");
-        fleet.send_cancel(Current, "holder");
+        fleet.send_verb("cancel", "holder", &[], "");
         assert!(fleet.within(SECOND, |fleet| fleet.callers.endings.contains_key("holder")));
         restart_all(fleet);
         fleet.put_clocks_ahead(8 * DAY);
         fleet.pass(10 * SECOND);
         assert_eq!(fleet.request("$TASKAPI.list.c", &["Task-State: failed"], "").body, r#"{"tasks":[]}"#);
         assert!(fleet.get("t999")["deadline"].as_str() > Some("2060"));
-        Puppet::join(fleet, "task").gets(fleet, 2, ["t0"]);
+        Puppet::join(fleet).gets(fleet, 2, ["t0"]);
         fleet.submit("later", &[KEY], "");
         fleet.crash_ledger();
         fleet.pass(5 * SECOND);

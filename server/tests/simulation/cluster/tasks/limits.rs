@@ -1,7 +1,6 @@
 //! The rate, the concurrency and the pause of a capability.
 
 use super::backups::replacing;
-use super::fleet::Version::{Current, Released};
 use super::fleet::{Fleet, MINUTE, QUEUE};
 use super::held_keys::Puppet;
 use crate::simulation::cluster::world::{SECOND, World};
@@ -9,7 +8,7 @@ use serde_json::json;
 
 /// Submits the tasks `NAME0`, `NAME1` and so on.
 pub fn submit_many(fleet: &mut Fleet, name: &str, count: usize, headers: &[&str], input: &str) {
-    let send = |number| fleet.send_task(Current, &format!("{name}{number}"), headers, input);
+    let send = |number| fleet.send_verb("submit", &format!("{name}{number}"), headers, input);
     for ticket in Vec::from_iter((0..count).map(send)) {
         fleet.succeed(ticket);
     }
@@ -50,7 +49,7 @@ fn twenty_workers_and_their_retries_stay_within_a_rate_through_leader_changes() 
     for mut fleet in Fleet::each(2) {
         fleet.configure(&["Task-Rate: 20/3s", "Task-Attempts: 20"]);
         for _ in 0..20 {
-            fleet.add_worker(Current, 1);
+            fleet.add_worker(1);
         }
         fleet.pass(SECOND);
         submit_many(&mut fleet, "t", 100, &[], "flaky 50");
@@ -71,7 +70,7 @@ fn twenty_workers_and_their_retries_stay_within_a_rate_through_leader_changes() 
 fn a_daily_rate_keeps_its_remainder_through_crashes_clock_steps_and_a_restore() {
     for mut fleet in Fleet::each(4) {
         fleet.configure(&["Task-Rate: 10/24h"]);
-        fleet.add_worker(Current, 4);
+        fleet.add_worker(4);
         for (name, hours) in [("a", 0), ("b", 48), ("c", -48)] {
             submit_many(&mut fleet, name, 3, &[], "echo");
             fleet.check_all_end();
@@ -100,8 +99,8 @@ fn concurrency_holds_through_leader_changes_and_can_be_changed() {
         fleet.configure(&["Task-Concurrency: 3", "Task-Backoff: 10m..10m"]);
         submit_many(&mut fleet, "bad", 4, &[], "fail");
         submit_many(&mut fleet, "t", 60, &[], "echo 4000");
-        for version in [Current, Current, Current, Released] {
-            fleet.add_worker(version, 4);
+        for _ in 0..4 {
+            fleet.add_worker(4);
         }
         assert_eq!(peak(&mut fleet, 3), 3);
         for fault in [step_down, crash_leader] {
@@ -126,7 +125,7 @@ fn handlers_that_ignore_a_stop_still_count_under_a_new_leader() {
         fleet.submit("late", &["Task-Timeout: 1s"], "hang 12000");
         fleet.submit("next", &[], "echo 1000");
         for _ in 0..4 {
-            fleet.add_worker(Current, 1);
+            fleet.add_worker(1);
         }
         fleet.ends("late", "failed");
         fleet.verb("cancel", "canceled", &[], "");
@@ -142,9 +141,9 @@ fn a_handler_that_outlives_a_restart_of_its_server_still_counts() {
         let mut fleet = Fleet::new(world, 1);
         fleet.configure(&["Task-Concurrency: 1"]);
         submit_many(&mut fleet, "t", 2, &[], "");
-        let [job] = Puppet::join(&mut fleet, "task").gets(&mut fleet, 1, ["t0"]);
+        let [job] = Puppet::join(&mut fleet).gets(&mut fleet, 1, ["t0"]);
         crash_leader(&mut fleet);
-        let worker = Puppet::join(&mut fleet, "task");
+        let worker = Puppet::join(&mut fleet);
         for _ in 0..8 {
             worker.gets(&mut fleet, 1, []);
             worker.answers(&mut fleet, &job, "", "+WPI");
@@ -159,7 +158,7 @@ fn a_handlers_pause_costs_no_attempt_only_extends_and_survives_a_crash() {
     for mut fleet in Fleet::each(2) {
         fleet.configure(&["Task-Attempts: 1"]);
         submit_many(&mut fleet, "t", 3, &[], "echo");
-        let worker = Puppet::join(&mut fleet, "task");
+        let worker = Puppet::join(&mut fleet);
         let jobs = worker.gets(&mut fleet, 2, ["t0", "t1", "t2"]);
         for (job, pause) in jobs.iter().zip(["2s", "1h", "1s"]) {
             worker.answers(&mut fleet, job, &format!("Task-Pause: {pause}"), "-NAK 429");
@@ -168,7 +167,7 @@ fn a_handlers_pause_costs_no_attempt_only_extends_and_survives_a_crash() {
         fleet.site.close(worker.0);
         let until = fleet.configure(&[])["paused_until"].take();
         assert!(until.is_string());
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         crash_leader(&mut fleet);
         fleet.pass(15 * SECOND);
         assert_eq!(fleet.configure(&["Task-Ack-Wait: 20s"])["paused_until"], until);
@@ -185,7 +184,7 @@ fn a_configured_pause_ends_by_itself_and_an_invalid_one_fails_its_attempt() {
     for mut fleet in Fleet::each(1) {
         fleet.configure(&["Task-Pause: 3s", "Task-Attempts: 1"]);
         fleet.submit("t", &[], "");
-        let worker = Puppet::join(&mut fleet, "task");
+        let worker = Puppet::join(&mut fleet);
         worker.gets(&mut fleet, 2, []);
         let [job] = worker.gets(&mut fleet, 2, ["t"]);
         worker.answers(&mut fleet, &job, "Task-Pause: 25h", "-NAK");

@@ -1,4 +1,4 @@
-//! Tasks on whole servers, with simulated clients of this version and of version 0.3.0.
+//! Tasks on whole servers, with simulated clients.
 
 mod agents;
 mod answers;
@@ -21,7 +21,6 @@ mod held_keys;
 mod late_results;
 mod limits;
 mod moves;
-mod older_nodes;
 mod oracle;
 mod output;
 mod output_faults;
@@ -37,6 +36,7 @@ mod rerun_oracle;
 mod reruns;
 mod rules;
 mod schedules;
+mod starts;
 mod steps;
 mod stopped_schedules;
 mod strays;

@@ -1,7 +1,6 @@
 //! Stored output: writes, cursors, fencing and limits.
 
 use super::fleet::Fleet;
-use super::fleet::Version::Current;
 use crate::simulation::cluster::world::{MILLISECOND, Message, SECOND};
 use serde_json::json;
 
@@ -18,7 +17,7 @@ pub struct Writer {
 impl Writer {
     pub fn start(fleet: &mut Fleet, id: &str) -> Writer {
         if fleet.workers.is_empty() {
-            fleet.add_worker(Current, 16);
+            fleet.add_worker(16);
         }
         let starts = fleet.starts_of(id).len();
         fleet.submit(id, &[], "echo 3600000");

@@ -2,7 +2,6 @@
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
 use super::fleet::Fleet;
-use super::fleet::Version::Current;
 use crate::simulation::cluster::world::{SECOND, World};
 use serde_json::{Value, json};
 
@@ -10,7 +9,7 @@ fn fleets() -> impl Iterator<Item = Fleet> {
     World::each(1).map(|world| {
         let mut fleet = Fleet::new(world, 3);
         fleet.configure(&["Task-Ack-Wait: 1h"]);
-        fleet.add_worker(Current, 8);
+        fleet.add_worker(8);
         fleet
     })
 }

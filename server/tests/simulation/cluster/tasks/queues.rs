@@ -1,7 +1,6 @@
 //! How a queue follows the records: order, capacity, purges, deletions, cuts and retention.
 
 use super::callers::is_success;
-use super::fleet::Version::{Current, Released};
 use super::fleet::{Fleet, QUEUE};
 use crate::simulation::cluster::world::{SECOND, World};
 use serde_json::json;
@@ -18,22 +17,24 @@ fn tasks_of_one_priority_start_in_arrival_order_whatever_their_deadlines() {
             let deadline = format!("Task-Deadline: {}m", 100 - number);
             fleet.submit(id, &[&*deadline][..usize::from(number != 5)], "echo");
         }
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.check_all_end();
         assert_eq!(order_of_starts(&fleet), ids);
     }
 }
 
 #[test]
-fn tasks_of_one_key_keep_their_order_between_both_kinds_of_caller() {
+fn old_and_new_tasks_of_one_key_keep_their_order() {
     for mut fleet in Fleet::each(2) {
         let ids = Vec::from_iter((0..20).map(|number| format!("t{number}")));
-        for (id, version) in ids.iter().zip([Current, Released].into_iter().cycle()) {
-            let ticket = fleet.send_task(version, id, &["Task-Key: k"], "echo 20");
-            fleet.succeed(ticket);
+        fleet.configure(&[]);
+        for id in &ids[..10] {
+            fleet.store_old_task(id, &["Task-Key: k"], "echo 20");
         }
-        fleet.add_worker(Current, 4);
-        fleet.add_worker(Released, 4);
+        for id in &ids[10..] {
+            fleet.submit(id, &["Task-Key: k"], "echo 20");
+        }
+        fleet.add_worker(8);
         fleet.check_all_end();
         assert_eq!(order_of_starts(&fleet), ids);
     }
@@ -46,14 +47,14 @@ fn cancelling_frees_the_place_in_a_full_queue() {
         fleet.update(QUEUE, &[("max_msgs", 10)]);
         fleet.pass(SECOND);
         let tickets = Vec::from_iter(
-            (0..14).map(|number| fleet.send_task(Current, &format!("t{number}"), &[], "echo")),
+            (0..14).map(|number| fleet.send_verb("submit", &format!("t{number}"), &[], "echo")),
         );
         let statuses = Vec::from_iter(tickets.into_iter().map(|ticket| fleet.answer(ticket).task_status()));
         assert_eq!(statuses.iter().filter(|&&status| status == 507).count(), 4, "{statuses:?}");
         let ids = fleet.check_jobs_match();
         assert_eq!(ids.len(), 10);
-        for (id, version) in ids.iter().zip([Current, Released].into_iter().cycle()) {
-            let ticket = fleet.send_cancel(version, id);
+        for id in &ids {
+            let ticket = fleet.send_verb("cancel", id, &[], "");
             fleet.succeed(ticket);
             fleet.submit(&format!("for-{id}"), &[], "echo");
         }
@@ -66,12 +67,11 @@ fn the_job_of_a_submitter_that_died_between_its_writes_can_be_canceled() {
     for mut fleet in Fleet::each(2) {
         fleet.configure(&[]);
         for id in ["kept", "canceled"] {
-            let ticket = fleet.send_released_steps(2, id, &[], "echo");
-            fleet.succeed(ticket);
+            fleet.store_old_task(id, &[], "echo");
         }
         fleet.pass(SECOND);
         assert_eq!(fleet.verb("cancel", "canceled", &[], "").task_json()["state"], "canceled");
-        fleet.add_worker(Current, 2);
+        fleet.add_worker(2);
         fleet.ends("kept", "completed");
         fleet.check_all_end();
         assert_eq!(order_of_starts(&fleet), ["kept"]);
@@ -83,7 +83,7 @@ fn a_purge_of_a_queue_cancels_its_tasks() {
     for mut fleet in Fleet::each(2) {
         fleet.submit("running", &[], "echo 60000");
         fleet.submit("waiting", &[], "echo");
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.await_starts("running", 1, 2 * SECOND);
         assert_eq!(fleet.api(&format!("STREAM.PURGE.{QUEUE}"), &json!({}))["purged"], 2);
         fleet.ends("running", "canceled");
@@ -97,12 +97,11 @@ fn a_purge_of_a_queue_cancels_its_tasks() {
 fn a_deleted_queue_is_filled_again_from_the_records() {
     for mut fleet in Fleet::each(2) {
         fleet.submit("new", &[], "echo");
-        let ticket = fleet.send_task(Released, "old", &[], "echo");
-        fleet.succeed(ticket);
+        fleet.store_old_task("old", &[], "echo");
         fleet.api(&format!("STREAM.DELETE.{QUEUE}"), &json!({}));
         assert_eq!(fleet.ends("old", "failed")["reason"], "lost");
         assert_eq!(fleet.check_jobs_match(), ["new"]);
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.ends("new", "completed");
     }
 }
@@ -111,7 +110,7 @@ fn a_deleted_queue_is_filled_again_from_the_records() {
 fn the_result_of_a_job_from_a_deleted_queue_ends_no_other_task() {
     for mut fleet in Fleet::each(2) {
         fleet.configure(&[]);
-        fleet.add_worker(Current, 4);
+        fleet.add_worker(4);
         fleet.verb("call", "done", &[], "echo");
         // The second of these gets the sequence that the first has had.
         fleet.submit("first", &[], "hang 8000");
@@ -131,7 +130,7 @@ fn tasks_finish_while_only_the_link_between_the_two_leaders_is_cut() {
         let mut fleet = Fleet::new(world, 3);
         fleet.configure(&["Task-Ack-Wait: 5s"]);
         for _ in 0..6 {
-            fleet.add_worker(Current, 1);
+            fleet.add_worker(1);
         }
         let [records, queue] = fleet.separate_leaders();
         fleet.submit("before", &[], "echo 1000");
@@ -161,7 +160,7 @@ fn waiters_get_the_result_soon_after_the_leader_has_crashed_or_stepped_down() {
                 _ => fleet.order("STREAM.LEADER.STEPDOWN.TASKS"),
             }
             fleet.pass(2 * SECOND);
-            fleet.add_worker(Current, 1);
+            fleet.add_worker(1);
             fleet.await_starts(&id, 1, 10 * SECOND);
             let started_at = fleet.now();
             for waiter in waiters {
@@ -177,7 +176,7 @@ fn retention_counts_from_the_final_state() {
     for mut fleet in Fleet::each(2) {
         fleet.configure(&["Task-Attempts: 2"]);
         fleet.update("TASKS", &[("max_age", 20 * SECOND), ("duplicate_window", SECOND)]);
-        fleet.add_worker(Current, 2);
+        fleet.add_worker(2);
         fleet.submit("good", &[], "echo 8000");
         fleet.submit("bad", &[], "fail 3500");
         let before = [fleet.ends("good", "completed"), fleet.ends("bad", "failed")];

@@ -2,8 +2,7 @@
 
 use super::backups::replacing;
 use super::callers::{Ticket, is_success};
-use super::fleet::Version::{Current, Released};
-use super::fleet::{Fleet, QUEUE, Version};
+use super::fleet::{Fleet, QUEUE};
 use crate::simulation::cluster::machine_faults::MachineFaults;
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
 use ringbolt_server::sim::cluster::Host;
@@ -13,7 +12,6 @@ const AGENTS: [&str; 5] = ["signal signal", "sleep signal", "fork", "fork signal
 
 struct Task {
     id: String,
-    version: Version,
     input: String,
     submission: Ticket,
     wait: Option<Ticket>,
@@ -29,8 +27,6 @@ struct Run {
     tasks: Vec<Task>,
     /// The tasks before this one may have lost their records to a purge or a restore.
     first_kept: usize,
-    /// The queue has lost jobs, of which released clients have stored no other copy.
-    has_lost_jobs: bool,
     /// Cancellations and retries.
     changes: Vec<Ticket>,
     backups: Vec<Vec<u8>>,
@@ -73,14 +69,14 @@ impl Run {
             "Task-Tenant-Concurrency: 1",
         ]);
         fleet.configure(&[limit]);
-        for version in [Current, Current, Released] {
-            fleet.add_worker(version, 2);
+        fleet.rushes_starts = fleet.site.pick(&[false, true]);
+        for _ in 0..3 {
+            fleet.add_worker(2);
         }
         Run {
             fleet,
             tasks: Vec::new(),
             first_kept: 0,
-            has_lost_jobs: false,
             changes: Vec::new(),
             backups: Vec::new(),
             victim: None,
@@ -90,7 +86,6 @@ impl Run {
     fn submit(&mut self) {
         let site = &mut self.fleet.site;
         let id = format!("t{}", self.tasks.len());
-        let version = site.pick(&[Current, Current, Released]);
         let action = site.pick(&["echo", "echo", "echo", "echo", "hang", "flaky", "fail", "reject"]);
         let millis = site.pick(&[0, 0, 30, 300, 1500]);
         let input = match site.below(3) {
@@ -100,17 +95,15 @@ impl Run {
         let key = site.pick(&[None, None, None, Some("Task-Key: a"), Some("Task-Key: b")]);
         let limit = site.pick(&[None, None, None, Some("Task-Deadline: 1s"), Some("Task-Timeout: 200ms")]);
         // A handler that is told to stop may overlap with the next job of its key.
-        let limit = limit.filter(|_| version == Current && (key.is_none() || !self.fleet.checks_keys));
+        let limit = limit.filter(|_| key.is_none() || !self.fleet.checks_keys);
         let priority =
             site.pick(&[None, Some("Ringbolt-Priority: low"), Some("Ringbolt-Priority: critical")]);
         let option =
             site.pick(&[None, Some("Task-Delay: 400ms"), Some("Task-Tenant: x"), Some("Task-Tenant: y")]);
-        let option = option.filter(|_| version == Current);
         let headers = Vec::from_iter([key, limit, priority, option].into_iter().flatten());
-        let submission = self.fleet.send_task(version, &id, &headers, &input);
+        let submission = self.fleet.send_verb("submit", &id, &headers, &input);
         self.tasks.push(Task {
             id,
-            version,
             input,
             submission,
             wait: None,
@@ -135,9 +128,8 @@ impl Run {
                 task.signals.push((number, fleet.send_signal(&task.id, "go", &format!("s{number}"))));
             }
             0 if !(task.has_key && fleet.checks_keys) => {
-                let version = fleet.site.pick(&[Current, Released]);
                 task.may_be_canceled = true;
-                self.changes.push(fleet.send_cancel(version, &task.id));
+                self.changes.push(fleet.send_verb("cancel", &task.id, &[], ""));
             }
             1 => self.changes.push(fleet.send_verb("retry", &task.id, &[], "")),
             _ => task.wait = task.wait.or_else(|| Some(fleet.send_verb("wait", &task.id, &[], ""))),
@@ -222,7 +214,6 @@ impl Run {
         if stream == "TASKS" {
             self.first_kept = self.tasks.len();
         } else {
-            self.has_lost_jobs = true;
             for task in &mut self.tasks {
                 task.may_be_canceled |= verb == "PURGE";
             }
@@ -244,7 +235,7 @@ impl Run {
         for (number, task) in tasks.iter().enumerate() {
             task.release(number >= self.first_kept, &mut fleet);
         }
-        fleet.add_worker(Current, 8);
+        fleet.add_worker(8);
         fleet.check_all_end();
         for (number, task) in tasks.iter().enumerate() {
             let seen = task.wait.map(|ticket| fleet.answer(ticket));
@@ -262,7 +253,6 @@ impl Run {
                 Some("canceled") => task.may_be_canceled,
                 Some("expired") => task.has_time_limit,
                 Some("rejected") => task.input.starts_with("reject") || task.input.ends_with("nest"),
-                Some("lost") => task.version == Released && self.has_lost_jobs,
                 Some("exhausted" | "poison") => status["error"].is_string() || was_stopped,
                 state => state == Some("completed"),
             };

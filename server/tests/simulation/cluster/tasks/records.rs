@@ -3,7 +3,6 @@
 use serde_json::json;
 
 use super::backups::replacing;
-use super::fleet::Version::Current;
 use super::fleet::{Fleet, QUEUE};
 use crate::simulation::cluster::world::SECOND;
 
@@ -43,7 +42,7 @@ fn removing_a_finished_task_does_not_disturb_those_who_wait_for_another() {
 #[test]
 fn a_result_whose_capability_is_unknown_needs_the_right_to_read_all_tasks() {
     for mut fleet in Fleet::each(1) {
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.verb("call", "secret", &[], "echo");
         fleet.api("STREAM.PURGE.TASKS", &json!({ "keep": 1 }));
         for (tokens, status) in [("get.other", 404), ("wait.other", 404), ("call.other", 404), ("get", 200)] {
@@ -94,7 +93,7 @@ fn a_cancellation_does_not_overtake_the_first_submission() {
 #[test]
 fn a_job_from_before_a_restore_holds_up_no_job_with_its_sequence() {
     for mut fleet in Fleet::each(2) {
-        fleet.add_worker(Current, 4);
+        fleet.add_worker(4);
         fleet.verb("call", "done", &[], "echo");
         let file = fleet.save(&mut |_| ()).unwrap();
         fleet.submit("forgotten", &[], "hang 60000");

@@ -2,9 +2,7 @@
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
 use super::deletion::{CANCEL, LETTERS};
-use super::fleet::Version::Current;
 use super::fleet::{DAY, Fleet, QUEUE};
-use super::limits::submit_many;
 use super::output::{OUTPUT, Writer};
 use super::replays::await_letter;
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
@@ -40,7 +38,7 @@ fn a_deletion_starts_none_of_its_tasks_and_goes_on_after_a_crash() {
     for mut fleet in Fleet::each(8) {
         let fleet = &mut fleet;
         fleet.configure(&["Task-Ack-Wait: 5s"]);
-        fleet.add_worker(Current, 64);
+        fleet.add_worker(64);
         add_waiting_family(fleet);
         let selector = [TENANT, "Task-Id: root"][fleet.site.seed as usize / 2 % 2];
         if fleet.site.seed / 4 % 2 == 0 {
@@ -61,22 +59,6 @@ fn a_deletion_starts_none_of_its_tasks_and_goes_on_after_a_crash() {
         fleet.eventually("the deletion", |fleet| fleet.records("*.submitted").len() == 1);
         let started = Vec::from_iter(fleet.starts[152..].iter().map(|start| &*start.id));
         assert!(started.iter().all(|&id| id == "spared"), "{started:?}");
-    }
-}
-
-#[test]
-fn plain_deletion_works_beside_version_0_5_0_and_erasure_is_refused() {
-    for mut world in World::each(1) {
-        world.older_hosts.insert(2);
-        world.older_release = ringbolt_streams::sim::show_release_0_5_0;
-        let mut fleet = Fleet::new(world, 3);
-        submit_many(&mut fleet, "t", 5, &[TENANT], "echo");
-        for flag in ["true", "false"] {
-            let erase = &format!("Task-Erase: {flag}");
-            let (refusal, _) = fleet.try_delete("$TASKAPI.delete", &[TENANT, CANCEL, erase]);
-            assert!(refusal.task_status() == 501 && refusal.body.contains("0.6.0"), "{refusal:?}");
-        }
-        assert_eq!((fleet.delete(&["Task-Id: t0", CANCEL]), fleet.delete(&[TENANT, CANCEL])), (1, 4));
     }
 }
 
@@ -201,7 +183,7 @@ fn the_links_of_a_large_family_leave_in_portions() {
         for world in World::each(1) {
             let mut fleet = Fleet::new(world, 1);
             let fleet = &mut fleet;
-            fleet.add_worker(Current, 64);
+            fleet.add_worker(64);
             fleet.submit("root", &[], "hold");
             fleet.ask_each(
                 "submit",

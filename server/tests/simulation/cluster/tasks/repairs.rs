@@ -1,7 +1,6 @@
 //! Retries of tasks that have children or signals, and what must not damage tasks.
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
-use super::fleet::Version::Current;
 use super::fleet::{Fleet, QUEUE};
 use super::steps::restart_all;
 use crate::simulation::cluster::world::SECOND;
@@ -34,7 +33,7 @@ fn a_retry_reaches_the_descendants_that_ended_with_their_parent_or_failed_it() {
         fleet.pass(5 * SECOND);
         assert_eq!(fleet.get("t")["waiting"]["children"], true);
         fleet.update(QUEUE, &[("max_msgs", 100)]);
-        fleet.add_worker(Current, 8);
+        fleet.add_worker(8);
         for id in ["failed", "leaf", "middle"] {
             assert!(fleet.end_run(id, &[], "second"), "{id}");
         }

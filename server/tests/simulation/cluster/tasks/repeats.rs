@@ -1,7 +1,6 @@
 //! Copies of a submission or a deletion that reach the records only after their task was deleted.
 
 use super::deletion::CANCEL;
-use super::fleet::Version::Current;
 use super::fleet::{Fleet, QUEUE};
 use super::replays::start_replay;
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World, publish};
@@ -14,7 +13,7 @@ fn clusters(count: u64) -> impl Iterator<Item = Fleet> {
     World::each(count).map(|world| {
         let mut fleet = Fleet::new(world, 3);
         fleet.configure(&["Task-Ack-Wait: 5s"]);
-        fleet.add_worker(Current, 4);
+        fleet.add_worker(4);
         fleet
     })
 }
@@ -162,7 +161,7 @@ fn more_deletions_than_there_are_tombstones_still_keep_a_late_copy_out() {
         let mut fleet = Fleet::new(world, 3);
         let fleet = &mut fleet;
         fleet.configure(&[]);
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         let (host, socket) = connect_aside(fleet);
         fleet.site.stall(host, 25 * SECOND);
         let woken_at = fleet.now() + 25 * SECOND;

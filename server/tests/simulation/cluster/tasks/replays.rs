@@ -1,7 +1,6 @@
 //! The replay of a task's dead letter must not repeat work that nobody wants any more.
 
 use super::agents::CHILDREN;
-use super::fleet::Version::Current;
 use super::fleet::{Fleet, MINUTE, QUEUE};
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
 use ringbolt_server::sim::cluster::Host;
@@ -62,20 +61,6 @@ fn a_replay_runs_a_child_only_while_its_parent_waits_for_it() {
     }
 }
 
-#[test]
-fn a_replay_runs_a_child_while_a_node_has_version_0_4_0() {
-    for mut world in World::each(1) {
-        world.older_hosts.insert(2);
-        world.older_release = ringbolt_streams::sim::show_release_0_4_0;
-        let fleet = &mut Fleet::new(world, 3);
-        fleet.add_worker(Current, 3);
-        fail_child(fleet);
-        fleet.end_step("order", &[CHILDREN], "");
-        assert!(replay(fleet, 1));
-        fleet.await_starts("card", 2, MINUTE);
-    }
-}
-
 fn move_leader(fleet: &mut Fleet, stream: &str, host: Host) {
     let subject = format!("$JS.API.STREAM.LEADER.STEPDOWN.{stream}");
     let body = json!({ "placement": { "preferred": format!("n{host}") } }).to_string();
@@ -94,7 +79,7 @@ fn a_replay_does_not_bring_back_a_task_that_is_deleted_after_its_letter_was_read
     let [replayer, ledger, keeper] = [0, 1, 2];
     for world in World::each(2) {
         let fleet = &mut Fleet::new(world, 3);
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.submit("t", &[], "reject");
         await_letter(fleet, "t", 1);
         for (stream, host) in [(QUEUE, ledger), ("TASKS", ledger), (LETTERS, keeper)] {

@@ -4,7 +4,6 @@
 use super::backups::replacing;
 use super::callers::Ticket;
 use super::deletion::{CANCEL, LETTERS};
-use super::fleet::Version::Current;
 use super::fleet::{Fleet, QUEUE};
 use super::rerun_oracle::{Deletion, Oracle};
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
@@ -46,8 +45,8 @@ impl Run {
         let mut fleet = Fleet::new(world, nodes);
         fleet.checks_keys = false;
         fleet.configure(&["Task-Ack-Wait: 5s", "Task-Backoff: 10ms..100ms"]);
-        fleet.add_worker(Current, 3);
-        fleet.add_worker(Current, 3);
+        fleet.add_worker(3);
+        fleet.add_worker(3);
         let (oracle, requests, backups) = Default::default();
         Run {
             fleet,
@@ -259,7 +258,7 @@ impl Run {
         };
         self.oracle.check(&self.fleet);
         self.oracle.on_restore(&self.fleet, lacks, began);
-        self.fleet.add_worker(Current, 6);
+        self.fleet.add_worker(6);
     }
 
     fn repair(&mut self) {

@@ -1,7 +1,6 @@
 //! The rules that keep one customer's task from paying, pausing or waiting for another.
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
-use super::fleet::Version::Current;
 use super::fleet::{Fleet, MINUTE};
 use super::limits::{crash_leader, submit_many};
 use super::output::{Viewer, Writer};
@@ -166,7 +165,7 @@ fn a_job_that_is_handed_back_uses_no_attempt() {
             fleet.request(&jobs[0].reply, &["Task-Hand-Back: true"], "-NAK");
             fleet.site.close(socket);
         }
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.end_run("t", &[], "");
         assert_eq!(fleet.ends("t", "completed")["errors"], Value::Null);
     }
@@ -273,7 +272,7 @@ fn handlers_that_await_their_children_in_all_slots_are_reported() {
             assert_eq!(fleet.get("c0").get("blocked"), expected.as_ref());
             assert_eq!(has_logged_deadlock(fleet), is_stuck);
         }
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.ends("c1", "completed");
     }
 }

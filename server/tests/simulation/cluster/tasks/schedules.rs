@@ -1,7 +1,6 @@
 //! Recurring tasks.
 
 use super::backups::replacing;
-use super::fleet::Version::Current;
 use super::fleet::{DAY, Fleet, MINUTE, QUEUE};
 use super::output_faults::cut_from_records;
 use crate::simulation::cluster::world::{SECOND, World};
@@ -71,7 +70,7 @@ fn a_schedule_submits_its_options_until_it_is_replaced_or_removed() {
         fleet.pass(7 * SECOND);
         check_each_time(fleet, "a b", 2);
         assert_eq!(ask(fleet, "unschedule.c", &[name], ""), json!({ "removed": true }));
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.pass(10 * SECOND);
         assert_eq!(fleet.starts.len(), 3);
         let job = &fleet.starts[0].job;

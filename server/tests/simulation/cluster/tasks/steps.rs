@@ -1,7 +1,6 @@
 //! Checkpoints, suspensions, signals and delays.
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
-use super::fleet::Version::{Current, Released};
 use super::fleet::{DAY, Fleet, MINUTE};
 use crate::simulation::cluster::world::{SECOND, World};
 use ringbolt_streams::Sizes;
@@ -217,7 +216,7 @@ fn a_task_that_suspends_while_the_clocks_disagree_wakes_on_time_whichever_is_rig
         for world in World::each(2) {
             let mut fleet = with_disputed_clocks(world, offset);
             fleet.submit("t", &[], "hold");
-            fleet.add_worker(Current, 1);
+            fleet.add_worker(1);
             fleet.end_step("t", &["Task-Delay: 1s"], "brief");
             assert_eq!(fleet.resumed("t"), "2 brief time");
             fleet.end_step("t", &["Task-Delay: 40s"], "long");
@@ -240,7 +239,7 @@ fn a_clock_that_is_ahead_does_not_move_a_wake_past_the_deadline() {
     for world in World::each(1) {
         let mut fleet = with_disputed_clocks(world, 30 * SECOND as i64);
         fleet.submit("t", &["Task-Deadline: 1m"], "hold");
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.end_step("t", &["Task-Delay: 40s"], "state");
         fleet.site.start_node(2);
         fleet.pass(40 * SECOND);
@@ -258,7 +257,7 @@ fn a_task_that_was_accepted_while_the_clocks_disagreed_outlasts_their_agreement(
         fleet.pass(SECOND);
         fleet.site.start_node(2);
         fleet.pass(10 * SECOND);
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.ends("t", "completed");
         fleet.ends("limited", "completed");
         assert_eq!(fleet.get("delayed")["state"], "submitted");
@@ -266,18 +265,14 @@ fn a_task_that_was_accepted_while_the_clocks_disagreed_outlasts_their_agreement(
 }
 
 #[test]
-fn a_task_of_a_released_caller_is_suspended_and_resumed_only_by_a_current_worker() {
+fn an_old_task_keeps_its_input_through_a_suspension() {
     for mut fleet in Fleet::each_with_worker(1) {
-        let ticket = fleet.send_task(Released, "t", &["Task-Key: k", "Own: header"], "hold");
-        fleet.succeed(ticket);
+        fleet.store_old_task("t", &["Task-Key: k", "Own: header"], "hold");
         fleet.end_step("t", &[ANY_SIGNAL], "state");
         fleet.stop_workers();
-        fleet.add_worker(Released, 1);
         fleet.crash_ledger();
         fleet.give_signal("t", "go", "yes");
-        fleet.submit("delayed", &["Task-Delay: 1s"], "echo");
-        fleet.ends("delayed", "completed");
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         assert_eq!(fleet.resumed("t"), "2 state signal yes");
         assert_eq!(fleet.running_job("t").header("Own"), Some("header"));
     }
@@ -291,7 +286,7 @@ fn the_largest_inputs_states_signals_and_results_are_read_through_a_tiny_cache()
         let mut fleet = Fleet::by_seed(world);
         let large = "x".repeat(fleet.site.payload_bytes_max - 400);
         fleet.submit("t", &[], &format!("hold 0 {large}"));
-        fleet.add_worker(Current, 4);
+        fleet.add_worker(4);
         let ids = ["a", "b", "c"];
         for id in ids {
             fleet.add_child("t", id, "hold");
@@ -303,7 +298,7 @@ fn the_largest_inputs_states_signals_and_results_are_read_through_a_tiny_cache()
         restart_all(&mut fleet);
         assert_eq!(fleet.give_signal("t", "go", &large).task_status(), 200);
         restart_all(&mut fleet);
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         assert!(fleet.resumed("t") == format!("3 {large} signal {large}"));
         assert!(fleet.joined("t") == ids.map(|id| format!("{id} completed {large}")));
     }

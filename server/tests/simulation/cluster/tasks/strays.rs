@@ -3,7 +3,6 @@
 use super::agents::ANY_SIGNAL;
 use super::backups::replacing;
 use super::deletion::CANCEL;
-use super::fleet::Version::{Current, Released};
 use super::fleet::{Fleet, QUEUE};
 use super::limits::submit_many;
 use crate::simulation::cluster::world::{SECOND, World};
@@ -76,8 +75,7 @@ fn no_restore_makes_a_task_of_a_job_that_the_server_has_derived() {
 
         fleet.api("STREAM.PURGE.TASKS", &json!({}));
         fleet.submit("later", &[], "echo");
-        let ticket = fleet.send_task(Released, "written", &[], "echo");
-        fleet.succeed(ticket);
+        fleet.store_old_task("written", &[], "echo");
         fleet.restore(&empty, &["TASKS"], &replacing()).expect("a restore");
         fleet.pass(3 * SECOND);
         assert_eq!(fleet.check_jobs_match(), ["written"]);
@@ -108,7 +106,7 @@ fn tasks_whose_steps_were_in_a_destroyed_page_fail_as_lost() {
     for world in World::each(1) {
         let mut fleet = Fleet::new(world, 1);
         let fleet = &mut fleet;
-        fleet.add_worker(Current, 20);
+        fleet.add_worker(20);
         submit_many(fleet, "t", 20, &[], "hold");
         fleet.eventually("the starts", |fleet| fleet.starts.len() == 20);
         fleet.configure(&["Task-Ack-Wait: 1h", "Task-Pause: 1h"]);

@@ -2,8 +2,7 @@
 //! shards or a disk operation. Every case repeats the same run up to its fault.
 
 use super::callers::{Ticket, is_success};
-use super::fleet::Version::{Current, Released};
-use super::fleet::{Fleet, MINUTE, QUEUE, Version};
+use super::fleet::{Fleet, MINUTE, QUEUE};
 use crate::simulation::cluster::world::{SECOND, World};
 use ringbolt_server::sim::cluster::Host;
 use ringbolt_testkit::seeds;
@@ -22,23 +21,14 @@ enum Fault {
 #[derive(Clone, Copy)]
 struct Life {
     nodes: Host,
-    caller: Version,
-    worker: Version,
     headers: &'static [&'static str],
     input: &'static str,
     /// Each request follows the answer to the one before. `pause` waits for a suspension, and `s0` and `s1`
-    /// are signals.
+    /// are signals. `old` stores a job of version 0.3.0.
     verbs: &'static [&'static str],
 }
 
-const PLAIN: Life = Life {
-    nodes: 3,
-    caller: Current,
-    worker: Current,
-    headers: &[],
-    input: "echo",
-    verbs: &["submit", "wait"],
-};
+const PLAIN: Life = Life { nodes: 3, headers: &[], input: "echo", verbs: &["submit", "wait"] };
 
 struct Case {
     fleet: Fleet,
@@ -49,9 +39,11 @@ struct Case {
 
 impl Case {
     fn new(seed: u64, life: Life) -> Case {
-        let mut fleet = Fleet::new(World::new(seed), life.nodes);
+        let mut world = World::new(seed);
+        world.takes_task_writes = life.verbs.contains(&"old");
+        let mut fleet = Fleet::new(world, life.nodes);
         fleet.configure(&["Task-Ack-Wait: 5s"]);
-        fleet.add_worker(life.worker, 1);
+        fleet.add_worker(1);
         let leaders = fleet.separate_leaders();
         fleet.verb("call", "earlier", &[], "echo");
         fleet.pass(SECOND / 10);
@@ -67,7 +59,8 @@ impl Case {
             }
             tickets.push(match life.verbs.get(tickets.len()) {
                 None => return true,
-                Some(&"submit") => fleet.send_task(life.caller, "t", life.headers, life.input),
+                Some(&"submit") => fleet.send_verb("submit", "t", life.headers, life.input),
+                Some(&"old") => fleet.send_old_task("t", life.headers, life.input),
                 Some(&"retry") => fleet.send_verb("retry", "t", &["Task-Generation: 1"], ""),
                 Some(&data @ ("s0" | "s1")) => fleet.send_signal("t", "go", data),
                 Some(&"pause") => fleet.send_verb("wait", "t", &["Task-Until: signal"], ""),
@@ -149,13 +142,13 @@ fn a_keyed_task_with_a_failed_attempt_ends_once() {
 }
 
 #[test]
-fn a_task_of_a_released_caller_ends_once() {
-    sweep(Life { caller: Released, ..PLAIN });
+fn an_old_task_ends_once() {
+    sweep(Life { verbs: &["old", "wait"], ..PLAIN });
 }
 
 #[test]
-fn a_task_that_a_released_worker_rejects_ends_once() {
-    sweep(Life { worker: Released, input: "reject", ..PLAIN });
+fn a_rejected_task_ends_once() {
+    sweep(Life { input: "reject", ..PLAIN });
 }
 
 #[test]
@@ -175,8 +168,8 @@ fn a_delayed_parent_wakes_after_its_children_on_one_slot() {
 }
 
 #[test]
-fn a_parent_of_a_released_caller_wakes_on_a_standalone_server() {
-    sweep(Life { nodes: 1, caller: Released, input: "agent 0 fork", ..PLAIN });
+fn an_old_parent_wakes_on_a_standalone_server() {
+    sweep(Life { nodes: 1, verbs: &["old", "wait"], input: "agent 0 fork", ..PLAIN });
 }
 
 #[test]

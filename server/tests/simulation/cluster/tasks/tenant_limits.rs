@@ -1,10 +1,9 @@
-//! The limits of more tenants than the metadata of a queue's consumer holds.
+//! The limits of many tenants.
 
 use super::backups::replacing;
-use super::fleet::Version::Current;
-use super::fleet::{Fleet, QUEUE};
+use super::fleet::Fleet;
 use super::limits::{crash_leader, peak, step_down, submit_many};
-use crate::simulation::cluster::world::{SECOND, World};
+use crate::simulation::cluster::world::SECOND;
 use serde_json::{Value, json};
 
 const LIMITS: [&str; 4] =
@@ -30,7 +29,7 @@ fn check_limits_hold(fleet: &mut Fleet, number: usize) {
 
 fn check_many_tenants(mut fleet: Fleet, count: usize) {
     let fleet = &mut fleet;
-    fleet.add_worker(Current, 8);
+    fleet.add_worker(8);
     fleet.ask_each("configure", 0..50, &LIMITS);
     let first = fleet.ask_each("configure", 50..100, &LIMITS);
     fleet.ask_each("configure", 100..count - 50, &LIMITS);
@@ -68,14 +67,14 @@ fn a_queue_has_room_for_the_limits_of_100_000_tenants() {
 fn a_change_takes_effect_at_once_and_a_deletion_removes_the_limits() {
     for mut fleet in Fleet::each(2) {
         let fleet = &mut fleet;
-        fleet.add_worker(Current, 8);
+        fleet.add_worker(8);
         fleet.ask_each("configure", 0..30, &LIMITS);
         check_limits_hold(fleet, 29);
         let changes =
             ["Task-Tenant: t29", "Task-Tenant-Rate: 3/1s", "Task-Tenant-Tasks: 0", "Task-Attempts: 7"];
         let answer = fleet.configure(&changes);
         assert_eq!(answer["tenants"]["t29"], json!({ "rate": "3/1s", "concurrency": 2 }));
-        assert_eq!([&answer["attempts"], &answer["unlisted_tenants"]], [7, 13]);
+        assert_eq!([&answer["attempts"], &answer["unlisted_tenants"]], [7, 29]);
         fleet.await_starts("t29-3", 1, SECOND);
         fleet.pass(SECOND);
         submit_many(fleet, "unlimited", 5, &["Task-Tenant: t29"], "echo");
@@ -93,34 +92,5 @@ fn a_change_takes_effect_at_once_and_a_deletion_removes_the_limits() {
         let file = fleet.save(&mut |_| ()).expect("a backup");
         let has = |text: &[u8]| file.windows(text.len()).any(|window| window == text);
         assert!(has(b" limits t27 ") && !has(b" limits t28 "));
-    }
-}
-
-#[test]
-fn limits_stay_in_the_metadata_while_a_node_runs_version_0_4_0() {
-    fn restart_as(fleet: &mut Fleet, is_older: bool) {
-        fleet.site.older_hosts = is_older.then_some(2).into_iter().collect();
-        fleet.crash(2, SECOND);
-        fleet.pass(5 * SECOND);
-    }
-    for mut world in World::each(1) {
-        world.older_hosts.insert(2);
-        world.older_release = ringbolt_streams::sim::show_release_0_4_0;
-        let fleet = &mut Fleet::new(world, 3);
-        fleet.add_worker(Current, 8);
-        fleet.ask_each("configure", 0..30, &LIMITS);
-        restart_as(fleet, false);
-        fleet.ask_each("configure", 29..40, &LIMITS);
-        let info = fleet.api(&format!("CONSUMER.INFO.{QUEUE}.members"), &json!({}));
-        assert_eq!(info["config"]["metadata"]["ringbolt.task_limit.tenant_tasks.t29"], "4");
-        assert_eq!(info["task_tenant_count"], 10);
-        check_limits_hold(fleet, 29);
-
-        restart_as(fleet, true);
-        check_limits_hold(fleet, 39);
-        assert!(fleet.site.log.iter().any(|line| line.contains("would ignore the limits of 10 tenants")));
-        let refusal =
-            fleet.request("$TASKAPI.configure.c", &["Task-Tenant: t38", "Task-Tenant-Tasks: 9"], "");
-        assert!(refusal.body.contains("0.5.0"), "{refusal:?}");
     }
 }

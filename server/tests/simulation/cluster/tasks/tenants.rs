@@ -1,6 +1,5 @@
 //! The shares and the limits of tenants.
 
-use super::fleet::Version::Current;
 use super::fleet::{Fleet, MINUTE, QUEUE};
 use super::limits::{check_rate, crash_leader, peak, step_down, submit_many};
 use crate::simulation::cluster::world::SECOND;
@@ -19,7 +18,7 @@ fn tenants_take_turns_within_a_priority_also_after_a_crash() {
         submit_many(&mut fleet, "u", 2, &[A, "Ringbolt-Priority: critical"], "echo");
         crash_leader(&mut fleet);
         fleet.pass(10 * SECOND);
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.check_all_end();
         let order = Vec::from_iter(fleet.starts.iter().map(|start| &*start.id));
         assert_eq!(order.join(" "), "u0 u1 a0 n0 b0 a1 n1 b1 a2 a3");
@@ -31,7 +30,7 @@ fn a_new_tenant_gets_one_of_the_next_slots_behind_a_backlog_and_its_retries() {
     for mut fleet in Fleet::each(2) {
         fleet.configure(&["Task-Backoff: 1ms..1ms", "Task-Attempts: 100"]);
         submit_many(&mut fleet, "a", 200, &[A], "fail 500");
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.pass(3 * SECOND);
         fleet.submit("b", &[B], "echo");
         fleet.await_starts("b", 1, 3 * SECOND / 2);
@@ -46,7 +45,7 @@ fn a_tenant_at_its_rate_blocks_no_other_and_stays_within_it_through_a_crash() {
         submit_many(&mut fleet, "a", 3, &[A], "flaky");
         submit_many(&mut fleet, "b", 12, &[B], "echo");
         submit_many(&mut fleet, "n", 20, &[], "echo");
-        fleet.add_worker(Current, 2);
+        fleet.add_worker(2);
         fleet.pass(3 * SECOND);
         assert_eq!(fleet.starts.len(), 33);
         crash_leader(&mut fleet);
@@ -64,7 +63,7 @@ fn each_tenant_keeps_its_concurrency_through_leader_changes() {
         submit_many(&mut fleet, "a", 30, &[A], "hang 7000");
         submit_many(&mut fleet, "b", 30, &[B], "flaky 1500");
         for _ in 0..3 {
-            fleet.add_worker(Current, 4);
+            fleet.add_worker(4);
         }
         assert_eq!(peak(&mut fleet, 2), 4);
         fleet.verb("cancel", "a0", &[], "");
@@ -88,7 +87,7 @@ fn the_backoffs_of_one_tenant_leave_room_for_the_others() {
             &json!({ "stream_name": QUEUE, "config": config }),
         );
         submit_many(&mut fleet, "a", 12, &[A], "fail");
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.pass(SECOND);
         fleet.submit("b", &[B], "echo");
         fleet.await_starts("b", 1, SECOND);

@@ -2,7 +2,6 @@
 
 use super::agents::ANY_SIGNAL;
 use super::fleet::Fleet;
-use super::fleet::Version::Current;
 use crate::simulation::cluster::world::SECOND;
 use serde_json::json;
 
@@ -84,7 +83,7 @@ const REFUSALS: &[(&str, &[&str], u16)] = &[
 fn bad_requests_are_refused_with_a_reason_and_store_nothing() {
     for mut fleet in Fleet::each(2) {
         fleet.submit("done", &[], "echo");
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         fleet.ends("done", "completed");
         let before = fleet.records(">");
         let mut wrong = Vec::new();
@@ -104,7 +103,7 @@ fn bad_requests_are_refused_with_a_reason_and_store_nothing() {
 fn a_call_passes_headers_both_ways_except_those_that_control_the_server() {
     for mut fleet in Fleet::each(2) {
         fleet.configure(&[]);
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         let headers = ["Tenant: blue", "Nats-Rollup: all", "Task-Key: a%20b"];
         let answer = fleet.request("$TASKAPI.call.c", &headers, "echo");
         assert_eq!((&*answer.body, answer.header("Kind")), ("0", Some("run")));
@@ -126,7 +125,7 @@ fn submitting_an_id_again_reports_that_it_exists_and_its_state() {
                 [again.header("Task-Existed"), again.header("Task-State")],
                 [Some("true"), Some(state)]
             );
-            fleet.add_worker(Current, 1);
+            fleet.add_worker(1);
         }
         let status = fleet.get("a%2Fb");
         assert_eq!(json!([status["id"], status["attempt"], status["worker"]]), json!(["a/b", 1, "w0"]));
@@ -166,7 +165,7 @@ fn cancel_and_retry_are_safe_to_repeat() {
             assert_eq!(json!([status["state"], status["generation"]]), json!([state, generation]), "{verb}");
         }
         assert_ne!(fleet.request("$TASKAPI.cancel.other", &["Task-Id: t"], "").task_status(), 200);
-        fleet.add_worker(Current, 4);
+        fleet.add_worker(4);
         fleet.ends("t", "completed");
         assert_eq!(fleet.verb("cancel", "t", &[], "").task_json()["state"], "completed");
         assert_eq!(fleet.starts.len(), 1);

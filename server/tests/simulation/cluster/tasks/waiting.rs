@@ -1,7 +1,6 @@
 //! A task that does not run says why, through every node.
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
-use super::fleet::Version::Current;
 use super::fleet::{Fleet, QUEUE};
 use crate::simulation::cluster::world::{SECOND, World, publish};
 use ringbolt_streams::{GroupReport, StreamFigures};
@@ -56,7 +55,7 @@ fn with_slots(slots: usize, limits: &[&str]) -> impl Iterator<Item = Fleet> {
     World::each(1).map(move |world| {
         let mut fleet = Fleet::new(world, 3);
         fleet.configure(&[&["Task-Ack-Wait: 1h", "Task-Backoff: 1h..1h"], limits].concat());
-        fleet.add_worker(Current, slots);
+        fleet.add_worker(slots);
         fleet
     })
 }
@@ -70,7 +69,7 @@ fn a_task_waits_for_a_worker_and_then_for_a_slot() {
             fleet.submit(id, &[], "hold");
         }
         assert_eq!(cause_of(fleet), "no_worker");
-        fleet.add_worker(Current, 1);
+        fleet.add_worker(1);
         assert_eq!(cause_of(fleet), "no_slot");
         fleet.end_run("first", &[], "");
         assert_eq!(cause_of(fleet), "");

@@ -1,4 +1,4 @@
-//! Workers of both versions. A task's input is a script: an action, the milliseconds before it, and padding.
+//! Simulated workers. A task's input is a script: an action, the milliseconds before it, and padding.
 //!
 //! | action | the handler |
 //! |---|---|
@@ -8,11 +8,10 @@
 //! | `flaky` | fails in the first attempt, and names a delay of 1 ms |
 //! | `reject` | fails the task |
 //! | `hold` | runs until the test calls [`Fleet::end_run`] |
-//! | `agent` | takes the [steps](super::agents) in the rest of the script. A released worker only echoes. |
+//! | `agent` | takes the [steps](super::agents) in the rest of the script. |
 
 use super::agents::{Agent, Turn};
-use super::callers::{is_preceded, is_success};
-use super::fleet::{Fleet, MINUTE, Version};
+use super::fleet::{Fleet, MINUTE};
 use crate::simulation::cluster::world::{MILLISECOND, Message, SECOND, publish};
 use ringbolt_server::sim::cluster::Socket;
 use std::rc::Rc;
@@ -37,11 +36,7 @@ pub struct Start {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
-    /// A released worker stores the `working` record with this number.
-    Announcing(u32),
-    Running {
-        until: u64,
-    },
+    Running { until: u64 },
     Reporting,
     Done,
 }
@@ -61,7 +56,6 @@ struct Run {
 }
 
 pub struct Worker {
-    version: Version,
     slots: usize,
     pub socket: Option<Socket>,
     /// Every job fails at once.
@@ -100,9 +94,8 @@ impl Worker {
 
 impl Fleet {
     /// Returns the worker's place. Its name is `w` and that number.
-    pub fn add_worker(&mut self, version: Version, slots: usize) -> usize {
+    pub fn add_worker(&mut self, slots: usize) -> usize {
         self.workers.push(Worker {
-            version,
             slots,
             socket: None,
             is_broken: false,
@@ -189,14 +182,11 @@ impl Fleet {
         let Some(socket) = self.connect() else { return };
         let worker = &mut self.workers[place];
         worker.socket = Some(socket);
-        let options = match worker.version {
-            Version::Current => format!("task=w{place}"),
-            Version::Released => {
-                format!("ordered=header:Task-Key;prefetch=1;replicas={}", self.site.replicas())
-            }
-        };
         let slots = worker.slots;
-        self.write(socket, &format!("SUB $TASK.job.c task-c;ack;durable;{options};slots={slots} jobs\r\n"));
+        self.write(
+            socket,
+            &format!("SUB $TASK.job.c task-c;ack;durable;task=w{place};slots={slots} jobs\r\n"),
+        );
     }
 
     fn on_worker_message(&mut self, place: usize, message: Message) {
@@ -206,7 +196,6 @@ impl Fleet {
             return self.on_worker_answer(place, &message);
         }
         if message.reply.is_empty() {
-            assert_eq!(worker.version, Version::Current, "a released worker would run {message:?}");
             let cause = message.header("Task-Stop").expect("a cause");
             for run in worker.runs.iter().filter(|run| run.is_running()) {
                 if message.header("Task-Delivery") == Some(&run.delivery().join(".")) {
@@ -215,42 +204,27 @@ impl Fleet {
             }
             return;
         }
-        let is_resumed = message.header("Task-Step").is_some();
-        assert!(worker.version == Version::Current || !is_resumed, "a released worker would run {message:?}");
         worker.deliveries += 1;
         let run = worker.runs.len();
         worker.runs.push(Run {
             number: worker.deliveries,
             job: Rc::new(message),
-            phase: Phase::Announcing(1),
+            phase: Phase::Running { until: now },
             start: 0,
             send_at: now,
             confirmed_at: now,
             agent: None,
             result: None,
         });
-        if worker.version == Version::Current {
-            self.start_handler(place, run);
-        }
+        self.start_handler(place, run);
     }
 
     fn on_worker_answer(&mut self, place: usize, answer: &Message) {
-        let now = self.now();
         let tokens = Vec::from_iter(answer.subject.split('.'));
         let runs = &mut self.workers[place].runs;
         let Some(position) = runs.iter().position(|run| tokens[2].parse() == Ok(run.number)) else { return };
         let run = &mut runs[position];
         match (tokens[3], run.phase, answer.task_status()) {
-            ("working", Phase::Announcing(number), _) if is_preceded(answer) => {
-                run.phase = Phase::Announcing(number + 1);
-                run.send_at = now;
-            }
-            ("working", Phase::Announcing(_), _) if is_success(answer) => self.start_handler(place, position),
-            ("working", Phase::Announcing(_), _) if answer.body.contains(r#""err_code":10071"#) => {
-                run.phase = Phase::Done;
-                let text = publish(&run.job.reply, "", "+ACK");
-                self.write(tokens[1].parse().expect("a socket"), &text);
-            }
             ("beat", Phase::Running { .. }, 410) => {
                 self.starts[run.start].stop.get_or_insert_with(|| "410".to_owned());
             }
@@ -268,7 +242,7 @@ impl Fleet {
         let millis = if worker.is_broken { 0 } else { run.word(1).parse().unwrap_or(0) };
         let until = if run.word(0) == "hold" { u64::MAX } else { now + millis * MILLISECOND };
         run.phase = Phase::Running { until };
-        run.agent = (run.word(0) == "agent" && worker.version == Version::Current).then(Agent::default);
+        run.agent = (run.word(0) == "agent").then(Agent::default);
         run.start = self.starts.len();
         run.send_at = now + REPEAT_NANOS;
         self.starts.push(Start {
@@ -290,6 +264,7 @@ impl Fleet {
         for run in self.workers.iter().flat_map(|worker| &worker.runs) {
             let holds_key = run.job.header("Task-Key") == Some(key)
                 && run.is_running()
+                && !std::ptr::eq(run, new)
                 && has_lease(run)
                 && self.starts[run.start].stop.is_none()
                 && !self.callers.endings.contains_key(run.id());
@@ -339,8 +314,7 @@ impl Fleet {
                     _ => None,
                 };
                 if let Some(words) = failure {
-                    let has_detail = worker.version == Version::Current && !is_stopped;
-                    let detail = if has_detail { "Task-Error-Detail: at%20one%0Aat%20two" } else { "" };
+                    let detail = if is_stopped { "" } else { "Task-Error-Detail: at%20one%0Aat%20two" };
                     run.phase = Phase::Done;
                     return Some(publish(&run.job.reply, detail, words));
                 }
@@ -355,16 +329,6 @@ impl Fleet {
         let inbox = format!("inbox.{socket}.{}", run.number);
         let ack = &run.job.reply;
         match run.phase {
-            Phase::Announcing(number) => {
-                let records = format!("$TASK.state.{}", run.id());
-                let headers = format!(
-                    "Task-Capability: c\r\nTask-Attempt: {}\r\nTask-Worker: w{place}\r\n\
-                     Nats-Expected-Last-Subject-Sequence: 0\r\n\
-                     Nats-Expected-Last-Subject-Sequence-Subject: {records}.final",
-                    run.delivery()[0]
-                );
-                Some(publish(&format!("{records}.working.{number} {inbox}.working"), &headers, ""))
-            }
             Phase::Running { .. } => Some(publish(&format!("{ack} {inbox}.beat.{now}"), "", "+WPI")),
             Phase::Reporting => {
                 let plain = ("Kind: run".to_owned(), run.start.to_string());

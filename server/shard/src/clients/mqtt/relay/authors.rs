@@ -1,7 +1,6 @@
 //! Lists for another server the retained messages of its own users, so that it can withdraw them.
 //!
-//! The request is a read of a reserved subject. A store of version 0.4.0, which keeps no such authors,
-//! therefore answers with an empty list.
+//! The request is a read of a reserved subject.
 
 use crate::bus::mqtt::store_requests::{Page, StoreRequest};
 use crate::clients::mqtt::record::{self, RemoteAuthor};

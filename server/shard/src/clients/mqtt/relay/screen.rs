@@ -230,7 +230,7 @@ impl<'a> Screen<'a> {
             self.append_remote_author(entry, false, &mut body, turn);
             entry.body = body;
         }
-        // A peer of version 0.4.0 sends task requests to be stored, and a mapping can make one.
+        // A mapping can make a task request, and the peer's outbox may hold one from version 0.4.0.
         if entry.is_message() && is_task_request(&entry.name) {
             entry.discard();
         }

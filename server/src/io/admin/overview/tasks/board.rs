@@ -78,10 +78,7 @@ async fn counts(
                 count("Running", "working", running, false),
                 count("Delayed", "delayed", figures.delayed_tasks, false),
                 count("Suspended", "suspended", figures.suspended_tasks, false),
-                match figures.asking_tasks {
-                    Some(exact) => count("Asking", "asking", exact, false),
-                    None => found("Asking", "asking", &asking),
-                },
+                count("Asking", "asking", figures.asking_tasks.unwrap_or(0), false),
             ]);
         }
         None => notes.push("The leader of the tasks has not counted the unfinished ones.".to_owned()),

@@ -98,8 +98,8 @@ fn error(record: &Value) -> String {
     text
 }
 
-/// Whoever may use these routes may also read the stream of records, which has all of this. A refusal, as by
-/// an older node, must not hide the status.
+/// Whoever may use these routes may also read the stream of records, which has all of this. A refusal
+/// must not hide the status.
 async fn inspect(account: &Account<'_>, status: &Value, token: &str) -> Result<Value, Response> {
     match account.send("inspect", text_of(status, "capability"), &[(ID, token)])?.answer().await {
         Ok(answer) => Ok(answer.json()),

@@ -150,7 +150,7 @@ fn detail(status: &Value) -> String {
     Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(": ")
 }
 
-/// The server's answer to why a task does not run, or nothing. A leader before version 0.6.0 gives none.
+/// The server's answer to why a task does not run, or nothing.
 pub fn waits_for(status: &Value) -> String {
     let cause = &status["waits_for"];
     match (text_of(cause, "text"), time(&cause["until"])) {

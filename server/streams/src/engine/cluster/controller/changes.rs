@@ -6,7 +6,6 @@ use super::state::{Change, Controller, Stage};
 use crate::api::requests::Call;
 use crate::api::subjects::Verb;
 use crate::base::error::{Error, NO_LEADER, NO_STREAM, Result};
-use crate::base::features::Features;
 use crate::base::health::Problem;
 use crate::base::members::{EPOCH_SHIFT, GroupId, METADATA};
 use crate::base::node::NodeId;
@@ -208,12 +207,7 @@ impl Controller<'_> {
         let is_present = |peer: &Peer| peer.is_reachable || now <= peer.heard_at + SILENCE_NANOS;
         let voters = &record.assignment.targets.voters;
         let present = voters.iter().filter(|node| self.peers.get(node).is_some_and(is_present));
-        self.founder_of(record).is_some_and(|founder| {
-            // A founder of an earlier version waits for all nodes.
-            let needs_all = !founder.release.features.has(Features::NODE_HEALTH);
-            let needed = if needs_all { voters.len() } else { voters.len() / 2 + 1 };
-            is_present(founder) && present.count() >= needed
-        })
+        self.founder_of(record).is_some_and(is_present) && present.count() > voters.len() / 2
     }
 
     /// The record of a stream that is about to be created.

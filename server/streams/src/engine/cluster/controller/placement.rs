@@ -1,7 +1,6 @@
 //! Keeps every stream assigned to enough nodes.
 
 use super::state::{Controller, Proposed};
-use crate::base::features::Features;
 use crate::base::json;
 use crate::base::members::GroupId;
 use crate::base::node::NodeId;
@@ -58,14 +57,10 @@ impl<'a> Controller<'a> {
         record: &StreamRecord,
         turn: &mut Turn<'_>,
     ) -> Vec<NodeId> {
-        let mut voters = self.place_stream(group, record, None, turn);
+        let voters = self.place_stream(group, record, None, turn);
         if voters.len() == record.replicas || 2 * voters.len() <= record.replicas {
             return voters;
         }
-        // A founder of an earlier version would wait for all nodes.
-        let can_found = |node: &NodeId| self.peers[node].release.features.has(Features::NODE_HEALTH);
-        let Some(founder) = voters.iter().position(can_found) else { return voters };
-        voters.swap(0, founder);
         let mut candidates = self.candidates();
         for candidate in &mut candidates {
             candidate.is_available = true;

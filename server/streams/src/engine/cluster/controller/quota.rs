@@ -13,8 +13,7 @@ use serde::Deserialize;
 const REPORT_NANOS: u64 = 5 * SECOND;
 const COPIED_BYTES_PER_SECOND: u64 = 10 << 20;
 
-/// The field that a stream's leader adds to the configuration when it has checked an update. Earlier versions
-/// omit and ignore it.
+/// The field that a stream's leader adds to the configuration when it has checked an update.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Size {

@@ -3,12 +3,10 @@
 use std::task::{Poll, ready};
 
 use super::reporter::Reporter;
-use crate::base::features::Features;
 use crate::base::task_relay::{QueueLimits, Report};
 use crate::consumer::job_headers::tenant_of;
 use crate::consumer::state::Consumer;
 use crate::consumer::task_limits::Limiter;
-use crate::context::host::Incident;
 use crate::machine::state::Machine;
 use crate::stream::tasks::site::Site;
 
@@ -49,10 +47,7 @@ pub fn forget_changes(machine: &mut Machine, consumer: usize) {
 }
 
 pub fn report(reporter: &mut Reporter, consumer: usize, site: &mut Site<'_, '_>) -> Poll<()> {
-    let is_separate = site.turn.common.network.has(Features::TASK_DELETION);
-    if is_separate {
-        ready!(report_tenants(reporter, consumer, site));
-    }
+    ready!(report_tenants(reporter, consumer, site));
     let config = &site.machine.config;
     let limits = QueueLimits {
         jobs_max: config.max_msgs as u64,
@@ -63,30 +58,14 @@ pub fn report(reporter: &mut Reporter, consumer: usize, site: &mut Site<'_, '_>)
             || site.machine.messages.bytes >= config.max_bytes as u64,
     };
     let limiter = limiter(site.machine, consumer);
-    let is_current = |(last, version, was_separate): &(QueueLimits, u64, bool)| {
-        *last == limits && (*version, *was_separate) == (limiter.version, is_separate)
-    };
-    if reporter.limits.as_ref().is_some_and(is_current) {
+    if reporter.limits.as_ref().is_some_and(|(last, version)| *last == limits && *version == limiter.version)
+    {
         return Poll::Ready(());
     }
-    let mut tenant_tasks = limiter.limits.tenant_tasks.clone();
-    if let (count @ 1.., _) = site.machine.tenant_totals()
-        && !is_separate
-    {
-        // An older node has joined again. As the ledger it knows only this report.
-        for (name, own) in site.machine.tenant_limits_from("").filter(|(_, own)| own.tasks > 0) {
-            tenant_tasks.entry(name.into()).or_insert(own.tasks);
-        }
-        let name = &config.name;
-        let text = format_args!(
-            "stream {name:?}: a node older than 0.5.0 would ignore the limits of {count} tenants if it led \
-             this queue; upgrade it"
-        );
-        site.turn.host.report(Incident::Refused, text);
-    }
+    let tenant_tasks = limiter.limits.tenant_tasks.clone();
     site.turn.budget.charge(tenant_tasks.len());
     reporter.session.push(Report::Limits(QueueLimits { tenant_tasks, ..limits }), 0);
-    reporter.limits = Some((limits, limiter.version, is_separate));
+    reporter.limits = Some((limits, limiter.version));
     Poll::Ready(())
 }
 

@@ -2,7 +2,6 @@
 //! format, so this goes into a report of its own, and only where a record can be missing.
 
 use super::reporter::Reporter;
-use crate::base::features::Features;
 use crate::base::task_protocol::{TENANT, is_token};
 use crate::base::task_relay::{JobName, Order, Provenance, Report, header_text};
 use crate::machine::command::Command;
@@ -16,7 +15,6 @@ const RELEASED_MAX: usize = 1024;
 
 #[derive(Clone, Copy)]
 pub struct Source {
-    can_report: bool,
     /// The ledger has yet to hear of some jobs. Later ones are its own or a client's.
     is_listing: bool,
     restored_until: u64,
@@ -26,7 +24,6 @@ impl Source {
     pub fn of(reporter: &Reporter, site: &Site<'_, '_>) -> Source {
         let is_listing = reporter.listed_in.is_none();
         Source {
-            can_report: site.turn.common.network.has(Features::TASK_ERASURE),
             is_listing,
             restored_until: if is_listing { site.machine.restored_until().unwrap_or(0) } else { 0 },
         }
@@ -34,7 +31,7 @@ impl Source {
 
     /// `block` has the headers of the job.
     pub fn report(self, job: &JobName, block: &[u8], session: &mut Session<Order, Report>, now: u64) {
-        if !self.can_report || !self.is_listing && job.ticket != 0 {
+        if !self.is_listing && job.ticket != 0 {
             return;
         }
         let tenant = header_text(block, TENANT).filter(|name| is_token(name)).unwrap_or_default();

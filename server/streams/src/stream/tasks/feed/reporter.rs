@@ -8,9 +8,8 @@ use crate::stream::tasks::session::Session;
 #[derive(Debug)]
 pub struct Reporter {
     pub session: Session<Order, Report>,
-    /// The limits as last reported, with a version in place of those of the tenants, and whether those in
-    /// bookmarks had their own reports.
-    pub limits: Option<(QueueLimits, u64, bool)>,
+    /// The limits as last reported, with a version in place of those of the tenants.
+    pub limits: Option<(QueueLimits, u64)>,
     /// The hash of the next tenant with a bookmark to report, until the ledger knows all.
     pub next_tenant: Option<u64>,
     /// Whether completed tasks keep their input, as last reported.

@@ -25,7 +25,7 @@ impl Ledger {
     }
 }
 
-/// With `Features::TASK_ERASURE`, a dot and an origin may follow the id. Another task with that id then
+/// A dot and an origin may follow the id. Another task with that id then
 /// counts as unknown.
 fn ended_for(name: &str, site: &mut Site<'_, '_>) -> Poll<u64> {
     let (id, origin) =

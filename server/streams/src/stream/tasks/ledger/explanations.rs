@@ -5,7 +5,6 @@
 
 use super::held_answers::{Explanations, Held};
 use super::state::Ledger;
-use crate::base::features::Features;
 use crate::base::task_relay::{Inquiry, Order};
 use crate::base::task_waiting::{Cause, WaitsFor, describe_misspelt};
 use crate::base::time::SECOND;
@@ -23,8 +22,7 @@ const COMPARISONS_MAX: usize = 1 << 18;
 impl Ledger {
     /// Sends an answer, once the queues have explained its tasks.
     pub(super) fn explain(&mut self, request: Box<Request>, mut page: Page, site: &mut Site<'_, '_>) {
-        let may_ask =
-            site.turn.common.network.has(Features::TASK_WAITS) && self.explanations.bytes < HELD_BYTES_MAX;
+        let may_ask = self.explanations.bytes < HELD_BYTES_MAX;
         let question = self.explanations.last_question + 1;
         let mut open = 0;
         // The rights of a request that names a capability say nothing about the others.

@@ -94,7 +94,6 @@ impl Ledger {
             ready!(Step::kept(&id, &submission, site))
         };
         let queue = self.wake_queue(&submission.capability);
-        let proposal = if submission.ticket == 0 { self.locked.get(&id).copied() } else { None };
         let tenant = self.queues[queue].tenants.add(&submission.tenant, &mut self.task_bytes);
         self.queues[queue].counts.submitted += u64::from(self.earlier.is_empty());
         let place = Place { queue, position };
@@ -105,20 +104,13 @@ impl Ledger {
         if let Some(step) = self.intact(place, step, site).flatten() {
             self.take_step(place, &step);
         }
-        // The client's own record has overtaken the adoption of its job.
-        if let Some(Proposal { place, purpose: Purpose::Adopt(job, epoch), .. }) =
-            proposal.map(|number| &self.proposals[&number])
-            && (place.queue, *epoch) == (queue, self.queues[queue].epoch)
-        {
-            self.queues[queue].bind(position, job);
-        }
         Poll::Ready(())
     }
 
     fn on_step(&mut self, place: Place, site: &mut Site<'_, '_>) -> Poll<()> {
         let step = ready!(Step::of(&self.task(place).id, site));
         let Some(step) = self.intact(place, step, site) else { return Poll::Ready(()) };
-        let asking = step.asking(site.turn);
+        let asking = step.asking();
         while let Some(asking) = &asking
             && let Some(wait) = self.waits.pop_awaiting(place.position, Awaited::Signal)
         {
@@ -134,7 +126,7 @@ impl Ledger {
         }
         let was_holder = self.queues[place.queue].held_keys.contains_key(&place.position);
         self.take_step(place, &step);
-        // The ledger also marks the key before it ends the holder, but a purge or a client may do that first.
+        // The ledger also marks the key before it ends the holder, but a purge may do that first.
         if !was_holder {
             self.mark_key(place, site);
         }

@@ -2,24 +2,17 @@
 
 use std::task::{Poll, ready};
 
-use ringbolt_protocol::headers;
-
 use super::queue::{Link, Queue};
 use super::reports::PROPOSED_MAX;
 use super::state::{Ledger, Place, Purpose};
 use super::task::Task;
 use crate::base::shared_buffer;
-use crate::base::task_protocol::{CURRENT_STEP, DEADLINE, INPUT};
+use crate::base::task_protocol::{CURRENT_STEP, INPUT};
 use crate::base::task_relay::{JobName, Order, Parts};
-use crate::base::time::SECOND;
-use crate::consumer::lanes::parse_deadline;
 use crate::stream::tasks::damage::{Damage, LOST_REASON, read_record_in_order};
 use crate::stream::tasks::records::{failure, job_in};
-use crate::stream::tasks::site::{Site, read};
+use crate::stream::tasks::site::Site;
 use crate::stream::tasks::step::Step;
-
-/// How long after its deadline another cluster may still report a task's end.
-const ELSEWHERE_NANOS: u64 = 600 * SECOND;
 
 impl Ledger {
     /// Names the held keys, and adds the missing jobs in the order of their tasks, each once per session.
@@ -58,34 +51,15 @@ impl Ledger {
 
     /// Fails the tasks that have lost their job, and have no input from which to make another.
     pub(super) fn fail_jobless(&mut self, key: usize, site: &mut Site<'_, '_>) -> Poll<()> {
-        let unix = site.turn.expiry_time();
-        while self.queues[key].proposed < PROPOSED_MAX {
-            let queue = &mut self.queues[key];
-            let Some(link) = &mut queue.link else { break };
-            let is_jobless = |position: u64, ticket: u64| {
-                queue
-                    .tasks
-                    .get(&position)
-                    .is_some_and(|task| task.ticket == ticket && task.needs_job(queue.epoch))
-            };
-            if let Some(&(_, position, ticket)) = link.elsewhere.first().filter(|&&(due, ..)| due <= unix) {
-                link.elsewhere.pop_first();
-                if is_jobless(position, ticket) {
-                    let end = failure(
-                        LOST_REASON,
-                        "its job has left the queue, and its input was not stored with the task",
-                    );
-                    self.end(Place { queue: key, position }, &end, Purpose::Record, site);
-                }
-            } else if let Some(&(_, position, ticket)) =
-                link.jobless.front().filter(|&&(batch, ..)| link.session.is_confirmed(batch))
-            {
-                if is_jobless(position, ticket) {
-                    link.elsewhere.insert((ready!(lost_at(position, site)), position, ticket));
-                }
-                link.jobless.pop_front();
-            } else {
-                break;
+        while let Queue { link: Some(link), tasks, epoch, proposed: ..PROPOSED_MAX, .. } =
+            &mut self.queues[key]
+            && let Some(&(batch, position, ticket)) = link.jobless.front()
+            && link.session.is_confirmed(batch)
+        {
+            link.jobless.pop_front();
+            if tasks.get(&position).is_some_and(|task| task.ticket == ticket && task.needs_job(*epoch)) {
+                let text = "its job has left the queue, and its input was not stored with the task";
+                self.end(Place { queue: key, position }, &failure(LOST_REASON, text), Purpose::Record, site);
             }
             ready!(site.turn.budget.take(4));
         }
@@ -125,19 +99,11 @@ fn add_job(link: &mut Link, position: u64, task: &Task, site: &mut Site<'_, '_>)
             site.turn.budget.charge_bytes(2048 + input.len());
             link.session.push(Order::Add(job), block.len() + input.len());
         }
-        // A client stores its job before its record, so the queue has it by now or has lost it.
+        // Only the job has the input, so the queue has it by now or has lost it.
         None => {
             let batch = link.session.push_lazily(Order::Commit, 0, site.turn.clock.now);
             link.jobless.push_back((batch, position, task.ticket));
         }
     }
     Poll::Ready(Ok(()))
-}
-
-/// The Unix time from which a task without a job counts as lost.
-fn lost_at(position: u64, site: &mut Site<'_, '_>) -> Poll<u64> {
-    let record =
-        ready!(read(&mut site.machine.messages, site.turn.host.has_other_clusters().then_some(position)));
-    let deadline = record.and_then(|record| parse_deadline(headers::find(record.parts().0, DEADLINE)?));
-    Poll::Ready(deadline.map_or(0, |deadline| deadline.saturating_add(ELSEWHERE_NANOS)))
 }

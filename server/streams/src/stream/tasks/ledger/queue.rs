@@ -80,8 +80,6 @@ pub struct Link {
     /// Tasks with neither a job nor an input, each after the batch by whose confirmation its job must be
     /// known, and before its ticket.
     pub jobless: VecDeque<(u64, u64, u64)>,
-    /// Those whose job may be in another cluster, each after the Unix time at which it counts as lost.
-    pub elsewhere: BTreeSet<(u64, u64, u64)>,
     /// The next task that a purge may cancel.
     pub next_canceled: u64,
     /// Completed tasks keep their input, state and signals.
@@ -123,8 +121,6 @@ pub struct Queue {
     pub review_at: u64,
     pub reviving: BTreeMap<u64, Reviving>,
     pub doomed: BTreeMap<u64, Doom>,
-    /// Every node knows [`Order::Withhold`].
-    pub can_withhold: bool,
     /// The key that each task has kept through a suspension.
     pub held_keys: BTreeMap<u64, u64>,
     /// The same pairs, with the key first.
@@ -262,7 +258,7 @@ impl Queue {
 
     /// Keeps the job of a doomed task from starting. One that is on its way is withheld when it is bound.
     pub fn withhold(&mut self, position: u64) {
-        let Some(link) = self.link.as_mut().filter(|_| self.can_withhold) else { return };
+        let Some(link) = &mut self.link else { return };
         link.fence = None;
         if let Some(sequence) = self.tasks[&position].job(self.epoch) {
             link.session.push(Order::Withhold(sequence), 0);
@@ -273,7 +269,7 @@ impl Queue {
     /// all.
     pub fn has_withheld(&mut self) -> bool {
         match self.link.as_mut().filter(|link| link.next_task.is_some()) {
-            _ if !self.can_withhold || self.doomed.is_empty() || self.failures > 1 => true,
+            _ if self.doomed.is_empty() || self.failures > 1 => true,
             Some(Link { session, fence, .. }) => {
                 let batch = *fence.get_or_insert_with(|| session.push(Order::Commit, 0));
                 session.is_confirmed(batch)

@@ -4,7 +4,6 @@ use std::task::{Poll, ready};
 
 use super::queue::{Deferred, Knock, Link};
 use super::state::{AgeQuestion, Ledger, Question};
-use crate::base::features::Features;
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
 use crate::base::task_relay::{Body, Relay};
@@ -140,7 +139,6 @@ impl Ledger {
             woken: Default::default(),
             next_holder: Some(0),
             jobless: Default::default(),
-            elsewhere: Default::default(),
             next_canceled: 0,
             keeps: false,
             is_served: false,
@@ -149,7 +147,6 @@ impl Ledger {
             has_strays: false,
             fence: None,
         });
-        queue.can_withhold = turn.common.network.has(Features::TASK_ERASURE);
         post(&queue.capability, id, via, Body::Open, turn);
     }
 

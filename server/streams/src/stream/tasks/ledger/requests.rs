@@ -286,7 +286,7 @@ impl Ledger {
         }
         if request.until_signal
             && task.is_waiting()
-            && let Some(asking) = ready!(Step::of(id, site))?.asking(site.turn)
+            && let Some(asking) = ready!(Step::of(id, site))?.asking()
         {
             let to = request.reply.within(&site.machine.birth.account);
             send_awaited(to, (id, capability), &asking, request.verb == Verb::Call, site.turn);

@@ -1,7 +1,7 @@
 //! Decides on the jobs that have no record.
 //!
 //! The records are the only truth, so such a job is normally the remains of a task that was deleted, and is
-//! dropped. Two kinds of job are *adopted* as tasks instead: those that a client of version 0.3.0 stores
+//! dropped. Two kinds of job are *adopted* as tasks instead: those that a client of version 0.3.0 has stored
 //! before their record, and those that have outlived a purge of the records. See
 //! [`crate::machine::task_eras`].
 

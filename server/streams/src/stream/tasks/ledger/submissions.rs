@@ -4,7 +4,6 @@ use super::queue::Queue;
 use super::state::{Ledger, Place, Purpose};
 use crate::base::codes;
 use crate::base::error::{Error, SEALED, refuse};
-use crate::base::features::Features;
 use crate::base::task_protocol::{
     CURRENT_STEP, FINAL, INPUT, RUNS, STREAM, SUBMITTED, TENANT, decode, is_token, queue_stream,
 };
@@ -151,9 +150,7 @@ impl Ledger {
         }
         // The parent's next worker may be of another version.
         if !request.parent.is_empty() {
-            // An older leader of the parent's queue would not pass the causes on.
-            submission.names_cause =
-                request.names_cause && site.turn.common.network.has(Features::TASK_ERASURE);
+            submission.names_cause = request.names_cause;
         }
         submission.tenant = match start.parent {
             _ if !request.tenant.is_empty() => request.tenant.clone(),

@@ -4,7 +4,6 @@
 use std::task::{Poll, ready};
 
 use super::state::{Ledger, Place, Question};
-use crate::base::features::Features;
 use crate::base::task_protocol::{CURRENT_STEP, FINAL, OUTPUT, SUBMITTED};
 use crate::base::task_relay::{Body, TaskView, ToldTask};
 use crate::base::task_run::Run;
@@ -47,12 +46,7 @@ impl Ledger {
             } else if let Some(Question { session, via, views, .. }) = self.questions.pop_front()
                 && session != 0
             {
-                let body = if site.turn.common.network.has(Features::WINNING_RUNS) {
-                    Body::TellWinners(views)
-                } else {
-                    Body::Tell(views.into_iter().map(|task| (task.id, task.view)).collect())
-                };
-                post("", session, via, body, site.turn);
+                post("", session, via, Body::TellWinners(views), site.turn);
             }
             ready!(site.turn.budget.take(16));
         }

@@ -4,7 +4,6 @@ use std::task::{Poll, ready};
 
 use super::channel::{Channel, subject_of};
 use super::orphans::Orphans;
-use crate::base::features::Features;
 use crate::base::task_relay::{ErasedTask, Erasure};
 use crate::machine::command::{Command, Purge};
 use crate::stream::tasks::erasures::is_protected;
@@ -42,9 +41,7 @@ pub fn erase<'a>(
 ) -> Poll<()> {
     // Without the records, nothing says which output is that of a tenant or of an id.
     let is_unrecorded = |task: &ErasedTask| task.origin == 0 && site.machine.messages.count > 0;
-    if (!erasure.tenant.is_empty() || erasure.tasks.iter().any(is_unrecorded))
-        && site.turn.common.network.has(Features::TASK_ERASURE)
-    {
+    if !erasure.tenant.is_empty() || erasure.tasks.iter().any(is_unrecorded) {
         ready!(orphans.remove(&mut progress.search, site));
     }
     loop {

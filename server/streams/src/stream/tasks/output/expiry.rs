@@ -5,7 +5,6 @@ use std::task::{Poll, ready};
 
 use compact_str::CompactString;
 
-use crate::base::features::Features;
 use crate::base::task_protocol::{OUTPUT_SUBJECTS, OWN_EXPIRY};
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::machine::command::Position;
@@ -61,11 +60,10 @@ impl Expiry {
         if !site.log.has_applied(self.command) {
             return None;
         }
-        let is_wanted = site.turn.common.network.has(Features::TASK_DELETION);
-        if is_wanted != site.machine.has_own_expiry() {
-            return Some(self.mark(is_wanted, site));
+        if !site.machine.has_own_expiry() {
+            return Some(self.mark(site));
         }
-        if !is_wanted || site.machine.messages.count == 0 {
+        if site.machine.messages.count == 0 {
             return None;
         }
         if self.pass_at <= now
@@ -76,12 +74,12 @@ impl Expiry {
         Some(self.pass_at)
     }
 
-    /// Tells the replicas who removes old messages. Returns when to try again.
-    fn mark(&mut self, has_own_expiry: bool, site: &mut Site<'_, '_>) -> u64 {
+    /// Tells the replicas that the leader removes old messages. Returns when to try again.
+    fn mark(&mut self, site: &mut Site<'_, '_>) -> u64 {
         let now = site.turn.clock.now;
         // After a refusal, the pause keeps the command from being repeated in each turn.
         if self.pass_at <= now {
-            let change = (OWN_EXPIRY.to_owned(), has_own_expiry.then(Position::default));
+            let change = (OWN_EXPIRY.to_owned(), Some(Position::default()));
             self.command = site.set_bookmarks(vec![change]);
             self.pass_at = now + SECOND;
         }

@@ -55,8 +55,7 @@ pub struct Head {
     pub run_bytes: u64,
     pub task_bytes: u64,
     pub cut: Option<Cut>,
-    /// The chunks of the step's earlier runs that remain valid. Unless it is 0, it follows the chunks, where
-    /// version 0.4.0 does not look.
+    /// The chunks of the step's earlier runs that remain valid. Unless it is 0, it follows the chunks.
     #[serde(skip)]
     pub kept: u64,
 }

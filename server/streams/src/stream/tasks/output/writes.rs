@@ -7,7 +7,6 @@ use super::record::{Chunks, Cut, Head, Place, Tail, encode};
 use super::request::Write;
 use crate::base::codes;
 use crate::base::error::DISK_FULL;
-use crate::base::features::Features;
 use crate::base::task_protocol::{CUT, OUTPUT_STREAM, OutputLimits};
 use crate::base::task_relay::TaskView;
 use crate::base::time::{Clock, SECOND};
@@ -100,8 +99,7 @@ impl Channel {
                     return Err(Refusal::superseded());
                 }
                 // A replay needs to know the winner, and a result may name no more than its attempt.
-                let can_replay =
-                    last.run.attempt < run.attempt && turn.common.network.has(Features::WINNING_RUNS);
+                let can_replay = last.run.attempt < run.attempt;
                 if last.run.ticket == run.ticket && !can_replay && now < self.result_due {
                     return Ok(Decision::AwaitView);
                 }

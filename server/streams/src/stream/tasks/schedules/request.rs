@@ -19,9 +19,7 @@ use crate::machine::schedule_headers::Schedule;
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::options::{check_no_payload, read_options, required};
 use crate::stream::tasks::records::{Block, HEADER_BYTES_MAX};
-use crate::stream::tasks::request::{
-    Request as Submission, check_capability, check_deletion_feature, number, token, wrong,
-};
+use crate::stream::tasks::request::{Request as Submission, check_capability, number, token, wrong};
 
 /// A name must leave room for the capability and the time in a task's id.
 const NAME_BYTES_MAX: usize = 100;
@@ -106,7 +104,7 @@ fn read_plan(capability: &str, input: Input<'_>, turn: &mut Turn<'_>) -> Result<
     let key = key_of(name, capability)?;
     let series = match overlap {
         None | Some("allow") => None,
-        Some("skip") => check_deletion_feature(turn).map(|()| name)?,
+        Some("skip") => name,
         Some(other) => return Err(wrong(OVERLAP, "allow or skip", other)),
     };
     let cron = required(CRON, cron)?;

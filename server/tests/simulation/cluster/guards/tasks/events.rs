@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 const EVENTS: &str = "SUB $TASK.event.> 1\r\n";
 
-/// Lets the tasks `own` and `other`, of capabilities with those names, cause each kind of event. Like those
-/// of version 0.4.0, the workers do not name the capability in their progress.
+/// Lets the tasks `own` and `other`, of capabilities with those names, cause each kind of event. The
+/// workers do not name the capability in their progress.
 fn run_tasks(world: &mut World, at: (Host, &str)) {
     world.run(SECOND);
     for name in ["own", "other"] {

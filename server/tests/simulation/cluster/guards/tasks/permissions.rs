@@ -1,6 +1,6 @@
 //! Who may send which verb.
 
-use super::support::{ask, complete, status, submit, task_count, worker};
+use super::support::{ask, complete, request, status, submit, task_count, worker};
 use crate::simulation::cluster::guards::site::{A, FAR, Hop, Site, add_user, rules};
 use crate::simulation::cluster::mqtt::device::{Device, v5};
 use crate::simulation::cluster::world::{SECOND, World, publish};
@@ -9,8 +9,8 @@ use ringbolt_shard::auth::{Permissions, Rules};
 use serde_json::json;
 
 const VERBS: &str = "submit call wait get list cancel retry configure";
-/// What every user of tasks had to publish to in version 0.3.0.
-const RELEASED: &str = "$JS.API.STREAM.INFO.TASKS $JS.API.STREAM.MSG.GET.TASKS $TASK.state.>";
+/// Rights on the stream of records.
+const RECORDS: &str = "$JS.API.STREAM.INFO.TASKS $JS.API.STREAM.MSG.GET.TASKS $TASK.state.>";
 
 /// Patterns are separated by spaces. An empty `allow` allows everything.
 pub fn rules_of(allow: &str, deny: &str) -> Rules {
@@ -25,15 +25,15 @@ fn permitted(verbs: &str, permissions: &Permissions) -> String {
 }
 
 #[test]
-fn a_user_has_the_verbs_that_its_rules_name_or_amount_to() {
+fn a_user_has_the_verbs_that_its_rules_name() {
     for (allow, deny, expected) in [
         ("", "", "submit call wait get list cancel retry configure"),
         ("$TASKAPI.call.echo $TASKAPI.*.other", "", "call"),
         ("$TASKAPI.submit.*", "$JS.API.> $TASK.state.>", "submit"),
         ("$TASKAPI.>", "$TASK.job.echo", ""),
-        (&format!("{RELEASED} $TASK.job.echo"), "", "submit call wait get list cancel"),
-        (&format!("{RELEASED} $TASK.job.other"), "", "wait get list cancel"),
-        (&format!("{RELEASED} $TASK.job.echo"), "$TASKAPI.>", ""),
+        (&format!("{RECORDS} $TASK.job.echo"), "", ""),
+        (">", "", VERBS),
+        ("*.*.*", "", ""),
         ("$TASK.>", "", ""),
         ("", "$TASK.>", ""),
         (">", "$JS.API.>", ""),
@@ -45,7 +45,7 @@ fn a_user_has_the_verbs_that_its_rules_name_or_amount_to() {
 }
 
 #[test]
-fn signals_output_and_schedules_need_their_name_or_rights_on_their_streams() {
+fn signals_output_and_schedules_need_their_name() {
     const ALL: &str = "signal output schedule unschedule schedules";
     for (allow, deny, expected) in [
         ("", "", ALL),
@@ -53,9 +53,8 @@ fn signals_output_and_schedules_need_their_name_or_rights_on_their_streams() {
         ("$TASKAPI.submit.echo $TASKAPI.call.echo $TASKAPI.get.echo", "", ""),
         ("$TASKAPI.>", "$TASK.job.echo", ""),
         ("$TASKAPI.>", "$TASKAPI.submit.*", "signal output unschedule schedules"),
-        (&format!("{RELEASED} $TASK.job.echo"), "", "signal output schedules"),
-        ("$JS.API.STREAM.MSG.GET.TASK_OUTPUT", "", "output"),
-        ("$JS.API.>", "", "output unschedule schedules"),
+        (&format!("{RECORDS} $TASK.job.echo"), "", ""),
+        ("$JS.API.>", "", ""),
         ("", "$JS.API.STREAM.MSG.*.TASK_OUTPUT $JS.API.STREAM.MSG.*.TASK_SCHEDULES", "signal"),
         ("", "$JS.API.>", ""),
     ] {
@@ -65,12 +64,70 @@ fn signals_output_and_schedules_need_their_name_or_rights_on_their_streams() {
 }
 
 #[test]
+fn the_requests_that_rights_on_streams_used_to_imply_are_named() {
+    for (allow, deny, expected) in [
+        (">", "", ""),
+        ("$TASKAPI.> $JS.API.>", "", ""),
+        ("$JS.API.STREAM.MSG.GET.TASK_OUTPUT", "", "output output.*"),
+        ("$JS.API.STREAM.MSG.GET.TASK_OUTPUT", "$TASKAPI.>", ""),
+        ("$JS.API.STREAM.INFO.TASKS $JS.API.CONSUMER.CREATE.GROUP_task-a~b.>", "", "configure.a.b"),
+        (&format!("{RECORDS} $TASK.job.echo $TASKAPI.*.* $TASKAPI.*"), "$TASKAPI.signal.>", ""),
+        (
+            &format!("{RECORDS} $TASK.job.a.b $TASKAPI.*.* $TASKAPI.*"),
+            "$TASKAPI.get.>",
+            "cancel.a.b signal.a.b submit.a.b",
+        ),
+    ] {
+        let permissions = Permissions { publish: rules_of(allow, deny), ..Permissions::default() };
+        let named = Vec::from_iter(permissions.withdrawn_task_requests()).join(" ");
+        assert_eq!(named.replace("$TASKAPI.", ""), expected, "{allow} but {deny}");
+    }
+}
+
+#[test]
+fn only_the_server_writes_records_and_jobs() {
+    for mut site in Site::each(&[Hop::Shard, Hop::Route, Hop::Leaf], |_| ()) {
+        let at = (site.near, "A");
+        submit(&mut site, at, "one");
+        for (subject, headers) in [
+            ("$TASK.state.one.final", ""),
+            ("$TASK.state.one.final", "Nats-Batch-Id: b\r\nNats-Batch-Sequence: 1\r\nNats-Batch-Commit: 1"),
+            ("$TASK.state.two.submitted", "Task-Capability: echo"),
+            ("$TASK.job.echo", "Task-Id: two"),
+        ] {
+            let answer = request(&mut site, at, subject, headers, "forged");
+            assert!(answer.body.contains("only the server writes"), "{answer:?}");
+            site.near_client("A", &publish(subject, headers, "forged"));
+        }
+        // The server itself publishes what a stream republishes, and the result of a durable job.
+        site.create_stream(
+            "A",
+            "IN",
+            json!({ "republish": { "src": "IN", "dest": "$TASK.state.one.final" } }),
+        );
+        site.call(at, "IN", "forged");
+        let member = site.client(FAR, "A", "SUB jobs w;ack;durable 1\r\n");
+        site.run(3 * SECOND);
+        request(&mut site, at, "jobs", "Ringbolt-Result: $TASK.state.one.final", "");
+        let job = site.exactly(1, member).remove(0);
+        site.say(member, &publish(&job.reply, "Ringbolt-Ack: result", "forged"));
+
+        let plain = site.client(FAR, "A", "SUB $TASK.job.echo task-echo;ack;durable 1\r\n");
+        site.run(3 * SECOND);
+        assert!(site.text(plain).contains("only members with the option task"));
+        assert_eq!(task_count(&mut site, at), 1);
+        let member = worker(&mut site, (FAR, "A"));
+        complete(&mut site, member, at, "one");
+    }
+}
+
+#[test]
 fn the_verbs_of_workers_need_the_right_to_work_or_a_rule_with_that_verb() {
     const ALL: &str = "resume checkpoint children write";
     for (subscribe, allow, deny, expected) in [
         ("", "", "", ALL),
         ("$TASK.job.echo", "", ">", ALL),
-        ("$TASK.job.echo", RELEASED, "$TASK.job.>", ALL),
+        ("$TASK.job.echo", RECORDS, "$TASK.job.>", ALL),
         ("$TASK.job.echo", "", "$TASKAPI.write.*", "resume checkpoint children"),
         ("$TASK.job.other", "", "", ""),
         ("", "", "$JS.API.>", ""),

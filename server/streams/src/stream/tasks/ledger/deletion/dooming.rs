@@ -7,7 +7,6 @@
 use std::task::{Poll, ready};
 
 use super::state::{Deletion, Stage};
-use crate::base::features::Features;
 use crate::stream::tasks::ledger::queue::Doom;
 use crate::stream::tasks::ledger::state::{Ledger, Place};
 use crate::stream::tasks::site::Site;
@@ -31,12 +30,11 @@ impl Ledger {
         self.is_doomed(place) || self.deletions.items.iter().any(covers)
     }
 
-    pub(super) fn doom(&mut self, place: Place, deletion: &mut Deletion, site: &Site<'_, '_>) {
+    pub(super) fn doom(&mut self, place: Place, deletion: &mut Deletion) {
         deletion.doomed.insert((place.queue, place.position));
         if !self.is_doomed(place) {
             let queue = &mut self.queues[place.queue];
             queue.doomed.insert(place.position, Doom::Withheld);
-            queue.can_withhold = site.turn.common.network.has(Features::TASK_ERASURE);
             queue.withhold(place.position);
             self.scheduler.wake(place.queue);
         }
@@ -61,7 +59,7 @@ impl Ledger {
             };
             deletion.stage = Stage::Dooming(key, position + 1);
             if queue.tenants.name(task.tenant) == request.tenant {
-                self.doom(Place { queue: key, position }, deletion, site);
+                self.doom(Place { queue: key, position }, deletion);
             }
         }
         Poll::Ready(())

@@ -5,7 +5,6 @@
 //! bookmark keeps the scrub going for the others, under any leader, until each has returned. Times are
 //! monotonic.
 
-use crate::base::features::Features;
 use crate::base::node::NodeId;
 use crate::base::task_relay::Body;
 use crate::base::time::SECOND;
@@ -94,7 +93,7 @@ impl Eraser {
     fn advance(&mut self, site: &mut Site<'_, '_>) -> u64 {
         let now = site.turn.clock.now;
         let network = &site.turn.common.network;
-        if !network.has(Features::TASK_ERASURE) || network.is_enabled && !network.view.is_current {
+        if network.is_enabled && !network.view.is_current {
             return now + POLL_NANOS;
         }
         if self.finished == self.started && std::mem::take(&mut self.is_wanted) {

@@ -4,7 +4,6 @@ use std::task::{Poll, ready};
 
 use super::eraser::Eraser;
 use super::state::{Deletion, Stage};
-use crate::base::features::Features;
 use crate::base::task_protocol::{CHILD_LINKS, FINAL, SCHEDULE_STREAM, SUBMITTED};
 use crate::base::time::SECOND;
 use crate::stream::tasks::answers::Refusal;
@@ -17,10 +16,6 @@ use crate::stream::tasks::site::Site;
 const WITHHOLDING_NANOS: u64 = 10 * SECOND;
 
 type Next = Poll<Result<Stage, Refusal>>;
-
-fn has_marks(site: &Site<'_, '_>) -> bool {
-    site.turn.common.network.has(Features::TASK_ERASURE)
-}
 
 impl Ledger {
     /// Is ready once the deletion has ended.
@@ -52,7 +47,7 @@ impl Ledger {
             }
             Stage::Opening => ready!(self.open_named(deletion, site))?,
             Stage::Searching => {
-                deletion.has_links_left = has_marks(site) && ready!(deletion.find_link(site)).is_some();
+                deletion.has_links_left = ready!(deletion.find_link(site)).is_some();
                 // Without a link, nothing says that this user may delete the task's descendants.
                 let request = &deletion.request;
                 if deletion.has_links_left || request.erases && request.reaches("") {
@@ -70,7 +65,7 @@ impl Ledger {
             }
             _ => {
                 ready!(deletion.await_streams(site));
-                if deletion.has_many && has_marks(site) {
+                if deletion.has_many {
                     deletion.covered = Some(u64::MAX);
                     deletion.command = site.log.proposed;
                     Stage::Settling
@@ -178,7 +173,7 @@ impl Ledger {
     }
 
     fn after_walk(&mut self, deletion: &mut Deletion, site: &mut Site<'_, '_>) -> Stage {
-        if deletion.batch.is_empty() && std::mem::take(&mut deletion.has_links_left) && has_marks(site) {
+        if deletion.batch.is_empty() && std::mem::take(&mut deletion.has_links_left) {
             deletion.next_record = 0;
             Stage::Unlinking
         } else if !deletion.batch.is_empty() || std::mem::take(&mut deletion.has_remains) {

@@ -212,7 +212,7 @@ impl Ledger {
         }
         let place = self.places.get(id).copied();
         if let Some(place) = place.filter(|_| matches!(deletion.stage, Stage::Dooming(..))) {
-            self.doom(place, deletion, site);
+            self.doom(place, deletion);
         } else if self.locked.contains_key(id) {
             return Poll::Pending;
         } else if let Some(place) = place {
