@@ -10,10 +10,8 @@ import socket
 import statistics
 import subprocess
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass
-from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -84,40 +82,25 @@ class Client:
                 yield match[1].decode(), json.loads(match[2])
 
 
-@dataclass
-class Site:
-    """Where a node runs."""
-
-    host: str = "127.0.0.1"
-    # A command that receives the server's command as arguments, and must exec it.
-    wrapper: Sequence[str] = ()
-    # The directory for the store, in place of the cluster's folder.
-    disk: Path | None = None
-
-
 class Cluster:
-    def __init__(
-        self, options: argparse.Namespace, system: str, folder: Path, sites: Sequence[Site] = (Site(),) * 3
-    ) -> None:
+    def __init__(self, options: argparse.Namespace, system: str, folder: Path) -> None:
         self.folder, self.processes = folder, dict[str, subprocess.Popen[bytes]]()
-        self.sites = dict(zip(NAMES, sites))
         # The client takes the last core.
         self.cores = sorted(os.sched_getaffinity(0))[:-1] or [*os.sched_getaffinity(0)]
         wait = "balanced" if len(self.cores) >= len(NAMES) else "efficient"
         ringbolt = [str(options.binaries.resolve() / "ringbolt-server"), "nats", "--wait", wait]
         self.command = ringbolt if system == "ringbolt" else [options.nats_server]
         with ExitStack() as held:
-            free = [held.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(7)]
-            self.http_port, *ports = (listener.getsockname()[1] for listener in free)
-        self.addresses = {name: (site.host, ports.pop()) for name, site in self.sites.items()}
-        routes = [f"{site.host}:{ports.pop()}" for site in sites]
+            free = [held.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(6)]
+            ports = [listener.getsockname()[1] for listener in free]
+        self.addresses = {name: ("127.0.0.1", ports.pop()) for name in NAMES}
+        routes = [f"127.0.0.1:{port}" for port in ports]
         urls = json.dumps([f"nats://{route}" for route in routes])
         sync = ", sync_interval: always" if "synced" in system else ""
         folder.mkdir(parents=True)
         for name, route in zip(NAMES, routes):
-            http = f'http: "127.0.0.1:{self.http_port}"\n' if name == "n1" else ""
             (folder / f"{name}.conf").write_text(
-                f'server_name: {name}\nlisten: "{self.address(name)}"\n{http}'
+                f'server_name: {name}\nlisten: "{self.address(name)}"\n'
                 f'jetstream {{ store_dir: "{self.store(name)}"{sync} }}\n'
                 f'cluster {{ name: c, listen: "{route}", routes: {urls} }}\n'
             )
@@ -127,12 +110,12 @@ class Cluster:
         return "{}:{}".format(*self.addresses[name])
 
     def store(self, name: str) -> Path:
-        return (self.sites[name].disk or self.folder) / name
+        return self.folder / name
 
     def start(self, name: str) -> None:
         core = self.cores[NAMES.index(name) % len(self.cores)]
         flags = ["-c", f"{self.folder / name}.conf", "-l", f"{self.folder / name}.log"]
-        command = [*self.sites[name].wrapper, "taskset", "-c", str(core), *self.command, *flags]
+        command = ["taskset", "-c", str(core), *self.command, *flags]
         self.processes[name] = subprocess.Popen(command)
 
     def kill(self, name: str) -> None:
@@ -143,12 +126,6 @@ class Cluster:
         for name in self.processes:
             self.kill(name)
             shutil.rmtree(self.store(name), ignore_errors=True)
-
-    def sent_to_clients(self) -> int:
-        """The messages that n1 has sent to its connected clients, from its monitoring page."""
-        with closing(HTTPConnection("127.0.0.1", self.http_port, timeout=10)) as connection:
-            connection.request("GET", "/connz")
-            return sum(client["out_msgs"] for client in json.load(connection.getresponse())["connections"])
 
     def ask(self, requests: dict[str, tuple[str, str]], seconds: float) -> dict[str, Json]:
         """Sends all requests at once, and returns the successful answers by tag."""

@@ -73,16 +73,13 @@ def create_failover_streams(cluster: Cluster) -> list[str]:
     return streams
 
 
-def time_failover(
-    cluster: Cluster, streams: list[str], fail: Callable[[str], None], idle_seconds: float = 0
-) -> tuple[str, list[float]]:
-    """Fails the node with the most leaders. Returns it, and the failover times of its streams in ms."""
+def time_failover(cluster: Cluster, streams: list[str]) -> tuple[str, list[float]]:
+    """Kills the node with the most leaders. Returns it, and the failover times of its streams in ms."""
     victim, infos = cluster.busiest(streams)
     waiting, samples = set(infos), []
-    time.sleep(idle_seconds)
     with closing(cluster.client_beside(victim)) as client:
         failed = time.monotonic()
-        fail(victim)
+        cluster.kill(victim)
         while waiting:
             if time.monotonic() > failed + 60:
                 raise ValueError(f"{len(waiting)} streams have no leader after a minute")
@@ -99,7 +96,7 @@ def failover(cluster: Cluster, _: argparse.Namespace) -> Iterator[tuple[str, flo
     streams, samples, kills = create_failover_streams(cluster), [], 0
     end = time.monotonic() + FAILOVER_SECONDS
     while time.monotonic() < end:
-        victim, times = time_failover(cluster, streams, cluster.kill)
+        victim, times = time_failover(cluster, streams)
         samples += times
         kills += 1
         cluster.start(victim)

@@ -17,7 +17,7 @@ REQUESTS = 100
 TIMED_CALLS = ["recvfrom", "sendto", "futex"]
 TIMED_CALLS_PER_SECOND_MAX = 30
 
-# It takes the arguments of round_trip.c.
+# It takes the arguments of polling.c.
 PYTHON_CLIENT = """
 import sys, ringbolt
 
@@ -64,7 +64,7 @@ def test_polling_makes_no_system_call_per_message(
 ) -> None:
     program: list[str | Path] = [sys.executable, "-c", PYTHON_CLIENT]
     if language == "c":
-        program = [build(SOURCES / "benches/round_trip.c", tmp_path)]
+        program = [build(SOURCES / "tests/polling.c", tmp_path)]
     processes = []
     with ExitStack() as stack:
         for role in roles:
