@@ -12,7 +12,7 @@ use serde_json::{Map, Number, Value, json};
 #[derive(Subcommand)]
 pub enum Action {
     /// List agents, including unhealthy ones
-    #[command(alias = "ls")]
+    #[command(visible_alias = "ls")]
     List(Filter),
     /// Find healthy agents, own zone and least loaded first
     Find {

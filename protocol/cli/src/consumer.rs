@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime};
 #[derive(Subcommand)]
 pub enum Action {
     /// Create a durable pull consumer
-    #[command(alias = "create")]
+    #[command(visible_alias = "create")]
     Add {
         #[command(flatten)]
         consumer: Name,
@@ -28,7 +28,7 @@ pub enum Action {
         settings: Settings,
     },
     /// Change a consumer's filters or limits
-    #[command(alias = "update")]
+    #[command(visible_alias = "update")]
     Edit {
         #[command(flatten)]
         consumer: Name,
@@ -36,7 +36,7 @@ pub enum Action {
         settings: Settings,
     },
     /// List a stream's consumers and their backlogs
-    #[command(aliases = ["ls", "report"])]
+    #[command(visible_aliases = ["ls", "report"])]
     List(Stream),
     /// Show a consumer's configuration and state
     Info {
@@ -84,13 +84,13 @@ pub struct Name {
 #[derive(Args, Serialize)]
 pub struct Settings {
     /// Only messages that match this pattern; may be repeated
-    #[arg(long = "filter", alias = "subject", value_name = "PATTERN")]
+    #[arg(long = "filter", visible_alias = "subject", value_name = "PATTERN")]
     filter_subjects: Option<Vec<String>>,
     /// A note for `consumer info`
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
     /// Deliver a message again unless it is acknowledged within this time
-    #[arg(long, alias = "wait", value_name = "TIME", value_parser = nanoseconds)]
+    #[arg(long, visible_alias = "wait", value_name = "TIME", value_parser = nanoseconds)]
     ack_wait: Option<i64>,
     /// Deliveries per message, or 'unlimited'
     #[arg(long, value_name = "N", value_parser = count_limit)]

@@ -31,7 +31,7 @@ pub enum Action {
         storage: Storage,
     },
     /// List buckets, or the keys of one
-    #[command(alias = "ls")]
+    #[command(visible_alias = "ls")]
     List {
         /// The bucket's name
         bucket: Option<String>,

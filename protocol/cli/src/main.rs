@@ -59,13 +59,13 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Action {
     /// Publish a message
-    #[command(alias = "publish")]
+    #[command(visible_alias = "publish")]
     Pub(messaging::Pub),
     /// Subscribe and print messages
-    #[command(alias = "subscribe")]
+    #[command(visible_alias = "subscribe")]
     Sub(messaging::Sub),
     /// Send a request and print the reply
-    #[command(alias = "req")]
+    #[command(visible_alias = "req")]
     Request(input::Outgoing),
     /// Answer requests, or answer and acknowledge the jobs of an ack group
     Reply(reply::Reply),
@@ -85,7 +85,7 @@ enum Action {
     #[command(subcommand)]
     Kv(kv::Action),
     /// Store and fetch files of any size
-    #[command(subcommand, alias = "obj")]
+    #[command(subcommand, visible_alias = "obj")]
     Object(object::Action),
     /// Register, find, watch and call agents
     #[command(subcommand)]
@@ -93,7 +93,7 @@ enum Action {
     /// Watch a server: rates, latency, slow consumers, streams, nodes and agents
     Top(top::Top),
     /// Save and select connection settings
-    #[command(subcommand, alias = "ctx")]
+    #[command(subcommand, visible_alias = "ctx")]
     Context(context::Action),
     /// Copy streams, consumers, buckets and objects from nats-server, and verify them
     Migrate(migrate::Migrate),

@@ -35,7 +35,7 @@ pub enum Action {
         storage: Storage,
     },
     /// List object stores, or the objects of one
-    #[command(alias = "ls")]
+    #[command(visible_alias = "ls")]
     List {
         /// The store's name
         bucket: Option<String>,
@@ -112,7 +112,7 @@ pub struct Get {
     /// The object's name
     object: String,
     /// Create this file once the object is complete [default: standard output]
-    #[arg(short = 'O', short_alias = 'o', long, value_name = "FILE")]
+    #[arg(short = 'O', visible_short_alias = 'o', long, value_name = "FILE")]
     output: Option<PathBuf>,
     /// Replace an existing file
     #[arg(long, requires = "output")]

@@ -20,7 +20,7 @@ use std::time::Duration;
 #[derive(Subcommand)]
 pub enum Action {
     /// Create a stream
-    #[command(alias = "create")]
+    #[command(visible_alias = "create")]
     Add {
         #[command(flatten)]
         stream: Stream,
@@ -37,10 +37,10 @@ pub enum Action {
         storage: Storage,
     },
     /// Change a stream's subjects, limits or replicas
-    #[command(alias = "update")]
+    #[command(visible_alias = "update")]
     Edit(Box<stream_edit::Edit>),
     /// List streams
-    #[command(alias = "ls")]
+    #[command(visible_alias = "ls")]
     List,
     /// Show a stream's configuration and state
     Info {

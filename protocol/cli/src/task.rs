@@ -105,7 +105,7 @@ pub enum Action {
     /// Delete all tasks of a tenant for good, and its schedules, limits and pauses
     DeleteTenant(DeleteTenant),
     /// List the tasks that were submitted last
-    #[command(alias = "ls")]
+    #[command(visible_alias = "ls")]
     List(List),
     /// Run a program for each task of a capability
     Work(Work),

@@ -16,6 +16,8 @@ fn add_help(page: &mut CommandPage, command: &str) {
     assert!(!help.contains("hidden"), "the help of {command} shows a secret");
     page.add(command, &help);
     let rows = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+    // A long description continues on lines with a deeper indent.
+    let rows = rows.filter(|row| !row.starts_with("   "));
     for name in rows.map_while(|row| row.split_whitespace().next()).filter(|name| *name != "help") {
         add_help(page, &format!("{command} {name}"));
     }

@@ -22,7 +22,7 @@ pub struct Scope {
     #[arg(long, global = true, value_name = "NAME", env = "RINGBOLT_CONTEXT", hide_env_values = true)]
     context: Option<String>,
     /// JetStream domain of streams, consumers, buckets and objects
-    #[arg(long, alias = "js-domain", global = true, value_name = "NAME")]
+    #[arg(long, visible_alias = "js-domain", global = true, value_name = "NAME")]
     #[arg(env = "RINGBOLT_DOMAIN", hide_env_values = true)]
     domain: Option<String>,
     #[arg(skip)]

@@ -37,13 +37,13 @@ const SAVED: [(&str, &str); 17] = [
 #[derive(Subcommand)]
 pub enum Action {
     /// Save the given connection and admin flags, and their variables, under a name
-    #[command(alias = "save")]
+    #[command(visible_alias = "save")]
     Add(Box<Add>),
     /// List contexts, including those of the nats command
-    #[command(alias = "ls")]
+    #[command(visible_alias = "ls")]
     List,
     /// Show a context without its secrets
-    #[command(alias = "show")]
+    #[command(visible_alias = "show")]
     Info {
         /// The context's name [default: the selected one]
         name: Option<String>,
