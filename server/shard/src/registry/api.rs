@@ -82,7 +82,6 @@ pub fn refuse<T>(code: u16, description: impl Into<String>) -> Result<T, Refusal
 pub struct Registration {
     pub name: String,
     pub version: String,
-    #[serde(alias = "capabilities")]
     pub caps: Vec<String>,
     pub zone: Option<String>,
     pub meta: Map<String, Value>,
@@ -153,7 +152,6 @@ impl Report {
 #[serde(default, deny_unknown_fields)]
 pub struct Query {
     pub name: Option<String>,
-    #[serde(alias = "caps", alias = "capabilities")]
     pub all: Vec<String>,
     pub any: Vec<String>,
     pub none: Vec<String>,
