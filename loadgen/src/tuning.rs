@@ -185,7 +185,7 @@ impl Tuner {
         let mut tuner = Tuner { request, child, output, preview: Preview::default(), refused: Vec::new() };
         let answer = tuner.answer("ready")?;
         let notes = Vec::from_iter(answer.lines.iter().filter_map(|line| line.trim().strip_prefix("note ")));
-        // Every plan has a note. A tuner up to 0.5.0 accepts --nic and ignores it.
+        // Every plan has a note. A tuner that does not know --nic ignores it.
         if tuner.request.tuning.nic.is_some() && notes.is_empty() {
             return Err(format!("{} is too old to try an IRQ plan", tuner.request.script.display()));
         }

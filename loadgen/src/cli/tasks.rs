@@ -82,7 +82,7 @@ pub struct TasksArgs {
     /// Jobs that a worker may hold [default: 1 for waiting, otherwise 256]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=65_536))]
     prefetch: Option<u32>,
-    /// Like --prefetch, as the option `inflight` of an in-memory group, which older servers understand
+    /// Like --prefetch, as the option `inflight` of an in-memory group
     #[arg(long, value_name = "N", conflicts_with = "prefetch")]
     #[arg(value_parser = value_parser!(u32).range(1..=65_536))]
     inflight: Option<u32>,

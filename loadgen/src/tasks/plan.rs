@@ -14,7 +14,7 @@ pub struct Plan {
     pub queue: Queue,
     /// Jobs that a worker may hold, including the one it works on.
     pub prefetch: u32,
-    /// Whether the group gets that limit as `inflight`, which servers without `prefetch` understand.
+    /// Whether the group gets that limit as `inflight` instead of `prefetch`.
     pub uses_inflight: bool,
     /// Appended to the name of the group.
     pub group_options: Option<String>,

@@ -175,7 +175,7 @@ pub fn create_queue(capability: &str, nodes: &[Endpoint]) -> Result<(), String> 
     nodes
         .iter()
         .try_for_each(|node| repeat(node, |client| client.request(&subject, "", &Value::Null)))
-        .map_err(|fault| format!("{subject}, which needs ringbolt 0.4.0 or later: {fault}"))
+        .map_err(|fault| format!("{subject}: {fault}"))
 }
 
 /// The configuration that `ringbolt task setup` gives the stream of task records.

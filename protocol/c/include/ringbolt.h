@@ -204,7 +204,7 @@ typedef struct {
 extern "C" {
 #endif // __cplusplus
 
-// The library's version, such as "0.1.0".
+// The library's version, as MAJOR.MINOR.PATCH.
 const char *ringbolt_version(void);
 
 // Describes this thread's last failure. The text is valid until its next failure.

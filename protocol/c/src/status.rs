@@ -45,7 +45,7 @@ pub enum Status {
 
 thread_local!(static LAST_ERROR: RefCell<(CString, u64)> = RefCell::default());
 
-/// The library's version, such as "0.1.0".
+/// The library's version, as MAJOR.MINOR.PATCH.
 #[unsafe(no_mangle)]
 pub extern "C" fn ringbolt_version() -> *const c_char {
     concat!(env!("CARGO_PKG_VERSION"), "\0").as_ptr().cast()

@@ -180,7 +180,7 @@ impl LimitFlags {
         } else {
             warning_if_unknown(&self.capability, tasks, out, configuring).await?
         };
-        // Version 0.4.0 lists all tenants, and refuses this request.
+        // Among many tenants, the answer may omit this one.
         if let Some(tenant) = self.tenant.as_ref().filter(|_| limits.tenant.is_none())
             && settings.unlisted_tenants > 0
         {

@@ -165,7 +165,7 @@ impl Work {
                 ("stopped".to_owned(), Ok(()))
             }
             (Some(Ending::Suspend(state, wake)), _) => match job.end_step(state.clone(), wake).wait() {
-                Err(error @ (Error::Invalid(_) | Error::Api { code: 501, .. })) => {
+                Err(error @ Error::Invalid(_)) => {
                     (format!("rejected: {error}"), job.fail(Failure::reject(error)).wait())
                 }
                 sent => ("suspended".to_owned(), sent),

@@ -31,8 +31,8 @@ pub struct Publish<'a> {
     pub(crate) is_correlated: bool,
     /// False once the message has something that a batch cannot carry.
     pub(crate) may_batch: bool,
-    /// Set for the result of a job: its publisher's reply subject, which is empty if there is none.
-    pub(crate) job_reply: Option<&'a str>,
+    /// This goes to the ack subject of a job, as its result.
+    pub(crate) is_result: bool,
     /// Set for a reply that goes straight to a job's publisher: the ack subject of the job.
     pub(crate) job_ack: Option<&'a str>,
     /// Its loss does not fail a flush or the closing of the client.
@@ -54,7 +54,7 @@ impl<'a> Publish<'a> {
             deadline: None,
             is_correlated: false,
             may_batch: true,
-            job_reply: None,
+            is_result: false,
             job_ack: None,
             is_best_effort: false,
         }
@@ -165,16 +165,16 @@ impl<'a> MessageRef<'a> {
     /// the result, which also acknowledges the job.
     #[inline]
     pub fn response(&self, payload: &'a [u8]) -> Result<Publish<'a>> {
-        let (subject, job_reply, job_ack) = match self.reply {
-            Some(reply) if !reply.starts_with(ACK_PREFIX) => (Some(reply), None, None),
+        let (subject, is_result, job_ack) = match self.reply {
+            Some(reply) if !reply.starts_with(ACK_PREFIX) => (Some(reply), false, None),
             // The server would forward only the first result, and only while it has the job.
-            reply if self.is_requested_job() => (self.header(headers::REPLY), None, reply),
-            reply if self.is_job() => (reply, Some(self.header(headers::REPLY).unwrap_or_default()), None),
-            reply => (reply.and(self.header(headers::REPLY)), None, None),
+            reply if self.is_requested_job() => (self.header(headers::REPLY), false, reply),
+            reply if self.is_job() => (reply, true, None),
+            reply => (reply.and(self.header(headers::REPLY)), false, None),
         };
         let subject = subject.ok_or_else(|| self.invalid("has no reply subject"))?;
         // Response permissions do not cover batches.
-        let publish = Publish { may_batch: false, job_reply, job_ack, ..Publish::new(subject, payload) };
+        let publish = Publish { may_batch: false, is_result, job_ack, ..Publish::new(subject, payload) };
         Ok(publish.priority(self.priority).correlation_id(self.correlation_id))
     }
 

@@ -248,18 +248,10 @@ pub fn waiting_time(seconds: Option<usize>) -> Outcome<Option<Duration>> {
 }
 
 async fn show(task: &Task, time: Option<Duration>, answers: &Answers) -> Outcome {
-    if let Some(time) = time {
-        let waited = match tokio::time::timeout(time, task.wait_for_signal()).await {
-            Ok(Ok(status)) => return Ok(status_reply(status, answers)),
-            // An older server has no signals.
-            Ok(Err(Error::Api { code: 501, .. })) => task.result_within(time).await,
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(Error::TimedOut),
-        };
-        match waited {
-            Ok(_) | Err(Error::TaskFailed { .. } | Error::TaskCanceled | Error::TimedOut) => {}
-            Err(error) => return Err(error.into()),
-        }
+    if let Some(time) = time
+        && let Ok(status) = tokio::time::timeout(time, task.wait_for_signal()).await
+    {
+        return Ok(status_reply(status?, answers));
     }
     let mut status = task.status().await?;
     // A status that is read by capability lacks the similar name.

@@ -29,8 +29,7 @@ async def replies_are_paged_without_a_second_call(mcp: Client, bus: Bus) -> None
     assert await whole(mcp, first) == TEXT
 
     await call(mcp, "task_submit", capability="write", id="a")
-    group = "task-write;ack;durable;ordered=header:Task-Key;prefetch=1"
-    await bus.subscribe("$TASK.job.write", queue=group, cb=answer)
+    await bus.subscribe("$TASK.job.write", queue="task-write;ack;durable;task", cb=answer)
     assert await whole(mcp, await call(mcp, "task_get", id="a", seconds=PATIENCE)) == TEXT
     assert len(calls) == 3
 

@@ -107,9 +107,7 @@ async def main() -> None:
 
         waiting = await call(writer, "task_submit", capability="shout", payload="ahoy", id="a", seconds=1)
         assert (waiting["state"], waiting["waits_for"]["cause"]) == ("submitted", "no_worker")
-        await bus.subscribe(
-            "$TASK.job.shout", queue="task-shout;ack;durable;ordered=header:Task-Key;prefetch=1", cb=shout
-        )
+        await bus.subscribe("$TASK.job.shout", queue="task-shout;ack;durable;task", cb=shout)
         assert (await call(reader, "task_get", id="a", seconds=PATIENCE))["payload"] == "AHOY"
         assert (await call(writer, "task_cancel", id="a"))["state"] == "completed"
         failed = await call(writer, "task_submit", capability="shout", seconds=PATIENCE)

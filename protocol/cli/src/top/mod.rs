@@ -78,8 +78,7 @@ impl Top {
                 return if out.json { out.line(&value, "") } else { output::write(text + "\n") };
             }
             let table = admin.get(&selection.path(), &selection.query())?;
-            // A server older than version 0.5.0 has no board.
-            let has_board = selection.table == tasks::TABLE && summary.get("tasks").is_some();
+            let has_board = selection.table == tasks::TABLE;
             let board = has_board.then(|| admin.get(board::PATH, &json!({ "account": table["account"] })));
             return print(summary, table, board.transpose()?, out);
         }

@@ -44,8 +44,6 @@ pub struct Outbox {
     batching: bool,
     bytes_max: usize,
     pub(super) payload_bytes_max: usize,
-    /// The server would drop a result that is sent to an ack subject.
-    pub(super) drops_results: bool,
     /// The ack subjects of the latest results for in-memory groups.
     answered: VecDeque<String>,
     /// The number of the next publish.
@@ -156,8 +154,8 @@ impl Outbox {
     /// Queues a PUBLISH frame up to its payload, which `payload` must add. Returns its number.
     #[inline]
     pub(super) fn head(&mut self, publish: &Publish<'_>) -> Result<u64> {
-        if let Some(job_reply) = publish.job_reply {
-            return self.result_head(publish, job_reply);
+        if publish.is_result {
+            return self.result_head(publish);
         }
         self.seal();
         if publish.subject != self.subject || self.subject.is_empty() {
@@ -171,7 +169,7 @@ impl Outbox {
             let reason = format!("a message of {bytes} bytes exceeds the server's limit of {limit}");
             return Err(Error::Invalid(reason));
         }
-        let answered = publish.job_ack.filter(|_| !self.drops_results).map(|ack| [ack, ANSWERED].concat());
+        let answered = publish.job_ack.map(|ack| [ack, ANSWERED].concat());
         answered.as_deref().map(check_subject).transpose()?;
         let head = command::Publish {
             flags: Flags::new(publish.priority, publish.compression),
@@ -200,9 +198,8 @@ impl Outbox {
         let Some(subject) = reply.job_ack else { return };
         self.record_answer(subject);
         let ack = Ack::Ack.payload();
-        let is_separate = self.drops_results || reply.reply.is_some();
         // Only a subject that no server has sent can be invalid.
-        if is_separate && self.head(&Publish::new(subject, ack.as_bytes())).is_ok() {
+        if reply.reply.is_some() && self.head(&Publish::new(subject, ack.as_bytes())).is_ok() {
             self.payload(ack.as_bytes());
             self.plain_end = self.next;
         }
@@ -215,21 +212,14 @@ impl Outbox {
 
     /// Marks a result, so that the server cannot take its payload for an acknowledgement.
     #[cold]
-    fn result_head(&mut self, result: &Publish<'_>, job_reply: &str) -> Result<u64> {
-        let result = Publish { job_reply: None, ..*result };
-        if !self.drops_results {
-            let mut block = Vec::new();
-            headers::with(result.headers, &[(headers::ACK, headers::ACK_RESULT)], &mut block);
-            let number = self.head(&Publish { headers: &block, ..result })?;
-            if result.subject.starts_with(IN_MEMORY_ACKS) {
-                self.record_answer(result.subject);
-            }
-            Ok(number)
-        } else if job_reply.is_empty() {
-            Err(Error::Invalid("the job has no reply subject, and this server takes no results".into()))
-        } else {
-            self.head(&Publish { subject: job_reply, ..result })
+    fn result_head(&mut self, result: &Publish<'_>) -> Result<u64> {
+        let mut block = Vec::new();
+        headers::with(result.headers, &[(headers::ACK, headers::ACK_RESULT)], &mut block);
+        let number = self.head(&Publish { headers: &block, is_result: false, ..*result })?;
+        if result.subject.starts_with(IN_MEMORY_ACKS) {
+            self.record_answer(result.subject);
         }
+        Ok(number)
     }
 
     /// Like `send` without the payload. The caller adds it with `payload`, or else writes all output and

@@ -13,6 +13,8 @@ use ringbolt_protocol::native::notices::Notices;
 use std::time::Duration;
 
 const LIMITS: DecodeLimits = DecodeLimits { body_bytes_max: FRAME_BODY_BYTES_CEILING };
+/// Of the oldest server that this client works with.
+const MINOR_VERSION_MIN: u32 = 6;
 
 impl Session {
     /// Processes the whole frames at the start of `input` and returns their length. The handler gets each
@@ -105,7 +107,10 @@ impl Session {
 
     fn control(&mut self, control: &Control<'_>, frame: &[u8]) -> Result<()> {
         match *control {
-            Control::Welcome(welcome) => self.welcome(&welcome, frame),
+            Control::Welcome(welcome) => {
+                self.check_version(welcome.server_version)?;
+                self.welcome(&welcome, frame);
+            }
             Control::Challenge(_) | Control::Ping(_) if self.stage == Stage::Closing => {}
             Control::Challenge(challenge) if std::mem::take(&mut self.link.awaits_challenge) => {
                 self.link
@@ -131,6 +136,20 @@ impl Session {
         Ok(())
     }
 
+    /// Refuses a server that is too old. Repeated refusals close the client, as rejected credentials do.
+    fn check_version(&mut self, version: &str) -> Result<()> {
+        let minor = version.strip_prefix("0.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
+        if minor.is_none_or(|minor| minor >= MINOR_VERSION_MIN) {
+            return Ok(());
+        }
+        self.rejections += 1;
+        Err(Error::Connect(format!(
+            "{}: the server reports ringbolt {version}; upgrade it to 0.{MINOR_VERSION_MIN}.0 or later first \
+             (see docs/operating/upgrade.md)",
+            self.servers.current
+        )))
+    }
+
     fn welcome(&mut self, welcome: &Welcome<'_>, frame: &[u8]) {
         let Notices { lame_duck, connect_urls, .. } = Notices::from_welcome(frame);
         let connect_urls: Vec<String> = connect_urls.split_terminator(',').map(str::to_owned).collect();
@@ -143,8 +162,6 @@ impl Session {
         self.link.server_ping_interval = Duration::from_millis(welcome.ping_interval_millis.into());
         self.link.is_renewing &= welcome.correlation_id == 0;
         self.outbox.payload_bytes_max = welcome.payload_bytes_max.min(FRAME_BODY_BYTES_CEILING) as usize;
-        self.outbox.drops_results =
-            ["0.1.", "0.2."].iter().any(|old| welcome.server_version.starts_with(old));
         self.info = Some(ServerInfo {
             address: self.servers.current.to_string(),
             transport: self.transport,

@@ -3,10 +3,9 @@
 use super::deletion::{Deleted, Deletion};
 use super::list::Filter;
 use super::names;
-use super::request::{OLDER_NODE, PRECONDITION_FAILED};
+use super::request::PRECONDITION_FAILED;
 use super::setup::Tasks;
 use super::status::{State, Status};
-use super::task::RETRYING;
 use crate::client::{FutureSet, lock};
 use crate::error::{Error, Result};
 use ringbolt_protocol::tasks::Verb;
@@ -165,10 +164,9 @@ impl Tasks {
         let is_child = listed.parent.is_some();
         let request = task
             .retry_request(listed.generation, deadline)?
-            .with_optional(names::ONLY_AWAITED, is_child.then_some(true))?
-            .recent(is_child.then_some("retrying a selected child"));
-        let answer = match self.ask_for(RETRYING, &request).await {
-            Err(Error::Api { code: PRECONDITION_FAILED | OLDER_NODE, description, .. }) if is_child => {
+            .with_optional(names::ONLY_AWAITED, is_child.then_some(true))?;
+        let answer = match self.ask(&request).await {
+            Err(Error::Api { code: PRECONDITION_FAILED, description, .. }) if is_child => {
                 return Ok(Change::Skipped(description));
             }
             answer => answer?,
@@ -180,7 +178,7 @@ impl Tasks {
     async fn cancel_listed(&self, listed: &Status) -> Result<Change> {
         let task = self.task(&listed.id, listed.capability.as_deref())?;
         let request = task.write(Verb::Cancel)?.with(names::GENERATION, &listed.generation.to_string())?;
-        let answer = self.ask_for("cancelling many tasks", &request).await?;
+        let answer = self.ask(&request).await?;
         Ok(Change::made_if(Status::from_answer(&answer)?.state == State::Canceled))
     }
 

@@ -71,10 +71,8 @@ impl Job {
         let early = |latest: &Message| of_run(latest)?.with_optional(names::AFTER, batch.last.as_ref());
         let longer = batch.with(&task.id.token, bytes);
         let mut answer = after_first_poll(delivery.ask(crew, early), || turn.offer(longer)).await;
-        // The child before has not arrived, or the server is too old to check that.
-        if batch.last.is_some()
-            && matches!(answer, Err(Error::Api { code: PRECONDITION_FAILED, .. } | Error::Invalid(_)))
-        {
+        // The child before has not arrived.
+        if batch.last.is_some() && matches!(answer, Err(Error::Api { code: PRECONDITION_FAILED, .. })) {
             turn.until_first().await?;
             answer = Box::pin(delivery.ask(crew, of_run)).await;
         }

@@ -2,7 +2,6 @@
 //!
 //! Locks are taken in the order client, roster, hold or writer.
 
-use super::declining::Declined;
 use super::hold::{Delivery, Place};
 use super::setup::Tasks;
 use crate::api::RETRY_DELAY;
@@ -43,7 +42,6 @@ pub struct Roster {
     pub is_abandoned: bool,
     /// Why the worker cannot go on.
     pub failure: Option<Error>,
-    pub declined: Declined,
 }
 
 fn topic<T>(object: &T) -> Topic {

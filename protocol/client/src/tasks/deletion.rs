@@ -1,7 +1,7 @@
 //! Deletes a task or a tenant. The server works in slices, and each answer says where to go on.
 
 use super::names;
-use super::request::{Request, needs_newer};
+use super::request::Request;
 use super::setup::Tasks;
 use super::status::parse_json;
 use super::task::Task;
@@ -13,7 +13,6 @@ use ringbolt_protocol::tasks::Verb;
 use serde::Deserialize;
 use std::time::{Duration, Instant};
 
-const FEATURE: &str = "deleting tasks";
 /// How long the server works on one request.
 const SLICE_TIME: Duration = Duration::from_secs(2);
 /// How long a deletion without a timeout may make no progress.
@@ -30,7 +29,7 @@ pub struct Deletion {
     /// after five minutes without progress. The server may go on with the deletion.
     pub timeout: Option<Duration>,
     /// Then overwrites, on every node, all that the account has deleted so far. That takes seconds to
-    /// minutes, and needs version 0.6.0. A [report](Deleted) names the nodes that are down.
+    /// minutes. A [report](Deleted) names the nodes that are down.
     pub erase: bool,
 }
 
@@ -122,7 +121,7 @@ impl Tasks {
     /// Fails unless the server can [erase](Deletion::erase), and changes nothing. The capability is for a
     /// user whose permission to delete names one.
     pub async fn check_erasure(&self, capability: Option<&str>) -> Result<()> {
-        let request = erasing(self.delete_nothing(capability)?, false)?;
+        let request = self.delete_nothing(capability)?.with(names::ERASE, "false")?;
         self.ask(&request.slow(SLICE_TIME).harmless()).await.map(drop)
     }
 
@@ -145,9 +144,10 @@ impl Tasks {
     }
 
     async fn delete(&self, request: Request<'_>, options: &Deletion) -> Result<Deleted> {
-        let request = request.with_optional(names::CANCEL, options.cancel.then_some(true))?;
-        let request = request.slow(SLICE_TIME).recent(FEATURE);
-        let request = if options.erase { erasing(request, true)? } else { request };
+        let request = request
+            .slow(SLICE_TIME)
+            .with_optional(names::CANCEL, options.cancel.then_some(true))?
+            .with_optional(names::ERASE, options.erase.then_some(true))?;
         let mut deadline = after(Instant::now(), options.timeout.unwrap_or(STALL_TIME_MAX));
         let mut total = Slice::default();
         loop {
@@ -159,7 +159,7 @@ impl Tasks {
             };
             let answer = match self.client.timeout(left, Box::pin(asking)).await {
                 Err(Error::TimedOut) => return Err(total.unfinished()),
-                answer => answer??.ok_or_else(|| needs_newer(FEATURE))?,
+                answer => answer??,
             };
             let slice: Slice = parse_json(&answer)?;
             let has_progressed = slice.has_progressed();
@@ -173,10 +173,6 @@ impl Tasks {
             }
         }
     }
-}
-
-fn erasing(request: Request<'_>, erases: bool) -> Result<Request<'_>> {
-    request.since("0.6.0", "erasing tasks").with(names::ERASE, &erases.to_string())
 }
 
 impl Slice {

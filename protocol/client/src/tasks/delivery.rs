@@ -6,9 +6,8 @@
 
 use super::crew::{Crew, change, until};
 use super::failure::Failure;
-use super::hold::{Delivery, Hold, Outcome, Stop, Terms};
+use super::hold::{Delivery, Hold, Outcome, Stop};
 use super::names::{self, Name};
-use super::released::needs_upgrade;
 use super::request::GONE;
 use super::upload::await_answer;
 use crate::api::{ATTEMPT_TIME, RETRY_DELAY, check_status};
@@ -20,6 +19,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+/// Applies to a job that does not name its lease.
+const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 /// Without a subscription, a worker learns that a job should stop only by extending it.
 const DRAINING_INTERVAL: Duration = Duration::from_secs(1);
 /// The bounds of a job's wait for a slot. The lower one keeps a tiny timeout from causing a busy loop.
@@ -28,7 +29,7 @@ const PATIENCE_MAX: Duration = Duration::from_secs(1);
 
 impl Delivery {
     /// Takes a message from the queue.
-    pub fn accept(crew: &Arc<Crew>, message: Message, terms: Terms) -> Result<()> {
+    pub fn accept(crew: &Arc<Crew>, message: Message) -> Result<()> {
         let client = &crew.tasks.client;
         if message.reply.is_none() {
             Delivery::accept_stop(crew, &message);
@@ -46,14 +47,14 @@ impl Delivery {
             return Ok(());
         }
         let key = message.headers.get(names::KEY).filter(|key| !key.is_empty()).map(names::decode);
-        let terms = Terms { wait: names::millis(&message, names::LEASE).unwrap_or(terms.wait), ..terms };
+        let wait = names::millis(&message, names::LEASE).unwrap_or(DEFAULT_WAIT);
         let received = Instant::now();
         let hold = Mutex::new(Hold {
             latest: message.clone(),
             received,
             connection: crew.connection(),
             // The server's timer started before the job arrived.
-            lease: received + terms.wait * 9 / 10,
+            lease: received + wait * 9 / 10,
             has_slot: false,
             is_draining: false,
             stop: None,
@@ -66,7 +67,7 @@ impl Delivery {
             id,
             key,
             message,
-            terms,
+            wait,
             hold,
             resumed: OnceLock::new(),
             writer: Mutex::default(),
@@ -93,7 +94,7 @@ impl Delivery {
 
     /// Records that the delivery's subscription has ended.
     pub fn drain(&self, crew: &Crew) {
-        change(&crew.tasks.client, &self.hold, |hold| hold.is_draining = !self.terms.is_released);
+        change(&crew.tasks.client, &self.hold, |hold| hold.is_draining = true);
     }
 
     /// Cancels a job with a key, unless it came on the `current` connection.
@@ -201,11 +202,7 @@ impl Delivery {
             Box::pin(self.settle(&crew, outcome)).await
         };
         let assist = async {
-            if self.terms.is_released {
-                Box::pin(race(self.extend(&crew), self.watch_final_record(&crew))).await;
-            } else {
-                self.extend(&crew).await;
-            }
+            self.extend(&crew).await;
             std::future::pending().await
         };
         let verdict = race(Box::pin(run), Box::pin(assist)).await;
@@ -229,14 +226,10 @@ impl Delivery {
         };
         let is_decided = |hold: &mut Hold| (hold.has_slot || hold.stop.is_some()).then_some(true);
         let decided = until(&tasks.client, &self.hold, is_decided);
-        // Such a server counts a job that is handed back as an attempt.
-        if self.terms.is_released || tasks.has_older_server() || tasks.has_server_of_0_4() {
-            return decided.await;
-        }
         let timeout = names::millis(&self.message, names::TIMEOUT).unwrap_or(names::CENTURY);
         let mut patience = (timeout / 2).max(PATIENCE_MIN);
-        // Another worker would not wait for the key, and the leader behind a server of 0.5.0 may be older.
-        if !lock(&crew.roster).is_key_taken(self) && !tasks.has_server_of_0_5() {
+        // Another worker would not wait for the key.
+        if !lock(&crew.roster).is_key_taken(self) {
             patience = patience.min(PATIENCE_MAX);
         }
         match tasks.client.timeout(patience.saturating_sub(arrival.elapsed()), decided).await {
@@ -248,12 +241,11 @@ impl Delivery {
     /// Waits for a slot, and offers the job to the program.
     async fn start(self: &Arc<Self>, crew: &Crew) -> Result<()> {
         let is_in_time = self.await_slot(crew).await?;
-        let may_have_state = !self.terms.is_released && self.message.headers.get(names::RESUME).is_some();
+        let may_have_state = self.message.headers.get(names::RESUME).is_some();
         let is_abandoned = lock(&crew.roster).is_abandoned;
         let is_offered = is_in_time
             && !is_abandoned
             && !self.is_canceled(crew)
-            && (!self.terms.is_released || Box::pin(self.record_run(crew)).await?)
             && (!may_have_state || Box::pin(self.resume(crew)).await)
             && crew.change(|roster| {
                 roster.ready.extend((!roster.is_abandoned).then(|| self.clone()));
@@ -274,9 +266,6 @@ impl Delivery {
         {
             outcome = Outcome::Failure(Failure::retry(format!("cannot store the output: {error}")));
             verdict = Err(error);
-        }
-        if matches!(&outcome, Outcome::Failure(failure) if failure.is_declined()) {
-            Box::pin(self.await_backoff(crew)).await;
         }
         let start = Instant::now();
         loop {
@@ -303,29 +292,9 @@ impl Delivery {
         }
     }
 
-    /// Waits until this declined job may return to its queue.
-    async fn await_backoff(&self, crew: &Crew) {
-        let (latest, client) = (self.latest(), &crew.tasks.client);
-        let ordinal = |header| names::ordinal(&latest, header);
-        let job = (self.id.token.clone(), ordinal(names::GENERATION), ordinal(names::STEP));
-        let mut delay = lock(&crew.roster).declined.note(job, latest.headers.get(names::DECLINED).is_some());
-        // The timeout would use an attempt.
-        if let Some(timeout) = names::millis(&latest, names::TIMEOUT) {
-            delay = delay.min(timeout.saturating_sub(lock(&self.hold).received.elapsed()) / 2);
-        }
-        if !delay.is_zero() {
-            let stopped = async { drop(until(client, &self.hold, |hold| hold.stop).await) };
-            let closing = async { drop(crew.until(|roster| roster.should_end().then_some(())).await) };
-            race(client.sleep(delay), race(stopped, closing)).await;
-        }
-    }
-
     /// Makes one attempt, unless the outcome no longer concerns the server.
     async fn send_outcome(&self, crew: &Crew, outcome: &Outcome) -> Result<()> {
         let connection = crew.connection();
-        if !matches!(outcome, Outcome::Failure(_)) && self.is_overwritten(crew, connection).await? {
-            self.stop(crew, Stop::Ended);
-        }
         self.leave_connection(crew, connection);
         let (latest, is_held, stop) = {
             let hold = lock(&self.hold);
@@ -336,24 +305,13 @@ impl Delivery {
         let (publish, mut headers) = match (stop, outcome) {
             (Some(Stop::Lost), _) => return Ok(()),
             (None, Outcome::Result(result)) => {
-                // A server of version 0.5.0 learns only from this which run's output belongs to the result.
-                let has_output = lock(&self.writer).stored > 0;
-                let run = has_output.then(|| self.message.headers.get(names::RUN)).flatten();
-                let headers = names::headers(run.map(|run| (names::RUN, run)).as_slice())?;
-                (latest.view().response(result)?.correlation_id(0), headers)
-            }
-            // After a rollback, the server would take the state for the result.
-            (None, Outcome::Suspension(..)) if crew.tasks.has_older_server() => {
-                return Err(needs_upgrade("suspending a task"));
+                (latest.view().response(result)?.correlation_id(0), Headers::new())
             }
             (None, Outcome::Suspension(state, wake)) => {
                 (latest.view().response(state)?.correlation_id(0), wake.clone())
             }
             // The server has taken the job back, and this is not about its next attempt.
             _ if !is_held => return Ok(()),
-            (Some(Stop::Ended), _) if self.terms.is_released => {
-                (Publish::new(subject, b"+ACK"), Headers::new())
-            }
             (Some(Stop::Ended), _) => (Publish::new(subject, b"-NAK"), Headers::new()),
             (Some(Stop::Interrupted), _) => {
                 let headers = names::headers(&[(names::HAND_BACK, "true")])?;
@@ -370,40 +328,20 @@ impl Delivery {
         };
         // The reply subject has only the number of the attempt, which can repeat.
         let job = if lock(&self.writer).accepted > 0 { &self.message } else { &latest };
-        if let Some(run) = job.headers.get(names::RUN)
-            && !self.terms.is_released
-            && !crew.tasks.has_older_server()
-        {
+        if let Some(run) = job.headers.get(names::RUN) {
             headers.append(names::OUTCOME_RUN, run)?;
         }
         confirm(crew, connection, publish.headers(&headers), ATTEMPT_TIME).await
     }
 
-    /// Repeats a write, to learn whether viewers follow a later run, which a result would cut short.
-    async fn is_overwritten(&self, crew: &Crew, connection: Option<u64>) -> Result<bool> {
-        let last_chunk = lock(&self.writer).last_chunk.clone();
-        let Some((number, chunk)) = last_chunk.filter(|_| !self.is_canceled(crew)) else { return Ok(false) };
-        let request =
-            self.write_request(crew, number, &chunk)?.with(names::LENGTHS, &chunk.len().to_string())?;
-        let answer = Box::pin(confirm(crew, connection, request.to_publish(), ATTEMPT_TIME)).await;
-        let hold = lock(&self.hold);
-        // If the job has returned to this worker, no other run would finish it.
-        let has_returned = !Arc::ptr_eq(&hold.latest, &self.message) && hold.is_on(connection);
-        match answer {
-            Err(Error::Api { code: GONE, .. }) => Ok(!has_returned),
-            Err(Error::TimedOut) => Err(Error::TimedOut),
-            _ => Ok(false),
-        }
-    }
-
     /// A result is worth waiting for a server, unless the program wants to exit or the queue is gone.
     fn should_give_up(&self, crew: &Crew, start: Instant, error: &Error) -> bool {
-        start.elapsed() > self.terms.wait && (*error == Error::NoResponders || lock(&crew.roster).is_stopping)
+        start.elapsed() > self.wait && (*error == Error::NoResponders || lock(&crew.roster).is_stopping)
     }
 
     /// Restarts the server's timer, for as long as the job has a slot there.
     async fn extend(&self, crew: &Crew) {
-        let interval = self.terms.wait / 3;
+        let interval = self.wait / 3;
         let mut delay = interval;
         while self.await_extension(crew, delay).await.is_ok() {
             let connection = crew.connection();
@@ -419,7 +357,7 @@ impl Delivery {
             let answer = Box::pin(confirm(crew, connection, extension, time)).await;
             delay = interval.saturating_sub(sent.elapsed());
             match answer {
-                Ok(()) => lock(&self.hold).lease = sent + self.terms.wait,
+                Ok(()) => lock(&self.hold).lease = sent + self.wait,
                 Err(Error::Api { code: GONE, .. }) if lock(&self.hold).is_running(&latest) => {
                     self.stop(crew, Stop::Ended);
                 }

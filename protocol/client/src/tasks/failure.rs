@@ -2,7 +2,7 @@
 
 use super::causes::{Cause, Witness};
 use super::names;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::headers::Headers;
 use crate::message::{REASON_CHARS_MAX, nak_payload, term_payload};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -69,7 +69,7 @@ impl Failure {
 
     /// Leaves the job to another worker, such as one with a newer handler. This uses no attempt, and the task
     /// records no error. If every worker declines a job, it waits with a backoff of its own, which
-    /// [`after`](Self::after) does not change. A server older than 0.5.0 counts the attempt.
+    /// [`after`](Self::after) does not change.
     pub fn decline() -> Failure {
         Failure { is_declined: true, ..Failure::retry("the worker has declined the job") }
     }
@@ -124,21 +124,10 @@ impl Failure {
         self.is_declined
     }
 
-    pub(super) fn pauses_tenant(&self) -> bool {
-        self.pause.is_some() && self.is_tenant_only
-    }
-
     /// Rejects the task if this failure reports an error that no retry can cure.
     pub(super) fn final_if_caused_by(self, error: &str) -> Failure {
         let is_caused = self.pause.is_none() && (self.reason.contains(error) || self.detail.contains(error));
         Failure { is_permanent: self.is_permanent || is_caused, ..self }
-    }
-
-    /// An older server cannot pause, so only this task waits, and its error says so.
-    pub(super) fn for_older_server(self, refusal: &Error) -> Failure {
-        let Some(time) = self.pause else { return self };
-        let reason = format!("{refusal}: {}", self.reason);
-        Failure { reason, pause: None, ..self }.after(time)
     }
 
     pub(super) fn reason(&self) -> &str {
@@ -168,7 +157,7 @@ impl Failure {
         if let Some(time) = self.pause {
             headers.append(names::PAUSE, &names::positive_duration(time))?;
         }
-        if self.pauses_tenant() {
+        if self.pause.is_some() && self.is_tenant_only {
             headers.append(names::PAUSE_SCOPE, "tenant")?;
         }
         Ok(headers)

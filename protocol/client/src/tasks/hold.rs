@@ -14,15 +14,6 @@ use std::time::{Duration, Instant};
 /// A job's sequence in its queue, and a number that tells its deliveries to this worker apart.
 pub type Place = (u64, u64);
 
-/// How a subscription receives its jobs.
-#[derive(Clone, Copy)]
-pub struct Terms {
-    /// How long the server leaves a job with a silent worker, unless the job names its lease.
-    pub wait: Duration,
-    /// The worker follows the steps of version 0.3.0.
-    pub is_released: bool,
-}
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
     /// The task or the attempt has ended. The server keeps the slot taken until the handler has returned.
@@ -46,7 +37,8 @@ pub struct Delivery {
     pub id: Name,
     pub key: Option<String>,
     pub message: Arc<Message>,
-    pub terms: Terms,
+    /// How long the server leaves the job with a silent worker.
+    pub wait: Duration,
     pub hold: Mutex<Hold>,
     pub resumed: OnceLock<Resumed>,
     pub writer: Mutex<Writer>,

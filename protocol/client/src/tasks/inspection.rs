@@ -9,8 +9,6 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-const FEATURE: &str = "inspecting a task";
-
 /// A completed task has only its status here, unless its capability [keeps](super::Limits::keep) the rest.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -40,8 +38,8 @@ pub struct TakenSignal {
     /// `None` if it did not fit into the server's answer.
     #[serde(default, deserialize_with = "from_optional_base64")]
     pub data: Option<Bytes>,
-    /// The note of the suspension that has taken the signal. Servers before 0.6.0 do not record this, the
-    /// time or the user.
+    /// The note of the suspension that has taken the signal. A signal that was stored before 0.6.0 lacks
+    /// this, the time and the user.
     pub question: Option<String>,
     /// When the signal was sent.
     #[serde(default, deserialize_with = "from_rfc3339")]
@@ -67,8 +65,8 @@ impl Task {
     /// Needs the permission to read the stream `TASKS`, or a rule that names the verb `inspect`.
     pub async fn inspect(&self) -> Result<Inspection> {
         self.learn_capability().await?;
-        let request = self.write(Verb::Inspect)?.harmless().recent(FEATURE);
-        let answer = self.tasks.ask_for(FEATURE, &request).await?;
+        let request = self.write(Verb::Inspect)?.harmless();
+        let answer = self.tasks.ask(&request).await?;
         let Details { input, input_compression, headers, key, checkpoint, taken } = parse_json(&answer)?;
         let status = Status::from_answer(&answer)?;
         Ok(Inspection { status, input, input_compression, headers, key, checkpoint, taken })

@@ -5,8 +5,6 @@ use super::crew::Crew;
 use super::failure::Failure;
 use super::hold::{Delivery, Outcome, Stop};
 use super::names::{self, headers};
-use super::released::needs_upgrade;
-use super::request::needs_newer;
 use super::trace::Span;
 use super::turns::Turns;
 use crate::client::{lock, race};
@@ -190,7 +188,7 @@ impl Job {
     }
 
     /// Returns the job to its queue without using an attempt. Call it only once the handler has stopped,
-    /// because another worker may start the task at once. A server older than 0.5.0 counts the attempt.
+    /// because another worker may start the task at once.
     pub async fn hand_back(&self) -> Result<()> {
         self.0.delivery.stop(&self.0.crew, Stop::Interrupted);
         self.fail(Failure::retry("the job was handed back")).await
@@ -221,11 +219,6 @@ impl Job {
             }
         };
         failure = failure.resolve(&self.0.witness.get().cloned().unwrap_or_default());
-        if delivery.terms.is_released {
-            failure = failure.for_older_server(&needs_upgrade("a pause"));
-        } else if failure.pauses_tenant() && crew.tasks.has_server_of_0_4() {
-            failure = failure.for_older_server(&needs_newer("a tenant's pause"));
-        }
         let undecoded = self.received().and_then(|signal| lock(&signal.decode_error.0).clone());
         for error in lock(&self.0.incurable).iter().chain(&undecoded) {
             failure = failure.final_if_caused_by(error);
@@ -234,9 +227,9 @@ impl Job {
         delivery.conclude(crew, Outcome::Failure(failure));
     }
 
-    /// The parts of a job that may use the feature now.
-    pub(super) fn running(&self, feature: &str) -> Result<(&Arc<Crew>, &Arc<Delivery>)> {
-        self.0.delivery.check_running(feature)?;
+    /// The parts of a job that may still act for its task. `action` is for the error.
+    pub(super) fn running(&self, action: &str) -> Result<(&Arc<Crew>, &Arc<Delivery>)> {
+        self.0.delivery.check_running(action)?;
         Ok((&self.0.crew, &self.0.delivery))
     }
 

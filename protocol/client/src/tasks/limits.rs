@@ -169,12 +169,6 @@ impl Limits {
     }
 }
 
-impl Request<'_> {
-    pub fn keeping(self, keep: Option<bool>) -> Result<Self> {
-        self.recent(keep.map(|_| "the option keep")).with_optional(names::KEEP, keep)
-    }
-}
-
 impl Tasks {
     /// Changes the limits that are given, also while tasks run, and returns all settings. If the
     /// capability has no queue, setting a limit creates it. Reading or ending a pause fails with code 404.
@@ -195,8 +189,8 @@ impl Tasks {
             .with_optional(names::TENANT_RATE, limits.tenant_rate)?
             .with_optional(names::TENANT_CONCURRENCY, limits.tenant_concurrency)?
             .with_optional(names::TENANT_TASKS, limits.tenant_tasks)?
-            .keeping(limits.keep)?;
-        let mut settings: Settings = parse_json(&self.ask_for("limiting a capability", &request).await?)?;
+            .with_optional(names::KEEP, limits.keep)?;
+        let mut settings: Settings = parse_json(&self.ask(&request).await?)?;
         settings.timeout.take_if(|timeout| timeout.is_zero());
         Ok(settings)
     }

@@ -1,7 +1,6 @@
 //! Lists the latest tasks.
 
 use super::names;
-use super::released::needs_upgrade;
 use super::request::Request;
 use super::setup::Tasks;
 use super::status::{State, Status, StatusJson, parse_json};
@@ -88,7 +87,8 @@ impl Filter {
         Ok(Self { state: Some(state), is_waiting, is_asking: false, ..self })
     }
 
-    /// Checks what the server does not, or an older one.
+    /// Checks what the server does not. It checks the prefix too, because a server ignores a `Nats-` header
+    /// that it does not know, and a deletion must never take other tasks.
     fn admits(&self, task: &Status) -> bool {
         self.error.as_ref().is_none_or(|part| has_error(task, &part.to_lowercase()))
             && self.id_prefix.as_ref().is_none_or(|prefix| task.id.starts_with(prefix))
@@ -109,7 +109,6 @@ impl Filter {
         let is_asking = self.is_asking && state == Some(State::Working);
         let label = if is_asking { Some(ASKING) } else { state.map(|state| state.label(self.is_waiting)) };
         Request::read(Verb::List, capability)
-            .recent(is_asking.then_some("listing questions"))
             .with(names::LIMIT, &limit.to_string())?
             .with_optional(names::STATE, label)?
             .with_optional(names::LAST_ERROR, self.error.as_ref().map(|_| true))?
@@ -170,11 +169,7 @@ impl Tasks {
         let mut cursor = None;
         while found.len() < limit {
             let request = filter.request(limit - found.len(), cursor)?;
-            let page: Page = match self.ask(&request).await? {
-                Some(answer) => parse_json(&answer)?,
-                None if *filter == Filter::new() => return Box::pin(self.list_records(limit)).await,
-                None => return Err(needs_upgrade("selecting tasks")),
-            };
+            let page: Page = parse_json(&self.ask(&request).await?)?;
             for task in page.tasks {
                 let task = task.into_status()?;
                 if filter.admits(&task) {

@@ -1,25 +1,19 @@
-//! Keeps a worker subscribed to its queue. It subscribes again when the version of its servers changes, or
-//! the number of slots that it can offer.
+//! Keeps a worker subscribed to its queue. It subscribes again when the number of slots that it can offer
+//! changes.
 
-use super::crew::Crew;
-use super::hold::{Delivery, Terms};
-use super::names::{self, Queue};
+use super::crew::{Crew, Roster};
+use super::hold::Delivery;
+use super::names;
 use super::options::{QueueOptions, WorkerOptions};
-use super::released::needs_upgrade;
 use super::request::{Request, is_denied, pause_after};
 use super::setup::NOT_ENABLED;
 use crate::client::{Subscriber, Topic, lock, race};
 use crate::error::{Error, Result};
 use ringbolt_protocol::tasks::Verb;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// Applies to a job that does not name its lease.
-const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 
 pub struct Membership {
     jobs: Arc<Subscriber>,
-    terms: Terms,
     slots: usize,
 }
 
@@ -31,36 +25,28 @@ impl Crew {
                 "workers need streams: start the server with --streams-directory, or connect to its hub";
             return Err(Error::Api { code: 503, error_code: NOT_ENABLED, description: description.into() });
         }
-        let queue = Queue::of(&self.capability)?;
-        let (terms, group) = if self.configure(worker, options).await? {
-            let group = format!("{};ack;durable;task={}", queue.group, names::encode(&self.name));
-            (Terms { wait: DEFAULT_WAIT, is_released: false }, group)
-        } else if *options == QueueOptions::new() {
-            let (wait, group) = self.tasks.configure_consumer(&queue, worker.attempts, worker.wait).await?;
-            (Terms { wait, is_released: true }, group)
-        } else {
-            return Err(needs_upgrade("a worker's backoff or timeout"));
-        };
+        self.configure(worker, options).await?;
         let slots = lock(&self.roster).slots().max(1);
-        let group = format!("{group};slots={slots}");
-        let jobs = Arc::new(self.tasks.client.queue_subscribe(&queue.subject, group).await?);
+        let (group, name) = (names::group_of(&self.capability), names::encode(&self.name));
+        let group = format!("{group};ack;durable;task={name};slots={slots}");
+        let subject = names::job_subject(&self.capability);
+        let jobs = Arc::new(self.tasks.client.queue_subscribe(&subject, group).await?);
         lock(&self.roster).subscription = Some(jobs.clone());
-        Ok(Membership { jobs, terms, slots })
+        Ok(Membership { jobs, slots })
     }
 
-    /// Returns false if a server is older than 0.4.0.
-    pub async fn configure(&self, worker: &WorkerOptions, options: &QueueOptions) -> Result<bool> {
+    async fn configure(&self, worker: &WorkerOptions, options: &QueueOptions) -> Result<()> {
         let range = |(first, last)| format!("{}..{}", names::duration(first), names::duration(last));
         let request = Request::write(Verb::Configure, &self.capability)
             .with_optional(names::ATTEMPTS, worker.attempts)?
             .with_optional(names::ACK_WAIT, worker.wait.map(names::duration))?
             .with_optional(names::BACKOFF, options.backoff.map(range))?
             .with_optional(names::TIMEOUT, options.timeout.map(names::duration))?
-            .keeping(options.keep)?;
+            .with_optional(names::KEEP, options.keep)?;
         match self.tasks.ask(&request).await {
             // A worker that changes nothing needs only its subscription.
-            Err(error) if is_denied(&error) && request.headers.is_empty() => Ok(true),
-            answer => Ok(answer?.is_some()),
+            Err(error) if is_denied(&error) && request.headers.is_empty() => Ok(()),
+            answer => answer.map(drop),
         }
     }
 
@@ -84,18 +70,18 @@ impl Crew {
     async fn stay_subscribed(self: &Arc<Self>, mut membership: Membership) -> Result<()> {
         loop {
             let leave = async {
-                self.await_reason_to_leave(&membership).await;
+                let has_changed = |roster: &mut Roster| {
+                    (roster.should_end() || roster.slots() != membership.slots).then_some(())
+                };
+                self.until(has_changed).await.ok();
                 self.unsubscribe();
                 std::future::pending().await
             };
             let ended = race(self.receive(&membership), leave).await;
             self.deliveries().iter().for_each(|delivery| delivery.drain(self));
             let has_left = lock(&self.roster).subscription.take().is_none();
-            match ended {
-                Error::Closed if has_left => {}
-                // The client has reconnected to a server that lacks the group option `task`.
-                Error::Refused { .. } if !membership.terms.is_released && self.tasks.has_older_server() => {}
-                error => return Err(error),
+            if ended != Error::Closed || !has_left {
+                return Err(ended);
             }
             let stopped = self.until(|roster| roster.should_end().then_some(None));
             let Some(next) = race(stopped, Box::pin(self.rejoin())).await? else { return Ok(()) };
@@ -107,21 +93,11 @@ impl Crew {
     async fn receive(self: &Arc<Self>, membership: &Membership) -> Error {
         loop {
             let message = membership.jobs.receive().await;
-            match message.and_then(|message| Delivery::accept(self, message, membership.terms)) {
+            match message.and_then(|message| Delivery::accept(self, message)) {
                 // Dropped jobs return after the queue's wait.
                 Ok(()) | Err(Error::SlowConsumer { .. }) => {}
                 Err(error) => return error,
             }
-        }
-    }
-
-    async fn await_reason_to_leave(&self, membership: &Membership) {
-        let changed =
-            self.until(|roster| (roster.should_end() || roster.slots() != membership.slots).then_some(()));
-        if membership.terms.is_released {
-            race(changed, Box::pin(self.await_upgrade())).await.ok();
-        } else {
-            changed.await.ok();
         }
     }
 

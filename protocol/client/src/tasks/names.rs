@@ -8,7 +8,6 @@ pub use ringbolt_protocol::tasks::headers::*;
 pub use ringbolt_protocol::tasks::subjects::*;
 use std::time::Duration;
 
-pub const CONSUMER: &str = "members";
 pub const TRACE_PARENT: &str = "traceparent";
 
 /// The longest duration that the server accepts.
@@ -113,17 +112,4 @@ pub fn check_capability(capability: &str) -> Result<&str> {
         )));
     }
     Ok(capability)
-}
-
-/// The durable group of a capability.
-pub struct Queue {
-    pub subject: String,
-    pub group: String,
-}
-
-impl Queue {
-    pub fn of(capability: &str) -> Result<Queue> {
-        check_capability(capability)?;
-        Ok(Queue { subject: job_subject(capability), group: group_of(capability) })
-    }
 }

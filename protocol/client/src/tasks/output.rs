@@ -131,7 +131,7 @@ impl Task {
     async fn ask_for_output(self, cursor: String, wait: Duration) -> Result<Message> {
         let cursor = Some(cursor).filter(|cursor| !cursor.is_empty());
         let request = self.read(Verb::Output)?.with_optional(names::CURSOR, cursor)?.waiting(wait)?;
-        self.tasks.ask_for("stored output", &request).await
+        self.tasks.ask(&request).await
     }
 }
 

@@ -1,7 +1,6 @@
 //! The settings of the stream that stores the output of tasks.
 
 use super::names;
-use super::released::needs_upgrade;
 use super::setup::{Config, NAME_IN_USE, NO_STORAGE, NO_STREAM, Tasks};
 use crate::api::parse_body;
 use crate::error::{Error, Result};
@@ -59,9 +58,6 @@ impl Tasks {
     pub async fn setup_output(&self, config: &OutputConfig) -> Result<OutputConfig> {
         Config { replicas: config.replicas, max_age: config.max_age }.check()?;
         self.check_streams()?;
-        if self.has_older_server() {
-            return Err(needs_upgrade("stored output"));
-        }
         let streams = self.client.streams();
         let found = match streams.stream_info(names::OUTPUT_STREAM).await {
             Err(Error::Api { error_code: NO_STREAM, .. }) => self.create_output(config).await?,

@@ -2,15 +2,13 @@
 //! approve what the task asks next.
 
 use super::names;
-use super::request::{PRECONDITION_FAILED, needs_newer};
+use super::request::PRECONDITION_FAILED;
 use super::status::{Status, state_of};
 use super::task::Task;
 use crate::error::{Error, Result};
 use crate::session::Session;
 use ringbolt_protocol::tasks::Verb;
 use std::time::Duration;
-
-const FEATURE: &str = "answering a question";
 
 /// One wait of a task for a signal.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,7 +32,7 @@ impl AsRef<str> for Question {
 }
 
 impl Status {
-    /// Present while the task is suspended for a signal, unless the server is older than 0.5.0.
+    /// Present while the task is suspended for a signal.
     pub fn question(&self) -> Option<Question> {
         let waiting = self.waiting.as_ref()?;
         Some(Question {
@@ -78,9 +76,8 @@ impl Task {
             .write(Verb::Signal)?
             .payload(data.as_ref())
             .with(names::QUESTION, question.as_ref())?
-            .with_name(names::SIGNAL_ID, "signal's id", Some(id))?
-            .recent(FEATURE);
-        match self.tasks.ask_for(FEATURE, &request).await {
+            .with_name(names::SIGNAL_ID, "signal's id", Some(id))?;
+        match self.tasks.ask(&request).await {
             Err(Error::Api { code: PRECONDITION_FAILED, description, .. }) => {
                 Err(Error::StaleAnswer(description))
             }
@@ -89,14 +86,14 @@ impl Task {
     }
 
     async fn await_question(&self, wait: Duration) -> Result<Option<Question>> {
-        let request = self.read(Verb::Wait)?.with(names::UNTIL, "signal")?.waiting(wait)?.recent(FEATURE);
+        let request = self.read(Verb::Wait)?.with(names::UNTIL, "signal")?.waiting(wait)?;
         loop {
-            let answer = self.tasks.keep_asking(&request).await?.ok_or_else(|| needs_newer(FEATURE))?;
+            let answer = self.tasks.keep_asking(&request).await?;
             if state_of(&answer)?.is_final() {
                 return Ok(None);
             }
-            let Some(signal) = answer.headers.get(names::SIGNAL) else { continue };
-            let token = answer.headers.get(names::QUESTION).ok_or_else(|| needs_newer(FEATURE))?;
+            let awaited = answer.headers.get(names::SIGNAL).zip(answer.headers.get(names::QUESTION));
+            let Some((signal, token)) = awaited else { continue };
             return Ok(Some(Question {
                 token: token.to_owned(),
                 signal: names::decode(signal),

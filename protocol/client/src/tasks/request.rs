@@ -1,7 +1,6 @@
 //! Requests to `$TASKAPI`. Each is safe to repeat, and is repeated across reconnects and elections.
 
 use super::names::{self, Name};
-use super::released::needs_upgrade;
 use super::setup::{Tasks, needs_streams};
 use super::upload::await_answer;
 use crate::api::{ATTEMPT_TIME, NO_RESPONDERS_MAX, RETRY_DELAY, parse_body};
@@ -24,19 +23,13 @@ const LEAF_WAIT_TIME: Duration = Duration::from_secs(5);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 const ACCOUNT_LACKS_STREAMS: u32 = 10039;
 
-/// How an older server begins its refusal of a later header, verb or state.
-const UNKNOWN_TO_SERVER: [&str; 4] =
-    ["this request takes no header", "configure takes no header", "the verb must be", "Task-State must be"];
-
 /// The statuses of answers.
-pub const NOT_FOUND: u16 = 404;
 const LEADER_CHANGED: u16 = 409;
 /// The job should stop.
 pub const GONE: u16 = 410;
 pub const PRECONDITION_FAILED: u16 = 412;
 const OTHER_CAPABILITY: u16 = 422;
 const BUSY: u16 = 429;
-pub const OLDER_NODE: u16 = 501;
 const UNAVAILABLE: u16 = 503;
 
 #[derive(Clone)]
@@ -48,8 +41,6 @@ pub struct Request<'a> {
     /// How long the server may delay its answer.
     wait: Duration,
     is_write: bool,
-    /// The feature that the request uses, and the version after 0.4.0 that has added it.
-    recent: Option<(&'static str, &'static str)>,
 }
 
 impl<'a> Request<'a> {
@@ -61,7 +52,6 @@ impl<'a> Request<'a> {
             priority: Priority::Normal,
             wait: Duration::ZERO,
             is_write: false,
-            recent: None,
         }
     }
 
@@ -109,16 +99,6 @@ impl<'a> Request<'a> {
         Request { is_write: false, ..self }
     }
 
-    /// For a request that needs version 0.5.0. An older server makes it fail with the feature's name.
-    pub fn recent(self, feature: impl Into<Option<&'static str>>) -> Self {
-        Request { recent: feature.into().map(|feature| (feature, "0.5.0")), ..self }
-    }
-
-    /// Like `recent`, for a later version.
-    pub fn since(self, version: &'static str, feature: &'static str) -> Self {
-        Request { recent: Some((feature, version)), ..self }
-    }
-
     /// Adds the subject to a refusal, and the remedy if the request could have named a capability.
     fn name_in(&self, error: Error) -> Error {
         let lacks_capability = Verb::of(&self.subject).is_some_and(|(_, capability)| capability.is_empty());
@@ -130,25 +110,20 @@ impl<'a> Request<'a> {
             error => error,
         }
     }
-
-    /// The answer from a server that is too old.
-    fn unsupported(&self) -> Result<Option<Message>> {
-        self.recent.map_or(Ok(None), |(feature, version)| Err(needs_version(feature, version)))
-    }
 }
 
 impl Tasks {
-    /// Repeats a request for up to the request timeout. `None` means that a server is older than 0.4.0.
-    pub(super) async fn ask(&self, request: &Request<'_>) -> Result<Option<Message>> {
+    /// Repeats a request for up to the request timeout.
+    pub(super) async fn ask(&self, request: &Request<'_>) -> Result<Message> {
         self.repeat(request, false).await
     }
 
     /// Like `ask`, but sending the payload may take any time. It is for callers that would ask again.
-    pub(super) async fn ask_patiently(&self, request: &Request<'_>) -> Result<Option<Message>> {
+    pub(super) async fn ask_patiently(&self, request: &Request<'_>) -> Result<Message> {
         self.repeat(request, true).await
     }
 
-    async fn repeat(&self, request: &Request<'_>, is_patient: bool) -> Result<Option<Message>> {
+    async fn repeat(&self, request: &Request<'_>, is_patient: bool) -> Result<Message> {
         let deadline = after(Instant::now(), self.client.request_timeout());
         let mut attempt_time = ATTEMPT_TIME;
         let mut delay = Duration::ZERO;
@@ -193,17 +168,12 @@ impl Tasks {
         }
     }
 
-    /// Like `ask`, for a feature that older servers lack.
-    pub(super) async fn ask_for(&self, feature: &str, request: &Request<'_>) -> Result<Message> {
-        self.ask(request).await?.ok_or_else(|| needs_upgrade(feature))
-    }
-
     pub(super) fn longest_wait(&self) -> Duration {
         if self.check_streams().is_ok() { WAIT_TIME } else { LEAF_WAIT_TIME }
     }
 
     /// Like `ask`, without a time limit.
-    pub(super) async fn keep_asking(&self, request: &Request<'_>) -> Result<Option<Message>> {
+    pub(super) async fn keep_asking(&self, request: &Request<'_>) -> Result<Message> {
         loop {
             match self.ask_patiently(request).await {
                 Err(error) => pause_after(&self.client, error).await?,
@@ -212,28 +182,16 @@ impl Tasks {
         }
     }
 
-    async fn ask_once(&self, request: &Request<'_>) -> Result<Option<Message>> {
-        // The request is tied to this connection, because the next one may lead to an older server.
+    async fn ask_once(&self, request: &Request<'_>) -> Result<Message> {
+        // The request is tied to this connection, so that no copy of it waits for the next one.
         let connection = self.client.statistics().connects;
-        if self.has_older_server() {
-            return request.unsupported();
-        }
         let publish = request.to_publish();
         let pending = self.client.start(|session| session.request_on(connection, publish)).await?;
         let answer = pending.answer().await?.expect("only a reply completes a request");
         self.was_answered.store(true, Relaxed);
         match answer.headers.status() {
-            // The node may have version 0.4.0, for which other requests need not fall back.
-            Some((OLDER_NODE, _)) if request.recent.is_some() => request.unsupported(),
-            Some((OLDER_NODE, _)) => {
-                self.note_older_node();
-                Ok(None)
-            }
-            Some((status @ 400.., text)) => match refusal(status, text, &answer.payload) {
-                error if request.recent.is_some() && is_unknown_to_server(&error) => request.unsupported(),
-                error => Err(error),
-            },
-            _ => Ok(Some(answer)),
+            Some((status @ 400.., text)) => Err(refusal(status, text, &answer.payload)),
+            _ => Ok(answer),
         }
     }
 
@@ -278,19 +236,6 @@ fn refusal(status: u16, text: &str, body: &[u8]) -> Error {
         BUSY | UNAVAILABLE => unavailable(description),
         _ => Error::Api { code, error_code, description },
     }
-}
-
-fn is_unknown_to_server(error: &Error) -> bool {
-    matches!(error, Error::Invalid(text) if UNKNOWN_TO_SERVER.iter().any(|start| text.starts_with(start)))
-}
-
-pub fn needs_newer(feature: &str) -> Error {
-    needs_version(feature, "0.5.0")
-}
-
-fn needs_version(feature: &str, version: &str) -> Error {
-    let description = format!("{feature} needs ringbolt {version} or later on every node");
-    Error::Api { code: OLDER_NODE, error_code: 0, description }
 }
 
 fn unavailable(description: String) -> Error {

@@ -4,28 +4,21 @@ use super::crew::{Crew, until};
 use super::failure::Failure;
 use super::hold::{Delivery, Hold, Outcome, Stop};
 use super::names;
-use super::released::needs_upgrade;
-use super::request::{GONE, NOT_FOUND, OLDER_NODE, Request, is_denied, pause_after};
+use super::request::{GONE, Request, is_denied, pause_after};
 use super::status::parse_json;
 use crate::client::{lock, race};
 use crate::error::{Error, Result};
 use crate::message::Message;
 use ringbolt_protocol::tasks::Verb;
-use std::time::{Duration, Instant};
-
-/// How long a running task may be unknown. A client of version 0.3.0 stores the record after the job.
-const RECORD_DELAY_MAX: Duration = Duration::from_secs(2);
 
 impl Delivery {
-    /// Fails unless the handler may still act for its task, and the servers have the feature.
-    pub fn check_running(&self, feature: &str) -> Result<()> {
+    /// Fails unless the handler may still act for its task. `action` is for the error.
+    pub fn check_running(&self, action: &str) -> Result<()> {
         let hold = lock(&self.hold);
         if hold.stop.is_some() {
             Err(Error::TaskCanceled)
         } else if hold.outcome.is_some() {
-            Err(Error::Invalid(format!("{feature} is not possible after the job has ended")))
-        } else if self.terms.is_released {
-            Err(needs_upgrade(feature))
+            Err(Error::Invalid(format!("{action} is not possible after the job has ended")))
         } else {
             Ok(())
         }
@@ -33,8 +26,9 @@ impl Delivery {
 
     /// A request in the name of the run that `job` has started.
     pub fn request<'a>(&self, crew: &Crew, verb: Verb, job: &Message) -> Result<Request<'a>> {
-        let run = job.headers.get(names::RUN).ok_or_else(|| needs_upgrade(verb.name()))?;
-        Request::write(verb, &crew.capability).with(names::ID, &self.id.token)?.with(names::RUN, run)
+        Request::write(verb, &crew.capability)
+            .with(names::ID, &self.id.token)?
+            .with_optional(names::RUN, job.headers.get(names::RUN))
     }
 
     /// Repeats a request until it has an answer or the job is over. `request` gets the latest delivery.
@@ -56,22 +50,15 @@ impl Delivery {
         crew: &Crew,
         request: impl Fn(&Message) -> Result<Request<'a>>,
     ) -> Result<Message> {
-        let mut unknown_since = None;
         loop {
             let latest = self.latest();
             match crew.tasks.ask_patiently(&request(&latest)?).await {
-                Ok(answer) => return answer.ok_or_else(|| needs_upgrade("this request of a job")),
+                Ok(answer) => return Ok(answer),
                 // The job has returned to this worker meanwhile.
                 Err(Error::Api { code: GONE, .. }) if self.latest().headers != latest.headers => {}
                 Err(Error::Api { code: GONE, .. }) => {
                     self.stop(crew, Stop::Ended);
                     return Err(Error::TaskCanceled);
-                }
-                Err(error @ Error::Api { code: NOT_FOUND, .. }) => {
-                    if unknown_since.get_or_insert_with(Instant::now).elapsed() > RECORD_DELAY_MAX {
-                        return Err(error);
-                    }
-                    crew.pause().await?;
                 }
                 Err(error) => pause_after(&crew.tasks.client, error).await?,
             }
@@ -86,8 +73,7 @@ impl Delivery {
             Err(error) => error,
         };
         // A worker that cannot read checkpoints has not written one either.
-        let lacks_checkpoints = is_denied(&error) || matches!(error, Error::Api { code: OLDER_NODE, .. });
-        if lacks_checkpoints && names::ordinal(&self.message, names::STEP) == 1 {
+        if is_denied(&error) && names::ordinal(&self.message, names::STEP) == 1 {
             return true;
         }
         self.conclude(crew, Outcome::Failure(Failure::retry(format!("cannot read the checkpoint: {error}"))));

@@ -13,8 +13,6 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::SystemTime;
 
-const FEATURE: &str = "scheduling tasks";
-
 /// The name and the times of a schedule.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -118,22 +116,20 @@ impl Tasks {
         if options.id.is_some() || options.parent.is_some() || options.is_delayed() {
             return Err(Error::Invalid("a schedule takes no id, parent, delay or start".into()));
         }
-        // Version 0.4.0 refuses the header, even with the default.
         let overlap = Some(recurrence.overlap).filter(|&overlap| overlap != Overlap::Allow);
         let request = submission(Verb::Schedule, capability, data.as_ref(), options)?
             .with_name(names::SCHEDULE, "schedule", Some(&recurrence.name))?
             .with(names::CRON, &recurrence.cron)?
             .with_optional(names::TIME_ZONE, recurrence.time_zone.as_ref())?
-            .with_optional(names::OVERLAP, overlap)?
-            .recent(overlap.map(|_| "the option overlap"));
-        parse_json(&self.ask_for(FEATURE, &request).await?)
+            .with_optional(names::OVERLAP, overlap)?;
+        parse_json(&self.ask(&request).await?)
     }
 
     /// Removes a schedule, and returns whether it existed. The tasks that it has submitted stay.
     pub async fn unschedule(&self, capability: &str, name: &str) -> Result<bool> {
         let request = Request::write(Verb::Unschedule, names::check_capability(capability)?);
         let request = request.with_name(names::SCHEDULE, "schedule", Some(name))?;
-        Ok(parse_json::<Removal>(&self.ask_for(FEATURE, &request).await?)?.removed)
+        Ok(parse_json::<Removal>(&self.ask(&request).await?)?.removed)
     }
 
     /// The schedules of one capability, or of all.
@@ -143,7 +139,7 @@ impl Tasks {
         let mut cursor = None;
         loop {
             let request = Request::read(Verb::Schedules, capability).with_optional(names::CURSOR, cursor)?;
-            let page: Page = parse_json(&self.ask_for(FEATURE, &request).await?)?;
+            let page: Page = parse_json(&self.ask(&request).await?)?;
             found.extend(page.schedules);
             cursor = page.cursor;
             if cursor.is_none() {

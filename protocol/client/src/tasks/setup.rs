@@ -1,13 +1,12 @@
 //! The handle to an account's tasks, and the settings of their storage.
 
 use super::names;
-use super::released::cache::Cache;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::streams::{Discard, StreamConfig};
 use serde_json::{Map, json};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const MAX_AGE: Duration = Duration::from_secs(14 * 86_400);
@@ -46,18 +45,17 @@ impl Config {
     }
 }
 
-/// The tasks of the client's account. Keep the handle: it remembers what the servers support.
+/// The tasks of the client's account.
 #[derive(Clone, Debug)]
 pub struct Tasks {
     pub(super) client: Client,
     /// A server has answered a request about tasks.
     pub(super) was_answered: Arc<AtomicBool>,
-    pub(super) released: Arc<Mutex<Cache>>,
 }
 
 impl Client {
     pub fn tasks(&self) -> Tasks {
-        Tasks { client: self.clone(), was_answered: Arc::default(), released: Arc::default() }
+        Tasks { client: self.clone(), was_answered: Arc::default() }
     }
 }
 
@@ -69,7 +67,6 @@ impl Tasks {
         let (streams, found) = (self.client.streams(), self.find_or_create(config).await?);
         let num_replicas = config.replicas.unwrap_or(found.num_replicas);
         let max_age = config.max_age.unwrap_or(found.max_age);
-        self.forget();
         // The queues go first, because a queue with too few replicas refuses new members.
         if config.replicas.is_some() {
             let follows = |name: &&String| {

@@ -5,7 +5,6 @@ use super::failure::Failure;
 use super::hold::Outcome;
 use super::job::Job;
 use super::names;
-use super::released::needs_upgrade;
 use super::wake::{Signal, Wake, Woken};
 use crate::client::lock;
 use crate::error::{Error, Result};
@@ -66,7 +65,7 @@ impl Job {
     /// Ends this step, for a handler of [`Worker::run`](super::Worker::run): `return job.suspend(..)`. The
     /// task waits without a slot, and any worker then gets it with this state. Invalid options fail the task.
     pub fn suspend<T>(&self, state: impl Into<Bytes>, wake: &Wake) -> Result<T, Failure> {
-        self.end(self.suspension(state.into(), wake).map_err(Failure::reject)?);
+        self.end(Outcome::Suspension(state.into(), wake.headers().map_err(Failure::reject)?));
         // Only the first outcome counts.
         Err(Failure::retry("the task is suspended"))
     }
@@ -74,15 +73,6 @@ impl Job {
     /// Like `suspend`, but waits for the server's confirmation as [`complete`](Self::complete) does. After
     /// invalid options, the job still needs an outcome.
     pub async fn end_step(&self, state: impl Into<Bytes>, wake: &Wake) -> Result<()> {
-        let suspension = self.suspension(state.into(), wake)?;
-        self.finish(suspension).await
-    }
-
-    fn suspension(&self, state: Bytes, wake: &Wake) -> Result<Outcome> {
-        // An older server would take the state for the result.
-        if self.0.delivery.message.headers.get(names::RUN).is_none() {
-            return Err(needs_upgrade("suspending a task"));
-        }
-        Ok(Outcome::Suspension(state, wake.headers()?))
+        self.finish(Outcome::Suspension(state.into(), wake.headers()?)).await
     }
 }

@@ -2,7 +2,7 @@
 
 use super::names;
 use super::options::{Submission, TaskOptions};
-use super::request::{Request, is_denied, pause_after};
+use super::request::{Request, is_denied};
 use super::setup::Tasks;
 use super::status::{State, outcome_of, state_of};
 use super::task::Task;
@@ -34,15 +34,10 @@ impl Tasks {
     ) -> Result<Task> {
         let data = data.as_ref();
         let (mut task, request, span) = self.prepare(Verb::Submit, capability, data, options)?;
-        let existing_state = match span.record(self.ask(&request).await)? {
-            Some(answer) => {
-                task.adopt_id(&answer);
-                existing_state(&answer)?
-            }
-            None => Box::pin(self.submit_in_steps(&task.id, capability, data, options)).await?,
-        };
+        let answer = span.record(self.ask(&request).await)?;
+        task.adopt_id(&answer);
         // A random id can only exist because the request was repeated.
-        task.existing_state = existing_state.filter(|_| options.id.is_some());
+        task.existing_state = existing_state(&answer)?.filter(|_| options.id.is_some());
         Ok(task)
     }
 
@@ -57,26 +52,13 @@ impl Tasks {
         let data = data.as_ref();
         let (mut task, request, span) = self.prepare(Verb::Call, capability, data, options)?;
         let request = request.waiting(self.longest_wait())?;
-        span.record(self.await_call(&mut task, &request, capability, data, options).await)
+        span.record(self.await_call(&mut task, &request).await)
     }
 
-    async fn await_call(
-        &self,
-        task: &mut Task,
-        request: &Request<'_>,
-        capability: &str,
-        data: &[u8],
-        options: &TaskOptions,
-    ) -> Result<Bytes> {
+    async fn await_call(&self, task: &mut Task, request: &Request<'_>) -> Result<Bytes> {
         let mut may_wait = true;
         loop {
-            let Some(answer) = self.keep_asking(request).await? else {
-                match Box::pin(self.submit_in_steps(&task.id, capability, data, options)).await {
-                    Ok(_) => return Box::pin(task.result()).await,
-                    Err(error) => pause_after(&self.client, error).await?,
-                }
-                continue;
-            };
+            let answer = self.keep_asking(request).await?;
             if let Some(outcome) = outcome_of(&answer)? {
                 return task.witness.see(task.id(), outcome);
             }

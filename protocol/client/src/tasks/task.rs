@@ -2,7 +2,6 @@
 
 use super::causes::Witness;
 use super::names::{self, Name};
-use super::released::needs_upgrade;
 use super::request::{Request, WAIT_TIME, pause_after};
 use super::setup::Tasks;
 use super::status::{State, Status, outcome_of};
@@ -13,7 +12,6 @@ use ringbolt_protocol::tasks::Verb;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-pub const RETRYING: &str = "retrying a task";
 /// No task is retried this often.
 const NO_GENERATION: u64 = u32::MAX as u64;
 
@@ -71,10 +69,7 @@ impl Task {
     }
 
     pub async fn status(&self) -> Result<Status> {
-        let status = match self.tasks.ask(&self.read(Verb::Get)?).await? {
-            Some(answer) => Status::from_answer(&answer)?,
-            None => Box::pin(self.read_records()).await?,
-        };
+        let status = Status::from_answer(&self.tasks.ask(&self.read(Verb::Get)?).await?)?;
         if let Some(capability) = &status.capability {
             self.capability.get_or_init(|| capability.clone());
         }
@@ -102,10 +97,7 @@ impl Task {
                 return Ok(status);
             }
         }
-        match self.tasks.ask(&self.write(Verb::Cancel)?).await? {
-            Some(answer) => Status::from_answer(&answer),
-            None => Box::pin(self.record_cancellation()).await,
-        }
+        Status::from_answer(&self.tasks.ask(&self.write(Verb::Cancel)?).await?)
     }
 
     /// Starts a failed or canceled task again, with its id, its input and all its attempts, and returns its
@@ -133,7 +125,7 @@ impl Task {
             .payload(data.as_ref())
             .with_name(names::SIGNAL, "signal", Some(name))?
             .with_name(names::SIGNAL_ID, "signal's id", Some(id))?;
-        Status::from_answer(&self.tasks.ask_for("a signal", &request).await?)
+        Status::from_answer(&self.tasks.ask(&request).await?)
     }
 
     /// Waits until the task is suspended for a signal or has ended, and returns its status.
@@ -141,7 +133,7 @@ impl Task {
         let request =
             self.read(Verb::Wait)?.with(names::UNTIL, "signal")?.waiting(self.tasks.longest_wait())?;
         loop {
-            self.tasks.keep_asking(&request).await?.ok_or_else(|| needs_upgrade("a signal"))?;
+            self.tasks.keep_asking(&request).await?;
             match self.status().await {
                 Ok(status) if status.state.is_final() || status.awaited_signal().is_some() => {
                     return Ok(status);
@@ -162,7 +154,7 @@ impl Task {
     }
 
     async fn send_retry(&self, request: &Request<'_>) -> Result<Status> {
-        Status::from_answer(&self.tasks.ask_for(RETRYING, request).await?)
+        Status::from_answer(&self.tasks.ask(request).await?)
     }
 
     /// With the generation, a repeated request cannot start the task twice.
@@ -180,16 +172,9 @@ impl Task {
     /// The outer error is that of waiting. Each request stays with the server for up to `wait`.
     pub(super) async fn await_outcome(&self, wait: Duration) -> Result<Result<Bytes>> {
         let request = self.read(Verb::Wait)?.waiting(wait.min(self.tasks.longest_wait()))?;
-        let mut events = None;
         loop {
-            let outcome = match self.tasks.keep_asking(&request).await? {
-                Some(answer) => outcome_of(&answer),
-                None => Box::pin(self.poll_final_record(&mut events)).await,
-            };
-            match outcome {
-                Ok(Some(outcome)) => return Ok(self.witness.see(self.id(), outcome)),
-                Ok(None) => {}
-                Err(error) => pause_after(&self.tasks.client, error).await?,
+            if let Some(outcome) = outcome_of(&self.tasks.keep_asking(&request).await?)? {
+                return Ok(self.witness.see(self.id(), outcome));
             }
         }
     }

@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 const PATIENCE: Duration = Duration::from_secs(1);
 
 impl Task {
-    /// Asks why the task does not run, for at most a second. It is `None` if the task runs or has ended, or
-    /// if the server is older than 0.6.0.
+    /// Asks why the task does not run, for at most a second. It is `None` if the task runs or has ended.
     pub async fn waits_for(&self) -> Result<Option<WaitsFor>> {
         let (client, start) = (&self.tasks.client, Instant::now());
         let found = Box::pin(client.timeout(PATIENCE, self.status())).await??.waits_for;

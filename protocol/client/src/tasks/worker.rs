@@ -119,19 +119,13 @@ impl Worker {
     /// Like `stop`, but starts no more handlers, and [cancels](Job::is_canceled) those that run for longer
     /// than `timeout`. Their jobs are [handed back](Job::hand_back) as each is ended or dropped, whatever its
     /// outcome. Another call can shorten the time.
-    ///
-    /// A server older than 0.5.0 counts a job that is handed back as an attempt. With such a server, the jobs
-    /// that the worker has received still start until the timeout.
     pub fn stop_within(&self, timeout: Duration) {
         self.stop();
         let crew = self.crew.clone();
-        if !crew.tasks.has_older_server() && !crew.tasks.has_server_of_0_4() {
-            hand_back_unstarted(&crew);
-        }
+        hand_back_unstarted(&crew);
         let interrupt = async move {
             let ended = crew.until(|roster| roster.has_ended().then_some(()));
             if crew.tasks.client.timeout(timeout, ended).await.is_err() {
-                hand_back_unstarted(&crew);
                 crew.deliveries().iter().for_each(|delivery| delivery.stop(&crew, Stop::Interrupted));
             }
         };

@@ -2,7 +2,6 @@
 
 use super::output::Cut;
 use crate::error::{Error, Result};
-use bytes::Bytes;
 use std::fmt::Write;
 
 const BATCH_CHUNKS_MAX: u64 = 4096;
@@ -13,8 +12,6 @@ pub struct Writer {
     /// How many chunks have been accepted, and how many of them are stored.
     pub accepted: u64,
     pub stored: u64,
-    /// The number and the content of the last stored chunk, unless the output is cut.
-    pub last_chunk: Option<(u64, Bytes)>,
     pub is_sending: bool,
     pub cut: Option<Cut>,
     /// Why no more can be written, and whether the handler has seen that.
@@ -28,7 +25,6 @@ pub struct Batch {
     /// The length of each chunk, followed by a comma.
     pub lengths: String,
     pub count: u64,
-    last_start: usize,
 }
 
 impl Writer {
@@ -47,16 +43,11 @@ impl Writer {
 }
 
 impl Batch {
-    pub fn into_last_chunk(self) -> Bytes {
-        Bytes::from(self.payload).slice(self.last_start..)
-    }
-
     pub fn add(&mut self, chunk: &[u8], bytes_max: usize) -> bool {
         let bytes = self.payload.len() + self.lengths.len() + chunk.len();
         if self.count == BATCH_CHUNKS_MAX || (self.count > 0 && bytes > bytes_max) {
             return false;
         }
-        self.last_start = self.payload.len();
         self.payload.extend_from_slice(chunk);
         write!(self.lengths, "{},", chunk.len()).expect("a string accepts any text");
         self.count += 1;

@@ -6,7 +6,6 @@ use super::hold::{Delivery, Outcome};
 use super::job::Job;
 use super::names;
 use super::output::Cut;
-use super::request::Request;
 use super::write_buffer::Writer;
 use crate::client::lock;
 use crate::error::{Error, Result};
@@ -80,15 +79,6 @@ impl Delivery {
         self.resumed.get().map_or(0, |resumed| resumed.kept)
     }
 
-    /// A write that begins with this chunk. The numbers belong to the first run, even if the job has returned
-    /// to this worker since.
-    pub fn write_request<'a>(&self, crew: &Crew, first: u64, payload: &'a [u8]) -> Result<Request<'a>> {
-        self.request(crew, Verb::Write, &self.message)?
-            .payload(payload)
-            .with(names::CHUNK, &first.to_string())?
-            .with_optional(names::WORKER_KEPT, Some(self.kept()).filter(|&kept| first == 0 && kept > 0))
-    }
-
     /// Waits for the last write. Returns an error of writing that the handler has not seen.
     pub async fn finish_output(
         self: &Arc<Self>,
@@ -103,7 +93,7 @@ impl Delivery {
         }
         while lock(&self.writer).is_sending {
             let sent = until(client, &self.writer, |writer| (!writer.is_sending).then_some(()));
-            match Box::pin(client.timeout(self.terms.wait, sent)).await {
+            match Box::pin(client.timeout(self.wait, sent)).await {
                 Err(Error::TimedOut) if !lock(&crew.roster).is_stopping => {}
                 sent => sent??,
             }
@@ -119,9 +109,16 @@ impl Delivery {
             writer.is_sending.then_some((writer.stored, batch))
         };
         while let Some((first, batch)) = change(&crew.tasks.client, &self.writer, take) {
+            // The numbers belong to the first run, even if the job has returned to this worker since.
             let request = |_: &Message| {
-                self.write_request(&crew, first, &batch.payload)?
-                    .with(names::LENGTHS, batch.lengths.trim_end_matches(','))
+                self.request(&crew, Verb::Write, &self.message)?
+                    .payload(&batch.payload)
+                    .with(names::CHUNK, &first.to_string())?
+                    .with(names::LENGTHS, batch.lengths.trim_end_matches(','))?
+                    .with_optional(
+                        names::WORKER_KEPT,
+                        Some(self.kept()).filter(|&kept| first == 0 && kept > 0),
+                    )
             };
             let answer = self.ask(&crew, request).await;
             let mut writer = lock(&self.writer);
@@ -129,8 +126,6 @@ impl Delivery {
                 Ok(answer) => {
                     writer.stored += batch.count;
                     writer.cut = Cut::of(&answer);
-                    let last_chunk = (writer.stored - 1, batch.into_last_chunk());
-                    writer.last_chunk = writer.cut.is_none().then_some(last_chunk);
                 }
                 Err(error) => writer.error = Some(error),
             }

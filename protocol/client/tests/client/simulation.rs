@@ -320,19 +320,14 @@ fn logged_in(addresses: &str, options: ConnectOptions, advertised: &str, now: In
 }
 
 #[test]
-fn result_goes_to_the_requester_or_else_to_a_server_that_takes_results() {
+fn result_goes_to_the_requester_or_else_to_the_server() {
     const ACK: &str = "$JS.ACK.ringbolt.w.1.2.2.3.0";
-    for (version, reply, expected) in [
-        ("0.3.0", "Ringbolt-Reply: inbox\r\n", Some(("inbox", false))),
-        ("0.3.0", "Ringbolt-Reply: inbox\r\nRingbolt-Result: out\r\n", Some((ACK, true))),
-        ("0.20.0", "", Some((ACK, true))),
-        ("0.2.0", "Ringbolt-Reply: inbox\r\n", Some(("inbox", false))),
-        ("0.2.0", "", None),
+    for (reply, expected) in [
+        ("Ringbolt-Reply: inbox\r\n", ("inbox", false)),
+        ("Ringbolt-Reply: inbox\r\nRingbolt-Result: out\r\n", (ACK, true)),
+        ("", (ACK, true)),
     ] {
-        let (now, mut peer) = (Instant::now(), Peer { version, ..Peer::default() });
-        let mut session = logged_in("a", ConnectOptions::new(), "", now);
-        peer.welcome(false, "");
-        session.receive(&peer.to_client, &mut |_, _, _| {}).unwrap();
+        let mut session = logged_in("a", ConnectOptions::new(), "", Instant::now());
         let block = format!("NATS/1.0\r\n{reply}\r\n");
         let job = ringbolt_client::MessageRef {
             subscription: 2,
@@ -345,7 +340,7 @@ fn result_goes_to_the_requester_or_else_to_a_server_that_takes_results() {
             correlation_id: 0,
             timestamp_nanos: 0,
         };
-        assert_eq!(session.outbox().respond(&job, b"done").is_ok(), expected.is_some(), "{version}");
+        session.outbox().respond(&job, b"done").unwrap();
         let mut sent = String::new();
         while let output @ [_, ..] = session.output() {
             let bytes = output.len();
@@ -353,7 +348,38 @@ fn result_goes_to_the_requester_or_else_to_a_server_that_takes_results() {
             session.advance(bytes);
         }
         let subject = ["inbox", ACK].into_iter().find(|subject| sent.contains(subject));
-        assert_eq!(subject.map(|subject| (subject, sent.contains("Ringbolt-Ack: result"))), expected);
+        assert_eq!(subject.map(|subject| (subject, sent.contains("Ringbolt-Ack: result"))), Some(expected));
+    }
+}
+
+/// Makes the next attempt to connect, which a server of this version answers.
+fn greet(session: &mut Session, version: &'static str) -> Result<(), Error> {
+    let (now, mut peer) = (session.deadline().unwrap(), Peer { version, ..Peer::default() });
+    session.tick(now).unwrap().unwrap();
+    session.connected(Transport::Tcp, Credentials::default());
+    peer.welcome(false, "");
+    let received = session.receive(&peer.to_client, &mut |_, _, _| {});
+    received.map(drop).inspect_err(|error| session.disconnected(error.clone(), now))
+}
+
+#[test]
+fn server_that_is_too_old_is_refused_at_a_connect_and_at_a_reconnect() {
+    let now = Instant::now();
+    let new = || Session::new("a", ConnectOptions::new().retry_on_initial_connect(), 1, now).unwrap();
+    for version in ["0.6.0", "0.6.1+demo", "0.10.0", "1.0.0"] {
+        greet(&mut new(), version).unwrap();
+    }
+    for version in ["0.1.0", "0.5.9+demo"] {
+        let mut connected_before = logged_in("a", ConnectOptions::new(), "", now);
+        connected_before.disconnected(Error::Disconnected("cut".into()), now);
+        greet(&mut connected_before, version).unwrap_err();
+        for mut session in [new(), connected_before] {
+            let error = greet(&mut session, version).unwrap_err();
+            let advice =
+                format!("a:7700: the server reports ringbolt {version}; upgrade it to 0.6.0 or later");
+            assert!(error.to_string().contains(&advice), "{error}");
+            assert_eq!(std::iter::from_fn(|| session.next_event()).last(), Some(Event::Closed(error)));
+        }
     }
 }
 

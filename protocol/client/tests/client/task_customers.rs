@@ -154,29 +154,3 @@ fn deletion_follows_its_cursor_and_says_what_it_waits_for() {
         answer("", r#"{"deleted": 1, "cursor": "next", "waiting": "a handler"}"#);
     });
 }
-
-#[test]
-fn new_operations_name_the_version_that_they_need_and_disturb_no_others() {
-    let (_server, tasks, answer) = scripted();
-    let task = tasks.task("a", Some("work")).unwrap();
-    scope(|scope| {
-        scope.spawn(|| {
-            for error in [
-                task.answer("1-a", "").error(),
-                task.inspect().error(),
-                task.question().error(),
-                task.delete(&Deletion::new()).error(),
-                tasks.list_with(1, &Filter::new().asking()).error(),
-                tasks.configure("work", &Limits::new().keep(true)).error(),
-            ] {
-                assert!(error.to_string().contains("needs ringbolt 0.5.0"), "{error}");
-            }
-        });
-        answer(" 400 this request takes no header Task-Question", "");
-        answer(" 400 the verb must be one of submit", "");
-        answer("\r\nTask-State: working\r\nTask-Signal: approval", "");
-        answer(" 501", "");
-        answer(" 400 Task-State must be submitted", "");
-        answer(" 400 configure takes no header Task-Keep", "");
-    });
-}

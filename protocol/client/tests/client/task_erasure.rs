@@ -74,25 +74,15 @@ fn selection_is_erased_once_and_also_after_a_refusal_or_without_tasks() {
 }
 
 #[test]
-fn older_server_deletes_nothing_that_should_be_erased() {
+fn server_that_refuses_to_erase_is_asked_to_delete_nothing() {
     let (_server, tasks, answer) = scripted();
-    let refusals = [" 400 this request takes no header Task-Erase", " 501"];
     scope(|scope| {
         scope.spawn(|| {
-            for _ in refusals {
-                for error in [
-                    tasks.delete_tenant("t", None, &erasing()).error(),
-                    tasks.delete_all(&Filter::new().tenant("t"), &erasing()).error(),
-                ] {
-                    assert!(error.to_string().contains("erasing tasks needs ringbolt 0.6.0"), "{error}");
-                }
-            }
+            let error = tasks.delete_all(&Filter::new().tenant("t"), &erasing()).error();
+            assert!(matches!(error, Error::Api { code: 501, .. }), "{error}");
         });
-        for refusal in refusals {
-            assert_eq!(answer(refusal, "").headers.get("Task-Erase"), Some("true"));
-            answer("", PAGE);
-            assert_eq!(answer(refusal, "").headers.get("Task-Erase"), Some("false"));
-        }
+        answer("", PAGE);
+        assert_eq!(answer(" 501", "").headers.get("Task-Erase"), Some("false"));
     });
 }
 

@@ -2,7 +2,6 @@
 
 use crate::support::*;
 use crate::tasks::*;
-use ringbolt_client::streams::DeliverPolicy;
 use ringbolt_client::tasks::{Chunk, Cut, Failure, Output, OutputConfig, OutputEvent, State, Wake};
 use ringbolt_client::*;
 use std::time::Duration;
@@ -124,19 +123,6 @@ fn storage_of_output_can_be_set_up_before_its_first_use() {
     job.write("x").done();
     assert_eq!(chunks(&output).next().unwrap().data, "x");
     assert_eq!(tasks.setup_output(&OutputConfig::new().max_bytes(2 << 20)).done(), wanted.max_bytes(2 << 20));
-}
-
-#[test]
-fn a_result_names_the_run_that_has_written_its_output() {
-    let (server, client, tasks) = bus();
-    let (_, worker) = worker(&server, slots(1));
-    submit(&tasks, "a");
-    let job = take(&worker);
-    job.write("x").done();
-    job.complete("").done();
-    let mut reader = client.streams().read("TASKS", Some("$TASK.state.*.final"), DeliverPolicy::All).done();
-    let end = reader.next_stored().done().unwrap();
-    assert!(end.headers.get("Task-Run").is_some(), "{end:?}");
 }
 
 #[test]

@@ -1,15 +1,9 @@
-//! What tasks gain from being operations of the server, and how the client works with an older server.
+//! What tasks gain from being operations of the server.
 
 use crate::support::*;
 use crate::tasks::*;
-use ringbolt_client::tasks::{
-    Failure, Filter, Limits, QueueOptions, State, TaskOptions, Wake, WorkerOptions,
-};
+use ringbolt_client::tasks::{Failure, Filter, QueueOptions, State, TaskOptions, WorkerOptions};
 use ringbolt_client::*;
-use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread::scope;
 
 fn traced() -> TaskOptions {
@@ -195,120 +189,28 @@ fn leaf_without_streams_uses_the_tasks_of_its_hub() {
     assert!(tasks.worker("work", &slots(1)).error().to_string().contains("connect to its hub"));
 }
 
-/// Forwards connections. While the flag is set, the server's version appears to begin with `older`.
-fn older_proxy(target: &str, older: &'static [u8; 4], is_older: Arc<AtomicBool>) -> String {
-    let (listener, target) = (TcpListener::bind("127.0.0.1:0").unwrap(), target.to_owned());
-    let address = listener.local_addr().unwrap().to_string();
-    let forward = move |client: &TcpStream, mut server: &TcpStream| {
-        let (version, mut welcome) = (env!("CARGO_PKG_VERSION").as_bytes(), Vec::new());
-        while !welcome.ends_with(version) {
-            let mut byte = [0];
-            server.read_exact(&mut byte)?;
-            welcome.extend(byte);
-        }
-        if is_older.load(SeqCst) {
-            let start = welcome.len() - version.len();
-            welcome[start..][..4].copy_from_slice(older);
-        }
-        { client }.write_all(&welcome)?;
-        std::io::copy(&mut server, &mut { client })
-    };
-    std::thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            let Ok(server) = TcpStream::connect(&target) else { continue };
-            client.set_nodelay(true).and(server.set_nodelay(true)).unwrap();
-            scope(|scope| {
-                scope.spawn(|| std::io::copy(&mut &client, &mut &server));
-                forward(&client, &server).ok();
-                client.shutdown(Shutdown::Both).ok();
-            });
-        }
-    });
-    address
-}
-
 #[test]
 fn concurrent_submissions_of_one_id_to_two_capabilities_store_one_job() {
-    for is_older in [false, true] {
-        let (server, direct, _) = bus();
-        let client = client_of(&older_proxy(&server.native, b"0.3.", Arc::new(AtomicBool::new(is_older))));
-        let tasks = &client.tasks();
-        let names = ["work", "other"];
-        for name in names {
-            tasks.submit(name, "", &with_id(name)).done();
-        }
-        for round in 0..10 {
-            let options = &with_id(&round.to_string());
-            let accepted = scope(|scope| {
-                let threads = names.map(|name| scope.spawn(move || tasks.submit(name, "", options).wait()));
-                threads.map(|thread| thread.join().unwrap().is_ok())
-            });
-            assert_ne!(accepted[0], accepted[1]);
-        }
-        let jobs = |name| direct.streams().stream_info(&format!("GROUP_task-{name}")).done().state.messages;
-        eventually(|| jobs("work") + jobs("other") == 12);
+    let (_server, client, tasks) = bus();
+    let tasks = &tasks;
+    let names = ["work", "other"];
+    for name in names {
+        tasks.submit(name, "", &with_id(name)).done();
     }
+    for round in 0..10 {
+        let options = &with_id(&round.to_string());
+        let accepted = scope(|scope| {
+            let threads = names.map(|name| scope.spawn(move || tasks.submit(name, "", options).wait()));
+            threads.map(|thread| thread.join().unwrap().is_ok())
+        });
+        assert_ne!(accepted[0], accepted[1]);
+    }
+    let jobs = |name| client.streams().stream_info(&format!("GROUP_task-{name}")).done().state.messages;
+    eventually(|| jobs("work") + jobs("other") == 12);
 }
 
 #[test]
-fn released_steps_are_used_until_the_server_is_upgraded() {
-    let (mut server, direct, _) = bus();
-    let is_older = Arc::new(AtomicBool::new(true));
-    let client = client_of(&older_proxy(&server.native, b"0.3.", is_older.clone()));
-    let tasks = client.tasks();
-    let task = submit(&tasks, "a");
-    assert_eq!((task.existed(), submit(&tasks, "a").existing_state()), (false, Some(State::Submitted)));
-    assert!(matches!(tasks.submit("other", "", &with_id("a")).error(), Error::Api { code: 409, .. }));
-    let watch = task.watch().done();
-    let worker = tasks.worker("work", &slots(1)).done();
-    take(&worker).fail(Failure::retry("again").with_detail("stack")).done();
-    take(&worker).complete("done").done();
-    assert_eq!(tasks.call("work", "", &TaskOptions::new().id("a")).done(), "done");
-    assert_eq!(std::iter::from_fn(|| watch.next().done()).last().unwrap().state, State::Completed);
-    let (canceled, job) = (submit(&tasks, "b"), take(&worker));
-    for error in [
-        job.write("x").error(),
-        job.checkpoint("x").error(),
-        job.children().error(),
-        job.spawn("work", "", &TaskOptions::new()).error(),
-        job.end_step("", &Wake::new().children()).error(),
-        canceled.signal("go", "").error(),
-        canceled.wait_for_signal().error(),
-        canceled.output(None).unwrap().next().error(),
-        tasks.submit_with("work", "", &TaskOptions::new().delay(SECOND)).error(),
-        tasks.configure("work", &Limits::new()).error(),
-        tasks.schedules(None).error(),
-    ] {
-        assert!(error.to_string().contains("needs ringbolt 0.4.0"), "{error}");
-    }
-    canceled.cancel().done();
-    job.canceled().wait_timeout(PATIENCE).unwrap();
-    job.complete("too late").done();
-    assert_eq!(Vec::from_iter(tasks.list(9).done().iter().map(|own| own.attempt)), [2, 1]);
-    for error in [
-        tasks.submit_with("work", "", &traced()).error(),
-        tasks.list_with(1, &Filter::new().state(State::Failed)).error(),
-        tasks.worker_with("work", &slots(1), &quick_retries()).error(),
-        canceled.retry().error(),
-    ] {
-        assert!(error.to_string().contains("needs ringbolt 0.4.0"), "{error}");
-    }
-
-    is_older.store(false, SeqCst);
-    server.restart();
-    eventually(|| client.statistics().connects == 2);
-    // A worker that has subscribed with the option `task` no longer publishes the records of its runs.
-    let runs = direct.subscribe("$TASK.state.*.working.*").done();
-    eventually(|| {
-        let task = tasks.submit_with("work", "", &traced()).done();
-        take(&worker).complete("").done();
-        task.result().done();
-        runs.next().wait_timeout(SECOND / 2).is_none()
-    });
-}
-
-#[test]
-fn requests_are_repeated_after_an_election_and_not_sent_to_a_cluster_with_an_older_node() {
+fn requests_are_repeated_after_an_election_but_not_after_status_501() {
     let server = start(&["--streams-directory", ""]);
     let (hub, tasks) = (client_of(&server.native), client_of(&server.native).tasks());
     let requests = hub.subscribe("$TASKAPI.>").done();
@@ -321,34 +223,13 @@ fn requests_are_repeated_after_an_election_and_not_sent_to_a_cluster_with_an_old
     scope(|scope| {
         scope.spawn(|| {
             assert_eq!(tasks.call("work", "", &traced()).error(), Error::TaskCanceled);
-            for _ in 0..2 {
-                assert!(matches!(tasks.call("work", "", &traced()).error(), Error::Api { code: 501, .. }));
-            }
+            assert_eq!(tasks.call("work", "", &traced()).error().to_string(), "not implemented (status 501)");
         });
         for head in [" 409", " 503", " 429 busy", "\r\nTask-State: working"] {
             answer("call", head);
         }
         answer("wait", "\r\nTask-State: working");
         answer("wait", "\r\nTask-State: canceled");
-        answer("call", " 501 older");
+        answer("call", " 501 not implemented");
     });
-}
-
-#[test]
-fn closing_worker_starts_its_jobs_until_the_timeout_if_the_server_would_count_their_return() {
-    for version in [b"0.3.", b"0.4."] {
-        let (server, _client, tasks) = bus();
-        let client = client_of(&older_proxy(&server.native, version, Arc::new(AtomicBool::new(true))));
-        let closing = client.tasks().worker("work", &slots(2)).done();
-        for id in ["started", "left"] {
-            let task = submit(&tasks, id);
-            eventually(|| task.status().done().attempt == 1);
-        }
-        closing.stop_within(PATIENCE);
-        let job = take(&closing);
-        job.complete("done").done();
-        closing.close(SECOND / 100).done();
-        assert!(closing.next().done().is_none());
-        assert_eq!(tasks.task(job.id(), None).unwrap().result().done(), "done");
-    }
 }

@@ -4,34 +4,7 @@ use crate::support::*;
 use crate::tasks::*;
 use ringbolt_client::Error;
 use ringbolt_client::tasks::{Failure, WorkerOptions};
-use ringbolt_protocol::tasks::headers::DECLINE;
-use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::thread::{scope, spawn};
-use std::time::Instant;
-
-/// Forwards one connection, and renames the header that a leader of version 0.5.0 ignores.
-fn proxy_without_declining(target: &str) -> String {
-    let (listener, server) = (TcpListener::bind("127.0.0.1:0").unwrap(), TcpStream::connect(target).unwrap());
-    let address = listener.local_addr().unwrap().to_string();
-    spawn(move || {
-        let client = listener.accept().unwrap().0;
-        client.set_nodelay(true).and(server.set_nodelay(true)).unwrap();
-        scope(|scope| {
-            scope.spawn(|| std::io::copy(&mut &server, &mut &client));
-            let mut buffer = vec![0; 1 << 16];
-            while let Ok(bytes @ 1..) = (&client).read(&mut buffer) {
-                let is_header = |window: &[u8]| window == DECLINE.as_bytes();
-                while let Some(start) = buffer[..bytes].windows(DECLINE.len()).position(is_header) {
-                    buffer[start + DECLINE.len() - 1] = b'x';
-                }
-                (&server).write_all(&buffer[..bytes]).ok();
-            }
-            server.shutdown(Shutdown::Both).ok();
-        });
-    });
-    address
-}
+use std::thread::scope;
 
 #[test]
 fn declined_job_goes_to_another_worker_without_an_attempt_or_an_error() {
@@ -49,28 +22,6 @@ fn declined_job_goes_to_another_worker_without_an_attempt_or_an_error() {
         job.complete("done").done();
         old.stop();
     });
-    assert_eq!(task.result().done(), "done");
-    assert_eq!(task.status().done().errors, []);
-}
-
-#[test]
-fn worker_provides_the_backoff_of_a_declined_job_under_an_older_leader() {
-    let (server, _client, tasks) = bus();
-    let client = client_of(&proxy_without_declining(&server.native));
-    let old = client.tasks().worker("work", &WorkerOptions { attempts: Some(1), ..slots(1) }).done();
-    let task = submit(&tasks, "a");
-    for millis in [0, 100, 200, 400] {
-        let (job, start) = (take(&old), Instant::now());
-        job.fail(Failure::decline()).done();
-        assert!(start.elapsed().as_millis() >= millis && job.attempt() == 1, "{job:?} before {millis} ms");
-    }
-    let job = take(&old);
-    scope(|scope| {
-        scope.spawn(|| job.fail(Failure::decline()).done());
-        old.close(PATIENCE).done();
-    });
-    let (_, new) = worker(&server, slots(1));
-    take(&new).complete("done").done();
     assert_eq!(task.result().done(), "done");
     assert_eq!(task.status().done().errors, []);
 }

@@ -226,7 +226,7 @@ fn full_queue_refuses_a_task_and_leaves_no_record() {
 
 #[test]
 fn odd_names_work_or_are_refused() {
-    let (server, client, tasks) = bus();
+    let (_server, _client, tasks) = bus();
     let capability = format!("lang.fr.{}", "x".repeat(39));
     let worker = tasks.worker(&capability, &slots(1)).done();
     for id in ["a.b", "a%2Eb", "*", ">", " é;$ ", &"/".repeat(66)] {
@@ -243,11 +243,6 @@ fn odd_names_work_or_are_refused() {
         assert!(matches!(tasks.submit(bad, "", &with_id("z")).error(), Error::Invalid(_)), "{bad}");
     }
     assert!(matches!(tasks.worker("work", &slots(0)).error(), Error::Invalid(_)));
-
-    let (_, _worker) = self::worker(&server, slots(1));
-    let letters = client.subscribe("$DLQ.>").done();
-    client.streams().publish("$TASK.job.work", "no headers").done();
-    assert_eq!(next(&letters).headers.get("Ringbolt-Error"), Some("the job has no valid Task-Id"));
 }
 
 #[test]

@@ -162,7 +162,7 @@ impl Job {
         let wake = options::wake(suspension)?;
         Operation::on(&self.0, |job| async move {
             let outcome = job.end_step(state, &wake).await;
-            if let Err(error @ (Error::Invalid(_) | Error::Api { code: 501, .. })) = &outcome {
+            if let Err(error @ Error::Invalid(_)) = &outcome {
                 job.fail(Failure::reject(error.to_string())).await?;
             }
             outcome
