@@ -92,7 +92,7 @@ def test_messages_of_different_users_with_one_id_get_their_own_tasks(server: Ser
             return [agent.call("SendMessage", **one, configuration=at_once)["task"]["id"] for one in requests]
 
     ids = send_all()
-    assert ids[0] == "a2a-27eba033ee09e8150bf0b6e996bdc12e", "a copy of version 0.4.0 chooses this id"
+    assert ids[0] == "a2a-27eba033ee09e8150bf0b6e996bdc12e", "stored tasks have this id"
     assert len(set(ids)) == len(requests) and send_all() == ids
 
 

@@ -1,16 +1,18 @@
 """What only the portable wheel does. The tests that are marked both_wheels cover its tasks and agents."""
 
 import ast
+import asyncio
 import inspect
 import json
 import re
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 import ringbolt
-from conftest import PROGRAM, ROOT, Server, in_flavor, run, wait_until
-from ringbolt import Client
+from conftest import ROOT, Server, in_flavor, run, wait_until
+from ringbolt import Client, aio
 from ringbolt.messages import Codec
 
 pytestmark = pytest.mark.portable_wheel
@@ -115,41 +117,38 @@ def test_arguments_cannot_break_the_protocol(client: Client) -> None:
     assert client.tasks.list_tasks() == []
 
 
-@pytest.mark.parametrize(
-    ("description", "code"),
-    [
-        ('the verb must be one of submit, call, not "delete"', 501),
-        ("this request takes no header Task-Question", 501),
-        ("configure takes no header Task-Keep", 501),
-        ('Task-State must be the state of a task, not "asking"', 501),
-        ('Task-State must be the state of a task, not "asleep"', None),
-    ],
-)
-def test_refusal_of_version_0_4_0_asks_for_an_upgrade(description: str, code: int | None) -> None:
-    from ringbolt._portable import Message, requests
+@pytest.mark.parametrize("accepted", [[], [{}], [{"ringbolt": "0.6.0"}, {"ringbolt": "0.10.0+demo"}]])
+def test_server_that_is_too_old_is_refused(accepted: list[dict[str, str]]) -> None:
+    """The first greetings are those of servers that the client accepts, and that then go away."""
+    greetings = iter(accepted)
+    logins = []
 
-    body = json.dumps({"error": {"code": 400, "description": description}}).encode()
-    with pytest.raises(ringbolt.Error, match="needs ringbolt 0.5.0" if code else "asleep") as refusal:
-        requests.checked(Message("inbox", "", body, b"NATS/1.0 400\r\n\r\n"))
-    assert getattr(refusal.value, "code", None) == code
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        greeting = {"version": "2.12.0", "max_payload": 1024, **next(greetings, {"ringbolt": "0.5.0"})}
+        writer.write(f"INFO {json.dumps(greeting)}\r\n".encode())
+        with suppress(OSError, asyncio.IncompleteReadError):
+            logins.append(await reader.readuntil(b"PING\r\n"))
+            writer.write(b"PONG\r\n")
+            await reader.readuntil(b"SUB ")
+        writer.close()
+
+    async def main() -> None:
+        async with await asyncio.start_server(serve, "127.0.0.1", 0) as listener:
+            address = "{}:{}".format(*listener.sockets[0].getsockname())
+            with pytest.raises(ringbolt.ConnectError, match=r"ringbolt 0\.5\.0; upgrade it to 0\.6\.0"):
+                async with await aio.connect(address, retry_on_initial_connect=True) as client:
+                    await client.tasks.call("work")
+        assert len(logins) == len(accepted)
+
+    asyncio.run(main())
 
 
-@pytest.mark.parametrize(("version", "starts"), [("0.4.0", True), ("0.5.0", False)])
-def test_closing_worker_starts_a_job_only_if_the_server_would_count_its_return(
-    client: Client, version: str, starts: bool
-) -> None:
+def test_closing_worker_hands_back_the_jobs_that_have_not_started(client: Client) -> None:
     backend = client.tasks._tasks
-    backend.link.info["ringbolt"] = version
     worker = backend.worker("work", None, 2, (None,) * 4).wait(60)
     for task in client.tasks.submit("work"), client.tasks.submit("work"):
         wait_until(lambda task=task: task.status().attempt)
     worker.stop_within(60)
-    job = worker.next().wait(60)
-    assert bool(job) == starts
-    worker.stop_within(0)
-    if job:
-        job.canceled().wait(60)
-        job.hand_back().wait(60)
     assert worker.next().wait(60) is None
 
 
@@ -189,28 +188,3 @@ os.wait()
 print(*(task.id for task in inherited.tasks.list_tasks()))
 """
     assert run(sys.executable, "-c", code, server.address) == "own\n"
-
-
-def test_benchmark_runs() -> None:
-    flags = [f"--server={PROGRAM}", "--tasks=20", "--rounds=1"]
-    assert "| portable wheel |" in run(sys.executable, ROOT / "benches/portable_worker.py", *flags)
-
-
-def test_own_backoff_doubles_only_while_the_queue_has_none() -> None:
-    from ringbolt._portable.declined import JOBS_MAX, DeclinedJobs
-    from ringbolt._portable.message import Message, header_block
-
-    def note(id: object, more: dict[str, object] | None = None) -> float:
-        return declined.note(Message("a", "", b"", header_block({"Task-Id": id, **(more or {})})))
-
-    declined = DeclinedJobs()
-    assert [note("a") for _ in range(9)] == [0, 0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5, 5]
-    for other in (
-        {"Nats-Task-Declined": "true"},
-        {"Task-Step": 2},
-        {"Task-Generation": 2},
-    ):
-        assert note("a", other) == 0
-    for number in range(JOBS_MAX):
-        note(number)
-    assert (note(0), note("a")) == (0.1, 0)

@@ -104,17 +104,13 @@ def test_selection_is_erased_once(unstarted: Server, case: str) -> None:
         assert pickle.loads(pickle.dumps(tenant.result(60))).unreachable == ["n2"]
 
 
-@pytest.mark.parametrize("status", [400, 501])
-def test_older_server_deletes_nothing_that_should_be_erased(unstarted: Server, status: int) -> None:
+def test_server_that_refuses_to_erase_is_asked_to_delete_nothing(unstarted: Server) -> None:
     with scripted(unstarted) as (tasks, hub, pool):
         selection = pool.submit(tasks.delete_all, tenant="t", erase=True)
         hub.next(PAGE)
-        assert hub.refuse(status, "this request takes no header Task-Erase")["Task-Erase"] == "false"
-        tenant = pool.submit(tasks.delete_tenant, "t", erase=True)
-        hub.refuse(status, "this request takes no header Task-Erase")
-        for call in selection, tenant:
-            with pytest.raises(ringbolt.ApiError, match=r"erasing tasks needs ringbolt 0\.6\.0"):
-                call.result(60)
+        assert hub.refuse(501, "cannot erase")["Task-Erase"] == "false"
+        with pytest.raises(ringbolt.ApiError, match=r"cannot erase \(status 501\)"):
+            selection.result(60)
 
 
 def test_submission_is_repeated_under_its_id_after_status_503(unstarted: Server) -> None:

@@ -88,8 +88,6 @@ def test_payload_is_not_repeated_while_it_is_on_its_way(server: Server, kind: st
             await job.checkpoint(data)
         elif kind == "write":
             await job.write(data)
-            # The last chunk is repeated before the result.
-            await job.write("end")
         elif kind == "spawn":
             await job.spawn("other", data)
         return data if kind == "result" else None
@@ -111,7 +109,7 @@ def test_payload_is_not_repeated_while_it_is_on_its_way(server: Server, kind: st
 
 
 @pytest.mark.parametrize("has_second_written", [False, True])
-def test_result_belongs_to_the_last_output(server: Server, has_second_written: bool) -> None:
+def test_first_result_wins_and_has_the_last_output(server: Server, has_second_written: bool) -> None:
     started = {1: asyncio.Event(), 2: asyncio.Event()}
     first_has_ended = asyncio.Event()
 
@@ -141,6 +139,6 @@ def test_result_belongs_to_the_last_output(server: Server, has_second_written: b
             text = ""
             async for event in task.output():
                 text = "" if isinstance(event, OutputStart) else text + event.text
-            assert (await task.result()).decode() == text == ("run 2" if has_second_written else "run 1")
+            assert (await task.result()).decode() == text == "run 1"
 
     asyncio.run(main())

@@ -1,9 +1,7 @@
 """JSON, output, suspending, children, interrupts, limits and schedules of tasks."""
 
 import asyncio
-import base64
 import ctypes
-import json
 import signal
 import time
 from array import array
@@ -410,10 +408,3 @@ def test_error_filter_searches_the_whole_last_error_except_its_stack_frames(clie
     assert [(task.id, task.errors) for task in client.tasks.list_tasks(error="quota")] == [("long", ())]
     assert client.tasks.cancel_all(error="quota").changed == ["unfinished"]
     assert client.tasks.retry_all(error="quota").changed == ["long"]
-
-
-def test_result_names_the_run_that_has_written_its_output(client: Client) -> None:
-    with client.tasks.work("talk", lambda job: job.write("a")):
-        client.tasks.call("talk")
-    answer = client.request("$JS.API.STREAM.MSG.GET.TASKS", b'{"last_by_subj": "$TASK.state.*.final"}')
-    assert b"Task-Run: " in base64.b64decode(json.loads(answer.data)["message"]["hdrs"])

@@ -567,7 +567,7 @@ class Waiting:
     question: str | None = None
     """The token for Task.answer(), if the task waits for a signal."""
     since: float | None = field(default=None, compare=False)
-    """When the wait began. Servers before 0.6.0 do not say."""
+    """When the wait began, unless it was stored before 0.6.0."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -660,7 +660,7 @@ class TaskStatus:
     deleted: bool = False
     """Marks a deleted child in Job.children(). Only its `state` is left."""
     waits_for: WaitsFor | None = field(default=None, compare=False)
-    """Why the task does not run. Servers before 0.6.0 do not say."""
+    """Why the task does not run."""
 
     def json(self) -> Any:
         """Parses the result. Raises TaskFailedError or TaskCanceledError if the task ended without one."""
@@ -713,7 +713,7 @@ class TakenSignal:
     step: int
     data: bytes | None
     question: str | None = field(default=None, compare=False)
-    """The note of the suspension that has taken it. Servers before 0.6.0 have no question, time or user."""
+    """The note of the suspension that took it. A signal stored before 0.6.0 has no note, time or user."""
     time: float | None = field(default=None, compare=False)
     user: str | None = field(default=None, compare=False)
     """Who has sent it."""

@@ -5,11 +5,11 @@ import secrets
 
 from .._fields import Fields
 from .._requests import Deletion
-from ..errors import Error, InvalidError, UncertainError
+from ..errors import Error, UncertainError
 from ..types import Deleted
 from .link import Link
 from .records import Document
-from .requests import RETRY_SECONDS, Request, ask, has_status, is_transient, needs_upgrade, parse
+from .requests import RETRY_SECONDS, Request, ask, is_transient, parse
 
 # Without a timeout, a deletion may go on for this long after its last progress.
 STALLED_SECONDS = 300
@@ -66,10 +66,4 @@ async def _ask_part(link: Link, capability: str | None, fields: Fields, erase: b
     flag = None if erase is None else str(erase).lower()
     request = Request("delete", capability, {**fields, "Task-Erase": flag})
     request.wait = PART_SECONDS
-    try:
-        return parse(await ask(link, request))
-    except Error as error:
-        is_unknown = isinstance(error, InvalidError) and "takes no header Task-Erase" in str(error)
-        if flag and (is_unknown or has_status(error, 501)):
-            raise needs_upgrade("erasing tasks", "0.6.0") from None
-        raise
+    return parse(await ask(link, request))

@@ -15,30 +15,17 @@ from typing import NamedTuple, Protocol
 from urllib.parse import quote
 
 from .._fields import Fields, one_line, parse_millis
-from ..errors import Error, InvalidError, NoRespondersError, NotFoundError, TaskCanceledError
+from ..errors import Error, InvalidError, NoRespondersError, TaskCanceledError
 from .alarms import Alarms
-from .declined import DeclinedJobs
-from .link import ATTEMPT_SECONDS, LOG, Link, wait_for
+from .link import ATTEMPT_SECONDS, LOG, Link
 from .message import Message, header_block, ordinal
-from .requests import (
-    GONE,
-    RETRY_SECONDS,
-    Request,
-    ask,
-    checked,
-    has_server_of_0_4,
-    has_server_of_0_5,
-    has_status,
-    is_transient,
-)
+from .requests import GONE, RETRY_SECONDS, Request, ask, checked, has_status, is_transient
 
 ACK_PREFIX = "$JS.ACK."
 TOKEN = re.compile(r"[\w%-]{1,200}", re.ASCII)
 LEASE_SECONDS = 30
 # How often a job is extended while only the answer can stop it, because the worker has no subscription.
 UNSUBSCRIBED_SECONDS = 1
-# A client of 0.3.0 stores the record of a task after its job.
-RECORD_SECONDS = 2
 # The bounds of a job's wait for a slot. The lower one keeps a tiny timeout from causing a busy loop.
 PATIENCE_SECONDS_MIN = 0.05
 PATIENCE_SECONDS_MAX = 1
@@ -100,7 +87,6 @@ class Owner(Protocol):
     capability: str
     is_stopping: bool
     extensions: Alarms["Delivery"]
-    declined: DeclinedJobs
 
     def on_canceled(self, delivery: "Delivery") -> None: ...
     def on_stopped(self, delivery: "Delivery", reason: str) -> None: ...
@@ -120,8 +106,6 @@ class Delivery:
         self.key = message.headers.get("Task-Key")
         self.timeout = parse_millis(message.headers.get("Task-Timeout"))
         self.canceled = asyncio.Event()
-        # The number and the content of the last chunk of output that the server has confirmed.
-        self.last_chunk: tuple[int, bytes] | None = None
         self.has_written = False
         # How many chunks of earlier attempts at this step precede the checkpoint that this one starts from.
         self.kept = 0
@@ -139,7 +123,6 @@ class Delivery:
         # The job may be with another worker, which a message about it could disturb.
         self._is_lost = False
         self._outcome: Outcome | None = None
-        self._backoff_ended = asyncio.Event()
         self._requests: set[asyncio.Timeout] = set()
         self._extender: asyncio.Task[None] | None = None
         self._patience: asyncio.TimerHandle | None = None
@@ -172,12 +155,9 @@ class Delivery:
 
     def limit_wait(self, is_key_taken: bool) -> None:
         """Hands the job back unless it can start soon, because the server counts the attempt's time."""
-        # That server counts a job that is handed back as an attempt.
-        if has_server_of_0_4(self.link):
-            return
         patience = max((self.timeout or math.inf) / 2, PATIENCE_SECONDS_MIN)
-        # Another worker would not wait for the key, and the leader behind a server of 0.5.0 may be older.
-        if not is_key_taken and not has_server_of_0_5(self.link):
+        # Another worker would not wait for the key.
+        if not is_key_taken:
             patience = min(patience, PATIENCE_SECONDS_MAX)
         if patience < math.inf:
             self._patience = self.link.loop.call_at(self._arrival + patience, self.interrupt)
@@ -227,28 +207,21 @@ class Delivery:
 
     async def write(self, first: int, chunks: list[bytes]) -> Message:
         self.has_written = True
-        return await self.ask_in_run(lambda _: self._write_request(first, chunks))
-
-    async def await_backoff(self) -> None:
-        """Waits until this declined job may return to its queue."""
-        delay = self.owner.declined.note(self._latest)
-        if self.timeout is not None:
-            # The timeout would use an attempt.
-            delay = min(delay, (self._arrival + self.timeout - self.link.loop.time()) / 2)
-        if delay > 0 and not self.owner.is_stopping:
-            await wait_for(self._backoff_ended, delay)
-
-    def end_backoff(self) -> None:
-        self._backoff_ended.set()
+        fields = {
+            "Task-Id": self.token,
+            # Chunks are numbered within the run that wrote the first.
+            "Task-Run": self.message.headers.get("Task-Run"),
+            "Task-Chunk": first,
+            "Task-Lengths": ",".join(str(len(chunk)) for chunk in chunks),
+            "Nats-Task-Kept": self.kept if self.kept and first == 0 else None,
+        }
+        request = Request("write", self.owner.capability, fields, b"".join(chunks))
+        return await self.ask_in_run(lambda _: request)
 
     async def settle(self, outcome: Outcome) -> None:
         """Sends the outcome until the server confirms it, or the job must have passed to another worker."""
         if self.canceled.is_set():
             outcome = self._release
-        elif self.last_chunk and outcome.block == RESULT:
-            # A server of version 0.5.0 learns only from this which run's output belongs to the result.
-            block = header_block({"Ringbolt-Ack": "result", "Task-Run": self.message.headers["Task-Run"]})
-            outcome = outcome._replace(block=block)
         start = self.link.loop.time()
         while True:
             self.check_hold()
@@ -258,12 +231,8 @@ class Delivery:
                 return
             subject = self._latest.reply or ""
             try:
-                if outcome.is_success and self.last_chunk and await self._is_overwritten(*self.last_chunk):
-                    outcome = STOPPED
-                    continue
-                # A job with a key may have been lost during that request.
-                if not self._is_lost:
-                    await self._exchange(subject, outcome.data, self._block_of(outcome))
+                block = self._block_of(outcome)
+                checked(await self.link.exchange(subject, outcome.data, block, ATTEMPT_SECONDS, math.inf))
                 return
             except InvalidError as error:
                 if outcome.is_success:
@@ -308,10 +277,7 @@ class Delivery:
                     return await ask(self.link, request, is_patient=True)
             except Error as error:
                 waited = self.link.loop.time() - start
-                may_pass = (
-                    waited < RECORD_SECONDS if isinstance(error, NotFoundError) else is_transient(error)
-                )
-                if not may_pass or (self.owner.is_stopping and waited > self._lease):
+                if not is_transient(error) or (self.owner.is_stopping and waited > self._lease):
                     raise
             except TimeoutError:
                 continue
@@ -327,33 +293,6 @@ class Delivery:
             return outcome.block or more
         return outcome.block.removesuffix(b"\r\n") + more.partition(b"\r\n")[2]
 
-    def _write_request(self, first: int, chunks: list[bytes]) -> Request:
-        fields = {
-            "Task-Id": self.token,
-            # Chunks are numbered within the run that wrote the first.
-            "Task-Run": self.message.headers.get("Task-Run"),
-            "Task-Chunk": first,
-            "Task-Lengths": ",".join(str(len(chunk)) for chunk in chunks),
-            "Nats-Task-Kept": self.kept if self.kept and first == 0 else None,
-        }
-        return Request("write", self.owner.capability, fields, b"".join(chunks))
-
-    async def _exchange(self, subject: str, data: bytes, block: bytes) -> None:
-        checked(await self.link.exchange(subject, data, block, ATTEMPT_SECONDS, grace=math.inf))
-
-    async def _is_overwritten(self, number: int, chunk: bytes) -> bool:
-        """Repeats a write, to learn whether viewers follow a later run, which a result would cut short."""
-        request = self._write_request(number, [chunk])
-        try:
-            await self._exchange(request.subject, request.data, request.block)
-        except Error as error:
-            if self.link.session is None or isinstance(error, TimeoutError):
-                raise
-            # If the job has returned to this worker, no other run would finish it.
-            has_returned = self._latest is not self.message and self._is_held()
-            return has_status(error, GONE) and not has_returned
-        return False
-
     def _is_held(self) -> bool:
         return self._session is self.link.session
 
@@ -368,7 +307,6 @@ class Delivery:
     def _cancel(self) -> None:
         if self._outcome is None and not self.canceled.is_set():
             self.canceled.set()
-            self.end_backoff()
             for limit in self._requests:
                 limit.reschedule(0)
             self.owner.on_canceled(self)

@@ -15,7 +15,7 @@ from ..types import Payload, Priority, Signal, Suspension, TaskStatus
 from . import records
 from .delivery import DECLINED, HANDED_BACK, RESULT, Delivery, Outcome, failure, rejection
 from .message import Message, header_block, ordinal
-from .requests import PRECONDITION_FAILED, Request, has_server_of_0_4, has_status, needs_upgrade, parse
+from .requests import PRECONDITION_FAILED, Request, has_status, parse
 from .runtime import Operation, operation
 from .task import Task, submission
 from .turns import Turns
@@ -43,9 +43,9 @@ class Job:
         try:
             self._resumed = parse(await self._delivery.ask("resume", {}))
             self._delivery.kept = self._resumed.get("kept", 0)
-        except Error as error:
+        except RefusedError:
             # A worker that cannot resume cannot have stored a checkpoint either.
-            if self.step() > 1 or not (isinstance(error, RefusedError) or has_status(error, 501)):
+            if self.step() > 1:
                 raise
 
     def id(self) -> str:
@@ -174,11 +174,9 @@ class Job:
             try:
                 answer = await submit(after)
             except Error as error:
-                if not after or not (
-                    has_status(error, PRECONDITION_FAILED) or isinstance(error, InvalidError)
-                ):
+                if not after or not has_status(error, PRECONDITION_FAILED):
                     raise
-                # The child before has not arrived, or the server is too old to check that.
+                # The child before has not arrived.
                 await turn.until_first()
                 answer = await submit(None)
         # The server chooses another id if a task of another capability has this one.
@@ -202,8 +200,6 @@ class Job:
 
     def suspend(self, state: Payload, wake: Suspension) -> Operation[None]:
         fields = {"Ringbolt-Ack": "result", **suspension_fields(wake)}
-        if "Task-Run" not in self._message.headers:
-            raise InvalidError("suspending a task needs ringbolt 0.4.0 or later on every node")
         return self._end(Outcome(True, payload(state), header_block(fields)))
 
     def fail(self, reason: str, detail: str, delay: float | None, children: list[str]) -> Operation[None]:
@@ -213,9 +209,6 @@ class Job:
         return self._end(rejection(reason, detail)._replace(cause=self._cause(children)))
 
     def pause(self, reason: str, duration: float, tenant_only: bool) -> Operation[None]:
-        if tenant_only and has_server_of_0_4(self.link):
-            # That server would pause all tenants. So only this task waits, and its error says why.
-            return self.fail(f"{needs_upgrade('pausing a tenant')}: {reason}", "", duration, [])
         fields = {"Task-Pause": millis(duration, 1), "Task-Pause-Scope": "tenant" if tenant_only else None}
         return self._end(failure(reason)._replace(block=header_block(fields)))
 
@@ -236,8 +229,6 @@ class Job:
         if outcome.is_success and self._delivery.kept and not self._verdict:
             self._output().begin()
         try:
-            if outcome is DECLINED:
-                await self._delivery.await_backoff()
             if self._writer or self._turns.is_busy():
                 async with self._turns.take():
                     await self._output().flush()

@@ -22,7 +22,7 @@ from ..errors import (
 )
 from .message import Message
 from .options import Address, Options, parse_address
-from .session import Receiver, Session
+from .session import OldServerError, Receiver, Session
 
 T = TypeVar("T")
 LOG = logging.getLogger("ringbolt")
@@ -189,7 +189,7 @@ class Link:
             index = attempts % len(addresses)
             if index == 0 and (attempts or not is_first):
                 # Waiting does not fix wrong credentials or files, unless a file has worked before.
-                if is_first and not (options.retry_on_initial_connect and isinstance(failure, ConnectError)):
+                if is_first and not (options.retry_on_initial_connect and type(failure) is ConnectError):
                     break
                 if rejections >= 2 * len(addresses) and not options.has_login_file:
                     break
@@ -200,8 +200,8 @@ class Link:
                 return await self._open(addresses[index])
             except Error as error:
                 attempts += 1
-                rejections += isinstance(error, UnauthorizedError)
-                if isinstance(failure, ConnectError):
+                rejections += isinstance(error, UnauthorizedError | OldServerError)
+                if type(failure) is ConnectError:
                     failure = error
         raise failure
 

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import math
-import re
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from typing import Any, TypeVar
@@ -37,12 +36,6 @@ READS = {"wait", "get", "inspect", "list", "output", "schedules"}
 GONE = 410
 # The status of a change that does not fit the state of its task.
 PRECONDITION_FAILED = 412
-# How version 0.4.0 refuses a verb, a header or a state that it does not know.
-UNKNOWN = re.compile(
-    r'the verb must be .* not "(?P<verb>\w+)"'
-    r"|takes no header (?P<header>Task-(?:Question|Only-Awaited|Keep|Overlap))"
-    r'|Task-State must be .* not "(?P<state>asking)"'
-)
 # JetStream's error codes.
 NO_LEADER = 10008
 ACCOUNT_LACKS_STREAMS = 10039
@@ -102,25 +95,12 @@ def has_streams(link: Link) -> bool:
     return "ringbolt" in link.info and bool(link.info.get("jetstream"))
 
 
-def has_server_of_0_4(link: Link) -> bool:
-    """Such a server ignores the headers of a -NAK that it does not know."""
-    return str(link.info.get("ringbolt")).startswith("0.4.")
-
-
-def has_server_of_0_5(link: Link) -> bool:
-    return str(link.info.get("ringbolt")).startswith("0.5.")
-
-
 def longest_wait(link: Link) -> float:
     return WAIT_SECONDS if has_streams(link) else LEAF_WAIT_SECONDS
 
 
 def needs_streams() -> ApiError:
     return api_error("tasks need streams: start the server with --streams-directory", 503, NOT_ENABLED)
-
-
-def needs_upgrade(feature: str, version: str = "0.5.0") -> ApiError:
-    return api_error(f"{feature} needs ringbolt {version} or later on every node", 501)
 
 
 def api_error(description: str, code: int, error_code: int = 0) -> ApiError:
@@ -148,8 +128,6 @@ def checked(answer: Message) -> Message:
     description = error.get("description", answer.status_text or "")
     match status:
         case 400 if not error.get("err_code"):
-            if unknown := UNKNOWN.search(description):
-                raise needs_upgrade(f"the {unknown.lastgroup} {unknown[unknown.lastindex or 0]}")
             raise InvalidError(description)
         case 403:
             raise RefusedError(f"refused: {description}", "NotPermitted")
@@ -172,8 +150,6 @@ async def ask(link: Link, request: Request, *, is_patient: bool = False) -> Mess
     may_be_applied = False
     while True:
         session = link.session or await within(deadline - now(), link.connected())
-        if str(session.info.get("ringbolt")).startswith(("0.1.", "0.2.", "0.3.")):
-            raise api_error("the portable wheel needs ringbolt 0.4.0 or later on every node", 501)
         try:
             timeout = request.wait + min(attempt_seconds, deadline - now())
             grace = math.inf if is_patient else deadline - now() - attempt_seconds

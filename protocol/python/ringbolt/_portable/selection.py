@@ -43,7 +43,7 @@ async def select(link: Link, filter: Filter, limit: int = sys.maxsize) -> list[T
     while len(found) < limit:
         page = parse(await ask(link, Request("list", filter.capability, fields)))
         for task in map(records.status, page.get("tasks", ())):
-            # An older server ignores the prefix.
+            # A server ignores a Nats- header that it does not know. A deletion must take no other tasks.
             has_prefix = task.id.startswith(filter.id_prefix or "")
             if has_prefix and _has_error(task, error) and (task.finished or task.submitted or 0) >= since:
                 found.append(replace(task, errors=()) if task.errors else task)
@@ -72,7 +72,7 @@ async def retry_all(link: Link, filter: Filter) -> TaskChanges:
         if (
             task.parent
             and task.id in changes.refused
-            and has_status(changes.refused[task.id], PRECONDITION_FAILED, 501)
+            and has_status(changes.refused[task.id], PRECONDITION_FAILED)
         ):
             changes.skipped[task.id] = str(changes.refused.pop(task.id))
     return changes

@@ -41,6 +41,11 @@ CLOSE_SECONDS = 1
 BACKLOG_BYTES = 8 << 20
 # On a slow link, requests of this size can take longer to send than to answer.
 LARGE_BYTES = 4096
+TOO_OLD = re.compile(r"0\.[0-5]\.")
+
+
+class OldServerError(ConnectError):
+    """Waiting does not cure this, so it ends the attempts to connect as rejected credentials do."""
 
 
 class Receiver(NamedTuple):
@@ -228,6 +233,12 @@ class Session(nats.aio.client.Client):
     async def _process_info(self, info: dict[str, Any], initial_connection: bool = False) -> None:
         # nats-py 2.17 also sets `initial_connection` for an INFO between the login and its confirmation.
         is_greeting = not self.info
+        # The member `version` is that of nats-server, which has no `ringbolt`.
+        if TOO_OLD.match(version := str(info.get("ringbolt"))):
+            raise OldServerError(
+                f"cannot connect to {self.address}: the server reports ringbolt {version}; "
+                "upgrade it to 0.6.0 or later first (see docs/operating/upgrade.md)"
+            )
         if is_greeting and (self.address.is_tls or self._settings.require_tls):
             if not (info.get("tls_required") or info.get("tls_available")):
                 raise ConnectError(f"cannot connect to {self.address}: the server does not offer TLS")

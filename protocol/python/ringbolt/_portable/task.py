@@ -52,7 +52,6 @@ from .requests import (
     is_transient,
     keep_asking,
     longest_wait,
-    needs_upgrade,
     parse,
     persist,
 )
@@ -189,8 +188,6 @@ class Task:
                 note = unquote(headers.get("Task-Note", "")) or None
                 signal = unquote(headers["Task-Signal"])
                 return Question(headers["Task-Question"], signal, note, ordinal(answer, "Task-Step"))
-            if "Task-Signal" in headers:
-                raise needs_upgrade("a question")
 
     @operation
     async def answer(self, question: str, data: Payload, id: str | None) -> TaskStatus:

@@ -12,13 +12,11 @@ from functools import partial
 from .._fields import check_capability, check_text, count, encode
 from ..errors import Error, InvalidError, NoRespondersError, ProtocolError, RefusedError
 from .alarms import Alarms
-from .declined import DeclinedJobs
 from .delivery import ACK_PREFIX, HANDED_BACK, STOPPED, Delivery, Outcome, failure, rejection
 from .job import Job
 from .link import ATTEMPT_SECONDS, Link, Subscription, within
 from .message import Message
 from .registry import Keeper
-from .requests import has_server_of_0_4
 from .runtime import operation
 from .session import Receiver
 
@@ -32,7 +30,6 @@ class Worker:
         self.capability = check_capability(capability)
         self.is_stopping = False
         self.extensions = Alarms(link.loop, Delivery.start_extending)
-        self.declined = DeclinedJobs()
         count("concurrency", concurrency, 1, CONCURRENCY_MAX)
         if len(check_text("worker name", name).encode()) > NAME_BYTES_MAX:
             raise InvalidError(f"worker name {name!r} must have at most {NAME_BYTES_MAX} bytes")
@@ -236,25 +233,17 @@ class Worker:
         if not self.is_stopping:
             self.is_stopping = True
             self.link.spawn(self._leave())
-            for delivery in self._all:
-                delivery.end_backoff()
 
     def _stop_within(self, timeout: float) -> None:
         self._stop()
-        # That server counts a job that is handed back as an attempt, so the job gets its chance to run.
-        if not has_server_of_0_4(self.link):
-            self._hand_back_unstarted()
-        self.link.loop.call_later(timeout, self._interrupt)
-
-    def _hand_back_unstarted(self) -> None:
         self._is_closing = True
         for delivery in self._waiting[:]:
             delivery.interrupt()
         while self._ready:
             self._hand_back(self._ready.popleft()[0])
+        self.link.loop.call_later(timeout, self._interrupt)
 
     def _interrupt(self) -> None:
-        self._hand_back_unstarted()
         for delivery in list(self._all):
             delivery.interrupt()
 

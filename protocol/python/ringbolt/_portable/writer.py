@@ -82,7 +82,6 @@ class Writer:
                     answer = await self._delivery.write(self._confirmed, batch)
                     self.cut = answer.headers.get("Task-Cut")
                     self.stored += len(batch)
-                    self._delivery.last_chunk = None if self.cut else (self.stored - 1, batch[-1])
                 self._confirmed += len(batch)
                 self._advanced.set()
         except Error as error:

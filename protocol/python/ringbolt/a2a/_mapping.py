@@ -47,7 +47,7 @@ def new_task_id(capability: str, request: proto.SendMessageRequest) -> str:
             f"contextId must be printable and have at most {CONTEXT_BYTES_MAX} bytes, "
             "where each byte other than an ASCII letter, a digit, - or _ counts three times"
         )
-    # The worker sees these, and they may name the user. Without them, the id is that of version 0.4.0.
+    # The worker sees these, and they may name the user. Without them, the id equals those that 0.4.0 stored.
     extras = [
         MessageToDict(request.metadata),
         MessageToDict(message.metadata),
@@ -132,7 +132,7 @@ def state_of(status: TaskStatus) -> proto.TaskState:
 
 
 def millis_of(status: TaskStatus) -> int:
-    """The time of the last update. Before 0.6.0 a suspension has no time, so its attempt's start counts."""
+    """The time of the last update. For a suspension stored without a time, its attempt's start counts."""
     starts = (attempt.time or 0 for attempt in status.attempts)
     suspended = status.waiting.since if status.waiting else None
     return round((status.finished or max([status.submitted or 0, suspended or 0, *starts])) * 1000)

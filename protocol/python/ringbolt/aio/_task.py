@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 from .. import _native, _tracing
 from .._requests import Deletion, Submission
 from .._values import decode, encode, lifetime
-from ..errors import ApiError, Error, TaskCanceledError, TaskFailedError, TimedOutError
+from ..errors import Error, TaskCanceledError, TaskFailedError, TimedOutError
 from ..types import (
     Deleted,
     Headers,
@@ -22,9 +22,6 @@ from ..types import (
 from ._runner import Runner
 
 T = TypeVar("T")
-
-# The code of an ApiError while a node is too old for the request.
-UNSUPPORTED = 501
 
 
 class Task:
@@ -164,13 +161,7 @@ async def submit_traced(
     if not _tracing.is_enabled():
         return await runner.run(send(submission), timeout)
     with _tracing.submit_span(capability, submission.headers, inherited) as (span, headers):
-        try:
-            answer = await runner.run(send(submission._replace(headers=headers)), timeout)
-        except ApiError as error:
-            if error.code != UNSUPPORTED:
-                raise
-            # An older node takes no headers. That must not fail a caller that has given none.
-            answer = await runner.run(send(submission), timeout)
+        answer = await runner.run(send(submission._replace(headers=headers)), timeout)
         if id := answer.id() if isinstance(answer, _native.Task) else submission.id:
             span.set_attribute(_tracing.TASK_ID, id)
         return answer

@@ -50,7 +50,7 @@ class Worker:
 
         After `timeout` seconds, their jobs are `canceled`, and asyncio handlers get asyncio.CancelledError.
         Once such a handler has stopped, its job goes back to the queue without using an attempt.
-        With a `timeout`, jobs that have not started go back at once, if the server has 0.5.0 or later.
+        With a `timeout`, jobs that have not started go back at once.
         """
         if timeout is None:
             self._worker.stop()
