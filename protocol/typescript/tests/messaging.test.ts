@@ -1,9 +1,10 @@
 // Publishing, requests and gathered replies, and what a wait leaves behind.
 
 import assert from "node:assert/strict";
-import { getEventListeners } from "node:events";
-import { headers, MsgHdrsImpl } from "@nats-io/transport-node";
-import { deadlineOf, priorityOf } from "ringbolt";
+import { getEventListeners, once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
+import { connect, headers, MsgHdrsImpl } from "@nats-io/transport-node";
+import { deadlineOf, priorityOf, ringbolt } from "ringbolt";
 import { Program } from "./support/processes.js";
 import { nextStatus, start } from "./support/servers.js";
 import { aborted, collect, eventually, sleep, test } from "./support/waiting.js";
@@ -194,4 +195,30 @@ test("without reconnecting, a lost connection is a worker's error", async (t) =>
   const worker = await bus.tasks.work("a", () => "");
   await nc.reconnect();
   await assert.rejects(worker.wait(), { code: "closed" });
+});
+
+test("a server that is too old is refused at the start and after a reconnect", async (t) => {
+  let version = "0.10.0";
+  const listener = createServer((socket) => {
+    const greeting = { version: "2.12.0", headers: true, max_payload: 1024, ringbolt: version };
+    socket.write(`INFO ${JSON.stringify(greeting)}\r\n`);
+    socket
+      .on("error", () => undefined)
+      .on("data", (data) => data.includes("PING") && socket.write("PONG\r\n"));
+  });
+  await once(listener.listen(0, "127.0.0.1"), "listening");
+  t.after(() => listener.close());
+  const nc = await connect({
+    servers: `127.0.0.1:${(listener.address() as AddressInfo).port}`,
+    reconnectTimeWait: 1,
+  });
+  t.after(() => nc.close());
+  const bus = ringbolt(nc);
+  const message = /reports ringbolt 0\.5\.0; upgrade it to 0\.6\.0 or later/;
+  const waiting = assert.rejects(bus.tasks.call("a"), { code: "closed", message });
+  version = "0.5.0";
+  await nc.reconnect();
+  await waiting;
+  assert.throws(() => bus.publish("a"), { code: "closed", message });
+  assert.throws(() => ringbolt(nc), { code: "unsupported", message });
 });

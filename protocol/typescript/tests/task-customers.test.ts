@@ -1,8 +1,8 @@
-// Questions, inspection and deletion as a caller sees them, and their errors with an older server.
+// Questions, inspection and deletion as a caller sees them.
 
 import assert from "node:assert/strict";
 import { headers as natsHeaders, type Msg } from "@nats-io/transport-node";
-import { type Job, RateLimited, type Suspension } from "ringbolt";
+import type { Job, Suspension } from "ringbolt";
 import { start } from "./support/servers.js";
 import { aborted, eventually, Gate, test } from "./support/waiting.js";
 
@@ -209,55 +209,4 @@ test("a spawn names its run, and stops the handler if that is over", async (t) =
   await task.result();
   assert.match(String(refusal), /the task was canceled/);
   assert.deepEqual(await bus.tasks.list({ capability: "part" }), []);
-});
-
-for (const status of [400, 501]) {
-  test(`after status ${status} from an older server, each addition says what it needs`, async (t) => {
-    const { nc, bus } = await start(t, []);
-    const { tasks } = bus;
-    const child = { id: "c", capability: "a", state: "failed", parent: "p" };
-    // The answers of version 0.4.0.
-    nc.subscribe("$TASKAPI.>", {
-      callback: (_, request) => {
-        const verb = request.subject.split(".")[1] ?? "";
-        const header = request.headers?.keys().find((name) => /Question|Keep|Overlap|Awaited/.test(name));
-        const headers = natsHeaders();
-        headers.set("Task-State", "working");
-        headers.set("Task-Signal", "ok");
-        const what = verb === "configure" ? verb : "this request";
-        if (header) refuse(request, status, `${what} takes no header ${header}`);
-        else if (/inspect|delete/.test(verb)) refuse(request, status, "the verb must be one of submit");
-        else if (request.headers?.get("Task-State") === "asking") {
-          refuse(request, status, "Task-State must be a state");
-        } else request.respond(JSON.stringify({ tasks: [child] }), { headers });
-      },
-    });
-    const task = await tasks.submit("a");
-    for (const call of [
-      () => task.question(),
-      () => task.answer("2-1"),
-      () => task.inspect(),
-      () => task.delete(),
-      () => tasks.deleteAll({ capability: "a" }),
-      () => tasks.deleteTenant("t"),
-      () => tasks.list({ state: "asking" }),
-      () => tasks.configure("a", { keep: true }),
-      () => tasks.work("a", () => "", { keep: true }),
-      () => tasks.schedule("a", "", { name: "n", cron: "@daily", overlap: "skip" }),
-    ]) {
-      await assert.rejects(call, { code: "unsupported", message: /0\.5\.0/ }, String(call));
-    }
-    // The list also shows that the client has not taken the server for one of version 0.3.0.
-    assert.match((await tasks.retryAll({ capability: "a" })).reasons.c ?? "", /0\.5\.0/);
-  });
-}
-
-test("a tenant's pause does not become one of all tenants on an older server", async (t) => {
-  const { nc, bus, errors } = await start(t);
-  Object.assign(nc.info ?? {}, { ringbolt: "0.4.0" });
-  await bus.tasks.work("a", () => Promise.reject(new RateLimited(60_000, { tenantOnly: true })), {
-    attempts: 1,
-  });
-  await assert.rejects(bus.tasks.call("a"), { error: /tenantOnly needs ringbolt 0\.5\.0/ });
-  assert.deepEqual([(await bus.tasks.configure("a")).pauses, errors.length], [[], 1]);
 });

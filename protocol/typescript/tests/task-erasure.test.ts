@@ -21,7 +21,7 @@ function script(nc: NatsConnection, answers: (object | number)[], names: string[
       const isRefusal = typeof answer === "number";
       const headers = isRefusal ? natsHeaders(answer, "Scripted") : natsHeaders();
       headers.set("Task-State", "completed");
-      const error = { code: answer, description: "this request takes no header Task-Erase" };
+      const error = { code: answer, description: "scripted refusal" };
       request.respond(JSON.stringify(isRefusal ? { error } : answer), { headers });
     },
   });
@@ -67,16 +67,13 @@ for (const [name, answers, expected] of [
   });
 }
 
-for (const status of [400, 501]) {
-  test(`after status ${status} from an older server, nothing is deleted that should be erased`, async (t) => {
-    const { nc, bus } = await start(t, []);
-    const requests = script(nc, [PAGE, status, status], ["Task-Erase"]);
-    const refusal = { code: "unsupported", message: /erasing tasks needs ringbolt 0\.6\.0/ };
-    await assert.rejects(bus.tasks.deleteAll({ tenant: "t", erase: true }), refusal);
-    await assert.rejects(bus.tasks.deleteTenant("t", { erase: true }), refusal);
-    assert.deepEqual(requests, ["", "false", "true"]);
-  });
-}
+test("a server that refuses to erase is asked to delete nothing", async (t) => {
+  const { nc, bus } = await start(t, []);
+  const requests = script(nc, [PAGE, 501], ["Task-Erase"]);
+  const refusal = { code: "unsupported", status: 501, message: "scripted refusal" };
+  await assert.rejects(bus.tasks.deleteAll({ tenant: "t", erase: true }), refusal);
+  assert.deepEqual(requests, ["", "false"]);
+});
 
 test("a submission is repeated under its id after status 503", async (t) => {
   const { nc, bus } = await start(t, []);

@@ -14,8 +14,7 @@ for (const kind of ["result", "suspension", "checkpoint", "write", "spawn"]) {
     const worker = await far.bus.tasks.work("a", async (job) => {
       if (kind === "suspension") return job.suspend(data, { signal: "never" });
       if (kind === "checkpoint") await job.checkpoint(data);
-      // The last chunk is repeated before the result.
-      if (kind === "write") await Promise.all([job.write(data), job.write("end")]);
+      if (kind === "write") await job.write(data);
       if (kind === "spawn") await job.spawn("b", data);
       return kind === "result" ? data : "";
     });
@@ -28,7 +27,7 @@ for (const kind of ["result", "suspension", "checkpoint", "write", "spawn"]) {
 }
 
 for (const lastWriter of [1, 2]) {
-  test(`the result is that of run ${lastWriter} if the last output is`, async (t) => {
+  test(`the first result wins and ends the output, if run ${lastWriter} wrote last`, async (t) => {
     const { server, bus } = await start(t);
     const link = new Link();
     const far = await link.connect(server);
@@ -56,6 +55,6 @@ for (const lastWriter of [1, 2]) {
     firstEnded.open();
     let text = "";
     for await (const event of task.output()) text = event.type === "chunk" ? text + event.text : "";
-    assert.deepEqual([(await task.result()).string(), text], [`run ${lastWriter}`, `run ${lastWriter}`]);
+    assert.deepEqual([(await task.result()).string(), text], ["run 1", "run 1"]);
   });
 }

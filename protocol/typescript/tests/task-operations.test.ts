@@ -242,30 +242,6 @@ test("a call outlasts the leader of the records", async (t) => {
   assert.equal((await bus.tasks.call("a", "", { timeout })).string(), "done");
 });
 
-test("with an older server, tasks take the released steps and new options are refused", async (t) => {
-  const { server, nc, bus } = await start(t);
-  const current = (await server.connect()).bus;
-  Object.assign(nc.info ?? {}, { ringbolt: "0.3.0" });
-  await bus.tasks.work("older", (job) => job.data);
-  await current.tasks.work("newer", (job) => job.data);
-  for (const capability of ["older", "newer"]) {
-    assert.equal((await current.tasks.call(capability, "one")).string(), "one");
-    assert.equal((await bus.tasks.call(capability, "two", { id: capability })).string(), "two");
-  }
-  const task = await bus.tasks.submit("older", "", { id: "older" });
-  assert.deepEqual([task.existed, task.state, (await bus.tasks.list()).length], [true, "completed", 4]);
-  assert.equal((await (await bus.tasks.submit("idle")).cancel()).state, "canceled");
-  const unsupported = { code: "unsupported", message: /0\.4\.0/ };
-  await assert.rejects(task.retry(), unsupported);
-  await assert.rejects(bus.tasks.list({ state: "failed" }), unsupported);
-  await assert.rejects(bus.tasks.submit("a", "", { headers: { a: "b" } }), unsupported);
-  await assert.rejects(bus.tasks.call("a", "", { attemptTimeout: 5 }), unsupported);
-  await assert.rejects(
-    bus.tasks.work("a", () => "", { backoff: QUICK }),
-    unsupported,
-  );
-});
-
 test("a submission is repeated under its id after a passing refusal or a lost reply", async (t) => {
   // Without streams the requests are ordinary messages, which this test answers.
   const { nc, bus } = await start(t, []);

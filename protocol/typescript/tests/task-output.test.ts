@@ -169,11 +169,3 @@ test("a viewer learns that output is gone, and its wait can be ended", async (t)
   await task.result();
   assert.deepEqual((await collect(task.output())).map(show), ["[expired]", "[2.1]", "new"]);
 });
-
-test("a result names the run that has written its output", async (t) => {
-  const { nc, bus } = await start(t);
-  const ends = collect(nc.subscribe("$TASK.event.*.final", { max: 1 }));
-  await bus.tasks.work("talk", (job) => job.write("a"));
-  await bus.tasks.call("talk");
-  assert.match((await ends)[0]?.headers?.get("Task-Run") ?? "", /^\d+\.1\.[1-9]\d*$/);
-});

@@ -153,41 +153,6 @@ test("canceling a parent stops its child, which can then store nothing", async (
   gate.open();
 });
 
-test("with an older server, each new call says what it needs", async (t) => {
-  const { nc, bus } = await start(t);
-  Object.assign(nc.info ?? {}, { ringbolt: "0.3.0" });
-  const unsupported = { code: "unsupported", message: /0\.4\.0/ };
-  const { tasks } = bus;
-  await tasks.define("a").work(
-    async (job) => {
-      assert.throws(() => job.write("x"), unsupported);
-      assert.throws(() => job.suspend("", { timeout: 1 }), unsupported);
-      await assert.rejects(job.checkpoint(""), unsupported);
-      await assert.rejects(job.spawn("b"), unsupported);
-      await assert.rejects(job.children(), unsupported);
-    },
-    { attempts: 1 },
-  );
-  const task = await tasks.submit("a");
-  await task.result();
-  const calls = [
-    task.signal(),
-    task.wait({ until: "signal" }),
-    task.output()[Symbol.asyncIterator]().next(),
-    ...[{ tenant: "t" }, { delay: 0 }, { start: new Date() }].map((options) =>
-      tasks.submit("a", "", options),
-    ),
-    tasks.list({ tenant: "t" }),
-    tasks.retryAll({ capability: "a" }),
-    tasks.cancelAll({ parent: "p" }),
-    tasks.configure("a"),
-    tasks.schedule("a", "", { name: "n", cron: "@daily" }),
-    tasks.unschedule("a", "n"),
-    tasks.schedules(),
-  ];
-  await Promise.all(calls.map((call) => assert.rejects(call, unsupported)));
-});
-
 test("canceling a family wakes no parent, and retrying it counts every member", async (t) => {
   const { tasks } = (await start(t)).bus;
   let wakes = 0;

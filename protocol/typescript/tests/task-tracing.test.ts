@@ -55,12 +55,6 @@ test("one trace covers a task, its runs, its children and their own spans", asyn
   assert.deepEqual(operationOf("run child"), ["run", "process"]);
 });
 
-test("a traced program still submits to an older server", async (t) => {
-  const { nc, bus } = await start(t);
-  Object.assign(nc.info ?? {}, { ringbolt: "0.3.0" });
-  assert.equal((await bus.tasks.submit("a")).state, "submitted");
-});
-
 test("a declined run is no error", async (t) => {
   const { tasks } = (await start(t)).bus;
   let runs = 0;

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { type Job, Reject, TaskCanceledError } from "ringbolt";
 import { Link } from "./support/link.js";
 import { start } from "./support/servers.js";
-import { collect, eventually, Gate, sleep, test } from "./support/waiting.js";
+import { eventually, Gate, sleep, test } from "./support/waiting.js";
 
 test("a task waits for a worker, reports progress and keeps its result", async (t) => {
   const { server, bus } = await start(t);
@@ -88,10 +88,6 @@ test("every kind of failure has its reason", async (t) => {
       await assert.rejects(task.result(), { name: "TaskFailedError", reason, error });
       assert.equal((await task.status()).attempt, reason === "rejected" ? 1 : 2);
     }),
-  );
-  bus.publish("$TASK.job.fail-5", "", { headers: { "Task-Id": "%zz" } });
-  await eventually(async () =>
-    (await collect(bus.storedDeadLetters())).at(-1)?.error?.includes("no valid Task-Id"),
   );
   const canceled = await bus.tasks.submit("idle");
   await canceled.cancel();
@@ -191,17 +187,15 @@ test("close() fails at its timeout, also if a handler does not stop", async (t) 
   assert.deepEqual([(await task.result()).string(), errors], ["attempt 1", []]);
 });
 
-for (const [version, timeout, result] of [
-  ["0.5.0", 60_000, "attempt 1"],
-  ["0.5.0", undefined, "closing"],
-  ["0.4.0", 60_000, "closing"],
+for (const [timeout, result] of [
+  [60_000, "attempt 1"],
+  [undefined, "closing"],
 ] as const) {
   const fate = result === "closing" ? "runs" : "is handed back";
-  test(`a job from ${version} that arrives during a close with the timeout ${timeout} ${fate}`, async (t) => {
+  test(`a job that arrives during a close with the timeout ${timeout} ${fate}`, async (t) => {
     const { server, bus } = await start(t);
     const link = new Link();
-    const { nc, bus: own } = await link.connect(server);
-    Object.assign(nc.info ?? {}, { ringbolt: version });
+    const { bus: own } = await link.connect(server);
     const worker = await own.tasks.work("a", () => "closing", { attempts: 1 });
     link.hold();
     const task = await bus.tasks.submit("a");
@@ -214,20 +208,17 @@ for (const [version, timeout, result] of [
   });
 }
 
-test("of concurrent submissions of one id to an older server, one capability gets a job", async (t) => {
-  const { nc, bus } = await start(t);
-  Object.assign(nc.info ?? {}, { ringbolt: "0.3.0" });
-  const queues: string[] = [];
+test("of concurrent submissions of one id, one capability gets the task", async (t) => {
+  const { bus } = await start(t);
   const capabilities = ["a", "b"];
   for (const capability of capabilities) await bus.tasks.submit(capability);
   const outcomes = await Promise.allSettled(
     capabilities.map((capability) => bus.tasks.submit(capability, "", { id: "x" })),
   );
-  for (const [index, capability] of capabilities.entries()) {
-    const reply = await bus.request(`$JS.API.STREAM.INFO.GROUP_task-${capability}`);
-    queues.push(
-      [outcomes[index]?.status, reply.json<{ state: { messages: number } }>().state.messages].join(),
-    );
-  }
-  assert.deepEqual(queues.sort(), ["fulfilled,2", "rejected,1"]);
+  assert.deepEqual(outcomes.map(({ status }) => status).sort(), ["fulfilled", "rejected"]);
+  const lists = await Promise.all(capabilities.map((capability) => bus.tasks.list({ capability })));
+  assert.deepEqual(
+    lists.map(({ length }) => length),
+    outcomes.map(({ status }) => (status === "fulfilled" ? 2 : 1)),
+  );
 });

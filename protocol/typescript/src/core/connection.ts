@@ -87,6 +87,8 @@ export class Connection {
   #payloadBytesMax: number;
 
   static of(nc: NatsConnection): Connection {
+    const refusal = refusalOf(nc);
+    if (refusal) throw refusal;
     const connection = connections.get(nc) ?? new Connection(nc);
     connections.set(nc, connection);
     return connection;
@@ -102,18 +104,12 @@ export class Connection {
 
   /** Also true just before `closure` is set, when nats.js already refuses calls. */
   get isClosing(): boolean {
-    return this.nc.isClosed() || this.nc.isDraining();
+    return this.closure !== undefined || this.nc.isClosed() || this.nc.isDraining();
   }
 
   /** With the headers. nats.js forgets it during a reconnect. */
   get payloadBytesMax(): number {
     return this.nc.info?.max_payload ?? this.#payloadBytesMax;
-  }
-
-  /** Whether the server says that it is ringbolt, and older than 0.MINOR.0. */
-  isOlderThan(minor: number): boolean {
-    const { ringbolt = "" } = (this.nc.info ?? {}) as { ringbolt?: string };
-    return ringbolt.startsWith("0.") && Number.parseInt(ringbolt.slice(2)) < minor;
   }
 
   /** Returns the function that removes the listener. */
@@ -158,6 +154,7 @@ export class Connection {
   }
 
   publish({ subject, data, headers }: Outgoing, reply?: string): void {
+    if (this.closure) throw this.closure;
     this.nc.publish(subject, data, { headers, reply });
   }
 
@@ -316,6 +313,11 @@ export class Connection {
       } else if (["forceReconnect", "staleConnection"].includes(status.type)) {
         isLeaving = true;
       } else if (status.type === "reconnect") {
+        const refusal = refusalOf(this.nc);
+        if (refusal) {
+          this.#close(refusal);
+          return;
+        }
         isLeaving = false;
         this.#payloadBytesMax = this.payloadBytesMax;
         this.epoch = ++connects;
@@ -332,6 +334,12 @@ export class Connection {
       protocol?.transport?.discard?.();
       if (!cause && options?.reconnect === false) cause = new RingboltError("disconnected", "it was lost");
     }
+    this.#close(cause);
+  }
+
+  #close(cause: unknown): void {
+    // After a refusal nats.js stays open, and may reach another server.
+    connections.delete(this.nc);
     const detail = cause instanceof Error ? `: ${describe(cause)}` : "";
     this.closure = new RingboltError("closed", `the connection is closed${detail}`, { cause });
     this.epoch = undefined;
@@ -346,6 +354,14 @@ export class Connection {
     if (this.closure) this.#timeouts.stop();
     for (const listener of [...this.#listeners]) listener(event);
   }
+}
+
+/** The error for a ringbolt server that is too old. The greeting of nats-server has no `ringbolt`. */
+function refusalOf(nc: NatsConnection): RingboltError | undefined {
+  const { ringbolt = "" } = (nc.info ?? {}) as { ringbolt?: string };
+  if (!/^0\.[0-5]\./.test(ringbolt)) return undefined;
+  const advice = "upgrade it to 0.6.0 or later first (see docs/operating/upgrade.md)";
+  return new RingboltError("unsupported", `${nc.getServer()} reports ringbolt ${ringbolt}; ${advice}`);
 }
 
 /** Only a TCP socket is `encrypted`. Over a WebSocket, TLS always precedes the greeting. */

@@ -203,18 +203,12 @@ export const API = {
   noMessage: 10037,
   nameInUse: 10058,
   noStream: 10059,
-  wrongSequence: 10071,
   notClustered: 10074,
-  storeFailed: 10077,
   offline: 10118,
 } as const;
 
 export function invalid(message: string): RingboltError {
   return new RingboltError("invalid", message);
-}
-
-export function needsUpgrade(feature: string, version = "0.4.0"): RingboltError {
-  return new RingboltError("unsupported", `${feature} needs ringbolt ${version} or later on every node`);
 }
 
 export function hasCode(error: unknown, ...codes: ErrorCode[]): boolean {

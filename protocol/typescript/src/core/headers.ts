@@ -22,7 +22,7 @@ export interface MessageOptions {
 
 export const MESSAGE_OPTIONS = ["priority", "deadline", "headers"] as const;
 
-export type Fields = Record<string, string | undefined>;
+type Fields = Record<string, string | undefined>;
 
 interface WithHeaders {
   readonly headers?: MsgHdrs | undefined;

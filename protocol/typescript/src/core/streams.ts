@@ -15,7 +15,6 @@ export interface StreamConfig {
   subjects?: string[];
   num_replicas: number;
   max_age: number;
-  max_msgs?: number;
   max_msgs_per_subject: number;
   discard_new_per_subject?: boolean;
   duplicate_window?: number;
@@ -23,12 +22,11 @@ export interface StreamConfig {
 
 export interface StreamInfo {
   config: StreamConfig;
-  state: { first_seq: number; last_seq: number };
+  state: { last_seq: number };
 }
 
 export interface ConsumerConfig {
   ack_wait: number;
-  max_deliver: number;
   metadata?: Record<string, string>;
 }
 
@@ -44,8 +42,6 @@ export interface StoredMessage {
   headers: MsgHdrs | undefined;
   data: Uint8Array;
 }
-
-type Selector = { last_by_subj: string } | { seq: number; next_by_subj?: string };
 
 interface MessageReply {
   message?: { subject: string; seq: number; time: string; hdrs?: string; data?: string };
@@ -92,7 +88,13 @@ export class Streams {
   }
 
   /** Undefined if there is no such message or stream. */
-  async get(stream: string, selector: Selector, limit: Limit): Promise<StoredMessage | undefined> {
+  async #next(
+    stream: string,
+    pattern: string,
+    first: number,
+    limit: Limit,
+  ): Promise<StoredMessage | undefined> {
+    const selector = { seq: first, next_by_subj: pattern };
     const reply = await this.ask<MessageReply>(`STREAM.MSG.GET.${stream}`, selector, limit).catch(
       allowMissingStream,
     );
@@ -111,7 +113,7 @@ export class Streams {
   ): AsyncGenerator<StoredMessage> {
     let seq = first;
     while (seq <= last) {
-      const message = await this.get(stream, { seq, next_by_subj: pattern }, limit);
+      const message = await this.#next(stream, pattern, seq, limit);
       if (!message || message.sequence > last) return;
       yield message;
       seq = message.sequence + 1;

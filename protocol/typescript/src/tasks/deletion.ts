@@ -8,8 +8,6 @@ import { type Limit, RETRY_DELAY, type WaitOptions, within } from "../core/time.
 import { Name } from "./names.js";
 import { BUSY, type Request, type Requester } from "./requester.js";
 
-const FEATURE = "deleting tasks";
-const ERASURE = { addition: "erasing tasks", version: "0.6.0" };
 /** How long a deletion without a timeout may make no progress. */
 const STALL_TIME = 300_000;
 
@@ -20,8 +18,7 @@ export interface DeleteOptions extends WaitOptions {
 
 export interface EraseOptions extends DeleteOptions {
   /**
-   * Then overwrites, on every node, all that the account has deleted so far. That takes seconds to minutes,
-   * and needs version 0.6.0.
+   * Then overwrites, on every node, all that the account has deleted so far. That takes seconds to minutes.
    */
   erase: true;
 }
@@ -62,14 +59,8 @@ export async function checkErasure(
   limit: Limit,
 ): Promise<void> {
   const headers = new OutgoingHeaders().put("Task-Id", nuid.next()).put("Task-Erase", "false");
-  const request: Request = {
-    verb: "delete",
-    capability,
-    headers: () => headers,
-    retry: "always",
-    ...ERASURE,
-  };
-  await requester.require(FEATURE, request, limit);
+  const request: Request = { verb: "delete", capability, headers: () => headers, retry: "always" };
+  await requester.ask(request, limit);
 }
 
 /** Erases what the account has deleted so far. It deletes nothing, because no task has a random id. */
@@ -91,20 +82,14 @@ export async function deleteTasks(requester: Requester, deletion: Deletion, limi
     .put("Task-Tenant", tenant?.token)
     .put("Task-Cancel", cancel ? "true" : undefined)
     .put("Task-Erase", erase ? "true" : undefined);
-  const request: Request = {
-    verb: "delete",
-    capability,
-    headers: () => headers,
-    retry: "always",
-    ...(erase ? ERASURE : { addition: FEATURE }),
-  };
+  const request: Request = { verb: "delete", capability, headers: () => headers, retry: "always" };
   const renew = (): Limit => (limit.end === undefined ? within(STALL_TIME, limit) : limit);
   let patience = renew();
   let last: Page | undefined;
   let count = 0;
   try {
     for (;;) {
-      const page = (await requester.require(FEATURE, request, patience)).message.json<Page>();
+      const page = (await requester.ask(request, patience)).message.json<Page>();
       count += page.deleted;
       if (page.cursor === undefined) return { deleted: count, unreachable: page.unreachable ?? [] };
       last = page;

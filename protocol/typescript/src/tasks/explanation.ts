@@ -37,7 +37,6 @@ async function findCause(
   target: Target,
   limit: Limit,
 ): Promise<WaitsFor | undefined> {
-  if (operations.requester.isServerOlder) return undefined;
   let found: WaitsFor | undefined;
   try {
     found = (await operations.status(target, limit)).waitsFor;

@@ -8,8 +8,6 @@ import type { Target } from "./operations.js";
 import type { Request, Requester } from "./requester.js";
 import { parseStatus, type StatusJson, type TaskStatus } from "./status.js";
 
-const FEATURE = "inspecting a task";
-
 /** A signal that has woken a task. */
 export interface TakenSignal {
   name: string;
@@ -17,7 +15,7 @@ export interface TakenSignal {
   step: number;
   /** Absent if it did not fit into the server's answer. */
   data: Content | undefined;
-  /** The note of the suspension that has taken it. Servers before 0.6.0 have no question, time or user. */
+  /** The note of the suspension that took it. A signal stored before 0.6.0 has no note, time or user. */
   question?: string;
   time?: Date;
   /** Who has sent it. */
@@ -55,8 +53,8 @@ export async function inspect(
   limit: Limit,
 ): Promise<Inspection> {
   const headers = (): OutgoingHeaders => new OutgoingHeaders().put("Task-Id", id.token);
-  const request: Request = { verb: "inspect", capability, headers, retry: "always", addition: FEATURE };
-  const json = (await requester.require(FEATURE, request, limit)).message.json<InspectionJson>();
+  const request: Request = { verb: "inspect", capability, headers, retry: "always" };
+  const json = (await requester.ask(request, limit)).message.json<InspectionJson>();
   const status: Omit<TaskStatus, "result"> & Partial<TaskStatus> = parseStatus(json);
   delete status.result;
   return {

@@ -153,7 +153,6 @@ export class BaseJob<Saved, State, Signal> extends Content {
    * arguments throw, and reject the task unless the handler catches that.
    */
   suspend(state: Saved, options: SuspendOptions): Suspension {
-    this.#run.requireToken("suspending");
     const build = (): Suspension => new Suspension(this.#stateFormat.encode(state), options);
     const suspension = markingIncurable("suspend", build);
     this.#run.hasSuspension = true;

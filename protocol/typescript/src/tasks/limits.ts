@@ -96,11 +96,6 @@ interface LimitsJson extends Partial<Pick<Limits, "rate" | "concurrency" | "tena
   pauses?: (Omit<Pause, "until"> & { until?: string })[];
 }
 
-/** What these limits need of version 0.5.0. */
-export function additionOf({ keep }: QueueLimits): string | undefined {
-  return keep === undefined ? undefined : "the option keep";
-}
-
 export function queueHeaders({
   attempts,
   wait,

@@ -6,7 +6,6 @@ import { invalid } from "../core/errors.js";
 /** The stream of all records. It keeps the first message of each subject. */
 export const STREAM = "TASKS";
 export const RECORDS = "$TASK.state.>";
-export const SUBMISSIONS = "$TASK.state.*.submitted";
 /** Where the stream announces each record once it is stored. */
 export const EVENTS = "$TASK.event.>";
 /** How the names of the queues' streams start. */
@@ -83,12 +82,7 @@ export class Name {
     return `task ${JSON.stringify(this.text)}`;
   }
 
-  /** Runs are numbered from 1 without gaps, so that they can be found without a search of the stream. */
-  record(kind: "claimed" | "submitted" | `working.${number}` | "final"): string {
-    return `$TASK.state.${this.token}.${kind}`;
-  }
-
-  event(kind: "progress" | "final" | ">"): string {
+  event(kind: "progress" | ">"): string {
     return `$TASK.event.${this.token}.${kind}`;
   }
 }
@@ -96,13 +90,11 @@ export class Name {
 /** The durable group of a capability. */
 export class TaskQueue {
   readonly subject: string;
-  readonly stream: string;
   readonly group: string;
 
   constructor(readonly capability: string) {
     checkCapability(capability);
     this.group = `task-${capability.replaceAll(".", "~")}`;
     this.subject = `$TASK.job.${capability}`;
-    this.stream = `GROUP_${this.group}`;
   }
 }

@@ -1,4 +1,4 @@
-// The operations on tasks. Each is one request, or the steps in `released` if the server is older than 0.4.0.
+// The operations on tasks. Each is one request.
 
 import { persist } from "../core/api.js";
 import type { Connection } from "../core/connection.js";
@@ -18,9 +18,8 @@ import { buildHeaders, type Deadline, timeUntil } from "../core/headers.js";
 import { Content } from "../core/payload.js";
 import type { Limit } from "../core/time.js";
 import { explaining } from "./explanation.js";
-import { additionOf, type Limits, parseLimits, queueHeaders, type QueueLimits } from "./limits.js";
+import { type Limits, parseLimits, queueHeaders, type QueueLimits } from "./limits.js";
 import type { Name } from "./names.js";
-import { ReleasedSteps } from "./released/steps.js";
 import { type Reply, type Request, Requester } from "./requester.js";
 import { type Ending, parseStatus, type TaskState, type TaskStatus } from "./status.js";
 import { Storage } from "./storage.js";
@@ -47,14 +46,12 @@ export interface RetryStatus extends TaskStatus {
 
 export class Operations {
   readonly storage: Storage;
-  readonly released: ReleasedSteps;
 
   constructor(
     readonly connection: Connection,
     readonly requester = new Requester(connection),
   ) {
     this.storage = new Storage(connection);
-    this.released = new ReleasedSteps(this.storage);
   }
 
   submit(submission: Submission): Promise<Receipt> {
@@ -70,7 +67,6 @@ export class Operations {
     const reply = await (submission.predecessor
       ? this.#sendEarly(submission)
       : this.#send("submit", submission));
-    if (!reply) return this.released.submit(submission);
     return {
       existed: !submission.hasRandomId && reply.headers.get("Task-Existed") !== undefined,
       state: reply.headers.get("Task-State") as TaskState,
@@ -79,9 +75,9 @@ export class Operations {
   }
 
   async #call(submission: Submission): Promise<Content> {
-    const reply = submission.isLate ? undefined : await this.#send("call", submission);
-    if (!reply) await this.#submit(submission);
-    const ending = reply && endingOf(reply);
+    const { isLate } = submission;
+    if (isLate) await this.#findLate(submission);
+    const ending = isLate ? undefined : endingOf(await this.#send("call", submission));
     return resultOf(submission.id, ending ?? (await this.#awaitCall(submission)));
   }
 
@@ -90,20 +86,17 @@ export class Operations {
     try {
       return await this.wait(submission, submission.limit);
     } catch (error) {
-      while (isDenial(error)) {
-        const reply = await this.#send("call", submission);
-        if (!reply) break;
-        const ending = endingOf(reply);
-        if (ending) return ending;
-      }
-      throw error;
+      if (!isDenial(error)) throw error;
+    }
+    for (;;) {
+      const ending = endingOf(await this.#send("call", submission));
+      if (ending) return ending;
     }
   }
 
   async wait(target: Target, limit: Limit): Promise<Ending> {
     for (;;) {
-      const reply = await this.#ask("wait", target, limit);
-      const ending = reply ? endingOf(reply) : await this.released.waitBriefly(target.id, limit);
+      const ending = endingOf(await this.#ask("wait", target, limit));
       if (ending) return ending;
     }
   }
@@ -118,29 +111,25 @@ export class Operations {
   }
 
   /** Returns the answer which says that the task is suspended for a signal, or undefined at its end. */
-  async untilAsking({ id, capability }: Target, limit: Limit, addition?: string): Promise<Reply | undefined> {
+  async untilAsking({ id, capability }: Target, limit: Limit): Promise<Reply | undefined> {
     const headers = (): OutgoingHeaders =>
       new OutgoingHeaders().put("Task-Id", id.token).put("Task-Until", "signal");
-    const request: Request = { verb: "wait", capability, headers, retry: "always", addition };
+    const request: Request = { verb: "wait", capability, headers, retry: "always" };
     for (;;) {
-      const reply = await this.requester.require("the option until", request, limit);
+      const reply = await this.requester.ask(request, limit);
       if (endingOf(reply)) return undefined;
       if (reply.headers.get("Task-Signal")) return reply;
     }
   }
 
   async status(target: Target, limit: Limit): Promise<TaskStatus> {
-    const reply = await this.#ask("get", target, limit);
-    return reply
-      ? parseStatus(reply.message.json())
-      : this.released.status(target.id, limit, target.capability);
+    return parseStatus((await this.#ask("get", target, limit)).message.json());
   }
 
   async cancel(target: Target, limit: Limit): Promise<TaskStatus> {
     // Only a task that has ended can have lost the record of its capability.
     if (target.capability === undefined) return this.status(target, limit);
-    const reply = await this.#ask("cancel", target, limit);
-    return reply ? parseStatus(reply.message.json()) : this.released.cancel(target.id, limit);
+    return parseStatus((await this.#ask("cancel", target, limit)).message.json());
   }
 
   async retry(
@@ -155,35 +144,27 @@ export class Operations {
         .put("Task-Only-Awaited", onlyAwaited ? "true" : undefined)
         .putDuration("Task-Deadline", deadline === undefined ? undefined : timeUntil(deadline));
     const retry = generation === undefined ? "unapplied" : "write";
-    const addition = onlyAwaited ? "retrying a child in a selection" : undefined;
-    const request: Request = { verb: "retry", capability, headers, retry, addition };
-    const reply = await this.requester.require("retrying a task", request, limit);
+    const request: Request = { verb: "retry", capability, headers, retry };
+    const reply = await this.requester.ask(request, limit);
     return { ...parseStatus(reply.message.json()), restarted: !reply.headers.get("Task-Existed") };
   }
 
-  /** Creates a queue or changes its limits. Returns false if the server is older. */
-  async configure(capability: string, wanted: QueueLimits, limit: Limit): Promise<boolean> {
+  /** Creates a queue or changes its limits. */
+  async configure(capability: string, wanted: QueueLimits, limit: Limit): Promise<void> {
     const headers = queueHeaders(wanted);
-    const request: Request = {
-      verb: "configure",
-      capability,
-      headers: () => headers,
-      retry: "always",
-      addition: additionOf(wanted),
-    };
+    const request: Request = { verb: "configure", capability, headers: () => headers, retry: "always" };
     try {
-      return (await this.requester.ask(request, limit)) !== undefined;
+      await this.requester.ask(request, limit);
     } catch (error) {
       if (!isDenial(error) || error.operation !== "publish") throw error;
       // A worker that changes nothing needs no permission to configure.
-      if (headers.size() === 0) return true;
+      if (headers.size() === 0) return;
       const reply = await this.requester.ask({ ...request, headers: () => new OutgoingHeaders() }, limit);
-      if (reply && !hasLimits(parseLimits(reply.message.json()), wanted)) throw error;
-      return reply !== undefined;
+      if (!hasLimits(parseLimits(reply.message.json()), wanted)) throw error;
     }
   }
 
-  #send(verb: "submit" | "call", submission: Submission): Promise<Reply | undefined> {
+  #send(verb: "submit" | "call", submission: Submission): Promise<Reply> {
     const { capability, data, limit } = submission;
     const isPatient = submission.parent !== undefined;
     return this.requester.ask(
@@ -192,19 +173,19 @@ export class Operations {
     );
   }
 
-  async #sendEarly(child: Submission): Promise<Reply | undefined> {
+  async #sendEarly(child: Submission): Promise<Reply> {
     try {
       return await this.#send("submit", child);
     } catch (error) {
-      if (!hasStatus(error, PRECONDITION_FAILED) && !hasCode(error, "invalid")) throw error;
+      if (!hasStatus(error, PRECONDITION_FAILED)) throw error;
     }
-    // The child before has not arrived, or the server is too old to check that.
+    // The child before has not arrived.
     await child.predecessor?.turn;
     child.predecessor = undefined;
     return this.#send("submit", child);
   }
 
-  #ask(verb: Request["verb"], { id, capability }: Target, limit: Limit): Promise<Reply | undefined> {
+  #ask(verb: Request["verb"], { id, capability }: Target, limit: Limit): Promise<Reply> {
     const headers = (): OutgoingHeaders => new OutgoingHeaders().put("Task-Id", id.token);
     return this.requester.ask({ verb, capability, headers, data: undefined, retry: "always" }, limit);
   }
@@ -223,7 +204,7 @@ function traced<T>(submission: Submission, send: () => Promise<T>): Promise<T> {
   const tracer = Tracer.find();
   if (!tracer) return send();
   const headers = buildHeaders({}, { headers: submission.headers }) ?? new OutgoingHeaders();
-  submission.tracedHeaders = headers;
+  submission.headers = headers;
   return tracer.submit({ capability: submission.capability, id: submission.id.text, headers }, send);
 }
 

@@ -92,7 +92,7 @@ async function readPage(
     headers: () => new OutgoingHeaders().put("Task-Id", id.token).put("Task-Cursor", cursor || undefined),
     retry: "always",
   };
-  const { message, headers } = await requester.require("reading output", request, limit);
+  const { message, headers } = await requester.ask(request, limit);
   // A copy, because a view would keep everything alive that arrived with it.
   return { headers, chunks: splitChunks(new Uint8Array(message.data), headers.get("Task-Lengths")) };
 }

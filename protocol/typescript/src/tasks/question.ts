@@ -1,12 +1,9 @@
 // One wait of a task for a signal, to which an answer belongs.
 
 import { checkText } from "../core/checks.js";
-import { needsUpgrade } from "../core/errors.js";
 import type { Limit } from "../core/time.js";
 import { textOf } from "./names.js";
 import type { Operations, Target } from "./operations.js";
-
-const FEATURE = "waiting for a question";
 
 export interface Question {
   /** Differs for each wait, also after a retry. It is safe in a URL, and `answer` needs nothing else. */
@@ -24,13 +21,11 @@ export async function awaitQuestion(
   target: Target,
   limit: Limit,
 ): Promise<Question | undefined> {
-  const headers = (await operations.untilAsking(target, limit, FEATURE))?.headers;
+  const headers = (await operations.untilAsking(target, limit))?.headers;
   if (!headers) return undefined;
-  const token = headers.get("Task-Question");
-  if (token === undefined) throw needsUpgrade(FEATURE, "0.5.0");
   const note = headers.get("Task-Note");
   return {
-    token,
+    token: headers.get("Task-Question") ?? "",
     signal: textOf(headers.get("Task-Signal")) ?? "*",
     note: note && decodeURIComponent(note),
     step: Number(headers.get("Task-Step")),

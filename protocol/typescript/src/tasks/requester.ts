@@ -3,15 +3,7 @@
 import type { Msg } from "@nats-io/nats-core";
 import { NO_RESPONDERS_MAX, type Retry, uncertain } from "../core/api.js";
 import type { Connection } from "../core/connection.js";
-import {
-  API,
-  describe,
-  hasStatus,
-  isDenial,
-  isTransient,
-  needsUpgrade,
-  RingboltError,
-} from "../core/errors.js";
+import { API, isDenial, isTransient, RingboltError } from "../core/errors.js";
 import { HeaderBlock, type OutgoingHeaders } from "../core/header-block.js";
 import { ATTEMPT_TIME, bounded, type Limit, REQUEST_TIMEOUT, RETRY_DELAY, timeLeft } from "../core/time.js";
 import { needsStreams, tooFewNodes } from "./storage.js";
@@ -20,17 +12,12 @@ import { needsStreams, tooFewNodes } from "./storage.js";
 const WAIT_TIME = 30_000;
 /** The same through a leaf, which does not tell its clients when it loses its hub. */
 const LEAF_WAIT_TIME = 5000;
-/** How long a cluster that had an older node is not asked again. */
-const OLDER_TIME = 3000;
-
-/** How an older server refuses a verb, a header or a state that it does not know. */
-const UNKNOWN = /^(the verb|Task-State) must be |^(this request|configure) takes no header /;
 
 const INVALID = 400;
 const LEADER_CHANGED = 409;
 const OTHER_CAPABILITY = 422;
 export const BUSY = 429;
-const OLDER_NODE = 501;
+const NOT_IMPLEMENTED = 501;
 const UNAVAILABLE = 503;
 
 export interface Request {
@@ -61,10 +48,6 @@ export interface Request {
   retry: Retry;
   /** Sending may take longer than the default timeout. It is for callers that would ask again. */
   isPatient?: boolean;
-  /** Names what the request needs of version 0.5.0, if anything. An older server then makes it fail. */
-  addition?: string | undefined;
-  /** The version that has the addition, if it is a later one. */
-  version?: string | undefined;
 }
 
 export interface Reply {
@@ -73,42 +56,13 @@ export interface Reply {
 }
 
 export class Requester {
-  #olderUntil = 0;
   /** A request has succeeded, so a leaf without responders has only lost its hub for now. */
   #wasServed = false;
 
   constructor(readonly connection: Connection) {}
 
-  /** The server, or a node of its cluster, is older than 0.4.0. */
-  get isServerOlder(): boolean {
-    if (this.connection.isOlderThan(4)) return true;
-    return this.#olderUntil > 0 && performance.now() < this.#olderUntil;
-  }
-
-  /** For a feature that an older server lacks. */
-  async require(feature: string, request: Request, limit: Limit): Promise<Reply> {
-    const reply = await this.ask(request, limit);
-    if (!reply) throw needsUpgrade(feature);
-    return reply;
-  }
-
-  /** Undefined if the server is older. `call`, `wait` and `output` have no default timeout. */
-  ask(request: Request, limit: Limit): Promise<Reply | undefined> {
-    const { addition } = request;
-    return addition === undefined ? this.#send(request, limit) : this.#sendAddition(addition, request, limit);
-  }
-
-  async #sendAddition(addition: string, request: Request, limit: Limit): Promise<Reply> {
-    try {
-      const reply = await this.#send(request, limit);
-      if (reply) return reply;
-    } catch (error) {
-      if (!hasStatus(error, INVALID) || !UNKNOWN.test(describe(error))) throw error;
-    }
-    throw needsUpgrade(addition, request.version ?? "0.5.0");
-  }
-
-  async #send(request: Request, callerLimit: Limit): Promise<Reply | undefined> {
+  /** `call`, `wait` and `output` have no default timeout. */
+  async ask(request: Request, callerLimit: Limit): Promise<Reply> {
     const { connection } = this;
     const { verb, capability, data, retry } = request;
     const subject = capability === undefined ? `$TASKAPI.${verb}` : `$TASKAPI.${verb}.${capability}`;
@@ -122,7 +76,6 @@ export class Requester {
     let patience: Limit | undefined;
     for (let repeats = 0; ; repeats++) {
       if (connection.epoch === undefined) await connection.connected(limit);
-      if (this.isServerOlder) return undefined;
       const longest = this.#lacksStreams ? LEAF_WAIT_TIME : WAIT_TIME;
       const waitTime = waits ? Math.max(Math.min(longest, timeLeft(limit)), 0) : undefined;
       const outgoing = { subject, data, headers: request.headers().putDuration("Task-Wait", waitTime) };
@@ -142,11 +95,6 @@ export class Requester {
       const { status } = headers;
       this.#wasServed ||= status < 400;
       if (status < 400) return { message, headers };
-      if (status === OLDER_NODE) {
-        // A node that lacks an addition may still serve all other requests.
-        if (request.addition === undefined) this.#olderUntil = performance.now() + OLDER_TIME;
-        return undefined;
-      }
       if (status === LEADER_CHANGED) {
         unanswered ??= new RingboltError("uncertain", `the leader changed during a request on ${subject}`);
         if (repeats === 0) continue;
@@ -197,6 +145,7 @@ function refusal(subject: string, status: number, answer: Msg): RingboltError {
   const text = body?.description ?? `${subject}: status ${status}`;
   const apiCode = body?.err_code === 0 ? undefined : body?.err_code;
   if (status === OTHER_CAPABILITY) return new RingboltError("api", text, { status: 409 });
+  if (status === NOT_IMPLEMENTED) return new RingboltError("unsupported", text, { status });
   if (status === 404) return new RingboltError("not_found", text, { status });
   if (status === INVALID && !apiCode) return new RingboltError("invalid", text, { status });
   const error = new RingboltError("api", text, { status: body?.code ?? status, apiCode });

@@ -2,7 +2,6 @@
 
 import type { MsgHdrs } from "@nats-io/nats-core";
 import { checkOptions } from "../core/checks.js";
-import type { Outgoing } from "../core/connection.js";
 import {
   describe,
   hasCode,
@@ -11,7 +10,6 @@ import {
   isDenial,
   isTooLarge,
   isTransient,
-  needsUpgrade,
   Reject,
   type RingboltError,
 } from "../core/errors.js";
@@ -29,8 +27,6 @@ import { inheritTrace } from "./tracing.js";
 import { Turns } from "./turns.js";
 import { Writer } from "./writer.js";
 
-/** A client of 0.3.0 stores the record of a task after its job. */
-const RECORD_TIME = 2000;
 /** Of the largest payload, for the headers of a write or of a viewer's answer. */
 const HEADER_BYTES = 512;
 
@@ -76,17 +72,12 @@ export class Run {
     return this.#headers;
   }
 
-  /** A worker that joined beside an older node gets jobs without a token. */
-  requireToken(feature: string): void {
-    if (!this.delivery.assignment.runToken) throw needsUpgrade(feature);
-  }
-
   async resume(): Promise<void> {
     try {
       this.resumed = (await this.#ask("resume")).message.json<Resumed>();
     } catch (error) {
       // Such a worker cannot have stored a checkpoint either.
-      if (this.step > 1 || !(isDenial(error) || hasCode(error, "unsupported"))) throw error;
+      if (this.step > 1 || !isDenial(error)) throw error;
     }
   }
 
@@ -117,17 +108,6 @@ export class Run {
     throw invalid(`it has ${data.length} bytes, and the server's max_payload is ${payloadBytesMax}`);
   }
 
-  /** The request that repeats the last stored chunk. */
-  lastWrite(): Outgoing | undefined {
-    const chunk = this.writer?.lastChunk;
-    if (!this.writer || !chunk) return undefined;
-    const headers = this.writer
-      .headersAt(chunk.number)
-      .put("Task-Id", this.task.id.token)
-      .put("Task-Run", this.delivery.assignment.runToken);
-    return { subject: `$TASKAPI.write.${this.task.capability}`, data: chunk.data, headers };
-  }
-
   /** Waits for the earlier requests, so that the state never claims more than is stored. */
   checkpoint(state: Uint8Array): Promise<Reply> {
     // Counted now, because the state knows nothing of the chunks that are written while it waits.
@@ -151,7 +131,6 @@ export class Run {
     input: Uint8Array,
     options: SpawnOptions,
   ): Promise<{ target: Target; receipt: Receipt }> {
-    this.requireToken("job.spawn");
     checkOptions(options, SPAWN_OPTIONS);
     const { name, priority = parsePriority(this.block.get("Ringbolt-Priority")), ...rest } = options;
     const headers = buildHeaders({}, { headers: options.headers }) ?? new OutgoingHeaders();
@@ -194,7 +173,6 @@ export class Run {
   }
 
   #newWriter(): Writer {
-    this.requireToken("job.write");
     this.delivery.hasWritten = true;
     const bytesMax = this.operations.connection.payloadBytesMax - HEADER_BYTES;
     return new Writer(
@@ -219,14 +197,12 @@ export class Run {
   async #ask(verb: Request["verb"], given = new OutgoingHeaders(), data?: Uint8Array): Promise<Reply> {
     const { delivery } = this;
     const { id, capability } = this.task;
-    const feature = `job.${verb}`;
-    this.requireToken(feature);
     // Chunks are numbered within the run that wrote the first.
     const token = (): string | undefined =>
       (verb === "write" ? delivery.assignment : delivery.latest).runToken;
     const headers = (): OutgoingHeaders => given.put("Task-Id", id.token).put("Task-Run", token());
     const request: Request = { verb, capability, headers, data, retry: "always", isPatient: true };
-    return this.#whileHeld(token, (limit) => this.operations.requester.require(feature, request, limit));
+    return this.#whileHeld(token, (limit) => this.operations.requester.ask(request, limit));
   }
 
   /** Stops the handler if the server says that the run is over, unless the job has returned as a new run. */
@@ -254,9 +230,7 @@ export class Run {
         return await action(limit);
       } catch (error) {
         const waited = performance.now() - start;
-        const isPassing = hasCode(error, "not_found")
-          ? waited < RECORD_TIME
-          : isTransient(error) || hasStatus(error, BUSY);
+        const isPassing = isTransient(error) || hasStatus(error, BUSY);
         if (!isPassing || (delivery.isWorkerStopping && waited > delivery.assignment.wait)) throw error;
       }
       await this.operations.connection.sleep(RETRY_DELAY, limit);

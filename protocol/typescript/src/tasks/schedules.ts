@@ -9,8 +9,6 @@ import { checkCapability, Name } from "./names.js";
 import type { Request, Requester } from "./requester.js";
 import { Submission, type SubmitOptions, TASK_OPTIONS } from "./submission.js";
 
-const FEATURE = "a schedule";
-
 export interface ScheduleOptions extends Omit<SubmitOptions, "id" | "delay" | "start"> {
   /** Identifies the schedule within its capability. */
   name: string;
@@ -65,16 +63,8 @@ export async function schedule(
     .put("Task-Time-Zone", timeZone);
   headers.delete("Task-Id");
   const { data, limit } = submission;
-  const addition = skips ? "the option overlap" : undefined;
-  const request: Request = {
-    verb: "schedule",
-    capability,
-    headers: () => headers,
-    data,
-    retry: "write",
-    addition,
-  };
-  return parse((await requester.require(FEATURE, request, limit)).message.json());
+  const request: Request = { verb: "schedule", capability, headers: () => headers, data, retry: "write" };
+  return parse((await requester.ask(request, limit)).message.json());
 }
 
 export async function unschedule(
@@ -86,7 +76,7 @@ export async function unschedule(
   checkCapability(capability);
   const headers = new OutgoingHeaders().put("Task-Schedule", new Name("schedule", name).token);
   const request: Request = { verb: "unschedule", capability, headers: () => headers, retry: "write" };
-  return (await requester.require(FEATURE, request, limit)).message.json<{ removed: boolean }>().removed;
+  return (await requester.ask(request, limit)).message.json<{ removed: boolean }>().removed;
 }
 
 export async function listSchedules(
@@ -100,7 +90,7 @@ export async function listSchedules(
   const headers = (): OutgoingHeaders => new OutgoingHeaders().put("Task-Cursor", cursor);
   const request: Request = { verb: "schedules", capability, headers, retry: "always" };
   do {
-    const reply = await requester.require(FEATURE, request, limit);
+    const reply = await requester.ask(request, limit);
     const page = reply.message.json<{ schedules: ScheduleJson[]; cursor?: string }>();
     found.push(...page.schedules.map(parse));
     cursor = page.cursor;

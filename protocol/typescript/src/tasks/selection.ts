@@ -60,14 +60,8 @@ export class Selection {
 
   /** Oldest first. */
   async latest(count: number): Promise<TaskStatus[]> {
-    const { requester, released } = this.operations;
     const found: TaskStatus[] = [];
-    try {
-      for await (const page of this.#pages(this.filter.state, count)) found.push(...page);
-    } catch (error) {
-      if (this.#isFiltered || !hasCode(error, "unsupported") || !requester.isServerOlder) throw error;
-      return released.list(count, this.limit);
-    }
+    for await (const page of this.#pages(this.filter.state, count)) found.push(...page);
     return found.reverse();
   }
 
@@ -81,8 +75,8 @@ export class Selection {
       const status = await this.operations.retry(target, restart, this.limit);
       return status.restarted || status.generation === generation + 1;
     };
-    // Parents go first, because they retry the children that they need. Only children need version 0.5.0.
-    return this.#change(byDepth(listed), retry, (error) => isRefusal(error) || hasCode(error, "unsupported"));
+    // Parents go first, because they retry the children that they need.
+    return this.#change(byDepth(listed), retry);
   }
 
   async cancel(): Promise<BulkOutcome> {
@@ -96,7 +90,7 @@ export class Selection {
         .put("Task-Id", id.token)
         .put("Task-Generation", String(generation));
       const request: Request = { verb: "cancel", capability, headers: () => headers, retry: "always" };
-      const reply = await this.operations.requester.require("canceling many tasks", request, this.limit);
+      const reply = await this.operations.requester.ask(request, this.limit);
       return reply.message.json<StatusJson>().state === "canceled";
     });
   }
@@ -140,13 +134,11 @@ export class Selection {
     return { ...outcome, unreachable };
   }
 
-  get #isFiltered(): boolean {
-    return FILTERS.some((name) => this.filter[name] !== undefined);
-  }
-
   /** Each task once, and newest first within a state. */
   async #select(states: Filter["state"][]): Promise<TaskStatus[]> {
-    if (!this.#isFiltered) throw invalid(`select the tasks with at least one of ${FILTERS.join(", ")}`);
+    if (FILTERS.every((name) => this.filter[name] === undefined)) {
+      throw invalid(`select the tasks with at least one of ${FILTERS.join(", ")}`);
+    }
     const found = new Map<string, TaskStatus>();
     for (const state of states) {
       for await (const page of this.#pages(state, Infinity)) {
@@ -157,7 +149,7 @@ export class Selection {
   }
 
   /** A round starts when the one before it has all its replies, because requests can overtake each other. */
-  async #change(rounds: TaskStatus[][], change: Change, skips = isRefusal): Promise<BulkOutcome> {
+  async #change(rounds: TaskStatus[][], change: Change): Promise<BulkOutcome> {
     const changed: string[] = [];
     const reasons = new Map<string, string>();
     const apply = async (listed: TaskStatus): Promise<void> => {
@@ -167,7 +159,7 @@ export class Selection {
         else if (await change({ id: new Name("id", id), capability }, listed)) changed.push(id);
         else reasons.set(id, CHANGED);
       } catch (error) {
-        if (!skips(error)) throw error;
+        if (!isRefusal(error)) throw error;
         reasons.set(id, describe(error));
       }
     };
@@ -187,13 +179,12 @@ export class Selection {
       .put("Task-Tenant", tokenOf("tenant", tenant))
       .put("Task-Parent", tokenOf("parent", parent))
       .put("Nats-Task-Id-Prefix", tokenOf("idPrefix", idPrefix));
-    const addition = state === "asking" ? "the state asking" : undefined;
-    const request: Request = { verb: "list", capability, headers: () => headers, retry: "always", addition };
+    const request: Request = { verb: "list", capability, headers: () => headers, retry: "always" };
     for (let left = count; left > 0;) {
       headers.put("Task-Limit", String(idPrefix ? PAGE_TASKS_MAX : Math.min(left, PAGE_TASKS_MAX)));
-      const reply = await this.operations.requester.require("selecting tasks", request, this.limit);
+      const reply = await this.operations.requester.ask(request, this.limit);
       const { tasks: page, cursor } = reply.message.json<{ tasks: StatusJson[]; cursor?: string }>();
-      // An older server ignores the prefix.
+      // A server ignores a `Nats-` header that it does not know. A deletion must take no other tasks.
       const tasks = page.filter(({ id }) => id.startsWith(idPrefix ?? "")).slice(0, left);
       yield tasks.map((json) => ({ ...parseStatus(json), result: undefined }));
       if (cursor === undefined) return;

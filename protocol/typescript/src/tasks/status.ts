@@ -32,7 +32,7 @@ export interface Waiting {
   note: string | undefined;
   /** The token with which `answer` reaches this wait for a signal, and no other. */
   question: string | undefined;
-  /** When the wait began. Servers before 0.6.0 do not say. */
+  /** When the wait began, unless it was stored before 0.6.0. */
   since?: Date;
 }
 
@@ -79,7 +79,7 @@ export interface TaskStatus {
   /** Present while a `submitted` task is delayed, or a `working` one is suspended. */
   waiting: Waiting | undefined;
   blocked: Blocked | undefined;
-  /** Why the task does not run. Servers before 0.6.0 do not say. */
+  /** Why the task does not run. */
   waitsFor?: WaitsFor;
   /** The names of the signals that no suspension has taken yet. */
   signals: string[];

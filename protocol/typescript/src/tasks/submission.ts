@@ -72,12 +72,9 @@ export class Submission {
   readonly tenant: string | undefined;
   readonly delay: number | undefined;
   readonly start: Date | undefined;
-  readonly headers: MsgHdrs | undefined;
-  /** The caller's headers with the context of a span. The released steps do without it. */
-  tracedHeaders: MsgHdrs | undefined;
+  /** The caller's. A tracer adds the context of its span. */
+  headers: MsgHdrs | undefined;
   readonly limit: Limit;
-  /** The server may have a task with this id. */
-  mayExist: boolean;
   /** The server refuses this child unless it has that one. */
   predecessor: Predecessor | undefined;
 
@@ -94,7 +91,6 @@ export class Submission {
     checkStart(["delay", options.delay], ["start", options.start]);
     this.id = new Name("id", options.id ?? nuid.next());
     this.hasRandomId = options.id === undefined;
-    this.mayExist = !this.hasRandomId;
     this.key = options.key === undefined ? undefined : new Name("key", options.key);
     this.data = toBytes(data);
     this.priority = options.priority;
@@ -128,8 +124,7 @@ export class Submission {
       .put("Ringbolt-Priority", this.priority)
       .putDuration("Task-Deadline", this.deadline && Math.max(timeUntil(this.deadline), 1))
       .putDuration("Task-Timeout", this.attemptTimeout);
-    for (const [name, values] of this.tracedHeaders ?? this.headers ?? []) headers.headers.set(name, values);
-    this.mayExist = true;
+    for (const [name, values] of this.headers ?? []) headers.headers.set(name, values);
     return headers;
   }
 }

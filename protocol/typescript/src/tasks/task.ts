@@ -132,7 +132,7 @@ export class TypedTask<Result, Signal = unknown> {
   async answer(question: Question | string, data?: Signal, options: SignalOptions = {}): Promise<TaskStatus> {
     const headers = new OutgoingHeaders().put("Task-Question", tokenOfQuestion(question));
     try {
-      return await this.#signal(headers, data, options, "answering a question");
+      return await this.#signal(headers, data, options);
     } catch (error) {
       throw hasStatus(error, PRECONDITION_FAILED) ? new StaleAnswer(describe(error)) : error;
     }
@@ -191,7 +191,6 @@ export class TypedTask<Result, Signal = unknown> {
     headers: OutgoingHeaders,
     data: Signal | undefined,
     options: SignalOptions,
-    addition?: string,
   ): Promise<TaskStatus> {
     const limit = limitOf(options, ["id"]);
     headers
@@ -203,9 +202,8 @@ export class TypedTask<Result, Signal = unknown> {
       headers: () => headers,
       data: data === undefined ? undefined : this.#formats.signal.encode(data),
       retry: "write",
-      addition,
     };
-    const reply = await this.#operations.requester.require("sending a signal", request, limit);
+    const reply = await this.#operations.requester.ask(request, limit);
     return parseStatus(reply.message.json());
   }
 

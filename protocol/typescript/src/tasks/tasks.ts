@@ -17,14 +17,7 @@ import {
 } from "./deletion.js";
 import { formatsOf, RAW_FORMATS, type TaskCodecs } from "./format.js";
 import { Job } from "./job.js";
-import {
-  additionOf,
-  LIMIT_OPTIONS,
-  limitHeaders,
-  type LimitOptions,
-  type Limits,
-  parseLimits,
-} from "./limits.js";
+import { LIMIT_OPTIONS, limitHeaders, type LimitOptions, type Limits, parseLimits } from "./limits.js";
 import { checkCapability, Name, TaskQueue } from "./names.js";
 import { Operations } from "./operations.js";
 import type { Request } from "./requester.js";
@@ -139,14 +132,8 @@ export class Tasks {
     const limit = limitOf(options, LIMIT_OPTIONS);
     checkCapability(capability);
     const headers = limitHeaders(options);
-    const request: Request = {
-      verb: "configure",
-      capability,
-      headers: () => headers,
-      retry: "always",
-      addition: additionOf(options),
-    };
-    const reply = await this.#operations.requester.require("tasks.configure", request, limit);
+    const request: Request = { verb: "configure", capability, headers: () => headers, retry: "always" };
+    const reply = await this.#operations.requester.ask(request, limit);
     return parseLimits(reply.message.json());
   }
 
@@ -183,8 +170,6 @@ export class Tasks {
 
   /** Creates or changes the storage of the account's tasks, and returns its settings. */
   async setup(options: Partial<TaskStorage> & WaitOptions = {}): Promise<TaskStorage> {
-    const settings = await this.#operations.storage.setup(options, limitOf(options, ["replicas", "maxAge"]));
-    this.#operations.released.queues.forget();
-    return settings;
+    return this.#operations.storage.setup(options, limitOf(options, ["replicas", "maxAge"]));
   }
 }

@@ -5,12 +5,11 @@ import { checkInteger, checkText } from "../core/checks.js";
 import { invalid, Reject, type Reporter } from "../core/errors.js";
 import { HeaderBlock } from "../core/header-block.js";
 import { type Answer, toBytes } from "../core/payload.js";
-import { ignore, type Limit, limitOf, type WaitOptions } from "../core/time.js";
-import { type Outcome, resultOfRun } from "../workers/acks.js";
+import { ignore, limitOf, type WaitOptions } from "../core/time.js";
+import type { Outcome } from "../workers/acks.js";
 import { type Assignment, DEFAULT_WAIT, type Delivery } from "../workers/delivery.js";
 import { CONCURRENCY_MAX, Member, type Role, type Worker } from "../workers/member.js";
 import { causeHeader } from "./causes.js";
-import { DeclinedJobs } from "./declined.js";
 import type { Format } from "./format.js";
 import { rejectingIncurable } from "./incurable.js";
 import type { Job } from "./job.js";
@@ -18,7 +17,6 @@ import { QUEUE_OPTIONS, type QueueLimits } from "./limits.js";
 import { Name, percentEncode, type TaskQueue } from "./names.js";
 import type { Operations } from "./operations.js";
 import { Presence } from "./presence.js";
-import type { Duties } from "./released/steps.js";
 import { Run } from "./run.js";
 import { Suspension } from "./suspension.js";
 import { Tracer } from "./tracing.js";
@@ -54,17 +52,9 @@ export async function startWorker(
   checkText("worker name", name, /^[^\p{Cc}\p{Cs}]*$/u, "text without control characters");
   checkInteger("the size of a worker's name", toBytes(name).length, 1, 128);
 
-  const { connection, released, requester } = operations;
-  let duties: Duties | undefined;
-  const prepare = async (wanted: QueueLimits, preparing: Limit): Promise<string> => {
-    const isConfigured = await operations.configure(capability, wanted, preparing);
-    duties = isConfigured ? undefined : await released.prepareWorker(queue, name, wanted, preparing);
-    const group = duties?.group ?? `${queue.group};ack;durable;task=${percentEncode(name)}`;
-    return `${group};slots=${concurrency}`;
-  };
-  const group = await prepare(options, limit);
+  const { connection } = operations;
+  await operations.configure(capability, options, limit);
   const presence = await Presence.register(connection, report, { name, caps: [capability] }, limit);
-  const declined = new DeclinedJobs();
   const role: Role = {
     connection,
     report,
@@ -72,13 +62,8 @@ export async function startWorker(
     concurrency,
     isDurable: true,
     hasTasks: true,
-    group,
-    isGroupOutdated: () => requester.isServerOlder !== (duties !== undefined),
-    refreshGroup: (rejoining) => prepare({}, rejoining),
-    assign: (message) => {
-      const assignment = new TaskAssignment(operations, capability, handling, message, declined);
-      return duties ? Object.assign(assignment, duties.of(assignment.name)) : assignment;
-    },
+    group: `${queue.group};ack;durable;task=${percentEncode(name)};slots=${concurrency}`,
+    assign: (message) => new TaskAssignment(operations, capability, handling, message),
     onLoad: (load) => presence?.setLoad(load),
     onStop: async () => presence?.leave(),
   };
@@ -97,7 +82,6 @@ export class TaskAssignment implements Assignment {
     readonly capability: string,
     readonly handling: Handling,
     readonly message: Msg,
-    readonly declined?: DeclinedJobs,
   ) {
     this.#headers = new HeaderBlock(message);
     const name = Name.fromToken(this.#headers.get("Task-Id"));
@@ -118,10 +102,6 @@ export class TaskAssignment implements Assignment {
 
   get runToken(): string | undefined {
     return this.#headers.get("Task-Run");
-  }
-
-  noteDecline(): number {
-    return this.declined?.note(this.#headers) ?? 0;
   }
 
   run(delivery: Delivery): Promise<Uint8Array | Outcome> {
@@ -152,9 +132,7 @@ export class TaskAssignment implements Assignment {
     await run.finish();
     const outcome = this.#encode(run, answer);
     await run.withdrawOutput();
-    run.delivery.lastWrite = run.lastWrite();
-    if ("isSuccess" in outcome || !run.delivery.lastWrite) return outcome;
-    return resultOfRun(outcome, run.delivery.assignment.runToken);
+    return outcome;
   }
 
   #encode(run: Run, answer: unknown): Uint8Array | Outcome {

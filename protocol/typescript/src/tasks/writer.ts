@@ -27,8 +27,6 @@ export class Writer {
   cut: "limit" | "full" | undefined;
   /** Settles when the chunks so far are stored. After a failure no later chunk is sent. */
   stored = ACCEPTED;
-  /** The last stored chunk, unless the output is cut. */
-  lastChunk: { number: number; data: Uint8Array | undefined } | undefined;
   /** How many chunks the run has written, also those that are not yet stored. */
   count = 0;
   /** The last write, until it is sent. */
@@ -43,13 +41,6 @@ export class Writer {
     /** How many chunks of the step's earlier runs remain valid. */
     readonly kept: number,
   ) {}
-
-  /** The headers of a write that starts with this chunk. */
-  headersAt(number: number): OutgoingHeaders {
-    return new OutgoingHeaders()
-      .put("Task-Chunk", String(number))
-      .put("Nats-Task-Kept", number === 0 && this.kept > 0 ? String(this.kept) : undefined);
-  }
 
   /** Starts a run without output, from which viewers learn what remains of the earlier ones. */
   writeEmpty(): Promise<void> {
@@ -98,11 +89,13 @@ export class Writer {
     if (this.#open === batch) this.#open = undefined;
     if (!this.cut) {
       const lengths = chunks.length > 1 ? chunks.map(({ length }) => length).join() : undefined;
-      const headers = this.headersAt(this.#confirmed).put("Task-Lengths", lengths);
+      const headers = new OutgoingHeaders()
+        .put("Task-Chunk", String(this.#confirmed))
+        .put("Nats-Task-Kept", this.#confirmed === 0 && this.kept > 0 ? String(this.kept) : undefined)
+        .put("Task-Lengths", lengths);
       const reply = await this.send(headers, concat(chunks));
       this.cut = reply.headers.get("Task-Cut") as Writer["cut"];
       this.#confirmed += chunks.length;
-      this.lastChunk = this.cut ? undefined : { number: this.#confirmed - 1, data: chunks.at(-1) };
     }
     this.#backlog -= bytes;
   }

@@ -15,13 +15,13 @@ const DETAIL_BYTES_MAX = 8 << 10;
 /** Only frees the slot of a delivery that the server has stopped. */
 export const STOPPED: Outcome = { isSuccess: false, data: "-NAK" };
 
-/** Returns a task's job without using an attempt. A server older than 0.5.0 takes it for a failure. */
+/** Returns a task's job without using an attempt. */
 export const HANDED_BACK: Outcome = {
   ...failure("the worker was closed"),
   headers: new OutgoingHeaders().put("Task-Hand-Back", "true"),
 };
 
-/** Asks for another worker too. A leader older than 0.6.0 only takes the job back. */
+/** Asks for another worker too. */
 export const DECLINED: Outcome = {
   ...failure("the worker has declined the job"),
   headers: new OutgoingHeaders().put("Task-Hand-Back", "true").put("Nats-Task-Decline", "true"),
@@ -58,12 +58,6 @@ export function success(result?: Uint8Array): Outcome {
     : { isSuccess: true, data: "+ACK" };
 }
 
-/** A result that names its run, with which a server of version 0.5.0 lets the task's output end. */
-export function resultOfRun(data: Uint8Array, runToken: string | undefined): Outcome {
-  const headers = new OutgoingHeaders().put("Ringbolt-Ack", "result").put("Task-Run", runToken);
-  return { isSuccess: true, data, headers };
-}
-
 /** The JSON form keeps a reason such as "5s" from passing for a delay. */
 export function failure(error: unknown, delayNanos?: number): Outcome {
   const reason = describe(error);
@@ -76,7 +70,6 @@ export function failure(error: unknown, delayNanos?: number): Outcome {
 /** A failure with the stack and the causes, which the server keeps for a task. */
 export function detailedFailure(error: unknown): Outcome {
   if (error instanceof RateLimited) {
-    // An older server ignores the header, and delays only this job.
     const headers = new OutgoingHeaders()
       .putDuration("Task-Pause", error.delay || 1)
       .put("Task-Pause-Scope", error.tenantOnly ? "tenant" : undefined);

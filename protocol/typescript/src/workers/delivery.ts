@@ -14,18 +14,14 @@ import {
   hasCode,
   hasStatus,
   isDeliberate,
-  isDenial,
   isTooLarge,
   isTransient,
-  needsUpgrade,
-  RateLimited,
   Reject,
-  Retry,
   type Reporter,
   RingboltError,
 } from "../core/errors.js";
 import { OutgoingHeaders } from "../core/header-block.js";
-import { after, ATTEMPT_TIME, ignore, type Limit, onAbort, RETRY_DELAY, within } from "../core/time.js";
+import { after, ATTEMPT_TIME, ignore, type Limit, RETRY_DELAY, within } from "../core/time.js";
 import {
   type AckSubject,
   DECLINED,
@@ -43,7 +39,7 @@ export const GONE = 410;
 /** How often a task is extended while only the answer can tell the worker to stop. */
 const UNSUBSCRIBED_INTERVAL = 1000;
 const ENDED = "the task was canceled, has expired or was finished elsewhere";
-/** A job that ends sooner needs no extension, and no watch on its task. */
+/** A job that ends sooner needs no extension. */
 const ASSIST_DELAY = 100;
 /** The bounds of a task's wait for a slot. The lower one keeps a tiny timeout from causing a busy loop. */
 const PATIENCE_MIN = 50;
@@ -75,13 +71,7 @@ export interface Assignment {
   readonly runToken?: string | undefined;
   /** Cancels the job by this host's clock. */
   readonly deadline?: Date | undefined;
-  /** Precedes the handler, and returns false if the job needs only an acknowledgement. */
-  admit?(delivery: Delivery): Promise<boolean>;
   run(delivery: Delivery): Promise<Uint8Array | Outcome | undefined>;
-  /** Returns for how long to hold a job that its handler has declined. */
-  noteDecline?(): number;
-  /** Resolves when the job has ended elsewhere. */
-  watch?(limit: Limit): Promise<void>;
 }
 
 export class Delivery {
@@ -90,8 +80,6 @@ export class Delivery {
   due: number;
   /** Replaces `assignment` when the job returns to this worker while it runs. */
   latest: Assignment;
-  /** Repeats the last chunk of the output that this run has stored. */
-  lastWrite: Outgoing | undefined;
   hasWritten = false;
   /** The children whose failure has ended the handler, as the value of a header. */
   cause: string | undefined;
@@ -182,12 +170,10 @@ export class Delivery {
 
   /** Hands back a task's job unless it can start soon, because the server counts the attempt's time. */
   limitWait(isKeyTaken: boolean): void {
-    const { connection, hasTasks } = this.#context;
-    // An older server counts a job that is handed back as an attempt.
-    if (!hasTasks || connection.isOlderThan(5)) return;
+    if (!this.#context.hasTasks) return;
     let patience = Math.max((this.assignment.timeout ?? Infinity) / 2, PATIENCE_MIN);
-    // Another worker would not wait for the key, and the leader behind a server of 0.5.0 may be older.
-    if (!isKeyTaken && !connection.isOlderThan(6)) patience = Math.min(patience, PATIENCE_MAX);
+    // Another worker would not wait for the key.
+    if (!isKeyTaken) patience = Math.min(patience, PATIENCE_MAX);
     this.#endPatience = after(patience, () => this.#giveWay());
     this.#cleanUps.push(this.#endPatience);
   }
@@ -243,22 +229,18 @@ export class Delivery {
     return true;
   }
 
-  /** Runs the handler, unless the job is canceled. Throws only if the worker lacks a permission. */
+  /** Runs the handler, unless the job is canceled. */
   async run(): Promise<Outcome> {
     const { assignment } = this;
-    let isAdmitted = false;
+    // This keeps the handler from running inside the parser of nats.js.
+    await Promise.resolve();
     try {
-      // Awaiting also keeps the handler from running inside the parser of nats.js.
-      if (!this.isCanceled() && (await assignment.admit?.(this)) === false) this.#end();
-      isAdmitted = true;
       const result = this.isCanceled() ? undefined : await assignment.run(this);
       this.#outcome = result && "isSuccess" in result ? result : success(result);
     } catch (error) {
-      if (!isAdmitted && isDenial(error)) throw error;
       if (!this.isCanceled() && !isDeliberate(error)) {
         this.#context.report(`attempt ${this.attempt} of ${assignment.label} failed`, error);
       }
-      if (error instanceof Decline) await this.#awaitBackoff();
       this.#outcome = this.#failure(error);
     }
     return this.#outcome;
@@ -276,10 +258,6 @@ export class Delivery {
       const { subject } = this.#ack;
       const { data, headers } = this.#replacement ?? outcome;
       try {
-        if (outcome.isSuccess && this.lastWrite && !this.#replacement) {
-          await this.#giveWayIfOverwritten(this.lastWrite);
-          if (this.#isOutdated(subject)) continue;
-        }
         await connection.request({ subject, data, headers: this.#namingRun(headers) }, {}, ATTEMPT_TIME);
         return;
       } catch (error) {
@@ -309,11 +287,9 @@ export class Delivery {
   assist(): void {
     this.due = Infinity;
     const controller = new AbortController();
-    const limit = { signal: controller.signal };
     this.#cleanUps.push(() => controller.abort());
-    // Both fail only when the delivery or the connection has ended.
-    this.#extend(limit).catch(ignore);
-    this.assignment.watch?.(limit).then(() => this.#end(), ignore);
+    // It fails only when the delivery or the connection has ended.
+    this.#extend({ signal: controller.signal }).catch(ignore);
   }
 
   dispose(): void {
@@ -321,48 +297,15 @@ export class Delivery {
     for (const cleanUp of this.#cleanUps.splice(0)) cleanUp();
   }
 
-  /** Waits until this declined job may return to its queue. */
-  async #awaitBackoff(): Promise<void> {
-    const { connection, stopping } = this.#context;
-    // The timeout would use an attempt.
-    const left = this.#arrival + (this.assignment.timeout ?? Infinity) - performance.now();
-    const delay = Math.min(this.latest.noteDecline?.() ?? 0, left / 2);
-    if (delay <= 0 || stopping.aborted) return;
-    await connection
-      .wait("the backoff", within(delay, { signal: this.signal }), ({ resolve }) =>
-        onAbort(stopping, () => resolve(undefined)),
-      )
-      .catch(ignore);
-  }
-
   /** The subject of an outcome has only the number of the attempt, which can repeat. */
   #namingRun(headers: Outgoing["headers"]): Outgoing["headers"] {
     const { runToken } = this.hasWritten ? this.assignment : this.latest;
-    if (runToken === undefined || this.#context.connection.isOlderThan(4)) return headers;
+    if (runToken === undefined) return headers;
     const named = new OutgoingHeaders()
       .put("Nats-Task-Run", runToken)
       .put("Nats-Task-Cause", this.#replacement ? undefined : this.cause);
     for (const [name, values] of headers ?? []) named.headers.set(name, values);
     return named;
-  }
-
-  /** Repeats a write, to learn whether viewers follow a later run, which a result would cut short. */
-  async #giveWayIfOverwritten(write: Outgoing): Promise<void> {
-    const { connection } = this.#context;
-    try {
-      await connection.request(write, {}, ATTEMPT_TIME);
-    } catch (error) {
-      if (connection.epoch === undefined || hasCode(error, "timeout")) throw error;
-      // If the job has returned to this worker, no other run would finish it.
-      const hasReturned = this.latest !== this.assignment && this.#isHeld();
-      if (hasStatus(error, GONE) && !hasReturned) this.#replacement = STOPPED;
-    }
-  }
-
-  /** Whether the handler's outcome must no longer go to this subject. */
-  #isOutdated(subject: string): boolean {
-    this.checkHold();
-    return this.#isLost || this.#replacement !== undefined || subject !== this.#ack.subject;
   }
 
   #hasTimedOut(): boolean {
@@ -383,22 +326,9 @@ export class Delivery {
     this.cancel("the worker has no slot for the job", HANDED_BACK);
   }
 
-  #end(): void {
-    this.cancel(ENDED);
-    this.#replacement = success();
-  }
-
   #failure(error: unknown): Outcome {
-    const { connection, hasTasks, report } = this.#context;
-    if (!hasTasks) return failure(error);
-    if (error instanceof Decline) return DECLINED;
-    if (error instanceof RateLimited && error.tenantOnly && connection.isOlderThan(5)) {
-      // Such a server would ignore the scope, and pause all tenants.
-      const cause = needsUpgrade("the option tenantOnly", "0.5.0");
-      report(`attempt ${this.attempt} of ${this.assignment.label} failed`, cause);
-      return failure(new Retry(cause.message, { delay: error.delay }));
-    }
-    return detailedFailure(error);
+    if (!this.#context.hasTasks) return failure(error);
+    return error instanceof Decline ? DECLINED : detailedFailure(error);
   }
 
   /** Restarts the server's timer, again and again. */

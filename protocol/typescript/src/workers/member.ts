@@ -22,7 +22,7 @@ export interface Worker extends AsyncDisposable {
    * Takes no more jobs, and waits for the running ones. If the timeout or the signal ends the wait, they are
    * canceled, and go to other workers once their handlers return or the connection closes. A task loses no
    * attempt if its handler returns first, so the call waits up to a second for that before it fails.
-   * With a timeout or a signal, tasks that have not started go back at once, from server version 0.5.0.
+   * With a timeout or a signal, tasks that have not started go back at once.
    */
   close(options?: WaitOptions): Promise<void>;
 }
@@ -32,10 +32,6 @@ export interface Role extends Omit<Context, "stopping"> {
   readonly concurrency: number;
   /** The queue name, with its options. */
   readonly group: string;
-  /** Whether the server after a reconnect may need another queue name. */
-  isGroupOutdated?(): boolean;
-  /** Looks up the queue name again, if it is outdated or the server has refused it. */
-  refreshGroup?(limit: Limit): Promise<string>;
   /** An exception fails the job. */
   assign(message: Msg, ack: AckSubject): Assignment;
   /** Receives the share of busy slots. */
@@ -49,7 +45,6 @@ export class Member implements Worker {
   readonly #stopping = new AbortController();
   readonly #ended = deferred<undefined>();
   readonly #stopListening: () => void;
-  #group: string;
   #subscription: Subscription | undefined;
   #hasJoined = false;
   #isDrained = false;
@@ -69,7 +64,6 @@ export class Member implements Worker {
 
   private constructor(role: Role) {
     this.#role = role;
-    this.#group = role.group;
     this.#slots = new Slots({ ...role, stopping: this.#stopping.signal }, role.concurrency, {
       changed: () => {
         role.onLoad?.(this.#slots.busy / role.concurrency);
@@ -92,12 +86,11 @@ export class Member implements Worker {
   }
 
   async close(options: WaitOptions = {}): Promise<void> {
-    const { connection, hasTasks } = this.#role;
+    const { hasTasks } = this.#role;
     void this.#stop();
     try {
       const isLimited = options.timeout !== undefined || options.signal !== undefined;
-      // An older server counts a job that is handed back as an attempt, so the job gets its chance to run.
-      if (isLimited && hasTasks && !connection.isOlderThan(5)) this.#slots.handBackUnstarted();
+      if (isLimited && hasTasks) this.#slots.handBackUnstarted();
       await this.wait(options);
     } catch (error) {
       if (hasTasks) this.#slots.handBackUnstarted();
@@ -113,13 +106,10 @@ export class Member implements Worker {
   }
 
   async #subscribe(limit: Limit): Promise<void> {
-    const { connection, subject } = this.#role;
+    const { connection, subject, group } = this.#role;
     const receive = (message: Msg): void => this.#receive(message);
     const fail = (error: Error): void => this.#fail(error);
-    this.#subscription = await connection.subscribeConfirmed(
-      { subject, queue: this.#group, receive, fail },
-      limit,
-    );
+    this.#subscription = await connection.subscribeConfirmed({ subject, queue: group, receive, fail }, limit);
     if (this.#stopping.signal.aborted) this.#subscription.unsubscribe();
   }
 
@@ -165,9 +155,6 @@ export class Member implements Worker {
     let reported: string | undefined;
     for (;;) {
       await connection.connected(limit);
-      if (reported !== undefined || this.#role.isGroupOutdated?.()) {
-        this.#group = (await this.#role.refreshGroup?.(limit).catch(ignore)) ?? this.#group;
-      }
       try {
         await this.#subscribe(limit);
         return;
