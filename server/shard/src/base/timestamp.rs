@@ -6,29 +6,11 @@ pub fn text(unix_nanos: u64) -> String {
     humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_nanos(unix_nanos)).to_string()
 }
 
+/// A time without an offset is UTC.
 pub fn parse(text: &[u8]) -> Option<u64> {
-    let text = std::str::from_utf8(text).ok()?;
-    let (local, offset_seconds) = without_offset(text)?;
-    let time = humantime::parse_rfc3339_weak(local).ok()?;
-    let nanos = i128::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()?;
-    u64::try_from(nanos - i128::from(offset_seconds) * 1_000_000_000).ok()
-}
-
-/// Splits `+02:00` or `-02:00` off the end of a time.
-fn without_offset(text: &str) -> Option<(&str, i64)> {
-    const OFFSET_BYTES: usize = 6;
-    let Some((local, offset)) = text.len().checked_sub(OFFSET_BYTES).and_then(|at| text.split_at_checked(at))
-    else {
-        return Some((text, 0));
-    };
-    let sign = match offset.as_bytes() {
-        [b'+', _, _, b':', _, _] => 1,
-        [b'-', _, _, b':', _, _] => -1,
-        _ => return Some((text, 0)),
-    };
-    let hours: i64 = offset[1..3].parse().ok().filter(|hours| (0..24).contains(hours))?;
-    let minutes: i64 = offset[4..6].parse().ok().filter(|minutes| (0..60).contains(minutes))?;
-    Some((local, sign * (3600 * hours + 60 * minutes)))
+    let text = str::from_utf8(text).ok()?;
+    let time: jiff::Timestamp = text.parse().or_else(|_| format!("{text}Z").parse()).ok()?;
+    time.as_nanosecond().try_into().ok()
 }
 
 #[cfg(test)]
