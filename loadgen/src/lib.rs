@@ -12,6 +12,7 @@ pub mod demo;
 pub mod dialect;
 mod encoding;
 pub mod engine;
+mod files;
 pub mod find_max;
 mod fleet;
 pub mod histogram;

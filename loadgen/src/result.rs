@@ -3,9 +3,11 @@
 use crate::balance::Balance;
 use crate::builds::Builds;
 use crate::dialect::Dialect;
+use crate::files::read_file;
 use crate::histogram::LatencySet;
 use crate::observer::ServerFacts;
 use crate::outage::Outage;
+use ringbolt_protocol::text_file::{self, Invalid};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
@@ -253,15 +255,11 @@ impl RunResult {
     }
 
     pub fn load(path: &Path) -> io::Result<RunResult> {
-        let named = |error: String| {
-            io::Error::new(io::ErrorKind::InvalidData, format!("{}: {error}", path.display()))
-        };
-        let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
-        RunResult::parse(&text).map_err(named)
+        read_file(path, RunResult::parse).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 
-    pub(crate) fn parse(text: &str) -> Result<RunResult, String> {
-        let result: RunResult = serde_json::from_str(text.trim_start_matches('\u{feff}'))
+    pub(crate) fn parse(bytes: &[u8]) -> Result<RunResult, String> {
+        let result: RunResult = serde_json::from_str(&text_file::decode(bytes, Invalid::Refuse)?)
             .map_err(|error| format!("is not a valid run.json ({error})"))?;
         if result.schema_version > SCHEMA_VERSION {
             let version = result.schema_version;

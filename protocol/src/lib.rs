@@ -31,6 +31,8 @@ pub mod swar;
 pub mod tasks;
 #[doc(hidden)]
 pub mod text;
+#[doc(hidden)]
+pub mod text_file;
 pub mod transform;
 pub mod varint;
 pub mod websocket;

@@ -1,6 +1,7 @@
 //! `ringbolt-loadgen phases`: runs a workload file against one server.
 
 use super::workload_file;
+use crate::files::read_file;
 use crate::fleet::{self, Member};
 use crate::interrupts;
 use crate::output::series;
@@ -8,6 +9,7 @@ use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::trial::Job;
 use crate::words::say;
+use ringbolt_protocol::text_file::{self, Invalid};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -34,10 +36,10 @@ pub struct PhasesArgs {
 
 impl PhasesArgs {
     pub fn run(&self, io: &str) -> Result<ExitCode, String> {
-        let phases = std::fs::read_to_string(&self.file)
-            .map_err(|error| error.to_string())
-            .and_then(|text| workload_file::read(&text, self.address.as_deref(), self.server_via.as_deref()))
-            .map_err(|error| format!("{}: {error}", self.file.display()))?;
+        let phases = read_file(&self.file, |bytes| {
+            let text = text_file::decode(bytes, Invalid::Refuse)?;
+            workload_file::read(&text, self.address.as_deref(), self.server_via.as_deref())
+        })?;
         if self.check {
             for workload in phases.iter().flatten().map(|load| &load.trial.workload) {
                 let (kind, connections) = (workload.kind.name(), workload.connections());

@@ -1,11 +1,13 @@
 //! The flags that reach a server's host and its admin listener. Every kind of run has them.
 
+use crate::files::read_file;
 use crate::metrics::AdminAccess;
 use crate::remote::Via;
 use crate::transport::{Tls, Transport};
 use crate::trial::Trial;
+use ringbolt_protocol::text_file;
 use std::net::{IpAddr, ToSocketAddrs};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 #[derive(clap::Args, Clone, Debug)]
@@ -59,17 +61,12 @@ impl RemoteArgs {
         };
         trial.workload.remote.admin = AdminAccess {
             transport: Transport { tls, host: host.to_owned(), ..Transport::default() },
-            token: self.admin_token_file.as_deref().map(read_token).transpose()?,
+            token: self
+                .admin_token_file
+                .as_deref()
+                .map(|path| read_file(path, text_file::token))
+                .transpose()?,
         };
         Ok(trial)
     }
-}
-
-fn read_token(path: &Path) -> Result<String, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
-    let token = text.trim_start_matches('\u{feff}').trim();
-    if token.is_empty() || token.contains(char::is_control) {
-        return Err(format!("{}: the file must have one line with the token", path.display()));
-    }
-    Ok(token.to_owned())
 }

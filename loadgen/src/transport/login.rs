@@ -1,12 +1,14 @@
 //! Credentials, and the exchange that presents them in the NATS and native protocols.
 
 use crate::dialect::{Dialect, native, nats};
+use crate::files::read_file;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use nkeys::KeyPair;
 use ringbolt_protocol::native::control::{Control, Hello, Proof, encode_control};
 use ringbolt_protocol::native::decode::{Decoded, Frame, decode_frame};
 use ringbolt_protocol::nats::client::ServerOp;
+use ringbolt_protocol::text_file::{self, Invalid};
 use serde_json::{Value, json};
 use std::fmt;
 use std::path::Path;
@@ -31,12 +33,14 @@ impl fmt::Debug for Credentials {
 impl Credentials {
     /// Reads a `.creds` file, or a file with only an nkey seed.
     pub fn read(path: &Path) -> Result<Credentials, String> {
-        let bytes = std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
-        let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "");
+        let text = read_file(path, |bytes| text_file::decode(bytes, Invalid::Replace))?;
         let words = |start| text.split_whitespace().filter(move |word| word.starts_with::<&str>(start));
         let key = words("SU").find_map(|seed| KeyPair::from_seed(seed).ok());
         let key = key.ok_or_else(|| format!("{}: the file has no user nkey seed (SU...)", path.display()))?;
         let jwt = words("eyJ").next().unwrap_or_default().to_owned();
+        if !jwt.is_ascii() {
+            return Err(format!("{}: the JWT is damaged: copy the file again", path.display()));
+        }
         Ok(Credentials { jwt, key: Some(key), ..Credentials::default() })
     }
 

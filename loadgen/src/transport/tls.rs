@@ -1,7 +1,9 @@
 //! Whom the generator trusts, and who it is.
 
+use crate::files::read_file;
 use crate::interrupts::{self, Guard};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
+use ringbolt_protocol::text_file::pem;
 use rustls::client::Resumption;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
@@ -57,7 +59,7 @@ impl Tls {
             .with_root_certificates(roots);
         let mut config = match own {
             Some((certificate, key)) => {
-                let private = PrivateKeyDer::from_pem_slice(&read_pem(key)?).map_err(wrong(key))?;
+                let private = PrivateKeyDer::from_pem_slice(&read_file(key, pem)?).map_err(wrong(key))?;
                 builder.with_client_auth_cert(certificates(certificate)?, private).map_err(wrong(key))?
             }
             None => builder.with_no_client_auth(),
@@ -89,31 +91,12 @@ impl Tls {
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let all: Vec<_> =
-        CertificateDer::pem_slice_iter(&read_pem(path)?).collect::<Result<_, _>>().map_err(wrong(path))?;
+    let all: Vec<_> = CertificateDer::pem_slice_iter(&read_file(path, pem)?)
+        .collect::<Result<_, _>>()
+        .map_err(wrong(path))?;
     if all.is_empty() { Err(wrong(path)("the file contains no PEM certificate")) } else { Ok(all) }
-}
-
-/// rustls skips a block that does not begin a line: after a byte order mark, indentation or another block.
-fn read_pem(path: &Path) -> Result<Vec<u8>, String> {
-    let text = String::from_utf8_lossy(&std::fs::read(path).map_err(wrong(path))?).replace('\u{feff}', "");
-    let lines: Vec<&str> = text.lines().map(str::trim).collect();
-    Ok(lines.join("\n").replace("----------BEGIN ", "-----\n-----BEGIN ").into_bytes())
 }
 
 fn wrong<E: Display>(path: &Path) -> impl FnOnce(E) -> String {
     move |error| format!("{}: {error}", path.display())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn joined_pem_blocks_are_all_read() {
-        let file = NamedTempFile::new().expect("a temporary file");
-        let block = "\u{feff}-----BEGIN CERTIFICATE-----\r\n AAAA\r\n -----END CERTIFICATE-----";
-        std::fs::write(&file, block.repeat(2)).expect("writes");
-        assert_eq!(certificates(file.path()).map(|all| all.len()), Ok(2));
-    }
 }

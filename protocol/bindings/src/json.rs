@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T> {
-    serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
+    serde_json::from_str(text).map_err(|error| {
         // Python callers pass keyword arguments, and never see the document.
         let (text, position) =
             (error.to_string(), format!(" at line {} column {}", error.line(), error.column()));

@@ -1,6 +1,7 @@
 //! Options given as text, so that a new option does not change the C ABI.
 
 use ringbolt_client::{ConnectOptions, Credentials, Error, Result, SlowConsumer, Subscribe};
+use ringbolt_protocol::text_file;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -131,9 +132,8 @@ pub fn duration(text: &str) -> Option<Duration> {
 }
 
 fn read_token(path: &str) -> Result<Credentials> {
-    let text = std::fs::read_to_string(path).map_err(|error| Error::Invalid(format!("{path}: {error}")))?;
-    match text.trim_start_matches('\u{feff}').trim() {
-        "" => Err(Error::Invalid(format!("{path}: the file contains no token"))),
-        token => Ok(Credentials { token: token.into(), ..Credentials::default() }),
-    }
+    let invalid = |error: &dyn Display| Error::Invalid(format!("{path}: {error}"));
+    let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
+    let token = text_file::token(&bytes).map_err(|error| invalid(&error))?;
+    Ok(Credentials { token, ..Credentials::default() })
 }

@@ -59,7 +59,7 @@ def test_fixture_is_decoded(name: str) -> None:
 def test_fixtures_are_reproduced() -> None:
     assert json.loads(to_json(V1)) == json.loads(fixture("v1.json"))
     assert Codec().decode("a", Codec().encode("a", V1)) == V1
-    for name, signer in ("plain", None), ("signed", f"\ufeff{seed(1)}\r\n"):
+    for name, signer in ("plain", None), ("signed", f"{seed(1)}\r\n"):
         codec = Codec(compression="none", sign_with=signer)
         assert codec.seal("tasks", fixture("v1.bin")) == fixture(f"{name}.envelope")
 

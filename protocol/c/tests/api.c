@@ -132,7 +132,7 @@ static void bad_arguments(void) {
 static void streams(void) {
     ringbolt_subscription_t *consumer, *reader;
     ringbolt_header_t id = {"Nats-Msg-Id", "1"};
-    OK(ringbolt_stream_create(client, "\xef\xbb\xbf{\r\n\"name\":\"S\",\"subjects\":[\"s.*\"]}\r\n"));
+    OK(ringbolt_stream_create(client, "{\r\n\"name\":\"S\",\"subjects\":[\"s.*\"]}\r\n"));
     for (int round = 0; round < 2; round++) {
         uint64_t sequence;
         bool duplicate;

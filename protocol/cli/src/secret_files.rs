@@ -2,6 +2,7 @@
 
 use crate::failure::{Failure, Result, Status};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use ringbolt_protocol::text_file::{self, Invalid};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::{ClientConfig, RootCertStore};
 use std::path::Path;
@@ -30,8 +31,7 @@ pub fn tls_config(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<Clie
 }
 
 pub fn token(file: &Path) -> Result<String> {
-    let token = Some(read(file)?).filter(|text| !text.is_empty() && !text.contains(char::is_control));
-    token.ok_or_else(|| bad_file(file, "expected one line with a token"))
+    read(file, text_file::token)
 }
 
 /// Whether a reference has the form `env://VARIABLE` or `data:;base64,CONTENT`, as in the `nats` command.
@@ -46,7 +46,7 @@ pub fn inline(reference: &str) -> Result<Option<String>> {
         None if is_inline(reference) => {
             let encoded = reference.split_once(";base64,");
             let bytes = encoded.and_then(|(_, encoded)| BASE64_STANDARD.decode(encoded).ok());
-            let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+            let text = bytes.and_then(|bytes| text_file::decode(&bytes, Invalid::Refuse).ok());
             text.ok_or_else(|| Status::Usage.because("expected data:;base64, followed by encoded text"))?
         }
         None => return Ok(None),
@@ -68,16 +68,14 @@ fn bad_file(file: &Path, problem: impl std::fmt::Display) -> Failure {
     Status::Usage.because(problem).about(file.display())
 }
 
-/// The text without byte order marks, carriage returns and indentation.
-fn read(file: &Path) -> Result<String> {
-    let text = std::fs::read_to_string(file).map_err(|error| bad_file(file, error))?.replace('\u{feff}', "");
-    Ok(text.trim().lines().map(str::trim).collect::<Vec<_>>().join("\n"))
+fn read<T>(file: &Path, parse: fn(&[u8]) -> std::result::Result<T, String>) -> Result<T> {
+    parse(&std::fs::read(file).map_err(|error| bad_file(file, error))?).map_err(|error| bad_file(file, error))
 }
 
 /// ureq panics on a key that does not match its certificate.
 fn identity(chain: &Path, file: &Path) -> Result<ClientCert> {
     let chain = certificates(chain)?;
-    let key = PrivateKey::from_pem(read(file)?.as_bytes()).map_err(|error| bad_file(file, error))?;
+    let key = PrivateKey::from_pem(&read(file, text_file::pem)?).map_err(|error| bad_file(file, error))?;
     let secret = key.der().to_vec().try_into().map_err(|error| bad_file(file, error))?;
     rustls::sign::CertifiedKey::from_der(vec![chain[0].der().to_vec().into()], secret, &default_provider())
         .map_err(|error| bad_file(file, error))?;
@@ -86,7 +84,7 @@ fn identity(chain: &Path, file: &Path) -> Result<ClientCert> {
 
 fn certificates(file: &Path) -> Result<Vec<Certificate<'static>>> {
     let mut found = Vec::new();
-    for item in ureq::tls::parse_pem(read(file)?.as_bytes()) {
+    for item in ureq::tls::parse_pem(&read(file, text_file::pem)?) {
         if let PemItem::Certificate(certificate) = item.map_err(|error| bad_file(file, error))? {
             found.push(certificate);
         }

@@ -23,7 +23,7 @@ impl Credentials {
     /// Parses a `.creds` file, or a file with only an nkey seed or a bearer JWT.
     pub fn parse(text: &str) -> Result<Credentials> {
         let find = |prefix| {
-            let mut lines = text.split(['\r', '\n', '\u{feff}']).map(str::trim);
+            let mut lines = text.split(['\r', '\n']).map(str::trim);
             lines.find(|line| line.starts_with(prefix) && !line.contains(' ')).unwrap_or_default().to_owned()
         };
         let credentials = Credentials { jwt: find("eyJ"), seed: find("SU"), ..Credentials::default() };
@@ -41,7 +41,7 @@ impl Credentials {
         if self.seed.is_empty() {
             return Ok(None);
         }
-        let seed = self.seed.trim_start_matches('\u{feff}').trim();
+        let seed = self.seed.trim();
         let key = (seed.len() == 58).then(|| KeyPair::from_seed(seed).ok()).flatten();
         let reason = "invalid nkey seed: expected 58 characters that start with SU and have a valid checksum";
         key.map(Some).ok_or_else(|| Error::Invalid(reason.into()))

@@ -3,6 +3,7 @@
 use crate::credentials::Credentials;
 use crate::error::{Error, Result};
 use ringbolt_protocol::subject::Subject;
+use ringbolt_protocol::text_file::{self, Invalid};
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -106,7 +107,8 @@ impl ConnectOptions {
         let path = path.into();
         self.credentials_provider(move || {
             let invalid = |error: &dyn fmt::Display| Error::Invalid(format!("{}: {error}", path.display()));
-            let text = std::fs::read_to_string(&path).map_err(|error| invalid(&error))?;
+            let bytes = std::fs::read(&path).map_err(|error| invalid(&error))?;
+            let text = text_file::decode(&bytes, Invalid::Refuse).map_err(|error| invalid(&error))?;
             Credentials::parse(&text).map_err(|error| invalid(&error))
         })
     }

@@ -172,9 +172,9 @@ impl Codec {
     }
 }
 
-/// Accepts the content of a key file. The library's error is dropped because it may quote a secret.
+/// Ignores white space around the key. The library's error is dropped because it may quote a secret.
 fn parse_key<E>(text: &str, parse: fn(&str) -> Result<KeyPair, E>) -> Option<Arc<KeyPair>> {
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let text = text.trim();
     let key = (text.len() >= KEY_BYTES).then(|| parse(text).ok())??;
     (key.key_pair_type() != KeyPairType::Curve).then(|| Arc::new(key))
 }

@@ -104,7 +104,6 @@ impl Message {
 
     /// Decodes JSON. A value without the member `ringbolt` becomes [`Message::Json`].
     pub fn from_json(bytes: &[u8]) -> Result<Self, Error> {
-        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         let value: Value =
             serde_json::from_slice(bytes).map_err(|why| invalid(format!("not JSON: {why}")))?;
         if !value["ringbolt"].is_string() {

@@ -79,7 +79,7 @@ fn signatures_cover_signer_subject_and_content() {
 #[test]
 fn keys_are_read_as_editors_save_them_and_mixups_are_errors() {
     let (seed, public) = (key(1).seed().unwrap(), key(1).public_key());
-    let codec = Codec::new().sign_with(&format!("\u{feff}{seed}\r\n")).unwrap();
+    let codec = Codec::new().sign_with(&format!("{seed}\r\n")).unwrap();
     assert_eq!(codec.public_key().as_ref(), Some(&public));
     assert!(Codec::new().sign_with(&public).is_err() && Codec::new().trust(&seed).is_err());
     for wrong in ["", "AA", &seed[..57], &"A".repeat(58), &nkeys::XKey::new().seed().unwrap()] {

@@ -35,7 +35,7 @@ fn released_messages_keep_every_field_in_both_encodings() {
 #[test]
 fn fields_that_an_older_writer_lacks_get_defaults() {
     assert_eq!(decode(fixture("older.bin")), Ok(task()));
-    assert_eq!(decode("\u{feff}{\"ringbolt\": \"task\", \"id\": \"t1\"}\r\n"), Ok(task()));
+    assert_eq!(decode("{\"ringbolt\": \"task\", \"id\": \"t1\"}\r\n"), Ok(task()));
 }
 
 #[test]

@@ -59,7 +59,7 @@ impl Verifier {
     /// Verifies the next line. An error describes a problem in this line or a gap before it. Later lines can
     /// still be verified.
     pub fn line(&mut self, text: &str) -> Result<(), String> {
-        let text = text.trim_start_matches('\u{feff}').trim_end_matches('\r');
+        let text = text.trim_end_matches('\r');
         let line: Line = serde_json::from_str(text).map_err(|_| "the line is not an audit record")?;
         if self.last.as_ref().is_some_and(|last| line.seq <= last.seq && line.epoch <= last.epoch) {
             return Err("the line was inserted or moved: its seq is out of order".to_owned());

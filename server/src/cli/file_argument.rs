@@ -1,11 +1,11 @@
 //! File arguments, where `-` stands for standard input or output.
 
+use ringbolt_protocol::text_file::Invalid;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek};
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
-use zeroize::Zeroizing;
 
 /// More than a `.creds` file has.
 const SECRET_BYTES: usize = 64 << 10;
@@ -35,7 +35,7 @@ pub(super) fn read(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 pub(super) fn read_text(path: &Path) -> io::Result<String> {
-    crate::config::text::decode(&Zeroizing::new(read(path)?))
+    crate::config::text::decode(read(path)?, Invalid::Refuse)
 }
 
 /// Opens an input for reading at any offset. A pipe is first copied to a temporary file without a name.

@@ -4,6 +4,7 @@ use super::link_url::LinkUrl;
 use super::text;
 use super::tls::TlsSettings;
 use nkeys::KeyPair;
+use ringbolt_protocol::text_file::Invalid;
 use ringbolt_shard::auth::User;
 use ringbolt_shard::cluster::{Endpoint, LinkSettings, Liveness};
 use std::fmt;
@@ -138,13 +139,19 @@ impl LeafKey {
     pub fn load(&self) -> Result<LeafSigner, String> {
         let (text, source) = match self {
             LeafKey::Seed(seed) => (Ok(seed.clone()), "the value".to_owned()),
-            LeafKey::File(path) => (text::read_lossy(path).map(Zeroizing::new), path.display().to_string()),
+            LeafKey::File(path) => {
+                let text = std::fs::read(path).and_then(|bytes| text::decode(bytes, Invalid::Replace));
+                (text.map(Zeroizing::new), path.display().to_string())
+            }
         };
         let text = text.map_err(|error| format!("{source}: {error}"))?;
         let words = |start: &'static str| text.split_whitespace().filter(move |word| word.starts_with(start));
         let key = words("SU").find_map(|seed| KeyPair::from_seed(seed).ok());
         let key = key.ok_or_else(|| format!("{source} has no valid user nkey seed (SU...)"))?;
-        let jwt = words("eyJ").find(|word| word.split('.').count() == 3).unwrap_or_default().to_owned();
+        let jwt = words("eyJ")
+            .find(|word| word.is_ascii() && word.split('.').count() == 3)
+            .unwrap_or_default()
+            .to_owned();
         if jwt.is_empty() && text.contains("USER JWT") {
             return Err(format!("the JWT in {source} is damaged: it must be on one line"));
         }

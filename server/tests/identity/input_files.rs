@@ -18,6 +18,10 @@ fn as_windows_saves(text: &str) -> String {
     format!("\u{feff}{}", text.replace('\n', "\r\n"))
 }
 
+fn utf16(text: &str) -> Vec<u8> {
+    text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
 #[track_caller]
 pub fn assert_refused(place: &Place, command: &str, message: &str) {
     let (succeeded, output) = place.run(command);
@@ -31,14 +35,12 @@ pub fn start_as_nats(place: &Place, flags: &str) -> Server {
 }
 
 #[test]
-fn nul_bytes_and_other_encodings_are_refused_in_every_kind_of_file() {
+fn nul_bytes_are_refused_in_every_kind_of_file() {
     let place = Place::with("include bad");
     place.write("operator.conf", "operator: bad\nresolver: MEMORY");
-    let utf16: Vec<u8> = as_windows_saves(USERS).encode_utf16().flat_map(u16::to_le_bytes).collect();
     for (bytes, message) in [
         (format!("# users\n\0\n{USERS}").as_bytes(), "line 2 contains a NUL byte"),
-        (&utf16, "UTF-16"),
-        (&utf16[2..], "UTF-16"),
+        (&utf16(USERS), "line 1 contains a NUL byte"),
     ] {
         fs::write(place.0.path().join("bad"), bytes).expect("writes");
         for command in [
@@ -63,6 +65,7 @@ fn latin_1_is_allowed_only_in_comments_of_a_nats_conf() {
     fs::write(place.0.path().join("value"), b"\nauthorization { token: 'caf\xe9' }").expect("writes");
     place.must("nats -t -c comment");
     assert_refused(&place, "nats -t -c value", "value:2: this line is not UTF-8");
+    assert_refused(&place, "check-config --admin-token-file value", "value: line 2 is not valid text");
 }
 
 #[test]
@@ -75,6 +78,8 @@ fn byte_order_marks_and_crlf_read_like_clean_files() {
         place.must("nats -t -c joined")
     });
     assert_eq!(digests[0], digests[1]);
+    fs::write(place.0.path().join("users"), utf16(&as_windows_saves(USERS))).expect("writes");
+    assert_eq!(place.must("nats -t -c joined"), digests[0]);
     place.must("keys new audit key");
     place.write("key", &as_windows_saves(&place.read("key")));
     place.write("first", &place.read("key"));
@@ -87,7 +92,7 @@ fn byte_order_marks_and_crlf_read_like_clean_files() {
     assert_eq!(Nats::knock(1, &server, |_| json!({})).ask(""), REFUSED);
     server.signal("TERM");
     server.await_exit();
-    place.write("audit", &as_windows_saves(&place.read("audit")));
+    place.write("audit", &place.read("audit").replace('\n', "\r\n"));
     place.must("audit verify --key first audit");
 }
 

@@ -9,7 +9,6 @@ use crate::compare::distribution::{Distribution, SAMPLES_MAX, Step};
 use crate::compare::side::Round;
 use crate::output::header::Header;
 use crate::output::hgrm::UNIT_PREFIX;
-use std::io::BufRead;
 
 /// Tables usually have about a hundred rows.
 const ROWS_MAX: usize = 1_000_000;
@@ -44,11 +43,7 @@ struct Table {
     comments: Header,
 }
 
-pub(super) fn read(
-    mut lines: Lines<'_, impl BufRead>,
-    layout: Layout,
-    options: &Options,
-) -> Result<(Round, Unit), String> {
+pub(super) fn read(mut lines: Lines<'_>, layout: Layout, options: &Options) -> Result<(Round, Unit), String> {
     let name = lines.name;
     if let Some(tag) = options.tag.as_deref().filter(|&tag| tag != RESPONSE) {
         return Err(format!(
@@ -57,8 +52,8 @@ pub(super) fn read(
         ));
     }
     let mut table = Table { layout, unit: layout.unit, ..Table::default() };
-    while let Some(line) = lines.read_untrimmed()? {
-        table.add_line(&line).map_err(|error| lines.error(error))?;
+    while let Some(line) = lines.read()? {
+        table.add_line(line).map_err(|error| lines.error(error))?;
     }
     let samples = table.samples().map_err(|error| lines.error(error))?;
     let unit = table.unit(options).map_err(|error| format!("{name}: {error}"))?;

@@ -13,7 +13,6 @@ use crate::result::decode;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::interval_log::{IntervalLogHistogram, IntervalLogIterator, LogEntry};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::BufRead;
 
 /// Intervals of one tag: eleven days at one per second. The bound limits the size of the timeline.
 const INTERVALS_MAX: u64 = 1_000_000;
@@ -52,10 +51,11 @@ struct Sum {
     timeline: BTreeMap<&'static str, Points>,
 }
 
-pub(super) fn read(mut lines: Lines<'_, impl BufRead>, options: &Options) -> Result<(Round, Unit), String> {
+pub(super) fn read(mut lines: Lines<'_>, options: &Options) -> Result<(Round, Unit), String> {
     let mut log = Log::default();
     while let Some(line) = lines.read()? {
-        log.add_line(line, lines.is_unterminated, options).map_err(|error| lines.error(error))?;
+        log.add_line(line.trim().to_owned(), !line.ends_with('\n'), options)
+            .map_err(|error| lines.error(error))?;
     }
     let name = lines.name;
     let Some(mut sum) = log.sum.take() else {

@@ -1,6 +1,5 @@
 //! How a percentile table is written: its separator, the order of its columns, and its decimal mark.
 
-use super::lines::trimmed;
 use super::unit::Unit;
 
 /// A space stands for any run of white space.
@@ -32,7 +31,7 @@ impl Layout {
         let first_row = lines
             .clone()
             .find(|line| line.contains(|letter: char| letter.is_ascii_digit()) && !line.contains('#'));
-        if layout.separator == '\t' && first_row.is_some_and(|row| !trimmed(row).contains('\t')) {
+        if layout.separator == '\t' && first_row.is_some_and(|row| !row.trim().contains('\t')) {
             layout.separator = ' ';
         }
         let mark = lines.find_map(|line| {
@@ -44,7 +43,7 @@ impl Layout {
 
     pub fn of_header(line: &str) -> Option<Layout> {
         // This spares the rows of numbers from being split with each separator.
-        if !line.contains(['V', 'v']) || trimmed(line).starts_with('#') {
+        if !line.contains(['V', 'v']) || line.trim().starts_with('#') {
             return None;
         }
         let line = &line.replace(" (", "(");
@@ -71,10 +70,10 @@ impl Layout {
 
     /// The cells without their quotes, and without the empty ones with which spreadsheets pad a row.
     pub fn cells<'a>(&self, line: &'a str) -> Vec<&'a str> {
-        let unquoted = |cell: &'a str| trimmed(trimmed(cell).trim_matches('"'));
+        let unquoted = |cell: &'a str| cell.trim().trim_matches('"').trim();
         if self.separator == ' ' {
             // A spreadsheet keeps each line of a plain table in one cell.
-            let words = trimmed(line).trim_end_matches(SEPARATORS).split_whitespace().map(unquoted);
+            let words = line.trim().trim_end_matches(SEPARATORS).split_whitespace().map(unquoted);
             return words.filter(|word| !word.is_empty()).take(CELLS_MAX).collect();
         }
         let mut is_quoted = false;

@@ -15,76 +15,45 @@ use crate::result::{Histograms, RunResult};
 use layout::Layout;
 use lines::Lines;
 use options::{RESPONSE, RUN_TAGS, missing_tag};
-use std::io::{BufReader, Read};
+use ringbolt_protocol::text_file::{self, Invalid};
+use std::io::Read;
 
 /// The format must show within this many bytes.
-const HEAD_BYTES: u64 = 64 << 10;
-/// A file in UTF-16, or with lines that end in CR, is converted in memory.
-const CONVERTED_BYTES_MAX: u64 = 64 << 20;
+const HEAD_BYTES: usize = 64 << 10;
 /// Several times the size of the file of the longest run.
-const RUN_BYTES_MAX: u64 = 2 << 30;
+const FILE_BYTES_MAX: u64 = 2 << 30;
 
 /// Returns the round and the unit in which the file was read. Errors start with `name`.
-pub fn read(name: &str, mut source: impl Read, options: &Options) -> Result<(Round, Unit), String> {
-    let mut head = Vec::new();
-    source.by_ref().take(HEAD_BYTES).read_to_end(&mut head).map_err(|error| format!("{name}: {error}"))?;
-    let is_wide = matches!(head[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
-    if is_wide || head.contains(&b'\r') && !head.contains(&b'\n') && !head.contains(&0) {
-        let text = convert(head.as_slice().chain(source)).map_err(|error| format!("{name}:1: {error}"))?;
-        return read(name, text.as_bytes(), options);
-    }
-    let text = String::from_utf8_lossy(&head);
-    let source = BufReader::new(head.as_slice().chain(source));
-    if lines::trimmed(&text).starts_with('{') {
-        let run = read_run(source, options).map_err(|error| format!("{name}: {error}"))?;
-        return Ok((Round::of(run), Unit::Nanos));
-    }
-    if let Some(layout) = Layout::find(&text) {
-        hgrm::read(Lines::new(name, source), layout, options)
-    } else if text.lines().map(lines::trimmed).any(hlog::is_characteristic) {
-        hlog::read(Lines::new(name, source), options)
-    } else {
-        Err(format!("{name}:1: {}", unknown_format(&head, &text)))
-    }
-}
-
-/// Returns the text in UTF-8, with lines that end in LF.
-fn convert(source: impl Read) -> Result<String, String> {
+pub fn read(name: &str, source: impl Read, options: &Options) -> Result<(Round, Unit), String> {
+    let named = |error: String| format!("{name}: {error}");
     let mut bytes = Vec::new();
-    source.take(CONVERTED_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
-    if bytes.len() as u64 == CONVERTED_BYTES_MAX {
-        return Err("save a file of 64 MiB or more as UTF-8, with lines that end in LF or CRLF".to_owned());
+    source.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| named(error.to_string()))?;
+    if bytes.len() as u64 == FILE_BYTES_MAX {
+        return Err(format!("{name}: the file must be smaller than 2 GiB"));
     }
-    let wide = |unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&Vec::from_iter(bytes.as_chunks().0.iter().copied().map(unit)))
-    };
-    let text = match bytes[..] {
-        [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(&bytes).into_owned(),
-    };
-    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
-}
-
-fn unknown_format(head: &[u8], text: &str) -> &'static str {
-    match head {
-        _ if lines::trimmed(text).is_empty() => "the file is empty",
-        [0x1f, 0x8b, ..] => "the file is compressed: unpack it with gunzip",
-        _ => {
-            "unknown format: expected a run.json, an HdrHistogram log (.hlog), or a percentile table (.hgrm) \
-             with the columns Value, Percentile and TotalCount"
-        }
+    // Comments and titles may be in an 8-bit encoding. A number with a replaced byte does not parse.
+    let text = text_file::decode(&bytes, Invalid::Replace).map_err(named)?;
+    let head = &text[..text.floor_char_boundary(HEAD_BYTES)];
+    if head.trim_start().starts_with('{') {
+        drop(text);
+        Ok((Round::of(read_run(&bytes, options).map_err(named)?), Unit::Nanos))
+    } else if let Some(layout) = Layout::find(head) {
+        hgrm::read(Lines::new(name, &text), layout, options)
+    } else if head.lines().map(str::trim).any(hlog::is_characteristic) {
+        hlog::read(Lines::new(name, &text), options)
+    } else if head.trim().is_empty() {
+        Err(format!("{name}:1: the file is empty"))
+    } else {
+        Err(format!(
+            "{name}:1: unknown format: expected a run.json, an HdrHistogram log (.hlog), or a percentile \
+             table (.hgrm) with the columns Value, Percentile and TotalCount"
+        ))
     }
 }
 
 /// The histogram that `--tag` selects takes the place of the response times.
-fn read_run(source: impl Read, options: &Options) -> Result<RunResult, String> {
-    let mut text = String::new();
-    let bytes = source.take(RUN_BYTES_MAX).read_to_string(&mut text).map_err(|error| error.to_string())?;
-    if bytes as u64 == RUN_BYTES_MAX {
-        return Err("a run.json must be smaller than 2 GiB: compare its run.hlog instead".to_owned());
-    }
-    let mut run = RunResult::parse(&text)?;
+fn read_run(bytes: &[u8], options: &Options) -> Result<RunResult, String> {
+    let mut run = RunResult::parse(bytes)?;
     let select: fn(&Histograms) -> &String = match options.tag.as_deref() {
         None | Some(RESPONSE) => return Ok(run),
         Some("service") => |times| &times.service,

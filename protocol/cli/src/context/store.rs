@@ -2,6 +2,7 @@
 
 use super::settings::Settings;
 use crate::failure::{Failure, Result, Status};
+use ringbolt_protocol::text_file::{self, Invalid};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
@@ -103,19 +104,9 @@ fn file(owner: &str, name: &str) -> Result<PathBuf> {
     Ok(directory(owner)?.join(format!("context/{name}.json")))
 }
 
-/// Reads UTF-8, or the UTF-16 that PowerShell writes.
 fn read(file: &Path) -> Result<String> {
-    let bytes = fs::read(file).map_err(failed(file))?;
-    let wide = |unit: fn([u8; 2]) -> u16| {
-        char::decode_utf16(bytes.as_chunks().0.iter().map(|&pair| unit(pair))).map(|unit| unit.ok()).collect()
-    };
-    let text: Option<String> = match bytes[..] {
-        [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    let text = text.ok_or_else(|| Status::Usage.because("save the file as UTF-8").about(file.display()))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    text_file::decode(&fs::read(file).map_err(failed(file))?, Invalid::Refuse)
+        .map_err(|error| Status::Usage.because(error).about(file.display()))
 }
 
 /// Replaces the file atomically with one that only the user can read.

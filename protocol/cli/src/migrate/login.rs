@@ -6,6 +6,8 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use percent_encoding::percent_decode_str;
 use ringbolt_cli::secret_files::inline;
+use ringbolt_client::Credentials;
+use ringbolt_protocol::text_file::{self, Invalid};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -58,16 +60,19 @@ pub fn options(flags: &ArgMatches, url: &ServerAddr, own_creds: Option<&Path>) -
     let name = file.to_string_lossy();
     let (name, text) = match inline(&name)? {
         Some(text) => ("creds", Ok(text)),
-        None => (&*name, std::fs::read_to_string(&file)),
+        None => (
+            &*name,
+            std::fs::read(&file)
+                .and_then(|bytes| text_file::decode(&bytes, Invalid::Refuse).map_err(std::io::Error::other)),
+        ),
     };
     text.and_then(|text| with_credentials(options, &text))
         .map_err(|error| Status::Usage.because(error).about(name))
 }
 
 fn with_credentials(options: ConnectOptions, text: &str) -> std::io::Result<ConnectOptions> {
-    let text = text.replace(['\r', '\u{feff}'], "") + "\n";
-    match text.lines().map(str::trim).find(|line| line.starts_with("SU")) {
-        Some(seed) if !text.contains("USER JWT") => Ok(options.nkey(seed.to_owned())),
-        _ => options.credentials(&text),
-    }
+    let Credentials { jwt, seed, .. } = Credentials::parse(text).map_err(std::io::Error::other)?;
+    // async-nats takes a JWT with its seed only in the form of a file, and accepts no stray white space.
+    let block = |content: &str| format!("-----BEGIN-----\n{content}\n-----END-----\n");
+    if jwt.is_empty() { Ok(options.nkey(seed)) } else { options.credentials(&(block(&jwt) + &block(&seed))) }
 }

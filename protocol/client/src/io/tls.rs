@@ -3,6 +3,7 @@
 use super::socket::Socket;
 use crate::error::{Error, Result};
 use crate::options::ConnectOptions;
+use ringbolt_protocol::text_file;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
@@ -75,9 +76,8 @@ impl Tls {
 
 fn read_pem<T: PemObject>(path: &Path, what: &str) -> Result<Vec<T>> {
     let bytes = std::fs::read(path).map_err(|error| invalid(path.display(), error))?;
-    let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "");
-    let text = text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
-    match T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<T>, _>>() {
+    let pem = text_file::pem(&bytes).map_err(|error| invalid(path.display(), error))?;
+    match T::pem_slice_iter(&pem).collect::<Result<Vec<T>, _>>() {
         Ok(items) if items.is_empty() => Err(invalid(path.display(), format_args!("no PEM {what} found"))),
         items => items.map_err(|error| invalid(path.display(), error)),
     }

@@ -5,12 +5,11 @@ import importlib
 import math
 import re
 import ssl
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
-from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from .._fields import check_subject, unsupported
+from .._files import read_text
 from ..errors import InvalidError
 
 NATS_PORT = 4222
@@ -87,7 +86,7 @@ class Options:
         given = {"user": address.user, "password": address.password, **self._login}
         for name in "token", "credentials":
             if f"{name}_file" in given:
-                given[name] = _read(given[f"{name}_file"])
+                given[name] = read_text(given[f"{name}_file"])
         if "credentials" in given:
             given |= _parse_credentials(given["credentials"])
         names = {"user": "user", "password": "pass", "token": "auth_token", "jwt": "jwt"}
@@ -115,24 +114,9 @@ class Options:
         return number
 
 
-def _read(path: str) -> str:
-    try:
-        data = Path(path).read_bytes()
-        # PowerShell writes UTF-16.
-        text = data.decode("utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig").strip()
-    except UnicodeError:
-        # The codec's message would show a part of the secret.
-        raise InvalidError(f"{path}: save the file as UTF-8") from None
-    except (OSError, ValueError) as error:
-        raise InvalidError(f"{path}: {error}") from error
-    if not text:
-        raise InvalidError(f"{path}: the file is empty")
-    return text
-
-
 def _parse_credentials(text: str) -> dict[str, str]:
     patterns = {"jwt": r"eyJ[\w.=-]+", "nkey": "SU[A-Z2-7]{56}"}
-    words = text.lstrip("\ufeff").split()
+    words = text.split()
     found = {
         name: word for name, pattern in patterns.items() for word in words if re.fullmatch(pattern, word)
     }

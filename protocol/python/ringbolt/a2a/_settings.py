@@ -1,18 +1,18 @@
 """The command line of ringbolt-a2a."""
 
 import argparse
-import codecs
 import ipaddress
 import os
 import re
 import sys
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 from typing import cast
 from urllib.parse import urlsplit
 
 from .. import __version__
+from .._files import read_text
+from ..errors import InvalidError
 from ..types import ConnectOptions
 
 TOKEN_VARIABLE = "RINGBOLT_A2A_TOKEN"
@@ -141,9 +141,6 @@ def _option(text: str) -> tuple[str, str]:
 
 def _read(path: str) -> str:
     try:
-        data = Path(path).read_bytes()
-    except OSError as error:
+        return read_text(path)
+    except InvalidError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
-    # Windows PowerShell redirects output as UTF-16.
-    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return data.decode("utf-16" if is_wide else "utf-8-sig", "replace")

@@ -6,6 +6,7 @@ use crate::auth::{Input, Keys};
 use crate::config::text;
 use crate::io::channels::control::ControlChannels;
 use crate::io::transport::tls::https_client;
+use ringbolt_protocol::text_file::Invalid;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender, TryRecvError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::Builder;
@@ -121,7 +122,7 @@ fn get(client: &ureq::Agent, url: &str) -> Result<Option<String>, String> {
     match answer
         .and_then(|mut answer| answer.body_mut().with_config().limit(TOKEN_BYTES_MAX as u64).read_to_vec())
     {
-        Ok(body) => text::decode(&body).map(Some).map_err(|error| error.to_string()),
+        Ok(body) => text::decode(body, Invalid::Refuse).map(Some).map_err(|error| error.to_string()),
         Err(ureq::Error::StatusCode(404)) => Ok(None),
         Err(ureq::Error::BadUri(_)) => Err("the URL is malformed".to_owned()),
         Err(error) => Err(error.to_string()),

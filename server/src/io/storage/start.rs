@@ -111,8 +111,8 @@ impl Store {
 
 /// Ties a cluster's store to one server name. A cloned machine would otherwise act as the original node.
 fn claim(file: &std::path::Path, name: &str, has_joined: bool) -> Result<(), String> {
-    let (text, shown) = (std::fs::read_to_string(file).unwrap_or_default(), file.display());
-    match text.trim_start_matches('\u{feff}').trim() {
+    let (text, shown) = (crate::config::text::read(file).unwrap_or_default(), file.display());
+    match text.trim() {
         owner if owner == name => {}
         owner if has_joined && !owner.is_empty() => {
             return Err(format!(

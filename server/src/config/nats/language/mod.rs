@@ -8,6 +8,7 @@ mod word;
 
 pub use digest::digest;
 use reader::{Reader, Scopes};
+use ringbolt_protocol::text_file::Invalid;
 use std::path::Path;
 use value::last_of_each;
 pub use value::{Entry, Fault, Node, Place, Value};
@@ -26,7 +27,7 @@ pub struct ThisProcess;
 
 impl Surroundings for ThisProcess {
     fn file(&self, path: &Path) -> std::io::Result<String> {
-        crate::config::text::read_lossy(path)
+        crate::config::text::decode(std::fs::read(path)?, Invalid::Replace)
     }
 
     fn variable(&self, name: &str) -> Option<String> {

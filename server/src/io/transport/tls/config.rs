@@ -312,7 +312,7 @@ fn warn_of_unused_blocks(settings: &TlsSettings, warnings: &mut Vec<String>) {
             || settings.certificates.iter().any(|(certificate, _)| certificate == path);
         let mut wants_key = settings.certificates.iter().any(|(_, key)| key == path);
         for block in pem::blocks(path).unwrap_or_default() {
-            let reason = match block.kind() {
+            let reason = match Kind::of(&block) {
                 Some(Kind::Certificate) if !has_certificates => "move it to tls_cert_file or tls_ca_file",
                 Some(Kind::PrivateKey) if !std::mem::take(&mut wants_key) => {
                     "only the first key in tls_key_file is used"
