@@ -5,6 +5,7 @@
 //! Yuen's form of it uses trimmed means, so that a few disturbed rounds neither make nor hide a change.
 
 use serde::Serialize;
+use statrs::distribution::{ContinuousCDF, StudentsT};
 
 /// A trimmed mean leaves out one in this many values at each end.
 pub const TRIMMED_ONE_IN: usize = 5;
@@ -138,35 +139,9 @@ pub fn median(values: &[f64]) -> Option<f64> {
     Some((sorted[middle] + sorted[upper]) / 2.0)
 }
 
-/// Student's t quantile by bisection of its distribution function, which is integrated numerically:
-/// exact enough for any degree of freedom, and called a few times a comparison.
+/// The quantile of Student's t distribution.
 fn student(freedom: f64, probability: f64) -> f64 {
-    let freedom = freedom.max(1.0);
-    let (mut low, mut high) = (0.0, 1000.0);
-    let whole = student_area(freedom, std::f64::consts::FRAC_PI_2 - 1e-9);
-    for _ in 0..32 {
-        let middle = (low + high) / 2.0;
-        if 0.5 + 0.5 * student_area(freedom, (middle / freedom.sqrt()).atan()) / whole < probability {
-            low = middle;
-        } else {
-            high = middle;
-        }
-    }
-    (low + high) / 2.0
-}
-
-/// Proportional to P(0 < T < √ν·tan `end`). With t = √ν·tan θ the density becomes a power of a cosine.
-fn student_area(freedom: f64, end: f64) -> f64 {
-    simpson(|angle| angle.cos().powf(freedom - 1.0), end)
-}
-
-fn simpson(function: impl Fn(f64) -> f64, end: f64) -> f64 {
-    const STEPS: u32 = 400;
-    let step = end / f64::from(STEPS);
-    let inner: f64 = (1..STEPS)
-        .map(|place| function(f64::from(place) * step) * if place % 2 == 0 { 2.0 } else { 4.0 })
-        .sum();
-    (function(0.0) + inner + function(end)) * step / 3.0
+    StudentsT::new(0.0, 1.0, freedom.max(1.0)).expect("the freedom is positive").inverse_cdf(probability)
 }
 
 #[cfg(test)]
