@@ -6,7 +6,6 @@ use crate::bus::Bus;
 use crate::reply::{self, Outcome, PREVIEW_BYTES, Problem, Reply};
 use crate::writing::{Content, Lane};
 use ringbolt_cli::output::task_json;
-use ringbolt_client::Error;
 use ringbolt_client::tasks::{Deletion, Filter, Status, Submission, Task, TaskOptions};
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};

@@ -66,8 +66,7 @@ pub const HAND_BACK: &str = "Task-Hand-Back";
 pub const PAUSE_SCOPE: &str = "Task-Pause-Scope";
 /// In the answer that begins a run's output, the number of earlier chunks of its step that remain valid.
 pub const KEPT: &str = "Task-Kept";
-/// A worker names that number with `checkpoint` and `write`. This header and the next begin with `Nats-`,
-/// because version 0.4.0 ignores those, and would refuse an unknown `Task-` header.
+/// A worker names that number with `checkpoint` and `write`.
 pub const WORKER_KEPT: &str = "Nats-Task-Kept";
 /// The [`RUN`] of the job that submits a child. A run that is over then adds no child.
 pub const PARENT_RUN: &str = "Nats-Task-Parent-Run";
@@ -79,7 +78,7 @@ pub const HOLDS_KEY: &str = "Task-Holds-Key";
 pub const FIXED_DEADLINE: &str = "Task-Fixed-Deadline";
 /// A child's number among the links of its parent.
 pub const CHILD: &str = "Task-Child";
-/// A random number that ties a job to one submission of its id. Clients of version 0.3.0 write none.
+/// A random number that ties a job to one submission of its id. The jobs of version 0.3.0 have none.
 pub const TICKET: &str = "Task-Ticket";
 /// Only the server may send this header with `retry`, to replay a dead letter. The payload is then a job: a
 /// header block of the length in this header, and the input. That job stands in for a missing input, and is
@@ -87,8 +86,7 @@ pub const TICKET: &str = "Task-Ticket";
 pub const RETRY_INPUT: &str = "Task-Input-Headers";
 /// With `delete`, also overwrites the deleted bytes on every node.
 pub const ERASE: &str = "Task-Erase";
-/// With `list`, selects the ids that begin with this text. This header and the following begin with `Nats-`,
-/// because older servers ignore those.
+/// With `list`, selects the ids that begin with this text.
 pub const ID_PREFIX: &str = "Nats-Task-Id-Prefix";
 /// The [`RUN`] of the job, which a worker adds to every outcome.
 pub const OUTCOME_RUN: &str = "Nats-Task-Run";

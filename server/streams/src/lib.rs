@@ -70,7 +70,7 @@ pub use context::content::{Content, DeliveryInfo, Response};
 #[doc(hidden)]
 pub use context::host::PubAcks;
 pub use context::host::{
-    ADVISED, Address, Gauges, Host, Incident, Incoming, Outgoing, Reach, Requester as Asker, StreamId,
+    ADVISED, Address, Asker, Gauges, Host, Incident, Incoming, Outgoing, Reach, StreamId,
 };
 #[doc(hidden)]
 pub use engine::{ConsumerReport, GroupReport, ReplicaCursor, ReplicaPage, ReplicaQuery, ReplicaReport};

@@ -208,7 +208,7 @@ impl Query {
 pub struct Empty {}
 
 pub fn parse<T: DeserializeOwned + Default>(body: &[u8]) -> Result<T, Refusal> {
-    match body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).trim_ascii() {
+    match body.trim_ascii() {
         b"" => Ok(T::default()),
         json @ [b'{', ..] => {
             serde_json::from_slice(json).or_else(|error| refuse(400, format!("invalid request: {error}")))

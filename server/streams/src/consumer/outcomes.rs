@@ -17,7 +17,7 @@ use crate::base::task_protocol::{CAUSES, RECORDS, RUN, STORED, SUSPEND};
 use crate::base::task_relay::JobName;
 use crate::base::task_run::Run;
 use crate::base::time::{MILLISECOND, SECOND};
-use crate::context::host::{Address, Incident, Incoming, Outgoing, Requester};
+use crate::context::host::{Address, Asker, Incident, Incoming, Outgoing};
 use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::index::messages::{ReadError, Stored};
@@ -159,7 +159,7 @@ impl Consumer {
         }
         let is_stored = turn.host.store_outcome(Incoming {
             account: origin.account,
-            asker: Requester { correlation_id: outcome.ticket, ..Requester::default() },
+            asker: Asker { correlation_id: outcome.ticket, ..Asker::default() },
             subject: &outcome.subject,
             reply: &format!("{OUTCOME_REPLIES}{}.{sequence}", origin.name),
             headers: &outcome.headers,

@@ -1,6 +1,6 @@
 //! Blocks: consecutive messages of one client for one stream, which pass through the server together.
 
-use super::host::{Incoming, Requester};
+use super::host::{Asker, Incoming};
 use super::subject_list::{IdStep, SubjectList, SubjectQueue, encode_length, take_length};
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct Block<'a> {
     pub account: &'a str,
     /// The requester of the first message.
-    pub asker: Requester,
+    pub asker: Asker,
     id_step: IdStep,
     /// Each message's subject, then its reply subject.
     #[serde(borrow)]
@@ -97,9 +97,9 @@ impl BlockWriter {
         self.bodies.extend_from_slice(whole);
     }
 
-    pub fn block<'a>(&'a self, account: &'a str, asker: Requester) -> Block<'a> {
+    pub fn block<'a>(&'a self, account: &'a str, asker: Asker) -> Block<'a> {
         debug_assert!(!self.lengths.is_empty(), "a block has a message");
-        let asker = Requester { correlation_id: self.first_id, ..asker };
+        let asker = Asker { correlation_id: self.first_id, ..asker };
         Block {
             account,
             asker,

@@ -27,7 +27,7 @@ impl StreamId {
 /// Identifies the sender of a message or request. The host chooses the values, and streams return them
 /// unchanged with the reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Requester {
+pub struct Asker {
     pub shard: u16,
     pub slot: u32,
     pub generation: u32,
@@ -35,10 +35,10 @@ pub struct Requester {
     pub correlation_id: u64,
 }
 
-impl Requester {
+impl Asker {
     /// Returns a requester that stands for no client: output addressed to it is published on `shard`.
-    pub fn relay(shard: u16) -> Requester {
-        Requester { shard, slot: u32::MAX, generation: u32::MAX, ..Requester::default() }
+    pub fn relay(shard: u16) -> Asker {
+        Asker { shard, slot: u32::MAX, generation: u32::MAX, ..Asker::default() }
     }
 }
 
@@ -46,7 +46,7 @@ impl Requester {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Incoming<'a> {
     pub account: &'a str,
-    pub asker: Requester,
+    pub asker: Asker,
     pub subject: &'a str,
     /// The reply subject. Empty if the sender wants no reply.
     pub reply: &'a str,
@@ -74,7 +74,7 @@ pub struct Address<'a> {
     /// If not empty, only members of this queue group count as interest.
     pub group: &'a str,
     /// The client that named the subject, if any. Its permissions apply.
-    pub asker: Option<Requester>,
+    pub asker: Option<Asker>,
 }
 
 impl<'a> Address<'a> {
@@ -102,7 +102,7 @@ pub struct Outgoing<'a> {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct PubAcks<'a> {
     pub account: &'a str,
-    pub asker: Requester,
+    pub asker: Asker,
     pub stream: &'a str,
     /// The JSON text of each acknowledgement, up to the sequence.
     pub(crate) head: &'a str,
@@ -130,7 +130,7 @@ impl<'a> PubAcks<'a> {
             decimal::put(buffer, sequence);
             buffer.push(b'}');
             let correlation_id = replies.id_step.after(asker.correlation_id, (sequence - first) as usize);
-            let asker = Requester { correlation_id, ..asker };
+            let asker = Asker { correlation_id, ..asker };
             send(
                 Address { asker: Some(asker), ..Address::new(account, subject) },
                 Outgoing { whole: buffer, ..Outgoing::default() },
@@ -309,7 +309,7 @@ pub trait Host {
 
     /// Reports a client that sends faster than its messages are processed. `bytes` is the size of its
     /// message.
-    fn slow_down(&mut self, requester: Requester, bytes: usize);
+    fn slow_down(&mut self, requester: Asker, bytes: usize);
 
     /// Returns the account's limits, or `None` if the account may not use streams.
     fn allowance(&mut self, account: &str) -> Option<AccountLimits>;
@@ -322,7 +322,7 @@ pub trait Host {
 
     /// Whether the requester is a server rather than a client. Such requests are not counted in the API
     /// statistics, and may delete orphaned streams.
-    fn is_internal(&self, _requester: Requester) -> bool {
+    fn is_internal(&self, _requester: Asker) -> bool {
         false
     }
 

@@ -1,16 +1,16 @@
 //! The sender of a request, and the address of its reply.
 //!
-//! The host and the other nodes know only [`Requester`] and [`Address`], which have no field for a node.
+//! The host and the other nodes know only [`Asker`] and [`Address`], which have no field for a node.
 //! Frames therefore mark the client of another node with a bit in its shard, and put the node in front of its
 //! reply subject. Only this file knows that encoding.
 
-use super::host::{Address, Requester};
+use super::host::{Address, Asker};
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
-/// Set in an encoded [`Requester::shard`] if the client is connected to another node.
+/// Set in an encoded [`Asker::shard`] if the client is connected to another node.
 const REMOTE: u16 = 1 << 15;
 /// Characters per number in front of an encoded reply subject. Each holds seven bits.
 const DIGITS: usize = 10;
@@ -37,27 +37,27 @@ impl Ingress {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Client {
     /// The connection, as the host of the client's node has identified it.
-    pub requester: Requester,
+    pub requester: Asker,
     /// `None` unless another node has forwarded the request.
     pub ingress: Option<Ingress>,
 }
 
 impl Client {
     #[inline]
-    pub fn local(requester: Requester) -> Client {
+    pub fn local(requester: Asker) -> Client {
         Client { requester, ingress: None }
     }
 
     /// Identifies the connection within the cluster, whether or not the request has passed other nodes.
     pub fn connection(self, this_node: NodeId) -> (NodeId, u16, u32, u32) {
-        let Requester { shard, slot, generation, .. } = self.requester;
+        let Asker { shard, slot, generation, .. } = self.requester;
         (self.ingress.map_or(this_node, |ingress| ingress.node), shard, slot, generation)
     }
 
     /// Returns the client and its reply subject as frames carry them.
-    pub(super) fn encode(self, reply: &str) -> (Requester, Cow<'_, str>) {
+    pub(super) fn encode(self, reply: &str) -> (Asker, Cow<'_, str>) {
         let Some(ingress) = self.ingress else { return (self.requester, reply.into()) };
-        let requester = Requester { shard: self.requester.shard | REMOTE, ..self.requester };
+        let requester = Asker { shard: self.requester.shard | REMOTE, ..self.requester };
         if reply.is_empty() {
             return (requester, reply.into());
         }
@@ -71,11 +71,11 @@ impl Client {
 
     /// Reverses [`Client::encode`]. A remote client whose reply subject lacks the node gets no reply.
     #[inline]
-    pub(super) fn decode(requester: Requester, reply: &str) -> (Client, &str) {
+    pub(super) fn decode(requester: Asker, reply: &str) -> (Client, &str) {
         if requester.shard & REMOTE == 0 {
             return (Client::local(requester), reply);
         }
-        let requester = Requester { shard: requester.shard & !REMOTE, ..requester };
+        let requester = Asker { shard: requester.shard & !REMOTE, ..requester };
         let Some((digits, reply)) = reply.split_at_checked(2 * DIGITS) else {
             return (Client { requester, ingress: Some(Ingress::default()) }, "");
         };
@@ -107,7 +107,7 @@ impl Reply {
     pub fn relay(&self, subject: &str) -> Option<Reply> {
         let ingress = self.client.ingress.filter(|_| !self.subject.is_empty())?;
         let client = Client {
-            requester: Requester::relay(self.client.requester.shard),
+            requester: Asker::relay(self.client.requester.shard),
             // This time has passed, so the subject needs interest at once.
             ingress: Some(Ingress { interest_due: 1, ..ingress }),
         };
@@ -118,7 +118,7 @@ impl Reply {
 /// A [`Reply`] in a frame.
 #[derive(Serialize, Deserialize)]
 struct EncodedReply {
-    asker: Requester,
+    asker: Asker,
     subject: Box<str>,
 }
 

@@ -14,7 +14,7 @@ use crate::base::settings::AccountLimits;
 use crate::cluster::wire::{Advertisement, Message, RaftMessage};
 use crate::config::metadata_records::MetadataRecord;
 use crate::context::content::Content;
-use crate::context::host::{Address, Host, Incident, Incoming, Outgoing, Reach, Requester, StreamId};
+use crate::context::host::{Address, Asker, Host, Incident, Incoming, Outgoing, Reach, StreamId};
 use crate::context::input::Input;
 use crate::context::network::{ITEM_HEAD_BYTES, Network, open_frame, take_item};
 use crate::context::reply::{Client, Ingress, Reply};
@@ -143,7 +143,7 @@ impl Host for Frames {
 
     fn disk(&mut self, _: Operation) {}
 
-    fn slow_down(&mut self, _: Requester, _: usize) {}
+    fn slow_down(&mut self, _: Asker, _: usize) {}
 
     fn allowance(&mut self, _: &str) -> Option<AccountLimits> {
         None
@@ -178,9 +178,9 @@ fn released_frame_keeps_its_head_and_items() {
 #[test]
 fn released_reply_subject_of_a_remote_client_keeps_its_prefix() {
     let subject = "\x01\x02\0\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\0\0inbox";
-    let asker = Requester { shard: 0x8001, ..Requester::default() };
+    let asker = Asker { shard: 0x8001, ..Asker::default() };
     let client = Client {
-        requester: Requester { shard: 1, ..Requester::default() },
+        requester: Asker { shard: 1, ..Asker::default() },
         ingress: Some(Ingress { node: NodeId(0x101), interest_due: 3 }),
     };
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::api::requests::Call;
-use crate::context::host::Requester;
+use crate::context::host::Asker;
 use crate::context::reply::{Client, Reply};
 use crate::context::subject_list::{IdStep, ReplyList, SubjectQueue};
 
@@ -152,7 +152,7 @@ impl Waiters {
         if let Some((first, Slot::Publishes { client: leading, count, id_step })) = self.slots.back_mut()
             && *first + *count as u64 == number
             && let correlation_id = leading.requester.correlation_id
-            && *leading == (Client { requester: Requester { correlation_id, ..client.requester }, ..client })
+            && *leading == (Client { requester: Asker { correlation_id, ..client.requester }, ..client })
             && id_step.continues(correlation_id, *count, client.requester.correlation_id)
         {
             *count += 1;
