@@ -29,6 +29,8 @@ pub struct Peer {
     /// The peer's last heartbeat.
     pub beat: Beat,
     pub release: Release,
+    /// The peer served the metadata when it sent `beat`, which therefore counts all committed records.
+    pub has_beat_as_leader: bool,
     /// The peer's clock, as epochs of this node's monotonic clock.
     pub clock: Option<ClockReport>,
     /// A lower bound of what turns the peer's monotonic times into this node's.

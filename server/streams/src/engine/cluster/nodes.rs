@@ -138,10 +138,14 @@ impl Engine {
     ) {
         let this_cluster = self.cluster_id();
         let stored = self.metadata_stream().map_or(0, |stream| stream.machine.counters.last);
+        let network = &turn.common.network;
+        let leads = self.metadata_leader(&network.view, network.node) == Some(from);
         let peer = self.cluster.nodes.peers.entry(from).or_default();
+        let was_leader = std::mem::replace(&mut peer.has_beat_as_leader, leads);
         let is_new =
             (peer.beat.boot, peer.cluster, peer.beat.stored > 0) != (beat.boot, cluster, beat.stored > 0);
-        let affects_view = is_new || !peer.is_reachable || peer.beat.applied != beat.applied;
+        let affects_view =
+            is_new || !peer.is_reachable || peer.beat.applied != beat.applied || leads != was_leader;
         let is_first = !peer.has_recent_heartbeat() || peer.beat.boot != beat.boot;
         peer.on_heartbeat(cluster, beat, advertisement, turn.clock.now);
         let shared = turn.common.network.monotonic_offsets.get(&from).copied();
@@ -240,15 +244,19 @@ impl Engine {
 
     /// Whether this node follows a metadata leader and has caught up with it.
     fn has_current_metadata(&self, view: &View, was_current: bool, this_node: NodeId) -> bool {
-        let follows = self
-            .metadata_stream()
-            .and_then(|stream| stream.group())
+        let Some(stream) = self.metadata_stream() else { return false };
+        let follows = stream
+            .group()
             .is_some_and(|group| group.health <= Health::Unfit && group.consensus.leader().is_some());
-        let leader =
-            self.metadata_leader(view, this_node).and_then(|leader| self.cluster.nodes.peers.get(&leader));
-        follows
-            && view.is_loaded
-            && leader.is_some_and(|leader| was_current || self.cluster.metadata.applied >= leader.beat.stored)
+        let applied = self.cluster.metadata.applied;
+        // After a restart, a node applies its last records only once it has been elected, so its earlier
+        // heartbeats count too few.
+        let has_caught_up = |leader| match self.cluster.nodes.peers.get(&leader) {
+            _ if leader == this_node => was_current || applied >= stream.machine.counters.last,
+            Some(peer) => was_current || peer.has_beat_as_leader && applied >= peer.beat.stored,
+            None => false,
+        };
+        follows && view.is_loaded && self.metadata_leader(view, this_node).is_some_and(has_caught_up)
     }
 
     fn view_of(&self, node: NodeId, profile: &Profile, this_node: NodeId, now: u64) -> NodeView {
@@ -323,6 +331,7 @@ impl Engine {
         }
         view.is_current = self.has_current_metadata(&view, before.is_current, this_node);
         let has_changed = view != *before;
+        let has_begun_to_lead = view.leads_metadata && !before.leads_metadata;
         if let Some(controller) = &mut self.cluster.controller {
             controller.wake();
             if has_changed {
@@ -334,6 +343,10 @@ impl Engine {
                 ShardMessage::Cluster(ClusterMessage::View(view.clone())).send(shard, turn);
             }
             self.set_view(view, turn);
+        }
+        // The other nodes are not current before they have this heartbeat.
+        if has_begun_to_lead {
+            self.send_beats(turn);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::client::{NO_LEADER, error_code};
 use super::replacement::is_healthy;
-use super::world::{Cluster, each_seed};
+use super::world::{ACCOUNT, Cluster, each_seed};
 use crate::client::stream_config;
 use crate::world::SECOND;
 use serde_json::json;
@@ -112,4 +112,22 @@ fn a_stream_whose_only_node_is_down_is_offline_and_listed_only_as_missing() {
 
     let last = cluster.must(client, "STREAM.LIST", json!({ "offset": 100 }));
     assert_eq!(last["total"], 100 + last["streams"].as_array().expect("a list").len());
+}
+
+/// Such a node would tell an MQTT client that nothing is retained, or a caller that its task does not exist.
+#[test]
+fn a_node_that_counts_as_current_after_a_power_cut_knows_the_last_stream() {
+    each_seed(5, |seed| {
+        let mut cluster = Cluster::formed(seed, 3);
+        cluster.create("S", json!({ "num_replicas": 3 }));
+        cluster.all().for_each(|node| cluster.lose_power(node));
+        cluster.all().for_each(|node| cluster.start(node));
+        let deadline = cluster.env.now + 5 * SECOND;
+        while cluster.step(deadline) {
+            for streams in cluster.nodes.iter().flat_map(|node| &node.shards) {
+                assert!(streams.lacks_metadata_leader() || streams.find(ACCOUNT, "S").is_some());
+            }
+        }
+        assert!(!cluster.nodes[0].shards[0].lacks_metadata_leader());
+    });
 }
