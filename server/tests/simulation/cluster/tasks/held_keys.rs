@@ -20,7 +20,7 @@ impl Puppet {
             socket.is_some()
         });
         let socket = socket.expect("it has connected");
-        fleet.write(socket, &format!("SUB $TASK.job.c task-c;ack;durable;task;slots=4 jobs\r\n"));
+        fleet.write(socket, "SUB $TASK.job.c task-c;ack;durable;task;slots=4 jobs\r\n");
         Puppet(socket)
     }
 

@@ -32,7 +32,7 @@ fn a_starting_node_gives_the_right_answer_or_asks_for_a_repeat() {
         let host = fleet.site.pick(&[0, 1, 2]);
         fleet.site.kill(host);
         fleet.pass(2 * SECOND);
-        if fleet.site.seed % 3 == 0 {
+        if fleet.site.seed.is_multiple_of(3) {
             fleet.site.disks.insert(host, Default::default());
         }
         fleet.site.start_node(host);
