@@ -464,10 +464,13 @@ impl MqttStore {
         for store in names.iter().filter_map(|name| store_of_outbox(name)) {
             host.bus.mqtt.peers.presume((entry.account, store), host.turn.now);
         }
+        let mut stage = Stage::FindOutboxes(offset + names.len());
         if names.last().is_none_or(|last| last.starts_with(|letter| letter > OUTBOX_KEY)) {
             self.searched.insert(entry.account);
+            // As a call, the write would go behind the later ones that wait for the same search.
+            stage = Stage::Own;
         }
-        self.queue(Entry { stage: Stage::FindOutboxes(offset + names.len()), ..entry });
+        self.queue(Entry { stage, ..entry });
     }
 
     fn on_problem(&mut self, entry: Entry, problem: Problem, why: &str, host: &mut ShardHost<'_, '_>) {
