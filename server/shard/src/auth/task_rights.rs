@@ -28,8 +28,8 @@ const DELETE_SCHEDULE: &str = "$JS.API.STREAM.MSG.DELETE.TASK_SCHEDULES";
 const SIGNALS: &str = "$TASK.state.*.signal.*";
 const ENDS: &str = "$TASK.state.*.final";
 
-/// The subjects that stand for the effect of a verb on the streams, where `*` is any token. `None` for the verbs of workers, and for a
-/// request that is refused anyway.
+/// The subjects that stand for the effect of a verb on the streams, where `*` is any token. `None` for the
+/// verbs of workers, and for a request that is refused anyway.
 fn equivalents(verb: Verb, capability: &str) -> Option<Vec<String>> {
     let job = format!("{JOBS}{capability}");
     let change = format!("$JS.API.CONSUMER.CREATE.{}.{GROUP_CONSUMER}", queue_stream(capability));

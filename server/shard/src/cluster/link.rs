@@ -242,7 +242,8 @@ impl Link {
         self.role == Role::Hub || self.is_route() && !self.is_ringbolt
     }
 
-    /// Whether this server answers the task requests of the peer's clients. A hub does not use its leaf nodes.
+    /// Whether this server answers the task requests of the peer's clients. A hub does not use its leaf
+    /// nodes.
     pub fn may_send_task_requests(&self) -> bool {
         self.role != Role::Spoke
     }

@@ -12,6 +12,7 @@ use super::outputs::Outputs;
 use super::pulls::CloseNotice;
 use super::tasks::request::Failure;
 use super::tasks::routes::{TaskRoutes, is_imported};
+use super::tasks::setup::marked_creation;
 use crate::auth::Delegation;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::base::reserved::ACKNOWLEDGEMENTS;
@@ -549,6 +550,9 @@ impl Dispatcher<'_, '_> {
 
     /// Handles a JetStream request. `published` is its subject before a domain was removed.
     fn ingest_request(&mut self, (incoming, published): (Incoming<'_>, &str), publication: &Publication<'_>) {
+        let marked = marked_creation(&incoming, &mut self.host);
+        let incoming =
+            Incoming { payload: marked.as_ref().map_or(incoming.payload, String::as_bytes), ..incoming };
         if !self.host.bus.sinks.links.remote_streams.is_empty() {
             match self.host.pass_to_other_cluster((&incoming, published), publication, self.streams) {
                 Responder::ThisCluster => {}

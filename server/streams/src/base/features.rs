@@ -1,9 +1,9 @@
 //! The version and the features that a node advertises. These types are part of the storage and wire formats.
 //!
 //! A new log command, message between nodes or stream option waits until every node has it: give it the next
-//! bit here, and check the `features` of the view before writing it. Those are empty until the node has loaded
-//! its metadata. Nothing checks the first 15 bits, because every node that can link to this one has them. They
-//! are still advertised, or a node of version 0.6.0 would switch those features off.
+//! bit here, and check the `features` of the view before writing it. Those are empty until the node has
+//! loaded its metadata. Nothing checks the first 15 bits, because every node that can link to this one has
+//! them. They are still advertised, or a node of version 0.6.0 would switch those features off.
 
 use serde::{Deserialize, Serialize};
 

@@ -240,7 +240,7 @@ pub enum JobEvent {
     Failed(ByteBuf, Parts),
     /// A result that suspends the task, and the job itself.
     Suspended(Box<(Parts, Parts)>),
-    /// Like `Started`, which only a node of version 0.6.0 sends. `time` is that of the run.
+    /// Like `Started`, with the time of the run. Only a node of version 0.6.0 sends the other form.
     StartedAt {
         attempt: u64,
         worker: CompactString,

@@ -209,7 +209,7 @@ pub enum ReplicaMessage<'a> {
     Compared(Landmark, bool),
     /// From a follower with a full disk: whether its log is too full even for accepted tasks.
     LogFull(ReplicaId, bool),
-    /// Like `Quiesce`, which only a node of version 0.6.0 sends, with the shard that runs the leader.
+    /// Like `Quiesce`, with the shard that runs the leader. Only version 0.6.0 sends the other form.
     QuiesceOn(Point, u16),
 }
 

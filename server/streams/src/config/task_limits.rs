@@ -1,6 +1,5 @@
 //! The limits of a capability, which are stored in the metadata of its queue's consumer. That has room for
-//! only a few tenants, so the queue keeps their [`OwnLimits`] in bookmarks. A store of version 0.6.0 may have
-//! some tenants in the metadata, and those stay there until they have no limits.
+//! only a few tenants, so the queue keeps the [`OwnLimits`] of the others in bookmarks.
 
 use std::collections::BTreeMap;
 
@@ -101,6 +100,12 @@ impl TaskLimits {
     /// Whether a tenant has limits of its own.
     pub fn has_tenant(&self, name: &str) -> bool {
         !name.is_empty() && (self.tenants.contains_key(name) || self.tenant_tasks.contains_key(name))
+    }
+
+    /// The number of tenants with limits of their own.
+    pub fn tenant_count(&self) -> usize {
+        let others = self.tenant_tasks.keys().filter(|name| !self.tenants.contains_key(*name));
+        self.tenants.keys().chain(others).filter(|name| !name.is_empty()).count()
     }
 
     fn tenant(&mut self, name: &str) -> &mut StartLimits {

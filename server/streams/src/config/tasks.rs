@@ -46,7 +46,7 @@ impl StreamConfig {
         }
     }
 
-    /// Refuses the options with which the stream of output or of schedules would not work.
+    /// Refuses the options with which a stream of tasks would not work, or would take what clients publish.
     pub fn check_task_options(&self) -> Result<()> {
         let name = &self.name;
         let has_output = self.holds_task_output();
@@ -56,7 +56,10 @@ impl StreamConfig {
             && !self.allow_msg_counter;
         let discards = self.max_age > 0 || self.max_msgs > 0 || self.max_msgs_per_subject > 0;
         let is_invalid = |key| self.metadata.get(key).is_some_and(|text| text.parse::<u64>().is_err());
+        let is_of_tasks = self.serves_task_requests() || self.task_capability().is_some();
         refuse! {
+            is_of_tasks && self.origins().next().is_some() => codes::STREAM_INVALID,
+                "only the server writes stream {name}, so it takes no sources";
             (has_output || has_schedules) && !is_plain => codes::STREAM_INVALID,
                 "stream {name} needs limits retention, and takes no subject_transform or counters";
             has_schedules && (discards || !self.allow_msg_schedules) => codes::STREAM_INVALID,

@@ -1,4 +1,4 @@
-//! Changes and shows the limits of the tenants of a queue, which it keeps in bookmarks.
+//! Changes and shows the limits of the tenants for which the metadata of a queue's consumer has no room.
 
 use compact_str::CompactString;
 use serde_json::{Map, Value, json};
@@ -12,6 +12,8 @@ use crate::config::task_limits::{OwnLimits, patched_tenant};
 use crate::context::turn::Turn;
 use crate::machine::tenant_limits::stored_bytes;
 
+/// The first tenants stay in the metadata, which every answer shows. Each change rewrites all of that.
+const CONFIGURED_MAX: usize = 16;
 /// One record of a backup or a catch-up has all bookmarks.
 const STORED_BYTES_MAX: u64 = 12 << 20;
 /// An answer lists at least as many tenants as the metadata can hold.
@@ -35,7 +37,11 @@ impl Stream {
         let tenant = CompactString::from(patched_tenant(patch));
         self.calls[0].shown_tenant = Some(tenant.clone());
         let before = self.machine.tenant_limits(&tenant);
-        if tenant.is_empty() || before.is_empty() && config.task_limits().has_tenant(&tenant) {
+        let stays_in_metadata = || {
+            let configured = config.task_limits();
+            configured.has_tenant(&tenant) || configured.tenant_count() < CONFIGURED_MAX
+        };
+        if tenant.is_empty() || before.is_empty() && stays_in_metadata() {
             return Ok(None);
         }
         let mut limits = before.clone();

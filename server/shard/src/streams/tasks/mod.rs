@@ -6,4 +6,4 @@ pub mod intake;
 pub mod replay;
 pub mod request;
 pub mod routes;
-mod setup;
+pub mod setup;

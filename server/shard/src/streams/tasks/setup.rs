@@ -4,6 +4,7 @@
 use super::request::Failure;
 use crate::base::ids::{AccountId, Nanos};
 use crate::base::task_requests::{RECORD_PATTERN, group_of};
+use crate::budget::steps::steps_of_text;
 use crate::queue_groups::options::AckOptions;
 use crate::streams::durable_groups::{
     CONSUMER_EXISTS, NAME_IN_USE, NO_CONSUMER, NO_LEADER, NO_STREAM, consumer_creation, consumer_update,
@@ -16,7 +17,7 @@ use ringbolt_streams::task_protocol::{
     EVENT_PATTERN, JOBS, OUTPUT_PATTERN, OUTPUT_STREAM, SCHEDULE_PATTERN, SCHEDULE_STREAM, STREAM,
     queue_stream,
 };
-use ringbolt_streams::{AccountLimits, Streams};
+use ringbolt_streams::{AccountLimits, Incoming, Streams};
 use serde_json::{Value, json};
 
 const SECOND: u64 = 1_000_000_000;
@@ -33,6 +34,11 @@ const QUEUE_DIVISOR: i64 = 32;
 /// shrinks by the same factor, down to a least size.
 const OUTPUT_DIVISOR: i64 = 8;
 const OUTPUT_BYTES_MIN: i64 = 64 << 10;
+
+/// Without this key in its metadata, a node of version 0.6.0 offers `TASKS` to other clusters.
+const SCOPE_KEY: &str = "ringbolt.task_scope";
+/// A request that creates `TASKS` is much shorter.
+const CREATION_BYTES_MAX: usize = 8 << 10;
 
 /// JetStream error codes.
 const NO_PEERS: u64 = codes::NO_PEERS as u64;
@@ -307,11 +313,23 @@ impl Setup {
             "max_age": MAX_AGE_NANOS,
             "max_bytes": host.required_bytes(self.account, replicas, RECORDS_DIVISOR),
             "republish": { "src": RECORD_PATTERN, "dest": EVENT_PATTERN, "headers_only": true },
-            // Without this mark, a node of version 0.6.0 would offer the stream to other clusters.
-            "metadata": { "ringbolt.task_scope": "cluster" },
+            "metadata": { SCOPE_KEY: "cluster" },
         });
         (format!("$JS.API.STREAM.CREATE.{STREAM}"), config)
     }
+}
+
+/// If a client creates `TASKS` in a supercluster, returns its request with [`SCOPE_KEY`].
+pub fn marked_creation(request: &Incoming<'_>, host: &mut ShardHost<'_, '_>) -> Option<String> {
+    host.bus.sinks.links.settings.gateways.as_ref()?;
+    request.subject.strip_prefix("$JS.API.STREAM.CREATE.").filter(|&name| name == STREAM)?;
+    let payload = Some(request.payload).filter(|payload| payload.len() <= CREATION_BYTES_MAX)?;
+    host.turn.charge(steps_of_text(8 * payload.len()));
+    let mut config = serde_json::from_slice(payload).ok().filter(holds_records)?;
+    (config["metadata"].is_null() || config["metadata"].is_object()).then(|| {
+        config["metadata"][SCOPE_KEY] = "cluster".into();
+        config.to_string()
+    })
 }
 
 /// Whether a stream with this configuration can hold the records of tasks.

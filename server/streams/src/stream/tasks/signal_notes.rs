@@ -1,6 +1,6 @@
 //! The headers of a signal's record: who has sent it, and which question it has answered.
 //!
-//! The record `step` has no room for the notes of all taken signals, and an older leader would drop them.
+//! The record `step` has no room for the notes of all taken signals.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! The limits of many tenants.
+//! The limits of more tenants than the metadata of a queue's consumer holds.
 
 use super::backups::replacing;
 use super::fleet::Fleet;
@@ -74,7 +74,7 @@ fn a_change_takes_effect_at_once_and_a_deletion_removes_the_limits() {
             ["Task-Tenant: t29", "Task-Tenant-Rate: 3/1s", "Task-Tenant-Tasks: 0", "Task-Attempts: 7"];
         let answer = fleet.configure(&changes);
         assert_eq!(answer["tenants"]["t29"], json!({ "rate": "3/1s", "concurrency": 2 }));
-        assert_eq!([&answer["attempts"], &answer["unlisted_tenants"]], [7, 29]);
+        assert_eq!([&answer["attempts"], &answer["unlisted_tenants"]], [7, 13]);
         fleet.await_starts("t29-3", 1, SECOND);
         fleet.pass(SECOND);
         submit_many(fleet, "unlimited", 5, &["Task-Tenant: t29"], "echo");

@@ -106,6 +106,13 @@ fn only_the_server_writes_records_and_jobs() {
             json!({ "republish": { "src": "IN", "dest": "$TASK.state.one.final" } }),
         );
         site.call(at, "IN", "forged");
+        for stream in ["TASKS", "GROUP_task-echo"] {
+            let mut config = site.info(at, stream)["config"].take();
+            config["sources"] = json!([{ "name": "IN" }]);
+            let answer =
+                request(&mut site, at, &format!("$JS.API.STREAM.UPDATE.{stream}"), "", &config.to_string());
+            assert!(answer.body.contains("only the server writes"), "{answer:?}");
+        }
         let member = site.client(FAR, "A", "SUB jobs w;ack;durable 1\r\n");
         site.run(3 * SECOND);
         request(&mut site, at, "jobs", "Ringbolt-Result: $TASK.state.one.final", "");

@@ -45,6 +45,8 @@ fn a_regions_tasks_need_no_other_region() {
             world.call(EAST, "$JS.API.STREAM.CREATE.TASKS", &records_config().to_string());
         }
         submit(&mut world, EAST, "same");
+        // A node of version 0.6.0 needs this mark, whoever has created the stream.
+        assert_eq!(world.info(EAST, "TASKS")["config"]["metadata"]["ringbolt.task_scope"], "cluster");
         assert_eq!(info_in_west(&mut world)["error"]["err_code"], 10059);
         submit(&mut world, WEST, "same");
         assert_eq!(world.info(WEST, "GROUP_task-echo")["config"]["num_replicas"], 2);
