@@ -10,8 +10,8 @@ use std::io::stdout;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// A caller that reads nothing for this long may be waiting for the command to exit first.
-const READ_TIME: Duration = Duration::from_secs(5);
+/// A caller that reads nothing for this long may be waiting for the command to exit first, and is told.
+const NOTE_TIME: Duration = Duration::from_secs(5);
 const POLL_TIME_MAX: Duration = Duration::from_millis(20);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 const BACKLOG_MAX: usize = 1024;
@@ -28,26 +28,25 @@ fn inspect_output() {
 /// Standard output, for a command that acknowledges what it prints.
 pub struct Handover {
     out: Output,
-    awaits_pipe: bool,
-    /// The command ends by itself, so its caller may read only afterwards.
-    is_finite: bool,
+    is_pipe: bool,
+    has_noted_wait: bool,
 }
 
 impl Handover {
-    pub fn new(out: Output, is_finite: bool) -> Result<Handover> {
+    pub fn new(out: Output) -> Result<Handover> {
         if !IS_OUTPUT_WRITABLE.load(Ordering::Relaxed) {
             return Err(Status::Failed
                 .because("standard output is closed: to discard the messages, redirect it to /dev/null"));
         }
         let is_pipe =
             fstat(stdout()).is_ok_and(|file| FileType::from_raw_mode(file.st_mode) == FileType::Fifo);
-        Ok(Handover { out, awaits_pipe: is_pipe, is_finite })
+        Ok(Handover { out, is_pipe, has_noted_wait: false })
     }
 
     /// Waits until a pipe is empty, since its content is lost when the reader exits.
     pub fn await_reader(&mut self, mut meanwhile: impl FnMut()) -> Result {
         let (start, pipe) = (Instant::now(), stdout());
-        while self.awaits_pipe {
+        while self.is_pipe {
             // Linux has no event for an empty pipe, only for a closed one.
             let pause = Timespec::try_from((start.elapsed() / 4).min(POLL_TIME_MAX)).expect("it is short");
             let is_closed = poll(&mut [PollFd::new(&pipe, PollFlags::ERR)], Some(&pause)) == Ok(1);
@@ -56,9 +55,10 @@ impl Handover {
                 break;
             } else if is_closed {
                 return Err(Status::OutputClosed.because("the reader of the output has gone"));
-            } else if self.is_finite && start.elapsed() > READ_TIME {
-                self.out.note("Nothing reads the output: acknowledging messages once they are written");
-                self.awaits_pipe = false;
+            } else if !self.has_noted_wait && start.elapsed() > NOTE_TIME {
+                self.out
+                    .note("Waiting for the reader of the output: a message is acknowledged once it is read");
+                self.has_noted_wait = true;
             }
         }
         Ok(())

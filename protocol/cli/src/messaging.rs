@@ -62,10 +62,6 @@ pub struct Until {
 }
 
 impl Until {
-    pub fn is_set(&self) -> bool {
-        self.count.is_some() || self.idle.is_some()
-    }
-
     /// Awaits `next`, unless the command should end after the `seen` messages so far.
     pub async fn next<T>(
         &self,
@@ -136,7 +132,7 @@ impl Pub {
 
 impl Sub {
     pub async fn run(self, client: &Client, out: Output) -> Result {
-        let mut handover = self.ack.then(|| Handover::new(out, self.listener.until.is_set())).transpose()?;
+        let mut handover = self.ack.then(|| Handover::new(out)).transpose()?;
         let print = async |message: &Message, holding: &mut Holding<'_>| {
             out.message(&message_json(message), &message.subject, message, self.raw)?;
             if let Some(handover) = &mut handover {

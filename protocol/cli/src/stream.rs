@@ -219,8 +219,7 @@ impl Reading {
     }
 
     async fn consume(&self, name: &str, client: &Client, streams: &Streams, out: Output) -> Result {
-        let (handover, stream) =
-            (Handover::new(out, !self.follow || self.until.is_set())?, &self.stream.name);
+        let (handover, stream) = (Handover::new(out)?, &self.stream.name);
         let consumer = match streams.get_consumer(stream, name).await {
             Err(Error::Api { code: 404, .. }) => {
                 let (durable_name, filter_subject) = (Some(name.into()), self.subject.clone());
@@ -236,7 +235,7 @@ impl Reading {
 
     /// `consumer next`, which needs an existing consumer and takes one message by default.
     pub async fn next(mut self, name: &str, client: &Client, streams: &Streams, out: Output) -> Result {
-        let handover = Handover::new(out, !self.follow || self.until.is_set())?;
+        let handover = Handover::new(out)?;
         if !self.follow {
             self.until.count.get_or_insert(NonZeroU64::MIN);
         }

@@ -66,9 +66,17 @@ fn messages_left_in_a_pipe_are_not_acknowledged() {
 }
 
 #[test]
-fn caller_may_read_the_pipe_after_the_command_has_exited() {
-    let line = "{ ringbolt stream consume S c --raw; touch ended; } | { read; await test -e ended; cat; }";
-    assert_eq!(with_messages().run(line), "2\n3\n4\n");
+fn jobs_that_a_slow_reader_has_not_taken_remain() {
+    let shell = Shell::start(&[]);
+    shell.run("ringbolt stream add Q q --retention workqueue; seq 20 | ringbolt stream pub q --lines");
+    let member = "ringbolt sub jobs -q 'w;ack;durable' --ack --raw";
+    let reader = "while read; do sleep 8; break; done";
+    let first = shell.listen(&format!("{member} -n 3 | {reader}"));
+    shell.run("seq 3 | ringbolt pub jobs --lines");
+    shell.fails(&format!("ringbolt stream consume Q c | {reader}"), 141, "Waiting for the reader");
+    assert_eq!(shell.run("ringbolt stream consume Q c --raw"), shell.run("seq 2 20"));
+    first.exits(141);
+    assert_eq!(shell.run(&format!("{member} -n 2 | sort")), "2\n3\n");
 }
 
 #[test]
