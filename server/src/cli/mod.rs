@@ -20,7 +20,7 @@ mod streams;
 mod words;
 mod wrong_port;
 
-use crate::config::settings::SETTINGS;
+use crate::config::settings::{MASKED, SETTINGS, Setting};
 use crate::config::{Config, ConfigError, Listener, Origin, Sources};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
@@ -156,12 +156,12 @@ fn sources(matches: &ArgMatches) -> (Sources, Vec<ConfigError>) {
     (sources, errors)
 }
 
-/// The effective settings as a TOML file that `--config` takes.
+/// The effective settings as a TOML file that `--config` takes, once its secrets are filled in.
 fn print_config(sources: &Sources) -> String {
     let mut text = String::new();
     for setting in SETTINGS {
         let line = match sources.get(setting.key) {
-            Some((value, origin)) => format!("{} = {}  # {origin}\n", setting.key, quoted(value)),
+            Some((value, origin)) => format!("{} = {}  # {origin}\n", setting.key, shown(setting, value)),
             None => format!("# {} is not set\n", setting.key),
         };
         text += &line;
@@ -169,15 +169,20 @@ fn print_config(sources: &Sources) -> String {
     for (section, own) in &sources.sections {
         let name = section.name();
         text += &if section.is_repeated() { format!("\n[[{name}]]\n") } else { format!("\n[{name}]\n") };
-        for (key, (value, origin)) in
-            SETTINGS.iter().filter_map(|setting| section.key_of(setting).zip(own.get(setting.key)))
-        {
-            text += &format!("{key} = {}  # {origin}\n", quoted(value));
+        for setting in SETTINGS {
+            if let Some((key, (value, origin))) = section.key_of(setting).zip(own.get(setting.key)) {
+                text += &format!("{key} = {}  # {origin}\n", shown(setting, value));
+            }
         }
     }
     text
 }
 
-fn quoted(value: &str) -> String {
-    toml::Value::String(value.to_owned()).to_string()
+/// A secret becomes a table, which no release takes for a value.
+fn shown(setting: &Setting, value: &str) -> String {
+    if setting.is_secret(value) {
+        format!("{{ {MASKED} = true }}")
+    } else {
+        toml::Value::String(value.to_owned()).to_string()
+    }
 }

@@ -43,6 +43,9 @@ pub enum Secrecy {
     UrlLogin,
 }
 
+/// The key of the table that `print-config` shows in place of a secret.
+pub const MASKED: &str = "masked";
+
 /// Settings that share a heading in the help and the reference.
 #[derive(Clone, Copy, Debug)]
 pub struct Topic {
@@ -711,7 +714,7 @@ settings! {
              at most 1/16 of a shard's memory.";
     }
     "Tracing" {
-        otlp_endpoint: "URL" = "", Normal Restart Public,
+        otlp_endpoint: "URL" = "", Normal Restart UrlLogin,
             "OTLP/HTTP collector for the spans of messages with a `traceparent`.";
         otlp_headers_file: "PATH" = "", Normal Restart Public,
             "File of HTTP headers for the collector, one `NAME: VALUE` per line.";

@@ -3,7 +3,7 @@
 
 use super::ConfigError;
 use super::sections::Section;
-use super::settings::{SETTINGS, Setting};
+use super::settings::{MASKED, SETTINGS, Setting};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
@@ -164,6 +164,13 @@ impl Sources {
             };
             match plain_text(setting, value) {
                 Some(text) => self.set(setting, text, Origin::File(path.to_owned())),
+                None if value.get(MASKED).is_some() => {
+                    let message = format!(
+                        "is masked (from {}): write the secret that print-config hid",
+                        path.display()
+                    );
+                    errors.push(ConfigError { key: key.clone(), message });
+                }
                 None => errors.push(ConfigError {
                     key: key.clone(),
                     message: format!(

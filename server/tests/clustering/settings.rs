@@ -146,21 +146,25 @@ fn printed_toml_configures_routes_and_leaves_with_tls() {
     let certificates = Certificates::new();
     let [own, key, ca] = ["server", "server-key", "ca"].map(|name| certificates.path(name));
     let tls = format!("cert_file = '{own}'\nkey_file = '{key}'\nca_file = '{ca}'");
-    let start = |name: &str, text: String| {
+    let start = |name: &str, text: String, secret: &str| {
         let place = Place::with(&format!("name = '{name}'\n{text}"));
-        place.write("printed", &place.must("print-config --config conf"));
+        let printed = place.must("print-config --config conf");
+        place.write("printed", &printed.replace("{ masked = true }", &format!("'{secret}'")));
         Server::start(&["--config", &place.0.path().join("printed").to_string_lossy()])
     };
     let (routes, user) =
         (format!("cluster = '127.0.0.1:0'\n[cluster_tls]\n{tls}"), "user = 'l'\npassword = 'p'");
-    let hub =
-        start("hub", format!("leaf = '127.0.0.1:0'\n{routes}\n[leaf_tls]\n{tls}\n[[leaf_users]]\n{user}"));
+    let hub = start(
+        "hub",
+        format!("leaf = '127.0.0.1:0'\n{routes}\n[leaf_tls]\n{tls}\n[[leaf_users]]\n{user}"),
+        "p",
+    );
     let ports: Value =
         serde_json::from_slice(&std::fs::read(hub.folder.path().join("ports")).expect("a file"))
             .expect("JSON");
-    let member = start("member", format!("cluster_routes = [{}]\n{routes}", ports["cluster"]));
+    let member = start("member", format!("cluster_routes = [{}]\n{routes}", ports["cluster"]), "");
     let url = format!("l:p@{}", ports["leaf"].as_str().expect("an address"));
-    assert_connected(&member, &start("leaf", format!("[[leaf_remotes]]\nurls = '{url}'\n{tls}")), "");
+    assert_connected(&member, &start("leaf", format!("[[leaf_remotes]]\nurls = '{url}'\n{tls}"), &url), "");
     assert_connected(
         &member,
         &Server::start(&["--leaf-remote-urls", &url, "--leaf-remote-ca-file", &ca]),

@@ -95,6 +95,29 @@ fn what_print_config_prints_is_a_file_that_means_the_same() {
 }
 
 #[test]
+fn print_config_masks_secrets_and_no_server_takes_the_mask_for_one() {
+    let directory = directory();
+    let text = "streams_key = 'hidden'\ncluster_password = 'hidden'\n\
+                otlp_endpoint = 'http://u:hidden@127.0.0.1'\n\
+                cluster_routes = ['127.0.0.1:1', 'u:hidden@127.0.0.1:2']\nleaf_remote_urls = '127.0.0.1:3'\n\
+                [[leaf_users]]\nuser = 'u'\npassword = 'hidden'\n\
+                [[leaf_remotes]]\nurls = 'hidden@127.0.0.1:4'";
+    let path = file(directory.path(), text);
+    let (_, printed, _) = output(
+        program()
+            .args(["print-config", "--config", &path, "--gateway-password", "hidden"])
+            .env("RINGBOLT_STREAMS_PREVIOUS_KEY", "hidden"),
+    );
+    assert!(!printed.contains("hidden"), "{printed}");
+    for line in ["gateway_password = { masked = true }  # --gateway-password", "urls = \"127.0.0.1:3\""] {
+        assert!(printed.contains(line), "{line} in {printed}");
+    }
+    let (code, _, stderr) =
+        output(program().args(["check-config", "--config", &file(directory.path(), &printed)]));
+    assert_eq!((code, stderr.matches("is masked").count()), (Some(EXIT_CONFIG), 8), "{stderr}");
+}
+
+#[test]
 fn check_config_names_everything_that_is_wrong_in_one_run() {
     let directory = directory();
     let path = file(directory.path(), "outbox_byte_max = 1\nwait = \"fast\"\nnative = true\n");

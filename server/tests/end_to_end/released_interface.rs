@@ -45,9 +45,11 @@ fn released_settings_are_read_from_files_and_the_environment() {
 
     let is_key = |key: &str| Sources::defaults().add_toml(&format!("{key} = \"1\""), &file).is_ok();
     let is_variable = |key: &str| {
-        // The value is either printed or named in an error.
-        let output = print_config(program().env(format!("RINGBOLT_{}", key.to_uppercase()), "marker"));
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).contains("marker")
+        // The value is printed, masked or named in an error.
+        let name = format!("RINGBOLT_{}", key.to_uppercase());
+        let output = print_config(program().env(&name, "marker"));
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        text.contains("marker") || text.contains(&format!("{{ masked = true }}  # {name}\n"))
     };
     assert!(!is_key("no_such_setting") && !is_variable("no_such_setting"));
     let keys: BTreeSet<&str> =
