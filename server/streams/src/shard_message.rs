@@ -14,7 +14,7 @@ use crate::base::node::NodeId;
 use crate::base::task_relay::{Relay, ScrubPoll};
 use crate::config::metadata_records::StreamRecord;
 use crate::config::source::Source;
-use crate::config::stream::{Storage, StreamConfig};
+use crate::config::stream::{REPLACED_KEY, Storage, StreamConfig};
 use crate::context::host::StreamId;
 use crate::context::network::View;
 use crate::context::tiers::{StoredByTier, TIERS, Tier};
@@ -50,6 +50,8 @@ pub struct Listing {
     pub(crate) config_bytes: usize,
     /// The id of the `STREAM.RESTORE` that is filling the stream.
     pub(crate) restore: Option<String>,
+    /// A restore is about to delete the stream and create it again.
+    pub(crate) is_replaced: bool,
     pub(crate) holds_tasks: bool,
 }
 
@@ -80,6 +82,7 @@ impl Listing {
             reserved: (config.max_bytes.max(0) as u64).saturating_mul(config.num_replicas.max(1) as u64),
             tier: Tier::of(config.num_replicas),
             restore: Marker::of(config).map(|marker| marker.id),
+            is_replaced: config.metadata.contains_key(REPLACED_KEY),
             holds_tasks: config.holds_tasks(),
             config_bytes: config.to_json().to_string().len(),
         }

@@ -9,9 +9,9 @@ use crate::base::error::{ACCOUNT_FULL, NO_LEADER, NO_STREAM, REPLICAS_NEED_CLUST
 use crate::base::frame;
 use crate::base::group_protocol::GROUP_STREAM;
 use crate::base::mqtt_protocol::{COPIES, QUEUED, RETAINED};
-use crate::base::task_protocol;
+use crate::base::task_protocol::{self, OUTPUT_STREAM, SCHEDULE_STREAM};
 use crate::base::time::Time;
-use crate::config::stream::{PersistMode, Placement, RESTORING_KEY, Retention, StreamConfig};
+use crate::config::stream::{PersistMode, Placement, REPLACED_KEY, RESTORING_KEY, Retention, StreamConfig};
 use crate::config::traits::Traits;
 use crate::machine::command::Position;
 use crate::machine::snapshot::{BATCH_BYTES, Record};
@@ -330,6 +330,14 @@ fn vacate(
         return Ok(false);
     }
     if is_restoring(&info) || !info["config"]["mirror"].is_null() || options.replaces_existing {
+        if [task_protocol::STREAM, OUTPUT_STREAM, SCHEDULE_STREAM].contains(&&*section.name)
+            && !is_restoring(&info)
+        {
+            let mut marked = info["config"].clone();
+            marked["metadata"][REPLACED_KEY] = "true".into();
+            // A stream that can store no update must be replaced all the same.
+            _ = api_request(server, UPDATE, section, &marked);
+        }
         return claim_and_delete(server, section, deletions).map(|()| true);
     }
     // Between the check and the deletion, the stream refuses every message of more than one byte.

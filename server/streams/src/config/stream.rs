@@ -18,6 +18,8 @@ use std::collections::BTreeSet;
 pub const SEQUENCE_MAX: u64 = 1 << 62;
 /// The metadata key that marks a stream whose restore is unfinished.
 pub const RESTORING_KEY: &str = "_ringbolt.restoring";
+/// The metadata key of a stream that a restore is about to delete and create again.
+pub const REPLACED_KEY: &str = "_ringbolt.replaced";
 /// Limits the subjects of a stream, because the overlap check compares every pair.
 pub const SUBJECTS_MAX: usize = 256;
 const SUBJECTS_BYTES_MAX: usize = 16 << 10;

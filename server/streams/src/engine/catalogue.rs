@@ -28,7 +28,7 @@ use std::task::{Poll, ready};
 const SUBJECTS_MAX: usize = 1 << 15;
 const SUBJECTS_BYTES_MAX: usize = 1 << 20;
 /// A restore's claim on a name ends after this long, because its command may have been killed.
-const CLAIM_NANOS: u64 = 60 * SECOND;
+pub(super) const CLAIM_NANOS: u64 = 60 * SECOND;
 
 /// The API calls of one account, in order.
 #[derive(Debug, Default)]

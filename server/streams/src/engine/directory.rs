@@ -2,10 +2,11 @@
 //!
 //! The list is not stored. It is rebuilt from the volumes or from the cluster's metadata.
 
+use super::catalogue::CLAIM_NANOS;
 use crate::api::subjects::{RequestKind, Target};
 use crate::base::codes;
 use crate::base::error::{Result, refuse};
-use crate::base::task_protocol;
+use crate::base::task_protocol::{OUTPUT_STREAM, SCHEDULE_STREAM, STREAM};
 use crate::config::stream::StreamConfig;
 use crate::context::turn::Turn;
 use crate::shard_message::Listing;
@@ -19,6 +20,9 @@ pub struct Directory {
     direct_mirrors: BTreeSet<[String; 3]>,
     /// The account, origin and name of every mirror.
     mirrors: BTreeSet<[String; 3]>,
+    /// The account and name of each stream of tasks that a restore has deleted and not yet created again,
+    /// with the monotonic time until which it is expected back.
+    vacated: BTreeMap<[String; 2], u64>,
     /// The streams on each volume, and how many of them hold task records.
     stream_counts: BTreeMap<u16, [u64; 2]>,
     /// The sum of `max_bytes`, in memory and in files.
@@ -37,7 +41,7 @@ impl Directory {
     pub fn serving(&self, account: &str, target: Target<'_>) -> Option<&Listing> {
         let named = self.get(account, target.stream);
         if named.is_none() && target.is_task_viewer() {
-            return self.get(account, task_protocol::STREAM);
+            return self.get(account, STREAM);
         }
         if !matches!(target.kind, RequestKind::Direct) || named.is_some_and(|listing| listing.allows_direct) {
             return named;
@@ -117,7 +121,22 @@ impl Directory {
         self.reserved[kind]
     }
 
+    /// Call this with the last listing of a deleted stream.
+    pub fn on_deleted(&mut self, listing: &Listing, now: u64) {
+        if listing.is_replaced && [STREAM, OUTPUT_STREAM, SCHEDULE_STREAM].contains(&&*listing.name) {
+            self.vacated.retain(|_, until| now < *until);
+            self.vacated.insert([listing.account.clone(), listing.name.clone()], now + CLAIM_NANOS);
+        }
+    }
+
+    /// Whether a stream of tasks is missing only because a restore replaces it.
+    pub fn is_vacated(&self, account: &str, name: &str, now: u64) -> bool {
+        !self.vacated.is_empty()
+            && self.vacated.get(&[account, name].map(str::to_owned)).is_some_and(|&until| now < until)
+    }
+
     pub fn insert(&mut self, listing: Listing) {
+        self.vacated.remove(&[listing.account.clone(), listing.name.clone()]);
         let [streams, of_tasks] = self.stream_counts.entry(listing.id.volume).or_default();
         *streams += 1;
         *of_tasks += u64::from(listing.holds_tasks);

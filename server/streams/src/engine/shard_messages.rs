@@ -181,6 +181,8 @@ impl Engine {
         turn.host.listed(account, name, listing.is_some());
         if let Some(listing) = listing {
             self.directory.insert(listing.clone());
+        } else if let Some(before) = &before {
+            self.directory.on_deleted(before, turn.clock.now);
         }
         self.update_copiers(before.as_ref(), listing, turn);
     }

@@ -97,6 +97,11 @@ impl Engine {
         let id = id.filter(|&id| self.has_stream(id));
         let served = check_served(input.account, id.is_some(), turn).and_then(|()| {
             let mut request = read_request(tokens, input, turn)?;
+            for name in [STREAM, stream_of(first(tokens).0)] {
+                if self.directory.is_vacated(input.account, name, turn.clock.now) {
+                    return Err(Refusal::new(503, format!("stream {name} is being restored")));
+                }
+            }
             if matches!(&request, RoleRequest::Ledger(request) if request.verb == Verb::Delete) {
                 // A deletion skips the streams that this node does not know.
                 check_served(input.account, false, turn)?;

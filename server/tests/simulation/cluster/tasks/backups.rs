@@ -2,7 +2,7 @@
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
 use super::fleet::{DAY, Fleet, MINUTE, QUEUE};
-use crate::simulation::cluster::world::{MILLISECOND, SECOND, World, member};
+use crate::simulation::cluster::world::{MILLISECOND, SECOND, World, member, publish};
 use ringbolt_shard::cluster::LinkSettings;
 use ringbolt_streams::AccountLimits;
 use ringbolt_streams::backup::{self, Observer, Reader, RestoreOptions, Selection, Server};
@@ -188,6 +188,48 @@ fn a_slow_restore_succeeds_while_tasks_arrive_and_loses_none_after_its_first_del
             fleet.succeed(ticket);
             fleet.ends(&id, "completed");
         }
+    }
+}
+
+#[test]
+fn no_task_or_schedule_is_reported_missing_while_a_restore_replaces_it() {
+    for mut fleet in Fleet::each(2) {
+        fleet.submit("t", &[], "echo");
+        fleet.request("$TASKAPI.schedule.c", &["Task-Schedule: yearly", "Task-Cron: 0 0 1 1 *"], "echo");
+        let file = fleet.save(&mut |_| ()).expect("a backup");
+        for streams in [&["TASKS"][..], &["TASK_SCHEDULES"], &[]] {
+            let mut refusals = 0;
+            let restored = fleet.restore_while(&file, streams, &replacing(), &mut |fleet, subject| {
+                fleet.pass(50 * MILLISECOND);
+                for (verb, headers, expected) in [
+                    ("get.c", "Task-Id: t", "submitted"),
+                    ("wait.c", "Task-Id: t\r\nTask-Wait: 10ms", "submitted"),
+                    ("list", "", "submitted"),
+                    ("schedules", "", "yearly"),
+                ] {
+                    let socket = fleet.connect().expect("a node serves");
+                    fleet.write(socket, &publish(&format!("$TASKAPI.{verb} inbox.{socket}.0"), headers, ""));
+                    let mut answers = Vec::new();
+                    fleet.eventually("an answer", |fleet| {
+                        answers.extend(fleet.read(socket));
+                        !answers.is_empty()
+                    });
+                    fleet.site.close(socket);
+                    let (is_refused, text) = (answers[0].task_status() == 503, format!("{answers:?}"));
+                    assert!(is_refused || text.contains(expected), "{verb} before {subject}: {text}");
+                    refusals += usize::from(is_refused);
+                }
+                Ok(())
+            });
+            restored.expect("a restore");
+            assert!(refusals > 0);
+            assert_eq!(fleet.verb("get", "unknown", &[], "").task_status(), 404);
+        }
+        // A deletion by hand is final.
+        fleet.order("STREAM.DELETE.TASKS");
+        let began = fleet.now();
+        assert_eq!(fleet.verb("get", "t", &[], "").task_status(), 404);
+        assert!(fleet.now() - began < SECOND);
     }
 }
 
