@@ -131,12 +131,7 @@ impl Describer<'_> {
         } else {
             return without_empty(fields, "current active");
         }
-        // The heartbeats between nodes stand in for those of a quiesced group.
-        if let Some(contact) = group.contacts.get(&replica)
-            && (!is_reachable || !group.is_quiesced())
-        {
-            fields["active"] = json!(self.clock.now.saturating_sub(contact.received_at));
-        }
+        fields["active"] = json!(group.silence_of(replica, is_reachable, self.clock.now));
         without_empty(fields, "current active")
     }
 }

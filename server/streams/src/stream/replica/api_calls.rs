@@ -68,13 +68,12 @@ impl Stream {
             let describe = |(name, node)| {
                 let replica = group.replica_on(node).unwrap_or(0);
                 let is_reachable = network.view.is_reachable(node);
-                let contact = group.contacts.get(&replica).filter(|_| !is_reachable || !group.is_quiesced());
                 let fields = json!({
                     "name": name,
                     "peer": node.to_string(),
                     "current": group.has_current_voter(node, &network.view),
                     "offline": !is_reachable,
-                    "active": contact.map_or(0, |contact| turn.clock.now - contact.received_at),
+                    "active": group.silence_of(replica, is_reachable, turn.clock.now),
                     "lag": group.consensus.commit().saturating_sub(group.consensus.matched(replica)),
                 });
                 without_empty(fields, "current active")

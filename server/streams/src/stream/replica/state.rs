@@ -355,6 +355,18 @@ impl Group {
         self.pace == Pace::Quiesced
     }
 
+    /// For how long another replica has not been heard, or 0 if it never was. While the group is quiesced,
+    /// the heartbeats of a reachable node stand in for its replica.
+    pub fn silence_of(&self, replica: ReplicaId, is_reachable: bool, now: u64) -> u64 {
+        let Some(contact) = self.contacts.get(&replica) else { return 0 };
+        let vouched_until = match (is_reachable, self.is_quiesced()) {
+            (false, _) => 0,
+            (true, true) => now,
+            (true, false) => self.woke_at,
+        };
+        now.saturating_sub(contact.received_at.max(vouched_until))
+    }
+
     pub fn is_leader(&self) -> bool {
         self.consensus.is_leader() && self.health < Health::Lossy
     }

@@ -205,3 +205,25 @@ fn a_group_with_a_long_election_timeout_keeps_its_ticks_while_it_is_in_use() {
     assert!(messages.iter().any(|message| message.starts_with("Raft(RaftMessage { kind: 2,")));
     assert!(is_quiesced(&cluster, "S"), "{}", cluster.summary());
 }
+
+#[test]
+fn only_a_dead_follower_of_an_idle_stream_looks_inactive() {
+    each_seed(4, |seed| {
+        let (mut cluster, _) = quiesced(seed, json!({}));
+        let [leader, follower] = cluster.roles("S");
+        let idle_seconds = |cluster: &mut Cluster| {
+            cluster.pass(22 * SECOND);
+            let info = cluster.must(leader, "STREAM.INFO.S", json!({}));
+            let replicas = info["cluster"]["replicas"].as_array().expect("followers");
+            let mut seconds =
+                Vec::from_iter(replicas.iter().map(|it| it["active"].as_u64().unwrap() / SECOND));
+            seconds.sort_unstable();
+            seconds
+        };
+        assert_eq!(idle_seconds(&mut cluster), [0, 0]);
+        cluster.kill(follower);
+        let silent = idle_seconds(&mut cluster);
+        assert!(silent[0] == 0 && silent[1] >= 22, "{silent:?}");
+        assert_eq!(idle_seconds(&mut cluster), [0, silent[1] + 22]);
+    });
+}
