@@ -1,7 +1,7 @@
 //! Queues the API calls of each account on shard 0, and decides which streams may be created or changed.
 
 use super::account_info;
-use super::directory::Directory;
+use super::directory::{CLAIM_NANOS, Directory};
 use super::stream_placer::StreamPlacer;
 use crate::api::requests::{Call, INFOS_PER_PAGE, NAMES_PER_PAGE, Page};
 use crate::api::restore;
@@ -11,7 +11,6 @@ use crate::base::error::{
     STREAM_NAME_MISMATCH, TOO_MANY_REQUESTS, refuse,
 };
 use crate::base::filter::overlap;
-use crate::base::time::SECOND;
 use crate::base::{codes, json, task_protocol};
 use crate::config::native::NativeBody;
 use crate::config::stream::{PersistMode, Storage, StreamConfig};
@@ -27,8 +26,6 @@ use std::task::{Poll, ready};
 /// ones without yielding.
 const SUBJECTS_MAX: usize = 1 << 15;
 const SUBJECTS_BYTES_MAX: usize = 1 << 20;
-/// A restore's claim on a name ends after this long, because its command may have been killed.
-pub(super) const CLAIM_NANOS: u64 = 60 * SECOND;
 
 /// The API calls of one account, in order.
 #[derive(Debug, Default)]

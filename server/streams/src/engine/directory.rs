@@ -2,16 +2,19 @@
 //!
 //! The list is not stored. It is rebuilt from the volumes or from the cluster's metadata.
 
-use super::catalogue::CLAIM_NANOS;
 use crate::api::subjects::{RequestKind, Target};
 use crate::base::codes;
 use crate::base::error::{Result, refuse};
 use crate::base::task_protocol::{OUTPUT_STREAM, SCHEDULE_STREAM, STREAM};
+use crate::base::time::SECOND;
 use crate::config::stream::StreamConfig;
 use crate::context::turn::Turn;
 use crate::shard_message::Listing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
+
+/// A restore's claim on a name ends after this long, because its command may have been killed.
+pub(super) const CLAIM_NANOS: u64 = 60 * SECOND;
 
 #[derive(Debug, Default)]
 pub struct Directory {
