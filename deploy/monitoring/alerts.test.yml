@@ -171,6 +171,24 @@ tests:
 
   - interval: 30s
     input_series:
+      - {series: 'ringbolt_stream_dead_letters_full{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_stream_dead_letters_full{instance="bad"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltDeadLettersNearlyFull",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_stream_dead_letters_refused_total{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_stream_dead_letters_refused_total{instance="bad"}', values: '0+0x75 1+0x4'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltDeadLettersRefused",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
       - {series: 'ringbolt_receive_buffers_free{instance="good"}', values: '11+0x80'}
       - {series: 'ringbolt_receive_buffers_free{instance="bad"}', values: '9+0x80'}
       - {series: 'ringbolt_receive_buffers{instance="good"}', values: '100+0x80'}

@@ -202,6 +202,20 @@ groups:
           summary: "{{ $labels.instance }} has new dead letters"
           runbook: docs/operating/troubleshooting.md#jobs-fail-or-pile-up
 
+      - alert: RingboltDeadLettersNearlyFull
+        expr: sum by (job, instance) (ringbolt_stream_dead_letters_full) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} leads a stream DEAD_LETTERS that is over 80% full"
+          runbook: docs/operating/troubleshooting.md#jobs-fail-or-pile-up
+
+      - alert: RingboltDeadLettersRefused
+        expr: sum by (job, instance) (increase(ringbolt_stream_dead_letters_refused_total[15m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has failed jobs that DEAD_LETTERS does not take"
+          runbook: docs/operating/troubleshooting.md#jobs-fail-or-pile-up
+
       - alert: RingboltReceiveBuffersLow
         expr: 1 - ringbolt_receive_buffers_free / ringbolt_receive_buffers > 0.9
         for: 5m

@@ -299,6 +299,13 @@ counters! {
         Gauge "stream_task_memory_full",
             "1 while the shard refuses new tasks, because unfinished ones need the rest of the memory."
             => StreamTaskMemoryFull;
+        Gauge "stream_dead_letters_full",
+            "Streams of dead letters led here that are over 80% full and have no unroutable messages to \
+             remove."
+            => StreamDeadLettersFull;
+        Counter "stream_dead_letters_refused",
+            "Times that a consumer, a durable group or a queue of tasks has had to repeat a dead letter."
+            => StreamDeadLettersRefused;
         Counter "stream_refusals",
             "Stream publishes and API requests rejected by a server or account limit, or by permissions on \
              a transformed subject." => StreamRefusals;

@@ -140,6 +140,28 @@ fn listed(server: &Server, subject: &str) -> usize {
 }
 
 #[test]
+fn all_jobs_that_a_bad_deploy_has_rejected_run_after_a_replay() {
+    let store = Store::in_memory();
+    let server = store.start(ours(2), "");
+    let mut client = Nats::connect(&server, "");
+    client.subscribe("jobs w;ack;durable");
+    let payload = "x".repeat(512 << 10);
+    (0..60).for_each(|_| reject(&mut client, "jobs", &payload));
+    await_some("an empty queue", || {
+        (client.api("STREAM.INFO.GROUP_w", "")["state"]["messages"] == 0).then_some(())
+    });
+    drop(client);
+    assert_eq!(dlq(&server, &["replay", "--all"]).1, "60 replayed\n");
+    let mut client = Nats::connect(&server, "");
+    client.subscribe("jobs w;ack;durable");
+    for _ in 0..60 {
+        let job = client.message("jobs");
+        assert_eq!(job.payload.len(), payload.len());
+        client.publish(&job.reply, "", &[], "+ACK");
+    }
+}
+
+#[test]
 fn a_durable_group_runs_a_job_once_however_often_it_is_replayed() {
     let store = Store::in_memory();
     let server = store.start(ours(2), "");
@@ -198,6 +220,10 @@ fn a_flood_evicts_the_largest_account_and_unroutable_messages_first() {
 
 #[test]
 fn stored_unroutable_messages_are_evicted_before_failed_jobs() {
+    ["old", "new"].into_iter().for_each(flood_stored_dead_letters);
+}
+
+fn flood_stored_dead_letters(discard: &str) {
     let store = Store::in_memory();
     let start = || {
         let flags = ["--shards", "2", "--dead-letters", "stream", "--streams-directory"];
@@ -209,8 +235,9 @@ fn stored_unroutable_messages_are_evicted_before_failed_jobs() {
     };
     let (server, payload) = (start(), "x".repeat(2000));
     let mut client = Nats::connect(&server, "");
-    let config = r#"{"name":"DEAD_LETTERS","subjects":["$DLQ.>"],"max_bytes":65536}"#;
-    client.api("STREAM.CREATE.DEAD_LETTERS", config);
+    let config =
+        json!({ "name": "DEAD_LETTERS", "subjects": ["$DLQ.>"], "max_bytes": 65536, "discard": discard });
+    client.api("STREAM.CREATE.DEAD_LETTERS", &config.to_string());
     client.subscribe("jobs w;ack;durable");
     reject(&mut client, "jobs", "first");
     await_some("the dead letter", || letters(&mut client).filter(|&count| count == 1));

@@ -12,7 +12,8 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ringbolt_protocol::headers::{self, DELIVERED, MESSAGE_ID, PUBLISHER, REASON, REPLY, UNROUTABLE};
 use ringbolt_streams::codes;
-use ringbolt_streams::{Host, Incident, Incoming, without_headers};
+use ringbolt_streams::task_protocol::AS_CONFIGURED_KEY;
+use ringbolt_streams::{Host, Incident, Incoming, Streams, without_headers};
 use serde_json::{Value, json};
 
 pub use crate::cluster::remote_streams::DEAD_LETTERS_STREAM;
@@ -20,14 +21,47 @@ pub use crate::cluster::remote_streams::DEAD_LETTERS_STREAM;
 /// The administrator-only subject under `$JS.API` that republishes and deletes the dead letter `{"seq":N}`.
 pub const REPLAY_DEAD_LETTER: &str = "LETTER.REPLAY";
 
-/// The request that creates the stream, large enough for any one dead letter.
-pub fn creation(limits: &Limits, replicas: u8) -> (String, Value) {
+/// The stream grows to this fraction of the storage. Where even its least size has no room, that shrinks by
+/// the same factor.
+const DIVISOR: u64 = 8;
+const BYTES_MIN: u64 = 32 << 10;
+/// The default size of the stream in version 0.6.0.
+const FORMER_BYTES: u64 = 16 << 20;
+
+fn largest_letter_bytes(limits: &Limits) -> u64 {
+    limits.payload_bytes_max as u64 + (64 << 10)
+}
+
+/// The size with which the stream is created. `max_bytes` reserves storage, so the share comes only with use.
+fn least_bytes(limits: &Limits) -> u64 {
+    largest_letter_bytes(limits).max(limits.dead_letters_bytes_max as u64)
+}
+
+fn with_share(mut config: Value, bytes: u64) -> Value {
+    (config["max_bytes"], config["discard"]) = (bytes.into(), "new".into());
+    config["metadata"][AS_CONFIGURED_KEY] = "true".into();
+    config
+}
+
+fn has_share(config: &Value) -> bool {
+    config["metadata"][AS_CONFIGURED_KEY] == "true"
+}
+
+/// The requests that create the stream, each for the case that the one before has found no room.
+pub fn creations(limits: &Limits, replicas: u8) -> Vec<(String, Value)> {
+    let least = least_bytes(limits);
     let config = json!({
         "name": DEAD_LETTERS_STREAM, "subjects": [format!("{DEAD_LETTERS}>")], "storage": "file",
-        "max_bytes": limits.dead_letters_bytes_max.max(limits.payload_bytes_max + (64 << 10)),
-        "num_replicas": replicas,
+        "max_bytes": least, "discard": "new", "num_replicas": replicas,
     });
-    (format!("$JS.API.STREAM.CREATE.{DEAD_LETTERS_STREAM}"), config)
+    let sizes = std::iter::successors(Some(least / DIVISOR), |bytes| Some(bytes / DIVISOR));
+    let shrunken = sizes.take_while(|&bytes| bytes >= BYTES_MIN).map(|bytes| {
+        let mut config = config.clone();
+        (config["max_bytes"], config["max_msg_size"]) = (bytes.into(), (bytes / 4 * 3).into());
+        config
+    });
+    let configs = std::iter::once(config.clone()).chain(shrunken);
+    configs.map(|config| (format!("$JS.API.STREAM.CREATE.{DEAD_LETTERS_STREAM}"), config)).collect()
 }
 
 /// The number of replicas for in-memory groups: three if the cluster and the account's tiers allow it.
@@ -35,25 +69,36 @@ pub fn default_replicas(account: AccountId, nodes: usize, host: &ShardHost<'_, '
     host.first_possible_replicas(account, nodes, [3, 5, 4, 1, 2])
 }
 
-/// The request that gives the stream enough replicas, from the response to a request for its info.
-pub fn provision(info: &Value, limits: &Limits, replicas: u8) -> Option<(String, Value)> {
-    let mut config = info["config"].clone();
-    let Some(present) = config["num_replicas"].as_u64() else { return Some(creation(limits, replicas)) };
+/// Like [`creations`], for a stream that may exist with this info. It gets at least so many replicas, and its
+/// share if it has begun to fill the size that the server has given it.
+pub fn provisions(
+    account: AccountId,
+    info: &Value,
+    replicas: u8,
+    streams: &Streams,
+    host: &ShardHost<'_, '_>,
+) -> Vec<(String, Value)> {
+    let (mut config, limits) = (info["config"].clone(), host.bus.limits());
+    let Some(present) = config["num_replicas"].as_u64() else { return creations(limits, replicas) };
+    let replicas = replicas.max(present as u8);
     config["num_replicas"] = replicas.into();
-    (present < replicas.into()).then(|| (format!("$JS.API.STREAM.UPDATE.{DEAD_LETTERS_STREAM}"), config))
+    let share = host.share_of_store(account, replicas, DIVISOR as i64, streams) as u64;
+    let used = info["state"]["bytes"].as_u64().unwrap_or(0);
+    let is_default = |size: &u64| [least_bytes(limits), FORMER_BYTES].contains(size) && !has_share(&config);
+    let is_filling = |&size: &u64| used > size / 4 || used + largest_letter_bytes(limits) > size;
+    let size = config["max_bytes"].as_u64().filter(is_default).filter(is_filling);
+    let grown = size.map(|size| with_share(config.clone(), share.max(size)));
+    let configs = grown.into_iter().chain((present < replicas.into()).then_some(config));
+    configs.map(|config| (format!("$JS.API.STREAM.UPDATE.{DEAD_LETTERS_STREAM}"), config)).collect()
 }
 
-/// The request for a smaller stream, if the account or the server had no room to create this one.
-pub fn shrink((subject, mut config): (String, Value), answer: &Value) -> Option<(String, Value)> {
-    const NO_ROOM: [u64; 2] = [codes::STORAGE_LIMIT as u64, codes::STREAM_BYTES_LIMIT as u64];
-    const BYTES_MIN: u64 = 32 << 10;
-    let (code, bytes) = (answer["error"]["err_code"].as_u64()?, config["max_bytes"].as_u64()? / 8);
-    // A dead letter that does not fit must be refused. Otherwise it would be confirmed and discarded at once.
-    (config["max_bytes"], config["max_msg_size"]) = (bytes.into(), (bytes / 4 * 3).into());
-    // Discarding old dead letters would keep fewer than the operator has configured.
-    config["discard"] = "new".into();
-    (subject.contains(".CREATE.") && NO_ROOM.contains(&code) && bytes >= BYTES_MIN)
-        .then_some((subject, config))
+/// Whether the account or the server had no room for a stream with this configuration.
+pub fn lacks_room(config: &Value, answer: &Value) -> bool {
+    let code = &answer["error"]["err_code"];
+    // In a cluster, a lack of storage shows as a lack of nodes. That may pass, so it shrinks no new stream.
+    *code == codes::STORAGE_LIMIT
+        || *code == codes::STREAM_BYTES_LIMIT
+        || *code == codes::NO_PEERS && has_share(config)
 }
 
 /// A conflict is no failure: the account already has a stream for dead letters.

@@ -26,7 +26,8 @@ pub const NO_LEADER: [u64; 2] = [codes::NO_LEADER as u64, codes::OFFLINE as u64]
 pub enum Stage {
     Look,
     LookAtStream,
-    Letters,
+    /// The position among [`dead_letters::creations`].
+    Letters(usize),
     /// Dead letters get at least as many replicas as the group.
     LookAtLetters,
     ReplicateLetters,
@@ -41,6 +42,7 @@ pub enum Stage {
 
 /// What the choice of the next stage needs, and what it reports.
 pub struct Setup<'a> {
+    pub limits: &'a Limits,
     /// Whether the member may publish to an API subject.
     pub may_request: &'a mut dyn FnMut(&str) -> bool,
     /// A line for the log.
@@ -57,7 +59,7 @@ impl Stage {
             Stage::LookAtStream | Stage::LookAtRestore => {
                 (format!("$JS.API.STREAM.INFO.{stream}"), json!({}))
             }
-            Stage::Letters => dead_letters::creation(limits, options.replicas),
+            Stage::Letters(attempt) => dead_letters::creations(limits, options.replicas).swap_remove(attempt),
             Stage::LookAtLetters => (format!("$JS.API.STREAM.INFO.{DEAD_LETTERS_STREAM}"), json!({})),
             Stage::ReplicateLetters => {
                 let mut config = answer["config"].clone();
@@ -98,6 +100,11 @@ impl Stage {
             Stage::LookAtLetters => stream_update(DEAD_LETTERS_STREAM),
             _ => format!("$JS.API.STREAM.CREATE.{GROUP_STREAM}{}", base_name(&durable_join.group)),
         });
+        let (limits, replicas) = (setup.limits, durable_join.options.replicas);
+        let has_smaller = |attempt: usize| {
+            let requests = dead_letters::creations(limits, replicas);
+            attempt + 1 < requests.len() && dead_letters::lacks_room(&requests[attempt].1, answer)
+        };
         match (self, error["err_code"].as_u64()) {
             _ if answer.is_null() => Err("the JetStream API request timed out".to_owned()),
             (Stage::Look, None) if is_same => {
@@ -116,19 +123,22 @@ impl Stage {
             (Stage::Look | Stage::Consumer, None) => {
                 Err("a group with this name exists with another pattern".to_owned())
             }
-            (Stage::Look, Some(NO_STREAM | NO_CONSUMER)) if may_change => Ok(Some(Stage::Letters)),
+            (Stage::Look, Some(NO_STREAM | NO_CONSUMER)) if may_change => Ok(Some(Stage::Letters(0))),
             (Stage::Look, Some(NO_STREAM | NO_CONSUMER)) => {
                 Err("there is no such group, and this user may not create its stream".to_owned())
             }
-            (Stage::Letters, Some(NAME_IN_USE)) if wanted > 1 => Ok(Some(Stage::LookAtLetters)),
+            (Stage::Letters(attempt), Some(_)) if has_smaller(attempt) => {
+                Ok(Some(Stage::Letters(attempt + 1)))
+            }
+            (Stage::Letters(_), Some(NAME_IN_USE)) if wanted > 1 => Ok(Some(Stage::LookAtLetters)),
             (Stage::LookAtLetters, None) if !has_enough && !may_change => {
                 Err(format!("{DEAD_LETTERS_STREAM} has fewer replicas, and this user may not update it"))
             }
             (Stage::LookAtLetters, None) if !has_enough => Ok(Some(Stage::ReplicateLetters)),
             (Stage::LookAtLetters | Stage::ReplicateLetters, None) => Ok(Some(Stage::Stream)),
             // The account may have its own stream for dead letters.
-            (Stage::Letters, None | Some(NAME_IN_USE | OVERLAP)) => Ok(Some(Stage::Stream)),
-            (Stage::Letters, Some(STORE_FAILED)) if is_being_restored(error) => Ok(Some(Stage::Stream)),
+            (Stage::Letters(_), None | Some(NAME_IN_USE | OVERLAP)) => Ok(Some(Stage::Stream)),
+            (Stage::Letters(_), Some(STORE_FAILED)) if is_being_restored(error) => Ok(Some(Stage::Stream)),
             (Stage::Look | Stage::Stream | Stage::Consumer, Some(STORE_FAILED))
                 if is_being_restored(error) =>
             {

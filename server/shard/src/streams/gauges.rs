@@ -37,6 +37,8 @@ pub fn refresh(streams: &Streams, counters: &mut Counters) {
         (Counter::StreamVolumesFull, gauges.volumes_full),
         (Counter::StreamVolumesFailed, gauges.volumes_failed),
         (Counter::StreamTaskMemoryFull, streams.lacks_task_memory().into()),
+        (Counter::StreamDeadLettersFull, streams.full_dead_letter_streams()),
+        (Counter::StreamDeadLettersRefused, streams.refused_dead_letters()),
         (Counter::ClusterNodes, cluster.nodes),
         (Counter::ClusterNodesDown, cluster.nodes_down),
         (Counter::ClusterNodesUnhealthy, cluster.nodes_unhealthy),

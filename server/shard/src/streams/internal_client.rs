@@ -41,8 +41,8 @@ enum Pending {
     File(u64),
     /// Looking whether consumers' dead letters have a stream with so many replicas.
     Inspect(u8),
-    /// Creating or updating the stream with this request. A dead letter may be waiting for it.
-    Provide((String, Value), Option<u64>),
+    /// Creating or updating the stream with the first of these requests. A dead letter may be waiting for it.
+    Provide(Vec<(String, Value)>, Option<u64>),
     /// The stages of replaying a dead letter.
     Read(Replay),
     Publish(Replay),
@@ -237,19 +237,19 @@ impl InternalClient {
                 self.join(*durable_join, Some((stage, answer)), host);
             }
             Pending::Inspect(replicas) => {
-                if let Some(request) = dead_letters::provision(answer, host.bus.limits(), replicas) {
-                    self.ask(account, request.clone(), Pending::Provide(request, None), host);
+                let requests = dead_letters::provisions(account, answer, replicas, streams, host);
+                self.provide(account, requests, None, host);
+            }
+            Pending::Provide(mut requests, letter) => {
+                let (_, config) = requests.remove(0);
+                if !requests.is_empty() && dead_letters::lacks_room(&config, answer) {
+                    return self.provide(account, requests, letter, host);
+                }
+                dead_letters::report_failure(answer, host);
+                if let Some(number) = letter {
+                    self.file(number, false, streams, host);
                 }
             }
-            Pending::Provide(request, letter) => match dead_letters::shrink(request, answer) {
-                Some(smaller) => self.ask(account, smaller.clone(), Pending::Provide(smaller, letter), host),
-                None => {
-                    dead_letters::report_failure(answer, host);
-                    if let Some(number) = letter {
-                        self.file(number, false, streams, host);
-                    }
-                }
-            },
             Pending::File(number) if is_done => drop(host.bus.sinks.ack_groups.dead_letters.take(number)),
             // Storing failed, so the dead letter stays in memory.
             Pending::File(_) => {}
@@ -281,6 +281,18 @@ impl InternalClient {
             Pending::Scheduled(name, ticket) => {
                 streams.on_scheduled_task(&name, ticket, refusal_in(response));
             }
+        }
+    }
+
+    fn provide(
+        &mut self,
+        account: AccountId,
+        requests: Vec<(String, Value)>,
+        letter: Option<u64>,
+        host: &mut ShardHost<'_, '_>,
+    ) {
+        if let Some(request) = requests.first().cloned() {
+            self.ask(account, request, Pending::Provide(requests, letter), host);
         }
     }
 
@@ -378,7 +390,9 @@ impl InternalClient {
     ) {
         let Some(client) = host.clients.get(durable_join.client) else { return };
         let account = client.sender().account;
+        let limits = host.bus.limits();
         let mut setup = Setup {
+            limits,
             may_request: &mut |subject| client.sender().may_publish_to(subject.as_bytes(), host.turn),
             warning: None,
         };
@@ -424,8 +438,8 @@ impl InternalClient {
             self.request = Some(Request { ticket, account, stream, subject, reply: None, headers, payload });
         } else if prepares {
             let replicas = dead_letters::default_replicas(account, streams.available_nodes(), host);
-            let request = dead_letters::creation(host.bus.limits(), replicas);
-            self.ask(account, request.clone(), Pending::Provide(request, Some(number)), host);
+            let requests = dead_letters::creations(host.bus.limits(), replicas);
+            self.provide(account, requests, Some(number), host);
         }
     }
 }

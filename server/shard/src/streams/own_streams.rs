@@ -2,7 +2,7 @@
 
 use super::host::ShardHost;
 use crate::base::ids::AccountId;
-use ringbolt_streams::{AccountLimits, Host};
+use ringbolt_streams::{AccountLimits, Host, Streams};
 
 /// The size of a stream that must have one, in an account with unlimited storage.
 const REQUIRED_BYTES_MAX: i64 = 1 << 30;
@@ -29,8 +29,14 @@ impl ShardHost<'_, '_> {
         if is_required { self.share_of_storage(account, replicas, divisor) } else { -1 }
     }
 
+    /// A fraction of the account's storage or of the server's, whichever is less.
+    pub fn share_of_store(&self, account: AccountId, replicas: u8, divisor: i64, streams: &Streams) -> i64 {
+        let of_server = streams.file_bytes_max().unwrap_or(u64::MAX).div_ceil(divisor as u64);
+        self.share_of_storage(account, replicas, divisor).min(of_server as i64)
+    }
+
     /// A fraction of the account's storage, within the limits for one stream.
-    pub fn share_of_storage(&self, account: AccountId, replicas: u8, divisor: i64) -> i64 {
+    fn share_of_storage(&self, account: AccountId, replicas: u8, divisor: i64) -> i64 {
         let limits = self.stream_limits(account, replicas).unwrap_or(AccountLimits::NONE);
         let share = limits.max_storage / divisor / i64::from(replicas);
         let bounds = [limits.storage_max_stream_bytes, share];

@@ -19,6 +19,9 @@ pub const RESUMED_KEY: &str = "ringbolt.task_resumed";
 
 /// The stream of an account's dead letters.
 pub const LETTER_STREAM: &str = "DEAD_LETTERS";
+/// With `true` under this metadata key, the `max_bytes` and `discard` of that stream are choices. Without it
+/// they may be defaults, so the server discards no failed job for size, and raises a size that it has given.
+pub const AS_CONFIGURED_KEY: &str = "ringbolt.as_configured";
 /// The record with which clients of version 0.3.0 have reserved an id. A deletion removes it.
 pub const CLAIMED: &str = "claimed";
 /// Marks a parent's link to a deleted child.

@@ -76,6 +76,7 @@ impl Consumer {
     /// The dead-letter stream may have been deleted, or may refuse messages.
     fn on_unconfirmed_dead_letter(&self, sequence: u64, origin: &StreamView<'_>, turn: &mut Turn<'_>) {
         turn.host.prepare_dead_letters(origin.account, origin.config.num_replicas as u8);
+        turn.common.refused_dead_letters += 1;
         turn.host.report(
             Incident::Refused,
             format_args!(

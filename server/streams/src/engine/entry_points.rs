@@ -152,6 +152,18 @@ impl Streams {
         self.common.settings.keeps_letters
     }
 
+    /// The streams of dead letters that this shard leads, and that will soon refuse failed jobs.
+    #[doc(hidden)]
+    pub fn full_dead_letter_streams(&self) -> u64 {
+        self.engine.usage.all.here[super::usage::Amount::FullLetterStreams]
+    }
+
+    /// How often a consumer on this shard has had to repeat a dead letter.
+    #[doc(hidden)]
+    pub fn refused_dead_letters(&self) -> u64 {
+        self.common.refused_dead_letters
+    }
+
     /// The id of an account's stream, which may be on any shard.
     pub fn find(&self, account: &str, name: &str) -> Option<StreamId> {
         self.engine.directory.get(account, name).map(|listing| listing.id)

@@ -41,6 +41,8 @@ pub enum Amount {
     OpenTasks,
     /// The streams that hold the queues of MQTT sessions.
     SessionStreams,
+    /// The streams of dead letters that this node leads, and that will soon refuse failed jobs.
+    FullLetterStreams,
     /// The streams that have unanswered writes or requests.
     Busy,
 }
@@ -84,6 +86,8 @@ impl Amounts {
             set(Amount::Messages, machine.messages.count);
             set(Amount::Consumers, if stream.is_serving() { machine.consumers.all.len() as u64 } else { 0 });
             set(Amount::SessionStreams, machine.traits.has_sessions.into());
+            let is_full = stream.holds_dead_letters && stream.is_nearly_full_of_dead_letters();
+            set(Amount::FullLetterStreams, is_full.into());
             set(Amount::Lost, machine.lost());
             set(Amount::Unwritten, if stream.is_on_disk() { (unwritten + spare) as u64 } else { 0 });
             if stream.is_for_tasks && stream.is_on_disk() {

@@ -2,6 +2,7 @@
 
 mod block_faults;
 mod calls;
+mod dead_letters;
 mod durable_faults;
 mod durable_groups;
 mod features;

@@ -294,9 +294,8 @@ impl Setup {
             config["placement"] = self.placement.clone();
         }
         if self.target == OUTPUT_PATTERN {
-            let of_server = streams.file_bytes_max().unwrap_or(u64::MAX).div_ceil(OUTPUT_DIVISOR as u64);
-            let of_account = host.share_of_storage(self.account, self.replicas, OUTPUT_DIVISOR);
-            config["max_bytes"] = json!(self.output_bytes.get_or_insert(of_account.min(of_server as i64)));
+            let share = host.share_of_store(self.account, self.replicas, OUTPUT_DIVISOR, streams);
+            config["max_bytes"] = json!(self.output_bytes.get_or_insert(share));
             config["max_age"] = OUTPUT_AGE_NANOS.into();
         } else {
             config["max_bytes"] = host.required_bytes(self.account, self.replicas, QUEUE_DIVISOR).into();

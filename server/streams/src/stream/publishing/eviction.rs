@@ -1,10 +1,11 @@
-//! Frees space in the dead-letter stream by removing unroutable messages, so that failed jobs are discarded
-//! last. The leader proposes ordinary removals, which keeps replicas of every version equal.
+//! Keeps the failed jobs in the dead-letter stream: unroutable messages give way, and then new dead letters
+//! are refused. The leader refuses, or proposes ordinary removals, so replicas of every version stay equal.
 
 use super::state::EvictionCandidates;
 use crate::base::codes;
 use crate::base::error::{Error, Result};
 use crate::base::filter::Filter;
+use crate::base::task_protocol::AS_CONFIGURED_KEY;
 use crate::base::time::SECOND;
 use crate::config::stream::{Discard, StreamConfig};
 use crate::context::turn::Turn;
@@ -14,10 +15,11 @@ use crate::stream::state::Stream;
 use crate::stream::waiters::Waiter;
 use std::task::{Poll, ready};
 
-const STREAM: &str = "DEAD_LETTERS";
 const UNROUTABLE: &str = "$DLQ.unroutable.";
 const ALL_UNROUTABLE: &str = "$DLQ.unroutable.>";
 const CANDIDATES_MAX: usize = 16 << 10;
+/// How often the host is asked to review the size of a stream that may still have a default.
+const REVIEW_NANOS: u64 = 60 * SECOND;
 
 impl EvictionCandidates {
     fn search(&mut self, messages: &Messages, end: u64, turn: &mut Turn<'_>) -> Poll<()> {
@@ -59,10 +61,34 @@ fn is_gone(sequence: u64, messages: &Messages) -> bool {
 }
 
 pub(super) fn evicts_unroutable(config: &StreamConfig) -> bool {
-    config.name == STREAM && config.discard == Discard::Old && config.max_bytes > 0 && !config.sealed
+    config.holds_dead_letters() && config.max_bytes > 0 && !config.sealed
+}
+
+fn is_as_configured(config: &StreamConfig) -> bool {
+    config.metadata.get(AS_CONFIGURED_KEY).is_some_and(|value| value == "true")
 }
 
 impl Stream {
+    /// Whether this is the leader of dead letters that will soon refuse failed jobs.
+    pub fn is_nearly_full_of_dead_letters(&self) -> bool {
+        let config = &self.machine.config;
+        evicts_unroutable(config)
+            && self.is_serving()
+            && self.machine.messages.bytes > config.max_bytes as u64 / 5 * 4
+            && !(config.discard == Discard::Old && is_as_configured(config))
+            && self.publishing.as_ref().is_some_and(|publishing| publishing.unroutable.oldest.is_empty())
+    }
+
+    /// Has the host give the stream its share of the storage, once it is a quarter full.
+    fn review_size(&mut self, turn: &mut Turn<'_>) {
+        let config = &self.machine.config;
+        let may_grow = !is_as_configured(config) && self.machine.messages.bytes > config.max_bytes as u64 / 4;
+        if may_grow && self.publishing().size_review_at <= turn.clock.now {
+            self.publishing().size_review_at = turn.clock.now + REVIEW_NANOS;
+            turn.host.prepare_dead_letters(self.account(), 1);
+        }
+    }
+
     /// Searches ahead for eviction candidates. Returns when to run again.
     pub(super) fn find_unroutable(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         if !evicts_unroutable(&self.machine.config) || !self.is_serving() {
@@ -75,14 +101,21 @@ impl Stream {
         Some(if turn.budget.is_spent() { 0 } else { turn.clock.now + SECOND })
     }
 
-    /// Proposes the evictions that `message` needs. Call this directly before proposing it. An unroutable
-    /// message that could displace a failed job is refused.
+    /// Proposes the evictions that `message` needs. Call this directly before proposing it. A message
+    /// that could displace a failed job is refused, unless the operator has asked to discard those.
     pub(super) fn make_room(&mut self, message: Message<'_>, turn: &mut Turn<'_>) -> Result<()> {
-        let config = &self.machine.config;
-        let messages = &self.machine.messages;
-        if !evicts_unroutable(config) {
+        if !evicts_unroutable(&self.machine.config) {
             return Ok(());
         }
+        let is_unroutable = message.subject.starts_with(UNROUTABLE);
+        if !is_unroutable {
+            self.review_size(turn);
+        }
+        let config = &self.machine.config;
+        let messages = &self.machine.messages;
+        // Under `discard: new`, the state machine refuses what does not fit, and knows the exact size.
+        let must_guard = config.discard == Discard::Old && !is_as_configured(config);
+        let full = || Error::new(codes::STORE_FAILED, "maximum bytes exceeded");
         let size = messages.size(message.subject, true, message.headers.len() + message.payload.len());
         // The log's size is an upper bound of the bytes that it will add. A message that frees its own size
         // fits.
@@ -90,10 +123,9 @@ impl Stream {
         let needed = excess.min(size);
         let candidates = &mut self.publishing.get_or_insert_default().unroutable;
         let (taken, freed) = candidates.take(needed, messages, turn);
-        let is_unroutable = message.subject.starts_with(UNROUTABLE);
         if freed < needed && is_unroutable {
             candidates.oldest = taken.into();
-            return Err(Error::new(codes::STORE_FAILED, "maximum bytes exceeded"));
+            return Err(full());
         }
         let has_searched_all =
             candidates.searched >= self.machine.end() && self.log.has_applied(candidates.proposed);
@@ -109,6 +141,6 @@ impl Stream {
         if is_unroutable {
             candidates.proposed = self.log.proposed + 1;
         }
-        Ok(())
+        if must_guard && freed < needed { Err(full()) } else { Ok(()) }
     }
 }

@@ -27,6 +27,8 @@ pub struct Publishing {
     pub totals_lookup: TotalsLookup,
     pub timetable: Timetable,
     pub unroutable: EvictionCandidates,
+    /// When the host may next be asked to review the size of the dead-letter stream.
+    pub size_review_at: u64,
 }
 
 impl Publishing {

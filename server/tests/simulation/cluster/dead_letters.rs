@@ -1,0 +1,108 @@
+//! The stream of dead letters on whole servers: its size, and what happens when it is full.
+
+use super::durable_groups::Site;
+use super::world::{SECOND, World, publish};
+use ringbolt_server::sim::cluster::Socket;
+use ringbolt_shard::metrics::Counter;
+use ringbolt_streams::AccountLimits;
+use serde_json::{Value, json};
+
+const LETTERS: &str = "DEAD_LETTERS";
+/// The size that version 0.6.0 gives the stream under the simulator's limits. It holds about 20 jobs.
+const FORMER_BYTES: u64 = 68 << 10;
+
+fn sites() -> impl Iterator<Item = Site> {
+    World::each(2).map(|world| match world.seed % 2 {
+        0 => Site::new(world, 1, 4),
+        _ => Site::new(world, 3, 2),
+    })
+}
+
+fn create_letters(site: &mut Site, mut config: Value) {
+    config["name"] = json!(LETTERS);
+    config["subjects"] = json!(["$DLQ.>"]);
+    config["num_replicas"] = json!(site.replicas());
+    site.api("STREAM.CREATE.DEAD_LETTERS", &config);
+}
+
+/// Submits jobs of 3000 bytes, and rejects each.
+fn reject(site: &mut Site, member: Socket, count: usize) {
+    for _ in 0..count {
+        site.say(member, &publish("jobs.a", "", &"x".repeat(3000)));
+        let job = site.exactly(1, member).remove(0);
+        site.say(member, &publish(&job.reply, "", "+TERM"));
+    }
+    site.run(SECOND);
+}
+
+fn total(site: &mut Site, counter: Counter) -> u64 {
+    (0..site.nodes).map(|host| site.count(host, counter)).sum()
+}
+
+#[test]
+fn the_dead_letters_of_an_earlier_release_get_a_share_of_the_storage() {
+    for mut site in sites() {
+        create_letters(&mut site, json!({ "max_bytes": FORMER_BYTES }));
+        let member = site.join("wait=10m");
+        reject(&mut site, member, 30);
+        assert_eq!([site.stored(LETTERS), site.stored("GROUP_w")], [30, 0]);
+    }
+}
+
+#[test]
+fn a_job_stays_in_its_queue_while_the_dead_letters_are_full() {
+    for (mut site, discard) in sites().zip(["old", "new"]).chain(sites().zip(["new", "old"])) {
+        create_letters(&mut site, json!({ "max_bytes": 20_000, "discard": discard }));
+        let member = site.join("inflight=2");
+        reject(&mut site, member, 4);
+        assert_eq!((site.stored(LETTERS), total(&mut site, Counter::StreamDeadLettersFull)), (4, 0));
+        // More jobs wait than may be in flight, and the next one is delivered all the same.
+        reject(&mut site, member, 6);
+        site.run(12 * SECOND);
+        assert_eq!([site.stored(LETTERS), site.stored("GROUP_w")], [6, 4], "{discard}");
+        assert_eq!(total(&mut site, Counter::StreamDeadLettersFull), 1);
+        assert!(total(&mut site, Counter::StreamDeadLettersRefused) > 0);
+        site.api("STREAM.PURGE.DEAD_LETTERS", &json!({}));
+        site.run(7 * SECOND);
+        assert_eq!([site.stored(LETTERS), site.stored("GROUP_w")], [4, 0]);
+        assert_eq!(total(&mut site, Counter::StreamDeadLettersFull), 0);
+    }
+}
+
+#[test]
+fn dead_letters_are_discarded_where_the_operator_asks_for_it() {
+    for mut site in sites() {
+        let member = site.join("wait=10m");
+        let mut config = site.info((0, "A"), LETTERS)["config"].take();
+        (config["max_bytes"], config["discard"]) = (json!(FORMER_BYTES), json!("old"));
+        config["metadata"]["ringbolt.as_configured"] = json!("true");
+        site.api("STREAM.UPDATE.DEAD_LETTERS", &config);
+        reject(&mut site, member, 30);
+        assert!(site.stored(LETTERS) < 25 && site.stored("GROUP_w") == 0);
+    }
+}
+
+#[test]
+fn dead_letters_grow_to_an_eighth_of_their_account_if_that_is_not_reserved() {
+    for mut site in sites() {
+        let replicas = site.replicas() as i64;
+        let limits = AccountLimits { max_storage: replicas << 23, ..AccountLimits::NONE };
+        site.access.allow_streams(1, Some(limits));
+        for host in 0..site.nodes {
+            site.kill(host);
+            site.start_node(host);
+        }
+        site.await_cluster();
+        for (reserved, expected) in [(1 << 20, 1 << 20), (15 << 19, FORMER_BYTES)] {
+            site.create_results(json!({ "max_bytes": reserved }));
+            let member = site.join("wait=10m");
+            assert_eq!(site.info((0, "A"), LETTERS)["config"]["max_bytes"], FORMER_BYTES);
+            reject(&mut site, member, 10);
+            site.close(member);
+            assert_eq!(site.info((0, "A"), LETTERS)["config"]["max_bytes"], expected);
+            for stream in ["R", "GROUP_w", LETTERS] {
+                site.api(&format!("STREAM.DELETE.{stream}"), &json!({}));
+            }
+        }
+    }
+}
