@@ -53,7 +53,7 @@ impl Names {
             _ => "prefetch",
         };
         let mut options = format!("{limit}={}", plan.prefetch);
-        if plan.replicas > 1 && !is_tasks {
+        if plan.queue == Queue::Durable {
             options += &format!(";replicas={}", plan.replicas);
         }
         if let Some(more) = &plan.group_options {

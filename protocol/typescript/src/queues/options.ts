@@ -37,6 +37,7 @@ interface MemoryOptions {
 }
 
 interface DurableOptions {
+  /** The copies of a new group. The default is 3 in a cluster. */
   replicas?: number;
   /** Unacknowledged jobs of all workers together. */
   inflight?: number;

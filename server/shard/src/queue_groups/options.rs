@@ -33,7 +33,7 @@ pub struct AckOptions {
     pub balance: Balance,
     /// Enables the circuit breakers.
     pub breaker: bool,
-    /// Replicas of a durable group's stream.
+    /// Replicas of a durable group's stream, or 0 if the member leaves them to the server.
     pub replicas: u8,
     /// The key of which a durable group has one message in flight.
     pub ordered_by: Option<OrderedBy>,
@@ -60,7 +60,7 @@ impl Default for AckOptions {
             poison_members: 3,
             balance: Balance::Least,
             breaker: true,
-            replicas: 1,
+            replicas: 0,
             ordered_by: None,
             updates: false,
             declares: false,

@@ -64,11 +64,6 @@ pub fn creations(limits: &Limits, replicas: u8) -> Vec<(String, Value)> {
     configs.map(|config| (format!("$JS.API.STREAM.CREATE.{DEAD_LETTERS_STREAM}"), config)).collect()
 }
 
-/// The number of replicas for in-memory groups: three if the cluster and the account's tiers allow it.
-pub fn default_replicas(account: AccountId, nodes: usize, host: &ShardHost<'_, '_>) -> u8 {
-    host.first_possible_replicas(account, nodes, [3, 5, 4, 1, 2])
-}
-
 /// Like [`creations`], for a stream that may exist with this info. It gets at least so many replicas, and its
 /// share if it has begun to fill the size that the server has given it.
 pub fn provisions(

@@ -28,7 +28,7 @@ pub enum Stage {
     LookAtStream,
     /// The position among [`dead_letters::creations`].
     Letters(usize),
-    /// Dead letters get at least as many replicas as the group.
+    /// Dead letters get at least as many replicas as the member has stated.
     LookAtLetters,
     ReplicateLetters,
     Stream,
@@ -42,6 +42,8 @@ pub enum Stage {
 
 /// What the choice of the next stage needs, and what it reports.
 pub struct Setup<'a> {
+    /// The replicas of the streams that are created.
+    pub replicas: u8,
     pub limits: &'a Limits,
     /// Whether the member may publish to an API subject.
     pub may_request: &'a mut dyn FnMut(&str) -> bool,
@@ -51,7 +53,13 @@ pub struct Setup<'a> {
 
 impl Stage {
     /// The subject and body of this stage's request. `answer` is that of the stage before.
-    pub fn request(self, durable_join: &DurableJoin, answer: &Value, limits: &Limits) -> (String, Value) {
+    pub fn request(
+        self,
+        durable_join: &DurableJoin,
+        answer: &Value,
+        replicas: u8,
+        limits: &Limits,
+    ) -> (String, Value) {
         let DurableJoin { pattern, group, options, .. } = durable_join;
         let stream = format!("{GROUP_STREAM}{}", base_name(group));
         match self {
@@ -59,14 +67,14 @@ impl Stage {
             Stage::LookAtStream | Stage::LookAtRestore => {
                 (format!("$JS.API.STREAM.INFO.{stream}"), json!({}))
             }
-            Stage::Letters(attempt) => dead_letters::creations(limits, options.replicas).swap_remove(attempt),
+            Stage::Letters(attempt) => dead_letters::creations(limits, replicas).swap_remove(attempt),
             Stage::LookAtLetters => (format!("$JS.API.STREAM.INFO.{DEAD_LETTERS_STREAM}"), json!({})),
             Stage::ReplicateLetters => {
                 let mut config = answer["config"].clone();
-                config["num_replicas"] = json!(options.replicas);
+                config["num_replicas"] = json!(replicas);
                 (stream_update(DEAD_LETTERS_STREAM), config)
             }
-            Stage::Stream => stream_creation(group, pattern, options),
+            Stage::Stream => stream_creation(group, pattern, &AckOptions { replicas, ..options.clone() }),
             Stage::UpdateStream => {
                 let mut config = answer["config"].clone();
                 config["max_msgs"] = json!(options.pending_max);
@@ -100,7 +108,7 @@ impl Stage {
             Stage::LookAtLetters => stream_update(DEAD_LETTERS_STREAM),
             _ => format!("$JS.API.STREAM.CREATE.{GROUP_STREAM}{}", base_name(&durable_join.group)),
         });
-        let (limits, replicas) = (setup.limits, durable_join.options.replicas);
+        let (limits, replicas) = (setup.limits, setup.replicas);
         let has_smaller = |attempt: usize| {
             let requests = dead_letters::creations(limits, replicas);
             attempt + 1 < requests.len() && dead_letters::lacks_room(&requests[attempt].1, answer)

@@ -2,7 +2,7 @@
 //! tasks of schedules, and stores and replays dead letters.
 
 use super::dead_letters::{self, DEAD_LETTERS_STREAM, Returned};
-use super::durable_groups::{NO_LEADER, Setup, Stage};
+use super::durable_groups::{NO_LEADER, NO_STREAM, Setup, Stage};
 use super::host::ShardHost;
 use super::tasks::intake::{Action, Purpose, TaskIntake};
 use super::tasks::replay::{FailedJob, get_request, has_started, is_unknown, sent_since};
@@ -130,7 +130,7 @@ impl InternalClient {
             } else if streams.lacks_metadata_leader() {
                 self.join_without_leader(durable_join, streams, host);
             } else {
-                self.join(durable_join, None, host);
+                self.join(durable_join, None, streams, host);
             }
         } else if let Some((account, replicas)) = host.state.dead_letter_needs.pop_first() {
             // A consumer asks again whenever a dead letter is not confirmed.
@@ -228,13 +228,15 @@ impl InternalClient {
         let answer: &Value = &serde_json::from_slice(response).unwrap_or_default();
         let is_done = answer.is_object() && answer["error"].is_null();
         let is_refused = NO_LEADER.iter().any(|&code| answer["error"]["err_code"] == code);
-        let lacks_leader = streams.node_id().is_some() && (answer.is_null() || is_refused);
+        // Without the metadata, this node does not know the number of nodes for a new stream.
+        let is_early = answer["error"]["err_code"] == NO_STREAM && streams.lacks_metadata_leader();
+        let lacks_leader = streams.node_id().is_some() && (answer.is_null() || is_refused || is_early);
         match pending {
             Pending::Join(join, _) if lacks_leader && join.retries < JOIN_RETRIES_MAX => {
                 self.join_without_leader(DurableJoin { retries: join.retries + 1, ..*join }, streams, host);
             }
             Pending::Join(durable_join, stage) => {
-                self.join(*durable_join, Some((stage, answer)), host);
+                self.join(*durable_join, Some((stage, answer)), streams, host);
             }
             Pending::Inspect(replicas) => {
                 let requests = dead_letters::provisions(account, answer, replicas, streams, host);
@@ -378,7 +380,7 @@ impl InternalClient {
             self.verdicts.push((join.clone(), Ok(())));
         }
         if !join.is_admitted || self.outstanding.count() < BACKGROUND_MAX {
-            self.join(join, None, host);
+            self.join(join, None, streams, host);
         }
     }
 
@@ -386,12 +388,17 @@ impl InternalClient {
         &mut self,
         mut durable_join: DurableJoin,
         answered: Option<(Stage, &Value)>,
+        streams: &Streams,
         host: &mut ShardHost<'_, '_>,
     ) {
         let Some(client) = host.clients.get(durable_join.client) else { return };
         let account = client.sender().account;
+        let stream = format!("{GROUP_STREAM}{}", base_name(&durable_join.group));
+        let stated = Some(durable_join.options.replicas).filter(|&count| count > 0);
+        let replicas = stated.unwrap_or_else(|| host.replicas_for(account, &stream, streams));
         let limits = host.bus.limits();
         let mut setup = Setup {
+            replicas,
             limits,
             may_request: &mut |subject| client.sender().may_publish_to(subject.as_bytes(), host.turn),
             warning: None,
@@ -406,7 +413,11 @@ impl InternalClient {
         match next {
             Ok(Some(stage)) => {
                 let answer = answered.map_or(&Value::Null, |(_, answer)| answer);
-                let request = stage.request(&durable_join, answer, host.bus.limits());
+                if matches!(stage, Stage::Consumer) && stated.is_none() && replicas > 1 {
+                    // The member has not asked for these replicas, so it needs no right to raise those.
+                    host.need_dead_letters(account, replicas);
+                }
+                let request = stage.request(&durable_join, answer, replicas, host.bus.limits());
                 self.ask(account, request, Pending::Join(Box::new(durable_join), stage), host);
             }
             _ if durable_join.is_admitted => {}
@@ -437,7 +448,7 @@ impl InternalClient {
             let ticket = self.begin(account, Pending::File(number), host);
             self.request = Some(Request { ticket, account, stream, subject, reply: None, headers, payload });
         } else if prepares {
-            let replicas = dead_letters::default_replicas(account, streams.available_nodes(), host);
+            let replicas = host.replicas_for(account, DEAD_LETTERS_STREAM, streams);
             let requests = dead_letters::creations(host.bus.limits(), replicas);
             self.provide(account, requests, Some(number), host);
         }

@@ -6,11 +6,11 @@ use crate::base::ids::AccountId;
 use crate::bus::mqtt::store_peers::{OUTAGE_NANOS_MAX, OUTBOX_KEY};
 use crate::bus::mqtt::store_requests::{GROUP_KEY, Pull, Settlement};
 use crate::limits::mqtt::MqttLimits;
-use ringbolt_streams::codes;
 use ringbolt_streams::mqtt_protocol::{
     COPIES, KEEPER, LIMITS_QUEUES, OUTBOX, QUEUED, QUEUED_MAX, RECORD_SEQUENCE, RECORDS, RETAINED, REWIND,
     STREAM, SUBJECT,
 };
+use ringbolt_streams::{Streams, codes};
 use serde_json::{Value, json};
 
 const SECOND: u64 = 1_000_000_000;
@@ -30,10 +30,9 @@ fn request(subject: String, body: &Value) -> ApiRequest {
     (subject, serde_json::to_vec(body).expect("a value is JSON"))
 }
 
-/// `nodes` is the size of the cluster.
-pub fn create_stream(account: AccountId, nodes: usize, host: &ShardHost<'_, '_>) -> ApiRequest {
+pub fn create_stream(account: AccountId, streams: &Streams, host: &ShardHost<'_, '_>) -> ApiRequest {
     let replicas = match host.bus.limits().mqtt.replicas {
-        0 => host.first_possible_replicas(account, nodes, [3, 5, 4, 2, 1]),
+        0 => host.replicas_for(account, STREAM, streams),
         replicas => replicas,
     };
     let bytes_max = host.required_bytes(account, replicas, 4);

@@ -269,7 +269,7 @@ impl MqttStore {
         let limits = &host.bus.limits().mqtt;
         let mut timeout = streams.node_id().map_or(limits.store_timeout_nanos, |_| CLUSTER_TIMEOUT_NANOS);
         let request = match (entry.stage, &entry.request) {
-            (Stage::CreateStream, _) => Some(requests::create_stream(account, streams.known_nodes(), host)),
+            (Stage::CreateStream, _) => Some(requests::create_stream(account, streams, host)),
             (Stage::CreateKeeper, _) => Some(requests::create_keeper()),
             (Stage::CreateOutbox(index), _) => Some(requests::create_outbox(&entry.outboxes()[index])),
             (Stage::FindOutboxes(offset), _) => Some(requests::consumer_names(offset)),

@@ -8,12 +8,10 @@ use ringbolt_streams::{AccountLimits, Host, Streams};
 const REQUIRED_BYTES_MAX: i64 = 1 << 30;
 
 impl ShardHost<'_, '_> {
-    /// The first of these numbers of replicas that the cluster and the account's tiers allow.
-    pub fn first_possible_replicas(&self, account: AccountId, nodes: usize, counts: [u8; 5]) -> u8 {
-        let tiers = self.bus.accounts.access().account(account.0).and_then(|own| self.tiers(&own.name));
-        let fits =
-            |count: &u8| usize::from(*count) <= nodes && tiers.is_none_or(|all| all.contains_key(count));
-        counts.into_iter().find(fits).unwrap_or(1)
+    /// The replicas that a stream has, or else the default for its account.
+    pub fn replicas_for(&self, account: AccountId, stream: &str, streams: &Streams) -> u8 {
+        let own = self.bus.accounts.access().account(account.0);
+        own.map_or(1, |own| streams.replicas_for(&own.name, stream, self))
     }
 
     /// The limits that apply to a stream with so many replicas.

@@ -10,6 +10,7 @@ mod catalogue;
 mod client_input;
 mod clock;
 mod cluster;
+mod default_replicas;
 mod directory;
 mod disk_reads;
 mod entry_points;

@@ -22,6 +22,7 @@ mod peers;
 mod random;
 mod registry;
 mod remote_streams;
+mod replicas;
 mod streams;
 mod tasks;
 mod work_sharing;

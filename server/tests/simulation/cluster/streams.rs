@@ -250,7 +250,7 @@ fn a_durable_group_spans_nodes_and_outlives_its_leader() {
 fn a_group_with_fewer_replicas_than_asked_is_refused() {
     let mut world = World::new(0);
     world.start_nodes(node);
-    world.client(0, "", "SUB jobs w;ack;durable 1\r\n");
+    world.client(0, "", "SUB jobs w;ack;durable;replicas=1 1\r\n");
     world.run(SECOND);
     let client = world.client(1, "", "SUB jobs w;ack;durable;replicas=3 1\r\n");
     world.until("the refusal", |world| world.text(client).contains("fewer replicas"));
@@ -264,7 +264,7 @@ fn a_user_who_may_not_update_the_dead_letters_cannot_replicate_them_by_joining()
         Some(Permissions { publish: denying("$JS.API.STREAM.UPDATE.>"), ..Permissions::default() });
     world.access.add_user(User { permissions, ..User::new("u", Credential::Password(Secret::new("p")), 1) });
     world.start_nodes(node);
-    world.client(0, "u", "SUB other v;ack;durable 1\r\n");
+    world.client(0, "u", "SUB other v;ack;durable;replicas=1 1\r\n");
     world.run(SECOND);
     let client = world.client(1, "u", "SUB jobs w;ack;durable;replicas=3 1\r\n");
     world.until("the refusal", |world| world.text(client).contains("may not update"));

@@ -159,7 +159,7 @@ impl Setup {
         }
         Progress::Ask(match self.stage {
             Stage::LookAtRecords => (format!("$JS.API.STREAM.INFO.{STREAM}"), json!({})),
-            Stage::CreateRecords => self.records_creation(streams.known_nodes(), host),
+            Stage::CreateRecords => self.records_creation(streams, host),
             Stage::LookAtConsumer => {
                 (format!("$JS.API.CONSUMER.INFO.{}.{GROUP_CONSUMER}", self.stream()), json!({}))
             }
@@ -304,8 +304,8 @@ impl Setup {
         (format!("$JS.API.STREAM.CREATE.{name}"), config)
     }
 
-    fn records_creation(&self, nodes: usize, host: &ShardHost<'_, '_>) -> (String, Value) {
-        let replicas = host.first_possible_replicas(self.account, nodes, [3, 5, 4, 2, 1]);
+    fn records_creation(&self, streams: &Streams, host: &ShardHost<'_, '_>) -> (String, Value) {
+        let replicas = host.replicas_for(self.account, STREAM, streams);
         let config = json!({
             "name": STREAM, "subjects": [RECORD_PATTERN], "storage": "file", "num_replicas": replicas,
             "max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true,

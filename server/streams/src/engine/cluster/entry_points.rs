@@ -104,12 +104,6 @@ impl Streams {
         self.common.network.view.available_nodes.max(1)
     }
 
-    /// How many nodes the cluster has, including those that are down.
-    #[doc(hidden)]
-    pub fn known_nodes(&self) -> usize {
-        self.common.network.view.nodes.len().max(1)
-    }
-
     /// Whether this node leads the metadata. Within a majority, at most one node does. True on a standalone
     /// server.
     pub fn leads_metadata(&self) -> bool {
