@@ -114,9 +114,9 @@ pub struct Storage {
     /// Where to keep the data
     #[arg(long, default_value = "file", value_parser = ["file", "memory"])]
     storage: String,
-    /// Number of copies in a cluster
-    #[arg(long, value_name = "N", default_value = "1", value_parser = value_parser!(u8).range(1..))]
-    replicas: u8,
+    /// Number of copies [default: 3 in a cluster]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(1..))]
+    replicas: Option<u8>,
     /// Remove data that is older than this
     #[arg(long, value_name = "TIME", value_parser = duration)]
     max_age: Option<Duration>,
@@ -146,7 +146,7 @@ impl Storage {
     /// Completes the configuration of a stream or a bucket.
     pub fn configure<T: DeserializeOwned>(&self, mut config: Value) -> Result<T> {
         config["storage"] = json!(self.storage);
-        config["num_replicas"] = json!(self.replicas);
+        config["num_replicas"] = json!(self.replicas.unwrap_or(0));
         config["max_age"] = json!(self.max_age.unwrap_or_default().as_nanos());
         config["max_bytes"] = json!(self.max_bytes.unwrap_or(-1));
         serde_json::from_value(config).map_err(|error| Status::Usage.because(error))

@@ -56,7 +56,7 @@ fn cluster_is_found_and_managed_even_without_its_first_node() {
     isolated(
         r#"mkdir -p project/below; cd project; "$SERVER" keys new token token
         "$SERVER" cluster start --streams -- --admin-token-file token
-        ringbolt stream add S s; ringbolt stream edit S --replicas 3
+        ringbolt stream add S s --replicas 1; ringbolt stream edit S --replicas 3
         ringbolt pub a x -s nats://localhost:4223
         prints 0 node1 ringbolt top
         (cd below; prints 0 'node1*node2*node3' ringbolt nodes list)
@@ -78,10 +78,25 @@ fn cluster_is_found_and_managed_even_without_its_first_node() {
 
 #[needs(ip, namespaces)]
 #[test]
+fn what_the_command_adds_to_a_cluster_has_three_replicas() {
+    isolated(
+        r#""$SERVER" cluster start --streams
+        ringbolt stream add ONE one --replicas 1; ringbolt kv add one --replicas 1
+        for _ in 1 2; do
+            ringbolt stream add S s; ringbolt kv add B; ringbolt object add O
+            ringbolt stream add ONE one; ringbolt kv add one
+        done
+        for stream in S KV_B OBJ_O; do prints 0 '"num_replicas":3' ringbolt stream info $stream --json; done
+        for stream in ONE KV_one; do prints 0 '"num_replicas":1' ringbolt stream info $stream --json; done"#,
+    );
+}
+
+#[needs(ip, namespaces)]
+#[test]
 fn stream_whose_node_is_down_is_listed_and_reported_as_offline() {
     isolated(
         r#""$SERVER" cluster start --streams
-        ringbolt stream add LOST lost; ringbolt stream add KEPT kept --replicas 3
+        ringbolt stream add LOST lost --replicas 1; ringbolt stream add KEPT kept --replicas 3
         node=$(ringbolt nodes streams | awk '$2 == "LOST" { print $5 }')
         kill -KILL $("$SERVER" cluster status | awk -v node=$node '$1 == node { print $2 }')
         await prints 0 'LOST has no leader' ringbolt stream list
@@ -95,7 +110,7 @@ fn stream_whose_node_is_down_is_listed_and_reported_as_offline() {
 fn stream_whose_node_is_down_is_listed_from_another_region() {
     isolated(
         r#""$SERVER" cluster start --clusters 2 --streams
-        await prints 0 Created ringbolt --domain cluster2 stream add LOST lost
+        await prints 0 Created ringbolt --domain cluster2 stream add LOST lost --replicas 1
         node=$(ringbolt --domain cluster2 stream info LOST --json | grep -o 'node[4-6]' | head -n 1)
         kill -KILL $("$SERVER" cluster status | awk -v node=$node '$1 == node { print $2 }')
         await prints 0 'LOST has no leader' ringbolt --domain cluster2 stream list"#,

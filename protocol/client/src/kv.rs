@@ -24,7 +24,7 @@ const MARKER_TTL: &str = "subject_delete_marker_ttl";
 const HISTORY_MAX: i64 = 64;
 const TTL_SECONDS_MAX: u64 = 100 * 365 * 86_400;
 
-/// Zero selects the default: one revision per key, no limits and one replica.
+/// Zero selects the default: one revision per key, no limits, and three replicas in a cluster.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {

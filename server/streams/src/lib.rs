@@ -74,9 +74,9 @@ pub use context::host::{
 };
 #[doc(hidden)]
 pub use engine::{ConsumerReport, GroupReport, ReplicaCursor, ReplicaPage, ReplicaQuery, ReplicaReport};
+pub use engine::{REPLICAS_HEADER, RequestQueue, Streams};
 #[doc(hidden)]
 pub use engine::{Refusal, StreamFigures, TaskReport, Unresolved, WantedNodes};
-pub use engine::{RequestQueue, Streams};
 pub use shard_message::Listing;
 pub use store::encryption::{Cipher, Keys};
 pub use store::recovery::{Mode, Recovered, recover};

@@ -5,6 +5,7 @@ use super::types::{PublishAck, StreamConfig, StreamInfo};
 use crate::api::{Retry, parse_reply, to_json, token};
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::headers::Headers;
 use crate::message::Publish;
 use ringbolt_protocol::headers;
 use ringbolt_protocol::subject::Subject;
@@ -15,6 +16,8 @@ use std::sync::Arc;
 
 const LOCAL_API: &str = "$JS.API";
 const NO_MESSAGE: u32 = 10037;
+/// Leaves the replicas of a new stream to the server, unless its configuration states them.
+const AUTO_REPLICAS: &[u8] = b"NATS/1.0\r\nRingbolt-Replicas: auto\r\n\r\n";
 
 /// The streams of the client's account. Operations wait for a reconnect or an election for up to the
 /// request timeout, and are repeated only where that is safe.
@@ -58,9 +61,12 @@ impl Streams {
         self.client.call(publish, if has_id { Retry::Write } else { Retry::IfUnapplied }, parse_reply).await
     }
 
-    /// Also succeeds if the stream exists with the same configuration.
+    /// Also succeeds if the stream exists with the same configuration. With a `num_replicas` of 0, a new
+    /// stream gets three replicas in a cluster, and an existing one may have any number.
     pub async fn create_stream(&self, config: &StreamConfig) -> Result<StreamInfo> {
-        self.idempotent(&format!("STREAM.CREATE.{}", token("stream", &config.name)?), config).await
+        let subject = self.api_subject(&format!("STREAM.CREATE.{}", token("stream", &config.name)?));
+        let (body, headers) = (to_json(config)?, Headers::from_bytes(AUTO_REPLICAS));
+        self.client.call(Publish::new(&subject, &body).headers(&headers), Retry::Write, parse_reply).await
     }
 
     pub async fn update_stream(&self, config: &StreamConfig) -> Result<StreamInfo> {

@@ -123,7 +123,8 @@ impl Engine {
             let checked = Error::new(codes::API_LEVEL_UNSUPPORTED, "JetStream minimum api level required")
                 .when(input.is_too_new())
                 .and(NOT_ENABLED.when(!is_enabled))
-                .and_then(|()| prepare(&mut call, turn));
+                .and_then(|()| prepare(&mut call, turn))
+                .and_then(|()| self.choose_replicas(&mut call, input.headers, turn));
             return match checked {
                 Ok(()) if is_clustered => self.take_cluster_call(call, turn),
                 Ok(()) => self.catalogue.take(call, turn),

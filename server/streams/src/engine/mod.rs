@@ -37,6 +37,7 @@ mod wildcards;
 
 pub use backpressure::RequestQueue;
 pub use cluster::state::METADATA_ID;
+pub use default_replicas::REPLICAS_HEADER;
 pub use entry_points::Streams;
 pub use figures::StreamFigures;
 pub use group_reports::GroupReport;

@@ -1,8 +1,11 @@
 //! The replicas of what is created without a stated number.
 
 use super::durable_groups::Site;
-use super::world::{SECOND, World};
-use ringbolt_server::sim::cluster::Host;
+use super::world::{SECOND, World, publish};
+use ringbolt_protocol::native::control::{Control, Hello, Proof, SlowConsumer, Stream};
+use ringbolt_protocol::native::streams::{Operation, StreamRequest};
+use ringbolt_server::sim::SimClient;
+use ringbolt_server::sim::cluster::{Host, NATIVE_PORT};
 use ringbolt_shard::auth::{Credential, Permissions, Secret, User};
 use serde_json::{Value, json};
 
@@ -76,4 +79,56 @@ fn the_default_replicas_of_a_group_need_no_right_to_update_the_dead_letters() {
     site.api("STREAM.CREATE.DEAD_LETTERS", &json!({ "name": "DEAD_LETTERS", "subjects": ["$DLQ.>"] }));
     declare(&mut site, 1, "creator", "");
     assert_eq!([replicas(&mut site, "GROUP_w"), replicas(&mut site, "DEAD_LETTERS")], [3, 3]);
+}
+
+/// Creates a stream as ringbolt's clients do, and returns its replicas or the code of the error.
+fn create(site: &mut Site, name: &str, mut config: Value) -> Value {
+    config["name"] = json!(name);
+    let subjects = format!("$JS.API.STREAM.CREATE.{name} inbox");
+    let request = publish(&subjects, "Ringbolt-Replicas: auto", &config.to_string());
+    let client = site.client(0, "A", &format!("SUB inbox 1\r\n{request}"));
+    let mut answer: Value = serde_json::from_str(&site.exactly(1, client)[0].body).expect("JSON");
+    site.close(client);
+    if answer["error"].is_null() {
+        answer["config"]["num_replicas"].take()
+    } else {
+        answer["error"]["err_code"].take()
+    }
+}
+
+#[test]
+fn only_a_request_that_leaves_the_replicas_to_the_server_gets_more_than_one() {
+    for (nodes, expected) in [(1, 1), (3, 3)] {
+        let mut site = Site::new(World::new(2), nodes, 2);
+        let plain = site.api("STREAM.CREATE.PLAIN", &json!({ "name": "PLAIN", "num_replicas": 0 }));
+        assert_eq!(plain["config"]["num_replicas"], 1);
+        for _ in 0..2 {
+            assert_eq!(create(&mut site, "NEW", json!({})), expected);
+            assert_eq!(create(&mut site, "PLAIN", json!({ "num_replicas": 0 })), 1);
+            assert_eq!(create(&mut site, "STATED", json!({ "num_replicas": 1 })), 1);
+            assert_eq!(create(&mut site, "ASYNC", json!({ "persist_mode": "async" })), 1);
+        }
+        assert_eq!(create(&mut site, "PLAIN", json!({ "max_msgs": 5 })), 10058);
+    }
+}
+
+#[test]
+fn a_stream_that_a_native_client_creates_has_three_replicas() {
+    let mut site = Site::new(World::new(2), 3, 2);
+    site.access.auth_plaintext = true;
+    site.kill(1);
+    site.start_node(1);
+    site.await_cluster();
+    let (socket, mut client) = (site.connect(1, NATIVE_PORT), SimClient::default());
+    client.say(&Control::Hello(Hello { authenticate: true, ..Hello::PLAIN }));
+    client.say(&Control::Proof(Proof { user: "A", password: "p", ..Proof::default() }));
+    site.write(socket, &client.take_written());
+    site.settle();
+    client.subscribe(1, "inbox", None, SlowConsumer::Default);
+    let create =
+        StreamRequest { operation: Operation::Create, inbox: 1, stream: "S", ..StreamRequest::default() };
+    client.say(&Control::Stream(Stream { correlation_id: 7, body: &create.to_bytes() }));
+    site.write(socket, &client.take_written());
+    site.run(2 * SECOND);
+    assert_eq!(replicas(&mut site, "S"), 3);
 }

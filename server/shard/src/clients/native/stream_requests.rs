@@ -3,7 +3,7 @@
 
 use ringbolt_protocol::headers::{self, EXPECTED_STREAM, MESSAGE_ID};
 use ringbolt_protocol::native::streams::{Operation, StreamRequest};
-use ringbolt_streams::{NativeBody, is_name};
+use ringbolt_streams::{NativeBody, REPLICAS_HEADER, is_name};
 
 /// Limit on the total length of the names and subjects in one request.
 const TEXTS_BYTES_MAX: usize = 4096;
@@ -56,8 +56,13 @@ pub fn api_request(
         Operation::Last => return plain(format!("$JS.API.DIRECT.GET.{stream}.{subject}"), ""),
         _ => return Err("unknown stream operation"),
     };
-    let whole = if needs_json(&subject) { body.to_json().to_string().into() } else { body.to_bytes() };
-    Ok(ApiRequest { subject, header_bytes: 0, whole })
+    let mut whole = Vec::new();
+    if operation == Operation::Create {
+        whole.extend(format!("NATS/1.0\r\n{REPLICAS_HEADER}: auto\r\n\r\n").bytes());
+    }
+    let header_bytes = whole.len();
+    whole.extend(if needs_json(&subject) { body.to_json().to_string().into() } else { body.to_bytes() });
+    Ok(ApiRequest { subject, header_bytes, whole })
 }
 
 fn publish(request: &StreamRequest<'_>) -> ApiRequest {
