@@ -334,6 +334,15 @@ tests:
 
   - interval: 30s
     input_series:
+      - {series: 'ringbolt_cluster_streams_lost{instance="good"}', values: '0+0x80'}
+      - {series: 'ringbolt_cluster_streams_lost{instance="bad"}', values: '1+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltStreamsLost",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
       - {series: 'ringbolt_cluster_under_replicated{instance="good"}', values: '0+0x80'}
       - {series: 'ringbolt_cluster_under_replicated{instance="bad"}', values: '1+0x80'}
     promql_expr_test:

@@ -339,6 +339,13 @@ groups:
           summary: "{{ $labels.instance }} leads under-replicated streams"
           runbook: docs/operating/troubleshooting.md#the-cluster-is-unstable
 
+      - alert: RingboltStreamsLost
+        expr: sum by (job, instance) (ringbolt_cluster_streams_lost) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The earlier store of {{ $labels.instance }} had the only replica of some streams"
+          runbook: docs/operating/cluster.md#replace-a-disk-or-a-machine
+
       - alert: RingboltIncompatibleVersion
         expr: sum by (job, instance) (ringbolt_cluster_unsupported) > 0
         for: 5m

@@ -172,7 +172,14 @@ impl Action {
                     }
                     infos.push(shown);
                 }
-                out.table(&["/config/name", "/state/messages", "/state/bytes", "/config/subjects"], &infos)
+                let columns = [
+                    "/config/name",
+                    "/state/messages",
+                    "/state/bytes",
+                    "/config/subjects",
+                    "/config/num_replicas",
+                ];
+                out.table(&columns, &infos)
             }
             Self::Info { stream, layout } => {
                 layout.print(info::STREAM, &json!(streams.stream_info(&stream.name).await?), out)

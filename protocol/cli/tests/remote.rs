@@ -93,6 +93,20 @@ fn what_the_command_adds_to_a_cluster_has_three_replicas() {
 
 #[needs(ip, namespaces)]
 #[test]
+fn stream_with_one_replica_is_listed_as_such_and_can_be_raised() {
+    isolated(
+        r#""$SERVER" cluster start --streams
+        ringbolt kv add B --replicas 1; ringbolt kv put B key value
+        replicas() { ringbolt stream list | awk '$1 == "KV_B" { print $5 }'; }
+        [[ $(replicas) = 1 ]]
+        ringbolt stream edit KV_B --replicas 3
+        await prints 0 3 replicas
+        prints 0 value ringbolt kv get B key"#,
+    );
+}
+
+#[needs(ip, namespaces)]
+#[test]
 fn stream_whose_node_is_down_is_listed_and_reported_as_offline() {
     isolated(
         r#""$SERVER" cluster start --streams

@@ -36,7 +36,7 @@ fn streams_are_configured_listed_and_deleted() {
     assert_eq!(json!(values), json!(["memory", 3_600_000_000_000_u64, 1 << 20, 9, "workqueue"]));
     assert_eq!(
         shell.run("ringbolt stream list"),
-        "NAME  MESSAGES  BYTES  SUBJECTS\nS     0         0      a,b\n"
+        "NAME  MESSAGES  BYTES  SUBJECTS  NUM_REPLICAS\nS     0         0      a,b       1\n"
     );
     shell.run("ringbolt stream pub a 1; ringbolt stream pub b 2");
     shell.fails("ringbolt stream purge S", 2, "--force");

@@ -332,6 +332,8 @@ counters! {
             "Streams led here that have fewer current replicas than configured." => ClusterUnderReplicated;
         Gauge "cluster_replicas_missing",
             "Replicas that this node should have and that are absent or behind." => ClusterReplicasMissing;
+        Gauge "cluster_streams_lost",
+            "Streams whose only replica was in an earlier store of this node." => ClusterStreamsLost;
         Gauge "cluster_unsupported",
             "Records and recent frames that this version of the server cannot decode." => ClusterUnsupported;
         Gauge "cluster_node_problems", "1 for each problem of this node while it is unhealthy." =>

@@ -51,6 +51,7 @@ pub fn refresh(streams: &Streams, counters: &mut Counters) {
         (Counter::ClusterCatchingUp, cluster.catching_up),
         (Counter::ClusterUnderReplicated, cluster.under_replicated),
         (Counter::ClusterReplicasMissing, cluster.missing),
+        (Counter::ClusterStreamsLost, streams.lost_streams()),
         (Counter::ClusterUnsupported, cluster.unsupported),
         (Counter::ClusterElectionsWon, cluster.elections_won),
         (Counter::ClusterCatchUps, cluster.catch_ups),

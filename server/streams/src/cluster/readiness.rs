@@ -14,12 +14,25 @@ pub struct Readiness {
     pub current: BTreeSet<GroupId>,
     /// The streams that need a replica on this node and have no current one.
     pub missing: BTreeSet<GroupId>,
+    /// The streams whose only replica was in one of the earlier stores.
+    pub lost: BTreeSet<GroupId>,
 }
 
 impl Readiness {
-    /// Recomputes whether a stream is missing. `node` is this node's id.
+    /// Recomputes whether a stream is missing or lost. `node` is this node's id.
     pub fn update(&mut self, group: GroupId, record: Option<&StreamRecord>, node: NodeId) {
-        let is_missing = record.filter(|record| record.phase == Phase::Active).is_some_and(|record| {
+        let record = record.filter(|record| record.phase == Phase::Active);
+        // A memory stream with a founder starts again on another node.
+        let is_lost = record.is_some_and(|record| match record.assignment.targets.voters[..] {
+            [only] => record.founder.is_none() && self.predecessors.contains(&only),
+            _ => false,
+        });
+        if is_lost {
+            self.lost.insert(group);
+        } else {
+            self.lost.remove(&group);
+        }
+        let is_missing = record.is_some_and(|record| {
             let targets = &record.assignment.targets;
             // The only replica of a stream is lost with its store, and waiting does not bring it back.
             let is_inherited =
@@ -37,5 +50,6 @@ impl Readiness {
     pub fn forget_records(&mut self) {
         self.predecessors.clear();
         self.missing.clear();
+        self.lost.clear();
     }
 }

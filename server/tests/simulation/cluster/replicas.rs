@@ -1,12 +1,14 @@
-//! The replicas of what is created without a stated number.
+//! The replicas of what is created without a stated number, and the loss of an only replica.
 
 use super::durable_groups::Site;
+use super::streams::leader_of;
 use super::world::{SECOND, World, publish};
 use ringbolt_protocol::native::control::{Control, Hello, Proof, SlowConsumer, Stream};
 use ringbolt_protocol::native::streams::{Operation, StreamRequest};
 use ringbolt_server::sim::SimClient;
 use ringbolt_server::sim::cluster::{Host, NATIVE_PORT};
 use ringbolt_shard::auth::{Credential, Permissions, Secret, User};
+use ringbolt_shard::metrics::Counter;
 use serde_json::{Value, json};
 
 /// Creates or joins the group `w` without a stated number of replicas.
@@ -131,4 +133,21 @@ fn a_stream_that_a_native_client_creates_has_three_replicas() {
     site.write(socket, &client.take_written());
     site.run(2 * SECOND);
     assert_eq!(replicas(&mut site, "S"), 3);
+}
+
+#[test]
+fn a_stream_that_has_lost_its_only_replica_is_reported_until_it_is_deleted() {
+    let mut site = Site::new(World::new(2), 3, 2);
+    let lost = |site: &mut Site| [0, 1, 2].map(|host| site.count(host, Counter::ClusterStreamsLost));
+    site.api("STREAM.CREATE.KEPT", &json!({ "name": "KEPT", "num_replicas": 3 }));
+    let host = leader_of(&site.api("STREAM.CREATE.S", &json!({ "name": "S" })));
+    site.kill(host);
+    site.start_node(host);
+    site.await_cluster();
+    assert_eq!(lost(&mut site), [0; 3]);
+    replace_disk(&mut site, host);
+    assert_eq!(lost(&mut site), [0, 1, 2].map(|other| u64::from(other == host)));
+    site.api("STREAM.DELETE.S", &json!({}));
+    site.run(2 * SECOND);
+    assert_eq!(lost(&mut site), [0; 3]);
 }

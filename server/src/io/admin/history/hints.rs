@@ -308,7 +308,9 @@ fn storage(facts: &Facts<'_>) -> Option<String> {
 }
 
 fn no_leader(facts: &Facts<'_>) -> Option<String> {
-    list("Stream replicas", [(facts.lasting(Counter::ClusterLeaderless), "without a leader")])
+    list("Stream replicas", [(facts.lasting(Counter::ClusterLeaderless), "without a leader")]).or_else(|| {
+        list("Streams", [(facts.lasting(Counter::ClusterStreamsLost), "lost with their only replica")])
+    })
 }
 
 fn replication(facts: &Facts<'_>) -> Option<String> {

@@ -110,6 +110,12 @@ impl Streams {
         !self.common.network.is_enabled || self.common.network.view.leads_metadata
     }
 
+    /// On shard 0: the streams whose only replica was in an earlier store of this node.
+    #[doc(hidden)]
+    pub fn lost_streams(&self) -> u64 {
+        self.engine.cluster.readiness.lost.len() as u64
+    }
+
     /// This shard's cluster metrics. Only shard 0 counts nodes, missing replicas and the state of the
     /// metadata.
     pub fn cluster_gauges(&self) -> ClusterGauges {
