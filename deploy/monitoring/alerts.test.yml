@@ -143,6 +143,17 @@ tests:
 
   - interval: 30s
     input_series:
+      - {series: 'ringbolt_work_bytes{instance="good"}', values: '699+0x80'}
+      - {series: 'ringbolt_work_bytes{instance="bad"}', values: '701+0x80'}
+      - {series: 'ringbolt_work_bytes_max{instance="good"}', values: '1000+0x80'}
+      - {series: 'ringbolt_work_bytes_max{instance="bad"}', values: '1000+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltQueueMemory",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
       - series: 'ringbolt_queue_stuck_seconds{instance="good",account="A",queue="w",cause="no_members"}'
         values: '120+0x80'
       - series: 'ringbolt_queue_stuck_seconds{instance="bad",account="A",queue="w",cause="no_members"}'

@@ -126,6 +126,14 @@ groups:
           summary: "{{ $labels.instance }} holds over 10,000 messages in ack groups"
           runbook: docs/operating/troubleshooting.md#jobs-fail-or-pile-up
 
+      - alert: RingboltQueueMemory
+        expr: max by (job, instance) (ringbolt_work_bytes / ringbolt_work_bytes_max) > 0.7
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "In-memory ack groups on {{ $labels.instance }} will soon refuse jobs"
+          runbook: docs/operating/troubleshooting.md#jobs-fail-or-pile-up
+
       # The server decides what is stuck, so a queue that is busy with long jobs has no such series.
       - alert: RingboltQueueStuck
         expr: ringbolt_queue_stuck_seconds > 120

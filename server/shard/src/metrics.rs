@@ -224,6 +224,7 @@ counters! {
         Gauge "work_bytes",
             "Bytes counted against `work_bytes_max`: unacknowledged messages, plus group state over 64 KiB."
             => WorkBytes;
+        Gauge "work_bytes_max", "The shard's effective `work_bytes_max`." => WorkBytesMax;
         Counter "duplicates",
             "Messages that an ack group dropped because of a repeated message ID." => Duplicates;
         Counter "redeliveries", "Ack group messages delivered again." => Redeliveries;

@@ -637,7 +637,7 @@ settings! {
              highest-priority lane with queued messages.";
         work_bytes_max: "SIZE" = "256MiB", Normal Reload Public,
             "Maximum size of unacknowledged ack group messages per shard, capped at 3/8 of the shard's \
-             memory. At the limit, the largest group drops its lowest-priority messages.";
+             memory. A group refuses new messages once it has 7/8 of what the others leave.";
         dead_letters: "memory|stream" = "memory", Normal Restart Public,
             "Where dead letters are stored. `stream` uses the DEAD_LETTERS stream and requires \
              `streams_directory`. Durable groups always use that stream.";

@@ -1,13 +1,14 @@
-//! What a client leaves behind in groups that acknowledge makes room for those who come after it.
+//! Groups that acknowledge share the memory of a shard, and keep what they have accepted.
 
 use super::offers::given;
 use super::turns::{Lone, client};
 use ringbolt_protocol::native::control::SlowConsumer;
+use ringbolt_server::config::{Config, Sources};
 use ringbolt_server::sim::{World, small_limits};
-use ringbolt_shard::auth::Access;
+use ringbolt_shard::auth::{Access, Credential, Secret, User};
 use ringbolt_shard::limits::Limits;
 use ringbolt_shard::metrics::Counter;
-use ringbolt_shard::{Departure, Event};
+use ringbolt_shard::{Departure, Dialect, Event, Opening};
 use std::collections::BTreeSet;
 
 const WORK_BYTES_MAX: usize = 1 << 20;
@@ -24,11 +25,15 @@ struct Scene {
 
 impl Scene {
     fn new() -> Scene {
+        Scene::with(&Access::default())
+    }
+
+    fn with(access: &Access) -> Scene {
         let many = Limits { connections_max: 1000, nats_connections_max: 1000, ..small_limits(1) };
         let memory = Limits { memory_bytes_max: 64 << 20, outbox_bytes_max: 4 << 20, ..many };
         let large = Limits { payload_bytes_max: 1 << 20, mesh_pending_bytes_max: 4 << 20, ..memory };
         let limits = Limits { work_bytes_max: WORK_BYTES_MAX, ..large };
-        Scene { lone: Lone::new(&limits, &Access::default()), now: 1, clients: 0 }
+        Scene { lone: Lone::new(&limits, access), now: 1, clients: 0 }
     }
 
     fn handle(&mut self, event: Event<'_>) {
@@ -37,9 +42,15 @@ impl Scene {
     }
 
     fn connect(&mut self, words: &str) -> u32 {
+        self.connect_as("a", words)
+    }
+
+    fn connect_as(&mut self, user: &str, words: &str) -> u32 {
         let slot = self.clients;
         self.clients += 1;
-        self.lone.connect_at(self.now, slot);
+        self.handle(Event::Opened(client(slot), Opening { dialect: Dialect::Nats, ..Opening::NATIVE }));
+        let login = serde_json::json!({ "verbose": false, "headers": true, "user": user, "pass": "p" });
+        self.say(slot, &format!("CONNECT {login}\r\n"));
         self.say(slot, words);
         slot
     }
@@ -81,16 +92,56 @@ impl Scene {
             self.close(slot);
         }
         let taken = self.lone.count(Counter::WorkBytes) as usize;
-        assert!(taken.abs_diff(WORK_BYTES_MAX) < 2000, "the gauge shows why there is no room: {taken}");
+        assert!(
+            taken.abs_diff(WORK_BYTES_MAX / 32 * 31) < 4000,
+            "the gauge shows why there is no room: {taken}"
+        );
     }
 }
 
 #[test]
-fn many_small_groups_that_were_left_make_room_for_one_that_has_members() {
-    let mut scene = Scene::new();
-    scene.leave_groups();
-    scene.backlog();
-    assert_eq!(scene.jobs_that_wait(), JOBS - 1);
+fn confirmed_jobs_stay_when_another_group_needs_memory() {
+    let mut sources = Sources::defaults();
+    sources.add_toml("shards = 1", "toml".as_ref()).expect("valid");
+    let limits = Config::from_sources(&sources).expect("valid").limits().expect("valid");
+    let mut scene = Scene { lone: Lone::new(&limits, &Access::default()), now: 1, clients: 0 };
+    let block = "NATS/1.0\r\nNats-Expected-Stream: ringbolt\r\n\r\n";
+    let job = format!("{} {}\r\n{block}{}\r\n", block.len(), block.len() + 1_000_000, " ".repeat(1_000_000));
+    let mut confirmed = 0;
+    for name in ["first", "second"] {
+        let member = scene.connect(&format!("SUB {name} {name};ack;inflight=1 1\r\n"));
+        let refused = scene.lone.count(Counter::DropsWorkFull);
+        let taken = (0..300).position(|_| {
+            scene.say(member, &format!("HPUB {name} inbox {job}"));
+            scene.lone.count(Counter::DropsWorkFull) > refused
+        });
+        let taken = taken.expect("the memory has a limit") as u64;
+        confirmed += taken;
+        assert_eq!(scene.lone.count(Counter::WorkMessages), confirmed, "the last job alone is missing");
+        assert!(taken > 0, "the group {name} has room for some");
+        scene.close(member);
+    }
+    scene.lone.check();
+}
+
+#[test]
+fn groups_that_were_left_in_one_account_leave_room_for_another() {
+    let mut access = Access::default();
+    for name in ["a", "b"] {
+        let account = access.add_account(name).expect("an account");
+        access.add_user(User::new(name, Credential::Password(Secret::new("p")), account));
+    }
+    let mut scene = Scene::with(&access);
+    for group in 0..10 {
+        let hog = scene.connect(&format!("SUB a g{group};ack;inflight=1 1\r\n"));
+        scene.publish(hog, "a", 1000);
+        scene.close(hog);
+    }
+    let before = scene.lone.count(Counter::WorkMessages);
+    let other = scene.connect_as("b", HONEST);
+    scene.publish(other, "honest", 15);
+    assert_eq!(scene.lone.count(Counter::WorkMessages), before + 15);
+    scene.lone.check();
 }
 
 #[test]
@@ -102,32 +153,18 @@ fn who_leaves_many_small_groups_takes_nothing_from_a_backlog_that_is_smaller_tha
 }
 
 #[test]
-fn what_was_left_long_ago_goes_before_the_backlog_of_a_worker_that_restarts() {
+fn the_backlog_of_a_worker_that_restarts_stays_while_others_fill_the_memory() {
     let mut scene = Scene::new();
-    scene.leave_groups();
     let worker = scene.backlog();
     scene.close(worker);
+    scene.leave_groups();
     let other = scene.connect("SUB other other;ack;inflight=1 1\r\n");
     scene.publish(other, "other", 50);
     assert_eq!(scene.jobs_that_wait(), JOBS);
 }
 
 #[test]
-fn a_group_that_was_left_with_most_of_all_gives_before_one_that_was_left_earlier() {
-    let mut scene = Scene::new();
-    let worker = scene.connect(HONEST);
-    scene.publish(worker, "honest", 3);
-    scene.close(worker);
-    for name in ["first", "second"] {
-        let hog = scene.connect(&format!("SUB {name} {name};ack;inflight=1 1\r\n"));
-        scene.publish(hog, name, if name == "first" { 1000 } else { 100 });
-        scene.close(hog);
-    }
-    assert_eq!(scene.jobs_that_wait(), 3);
-}
-
-#[test]
-fn messages_that_rest_make_room_for_others() {
+fn messages_that_rest_stay_and_leave_room_for_others() {
     let mut scene = Scene::new();
     let stranger = scene.connect("SUB a g;ack;inflight=2000;wait=1ms;backoff=1h..1h;breaker=off 1\r\n");
     scene.publish(stranger, "a", 1000);
@@ -135,8 +172,11 @@ fn messages_that_rest_make_room_for_others() {
     scene.handle(Event::Tick);
     assert_eq!(scene.lone.count(Counter::WorkInFlight), 0, "all rest");
     scene.close(stranger);
+    let resting = scene.lone.count(Counter::WorkMessages);
     scene.backlog();
-    assert_eq!(scene.jobs_that_wait(), JOBS - 1);
+    let waiting = scene.jobs_that_wait();
+    assert!(waiting > 50, "{waiting}");
+    assert_eq!(scene.lone.count(Counter::WorkMessages), resting + waiting + 1);
 }
 
 #[test]
@@ -148,7 +188,7 @@ fn nothing_is_dropped_for_a_message_that_can_never_have_room() {
 }
 
 #[test]
-fn a_shard_that_is_full_of_what_was_left_takes_over_the_jobs_of_its_members() {
+fn a_shard_on_which_a_full_group_was_left_takes_over_the_jobs_of_its_members() {
     let mut world = World::new(Limits { work_bytes_max: 50_000, ..small_limits(2) }, 1);
     let mut member = |shard, name: &str, jobs| {
         let client = world.connect(shard);

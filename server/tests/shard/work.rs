@@ -361,7 +361,7 @@ fn progress_buys_time_and_silence_costs_it() {
 }
 
 #[test]
-fn a_full_group_sheds_the_least_important() {
+fn a_full_group_refuses_even_a_more_urgent_message() {
     let (mut world, producer) = world();
     let client = member(&mut world, "g;ack;inflight=1;pending=3");
     world.clients[producer].flags = Flags::new(Priority::Background, Compression::None);
@@ -369,13 +369,13 @@ fn a_full_group_sheds_the_least_important() {
     assert_eq!(world.count(Counter::DropsWorkFull), 5, "one in flight, three wait");
     world.clients[producer].flags = Flags::new(Priority::High, Compression::None);
     publish(&mut world, producer, 10..12);
-    assert_eq!(world.count(Counter::DropsWorkFull), 7, "two of the background made room");
+    assert_eq!(world.count(Counter::DropsWorkFull), 7, "both are refused");
     let mut order = Vec::new();
     while let Some((number, reply)) = given(&mut world, client).pop() {
         order.push(number);
         say(&mut world, client, &reply, "+ACK");
     }
-    assert_eq!(order, [1, 10, 11, 2]);
+    assert_eq!(order, [1, 2, 3, 4]);
 }
 
 #[test]
@@ -399,7 +399,7 @@ fn what_is_reserved_only_critical_messages_take() {
 }
 
 #[test]
-fn a_group_that_takes_all_memory_makes_room_for_the_others() {
+fn a_group_that_takes_all_it_may_leaves_room_for_the_others() {
     let limits = Limits { work_bytes_max: 100_000, ..small_limits(1) };
     let mut world = World::new(limits, 1);
     let producer = world.connect(0);
@@ -412,8 +412,8 @@ fn a_group_that_takes_all_memory_makes_room_for_the_others() {
     // Another group has the same messages now, and they are important to nobody less.
     let other = member(&mut world, "other;ack;inflight=1000");
     world.clients[producer].flags = Flags::new(Priority::Background, Compression::None);
-    publish(&mut world, producer, 2000..2050);
-    assert_eq!(given(&mut world, other).len(), 50, "of the other group none was lost");
+    publish(&mut world, producer, 2000..2020);
+    assert_eq!(given(&mut world, other).len(), 20, "of the other group none was lost");
     assert!(world.count(Counter::WorkBytes) <= 100_000);
     assert_eq!(given(&mut world, hog).len(), 1);
 }

@@ -114,6 +114,6 @@ impl AckGroups {
         self.bytes = self.bytes - before + after;
         let group = &mut self.groups[key];
         let all = group.bytes - before + after;
-        self.usage.resize(key, group, all);
+        self.usage.resize(group, all);
     }
 }

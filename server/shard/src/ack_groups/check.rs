@@ -2,7 +2,6 @@
 
 use super::group::Group;
 use super::members::RetainedMemory;
-use super::usage::Usage;
 use super::{AckGroups, breaker};
 use crate::base::ids::Nanos;
 use crate::delivery::Delivery;
@@ -14,13 +13,12 @@ impl AckGroups {
     pub fn check(&self, delivery: &Delivery) {
         let bytes = self.tasks.values().map(|task| task.weight()).sum::<usize>();
         assert_eq!(self.bytes, bytes, "bytes of retained messages");
-        let (mut tasks, mut bytes, mut in_flight, mut usage) = (0, 0, 0, Usage::default());
+        let (mut tasks, mut bytes, mut in_flight) = (0, 0, 0);
         for (key, group) in self.groups.iter() {
             group.check();
             let own = || self.tasks.values().filter(|task| task.group == key);
             assert_eq!(group.tasks, own().count(), "messages of a group");
             assert_eq!(group.bytes, own().map(|task| task.weight()).sum::<usize>(), "bytes of a group");
-            usage.add(key, group);
             let named = self.names.get(&(group.account, group.name.clone()));
             assert_eq!(named, Some(&key), "the name index matches");
             (tasks, bytes) = (tasks + group.tasks, bytes + group.bytes);
@@ -28,7 +26,7 @@ impl AckGroups {
         }
         assert_eq!((tasks, bytes), (self.tasks.len(), self.bytes), "messages of all groups");
         assert_eq!(self.in_flight, in_flight, "messages in flight");
-        assert_eq!(self.usage, usage, "groups that have messages");
+        self.usage.check(self.groups.iter().map(|(_, group)| group));
         assert_eq!(self.groups.len(), self.names.len(), "the name index matches");
         let groups_bytes = self.groups.iter().map(|(_, group)| group.own_bytes()).sum::<usize>();
         assert_eq!(self.groups_bytes, groups_bytes, "memory of groups");

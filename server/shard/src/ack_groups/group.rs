@@ -91,8 +91,6 @@ pub struct Group {
     pub search: Search,
     /// How often the members of other shards changed.
     pub changes_elsewhere: u64,
-    /// The shard's next message id when the group last had a member.
-    pub left_before: TaskId,
     pub reviews: Reviews,
 }
 
@@ -143,7 +141,6 @@ impl Group {
             scheduler: Scheduler::default(),
             search: Search::default(),
             changes_elsewhere: 0,
-            left_before: 0,
             reviews: Reviews::default(),
         }
     }
@@ -226,18 +223,6 @@ impl Group {
             self.deep_search = None;
         }
         removed
-    }
-
-    /// The newest message of the least important lane below `lane`.
-    pub fn least_below(&self, lane: Lane) -> Option<TaskId> {
-        let below = Lane::ALL.into_iter().rev().take_while(|other| *other > lane);
-        below.filter_map(|other| self.waiting[other as usize].last()).map(|&(_, id)| id).next()
-    }
-
-    /// The newest message of the least important lane.
-    pub fn least(&self) -> Option<TaskId> {
-        let last = |lane: &BTreeSet<(u64, TaskId)>| lane.last().map(|&(_, id)| id);
-        self.waiting.iter().rev().find_map(last)
     }
 
     /// The next message of the most important lane.

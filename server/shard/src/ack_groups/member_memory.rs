@@ -35,12 +35,7 @@ impl AckGroups {
         let before = group.members.kept_for(connection);
         self.interest_bytes -= group.interest_bytes();
         self.groups_bytes -= group.own_bytes();
-        self.usage.remove(key, group);
-        if !group.members.is_empty() {
-            group.left_before = self.next;
-        }
         edit(group);
-        self.usage.add(key, group);
         self.groups_bytes += group.own_bytes();
         self.interest_bytes += group.interest_bytes();
         let kept = of_all.with(before, group.members.kept_for(connection));

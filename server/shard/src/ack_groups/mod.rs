@@ -1,7 +1,7 @@
 //! Ack groups: queue groups whose members acknowledge messages.
 //!
 //! The member's shard retains a message in memory until it is acknowledged or dead-lettered. The limits are
-//! `pending` per group, `inflight` per member and `work_bytes_max` per shard (see `eviction`).
+//! `pending` per group, `inflight` per member and `work_bytes_max` per shard (see `usage`).
 
 pub mod ack_format;
 pub mod acks;
@@ -12,7 +12,6 @@ pub mod dead_letters;
 mod deduplication;
 pub mod delivery_headers;
 pub mod directory;
-mod eviction;
 pub mod group;
 pub mod hand_over;
 mod member_memory;
@@ -264,25 +263,13 @@ impl AckGroups {
         self.leaving.contains_key(&connection)
     }
 
-    /// Adds a message, evicting others if the group or shard is full. Returns its id if it was retained, and
-    /// the number of messages dropped.
-    pub fn add(&mut self, task: Task, bytes_max: usize) -> (Option<TaskId>, u64) {
+    /// Adds a message and returns its id, unless there is no room for it.
+    pub fn add(&mut self, task: Task, bytes_max: usize) -> Option<TaskId> {
         debug_assert_eq!(task.state, State::Waiting, "the message is waiting");
-        let (key, lane, bytes) = (task.group, task.lane(), task.weight());
-        if bytes > bytes_max || !self.unpublished.leave_room(bytes_max) {
-            return (None, 1);
+        if !self.has_room_for(&task, bytes_max) || !self.unpublished.leave_room(bytes_max) {
+            return None;
         }
-        let mut shed = 0;
-        while !self.has_room_for(&task, bytes_max) {
-            let full = self.groups[key].is_full();
-            // If the shard is full, evict from the largest group.
-            let most = if full { None } else { self.eviction_candidate(key) };
-            let own = || self.groups[key].least_below(lane);
-            let Some(id) = most.or_else(own) else { return (None, shed + 1) };
-            let gone = self.finish(id);
-            debug_assert!(gone.is_some(), "the evicted message exists");
-            shed += 1;
-        }
+        let (key, bytes) = (task.group, task.weight());
         let id = self.next;
         self.next += 1;
         self.bytes += bytes;
@@ -292,12 +279,12 @@ impl AckGroups {
         group.reviews.has_arrivals = true;
         group.put(id, &task);
         let all = group.bytes + bytes;
-        self.usage.resize(key, group, all);
+        self.usage.resize(group, all);
         self.deadlines.extend(task.deadline.map(|deadline| (deadline, id)));
         self.wake(key);
         let other = self.tasks.insert(id, Box::new(task));
         debug_assert!(other.is_none(), "duplicate id");
-        (Some(id), shed)
+        Some(id)
     }
 
     /// Records a delivery and starts its ack timer.
@@ -410,7 +397,7 @@ impl AckGroups {
         assert!(group.tasks > 0 && task.weight() <= group.bytes, "accounting underflow");
         group.tasks -= 1;
         let left = group.bytes - task.weight();
-        self.usage.resize(task.group, group, left);
+        self.usage.resize(group, left);
         self.wake(task.group);
         self.forget_if_over(task.group);
         Some(task)

@@ -1,23 +1,24 @@
-//! Memory use per ack group, indexed so that `eviction` can find the largest.
+//! Decides whether an ack group has room for a message. Nothing is evicted for one, so each group and each
+//! account must leave a part of the shard's memory to the others.
 
+use super::AckGroups;
 use super::group::Group;
-use crate::collections::slot_map::Key;
-use crate::message::retained::TaskId;
-use std::collections::BTreeSet;
+use crate::message::retained::Task;
 
 /// Group overhead up to this size does not count toward the message limit.
 const OVERHEAD_BYTES_FREE: usize = 64 << 10;
+/// A group that has this many times the free memory gets no more. It so takes 7/8 of what the others leave.
+const GROUP_TO_FREE_MAX: usize = 7;
+/// The same for all groups of an account.
+const ACCOUNT_TO_FREE_MAX: usize = 31;
 
 /// Covers only the groups that have messages.
-#[derive(PartialEq, Eq, Default, Debug)]
+#[derive(Default, Debug)]
 pub struct Usage {
-    /// Groups by the base-2 logarithm of their message bytes.
-    pub by_size: BTreeSet<(u32, Key)>,
     /// Memory excluding messages and members.
-    pub overhead_bytes: usize,
-    /// Memberless groups in the order that they were abandoned, and their total memory.
-    pub memberless: BTreeSet<(TaskId, Key)>,
-    pub memberless_bytes: usize,
+    overhead_bytes: usize,
+    /// That memory plus the messages, by account number.
+    by_account: Vec<usize>,
 }
 
 impl Usage {
@@ -28,38 +29,39 @@ impl Usage {
 
     /// Sets a group's message bytes.
     #[inline]
-    pub fn resize(&mut self, key: Key, group: &mut Group, bytes: usize) {
-        if group.bytes.checked_ilog2() == bytes.checked_ilog2() && !group.members.is_empty() {
-            group.bytes = bytes;
-        } else {
-            self.remove(key, group);
-            group.bytes = bytes;
-            self.add(key, group);
+    pub fn resize(&mut self, group: &mut Group, bytes: usize) {
+        let [before, after] = [group.bytes, bytes].map(|it| if it > 0 { group.overhead_bytes() } else { 0 });
+        self.overhead_bytes = self.overhead_bytes - before + after;
+        let account = usize::from(group.account.0);
+        if account >= self.by_account.len() {
+            self.by_account.resize(account + 1, 0);
         }
+        self.by_account[account] = self.by_account[account] - (group.bytes + before) + bytes + after;
+        group.bytes = bytes;
     }
 
-    /// Adds a group in its current state.
-    #[inline]
-    pub fn add(&mut self, key: Key, group: &Group) {
-        let Some(size) = group.bytes.checked_ilog2() else { return };
-        self.by_size.insert((size, key));
-        self.overhead_bytes += group.overhead_bytes();
-        if group.members.is_empty() {
-            self.memberless.insert((group.left_before, key));
-            self.memberless_bytes += group.bytes + group.overhead_bytes();
+    /// Verifies the totals by recounting.
+    pub fn check<'a>(&self, groups: impl Iterator<Item = &'a Group>) {
+        let (mut overhead_bytes, mut by_account) = (0, vec![0; self.by_account.len()]);
+        for group in groups.filter(|group| group.bytes > 0) {
+            overhead_bytes += group.overhead_bytes();
+            by_account[usize::from(group.account.0)] += group.bytes + group.overhead_bytes();
         }
+        assert_eq!(self.overhead_bytes, overhead_bytes, "memory of groups that have messages");
+        assert_eq!(self.by_account, by_account, "memory of accounts");
     }
+}
 
-    /// Removes a group before its size or membership changes.
+impl AckGroups {
+    /// Whether a message fits its group, its account and the shard.
     #[inline]
-    pub fn remove(&mut self, key: Key, group: &Group) {
-        let Some(size) = group.bytes.checked_ilog2() else { return };
-        let known = self.by_size.remove(&(size, key));
-        debug_assert!(known, "the group is indexed");
-        self.overhead_bytes -= group.overhead_bytes();
-        if group.members.is_empty() {
-            self.memberless.remove(&(group.left_before, key));
-            self.memberless_bytes -= group.bytes + group.overhead_bytes();
-        }
+    pub fn has_room_for(&self, task: &Task, bytes_max: usize) -> bool {
+        let group = &self.groups[task.group];
+        let free = bytes_max.saturating_sub(self.bytes + self.usage.bounded_overhead_bytes());
+        let of_account = self.usage.by_account.get(usize::from(group.account.0)).copied().unwrap_or(0);
+        !group.is_full()
+            && task.weight() <= free
+            && group.bytes < GROUP_TO_FREE_MAX * free
+            && of_account < ACCOUNT_TO_FREE_MAX * free
     }
 }

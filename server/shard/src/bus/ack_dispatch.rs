@@ -9,7 +9,7 @@ use crate::ack_groups::redelivery::DUE_AT_ONCE;
 use crate::base::ids::{ConnectionId, PublisherId};
 use crate::base::lanes::Lane;
 use crate::base::reserved;
-use crate::budget::steps::{EVICT_STEPS, GROUP_STEPS, RETAIN_STEPS, should_defer_work};
+use crate::budget::steps::{RETAIN_STEPS, should_defer_work};
 use crate::collections::slot_map::Key;
 use crate::delivery::Delivery;
 use crate::event::follow_up::{FollowUp, ServerReply};
@@ -76,14 +76,12 @@ impl Sinks {
         let waits =
             delivery_headers::is_needed(&task) && should_defer_work(task.rewriting_steps(), turn.taken());
         if self.ack_groups.has_deferred && !self.ack_groups.has_room_for(&task, self.limits.work_bytes_max) {
-            // Deliver the deferred messages first, so that they do not cause an eviction.
+            // Deliver the deferred messages first, so that they do not cause a refusal.
             self.serve(group, &mut { SERVED_AT_ONCE }, turn);
         }
-        let groups = self.ack_groups.groups.len();
-        let (kept, shed) = self.ack_groups.add(task, self.limits.work_bytes_max);
-        if shed > 0 {
-            turn.count_drops(Counter::DropsWorkFull, shed, message);
-            self.charge_shed(shed, groups, turn);
+        let kept = self.ack_groups.add(task, self.limits.work_bytes_max);
+        if kept.is_none() {
+            turn.count_drops(Counter::DropsWorkFull, 1, message);
         }
         if let (Some(id), Some(task)) = (header_options.message_id, kept) {
             self.ack_groups.seen.note(group, id, task, turn.now);
@@ -97,37 +95,14 @@ impl Sinks {
         kept.is_some()
     }
 
-    /// Charges evictions. `groups` is the earlier group count, since evictions can remove
-    /// memberless groups.
-    #[cold]
-    fn charge_shed(&self, shed: u64, groups: usize, turn: &mut Turn<'_>) {
-        turn.charge(shed as usize * EVICT_STEPS + (groups - self.ack_groups.groups.len()) * GROUP_STEPS);
-    }
-
-    /// Accepts a message that another shard has confirmed and deduplicated, and returns its new id. The
-    /// message can stay on that shard, so no group with members is evicted for it.
+    /// Accepts a message that another shard has confirmed and deduplicated, and returns its new id. Without
+    /// room, the message stays on that shard.
     #[cold]
     pub(super) fn take_over(&mut self, task: Task, turn: &mut Turn<'_>) -> Option<TaskId> {
         let group = task.group;
         debug_assert!(self.ack_groups.groups.get(group).is_some(), "the member's group exists");
         turn.charge(RETAIN_STEPS);
-        let (bytes_max, groups) = (self.limits.work_bytes_max, self.ack_groups.groups.len());
-        if self.ack_groups.unpublished.leave_room(bytes_max) {
-            let shed = self.ack_groups.make_room_for_idle(&task, bytes_max);
-            turn.counters.add(Counter::DropsWorkFull, shed);
-            self.charge_shed(shed, groups, turn);
-        }
-        let before = self.ack_groups.tasks.len();
-        let kept = if self.ack_groups.has_room_for(&task, bytes_max) {
-            self.ack_groups.add(task, bytes_max).0
-        } else {
-            None
-        };
-        debug_assert_eq!(
-            self.ack_groups.tasks.len(),
-            before + usize::from(kept.is_some()),
-            "no message was evicted"
-        );
+        let kept = self.ack_groups.add(task, self.limits.work_bytes_max);
         if kept.is_some() {
             self.serve(group, &mut { SERVED_AT_ONCE }, turn);
         }

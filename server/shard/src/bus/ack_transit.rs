@@ -36,7 +36,7 @@ impl Sinks {
         }
         turn.charge(GROUP_STEPS);
         let key = self.ack_groups.find_or_create(id.0, &id.1, &Default::default(), "");
-        // Nothing is evicted for it, and the other half of the memory stays free for local members.
+        // The other half of the memory stays free for local members.
         let has_room =
             self.ack_groups.has_room_for(&Task::of(message, key, turn.now), self.limits.work_bytes_max / 2);
         let is_kept = has_room && self.add_to_ack_group(key, message, turn);

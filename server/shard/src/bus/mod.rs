@@ -317,6 +317,7 @@ impl Bus {
         counters.set(Counter::WorkMessages, kept);
         counters.set(Counter::WorkInFlight, in_flight);
         counters.set(Counter::WorkBytes, ack_groups.bounded_bytes() as u64);
+        counters.set(Counter::WorkBytesMax, self.sinks.limits.work_bytes_max as u64);
         let (letters, bytes) = ack_groups.dead_letters_stored();
         counters.set(Counter::DeadLettersKept, letters);
         counters.set(Counter::DeadLettersBytes, bytes);
