@@ -350,15 +350,15 @@ impl Consumer {
         !self.progress.pending.is_empty() && self.progress.pending.len() >= self.pending_max()
     }
 
-    /// How many more messages may become pending. `finished` pending messages do not count.
-    pub(super) fn room(&self, finished: usize) -> usize {
-        (self.pending_max() + finished).min(PENDING_MAX).saturating_sub(self.progress.pending.len())
+    /// How many more messages may become pending. `exempt` pending messages do not count.
+    pub(super) fn room(&self, exempt: usize) -> usize {
+        (self.pending_max() + exempt).min(PENDING_MAX).saturating_sub(self.progress.pending.len())
     }
 
-    /// Why no further message may become pending now. `finished` pending messages do not count.
-    pub(super) fn check_room(&self, finished: usize, turn: &Turn<'_>) -> Option<StopReason> {
+    /// Why no further message may become pending now. `exempt` pending messages do not count.
+    pub(super) fn check_room(&self, exempt: usize, turn: &Turn<'_>) -> Option<StopReason> {
         let pending = self.progress.pending.len();
-        if pending > 0 && self.room(finished) == 0 {
+        if pending > 0 && self.room(exempt) == 0 {
             return Some(StopReason::Blocked);
         }
         let lacks_memory = turn.common.is_out_of_memory && pending >= PENDING_LOW_MEMORY_MAX;

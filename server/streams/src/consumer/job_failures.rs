@@ -35,7 +35,7 @@ impl Consumer {
             self.group().members.readmit(origin.account, turn);
         }
         ready!(self.sweep_members(origin, turn));
-        ready!(self.offer_to_new_worker(turn));
+        ready!(self.offer_to_new_worker(origin, turn));
         while let Some((_, sequence)) = self.progress.timer().filter(|&(due, _)| due <= now) {
             ready!(turn.budget.take(8));
             self.on_job_timer(sequence, origin, turn);

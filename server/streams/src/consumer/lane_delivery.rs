@@ -174,7 +174,10 @@ impl Consumer {
             if let Some(pending) = pending.filter(|_| self.lanes().unsent.contains(sequence)) {
                 if let Some(may_send) = self.may_send_staged(sequence) {
                     let committed = self.committed().pending.get(&sequence)?;
-                    return (may_send && committed.deliveries >= pending.deliveries).then_some(sequence);
+                    // The committed delivery may be a declined one, after which the job was parked.
+                    let is_same = committed.consumer_seq >= pending.consumer_seq
+                        && committed.deliveries >= pending.deliveries;
+                    return (may_send && is_same).then_some(sequence);
                 }
                 self.progress.queue_redelivery(sequence);
             }

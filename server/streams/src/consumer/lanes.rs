@@ -433,6 +433,11 @@ impl Lanes {
         self.parked.iter().flat_map(|lane| &lane.rotation).any(|rotation| !rotation.blocked.is_empty())
     }
 
+    /// The retries that wait behind all other jobs.
+    pub fn unwanted_retries(&self) -> usize {
+        self.parked.iter().flat_map(|lane| &lane.rotation).map(|rotation| rotation.unwanted_retries).sum()
+    }
+
     /// The retries that wait for their turn.
     pub fn deferred(&self) -> usize {
         self.parked.iter().flat_map(|lane| &lane.rotation).map(|rotation| rotation.retries).sum()

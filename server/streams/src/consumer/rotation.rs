@@ -11,9 +11,10 @@ use super::task_lanes::Traits;
 /// One of these is added to the sequence of a job that is no retry, which gives its place in its line.
 const WOKEN: u64 = 1 << 62;
 const FRESH: u64 = 1 << 63;
-/// This is added to that of a retry that goes last.
+/// These are added to that of a retry that goes last, and of a parked job that does.
 const UNWANTED: u64 = WOKEN | FRESH;
-const SEQUENCE: u64 = WOKEN - 1;
+const UNWANTED_PARKED: u64 = UNWANTED | 1 << 61;
+const SEQUENCE: u64 = !UNWANTED_PARKED;
 const NO_DEADLINE: u64 = u64::MAX;
 const JOB_BYTES: usize = 48;
 const TENANT_BYTES: usize = 24;
@@ -26,6 +27,8 @@ pub struct Rotation {
     /// The number of each tenant's jobs.
     lengths: BTreeMap<Tenant, usize>,
     pub retries: usize,
+    /// The retries that go last.
+    pub unwanted_retries: usize,
     /// Each tenant with a job is in one of these.
     turns: VecDeque<Tenant>,
     pub blocked: BTreeSet<Tenant>,
@@ -82,13 +85,19 @@ impl Rotation {
         if *length == 0 {
             self.turns.push_back(tenant);
         }
-        let kind = if is_step { WOKEN } else { FRESH };
-        let retry_kind = if is_unwanted { UNWANTED } else { 0 };
-        let place = sequence | if is_retry { retry_kind } else { kind };
+        let kind = match (is_retry, is_unwanted) {
+            (true, false) => 0,
+            (true, true) => UNWANTED,
+            (false, true) => UNWANTED_PARKED,
+            (false, false) if is_step => WOKEN,
+            (false, false) => FRESH,
+        };
+        let place = sequence | kind;
         let is_new = self.jobs.insert((tenant, place), deadline.unwrap_or(NO_DEADLINE)).is_none();
         *length += usize::from(is_new);
         if is_new && is_retry {
             self.retries += 1;
+            self.unwanted_retries += usize::from(is_unwanted);
             self.unblock(tenant);
         }
     }
@@ -100,8 +109,9 @@ impl Rotation {
             return;
         };
         self.jobs.remove(&(tenant, place));
-        let kind = place & UNWANTED;
+        let kind = place & !SEQUENCE;
         self.retries -= usize::from(kind == 0 || kind == UNWANTED);
+        self.unwanted_retries -= usize::from(kind == UNWANTED);
         if has_started && kind == WOKEN {
             self.owe_fresh.insert(tenant);
         } else if has_started && kind == FRESH && !self.owe_fresh.is_empty() {

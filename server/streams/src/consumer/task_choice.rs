@@ -129,6 +129,11 @@ impl Consumer {
                 return Poll::Ready(());
             };
             let urgency = ready!(urgency_of(retry, origin.messages, &mut turn.budget));
+            if self.may_park(retry) {
+                self.park_unwanted(retry, urgency);
+                ready!(turn.budget.take(4));
+                continue;
+            }
             // A delay that is over tells the next leader that no member has the job, and to count an attempt.
             let not_before = u64::from(!self.lanes().unsent.contains(retry));
             let pending = Pending { next: DEFERRED, not_before, ..self.progress.pending[&retry] };
@@ -190,14 +195,23 @@ impl Consumer {
     /// Whether the limits of the whole queue allow no further start now.
     pub(super) fn is_at_limit(&self) -> bool {
         let Some((group, tasks)) = self.dispatch.as_ref().zip(self.tasks()) else { return false };
-        tasks.limiter.has_limits() && tasks.limiter.holds_queue(group.handlers())
+        // Declined jobs take no room while they wait, so more than this may be pending.
+        group.members.holders.len() + self.lanes().staged.len() >= self.config.max_ack_pending as usize
+            || tasks.limiter.has_limits() && tasks.limiter.holds_queue(group.handlers())
             || tasks.limiter.has_concurrency && tasks.roll_call_sweeps > 0
     }
 
+    /// The pending jobs that do not count against `max_ack_pending`: finished and declined ones.
+    pub(super) fn exempt_jobs(&self) -> usize {
+        let Some((group, tasks)) = self.dispatch.as_ref().zip(self.tasks()) else { return 0 };
+        let held = tasks.refusals.resting.count() + tasks.refusals.awaiting_worker.count();
+        group.results + held as usize + self.lanes().unwanted_retries()
+    }
+
     pub(super) fn choose_task(&mut self, turn: &mut Turn<'_>) -> Poll<Result<u64, StopReason>> {
-        let finished = self.group().results;
-        let room = match self.check_room(finished, turn) {
-            None => self.room(finished).max(1),
+        let exempt = self.exempt_jobs();
+        let room = match self.check_room(exempt, turn) {
+            None => self.room(exempt).max(1),
             Some(_) if self.lanes().deferred() > 0 => 0,
             Some(halt) => return Poll::Ready(Err(halt)),
         };

@@ -4,10 +4,15 @@
 //! nobody, and no leader counts an attempt. The job is then offered to each worker once per *round*. After a
 //! round in which all have declined, it rests for a backoff, and then waits behind the other jobs. A new
 //! worker ends both.
+//!
+//! Such jobs take no room from others. They do not count against `max_ack_pending`, and because the number of
+//! pending jobs also has a fixed bound, one that has used no attempt is parked again after its rest.
 
 use std::task::{Poll, ready};
 
-use super::progress::Next;
+use super::delivery::StreamView;
+use super::lanes::{Urgency, urgency_of};
+use super::progress::{Next, Standing};
 use super::state::Consumer;
 use super::task_refusals::{DECLINERS_MAX, Refusals};
 use crate::base::group_protocol::Presence;
@@ -102,6 +107,9 @@ impl Consumer {
         let willing = free.filter(|member| !member.is_among(decliners)).take(staged + 1);
         let waits = willing.map(|member| member.free_slots as usize).sum::<usize>() <= staged;
         if waits {
+            if !self.progress.pending.contains_key(&sequence) {
+                self.reserve(sequence);
+            }
             self.hold_declined(sequence, turn);
         }
         waits
@@ -116,6 +124,25 @@ impl Consumer {
             self.task_lanes_mut().set_unwanted(sequence, true);
         }
         self.offer_declined(sequence)
+    }
+
+    /// Whether all have declined a job that loses nothing without its pending state.
+    pub(super) fn may_park(&self, sequence: u64) -> bool {
+        self.task_lanes().traits(sequence).is_unwanted
+            && self.sent_deliveries(sequence) == 0
+            && self.tasks().is_some_and(|tasks| !tasks.withheld.contains(sequence))
+    }
+
+    /// Puts a job that has used no attempt at the end of its line, as one that was never delivered.
+    pub(super) fn park_unwanted(&mut self, sequence: u64, urgency: Urgency) {
+        self.progress.set(sequence, Standing::Exhausted);
+        self.has_progress_changed = true;
+        let lanes = self.lanes_mut();
+        lanes.unsent.remove(sequence);
+        if let Some(deadline) = urgency.deadline {
+            lanes.in_flight.remove(&(deadline, sequence));
+        }
+        lanes.enter(sequence, urgency, false);
     }
 
     fn offer_declined(&mut self, sequence: u64) -> bool {
@@ -145,17 +172,27 @@ impl Consumer {
     }
 
     /// Queues the declined jobs for a worker that has joined.
-    pub(super) fn offer_to_new_worker(&mut self, turn: &mut Turn<'_>) -> Poll<()> {
+    pub(super) fn offer_to_new_worker(
+        &mut self,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Poll<()> {
         while let Some(first) = self.tasks().and_then(|tasks| tasks.refusals.offer_from) {
             ready!(turn.budget.take(8));
-            let refusals = self.refusals();
-            let next = refusals.jobs.range(first..).next().map(|(&sequence, _)| sequence);
-            refusals.offer_from = next.map(|sequence| sequence + 1);
-            let Some(sequence) = next else { break };
-            let was_last =
-                self.task_lanes().traits(sequence).is_unwanted && self.progress.is_deferred(sequence);
+            let Some((&sequence, _)) = self.refusals().jobs.range(first..).next() else {
+                self.refusals().offer_from = None;
+                break;
+            };
+            let was_last = self.task_lanes().traits(sequence).is_unwanted;
+            let mut parked = None;
+            if was_last && self.progress.exhausted.contains(sequence) {
+                parked = Some(ready!(urgency_of(sequence, origin.messages, &mut turn.budget)));
+            }
+            self.refusals().offer_from = Some(sequence + 1);
             self.task_lanes_mut().set_unwanted(sequence, false);
-            if !self.offer_declined(sequence) && was_last {
+            if let Some(urgency) = parked {
+                self.lanes_mut().enter(sequence, urgency, false);
+            } else if !self.offer_declined(sequence) && was_last && self.progress.is_deferred(sequence) {
                 self.progress.queue_redelivery(sequence);
             }
         }

@@ -54,14 +54,16 @@ impl Consumer {
             Some(limit)
         } else {
             let awaits_busy_worker = backoff.is_some() || tasks.refusals.awaiting_worker.contains(sequence);
-            self.lack_of_slot().or(awaits_busy_worker.then_some(Cause::NoSlot)).map(WaitsFor::from)
+            let lacks_room = pending.is_none() && self.room(self.exempt_jobs()) == 0;
+            let cause = self.lack_of_slot().or(awaits_busy_worker.then_some(Cause::NoSlot));
+            cause.or(lacks_room.then_some(Cause::Concurrency)).map(WaitsFor::from)
         }
     }
 
     /// Whether a job waits behind all others, for workers that have declined it before.
     pub(super) fn is_unwanted(&self, sequence: u64) -> bool {
         self.task_lanes().traits(sequence).is_unwanted
-            && self.progress.is_deferred(sequence)
+            && self.progress.is_in_lanes(sequence)
             && self.has_members()
     }
 

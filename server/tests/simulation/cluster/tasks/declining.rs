@@ -3,6 +3,7 @@
 use super::fleet::{Fleet, MINUTE, QUEUE};
 use super::waiting::{backlog_of, cause_of, queue_report};
 use crate::simulation::cluster::world::{SECOND, World, publish};
+use serde_json::json;
 
 /// The headers of a task and the limits of its queue, which choose its way through the queue.
 const KINDS: [(&[&str], &[&str]); 4] = [
@@ -137,6 +138,53 @@ fn jobs_that_all_decline_leave_the_rate_to_other_tasks() {
         fleet.pass(20 * SECOND);
         for number in 0..20 {
             assert_eq!(fleet.get(&format!("t{number}"))["state"], "completed");
+        }
+    }
+}
+
+#[test]
+#[ignore = "long tier"]
+fn more_declined_jobs_than_a_queue_may_have_pending_leave_room_for_other_tasks() {
+    let mut world = World::new(1);
+    world.events_per_check = 1 << 20;
+    let mut fleet = Fleet::new(world, 1);
+    for batch in 0..330 {
+        let submit = |number| fleet.send_verb("submit", &format!("t{batch}-{number}"), &[], "echo 0 new");
+        for ticket in Vec::from_iter((0..200).map(submit)) {
+            fleet.succeed(ticket);
+        }
+    }
+    fleet.submit("good", &[], "echo");
+    fleet.eventually("all jobs are queued", |fleet| queue_report(fleet).waiting == 66_001);
+    let place = fleet.add_worker(200);
+    fleet.workers[place].is_outdated = true;
+    let has_started = (0..20).any(|_| {
+        fleet.pass(SECOND);
+        !fleet.starts_of("good").is_empty()
+    });
+    assert!(has_started, "{} offers", fleet.starts.len());
+}
+
+#[test]
+fn declined_jobs_take_no_room_in_a_small_window_which_still_limits_the_running_ones() {
+    for (mut fleet, headers) in with_outdated(1).filter(|(_, headers)| !headers.contains(&"Task-Key: k")) {
+        let mut config = fleet.api(&format!("CONSUMER.INFO.{QUEUE}.members"), &json!({}))["config"].take();
+        config["max_ack_pending"] = 4.into();
+        let update = json!({ "stream_name": QUEUE, "config": config });
+        fleet.api(&format!("CONSUMER.CREATE.{QUEUE}.members"), &update);
+        for number in 0..12 {
+            fleet.submit(&format!("t{number}"), headers, "echo 3000 new");
+        }
+        for id in ["early", "late", "later"] {
+            fleet.submit(id, headers, "echo");
+            fleet.await_starts(id, 1, SECOND);
+            fleet.pass(40 * SECOND);
+        }
+        let place = fleet.add_worker(20);
+        fleet.pass(2 * SECOND);
+        assert!((1..=4).contains(&fleet.workers[place].busy_slots()));
+        for number in 0..12 {
+            assert_eq!(fleet.ends(&format!("t{number}"), "completed")["attempt"], 1);
         }
     }
 }
