@@ -3,6 +3,7 @@
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::base::timestamp;
 use crate::budget::step_check;
+use crate::message::HeaderOptions;
 use crate::message::dead_letter_reason::DeadLetterReason;
 use crate::message::retained::Task;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,13 +18,27 @@ pub struct DeadLetter {
     pub task: Box<Task>,
 }
 
+impl DeadLetter {
+    /// Whether a group has confirmed the job, and its publisher has not asked for it to expire.
+    fn is_confirmed(&self) -> bool {
+        !matches!(self.reason, DeadLetterReason::Unroutable | DeadLetterReason::Expired)
+            && HeaderOptions::read(self.task.parts().0, 0).confirm.is_some()
+    }
+}
+
 /// A shard's dead letters by number. At the limit, the account that uses the most memory loses its oldest
 /// unroutable message or, if it has none, its oldest failed job.
+///
+/// A confirmed job is never dropped. It stays outside that limit, and keeps the room that it had in its group.
 #[derive(Debug, Default)]
 pub struct DeadLetters {
     kept: BTreeMap<u64, DeadLetter>,
     numbers: u64,
     bytes: usize,
+    /// The part of those that confirmed jobs take, in all and by account.
+    confirmed_bytes: usize,
+    confirmed: BTreeMap<AccountId, usize>,
+    /// The other dead letters.
     shares: BTreeMap<AccountId, Share>,
     /// The accounts in `shares`, by their bytes.
     by_size: BTreeSet<(usize, AccountId)>,
@@ -135,13 +150,13 @@ pub struct DeadLetterReport {
 impl DeadLetters {
     /// Stores a dead letter within `bytes_max`. Returns the number evicted, which may include this one.
     pub fn keep(&mut self, letter: DeadLetter, bytes_max: usize) -> u64 {
-        if letter.task.weight() > bytes_max {
+        if letter.task.weight() > bytes_max && !letter.is_confirmed() {
             return 1;
         }
         self.numbers += 1;
         self.put_back(self.numbers, letter);
         let mut forgotten = 0;
-        while self.bytes > bytes_max {
+        while self.bytes - self.confirmed_bytes > bytes_max {
             let &(_, largest) = self.by_size.last().expect("an account has dead letters");
             let share = &self.shares[&largest];
             let &number = share.unroutable.first().or(share.failed.first()).expect("a share is not empty");
@@ -171,10 +186,15 @@ impl DeadLetters {
         let letter = self.kept.remove(&number)?;
         assert!(letter.task.weight() <= self.bytes, "accounting underflow");
         self.bytes -= letter.task.weight();
-        self.change_share(letter.task.account, |share| {
-            share.bytes -= letter.task.weight();
-            share.numbers(letter.reason).remove(&number);
-        });
+        if letter.is_confirmed() {
+            self.confirmed_bytes -= letter.task.weight();
+            *self.confirmed.entry(letter.task.account).or_default() -= letter.task.weight();
+        } else {
+            self.change_share(letter.task.account, |share| {
+                share.bytes -= letter.task.weight();
+                share.numbers(letter.reason).remove(&number);
+            });
+        }
         Some(letter)
     }
 
@@ -182,10 +202,15 @@ impl DeadLetters {
     pub fn put_back(&mut self, number: u64, letter: DeadLetter) {
         debug_assert!(number <= self.numbers, "the number was not issued");
         self.bytes += letter.task.weight();
-        self.change_share(letter.task.account, |share| {
-            share.bytes += letter.task.weight();
-            share.numbers(letter.reason).insert(number);
-        });
+        if letter.is_confirmed() {
+            self.confirmed_bytes += letter.task.weight();
+            *self.confirmed.entry(letter.task.account).or_default() += letter.task.weight();
+        } else {
+            self.change_share(letter.task.account, |share| {
+                share.bytes += letter.task.weight();
+                share.numbers(letter.reason).insert(number);
+            });
+        }
         let other = self.kept.insert(number, letter);
         debug_assert!(other.is_none(), "duplicate id");
     }
@@ -195,7 +220,14 @@ impl DeadLetters {
         let bytes = self.kept.values().map(|letter| letter.task.weight()).sum::<usize>();
         assert_eq!(self.bytes, bytes, "bytes of dead letters");
         assert!(self.kept.keys().all(|&number| number <= self.numbers), "the number was not issued");
-        let mut count = 0;
+        let confirmed = self.kept.values().filter(|letter| letter.is_confirmed());
+        let bytes = confirmed.clone().map(|letter| letter.task.weight()).sum::<usize>();
+        assert_eq!(
+            [self.confirmed_bytes, self.confirmed.values().sum()],
+            [bytes; 2],
+            "bytes of confirmed jobs"
+        );
+        let mut count = confirmed.count();
         for (&account, share) in &self.shares {
             let numbers = share.unroutable.iter().chain(&share.failed);
             let bytes = numbers.map(|number| self.kept[number].task.weight()).sum::<usize>();
@@ -222,6 +254,15 @@ impl DeadLetters {
 
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The bytes that count towards `work_bytes_max`.
+    pub fn confirmed_bytes(&self) -> usize {
+        self.confirmed_bytes
+    }
+
+    pub fn confirmed_bytes_of(&self, account: AccountId) -> usize {
+        self.confirmed.get(&account).copied().unwrap_or(0)
     }
 
     /// Lists up to `most` dead letters starting at number `from`, optionally with their contents.

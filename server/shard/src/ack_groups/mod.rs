@@ -504,9 +504,9 @@ impl AckGroups {
         self.bytes + self.unpublished.bytes()
     }
 
-    /// [`AckGroups::bytes`] plus the group overhead that shares its limit.
+    /// [`AckGroups::bytes`] plus the group overhead and the dead letters that share its limit.
     pub fn bounded_bytes(&self) -> usize {
-        self.bytes() + self.usage.bounded_overhead_bytes()
+        self.bytes() + self.usage.bounded_overhead_bytes() + self.dead_letters.confirmed_bytes()
     }
 
     /// Memory of dead letters, message ids and records of moved messages.

@@ -58,7 +58,13 @@ impl AckGroups {
     pub fn has_room_for(&self, task: &Task, bytes_max: usize) -> bool {
         let group = &self.groups[task.group];
         let free = bytes_max.saturating_sub(self.bytes + self.usage.bounded_overhead_bytes());
-        let of_account = self.usage.by_account.get(usize::from(group.account.0)).copied().unwrap_or(0);
+        if task.is_replay() {
+            // The server replays a dead letter, which it may have given up already. That frees as much.
+            return task.weight() <= free;
+        }
+        let free = free.saturating_sub(self.dead_letters.confirmed_bytes());
+        let of_account = self.usage.by_account.get(usize::from(group.account.0)).copied().unwrap_or(0)
+            + self.dead_letters.confirmed_bytes_of(group.account);
         !group.is_full()
             && task.weight() <= free
             && group.bytes < GROUP_TO_FREE_MAX * free
