@@ -158,19 +158,32 @@ fn a_full_store_cuts_the_output_for_the_writer_and_for_later_viewers() {
 }
 
 #[test]
-fn output_fits_beside_reserved_storage_and_discards_its_oldest() {
+fn output_fits_beside_reserved_storage_and_a_full_stream_keeps_that_of_unfinished_tasks() {
     for mut world in World::each(2) {
         world.stored_bytes_max = Some(4 << 20);
         let fleet = &mut Fleet::by_seed(world);
         let config =
             json!({ "name": "OTHER", "num_replicas": fleet.site.replicas(), "max_bytes": 3900 << 10 });
         fleet.api("STREAM.CREATE.OTHER", &config);
-        let mut writer = Writer::start(fleet, "t");
-        let large = &"x".repeat(30_000);
-        for _ in 0..4 {
-            writer.write(fleet, &[large]);
+        let large = &"x".repeat(9000);
+        Writer::start(fleet, "draft").write(fleet, &["a"]);
+        for number in 0..10 {
+            let id = &format!("ended{number}");
+            Writer::start(fleet, id).write(fleet, &[large]);
+            fleet.end_run(id, &[], "");
+            fleet.pass(SECOND);
         }
-        assert_eq!(Viewer::of("t").read(fleet).replace(large, "x"), "(expired) x x");
+        assert_eq!(Viewer::of("ended0").read(fleet), "(expired) [completed]");
+        assert!(Viewer::of("ended9").read(fleet).contains(large));
+        let mut writer = Writer::start(fleet, "t");
+        let is_cut = |_| {
+            fleet.pass(SECOND);
+            writer.attempt(fleet, &[large]) == "full"
+        };
+        let count = (0..10).position(is_cut).expect("a cut");
+        let text = Viewer::of("t").read(fleet).replace(large, "x");
+        assert!(count > 4 && text == format!("<1.1.1> {}(full)", "x ".repeat(count)), "{text}");
+        assert_eq!(Viewer::of("draft").read(fleet), "<1.1.1> a");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Applies the stream's `max_age` to tasks instead of messages: output expires that long after its task has
-//! ended. So the draft for which a task awaits an approval stays. Times are monotonic.
+//! ended, or sooner if the stream is crowded. So the draft for which a task awaits an approval stays, and a
+//! stream that is full of such drafts cuts new output instead. Times are monotonic.
 
 use std::task::{Poll, ready};
 
@@ -12,6 +13,9 @@ use crate::stream::tasks::age_inquiry::AgeInquiry;
 use crate::stream::tasks::erasures::release;
 use crate::stream::tasks::site::Site;
 
+/// The subjects of stored output may take this fraction of the memory for streams.
+const MEMORY_DIVISOR: usize = 8;
+const SUBJECT_BYTES: usize = 256;
 const STEPS: i64 = 4096;
 /// The messages and the tasks of one question to the ledger.
 const MESSAGES_MAX: usize = 4096;
@@ -35,6 +39,10 @@ pub struct Expiry {
     /// The time of the next pass, and the age for which that was computed.
     pass_at: u64,
     max_age: u64,
+    /// A crowded stream may start a pass from this time on.
+    rested_at: u64,
+    /// The messages were collected to make room, whatever their age.
+    is_making_room: bool,
     /// The age of the records, once this pass has asked for it. Output that outlasted its task could not be
     /// read or deleted.
     records_age: Option<u64>,
@@ -42,6 +50,18 @@ pub struct Expiry {
 
 fn unlimited_if_zero(age: u64) -> u64 {
     if age == 0 { i64::MAX as u64 } else { age }
+}
+
+/// The most tasks that may have output, because each takes memory for its subject.
+pub fn subjects_max(site: &Site<'_, '_>) -> usize {
+    site.turn.common.memory_bytes_max() / MEMORY_DIVISOR / SUBJECT_BYTES
+}
+
+/// The bytes and the subjects beyond three quarters of the stream's limits.
+fn excess(site: &Site<'_, '_>) -> (u64, usize) {
+    let (messages, bytes_max) = (&site.machine.messages, site.machine.config.max_bytes);
+    let bytes = if bytes_max > 0 { messages.bytes.saturating_sub(bytes_max as u64 / 4 * 3) } else { 0 };
+    (bytes, messages.subjects.count().saturating_sub(subjects_max(site) / 4 * 3))
 }
 
 impl Expiry {
@@ -65,6 +85,9 @@ impl Expiry {
         }
         if site.machine.messages.count == 0 {
             return None;
+        }
+        if excess(site) != (0, 0) {
+            self.pass_at = self.pass_at.min(self.rested_at);
         }
         if self.pass_at <= now
             && let Some(can_continue) = site.run(STEPS, |site| self.continue_pass(site))
@@ -99,7 +122,8 @@ impl Expiry {
             }
             let Some(ages) = self.inquiry.poll(&self.ids, site) else { break };
             self.records_age = Some(unlimited_if_zero(ages.max_age));
-            let is_over = |task: usize| ages.ended_for.get(task).is_none_or(|&nanos| nanos >= self.max_age);
+            let age = if self.is_making_room { 1 } else { self.max_age };
+            let is_over = |task: usize| ages.ended_for.get(task).is_none_or(|&nanos| nanos >= age);
             let expired = self.messages.iter().filter(|&&(_, task)| is_over(task));
             let expired = Vec::from_iter(expired.map(|&(sequence, _)| sequence));
             self.spared += (self.messages.len() - expired.len()) as u64;
@@ -113,16 +137,22 @@ impl Expiry {
         Poll::Pending
     }
 
-    /// Collects old messages. Returns the time until the next one is old enough.
+    /// Collects the messages that are old or in excess. Returns the time until the next one is old enough.
     fn collect(&mut self, age: u64, site: &mut Site<'_, '_>) -> Poll<u64> {
+        let (mut bytes, subjects) = excess(site);
+        if self.messages.is_empty() {
+            self.is_making_room = (bytes, subjects) != (0, 0);
+        }
         while self.messages.len() < MESSAGES_MAX && self.ids.len() < IDS_MAX {
             let Some(entry) = ready!(site.machine.messages.at_least(self.next)) else {
                 return Poll::Ready(age);
             };
             let wait = site.nanos_to_age(entry, age);
-            if wait > 0 {
+            if wait > 0 && !(self.is_making_room && (bytes > 0 || self.ids.len() <= subjects && subjects > 0))
+            {
                 return Poll::Ready(wait);
             }
+            bytes = bytes.saturating_sub(site.machine.messages.size_of(entry));
             let name = site.machine.messages.subject(entry).strip_prefix(OUTPUT_SUBJECTS);
             let id = name.and_then(|name| name.split('.').next()).unwrap_or_default();
             let task = self.ids.iter().rposition(|known| known == id).unwrap_or_else(|| {
@@ -139,6 +169,7 @@ impl Expiry {
     fn end_pass(&mut self, wait: u64, now: u64) {
         self.records_age = None;
         self.pass_at = now + wait.clamp(PAUSE_NANOS_MIN, PAUSE_NANOS_MAX) + self.spared * SPARED_NANOS;
+        self.rested_at = now + PAUSE_NANOS_MIN + self.spared * SPARED_NANOS;
         self.next = 0;
         self.spared = 0;
     }

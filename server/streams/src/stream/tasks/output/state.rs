@@ -8,7 +8,7 @@ use slab::Slab;
 
 use super::channel::Channel;
 use super::erasure;
-use super::expiry::Expiry;
+use super::expiry::{Expiry, subjects_max};
 use super::orphans::Orphans;
 use super::request::Request;
 use super::writes::{RESULT_NANOS, Rules};
@@ -31,9 +31,8 @@ const STEPS: i64 = 8192;
 const IDLE_NANOS: u64 = 5 * SECOND;
 const UNMARKED_NANOS: u64 = 600 * SECOND;
 /// Viewers are refused once the channels take this fraction of the memory for streams, and writes at twice
-/// as much. The subjects of stored output get such a fraction too.
+/// as much.
 const MEMORY_DIVISOR: usize = 8;
-const SUBJECT_BYTES: usize = 256;
 /// At the memory limit, the channels may still take this much.
 const LOW_MEMORY_BYTES: usize = 1 << 20;
 /// A write wakes all viewers of its task at once, so each task has a limit for them.
@@ -303,10 +302,10 @@ impl Output {
         }
     }
 
-    /// Discards the oldest output before its subjects take the memory that new tasks need.
+    /// Discards the oldest output if unfinished tasks alone have so many subjects that new tasks would lack memory.
     fn limit_subjects(&mut self, site: &mut Site<'_, '_>) {
         let Machine { messages, config, .. } = &*site.machine;
-        if messages.subjects.count() > site.turn.common.memory_bytes_max() / MEMORY_DIVISOR / SUBJECT_BYTES
+        if messages.subjects.count() > subjects_max(site)
             && site.log.has_applied(self.purge)
             && !(config.deny_purge || site.conditions.lacks_log_space())
             && !self.proposals.is_empty()

@@ -6,7 +6,7 @@ use super::channel::{Channel, silent_ledger};
 use super::record::{Chunks, Cut, Head, Place, Tail, encode};
 use super::request::Write;
 use crate::base::codes;
-use crate::base::error::DISK_FULL;
+use crate::base::error::{DISK_FULL, STREAM_FULL};
 use crate::base::task_protocol::{CUT, OUTPUT_STREAM, OutputLimits};
 use crate::base::task_relay::TaskView;
 use crate::base::time::{Clock, SECOND};
@@ -160,7 +160,11 @@ impl Channel {
 fn propose(subject: &str, head: Head, write: &Write, limits: OutputLimits, site: &mut Site<'_, '_>) -> Head {
     let run_room = limits.run_bytes.saturating_sub(head.run_bytes);
     let room = run_room.min(limits.task_bytes.saturating_sub(head.task_bytes));
-    let ((chunks, count, size), cut) = match &write.shortage {
+    // The stream itself would discard its oldest messages. The margin is for cuts.
+    let bytes_max = site.machine.config.max_bytes.max(0) as u64 / 32 * 31;
+    let bytes = site.machine.messages.bytes + site.log.bytes as u64 + write.size.min(room);
+    let own_shortage = (bytes_max > 0 && bytes > bytes_max).then_some(STREAM_FULL);
+    let ((chunks, count, size), cut) = match write.shortage.as_ref().or(own_shortage.as_ref()) {
         Some(error) => {
             site.turn.report_refusal(&site.machine.birth.account, OUTPUT_STREAM, error.clone());
             ((Chunks::default(), 0, 0), Some(Cut::Full))
