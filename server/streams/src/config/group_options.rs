@@ -231,6 +231,9 @@ impl ConsumerConfig {
             self.ordered_by() != old.ordered_by() && !old.deliver_subject.starts_with("$GROUP.")
                 => codes::CONSUMER_INVALID,
                 "{ORDERED_BY} can not be updated: repeat its value, or create another consumer";
+            old.delivers_tasks() && old.ordered_by().is_some() && self.ordered_by().is_none()
+                => codes::CONSUMER_INVALID,
+                "a queue of tasks keeps its {ORDERED_BY}: only members with the option task may update it";
         }
         Ok(())
     }

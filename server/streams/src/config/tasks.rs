@@ -38,6 +38,10 @@ impl StreamConfig {
         self.holds_tasks() || self.holds_task_output() || self.holds_task_schedules()
     }
 
+    fn is_of_tasks(&self) -> bool {
+        self.serves_task_requests() || self.task_capability().is_some()
+    }
+
     pub fn output_limits(&self) -> OutputLimits {
         let limit = |key| self.metadata.get(key).and_then(|text| text.parse().ok());
         OutputLimits {
@@ -56,9 +60,8 @@ impl StreamConfig {
             && !self.allow_msg_counter;
         let discards = self.max_age > 0 || self.max_msgs > 0 || self.max_msgs_per_subject > 0;
         let is_invalid = |key| self.metadata.get(key).is_some_and(|text| text.parse::<u64>().is_err());
-        let is_of_tasks = self.serves_task_requests() || self.task_capability().is_some();
         refuse! {
-            is_of_tasks && self.origins().next().is_some() => codes::STREAM_INVALID,
+            self.is_of_tasks() && self.origins().next().is_some() => codes::STREAM_INVALID,
                 "only the server writes stream {name}, so it takes no sources";
             (has_output || has_schedules) && !is_plain => codes::STREAM_INVALID,
                 "stream {name} needs limits retention, and takes no subject_transform or counters";
@@ -70,12 +73,18 @@ impl StreamConfig {
         Ok(())
     }
 
-    /// Refuses an update with which a stream of so many `bytes` would discard schedules or accepted jobs.
+    /// Refuses an update with which a stream of so many `bytes` would discard schedules or accepted jobs,
+    /// or would have tasks that the server has not written.
     pub fn check_task_update(&self, old: &StreamConfig, bytes: u64) -> Result<()> {
         let discards = self.discard == Discard::Old && old.discard != Discard::Old
             || self.max_age > 0 && self.max_age != old.max_age
             || self.max_msgs_per_subject > 0 && self.max_msgs_per_subject != old.max_msgs_per_subject;
+        let changes_role = self.is_of_tasks() != old.is_of_tasks() && (old.is_of_tasks() || bytes > 0)
+            || old.is_of_tasks() && self.subject_transform != old.subject_transform;
         refuse! {
+            changes_role && !old.is_restoring() => codes::STREAM_INVALID,
+                "only the server writes the streams of tasks, so no update changes what makes one: its \
+                 subjects, subject_transform or limit per subject";
             discards && self.task_capability().is_some() && !old.is_restoring() => codes::STREAM_INVALID,
                 "a queue of tasks takes no max_age, max_msgs_per_subject or discard old: use deadlines";
             self.holds_task_schedules() && bytes > self.max_bytes as u64 => codes::STREAM_INVALID,

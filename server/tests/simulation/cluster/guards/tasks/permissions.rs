@@ -113,6 +113,24 @@ fn only_the_server_writes_records_and_jobs() {
                 request(&mut site, at, &format!("$JS.API.STREAM.UPDATE.{stream}"), "", &config.to_string());
             assert!(answer.body.contains("only the server writes"), "{answer:?}");
         }
+        for (stream, key, value) in [
+            ("TASKS", "subjects", json!(["$TASK.state.>", "door"])),
+            ("TASKS", "discard_new_per_subject", json!(false)),
+            ("TASKS", "subject_transform", json!({ "src": "$TASK.state.>", "dest": "$TASK.state.one.>" })),
+            ("GROUP_task-echo", "subjects", json!(["$TASK.job.echo", "door"])),
+        ] {
+            let mut config = site.info(at, stream)["config"].take();
+            config[key] = value;
+            let answer =
+                request(&mut site, at, &format!("$JS.API.STREAM.UPDATE.{stream}"), "", &config.to_string());
+            assert!(answer.body.contains("only the server writes"), "{key}: {answer:?}");
+        }
+        // A node of version 0.6.0 sends this for a plain member with the option `update`.
+        let mut config = site.call(at, "$JS.API.CONSUMER.INFO.GROUP_task-echo.members", "")["config"].take();
+        config["metadata"] = json!({});
+        let update = json!({ "stream_name": "GROUP_task-echo", "config": config }).to_string();
+        let answer = request(&mut site, at, "$JS.API.CONSUMER.CREATE.GROUP_task-echo.members", "", &update);
+        assert!(answer.body.contains("a queue of tasks keeps"), "{answer:?}");
         let member = site.client(FAR, "A", "SUB jobs w;ack;durable 1\r\n");
         site.run(3 * SECOND);
         request(&mut site, at, "jobs", "Ringbolt-Result: $TASK.state.one.final", "");
