@@ -182,6 +182,15 @@ tests:
 
   - interval: 30s
     input_series:
+      - {series: 'ringbolt_mqtt_queues_ratio{instance="good"}', values: '0.6+0x80'}
+      - {series: 'ringbolt_mqtt_queues_ratio{instance="bad"}', values: '0.7+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltMqttQueueNearlyFull",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
       - {series: 'ringbolt_stream_dead_letters_full{instance="good"}', values: '0+0x80'}
       - {series: 'ringbolt_stream_dead_letters_full{instance="bad"}', values: '1+0x80'}
     promql_expr_test:

@@ -210,6 +210,15 @@ groups:
           summary: "{{ $labels.instance }} has new dead letters"
           runbook: docs/operating/troubleshooting.md#jobs-fail-or-pile-up
 
+      - alert: RingboltMqttQueueNearlyFull
+        expr: ringbolt_mqtt_queues_ratio > 0.6
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The MQTT queues of account {{ $labels.account }} will soon refuse publishers. The longest is
+            {{ $labels.queue }}, of client {{ $labels.client | printf "%q" }}
+          runbook: docs/reference/mqtt.md#a-full-queue
+
       - alert: RingboltDeadLettersNearlyFull
         expr: sum by (job, instance) (ringbolt_stream_dead_letters_full) > 0
         labels: {severity: warning}

@@ -186,9 +186,9 @@ counters! {
             DropsMqttLimits by "mqtt_limits":
                 "The subject is not valid as an MQTT topic, or the packet exceeds the client's limit.",
             DropsMqttQueue by "mqtt_queue":
-                "The queue of an MQTT session or of another region lost a stored message at a limit.",
+                "An MQTT queue lost a stored message, as `mqtt_queue_full` or `mqtt_queued_max` asks.",
             DropsMqttCopies by "mqtt_copies":
-                "The MQTT store of another server refused an acknowledged message, or stayed unreachable.",
+                "The MQTT store of another server did not take a message whose publisher had not waited.",
             DropsStreamReceivers by "stream_receivers":
                 "A consumer's delivery subject matched more than 256 subscriptions on one shard.",
             DropsNoQueueMember by "no_queue_member":

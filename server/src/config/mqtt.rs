@@ -13,8 +13,7 @@ const QOS2: &[(&str, (bool, bool))] = &[
     ("subscribe", (false, true)),
 ];
 
-const UNSTORED: &str = "this server has no streams: while it is cut off, it acknowledges MQTT messages that \
-                        a crash would lose. Set mqtt_await_store to yes to withhold the acknowledgement";
+const AWAITS_STORE: &[(&str, Option<bool>)] = &[("auto", None), ("yes", Some(true)), ("no", Some(false))];
 
 impl Reader<'_> {
     pub(super) fn mqtt(&mut self) -> Mqtt {
@@ -29,7 +28,11 @@ impl Reader<'_> {
         let limits = MqttLimits {
             is_enabled: address.is_some(),
             in_flight_max: self.count("mqtt_in_flight_max", 1, IN_FLIGHT_MAX.into()) as u16,
-            queued_max: self.count("mqtt_queued_max", 1, 1 << 40) as u64,
+            queued_max: match self.text("mqtt_queued_max").as_str() {
+                "" => u64::MAX,
+                _ => self.count("mqtt_queued_max", 1, 1 << 40) as u64,
+            },
+            drops_queued: self.choice("mqtt_queue_full", &[("refuse", false), ("drop", true)]),
             queued_percent: match self.text("mqtt_queued_percent").as_str() {
                 "auto" => None,
                 _ => Some(self.count("mqtt_queued_percent", 1, 100) as u8),
@@ -42,7 +45,7 @@ impl Reader<'_> {
                 "auto" => 0,
                 _ => self.count("mqtt_replicas", 1, 5) as u8,
             },
-            awaits_store: self.is_yes("mqtt_await_store"),
+            awaits_store: self.choice("mqtt_await_store", AWAITS_STORE),
             store_timeout_nanos: self.duration("mqtt_store_timeout"),
             hello_timeout_nanos: (!self.text("mqtt_hello_timeout").is_empty())
                 .then(|| self.duration("mqtt_hello_timeout")),
@@ -50,6 +53,9 @@ impl Reader<'_> {
             publishes_qos2,
             subscribes_qos2,
         };
+        if limits.drops_queued && limits.queued_percent == Some(100) {
+            self.fail("mqtt_queue_full", "'drop' needs an mqtt_queued_percent below 100".to_owned());
+        }
         Mqtt { address, limits }
     }
 
@@ -67,14 +73,10 @@ impl Reader<'_> {
     }
 
     /// Call this for a server without streams.
-    pub(super) fn check_mqtt_await_store(&mut self, limits: &MqttLimits, links: &mut Links) {
-        let may_reach_store =
-            !links.settings.leaf_remotes.is_empty() || links.cluster.is_some() || links.gateway.is_some();
-        if limits.awaits_store && !links.is_enabled {
+    pub(super) fn check_mqtt_await_store(&mut self, limits: &MqttLimits, links: &Links) {
+        if limits.awaits_store == Some(true) && !links.is_enabled {
             let fix = "set streams_directory, or connect this server to one with streams";
             self.fail("mqtt_await_store", format!("'yes' needs a store: {fix}"));
-        } else if limits.is_enabled && may_reach_store && !limits.awaits_store && limits.domain.is_empty() {
-            links.warnings.push(UNSTORED.to_owned());
         }
     }
 

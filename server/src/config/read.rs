@@ -31,7 +31,7 @@ impl Config {
         let mut config = Config::read(&mut read, sources, placement);
         config.shm = read.shm(&config);
         if config.streams.is_none() {
-            read.check_mqtt_await_store(&config.mqtt.limits, &mut config.links);
+            read.check_mqtt_await_store(&config.mqtt.limits, &config.links);
         }
         read.finish(config)
     }

@@ -421,13 +421,15 @@ settings! {
         mqtt_in_flight_max: "COUNT" = "1000", Normal Restart Public,
             "Maximum unacknowledged QoS 1 and 2 deliveries per client, up to 16000. A version 5 client can \
              ask for fewer.";
-        mqtt_queued_max: "COUNT" = "10000000", Normal Restart Public,
-            "Maximum stored messages that wait for an offline session or an unused shared subscription. \
-             Beyond that, it is deleted.";
+        mqtt_queued_max: "COUNT" = "", Normal Restart Public,
+            "Delete an offline session or an unused shared subscription, with its messages, once more than \
+             this many wait for it.";
         mqtt_queued_percent: "PERCENT|auto" = "auto", Normal Restart Public,
-            "Share of the available storage that an account's queued messages may take. Beyond that, the \
-             longest queues lose messages. 100 refuses publishers instead. auto is 50, unless the \
-             upgrade page names another share for an old store.";
+            "Share of the available storage at which the longest queues of an account are full. auto is 50. \
+             With 100, they may fill the store.";
+        mqtt_queue_full: "refuse|drop" = "refuse", Normal Restart Public,
+            "What a full queue does: refuse the publishers of the messages that it needs, or drop messages \
+             that were acknowledged.";
         mqtt_session_expiry_max: "TIME" = "8760h", Normal Restart Public,
             "Longest time that a session is kept after its connection has closed. It is also the lifetime \
              of persistent 3.1.1 sessions.";
@@ -435,9 +437,10 @@ settings! {
             "Replicas of an account's stream `$MQTT` when it is created. `auto` is 3 in a cluster.";
         mqtt_domain: "NAME" = "", Normal Restart Public,
             "JetStream domain of the hub that keeps the MQTT sessions of this leaf node.";
-        mqtt_await_store: "yes|no" = "no", Normal Restart Public,
-            "On a server without streams, acknowledge a QoS 1 or 2 message only once another server has \
-             stored it. Otherwise publishers go on during an outage, and a crash loses their messages.";
+        mqtt_await_store: "auto|yes|no" = "auto", Normal Restart Public,
+            "On a server without streams, acknowledge a QoS 1 or 2 message only once the other servers' \
+             stores have it. auto does so unless its links have shown that there is no store. With no, \
+             publishers go on during an outage, and a restart loses their messages.";
         mqtt_store_timeout: "TIME" = "30s", Normal Restart Public,
             "Time that an MQTT client waits for an unavailable stream before it is disconnected.";
         mqtt_hello_timeout: "TIME" = "", Normal Restart Public,

@@ -19,7 +19,8 @@ use ringbolt_shard::{
 };
 use ringbolt_streams::sim::{Dice, Disk, Fault};
 use ringbolt_streams::{
-    ClusterSettings, Done, Files, Mode, Operation, Recovered, Settings, Sizes, Streams, TaskReport,
+    ClusterSettings, Done, Files, Mode, MqttQueueOwner, Operation, Recovered, Settings, Sizes, Streams,
+    TaskReport,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -428,9 +429,32 @@ impl Network {
         self.servers[self.running[&host]].shards.last().expect("a server has shards").cluster_status()
     }
 
+    /// Purges the dead letters in a host's memory, and returns their bodies.
+    pub fn take_dead_letters(&mut self, host: Host) -> Vec<Vec<u8>> {
+        let mut bodies = Vec::new();
+        for core in self.cores(host) {
+            let shard = &self.servers[core.server].shards[usize::from(core.shard)];
+            for letter in shard.letters(0, usize::MAX, true) {
+                self.handle(core, Event::PurgeLetters(letter.number..=letter.number));
+                bodies.extend(letter.contents.map(|(_, body)| body));
+            }
+        }
+        bodies
+    }
+
     /// The first page of each shard's figures of tasks.
     pub fn task_reports(&self, host: Host) -> Vec<TaskReport> {
-        self.servers[self.running[&host]].shards.iter().flat_map(|shard| shard.report_tasks(None).0).collect()
+        self.servers[self.running[&host]]
+            .shards
+            .iter()
+            .flat_map(|shard| shard.report_led(None).0.tasks)
+            .collect()
+    }
+
+    /// The longest queue of each account whose MQTT queues are nearly full.
+    pub fn long_mqtt_queues(&self, host: Host) -> Vec<(MqttQueueOwner, u64)> {
+        let shards = &self.servers[self.running[&host]].shards;
+        shards.iter().flat_map(|shard| shard.report_led(None).0.mqtt_queues).collect()
     }
 
     pub fn links(&self, host: Host) -> Vec<LinkReport> {

@@ -74,10 +74,12 @@ pub use context::host::{
 };
 #[doc(hidden)]
 pub use engine::{ConsumerReport, GroupReport, ReplicaCursor, ReplicaPage, ReplicaQuery, ReplicaReport};
-pub use engine::{REPLICAS_HEADER, RequestQueue, Streams};
 #[doc(hidden)]
-pub use engine::{Refusal, StreamFigures, TaskReport, Unresolved, WantedNodes};
+pub use engine::{LeaderReports, Refusal, StreamFigures, TaskReport, Unresolved, WantedNodes};
+pub use engine::{REPLICAS_HEADER, RequestQueue, Streams};
 pub use shard_message::Listing;
 pub use store::encryption::{Cipher, Keys};
 pub use store::recovery::{Mode, Recovered, recover};
 pub use store::root::{Root, open, open_with_keys};
+#[doc(hidden)]
+pub use stream::mqtt::losses::Owner as MqttQueueOwner;

@@ -10,24 +10,6 @@ use serde_json::json;
 use std::path::Path;
 
 #[test]
-fn the_start_warns_if_a_crash_can_lose_acknowledged_messages() {
-    let hub = Node::hub(Kind::Ringbolt(1), "");
-    let leaf = format!("leafnodes {{ remotes: [{{ url: \"nats://{}\" }}] }}", hub.leaf_address());
-    for (configuration, awaits, warns) in [
-        (format!("{leaf}\n{LISTENER}"), "no", true),
-        (format!("{leaf}\n{LISTENER}"), "yes", false),
-        (format!("{leaf}\n{LISTENER}\njetstream {{ store_dir: store }}"), "no", false),
-        (leaf, "no", false),
-        (LISTENER.to_owned(), "no", false),
-    ] {
-        let mut command = nats_mode(1);
-        command.args(["-mqtt_await_store", awaits]);
-        let log = Node::start_with(command, ("127.0.0.1", -1), &configuration).log();
-        assert_eq!(log.contains("Set mqtt_await_store"), warns, "{configuration}: {log}");
-    }
-}
-
-#[test]
 fn a_server_without_streams_and_links_cannot_await_a_store() {
     let folder = scratch();
     std::fs::write(folder.path().join("a.conf"), LISTENER).unwrap();

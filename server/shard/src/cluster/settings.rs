@@ -159,6 +159,16 @@ pub struct RouteSettings {
     pub liveness: Liveness,
 }
 
+impl RouteSettings {
+    /// False for a seed whose routes list only itself, as far as the addresses tell.
+    pub fn names_another_server(&self) -> bool {
+        self.urls.iter().any(|Url { endpoint, .. }| {
+            let is_local = ["localhost", "127.0.0.1", "::1", &self.listen.host].contains(&&*endpoint.host);
+            !(is_local && endpoint.port == self.listen.port) && self.advertise.as_ref() != Some(endpoint)
+        })
+    }
+}
+
 impl Default for RouteSettings {
     fn default() -> RouteSettings {
         RouteSettings {
@@ -277,6 +287,13 @@ pub struct LeafRemote {
     pub migrate_nanos: Option<u64>,
     pub compression: Compression,
     pub liveness: Liveness,
+}
+
+impl LeafRemote {
+    /// Tells this remote from the others, whichever of its addresses is connected.
+    pub fn identity(&self) -> String {
+        self.urls.first().map(|url| format!("{}@{}", url.user, url.endpoint)).unwrap_or_default()
+    }
 }
 
 impl Default for LeafRemote {

@@ -13,17 +13,21 @@ pub struct MqttLimits {
     pub in_flight_max: u16,
     /// Messages that wait in the store for one session or shared subscription.
     pub queued_max: u64,
-    /// The share of the store that an account's queues may take. `None` leaves the choice to the store.
+    /// The share of the store that an account's queues may take. `None` is the default.
     #[serde(skip)]
     pub queued_percent: Option<u8>,
+    /// At that share, the longest queues lose messages instead of refusing new ones.
+    #[serde(skip)]
+    pub drops_queued: bool,
     pub session_expiry_seconds_max: u32,
     /// The JetStream domain of the hub that keeps the sessions. Empty if this server keeps them.
     pub domain: String,
     /// The replicas of a new store, or 0 for up to three.
     pub replicas: u8,
-    /// Without streams, a message is acknowledged only once another server has stored it.
+    /// Without streams, a message is acknowledged only once the other servers' stores have it. With `None`,
+    /// that holds unless the links have shown that there is no store.
     #[serde(skip)]
-    pub awaits_store: bool,
+    pub awaits_store: Option<bool>,
     /// How long a client waits for a store that does not answer.
     pub store_timeout_nanos: u64,
     /// Overrides the login timeout.
@@ -40,12 +44,13 @@ impl Default for MqttLimits {
         MqttLimits {
             is_enabled: false,
             in_flight_max: 1000,
-            queued_max: 10_000_000,
+            queued_max: u64::MAX,
             queued_percent: None,
+            drops_queued: false,
             session_expiry_seconds_max: 365 * 24 * 3600,
             domain: String::new(),
             replicas: 0,
-            awaits_store: false,
+            awaits_store: None,
             store_timeout_nanos: 30_000_000_000,
             hello_timeout_nanos: None,
             ack_wait_nanos: None,

@@ -170,6 +170,14 @@ impl Task {
         })
     }
 
+    /// Whether the server publishes a job again that a group has confirmed before.
+    #[inline]
+    pub fn is_replay(&self) -> bool {
+        self.publisher.connection == ConnectionId::NOBODY
+            && self.reply.is_none()
+            && HeaderOptions::read(self.parts().0, 0).confirm.is_some()
+    }
+
     pub fn is_held_by(&self, client: ConnectionId) -> bool {
         matches!(self.state, State::InFlight { connection, .. } if connection == client)
     }

@@ -23,7 +23,7 @@ use crate::monitoring::connections::{
 };
 use crate::monitoring::latency::LatencyHistogram;
 use crate::monitoring::queues::QueueReport;
-use ringbolt_streams::{Clock, StreamId, TaskReport};
+use ringbolt_streams::{Clock, LeaderReports, StreamId};
 
 /// Where the next page of [`Shard::report_queues`] starts.
 #[derive(Debug)]
@@ -95,10 +95,10 @@ impl Shard {
         (reports, next.map(QueueCursor))
     }
 
-    /// A page of the capabilities whose records are led here, and the cursor for the next page.
+    /// A page of the figures of the tasks and MQTT sessions that are led here, and the cursor for the next page.
     #[doc(hidden)]
-    pub fn report_tasks(&self, after: Option<StreamId>) -> (Vec<TaskReport>, Option<StreamId>) {
-        self.state.streams.as_ref().map(|own| own.streams.task_reports(after)).unwrap_or_default()
+    pub fn report_led(&self, after: Option<StreamId>) -> (LeaderReports, Option<StreamId>) {
+        self.state.streams.as_ref().map(|own| own.streams.leader_reports(after)).unwrap_or_default()
     }
 
     /// Traffic totals of closed connections, by account.

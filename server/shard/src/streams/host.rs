@@ -31,6 +31,7 @@ use bytes::Bytes;
 use ringbolt_protocol::nats::link::is_word;
 use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::{swar, text};
+use ringbolt_streams::mqtt_protocol::QueueLimits;
 use ringbolt_streams::{
     ADVISED, AccountLimits, Address, Asker, Content, GROUPS, Host, Incident, Incoming, Lane, NodeId,
     Operation, Outgoing, PubAcks, Reach, Response, StreamId,
@@ -725,8 +726,10 @@ impl Host for ShardHost<'_, '_> {
         self.turn.effects.disk.push(operation);
     }
 
-    fn mqtt_queued_percent(&self) -> Option<u8> {
-        self.bus.limits().mqtt.queued_percent
+    fn mqtt_queue_limits(&self) -> QueueLimits {
+        let limits = &self.bus.limits().mqtt;
+        let percent = limits.queued_percent.unwrap_or(QueueLimits::default().percent);
+        QueueLimits { percent, drops: limits.drops_queued, messages_max: limits.queued_max }
     }
 
     fn count_mqtt_drops(&mut self, count: u64) {

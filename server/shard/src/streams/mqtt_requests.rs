@@ -7,8 +7,7 @@ use crate::bus::mqtt::store_peers::{OUTAGE_NANOS_MAX, OUTBOX_KEY};
 use crate::bus::mqtt::store_requests::{GROUP_KEY, Pull, Settlement};
 use crate::limits::mqtt::MqttLimits;
 use ringbolt_streams::mqtt_protocol::{
-    COPIES, KEEPER, LIMITS_QUEUES, OUTBOX, QUEUED, QUEUED_MAX, RECORD_SEQUENCE, RECORDS, RETAINED, REWIND,
-    STREAM, SUBJECT,
+    COPIES, KEEPER, OUTBOX, QUEUED, QUEUED_MAX, RECORD_SEQUENCE, RECORDS, RETAINED, REWIND, STREAM, SUBJECT,
 };
 use ringbolt_streams::{Streams, codes};
 use serde_json::{Value, json};
@@ -39,7 +38,7 @@ pub fn create_stream(account: AccountId, streams: &Streams, host: &ShardHost<'_,
     let config = json!({
         "name": STREAM, "description": "MQTT sessions and retained messages", "subjects": [SUBJECT],
         "storage": "file", "retention": "interest", "discard": "new", "max_bytes": bytes_max,
-        "num_replicas": replicas, "metadata": { LIMITS_QUEUES: "1" },
+        "num_replicas": replicas,
         "allow_direct": true, "allow_rollup_hdrs": true, "allow_msg_ttl": true, "allow_atomic": true,
         "duplicate_window": host.bus.limits().mqtt.store_timeout_nanos + 10 * SECOND,
     });

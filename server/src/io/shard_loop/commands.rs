@@ -94,8 +94,8 @@ impl<P: Platform> ShardLoop<P> {
                 ShardQuery::Queues { from, answer } => {
                     let _ = answer.send(self.shard.report_queues(from, now));
                 }
-                ShardQuery::Tasks { after, answer } => {
-                    let _ = answer.send(self.shard.report_tasks(after));
+                ShardQuery::Led { after, answer } => {
+                    let _ = answer.send(self.shard.report_led(after));
                 }
                 ShardQuery::Dialled { ticket, result } => self.dialled(now, ticket, result)?,
                 ShardQuery::Link(event) => self.handle(now, Event::Link(&event))?,

@@ -16,6 +16,8 @@ pub struct Error {
 pub type Result<T> = std::result::Result<T, Error>;
 
 pub const ACCOUNT_FULL: Error = constant(codes::ACCOUNT_FULL, "resource limits exceeded for account");
+pub const STREAM_FULL: Error = constant(codes::STORE_FAILED, "maximum bytes exceeded");
+pub const QUEUE_FULL: Error = constant(codes::STORE_FAILED, "a queue that needs the message is full");
 pub const BAD_REQUEST: Error = constant(codes::BAD_REQUEST, "bad request");
 pub const NO_LEADER: Error = constant(
     codes::NO_LEADER,

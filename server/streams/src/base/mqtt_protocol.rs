@@ -23,14 +23,12 @@ pub const COPIES: &str = "o.";
 pub const OUTBOX: &str = "ringbolt.outbox";
 /// The consumer that keeps records and retained messages in the stream, because it acknowledges nothing.
 pub const KEEPER: &str = "keeper";
-/// The metadata key of the number of waiting messages at which an idle consumer is deleted.
+/// The metadata key that marks the consumer of a session or a shared subscription. Its value is the
+/// `mqtt_queued_max` of the server that has created it.
 pub const QUEUED_MAX: &str = "ringbolt.queued_max";
 /// The metadata key of the sequence that a session's record must have for its consumer to be changed. The
 /// body of a deletion is that sequence too.
 pub const RECORD_SEQUENCE: &str = "ringbolt.record_sequence";
-/// A key in the stream's metadata, which a store of version 0.3.0 lacks. It selects the default share of the
-/// queues.
-pub const LIMITS_QUEUES: &str = "ringbolt.limits_queues";
 
 /// After a forward step of the time, nothing expires for this long, so that connected clients can renew their
 /// records.
@@ -53,6 +51,23 @@ pub const INBOX: &str = "$MQTT.inbox";
 /// That of a session's waiting pull. The leader keeps such a pull while its node seems to be down, because
 /// the node may only be stalled, and would not learn that the pull was dropped.
 pub const SESSION_INBOX: &str = "$MQTT.inbox.session";
+
+/// The settings that bound the queues of an account.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct QueueLimits {
+    /// Their share of the available storage.
+    pub percent: u8,
+    /// At that share, the longest lose messages instead of refusing new ones.
+    pub drops: bool,
+    /// The number of waiting messages beyond which an idle queue is deleted.
+    pub messages_max: u64,
+}
+
+impl Default for QueueLimits {
+    fn default() -> QueueLimits {
+        QueueLimits { percent: 50, drops: false, messages_max: u64::MAX }
+    }
+}
 
 /// Whether the server itself receives the replies to this subject, without a subscription.
 pub fn is_inbox(reply: &str) -> bool {

@@ -3,6 +3,7 @@
 use super::content::Content;
 use super::subject_list::ReplyList;
 use crate::base::disk::Operation;
+use crate::base::mqtt_protocol::QueueLimits;
 use crate::base::node::{Lane, NodeId};
 use crate::base::settings::AccountLimits;
 use crate::base::task_protocol::Author;
@@ -230,10 +231,10 @@ pub trait Host {
         true
     }
 
-    /// The configured share of the store that the queues of MQTT sessions may take.
+    /// What the queues of MQTT sessions may take.
     #[doc(hidden)]
-    fn mqtt_queued_percent(&self) -> Option<u8> {
-        None
+    fn mqtt_queue_limits(&self) -> QueueLimits {
+        QueueLimits::default()
     }
 
     /// Counts messages that MQTT sessions have lost from their queues.

@@ -44,4 +44,4 @@ pub use group_reports::GroupReport;
 pub use other_clusters::{Refusal, Unresolved, WantedNodes};
 pub use replica_details::ReplicaQuery;
 pub use replica_reports::{ConsumerReport, ReplicaCursor, ReplicaPage, ReplicaReport};
-pub use task_reports::TaskReport;
+pub use task_reports::{LeaderReports, TaskReport};

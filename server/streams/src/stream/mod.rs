@@ -13,7 +13,7 @@ pub mod interest_retention;
 pub mod log;
 pub mod maintenance;
 mod mirrors;
-mod mqtt;
+pub mod mqtt;
 pub mod persistence;
 pub mod publishing;
 mod reads;

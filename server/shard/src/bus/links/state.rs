@@ -4,6 +4,7 @@ use super::backlog::Backlog;
 use super::peer_memory::SharedInterest;
 use crate::ack_groups::peer_offers::PeerOffers;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, ShardId, ShardSet};
+use crate::cluster::LeafRemote;
 use crate::cluster::channels::Channels;
 use crate::cluster::gateway::{NameHash, RecentInterest, ReplyPrefix};
 use crate::cluster::ledger::{Holder, Ledger, Topic};
@@ -231,9 +232,13 @@ impl Links {
 
     /// Whether this server is configured as a leaf node in an account.
     pub fn has_hub(&self, account: AccountId) -> bool {
-        let is_named =
-            |name: &str| name == self.name_of(account) || name.is_empty() && account == AccountId::GLOBAL;
-        self.settings.leaf_remotes.iter().any(|remote| is_named(&remote.account))
+        self.remotes_of(account).next().is_some()
+    }
+
+    pub fn remotes_of(&self, account: AccountId) -> impl Iterator<Item = &LeafRemote> {
+        self.settings.leaf_remotes.iter().filter(move |LeafRemote { account: name, .. }| {
+            name == self.name_of(account) || name.is_empty() && account == AccountId::GLOBAL
+        })
     }
 
     /// The URLs for a client's `INFO`. As in nats-server, there are none until a peer has announced one.

@@ -25,7 +25,7 @@ pub struct MqttStores<'b> {
     pub(super) sinks: &'b Sinks,
     pub(super) identity: &'b ServerIdentity,
     accounts: &'b Accounts,
-    has_streams: bool,
+    pub(super) has_streams: bool,
 }
 
 impl<'b> MqttStores<'b> {
@@ -36,7 +36,7 @@ impl<'b> MqttStores<'b> {
     }
 
     pub fn remote_accounts(&self) -> Vec<AccountId> {
-        let hubs = self.mqtt.peers.hubs.iter();
+        let hubs = self.mqtt.peers.hubs();
         let accounts =
             hubs.filter_map(|link| if let Place::Leaf(account) = link.place { Some(account) } else { None });
         accounts.filter(|&account| self.hub(account).is_some()).collect()
@@ -57,9 +57,10 @@ impl<'b> MqttStores<'b> {
         self.may_exist(account) || self.peers(account).next().is_some()
     }
 
-    /// Whether acknowledgements depend on another server's store, even if none is known yet.
+    /// Whether acknowledgements depend on the stores of other servers, which may be presumed ones.
     pub fn awaits_peer(&self, account: AccountId) -> bool {
-        self.sinks.limits.mqtt.awaits_store && !self.may_store(account)
+        !self.may_store(account)
+            && self.sinks.limits.mqtt.awaits_store.unwrap_or_else(|| self.peers(account).next().is_some())
     }
 
     /// The link on which a server without a store sends messages to one.

@@ -1,20 +1,20 @@
 //! Announces this server's MQTT stores, and finds those of others.
 
 use super::store_access::MqttStores;
-use super::store_peers::{OUTAGE_NANOS_MAX, PeerStore, PeerStores, PresumedStore, StoreName};
+use super::store_peers::{OUTAGE_NANOS_MAX, PeerStore, PeerStores, PresumedStore, StoreName, Way};
 use crate::base::ids::{AccountId, Nanos};
 use crate::base::random::stable_hash;
 use crate::base::reserved::MQTT_PEERS;
 use crate::budget::steps::MEMBER_STEPS;
 use crate::bus::Bus;
 use crate::bus::links::state::Links;
-use crate::cluster::Role;
 use crate::cluster::ledger::{Holder, Topic};
 use crate::cluster::link::{Link, MQTT_STORE_GROUP, Place};
+use crate::cluster::{Role, RouteSettings};
 use crate::event::turn::Turn;
 use std::rc::Rc;
 
-/// A region announces its stores within this time of a gateway's opening.
+/// A peer announces its stores within this time of a link's opening.
 const ANNOUNCEMENT_NANOS: u64 = 5_000_000_000;
 
 /// The lowest bit tells a hub from a store.
@@ -56,13 +56,13 @@ impl<'b> MqttStores<'b> {
     /// The link to the hub that keeps this server's sessions.
     pub fn hub(&self, account: AccountId) -> Option<&'b Rc<Link>> {
         let domain = &self.sinks.limits.mqtt.domain;
-        let mut hubs = self.mqtt.peers.hubs.iter().filter(|_| self.is_remote());
+        let mut hubs = self.mqtt.peers.hubs().filter(|_| self.is_remote());
         hubs.find(|link| link.place == Place::Leaf(account) && link.leaf.domain == *domain)
     }
 
     /// The stores to which this leaf node sends messages now. That of `mqtt_domain` has the name 0.
     pub fn of_hubs(self) -> impl Iterator<Item = (AccountId, StoreName)> {
-        self.mqtt.peers.hubs.iter().filter_map(move |link| {
+        self.mqtt.peers.hubs().filter_map(move |link| {
             let Place::Leaf(account) = link.place else { return None };
             if self.hub(account).is_some() {
                 return Some((account, 0));
@@ -70,6 +70,28 @@ impl<'b> MqttStores<'b> {
             let name = name_of(&link.leaf.remote, true);
             self.peers(account).any(|(other, _)| other == name).then_some((account, name))
         })
+    }
+
+    /// The stores that this server's links may lead to, and that would need its messages.
+    fn configured_ways(&self, account: AccountId) -> Vec<(StoreName, Way)> {
+        let (links, limits) = (&self.sinks.links, &self.sinks.limits.mqtt);
+        let awaits = limits.is_enabled && !self.may_store(account) && limits.awaits_store != Some(false);
+        // The other nodes of a server with streams give the account none either.
+        let is_bare = awaits && !self.has_streams;
+        let mut ways = Vec::new();
+        if is_bare || self.is_local(account) {
+            let remotes = links.settings.gateways.iter().flat_map(|gateways| &gateways.remotes);
+            for remote in remotes.filter(|remote| remote.name != links.view.name.text) {
+                ways.push((name_of(&remote.name, false), Way::Region(remote.name.clone())));
+            }
+        }
+        if is_bare && links.settings.routes.as_ref().is_some_and(RouteSettings::names_another_server) {
+            ways.push((name_of(&links.view.name.text, false), Way::Routes));
+        }
+        for remote in links.remotes_of(account).filter(|remote| awaits && !remote.is_hub) {
+            ways.push((name_of(&remote.identity(), true), Way::Hub(remote.identity())));
+        }
+        ways
     }
 
     /// The name of a store's region, if the settings list it.
@@ -80,24 +102,23 @@ impl<'b> MqttStores<'b> {
 }
 
 impl PeerStores {
-    /// A server that starts while another region is down must hold copies for it too.
-    fn presume_regions(&mut self, account: AccountId, links: &Links, turn: &mut Turn<'_>) {
-        for remote in links.settings.gateways.iter().flat_map(|gateways| &gateways.remotes) {
-            turn.charge(MEMBER_STEPS);
-            let key = (account, name_of(&remote.name, false));
-            if remote.name != links.view.name.text && self.presume(key, turn.now) {
-                self.presumed.insert(key, PresumedStore { cluster: remote.name.clone(), linked_since: None });
-            }
-        }
-    }
-
     fn review_presumed(&mut self, links: &Links, turn: &mut Turn<'_>) {
         turn.charge(self.presumed.len());
+        let is_for_routes = |presumed: &PresumedStore| matches!(presumed.way, Way::Routes);
+        let needs_route = self.presumed.values().any(is_for_routes);
+        let route = needs_route.then(|| links.directory.values().find(|link| link.is_route())).flatten();
         self.presumed.retain(|key, presumed| {
             let Some(store) = self.all.get_mut(key) else { return false };
-            let gateway = links.outbound_to(&presumed.cluster);
-            presumed.linked_since = gateway.map(|_| presumed.linked_since.unwrap_or(turn.now));
-            store.is_absent = gateway.is_some_and(|link| !link.leads_to_mqtt_stores())
+            let link = match &presumed.way {
+                Way::Region(cluster) => links.outbound_to(cluster),
+                Way::Hub(remote) => self
+                    .spokes
+                    .iter()
+                    .find(|link| link.place == Place::Leaf(key.0) && link.leaf.remote == *remote),
+                Way::Routes => route,
+            };
+            presumed.linked_since = link.map(|_| presumed.linked_since.unwrap_or(turn.now));
+            store.is_absent = link.is_some_and(|link| !link.leads_to_mqtt_stores())
                 || presumed.linked_since.is_some_and(|at| turn.now.since(at) >= ANNOUNCEMENT_NANOS);
             !store.is_absent
         });
@@ -105,6 +126,17 @@ impl PeerStores {
 }
 
 impl Bus {
+    /// Has messages wait for the stores that the settings may lead to, because a server can start while its
+    /// hub or another region is down. Call this at a login too, which may precede the next tick.
+    pub fn presume_mqtt_stores(&mut self, account: AccountId, turn: &mut Turn<'_>) {
+        for (name, way) in self.mqtt_stores().configured_ways(account) {
+            turn.charge(MEMBER_STEPS);
+            if self.mqtt.peers.presume((account, name), turn.now) {
+                self.mqtt.peers.presumed.insert((account, name), PresumedStore { way, linked_since: None });
+            }
+        }
+    }
+
     /// Call this on each tick.
     pub fn review_mqtt_stores(&mut self, is_loaded: bool, turn: &mut Turn<'_>) {
         if !self.sinks.links.is_enabled {
@@ -132,13 +164,14 @@ impl Bus {
     pub(super) fn announce_mqtt_store(&mut self, account: AccountId, turn: &mut Turn<'_>) {
         let stores = self.mqtt_stores();
         let is_needed = self.limits().mqtt.is_enabled || self.mqtt.stores.contains(&account);
-        let is_offered = is_needed && self.mqtt.peers.reviewed.is_some() && stores.is_local(account);
+        let is_local = stores.is_local(account);
+        let is_offered = is_needed && self.mqtt.peers.reviewed.is_some() && is_local;
         let pattern = (is_offered && self.mqtt.peers.is_loaded)
             .then(|| format!("{MQTT_PEERS}{}.{}", stores.name(), stores.id(account)));
         let topic = |pattern: &str| Topic::new(account, pattern, Some(MQTT_STORE_GROUP));
         let before = self.mqtt.peers.announced.remove(&account);
-        if is_offered && before.is_none() {
-            self.mqtt.peers.presume_regions(account, &self.sinks.links, turn);
+        if is_offered && before.is_none() || self.accounts.has(account) && !is_local {
+            self.presume_mqtt_stores(account, turn);
         }
         if let Some(before) = before.filter(|before| Some(before) != pattern.as_ref()) {
             self.announcer().record_interest(&topic(&before), &Holder::Server, 0, turn);
@@ -149,7 +182,8 @@ impl Bus {
         }
     }
 
-    /// A configured region is presumed again instead, until it connects without a store.
+    /// What the settings lead to stays. A server with a store presumes such a region again, until that connects
+    /// without a store.
     fn forget_unreachable_stores(&mut self, turn: &mut Turn<'_>) {
         let expiry = |store: &PeerStore| {
             store.sources.is_empty().then_some(Nanos(store.changed_at.0 + OUTAGE_NANOS_MAX))
@@ -162,15 +196,21 @@ impl Bus {
             }
             let is_own = name == self.mqtt_stores().name();
             let needs_no_copies = self.mqtt_stores().may_store(account) && (is_own || name & 1 == 1);
-            if store.is_absent || needs_no_copies || !self.accounts.has(account) {
+            if needs_no_copies || !self.accounts.has(account) {
                 return false;
             }
             turn.charge(MEMBER_STEPS);
-            if let Some(cluster) = self.mqtt_stores().configured_region(name).map(str::to_owned) {
+            let ways = self.mqtt_stores().configured_ways(account);
+            if let Some((_, way)) = ways.into_iter().find(|&(other, _)| other == name) {
                 store.changed_at = turn.now;
-                let presumed = PresumedStore { cluster, linked_since: None };
-                self.mqtt.peers.presumed.insert((account, name), presumed);
+                if !store.is_absent && self.mqtt_stores().may_store(account) {
+                    let presumed = PresumedStore { way, linked_since: None };
+                    self.mqtt.peers.presumed.insert((account, name), presumed);
+                }
                 return true;
+            }
+            if store.is_absent {
+                return false;
             }
             let account = self.accounts.name(account);
             let line = || {

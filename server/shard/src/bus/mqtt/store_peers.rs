@@ -5,7 +5,7 @@ use crate::cluster::link::Link;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// How long an unreachable store is remembered, unless its region is configured. A message waits in memory
+/// How long an unreachable store is remembered, unless the settings lead to it. A message waits in memory
 /// for as long.
 pub const OUTAGE_NANOS_MAX: u64 = 86_400 * 1_000_000_000;
 
@@ -33,14 +33,23 @@ pub struct PeerStore {
     pub is_behind: bool,
     /// The store has refused the last write.
     pub is_refusing: bool,
-    /// The store was presumed, but its region has announced none.
+    /// The store was presumed, but its link has announced none.
     pub is_absent: bool,
 }
 
-/// A configured region that has not announced a store yet. Copies wait for it meanwhile.
+/// A link in the settings, which may lead to a store.
+#[derive(Debug)]
+pub(super) enum Way {
+    Region(String),
+    /// The first address of a hub.
+    Hub(String),
+    Routes,
+}
+
+/// A store that has not been announced yet. Copies wait for it meanwhile.
 #[derive(Debug)]
 pub(super) struct PresumedStore {
-    pub cluster: String,
+    pub way: Way,
     pub linked_since: Option<Nanos>,
 }
 
@@ -66,7 +75,7 @@ pub struct PeerStores {
     pub(super) is_loaded: bool,
     pub(super) expires_at: Option<Nanos>,
     /// The links on which this server is a leaf node.
-    pub(super) hubs: Vec<Rc<Link>>,
+    pub(super) spokes: Vec<Rc<Link>>,
 }
 
 impl PeerStores {
@@ -78,6 +87,11 @@ impl PeerStores {
             self.expires_at.get_or_insert(Nanos(now.0 + OUTAGE_NANOS_MAX));
         }
         is_new
+    }
+
+    /// The links to the hubs that may have stores.
+    pub(super) fn hubs(&self) -> impl Iterator<Item = &Rc<Link>> {
+        self.spokes.iter().filter(|link| link.leads_to_mqtt_stores())
     }
 
     pub fn is_empty(&self) -> bool {

@@ -63,13 +63,13 @@ impl Mqtt {
     }
 
     pub fn on_link_up(&mut self, link: Rc<Link>) {
-        if link.role == Role::Spoke && link.leads_to_mqtt_stores() {
-            self.peers.hubs.push(link);
+        if link.role == Role::Spoke {
+            self.peers.spokes.push(link);
         }
     }
 
     pub fn on_link_down(&mut self, link: LinkId) {
-        self.peers.hubs.retain(|hub| hub.id != link);
+        self.peers.spokes.retain(|hub| hub.id != link);
         if self.relay.is_used {
             self.tell_relay(RelayEvent::LinkDown(link));
         }

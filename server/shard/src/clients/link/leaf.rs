@@ -214,9 +214,8 @@ impl LinkClient {
             [&own.publish, &own.subscribe].iter().any(|rules| rules.allow.is_some() || !rules.deny.is_empty())
         });
         let user = self.user.as_ref().map(|user| &*user.name).or(self.sender.user_name(bus));
-        let url = self.remote().and_then(|remote| remote.urls.first());
         LeafState {
-            remote: url.map(|url| format!("{}@{}", url.user, url.endpoint)).unwrap_or_default(),
+            remote: self.remote().map(|remote| remote.identity()).unwrap_or_default(),
             domain: self.info.domain.clone(),
             user: user.unwrap_or_default().to_owned(),
             is_restricted,

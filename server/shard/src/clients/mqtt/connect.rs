@@ -138,6 +138,7 @@ impl MqttClient {
     }
 
     fn claim_client_id(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> Result<(), Violation> {
+        bus.presume_mqtt_stores(self.sender.account, turn);
         let (id, account, limits) = (self.sender.id, self.sender.account, &bus.limits().mqtt);
         let login = self.login.as_deref().expect("the CONNECT was read");
         let may_store = bus.mqtt_stores().may_store(account);

@@ -245,7 +245,7 @@ impl MqttClient {
         }
     }
 
-    /// Handles the loss of the session's consumer, which the store deletes when too many messages wait.
+    /// Handles the loss of the session's consumer, which an operator or `mqtt_queued_max` has removed.
     pub(super) fn on_queue_missing(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
         let Some(mut session) = self.session.take() else { return };
         if self.phase == Phase::Claiming {
@@ -253,11 +253,7 @@ impl MqttClient {
         }
         session.is_lost = true;
         self.session = Some(session);
-        self.refuse(
-            Violation::new(Reason::QUOTA_EXCEEDED, "the session's queue was deleted: see mqtt_queued_max"),
-            bus,
-            turn,
-        );
+        self.refuse(Violation::new(Reason::QUOTA_EXCEEDED, "the session's queue was deleted"), bus, turn);
     }
 
     /// Closes a connection whose session was in a store that is deleted. Its will would create the store

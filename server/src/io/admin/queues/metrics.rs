@@ -68,6 +68,14 @@ impl Collector for QueueMonitor {
                 }
             }
         }
+        let help = "Use of the storage that an account's MQTT queues may take, from 0.6 on, with the longest";
+        let mut metric = encoder.encode_descriptor("mqtt_queues_ratio", help, None, MetricType::Gauge)?;
+        for (owner, permille) in &survey.mqtt_queues {
+            let client = owner.client.as_deref().unwrap_or_default();
+            let labels = [("account", &*owner.account), ("queue", &owner.queue), ("client", client)];
+            let labels = labels.map(|(name, value)| (name, text::line(value)));
+            ConstGauge::new(*permille as f64 / 1000.0).encode(metric.encode_family(&labels)?)?;
+        }
         self.tasks().encode(&mut encoder)
     }
 }

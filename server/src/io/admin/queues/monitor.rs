@@ -32,7 +32,9 @@ impl QueueMonitor {
     pub fn record(&self, mut census: Census, started: Instant) {
         let reports = std::mem::take(&mut census.tasks);
         census.stopped_schedules = reports.iter().map(|report| report.counts.stopped_schedules).sum();
+        let mqtt_queues = std::mem::take(&mut census.mqtt_queues);
         let mut survey = Survey::new(census, started, self.latest().as_deref());
+        survey.mqtt_queues = mqtt_queues;
         survey.failed_tasks = self.watch().failed_in_minute(started);
         self.tasks().record(reports, &survey);
         *self.slot() = Some(Arc::new(survey));

@@ -1,7 +1,7 @@
 //! Sums the shards' reports by group, and decides which groups are stuck.
 
 use ringbolt_shard::monitoring::queues::{QueueAccount, QueueFigures, QueueReport};
-use ringbolt_streams::TaskReport;
+use ringbolt_streams::{MqttQueueOwner, TaskReport};
 use sha2::{Digest, Sha256};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -105,6 +105,7 @@ impl Queue {
 /// The reports of a survey in progress.
 #[derive(Debug, Default)]
 pub struct Census {
+    pub mqtt_queues: Vec<(MqttQueueOwner, u64)>,
     queues: BTreeMap<QueueId, QueueFigures>,
     pub tasks: Vec<TaskReport>,
     pub(super) stopped_schedules: u64,
@@ -129,6 +130,8 @@ pub fn suffix(name: &str) -> String {
 
 #[derive(Debug)]
 pub struct Survey {
+    /// The longest of each account's nearly full MQTT queues, and the thousandths of their share in use.
+    pub mqtt_queues: Vec<(MqttQueueOwner, u64)>,
     pub started: Instant,
     /// Ordered by id.
     pub queues: Vec<Queue>,
@@ -156,6 +159,7 @@ impl Survey {
             started,
             stuck_count,
             failed_tasks: 0,
+            mqtt_queues: Vec::new(),
             stopped_schedules,
             featured: feature(&queues),
             queues,

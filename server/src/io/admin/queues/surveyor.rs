@@ -109,8 +109,9 @@ async fn take_census(state: &AdminState) -> Option<Census> {
         let mut after = None;
         loop {
             let (reports, last) =
-                query_shard(state, shard, |answer| ShardQuery::Tasks { after, answer }).await?;
-            census.tasks.extend(reports);
+                query_shard(state, shard, |answer| ShardQuery::Led { after, answer }).await?;
+            census.tasks.extend(reports.tasks);
+            census.mqtt_queues.extend(reports.mqtt_queues);
             after = last;
             if after.is_none() {
                 break;

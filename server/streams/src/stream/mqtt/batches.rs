@@ -1,7 +1,7 @@
 //! Takes a whole atomic batch in one publish.
 
-use crate::base::error::{NO_CONSUMER, Result, SERVER_FULL};
-use crate::base::mqtt_protocol::{BATCH, BATCH_HEADERS, COPIES, KEEPER, RECORDS, outbox_of};
+use crate::base::error::{NO_CONSUMER, QUEUE_FULL, Result, SERVER_FULL};
+use crate::base::mqtt_protocol::{BATCH, BATCH_HEADERS, COPIES, KEEPER, RECORDS, is_queued, outbox_of};
 use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Message};
@@ -43,6 +43,15 @@ impl Stream {
         self.is_packed_batch(input, turn) && unpack(input.payload).all(is_upkeep)
     }
 
+    /// Refuses a batch with a message that a full queue needs.
+    fn check_queues(&self, input: &Input<'_>, turn: &mut Turn<'_>) -> Result<()> {
+        let lengths = self.sessions.as_ref().and_then(|sessions| sessions.overflow.lengths());
+        let Some(lengths) = lengths.filter(|_| !self.is_exempt_upkeep(input, turn)) else { return Ok(()) };
+        let mut queued = unpack(input.payload).filter(|message| is_queued(message.subject));
+        let (unix, budget) = (turn.clock.unix, &mut turn.budget);
+        QUEUE_FULL.when(queued.any(|message| lengths.refuses(message.subject, &self.machine, unix, budget)))
+    }
+
     pub fn publish_packed(&mut self, input: &Input<'_>, admitted: Result<Message<'_>>, turn: &mut Turn<'_>) {
         let reply = self.reply_to(input);
         // Without these consumers, the stream would acknowledge a record or a copy and drop it.
@@ -53,7 +62,8 @@ impl Stream {
         let is_overdrawn = self.sessions.as_ref().is_some_and(|sessions| sessions.ceiling.is_exceeded(bytes))
             && unpack(input.payload)
                 .any(|message| !message.payload.is_empty() || message.subject.starts_with(COPIES));
-        match admitted.and(has_consumers).and(SERVER_FULL.when(is_overdrawn)) {
+        let has_space = SERVER_FULL.when(is_overdrawn).and_then(|()| self.check_queues(input, turn));
+        match admitted.and(has_consumers).and(has_space) {
             Ok(()) => {
                 let waiter = Waiter::Committer(Box::new(Committer { reply, id: String::new(), count: 0 }));
                 turn.budget.charge_bytes(input.payload.len());

@@ -1,6 +1,7 @@
 //! Counts and logs the messages that queues have lost.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::task::{Poll, ready};
 
 use crate::base::budget::Budget;
@@ -46,7 +47,7 @@ impl Losses {
         while self.lines_left > 0 {
             let key = self.consumers[0];
             if machine.consumers.all.get(key).is_some_and(|consumer| consumer.unlogged_drops > 0) {
-                let Poll::Ready(queue) = describe(key, machine, &mut turn.budget) else {
+                let Poll::Ready(queue) = Owner::of(key, machine, &mut turn.budget) else {
                     return Some(turn.clock.now + SECOND / 100);
                 };
                 let count = std::mem::take(&mut machine.consumers.all[key].unlogged_drops);
@@ -60,23 +61,47 @@ impl Losses {
     }
 }
 
-/// Names a queue for the log, with the client id if it is a session's.
-pub fn describe(key: usize, machine: &mut Machine, budget: &mut Budget) -> Poll<String> {
-    let Machine { birth, consumers, messages, .. } = machine;
-    let name = &consumers.all[key].config.name;
-    budget.charge(32);
-    if consumers.all[key].config.is_outbox() {
-        return Poll::Ready(format!(
-            "the MQTT queue {name} for another region in account {:?}",
-            birth.account
-        ));
+/// Names a queue for the operator.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Owner {
+    pub account: String,
+    /// The name of the consumer.
+    pub queue: String,
+    /// The client id, if the queue is a session's.
+    pub client: Option<String>,
+    is_outbox: bool,
+}
+
+impl Owner {
+    /// Has no client id, which may have to be read from the disk.
+    pub(super) fn anonymous(key: usize, machine: &Machine) -> Owner {
+        let config = &machine.consumers.all[key].config;
+        let (account, queue) = (machine.birth.account.to_string(), config.name.clone());
+        Owner { account, queue, client: None, is_outbox: config.is_outbox() }
     }
-    let sequence = ready!(messages.last_of(&format!("{RECORDS}{name}"), budget));
-    let client_id = match sequence.map(|sequence| messages.read(sequence, false)) {
-        Some(Ok(record)) => mqtt_protocol::client_id_of(record.parts().1),
-        Some(Err(ReadError::Cold)) => return Poll::Pending,
-        _ => None,
-    };
-    let client = client_id.map(|id| format!(" of client {id:?}")).unwrap_or_default();
-    Poll::Ready(format!("the MQTT queue {name}{client} in account {:?}", birth.account))
+
+    pub(super) fn of(key: usize, machine: &mut Machine, budget: &mut Budget) -> Poll<Owner> {
+        let owner = Owner::anonymous(key, machine);
+        let messages = &mut machine.messages;
+        budget.charge(32);
+        let sequence = ready!(messages.last_of(&format!("{RECORDS}{}", owner.queue), budget));
+        let client = match sequence.map(|sequence| messages.read(sequence, false)) {
+            Some(Ok(record)) => mqtt_protocol::client_id_of(record.parts().1).map(str::to_owned),
+            Some(Err(ReadError::Cold)) => return Poll::Pending,
+            _ => None,
+        };
+        Poll::Ready(Owner { client, ..owner })
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "the MQTT queue {}", self.queue)?;
+        if self.is_outbox {
+            write!(out, " for another region")?;
+        } else if let Some(id) = &self.client {
+            write!(out, " of client {id:?}")?;
+        }
+        write!(out, " in account {:?}", self.account)
+    }
 }

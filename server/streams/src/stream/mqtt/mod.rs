@@ -3,6 +3,7 @@
 mod batches;
 pub mod calls;
 pub mod ceiling;
+pub mod lengths;
 pub mod losses;
 pub mod overflow;
 mod sessions;

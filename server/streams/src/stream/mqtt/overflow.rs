@@ -1,14 +1,19 @@
 //! Keeps the queues of sessions within their *allowance*, a share of the space that other data leaves.
 //!
-//! A message's *depth* is the bytes ahead of it in the shortest queue that needs it. The leader scans the
-//! index twice: to sum the bytes by depth, and to release the deepest messages. So the longest queues are cut
-//! to one length, however they overlap, and replicas of any version apply ordinary releases.
+//! Queues share their messages, so only a scan of the index, the *survey*, can tell their lengths in bytes. The
+//! leader makes one whenever nearly full queues have changed by a little. [`Lengths`] then refuses what the
+//! longest need.
+//!
+//! If the operator prefers losses, a second scan releases the deepest messages. A message's *depth* is the
+//! bytes ahead of it in the shortest queue that needs it. So the longest queues are cut to one length, however
+//! they overlap, and replicas of any version apply ordinary releases.
 
 use std::task::{Poll, ready};
 
-use super::losses::Losses;
+use super::lengths::{Length, Lengths};
+use super::losses::{Losses, Owner};
 use crate::base::budget::Budget;
-use crate::base::mqtt_protocol::{LIMITS_QUEUES, is_queued, is_retained_copy};
+use crate::base::mqtt_protocol::{QueueLimits, is_queued, is_retained_copy};
 use crate::context::turn::Turn;
 use crate::index::page::Entry;
 use crate::machine::command::Command;
@@ -17,9 +22,8 @@ use crate::stream::conditions::Space;
 use crate::stream::log::Log;
 use crate::stream::waiters::Waiter;
 
-const DEFAULT_PERCENT: u8 = 50;
-/// For a store that version 0.3.0 has created. Its queues could take all space, and users may rely on that.
-const UPGRADED_PERCENT: u8 = 90;
+/// From this share of the allowance on, the longest queue is known and reported.
+const WATCHED_PERCENT: u64 = 60;
 /// A scan gets so many steps for each step of applying the log. It visits a message about eight times for
 /// each one that it drops, so publishers cannot outrun it.
 const SCAN_PRIORITY: i64 = 16;
@@ -36,8 +40,8 @@ fn class_of(depth: u64) -> usize {
 #[derive(Clone, Copy, Debug)]
 struct Allowance {
     bytes: u64,
-    /// The queues are cut to this much below the allowance. As many of the latest bytes are spared, because
-    /// connected clients are about to take them.
+    /// Shorter queues may go this far beyond the allowance. A cut goes as far below it, and spares as many of
+    /// the latest bytes, because connected clients are about to take them.
     slack: u64,
 }
 
@@ -57,7 +61,7 @@ struct Cursor {
     end: u64,
     /// The bytes passed so far, by consumer key. The retained messages of an outbox count as a second
     /// queue, so that other traffic does not displace them.
-    lengths: Vec<[u64; 2]>,
+    lengths: Vec<[Length; 2]>,
     /// The consumers that need the current message.
     keys: Vec<usize>,
 }
@@ -82,12 +86,13 @@ impl Cursor {
         });
         self.keys.sort_unstable();
         self.keys.dedup();
-        self.lengths.resize(self.lengths.len().max(self.keys.last()? + 1), [0; 2]);
+        self.lengths.resize(self.lengths.len().max(self.keys.last()? + 1), Default::default());
         let queue = usize::from(is_retained_copy(messages.subject(entry)));
-        let depth = self.keys.iter().map(|&key| self.lengths[key][queue]).min();
+        let depth = self.keys.iter().map(|&key| self.lengths[key][queue].bytes).min();
         let size = messages.size_of(entry);
         for &key in &self.keys {
-            self.lengths[key][queue] += size;
+            self.lengths[key][queue].bytes += size;
+            self.lengths[key][queue].messages += 1;
         }
         depth.map(class_of)
     }
@@ -132,6 +137,14 @@ impl Survey {
             }
         }
         Poll::Ready(())
+    }
+
+    fn lengths(&self) -> Lengths {
+        let sum = |[one, other]: &[Length; 2]| Length {
+            bytes: one.bytes + other.bytes,
+            messages: one.messages + other.messages,
+        };
+        Lengths::new(self.cursor.lengths.iter().map(sum).collect())
     }
 
     /// Returns `None` if the queues are within their allowance.
@@ -183,10 +196,18 @@ impl Cut {
 pub struct Overflow {
     survey: Option<Survey>,
     cut: Option<Cut>,
-    /// The result of the last survey.
+    /// The results of the last survey. The last two are kept only while the queues are nearly full.
     other_bytes: u64,
-    /// The stream's least size since the last survey, or since this node began to serve it. Only growth
-    /// starts a survey, so a restart, an upgrade or a lower limit alone drops nothing.
+    lengths: Option<Lengths>,
+    longest: Option<Owner>,
+    /// The queues' share of their allowance, in thousandths.
+    permille: u64,
+    /// The stream's size at the start of the last survey.
+    surveyed_bytes: u64,
+    /// The stream has grown since this node began to serve it. So a restart, an upgrade or a lower limit alone
+    /// drops nothing.
+    has_grown: bool,
+    /// The stream's least size since the last survey, or since this node began to serve it.
     least_bytes: Option<u64>,
     /// The number of the command that must be applied before the next step.
     awaited_command: u64,
@@ -203,6 +224,16 @@ impl Overflow {
         self.reserved_steps += SCAN_PRIORITY * steps;
     }
 
+    /// The lengths that decide on refusals, while the queues are nearly full.
+    pub fn lengths(&self) -> Option<&Lengths> {
+        self.lengths.as_ref()
+    }
+
+    /// The longest queue and the thousandths of the allowance in use, while the queues are nearly full.
+    pub fn longest(&self) -> Option<(&Owner, u64)> {
+        Some((self.longest.as_ref()?, self.permille))
+    }
+
     /// Returns whether it has more work at once.
     pub fn work(
         &mut self,
@@ -212,14 +243,13 @@ impl Overflow {
         losses: &mut Losses,
         turn: &mut Turn<'_>,
     ) -> bool {
-        let is_upgraded = !machine.config.metadata.contains_key(LIMITS_QUEUES);
-        let default = if is_upgraded { UPGRADED_PERCENT } else { DEFAULT_PERCENT };
-        let percent = turn.host.mqtt_queued_percent().unwrap_or(default);
+        let limits = turn.host.mqtt_queue_limits();
         let steps = turn.budget.0;
         machine.messages.take_miss();
-        let has_more = percent < 100
+        let has_more = limits.percent < 100
             && log.has_applied(self.awaited_command)
-            && (self.run_survey(space, percent, machine, &mut turn.budget).is_pending()
+            && (self.run_survey(space, limits, machine, &mut turn.budget).is_pending()
+                || self.name_longest(machine, turn).is_pending()
                 || self.run_cut(machine, log, losses, turn).is_pending())
             && !machine.messages.take_miss();
         let reserved_steps = self.reserved_steps - (steps - turn.budget.0);
@@ -227,23 +257,75 @@ impl Overflow {
         has_more
     }
 
-    fn run_survey(&mut self, space: Space, percent: u8, machine: &Machine, budget: &mut Budget) -> Poll<()> {
-        if self.survey.is_none() && self.cut.is_none() {
-            let bytes = machine.messages.bytes;
-            let least_bytes = self.least_bytes.unwrap_or(bytes).min(bytes);
-            self.least_bytes = Some(least_bytes);
-            self.other_bytes = self.other_bytes.min(bytes);
-            let allowance = Allowance::new(space, self.other_bytes, percent);
-            if bytes - self.other_bytes > allowance.bytes && bytes - least_bytes > allowance.slack / 8 {
-                self.least_bytes = Some(bytes);
-                self.survey = Some(Survey::new(machine, allowance));
-            }
+    fn run_survey(
+        &mut self,
+        space: Space,
+        limits: QueueLimits,
+        machine: &Machine,
+        budget: &mut Budget,
+    ) -> Poll<()> {
+        let allowance = self.measure(space, limits, machine.messages.bytes);
+        if self.survey.is_none() && self.cut.is_none() && self.needs_survey(allowance, machine) {
+            self.surveyed_bytes = machine.messages.bytes;
+            self.least_bytes = Some(self.surveyed_bytes);
+            self.survey = Some(Survey::new(machine, allowance));
         }
         if let Some(survey) = &mut self.survey {
             ready!(survey.run(machine, budget));
+            let survey = self.survey.take().expect("it has run");
+            budget.charge(survey.cursor.lengths.len() / 8);
             self.other_bytes = survey.other_bytes;
-            self.cut = survey.plan(Allowance::new(space, self.other_bytes, percent));
-            self.survey = None;
+            self.lengths = Some(survey.lengths());
+            let allowance = self.measure(space, limits, machine.messages.bytes);
+            self.cut = survey.plan(allowance).filter(|_| limits.drops && self.has_grown);
+        }
+        Poll::Ready(())
+    }
+
+    /// Follows the size of the stream and the space between two surveys.
+    fn measure(&mut self, space: Space, limits: QueueLimits, bytes: u64) -> Allowance {
+        self.other_bytes = self.other_bytes.min(bytes);
+        let allowance = Allowance::new(space, self.other_bytes, limits.percent);
+        let queued_bytes = bytes - self.other_bytes;
+        self.permille = queued_bytes.saturating_mul(1000) / allowance.bytes.max(1);
+        if self.permille < 10 * WATCHED_PERCENT {
+            (self.lengths, self.longest) = (None, None);
+        } else if let Some(lengths) = self.lengths.as_mut().filter(|_| !limits.drops) {
+            let free_bytes = (allowance.bytes + allowance.slack).saturating_sub(queued_bytes);
+            lengths.set_space(free_bytes, allowance.slack / 4);
+        }
+        allowance
+    }
+
+    fn needs_survey(&mut self, allowance: Allowance, machine: &Machine) -> bool {
+        let (bytes, step) = (machine.messages.bytes, allowance.slack / 8);
+        let least_bytes = self.least_bytes.unwrap_or(bytes).min(bytes);
+        self.least_bytes = Some(least_bytes);
+        let has_grown = bytes - least_bytes > step;
+        self.has_grown |= has_grown;
+        self.permille >= 10 * WATCHED_PERCENT
+            && (has_grown || self.lengths.is_none() || self.surveyed_bytes.saturating_sub(bytes) > step)
+    }
+
+    /// Warns whenever another queue has become the longest.
+    fn name_longest(&mut self, machine: &mut Machine, turn: &mut Turn<'_>) -> Poll<()> {
+        let Some(key) = self.lengths.as_ref().map(Lengths::longest) else { return Poll::Ready(()) };
+        let name = machine.consumers.all.get(key).map(|consumer| &consumer.config.name);
+        if name == self.longest.as_ref().map(|owner| &owner.queue) {
+            return Poll::Ready(());
+        }
+        self.longest = None;
+        if name.is_some() {
+            let owner = self.longest.insert(ready!(Owner::of(key, machine, &mut turn.budget)));
+            turn.host.log(
+                true,
+                format_args!(
+                    "{owner} is the longest, and the queues have {}% of their share of the storage. If it is \
+                     abandoned, remove it with: ringbolt consumer rm '$MQTT' {}",
+                    self.permille / 10,
+                    owner.queue
+                ),
+            );
         }
         Poll::Ready(())
     }

@@ -6,7 +6,8 @@ use ringbolt_protocol::decimal;
 use serde_json::json;
 
 use super::ceiling::Ceiling;
-use super::losses::describe;
+use super::lengths::waiting;
+use super::losses::Owner;
 use super::overflow::Overflow;
 use crate::api::requests::{Call, Request};
 use crate::api::subjects::Verb;
@@ -83,39 +84,36 @@ impl Stream {
     /// Whether a consumer stays although it has been inactive for its threshold.
     pub fn keeps_session_consumer(&mut self, key: usize, turn: &mut Turn<'_>) -> bool {
         let consumer = &self.machine.consumers.all[key];
-        let queued = consumer.backlog.count() + consumer.progress.pending.len() as u64;
-        if consumer.config.is_outbox() && queued > 0 {
-            self.report_deleted_queue(key, queued, "that region has had no reachable store for a day", turn);
-            return false;
+        let queued = waiting(consumer);
+        if !consumer.config.metadata.contains_key(QUEUED_MAX) {
+            return consumer.config.is_outbox() && queued > 0;
         }
-        let Some(queued_max) = consumer.config.metadata.get(QUEUED_MAX) else { return false };
-        let queued_max = queued_max.parse().unwrap_or(u64::MAX);
         let Some(subjects) = self.machine.messages.subjects.sorted() else { return true };
         let name = &consumer.config.name;
         turn.budget.charge(16);
         let has_record = subjects.starting_with(&format!("{RECORDS}{name}")).next().is_some();
-        if !has_record || queued <= queued_max {
+        if !has_record || queued <= turn.host.mqtt_queue_limits().messages_max {
             return has_record;
         }
-        self.report_deleted_queue(key, queued, "see mqtt_queued_max", turn);
+        let queue = match Owner::of(key, &mut self.machine, &mut turn.budget) {
+            Poll::Ready(owner) => owner,
+            Poll::Pending => Owner::anonymous(key, &self.machine),
+        };
+        turn.host.count_mqtt_drops(queued);
+        turn.host.log(true, format_args!("{queue} is deleted with {queued} messages: see mqtt_queued_max"));
         false
     }
 
-    fn report_deleted_queue(&mut self, key: usize, queued: u64, why: &str, turn: &mut Turn<'_>) {
-        let name = &self.machine.consumers.all[key].config.name;
-        let mut queue = format!("the MQTT queue {name} in account {:?}", self.account());
-        if let Poll::Ready(with_client_id) = describe(key, &mut self.machine, &mut turn.budget) {
-            queue = with_client_id;
-        }
-        turn.host.count_mqtt_drops(queued);
-        turn.host.log(true, format_args!("{queue} is deleted with {queued} messages: {why}"));
+    /// The longest queue and the thousandths of the queues' share in use, while that is nearly full.
+    pub fn longest_queue(&self) -> Option<(&Owner, u64)> {
+        self.sessions.as_ref().filter(|_| self.is_serving())?.overflow.longest()
     }
 
-    /// Drops messages of the longest queues if they take too much space. Returns when to run again.
+    /// Keeps the queues within their share of the space. Returns when to run again.
     #[inline(never)]
     pub fn limit_queues(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Option<u64> {
         // Any client can create a stream with this name, but the server stores nothing without the keeper.
-        let may_drop = self.is_serving()
+        let is_in_charge = self.is_serving()
             && !self.is_read_only
             && !self.machine.is_restoring
             && !self.machine.is_deleted
@@ -125,7 +123,7 @@ impl Stream {
         let Stream { sessions, machine, log, .. } = self;
         let sessions = sessions.as_deref_mut()?;
         let mut has_more = false;
-        if may_drop {
+        if is_in_charge {
             sessions.ceiling.review(machine.messages.bytes, conditions.space.permitted);
             has_more = sessions.overflow.work(conditions.space, machine, log, &mut sessions.losses, turn);
         } else {

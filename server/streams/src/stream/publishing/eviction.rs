@@ -2,8 +2,7 @@
 //! are refused. The leader refuses, or proposes ordinary removals, so replicas of every version stay equal.
 
 use super::state::EvictionCandidates;
-use crate::base::codes;
-use crate::base::error::{Error, Result};
+use crate::base::error::{Result, STREAM_FULL};
 use crate::base::filter::Filter;
 use crate::base::task_protocol::AS_CONFIGURED_KEY;
 use crate::base::time::SECOND;
@@ -115,7 +114,6 @@ impl Stream {
         let messages = &self.machine.messages;
         // Under `discard: new`, the state machine refuses what does not fit, and knows the exact size.
         let must_guard = config.discard == Discard::Old && !is_as_configured(config);
-        let full = || Error::new(codes::STORE_FAILED, "maximum bytes exceeded");
         let size = messages.size(message.subject, true, message.headers.len() + message.payload.len());
         // The log's size is an upper bound of the bytes that it will add. A message that frees its own size
         // fits.
@@ -125,7 +123,7 @@ impl Stream {
         let (taken, freed) = candidates.take(needed, messages, turn);
         if freed < needed && is_unroutable {
             candidates.oldest = taken.into();
-            return Err(full());
+            return Err(STREAM_FULL);
         }
         let has_searched_all =
             candidates.searched >= self.machine.end() && self.log.has_applied(candidates.proposed);
@@ -141,6 +139,6 @@ impl Stream {
         if is_unroutable {
             candidates.proposed = self.log.proposed + 1;
         }
-        if must_guard && freed < needed { Err(full()) } else { Ok(()) }
+        if must_guard && freed < needed { Err(STREAM_FULL) } else { Ok(()) }
     }
 }

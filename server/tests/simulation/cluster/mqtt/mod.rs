@@ -6,6 +6,7 @@ mod clocks;
 mod commands;
 pub mod device;
 mod faults;
+mod full_queues;
 mod hubs;
 mod limits;
 mod messages;

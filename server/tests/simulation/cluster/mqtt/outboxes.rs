@@ -172,6 +172,7 @@ fn copies_for_an_unreachable_region_cannot_fill_the_store_and_their_losses_are_c
         let limits = AccountLimits { max_storage: 100_000, max_ack_pending: 8, ..AccountLimits::NONE };
         world.access.allow_streams(0, Some(limits));
         world.mqtt.replicas = 1;
+        world.mqtt.drops_queued = true;
     };
     for mut world in regions(1, prepare) {
         let world = &mut world;
@@ -212,7 +213,7 @@ fn an_outbox_is_created_again_even_at_the_limit_on_consumers() {
 }
 
 #[test]
-fn a_small_store_gets_a_backlog_in_parts_and_loses_only_the_copy_that_never_fits() {
+fn a_small_store_gets_a_backlog_in_parts_and_a_copy_that_does_not_fit_waits() {
     for mut world in regions(1, |_| ()) {
         let world = &mut world;
         let mut device = session(world, EAST, "online", "t");
@@ -227,8 +228,9 @@ fn a_small_store_gets_a_backlog_in_parts_and_loses_only_the_copy_that_never_fits
         device.exactly(world, 4);
         device.leave(world);
         world.run(620 * SECOND);
-        resume(world, EAST, "online").expect(world, "x");
-        assert_eq!((0..3).map(|host| world.count(host, Counter::DropsMqttCopies)).sum::<u64>(), 1);
+        config["max_msg_size"] = (-1).into();
+        world.call((EAST, ""), "$JS.API.STREAM.UPDATE.$MQTT", &config.to_string());
+        resume(world, EAST, "online").exactly(world, 2);
     }
 }
 
@@ -296,6 +298,7 @@ fn a_leaf_node_counts_and_passes_a_message_that_its_hub_cannot_copy() {
     const LEAF: Host = 5;
     for mut world in east_and_north() {
         let world = &mut world;
+        world.mqtt.awaits_store = Some(false);
         world.start(LEAF, &leaf(hub(LEAF), EAST));
         world.run(5 * SECOND);
         send(world, LEAF, Message::new("t/1", &large_payload(), 1).retained());
@@ -309,7 +312,7 @@ fn a_leaf_node_counts_and_passes_a_message_that_its_hub_cannot_copy() {
 }
 
 #[test]
-fn a_configured_region_gets_its_copies_after_days_and_a_discovered_one_is_given_up_with_a_warning() {
+fn a_configured_region_gets_its_copies_after_days_and_a_discovered_one_those_until_it_is_given_up() {
     for mut world in east_and_north() {
         let world = &mut world;
         isolate(world, EAST);
@@ -325,10 +328,9 @@ fn a_configured_region_gets_its_copies_after_days_and_a_discovered_one_is_given_
         world.heal();
         world.run(60 * SECOND);
         expect_retained(world, EAST, "from/6/+", "1 2 3");
-        assert_eq!([EAST, NORTH].map(|host| world.count(host, Counter::DropsMqttQueue)), [2, 0]);
         assert!(world.logged("gets no copies until it returns") > 0);
         send(world, EAST, Message::new("from/4/4", "4", 1).retained());
-        expect_retained(world, NORTH, "from/4/+", "4");
+        expect_retained(world, NORTH, "from/4/+", "1 2 4");
     }
 }
 

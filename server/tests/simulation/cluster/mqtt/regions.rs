@@ -10,7 +10,7 @@ use ringbolt_streams::AccountLimits;
 
 /// West has three nodes with streams and one server without. East is one server with streams.
 pub const WEST: Host = 0;
-const ROUTED: Host = 3;
+pub const ROUTED: Host = 3;
 pub const EAST: Host = 4;
 const LEAF: Host = 5;
 
@@ -136,10 +136,11 @@ fn messages_arrive_once_and_in_order_through_broken_links_and_a_restart_of_the_o
 }
 
 #[test]
-fn a_leaf_node_that_is_cut_off_goes_on_and_counts_the_messages_that_it_cannot_hold() {
+fn a_leaf_node_that_awaits_no_store_goes_on_and_counts_the_messages_that_it_cannot_hold() {
     for (_, mut world) in Site::worlds(&[Site::Single], 1, |world| world.payload_bytes_max = 64 << 10) {
         let world = &mut world;
         world.memory_bytes_max = 16 << 20;
+        world.mqtt.awaits_store = Some(false);
         world.start(LEAF, &leaf(hub(LEAF), 0));
         world.run(2 * SECOND);
         session(world, 0, "offline", "t/+").leave(world);
@@ -160,6 +161,7 @@ fn a_leaf_node_that_is_cut_off_goes_on_and_counts_the_messages_that_it_cannot_ho
 fn a_leaf_node_keeps_the_topics_that_it_may_not_export() {
     for (_, mut world) in Site::worlds(&[Site::Single], 1, |_| ()) {
         let world = &mut world;
+        world.mqtt.awaits_store = Some(false);
         let mut settings = leaf(hub(LEAF), 0);
         settings.leaf_remotes[0].deny_exports.push("t.local".to_owned());
         world.start(LEAF, &settings);
@@ -195,6 +197,7 @@ fn copies_that_still_wait_arrive_after_their_server_has_stopped() {
 fn copies_wait_for_a_full_store_while_their_publishers_go_on() {
     for (_, mut world) in Site::worlds(&[Site::Single], 1, |_| ()) {
         let world = &mut world;
+        world.mqtt.awaits_store = Some(false);
         world.start(LEAF, &leaf(hub(LEAF), 0));
         world.run(2 * SECOND);
         session(world, 0, "offline", "t").leave(world);
@@ -222,7 +225,7 @@ fn a_will_spares_the_state_of_a_device_that_has_moved_to_another_region() {
         world.run(SECOND);
         device
     };
-    for mut world in regions(2, |_| ()) {
+    for mut world in regions(2, |world| world.mqtt.awaits_store = Some(false)) {
         let world = &mut world;
         for (from, to, is_cut_off) in [(EAST, WEST, false), (EAST, WEST, true), (LEAF, EAST, true)] {
             if is_cut_off {

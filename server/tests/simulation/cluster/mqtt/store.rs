@@ -1,4 +1,4 @@
-//! Sessions that share a store: abandoned queues, a full store, and many logins at once.
+//! Sessions that share a store: abandoned queues that may drop, a full store, and many logins at once.
 
 use super::device::{Device, Site, VERSIONS, v5};
 use crate::simulation::cluster::streams::leader_of;
@@ -6,13 +6,14 @@ use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
 use ringbolt_server::sim::mqtt_client::{Heard, Login, Message};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_streams::{AccountLimits, Sizes};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// The store has space for about a hundred messages.
 const STORE_BYTES: u64 = 215_000;
 
 fn small_store(world: &mut World) {
     world.stored_bytes_max = Some(STORE_BYTES);
+    world.mqtt.drops_queued = true;
 }
 
 fn message(topic: &str, number: usize) -> Message {
@@ -108,7 +109,11 @@ fn an_abandoned_session_cannot_use_up_the_quota_of_its_account() {
     for site in Site::STORING {
         let max_storage = STORE_BYTES as i64 * site.hosts().len() as i64;
         let limits = AccountLimits { max_storage, ..AccountLimits::NONE };
-        for (_, mut world) in Site::worlds(&[site], 1, |world| world.access.allow_streams(0, Some(limits))) {
+        let prepare = |world: &mut World| {
+            world.access.allow_streams(0, Some(limits));
+            world.mqtt.drops_queued = true;
+        };
+        for (_, mut world) in Site::worlds(&[site], 1, prepare) {
             let abandoned = offline(&mut world, v5("abandoned"), "#");
             assert_only_the_abandoned_session_loses(site, &mut world, abandoned);
         }
@@ -117,7 +122,7 @@ fn an_abandoned_session_cannot_use_up_the_quota_of_its_account() {
 
 #[test]
 fn an_abandoned_session_cannot_reach_the_size_limit_of_the_stream() {
-    for (site, mut world) in Site::worlds(&[Site::Single], 1, |_| {}) {
+    for (site, mut world) in Site::worlds(&[Site::Single], 1, |world| world.mqtt.drops_queued = true) {
         let abandoned = offline(&mut world, v5("abandoned"), "#");
         configure(&mut world, "max_bytes", STORE_BYTES.into());
         assert_only_the_abandoned_session_loses(site, &mut world, abandoned);
@@ -130,6 +135,7 @@ fn an_abandoned_session_cannot_fill_a_disk_that_is_smaller_than_the_limits() {
     let small_disk = |world: &mut World| {
         world.store_sizes = Sizes::for_disk(DISK_BYTES as u64, 1);
         world.disks.entry(0).or_default().capacity = Some(DISK_BYTES);
+        world.mqtt.drops_queued = true;
         world.payload_bytes_max = 64 << 10;
     };
     for (site, mut world) in Site::worlds(&[Site::Single], 1, small_disk) {
@@ -183,7 +189,7 @@ fn retained_messages_that_fill_the_store_do_not_displace_a_short_queue() {
 }
 
 #[test]
-fn a_full_store_opens_whole_and_one_of_version_0_3_0_is_cut_only_when_nearly_full() {
+fn a_full_store_opens_whole() {
     let unlimited = |world: &mut World| {
         small_store(world);
         world.mqtt.queued_percent = Some(100);
@@ -191,19 +197,12 @@ fn a_full_store_opens_whole_and_one_of_version_0_3_0_is_cut_only_when_nearly_ful
     for (site, mut world) in Site::worlds(&[Site::Single], 2, unlimited) {
         let world = &mut world;
         let mut device = offline(world, v5("d"), "#");
-        configure(world, "metadata", json!({}));
         let count = fill(world, |number| message("t", number));
         world.mqtt.queued_percent = None;
         site.restart(world);
         world.run(70 * SECOND);
         assert!(device.resume(world));
         assert_receives(&mut device, world, count);
-        device.leave(world);
-        let mut publisher = Device::connect(world, v5(""));
-        (0..85).for_each(|number| publisher.send(world, message("t", number)));
-        assert_eq!(drops(site, world), 0);
-        (0..200).for_each(|number| publisher.send(world, message("t", number)));
-        assert!(drops(site, world) > 0);
     }
 }
 

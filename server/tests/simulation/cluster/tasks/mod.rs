@@ -14,6 +14,7 @@ mod deletion;
 mod erasure;
 mod first_submissions;
 mod fleet;
+mod full_servers;
 mod full_stores;
 mod fuzz;
 mod growth;

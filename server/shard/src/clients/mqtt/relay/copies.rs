@@ -1,5 +1,8 @@
 //! Holds the copies for other stores in memory, on a server without a store of its own. One write to each
 //! store is under way at a time, which keeps the order.
+//!
+//! Memory does not outlast the server, so a publisher waits until every store has confirmed its write. Only
+//! with `mqtt_await_store = "no"` does an MQTT client go on without that.
 
 use super::calls::{Caller, Calls, Destination, LINK_RETRY_NANOS, report_failure};
 use super::entries::{self, Entry, MESSAGE_ID, PUBLISHERS_ID, WRITE_BYTES_MAX};
@@ -23,14 +26,23 @@ use std::rc::Rc;
 
 /// A store is behind once a message has waited for it this long. MQTT clients may then go on without it.
 const BEHIND_NANOS: u64 = 2_000_000_000;
-/// A single copy that is refused for this long is dropped, since it may never fit.
-pub(super) const REFUSED_NANOS_MAX: u64 = 600_000_000_000;
+/// A large copy that nobody waits for is dropped after being refused for this long, since it may never fit.
+const REFUSED_NANOS_MAX: u64 = 600_000_000_000;
 pub(super) const QOS: &str = "Nmqtt-Pub";
 
 const UNANSWERED: Failure = Failure { request: FailedRequest::Write, is_refusal: false };
 
-/// A client that waits for the nearest store, with its deadline and the serial number of its write.
+/// A client that waits for stores, with its deadline and the serial number of its write.
 type Waiter = (Nanos, u64, ConnectionId, AccountId);
+
+#[derive(Debug)]
+struct Awaited {
+    /// The stores that have yet to confirm the write.
+    stores: usize,
+    /// The store whose sequence the client gets.
+    nearest: Option<StoreName>,
+    sequence: u64,
+}
 
 /// The messages of one write.
 #[derive(Debug)]
@@ -44,6 +56,10 @@ struct Part {
 }
 
 impl Part {
+    fn has(&self, prefix: &str) -> bool {
+        self.entries.iter().any(|entry| entry.prefix == prefix)
+    }
+
     /// Whether a hub would discard one of the messages for its size, and confirm the write all the same.
     fn exceeds(&self, link: &Link) -> bool {
         let bytes_max = link.payload_bytes_max.saturating_sub(ADDED_HEADER_BYTES);
@@ -58,6 +74,8 @@ impl Part {
 struct Queue {
     sent: Vec<Part>,
     waiting: VecDeque<Part>,
+    /// The parts up to this serial number were refused together. Each goes alone, to find the cause.
+    refused_serial: u64,
     bytes: usize,
 }
 
@@ -66,7 +84,7 @@ pub(super) struct Copies {
     queues: BTreeMap<Destination, Queue>,
     /// The queues that have no write under way.
     timers: BTreeSet<(Nanos, Destination)>,
-    waiters: BTreeSet<Waiter>,
+    waiters: BTreeMap<Waiter, Awaited>,
     serial: u64,
     /// The server takes no more answers, so each write follows the previous one at once.
     is_stopping: bool,
@@ -124,23 +142,30 @@ impl Copies {
         let stores: Vec<_> =
             bus.mqtt_stores().peers(account).map(|(name, store)| (name, store.is_behind)).collect();
         let is_strict = needs_confirmation(client, account, bus);
+        let awaits_all = bus.mqtt_stores().awaits_peer(account);
         let has_acks = entries.iter().any(|entry| entry.prefix == QUEUED);
-        let awaited = match stores.first() {
-            _ if !is_strict => nearest,
-            _ if !has_acks => None,
-            Some(&(first, _)) => nearest.or(Some(first)),
-            None => {
-                report_failure(account, "mqtt_await_store is set, and no server offers a store", bus, turn);
-                return release(client, account, bus);
+        if is_strict && has_acks && stores.is_empty() {
+            report_failure(account, "mqtt_await_store is set, and no server offers a store", bus, turn);
+            return release(client, account, bus);
+        }
+        let is_awaited = |&(name, is_behind): &(StoreName, bool)| {
+            if is_relay(client) {
+                Some(name) == nearest || awaits_all
+            } else if is_strict {
+                has_acks
+            } else {
+                Some(name) == nearest && !is_behind
             }
         };
-        let mut client = Some(client);
         self.serial += 1;
-        for (name, is_behind) in stores.into_iter().filter(|_| bytes > 0) {
-            let waits = |client: &mut ConnectionId| {
-                Some(name) == awaited && (!is_behind || is_strict || is_relay(*client))
-            };
-            let waiter = client.take_if(waits).map(|client| self.add_waiter(client, account, bus, turn));
+        let count = stores.iter().filter(|store| is_awaited(store)).count();
+        if count == 0 || bytes == 0 {
+            bus.mqtt.answer_client(client, account, StoreAnswer::Written(0));
+        }
+        let awaited = Awaited { stores: count, nearest, sequence: 0 };
+        let waiter = (count > 0 && bytes > 0).then(|| self.add_waiter((client, account), awaited, bus, turn));
+        for store @ &(name, _) in stores.iter().filter(|_| bytes > 0) {
+            let waiter = waiter.filter(|_| is_awaited(store));
             let part = Part {
                 serial: self.serial,
                 entries: Rc::clone(&entries),
@@ -151,9 +176,6 @@ impl Copies {
             };
             self.push((account, name), part, bus, turn);
         }
-        if let Some(client) = client {
-            bus.mqtt.answer_client(client, account, StoreAnswer::Written(0));
-        }
     }
 
     /// Handles one answer or timer. Returns false if there is none.
@@ -163,16 +185,13 @@ impl Copies {
                 self.on_answer(destination, &answer, bus, turn);
             }
         } else if let Some(&(_, serial, client, account)) =
-            self.waiters.first().filter(|first| first.0 <= turn.now)
+            self.waiters.keys().next().filter(|first| first.0 <= turn.now)
         {
             self.waiters.pop_first();
             if needs_confirmation(client, account, bus) {
-                report_failure(
-                    account,
-                    "mqtt_await_store is set, and no store confirms a message",
-                    bus,
-                    turn,
-                );
+                let why = "another server's store has not confirmed a message. If no server has streams, set \
+                           mqtt_await_store to no";
+                report_failure(account, why, bus, turn);
                 self.take_back(account, serial, turn);
             }
             release(client, account, bus);
@@ -203,7 +222,8 @@ impl Copies {
     }
 
     pub fn due(&self) -> Option<Nanos> {
-        let dues = [self.timers.first().map(|first| first.0), self.waiters.first().map(|first| first.0)];
+        let dues =
+            [self.timers.first().map(|first| first.0), self.waiters.keys().next().map(|first| first.0)];
         dues.into_iter().flatten().min()
     }
 
@@ -214,7 +234,13 @@ impl Copies {
         assert_eq!(self.timers.len(), idle, "each queue of MQTT copies has a write or a timer");
     }
 
-    fn add_waiter(&mut self, client: ConnectionId, account: AccountId, bus: &Bus, turn: &Turn<'_>) -> Waiter {
+    fn add_waiter(
+        &mut self,
+        (client, account): (ConnectionId, AccountId),
+        awaited: Awaited,
+        bus: &Bus,
+        turn: &Turn<'_>,
+    ) -> Waiter {
         let nanos = match client.slot {
             // A leaf node would send the messages again.
             LEAF_SLOT => OUTAGE_NANOS_MAX,
@@ -223,7 +249,7 @@ impl Copies {
             _ => BEHIND_NANOS,
         };
         let waiter = (Nanos(turn.now.0 + nanos), self.serial, client, account);
-        self.waiters.insert(waiter);
+        self.waiters.insert(waiter, awaited);
         waiter
     }
 
@@ -270,20 +296,27 @@ impl Copies {
         let link = bus.mqtt.peers.get(account, name).and_then(|store| store.link()).cloned();
         let is_absent = bus.mqtt.peers.get(account, name).is_some_and(|store| store.is_absent);
         let is_too_late = self.is_stopping && (link.is_none() || bus.draining);
-        let queue = self.queue(destination);
+        let queue = self.queues.entry(destination).or_default();
         let Some(first) = queue.waiting.front() else {
             self.queues.remove(&destination);
             return;
         };
-        let is_awaited = first.waiter.is_some_and(|(.., client, _)| needs_confirmation(client, account, bus));
+        let waiter = first.waiter.filter(|waiter| self.waiters.contains_key(waiter));
+        let is_awaited = waiter.is_some_and(|(.., client, _)| needs_confirmation(client, account, bus));
         let is_oversized = is_awaited && link.as_ref().is_some_and(|link| first.exceeds(link));
         if is_absent || is_oversized || is_too_late || turn.now.since(first.since) >= OUTAGE_NANOS_MAX {
             let oldest = queue.waiting.pop_front().expect("there is a first");
             self.timers.insert((turn.now, destination));
-            let result = if is_absent && !is_awaited { Ok(0) } else { Err(UNANSWERED) };
+            // Without any store, the client's next attempt gets the right answer.
+            let stores = bus.mqtt_stores();
+            let lacks_store =
+                !stores.may_retain(account) && (stores.awaits_peer(account) || oldest.has(RETAINED));
+            let result = if is_absent && !(is_awaited && lacks_store) { Ok(0) } else { Err(UNANSWERED) };
             return self.finish(destination, &oldest, result, bus, turn);
         }
-        let Some(link) = link else {
+        // Otherwise each of the client's attempts would leave a duplicate in the stores that can be reached.
+        let is_hopeless = is_awaited && bus.mqtt_stores().peers(account).any(|(_, own)| own.link().is_none());
+        let Some(link) = link.filter(|_| !is_hopeless || self.is_stopping) else {
             self.timers.insert((Nanos(turn.now.0 + LINK_RETRY_NANOS), destination));
             return;
         };
@@ -292,7 +325,8 @@ impl Copies {
         while let Some(part) = queue.waiting.front() {
             // The store refuses a whole batch for one id that it knows.
             bytes += if part.entries[0].id().is_some() { WRITE_BYTES_MAX } else { part.bytes };
-            if (bytes > WRITE_BYTES_MAX || part.exceeds(&link)) && !queue.sent.is_empty() {
+            let is_apart = bytes > WRITE_BYTES_MAX || part.exceeds(&link);
+            if queue.sent.first().is_some_and(|first| is_apart || first.serial <= queue.refused_serial) {
                 break;
             }
             turn.charge(steps_of(part.bytes) + part.entries.len() * link.outgoing.steps());
@@ -309,24 +343,35 @@ impl Copies {
         }
     }
 
-    /// The store may be full or in a restore, so the messages wait again. A command ends with the error, and
-    /// in the end so does a large message, which would hold up the others.
+    /// A queue of the store may be full, which must not hold up other topics. So a write that is refused alone
+    /// ends with the error if a client waits for it, or if it is a will. Other messages wait again, because the
+    /// store may be full or in a restore. In the end a large one is dropped.
     fn on_refusal(&mut self, destination: Destination, failure: Failure, bus: &mut Bus, turn: &mut Turn<'_>) {
-        if let Some(store) = bus.mqtt.peers.get(destination.0, destination.1) {
-            store.is_behind = true;
-            store.is_refusing = true;
-        }
-        for mut part in std::mem::take(&mut self.queue(destination).sent).into_iter().rev() {
-            turn.charge(part.entries.len());
+        let (account, name) = destination;
+        let awaits_all = bus.mqtt_stores().awaits_peer(account);
+        let queue = self.queue(destination);
+        let mut sent = std::mem::take(&mut queue.sent);
+        turn.charge(sent.iter().map(|part| part.entries.len()).sum());
+        let mut delay = 0;
+        if let [part] = &mut sent[..] {
             let is_oversized = part.entries.iter().any(|entry| entry.bytes() > WRITE_BYTES_MAX)
                 && turn.now.since(*part.refused_at.get_or_insert(turn.now)) >= REFUSED_NANOS_MAX;
-            if is_oversized || part.waiter.is_some_and(|(.., client, _)| client.slot == COMMAND_SLOT) {
-                self.finish(destination, &part, Err(failure), bus, turn);
-            } else {
-                self.queue(destination).waiting.push_front(part);
+            let is_command = part.waiter.is_some_and(|(.., client, _)| client.slot == COMMAND_SLOT);
+            if is_oversized || is_command || awaits_all && (part.waiter.is_some() || part.has(QUEUED)) {
+                self.timers.insert((turn.now, destination));
+                return self.finish(destination, part, Err(failure), bus, turn);
+            }
+            delay = BEHIND_NANOS;
+            if let Some(store) = bus.mqtt.peers.get(account, name) {
+                store.is_behind = true;
+                store.is_refusing = !awaits_all;
             }
         }
-        self.timers.insert((Nanos(turn.now.0 + BEHIND_NANOS), destination));
+        for part in sent.into_iter().rev() {
+            queue.refused_serial = queue.refused_serial.max(part.serial);
+            queue.waiting.push_front(part);
+        }
+        self.timers.insert((Nanos(turn.now.0 + delay), destination));
     }
 
     fn on_answer(
@@ -364,12 +409,25 @@ impl Copies {
         turn.charge(4);
         self.bytes -= part.bytes;
         self.queue((account, name)).bytes -= part.bytes;
-        if let Some((.., client, _)) = part.waiter.filter(|waiter| self.waiters.remove(waiter)) {
+        let awaited = part.waiter.and_then(|waiter| self.waiters.get_mut(&waiter));
+        if let (Some(awaited), Ok(sequence)) = (awaited, result) {
+            awaited.stores -= 1;
+            if awaited.nearest == Some(name) {
+                awaited.sequence = sequence;
+            }
+            if awaited.stores > 0 {
+                return;
+            }
+        }
+        if let Some(((_, serial, client, _), awaited)) =
+            part.waiter.and_then(|waiter| self.waiters.remove_entry(&waiter))
+        {
             match result {
-                Ok(sequence) if !self.is_stopping => {
-                    bus.mqtt.answer_client(client, account, StoreAnswer::Written(sequence));
+                Ok(_) if !self.is_stopping => {
+                    bus.mqtt.answer_client(client, account, StoreAnswer::Written(awaited.sequence));
                 }
                 Err(failure) if is_relay(client) || needs_confirmation(client, account, bus) => {
+                    self.take_back(account, serial, turn);
                     return bus.mqtt.answer_client(client, account, StoreAnswer::Failed(failure));
                 }
                 _ => release(client, account, bus),

@@ -5,7 +5,6 @@
 //! leader repeats no message, and the other store refuses a late write of the previous one.
 
 use super::calls::{Caller, Calls};
-use super::copies::REFUSED_NANOS_MAX;
 use super::entries::{self, Entry, POSITIONS, WRITE_BYTES_MAX};
 use super::stored_copies::entries_of;
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
@@ -22,7 +21,6 @@ use crate::clients::mqtt::record::{self, StoredMessage};
 use crate::clients::mqtt::withdrawals::is_withdrawn;
 use crate::cluster::link::Link;
 use crate::event::turn::Turn;
-use crate::metrics::Counter;
 use ringbolt_streams::mqtt_protocol::RECORDS;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -88,8 +86,6 @@ struct Outbox {
     renew_at: Nanos,
     /// A write ends once it has this size. It shrinks with each refusal, down to a single copy.
     write_bytes: usize,
-    /// The single copy that was last refused, and the time of its first refusal.
-    refused: Option<(Position, Nanos)>,
 }
 
 fn position_key(bus: &Bus) -> String {
@@ -112,7 +108,6 @@ impl Outbox {
             retry_at: Nanos(0),
             renew_at: Nanos(0),
             write_bytes: WRITE_BYTES_MAX,
-            refused: None,
         }
     }
 
@@ -120,7 +115,8 @@ impl Outbox {
         Caller::Outbox(self.id.generation, self.store)
     }
 
-    /// The consumer of an unreachable store gets no pulls, and so expires unless its region is configured.
+    /// The consumer of an unreachable store gets no pulls, and so expires once it is empty, unless its region
+    /// is configured.
     fn renew(&mut self, bus: &mut Bus, turn: &Turn<'_>) {
         self.renew_at = Nanos(turn.now.0 + RENEWAL_NANOS);
         if bus.mqtt_stores().configured_region(self.store).is_some() {
@@ -263,29 +259,14 @@ impl Outbox {
             }
             // The record shows what an earlier attempt, or another leader, has written.
             (_, StoreAnswer::Written(_) | StoreAnswer::Conflict) => self.rewind(RETRY_NANOS, turn),
-            (Remote::Writing(position), StoreAnswer::Failed(Failure { is_refusal: true, .. })) => {
-                self.on_refusal(position, bus, turn);
+            (Remote::Writing(_), StoreAnswer::Failed(Failure { is_refusal: true, .. }))
+                if self.write_bytes > 1 =>
+            {
+                self.write_bytes = self.write_bytes.div_ceil(8);
+                self.rewind(RETRY_NANOS, turn);
             }
             _ => self.rewind(REFUSAL_NANOS, turn),
         }
-    }
-
-    fn on_refusal(&mut self, position: Position, bus: &mut Bus, turn: &mut Turn<'_>) {
-        if self.write_bytes > 1 {
-            self.write_bytes = self.write_bytes.div_ceil(8);
-            return self.rewind(RETRY_NANOS, turn);
-        }
-        self.refused.take_if(|(earlier, _)| *earlier != position);
-        let &mut (_, since) = self.refused.get_or_insert((position, turn.now));
-        if turn.now.since(since) >= REFUSED_NANOS_MAX {
-            self.settle(position, bus);
-            turn.counters.add(Counter::DropsMqttCopies, 1);
-            let account = bus.accounts.name(self.account);
-            let line =
-                || format!("An MQTT message of account {account:?} is lost to a store that refuses it");
-            bus.incidents.warn(line, turn);
-        }
-        self.rewind(REFUSAL_NANOS, turn);
     }
 }
 
