@@ -18,6 +18,8 @@ use std::{io, thread};
 
 const BTRFS_MAGIC: u32 = 0x9123_683e;
 const XFS_MAGIC: u32 = 0x5846_5342;
+/// The file systems that write changed data to other blocks: btrfs, ZFS, F2FS and bcachefs.
+const MOVING_SYSTEMS: [u32; 4] = [BTRFS_MAGIC, 0x2fc1_2fc1, 0xf2f5_2010, 0xca45_1a4e];
 /// A flush to the file waits while the kernel copies this much.
 const UNSHARE_BYTES: u64 = 256 << 10;
 
@@ -27,6 +29,10 @@ pub(super) fn is_btrfs(directory: &File) -> bool {
 
 pub(super) fn is_xfs(directory: &File) -> bool {
     fstatfs(directory).is_ok_and(|system| system.f_type as u32 == XFS_MAGIC)
+}
+
+pub(super) fn overwrites_in_place(directory: &File) -> bool {
+    !fstatfs(directory).is_ok_and(|system| MOVING_SYSTEMS.contains(&(system.f_type as u32)))
 }
 
 pub(super) fn is_overwritten(name: FileName) -> bool {

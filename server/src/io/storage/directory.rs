@@ -28,7 +28,9 @@ pub struct Directory {
     /// NFS shows other hosts only the locks on regular files.
     lock_file: Option<Arc<File>>,
     pub(super) is_btrfs: bool,
-    is_local: bool,
+    pub(super) is_local: bool,
+    /// Otherwise overwriting a file would only take more space.
+    pub(super) overwrites_in_place: bool,
     pub(super) power_cut: Option<PowerCut>,
 }
 
@@ -80,6 +82,7 @@ impl Directory {
         let power_cut = PowerCut::is_wanted().then(|| PowerCut::roll_back(path)).transpose()?;
         let directory = Directory {
             path: path.to_owned(),
+            overwrites_in_place: copy_on_write::overwrites_in_place(&file),
             file: Arc::new(file),
             lock_file,
             is_btrfs,

@@ -3,9 +3,11 @@
 use super::copy_on_write;
 use super::descriptors::{Descriptors, OpenMode};
 use super::directory::Directory;
+use super::overwrite::{Overwrite, hole};
 use super::power_cut::Covered;
 use ringbolt_ring::{FileCall, FileOutcome, FlushForm, Ring};
-use ringbolt_streams::{Action, BLOCK_BYTES, Done, Failure, FileName, Operation, Tag};
+use ringbolt_streams::{Action, Done, Failure, FileName, Operation, Tag};
+use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs::File;
 use std::io;
@@ -36,6 +38,13 @@ struct Job {
     covered: Covered,
 }
 
+#[derive(Debug)]
+enum Pending {
+    /// The operation begins once the blocks that it frees are overwritten.
+    Overwriting(Operation, Overwrite),
+    Running(Job),
+}
+
 /// One ring's access to the store directory.
 #[derive(Debug)]
 pub struct Disk {
@@ -43,16 +52,56 @@ pub struct Disk {
     write_mode: WriteMode,
     descriptors: Descriptors,
     /// By ticket.
-    jobs: Vec<Option<Job>>,
+    jobs: Vec<Option<Pending>>,
+    /// The removals that have overwritten a part of their file, and wait for the store to repeat them.
+    paused: BTreeMap<FileName, Overwrite>,
 }
 
 impl Disk {
     pub(super) fn new(ring: &mut Ring, directory: Directory, write_mode: WriteMode) -> io::Result<Disk> {
         ring.hold(directory.file.try_clone()?.into())?;
-        Ok(Disk { directory, write_mode, descriptors: Descriptors::default(), jobs: Vec::new() })
+        Ok(Disk {
+            directory,
+            write_mode,
+            descriptors: Descriptors::default(),
+            jobs: Vec::new(),
+            paused: BTreeMap::new(),
+        })
     }
 
     pub fn begin(&mut self, ring: &mut Ring, operation: Operation) -> io::Result<()> {
+        let ticket = self.jobs.iter().position(Option::is_none).unwrap_or_else(|| {
+            self.jobs.push(None);
+            self.jobs.len() - 1
+        }) as u32;
+        let Operation { file, action, .. } = &operation;
+        match Overwrite::before(*file, action, self.directory.is_local) {
+            Some(new) if self.directory.overwrites_in_place => {
+                let paused = self.paused.remove(file).filter(|_| *action == Action::Remove);
+                self.overwrite(ring, ticket, operation, paused.unwrap_or(new))
+            }
+            _ => self.run(ring, ticket, operation),
+        }
+    }
+
+    /// Makes the next call of an overwrite, or else starts its operation.
+    fn overwrite(
+        &mut self,
+        ring: &mut Ring,
+        ticket: u32,
+        operation: Operation,
+        mut overwrite: Overwrite,
+    ) -> io::Result<()> {
+        let Some((file, call)) = overwrite.next_call() else {
+            overwrite.into_file().map_or(Ok(()), |file| ring.release(file))?;
+            return self.run(ring, ticket, operation);
+        };
+        let is_urgent = matches!(operation.tag, Tag::Flush(_));
+        self.jobs[ticket as usize] = Some(Pending::Overwriting(operation, overwrite));
+        ring.call(ticket, file.unwrap_or_else(|| Arc::clone(&self.directory.file)), call, is_urgent)
+    }
+
+    fn run(&mut self, ring: &mut Ring, ticket: u32, operation: Operation) -> io::Result<()> {
         let covered = self.directory.power_cut.as_ref().map(|cut| cut.note(&operation)).transpose()?;
         let syncs = match operation.action {
             Action::Create | Action::Remove => self.close(ring, operation.file).map(|()| 0)?,
@@ -64,10 +113,6 @@ impl Disk {
             Action::Sync => self.descriptors.touch(operation.file).ended,
             Action::Read { .. } | Action::Punch { .. } | Action::SyncDirectory => 0,
         };
-        let ticket = self.jobs.iter().position(Option::is_none).unwrap_or_else(|| {
-            self.jobs.push(None);
-            self.jobs.len() - 1
-        });
         let job = Job {
             open_mode: self.open_mode(&operation),
             operation,
@@ -75,7 +120,7 @@ impl Disk {
             syncs,
             covered: covered.unwrap_or_default(),
         };
-        self.call(ring, ticket as u32, job, None)
+        self.call(ring, ticket, job, None)
     }
 
     /// Handles a completed call. Returns the operation's result if that was its last call.
@@ -85,7 +130,33 @@ impl Disk {
         ticket: u32,
         outcome: FileOutcome,
     ) -> io::Result<Option<Done>> {
-        let mut job = self.jobs[ticket as usize].take().expect("a call belongs to a job");
+        let (operation, mut overwrite) = match self.jobs[ticket as usize].take().expect("a call has a job") {
+            Pending::Running(job) => return self.advance_job(ring, ticket, job, outcome),
+            Pending::Overwriting(operation, overwrite) => (operation, overwrite),
+        };
+        let result = match overwrite.advance(outcome) {
+            Ok(()) if overwrite.can_pause() => {
+                self.paused.insert(operation.file, overwrite);
+                Ok(vec![1])
+            }
+            Ok(()) if !overwrite.forbids_operation() => {
+                return self.overwrite(ring, ticket, operation, overwrite).map(|()| None);
+            }
+            result => {
+                overwrite.into_file().map_or(Ok(()), |file| ring.release(file))?;
+                result.map(|()| Vec::new())
+            }
+        };
+        Ok(Some(Done { tag: operation.tag, result }))
+    }
+
+    fn advance_job(
+        &mut self,
+        ring: &mut Ring,
+        ticket: u32,
+        mut job: Job,
+        outcome: FileOutcome,
+    ) -> io::Result<Option<Done>> {
         let name = job.operation.file;
         let result = match outcome {
             FileOutcome::Opened(file) => {
@@ -186,16 +257,12 @@ impl Disk {
             Action::Sync => FileCall::SyncData,
             Action::Read { offset, bytes } => FileCall::Read { offset, bytes },
             Action::Punch { offset, bytes } => {
-                // Zeroing part of a block frees nothing, and needs free space on btrfs.
-                let block = BLOCK_BYTES as u64;
-                match (offset.next_multiple_of(block), (offset + bytes) / block * block) {
-                    (start, end) if start < end => FileCall::Punch { offset: start, bytes: end - start },
-                    _ => FileCall::Punch { offset, bytes },
-                }
+                let hole = hole(offset, bytes);
+                FileCall::Punch { offset: hole.start, bytes: hole.end - hole.start }
             }
         };
         job.is_opening = matches!(call, FileCall::Open { .. });
-        self.jobs[ticket as usize] = Some(job);
+        self.jobs[ticket as usize] = Some(Pending::Running(job));
         let file = file.unwrap_or_else(|| Arc::clone(&self.directory.file));
         ring.call(ticket, file, call, matches!(tag, Tag::Flush(_)))
     }

@@ -5,6 +5,7 @@ mod copy_on_write;
 mod descriptors;
 mod directory;
 mod disk;
+mod overwrite;
 mod power_cut;
 mod probe;
 mod start;

@@ -7,7 +7,7 @@ use super::disk::{Disk, WriteMode};
 use super::power_cut::PowerCut;
 use ringbolt_streams::{Action, Failure, FileKind, FileName, Files};
 use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -22,9 +22,13 @@ fn name(number: u64) -> FileName {
     FileKind::Segment.named(0, number)
 }
 
-/// Returns the bytes read by the last action.
+/// Returns the bytes read by the last action. Repeats a removal until it is complete.
 fn run<const N: usize>(files: &mut Blocking, number: u64, actions: [Action; N]) -> Vec<u8> {
-    actions.into_iter().fold(Vec::new(), |_, action| files.run(name(number), action).expect("it is done"))
+    actions.into_iter().fold(Vec::new(), |_, action| {
+        let mut results =
+            std::iter::repeat_with(|| files.run(name(number), action.clone()).expect("it is done"));
+        results.find(|result| action != Action::Remove || result.is_empty()).expect("they never end")
+    })
 }
 
 fn write(offset: u64, bytes: &[u8], sync: bool) -> Action {
@@ -47,6 +51,38 @@ fn what_was_written_is_read_until_it_is_punched_or_removed() {
     assert!(
         matches!(files.run(name(1), READ_ALL), Err(Failure::Broken(text)) if text.contains("0-1.segment"))
     );
+}
+
+/// Reads a file that may have been removed.
+fn contents(file: &File) -> Vec<u8> {
+    let mut bytes = vec![0; file.metadata().expect("it is open").len() as usize];
+    file.read_exact_at(&mut bytes, 0).expect("it is read");
+    bytes
+}
+
+#[test]
+fn a_file_is_overwritten_in_steps_before_it_is_removed_and_keeps_its_holes() {
+    let (folder, mut files) = fresh(false);
+    let path = folder.path().join("0-1.segment");
+    fs::write(&path, vec![1; (4 << 20) + 100]).expect("it is written");
+    run(&mut files, 1, [Action::Punch { offset: 4096, bytes: 1 << 20 }, Action::Sync]);
+    let file = File::open(&path).expect("it opens");
+    assert_ne!(files.run(name(1), Action::Remove), Ok(Vec::new()));
+    assert!(path.exists() && contents(&file).contains(&1));
+    run(&mut files, 1, [Action::Remove]);
+    assert!(!path.exists() && contents(&file) == vec![0; (4 << 20) + 100]);
+    assert!(file.metadata().expect("it is open").blocks() * 512 < 4 << 20);
+}
+
+#[test]
+fn a_file_with_another_hard_link_is_removed_intact() {
+    let (folder, mut files) = fresh(false);
+    run(&mut files, 1, [Action::Create, write(0, &[1; 8192], true)]);
+    let copy = folder.path().join("copy");
+    fs::hard_link(folder.path().join("0-1.segment"), &copy).expect("it is linked");
+    run(&mut files, 1, [Action::Punch { offset: 0, bytes: 4096 }, Action::Remove]);
+    assert_eq!(files.list(), Ok(Vec::new()));
+    assert!(fs::read(copy).expect("it is read") == [1; 8192]);
 }
 
 #[test]
@@ -96,5 +132,8 @@ fn a_power_cut_takes_all_that_was_not_synced_and_nothing_else() {
     run(&mut files, 5, [Action::Create, write(0, &[1; 4096], true)]);
     PowerCut::roll_back(folder.path()).expect("it is undone");
     assert_eq!(files.list(), Ok((1..=3).map(|number| (name(number), 8192)).collect()));
-    assert!((1..=3).all(|number| run(&mut files, number, [READ_ALL]) == [1; 8192]));
+    // The zeros that precede a removal and a truncation are synced.
+    for (number, byte) in [(1, 1), (2, 0), (3, 0)] {
+        assert!(run(&mut files, number, [READ_ALL]) == [byte; 8192], "{number}");
+    }
 }

@@ -58,6 +58,9 @@ impl fmt::Display for FileName {
 }
 
 /// What an [`Operation`] does to its file.
+///
+/// `Create`, `Punch` and `Remove` can free blocks. The host first overwrites those and syncs the file, or an
+/// erasure leaves copies in the free space.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
     /// Creates the file, or truncates it if it exists.
@@ -73,7 +76,8 @@ pub enum Action {
     Read { offset: u64, bytes: usize },
     /// Frees the disk space of this range (punches a hole), and keeps the file's length.
     Punch { offset: u64, bytes: u64 },
-    /// Removes the file. Succeeds if the file does not exist.
+    /// Removes the file. Succeeds if the file does not exist. The host may stop after overwriting a part of
+    /// it, and return any bytes. The store then repeats the action until the result is empty.
     Remove,
 }
 
@@ -121,7 +125,8 @@ impl fmt::Display for Failure {
 #[derive(Debug)]
 pub struct Done {
     pub tag: Tag,
-    /// On success, the bytes that an [`Action::Read`] has read, or the result of [`Action::SyncDirectory`].
+    /// On success, the bytes that an [`Action::Read`] has read, or the result of [`Action::SyncDirectory`] or
+    /// [`Action::Remove`].
     pub result: Result<Vec<u8>, Failure>,
 }
 

@@ -169,12 +169,10 @@ impl Engine {
                     }
                 }
                 self.begin_compaction(number);
-                let volume = self.volume(number);
-                if volume.is_converting && !volume.has_plain_files() && !volume.scrub.needs_scrub_at_start() {
-                    volume.is_converting = false;
-                    turn.host.log(false, format_args!("volume {number} is now fully encrypted"));
-                }
             }
+        }
+        if self.volume(number).finish_conversion() {
+            turn.host.log(false, format_args!("volume {number} is now fully encrypted"));
         }
     }
 }

@@ -1,5 +1,6 @@
 //! A simulated in-memory disk with fault injection. A power loss keeps synced data, and a random part of the
-//! unsynced sectors and directory changes.
+//! unsynced sectors and directory changes. Like the server's disk, it overwrites a file before it removes or
+//! truncates it, and takes more than one step to remove it.
 
 use super::dice::Dice;
 use crate::base::disk::{Action, BLOCK_BYTES, Failure, FileKind, FileName, Files};
@@ -18,6 +19,22 @@ pub struct File {
     unsynced: Vec<(usize, Vec<u8>)>,
     /// The length of each punched hole, by offset. Holes use no disk space.
     holes: BTreeMap<u64, u64>,
+}
+
+impl File {
+    /// Returns whether these first bytes had anything but zeros.
+    fn overwrite(&mut self, bytes: usize) -> bool {
+        let zeros = vec![0; bytes];
+        let had_data = self.seen[..bytes] != zeros;
+        write_at(&mut self.seen, 0, &zeros);
+        write_at(&mut self.durable, 0, &zeros);
+        had_data
+    }
+
+    fn overwritten(self) -> File {
+        let zeros = vec![0; self.seen.len()];
+        File { seen: zeros.clone(), durable: zeros, ..File::default() }
+    }
 }
 
 fn write_at(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
@@ -172,10 +189,20 @@ impl Disk {
         Ok(())
     }
 
-    /// Performs an operation that a crash interrupts: a write may take effect, but is not synced.
+    /// The first step of a removal. Returns false if that is done.
+    fn overwrite_half(&mut self, name: FileName) -> bool {
+        self.files.get_mut(&name).is_some_and(|file| file.overwrite(file.seen.len() / 2))
+    }
+
+    /// Performs an operation that a crash interrupts: a write may take effect, but is not synced, and a file
+    /// that is being removed is overwritten in part.
     pub fn cut_off(&mut self, name: FileName, action: Action) {
-        if let Action::Write { offset, bytes, .. } = action {
-            let _result = self.change_file(name, Action::Write { offset, bytes, sync: false }, None);
+        match action {
+            Action::Write { offset, bytes, .. } => {
+                let _result = self.change_file(name, Action::Write { offset, bytes, sync: false }, None);
+            }
+            Action::Remove => _ = self.overwrite_half(name),
+            _ => {}
         }
     }
 }
@@ -214,11 +241,14 @@ impl Files for Disk {
             (Action::Create, Some(Fault::Full)) => return Err(Failure::Full),
             (Action::Create, _) => {
                 let previous = self.files.insert(name, File::default());
-                self.before.entry(name).or_insert(previous);
+                self.before.entry(name).or_insert(previous.map(File::overwritten));
             }
             (Action::Remove, _) => {
+                if self.overwrite_half(name) {
+                    return Ok(vec![1]);
+                }
                 let previous = self.files.remove(&name);
-                self.before.entry(name).or_insert(previous);
+                self.before.entry(name).or_insert(previous.map(File::overwritten));
             }
             (Action::SyncDirectory, _) => {
                 if !self.lies.contains(&None) {

@@ -13,6 +13,7 @@ pub mod flush;
 pub mod headroom;
 pub mod pages;
 pub mod recovery;
+pub mod removals;
 pub mod replica;
 pub mod root;
 pub mod scrub;

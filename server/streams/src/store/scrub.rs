@@ -1,8 +1,10 @@
 //! Overwrites the dead bytes in a volume's files, after a secure erase or when encryption is turned on.
 //!
 //! A message can have copies in the log, the state and any segment that once held its chunk. A scrub does not
-//! track them. It takes a full checkpoint, and then zeroes all bytes that this checkpoint does not need.
+//! track them. It takes a full checkpoint, and then zeroes all bytes that this checkpoint does not need. Files
+//! that the volume discards are overwritten when they are removed, so a scrub only waits for those.
 
+use super::removals::Removals;
 use super::segments::Segments;
 use crate::base::disk::{Action, BLOCK_BYTES, FileKind, FileName};
 use crate::base::time::SECOND;
@@ -49,18 +51,17 @@ struct Target {
     file: FileName,
     /// The bytes that have not been processed yet.
     remaining: Range<u64>,
-    /// The live ranges: their end offsets by their start offsets. `None` means that the whole file is
-    /// overwritten and then removed.
-    kept: Option<BTreeMap<u64, u64>>,
+    /// The live ranges: their end offsets by their start offsets.
+    kept: BTreeMap<u64, u64>,
 }
 
 impl Target {
     /// Skips live ranges, and returns the next range to overwrite.
     fn gap(&mut self) -> Range<u64> {
-        while let Some(end) = self.kept.as_mut().and_then(|kept| kept.remove(&self.remaining.start)) {
+        while let Some(end) = self.kept.remove(&self.remaining.start) {
             self.remaining.start = end;
         }
-        let next = self.kept.as_ref().and_then(|kept| kept.keys().next().copied());
+        let next = self.kept.keys().next().copied();
         self.remaining.start..next.unwrap_or(self.remaining.end).min(self.remaining.start + STEP_BYTES)
     }
 }
@@ -80,11 +81,11 @@ pub struct Scrub {
     is_suspended: bool,
     /// The scrub's full checkpoint is not durable yet.
     awaits_checkpoint: bool,
-    /// A file could not be read, so the next start scrubs again.
+    /// A file could not be read or removed, so the next start scrubs again.
     is_incomplete: bool,
     /// The parts of the log that were not written since the checkpoint began.
     log: VecDeque<Target>,
-    /// Segments with dead bytes, and discarded files.
+    /// Segments with dead bytes.
     files: VecDeque<Target>,
     /// The file and the range being overwritten. A step reads the blocks that contain the range, zeroes the
     /// range in them, and writes them back.
@@ -99,12 +100,9 @@ fn block_start(offset: u64) -> u64 {
 }
 
 impl Scrub {
-    pub fn request(&mut self, now: u64) {
+    /// Returns the number of the scrub that serves the request.
+    pub fn request(&mut self, now: u64) -> u64 {
         self.requested_at.get_or_insert(now);
-    }
-
-    /// The number of the scrub that serves a request which is made now.
-    pub fn next_number(&self) -> u64 {
         self.finished + 1 + u64::from(self.started_at.is_some())
     }
 
@@ -114,13 +112,8 @@ impl Scrub {
         (self.finished >= number || !self.is_active()) && !self.is_incomplete
     }
 
-    /// Whether files that the volume discards now may hold erased data.
-    pub fn is_requested(&self) -> bool {
-        self.requested_at.is_some() || self.awaits_checkpoint
-    }
-
     pub fn is_active(&self) -> bool {
-        self.requested_at.is_some() || self.started_at.is_some() || !self.files.is_empty()
+        self.requested_at.is_some() || self.started_at.is_some()
     }
 
     /// Whether the next start would have to scrub if the server stopped now.
@@ -130,6 +123,11 @@ impl Scrub {
 
     pub fn is_stopping(&self) -> bool {
         self.stops_at.is_some()
+    }
+
+    /// Whether the server has been stopping for so long that the next start does the rest.
+    pub fn is_suspended(&self) -> bool {
+        self.is_suspended
     }
 
     pub fn delays_stop(&self) -> bool {
@@ -152,7 +150,7 @@ impl Scrub {
         self.requested_at = None;
         self.started_at = Some(now);
         self.awaits_checkpoint = true;
-        let target = |(file, remaining)| Target { file, remaining, kept: Some(BTreeMap::new()) };
+        let target = |(file, remaining)| Target { file, remaining, kept: BTreeMap::new() };
         self.log = log.into_iter().map(target).collect();
     }
 
@@ -177,23 +175,26 @@ impl Scrub {
             {
                 segment.scrubbed = segment.bytes - bytes;
                 let file = FileKind::Segment.named(volume, number);
-                self.files.push_back(Target { file, remaining: 0..segment.bytes, kept: Some(ends) });
+                self.files.push_back(Target { file, remaining: 0..segment.bytes, kept: ends });
                 if may_have_names {
                     let file = FileKind::Index.named(volume, number);
-                    self.files.push_back(Target { file, remaining: 0..u64::MAX, kept: Some(index_ends) });
+                    self.files.push_back(Target { file, remaining: 0..u64::MAX, kept: index_ends });
                 }
             }
         }
     }
 
-    /// Whether a file has yet to be overwritten.
-    pub fn has(&self, file: FileName) -> bool {
-        self.files.iter().any(|target| target.file == file)
+    /// Drops a file that is about to be removed. Returns whether it had yet to be overwritten.
+    pub fn forget(&mut self, file: FileName) -> bool {
+        debug_assert!(self.step.as_ref().is_none_or(|(other, _)| *other != file), "its step has ended");
+        let before = self.files.len();
+        self.files.retain(|target| target.file != file);
+        self.files.len() < before
     }
 
-    /// Overwrites and removes a file whose name is never used again.
-    pub fn shred(&mut self, file: FileName) {
-        self.files.push_back(Target { file, remaining: 0..u64::MAX, kept: None });
+    /// Notes that a file keeps dead bytes until the next start, so that no scrub is complete before that.
+    pub fn skip_file(&mut self) {
+        self.is_incomplete = true;
     }
 
     /// Excludes the bytes that a flush writes from the scrub. The log fills a file in order, so they never
@@ -218,19 +219,6 @@ impl Scrub {
         let write = Action::Write { offset: block_start(gap.start), bytes: self.blocks.take()?, sync: true };
         self.is_writing = true;
         Some((*file, write))
-    }
-
-    /// Removes a discarded file that has been overwritten. On a full disk, files are removed at once, because
-    /// overwriting may need space.
-    pub fn next_removal(&mut self, is_full: bool) -> Option<(FileName, Action)> {
-        if self.step.is_some() {
-            return None;
-        }
-        let is_due = |target: &&Target| target.kept.is_none() && (is_full || target.remaining.is_empty());
-        let mut candidates = self.files.iter().take(if is_full { usize::MAX } else { 1 });
-        let file = candidates.find(is_due)?.file;
-        self.files.retain(|target| target.file != file);
-        Some((file, Action::Remove))
     }
 
     /// Starts a step. Reading first preserves live bytes that share a block with dead ones, and avoids
@@ -263,9 +251,7 @@ impl Scrub {
         } else if !was_writing && dead.is_empty() {
             // The file ends here, or is unreadable.
             target.remaining.end = 0;
-            if let Some(kept) = &mut target.kept {
-                kept.clear();
-            }
+            target.kept.clear();
         } else if was_writing || read[dead.clone()] == vec![0; dead.len()] {
             target.remaining.start = gap.end;
         } else {
@@ -283,23 +269,24 @@ impl Scrub {
         let skips_file = !was_writing && is_permanent;
         if skips_file {
             self.step_done(Vec::new());
-            self.is_incomplete = true;
+            self.skip_file();
         }
         self.step = None;
         skips_file
     }
 
     /// Drops finished targets. Call this before asking for the next operation.
-    pub fn advance(&mut self, now: u64) {
+    pub fn advance(&mut self, removals: &Removals, now: u64) {
         if self.step.is_none() {
-            let is_finished = |target: &mut Target| target.kept.is_some() && target.gap().is_empty();
+            let is_finished = |target: &mut Target| target.gap().is_empty();
             for queue in [&mut self.log, &mut self.files] {
                 while queue.front_mut().is_some_and(is_finished) {
                     queue.pop_front();
                 }
             }
         }
-        let is_done = !self.awaits_checkpoint && self.log.is_empty() && self.files.is_empty();
+        let is_done =
+            !self.awaits_checkpoint && self.log.is_empty() && self.files.is_empty() && !removals.is_awaited();
         if let Some(started_at) = self.started_at.take_if(|_| is_done) {
             self.finished += 1;
             // The cooldown leaves most of the disk's time to the streams, even if erasures are frequent.

@@ -5,6 +5,7 @@ use super::background_io::{Appender, FileSet};
 use super::checkpoint::{Checkpoint, Cursor, STATE_KINDS, Written};
 use super::flush::Record;
 use super::headroom::{Headroom, Shortage};
+use super::removals::Removals;
 use super::root::Root;
 use super::scrub::Scrub;
 use super::segments::{SEGMENT_KINDS, Segments};
@@ -30,6 +31,7 @@ enum Job {
     Checkpoint,
     Root,
     Cleanup,
+    Removal,
     Scrub,
 }
 
@@ -83,9 +85,9 @@ pub struct Volume {
     pub retired: BTreeMap<u64, Vec<(u64, Retired)>>,
     /// The bytes added to `retired` since the last checkpoint began.
     retired_bytes: u64,
-    /// Queued cleanup operations, such as removing files and punching holes. No other work depends on their
-    /// success.
+    /// Queued cleanup operations, such as punching holes. No other work depends on their success.
     pub cleanup_queue: VecDeque<(FileName, Action)>,
+    pub removals: Removals,
     pub scrub: Scrub,
     /// Makes scrub reads alternate with other background operations.
     has_just_scrubbed: bool,
@@ -113,7 +115,17 @@ impl Volume {
             return false;
         }
         let oldest_segment = self.segments.0.keys().next();
-        oldest_segment.is_some_and(|number| plain.contains(number)) || plain.contains(&self.root.state)
+        oldest_segment.is_some_and(|number| plain.contains(number))
+            || plain.contains(&self.root.state)
+            || self.removals.files().any(|file| file.kind != FileKind::Wal && plain.contains(&file.number))
+    }
+
+    /// Returns true once, when the last data from before encryption was turned on has been overwritten.
+    pub fn finish_conversion(&mut self) -> bool {
+        let is_finished = self.is_converting
+            && !(self.root.needs_scrub || self.scrub.needs_scrub_at_start() || self.has_plain_files());
+        self.is_converting &= !is_finished;
+        is_finished
     }
 
     fn checkpoint_due(&self) -> Option<u64> {
@@ -127,13 +139,12 @@ impl Volume {
         earliest([self.changed_since.map(|since| since + delay), self.scrub.due()])
     }
 
-    /// Removes a file of an earlier checkpoint. It is overwritten first if it may hold erased data, or data
-    /// that should be encrypted.
-    pub fn discard(&mut self, file: FileName) {
-        if self.scrub.is_requested() || file.number <= self.root.plain_checkpoint() || self.scrub.has(file) {
-            self.scrub.shred(file);
-        } else {
-            self.cleanup_queue.push_back((file, Action::Remove));
+    /// Removes a file of an earlier checkpoint.
+    fn discard(&mut self, file: FileName) {
+        self.cleanup_queue.retain(|&(other, _)| other != file);
+        self.removals.push(file);
+        if self.scrub.forget(file) {
+            self.removals.await_all();
         }
     }
 
@@ -268,29 +279,45 @@ impl Volume {
         if self.in_flight.is_some() {
             return None;
         }
-        // Cleanup comes first, because a file to remove may have the same name as the next file to create.
-        let (job, (file, action)) = match self.cleanup_queue.pop_front() {
-            Some(step) => (Job::Cleanup, step),
-            None if self.scrub.is_active() => self.next_while_scrubbing(sizes, now)?,
-            None if self.retry_at.is_some() => return None,
-            None => self.next_step(sizes)?,
+        if self.retry_at.is_none() {
+            self.removals.set_postponed(false);
+        }
+        let may_remove = self.removals.is_urgent() || !self.scrub.is_suspended();
+        let removes_first = self.removals.is_urgent()
+            || may_remove && self.removals.has_turn() && !self.scrub.blocks_flushes();
+        let other = if removes_first { None } else { self.next_besides_removals(sizes, now) };
+        let (job, (file, action)) = match other {
+            Some(step) => {
+                self.removals.give_way();
+                step
+            }
+            None if may_remove => (Job::Removal, (self.removals.begin_step()?, Action::Remove)),
+            None => return None,
         };
         self.in_flight = Some((job, file));
         Some(Operation { tag: Tag::Upkeep(self.root.volume), file, action })
+    }
+
+    fn next_besides_removals(&mut self, sizes: Sizes, now: u64) -> Option<(Job, (FileName, Action))> {
+        match self.cleanup_queue.pop_front() {
+            Some(step) => Some((Job::Cleanup, step)),
+            None if self.scrub.is_active() => self.next_while_scrubbing(sizes, now),
+            None if self.retry_at.is_some() => None,
+            None => self.next_step(sizes),
+        }
     }
 
     fn next_while_scrubbing(&mut self, sizes: Sizes, now: u64) -> Option<(Job, (FileName, Action))> {
         if let Some(write) = self.scrub.next_write(self.wal.is_idle()) {
             return Some((Job::Scrub, write));
         }
-        self.scrub.advance(now);
-        let removal = self.scrub.next_removal(self.is_full);
+        self.scrub.advance(&self.removals, now);
         if !self.scrub.is_active() {
             // Request a checkpoint, whose root records that the scrub has finished.
             self.changed_since.get_or_insert(now);
         }
-        if removal.is_some() || self.retry_at.is_some() {
-            return Some((Job::Cleanup, removal?));
+        if self.retry_at.is_some() {
+            return None;
         }
         if (std::mem::take(&mut self.has_just_scrubbed) || self.is_full)
             && let Some(step) = self.next_step(sizes)
@@ -361,6 +388,12 @@ impl Volume {
                 return Ok(None);
             }
             Ok(_) if job == Job::Root => return Ok(self.on_root_written(sizes)),
+            Ok(rest) if job == Job::Removal => {
+                if rest.is_empty() {
+                    self.removals.pop();
+                }
+                return Ok(None);
+            }
             Ok(measured) => {
                 self.headroom.on_measured(&measured, &self.segments);
                 return Ok(None);
@@ -369,6 +402,12 @@ impl Volume {
         };
         match job {
             Job::Cleanup => return Err(format!("{file}: {failure}")),
+            Job::Removal if failure == Failure::Busy => self.removals.set_postponed(true),
+            Job::Removal => {
+                self.removals.pop();
+                self.scrub.skip_file();
+                return Err(format!("cannot remove {file}: {failure}; erasures wait for a restart"));
+            }
             Job::Root => {}
             Job::Scrub => {
                 if self.scrub.step_failed(matches!(failure, Failure::Broken(_))) {
@@ -377,11 +416,11 @@ impl Volume {
             }
             Job::Growth => {
                 self.growth = None;
-                self.cleanup_queue.push_back((file, Action::Remove));
+                self.removals.push_urgent(file);
             }
             Job::Checkpoint => {
                 let checkpoint = self.checkpoint.take().expect("it was being written");
-                self.cleanup_queue.extend(checkpoint.created_files().map(|file| (file, Action::Remove)));
+                checkpoint.created_files().for_each(|file| self.removals.push_urgent(file));
                 self.scrub.checkpoint_failed();
                 // The streams have already marked their changes as saved, so the next checkpoint must be a
                 // full one.
@@ -430,7 +469,8 @@ impl Volume {
         }
         if self.root.wal.len() < before.wal.len() {
             let file = FileKind::Wal.named(before.volume, self.root.wal.len() as u64);
-            self.cleanup_queue.extend([(file, Action::Remove), (file, Action::SyncDirectory)]);
+            self.removals.push_urgent(file);
+            self.cleanup_queue.push_back((file, Action::SyncDirectory));
             return None;
         }
         let mut checkpoint = self.checkpoint.take().expect("a root names other log files or a checkpoint");
@@ -454,6 +494,7 @@ impl Volume {
                 needed.entry(number).or_default();
             }
             self.scrub.on_checkpoint_durable(before.volume, needed, &mut self.segments);
+            self.removals.await_all();
         }
         if self.relocating.is_empty() {
             self.compacting = self.segments.to_compact(sizes.checkpoint_bytes, self.root.plain_checkpoint());

@@ -1,9 +1,10 @@
 //! What the files hold with compression, with encryption, and after a secure erase.
 
 use crate::client::stream_config;
+use crate::crashes::at_every_step;
 use crate::world::{MILLISECOND, SECOND, World};
 use ringbolt_streams::sim::{Disk, Fault};
-use ringbolt_streams::{FileKind, FileName, Keys, Mode};
+use ringbolt_streams::{Action, FileKind, FileName, Keys, Mode};
 use ringbolt_testkit::seeds;
 use serde_json::json;
 
@@ -89,6 +90,76 @@ fn an_erased_message_leaves_every_file_despite_crashes() {
         world.recover(0, Mode::Check).expect("the store opens");
         assert_eq!(world.findings, [""; 0]);
     }
+}
+
+/// Deletes a stream that has this many segments, and runs until the first is being removed.
+fn begin_removals(segments: usize) -> World {
+    let mut world = World::with(json!({}));
+    world.create("B", json!({}));
+    while world.disk.of(FileKind::Segment).len() < segments {
+        world.fill("S", 200, 1);
+    }
+    world.checkpoint();
+    world.call("STREAM.DELETE.S", json!({}));
+    while !world.bus.flying.iter().any(|(_, operation)| operation.action == Action::Remove) {
+        if !world.step() {
+            world.jump(SECOND);
+        }
+    }
+    world
+}
+
+#[test]
+fn checkpoints_go_on_while_a_large_stream_is_removed() {
+    let mut world = begin_removals(80);
+    let before = world.gauge(|gauges| gauges.checkpoints);
+    world.send("B.a", "", "kept");
+    while world.gauge(|gauges| gauges.checkpoints) == before {
+        world.jump(SECOND);
+        assert!(world.step());
+    }
+    assert!(world.disk.of(FileKind::Segment).len() > 20);
+    world.settle();
+    assert_eq!(world.disk.of(FileKind::Segment).len(), 1);
+}
+
+#[test]
+fn a_stop_leaves_long_removals_to_the_next_start() {
+    let mut world = begin_removals(20);
+    while !world.shards[0].stop() {
+        world.jump(SECOND);
+        assert!(world.step());
+    }
+    assert!(world.disk.of(FileKind::Segment).len() > 10);
+    world.crash();
+    world.settle();
+    assert_eq!(world.disk.of(FileKind::Segment), []);
+}
+
+#[test]
+fn a_removal_is_repeated_after_a_lack_of_descriptors() {
+    let mut world = begin_removals(2);
+    world.disk.fault = Some((0, Fault::Busy));
+    world.pass(SECOND);
+    assert_eq!(world.disk.of(FileKind::Segment), []);
+}
+
+#[test]
+fn a_store_opens_whole_wherever_an_overwrite_is_interrupted() {
+    let begin = |world: &mut World| {
+        world.create("S", json!({}));
+        world.fill("S", 60, 1);
+        world.checkpoint();
+        world.must("STREAM.PURGE.S", json!({}));
+        world.publish("S.a", "", "kept");
+        world.jump(31 * SECOND);
+        world.call("STREAM.INFO.S", json!({}))
+    };
+    at_every_step(begin, |world, _| {
+        assert_eq!(world.sequences("S"), [61]);
+        world.checkpoint();
+        assert!(files_with(&world.disk, "message").iter().all(|file| file.kind == FileKind::Wal));
+    });
 }
 
 #[test]

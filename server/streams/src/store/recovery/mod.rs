@@ -13,7 +13,7 @@ mod verify;
 pub use context::{Mode, Recovered};
 
 use crate::base::budget::Budget;
-use crate::base::disk::{Action, BLOCK_BYTES, FileKind, FileName, Files};
+use crate::base::disk::{Action, FileKind, Files};
 use crate::base::settings::Sizes;
 use crate::consumer::state::Consumer;
 use crate::store::checkpoint::{Checkpoint, Cursor};
@@ -48,17 +48,6 @@ pub fn recover(files: &mut dyn Files, root: Root, sizes: Sizes, mode: Mode) -> R
         (Mode::Serve | Mode::Repair, _) => recovery.resume(&log.unsynced)?,
     }
     Ok(recovery.recovered)
-}
-
-/// Zeroes a file of an interrupted checkpoint. A scrub would be too late, because the next checkpoint reuses
-/// the file's name.
-fn overwrite(files: &mut dyn Files, file: FileName, length: u64) -> Result<(), String> {
-    const STEP_BYTES: usize = 1 << 20;
-    for offset in (0..length).step_by(STEP_BYTES) {
-        let bytes = vec![0; STEP_BYTES.min((length - offset) as usize).next_multiple_of(BLOCK_BYTES)];
-        run(files, file, Action::Write { offset, bytes, sync: false })?;
-    }
-    run(files, file, Action::Sync).map(drop)
 }
 
 impl<'a> Recovery<'a> {
@@ -114,8 +103,8 @@ impl<'a> Recovery<'a> {
         let is_newly_encrypted = self.root.needs_scrub
             && self.root.log_encryptor(self.root.epoch).is_none()
             && store.root.log_encryptor(store.root.epoch).is_some();
-        store.is_converting = store.has_plain_files() || is_newly_encrypted;
         self.remove_unreferenced_files();
+        self.recovered.store.is_converting = self.recovered.store.has_plain_files() || is_newly_encrypted;
         self.append_fingerprints();
         Ok(())
     }
@@ -123,7 +112,7 @@ impl<'a> Recovery<'a> {
     /// Queues the removal of obsolete and unfinished files.
     fn remove_unreferenced_files(&mut self) {
         let store = &mut self.recovered.store;
-        for (&file, &length) in &self.lengths {
+        for &file in self.lengths.keys() {
             // A file with the number `next` may have been left unfinished. This store cannot have created one
             // with a higher number, so that is left alone. The log is the exception: it shrinks, and a repair
             // empties it, so a removal that failed or was interrupted leaves a file with any number.
@@ -143,15 +132,9 @@ impl<'a> Recovery<'a> {
             if file.number > next {
                 self.recovered.findings.push(format!("{file} is not part of the store and is ignored"));
             } else if file.number < next {
-                store.discard(file);
+                store.removals.push(file);
             } else {
-                if (store.is_converting || self.root.needs_scrub)
-                    && let Err(error) = overwrite(self.files, file, length)
-                {
-                    let finding = format!("{file} is removed without being overwritten: {error}");
-                    self.recovered.findings.push(finding);
-                }
-                store.cleanup_queue.push_back((file, Action::Remove));
+                store.removals.push_urgent(file);
             }
         }
     }
@@ -190,7 +173,7 @@ impl<'a> Recovery<'a> {
         store.root.commit(self.files)?;
         store.has_failed = false;
         for &file in self.lengths.keys().rev().filter(|file| file.kind == FileKind::Wal) {
-            run(self.files, file, Action::Remove)?;
+            while !run(self.files, file, Action::Remove)?.is_empty() {}
         }
         run(self.files, FileKind::Root.named(self.root.volume, 0), Action::SyncDirectory).map(drop)
     }
