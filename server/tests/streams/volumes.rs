@@ -1,6 +1,7 @@
-//! Stores on small, full and shared file systems.
+//! Stores on small, full and shared file systems, and what they leave in the free space.
 
 use super::bus::create;
+use super::released_tasks::ask;
 use super::wire::{INBOX, Nats, Store, ours};
 use crate::harness::server::{Server, await_some, scratch};
 use serde_json::{Value, json};
@@ -34,6 +35,15 @@ impl Volume {
         let server = Server::start(&["--streams-directory", &store, "--ping-interval", "600s"]);
         let client = Nats::connect(&server, "");
         (server, client)
+    }
+
+    /// How often each text occurs on the device, in the files or outside them. Nothing is synced first.
+    fn occurrences<const N: usize>(&self, texts: [&str; N]) -> [usize; N] {
+        let mut grep = Command::new("grep");
+        grep.env("LC_ALL", "C").args(["-zaoF", &texts.join("\n"), "image"]).current_dir(&self.0);
+        let output = grep.output().expect("grep runs");
+        assert!(output.stderr.is_empty(), "{output:?}");
+        texts.map(|text| String::from_utf8_lossy(&output.stdout).matches(text).count())
     }
 
     /// Takes all free space, as another program might.
@@ -113,6 +123,85 @@ fn a_full_btrfs_allows_purges_deletes_and_restarts() {
 fn a_full_ext4_or_xfs_allows_purges_deletes_and_restarts() {
     recovers_from_being_full("ext4", 100);
     recovers_from_being_full("xfs", 320);
+}
+
+/// Publishes 16 KiB of a marker to each subject.
+fn mark(client: &mut Nats, subjects: impl Iterator<Item = String>, marker: &str) {
+    let payload = format!("{marker:<512}").repeat(32);
+    for subject in subjects {
+        assert_eq!(ask(client, &subject, &[], &payload)["body"]["error"], Value::Null, "{subject}");
+    }
+}
+
+fn erase(client: &mut Nats) {
+    let answer = ask(client, "$TASKAPI.delete", &["Task-Id: any", "Task-Erase: true"], "");
+    assert!(answer["body"]["deleted"].is_u64(), "{answer}");
+}
+
+#[test]
+#[ignore = "long tier: needs root"]
+fn no_block_has_a_copy_after_an_erasure_that_follows_deletions_expiries_and_compactions() {
+    const MARKERS: [&str; 6] = ["<task>", "<deleted>", "<limited>", "<expired>", "<replaced>", "<purged>"];
+    let found = [("ext4", 200), ("xfs", 320)].map(|(kind, mebibytes)| {
+        let volume = Volume::mount(kind, mebibytes);
+        let (mut server, mut client) = volume.start();
+        let subjects = |name: &'static str, count| (0..count).map(move |key| format!("{name}.{key}"));
+        ask(&mut client, "$TASKAPI.configure.work", &[], "");
+        for _ in 0..20 {
+            ask(&mut client, "$TASKAPI.submit.work", &["Task-Tenant: acme"], &"<task>".repeat(1000));
+        }
+        create(&mut client, "GONE", json!({}));
+        create(&mut client, "LIMITED", json!({ "max_msgs": 10 }));
+        create(&mut client, "EXPIRING", json!({ "max_age": 2_000_000_000 }));
+        create(&mut client, "BUCKET", json!({ "max_msgs_per_subject": 1 }));
+        mark(&mut client, subjects("GONE", 300), "<deleted>");
+        mark(&mut client, subjects("LIMITED", 300), "<limited>");
+        mark(&mut client, subjects("EXPIRING", 300), "<expired>");
+        mark(&mut client, subjects("BUCKET", 300), "<replaced>");
+        mark(&mut client, subjects("BUCKET", 300).step_by(30), "<kept>");
+        assert!(!volume.occurrences(MARKERS)[..5].contains(&0), "{kind}");
+
+        ask(&mut client, "$TASKAPI.delete", &["Task-Tenant: acme", "Task-Cancel: true"], "");
+        client.api("STREAM.DELETE.GONE", "");
+        mark(&mut client, subjects("LIMITED", 10), "<kept>");
+        mark(&mut client, subjects("BUCKET", 1), "<purged>");
+        mark(&mut client, subjects("BUCKET", 300).skip(1), "<kept>");
+        await_some("the expiry", || {
+            (client.api("STREAM.INFO.EXPIRING", "")["state"]["messages"] == 0).then_some(())
+        });
+        // Each stop writes a checkpoint, and the second completes the compaction that the first has begun.
+        for signal in ["TERM", "TERM", "KILL"] {
+            server.signal(signal);
+            server.await_exit();
+            (server, client) = volume.start();
+        }
+        client.api("STREAM.PURGE.BUCKET", r#"{"filter":"BUCKET.0"}"#);
+        erase(&mut client);
+        assert_eq!(client.api("STREAM.INFO.BUCKET", "")["state"]["messages"], 299);
+        assert!(volume.occurrences(["<kept>"]) >= [299 * 31], "{kind}");
+        volume.occurrences(MARKERS)
+    });
+    assert_eq!(found, [[0; 6]; 2], "{MARKERS:?} on ext4 and XFS");
+}
+
+#[test]
+#[ignore = "long tier: needs root"]
+fn no_block_has_a_copy_after_an_erasure_that_follows_a_purge_on_a_full_disk() {
+    let found = [("ext4", 100), ("xfs", 320)].map(|(kind, mebibytes)| {
+        let volume = Volume::mount(kind, mebibytes);
+        let (server, mut client) = volume.start();
+        ask(&mut client, "$TASKAPI.configure.work", &[], "");
+        create(&mut client, "S", json!({}));
+        mark(&mut client, (0..1000).map(|_| "S.a".to_owned()), "<purged>");
+        volume.exhaust();
+        let payload = "<purged>".repeat(2000);
+        while ask(&mut client, "S.a", &[], &payload)["body"]["error"].is_null() {}
+        assert_eq!(client.api("STREAM.PURGE.S", "")["success"], true);
+        server.await_metric("ringbolt_stream_volumes_full", |full| full == 0.0);
+        erase(&mut client);
+        volume.occurrences(["<purged>"])
+    });
+    assert_eq!(found, [[0]; 2], "on ext4 and XFS");
 }
 
 /// NFS shows other hosts only locks on regular files, and version 0.1.0 looks only at the directory.

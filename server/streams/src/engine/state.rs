@@ -7,6 +7,7 @@ use super::catalogue::Catalogue;
 use super::cluster::state::ClusterState;
 use super::directory::Directory;
 use super::read_queue::ReadQueue;
+use super::task_scrubs::Erasure;
 use super::usage::{Amounts, Usage};
 use crate::base::scheduler::Scheduler;
 use crate::context::host::{Incident, StreamId};
@@ -38,9 +39,8 @@ pub struct Engine {
     pub bindings: BTreeSet<(String, String, StreamId, usize)>,
     /// See [`crate::Streams::set_blocked`].
     pub blocked: BTreeMap<StreamId, u8>,
-    /// By account, the token of the last erasure of tasks for which this shard has scrubbed its volumes, and
-    /// the number of that scrub on each volume.
-    pub task_scrubs: BTreeMap<String, (u64, Vec<(u16, u64)>)>,
+    /// By account, this shard's part in the last erasure.
+    pub erasures: BTreeMap<String, Erasure>,
     pub reads: ReadQueue,
     pub cache: Cache,
     pub cluster: ClusterState,

@@ -54,6 +54,13 @@ impl Messages {
         std::mem::take(&mut self.erasing_from) > 0 && !self.erasing.is_empty()
     }
 
+    /// Whether the last message has this sequence. This needs no page.
+    pub fn ends_with(&self, sequence: u64) -> bool {
+        self.chunks.last().is_some_and(|(_, Chunk { summary, .. })| {
+            summary.end - 1 == sequence && summary.is_live(summary.rows as usize - 1)
+        })
+    }
+
     /// Schedules the overwriting of every removed message.
     pub fn erase_all_removed(&mut self, budget: &mut Budget) {
         if !self.chunks.is_durable {

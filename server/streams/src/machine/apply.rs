@@ -69,7 +69,7 @@ impl Machine {
             Command::Expire => self.cleanup = Some(self.begin_expiry(time)),
             Command::ExpirePortion => self.cleanup = Some(self.begin_expiry_in_portions(time)),
             Command::ForgetChild(link, headers) => ready!(self.forget_child(time, link, headers, budget)),
-            Command::EraseRemoved(token) => self.erase_removed(token, budget),
+            Command::EraseRemoved(token) => self.erase_with_token(token, budget),
             Command::LimitExpiry(end) => self.limit_expiry(end),
             Command::Clock { reached } => self.apply_clock(time, reached),
             Command::Create(..) => {}
@@ -190,15 +190,24 @@ impl Machine {
             if self.replication.base.is_some() {
                 self.counters.positions.entry(ERASURES.to_owned()).or_default().sequence += 1;
             }
-            if sequence == self.counters.last && !self.counters.last_id.is_empty() {
-                self.counters.last_id = self.erased_id(&self.counters.last_id);
+            if sequence == self.counters.last {
+                self.erase_last_id();
             }
         }
         Poll::Ready(self.remove_one(sequence, entry, budget))
     }
 
-    fn erase_removed(&mut self, token: u64, budget: &mut Budget) {
+    fn erase_with_token(&mut self, token: u64, budget: &mut Budget) {
         self.counters.positions.entry(ERASURES.to_owned()).or_default().created = token;
+        self.erase_removed(budget);
+    }
+
+    /// Schedules the overwriting of every removed message. No command has another effect afterwards, so a
+    /// replica may do this on its own.
+    pub fn erase_removed(&mut self, budget: &mut Budget) {
+        if !self.messages.ends_with(self.counters.last) {
+            self.erase_last_id();
+        }
         self.messages.erase_all_removed(budget);
     }
 

@@ -233,8 +233,14 @@ impl Machine {
 
     /// The hash that replaces the id of an erased last message, so that `Nats-Expected-Last-Msg-Id` still
     /// matches.
-    pub(super) fn erased_id(&self, id: &[u8]) -> Vec<u8> {
+    fn erased_id(&self, id: &[u8]) -> Vec<u8> {
         [ERASED, self.duplicates.hash(id).map(u64::to_le_bytes).as_flattened()].concat()
+    }
+
+    pub(super) fn erase_last_id(&mut self) {
+        if !self.counters.last_id.is_empty() && !self.counters.last_id.starts_with(ERASED) {
+            self.counters.last_id = self.erased_id(&self.counters.last_id);
+        }
     }
 
     fn check_headers(&self, message: Message<'_>, options: &HeaderOptions<'_>) -> Result<()> {

@@ -6,7 +6,7 @@ use super::fleet::Fleet;
 use super::limits::submit_many;
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
 use ringbolt_server::sim::cluster::Host;
-use ringbolt_streams::FileName;
+use ringbolt_streams::{FileKind, FileName, Sizes};
 use serde_json::{Value, json};
 
 const ERASE: [&str; 3] = ["Task-Tenant: doomed", CANCEL, "Task-Erase: true"];
@@ -123,5 +123,89 @@ fn an_erasure_ends_while_a_stream_keeps_erasing_messages() {
             ticket = fleet.send("$TASKAPI.delete", &[&ERASE[..], &[&cursor]].concat(), "");
         }
         assert!((0..fleet.site.nodes).all(|host| files_with(fleet, host, "doomed").is_empty()));
+    }
+}
+
+/// A stream `NAME` with the subjects `NAME.>`, which keeps one message of each, as a bucket does.
+fn create_bucket(fleet: &mut Fleet, name: &str, replicas: Host) {
+    let config = json!({
+        "name": name, "subjects": [format!("{name}.>")], "num_replicas": replicas,
+        "max_msgs_per_subject": 1, "allow_rollup_hdrs": true, "deny_delete": true,
+    });
+    fleet.api(&format!("STREAM.CREATE.{name}"), &config);
+}
+
+/// Leaves a replaced and a purged value in a chunk that other keys keep alive.
+fn purge_keys(fleet: &mut Fleet, name: &str) {
+    for key in ["first", "doomed", "replaced", "second", "third", "last"] {
+        let value = if ["doomed", "replaced"].contains(&key) { "doomed" } else { "kept" };
+        fleet.request(&format!("{name}.{key}"), &[], value);
+    }
+    fleet.pass(35 * SECOND);
+    fleet.request(&format!("{name}.replaced"), &[], "kept");
+    fleet.request(&format!("{name}.doomed"), &["Nats-Msg-Id: doomed"], "doomed");
+    fleet.api(&format!("STREAM.PURGE.{name}"), &json!({ "filter": format!("{name}.doomed") }));
+}
+
+#[test]
+fn an_erasure_covers_the_buckets_streams_and_consumers_of_the_account() {
+    for mut fleet in Fleet::each(2) {
+        let fleet = &mut fleet;
+        let nodes = fleet.site.nodes;
+        fleet.configure(&[]);
+        for (name, replicas) in [("ALL", nodes), ("ONE", 1), ("GONE", nodes)] {
+            create_bucket(fleet, name, replicas);
+            purge_keys(fleet, name);
+        }
+        let config = json!({ "durable_name": "doomed", "ack_policy": "explicit" });
+        fleet.api("CONSUMER.CREATE.ALL.doomed", &json!({ "stream_name": "ALL", "config": config }));
+        fleet.api("CONSUMER.DELETE.ALL.doomed", &json!({}));
+        let config = json!({ "name": "NAMED", "subjects": ["doomed"], "num_replicas": nodes });
+        fleet.api("STREAM.CREATE.NAMED", &config);
+        fleet.api("STREAM.DELETE.NAMED", &json!({}));
+        fleet.api("STREAM.DELETE.GONE", &json!({}));
+        assert_eq!(erase(fleet, &ERASE), Value::Null);
+        for host in 0..nodes {
+            assert_eq!(files_with(fleet, host, "doomed"), [], "on {host}");
+        }
+        super::steps::restart_all(fleet);
+        assert_eq!(["ALL", "ONE"].map(|name| fleet.count_in(name)), [5, 5]);
+    }
+}
+
+#[test]
+fn a_stream_without_a_majority_does_not_hold_up_an_erasure() {
+    for world in World::each(1) {
+        let mut fleet = Fleet::new(world, 3);
+        let fleet = &mut fleet;
+        fleet.configure(&[]);
+        create_bucket(fleet, "TWO", 2);
+        purge_keys(fleet, "TWO");
+        fleet.pass(SECOND);
+        let down = fleet.leader("TWO");
+        fleet.site.kill(down);
+        assert_eq!(erase(fleet, &ERASE), json!([format!("n{down}")]));
+        for host in (0..3).filter(|&host| host != down) {
+            assert_eq!(files_with(fleet, host, "doomed"), [], "on {host}");
+        }
+        fleet.site.start_node(down);
+        fleet.eventually("the erasure", |fleet| files_with(fleet, down, "doomed").is_empty());
+    }
+}
+
+#[test]
+fn an_erasure_waits_until_the_files_of_a_large_deleted_stream_are_overwritten() {
+    for mut world in World::each(1) {
+        world.store_sizes = Sizes { wal_bytes: 16 << 10, checkpoint_bytes: 16 << 10, ..Sizes::default() };
+        let mut fleet = Fleet::new(world, 1);
+        let fleet = &mut fleet;
+        fleet.configure(&[]);
+        fleet.api("STREAM.CREATE.S", &json!({ "name": "S", "subjects": ["s"] }));
+        while fleet.site.disks[&0].of(FileKind::Segment).len() < 200 {
+            fleet.request("s", &[], &"doomed".repeat(2000));
+        }
+        fleet.api("STREAM.DELETE.S", &json!({}));
+        assert_eq!(erase(fleet, &ERASE), Value::Null);
+        assert_eq!(files_with(fleet, 0, "doomed"), []);
     }
 }
