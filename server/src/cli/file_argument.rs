@@ -2,7 +2,8 @@
 
 use ringbolt_protocol::text_file::Invalid;
 use std::fs::File;
-use std::io::{self, IsTerminal, Read, Seek};
+use std::io::{self, IsTerminal, Read, Seek, Write};
+use std::ops::Deref;
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
@@ -38,12 +39,44 @@ pub(super) fn read_text(path: &Path) -> io::Result<String> {
     crate::config::text::decode(read(path)?, Invalid::Refuse)
 }
 
+/// An input that can be read at any offset.
+pub(super) struct Seekable {
+    file: File,
+    is_temporary: bool,
+}
+
+impl Deref for Seekable {
+    type Target = File;
+
+    fn deref(&self) -> &File {
+        &self.file
+    }
+}
+
+impl Drop for Seekable {
+    /// Overwrites a temporary copy, because no erasure reaches its blocks once they are free.
+    fn drop(&mut self) {
+        let mut file = &self.file;
+        let mut overwrite = || {
+            let mut zeros = io::repeat(0).take(file.metadata()?.len());
+            file.rewind()?;
+            io::copy(&mut zeros, &mut file)?;
+            file.sync_data()
+        };
+        if self.is_temporary
+            && let Err(error) = overwrite()
+        {
+            let _ = writeln!(io::stderr(), "cannot overwrite the temporary copy of the input: {error}");
+        }
+    }
+}
+
 /// Opens an input for reading at any offset. A pipe is first copied to a temporary file without a name.
-pub(super) fn open_seekable(path: &Path) -> io::Result<File> {
+pub(super) fn open_seekable(path: &Path) -> io::Result<Seekable> {
     let mut input = open(path)?;
     let kind = input.metadata()?.file_type();
     if kind.is_file() && input.stream_position()? == 0 {
-        return Ok(input);
+        return Ok(Seekable { file: input, is_temporary: false });
     }
     if !(kind.is_file() || kind.is_fifo() || kind.is_socket()) {
         return Err(io::Error::other("not a regular file or a pipe"));
@@ -53,8 +86,8 @@ pub(super) fn open_seekable(path: &Path) -> io::Result<File> {
         let fix = "set TMPDIR to a writable directory with enough space";
         io::Error::other(format!("cannot make a temporary copy in {}: {error}: {fix}", directory.display()))
     };
-    let mut copy = tempfile::tempfile_in(&directory).map_err(failed)?;
-    io::copy(&mut input, &mut copy).map_err(failed)?;
+    let mut copy = Seekable { file: tempfile::tempfile_in(&directory).map_err(failed)?, is_temporary: true };
+    io::copy(&mut input, &mut copy.file).map_err(failed)?;
     Ok(copy)
 }
 
