@@ -67,6 +67,8 @@ pub(crate) struct FileOperation {
     pub staging: Vec<u8>,
     call: FileCall,
     pub is_urgent: bool,
+    /// How fallocate(2) treats the range of a [`FileCall::Punch`].
+    range_mode: i32,
     read: Vec<u8>,
     written: usize,
     /// The results of the call and of its linked sync. Each is `None` until the kernel completes it.
@@ -75,7 +77,21 @@ pub(crate) struct FileOperation {
 
 impl FileOperation {
     pub fn new(file: Arc<File>, call: FileCall, is_urgent: bool, staging: Vec<u8>) -> FileOperation {
-        FileOperation { file, staging, call, is_urgent, read: Vec::new(), written: 0, results: [None; 2] }
+        FileOperation {
+            file,
+            staging,
+            call,
+            is_urgent,
+            range_mode: PUNCH_MODE,
+            read: Vec::new(),
+            written: 0,
+            results: [None; 2],
+        }
+    }
+
+    pub fn allocation(file: Arc<File>, offset: u64, bytes: u64) -> FileOperation {
+        let punch = FileOperation::new(file, FileCall::Punch { offset, bytes }, false, Vec::new());
+        FileOperation { range_mode: libc::FALLOC_FL_KEEP_SIZE, ..punch }
     }
 
     /// The submission entry for the remaining work, and the sync linked after it, if any.
@@ -104,7 +120,7 @@ impl FileOperation {
             FileCall::SyncData => (sync_data(file), None),
             FileCall::SyncAll => (opcode::Fsync::new(file).build(), None),
             FileCall::Punch { offset, bytes } => {
-                (opcode::Fallocate::new(file, *bytes).offset(*offset).mode(PUNCH_MODE).build(), None)
+                (opcode::Fallocate::new(file, *bytes).offset(*offset).mode(self.range_mode).build(), None)
             }
         };
         self.results = [None, linked.is_none().then_some(0)];
@@ -155,7 +171,7 @@ impl FileOperation {
                 FileCall::SyncData => libc::fdatasync(file) as isize,
                 FileCall::SyncAll => libc::fsync(file) as isize,
                 FileCall::Punch { offset, bytes } => {
-                    libc::fallocate(file, PUNCH_MODE, *offset as i64, *bytes as i64) as isize
+                    libc::fallocate(file, self.range_mode, *offset as i64, *bytes as i64) as isize
                 }
             }
         });

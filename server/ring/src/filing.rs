@@ -25,6 +25,11 @@ impl Ring {
         dispatch!(self.call(ticket, operation))
     }
 
+    /// Like [`Ring::call`], and gives a range its blocks without changing the file's size.
+    pub fn allocate(&mut self, ticket: u32, file: Arc<File>, offset: u64, bytes: u64) -> io::Result<()> {
+        dispatch!(self.call(ticket, FileOperation::allocation(file, offset, bytes)))
+    }
+
     /// Drops a reference to a file. After the last one a worker closes the file, because closing may write
     /// data or free blocks.
     pub fn release(&mut self, file: Arc<File>) -> io::Result<()> {

@@ -5,6 +5,7 @@ use super::snapshots::{describe, populate};
 use super::wire::{INBOX, Nats, Store, ours};
 use crate::harness::server::await_some;
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -116,8 +117,13 @@ fn encryption_overwrites_the_files_of_an_interrupted_checkpoint() {
     let server = store.start(ours(1), "");
     Nats::connect(&server, "").api("STREAM.CREATE.S", r#"{"name":"S"}"#);
     drop(server);
-    let [file, witness] = ["store/jetstream/0-1.state", "witness"].map(|own| store.0.path().join(own));
-    fs::write(&witness, "confidential").and(fs::hard_link(&witness, file)).expect("no checkpoint exists");
+    let file = store.0.path().join("store/jetstream/0-1.state");
+    fs::write(&file, "confidential").expect("no checkpoint exists");
+    let witness = fs::File::open(file).expect("it opens");
     let _server = store.start(ours(1), "jetstream { key: first }");
-    await_absence(&witness, "confidential");
+    await_some("zeros", || {
+        let mut bytes = [1; 12];
+        witness.read_exact_at(&mut bytes, 0).expect("the file keeps its length");
+        (bytes == [0; 12]).then_some(())
+    });
 }

@@ -194,6 +194,10 @@ fn no_block_has_a_copy_after_an_erasure_that_follows_a_purge_on_a_full_disk() {
         create(&mut client, "S", json!({}));
         mark(&mut client, (0..1000).map(|_| "S.a".to_owned()), "<purged>");
         volume.exhaust();
+        // A write of the next checkpoint runs out of space halfway.
+        let filler = File::options().write(true).open(volume.path("filler")).expect("it opens");
+        filler.set_len(filler.metadata().expect("it is open").len() - (200 << 10)).expect("it shrinks");
+        filler.sync_all().expect("the space is free");
         let payload = "<purged>".repeat(2000);
         while ask(&mut client, "S.a", &[], &payload)["body"]["error"].is_null() {}
         assert_eq!(client.api("STREAM.PURGE.S", "")["success"], true);

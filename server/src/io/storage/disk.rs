@@ -6,7 +6,7 @@ use super::directory::Directory;
 use super::overwrite::{Overwrite, hole};
 use super::power_cut::Covered;
 use ringbolt_ring::{FileCall, FileOutcome, FlushForm, Ring};
-use ringbolt_streams::{Action, Done, Failure, FileName, Operation, Tag};
+use ringbolt_streams::{Action, Done, Failure, FileKind, FileName, Operation, Tag};
 use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs::File;
@@ -27,12 +27,22 @@ impl WriteMode {
     pub const DEFAULT: WriteMode = WriteMode { form: FlushForm::Linked, is_direct: true, is_lazy: false };
 }
 
+/// A write that extends a file of a checkpoint gets its blocks first. If it ran out of space itself, ext4
+/// would free the part that it has written, without an overwrite.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Allocation {
+    Due,
+    InFlight,
+    Done,
+}
+
 #[derive(Debug)]
 struct Job {
     operation: Operation,
     open_mode: OpenMode,
     /// The call in flight opens the file.
     is_opening: bool,
+    allocation: Allocation,
     /// How many of the file's writes are durable if this job succeeds.
     syncs: u64,
     covered: Covered,
@@ -113,7 +123,10 @@ impl Disk {
             Action::Sync => self.descriptors.touch(operation.file).ended,
             Action::Read { .. } | Action::Punch { .. } | Action::SyncDirectory => 0,
         };
+        let is_preallocated = matches!(operation.file.kind, FileKind::Wal | FileKind::Root);
+        let allocates = self.directory.overwrites_in_place && self.directory.is_local && !is_preallocated;
         let job = Job {
+            allocation: if allocates { Allocation::Due } else { Allocation::Done },
             open_mode: self.open_mode(&operation),
             operation,
             is_opening: false,
@@ -158,7 +171,14 @@ impl Disk {
         outcome: FileOutcome,
     ) -> io::Result<Option<Done>> {
         let name = job.operation.file;
+        let is_full = |error: &io::Error| matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT));
         let result = match outcome {
+            FileOutcome::Failed(error, _) if is_full(&error) => Err(Failure::Full),
+            // After any other failure the write may still work, as on a file system that cannot allocate.
+            _ if job.allocation == Allocation::InFlight => {
+                job.allocation = Allocation::Done;
+                return self.call(ring, ticket, job, None).map(|()| None);
+            }
             FileOutcome::Opened(file) => {
                 let file = Arc::new(file);
                 self.keep(ring, &job, &file)?;
@@ -183,7 +203,6 @@ impl Disk {
                 (Some(libc::ENOENT), Action::Remove) | (Some(libc::EOPNOTSUPP), Action::Punch { .. }) => {
                     Ok(Vec::new())
                 }
-                (Some(libc::ENOSPC | libc::EDQUOT), _) => Err(Failure::Full),
                 (Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM), _) if job.is_opening => Err(Failure::Busy),
                 (Some(libc::ENOMEM | libc::ECANCELED), Action::Read { .. }) => Err(Failure::Busy),
                 _ => Err(Failure::Broken(format!("{name}: {error}"))),
@@ -234,6 +253,15 @@ impl Disk {
             Action::Remove | Action::SyncDirectory => None,
             _ => opened.or_else(|| self.descriptors.touch(name).files[job.open_mode as usize].clone()),
         };
+        if let (Allocation::Due, Some(file), Action::Write { offset, bytes, .. }) =
+            (job.allocation, &file, &*action)
+            && let (offset, bytes) = (*offset, bytes.len() as u64)
+            && file.metadata().is_ok_and(|metadata| metadata.len() < offset + bytes)
+        {
+            job.allocation = Allocation::InFlight;
+            self.jobs[ticket as usize] = Some(Pending::Running(job));
+            return ring.allocate(ticket, Arc::clone(file), offset, bytes);
+        }
         let call = match *action {
             Action::Remove => FileCall::Unlink { name: text() },
             Action::SyncDirectory => FileCall::SyncAll,
