@@ -349,7 +349,9 @@ counters! {
             ProblemUnsupported by "unsupported": "This version cannot decode what other nodes send.",
             ProblemRemoved by "removed": "The node was removed from the cluster.",
             ProblemLagging by "lagging": "Replicas are catching up or behind their leaders.",
-            ProblemLongQueues by "long_queues": "More than 256 MiB are queued for sending.";
+            ProblemLongQueues by "long_queues": "More than 256 MiB are queued for sending.",
+            ProblemShardStalled by "shard_stalled": "A shard has not responded for two seconds.",
+            ProblemCutLink by "cut_link": "The node cannot reach a node that others reach.";
         Counter "cluster_elections_won", "Elections won." => ClusterElectionsWon;
         Counter "cluster_catch_ups", "Replica copies from a leader." => ClusterCatchUps;
         Counter "cluster_forwarded",

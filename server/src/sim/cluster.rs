@@ -90,6 +90,8 @@ struct Server {
     drained: BTreeSet<ShardId>,
     limits: Limits,
     stalled_until: Nanos,
+    /// One shard that does not run until this time.
+    frozen: (ShardId, Nanos),
 }
 
 #[derive(Debug, Default)]
@@ -243,6 +245,7 @@ impl Network {
             drained: BTreeSet::new(),
             limits: limits.clone(),
             stalled_until: Nanos(0),
+            frozen: (0, Nanos(0)),
         });
         assert!(self.running.insert(host, server).is_none(), "host {host} is in use");
         for core in self.cores(host) {
@@ -292,6 +295,11 @@ impl Network {
     /// Keeps a server from running for this long, as SIGSTOP does. Its sockets stay open.
     pub fn stall(&mut self, host: Host, nanos: u64) {
         self.servers[self.running[&host]].stalled_until = Nanos(self.now.0 + nanos);
+    }
+
+    /// Keeps one of several shards from running for this long. New connections go to the others.
+    pub fn freeze_shard(&mut self, host: Host, shard: ShardId, nanos: u64) {
+        self.servers[self.running[&host]].frozen = (shard, Nanos(self.now.0 + nanos));
     }
 
     pub fn lame_duck(&mut self, host: Host) {
@@ -501,22 +509,34 @@ impl Network {
         }
     }
 
-    /// How long the server of a step has yet to stall.
+    /// How long a step has yet to wait for its server or its shards.
     fn stall_of(&self, step: Step) -> u64 {
-        let core = match step {
+        let server = self.core_of(step).map(|core| &self.servers[core.server]);
+        server.map_or(0, |server| server.stalled_until.since(self.now)).max(self.freeze_of(step))
+    }
+
+    fn freeze_of(&self, step: Step) -> u64 {
+        let Some(core) = self.core_of(step) else { return 0 };
+        let (frozen, until) = self.servers[core.server].frozen;
+        let waits = core.shard == frozen || step == Step::Batch(core, frozen);
+        if waits { until.since(self.now) } else { 0 }
+    }
+
+    fn core_of(&self, step: Step) -> Option<Core> {
+        match step {
             Step::Send(socket) | Step::Receive(socket) | Step::Verify(socket) => {
                 self.ends[socket].owner.map(|(core, _)| core)
             }
             Step::Tick(core) | Step::Continue(core) | Step::Mail(core) | Step::Streams(core) => Some(core),
             Step::Timer(core, _) | Step::StreamsTimer(core, _) | Step::Disk(core) => Some(core),
             Step::Batch(core, _) | Step::Dial(core, _) => Some(core),
-        };
-        core.map_or(0, |core| self.servers[core.server].stalled_until.since(self.now))
+        }
     }
 
     /// Whether a step waits for its time.
     fn is_timed(&self, step: Step) -> bool {
         match step {
+            _ if self.freeze_of(step) > 0 => true,
             Step::Batch(core, shard) => self.mesh_delays.get(&(core, shard)) > Some(&self.now),
             _ => matches!(step, Step::Tick(_) | Step::Timer(..) | Step::Dial(..) | Step::StreamsTimer(..)),
         }
@@ -682,7 +702,10 @@ impl Network {
 
     fn accept(&mut self, socket: Socket, (host, port): (Host, u16), from: Host) {
         let server = self.running[&host];
-        let shard = self.random.below(self.servers[server].shards.len() as u32) as ShardId;
+        let shards = self.servers[server].shards.len() as ShardId;
+        let shard = self.random.below(shards.into()) as ShardId;
+        let is_frozen = self.freeze_of(Step::Tick(Core { server, shard })) > 0;
+        let shard = (shard + ShardId::from(is_frozen)) % shards;
         let link = match port {
             ROUTE_PORT => Some(LinkOpening::AcceptedRoute),
             GATEWAY_PORT => Some(LinkOpening::AcceptedGateway),

@@ -285,8 +285,8 @@ pub enum ClusterMessage {
     Problems(u16, Problems),
     /// A shard's number, and whether it is receiving catch-ups.
     Receiving(u16, bool),
-    /// From shard 0, which checks that the receiver is running.
-    Ping,
+    /// From shard 0, which checks that the receiver is running. It carries `Network::has_stalled_shard`.
+    Ping(bool),
     /// For shard 0: this shard's answer to `Ping`.
     Pong(u16),
     /// For every shard: a node's entry in `Network::monotonic_offsets`.

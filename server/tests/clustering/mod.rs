@@ -11,6 +11,7 @@ mod migration;
 mod monitoring;
 pub mod namespaces;
 mod partitions;
+mod reach;
 mod regions;
 mod registry;
 mod settings;

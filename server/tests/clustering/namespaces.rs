@@ -35,6 +35,16 @@ pub fn build_network(hosts: usize) {
     }
 }
 
+/// Drops all packets in one direction.
+pub fn cut(from: usize, to: usize) {
+    shell(&format!("ip netns exec n{to} nft add rule ip t c ip saddr {} drop", host(from)));
+}
+
+/// Ends all cuts.
+pub fn heal() {
+    shell("ip -all netns exec nft flush chain ip t c");
+}
+
 /// The command of a server in a namespace.
 pub fn command_in(index: usize, kind: Kind) -> Command {
     let (server, mut command) = (kind.command(), Command::new("ip"));
@@ -50,6 +60,6 @@ pub fn run_inside(name: &str, test: fn()) {
     ringbolt_testkit::require_root();
     let mut command = Command::new("unshare");
     command.args(["--net", "--mount"]).arg(std::env::current_exe().expect("the test executable"));
-    command.args([name, "--ignored"]).env(INSIDE, "1");
+    command.args([name, "--ignored", "--nocapture"]).env(INSIDE, "1");
     assert!(command.status().expect("unshare runs").success());
 }

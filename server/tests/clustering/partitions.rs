@@ -1,6 +1,6 @@
 //! Nodes in network namespaces recover from partitions, one-way cuts and restarts.
 
-use super::namespaces::{build_network, command_in, host, run_inside, shell};
+use super::namespaces::{build_network, command_in, cut, heal, host, run_inside, shell};
 use super::support::RINGBOLT;
 use crate::harness::cluster::{Kind, Node, await_interest};
 use crate::harness::nats::Nats;
@@ -12,11 +12,6 @@ const KINDS: [Kind; 5] = [RINGBOLT, RINGBOLT, Kind::Ringbolt(1), Kind::Nats, RIN
 const MEMBERS: usize = 4;
 /// Longer than a ping timeout and the reconnect after it.
 const QUIET: Duration = Duration::from_secs(6);
-
-/// Drops all packets in one direction.
-fn cut(from: usize, to: usize) {
-    shell(&format!("ip netns exec n{to} nft add rule ip t c ip saddr {} drop", host(from)));
-}
 
 fn partition(side: &[usize]) {
     for other in (0..KINDS.len()).filter(|other| !side.contains(other)) {
@@ -73,7 +68,7 @@ fn subscribe(node: &Node) -> Nats {
 
 /// Waits for the full mesh. It must then stay unchanged, deliver exactly once and have no stray sockets.
 fn assert_recovers(nodes: &[Node], clients: &mut [Nats]) {
-    shell("ip -all netns exec nft flush chain ip t c");
+    heal();
     let mut previous = Vec::new();
     let healed = await_some("all links", || {
         std::thread::sleep(Duration::from_secs(1));

@@ -4,7 +4,7 @@ use crate::metrics::{Counter, Counters};
 use ringbolt_streams::{Problem, Streams};
 
 /// The problems that a node can find in itself, each with its gauge.
-pub const PROBLEM_GAUGES: [(Problem, Counter); 12] = [
+pub const PROBLEM_GAUGES: [(Problem, Counter); 14] = [
     (Problem::DiskFailed, Counter::ProblemDiskFailed),
     (Problem::DiskFull, Counter::ProblemDiskFull),
     (Problem::DiskStalled, Counter::ProblemDiskStalled),
@@ -17,6 +17,8 @@ pub const PROBLEM_GAUGES: [(Problem, Counter); 12] = [
     (Problem::Removed, Counter::ProblemRemoved),
     (Problem::Lagging, Counter::ProblemLagging),
     (Problem::LongQueues, Counter::ProblemLongQueues),
+    (Problem::ShardStalled, Counter::ProblemShardStalled),
+    (Problem::CutLink, Counter::ProblemCutLink),
 ];
 
 pub fn refresh(streams: &Streams, counters: &mut Counters) {

@@ -389,7 +389,7 @@ async fn route(method: Method, path: &str, query: &Query<'_>, viewer: Viewer, co
         }
         (Method::Post, _) => (405, TEXT, "method not allowed: use GET or HEAD\n".to_owned()),
         _ if diagnostics::PATHS.contains(&path) => diagnostics::page(state, path, query),
-        (_, "/readyz") => state.readiness(query.get("replicas").as_deref()),
+        (_, "/readyz") => state.readiness(query.get("replicas").as_deref(), &context.liveness.borrow()),
         (_, LIVE_PAGE) => overview::live_page(),
         _ if path.starts_with(overview::PATH) => {
             let stuck = context.liveness.borrow().unresponsive(Instant::now());

@@ -287,7 +287,7 @@ impl AdminState {
     }
 
     /// Answers `/readyz`. With `replicas=current`, a node that has started also waits for its replicas.
-    pub(super) fn readiness(&self, replicas: Option<&str>) -> Response {
+    pub(super) fn readiness(&self, replicas: Option<&str>, liveness: &Liveness) -> Response {
         let awaits_replicas = match replicas {
             None => false,
             Some("current") => true,
@@ -299,6 +299,8 @@ impl AdminState {
             "incompatible"
         } else if !self.has_started() {
             "starting"
+        } else if liveness.unresponsive(Instant::now()).is_some() {
+            "stalled"
         } else if awaits_replicas && !self.has_awaited_replicas() {
             "catching up"
         } else {

@@ -20,10 +20,12 @@ pub enum Problem {
     LongQueues,
     SaturatedCpu,
     SlowNetwork,
+    ShardStalled,
+    CutLink,
 }
 
-/// Each problem with its name and its description, the most serious first.
-const PROBLEMS: [(Problem, &str, &str); 15] = [
+/// Each problem with its name and its description, at the position of its bit.
+const PROBLEMS: [(Problem, &str, &str); 17] = [
     (Problem::Unreachable, "unreachable", "it is unreachable"),
     (Problem::DiskFailed, "disk_failed", "its disk has failed"),
     (Problem::DiskFull, "disk_full", "its disk is full"),
@@ -39,6 +41,8 @@ const PROBLEMS: [(Problem, &str, &str); 15] = [
     (Problem::LongQueues, "long_queues", "its send queues are long"),
     (Problem::SaturatedCpu, "saturated_cpu", "its CPU is saturated"),
     (Problem::SlowNetwork, "slow_network", "its network is slow"),
+    (Problem::ShardStalled, "shard_stalled", "one of its shards does not respond"),
+    (Problem::CutLink, "cut_link", "it cannot reach a server that others reach"),
 ];
 
 impl Problem {
@@ -53,17 +57,23 @@ impl Problem {
     }
 
     /// Whether the node fails its own health check. Load and limits do not, because all nodes tend to reach
-    /// them together, and clients must still connect to free space.
+    /// them together, and clients must still connect to free space. Nor does a cut link: it has two ends,
+    /// and both serve their clients once the leaders have moved.
     pub fn fails_health_check(self) -> bool {
-        use Problem::{LongQueues, MemoryFull, SaturatedCpu, SlowNetwork, StorageLimit};
-        !matches!(self, StorageLimit | MemoryFull | LongQueues | SaturatedCpu | SlowNetwork)
+        use Problem::{CutLink, LongQueues, MemoryFull, SaturatedCpu, SlowNetwork, StorageLimit};
+        !matches!(self, StorageLimit | MemoryFull | LongQueues | SaturatedCpu | SlowNetwork | CutLink)
     }
 
     /// Whether a new replica would not become current on the node. Placement chooses such a node last, and a
     /// new stream does not wait for it.
     pub fn prevents_storing(self) -> bool {
-        use Problem::{BrokenLinks, DiskFailed, DiskFull, DiskStalled, MemoryFull, StorageLimit};
-        matches!(self, DiskFailed | DiskFull | DiskStalled | StorageLimit | MemoryFull | BrokenLinks)
+        use Problem::{
+            BrokenLinks, DiskFailed, DiskFull, DiskStalled, MemoryFull, ShardStalled, StorageLimit,
+        };
+        matches!(
+            self,
+            DiskFailed | DiskFull | DiskStalled | StorageLimit | MemoryFull | BrokenLinks | ShardStalled
+        )
     }
 
     /// Whether the node hands over even its idle streams. Each replica notices the other problems by itself.
@@ -91,7 +101,6 @@ impl Problems {
         self.0 & 1 << problem as u32 != 0
     }
 
-    /// The most serious problem comes first.
     pub fn iter(self) -> impl Iterator<Item = Problem> {
         PROBLEMS.iter().map(|&(problem, ..)| problem).filter(move |&problem| self.has(problem))
     }

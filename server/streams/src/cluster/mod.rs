@@ -7,6 +7,7 @@ pub mod forward_queue;
 pub mod forwarder;
 pub mod node_health;
 pub mod placement;
+pub mod reach;
 pub mod readiness;
 pub mod shard_watch;
 pub mod tail;

@@ -53,6 +53,8 @@ pub struct Peer {
     pub changes: u64,
     /// The shards that the peer has reported as stalled with its last heartbeat.
     pub stalled_shards: Vec<u16>,
+    /// The number of nodes that the peer reaches.
+    pub reach: u16,
     /// The problems that the peer has reported.
     reported: Problems,
     /// The time on the peer's clock at which it sent the last link probe that has arrived.
@@ -85,6 +87,7 @@ impl Peer {
         }
         self.reported = advertisement.problems;
         self.misses_probes = advertisement.misses_probes;
+        self.reach = advertisement.reach;
         self.release = advertisement.release;
         self.beat = beat;
         self.cluster = cluster;
@@ -157,6 +160,16 @@ impl Peer {
     /// Whether a new replica can be expected to become current on the peer.
     pub fn can_store(&self) -> bool {
         self.accepts_replicas() && !self.problems().iter().any(Problem::prevents_storing)
+    }
+
+    /// See [`crate::context::network::NodeView::is_responsive`].
+    pub fn is_responsive(&self) -> bool {
+        self.is_reachable && !self.reported.has(Problem::ShardStalled)
+    }
+
+    /// See [`crate::context::network::Network::is_cut_off`].
+    pub fn is_cut_off(&self) -> bool {
+        self.problems().has(Problem::ShardStalled) || self.problems().has(Problem::CutLink)
     }
 
     pub fn is_stable(&self) -> bool {

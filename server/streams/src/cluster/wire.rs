@@ -148,6 +148,10 @@ pub struct Advertisement {
     pub problems: Problems,
     /// The receiver's link probes reach the sender late or not at all.
     pub misses_probes: bool,
+    /// See [`super::reach`]. It is encoded behind the advertisement, because version 0.6.0 sends none. That
+    /// counts as 0.
+    #[serde(skip)]
+    pub reach: u16,
 }
 
 /// Work for the leader of a stream or of the metadata.
@@ -263,7 +267,11 @@ impl<'a> Message<'a> {
     /// Decodes the value of an item. Only a heartbeat has an advertisement.
     pub fn decode(bytes: &'a [u8]) -> Option<(Message<'a>, Option<Advertisement>)> {
         match postcard::take_from_bytes(bytes).ok()? {
-            (message @ Message::Beat(_), rest) => Some((message, Some(postcard::from_bytes(rest).ok()?))),
+            (message @ Message::Beat(_), rest) => {
+                let (advertisement, rest) = postcard::take_from_bytes(rest).ok()?;
+                let reach = postcard::from_bytes(rest).unwrap_or(0);
+                Some((message, Some(Advertisement { reach, ..advertisement })))
+            }
             (message, _) => Some((message, None)),
         }
     }
@@ -304,7 +312,7 @@ impl Beat {
     pub fn send(self, advertisement: &Advertisement, node: NodeId, turn: &mut Turn<'_>) {
         let network = &mut turn.common.network;
         if node != network.node {
-            let item = (Message::Beat(Box::new(self)), advertisement);
+            let item = (Message::Beat(Box::new(self)), advertisement, advertisement.reach);
             turn.budget.charge_bytes(network.push(node, Lane::Control, METADATA, &item, turn.host));
         }
     }

@@ -56,7 +56,12 @@ pub struct NodeView {
     pub can_store: bool,
     /// The node has been reachable and healthy for long enough to get its leaderships back.
     pub is_stable: bool,
-    /// The node's shards that lead streams and do not respond.
+    /// The node reports a cut link or a stalled shard.
+    pub is_cut_off: bool,
+    /// The node is reachable and reports no lasting stall of a shard, so its replicas can be expected to
+    /// answer.
+    pub is_responsive: bool,
+    /// The node's shards that do not respond.
     pub stalled_shards: Vec<u16>,
 }
 
@@ -90,6 +95,10 @@ pub struct View {
 impl View {
     pub fn is_reachable(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.is_reachable)
+    }
+
+    pub fn is_responsive(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.is_responsive)
     }
 
     pub fn is_connected(&self, node: NodeId) -> bool {
@@ -131,6 +140,9 @@ pub struct Network {
     /// The host expects no other node, so this one may form a cluster by itself. Only shard 0 knows that.
     pub is_alone: bool,
     pub view: View,
+    /// Another shard of this node has not run for seconds. The view may then be out of date, or lack nodes
+    /// whose heartbeats that shard should receive.
+    pub has_stalled_shard: bool,
     /// What turns each node's monotonic times into this node's, or into somewhat earlier ones.
     pub monotonic_offsets: BTreeMap<NodeId, i64>,
     pub gauges: ClusterGauges,
@@ -181,6 +193,12 @@ impl Network {
         !self.is_enabled || self.view.is_loaded
     }
 
+    /// Whether some nodes' requests may not reach a leader on this node. Such a leader gives way if it can.
+    pub fn is_cut_off(&self, node: NodeId) -> bool {
+        node == self.node && self.has_stalled_shard
+            || self.view.nodes.get(&node).is_some_and(|node| node.is_cut_off)
+    }
+
     /// Counts and logs input that this version cannot decode. Returns the monotonic time until which the node
     /// is not ready.
     pub fn refuse_input(&mut self, from: NodeId, what: Arguments<'_>, now: u64, host: &mut dyn Host) -> u64 {
@@ -203,6 +221,11 @@ impl Network {
 
     pub fn tick_nanos(&self) -> u64 {
         self.settings.election_nanos / ELECTION_TICKS as u64
+    }
+
+    /// The time between two heartbeats of a node.
+    pub fn beat_nanos(&self) -> u64 {
+        2 * self.tick_nanos()
     }
 
     /// The ticks for which replicas wait for a node that is silent but still connected.

@@ -233,7 +233,7 @@ impl Engine {
         }
         let is_complete =
             survey.call.verb == Verb::List && survey.infos.iter().all(|(_, info)| info.is_some());
-        survey.nodes.retain(|&node| !is_complete && turn.common.network.view.is_reachable(node));
+        survey.nodes.retain(|&node| !is_complete && turn.common.network.view.is_responsive(node));
         // An unhealthy node leads few streams and may be slow, so it is visited last, if at all.
         let peers = &self.cluster.nodes.peers;
         survey.nodes.sort_by_key(|node| peers.get(node).is_some_and(|peer| peer.problems().is_empty()));

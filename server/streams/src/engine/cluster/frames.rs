@@ -120,9 +120,7 @@ impl Engine {
             ClusterMessage::Receiving(shard, is_receiving) => {
                 return set_receiving(shard, is_receiving, turn);
             }
-            ClusterMessage::Ping => {
-                return ShardMessage::Cluster(ClusterMessage::Pong(turn.common.shard)).send(0, turn);
-            }
+            ClusterMessage::Ping(has_stalled_shard) => return self.on_ping(has_stalled_shard, turn),
             ClusterMessage::Pong(shard) => return self.cluster.nodes.shard_watch.on_pong(shard),
             ClusterMessage::Current(changes) => return self.on_current_replicas(&changes, turn),
             ClusterMessage::Recover(group, call) => return self.recover(group, &call, turn),
@@ -177,7 +175,7 @@ impl Engine {
     pub fn work_cluster(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
         let now = turn.clock.now;
         let steps = turn.common.turn_steps;
-        let mut due = None;
+        let mut due = self.watch_pings(turn);
         if turn.common.shard == 0 {
             let beats = self.watch_nodes(turn);
             let reads = turn.share(steps, |turn| self.read_metadata(turn));

@@ -66,9 +66,44 @@ impl Engine {
         let of_node = Problems::of([
             // One broken link does not show which of its ends is at fault.
             (Problem::BrokenLinks, drops_probes && broken > 1 && 2 * broken > others.len()),
+            (Problem::ShardStalled, network.has_stalled_shard),
+            (Problem::CutLink, nodes.reach_watch.has_cut_link(network.beat_nanos())),
             (Problem::Removed, self.cluster.metadata.state_of(network.node) == Some(NodeState::Removed)),
         ]);
         nodes.problems.values().fold(of_node, |all, &of_shard| all.union(of_shard))
+    }
+
+    /// On shard 0, at each heartbeat.
+    pub(super) fn ping_shards(&mut self, turn: &mut Turn<'_>) {
+        let watch = &mut self.cluster.nodes.shard_watch;
+        let has_stalled_shard = watch.has_lasting_stall(turn.common.network.beat_nanos());
+        watch.on_beat(turn.common.shards, |shard| {
+            ShardMessage::Cluster(ClusterMessage::Ping(has_stalled_shard)).send(shard, turn);
+        });
+        self.set_stalled_shard(has_stalled_shard, turn);
+    }
+
+    pub(super) fn on_ping(&mut self, has_stalled_shard: bool, turn: &mut Turn<'_>) {
+        self.cluster.ping_watch.on_ping(turn.clock.now, turn.common.network.beat_nanos());
+        self.set_stalled_shard(has_stalled_shard, turn);
+        ShardMessage::Cluster(ClusterMessage::Pong(turn.common.shard)).send(0, turn);
+    }
+
+    /// On the other shards: notices that the pings have ended. Returns when there is more to do.
+    pub(super) fn watch_pings(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        if self.cluster.ping_watch.look(turn.clock.now, turn.common.network.beat_nanos()) {
+            self.set_stalled_shard(true, turn);
+            return Some(0);
+        }
+        self.cluster.ping_watch.due()
+    }
+
+    fn set_stalled_shard(&mut self, has_stalled_shard: bool, turn: &mut Turn<'_>) {
+        let known = &mut turn.common.network.has_stalled_shard;
+        if std::mem::replace(known, has_stalled_shard) != has_stalled_shard {
+            turn.budget.charge(self.streams.len());
+            self.streams.keys().for_each(|&id| self.scheduler.wake(id));
+        }
     }
 
     /// Sends a large frame to each node in the data lane. Heartbeats are small and have their own lane, so

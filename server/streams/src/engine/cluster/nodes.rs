@@ -49,14 +49,13 @@ impl Engine {
             }
             let starts = self.volumes[&0].root.epoch;
             nodes.detector.get_or_insert_with(|| Detector::new(starts, turn)).run_timers(turn);
-            nodes.beat_at = now + 2 * turn.common.network.tick_nanos();
+            nodes.beat_at = now + turn.common.network.beat_nanos();
             for peer in nodes.peers.values_mut() {
                 peer.missed = peer.missed.saturating_add(1);
             }
-            let leading = nodes.counts.range(1..).filter(|(_, [leaders, _])| *leaders > 0);
-            nodes.shard_watch.on_beat(leading.map(|(&shard, _)| shard), |shard| {
-                ShardMessage::Cluster(ClusterMessage::Ping).send(shard, turn);
-            });
+            let others = nodes.peers.iter().filter(|(node, _)| **node != turn.common.network.node);
+            nodes.reach_watch.on_beat(others.map(|(_, peer)| peer));
+            self.ping_shards(turn);
             self.send_beats(turn);
             self.abandon_unfinished_cluster(turn);
             self.form_cluster(turn);
@@ -111,8 +110,9 @@ impl Engine {
             agreed: agreement.map(|agreement| agreement.epoch),
         };
         let problems = self.own_problems(turn);
+        let reach = nodes.reach_watch.reach();
         let mut advertisement =
-            Advertisement { release: Release::current(), clock, problems, misses_probes: false };
+            Advertisement { release: Release::current(), clock, problems, misses_probes: false, reach };
         let stalled = nodes.shard_watch.stalled();
         for &node in &nodes.linked {
             let peer = nodes.peers.get(&node);
@@ -276,6 +276,8 @@ impl Engine {
             is_gone: !is_reachable && has_left,
             can_store: peer.is_some_and(Peer::can_store),
             is_stable: peer.is_some_and(Peer::is_stable),
+            is_responsive: peer.is_some_and(Peer::is_responsive),
+            is_cut_off: peer.is_some_and(Peer::is_cut_off),
             stalled_shards: peer.map(|peer| peer.stalled_shards.clone()).unwrap_or_default(),
         }
     }

@@ -9,8 +9,9 @@ use crate::base::node::{NodeId, NodeLoad};
 use crate::cluster::detector::Detector;
 use crate::cluster::forwarder::Forwarder;
 use crate::cluster::node_health::Peer;
+use crate::cluster::reach::ReachWatch;
 use crate::cluster::readiness::Readiness;
-use crate::cluster::shard_watch::ShardWatch;
+use crate::cluster::shard_watch::{PingWatch, ShardWatch};
 use crate::config::metadata_records::StreamRecord;
 use crate::context::host::StreamId;
 use crate::context::tiers::StoredByTier;
@@ -53,6 +54,7 @@ pub struct Nodes {
     /// The problems that each shard has reported.
     pub problems: BTreeMap<u16, Problems>,
     pub shard_watch: ShardWatch,
+    pub reach_watch: ReachWatch,
 }
 
 impl Nodes {
@@ -92,6 +94,7 @@ pub struct ClusterState {
     pub current_changes: Vec<(GroupId, bool)>,
     /// The groups of this shard whose record this version cannot decode.
     pub unsupported_records: BTreeSet<GroupId>,
+    pub ping_watch: PingWatch,
     /// This field and those below are used only on shard 0.
     pub readiness: Readiness,
     pub nodes: Nodes,

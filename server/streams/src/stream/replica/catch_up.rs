@@ -136,6 +136,9 @@ impl Replicator<'_> {
             stalled.clear();
         }
         nodes.retain(|node| !stalled.contains(node));
+        if nodes.iter().any(|&node| view.can_store(node)) {
+            nodes.retain(|&node| view.can_store(node));
+        }
         let node = nodes[turn.random() as usize % nodes.len()];
         let ticket = turn.random() >> 1;
         if self.needs_slot() && !turn.common.network.catch_ups.may_send(self.group.id, node, turn.clock.now) {

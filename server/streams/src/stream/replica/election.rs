@@ -14,7 +14,7 @@ use crate::base::members::ReplicaId;
 use crate::base::node::NodeId;
 use crate::base::time::SECOND;
 use crate::cluster::wire::{Health, Message, ReplicaMessage};
-use crate::context::network::View;
+use crate::context::network::{Network, NodeView, View};
 use crate::context::turn::Turn;
 use crate::stream::state::{Step, Stream};
 use std::cmp::Reverse;
@@ -35,7 +35,10 @@ impl Replicator<'_> {
             let view = &turn.common.network.view;
             let may_have_leader = group.consensus.leader().is_some()
                 || group.consensus.members.has_quorum(|replica| group.is_reachable(replica, view));
-            let slowdown = if may_have_leader && group.health < Health::Lossy { 1 } else { SLOW_TICKS };
+            // Such a follower may not hear its leader, and would keep the whole group awake with its campaigns.
+            let may_be_deaf = turn.common.network.has_stalled_shard && !group.is_leader();
+            let is_slow = !may_have_leader || may_be_deaf || group.health >= Health::Lossy;
+            let slowdown = if is_slow { SLOW_TICKS } else { 1 };
             group.tick_at = now + turn.common.network.tick_nanos() * slowdown;
             self.tick(turn);
         }
@@ -100,7 +103,7 @@ impl Replicator<'_> {
         let group = &mut *self.group;
         if (is_outgoing || group.health > Health::Fit) && group.leading.transfer_at <= turn.clock.now {
             let own = group.leader_rank(group.base.replica, turn.common.network.node, turn);
-            let candidates = group.successors(&turn.common.network.view).into_iter().rev();
+            let candidates = group.successors(&turn.common.network, turn.clock.now).into_iter().rev();
             let rank = |&(replica, node): &(ReplicaId, NodeId)| group.leader_rank(replica, node, turn);
             // Nodes that reach a limit together learn that of each other only with the next heartbeat. Until
             // then, they would hand the stream back and forth.
@@ -125,6 +128,7 @@ impl Replicator<'_> {
                 && replica != group.base.replica
                 && group.is_current(replica, view)
                 && group.health_of(replica) == Health::Fit
+                && !view.nodes[&node].is_cut_off
                 && (is_forced
                     || !group.is_chosen && view.nodes[&node].is_stable && group.leading.transfer_at == 0)
         };
@@ -155,17 +159,19 @@ impl Replicator<'_> {
         let group = &*self.group;
         let members = &group.consensus.members;
         let Some(node) = members.node_of(successor) else { return };
+        let network = &turn.common.network;
         let reason = match group.health {
             _ if turn.common.is_shutting_down => "this node is stopping",
             _ if !members.voters.contains_key(&group.base.replica) => "its replica is being moved away",
             Health::Fit if group.leading.is_asked_to_step_down => "a client has asked for that",
             Health::Fit => "that is the preferred leader",
+            _ if network.is_cut_off(network.node) => "this node has a cut link or a stalled shard",
             Health::Full => "this node is full",
             Health::Unfit if group.is_stalled(turn.clock.now) => "this node's disk is stalled",
             Health::Unfit => "this node is not fit to lead",
             _ => "its replica is damaged",
         };
-        let name = turn.common.network.view.name(node);
+        let name = network.view.name(node);
         self.log_change(false, "hands over", format_args!(" to server {name:?}: {reason}"), turn);
     }
 }
@@ -181,26 +187,35 @@ impl Group {
     }
 
     /// Orders replicas by how well they would lead, the best first. An unfit replica whose node can store,
-    /// such as one with a wrong clock, still takes messages.
-    fn leader_rank(&self, replica: ReplicaId, node: NodeId, turn: &Turn<'_>) -> (Health, bool) {
+    /// such as one with a wrong clock, still takes messages, and is better than one that is cut off.
+    fn leader_rank(&self, replica: ReplicaId, node: NodeId, turn: &Turn<'_>) -> (Health, bool, bool) {
         let network = &turn.common.network;
         let is_unable = self.is_stalled(turn.clock.now) || turn.common.is_shutting_down;
         let can_store = network.view.can_store(node) && !(replica == self.base.replica && is_unable);
-        match self.health_of(replica) {
-            Health::Unfit if can_store => (Health::Fit, true),
-            Health::Unfit => (Health::Unfit, !can_store),
-            health => (health, false),
-        }
+        let is_unfit = self.health_of(replica) == Health::Unfit;
+        let health = if is_unfit && can_store { Health::Fit } else { self.health_of(replica) };
+        (health, network.is_cut_off(node), is_unfit)
     }
 
     /// The other current voters, which could take over. The best candidate is last.
-    pub fn successors(&self, view: &View) -> Vec<(ReplicaId, NodeId)> {
+    pub fn successors(&self, network: &Network, now: u64) -> Vec<(ReplicaId, NodeId)> {
+        // While a shard is stalled, only the group's own messages show whom this leader reaches.
+        let is_present = |replica| match network.has_stalled_shard {
+            true => self
+                .contacts
+                .get(&replica)
+                .is_some_and(|contact| now < contact.received_at + network.settings.election_nanos),
+            false => self.is_reachable(replica, &network.view),
+        };
         let voters = self.consensus.members.voters.iter().map(|(&replica, &node)| (replica, node));
         let mut candidates: Vec<_> = voters
-            .filter(|&(replica, _)| replica != self.base.replica && self.is_current(replica, view))
+            .filter(|&(replica, _)| {
+                replica != self.base.replica && is_present(replica) && self.keeps_up(replica)
+            })
             .collect();
-        candidates
-            .sort_by_key(|&(replica, _)| (Reverse(self.health_of(replica)), self.consensus.matched(replica)));
+        candidates.sort_by_key(|&(replica, node)| {
+            (Reverse((self.health_of(replica), network.is_cut_off(node))), self.consensus.matched(replica))
+        });
         candidates
     }
 }
@@ -241,10 +256,11 @@ impl Stream {
             }
             return Ok(());
         };
-        let mut candidates = group.successors(&network.view);
+        let mut candidates = group.successors(network, turn.clock.now);
         candidates.retain(|(_, node)| {
-            let profile = &network.view.nodes[node].profile;
-            (preferred.is_empty() || profile.name == *preferred) && profile.has_tags(&placement.tags)
+            network.view.nodes.get(node).is_some_and(|NodeView { profile, .. }| {
+                (preferred.is_empty() || profile.name == *preferred) && profile.has_tags(&placement.tags)
+            })
         });
         refuse! {
             candidates.is_empty() && !preferred.is_empty()

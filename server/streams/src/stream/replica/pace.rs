@@ -162,7 +162,7 @@ impl Replicator<'_> {
             && are_assigned(&members.voters, &targets.voters)
             && are_assigned(&members.learners, &targets.learners)
             && members.all().all(|(replica, node)| {
-                group.health_of(replica) == Health::Fit || !network.view.is_reachable(node)
+                group.health_of(replica) == Health::Fit || !network.view.is_responsive(node)
             })
     }
 
@@ -174,7 +174,7 @@ impl Replicator<'_> {
 
     fn has_arrived(&self, Awaited { index, round, .. }: Awaited, view: &View) -> bool {
         let consensus = &self.group.consensus;
-        let has_entry = |(replica, node)| consensus.matched(replica) >= index || !view.is_reachable(node);
+        let has_entry = |(replica, node)| consensus.matched(replica) >= index || !view.is_responsive(node);
         consensus.commit() >= index
             && consensus.confirmed_round >= round
             && consensus.members.all().all(has_entry)
@@ -236,7 +236,7 @@ impl Replicator<'_> {
             && self.is_settled(view, now)
     }
 
-    /// On the leader: whether nothing is under way, and every reachable member has the whole log.
+    /// On the leader: whether nothing is under way, and every responsive member has the whole log.
     fn is_settled(&self, view: &View, now: u64) -> bool {
         let group = &*self.group;
         let leading = &self.group.leading;
@@ -258,13 +258,13 @@ impl Replicator<'_> {
             && leading.wanted_round <= group.consensus.confirmed_round
             && group.outgoing_voters().is_none()
             && members.has_quorum(|replica| group.is_reachable(replica, view))
-            && members.all().all(|(replica, node)| has_whole_log(replica) || !view.is_reachable(node))
+            && members.all().all(|(replica, node)| has_whole_log(replica) || !view.is_responsive(node))
             && self
                 .machine
                 .replication
                 .targets
                 .all()
-                .all(|node| group.replica_on(node).is_some() || !view.is_reachable(node))
+                .all(|node| group.replica_on(node).is_some() || !view.is_responsive(node))
     }
 
     /// On the leader: quiesces all replicas, and tells them the last commit.
@@ -330,7 +330,11 @@ impl Replicator<'_> {
             targets.voters.first().filter(|&&node| Some(node) != consensus.members.node_of(consensus.id()));
         let may_return = preferred.and_then(|node| view.nodes.get(node)).is_some_and(|node| node.is_stable);
         let nodes = consensus.members.all().map(|(_, node)| node).chain(targets.all());
-        nodes.map(|node| view.changes(node) << 16 | u64::from(view.is_down(node)) << 1).sum::<u64>()
-            + u64::from(may_return)
+        let summary = |node| {
+            view.changes(node) << 16
+                | u64::from(view.is_responsive(node)) << 8
+                | u64::from(view.is_down(node)) << 1
+        };
+        nodes.map(summary).sum::<u64>() + u64::from(may_return)
     }
 }

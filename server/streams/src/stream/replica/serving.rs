@@ -156,6 +156,7 @@ impl Stream {
         let is_unable = turn.common.is_shutting_down
             || turn.common.wall_clock.error().is_some()
             || turn.common.network.view.avoids_leading
+            || turn.common.network.is_cut_off(turn.common.network.node)
             || conditions.avoids_leading
             || self.clustered().is_unsupported(turn.clock.now);
         let is_on_disk = self.is_on_disk();

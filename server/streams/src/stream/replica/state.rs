@@ -82,7 +82,7 @@ pub enum Pace {
     Quiesced,
 }
 
-/// What a leader has waited for since some time: that all reachable members store an entry, and that a quorum
+/// What a leader has waited for since some time: that all responsive members store an entry, and that a quorum
 /// confirms a round of reads.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Awaited {
@@ -406,12 +406,14 @@ impl Group {
         self.consensus.members.node_of(replica).is_some_and(|node| view.is_reachable(node))
     }
 
-    /// On the leader: whether a member keeps up with the log.
+    /// On the leader: whether a member is reachable, and keeps up with the log.
     pub fn is_current(&self, replica: ReplicaId, view: &View) -> bool {
-        replica == self.base.replica
-            || self.is_reachable(replica, view)
-                && self.health_of(replica) <= Health::Damaged
-                && self.consensus.matched(replica) >= self.leading.recent_commits[0]
+        replica == self.base.replica || self.is_reachable(replica, view) && self.keeps_up(replica)
+    }
+
+    pub(super) fn keeps_up(&self, follower: ReplicaId) -> bool {
+        self.health_of(follower) <= Health::Damaged
+            && self.consensus.matched(follower) >= self.leading.recent_commits[0]
     }
 
     /// The replica on a node that is a member, or that has been caught up to become one.

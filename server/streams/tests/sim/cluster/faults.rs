@@ -4,7 +4,7 @@ use super::network::{Channel, Event};
 use super::world::{ACCOUNT, Cluster, PATIENCE};
 use crate::world::{MILLISECOND, SECOND};
 use ringbolt_streams::sim::Disk;
-use ringbolt_streams::{Mode, NodeId, Recovered, Streams};
+use ringbolt_streams::{Lane, Mode, NodeId, Recovered, Streams};
 
 impl Cluster {
     pub fn recover(&mut self, node: usize, mode: Mode) -> Vec<Recovered> {
@@ -72,6 +72,7 @@ impl Cluster {
         own.paused_clients.clear();
         (own.is_paused, own.is_disk_hung, own.disk.fault, own.disk.capacity) = (false, false, None, None);
         network.addresses.remove(&own.id);
+        network.stuck.retain(|&(to, _)| to != node);
         network.queues.retain(|&(to, channel), queue| {
             if to == node {
                 if let Some((_, Event::Disk(operation))) = queue.pop_front().filter(|_| dice.one_in(2)) {
@@ -167,6 +168,21 @@ impl Cluster {
         self.nodes[node].is_paused = false;
     }
 
+    /// Stalls one of a node's shards, and with it a random part of the channels that lead to the node.
+    pub fn freeze_shard(&mut self, node: usize, shard: u16) {
+        self.env.trace(1, node, format_args!("== shard {shard} is frozen"));
+        self.nodes[node].stalled_shard = Some(shard);
+        let odds = self.env.dice.pick(&[2, 4]);
+        for from in self.all().filter(|&from| from != node) {
+            for shard in 0..self.nodes[from].shard_count {
+                for lane in [Lane::Control, Lane::Data] {
+                    let channel = Channel::Frames { node: from, shard, lane };
+                    self.env.network.stuck.extend(self.env.dice.one_in(odds).then_some((node, channel)));
+                }
+            }
+        }
+    }
+
     pub fn heal_network(&mut self) {
         self.env.trace(1, 0, format_args!("== the network is healed"));
         let network = &mut self.env.network;
@@ -183,6 +199,7 @@ impl Cluster {
             let own = &mut self.nodes[node];
             (own.is_paused, own.is_disk_hung, own.disk_latency) = (false, false, MILLISECOND);
             (own.disk.capacity, own.disk.fault, own.stalled_shard) = (None, None, None);
+            self.env.network.stuck.clear();
             if !self.is_up(node) {
                 self.start(node);
             }

@@ -26,6 +26,7 @@ mod progress;
 mod publishing;
 mod quiescence;
 mod random;
+mod reach;
 mod recovery;
 mod replacement;
 mod replicated_log;

@@ -64,6 +64,8 @@ pub struct Network {
     pub narrow: BTreeSet<(usize, usize)>,
     /// The frames of this node's shard are dropped, while those of its other shards pass.
     pub cut_shard: Option<(usize, u16)>,
+    /// Channels that hold their frames back, because they end on a stalled shard of the receiving node.
+    pub stuck: BTreeSet<(usize, Channel)>,
     /// A frame takes up to this long, plus the time for its bytes.
     pub latency: u64,
     pub nanos_per_byte: u64,

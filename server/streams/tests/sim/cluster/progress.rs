@@ -20,6 +20,7 @@ fn healthy_nodes(cluster: &Cluster) -> Vec<usize> {
             && node.disk.fault.is_none()
             && node.shards.iter().all(|streams| streams.gauges().volumes_failed == 0);
         has_good_disk
+            && node.stalled_shard.is_none()
             && node.settings.memory_bytes_max > TIGHT_MEMORY_BYTES
             && network.loss_percent == 0
             && network.latency <= 10 * MILLISECOND

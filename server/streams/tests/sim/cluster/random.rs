@@ -32,8 +32,12 @@ fn break_network(cluster: &mut Cluster, node: usize) {
 fn degrade_node(cluster: &mut Cluster, node: usize) {
     let (own, dice) = (&mut cluster.nodes[node], &mut cluster.env.dice);
     let faults = ["pause", "brief pause", "hung disk", "slow disk", "full disk", "disk error", "clock"];
-    let fault = dice.pick(&faults);
+    let fault = if own.shard_count > 1 && dice.one_in(6) { "frozen shard" } else { dice.pick(&faults) };
     match fault {
+        "frozen shard" => {
+            let shard = dice.below(own.shard_count.into()) as u16;
+            cluster.freeze_shard(node, shard);
+        }
         "brief pause" => {
             let nanos = dice.pick(&[300, 1000, 1300, 2000]) * MILLISECOND;
             cluster.pause(node, nanos);

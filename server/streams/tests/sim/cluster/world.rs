@@ -37,7 +37,7 @@ pub struct Node {
     pub disk_operations: u64,
     pub is_disk_hung: bool,
     pub is_paused: bool,
-    /// This shard gets no events, while the others go on. It is not shard 0, which then gets its links.
+    /// This shard gets no events, while the others go on. Another one gets its links, unless they are stuck.
     pub stalled_shard: Option<u16>,
     /// How far the node's clocks are ahead of simulated time.
     pub skew: Clock,
@@ -178,6 +178,7 @@ impl Cluster {
                 Channel::Disk { shard, .. } | Channel::Notes { to: shard, .. }
                     if self.nodes[to].stalled_shard == Some(shard) => {}
                 Channel::Disk { .. } if self.nodes[to].is_disk_hung => {}
+                Channel::Frames { .. } if network.stuck.contains(&(to, channel)) => {}
                 Channel::Frames { node, .. } if network.held.contains(&(node, to)) => {}
                 _ => offer(queue[0].0, to, Choice::Take(channel)),
             }
@@ -229,7 +230,8 @@ impl Cluster {
                 }
                 // Each link ends on one arbitrary shard.
                 let shard = (from as u16 + shard + lane as u16) % self.nodes[node].shards.len() as u16;
-                let shard = if self.nodes[node].stalled_shard == Some(shard) { 0 } else { shard };
+                let is_stalled = self.nodes[node].stalled_shard == Some(shard);
+                let shard = if is_stalled { u16::from(shard == 0) } else { shard };
                 self.enter((node, shard), |streams, host, clock| streams.receive(id, &frame, host, clock));
             }
             (Channel::Disk { shard, .. }, Event::Disk(Operation { tag, file, action })) => {

@@ -54,11 +54,15 @@ impl Message {
 }
 
 impl Fleet {
-    pub fn new(mut world: World, nodes: Host) -> Fleet {
+    pub fn new(world: World, nodes: Host) -> Fleet {
+        Fleet::with_shards(world, nodes, if nodes == 1 { 3 } else { 2 })
+    }
+
+    pub fn with_shards(mut world: World, nodes: Host, shards_max: usize) -> Fleet {
         world.unix_epoch_nanos = 1_800_000_000 * SECOND;
         world.payload_bytes_max = world.payload_bytes_max.max(32 << 10);
         Fleet {
-            site: Site::new(world, nodes, if nodes == 1 { 3 } else { 2 }),
+            site: Site::new(world, nodes, shards_max),
             callers: Callers::default(),
             workers: Vec::new(),
             starts: Vec::new(),

@@ -28,6 +28,7 @@ mod output_faults;
 mod questions;
 mod queues;
 mod random;
+mod reach;
 mod records;
 mod remains;
 mod repairs;

@@ -338,8 +338,8 @@ pub(super) fn is_published(
     metadata: &Metadata,
     peers: &BTreeMap<NodeId, Peer>,
 ) -> bool {
-    let is_stuck =
-        |problem| matches!(problem, Problem::DiskFailed | Problem::DiskStalled | Problem::BrokenLinks);
+    use Problem::{BrokenLinks, DiskFailed, DiskStalled, ShardStalled};
+    let is_stuck = |problem| matches!(problem, DiskFailed | DiskStalled | BrokenLinks | ShardStalled);
     let lacks_record = |peer: &Peer| {
         peer.is_reachable && peer.beat.applied < sequence && !peer.problems().iter().any(is_stuck)
     };
