@@ -3,10 +3,13 @@
 use crate::failure::{Result, Status};
 use crate::output::Output;
 use ringbolt_client::{Ack, Client, Error, Message, Subscriber, Wait};
+use ringbolt_shm::has_unread_output;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, OFlags, fcntl_getfl, fstat};
+use rustix::net::sockopt::{socket_domain, socket_type};
+use rustix::net::{AddressFamily, SocketType};
 use std::collections::VecDeque;
-use std::io::stdout;
+use std::io::{self, stdout};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -25,10 +28,52 @@ fn inspect_output() {
     IS_OUTPUT_WRITABLE.store(is_writable, Ordering::Relaxed);
 }
 
+/// What holds the output until its reader takes it, and loses it if the reader exits.
+#[derive(Clone, Copy)]
+enum Buffer {
+    Pipe,
+    UnixSocket,
+}
+
+impl Buffer {
+    /// `None` for a file or a device, which has the output once it is written.
+    fn of_output() -> Result<Option<Buffer>> {
+        match fstat(stdout()).map(|file| FileType::from_raw_mode(file.st_mode)) {
+            Ok(FileType::Fifo) => Ok(Some(Buffer::Pipe)),
+            // TCP tells what the other host has received, and a datagram socket drops its queue in silence.
+            Ok(FileType::Socket)
+                if socket_domain(stdout()) == Ok(AddressFamily::UNIX)
+                    && matches!(socket_type(stdout()), Ok(SocketType::STREAM | SocketType::SEQPACKET))
+                    && has_unread_output(stdout()).is_ok() =>
+            {
+                Ok(Some(Buffer::UnixSocket))
+            }
+            Ok(FileType::Socket) => Err(Status::Failed.because(
+                "standard output is a socket that does not tell whether a message was read, so an \
+                 acknowledged one could be lost: use a pipe or a file",
+            )),
+            _ => Ok(None),
+        }
+    }
+
+    fn has_unread(self) -> io::Result<bool> {
+        match self {
+            Buffer::Pipe => Ok(rustix::io::ioctl_fionread(stdout())? > 0),
+            Buffer::UnixSocket => {
+                // A reader that leaves data behind sets the error before the kernel empties its queue.
+                let (is_queued, socket) = (has_unread_output(stdout())?, stdout());
+                let mut events = [PollFd::new(&socket, PollFlags::ERR)];
+                rustix::io::retry_on_intr(|| poll(&mut events, Some(&Timespec::default())))?;
+                Ok(is_queued || events[0].revents().contains(PollFlags::ERR))
+            }
+        }
+    }
+}
+
 /// Standard output, for a command that acknowledges what it prints.
 pub struct Handover {
     out: Output,
-    is_pipe: bool,
+    buffer: Option<Buffer>,
     has_noted_wait: bool,
 }
 
@@ -38,20 +83,18 @@ impl Handover {
             return Err(Status::Failed
                 .because("standard output is closed: to discard the messages, redirect it to /dev/null"));
         }
-        let is_pipe =
-            fstat(stdout()).is_ok_and(|file| FileType::from_raw_mode(file.st_mode) == FileType::Fifo);
-        Ok(Handover { out, is_pipe, has_noted_wait: false })
+        Ok(Handover { out, buffer: Buffer::of_output()?, has_noted_wait: false })
     }
 
-    /// Waits until a pipe is empty, since its content is lost when the reader exits.
+    /// Waits until the reader of a pipe or a socket has taken all output.
     pub fn await_reader(&mut self, mut meanwhile: impl FnMut()) -> Result {
-        let (start, pipe) = (Instant::now(), stdout());
-        while self.is_pipe {
-            // Linux has no event for an empty pipe, only for a closed one.
+        let (start, output) = (Instant::now(), stdout());
+        while let Some(buffer) = self.buffer {
+            // Linux has no event for an empty buffer, only for a closed one.
             let pause = Timespec::try_from((start.elapsed() / 4).min(POLL_TIME_MAX)).expect("it is short");
-            let is_closed = poll(&mut [PollFd::new(&pipe, PollFlags::ERR)], Some(&pause)) == Ok(1);
+            let is_closed = poll(&mut [PollFd::new(&output, PollFlags::ERR)], Some(&pause)) == Ok(1);
             meanwhile();
-            if rustix::io::ioctl_fionread(&pipe).map_err(|error| Status::Failed.because(error))? == 0 {
+            if !buffer.has_unread().map_err(|error| Status::Failed.because(error))? {
                 break;
             } else if is_closed {
                 return Err(Status::OutputClosed.because("the reader of the output has gone"));

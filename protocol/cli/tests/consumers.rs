@@ -2,6 +2,11 @@
 
 use crate::support::Shell;
 use serde_json::json;
+use std::io::Read;
+use std::net::{TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::{UnixDatagram, UnixStream};
+use std::process::Stdio;
 
 fn with_messages() -> Shell {
     let shell = Shell::start(&["--shards", "2"]);
@@ -83,5 +88,48 @@ fn jobs_that_a_slow_reader_has_not_taken_remain() {
 fn endless_run_never_acknowledges_an_unread_message() {
     let shell = with_messages();
     shell.fails("ringbolt stream consume S c --follow | sleep 7", 141, "");
+    assert_eq!(shell.run("ringbolt stream consume S c --raw"), "1\n2\n3\n4\n");
+}
+
+/// Runs a command whose output is a Unix socket. The reader takes `lines`, and ends once more has come.
+fn read_from_socket(shell: &Shell, line: &str, lines: &str) -> Option<i32> {
+    let (mut reader, output) = UnixStream::pair().unwrap();
+    let mut child = shell.command(line).stdout(OwnedFd::from(output)).spawn().unwrap();
+    let mut text = vec![0; lines.len()];
+    reader.read_exact(&mut text).unwrap();
+    assert_eq!(text, lines.as_bytes());
+    rustix::net::recv(&reader, &mut [0], rustix::net::RecvFlags::PEEK).unwrap();
+    drop(reader);
+    child.wait().unwrap().code()
+}
+
+#[test]
+fn messages_left_in_a_socket_are_not_acknowledged() {
+    let shell = with_messages();
+    assert_eq!(read_from_socket(&shell, "ringbolt stream consume S c --raw", "1\n"), Some(141));
+    // The reader takes only a part of the second message.
+    assert_eq!(read_from_socket(&shell, "ringbolt consumer next S c --raw", "2"), Some(141));
+    assert_eq!(read_from_socket(&shell, "ringbolt stream consume S c --raw", "2\n3\n4\n"), Some(0));
+    shell.fails("ringbolt consumer next S c", 5, "no message");
+
+    let member = "ringbolt sub jobs -q 'w;ack;durable' --ack --raw";
+    shell.run(&format!("{member} --idle 1s || true; seq 3 | ringbolt pub jobs --lines"));
+    assert_eq!(read_from_socket(&shell, &format!("{member} -n 3"), "1\n"), Some(141));
+    assert_eq!(shell.run(&format!("{member} -n 2 | sort")), "2\n3\n");
+}
+
+#[test]
+fn a_socket_that_does_not_tell_what_was_read_is_refused() {
+    let (shell, listener) = (with_messages(), TcpListener::bind("127.0.0.1:0").unwrap());
+    for words in ["stream consume S c", "consumer next S c", "sub jobs -q 'w;ack' --ack --idle 1s"] {
+        let (datagrams, _reader) = UnixDatagram::pair().unwrap();
+        let connection = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        for socket in [OwnedFd::from(connection), datagrams.into()] {
+            let mut command = shell.command(&format!("ringbolt {words}"));
+            let output = command.stdout(socket).stderr(Stdio::piped()).output().unwrap();
+            let has_reason = String::from_utf8_lossy(&output.stderr).contains("use a pipe or a file");
+            assert!(output.status.code() == Some(1) && has_reason, "{words}: {output:?}");
+        }
+    }
     assert_eq!(shell.run("ringbolt stream consume S c --raw"), "1\n2\n3\n4\n");
 }

@@ -31,7 +31,7 @@ impl Shell {
         Self(Server::start(flags))
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub fn command(&self, line: &str) -> Command {
         let mut bash = script(Command::new("bash"), line, self.0.directory.path());
         bash.env("RINGBOLT_URL", &self.0.native).env("RINGBOLT_ADMIN", &self.0.admin);
         bash

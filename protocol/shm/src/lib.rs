@@ -16,6 +16,7 @@ mod region;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod unread;
 mod wakeup;
 
 pub use channel::{Channel, Probe, Violation};
@@ -25,6 +26,8 @@ pub use layout::{Layout, POOL_BYTES_MAX, RING_BYTES_MAX, RING_BYTES_MIN, SLOTS_M
 pub use loan::{Lender, Loan};
 pub use region::Region;
 pub use stream::Stream;
+#[doc(hidden)]
+pub use unread::has_unread_output;
 pub use wakeup::Interest;
 
 /// The tests compile `wakeup` a second time, with loom's atomics.
