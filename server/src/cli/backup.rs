@@ -1,6 +1,7 @@
 //! `ringbolt-server streams backup` and `streams restore`, against a running server.
 
 use super::backup_connection::Connection;
+use super::backup_key::KeySource;
 use super::file_argument::{self, input_name, is_standard};
 use super::words::{complain, say};
 use crate::config::Config;
@@ -9,8 +10,10 @@ use crate::io::files::{named, sync_folder_of};
 use clap::{ArgAction, ArgMatches, Command, arg, value_parser};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use ringbolt_protocol::text;
-use ringbolt_streams::backup::{self, Listed, Observer, Reader, RestoreOptions, Section, Selection};
-use std::fs::{self, OpenOptions};
+use ringbolt_streams::backup::{
+    self, FileKey, Listed, Observer, Reader, RestoreOptions, Section, Selection, Writer,
+};
+use std::fs::{self, File, OpenOptions};
 use std::io::{Write, stderr};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -28,18 +31,23 @@ pub fn commands() -> [Command; 2] {
             .arg(arg!(--stream <NAME> "Only this stream; may be repeated").action(ArgAction::Append))
             .arg(arg!(--account <NAME> "Only this account; may be repeated").action(ArgAction::Append))
     };
+    let key_file =
+        |help: &'static str| arg!(--"key-file" <FILE>).help(help).value_parser(value_parser!(PathBuf));
     [
         command(
             "backup",
             "Save the streams of a running server to a file",
             "The backup file, or - for standard output",
         )
-        .arg(arg!(--force "Replace FILE if it exists")),
+        .arg(arg!(--force "Replace FILE if it exists"))
+        .arg(key_file("Encrypt with this key [default: the server's, if its store is encrypted]"))
+        .arg(arg!(--unencrypted "Do not encrypt, even if the store is encrypted").conflicts_with("key-file")),
         command(
             "restore",
             "Create the streams of a backup on a running server",
             "The backup file, or - for standard input",
         )
+        .arg(key_file("Key of an encrypted backup [default: the server's current or previous key]"))
         .arg(
             arg!(--"skip-existing")
                 .help("Skip streams that exist, but replace unused TASKS, DEAD_LETTERS and group streams"),
@@ -67,6 +75,7 @@ pub fn main((action, matches): (&str, &ArgMatches), config: &Config) -> Result<S
     let path = matches.get_one::<PathBuf>("FILE").expect("clap requires it");
     let names = |flag| matches.get_many::<String>(flag).into_iter().flatten().cloned().collect();
     let selection = Selection { accounts: names("account"), streams: names("stream") };
+    let keys = KeySource::of(action, matches)?;
     if action == "restore" {
         let replaces_placement = matches.contains_id("placement-tag") || matches.get_flag("no-placement");
         let options = RestoreOptions {
@@ -76,7 +85,7 @@ pub fn main((action, matches): (&str, &ArgMatches), config: &Config) -> Result<S
             tags: replaces_placement.then(|| names("placement-tag")),
             allows_damaged_tasks: matches.get_flag("allow-damaged-tasks"),
         };
-        let sections = restore(path, &selection, &options, config)?;
+        let sections = restore(path, &selection, &options, &keys, config)?;
         report(&sections, print);
         return Ok(format!("restored {}; streams: {}\n", input_name(path).display(), sections.len()));
     }
@@ -84,9 +93,9 @@ pub fn main((action, matches): (&str, &ArgMatches), config: &Config) -> Result<S
         if matches.get_flag("force") {
             return Err("--force has no effect on standard output: write ./- for a file named -".to_owned());
         }
-        return save_to_standard_output(&selection, config).map(|()| String::new());
+        return save_to_standard_output(&selection, &keys, config).map(|()| String::new());
     }
-    let sections = save(path, &selection, matches.get_flag("force"), config)?;
+    let sections = save(path, &selection, matches.get_flag("force"), &keys, config)?;
     Ok(format!("saved {}; streams: {}\n", path.display(), sections.len()))
 }
 
@@ -119,46 +128,66 @@ fn report(sections: &[Section], print: fn(&str)) {
     }
 }
 
-/// Connects, and lists the streams to save.
-fn begin_backup(selection: &Selection, config: &Config) -> Result<(Connection, Vec<Listed>), String> {
-    let mut server = Connection::open(config, BACKUP_PATH)?;
-    let streams = backup::list(&mut server, selection)?;
-    Ok((server, streams))
+/// A backup whose streams and key are known.
+struct Backup {
+    server: Connection,
+    streams: Vec<Listed>,
+    key: Option<FileKey>,
 }
 
-/// Reports what was saved, and fails if messages may be missing.
-fn finish_backup(
-    mut server: Connection,
-    sections: &[Section],
-    name: &Path,
-    print: fn(&str),
-) -> Result<(), String> {
-    let is_healthy = backup::is_healthy(&mut server)?;
-    report(sections, print);
-    if !is_healthy {
-        return Err(named(name)("written, but a volume is damaged, so messages may be missing: see the log"));
+impl Backup {
+    fn begin(selection: &Selection, keys: &KeySource, config: &Config) -> Result<Backup, String> {
+        let mut server = Connection::open(config, BACKUP_PATH)?;
+        let streams = backup::list(&mut server, selection)?;
+        let key = keys.new_key(&mut server)?;
+        Ok(Backup { server, streams, key })
     }
-    if sections.iter().any(|section| section.unreadable > 0 || section.lost > 0) {
-        return Err(format!("{} was written, but lacks the messages reported above", name.display()));
+
+    fn write(&mut self, file: &File) -> Result<Vec<Section>, String> {
+        let writer = Writer::new(file, self.key.as_ref())?;
+        backup::save(&mut self.server, &self.streams, writer, &mut Progress::new("saving", "messages"))
     }
-    Ok(())
+
+    /// Reports what was saved, and fails if messages may be missing.
+    fn finish(mut self, sections: &[Section], name: &Path, print: fn(&str)) -> Result<(), String> {
+        let is_healthy = backup::is_healthy(&mut self.server)?;
+        report(sections, print);
+        if self.key.is_some() {
+            print("the backup is encrypted: keep its key for as long as the backup");
+        }
+        if !is_healthy {
+            return Err(named(name)(
+                "written, but a volume is damaged, so messages may be missing: see the log",
+            ));
+        }
+        if sections.iter().any(|section| section.unreadable > 0 || section.lost > 0) {
+            return Err(format!("{} was written, but lacks the messages reported above", name.display()));
+        }
+        Ok(())
+    }
 }
 
 /// A closed pipe is an error here, because it leaves an incomplete backup.
-fn save_to_standard_output(selection: &Selection, config: &Config) -> Result<(), String> {
+fn save_to_standard_output(selection: &Selection, keys: &KeySource, config: &Config) -> Result<(), String> {
     let name = Path::new("standard output");
     let output = file_argument::standard_output().map_err(named(name))?;
-    let (mut server, streams) = begin_backup(selection, config)?;
-    let sections = backup::save(&mut server, &streams, &output, &mut Progress::new("saving", "messages"))?;
+    let mut backup = Backup::begin(selection, keys, config)?;
+    let sections = backup.write(&output)?;
     if output.metadata().map_err(named(name))?.is_file() {
         output.sync_all().map_err(named(name))?;
     }
-    finish_backup(server, &sections, name, print_to_standard_error)?;
+    backup.finish(&sections, name, print_to_standard_error)?;
     print_to_standard_error(&format!("saved to standard output; streams: {}", sections.len()));
     Ok(())
 }
 
-fn save(path: &Path, selection: &Selection, replaces: bool, config: &Config) -> Result<Vec<Section>, String> {
+fn save(
+    path: &Path,
+    selection: &Selection,
+    replaces: bool,
+    keys: &KeySource,
+    config: &Config,
+) -> Result<Vec<Section>, String> {
     match fs::symlink_metadata(path) {
         Ok(existing) if !existing.is_file() => {
             return Err(named(path)("not a regular file: use - to write to standard output"));
@@ -166,12 +195,12 @@ fn save(path: &Path, selection: &Selection, replaces: bool, config: &Config) -> 
         Ok(_) if !replaces => return Err(named(path)("the file exists: use --force to replace it")),
         _ => {}
     }
-    let (mut server, streams) = begin_backup(selection, config)?;
+    let mut backup = Backup::begin(selection, keys, config)?;
     let partial = path.with_added_extension("partial");
     let _left_by_a_crash = fs::remove_file(&partial);
     let file =
         OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial).map_err(named(path))?;
-    let saved = backup::save(&mut server, &streams, &file, &mut Progress::new("saving", "messages"));
+    let saved = backup.write(&file);
     let commit = || {
         file.sync_all()?;
         fs::rename(&partial, path)?;
@@ -180,7 +209,7 @@ fn save(path: &Path, selection: &Selection, replaces: bool, config: &Config) -> 
     let sections = saved
         .and_then(|sections| commit().map(|()| sections).map_err(named(path)))
         .inspect_err(|_| drop(fs::remove_file(&partial)))?;
-    finish_backup(server, &sections, path, print)?;
+    backup.finish(&sections, path, print)?;
     Ok(sections)
 }
 
@@ -188,6 +217,7 @@ fn restore(
     path: &Path,
     selection: &Selection,
     options: &RestoreOptions,
+    keys: &KeySource,
     config: &Config,
 ) -> Result<Vec<Section>, String> {
     let file = file_argument::open_seekable(path);
@@ -200,6 +230,7 @@ fn restore(
         Reader::new(metadata.len(), Box::new(read_at)).map_err(named(path))?,
         Progress::new("checking", "bytes"),
     );
+    keys.unlock(&mut reader, config).map_err(named(path))?;
     let all = backup::verify(&mut reader, move |bytes| progress.progress("the file", bytes, metadata.len()));
     let (all, mut server) = (all.map_err(named(path))?, Connection::open(config, RESTORE_PATH)?);
     let mut progress = Progress::new("restoring", "messages");

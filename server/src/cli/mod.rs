@@ -4,6 +4,7 @@ mod admin_client;
 mod audit;
 mod backup;
 mod backup_connection;
+mod backup_key;
 mod cluster;
 mod command;
 mod dev_certs;

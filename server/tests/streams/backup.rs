@@ -117,6 +117,61 @@ fn a_backup_in_format_1_is_restored_whole_and_survives_a_kill() {
     assert_work_resumes(&mut Nats::connect(&server, "shop"), "A");
 }
 
+fn has_text(file: &Path, text: &str) -> bool {
+    fs::read(file).expect("the backup").windows(text.len()).any(|window| window == text.as_bytes())
+}
+
+/// With `RINGBOLT_BLESS_BACKUP=FILE`, this records the fixture of the next test.
+#[test]
+fn the_backup_of_an_encrypted_store_is_encrypted_and_outlasts_a_rotation() {
+    let directory = unpack("0.1.0/store-stopped");
+    let directory = directory.path();
+    ["first", "second"].iter().for_each(|key| fs::write(directory.join(key), key).expect("it is written"));
+    let old = start(directory, &format!("{FLAGS} store --streams-key-file first"));
+    assert_run(&old, directory, "backup all", 0, "saved all");
+    let piped = streams_command(&old.admin, directory, "backup -").output().expect("the command runs");
+    fs::write(directory.join("piped"), piped.stdout).expect("it is written");
+    for (file, text) in [("all", "message 7"), ("all", "ORDERS_A"), ("piped", "message 7")] {
+        assert!(!has_text(&directory.join(file), text), "{file} shows {text:?}");
+    }
+    if let Ok(file) = std::env::var("RINGBOLT_BLESS_BACKUP") {
+        fs::copy(directory.join("all"), file).expect("it is copied");
+    }
+    assert_run(&old, directory, "backup plain --unencrypted", 0, "saved plain");
+    assert!(has_text(&directory.join("plain"), "message 7"));
+    assert_run(&old, directory, "backup other --key-file second", 0, "saved other");
+    assert_run(&old, directory, "restore piped --replace-existing", 0, "restored piped");
+    drop(old);
+
+    let keys = "--streams-key-file second --streams-previous-key-file first";
+    let rotating = start(directory, &format!("{FLAGS} store {keys}"));
+    assert_run(&rotating, directory, "restore all --replace-existing", 0, "restored all");
+    drop(rotating);
+    let rotated = start(directory, &format!("{FLAGS} store --streams-key-file second"));
+    assert_run(&rotated, directory, "restore all --replace-existing", 1, "another key than the server's");
+    assert_run(&rotated, directory, "restore all --replace-existing --key-file second", 1, "another key");
+    assert_run(&rotated, directory, "restore plain --replace-existing --key-file first", 1, "not encrypted");
+    assert_recorded_answers(&rotated, directory);
+    for arguments in ["all --key-file first", "other", "plain"] {
+        assert_run(&rotated, directory, &format!("restore {arguments} --replace-existing"), 0, "restored");
+    }
+    assert_recorded_answers(&rotated, directory);
+}
+
+/// The fixture is the output of `streams backup` for `store-stopped` with the key `first`.
+#[test]
+fn a_backup_in_format_2_is_restored_whole_with_its_key() {
+    let directory = unpack("0.1.0/store-stopped");
+    let directory = directory.path();
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/format-2.backup");
+    fs::copy(fixture, directory.join("all")).and(fs::write(directory.join("key"), "first")).expect("writes");
+    let server = start(directory, &format!("{FLAGS} new"));
+    assert_run(&server, directory, "restore all", 1, "the server has no key");
+    assert_run(&server, directory, "restore all --key-file key", 0, "restored all");
+    assert_recorded_answers(&server, directory);
+    assert_work_resumes(&mut Nats::connect(&server, "shop"), "A");
+}
+
 /// A placed stream with a replicated consumer and a mirror, a bucket, and a durable group with one job.
 fn fill_cluster(client: &mut Nats) {
     create(client, "S", json!({ "num_replicas": 3, "placement": { "cluster": "test" } }));

@@ -8,7 +8,7 @@ use super::connection::HttpConnection;
 use super::shard_queries::await_reply;
 use super::state::{AdminState, Response, TEXT};
 use crate::io::channels::commands::ShardQuery;
-use ringbolt_streams::backup::BATCH_BYTES_MAX;
+use ringbolt_streams::backup::{BATCH_BYTES_MAX, FileKey};
 use serde_bytes::ByteBuf;
 use std::cell::{RefCell, RefMut};
 use std::sync::atomic::Ordering;
@@ -68,15 +68,23 @@ async fn exchange(connection: &mut HttpConnection, state: &AdminState) -> Option
     let length = Some(u32::from_le_bytes(length) as usize).filter(|&length| length <= BATCH_BYTES_MAX)?;
     let mut request = vec![0; length];
     connection.read_plain(&mut request).await.ok()?;
-    let (account, subject, payload): (_, _, ByteBuf) = postcard::from_bytes(&request).ok()?;
+    let (account, subject, payload): (_, String, ByteBuf) = postcard::from_bytes(&request).ok()?;
     drop(request);
+    let keys = state.info.streams.as_ref()?.keys.as_ref();
+    if let Some(answer) = FileKey::answer(&subject, &payload, keys) {
+        return send(connection, &answer).await;
+    }
     let ((answer, answers), payload) = (mpsc::channel(), payload.into_vec());
     state.query_sender.as_ref()?.query(0, ShardQuery::Streams { account, subject, payload, answer });
     for _ in 0..WAITS_MAX {
         if let Some(answer) = await_reply(&answers).await {
-            connection.write(&(answer.len() as u32).to_le_bytes(), false).await.ok()?;
-            return connection.write(&answer, false).await.ok();
+            return send(connection, &answer).await;
         }
     }
     None
+}
+
+async fn send(connection: &mut HttpConnection, answer: &[u8]) -> Option<()> {
+    connection.write(&(answer.len() as u32).to_le_bytes(), false).await.ok()?;
+    connection.write(answer, false).await.ok()
 }

@@ -40,6 +40,8 @@ pub enum Request<'a> {
     MeasureDisk,
     /// Asks for the result, and is answered with `Busy` until there is one.
     FreeDisk,
+    /// Asks for the keys of the file with this salt. The admin listener answers, because it has the settings.
+    Keys([u8; 16]),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -55,6 +57,7 @@ pub enum Answer<'a> {
     Figures(String),
     /// `None` if the file system does not say.
     FreeDisk(Option<u64>),
+    Keys(#[serde(borrow)] &'a Bytes),
 }
 
 /// The storage of one node. The arrays have the bytes of memory streams and those of file streams.

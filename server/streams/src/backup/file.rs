@@ -1,6 +1,10 @@
 //! Writes, reads and verifies backup files. A file has a header, checksummed frames of records, and an empty
 //! frame.
+//!
+//! An encrypted file has the same frames with encrypted content, so a checksum tells damage from a wrong key.
+//! Each content decrypts only at its offset, and the last is encrypted too, so none can be moved or cut off.
 
+use super::key::{FileKey, Salt};
 use super::session::label;
 use crate::base::frame::{self, HEAD_BYTES};
 use crate::base::json::parse_stored;
@@ -8,12 +12,16 @@ use crate::config::stream::{Storage, StreamConfig};
 use crate::index::messages::record_bytes;
 use crate::machine::command::{Message, Position};
 use crate::machine::snapshot::{BATCH_BYTES_MAX, Record};
+use crate::store::encryption::{Encryptor, TRAILER_BYTES};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::ops::Range;
 
 const MAGIC: &[u8; 16] = b"ringbolt backup\n";
 const VERSION: u32 = 1;
+/// The first frame has the salt, and nothing encrypted, which shows whether a key fits.
+const ENCRYPTED_VERSION: u32 = 2;
 const HEADER_BYTES: u64 = 20;
 
 /// The checksum seed of the frame at a byte offset.
@@ -25,13 +33,21 @@ fn seed(offset: u64) -> u64 {
 pub struct Writer<W> {
     file: W,
     offset: u64,
+    encryptor: Option<Encryptor>,
 }
 
 impl<W: Write> Writer<W> {
-    /// Writes the file header.
-    pub fn new(file: W) -> Result<Writer<W>, String> {
-        let mut writer = Writer { file, offset: 0 };
-        writer.write_bytes(&[&MAGIC[..], &VERSION.to_le_bytes()].concat())?;
+    /// Writes the file header. With a key, the file is encrypted.
+    pub fn new(file: W, key: Option<&FileKey>) -> Result<Writer<W>, String> {
+        let mut writer = Writer { file, offset: 0, encryptor: None };
+        let version = if key.is_some() { ENCRYPTED_VERSION } else { VERSION };
+        writer.write_bytes(&[&MAGIC[..], &version.to_le_bytes()].concat())?;
+        if let Some(key) = key {
+            let (encryptor, mut lock) = (key.encryptor(), key.salt().to_vec());
+            encryptor.encrypt(&mut lock, size_of::<Salt>(), HEADER_BYTES, MAGIC);
+            writer.frame(&lock)?;
+            writer.encryptor = Some(encryptor);
+        }
         Ok(writer)
     }
 
@@ -42,8 +58,12 @@ impl<W: Write> Writer<W> {
 
     /// Writes encoded records as one frame.
     pub fn frame(&mut self, records: &[u8]) -> Result<(), String> {
-        self.write_bytes(&frame::head(seed(self.offset), records))?;
-        self.write_bytes(records)
+        let mut content = Cow::Borrowed(records);
+        if let Some(encryptor) = &self.encryptor {
+            encryptor.encrypt(content.to_mut(), 0, self.offset, MAGIC);
+        }
+        self.write_bytes(&frame::head(seed(self.offset), &content))?;
+        self.write_bytes(&content)
     }
 
     /// Writes the empty frame that ends the file.
@@ -61,20 +81,42 @@ pub struct Reader<'a> {
     length: u64,
     /// The byte offset of the next frame.
     pub(super) offset: u64,
+    /// The first frame of an encrypted file: the salt, and the bytes that test a key.
+    lock: Option<(Salt, Vec<u8>)>,
+    encryptor: Option<Encryptor>,
 }
 
 impl<'a> Reader<'a> {
     /// Reads and checks the header of a file of `length` bytes.
     pub fn new(length: u64, read_at: Box<ReadAt<'a>>) -> Result<Reader<'a>, String> {
-        let mut reader = Reader { read_at, length, offset: 0 };
+        let mut reader = Reader { read_at, length, offset: 0, lock: None, encryptor: None };
         let header = reader.read_bytes(length.min(HEADER_BYTES) as usize)?;
         match header.strip_prefix(MAGIC).and_then(|rest| rest.try_into().ok()).map(u32::from_le_bytes) {
             Some(VERSION) => Ok(reader),
+            Some(ENCRYPTED_VERSION) => {
+                let lock = reader.content()?;
+                let parts = lock.split_first_chunk().filter(|(_, test)| test.len() == TRAILER_BYTES);
+                let (salt, test) = parts.ok_or("the backup is damaged in its first frame")?;
+                Ok(Reader { lock: Some((*salt, test.to_vec())), ..reader })
+            }
             Some(other) => {
-                Err(format!("the backup has format {other}, and this version reads format {VERSION}"))
+                Err(format!("the backup has format {other}, and this version reads formats 1 and 2"))
             }
             None => Err("the file is not a ringbolt backup".to_owned()),
         }
+    }
+
+    /// The salt of an encrypted file, which must be unlocked before it is read.
+    pub fn salt(&self) -> Option<Salt> {
+        self.lock.as_ref().map(|&(salt, _)| salt)
+    }
+
+    /// Returns whether the file is encrypted with one of these keys.
+    pub fn unlock(&mut self, keys: &[FileKey]) -> bool {
+        let Some((_, test)) = &self.lock else { return false };
+        let fits = |encryptor: &Encryptor| encryptor.decrypt(test, HEADER_BYTES, MAGIC).is_some();
+        self.encryptor = keys.iter().map(FileKey::encryptor).find(fits);
+        self.encryptor.is_some()
     }
 
     fn read_bytes(&mut self, length: usize) -> Result<Vec<u8>, String> {
@@ -89,10 +131,22 @@ impl<'a> Reader<'a> {
 
     /// The records of the next frame. The last frame has none.
     pub fn frame(&mut self) -> Result<Vec<u8>, String> {
+        let (offset, content) = (self.offset, self.content()?);
+        if self.lock.is_none() {
+            return Ok(content);
+        }
+        let encryptor = self.encryptor.as_ref().ok_or("the backup is encrypted")?;
+        let records = encryptor.decrypt(&content, offset, MAGIC);
+        records.ok_or_else(|| format!("the backup was altered in the frame at byte {offset}"))
+    }
+
+    /// The content of the next frame, as it is stored.
+    fn content(&mut self) -> Result<Vec<u8>, String> {
         let offset = self.offset;
         let head = self.read_bytes(HEAD_BYTES)?;
         let damaged = || format!("the backup is damaged in the frame at byte {offset}");
-        let length = frame::length(seed(offset), &head).filter(|&length| length <= BATCH_BYTES_MAX);
+        let bytes_max = BATCH_BYTES_MAX + if self.lock.is_some() { TRAILER_BYTES } else { 0 };
+        let length = frame::length(seed(offset), &head).filter(|&length| length <= bytes_max);
         let records = self.read_bytes(length.ok_or_else(damaged)? - HEAD_BYTES)?;
         if head == frame::head(seed(offset), &records) { Ok(records) } else { Err(damaged()) }
     }

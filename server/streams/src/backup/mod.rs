@@ -4,6 +4,7 @@
 mod capacity;
 mod damaged_tasks;
 mod file;
+mod key;
 mod restore;
 mod save;
 mod session;
@@ -11,6 +12,7 @@ mod session;
 pub use crate::api::backup::Listed;
 pub use crate::machine::snapshot::BATCH_BYTES_MAX;
 pub use file::{Reader, Section, Writer, verify};
+pub use key::{FileKey, Salt};
 pub use restore::{RestoreOptions, restore};
 pub use save::{is_healthy, list, save};
 pub use session::{Observer, Selection, Server, label};

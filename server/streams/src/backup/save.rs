@@ -109,14 +109,13 @@ fn copiers_first(streams: &[Listed]) -> Vec<&Listed> {
     ordered
 }
 
-/// Writes a backup of `streams` to `file`. Returns the streams that were saved.
+/// Writes a backup of `streams` with a new `writer`. Returns the streams that were saved.
 pub fn save(
     server: &mut dyn Server,
     streams: &[Listed],
-    file: impl Write,
+    writer: Writer<impl Write>,
     observer: &mut dyn Observer,
 ) -> Result<Vec<Section>, String> {
-    let writer = Writer::new(file)?;
     let renewed_at = server.elapsed();
     let mut saver = Saver { server, writer, retaining: BTreeSet::new(), renewed_at };
     let mut unvisited: BTreeSet<StreamKey<'_>> = streams.iter().map(Listed::key).collect();

@@ -66,6 +66,7 @@ impl Engine {
                 Some(headroom) if headroom.is_stale => Answer::Busy,
                 headroom => Answer::FreeDisk(headroom.and_then(|headroom| headroom.free_bytes)),
             })),
+            Request::Keys(_) => Err(BAD_REQUEST),
             Request::Figures => {
                 let figures = StreamFigures::of(&self.streams[&id?].0, turn);
                 Ok(Some(Answer::Figures(serde_json::json!(figures).to_string())))

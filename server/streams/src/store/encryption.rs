@@ -74,7 +74,7 @@ pub struct Encryptor {
 }
 
 impl Encryptor {
-    fn new(key: &[u8], cipher: Cipher, session: [u8; SESSION_BYTES]) -> Encryptor {
+    pub fn new(key: &[u8], cipher: Cipher, session: [u8; SESSION_BYTES]) -> Encryptor {
         Encryptor {
             key: hkdf::Prk::new_less_safe(hkdf::HKDF_SHA256, key),
             cipher,
@@ -124,13 +124,18 @@ fn random_bytes<const N: usize>(entropy: &hmac::Key, purpose: &str) -> [u8; N] {
     *hmac::sign(entropy, purpose.as_bytes()).as_ref().first_chunk().expect("a digest has 32 bytes")
 }
 
+/// Derives a key from one of the operator's, which may be a passphrase.
+pub fn stretch(secret: &[u8], salt: &[u8]) -> [u8; 32] {
+    let mut key = [0; 32];
+    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, salt, secret, &mut key);
+    key
+}
+
 impl Keyring {
     pub fn new(keys: &Keys, store: u64, entropy: [u8; 32]) -> Keyring {
         let entropy = hmac::Key::new(hmac::HMAC_SHA256, &entropy);
         let wrapper = |secret: &Vec<u8>| {
-            let mut key = [0; 32];
-            let salt = [*b"ringbolt", store.to_le_bytes()].concat();
-            pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ITERATIONS, &salt, secret, &mut key);
+            let key = stretch(secret, &[*b"ringbolt", store.to_le_bytes()].concat());
             Encryptor::new(&key, keys.cipher, random_bytes(&entropy, "session"))
         };
         Keyring {

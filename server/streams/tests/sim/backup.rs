@@ -2,7 +2,9 @@
 
 use crate::client::stream_config;
 use crate::world::{MILLISECOND, SECOND, World};
-use ringbolt_streams::backup::{self, Observer, Reader, RestoreOptions, Section, Selection, Server, Writer};
+use ringbolt_streams::backup::{
+    self, FileKey, Observer, Reader, RestoreOptions, Section, Selection, Server, Writer,
+};
 use ringbolt_streams::sim::{self, HardState, Record};
 use ringbolt_streams::{AccountLimits, FileKind, StreamId};
 use ringbolt_testkit::seeds;
@@ -52,7 +54,7 @@ impl Observer for Quiet {
 fn save_while(world: &mut World, meanwhile: Meanwhile<'_>) -> Result<Vec<u8>, String> {
     let (mut client, mut file) = (Client(world, meanwhile), Vec::new());
     let streams = backup::list(&mut client, &Selection::default())?;
-    backup::save(&mut client, &streams, &mut file, &mut Quiet).map(|_| file)
+    backup::save(&mut client, &streams, Writer::new(&mut file, None)?, &mut Quiet).map(|_| file)
 }
 
 pub fn save(world: &mut World) -> Vec<u8> {
@@ -379,7 +381,7 @@ fn every_changed_byte_and_truncation_is_refused_before_any_request() {
 /// Changes a few bytes outside JSON, and recomputes the checksums.
 fn mutated(file: &[u8], dice: &mut sim::Dice) -> Vec<u8> {
     let (mut reader, mut out) = (reader(file).expect("a backup"), Vec::new());
-    let mut writer = Writer::new(&mut out).expect("it is written");
+    let mut writer = Writer::new(&mut out, None).expect("it is written");
     while let Some(mut records) = reader.frame().ok().filter(|records| !records.is_empty()) {
         for _ in 0..dice.pick(&[0, 0, 0, 1, 1, 2]) {
             let places: Vec<usize> =
@@ -397,6 +399,63 @@ fn mutated(file: &[u8], dice: &mut sim::Dice) -> Vec<u8> {
     }
     writer.finish().expect("it is written");
     out
+}
+
+/// The header and the contents of the frames of a file.
+fn frames_of(file: &[u8]) -> (Vec<u8>, Vec<Vec<u8>>) {
+    let (header, rest) = file.split_at(20);
+    let as_plain = [&b"ringbolt backup\n\x01\0\0\0"[..], rest].concat();
+    let mut reader = reader(&as_plain).expect("a backup");
+    (header.to_vec(), std::iter::from_fn(|| reader.frame().ok()).collect())
+}
+
+/// Damage, and changes by someone who recomputes the checksums. Runs for `RINGBOLT_FUZZ_SECONDS`.
+#[test]
+fn fuzzed_encrypted_backups_are_refused() {
+    let derive = |key: &str| {
+        FileKey::derive(&ringbolt_streams::Keys { current: key.into(), ..Default::default() }, [7; 16])
+    };
+    let (keys, mut file) = ([derive("wrong"), derive("right")].concat(), Vec::new());
+    let mut writer = Writer::new(&mut file, keys.last()).expect("it is written");
+    for records in frames_of(&save(&mut varied("file", 8))).1 {
+        writer.frame(&records).expect("it is written");
+    }
+    let is_accepted = |file: &[u8], keys: &[FileKey]| {
+        reader(file)
+            .is_ok_and(|mut reader| (reader.unlock(keys), backup::verify(&mut reader, drop)).1.is_ok())
+    };
+    assert!(is_accepted(&file, &keys) && !is_accepted(&file, &keys[..1]));
+    let seconds = std::env::var("RINGBOLT_FUZZ_SECONDS").map_or(0, |text| text.parse().expect("a number"));
+    let (start, (header, frames)) = (std::time::Instant::now(), frames_of(&file));
+    let mut dice = sim::Dice(seeds::range(1).next().expect("a seed"));
+    for round in (0..).take_while(|&round| round < 2000 || start.elapsed().as_secs() < seconds) {
+        let mut frames = frames.clone();
+        let [one, other] = [0; 2].map(|_| dice.below(frames.len()));
+        let at = dice.below(frames[one].len());
+        match dice.below(7) {
+            0 => frames.swap(one, other),
+            1 => drop(frames.remove(one)),
+            2 => frames.insert(one, frames[other].clone()),
+            3 => frames[one].truncate(at),
+            4 => frames[one].insert(at, dice.below(256) as u8),
+            5 => frames[one][at] = dice.below(256) as u8,
+            _ => {}
+        }
+        let mut bad = Vec::new();
+        let mut writer = Writer::new(&mut bad, None).expect("it is written");
+        frames.iter().for_each(|content| writer.frame(content).expect("it is written"));
+        bad[..header.len()].copy_from_slice(&header);
+        let at = [dice.below(128), dice.below(bad.len())][dice.below(2)];
+        match dice.below(4) {
+            0 => bad.truncate(at),
+            1 => bad[at] = dice.below(256) as u8,
+            _ => {}
+        }
+        // A changed salt yields another key.
+        let keys =
+            if reader(&bad).is_ok_and(|it| it.salt() == Some([7; 16])) { &keys[..] } else { &keys[..1] };
+        assert_eq!(is_accepted(&bad, keys), bad == file, "round {round}");
+    }
 }
 
 #[test]

@@ -56,7 +56,7 @@ impl Fleet {
         let mut server = Administrator { fleet: self, meanwhile };
         let mut file = Vec::new();
         let streams = backup::list(&mut server, &Selection::default())?;
-        backup::save(&mut server, &streams, &mut file, &mut Quiet)?;
+        backup::save(&mut server, &streams, backup::Writer::new(&mut file, None)?, &mut Quiet)?;
         Ok(file)
     }
 

@@ -1,0 +1,73 @@
+//! Chooses the key with which `streams backup` encrypts and `streams restore` decrypts.
+//!
+//! By default the server supplies it, so that a backup is as secret as its store without a flag, and a
+//! restore needs no more than the key that the server has anyway. A key file stands in where the server has
+//! another key or none: after a rotation, on another node, or to decrypt a store.
+
+use super::backup_connection::Connection;
+use crate::config::{Config, key_in_file};
+use crate::io::admin::RESTORE_PATH;
+use clap::ArgMatches;
+use ringbolt_streams::Keys;
+use ringbolt_streams::backup::{FileKey, Reader, Salt};
+use std::path::PathBuf;
+
+/// Where the key of a backup comes from.
+pub struct KeySource {
+    /// The key of `--key-file`.
+    given: Option<Keys>,
+    is_unencrypted: bool,
+}
+
+impl KeySource {
+    pub fn of(action: &str, matches: &ArgMatches) -> Result<KeySource, String> {
+        let current = matches.get_one::<PathBuf>("key-file").map(|path| key_in_file(path)).transpose()?;
+        let given = current.map(|current| Keys { current, ..Keys::default() });
+        Ok(KeySource { given, is_unencrypted: action == "backup" && matches.get_flag("unencrypted") })
+    }
+
+    /// The key for a new file, or `None` if it is not to be encrypted.
+    pub fn new_key(&self, server: &mut Connection) -> Result<Option<FileKey>, String> {
+        let mut salt = Salt::default();
+        aws_lc_rs::rand::fill(&mut salt).map_err(|_| "the system random number generator failed")?;
+        let keys = match &self.given {
+            _ if self.is_unencrypted => Vec::new(),
+            Some(keys) => FileKey::derive(keys, salt),
+            None => FileKey::fetch(server, salt)
+                .map_err(|why| format!("{why}: use --key-file or --unencrypted"))?,
+        };
+        if !keys.is_empty() {
+            seal()?;
+        }
+        Ok(keys.into_iter().next())
+    }
+
+    /// Prepares a file for reading. Fails if it is encrypted and no key fits.
+    pub fn unlock(&self, reader: &mut Reader<'_>, config: &Config) -> Result<(), String> {
+        const ADVICE: &str = "give the key that it was written with as --key-file";
+        let Some(salt) = reader.salt() else {
+            // Whoever can replace the file could otherwise pass their own for one that the key vouches for.
+            let refusal = "the backup is not encrypted: omit --key-file";
+            return if self.given.is_some() { Err(refusal.to_owned()) } else { Ok(()) };
+        };
+        seal()?;
+        let keys = match &self.given {
+            Some(keys) => FileKey::derive(keys, salt),
+            // The check of a large file takes longer than the server keeps an idle connection.
+            None => FileKey::fetch(&mut Connection::open(config, RESTORE_PATH)?, salt)
+                .map_err(|why| format!("{why}: {ADVICE}"))?,
+        };
+        Err(match self.given {
+            _ if reader.unlock(&keys) => return Ok(()),
+            Some(_) => "the backup is encrypted with another key than that of --key-file".to_owned(),
+            None if keys.is_empty() => {
+                format!("the backup is encrypted, and the server has no key: {ADVICE}")
+            }
+            None => format!("the backup is encrypted with another key than the server's: {ADVICE}"),
+        })
+    }
+}
+
+fn seal() -> Result<(), String> {
+    crate::io::secrets::seal().map_err(|error| format!("cannot disable core dumps: {error}"))
+}
