@@ -16,7 +16,7 @@ use crate::headers::{self, MQTT_STORED, VERSION_LINE};
 const QOS: &str = "Nmqtt-Pub";
 const RETAIN: &str = "Mqtt-Retain";
 /// When the message expires, in Unix milliseconds.
-const EXPIRES: &str = "Mqtt-Expires";
+pub const EXPIRES: &str = "Mqtt-Expires";
 const FORMAT: &str = "Mqtt-Payload-Format";
 const TYPE: &str = "Mqtt-Content-Type";
 const CORRELATION: &str = "Mqtt-Correlation-Data";

@@ -76,6 +76,8 @@ pub const AFTER: &str = "Task-After";
 pub const HOLDS_KEY: &str = "Task-Holds-Key";
 /// Marks a caller's deadline, in the record `submitted` and in a job with a key.
 pub const FIXED_DEADLINE: &str = "Task-Fixed-Deadline";
+/// In a job and in the record `submitted`: the deadline that the caller has named as a time.
+pub const NAMED_DEADLINE: &str = "Task-Named-Deadline";
 /// A child's number among the links of its parent.
 pub const CHILD: &str = "Task-Child";
 /// A random number that ties a job to one submission of its id. The jobs of version 0.3.0 have none.

@@ -45,6 +45,10 @@ impl Platform for Linux {
         unix_nanos().saturating_sub(self.clock.now().0)
     }
 
+    fn take_sleep(&mut self) -> u64 {
+        self.clock.take_sleep()
+    }
+
     fn share_agreed_time(&self, now: Nanos, unix_nanos: u64) {
         self.clock.share_agreed_time(now, unix_nanos);
     }

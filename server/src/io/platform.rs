@@ -29,6 +29,11 @@ pub trait Platform {
     /// The Unix time at which the monotonic clock started, according to the current wall clock.
     fn unix_epoch_nanos(&self) -> u64;
 
+    /// The time for which the machine was suspended since the last call.
+    fn take_sleep(&mut self) -> u64 {
+        0
+    }
+
     /// Tells the control plane the shard's Unix time, which may be that of a cluster's majority.
     fn share_agreed_time(&self, _now: Nanos, _unix_nanos: u64) {}
 

@@ -319,6 +319,18 @@ impl Network {
         }
     }
 
+    /// Like [`Network::set_clock`], but a step forward is time for which the host was suspended.
+    pub fn sleep_until(&mut self, host: Host, offset_nanos: i64) {
+        let slept = offset_nanos - self.clock_offsets.get(&host).copied().unwrap_or(0);
+        if self.is_running(host) {
+            for core in self.cores(host) {
+                self.read_mail(core);
+                self.shard(core).into_iter().for_each(|shard| shard.add_sleep(slept.max(0) as u64));
+            }
+        }
+        self.set_clock(host, offset_nanos);
+    }
+
     fn epoch_of(&self, host: Host) -> u64 {
         let offset = self.clock_offsets.get(&host).copied().unwrap_or(0);
         self.unix_epoch_nanos.checked_add_signed(offset).expect("a clock that is behind needs a later epoch")

@@ -61,7 +61,7 @@ const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
     ("protocol/client", &["ringbolt-protocol", "ringbolt-shm"]),
     ("protocol/messages", &["ringbolt-client"]),
     ("protocol/commands", &["ringbolt-protocol"]),
-    ("protocol/cli", &["ringbolt-client", "ringbolt-commands", "ringbolt-protocol"]),
+    ("protocol/cli", &["ringbolt-client", "ringbolt-commands", "ringbolt-protocol", "ringbolt-shm"]),
     ("protocol/mcp", &["ringbolt-cli", "ringbolt-client", "ringbolt-commands", "ringbolt-protocol"]),
     ("protocol/bindings", &["ringbolt-client", "ringbolt-protocol"]),
     ("protocol/c", &["ringbolt-bindings", "ringbolt-client"]),

@@ -17,6 +17,14 @@ impl Shard {
     pub fn agreed_unix_nanos(&self, now: Nanos) -> u64 {
         self.state.bus.identity.unix_epoch_nanos + now.0
     }
+
+    /// Tells the streams that the machine was suspended. Call this before [`crate::Event::ClockSet`].
+    #[doc(hidden)]
+    pub fn add_sleep(&mut self, nanos: u64) {
+        if let Some(bridge) = &mut self.state.streams {
+            bridge.streams.add_sleep(nanos);
+        }
+    }
 }
 
 impl ShardState {
@@ -30,6 +38,9 @@ impl ShardState {
             let amount = duration_text((step + SECOND / 2) / SECOND * SECOND);
             let words = format!("The system clock has stepped {direction} by {amount}");
             turn.effects.incidents.push(Incident { connection: None, severity: Severity::Warning, words });
+        }
+        if let Some(bridge) = self.streams.as_mut().filter(|_| step >= STEP_NANOS_MIN) {
+            bridge.streams.on_clock_set();
         }
         self.update_time(system_epoch, turn);
     }

@@ -1,8 +1,9 @@
 //! Copies of what the engine sends for the requests of MQTT clients.
 
 use crate::bus::mqtt::store_requests::StoredDelivery;
+use crate::clients::mqtt::after_jump;
 use ringbolt_protocol::{decimal, headers};
-use ringbolt_streams::mqtt_protocol::QUEUED;
+use ringbolt_streams::mqtt_protocol::{JUMPED, QUEUED};
 use ringbolt_streams::{Content, Outgoing};
 
 #[derive(Debug)]
@@ -41,7 +42,10 @@ impl StoreOutput {
             sequence,
             subject: subject.get(QUEUED.len()..).unwrap_or_default().into(),
             deliveries: 0,
-            bytes: body.to_vec(),
+            bytes: match number(block, JUMPED) {
+                0 => body.to_vec(),
+                nanos => after_jump(subject, body, nanos / 1_000_000).unwrap_or_else(|| body.to_vec()),
+            },
         };
         match content {
             Content::PubAck { sequence, .. } => StoreOutput::PubAck(sequence),

@@ -1,6 +1,7 @@
 //! The clocks of the data plane.
 
 use ringbolt_shard::Nanos;
+use rustix::time::{ClockId, clock_gettime};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -14,16 +15,24 @@ static AGREED_TIME: Mutex<Option<(u64, Instant)>> = Mutex::new(None);
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     start: Instant,
+    /// The value of [`slept_nanos`] that is accounted for.
+    slept: u64,
 }
 
 impl Clock {
     pub fn new() -> Clock {
-        Clock { start: Instant::now() }
+        Clock { start: Instant::now(), slept: slept_nanos() }
     }
 
     #[inline]
     pub fn now(&self) -> Nanos {
         Nanos(self.start.elapsed().as_nanos() as u64)
+    }
+
+    /// The time for which the machine was suspended since the last call.
+    pub fn take_sleep(&mut self) -> u64 {
+        let before = std::mem::replace(&mut self.slept, slept_nanos());
+        self.slept.saturating_sub(before)
     }
 
     /// Tells the other threads the shards' Unix time at `now`. A shard waits for no lock, so it may skip
@@ -33,6 +42,12 @@ impl Clock {
             *reading = Some((unix_nanos, self.start + Duration::from_nanos(now.0)));
         }
     }
+}
+
+/// The time for which the machine was suspended since its boot. The monotonic clock does not count it.
+fn slept_nanos() -> u64 {
+    let [awake, all] = [ClockId::Monotonic, ClockId::Boottime].map(clock_gettime);
+    Duration::try_from(all - awake).map_or(0, |slept| slept.as_nanos() as u64)
 }
 
 /// The Unix time that decides on expiries: the majority's, if the system clock differs from that.

@@ -50,6 +50,7 @@ impl<P: Platform> ShardLoop<P> {
     fn read_wall_clock(&mut self, now: Nanos) -> io::Result<()> {
         let epoch = self.platform.unix_epoch_nanos();
         if epoch.abs_diff(self.shard.unix_epoch_nanos()) > CLOCK_NANOS_MAX {
+            self.shard.add_sleep(self.platform.take_sleep());
             self.handle(now, Event::ClockSet(epoch))?;
         }
         if self.shard.id() == 0 {

@@ -13,7 +13,7 @@ pub struct Features(u64);
 
 impl Features {
     /// The name of each bit, from the lowest.
-    const NAMES: [&str; 15] = [
+    const NAMES: [&str; 16] = [
         "clocks",
         "current_replicas",
         "local_zone",
@@ -29,7 +29,9 @@ impl Features {
         "steady_groups",
         "task_erasure",
         "task_waits",
+        "clock_jumps",
     ];
+    pub const CLOCK_JUMPS: Features = Features(1 << 15);
     pub const ALL: Features = Features((1 << Features::NAMES.len()) - 1);
 
     pub fn has(self, feature: Features) -> bool {

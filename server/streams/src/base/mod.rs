@@ -15,6 +15,7 @@ pub mod group_protocol;
 pub mod headers;
 pub mod health;
 pub mod json;
+pub mod jumps;
 pub mod members;
 pub mod mqtt_protocol;
 pub mod node;

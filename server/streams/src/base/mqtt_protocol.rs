@@ -30,6 +30,10 @@ pub const QUEUED_MAX: &str = "ringbolt.queued_max";
 /// body of a deletion is that sequence too.
 pub const RECORD_SEQUENCE: &str = "ringbolt.record_sequence";
 
+/// A header of a message that is read or delivered: the nanoseconds by which the clock has jumped since the
+/// message was stored. The times in its body are that much behind.
+pub const JUMPED: &str = "Ringbolt-Clock-Jumped";
+
 /// After a forward step of the time, nothing expires for this long, so that connected clients can renew their
 /// records.
 pub const RENEWAL_NANOS: u64 = 60_000_000_000;

@@ -54,6 +54,21 @@ pub struct WallClock {
     stepped_forward_at: Option<u64>,
     /// The epoch before that step, if the time was known.
     epoch_before_step: Option<i64>,
+    /// The time for which the machine was suspended, until the epoch has advanced by it.
+    slept: u64,
+    /// See [`WallClock::step`].
+    step: Option<Step>,
+}
+
+/// A step of the time that is not explained by time that has passed.
+#[derive(Clone, Copy, Debug)]
+pub struct Step {
+    /// Negative for a step back.
+    pub nanos: i64,
+    /// The part that undoes a step back which this process has seen.
+    pub undone: u64,
+    /// The clock after the step.
+    pub to: Clock,
 }
 
 /// A backward step of the clock that may still be reversed.
@@ -114,12 +129,16 @@ impl WallClock {
         self.is_unconfirmed =
             self.is_unknown || agreement.is_some_and(|agreed| agreed.is_disputed || may_have_slept(agreed));
 
+        self.step = None;
+        self.slept = if self.correction == 0 { 0 } else { before.slept };
         let (Some(old), Some(new)) = (before.epoch(), self.epoch()) else { return false };
+        let to = self.corrected(system);
         self.step_back.take_if(|step| !is_behind(new, step.epoch) || step.until <= system.now);
         if is_behind(new, old) && !before.is_unknown {
             let highest = self.step_back.map_or(old, |step| step.epoch.max(old));
             let until = system.now.saturating_add(RETURN_NANOS_MAX);
             self.step_back = Some(StepBack { epoch: highest, until });
+            self.step = (!self.is_disputed).then_some(Step { nanos: new.saturating_sub(old), undone: 0, to });
         }
         if is_behind(old, new) {
             self.stepped_forward_at = Some(system.now);
@@ -127,10 +146,24 @@ impl WallClock {
             let is_return = before.step_back.is_some_and(|step| !is_behind(step.epoch, new));
             if !(before.is_unknown || before.is_disputed || is_return) {
                 self.jumped_at = Some(system.now);
+                let nanos = new.abs_diff(old).saturating_sub(before.slept) as i64;
+                let open = before.step_back.filter(|step| system.now < step.until);
+                self.step = Some(Step { nanos, undone: open.map_or(0, |step| step.epoch.abs_diff(old)), to });
             }
+            self.slept = self.slept.saturating_sub(new.abs_diff(old));
         }
         let has_stepped = new.abs_diff(old) > CLOCK_TOLERANCE;
         has_stepped || self.is_unknown != before.is_unknown || self.is_unconfirmed != before.is_unconfirmed
+    }
+
+    /// Records that the monotonic clock has stood still in a suspended machine. Call this before the update.
+    pub(crate) fn add_sleep(&mut self, nanos: u64) {
+        self.slept = self.slept.saturating_add(nanos);
+    }
+
+    /// The step that the last update has found, unless it only begins or ends a doubt.
+    pub(crate) fn step(&self) -> Option<Step> {
+        self.step
     }
 
     fn epoch(&self) -> Option<i64> {

@@ -9,6 +9,8 @@ use super::pull::{Pull, Supply};
 use super::state::{Consumer, Replayed};
 use crate::base::codes::texts;
 use crate::base::headers::{put_headers, without_headers};
+use crate::base::jumps::Jumps;
+use crate::base::mqtt_protocol::JUMPED;
 use crate::base::scheduler::earliest;
 use crate::base::time::{MILLISECOND, SECOND};
 use crate::config::consumer::{AckPolicy, PriorityPolicy, ReplayPolicy};
@@ -34,6 +36,7 @@ pub struct StreamView<'a> {
     pub name: &'a str,
     pub config: &'a StreamConfig,
     pub traits: &'a Traits,
+    pub jumps: Option<&'a Jumps>,
     pub messages: &'a mut Messages,
     /// The stream's next sequence.
     pub end: u64,
@@ -48,11 +51,14 @@ pub struct StreamView<'a> {
 pub(super) struct StreamName<'a> {
     pub account: &'a str,
     pub name: &'a str,
+    /// The jumps of the clock, if deliveries name them in the header [`JUMPED`].
+    shown_jumps: Option<&'a Jumps>,
 }
 
 impl<'a> StreamView<'a> {
     pub(super) fn stream_name(&self) -> StreamName<'a> {
-        StreamName { account: self.account, name: self.name }
+        let shown_jumps = self.jumps.filter(|_| self.traits.has_sessions);
+        StreamName { account: self.account, name: self.name, shown_jumps }
     }
 }
 
@@ -458,6 +464,12 @@ impl Consumer {
             let (headers, payload) = message.parts();
             put_headers(&mut block, headers, format_args!("Nats-Msg-Size: {}", payload.len()));
             outgoing.header_bytes = block.len();
+            outgoing.whole = &block;
+        } else if let Some(jumped @ 1..) = stream.shown_jumps.map(|jumps| jumps.since(sequence)) {
+            let (headers, payload) = message.parts();
+            put_headers(&mut block, headers, format_args!("{JUMPED}: {jumped}"));
+            outgoing.header_bytes = block.len();
+            block.extend_from_slice(payload);
             outgoing.whole = &block;
         }
         if !self.send(outgoing, message, (deliveries, 0), stream, turn) {

@@ -106,6 +106,7 @@ impl Consumer {
     #[inline(never)]
     pub(super) fn update_lanes(&mut self, origin: &mut StreamView<'_>, turn: &mut Turn<'_>) -> Poll<()> {
         let Some(mut lanes) = self.lanes.take() else { return Poll::Ready(()) };
+        lanes.follow_jumps(origin.jumps);
         let is_done = lanes.index(&self.progress, origin.messages, &mut turn.budget).is_ready()
             && lanes.promote(&self.progress, origin.messages, &mut turn.budget).is_ready()
             && (!lanes.has_urgency || self.scan(&mut lanes, origin, &mut turn.budget).is_ready())

@@ -14,6 +14,8 @@ use super::progress::{DEFERRED, Next, Progress};
 use super::rotation::Rotation;
 use super::task_lanes::{Aside, TaskLanes};
 use crate::base::budget::Budget;
+use crate::base::jumps::Jumps;
+use crate::base::task_protocol::NAMED_DEADLINE;
 use crate::config::group_options::OrderedBy;
 use crate::context::turn::Turn;
 use crate::index::messages::{Messages, ReadError};
@@ -86,6 +88,8 @@ pub struct Lanes {
     pub has_pushed: bool,
     /// Set in the queue of a capability.
     pub tasks: Option<Box<TaskLanes>>,
+    /// The jumps of the clock that the deadlines of its tasks include.
+    pub jumps: Option<Box<Jumps>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -213,8 +217,25 @@ impl Lanes {
         }
     }
 
-    fn urgency(&self, sequence: u64, messages: &mut Messages, budget: &mut Budget) -> Poll<Urgency> {
-        if self.has_urgency { urgency_of(sequence, messages, budget) } else { Poll::Ready(DEFAULT_URGENCY) }
+    /// Like [`urgency_of`], with the deadline that a task has after the jumps of the clock.
+    pub fn urgency(&self, sequence: u64, messages: &mut Messages, budget: &mut Budget) -> Poll<Urgency> {
+        let block = if self.has_urgency { ready!(headers_of(sequence, messages, budget)) } else { &[] };
+        Poll::Ready(self.urgency_in(sequence, block))
+    }
+
+    pub fn urgency_in(&self, sequence: u64, block: &[u8]) -> Urgency {
+        let urgency = urgency_in(block);
+        let Some(jumps) = &self.jumps else { return urgency };
+        let named = ringbolt_protocol::headers::find(block, NAMED_DEADLINE).and_then(parse_deadline);
+        Urgency { deadline: urgency.deadline.map(|end| jumps.job_deadline(sequence, end, named)), ..urgency }
+    }
+
+    /// Has the queue of a capability rebuilt if the clock has jumped, because that moves its deadlines.
+    pub fn follow_jumps(&mut self, jumps: Option<&Jumps>) {
+        if self.tasks.is_some() && jumps != self.jumps.as_deref() {
+            self.jumps = jumps.copied().map(Box::new);
+            self.clear();
+        }
     }
 
     pub fn is_indexed(&self) -> bool {
@@ -241,7 +262,7 @@ impl Lanes {
         budget: &mut Budget,
     ) -> Poll<()> {
         let block = if self.has_urgency { ready!(headers_of(sequence, messages, budget)) } else { &[] };
-        let urgency = urgency_in(block);
+        let urgency = self.urgency_in(sequence, block);
         let job = self.tasks.as_ref().map(|_| JobHeaders::read(block));
         let mut key = match &mut self.order {
             Some(order) => ready!(order.key_of(sequence, messages, budget)),

@@ -38,6 +38,21 @@ impl Consumer {
         Poll::Ready(())
     }
 
+    /// Keeps the length of the delays and pauses that run while the wall clock jumps by `nanos`.
+    #[cold]
+    pub fn follow_jump(&mut self, nanos: i64, clock: crate::base::time::Clock) {
+        let delayed = self.progress.pending.iter().filter(|(_, pending)| pending.not_before > 0);
+        let timers = delayed.filter_map(|(sequence, pending)| match pending.next {
+            Next::Timer(due) if due > clock.now => Some((sequence, due)),
+            _ => None,
+        });
+        for (sequence, due) in Vec::from_iter(timers) {
+            self.progress.delay(sequence, due - clock.now, clock);
+            self.has_progress_changed = true;
+        }
+        self.move_pauses(nanos, clock.unix);
+    }
+
     /// Handles a negative acknowledgement of a pending message. `delay` is in nanoseconds.
     pub(super) fn on_nak(
         &mut self,

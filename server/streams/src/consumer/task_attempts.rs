@@ -45,11 +45,15 @@ impl Consumer {
         header_text(job.parts().0, TIMEOUT).and_then(parse_duration).or(tasks.options.timeout)
     }
 
-    /// A job whose deadline was extended, with the later one, and the length of its header block.
+    /// A job whose deadline was extended or moved, with the later one, and the length of its header block.
     pub(super) fn with_extended_deadline(&self, job: Stored<'_>, unix: u64) -> Option<(Vec<u8>, usize)> {
-        self.lanes().tasks.as_ref().filter(|tasks| tasks.extended.contains(job.sequence))?;
-        let (block, payload) = job.parts();
-        let deadline = Time(unix.saturating_add(CENTURY)).to_string();
+        let (lanes, (block, payload)) = (self.lanes(), job.parts());
+        let deadline = if lanes.tasks.as_ref()?.extended.contains(job.sequence) {
+            unix.saturating_add(CENTURY)
+        } else {
+            lanes.jumps.as_ref().and_then(|_| lanes.urgency_in(job.sequence, block).deadline)?
+        };
+        let deadline = Time(deadline).to_string();
         let mut whole = Vec::with_capacity(job.whole.len());
         headers::with(block, &[(DEADLINE, deadline.as_bytes())], &mut whole);
         let header_bytes = whole.len();

@@ -9,7 +9,6 @@ use std::task::{Poll, ready};
 use super::delivery::{StopReason, StreamView};
 use super::job_headers::{Tenant, tenant_of};
 use super::key_order::Key;
-use super::lanes::urgency_of;
 use super::progress::{DEFERRED, Pending, Standing};
 use super::state::Consumer;
 use super::task_lanes::TaskLanes;
@@ -128,7 +127,7 @@ impl Consumer {
             let Some(retry) = self.progress.redeliveries().next().filter(must_wait) else {
                 return Poll::Ready(());
             };
-            let urgency = ready!(urgency_of(retry, origin.messages, &mut turn.budget));
+            let urgency = ready!(self.lanes().urgency(retry, origin.messages, &mut turn.budget));
             if self.may_park(retry) {
                 self.park_unwanted(retry, urgency);
                 ready!(turn.budget.take(4));

@@ -11,7 +11,7 @@
 use std::task::{Poll, ready};
 
 use super::delivery::StreamView;
-use super::lanes::{Urgency, urgency_of};
+use super::lanes::Urgency;
 use super::progress::{Next, Standing};
 use super::state::Consumer;
 use super::task_refusals::{DECLINERS_MAX, Refusals};
@@ -186,7 +186,7 @@ impl Consumer {
             let was_last = self.task_lanes().traits(sequence).is_unwanted;
             let mut parked = None;
             if was_last && self.progress.exhausted.contains(sequence) {
-                parked = Some(ready!(urgency_of(sequence, origin.messages, &mut turn.budget)));
+                parked = Some(ready!(self.lanes().urgency(sequence, origin.messages, &mut turn.budget)));
             }
             self.refusals().offer_from = Some(sequence + 1);
             self.task_lanes_mut().set_unwanted(sequence, false);

@@ -58,6 +58,18 @@ impl Consumer {
         self.config.pause_remaining(unix).max(requested.saturating_sub(unix))
     }
 
+    /// Moves the ends of a queue's pauses, because the clock has jumped by `nanos` to `unix`.
+    pub(super) fn move_pauses(&mut self, nanos: i64, unix: u64) {
+        let remaining = self.pause_remaining(unix.saturating_add_signed(-nanos));
+        let Some(tasks) = self.tasks_mut() else { return };
+        if remaining > 0 {
+            tasks.pause = Some(RequestedPause { until: unix.saturating_add(remaining), log_at: 0 });
+        }
+        for (cause, until) in Vec::from_iter(tasks.pauses.iter().cloned()) {
+            tasks.pauses.set(cause, until.saturating_add_signed(nanos));
+        }
+    }
+
     /// Whether to try now to log the requested pause, or a configuration without deleted tenants.
     pub fn should_log_pause(&mut self, clock: Clock) -> bool {
         let Some(tasks) = self.tasks_mut() else { return false };

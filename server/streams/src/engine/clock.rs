@@ -19,6 +19,17 @@ impl Streams {
         }
         clock
     }
+
+    /// Makes work due because the system clock was set. Idle streams must log a jump before a restart, too.
+    pub fn on_clock_set(&mut self) {
+        self.due = Some(0);
+    }
+
+    /// Tells the streams that the machine was suspended, so that they count this much of the next step of the
+    /// system clock as time that has passed. Durations keep their length through the rest of a step.
+    pub fn add_sleep(&mut self, nanos: u64) {
+        self.common.wall_clock.add_sleep(nanos);
+    }
 }
 
 impl Engine {
@@ -30,7 +41,7 @@ impl Engine {
         let has_stepped =
             common.wall_clock.update(system, common.network.is_enabled, common.network.view.clock);
         turn.clock = common.wall_clock.corrected(system);
-        let error = common.wall_clock.error();
+        let (error, step) = (common.wall_clock.error(), common.wall_clock.step());
         let has_new_error = error.is_some() != before.error().is_some();
         if has_new_error && common.shard == 0 {
             log_error(error, turn);
@@ -43,6 +54,7 @@ impl Engine {
         turn.budget.charge(self.streams.len());
         for id in self.streams.keys().copied().collect::<Vec<StreamId>>() {
             self.update_and_wake(id, |stream| {
+                stream.note_step(step);
                 if let Some(event) = event {
                     stream.log_clock(event, turn);
                 }

@@ -3,11 +3,13 @@
 //! A message ages from its timestamp, with two exceptions. After a step back, a message whose timestamp is in
 //! the future ages from the step. Messages that were stored while the clock was in *doubt* (possibly behind)
 //! are shifted to the corrected time, as if no time had passed between the last of them and the correction.
+//! The [jumps](crate::base::jumps) of the clock are added to both.
 //!
 //! All times are Unix times in nanoseconds.
 
 use super::command::Position;
 use super::state::Machine;
+use crate::base::jumps::Jumps;
 use crate::base::time::SECOND;
 use crate::index::page::Entry;
 
@@ -43,15 +45,21 @@ pub struct Ages {
     shift: Position,
     /// The time of the latest shift, which no shifted timestamp exceeds.
     shifted_at: u64,
+    jumps: Jumps,
 }
 
 impl Ages {
-    pub fn is_shifted(&self, sequence: u64) -> bool {
+    fn is_shifted(&self, sequence: u64) -> bool {
         (self.shift.created..=self.shift.sequence).contains(&sequence)
+    }
+
+    pub fn without_jumps(self) -> Ages {
+        Ages { jumps: Jumps::default(), ..self }
     }
 
     /// The timestamp that the corrected clock would have given a message. Never less than `time`.
     pub fn shifted(&self, sequence: u64, time: u64) -> u64 {
+        let time = time.saturating_add(self.jumps.since(sequence));
         if !self.is_shifted(sequence) {
             return time;
         }
@@ -72,8 +80,10 @@ impl Ages {
         Entry { time: self.shifted(entry.sequence, entry.time), ..entry }.deadline()
     }
 
-    pub fn shifted_at(&self) -> u64 {
-        self.shifted_at
+    /// The time of the latest correction that has moved a message's timestamp, or 0.
+    pub fn corrected_at(&self, sequence: u64) -> u64 {
+        let shifted_at = if self.is_shifted(sequence) { self.shifted_at } else { 0 };
+        if self.jumps.since(sequence) > 0 { shifted_at.max(self.jumps.latest()) } else { shifted_at }
     }
 
     /// The time of the last step or correction.
@@ -86,7 +96,9 @@ impl Machine {
     pub fn ages(&self) -> Ages {
         let bookmark = |name| self.counters.positions.get(name).copied().unwrap_or_default();
         let (stepped_sequence, stepped_at) = self.counters.stepped;
-        Ages { stepped_sequence, stepped_at, shift: bookmark(SHIFT), shifted_at: bookmark(SHIFTED_AT).time }
+        let (shift, shifted_at) = (bookmark(SHIFT), bookmark(SHIFTED_AT).time);
+        let jumps = self.jumps.as_deref().map(Jumps::applied).unwrap_or_default();
+        Ages { stepped_sequence, stepped_at, shift, shifted_at, jumps }
     }
 
     /// The time at which the message with this sequence and timestamp is `age` nanoseconds old.
@@ -94,6 +106,12 @@ impl Machine {
         let (stepped_sequence, _) = self.counters.stepped;
         let start = if sequence > stepped_sequence { time } else { self.ages().start(sequence, time) };
         start.saturating_add(age as u64)
+    }
+
+    /// Like [`Machine::time_at_age`], for a decision of the leader, who may have proposed a jump.
+    pub fn leaders_time_at_age(&self, entry: Entry, age: u64) -> u64 {
+        let time = self.time_at_age(entry.sequence, entry.time, age as i64);
+        time.saturating_add(self.jumps.as_ref().map_or(0, |jumps| jumps.proposed_since(entry.sequence)))
     }
 
     /// Whether `time` is more than [`CLOCK_STEP_MAX`] before the last message, and that step is not recorded

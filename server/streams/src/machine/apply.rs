@@ -72,6 +72,7 @@ impl Machine {
             Command::EraseRemoved(token) => self.erase_with_token(token, budget),
             Command::LimitExpiry(end) => self.limit_expiry(end),
             Command::Clock { reached } => self.apply_clock(time, reached),
+            Command::ClockJump { first, nanos } => self.apply_jump(time, first, nanos),
             Command::Create(..) => {}
             Command::Cluster(ref command) => ready!(self.apply_cluster_command(time, command, budget)),
             Command::Configure(text) => self.configure(text, time, budget),

@@ -146,6 +146,12 @@ pub enum Command<'a> {
     ForgetChild(u64, &'a serde_bytes::Bytes),
     /// Has each replica overwrite the bytes of all removed messages. The token names this erasure.
     EraseRemoved(u64),
+    /// The clock has jumped by `nanos` since it stamped the messages from `first` on. A step back takes back
+    /// earlier jumps.
+    ClockJump {
+        first: u64,
+        nanos: i64,
+    },
 }
 
 /// A record is named by its *kind*, which is the end of its subject. A kind that ends with a dot stands for

@@ -24,5 +24,6 @@ pub mod tenant_limits;
 
 pub use derived::SCHEDULES;
 pub use publish::{HeaderOptions, Validation, flags_and_ttl};
+mod jumps;
 pub mod task_eras;
 pub mod task_records;

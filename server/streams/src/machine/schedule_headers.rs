@@ -177,6 +177,10 @@ impl<'a> Schedule<'a> {
         }
     }
 
+    pub fn is_interval(&self) -> bool {
+        matches!(self.pattern, Pattern::Every(_))
+    }
+
     /// Checks a schedule that is published on `subject`, and returns the headers to store.
     pub fn admit(&self, subject: &str, block: &[u8], config: &StreamConfig, unix: u64) -> Result<Vec<u8>> {
         self.next(unix, unix).ok_or_else(bad_pattern)?;

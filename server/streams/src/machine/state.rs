@@ -12,6 +12,7 @@ use crate::base::budget::Budget;
 use crate::base::counter::{Counted, Totals};
 use crate::base::filter::Filter;
 use crate::base::json::{parse_stored, without_empty};
+use crate::base::jumps::Jumps;
 use crate::base::members::Replication;
 use crate::base::time::Time;
 use crate::config::stream::StreamConfig;
@@ -147,6 +148,10 @@ pub struct Machine {
     pub is_deleted: bool,
     /// A backup is being restored. Only imports change the stream, and nothing reads it.
     pub is_restoring: bool,
+    /// Set if the clock has jumped.
+    pub jumps: Option<Box<Jumps>>,
+    /// A jump of the clock was taken back, so timers that include it are late. The caller resets this.
+    pub has_undone_jump: bool,
     pub removals: Removals,
     /// An index page is lost. Commands could have different results without it, so none may be applied.
     pub is_broken: bool,
@@ -209,6 +214,8 @@ impl Machine {
             overfull_subject: None,
             copied: None,
             max_age_cursor: 0,
+            jumps: None,
+            has_undone_jump: false,
             handover: Handover::default(),
             saved_index: 0,
             replication: Replication::default(),
@@ -227,6 +234,7 @@ impl Machine {
         let patterns = counters.copied.iter().map(String::as_str);
         self.copied = (!counters.copied.is_empty()).then(|| Filter::new(patterns));
         self.counters = counters;
+        self.load_jumps(None);
     }
 
     /// Marks the messages of a chunk as lost, because its index page cannot be read. Returns the text to log.

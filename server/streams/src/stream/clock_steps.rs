@@ -1,11 +1,17 @@
-//! Logs steps of the wall clock, so that message ages stay correct on every replica.
+//! Logs steps of the wall clock, so that ages and durations stay correct on every replica.
 
 use super::state::Stream;
 use super::waiters::Waiter;
-use crate::base::wall_clock::{CLOCK_TOLERANCE, RETURN_NANOS_MAX};
+use crate::base::features::Features;
+use crate::base::jumps::Jump;
+use crate::base::time::SECOND;
+use crate::base::wall_clock::{CLOCK_TOLERANCE, RETURN_NANOS_MAX, Step};
 use crate::context::turn::Turn;
 use crate::machine::ages::{CLOCK_STEP_MAX, Doubt};
 use crate::machine::command::Command;
+
+/// A step of all clocks moves leaderships, so a node still logs it if it takes over within this time.
+const TAKEOVER_NANOS: u64 = 60 * SECOND;
 
 /// The reason for which a stream checks the clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,12 +25,65 @@ pub enum ClockEvent {
 impl Stream {
     /// Handles a missed event, and ends a doubt that has timed out. Returns when to check again.
     pub(super) fn review_clock(&mut self, turn: &Turn<'_>) -> Option<u64> {
+        // A full disk may have refused the jump.
+        if self.machine.jumps.as_ref().is_some_and(|jumps| jumps.has_proposed())
+            && self.log.has_applied(self.clock.jump_command)
+        {
+            self.machine.load_jumps(None);
+        }
         if !self.clock.is_checked {
             self.log_clock(ClockEvent::Start, turn);
         } else if self.clock.review_at.is_some_and(|due| due <= turn.clock.now) {
             self.log_clock(ClockEvent::Step, turn);
         }
         self.clock.review_at
+    }
+
+    pub fn note_step(&mut self, step: Option<Step>) {
+        self.clock.step = step.or(self.clock.step);
+    }
+
+    /// The nanoseconds that the stream has yet to log for a step. They are negative if it takes back a jump.
+    fn unlogged_jump(&self, step: Step) -> Option<i64> {
+        let machine = &self.machine;
+        let latest_jump = machine.jumps.as_ref().map_or(0, |jumps| jumps.latest());
+        if step.nanos < 0 {
+            return (latest_jump > step.to.unix + CLOCK_TOLERANCE).then_some(step.nanos);
+        }
+        // The durations that have begun in a doubt allow for this much already.
+        let lag = match machine.doubt() {
+            Some(doubt) if step.undone == 0 => doubt.reached.saturating_sub(doubt.since),
+            _ => step.undone,
+        };
+        let nanos = step.nanos.saturating_sub_unsigned(lag);
+        // Another leader may have seen the step first, or only this node's monotonic clock has stood still.
+        let known = latest_jump.max(machine.ages().stepped_at()).max(machine.counters.last_time);
+        let is_new = known < step.to.unix.saturating_add_signed(-nanos / 2);
+        (nanos > CLOCK_TOLERANCE as i64 && is_new).then_some(nanos)
+    }
+
+    /// Proposes a `Command::ClockJump` if the latest step needs one.
+    fn log_jump(&mut self, turn: &Turn<'_>) {
+        let network = &turn.common.network;
+        let is_possible = !network.is_enabled || network.view.features.has(Features::CLOCK_JUMPS);
+        let step = self.clock.step.filter(|step| turn.clock.now < step.to.now + TAKEOVER_NANOS);
+        let step = step.filter(|_| is_possible && !self.machine.is_restoring);
+        let Some(nanos) = step.and_then(|step| self.unlogged_jump(step)) else { return };
+        // The wrong time of a cluster outlasts the runs of its nodes.
+        let first = if network.is_enabled { 1 } else { self.clock.first_of_run };
+        let unix = turn.clock.unix;
+        self.clock.jump_command =
+            self.log.propose(unix, &Command::ClockJump { first, nanos }, Waiter::Nobody);
+        if nanos > 0 {
+            // Every message that is applied before the command was stored by the earlier clock.
+            self.machine.load_jumps(Some(Jump { first, last: u64::MAX, nanos: nanos as u64, to: unix }));
+        } else {
+            self.clock.step = None;
+        }
+        self.machine.consumers.change_all(|consumer| consumer.follow_jump(nanos, turn.clock));
+        if self.publishing.is_some() {
+            self.restart_schedules();
+        }
     }
 
     /// Proposes a `Command::Clock` if the stream needs one. It must precede all commands with the new time.
@@ -39,6 +98,11 @@ impl Stream {
         if !self.clock.is_checked {
             return;
         }
+        if event == ClockEvent::Start {
+            self.machine.load_jumps(None);
+        }
+        self.log_jump(turn);
+        let machine = &self.machine;
         let unix = turn.clock.unix;
         let open_doubt = machine.doubt();
         if event == ClockEvent::Start || open_doubt.is_none() {

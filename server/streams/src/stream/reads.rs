@@ -7,6 +7,8 @@ use crate::base::error::{Error, LOST, NO_MESSAGE, TOO_MANY_REQUESTS};
 use crate::base::filter::{Filter, is_literal};
 use crate::base::headers::{open_headers, put};
 use crate::base::json::without_empty;
+use crate::base::jumps::Jumps;
+use crate::base::mqtt_protocol::JUMPED;
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
 use crate::base::time::Time;
@@ -197,6 +199,11 @@ impl Reads {
     }
 }
 
+/// The value of the header [`JUMPED`] for a message, or 0 if it gets none.
+fn jumped_for_sessions(has_sessions: bool, jumps: Option<&Jumps>, sequence: u64) -> u64 {
+    jumps.filter(|_| has_sessions).map_or(0, |jumps| jumps.since(sequence))
+}
+
 impl Read {
     pub fn new(get: &Get, reply: Reply, is_direct: bool, machine: &Machine) -> Read {
         let start = get.seq;
@@ -301,7 +308,9 @@ impl Read {
                 }
             };
             self.pending = self.pending.saturating_sub(1);
-            self.send(message, &machine.config.name, to, turn);
+            let jumped =
+                jumped_for_sessions(machine.traits.has_sessions, machine.jumps.as_deref(), message.sequence);
+            self.send(message, (&machine.config.name, jumped), to, turn);
             self.last_sent = sequence;
             self.range.start = sequence + 1;
             self.sent_at = turn.clock.now;
@@ -386,7 +395,13 @@ impl Read {
         Poll::Ready(found.ok_or(NOT_FOUND))
     }
 
-    fn send(&self, message: Stored<'_>, stream: &str, to: Destination<'_>, turn: &mut Turn<'_>) {
+    fn send(
+        &self,
+        message: Stored<'_>,
+        (stream, jumped): (&str, u64),
+        to: Destination<'_>,
+        turn: &mut Turn<'_>,
+    ) {
         let (block, payload) = message.parts();
         if !self.is_direct {
             let headers = BASE64_STANDARD.encode(if self.no_headers { b"" } else { block });
@@ -403,6 +418,9 @@ impl Read {
         turn.compose(to, b"", Content::stored(sent, stream), |out| {
             if !self.no_headers {
                 describe(out, message, stream);
+                if jumped > 0 {
+                    put(out, format_args!("{JUMPED}: {jumped}\r\n"));
+                }
                 if self.batch.is_some() {
                     put(
                         out,
@@ -480,7 +498,9 @@ pub fn send_cached_last(
         return None;
     };
     let message = messages.read(sequence, false).ok()?;
-    if turn.reach(to) != Reach::Ready {
+    if turn.reach(to) != Reach::Ready
+        || jumped_for_sessions(machine.traits.has_sessions, machine.jumps.as_deref(), sequence) > 0
+    {
         return None;
     }
     let stream = &machine.config.name;

@@ -80,6 +80,12 @@ pub struct ClockState {
     pub has_doubt: bool,
     /// The doubt began while this node served the stream, so the shard's clock knows when it ends.
     pub has_seen_step: bool,
+    /// The first sequence that this process can have stamped.
+    pub first_of_run: u64,
+    /// The latest step, which this node logs if it leads the stream soon enough.
+    pub step: Option<crate::base::wall_clock::Step>,
+    /// The number of the last proposed `Command::ClockJump`.
+    pub jump_command: u64,
 }
 
 /// An API call in a stream's queue.
@@ -217,7 +223,7 @@ impl Stream {
             expiry_command: 0,
             expiry_proposed_at: 0,
             end_at_expiry: u64::MAX,
-            clock: ClockState::default(),
+            clock: ClockState { first_of_run: machine.end(), ..ClockState::default() },
             cold_consumers: BTreeSet::new(),
             is_read_only: false,
             full_disk_maintenance_at: 0,
@@ -303,12 +309,13 @@ impl Stream {
         let end = self.machine.end();
         let is_clearing = self.machine.is_clearing();
         let settled = &mut self.releases.settled;
-        let Machine { birth, config, traits, messages, consumers, .. } = &mut self.machine;
+        let Machine { birth, config, traits, jumps, messages, consumers, .. } = &mut self.machine;
         let mut origin = StreamView {
             account: &birth.account,
             name: &config.name,
             config,
             traits,
+            jumps: jumps.as_deref(),
             messages,
             end,
             is_clearing,

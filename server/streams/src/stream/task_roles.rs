@@ -81,12 +81,13 @@ impl Stream {
     /// Starts or ends the stream's role.
     #[inline(never)]
     pub(super) fn update_task_role(&mut self, turn: &mut Turn<'_>) {
+        let has_late_timers = std::mem::take(&mut self.machine.has_undone_jump);
         let machine = &self.machine;
         let is_able = self.is_serving()
             && machine.counters.index > 0
             && !(machine.is_deleted || machine.is_restoring || machine.is_broken);
         let is_current = match &self.tasks {
-            Some(Role::Ledger(_)) => machine.config.holds_tasks(),
+            Some(Role::Ledger(_)) => machine.config.holds_tasks() && !has_late_timers,
             Some(Role::Feed(feed)) => feed.is_current(machine),
             Some(Role::Output(_)) => machine.config.holds_task_output(),
             Some(Role::Schedules(_)) => machine.config.holds_task_schedules(),

@@ -1,4 +1,4 @@
-//! A standalone server's clock steps back, and may return later. Nothing expires or fires early.
+//! A standalone server's clock steps back, may return later, or jumps ahead. Nothing expires or fires early.
 
 use crate::publishing::schedule_headers;
 use crate::world::{SECOND, World};
@@ -78,13 +78,89 @@ fn a_stream_that_is_created_while_the_clock_is_behind_keeps_its_messages() {
 }
 
 #[test]
-fn a_forward_step_without_a_step_back_is_followed() {
+fn the_time_for_which_the_machine_was_suspended_counts() {
     let mut world = timed_stream(0);
     world.publish("S.a", "", "");
-    // A machine that was suspended.
+    world.shards.iter_mut().for_each(|streams| streams.add_sleep(2 * HOUR));
     world.clock.unix += 2 * HOUR;
     world.pass(2 * MINUTE);
     assert_eq!(world.sequences("S"), [0; 0]);
+}
+
+#[test]
+fn messages_of_this_run_keep_their_age_when_the_clock_jumps() {
+    for (jump, restarts) in [(72 * HOUR, false), (72 * HOUR, true), (DECADES, true)] {
+        let mut world = timed_stream(0);
+        world.publish("S.before", "", "");
+        if restarts {
+            world.kill()
+        } else {
+            world.stop()
+        }
+        world.start(2);
+        world.publish("S.old", "", "");
+        world.pass(30 * MINUTE);
+        world.publish("S.new", "Nats-Msg-Id: 1", "");
+        world.publish("S.short", "Nats-TTL: 10m", "");
+        world.pass(MINUTE);
+        world.clock.unix += jump;
+        world.shards.iter_mut().for_each(ringbolt_streams::Streams::on_clock_set);
+        world.pass(SECOND);
+        if restarts {
+            world.crash();
+        }
+        assert_eq!(world.publish("S.new", "Nats-Msg-Id: 1", ""), 3, "the id is still known");
+        world.publish("S.after", "Nats-TTL: 5m", "");
+        for (minutes, left) in
+            [(4, &[2, 3, 4, 5][..]), (4, &[2, 3, 4]), (2, &[2, 3]), (18, &[2, 3]), (2, &[3]), (30, &[])]
+        {
+            world.pass(minutes * MINUTE);
+            assert_eq!(world.sequences("S"), left, "jump {jump}, restarts {restarts}");
+            world.check();
+        }
+    }
+}
+
+#[test]
+fn a_redelivery_keeps_its_delay_through_a_jump_and_a_restart() {
+    let mut world = World::with(json!({}));
+    world.consume("S", json!({}));
+    world.publish("S.a", "", "");
+    let reply = world.pull("S", 1).remove(0).reply;
+    world.ask(&reply, "", &format!("-NAK {}", json!({ "delay": HOUR })));
+    world.clock.unix += 72 * HOUR;
+    world.pass(MINUTE);
+    world.crash();
+    world.pass(58 * MINUTE);
+    assert_eq!(world.pulled("S"), [0; 0]);
+    world.pass(2 * MINUTE);
+    assert_eq!(world.pulled("S"), [1]);
+}
+
+#[test]
+fn many_jumps_do_not_add_up_for_later_messages() {
+    let mut world = timed_stream(0);
+    for _ in 0..20 {
+        world.publish("S.a", "", "");
+        world.clock.unix += 2 * HOUR;
+        world.pass(11 * MINUTE);
+        world.check();
+    }
+    assert_eq!(world.sequences("S"), [16, 17, 18, 19, 20]);
+}
+
+#[test]
+fn a_jump_fires_the_schedule_of_a_time_but_not_that_of_an_interval() {
+    let mut world = World::with(json!({ "allow_msg_schedules": true }));
+    let once = format!("@at {}", Time(world.clock.unix + 2 * HOUR));
+    world.publish("S.once", &schedule_headers(&once, "S.fired"), "");
+    world.publish("S.timer", &schedule_headers("@every 1h", "S.fired"), "");
+    world.publish("S.daily", &schedule_headers("@daily", "S.fired"), "");
+    world.clock.unix += 24 * HOUR + 30 * MINUTE;
+    world.pass(59 * MINUTE);
+    assert_eq!(firings(&mut world), 2);
+    world.pass(2 * MINUTE);
+    assert_eq!(firings(&mut world), 3);
 }
 
 #[test]
@@ -210,4 +286,19 @@ fn a_recorded_store_keeps_the_ages_of_its_messages() {
     assert_eq!(world.sequences("S"), [1, 2, 3, 4]);
     world.pass(3 * MINUTE);
     assert_eq!(world.sequences("S"), [0; 0]);
+}
+
+/// A server under libfaketime wrote the fixture. It stored three messages with a `max_age` of a day, its
+/// clock jumped by three days, and it was killed.
+#[test]
+fn a_recorded_store_keeps_its_jump() {
+    let mut world = World::new(0);
+    world.disk = crate::upgrade::unpack("clock-jump-1/store-killed");
+    (world.settings.sizes, world.account) = (ringbolt_streams::Sizes::default(), "$G");
+    world.clock.unix = 1_799_439_780 * SECOND;
+    world.start(1);
+    world.pass(24 * HOUR - MINUTE);
+    assert_eq!(world.state("S")["messages"], 3);
+    world.pass(2 * MINUTE);
+    assert_eq!(world.state("S")["messages"], 0);
 }

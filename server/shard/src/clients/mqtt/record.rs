@@ -6,8 +6,11 @@ use crate::bus::mqtt::store_requests::{GROUP_KEY, StoreKey};
 use crate::delivery::mqtt_output::Origin;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use ringbolt_protocol::headers;
 use ringbolt_protocol::mqtt::SubscriptionOptions;
+use ringbolt_protocol::mqtt::message::{DeliveryHeaders, EXPIRES};
 use ringbolt_protocol::mqtt::topic::Filter;
+use ringbolt_streams::mqtt_protocol::RECORDS;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -114,6 +117,30 @@ impl StoredMessage<'_> {
         let (message, author): (StoredMessage<'_>, _) = decode(bytes)?;
         (message.header_bytes as usize <= message.whole.len()).then_some((message, author))
     }
+}
+
+/// The body of a stored session or message, with its expiry later by the `millis` that the clock has jumped
+/// since. `None` if it has no expiry.
+#[cold]
+pub fn after_jump(subject: &str, body: &[u8], millis: u64) -> Option<Vec<u8>> {
+    let mut out = Vec::with_capacity(body.len());
+    if let Some(key) = subject.strip_prefix(RECORDS) {
+        let mut record = Record::decode(body).filter(|record| *session_key(&record.client_id) == *key)?;
+        let closed = record.closed.as_mut()?;
+        closed.unix_millis = closed.unix_millis.saturating_add(millis);
+        record.encode(&mut out);
+    } else {
+        let (message, _) = StoredMessage::decode(body)?;
+        let (block, payload) = message.whole.split_at(message.header_bytes as usize);
+        let expires = DeliveryHeaders::read(block).expires_unix_millis?.saturating_add(millis);
+        let mut whole = Vec::with_capacity(message.whole.len());
+        headers::with(block, &[(EXPIRES, expires.to_string().as_bytes())], &mut whole);
+        let header_bytes = whole.len() as u32;
+        whole.extend_from_slice(payload);
+        encode(&StoredMessage { header_bytes, whole: &whole, ..message }, &mut out);
+        out.extend_from_slice(StoredMessage::authors(body));
+    }
+    Some(out)
 }
 
 /// All state of a session except its queued messages.

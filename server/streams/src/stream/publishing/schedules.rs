@@ -78,8 +78,10 @@ impl Timetable {
                 } else {
                     0
                 };
+                // A pattern names real times, so a jump must not skip one.
+                let ages = if schedule.is_interval() { ages } else { ages.without_jumps() };
                 // A shifted schedule may have fired at any time before the correction.
-                let corrected = if ages.is_shifted(entry.sequence) { ages.shifted_at() } else { 0 };
+                let corrected = ages.corrected_at(entry.sequence);
                 let start = ages.shifted(entry.sequence, entry.time);
                 schedule.next(start, fired.max(corrected).max(start))
             });

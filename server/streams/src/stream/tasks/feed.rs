@@ -261,13 +261,14 @@ impl Feed {
     ) {
         let end = site.machine.end();
         let is_clearing = site.machine.is_clearing();
-        let Machine { birth, config, traits, messages, consumers, .. } = site.machine;
+        let Machine { birth, config, traits, jumps, messages, consumers, .. } = site.machine;
         let settled = &mut self.settled;
         let origin = &mut StreamView {
             account: &birth.account,
             name: &config.name,
             config,
             traits,
+            jumps: jumps.as_deref(),
             messages,
             end,
             is_clearing,

@@ -6,12 +6,14 @@ use ringbolt_protocol::headers::{self, CLASS, ERROR, REASON, RESULT, VERSION_LIN
 
 use super::damage::Damage;
 use crate::base::task_protocol::{
-    CANCELED, CAPABILITY, CHILD, DEADLINE, DELETED, FINAL, FIXED_DEADLINE, GENERATION, ID, KEY, PARENT,
-    RETRY_INPUT, RUN, SERIES, STATE, TENANT, TICKET, TIMEOUT, is_token, record_subject,
+    CANCELED, CAPABILITY, CHILD, DEADLINE, DELETED, FINAL, FIXED_DEADLINE, GENERATION, ID, KEY,
+    NAMED_DEADLINE, PARENT, RETRY_INPUT, RUN, SERIES, STATE, TENANT, TICKET, TIMEOUT, is_token,
+    record_subject,
 };
 use crate::base::task_relay::{Parts, hash_of_id, header_number};
 use crate::base::task_run::Run;
 use crate::base::time::Time;
+use crate::consumer::lanes::parse_deadline;
 use crate::index::messages::Stored;
 
 /// The limit on the headers of a request or a result. It leaves room for those that the server adds.
@@ -199,6 +201,8 @@ pub struct Submission {
     pub generation: u64,
     /// The caller has chosen the deadline, so it also runs while the task waits.
     pub has_fixed_deadline: bool,
+    /// The caller has named this time, which a jump of the clock does not move.
+    pub named_deadline: Option<u64>,
     pub key: Option<u64>,
     /// See [`SERIES`].
     pub series: Option<u64>,
@@ -231,6 +235,7 @@ impl Submission {
                 TICKET => found.ticket = number().unwrap_or(0),
                 GENERATION => found.generation = number().unwrap_or(1).min(u32::MAX.into()),
                 FIXED_DEADLINE => found.has_fixed_deadline = true,
+                NAMED_DEADLINE => found.named_deadline = parse_deadline(value.as_bytes()),
                 KEY_HASH => found.key = number(),
                 SERIES => found.series = number(),
                 TENANT if is_token(value) => found.tenant = value.into(),
@@ -249,7 +254,10 @@ impl Submission {
     }
 
     /// Adds the headers that the record and the job share.
-    fn describe(&self, block: Block) -> Block {
+    fn describe(&self, mut block: Block) -> Block {
+        if let Some(deadline) = self.named_deadline {
+            block = block.time(NAMED_DEADLINE, deadline);
+        }
         block
             .number(TICKET, self.ticket)
             .number_above(GENERATION, self.generation, 1)

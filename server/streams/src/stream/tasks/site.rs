@@ -24,9 +24,7 @@ pub struct Site<'a, 't> {
 impl Site<'_, '_> {
     /// The time until a message has this age. It stays above 0 while the node cannot trust its clock.
     pub fn nanos_to_age(&self, entry: Entry, age: u64) -> u64 {
-        self.machine
-            .time_at_age(entry.sequence, entry.time, age as i64)
-            .saturating_sub(self.turn.expiry_time())
+        self.machine.leaders_time_at_age(entry, age).saturating_sub(self.turn.expiry_time())
     }
 
     /// Proposes a command. If its first message is large, the log and the stream share one buffer for it:

@@ -17,6 +17,7 @@ use super::site::{Site, read};
 use super::step::{Condition, Step};
 use crate::base::budget::Budget;
 use crate::base::json::without_empty;
+use crate::base::jumps::moved;
 use crate::base::task_protocol::{
     ATTEMPT, CAPABILITY, CHILD_LINKS, DEADLINE, ERRORS, FINAL, INPUT, KEY, RUNS, STEP, SUBMITTED, WORKER,
     decode,
@@ -24,6 +25,7 @@ use crate::base::task_protocol::{
 use crate::base::task_relay::{header_number, header_text};
 use crate::base::task_waiting::{Cause, WaitsFor};
 use crate::base::time::Time;
+use crate::consumer::lanes::parse_deadline;
 use crate::machine::state::Machine;
 use crate::machine::task_records::SERIES_MAX;
 
@@ -207,7 +209,8 @@ impl StatusRead {
         let (sequence, _) = ready!(naming_record(&self.id, machine));
         let record = ready!(read(&mut machine.messages, sequence));
         let block = record.map_or(&[][..], |record| record.parts().0);
-        let Submission { capability, ticket, generation, tenant, parent, .. } = Submission::read(record);
+        let Submission { capability, ticket, generation, tenant, parent, named_deadline, .. } =
+            Submission::read(record);
         let selectors = [(&request.tenant, &tenant), (&request.parent, &parent)];
         if !request.reaches(&capability)
             || selectors.iter().any(|(wanted, found)| !wanted.is_empty() && wanted != found)
@@ -218,6 +221,11 @@ impl StatusRead {
         self.fields =
             json!({ "id": decode(self.id.as_bytes()), "state": "submitted", "generation": generation });
         copy_headers(&mut self.fields, block, &[("capability", CAPABILITY), ("deadline", DEADLINE)]);
+        if let Some(jumped @ 1..) = machine.jumps.as_ref().map(|jumps| jumps.since(sequence.unwrap_or(0)))
+            && let Some(deadline) = ringbolt_protocol::headers::find(block, DEADLINE).and_then(parse_deadline)
+        {
+            self.fields["deadline"] = json!(Time(moved(deadline, jumped, named_deadline)));
+        }
         for (member, name) in [("tenant", tenant), ("parent", parent)] {
             if !name.is_empty() {
                 self.fields[member] = decode(name.as_bytes()).into();

@@ -20,6 +20,7 @@ use super::records::{Block, Submission, fields, has_prefix};
 use super::request::{start_time, token, wrong};
 use super::site::Site;
 use crate::base::json::{self, without_empty};
+use crate::base::jumps::moved;
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
     CHECKPOINT, CHILDREN, CURRENT_STEP, DEADLINE, DELAY, HOLDS_KEY, NOTE, RESUME, RUN, SIGNAL, START, STEP,
@@ -48,6 +49,9 @@ pub struct Condition {
     pub signal: Option<CompactString>,
     pub children: bool,
     pub until: Option<u64>,
+    /// The caller has named this time, which a jump of the clock does not move.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub named: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub later_clock: Option<LaterClock>,
     pub note: String,
@@ -102,6 +106,8 @@ pub struct Step {
     pub ticket: u64,
     pub deadline: Option<u64>,
     pub has_fixed_deadline: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    named_deadline: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub early_deadline: Option<EarlyDeadline>,
     /// The deadline was extended for a held key, so the queued job may name an earlier one.
@@ -161,7 +167,9 @@ impl Condition {
                 SIGNAL if value == ANY_SIGNAL => condition.signal = Some(value.into()),
                 SIGNAL => condition.signal = Some(token(name, value)?.into()),
                 DELAY | START => {
-                    condition.until = earliest([condition.until, Some(start_time(name, value, unix)?)]);
+                    let time = Some(start_time(name, value, unix)?);
+                    condition.until = earliest([condition.until, time]);
+                    condition.named = earliest([condition.named, time.filter(|_| name == START)]);
                 }
                 NOTE if value.len() <= NOTE_BYTES_MAX => value.clone_into(&mut condition.note),
                 NOTE => return Err(wrong(name, &format!("at most {NOTE_BYTES_MAX} bytes"), value)),
@@ -207,7 +215,23 @@ impl Step {
         {
             return Poll::Ready(Err(Damage(SUBMITTED)));
         }
-        Poll::Ready(Ok(step.filter(|step| step.submission == ticket)))
+        let step = step.filter(|step| step.submission == ticket);
+        Poll::Ready(Ok(step.map(|step| step.after_jumps(sequence, site))))
+    }
+
+    /// Adds the jumps of the clock to the ends of the durations in the record with this sequence.
+    fn after_jumps(mut self, sequence: Option<u64>, site: &Site<'_, '_>) -> Step {
+        let nanos = site.machine.jumped_since(sequence.unwrap_or(0));
+        let early = self.early_deadline.iter_mut().flat_map(|it| [&mut it.due, &mut it.later_clock.until]);
+        for end in self.deadline.iter_mut().chain(early) {
+            *end = moved(*end, nanos, self.named_deadline);
+        }
+        if let Some(Condition { until, named, later_clock, .. }) = &mut self.waiting {
+            for end in until.iter_mut().chain(later_clock.iter_mut().map(|later| &mut later.until)) {
+                *end = moved(*end, nanos, *named);
+            }
+        }
+        self
     }
 
     /// Like [`Step::find`], for a task that may have run. A checkpoint is always stored with a step, and so
@@ -233,7 +257,8 @@ impl Step {
         let submission = Submission::read(record);
         let deadline = record.and_then(|record| parse_deadline(headers::find(record.parts().0, DEADLINE)?));
         let stored = ready!(Step::kept(id, &submission, site))?;
-        Poll::Ready(Ok(stored.unwrap_or_else(|| Step::default().continued_by(&submission, deadline))))
+        let first = || Step::default().continued_by(&submission, deadline).after_jumps(sequence, site);
+        Poll::Ready(Ok(stored.unwrap_or_else(first)))
     }
 
     /// Prepares the retry of a task whose final record has this sequence and these `causes`. A task that has
@@ -246,7 +271,7 @@ impl Step {
         if let Some(condition) = self.answered.take_if(|_| is_rejected) {
             let timeout = condition.timeout.filter(|&nanos| nanos > 0);
             let until = timeout.map(|nanos| unix.saturating_add(nanos));
-            self.waiting = Some(Condition { until, later_clock: None, ..condition });
+            self.waiting = Some(Condition { until, named: None, later_clock: None, ..condition });
             self.woken = None;
             self.received = None;
         } else if self.woken.take_if(|cause| *cause == Cause::Children && !has_moved_on).is_some() {
@@ -286,6 +311,7 @@ impl Step {
             ticket: submission.ticket,
             deadline,
             has_fixed_deadline: submission.has_fixed_deadline,
+            named_deadline: submission.named_deadline,
             early_deadline: None,
             is_extended: false,
             run: None,

@@ -100,6 +100,25 @@ fn streams_follow_a_step_of_all_clocks() {
     assert!(cluster.messages(0, "S").is_empty());
 }
 
+#[test]
+fn a_jump_of_all_clocks_counts_once_whoever_leads() {
+    each_seed(6, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({ "max_age": MINUTE }));
+        let (stored, start) = (cluster.fill(0, "S", 2), cluster.env.now);
+        for node in (0..3).map(|offset| (seed as usize + offset) % 3) {
+            cluster.nodes[node].skew.unix += 72 * HOUR;
+            let pause = cluster.env.dice.pick(&[0, SECOND / 10, SECOND, 3 * SECOND]);
+            cluster.pass(pause);
+        }
+        cluster.pass(5 * SECOND);
+        (0..3).for_each(|node| cluster.move_leader("S", node));
+        cluster.pass(start + 50 * SECOND - cluster.env.now);
+        cluster.assert_holds("S", 3, &stored);
+        cluster.pass(20 * SECOND);
+        assert!(cluster.messages(0, "S").is_empty());
+    });
+}
+
 /// What was published to one stream, in simulated time.
 #[derive(Default)]
 struct Expected {

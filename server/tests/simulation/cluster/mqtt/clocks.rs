@@ -90,3 +90,25 @@ fn a_session_that_closes_while_the_clock_is_behind_outlasts_its_correction() {
         device.expect(world, "kept");
     }
 }
+
+#[test]
+fn sessions_and_messages_keep_their_lifetimes_when_the_clock_jumps() {
+    for (site, mut world) in Site::worlds(&[Site::Single, Site::Cluster], 1, in_2027) {
+        let world = &mut world;
+        let mut device = Device::connect(world, v5("d").persistent(3600));
+        device.listen(world, "t", 1);
+        device.leave(world);
+        let mut sender = Device::connect(world, v5(""));
+        sender.send(world, lasting_an_hour("queued"));
+        let retained = Message::new("r", "retained", 1).retained().with(MESSAGE_EXPIRY, Value::Long(3600));
+        sender.send(world, retained);
+        site.hosts().iter().for_each(|&host| world.set_clock(host, 72 * HOUR));
+        world.run(5 * SECOND);
+        site.restart(world);
+        world.run(70 * SECOND);
+        assert!(device.resume(world), "the session has ended");
+        device.expect(world, "queued");
+        device.listen(world, "r", 1);
+        device.expect(world, "retained");
+    }
+}

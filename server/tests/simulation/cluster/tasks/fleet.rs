@@ -240,10 +240,10 @@ impl Fleet {
         }
     }
 
-    /// Puts the clocks of all nodes this far ahead of simulated time.
+    /// Puts the clocks of all nodes this far ahead of simulated time. A step forward is time that passes.
     pub fn put_clocks_ahead(&mut self, nanos: u64) {
         for host in 0..self.site.nodes {
-            self.site.set_clock(host, nanos as i64);
+            self.site.sleep_until(host, nanos as i64);
         }
         self.pass(3 * SECOND);
     }

@@ -154,6 +154,30 @@ fn a_handler_that_outlives_a_restart_of_its_server_still_counts() {
 }
 
 #[test]
+fn a_handlers_pause_keeps_its_length_when_the_clock_jumps() {
+    for scope in ["capability", "tenant"] {
+        for mut fleet in Fleet::each(2) {
+            fleet.configure(&["Task-Attempts: 1"]);
+            submit_many(&mut fleet, "t", 1, &["Task-Tenant: a"], "echo");
+            let worker = Puppet::join(&mut fleet);
+            let [job] = worker.gets(&mut fleet, 2, ["t0"]);
+            worker.answers(&mut fleet, &job, &format!("Task-Pause: 1h\r\nTask-Pause-Scope: {scope}"), "-NAK");
+            worker.gets(&mut fleet, 1, []);
+            fleet.site.close(worker.0);
+            fleet.add_worker(1);
+            (0..fleet.site.nodes).for_each(|host| fleet.site.set_clock(host, 600 * MINUTE as i64));
+            fleet.pass(5 * SECOND);
+            crash_leader(&mut fleet);
+            fleet.pass(15 * SECOND);
+            fleet.put_clocks_ahead(658 * MINUTE);
+            assert!(fleet.starts.is_empty(), "{scope}");
+            fleet.put_clocks_ahead(661 * MINUTE);
+            fleet.ends("t0", "completed");
+        }
+    }
+}
+
+#[test]
 fn a_handlers_pause_costs_no_attempt_only_extends_and_survives_a_crash() {
     for mut fleet in Fleet::each(2) {
         fleet.configure(&["Task-Attempts: 1"]);

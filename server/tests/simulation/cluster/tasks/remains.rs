@@ -199,7 +199,7 @@ fn the_links_of_a_large_family_leave_in_portions() {
             if is_deleted {
                 fleet.send_verb("delete", "root", &[], "");
             } else {
-                fleet.site.set_clock(0, 30 * DAY as i64);
+                fleet.site.sleep_until(0, 30 * DAY as i64);
                 fleet.order("STREAM.INFO.TASKS");
             }
             // The info of a stream waits for the command that is being applied.

@@ -41,7 +41,7 @@ fn ended_for(name: &str, site: &mut Site<'_, '_>) -> Poll<u64> {
     if let Some(end) = ready!(machine.task_record(id, FINAL))
         && let Some(entry) = ready!(machine.messages.get(end))
     {
-        let ended = machine.time_at_age(entry.sequence, entry.time, 0);
+        let ended = machine.leaders_time_at_age(entry, 0);
         return Poll::Ready(site.turn.expiry_time().saturating_sub(ended));
     }
     machine.task_record(id, SUBMITTED).map(|submitted| submitted.map_or(u64::MAX, |_| 0))

@@ -68,7 +68,8 @@ impl Ledger {
 }
 
 fn add_job(link: &mut Link, position: u64, task: &Task, site: &mut Site<'_, '_>) -> Poll<Result<(), Damage>> {
-    let step = if task.has_step_record { Some(ready!(Step::of(&task.id, site))?) } else { None };
+    let has_new_headers = task.has_step_record || site.machine.jumped_since(position) > 0;
+    let step = if has_new_headers { Some(ready!(Step::of(&task.id, site))?) } else { None };
     let ticket = step.as_ref().map_or(task.ticket, |step| step.submission);
     // If the record of its step was deleted, the task cannot continue.
     if step.as_ref().is_some_and(|step| step.ticket != task.ticket) {

@@ -162,6 +162,7 @@ impl Ledger {
             ticket: new_ticket(site),
             generation: submission.generation + 1,
             has_fixed_deadline: request.lifetime.is_some(),
+            named_deadline: request.deadline,
             key: key_of(block),
             is_revived: request.revived_link.is_some(),
             series: request.series.or(submission.series),
@@ -209,7 +210,8 @@ fn times_of(request: &Request, site: &Site<'_, '_>) -> Result<Times, Refusal> {
     let delay = (begin > unix).then(|| {
         let lag = request.delay.and(Lag::of(site));
         let later_clock = lag.map(|lag| lag.later_clock(unix, begin.saturating_add(lag.most)));
-        Condition { until: Some(begin), later_clock, ..Condition::default() }
+        let named = request.delay.is_none().then_some(begin);
+        Condition { until: Some(begin), named, later_clock, ..Condition::default() }
     });
     let deadline = request.lifetime.map(|lifetime| unix.saturating_add(lifetime));
     let early_deadline = deadline.and_then(|due| {

@@ -33,6 +33,7 @@ pub fn try_first(request: &Request, turn: &Turn<'_>) -> Result<(), Refusal> {
     let submission = Submission {
         ticket: 1 << (TICKET_BITS - 1),
         has_fixed_deadline: request.lifetime.is_some(),
+        named_deadline: request.deadline,
         tenant: request.tenant.clone(),
         ..Submission::default()
     };

@@ -113,9 +113,13 @@ impl Ledger {
             if step.running_deadline().is_some_and(|deadline| deadline <= unix) {
                 let end = failure("expired", "the task's deadline passed while it was waiting");
                 self.end(place, &end, Purpose::Record, site);
-            } else {
-                self.wake(place, &mut step, unix, site);
+            } else if self.wake(place, &mut step, unix, site)
+                || step.waiting.as_ref().is_none_or(|condition| condition.later_clock.is_some())
+            {
                 self.propose_step(place, &step, &[], None, site);
+            } else {
+                // The clock has jumped since the timer was set.
+                self.take_step(place, &step);
             }
         }
         Poll::Ready(())

@@ -1,0 +1,74 @@
+//! Stores the [jumps of the clock](crate::base::jumps) as bookmarks, so that checkpoints, catch-up and backups
+//! carry them without a change of their formats. [`Machine::jumps`] is derived from those.
+
+use super::command::Position;
+use super::state::Machine;
+use crate::base::jumps::{JUMPS_MAX, Jump, Jumps};
+use std::ops::Bound::{Excluded, Unbounded};
+
+/// The time after the jump follows, with 20 digits. `created` is the first sequence, `sequence` the last, and
+/// `time` the length of the jump.
+const BOOKMARK_PREFIX: &str = " clock jump ";
+
+fn bookmark(jump: Jump) -> String {
+    format!("{BOOKMARK_PREFIX}{:020}", jump.to)
+}
+
+impl Machine {
+    /// See [`Jumps::since`].
+    #[inline]
+    pub fn jumped_since(&self, sequence: u64) -> u64 {
+        self.jumps.as_ref().map_or(0, |jumps| jumps.since(sequence))
+    }
+
+    /// Derives the jumps from the bookmarks, and from the one that this node has proposed.
+    pub fn load_jumps(&mut self, proposed: Option<Jump>) {
+        self.jumps = Jumps::new(self.stored_jumps(), proposed);
+    }
+
+    /// Applies `Command::ClockJump`.
+    pub(super) fn apply_jump(&mut self, time: u64, first: u64, nanos: i64) {
+        if nanos < 0 {
+            self.undo_jumps(time, nanos.unsigned_abs());
+        } else {
+            if self.stored_jumps().count() >= JUMPS_MAX
+                && let Some(least) = self.stored_jumps().min_by_key(|it| (it.last >= self.first(), it.nanos))
+            {
+                self.counters.positions.remove(&bookmark(least));
+            }
+            self.store_jump(Jump { first, last: self.counters.last, nanos: nanos.unsigned_abs(), to: time });
+            self.counters.stepped = (self.counters.last, time);
+        }
+        self.load_jumps(None);
+    }
+
+    /// A step back by `nanos` to `time` takes back the jumps beyond that time, the latest first.
+    fn undo_jumps(&mut self, time: u64, mut nanos: u64) {
+        for jump in Vec::from_iter(self.stored_jumps().filter(|jump| jump.to > time)).into_iter().rev() {
+            let undone = nanos.min(jump.nanos);
+            nanos -= undone;
+            self.counters.positions.remove(&bookmark(jump));
+            if undone < jump.nanos {
+                self.store_jump(Jump {
+                    nanos: jump.nanos - undone,
+                    to: jump.to.saturating_sub(undone),
+                    ..jump
+                });
+            }
+            self.has_undone_jump = true;
+        }
+    }
+
+    fn store_jump(&mut self, jump: Jump) {
+        let position = Position { created: jump.first, sequence: jump.last, time: jump.nanos };
+        self.counters.positions.insert(bookmark(jump), position);
+    }
+
+    fn stored_jumps(&self) -> impl Iterator<Item = Jump> {
+        let bookmarks = self.counters.positions.range::<str, _>((Excluded(BOOKMARK_PREFIX), Unbounded));
+        bookmarks.map_while(|(name, at)| {
+            let to = name.strip_prefix(BOOKMARK_PREFIX)?.parse().ok()?;
+            Some(Jump { first: at.created, last: at.sequence, nanos: at.time, to })
+        })
+    }
+}
