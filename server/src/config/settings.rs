@@ -646,8 +646,8 @@ settings! {
              `streams_directory`. Durable groups always use that stream.";
         dead_letters_bytes_max: "SIZE" = "16MiB", Normal Reload Public,
             "Maximum size of dead letters in memory per shard, capped at 1/16 of the shard's memory. At the \
-             limit, the largest account loses its oldest, unroutable messages first. 0 keeps none in \
-             memory. Also the size limit with which the DEAD_LETTERS stream is created.";
+             limit, the largest account loses its oldest, unroutable messages first. Confirmed jobs \
+             stay, and count against `work_bytes_max`. Also the first size limit of the DEAD_LETTERS stream.";
     }
     "Agent registry" {
         registry: "yes|no" = "yes", Normal Restart Public,
