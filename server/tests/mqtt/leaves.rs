@@ -1,7 +1,6 @@
 //! Leaf nodes without streams, as real processes.
 
 use super::{LISTENER, free_address, start_in, tar, v5};
-use crate::harness::cluster::{Kind, Node};
 use crate::harness::mqtt::Mqtt;
 use crate::harness::nats::Nats;
 use crate::harness::server::{Server, await_some, nats_mode, program, scratch};

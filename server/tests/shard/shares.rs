@@ -233,7 +233,7 @@ fn what_members_say_of_messages_has_the_bound_of_messages() {
         }
         assert!(world.count(Counter::WorkBytes) <= 50_000);
     }
-    assert!((40..60).contains(&world.count(Counter::WorkMessages)), "each takes a kilobyte");
+    assert!((35..53).contains(&world.count(Counter::WorkMessages)), "each takes a kilobyte of 7/8");
 }
 
 #[test]

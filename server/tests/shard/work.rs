@@ -361,21 +361,21 @@ fn progress_buys_time_and_silence_costs_it() {
 }
 
 #[test]
-fn a_full_group_refuses_even_a_more_urgent_message() {
+fn a_full_group_keeps_its_messages_and_takes_more_urgent_ones() {
     let (mut world, producer) = world();
     let client = member(&mut world, "g;ack;inflight=1;pending=3");
     world.clients[producer].flags = Flags::new(Priority::Background, Compression::None);
     publish(&mut world, producer, 1..10);
     assert_eq!(world.count(Counter::DropsWorkFull), 5, "one in flight, three wait");
     world.clients[producer].flags = Flags::new(Priority::High, Compression::None);
-    publish(&mut world, producer, 10..12);
-    assert_eq!(world.count(Counter::DropsWorkFull), 7, "both are refused");
+    publish(&mut world, producer, 10..14);
+    assert_eq!(world.count(Counter::DropsWorkFull), 6, "three of these may wait too");
     let mut order = Vec::new();
     while let Some((number, reply)) = given(&mut world, client).pop() {
         order.push(number);
         say(&mut world, client, &reply, "+ACK");
     }
-    assert_eq!(order, [1, 2, 3, 4]);
+    assert_eq!(order, [1, 10, 11, 12, 2, 3, 4]);
 }
 
 #[test]

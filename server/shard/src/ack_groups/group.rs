@@ -153,10 +153,18 @@ impl Group {
         assert!(waiting + self.in_flight() <= self.tasks, "a message waits or is held, not both");
     }
 
-    /// Whether waiting and backed-off messages have reached the `pending` limit.
-    pub fn is_full(&self) -> bool {
+    /// Whether waiting and backed-off messages have reached the `pending` limit for a message of this lane.
+    /// Nothing is evicted, so the backlog of the lower lanes must not count, or it would keep urgent ones out.
+    #[inline]
+    pub fn is_full(&self, lane: Lane) -> bool {
         debug_assert!(self.in_flight() <= self.tasks, "more in flight than retained");
-        self.tasks - self.in_flight() >= self.options.pending_max as usize
+        let (pending, most) = (self.tasks - self.in_flight(), self.options.pending_max as usize);
+        pending >= most && pending - self.waiting_below(lane) >= most
+    }
+
+    /// The waiting messages that are less important.
+    pub fn waiting_below(&self, lane: Lane) -> usize {
+        self.waiting[lane as usize + 1..].iter().map(BTreeSet::len).sum()
     }
 
     /// Whether a client with this account and these permissions may receive the subject in this group.

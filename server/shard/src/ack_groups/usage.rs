@@ -65,9 +65,9 @@ impl AckGroups {
         let free = free.saturating_sub(self.dead_letters.confirmed_bytes());
         let of_account = self.usage.by_account.get(usize::from(group.account.0)).copied().unwrap_or(0)
             + self.dead_letters.confirmed_bytes_of(group.account);
-        !group.is_full()
+        !group.is_full(task.lane())
             && task.weight() <= free
-            && group.bytes < GROUP_TO_FREE_MAX * free
+            && (group.bytes < GROUP_TO_FREE_MAX * free || group.waiting_below(task.lane()) > 0)
             && of_account < ACCOUNT_TO_FREE_MAX * free
     }
 }

@@ -84,6 +84,10 @@ fn a_reload_of_a_leaf_node_withdraws_only_what_its_own_users_may_no_longer_publi
 fn a_leaf_node_that_was_cut_off_withdraws_stored_and_waiting_messages() {
     for mut world in leaves("") {
         let world = &mut world;
+        // Only then do acknowledged messages wait in the leaf node.
+        world.mqtt.awaits_store = Some(false);
+        world.kill(LEAF);
+        start(world, LEAF, before(), &leaf(hub(LEAF), 0));
         isolate(world, LEAF);
         retain(world, (LEAF, "removed"), "waiting");
         retain(world, (LEAF, "narrowed"), "open");
