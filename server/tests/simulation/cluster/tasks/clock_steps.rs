@@ -34,6 +34,10 @@ fn check_durations(fleet: &mut Fleet, have_passed: bool) {
         let status = fleet.get(id);
         assert!(status["waiting"].is_null() == have_passed && status["reason"].is_null(), "{status}");
     }
+    if have_passed {
+        // A step moves the leaders, and a dead letter that meets that move is repeated.
+        fleet.ends("limited", "failed");
+    }
     assert_eq!(fleet.get("limited")["reason"], json!(have_passed.then_some("expired")));
 }
 

@@ -69,7 +69,8 @@ impl Run {
             let mut config =
                 json!({ "name": name, "subjects": [format!("{prefix}.>")], "num_replicas": replicas });
             match name {
-                "MEMORY" => config["storage"] = "memory".into(),
+                // With replicas, it would be on the disk.
+                "MEMORY" => (config["storage"], config["num_replicas"]) = ("memory".into(), 1.into()),
                 "KV_b" => (config["max_msgs_per_subject"], config["discard"]) = (1.into(), "new".into()),
                 _ => {}
             }
