@@ -7,6 +7,7 @@ use super::output::{Change, Output};
 use super::store::Store;
 use super::trust::Trust;
 use ringbolt_shard::auth::account_policy::AccountPolicy;
+use ringbolt_shard::auth::jwt_authority::JwtAuthority;
 use ringbolt_shard::auth::{Access, AccountLink, GLOBAL_ACCOUNT, import_mapping};
 use ringbolt_shard::control::ControlCommand;
 use ringbolt_streams::AccountLimits;
@@ -25,7 +26,7 @@ pub struct Entry {
     links: Vec<AccountLink>,
     streams: Option<AccountLimits>,
     policy: AccountPolicy,
-    revocations: BTreeMap<String, i64>,
+    authority: Option<JwtAuthority>,
 }
 
 pub struct Registry {
@@ -160,14 +161,15 @@ impl Registry {
         Some(account_jwt)
     }
 
-    fn report_change(&mut self, AccountJwt { token, policy, .. }: &AccountJwt, change: Change) {
+    fn report_change(&mut self, account_jwt: &AccountJwt, change: Change) {
+        let AccountJwt { token, policy, .. } = account_jwt;
         self.touched.insert(token.sub.clone());
         let entry = self.entries.get_mut(&token.sub).expect("the account is registered");
-        // These come first, so that no schedule of a revoked user fires once the account has streams.
-        if entry.revocations != token.nats.revocations.0 {
-            entry.revocations.clone_from(&token.nats.revocations.0);
-            self.outputs
-                .push(Output::ToAll(ControlCommand::Revocations(entry.number, entry.revocations.clone())));
+        // This comes first, so that no schedule of a revoked user fires once the account has streams.
+        let authority = account_jwt.authority(&self.trust);
+        if entry.authority.as_ref() != Some(&authority) {
+            entry.authority = Some(authority.clone());
+            self.outputs.push(Output::ToAll(ControlCommand::JwtAuthority(entry.number, Box::new(authority))));
         }
         let streams = token.nats.limits.streams().filter(|_| change != Change::Deleted);
         if std::mem::replace(&mut entry.streams, streams) != streams {

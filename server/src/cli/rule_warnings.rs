@@ -1,26 +1,47 @@
-//! The rules of users that `check-config` warns of, because they may not do what they were written for.
+//! The rules of users that may not do what they were written for. A misspelt allow rule only refuses requests,
+//! so `check-config` warns of it. A misspelt deny rule lets them pass, and is an error.
 
+use crate::config::ConfigError;
 use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::subjects::split_request;
-use ringbolt_shard::auth::Access;
+use ringbolt_shard::auth::{Access, Rule};
 use std::collections::BTreeSet;
 
-/// A warning for each publish rule that names a verb which task requests do not have.
+/// Why a rule that looks like one for tasks matches nothing of theirs.
+fn misspelling(Rule { pattern, .. }: &Rule) -> Option<String> {
+    let first = pattern.split('.').next().unwrap_or_default();
+    if first.to_ascii_uppercase().starts_with("$TASK") && !matches!(first, "$TASK" | "$TASKAPI") {
+        return Some(format!("their subjects start with $TASKAPI, not with {first}"));
+    }
+    let (verb, _) = split_request(pattern)?;
+    let verbs = || Vec::from_iter(Verb::ALL.iter().map(|verb| verb.name())).join(", ");
+    (!matches!(verb, "*" | ">") && Verb::parse(verb).is_none())
+        .then(|| format!("tasks have no verb '{verb}': write one of {}", verbs()))
+}
+
+pub(super) fn check_deny_rules(access: &Access) -> Result<(), Vec<ConfigError>> {
+    let mut messages = BTreeSet::new();
+    for user in access.users() {
+        for rule in user.permissions.iter().flat_map(|own| &own.publish.deny) {
+            let (pattern, name) = (&rule.pattern, &user.name);
+            messages.extend(misspelling(rule).map(|why| {
+                format!("the deny rule {pattern} of user '{name}' denies no task request, because {why}")
+            }));
+        }
+    }
+    let error = |message| ConfigError { key: "access_file".to_owned(), message };
+    if messages.is_empty() { Ok(()) } else { Err(messages.into_iter().map(error).collect()) }
+}
+
+/// A warning for each misspelt allow rule.
 pub(super) fn of_unknown_verbs(access: &Access) -> BTreeSet<String> {
     let mut warnings = BTreeSet::new();
     for user in access.users() {
-        let Some(rules) = user.permissions.as_ref().map(|own| &own.publish) else { continue };
-        for pattern in rules.allow.iter().flatten().chain(&rules.deny).map(|rule| &rule.pattern) {
-            if let Some((verb, _)) = split_request(pattern)
-                && !matches!(verb, "*" | ">")
-                && Verb::parse(verb).is_none()
-            {
-                let name = &user.name;
-                warnings.insert(format!(
-                    "warning: the rule {pattern} of user '{name}' matches no request, because tasks have no \
-                     verb '{verb}'"
-                ));
-            }
+        for rule in user.permissions.iter().flat_map(|own| own.publish.allow.iter().flatten()) {
+            let (pattern, name) = (&rule.pattern, &user.name);
+            warnings.extend(misspelling(rule).map(|why| {
+                format!("warning: the rule {pattern} of user '{name}' allows no task request, because {why}")
+            }));
         }
     }
     warnings

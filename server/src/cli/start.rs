@@ -75,6 +75,7 @@ pub(super) fn secured(
     }
     if !listening.file.is_of_nats {
         config.check_exposure(listening)?;
+        super::rule_warnings::check_deny_rules(&config.access)?;
     }
     LoadedTls::load(&config.tls).map_err(|(listener, error)| {
         let own = match listener {

@@ -449,6 +449,15 @@ impl Network {
         self.servers[self.running[&host]].shards.last().expect("a server has shards").cluster_status()
     }
 
+    pub fn replay_dead_letters(&mut self, host: Host) {
+        for core in self.cores(host) {
+            let shard = &self.servers[core.server].shards[usize::from(core.shard)];
+            for letter in shard.letters(0, usize::MAX, false) {
+                self.handle(core, Event::ReplayLetters(letter.number..=letter.number));
+            }
+        }
+    }
+
     /// Purges the dead letters in a host's memory, and returns their bodies.
     pub fn take_dead_letters(&mut self, host: Host) -> Vec<Vec<u8>> {
         let mut bodies = Vec::new();

@@ -44,18 +44,27 @@ fn a_variable_that_is_no_setting_is_told_and_keeps_nothing_from_starting() {
 }
 
 #[test]
-fn check_config_warns_of_rules_for_unknown_task_verbs() {
+fn a_misspelt_rule_for_tasks_is_an_error_if_it_denies_and_a_warning_if_it_allows() {
     let directory = directory();
-    let users = r#"authorization { users: [{ user: app, password: p, permissions: { publish: {
-        allow: ["$TASKAPI.sumbit.ticket", "$TASKAPI.get", "$TASKAPI.*.a", "$TASKAPI.>", "TASKAPI.x"]
-        deny: "$TASKAPI.Delete"
-    } } }] }"#;
-    let path = file(directory.path(), users);
-    let (code, stdout, stderr) = output(program().args(["check-config", "--access-file", &path]));
-    assert_eq!((code, stdout.as_str()), (Some(0), "the configuration is valid\n"));
-    let [denial, grant] = Vec::from_iter(stderr.lines())[..] else { panic!("{stderr}") };
-    assert!(denial.contains("no verb 'Delete'"), "{denial}");
-    assert!(grant.contains("warning: the rule $TASKAPI.sumbit.ticket of user 'app'"), "{grant}");
+    let check = |command: &[&str], deny: &str| {
+        let allow =
+            r#"["$TASKAPI.sumbit.ticket", "$TASKAPI.get", "$TASKAPI.*.a", "$TASKAPI.>", "TASKAPI.x"]"#;
+        let rules = format!("{{ publish: {{ allow: {allow}, deny: {deny:?} }} }}");
+        let users =
+            format!("authorization {{ users: [{{ user: app, password: p, permissions: {rules} }}] }}");
+        output(program().args(command).arg(file(directory.path(), &users)))
+    };
+    for deny in ["$TASKAPI.delete.>", "$TASK.job.a", "$TASKAPI.*"] {
+        let (code, _, stderr) = check(&["check-config", "--access-file"], deny);
+        assert_eq!((code, stderr.lines().count()), (Some(0), 1), "{stderr}");
+        assert!(stderr.contains("warning: the rule $TASKAPI.sumbit.ticket of user 'app'"), "{stderr}");
+    }
+    for deny in ["$TASKAPI.delte.>", "$TASKAPI.Delete", "$TASKSAPI.delete.>", "$taskapi.get"] {
+        let (code, _, stderr) = check(&["check-config", "--access-file"], deny);
+        assert_eq!(code, Some(2), "{deny}: {stderr}");
+        assert!(stderr.contains(&format!("the deny rule {deny} of user 'app' denies no task request")));
+        assert_eq!(check(&["nats", "-t", "-c"], deny).0, Some(0));
+    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// Limit on the length of a service chain.
-const DEPTH_MAX: usize = 4;
+pub(super) const DEPTH_MAX: usize = 4;
 
 /// The part of the server id that reply subjects carry.
 const SERVER_TOKEN_BYTES: usize = 12;

@@ -3,9 +3,11 @@
 pub mod imports;
 mod mappings;
 mod namespace;
+mod renamed_tasks;
 
 use crate::auth::ConnectionType;
 use crate::auth::account_policy::AccountPolicy;
+use crate::auth::jwt_authority::JwtAuthority;
 use crate::auth::{Access, AccountLink, Delegation, Permissions, User};
 use crate::base::ids::{AccountId, HashSeed};
 use crate::budget::steps::TurnLength;
@@ -30,8 +32,8 @@ pub struct Accounts {
     revision: u64,
     pub imports: Imports,
     pub mappings: Mappings,
-    /// By account number: the times of its revoked JWT users, whose schedules stop.
-    pub revocations: BTreeMap<u16, BTreeMap<String, i64>>,
+    /// By account number.
+    pub jwt_authorities: BTreeMap<u16, JwtAuthority>,
     /// Spans are exported, or some account has had `msg_trace`.
     pub reads_trace_parents: bool,
     /// Indexed like the users.
@@ -60,7 +62,7 @@ impl Accounts {
             mappings: Mappings::default(),
             reads_trace_parents: access.span_percent > 0,
             permissions: access.users().iter().map(|user| user.permissions.clone().map(Rc::new)).collect(),
-            revocations: BTreeMap::new(),
+            jwt_authorities: BTreeMap::new(),
             users_by_name: Vec::new(),
             nothing: Rc::new(Permissions::nothing()),
             namespaces: Vec::new(),
@@ -113,12 +115,6 @@ impl Accounts {
         }
         let index = places.binary_search_by(|place| key(place).cmp(&(account.0, name))).ok();
         (index.map(|index| &users[places[index]]), steps)
-    }
-
-    /// The Unix time in seconds up to which the JWTs of a user are revoked, or 0.
-    pub fn revoked_until(&self, account: AccountId, key: &str) -> i64 {
-        let time_of = |key: &str| self.revocations.get(&account.0)?.get(key).copied();
-        time_of(key).max(time_of("*")).unwrap_or(0)
     }
 
     pub fn namespaces(&self) -> impl Iterator<Item = &Namespace> {

@@ -49,7 +49,7 @@ impl AccountLink {
     }
 
     /// The subject pattern in the destination account.
-    fn image(&self) -> String {
+    pub(crate) fn image(&self) -> String {
         match &self.mapping {
             Mapping::Same => self.pattern.clone(),
             Mapping::Prefix(prefix) => format!("{prefix}.{}", self.pattern),
@@ -59,6 +59,12 @@ impl AccountLink {
                 to.split('.').map(token).collect::<Vec<String>>().join(".")
             }
         }
+    }
+
+    /// The pattern in the destination account of the messages that match `own` in the source account.
+    pub(crate) fn image_of(&self, own: &str) -> Option<String> {
+        let both = AccountLink { mapping: Mapping::Same, ..self.clone() }.unmap(own)?;
+        self.rename(&both)
     }
 
     /// The pattern in the source account whose messages match `wanted` in the destination account.
@@ -103,6 +109,10 @@ impl AccountLink {
         if !pattern.matches(&Subject::relaxed(subject.as_bytes()).ok()?) {
             return None;
         }
+        self.rename(subject)
+    }
+
+    fn rename(&self, subject: &str) -> Option<String> {
         Some(match &self.mapping {
             Mapping::Same => subject.to_owned(),
             Mapping::Prefix(prefix) => format!("{prefix}.{subject}"),

@@ -6,6 +6,7 @@ mod certificates;
 mod credentials;
 pub mod grant;
 pub mod import_mapping;
+pub mod jwt_authority;
 pub mod permissions;
 mod task_rights;
 mod task_visibility;
@@ -215,6 +216,11 @@ impl Access {
     /// Whether clients on this transport must map to a user.
     pub fn required(&self, how: impl Into<ConnectionType>) -> bool {
         self.delegation != Delegation::None || !self.users.is_empty() && !self.open.has(how)
+    }
+
+    /// Whether some clients log in, so that not all are the same user.
+    pub fn has_logins(&self) -> bool {
+        self.delegation != Delegation::None || !self.users.is_empty()
     }
 
     /// The user for clients on this transport that present no credentials.

@@ -81,12 +81,15 @@ impl Rules {
         self.deny.iter().any(|rule| names(rule, request))
     }
 
-    /// Whether a rule that is not about task requests grants this one.
+    /// Whether a rule that does not match a request grants it, or one that is not about task requests.
     fn grants_otherwise(&self, request: &str, verb: Verb) -> bool {
         let Some(rules) = &self.allow else { return true };
         let is_catch_all = |rule: &&Rule| rule.pattern.trim_start_matches("*.") == ">";
         match verb {
-            Verb::Delete => false,
+            Verb::Delete => {
+                let (_, capability) = split_request(request).unwrap_or_default();
+                self.deletable_capabilities().iter().flatten().any(|own| matches(own, capability))
+            }
             // A user that may read all inputs and results needs no further rule.
             Verb::Inspect => self.allows_subject(GET_RECORD),
             _ => rules.iter().filter(is_catch_all).any(|rule| matches(&rule.pattern, request)),

@@ -58,13 +58,31 @@ impl Rules {
     pub(crate) fn hides_tasks(&self) -> bool {
         let reads = Verb::ALL.iter().filter(|verb| verb.may_omit_capability());
         reads.flat_map(|&verb| self.denied_capabilities(verb)).chain(self.denied_jobs()).next().is_some()
+            || self.deletable_capabilities().is_some()
+    }
+
+    /// The patterns of the capabilities to which a rule for `$TASKAPI.delete` is limited, because the user has
+    /// no other right to the rest. A user that only deletes has no such limit.
+    pub(super) fn deletable_capabilities(&self) -> Option<Vec<&str>> {
+        let allowed = self.allow.as_ref()?;
+        let requests = allowed.iter().filter_map(|rule| split_request(&rule.pattern));
+        let (deletions, others): (Vec<_>, Vec<_>) =
+            requests.partition(|&(verb, _)| verb == Verb::Delete.name());
+        let is_limited = deletions.iter().any(|(_, capabilities)| capabilities.is_empty())
+            && deletions.iter().all(|(_, capabilities)| singles_out(capabilities))
+            && !others.is_empty()
+            && others.iter().all(|(_, capabilities)| !capabilities.is_empty() && singles_out(capabilities))
+            && !self.permits(GET_RECORD);
+        is_limited.then(|| others.into_iter().map(|(_, capabilities)| capabilities).collect())
     }
 
     /// The value of [`DENIED`] with which a permitted request goes on, if these rules add anything to it.
     pub(crate) fn denials_for(&self, subject: &str, block: &[u8]) -> Option<String> {
-        let (verb, capability) = Verb::of(subject).filter(|_| !self.deny.is_empty())?;
+        let (verb, capability) = Verb::of(subject)?;
         let mut unreadable = self.denied_capabilities(Verb::Get);
         let patterns: BTreeSet<&str> = match verb {
+            Verb::Delete if capability.is_empty() && self.deletable_capabilities().is_some() => [">"].into(),
+            _ if self.deny.is_empty() => return None,
             _ if capability.is_empty() => self.denied_capabilities(verb).chain(self.denied_jobs()).collect(),
             // Its descendants may be of other capabilities.
             Verb::Delete => self.denied_capabilities(verb).chain(self.denied_jobs()).collect(),

@@ -8,6 +8,8 @@ use ringbolt_streams::task_protocol::{PARENT_CAPABILITY, Verb, is_submission};
 
 /// The JetStream request that reads a record, and so any input or result.
 pub const GET_RECORD: &str = "$JS.API.STREAM.MSG.GET.TASKS";
+/// Marks a request that its user's rules forbid once an import has renamed it.
+pub const BARRED: &str = "Nats-Task-Barred";
 /// With this header line, `configure` creates no queue.
 const NO_CREATION: &[u8] = b"Task-Create: false";
 const OPTION_PREFIX: &[u8] = b"Task-";

@@ -3,6 +3,7 @@
 use super::sinks::Sinks;
 use crate::ack_groups::ack_format::{self, Verb, reply_subject};
 use crate::ack_groups::acks::AckSender;
+use crate::ack_groups::dead_letters::DeadLetter;
 use crate::ack_groups::delivery_headers::{self, Rewritten, Whole};
 use crate::ack_groups::group::Group;
 use crate::ack_groups::redelivery::DUE_AT_ONCE;
@@ -67,6 +68,14 @@ impl Sinks {
             self.confirm(message.publication, confirm, Some(first), true, turn);
             return true;
         }
+        // Another shard has given up the dead letter, and cannot be told of a refusal.
+        if message.publication.publisher.shard != self.own && task.is_replay() && !self.has_room_for(&task) {
+            task.overload = true;
+            let letter =
+                DeadLetter { reason: DeadLetterReason::Exhausted, buried: turn.now, task: Box::new(task) };
+            self.ack_groups.dead_letters.keep(letter, self.limits.dead_letters_memory_bytes_max());
+            return true;
+        }
         if self.delivery.pressure.sheds(task.lane()) {
             turn.count_drops(Counter::DropsEmergency, 1, message);
             self.confirm(message.publication, confirm, None, false, turn);
@@ -93,6 +102,13 @@ impl Sinks {
             self.serve(group, &mut { SERVED_AT_ONCE }, turn);
         }
         kept.is_some()
+    }
+
+    fn has_room_for(&self, task: &Task) -> bool {
+        let bytes_max = self.limits.work_bytes_max;
+        !self.delivery.pressure.sheds(task.lane())
+            && self.ack_groups.has_room_for(task, bytes_max)
+            && self.ack_groups.unpublished.leave_room(bytes_max)
     }
 
     /// Accepts a message that another shard has confirmed and deduplicated, and returns its new id. Without

@@ -9,7 +9,8 @@ use crate::delivery::run::Run;
 use crate::event::turn::Turn;
 use crate::mesh::{Forwarded, WindowKey};
 use crate::message::mesh_batch::{Forward, Recipient, Routing};
-use crate::message::{Message, Publication, parsed_prefix, steps_of_header_parsing};
+use crate::message::origin::Requester;
+use crate::message::{HeaderOptions, Message, Publication, parsed_prefix, steps_of_header_parsing};
 use crate::metrics::Counter;
 use crate::queue_groups::options::key_header;
 use crate::router::{GroupMatch, MatchSet, Target};
@@ -555,6 +556,12 @@ impl FanOut<'_> {
     fn streams_of_tasks(&mut self, match_set: &MatchSet, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let copy = submission_ages::for_streams(message, (&self.sinks.delivery, self.sinks.own), turn);
         let publication = &copy.as_ref().map_or(*message.publication, |copy| copy.of(message.publication));
+        let Some(origin) = self.sinks.origin_of_task_request(message) else {
+            return self.streams_with_reply(match_set, &Message { publication, ..*message }, turn);
+        };
+        let header_options =
+            &HeaderOptions { requester: Requester::named(&origin), ..*publication.header_options };
+        let publication = &Publication { header_options, ..*publication };
         self.streams_with_reply(match_set, &Message { publication, ..*message }, turn)
     }
 

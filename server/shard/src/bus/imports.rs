@@ -2,6 +2,7 @@
 
 use super::ack_results::without_result_headers;
 use super::mappings::Mapped;
+use super::task_guards::without_task_marks;
 use super::tracing::recording::Recording;
 use super::{Bus, system_requests};
 use crate::accounts::imports::Hop;
@@ -155,6 +156,9 @@ impl Bus {
         let has_headers = publication.header_bytes > 0;
         let copy = has_headers.then(|| without_result_headers(publication, turn)).flatten();
         let publication = &copy.as_ref().map_or(*publication, |copy| copy.of(publication));
+        let is_ordinary = has_headers && !is_task_request(&hop.subject);
+        let unmarked = is_ordinary.then(|| without_task_marks(publication, turn)).flatten();
+        let publication = &unmarked.as_ref().map_or(*publication, |copy| copy.of(publication));
         let marked = requester.is_private().then(|| self.mark(publication, requester, turn));
         let publication = &marked.as_ref().map_or(*publication, |marked| marked.of(publication));
         if has_headers {

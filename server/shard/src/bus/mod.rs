@@ -147,6 +147,7 @@ impl Bus {
         let accounts = Accounts::new(access, identity.reply_key, seed, &limits);
         let mut sinks = Sinks::new(own, &identity.server_id, limits, seed);
         sinks.delivery.unix_epoch_nanos = identity.unix_epoch_nanos;
+        sinks.has_logins = access.has_logins();
         Bus {
             accounts,
             requests: Requests::new(seed),

@@ -10,6 +10,7 @@ use super::sinks::Sinks;
 use super::tracing::recording::Rewritten;
 use crate::base::ids::{AccountId, ConnectionId, PublisherId};
 use crate::base::reserved::{self, SERVICE_REPLIES};
+use crate::base::task_requests::is_task_request;
 use crate::budget::steps::{MEMBER_STEPS, steps_of, steps_of_text};
 use crate::cluster::gateway::{NameHash, ReplyPrefix};
 use crate::cluster::link::{Link, Place, REPLY_GROUP};
@@ -50,6 +51,24 @@ impl Sinks {
             gateway.map(|link| ReplyPrefix { cluster: link.gateway.hash, server: link.gateway.hash }.text());
         let server_id = cluster.as_deref().unwrap_or(&self.server_id);
         Origin { behind, server_id, client, is_private: true }.to_string()
+    }
+
+    /// The origin of a task request that is private only for that reason. The first server on its way that
+    /// has logins decides this, so it also holds after a mapping or an import.
+    #[inline]
+    pub fn origin_of_task_request(&self, message: &Message<'_>) -> Option<String> {
+        let publication = message.publication;
+        let Publication { reply, publisher, header_options, .. } = *publication;
+        let is_own = self.has_logins
+            && reply.is_some()
+            && is_task_request(message.subject)
+            && !header_options.requester.is_private()
+            && !publisher.is_server()
+            && publication.source().link.is_none_or(Link::is_leaf);
+        is_own.then(|| {
+            let header_options = &HeaderOptions { requester: Requester::PUBLISHER, ..*header_options };
+            self.origin_of(&Publication { header_options, ..*publication })
+        })
     }
 
     /// The reply subject with the origin, if the publisher's connection does not tell who the requester is.

@@ -25,6 +25,8 @@ pub struct Sinks {
     pub memory: MemoryAccounting,
     /// A message has gone to a stream, so the input that follows it may be a block.
     pub may_have_block: bool,
+    /// A copy of `Access::has_logins`.
+    pub has_logins: bool,
 }
 
 impl Sinks {
@@ -42,6 +44,7 @@ impl Sinks {
             member_filters: MemberFilters::default(),
             memory: MemoryAccounting::default(),
             may_have_block: false,
+            has_logins: false,
             limits,
         }
     }

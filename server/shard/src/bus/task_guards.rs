@@ -2,15 +2,17 @@
 
 use super::Bus;
 use super::tracing::recording::Rewritten;
-use crate::auth::{Delegation, Rules, TaskObserver};
+use crate::auth::{Rules, TaskObserver};
 use crate::base::ids::AccountId;
-use crate::base::task_requests::is_task_request;
+use crate::base::task_requests::{BARRED, is_task_request};
 use crate::budget::steps::steps_of_rules;
 use crate::cluster::filter::Filter;
 use crate::cluster::link::Link;
+use crate::control::ControlEvent;
 use crate::event::turn::Turn;
 use crate::message::{Message, Publication, parsed_prefix};
-use ringbolt_streams::task_protocol::{Author, AuthorRight, DENIED, UserKind};
+use ringbolt_protocol::headers;
+use ringbolt_streams::task_protocol::{AUTHORS, Author, AuthorRight, DENIED, UserKind};
 
 /// A copy of a task request that names the capabilities which these publish rules deny, if it needs that.
 pub fn with_denials(
@@ -19,12 +21,20 @@ pub fn with_denials(
     request: &Publication<'_>,
     turn: &mut Turn<'_>,
 ) -> Option<Rewritten> {
-    if rules.deny.is_empty() || !is_task_request(subject) {
+    if rules.count() == 0 || !is_task_request(subject) {
         return None;
     }
-    turn.charge(4 * steps_of_rules(rules.deny.len(), subject.len()));
+    turn.charge(4 * steps_of_rules(rules.count(), subject.len()));
     let denied = rules.denials_for(subject, parsed_prefix(request.parts().0))?;
     Some(Rewritten::new(request, &[(DENIED, denied.as_bytes())], turn))
+}
+
+/// A copy without the sender's name and rules, for a service or subscribers of another account. Only the
+/// destination of an import shows that its message is no task request.
+pub fn without_task_marks(message: &Publication<'_>, turn: &mut Turn<'_>) -> Option<Rewritten> {
+    let marks = [AUTHORS, DENIED, BARRED];
+    let has_marks = marks.iter().any(|name| headers::find(message.parts().0, name).is_some());
+    has_marks.then(|| Rewritten::new(message, &marks.map(|name| (name, &b""[..])), turn))
 }
 
 /// Whether a message shows a task that the user of an accepted leaf link may not see.
@@ -40,6 +50,33 @@ pub fn is_hidden_from(link: &Link, message: &Message<'_>, turn: &mut Turn<'_>) -
 }
 
 impl Bus {
+    /// Like [`with_denials`], also for a subject that an import turns into a task request.
+    pub fn with_denials(
+        &mut self,
+        rules: &Rules,
+        request: &Publication<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Option<Rewritten> {
+        let account = request.account;
+        let is_imported = rules.count() > 0 && self.accounts.exports(account, request.subject);
+        let subject = self.accounts.namespace(account).subjects.text(request.subject);
+        if !is_imported || is_task_request(subject) {
+            return with_denials(rules, subject, request, turn);
+        }
+        let (subject, imports) = (subject.to_owned(), &self.accounts.imports);
+        turn.charge(steps_of_rules(imports.of(account).len(), subject.len()));
+        let mut copy: Option<Rewritten> = None;
+        for renamed in imports.renamed_requests(account, &subject, rules) {
+            turn.charge(imports.of(account).len() * steps_of_rules(rules.count(), subject.len()));
+            if renamed.rules.bars_task_request(&renamed.subject) {
+                return Some(Rewritten::new(request, &[(BARRED, b"true")], turn));
+            }
+            let marked = &copy.as_ref().map_or(*request, |copy| copy.of(request));
+            copy = with_denials(&renamed.rules, &renamed.subject, marked, turn).or(copy);
+        }
+        copy
+    }
+
     /// Why an author could not create its schedule in this account now.
     pub fn author_fault(
         &mut self,
@@ -56,18 +93,26 @@ impl Bus {
             turn.charge(accounts.len() / 4);
             accounts.iter().find(|own| own.name == right.account).map(|own| AccountId(own.number))
         };
-        if let UserKind::Jwt { revoked_until } = right.kind {
-            // An importing account is loaded only once one of its users has logged in.
-            let is_revoked = self.accounts.revoked_until(own?, name) > revoked_until;
-            return is_revoked.then(|| format!("user {name:?} is revoked"));
+        if own.is_none() && matches!(right.kind, UserKind::Jwt(_)) {
+            // Otherwise an importing account is loaded only once one of its users has logged in.
+            turn.effects.notices.push(ControlEvent::StreamAccount(right.account.as_str().into()));
         }
         let Some(own) = own.filter(|&own| own == account || self.accounts.is_exported(own, &right.subject))
         else {
             return Some(format!("account {:?} does not import {}", right.account, right.subject));
         };
-        let is_permitted = match right.kind == UserKind::Leaf {
-            true => self.leaf_user_has(name, right, turn),
-            false => self.user_has(own, name, right, turn),
+        let is_permitted = match &right.kind {
+            UserKind::Client => self.user_has(own, name, right, turn),
+            UserKind::Leaf => self.leaf_user_has(name, right, turn),
+            UserKind::Jwt(issue) => {
+                let authority = self.accounts.jwt_authorities.get(&own.0)?;
+                if authority.revoked_until(name) > issue.revoked_until {
+                    return Some(format!("user {name:?} is revoked"));
+                } else if authority.has_lost_signer(issue) {
+                    return Some(format!("the signing key of user {name:?} was removed"));
+                }
+                Some(authority.may_publish(issue, &right.subject, turn))
+            }
         };
         match is_permitted {
             Some(true) => None,
@@ -86,7 +131,7 @@ impl Bus {
     ) -> Option<bool> {
         let access = self.accounts.access();
         // Without logins, anyone has the right.
-        if access.delegation == Delegation::None && access.users().is_empty() {
+        if !access.has_logins() {
             return Some(true);
         }
         let Some(permissions) = &self.find_user(account, name, turn)?.permissions else { return Some(true) };

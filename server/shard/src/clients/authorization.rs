@@ -361,7 +361,7 @@ impl Sender {
 
     /// Updates the delivery checks. Outstanding response permissions lapse if their rule is gone.
     pub fn update_delivery_checks(&mut self, permissions: Option<&Rc<Permissions>>, bus: &mut Bus) {
-        let seed = bus.sinks.seed;
+        let (seed, imports) = (bus.sinks.seed, &bus.accounts.imports);
         let Some(receiver) = bus.sinks.delivery.receivers.get_mut(self.id) else { return };
         let mut checks = receiver.take_checks();
         checks.replies = permissions.and_then(|permissions| permissions.responses).map(|rule| {
@@ -371,8 +371,14 @@ impl Sender {
         checks.rights = permissions.filter(|_| self.principal.rechecked != Rechecked::All).map(Rc::clone);
         // Any earlier message may have been a request that is still open: a `call` needs no header.
         if self.messages_in > 0 {
-            let [before, now] =
-                [self.principal.permissions(), permissions].map(|own| own.cloned().unwrap_or_default());
+            let [before, now] = [self.principal.permissions(), permissions].map(|own| {
+                let own = own.cloned().unwrap_or_default();
+                if !imports.involves(self.account) {
+                    return own;
+                }
+                let publish = imports.with_renamed_rules(self.account, &own.publish);
+                Rc::new(Permissions { publish, ..Permissions::clone(&own) })
+            });
             if now.publish.narrow(&before.publish) {
                 checks.withdrawn.get_or_insert_default().remember(before);
             }

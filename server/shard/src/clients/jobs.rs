@@ -76,9 +76,9 @@ impl Sender {
     pub fn may_need_origin(&self, publish: &Publish<'_>, has_echo: bool, bus: &Bus) -> bool {
         let has_links = || bus.sinks.links.is_enabled;
         if publish.reply.is_some() && self.principal.rights.is_some() {
-            return has_links() || bus.sinks.ack_groups.are_known() || self.may_need_task_mark(publish);
+            return has_links() || bus.sinks.ack_groups.are_known() || self.may_need_task_mark(publish, bus);
         }
-        !has_echo && has_links() && bus.sinks.ack_groups.are_known()
+        !has_echo && has_links() && bus.sinks.ack_groups.are_known() || self.may_need_task_mark(publish, bus)
     }
 
     /// Who may receive a server's answer on this reply subject.

@@ -7,7 +7,6 @@ use crate::auth::{Method, User};
 use crate::base::task_requests::GROUP_PREFIX;
 use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
-use crate::bus::task_guards::with_denials;
 use crate::bus::tracing::recording::Rewritten;
 use crate::cluster::link::Link;
 use crate::event::turn::Turn;
@@ -24,9 +23,12 @@ const CLAIMED_BYTES_MAX: usize = 2 << 10;
 impl Sender {
     /// Whether a message without task headers may need a mark, as a `list` does.
     #[inline]
-    pub fn may_need_task_mark(&self, publish: &Publish<'_>) -> bool {
-        self.principal.rights.as_ref().is_some_and(|rights| rights.hides_tasks)
-            && matches!(publish.subject, SubjectRef::Literal([b'$', ..]) | SubjectRef::Interned(_))
+    pub fn may_need_task_mark(&self, publish: &Publish<'_>, bus: &Bus) -> bool {
+        self.principal.rights.as_ref().is_some_and(|rights| {
+            rights.hides_tasks
+                && matches!(publish.subject, SubjectRef::Literal([b'$', ..]) | SubjectRef::Interned(_))
+                || !rights.permissions.publish.deny.is_empty() && bus.accounts.imports.involves(self.account)
+        })
     }
 
     /// A copy of a client's permitted message with its mark, if it needs one.
@@ -45,11 +47,12 @@ impl Sender {
         if authored.is_none() && subject.starts_with(EVENTS) {
             return self.with_capability(publication, bus, turn);
         }
-        let Some(rights) = self.principal.rights.as_ref().filter(|rights| rights.hides_tasks) else {
+        let has_imports = bus.accounts.imports.involves(self.account);
+        let Some(rights) = self.principal.rights.as_ref().filter(|own| own.hides_tasks || has_imports) else {
             return authored;
         };
         let request = &authored.as_ref().map_or(*publication, |copy| copy.of(publication));
-        with_denials(&rights.permissions.publish, subject, request, turn).or(authored)
+        bus.with_denials(&rights.permissions.publish, request, turn).or(authored)
     }
 
     /// The same for a message from a link. `user` is the configured user with which the peer has logged in.
@@ -62,9 +65,8 @@ impl Sender {
     ) -> Option<Rewritten> {
         let authored = authored_request(publication, bus)
             .map(|request| self.with_authors_of_link((link, user), request, publication, bus, turn));
-        let subject = bus.accounts.namespace(publication.account).subjects.text(publication.subject);
         let request = &authored.as_ref().map_or(*publication, |copy| copy.of(publication));
-        with_denials(&link.incoming.0, subject, request, turn).or(authored)
+        bus.with_denials(&link.incoming.0, request, turn).or(authored)
     }
 
     fn with_authors_of_link(
@@ -86,7 +88,9 @@ impl Sender {
                 bus.accounts.name(publication.account).clone_into(&mut right.account);
             }
             // The peer may have other users than this server, which must not take those for removed ones.
-            if bus.author_fault(publication.account, author, turn).is_some() {
+            // Only a leaf node may have another operator.
+            let is_jwt = author.right.as_ref().is_some_and(|right| matches!(right.kind, UserKind::Jwt(_)));
+            if (link.is_leaf() || !is_jwt) && bus.author_fault(publication.account, author, turn).is_some() {
                 author.right = None;
             }
         }
@@ -100,8 +104,10 @@ impl Sender {
     fn author(&self, listed: Option<&User>, kind: UserKind, subject: String, bus: &Bus) -> Option<Author> {
         let (name, kind) = match self.principal.grant() {
             Some(grant) => {
-                let revoked_until = bus.accounts.revoked_until(self.account, &grant.user);
-                (&grant.user, (grant.method == Method::Jwt).then_some(UserKind::Jwt { revoked_until }))
+                let authority = bus.accounts.jwt_authorities.get(&self.account.0);
+                let authority = authority.filter(|_| grant.method == Method::Jwt);
+                let permissions = self.principal.permissions().map(|own| &**own);
+                (&grant.user, authority.map(|own| UserKind::Jwt(own.issue_of(grant, permissions))))
             }
             None => (&listed?.name, Some(kind)),
         };

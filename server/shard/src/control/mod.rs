@@ -4,6 +4,7 @@
 pub mod shared_rate_limiter;
 
 use crate::auth::account_policy::AccountPolicy;
+use crate::auth::jwt_authority::JwtAuthority;
 use crate::auth::{AccountLink, Denial, Grant, Permissions};
 use crate::base::close_reason::CloseReason;
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
@@ -12,7 +13,6 @@ use crate::monitoring::connections::ConnectionReport;
 use crate::monitoring::traces::Span;
 use serde::{Deserialize, Serialize};
 use shared_rate_limiter::{Lease, LeaseRequest};
-use std::collections::BTreeMap;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ControlCommand {
@@ -53,9 +53,9 @@ pub enum ControlCommand {
     InteractiveShards(u128),
     /// The streams of other clusters that the server knew when it stopped. Links are configured first.
     RemoteStreams(Vec<RemotePattern>),
-    /// Replaces the revoked users of an account: for a public key, or `*` for all, a Unix time in seconds.
+    /// Replaces what an account's JWT says about its users.
     #[doc(hidden)]
-    Revocations(u16, BTreeMap<String, i64>),
+    JwtAuthority(u16, Box<JwtAuthority>),
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]

@@ -29,7 +29,7 @@ impl WithdrawnRights {
         self.earlier.push(earlier);
     }
 
-    /// An answer that the user could never ask for passes: its request had the subject of an import.
+    /// An answer that the user could never ask for passes, because another service has sent it.
     #[cold]
     pub fn refuses(&self, message: &Message<'_>, turn: &mut Turn<'_>) -> bool {
         let block = parsed_prefix(message.publication.parts().0);

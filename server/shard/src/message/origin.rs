@@ -2,7 +2,8 @@
 //!
 //! A server that answers a request publishes to a subject that the requester chose, so the requester's
 //! permissions apply. Only its own shard knows them. If it may not publish to its reply subject, as is usual
-//! for an inbox, the request is *private* and carries its [`Origin`]:
+//! for an inbox, the request is *private*. So is every task request once clients log in, because its answer
+//! has a result or an input. A private request carries its [`Origin`]:
 //!
 //! | where | as |
 //! |---|---|

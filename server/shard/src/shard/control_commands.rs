@@ -60,9 +60,9 @@ pub fn apply(
             );
         }
         ControlCommand::Streams(account, limits) => bus.accounts.allow_streams(account, limits),
-        ControlCommand::Revocations(account, ref times) => {
-            turn.charge(times.len());
-            bus.accounts.revocations.insert(account, times.clone());
+        ControlCommand::JwtAuthority(account, ref authority) => {
+            turn.charge(authority.revocations.len() + 4 * authority.signers.len());
+            bus.accounts.jwt_authorities.insert(account, (**authority).clone());
         }
         ControlCommand::Policy(account, ref policy) => {
             turn.charge(CONNECT_STEPS * policy.mappings.len());

@@ -35,6 +35,7 @@ impl ShardState {
     /// Applies new users and permissions to the connected clients.
     fn change_access(&mut self, access: &Access, turn: &mut Turn<'_>) {
         let before = self.bus.accounts.change(access);
+        self.bus.sinks.has_logins = access.has_logins();
         if !before.has_same_users(self.bus.accounts.access()) {
             self.withdrawals.on_reload(&before, &mut self.bus, turn);
             self.mqtt_relay.on_reload(&before, &mut self.bus, turn);

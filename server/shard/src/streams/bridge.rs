@@ -16,7 +16,7 @@ use super::tasks::setup::marked_creation;
 use crate::auth::Delegation;
 use crate::base::ids::{AccountId, ConnectionId, Nanos, PublisherId, ShardId, StreamTarget};
 use crate::base::reserved::ACKNOWLEDGEMENTS;
-use crate::base::task_requests::{has_crossed_import, is_privileged_request, is_task_request};
+use crate::base::task_requests::{BARRED, has_crossed_import, is_privileged_request, is_task_request};
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::durable_members::GROUP_ACKS;
@@ -580,6 +580,9 @@ impl Dispatcher<'_, '_> {
     fn dispatch_task_request(&mut self, account: AccountId, incoming: Incoming<'_>) {
         if has_crossed_import(incoming.headers) && is_privileged_request(incoming.subject, incoming.headers) {
             let text = "children, inspect, delete and the requests of workers cannot pass through an import";
+            Failure::new(403, text).answer(&incoming, &mut self.host);
+        } else if has_crossed_import(incoming.headers) && headers::find(incoming.headers, BARRED).is_some() {
+            let text = "a deny rule of this user covers the request behind the import";
             Failure::new(403, text).answer(&incoming, &mut self.host);
         } else if !self.internal_client.tasks.takes(account, &incoming, self.streams, &mut self.host) {
             self.dispatch(StreamTarget::Api, incoming);

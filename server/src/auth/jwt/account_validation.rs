@@ -11,6 +11,7 @@ use ringbolt_shard::auth::account_links::contains;
 use ringbolt_shard::auth::account_policy::{
     AccountPolicy, Destination, MAPPINGS_MAX, SubjectMapping, TraceSampling, is_trace_destination,
 };
+use ringbolt_shard::auth::jwt_authority::{JwtAuthority, Scope};
 use ringbolt_shard::auth::{Denial, Grant, LinkKind, Mapping, Method, import_mapping};
 use serde::Deserialize;
 
@@ -79,6 +80,20 @@ impl AccountJwt {
             .operator_of(&self.token.iss)
             .is_some_and(|operator| !operator.nats.strict_signing_key_usage);
         self.signer(key).is_some() || key == self.token.sub && is_lax
+    }
+
+    /// What the shards need to judge the users that are not connected.
+    pub(crate) fn authority(&self, trust: &Trust) -> JwtAuthority {
+        let Token { sub, nats, .. } = &self.token;
+        let own = self.accepts_issuer(sub, trust).then(|| (sub.clone(), Scope::default()));
+        let signers = nats.signing_keys.iter().map(|signer| {
+            (signer.key().to_owned(), signer.template().map(templates::scope).unwrap_or_default())
+        });
+        JwtAuthority {
+            revocations: nats.revocations.0.clone(),
+            signers: own.into_iter().chain(signers).collect(),
+            default_permissions: nats.default_permissions.permissions().ok().flatten(),
+        }
     }
 
     /// Validates a user JWT against this account, whose id is `number`. Returns the grant and the effective

@@ -1,9 +1,11 @@
 //! Expands the permission templates of scoped signing keys, such as `orders.{{name()}}` and
 //! `{{tag(team)}}.>`.
 
-use super::claims::{Account, Subjects, User};
+use super::claims::{Account, Subjects, User, UserLimits};
 use super::token::{AuthError, Token};
-use ringbolt_shard::auth::Rule;
+use ringbolt_shard::auth::jwt_authority::Scope;
+use ringbolt_shard::auth::{Permissions, Rule};
+use twox_hash::XxHash3_64;
 
 /// Limits the expansion of one list, including intermediate results, because tags multiply.
 const BYTES_MAX: usize = 64 << 10;
@@ -29,6 +31,34 @@ pub fn fill(list: &Subjects, user: &Token<User>, account: &Token<Account>) -> Re
         filled.deny.push(">".to_owned());
     }
     Ok(filled)
+}
+
+/// The most that a signing key's template can allow any of its users to publish.
+pub fn scope(template: &UserLimits) -> Scope {
+    let Subjects { allow, deny } = &template.publish;
+    let is_template = |text: &&String| text.contains("{{");
+    // A tag may have dots, so it stands for any number of tokens.
+    let widest = |text: &String| match text.split_once("{{") {
+        Some((start, _)) => format!("{}>", &start[..start.rfind('.').map_or(0, |dot| dot + 1)]),
+        None => text.clone(),
+    };
+    let publish = Subjects {
+        allow: allow.as_ref().map(|rules| rules.iter().map(widest).collect()),
+        deny: deny.iter().filter(|text| !is_template(text)).cloned().collect(),
+    };
+    let concerns_tasks = |text: &&String| is_template(text) && text.starts_with(['$', '*', '{']);
+    let lists = [allow.as_deref().unwrap_or_default(), deny]
+        .map(|rules| Vec::from_iter(rules.iter().filter(concerns_tasks).map(String::as_str)).join(" "));
+    let has_templates = lists.iter().any(|list| !list.is_empty());
+    let limits = UserLimits { publish, resp: template.resp.clone(), ..UserLimits::default() };
+    Scope {
+        permissions: limits.permissions().unwrap_or_else(|_| Some(Permissions::nothing())),
+        templates: if has_templates {
+            XxHash3_64::oneshot(lists.join("\n").as_bytes()) as u32 | 1
+        } else {
+            0
+        },
+    }
 }
 
 fn each(

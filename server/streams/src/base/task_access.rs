@@ -56,16 +56,27 @@ pub struct AuthorRight {
     pub kind: UserKind,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UserKind {
     /// A configured user of clients.
     Client,
     /// A configured user of the listener for leaf nodes.
     Leaf,
-    /// The server has no list of such users, and knows only their revocations. This is the Unix time in
-    /// seconds of the latest one that the user's JWT had survived, or 0.
-    Jwt { revoked_until: i64 },
+    Jwt(JwtIssue),
+}
+
+/// How a user with a JWT has got its rights. The schedules of version 0.6.0 have only the first field.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JwtIssue {
+    /// The Unix time in seconds of the latest revocation that the JWT had survived, or 0.
+    pub revoked_until: i64,
+    /// The key that has signed the JWT, and a hash of that key's templates.
+    pub signer: String,
+    pub templates: u32,
+    /// The user had the default permissions of its account.
+    pub has_defaults: bool,
 }
 
 impl Author {
@@ -98,6 +109,9 @@ mod tests {
             r#"{"user":"d","right":{"account":"A","subject":"s","kind":{"jwt":{"revoked_until":7}}}}]"#,
         );
         let block = format!("NATS/1.0\r\nNats-Task-Author: {stored}\r\n\r\n");
-        assert_eq!(Author::write_all(&Author::read_all(block.as_bytes())), stored);
+        let current = stored.replace(":7}", r#":7,"signer":"","templates":0,"has_defaults":false}"#);
+        assert_eq!(Author::write_all(&Author::read_all(block.as_bytes())), current);
+        let block = format!("NATS/1.0\r\nNats-Task-Author: {current}\r\n\r\n");
+        assert_eq!(Author::write_all(&Author::read_all(block.as_bytes())), current);
     }
 }

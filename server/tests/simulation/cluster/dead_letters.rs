@@ -1,7 +1,7 @@
 //! The stream of dead letters on whole servers: its size, and what happens when it is full.
 
 use super::durable_groups::Site;
-use super::world::{SECOND, World, publish};
+use super::world::{SECOND, World, hub, publish};
 use ringbolt_server::sim::cluster::Socket;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_streams::AccountLimits;
@@ -104,5 +104,41 @@ fn dead_letters_grow_to_an_eighth_of_their_account_if_that_is_not_reserved() {
                 site.api(&format!("STREAM.DELETE.{stream}"), &json!({}));
             }
         }
+    }
+}
+
+#[test]
+fn confirmed_jobs_that_a_replay_sends_to_a_full_shard_stay_dead_letters() {
+    const JOIN: &str = "SUB job g;ack;prefetch=1;wait=24h 1\r\nSUB confirmed 2\r\n";
+    for mut world in World::each(1) {
+        (world.shards_min, world.shards_max, world.payload_bytes_max) = (4, 4, 32 << 10);
+        world.start(0, &hub(0));
+        let job = publish("job confirmed", "Nats-Expected-Stream: ringbolt", &"x".repeat(30_000));
+        let mut rejected = 0;
+        // Each member fills its shard with dead letters.
+        for _ in 0..8 {
+            let member = world.client(0, "", JOIN);
+            loop {
+                world.say(member, &job);
+                let Some(taken) = world.messages(member).into_iter().find(|it| it.subject == "job") else {
+                    break;
+                };
+                world.say(member, &publish(&taken.reply, "", "+TERM"));
+                rejected += 1;
+            }
+            world.close(member);
+            world.run(SECOND);
+        }
+        let member = world.client(0, "", JOIN);
+        world.run(SECOND);
+        world.replay_dead_letters(0);
+        world.run(SECOND);
+        let mut done = 0;
+        while let Some(taken) = world.messages(member).pop() {
+            world.say(member, &publish(&taken.reply, "", "+ACK"));
+            done += 1;
+        }
+        assert!(0 < done && done < rejected, "{done} of {rejected} fit");
+        assert_eq!(done + world.take_dead_letters(0).len(), rejected);
     }
 }

@@ -20,9 +20,9 @@ use crate::event::turn::Turn;
 use crate::limits::SlowConsumerPolicy;
 use crate::mesh::Forwarded;
 use crate::message::mesh_batch::{Forward, Recipient, Record, Routing};
-use crate::message::origin::{PRIVATE_ANSWER, PRIVATE_REQUEST};
+use crate::message::origin::{PRIVATE_ANSWER, PRIVATE_REQUEST, Requester};
 use crate::message::retained::Cause;
-use crate::message::{Message, Payload, Publication, TRACE_DESTINATION, TRACE_DISABLED};
+use crate::message::{HeaderOptions, Message, Payload, Publication, TRACE_DESTINATION, TRACE_DISABLED};
 use crate::metrics::Counter;
 use crate::monitoring::traces::Ticket;
 use crate::router::MatchSet;
@@ -175,6 +175,10 @@ impl FanOut<'_> {
             link.takes_headers && aged.payload.bytes().len() <= link.payload_bytes_max
         };
         let publication = aged.as_ref().filter(fits).unwrap_or(publication);
+        let origin = self.sinks.origin_of_task_request(message);
+        let requester = origin.as_deref().map_or(publication.header_options.requester, Requester::named);
+        let header_options = &HeaderOptions { requester, ..*publication.header_options };
+        let publication = &Publication { header_options, ..*publication };
         self.write_frame(link, queues, &Message { subject, publication }, turn)
     }
 

@@ -131,6 +131,7 @@ impl LinkClient {
         if head.header_bytes > 0
             || [head.subject, head.reply, head.queues].iter().any(|text| text.starts_with(b"$"))
             || reply.is_some() && is_private_request(link, head)
+            || link.incoming.has_rules() && bus.accounts.exports(account, subject)
         {
             publish_unusual(self, link, head, publication, bus, turn);
             return 0;
@@ -357,6 +358,15 @@ fn receive_reserved(link: &Link, message: &Message<'_>, bus: &mut Bus, turn: &mu
                     || bus.receive_offer(publication, turn).is_some()))
 }
 
+/// Whether an event has come from another cluster to one with its own tasks, which may have the same ids.
+fn is_event_of_other_tasks(subject: &[u8], event: &Publication<'_>, bus: &Bus) -> bool {
+    let source = event.source();
+    subject.starts_with(task_protocol::EVENTS.as_bytes())
+        && source.link.is_some_and(|link| !link.is_route() || !source.origin.is_empty())
+        && bus.stream_hooks.is_some()
+        && bus.accounts.access().account(event.account.0).is_some_and(|own| own.streams.is_some())
+}
+
 /// Handles headers, private requests, reserved frames, stream deliveries and requests to the server.
 #[inline(never)]
 fn publish_unusual(
@@ -367,6 +377,9 @@ fn publish_unusual(
     bus: &mut Bus,
     turn: &mut Turn<'_>,
 ) {
+    if is_event_of_other_tasks(head.subject, publication, bus) {
+        return;
+    }
     turn.charge(steps_of_text(head.header_bytes));
     let (whole, header_bytes) = (publication.payload.bytes(), publication.header_bytes);
     let message = match link.is_trusted {

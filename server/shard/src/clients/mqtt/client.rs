@@ -48,6 +48,7 @@ pub(super) struct Login {
     /// The requested lifetime of the session after the connection.
     pub expiry_seconds: u32,
     pub is_id_assigned: bool,
+    pub has_claimed: bool,
     pub has_session: bool,
     /// How often another connection has written the session first.
     pub conflicts: u8,

@@ -104,7 +104,7 @@ impl MqttClient {
             Violation::protocol("a session without an expiry cannot get one at DISCONNECT")
                 .when(seconds > 0 && session.is_none())?;
             if let Some(session) = session {
-                session.set_expiry(seconds.min(bus.limits().mqtt.session_expiry_seconds_max));
+                session.record.expiry_seconds = seconds.min(bus.limits().mqtt.session_expiry_seconds_max);
             }
         }
         self.will.take_if(|_| reason == Reason::SUCCESS);

@@ -93,6 +93,7 @@ impl MqttClient {
                 properties.number(property::SESSION_EXPIRY).unwrap_or(0)
             },
             is_id_assigned: client_id.is_empty(),
+            has_claimed: false,
             has_session: false,
             conflicts: 0,
             awaited_shares: 0,
@@ -131,13 +132,13 @@ impl MqttClient {
             return self.close(reason, bus, turn);
         }
         self.claimed_user = Box::default();
-        match self.claim_client_id(bus, turn) {
+        match self.begin_session(bus, turn) {
             Ok(()) => self.advance(bus, turn),
             Err(violation) => self.refuse(violation, bus, turn),
         }
     }
 
-    fn claim_client_id(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> Result<(), Violation> {
+    fn begin_session(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) -> Result<(), Violation> {
         bus.presume_mqtt_stores(self.sender.account, turn);
         let (id, account, limits) = (self.sender.id, self.sender.account, &bus.limits().mqtt);
         let login = self.login.as_deref().expect("the CONNECT was read");
@@ -160,19 +161,30 @@ impl MqttClient {
         }
         let may_exist = !login.is_id_assigned;
         let needs_record = login.expiry_seconds > 0 || may_exist && bus.mqtt_stores().may_exist(account);
-        self.claim_token = bus.mqtt.next_claim_token(bus.identity.unix_epoch_nanos, bus.sinks.own, turn);
-        self.claimed_at = turn.now;
-        if may_exist {
-            self.claim_everywhere(bus, turn);
+        // With logins, the record may show that the client id is another user's.
+        if !(needs_record && may_exist && bus.accounts.access().has_logins()) {
+            self.claim_client_id(bus, turn);
         }
-        bus.mqtt.own_client_id(id, account, &self.client_id);
-        self.open_will_slot(may_exist, bus);
         self.phase = Phase::Claiming;
         if needs_record {
             self.subscriber = self.describe_subscriber(bus, turn);
             self.read_record(bus);
         }
         Ok(())
+    }
+
+    /// Closes any other connection with the client id, and takes over its will's slot. Does that only once.
+    pub(super) fn claim_client_id(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let Some(login) = self.login.as_deref_mut().filter(|login| !login.has_claimed) else { return };
+        login.has_claimed = true;
+        let may_exist = !login.is_id_assigned;
+        self.claim_token = bus.mqtt.next_claim_token(bus.identity.unix_epoch_nanos, bus.sinks.own, turn);
+        self.claimed_at = turn.now;
+        if may_exist {
+            self.claim_everywhere(bus, turn);
+        }
+        bus.mqtt.own_client_id(self.sender.id, self.sender.account, &self.client_id);
+        self.open_will_slot(may_exist, bus);
     }
 
     pub(super) fn read_record(&mut self, bus: &mut Bus) {

@@ -11,23 +11,12 @@ use crate::bus::mqtt::store_requests::{Pull, PullEnd, PullEvent, Settlement, Sto
 use crate::delivery::mqtt_output::Origin;
 use crate::delivery::write_mqtt::Offered;
 use crate::event::turn::Turn;
-use ringbolt_protocol::mqtt::{Reason, Violation};
 
 /// The messages above the floor that a session holds. It is a consumer's default `max_ack_pending`.
 const WINDOW_MESSAGES: usize = 1000;
 const PULL_MESSAGES_MAX: usize = 256;
 
-const BLOCKED: Violation = Violation::new(
-    Reason::NOT_AUTHORIZED,
-    "the session holds messages for another user: use another client id, or start clean",
-);
-
 impl Queue {
-    /// Whether the window is full behind a message that this connection will never finish.
-    fn is_blocked(&self) -> bool {
-        self.open.len() >= WINDOW_MESSAGES && self.first_withheld == Some(self.open[0].0)
-    }
-
     /// Makes the next pull a rewind.
     pub(super) fn restart(&mut self) {
         (self.pull, self.delivery_number) = (None, None);
@@ -118,9 +107,6 @@ impl MqttClient {
                 own.is_queued() && (own.from..own.until.unwrap_or(u64::MAX)).contains(&sequence)
             });
             let matching = applies.filter(|own| own.filter.matches(&first.0.subject));
-            let is_withheld = session.is_borrowed
-                && matching.clone().any(|own| !own.belongs_to(self.subscriber))
-                && !self.may_receive(&first.0.subject, None, turn);
             let origin = Origin::Queued(sequence);
             let offered = if self.was_released(origin) {
                 Offered::Done
@@ -136,19 +122,15 @@ impl MqttClient {
             session.queue.open.push_back((sequence, false));
             match offered {
                 Offered::InFlight => session.queue.sent_through = sequence,
-                _ if is_withheld => _ = session.queue.first_withheld.get_or_insert(sequence),
                 _ => session.finish(sequence),
             }
         }
-        self.review_queue(bus, turn);
+        self.review_queue(turn);
         awaits_client
     }
 
-    /// Ends a connection whose queue is blocked, and the subscriptions whose last messages are finished.
-    fn review_queue(&mut self, bus: &mut Bus, turn: &mut Turn<'_>) {
-        if self.session.as_ref().is_some_and(|session| session.queue.is_blocked()) {
-            return self.refuse(BLOCKED, bus, turn);
-        }
+    /// Ends the subscriptions whose last messages are finished.
+    fn review_queue(&mut self, turn: &mut Turn<'_>) {
         let Some(session) = self.session.as_mut().filter(|_| self.pipeline.writing.is_none()) else { return };
         if session.record.subscriptions.iter().any(|own| own.until.is_some()) {
             let first_open = session.queue.open.front().map_or(u64::MAX, |&(first, _)| first);

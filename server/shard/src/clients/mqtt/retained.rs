@@ -31,7 +31,6 @@ impl Replays {
             is_sent: false,
             has_sent: false,
             is_resumed,
-            has_withheld: false,
             open: Default::default(),
         });
     }
@@ -130,11 +129,6 @@ impl MqttClient {
             let (replay, sequence) = (&self.replays.all[index], first.0.sequence);
             let origin = Origin::Retained(replay.range.number, sequence);
             let is_skipped = hides(replay.pattern(), &first.0.subject) || self.was_released(origin);
-            // The next connection continues at the first open message, so one is enough.
-            let is_withheld = replay.is_resumed
-                && !replay.has_withheld
-                && self.session.as_ref().is_some_and(|session| session.is_borrowed)
-                && !self.may_receive(&first.0.subject, None, turn);
             let offered = if is_skipped {
                 Offered::Done
             } else {
@@ -146,8 +140,7 @@ impl MqttClient {
             self.replays.page.pop();
             let replay = &mut self.replays.all[index];
             replay.has_sent = true;
-            replay.has_withheld |= is_withheld;
-            replay.open.extend((offered == Offered::InFlight || is_withheld).then_some(sequence));
+            replay.open.extend((offered == Offered::InFlight).then_some(sequence));
         }
         let replay = &mut self.replays.all[index];
         if replay.is_read {

@@ -44,7 +44,6 @@ impl Session {
             left_groups: Vec::new(),
             refreshed_at: Nanos(0),
             refresh_at: Nanos(u64::MAX),
-            is_borrowed: false,
             wanted: Vec::new(),
             defined: None,
             has_queued: false,
@@ -76,12 +75,8 @@ impl Session {
         options: SubscriptionOptions,
         subscriber: Option<Subscriber>,
     ) {
-        let is_same = |own: &StoredSubscription| {
-            own.until.is_none()
-                && own.filter == *filter
-                && own.options == options
-                && own.belongs_to(subscriber)
-        };
+        let is_same =
+            |own: &StoredSubscription| own.until.is_none() && own.filter == *filter && own.options == options;
         if !self.record.subscriptions.iter().any(is_same) {
             self.unsubscribe(filter);
             self.record.subscriptions.push(StoredSubscription {
@@ -172,13 +167,17 @@ impl MqttClient {
         let old = Record::decode(bytes);
         Violation::new(Reason::UNAVAILABLE, "the stored session has a format that this version cannot read")
             .when(old.is_none() && !bytes.is_empty() && !self.starts_clean)?;
+        let time = if bus.sinks.delivery.clock.is_unknown { 0 } else { unix_millis(bus, turn) };
+        if let Some(record) = old.as_ref().filter(|record| !record.has_expired(time)) {
+            self.check_owner(record, bus, turn)?;
+        }
+        self.claim_client_id(bus, turn);
         self.phase = Phase::Claiming;
         let Some(mut old) = old else {
             self.start_session(sequence, None, bus);
             return Ok(());
         };
         old.resolve(sequence);
-        let time = if bus.sinks.delivery.clock.is_unknown { 0 } else { unix_millis(bus, turn) };
         let is_over = self.starts_clean || old.has_expired(time);
         let mut session = Session::new(old, sequence);
         if is_over {
@@ -190,8 +189,10 @@ impl MqttClient {
         // The consumer may already have lost the patterns of an ended subscription.
         session.defined = all.iter().all(|own| own.until.is_none()).then(|| session.wanted.clone());
         session.queue.duplicates_through = session.record.closed.take().map(|closed| closed.sent_through);
-        self.adopt(&mut session, turn);
-        session.set_expiry(self.requested_expiry_seconds(bus));
+        for subscription in &mut session.record.subscriptions {
+            subscription.subscriber = self.subscriber;
+        }
+        session.record.expiry_seconds = self.requested_expiry_seconds(bus);
         self.session = Some(Box::new(session));
         self.set_has_session(true);
         Ok(())

@@ -148,8 +148,6 @@ pub struct Session {
     /// When the record's lifetime was renewed, and when it must be again.
     pub refreshed_at: Nanos,
     pub refresh_at: Nanos,
-    /// The session has subscriptions of another user that this connection may not have in full.
-    pub is_borrowed: bool,
     /// The patterns that the consumer should have, and those that it has, if they are known.
     pub wanted: Vec<String>,
     pub defined: Option<Vec<String>>,
@@ -209,8 +207,6 @@ pub struct Queue {
     pub inbox: Inbox,
     /// The sequences above the floor that have left the inbox, and whether each is finished.
     pub open: VecDeque<(u64, bool)>,
-    /// The first message that stays open, because it waits for another user.
-    pub first_withheld: Option<u64>,
     pub last_seen: u64,
     /// The consumer is to be told that all messages up to this sequence are finished.
     pub unsettled: Option<u64>,
@@ -244,8 +240,6 @@ pub struct Replay {
     pub has_sent: bool,
     /// It continues the replay of an earlier connection.
     pub is_resumed: bool,
-    /// A message stays open, because it waits for another user.
-    pub has_withheld: bool,
     pub open: BTreeSet<u64>,
 }
 

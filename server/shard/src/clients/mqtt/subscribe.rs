@@ -131,8 +131,7 @@ impl MqttClient {
             is_new && filter.group.is_some() && self.members.len() + joined.count() >= MEMBERSHIPS_MAX,
         )?;
         TOO_MANY.when(self.replays.all.len() + 2 * granted.len() >= 2 * FILTERS_MAX)?;
-        let is_weakened = self.borrowed(&filter, turn).is_some_and(|own| options.qos < own.options.qos);
-        if is_weakened || !self.may_subscribe(&filter.pattern, filter.group.as_deref(), turn) {
+        if !self.may_subscribe(&filter.pattern, filter.group.as_deref(), turn) {
             return Err(self.deny_filter(&filter, bus, turn));
         }
         self.install(&filter, options, bus, turn)?;
@@ -151,9 +150,6 @@ impl MqttClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) -> Reason {
-        if self.borrowed(&filter, turn).is_some() {
-            return self.deny_filter(&filter, bus, turn).reason;
-        }
         if !self.uninstall(&filter, bus, turn) {
             return Reason::NO_SUBSCRIPTION;
         }
@@ -252,11 +248,10 @@ impl MqttClient {
     /// Applies a change to the session, the groups and the replays.
     fn commit(&mut self, change: &Change, bus: &mut Bus, turn: &mut Turn<'_>) {
         for &(ref filter, options, replays) in &change.granted {
-            let subscriber = self.borrowed(filter, turn).map_or(self.subscriber, |own| own.subscriber);
             if let Some(session) = &mut self.session {
                 turn.charge(session.record.subscriptions.len() / 8);
                 if change.is_subscribe {
-                    session.subscribe(filter, options, subscriber);
+                    session.subscribe(filter, options, self.subscriber);
                 } else {
                     session.unsubscribe(filter);
                 }
@@ -329,7 +324,6 @@ impl MqttClient {
                         .iter()
                         .for_each(|group| self.join_group(&own.filter, group, own.options));
                 }
-                Err(DENIED) if !own.belongs_to(self.subscriber) => {}
                 Err(DENIED) => self.session.iter_mut().for_each(|session| session.unsubscribe(&own.filter)),
                 Err(violation) => return Err(violation),
             }

@@ -1,33 +1,24 @@
-//! Whose subscriptions a session has. Any user of an account may resume it, but what that user may not
-//! receive stays for the user that subscribed.
+//! Whose session a client id has.
+//!
+//! A stored subscription names its user by a hash. Another user's login would delete or read that user's queue,
+//! so it is refused before it closes any connection. Once the user can no longer log in, the id is free, and
+//! whoever resumes the session loses what it may not receive.
 
 use super::client::MqttClient;
-use super::record::{self, StoredSubscription, Subscriber};
-use super::state::Session;
-use crate::auth::GroupName;
+use super::record::{self, Record, Subscriber, session_key};
+use crate::auth::{Delegation, GroupName, Method};
 use crate::base::random::stable_hash;
 use crate::budget::steps::{steps_of_rules, steps_of_text};
 use crate::bus::Bus;
 use crate::event::turn::Turn;
-use ringbolt_protocol::mqtt::topic::Filter;
-use ringbolt_protocol::subject::Pattern;
+use ringbolt_protocol::mqtt::{Reason, Violation};
+use ringbolt_streams::mqtt_protocol::{RECORDS, STREAM};
 
-impl StoredSubscription {
-    /// Another name with the same rules counts as the same user, because renewed credentials may have one.
-    pub(super) fn belongs_to(&self, user: Option<Subscriber>) -> bool {
-        self.subscriber
-            .zip(user)
-            .is_none_or(|(owner, user)| owner.name == user.name || owner.rules == user.rules)
-    }
-}
+const OF_ANOTHER_USER: Violation =
+    Violation::new(Reason::NOT_AUTHORIZED, "another user has a persistent session with this client id");
 
-impl Session {
-    /// A connection cannot shorten the life of a session that it has borrowed.
-    pub(super) fn set_expiry(&mut self, seconds: u32) {
-        if !self.is_borrowed || seconds > self.record.expiry_seconds {
-            self.record.expiry_seconds = seconds;
-        }
-    }
+fn hash_of(name: &str) -> u32 {
+    stable_hash(0, name.as_bytes()) as u32
 }
 
 impl MqttClient {
@@ -37,31 +28,51 @@ impl MqttClient {
         let mut rules = Vec::new();
         record::append(&self.sender.principal.permissions().map(|own| &own.subscribe), &mut rules);
         turn.charge(steps_of_text(name.len() + rules.len()));
-        Some(Subscriber {
-            name: stable_hash(0, name.as_bytes()) as u32,
-            rules: stable_hash(0, &rules) as u32,
-        })
+        Some(Subscriber { name: hash_of(name), rules: stable_hash(0, &rules) as u32 })
     }
 
-    /// Marks the user's own subscriptions in a session that it resumes, and finds out whether it borrows the
-    /// session.
-    pub(super) fn adopt(&self, session: &mut Session, turn: &mut Turn<'_>) {
-        for subscription in &mut session.record.subscriptions {
-            if subscription.belongs_to(self.subscriber) {
-                subscription.subscriber = self.subscriber.or(subscription.subscriber);
-            } else if !session.is_borrowed {
-                session.is_borrowed = !self.may_receive_all(&subscription.filter, turn);
-            }
+    /// Refuses the login if the session is that of another user.
+    pub(super) fn check_owner(
+        &mut self,
+        record: &Record,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Violation> {
+        let mut owners = record.subscriptions.iter().filter_map(|own| own.subscriber);
+        if owners.next_back().is_none_or(|owner| self.is_user(owner) || !self.may_log_in(owner, bus, turn)) {
+            return Ok(());
         }
+        let key = session_key(&self.client_id);
+        let advice = || {
+            format!(
+                "to delete the other user's session: ringbolt stream purge '{STREAM}' --subject {RECORDS}{key}"
+            )
+        };
+        self.report(advice, bus, turn);
+        Err(OF_ANOTHER_USER)
     }
 
-    /// Another user's subscription to this filter, if it collects messages that this user may not receive.
-    pub(super) fn borrowed(&self, filter: &Filter, turn: &mut Turn<'_>) -> Option<&StoredSubscription> {
-        let all = &self.session.as_ref().filter(|session| session.is_borrowed)?.record.subscriptions;
-        turn.charge(all.len() / 8);
-        let subscription = all.iter().find(|own| own.until.is_none() && own.filter == *filter)?;
-        (!subscription.belongs_to(self.subscriber) && !self.may_receive_all(filter, turn))
-            .then_some(subscription)
+    /// A renewed JWT may have another key, and a callout may give each login another name. There, the same
+    /// rules count as the same user.
+    fn is_user(&self, owner: Subscriber) -> bool {
+        let may_be_renamed = matches!(self.sender.principal.method, Method::Jwt | Method::Callout);
+        self.subscriber
+            .is_some_and(|own| own.name == owner.name || may_be_renamed && own.rules == owner.rules)
+    }
+
+    /// The server knows its configured users and the revoked JWTs. Any other user may still exist.
+    fn may_log_in(&self, owner: Subscriber, bus: &Bus, turn: &mut Turn<'_>) -> bool {
+        let (access, account) = (bus.accounts.access(), self.sender.account.0);
+        if access.delegation == Delegation::None {
+            turn.charge(access.users().len() / 4);
+            let mut users = access.users().iter().filter(|user| user.account == account);
+            return users.any(|user| {
+                hash_of(&user.name) == owner.name && (user.ways.mqtt || user.ways.mqtt_websocket)
+            });
+        }
+        let Some(authority) = bus.accounts.jwt_authorities.get(&account) else { return true };
+        turn.charge(authority.revocations.len() / 4);
+        authority.revocations.keys().all(|key| hash_of(key) != owner.name)
     }
 
     /// Unlike that of a NATS client, a new subscription needs an allow rule that covers the whole pattern.
@@ -70,14 +81,6 @@ impl MqttClient {
         turn.charge(steps_of_rules(permissions.subscribe.count(), pattern.len()));
         self.sender.may_subscribe(pattern, group, turn)
             && permissions.allows_all_of(pattern, group.map(GroupName::plain))
-    }
-
-    fn may_receive_all(&self, filter: &Filter, turn: &mut Turn<'_>) -> bool {
-        filter.patterns().all(|text| {
-            let pattern = Pattern::relaxed(text.as_bytes());
-            self.may_subscribe(text, filter.group.as_deref(), turn)
-                && pattern.is_ok_and(|pattern| self.sender.filter_of(pattern).is_none())
-        })
     }
 
     pub(super) fn may_receive(&self, subject: &str, group: Option<&str>, turn: &mut Turn<'_>) -> bool {

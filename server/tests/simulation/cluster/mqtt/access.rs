@@ -38,7 +38,9 @@ pub fn reload(site: Site, mut access: Access, world: &mut World) {
 
 #[test]
 fn live_retained_and_queued_messages_obey_the_permissions_of_the_connection() {
-    for (_, mut world) in Site::worlds(&Site::STORING, 2, with_users) {
+    let limited = || ("limited", denying("t.secret"));
+    let prepare = |world: &mut World| world.access = users(&[limited(), ("former", Rules::default())]);
+    for (site, mut world) in Site::worlds(&Site::STORING, 2, prepare) {
         let world = &mut world;
         let mut publisher = Device::connect(world, v5("").as_user("A", "p"));
         let mut publish = |world: &mut World, prefix: &str, retain: bool| {
@@ -49,13 +51,14 @@ fn live_retained_and_queued_messages_obey_the_permissions_of_the_connection() {
                 );
             }
         };
-        // A user with all rights starts the session, and the limited one resumes it.
-        let mut device = Device::connect(world, v5("d").persistent(60).as_user("A", "p"));
+        // A user with all rights starts the session, and the limited one resumes it after that user's removal.
+        let mut device = Device::connect(world, v5("d").persistent(60).as_user("former", "p"));
         ["t/+", "t/secret", "$share/g/t/secret"]
             .iter()
             .for_each(|filter| _ = device.listen(world, filter, 1));
         device.leave(world);
         publish(world, "queued", true);
+        reload(site, users(&[limited()]), world);
         device.login = device.login.clone().as_user("limited", "p");
         assert!(device.resume(world));
         device.expect(world, "queued-open");
@@ -174,46 +177,52 @@ fn a_filter_that_exceeds_the_allow_list_is_refused() {
 }
 
 #[test]
-fn a_user_who_resumes_the_session_of_another_leaves_it_the_denied_subscriptions_and_messages() {
-    for (_, mut world) in Site::worlds(&Site::STORING, 1, with_users) {
+fn another_user_neither_ends_nor_takes_a_persistent_session() {
+    let prepare = |world: &mut World| world.access = users(&[("other", Rules::default())]);
+    for (_, mut world) in Site::worlds(&Site::STORING, 2, prepare) {
         let world = &mut world;
         let mut publisher = Device::connect(world, v5("").as_user("A", "p"));
-        for (filter, expiry_seconds) in [("t/secret", 600), ("t/+", 0), ("$share/g/t/secret", 1)] {
-            let mut owner = Device::connect(world, v5(filter).persistent(600).as_user("A", "p"));
-            owner.listen(world, filter, 1);
-            owner.leave(world);
-            publisher.send(world, Message::new("t/secret", "queued", 1));
-            let mut other =
-                Device::connect(world, v5(filter).persistent(expiry_seconds).as_user("limited", "p"));
-            other.listen(world, filter, 1);
-            other.expect(world, "");
-            other.leave(world);
-            world.run(3 * SECOND);
-            publisher.send(world, Message::new("t/secret", "later", 1));
-            assert!(owner.resume(world), "{filter}");
-            owner.expect(world, "queued later");
-            owner.leave(world);
-        }
+        publisher.listen(world, "gone", 1);
+        let will = Message::new("gone", "will", 1);
+        let mut owner = Device::connect(world, v5("d").persistent(600).as_user("A", "p").with_will(will));
+        owner.listen(world, "t", 1);
+        let intrude = |world: &mut World| {
+            for login in [v5("d"), v5("d").persistent(600)] {
+                assert_eq!(Device::refusal(world, login.as_user("other", "p")), 0x87);
+            }
+        };
+        intrude(world);
+        publisher.send(world, Message::new("t", "live", 1));
+        owner.expect(world, "live");
+        owner.leave(world);
+        publisher.send(world, Message::new("t", "queued", 1));
+        intrude(world);
+        assert!(owner.resume(world));
+        owner.expect(world, "queued");
+        publisher.expect(world, "");
     }
 }
 
 #[test]
-fn a_user_who_subscribes_again_in_the_session_of_another_does_not_take_its_subscription() {
-    for (_, mut world) in Site::worlds(&[Site::Single], 1, with_users) {
+fn the_command_in_the_log_frees_a_client_id_without_showing_its_messages() {
+    for (_, mut world) in Site::worlds(&Site::STORING, 1, with_users) {
         let world = &mut world;
+        let mut publisher = Device::connect(world, v5("").as_user("A", "p"));
         let mut owner = Device::connect(world, v5("d").persistent(600).as_user("A", "p"));
-        owner.listen(world, "t/+", 1);
+        owner.listen(world, "t", 1);
         owner.leave(world);
-        let mut other = Device::connect(world, v5("d").persistent(600).as_user("limited", "p"));
-        let reasons = [1, 0].map(|qos| other.listen(world, "t/+", qos));
-        other.unsubscribe("t/+");
-        let answer = other.answer(world);
-        Device::connect(world, v5("").as_user("A", "p")).send(world, Message::new("t/secret", "kept", 1));
-        other.expect(world, "");
-        other.leave(world);
-        assert!(owner.resume(world));
-        owner.expect(world, "kept");
-        assert_eq!((reasons, answer), ([1, 0x87], Heard::UnsubAck(vec![0x87])));
+        publisher.send(world, Message::new("t", "old", 1));
+        let successor = v5("d").persistent(600).as_user("limited", "p");
+        assert_eq!(Device::refusal(world, successor.clone()), 0x87);
+        let log = world.log.join("\n");
+        let (_, rest) = log.split_once("ringbolt stream purge '$MQTT' --subject ").expect("the advice");
+        let filter = serde_json::json!({ "filter": rest.split_whitespace().next() });
+        assert_eq!(world.call((0, "A"), "$JS.API.STREAM.PURGE.$MQTT", &filter.to_string())["purged"], 1);
+        let mut device = Device::open(world, 0, successor);
+        assert!(!device.greeting(world));
+        device.listen(world, "t", 1);
+        publisher.send(world, Message::new("t", "new", 1));
+        device.expect(world, "new");
     }
 }
 
@@ -241,27 +250,19 @@ fn a_stored_subscription_that_exceeds_the_allow_list_keeps_its_allowed_topics() 
 }
 
 #[test]
-fn denied_messages_fill_the_window_of_a_session_only_if_they_wait_for_another_user() {
-    let secret = || denying("t.secret");
-    let prepare = |world: &mut World| {
-        world.access = users(&[("limited", secret()), ("alike", secret()), ("narrowed", Rules::default())]);
-    };
+fn denied_messages_do_not_fill_the_window_of_a_session() {
+    let prepare = |world: &mut World| world.access = users(&[("narrowed", Rules::default())]);
     for (site, mut world) in Site::worlds(&[Site::Single], 1, prepare) {
         let world = &mut world;
-        let login = |client_id, user| v5(client_id).persistent(600).as_user(user, "p");
-        for user in ["A", "alike", "narrowed"] {
-            let mut device = Device::connect(world, login(user, user));
-            device.listen(world, "t/+", 1);
-            device.leave(world);
-        }
+        let mut device = Device::connect(world, v5("d").persistent(600).as_user("narrowed", "p"));
+        device.listen(world, "t/+", 1);
+        device.leave(world);
         let mut publisher = Device::connect(world, v5("").as_user("A", "p"));
         (0..1000).for_each(|_| publisher.publish(Message::new("t/secret", "s", 1)));
         publisher.send(world, Message::new("t/open", "open", 1));
-        reload(site, users(&[("limited", secret()), ("narrowed", secret())]), world);
-        Device::connect(world, login("narrowed", "narrowed")).expect(world, "open");
-        Device::connect(world, login("alike", "limited")).expect(world, "open");
-        assert_eq!(Device::connect(world, login("A", "limited")).ending(world), Some(0x87));
-        Device::connect(world, login("A", "A")).exactly(world, 1001);
+        reload(site, users(&[("narrowed", denying("t.secret"))]), world);
+        assert!(device.resume(world));
+        device.expect(world, "open");
     }
 }
 

@@ -10,6 +10,7 @@ use crate::simulation::cluster::peers::fake_peer;
 use crate::simulation::cluster::world::{SECOND, World, publish};
 use ringbolt_protocol::command::SubjectRef;
 use ringbolt_protocol::mqtt::properties::{RESPONSE_TOPIC, Value};
+use ringbolt_protocol::native::control::SlowConsumer;
 use ringbolt_server::sim::cluster::{Host, LEAF_PORT};
 use ringbolt_server::sim::mqtt_client;
 use ringbolt_shard::auth::{Credential, LinkKind, Secret, User};
@@ -42,23 +43,27 @@ fn a_list_has_only_the_permitted_tasks_in_each_dialect_and_through_an_import() {
         let near = site.near;
         submit(&mut site, ADMIN, "hidden");
         ask(&mut site, ADMIN, "submit.other", "Task-Id: shown");
-        let observer = site.near_client("A", "SUB out 1\r\n");
-        site.run(SECOND);
-        let requests =
-            ["", "Own: x", "Nats-Task-Denied: none"].map(|own| publish("$TASKAPI.list out", own, ""));
-        site.near_client("u", &requests.map(|text| text.repeat(8)).concat());
+        let requests = ["", "Own: x", "Nats-Task-Denied: none"]
+            .map(|own| publish("$TASKAPI.list out", own, "").repeat(8));
+        let plain = site.near_client("u", &format!("SUB out 1\r\n{}", requests.concat()));
+        let mut answers = site.exactly(24, plain);
         let (socket, mut client) = native_client(&mut site, (near, "u"));
+        client.subscribe(1, "out", None, SlowConsumer::Default);
         client.intern(1, LIST);
         for subject in [[SubjectRef::Interned(1); 8], [SubjectRef::Literal(LIST.as_bytes()); 8]].concat() {
             client.publish_block(subject, Some("out"), 0, ("", b""));
         }
         site.write(socket, &client.take_written());
+        site.run(SECOND);
+        let native = site.text(socket);
+        assert!(native.matches("shown").count() == 16 && !native.contains("hidden"), "{native}");
         let mut device = Device::connect_to(&mut site, near, v5("").as_user("u", "p"));
+        device.listen(&mut site, "out", 0);
         device.publish(
             mqtt_client::Message::new("$TASKAPI/list", "", 0).with(RESPONSE_TOPIC, Value::Text("out")),
         );
-        device.exchange(&mut site);
-        let mut answers = site.exactly(41, observer);
+        let of_mqtt = device.exactly(&mut site, 1).remove(0).payload;
+        assert!(of_mqtt.contains("shown") && !of_mqtt.contains("hidden"), "{of_mqtt}");
         answers.push(ask(&mut site, (near, "importer"), "list", ""));
         for answer in answers {
             assert!(answer.body.contains("shown") && !answer.body.contains("hidden"), "{answer:?}");

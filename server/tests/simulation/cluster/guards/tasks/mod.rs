@@ -6,6 +6,7 @@ mod events;
 mod ids;
 mod matrix;
 mod operations;
+mod owners;
 mod permissions;
 mod places;
 mod quotas;
