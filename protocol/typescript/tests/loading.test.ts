@@ -55,23 +55,20 @@ test("the errors of a second copy of the package have their effect", async (t) =
   assert.ok(!(Object.assign(new Error(), { name: "Reject" }) instanceof imported.Reject));
 });
 
-test("a connection that takes addresses from the greeting before TLS gets a warning", async (t) => {
+test("a connection that takes addresses from the greeting before TLS is refused", async (t) => {
   const certs = newDirectory();
   await new Program(t, setting("RINGBOLT_SERVER_PROGRAM"), ["dev-certs", join(certs, "dev")]).output();
   const flags = [`--tls-cert-file=${certs}/dev/server.pem`, `--tls-key-file=${certs}/dev/server-key.pem`];
   const server = await Server.start(t, flags);
   const first = await Server.start(t, [...flags, "--tls-handshake-first=yes"]);
   const tls = { caFile: `${certs}/dev/ca.pem` };
-  const warn = t.mock.method(console, "warn", () => undefined);
   await start(t, []);
   await server.connect({ tls, ignoreClusterUpdates: true });
   await server.connect({ tls, reconnect: false });
-  await first.connect({ tls: { ...tls, handshakeFirst: true } });
-  assert.equal(warn.mock.callCount(), 0);
-  const { nc } = await server.connect({ tls });
-  imported.ringbolt(nc);
-  // nats.js 3.5 ignores that greeting, and needs no warning.
+  const { nc } = await first.connect({ tls: { ...tls, handshakeFirst: true } });
+  // nats.js 3.5 ignores that greeting.
   const { version } = (nc as unknown as { protocol: { transport: { version: string } } }).protocol.transport;
-  const advice = warn.mock.calls.map((call) => String(call.arguments[0]).includes("ignoreClusterUpdates"));
-  assert.deepEqual(advice, /^3\.[34]\./.test(version) ? [true] : []);
+  const connecting = server.connect({ tls });
+  if (!/^3\.[34]\./.test(version)) await connecting;
+  else await assert.rejects(connecting, { code: "invalid", message: /ignoreClusterUpdates/ });
 });

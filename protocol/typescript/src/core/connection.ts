@@ -62,12 +62,12 @@ interface Pending extends Settler<Msg> {
 /** What the package uses of nats.js beyond its declared interface. */
 interface Internals {
   options?: Partial<ConnectionOptions>;
-  protocol?: { transport?: { discard?(): void; tlsUpgraded?: boolean; socket?: { encrypted?: boolean } } };
+  protocol?: { transport?: { discard?(): void; version?: string; socket?: { encrypted?: boolean } } };
 }
 
 const SUBSCRIPTION_ERROR = /^(invalid (durable group|queue group)|maximum subscriptions)/i;
 const PLAIN_GREETING =
-  "ringbolt: nats.js takes addresses from the greeting before TLS, and may send its login to them. " +
+  "nats.js before 3.5 takes addresses from the greeting before TLS, and may send its login to them. " +
   "Connect with ignoreClusterUpdates: true and all nodes in servers, or with tls: { handshakeFirst: true }.";
 const connections = new WeakMap<NatsConnection, Connection>();
 
@@ -97,8 +97,6 @@ export class Connection {
   private constructor(readonly nc: NatsConnection) {
     this.#payloadBytesMax = nc.info?.max_payload ?? 0;
     if (!nc.info) this.epoch = undefined;
-    // Not through `onError`, on which a program may exit.
-    if (trustsPlainGreeting(nc as Internals)) console.warn(PLAIN_GREETING);
     void this.#follow();
   }
 
@@ -356,8 +354,11 @@ export class Connection {
   }
 }
 
-/** The error for a ringbolt server that is too old. The greeting of nats-server has no `ringbolt`. */
+/** The error for an unsafe connection, or for a ringbolt server that is too old. */
 function refusalOf(nc: NatsConnection): RingboltError | undefined {
+  // Repairing the options here would be too late for the attempts of the first connect.
+  if (trustsPlainGreeting(nc as Internals)) return new RingboltError("invalid", PLAIN_GREETING);
+  // The greeting of nats-server has no `ringbolt`.
   const { ringbolt = "" } = (nc.info ?? {}) as { ringbolt?: string };
   if (!/^0\.[0-5]\./.test(ringbolt)) return undefined;
   const advice = "upgrade it to 0.6.0 or later first (see docs/operating/upgrade.md)";
@@ -367,9 +368,11 @@ function refusalOf(nc: NatsConnection): RingboltError | undefined {
 /** Only a TCP socket is `encrypted`. Over a WebSocket, TLS always precedes the greeting. */
 function trustsPlainGreeting({ options = {}, protocol }: Internals): boolean {
   if (options.ignoreClusterUpdates || options.reconnect === false) return false;
-  // From version 3.5 on, nats.js notes the upgrade, and ignores the addresses that came before it.
-  if (protocol?.transport?.tlsUpgraded) return false;
-  return protocol?.transport?.socket?.encrypted === true && !options.tls?.handshakeFirst;
+  const { version = "", socket } = protocol?.transport ?? {};
+  // From version 3.5 on, nats.js ignores the addresses that came before TLS.
+  if (!/^3\.[0-4]\./.test(version) || options.tls?.handshakeFirst) return false;
+  // There is no socket during a reconnect.
+  return socket?.encrypted ?? Boolean(options.tls);
 }
 
 /** The error for a request, if the event means that no reply will come. */
