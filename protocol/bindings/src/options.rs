@@ -1,7 +1,6 @@
 //! Options given as text, so that a new option does not change the C ABI.
 
 use ringbolt_client::{ConnectOptions, Credentials, Error, Result, SlowConsumer, Subscribe};
-use ringbolt_protocol::text_file;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -77,7 +76,7 @@ impl Options {
         options = match (self.credentials_file, self.token_file) {
             (None, None) => options,
             (Some(path), None) => options.credentials_file(path),
-            (None, Some(path)) => options.credentials_provider(move || read_token(&path)),
+            (None, Some(path)) => options.token_file(path),
             _ => return Err(Error::Invalid("set either credentials_file or token_file, not both".into())),
         };
         if let Some(given) = self.delay_min.or(self.delay_max) {
@@ -129,11 +128,4 @@ pub fn duration(text: &str) -> Option<Duration> {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
         Err(_) => humantime::parse_duration(text).ok(),
     }
-}
-
-fn read_token(path: &str) -> Result<Credentials> {
-    let invalid = |error: &dyn Display| Error::Invalid(format!("{path}: {error}"));
-    let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
-    let token = text_file::token(&bytes).map_err(|error| invalid(&error))?;
-    Ok(Credentials { token, ..Credentials::default() })
 }

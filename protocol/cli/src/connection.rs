@@ -2,13 +2,14 @@
 
 use crate::failure::{Result, Status};
 use crate::input::duration;
-use crate::secret_files::inline;
+use crate::secret_files::{inline, token};
 use clap::Args;
 use ringbolt_client::ConnectOptions;
 use std::path::PathBuf;
 use std::time::Duration;
 
 pub const DEFAULT_SERVER: &str = "127.0.0.1:7700";
+pub const TOKEN_FILE_ALONE: &str = "give --token-file without --user, --token and --creds";
 
 #[derive(Args)]
 #[command(next_help_heading = "Connection")]
@@ -26,6 +27,9 @@ pub struct Flags {
     /// Token
     #[arg(long, global = true, env = "RINGBOLT_TOKEN", hide_env_values = true)]
     pub token: Option<String>,
+    /// File with a token, which is read again before the token expires and at each reconnect
+    #[arg(long, global = true, value_name = "FILE", env = "RINGBOLT_TOKEN_FILE", hide_env_values = true)]
+    pub token_file: Option<PathBuf>,
     /// Credentials file or NKey seed file
     #[arg(long, global = true, value_name = "FILE", env = "RINGBOLT_CREDS", hide_env_values = true)]
     pub creds: Option<PathBuf>,
@@ -82,6 +86,14 @@ impl Flags {
                 Some(text) => options.credentials(&text)?,
                 None => options.credentials_file(file),
             };
+        }
+        if let Some(file) = &self.token_file {
+            if self.user.is_some() || self.token.is_some() || self.creds.is_some() {
+                return Err(Status::Usage.because(TOKEN_FILE_ALONE));
+            }
+            // `ringbolt-mcp` connects only when a tool needs it, which is late for a wrong path.
+            token(file)?;
+            options = options.token_file(file);
         }
         if let Some(token) = &self.saved_token {
             options = options.token(token);

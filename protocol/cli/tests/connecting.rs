@@ -1,6 +1,7 @@
 //! Logins, TLS, transports and lost connections.
 
-use crate::support::Shell;
+use crate::support::{Shell, isolated};
+use ringbolt_needs::needs;
 
 #[test]
 fn logins_and_permissions_apply_over_mutual_tls() {
@@ -53,4 +54,25 @@ fn subscriber_reports_a_restart_and_continues() {
     service.await_note("Reconnected");
     assert_eq!(shell.run("until ringbolt request a x; do ((SECONDS < 60)); done"), "back");
     service.exits(0);
+}
+
+#[needs(ip, namespaces)]
+#[test]
+fn workers_read_their_token_file_again_when_the_token_is_replaced() {
+    isolated(
+        r#"use() { echo "authorization { token: $1 }" >access; echo $1 >token; }
+        use first; serve --access-file access --streams-directory data; server=$!
+        context add saved --token-file token
+        "$PROGRAM" task work flag --token-file token --command cat &
+        "$PROGRAM" task work context --context saved --command cat &
+        calls() {
+            for name in flag context; do
+                RINGBOLT_TOKEN_FILE=token prints 0 ahoy ringbolt task call $name ahoy
+            done
+        }
+        calls; kill -INT $server; wait $server
+        use second; serve --access-file access --streams-directory data; calls
+        prints 2 missing ringbolt pub a x --token-file missing
+        prints 2 'without --user' ringbolt pub a x --token-file token --token second"#,
+    );
 }

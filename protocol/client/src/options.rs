@@ -113,6 +113,18 @@ impl ConnectOptions {
         })
     }
 
+    /// Uses a file with a token, such as one of OpenID Connect, as the
+    /// [provider](Self::credentials_provider).
+    pub fn token_file(self, path: impl Into<PathBuf>) -> Self {
+        let path = path.into();
+        self.credentials_provider(move || {
+            let invalid = |error: &dyn fmt::Display| Error::Invalid(format!("{}: {error}", path.display()));
+            let bytes = std::fs::read(&path).map_err(|error| invalid(&error))?;
+            let token = text_file::token(&bytes).map_err(|error| invalid(&error))?;
+            Ok(Credentials { token, ..Credentials::default() })
+        })
+    }
+
     /// Asks a function for credentials at each connection attempt, and renews them in place before they
     /// expire. The function must return quickly and must not use the client.
     pub fn credentials_provider(self, get: impl Fn() -> Result<Credentials> + Send + Sync + 'static) -> Self {

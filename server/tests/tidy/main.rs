@@ -63,7 +63,7 @@ const PACKAGE_LAYERS: &[(&str, &[&str])] = &[
     ("protocol/commands", &["ringbolt-protocol"]),
     ("protocol/cli", &["ringbolt-client", "ringbolt-commands", "ringbolt-protocol", "ringbolt-shm"]),
     ("protocol/mcp", &["ringbolt-cli", "ringbolt-client", "ringbolt-commands", "ringbolt-protocol"]),
-    ("protocol/bindings", &["ringbolt-client", "ringbolt-protocol"]),
+    ("protocol/bindings", &["ringbolt-client"]),
     ("protocol/c", &["ringbolt-bindings", "ringbolt-client"]),
     ("protocol/python", &["ringbolt-bindings", "ringbolt-client", "ringbolt-messages"]),
     ("server/ring", &[]),

@@ -147,12 +147,17 @@ impl Layers<'_> {
     fn log_in(&self, flags: &mut Flags) -> Result {
         (flags.user, flags.password) = (self.given("user"), self.given("password"));
         (flags.token, flags.creds) = (self.given("token"), self.given("creds"));
-        if flags.user.is_some() || flags.token.is_some() || flags.creds.is_some() {
+        flags.token_file = self.given("token_file");
+        let has_file = flags.creds.is_some() || flags.token_file.is_some();
+        if flags.user.is_some() || flags.token.is_some() || has_file {
             return Ok(());
         }
         let saved = self.saved;
         flags.user = saved.text("user");
-        flags.saved_token = saved.secret("token")?;
+        flags.token_file = saved.token_file();
+        if flags.token_file.is_none() {
+            flags.saved_token = saved.secret("token")?;
+        }
         if flags.password.is_none() {
             flags.password = saved.secret("password")?;
         }

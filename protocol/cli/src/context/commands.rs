@@ -2,7 +2,7 @@
 
 use super::settings::{ADMIN, CREDENTIALS, FILES, LOGIN, Settings};
 use super::store::{self, Context};
-use crate::connection::DEFAULT_SERVER;
+use crate::connection::{DEFAULT_SERVER, TOKEN_FILE_ALONE};
 use crate::failure::{Result, Status};
 use crate::locate::nats_port;
 use crate::output::Output;
@@ -14,12 +14,13 @@ use serde_json::{Value, json};
 use std::ffi::OsStr;
 
 /// The id of each flag that can be saved, and its key in the file.
-const SAVED: [(&str, &str); 17] = [
+const SAVED: [(&str, &str); 18] = [
     ("description", "description"),
     ("server", "url"),
     ("user", "user"),
     ("password", "password"),
     ("token", "token"),
+    ("token_file", "token"),
     ("creds", "creds"),
     ("ca", "ca"),
     ("cert", "cert"),
@@ -138,7 +139,11 @@ impl Add {
             None => (Settings::default(), ValueSource::EnvVariable),
         };
         let is_given = |id: &str| matches.value_source(id) >= Some(least);
-        if ["user", "token", "creds"].into_iter().any(is_given) {
+        let has_login = ["user", "token", "creds"].into_iter().any(is_given);
+        if has_login && is_given("token_file") {
+            return Err(Status::Usage.because(TOKEN_FILE_ALONE));
+        }
+        if has_login || is_given("token_file") {
             settings.0.retain(|key, _| !LOGIN.contains(&key.as_str()));
         }
         let mut dropped = Vec::new();
@@ -148,7 +153,7 @@ impl Add {
         }
         for (id, key) in SAVED.into_iter().filter(|(id, _)| is_given(id)) {
             let value = matches.get_raw(id).and_then(Iterator::last).expect("it is given");
-            settings.set(key, saved_form(key, value)?);
+            settings.set(key, saved_form(id, key, value)?);
         }
         settings.0.retain(|_, value| value != "");
         settings.0.entry("url").or_insert(DEFAULT_SERVER.into());
@@ -177,14 +182,16 @@ fn select(name: &str, matches: &ArgMatches, out: Output) -> Result {
 }
 
 /// Makes the path of a file absolute, so that the context works in every directory.
-fn saved_form(key: &str, value: &OsStr) -> Result<String> {
+fn saved_form(id: &str, key: &str, value: &OsStr) -> Result<String> {
     let mut value = value.to_owned();
     let is_content = CREDENTIALS.contains(&key) && value.to_str().is_some_and(is_inline);
-    if FILES.contains(&key) && !is_content {
+    let is_token_file = id == "token_file";
+    if is_token_file || FILES.contains(&key) && !is_content {
         let path = std::fs::metadata(&value).and_then(|_| std::path::absolute(&value));
         value = path.map_err(|error| Status::Usage.because(error).about(value.display()))?.into();
     }
-    value.into_string().map_err(|_| Status::Usage.because(format!("{key} must be UTF-8")))
+    let text = value.into_string().map_err(|_| Status::Usage.because(format!("{key} must be UTF-8")))?;
+    Ok(if is_token_file { format!("file://{text}") } else { text })
 }
 
 /// A user needs no password here, since `RINGBOLT_PASSWORD` can supply it later.

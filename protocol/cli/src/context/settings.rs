@@ -103,6 +103,12 @@ impl Settings {
         }))
     }
 
+    /// The path of a token that is saved as `file://PATH`, if that is the only login.
+    pub fn token_file(&self) -> Option<PathBuf> {
+        let is_alone = LOGIN.iter().all(|&key| key == "token" || !self.has(key));
+        self.text("token")?.strip_prefix("file://").filter(|_| is_alone).map(PathBuf::from)
+    }
+
     /// Expands `~` and the variables that are set.
     pub fn path(&self, key: &str) -> Result<Option<PathBuf>> {
         let Some(text) = self.supported(key)? else { return Ok(None) };

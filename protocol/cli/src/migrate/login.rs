@@ -1,11 +1,12 @@
 //! Applies the global connection flags to a NATS connection.
 
+use crate::connection::TOKEN_FILE_ALONE;
 use crate::failure::{Result, Status};
 use async_nats::{ConnectOptions, ServerAddr};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use percent_encoding::percent_decode_str;
-use ringbolt_cli::secret_files::inline;
+use ringbolt_cli::secret_files::{inline, token};
 use ringbolt_client::Credentials;
 use ringbolt_protocol::text_file::{self, Invalid};
 use std::path::{Path, PathBuf};
@@ -33,7 +34,11 @@ pub fn options(flags: &ArgMatches, url: &ServerAddr, own_creds: Option<&Path>) -
         (Some(user), Some(password)) => ((decode(user), decode(password), None), own_creds),
         (Some(token), None) => ((None, None, decode(token)), own_creds),
         _ if own_creds.is_some() => ((None, None, None), own_creds),
-        _ => ((text("user"), text("password"), text("token")), path("creds")),
+        _ => match (path("token_file"), text("user"), text("token"), path("creds")) {
+            (None, user, token, creds) => ((user, text("password"), token), creds),
+            (Some(file), None, None, None) => ((None, text("password"), Some(token(&file)?)), None),
+            _ => return Err(Status::Usage.because(TOKEN_FILE_ALONE)),
+        },
     };
     options = match login {
         (None, None, None) => options,
