@@ -11,6 +11,7 @@ pub const HELP: &str = "Exit status:
   3    no connection, or the login failed
   4    timeout, or the outcome is unknown
   5    no such task, stream, consumer, message, bucket, key, object or agent, or no responders
+  6    only a part was done, such as an erasure with a node down, or output with a gap
   141  the reader of the output has gone";
 
 pub const NO_STREAMS: &str = "streams are unavailable: does the server run with --streams-directory?";
@@ -22,6 +23,7 @@ pub enum Status {
     Connection = 3,
     Timeout = 4,
     NotFound = 5,
+    Incomplete = 6,
     /// What a shell reports for SIGPIPE.
     OutputClosed = 141,
 }

@@ -27,6 +27,7 @@ mod task_output;
 mod task_selection;
 mod task_settings;
 mod task_status;
+mod task_transcript;
 mod task_waiting;
 mod task_worker;
 mod top;

@@ -30,6 +30,10 @@ pub fn run(name: &str, matches: &ArgMatches, admin: &Admin, out: Output) -> Resu
         "dlq" => match dlq::run(action, ask, |line| out.note(line), |text| Status::Failed.because(text))? {
             (answer, dlq::Output::Text(text)) => (answer, text),
             (answer, dlq::Output::Payload(payload)) => return out.payload(&answer, &payload, b""),
+            (answer, dlq::Output::Partial(text, problem)) => {
+                if out.json { out.fields(&answer) } else { output::write(text) }?;
+                return Err(Status::Incomplete.because(problem));
+            }
         },
         _ => nodes::run(action, ask)
             .map_err(|failure| failure.status.because(nodes::reason(failure.message)))?,

@@ -34,6 +34,9 @@ pub struct DeleteTenant {
     /// Only in this capability
     #[arg(long)]
     capability: Option<String>,
+    /// Succeed although other regions can have tasks of this tenant
+    #[arg(long)]
+    this_region: bool,
     #[command(flatten)]
     flags: Flags,
 }
@@ -81,7 +84,8 @@ impl Delete {
             changes.refused = changes.refused.into_iter().map(|(id, error)| (id, with_flag(error))).collect();
             let erased = self.flags.erase.then_some(&*changes.unreachable);
             let print = |counts, text| print_summary(counts, text, erased, out);
-            return print_changes_with("Deleted", with_descendants, &changes, out, print);
+            print_changes_with("Deleted", with_descendants, &changes, out, print)?;
+            return check_reach(&changes.unreachable, &[]);
         }
         // An invalid id is refused before anything is gone.
         let open = |id: &String| tasks.task(id, self.selectors.capability.as_deref());
@@ -125,7 +129,8 @@ impl Delete {
             print_count(deleted, erased.as_deref(), out)?;
             return Err(Failure::from(with_flag(error)).about(format!("stopped at task {}", task.id())));
         }
-        print_count(deleted, erase.then_some(&unreachable), out)
+        print_count(deleted, erase.then_some(&unreachable), out)?;
+        check_reach(&unreachable, &[])
     }
 }
 
@@ -151,7 +156,11 @@ impl DeleteTenant {
             let options = self.flags.options();
             let deleted =
                 tasks.delete_tenant_with_report(&self.name, capability, &options).await.map_err(with_flag)?;
-            return print_count(deleted.count, options.erase.then_some(&deleted.unreachable), out);
+            print_count(deleted.count, options.erase.then_some(&deleted.unreachable), out)?;
+            return check_reach(
+                &deleted.unreachable,
+                if self.this_region { &[] } else { &deleted.other_regions },
+            );
         }
         let mut filter = Filter::new().tenant(&self.name);
         filter.capability.clone_from(&self.capability);
@@ -196,12 +205,23 @@ fn print_count(deleted: u64, erased: Option<&[String]>, out: Output) -> Result {
 /// After an erasure, `erased` has the nodes that it has not reached.
 fn print_summary(mut summary: Value, text: String, erased: Option<&[String]>, out: Output) -> Result {
     let Some(unreachable) = erased else { return out.line(&summary, text) };
-    summary["erased"] = true.into();
+    summary["erased"] = unreachable.is_empty().into();
     summary["unreachable"] = unreachable.into();
     let place = match unreachable {
         [] => "on every node".to_owned(),
-        [node] => format!("except on {node}, which is down and erases when it returns"),
-        nodes => format!("except on {}, which are down and erase when they return", nodes.join(", ")),
+        nodes => format!("except on {}", nodes.join(", ")),
     };
     out.line(&summary, format!("{text}; erased {place}"))
+}
+
+/// Fails if the data may remain on these nodes or in these regions.
+fn check_reach(nodes: &[String], regions: &[String]) -> Result {
+    let gaps = [
+        (nodes, "nodes that are down keep the data until they return", "repeat the command then"),
+        (regions, "other regions keep their own tasks", "run the command in each region, with --this-region"),
+    ];
+    let gaps = gaps.iter().filter(|(names, ..)| !names.is_empty());
+    let gaps =
+        Vec::from_iter(gaps.map(|(names, what, advice)| format!("{what} ({}): {advice}", names.join(", "))));
+    if gaps.is_empty() { Ok(()) } else { Err(Status::Incomplete.because(gaps.join("; "))) }
 }

@@ -2,8 +2,9 @@
 
 use crate::failure::{Result, Status};
 use crate::output::{self, Output, with_bytes};
+use crate::task_transcript::{self, Transcript};
 use clap::Args;
-use ringbolt_client::tasks::{Cut, Job, OutputEvent, State, Task};
+use ringbolt_client::tasks::{Job, OutputEvent, State, Task};
 use ringbolt_client::{Error, Wait};
 use ringbolt_protocol::text;
 use serde_json::json;
@@ -37,6 +38,9 @@ struct Printer {
     out: Output,
     is_terminal: bool,
     is_inside_line: bool,
+    /// The output continues text from an earlier command.
+    is_resumed: bool,
+    transcript: Transcript,
 }
 
 impl Characters {
@@ -78,15 +82,27 @@ fn unstored(error: Error) -> io::Error {
 impl Reading {
     pub async fn run(self, task: &Task, out: Output) -> Result {
         let output = task.output(self.cursor.as_deref())?;
-        let mut printer = Printer { out, is_terminal: io::stdout().is_terminal(), is_inside_line: false };
-        let time = if self.no_follow { Duration::ZERO } else { Duration::MAX };
+        let mut printer = Printer {
+            out,
+            is_terminal: io::stdout().is_terminal(),
+            is_inside_line: false,
+            is_resumed: self.cursor.is_some_and(|cursor| !cursor.is_empty()),
+            transcript: Transcript::new(),
+        };
+        let mut is_live = false;
         let ended = loop {
-            match output.next_within(time).await {
+            match output.next_within(if is_live { Duration::MAX } else { Duration::ZERO }).await {
                 Ok(Some(event)) => printer.print(event, output.kept())?,
+                // A request that waits also outlasts an outage, and meets any other error again.
+                Err(_) if !is_live && !self.no_follow => is_live = true,
                 Ok(None) | Err(Error::TimedOut) => break Ok(()),
                 Err(error) => break Err(error),
             }
+            if is_live {
+                printer.transcript.flush()?;
+            }
         };
+        printer.transcript.flush()?;
         printer.end_line()?;
         ended?;
         match output.state() {
@@ -97,21 +113,39 @@ impl Reading {
                 let why = why.map(|why| format!(": {why}")).unwrap_or_default();
                 Err(Status::Failed.because(format!("the task failed{why}")))
             }
-            _ => Ok(()),
+            _ => printer.transcript.check(),
         }
     }
 }
 
 impl Printer {
+    /// A terminal and JSON show where an attempt starts, so the transcript gets none of their text.
+    fn record(&mut self, event: &OutputEvent, kept: u64) -> Result {
+        let is_plain = !self.out.json && !self.is_terminal;
+        match *event {
+            OutputEvent::Chunk(ref chunk) => self.transcript.push(if is_plain { &chunk.data } else { b"" }),
+            OutputEvent::Cut(cut) => self.transcript.cut(cut),
+            OutputEvent::Start { generation, step, attempt } => {
+                // A cursor does not name its step, so each start but a step's first may repeat that one.
+                let is_new_step = step > 1 && (generation, attempt, kept) == (1, 1, 0);
+                if is_plain && self.is_resumed && !self.transcript.has_step() && !is_new_step {
+                    self.transcript.mark_withdrawn_text();
+                }
+                self.transcript.start(step, kept)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
     fn print(&mut self, event: OutputEvent, kept: u64) -> Result {
+        self.record(&event, kept)?;
         let (object, note) = match event {
             OutputEvent::Chunk(chunk) if self.out.json => {
                 let object = json!({ "event": "chunk", "cursor": chunk.cursor });
                 return self.out.line(&with_bytes(object, "data", &chunk.data), "");
             }
-            OutputEvent::Chunk(chunk) if !self.is_terminal || chunk.data.is_empty() => {
-                return output::write(chunk.data);
-            }
+            OutputEvent::Chunk(chunk) if !self.is_terminal || chunk.data.is_empty() => return Ok(()),
             OutputEvent::Chunk(chunk) => {
                 self.is_inside_line = !chunk.data.ends_with(b"\n");
                 return output::write(text::lines(chunk.text().as_bytes()));
@@ -126,17 +160,10 @@ impl Printer {
                 }
                 (object, note)
             }
-            OutputEvent::Cut(cut) => {
-                let why = match cut {
-                    Cut::Expired => "it has expired",
-                    Cut::Full => "the storage was full",
-                    _ => "it exceeded the limit",
-                };
-                (
-                    json!({ "event": "cut", "reason": cut.to_string() }),
-                    format!("Output is missing here: {why}"),
-                )
-            }
+            OutputEvent::Cut(cut) => (
+                json!({ "event": "cut", "reason": cut.to_string() }),
+                format!("Output is missing here: {}", task_transcript::describe(cut)),
+            ),
             _ => return Ok(()),
         };
         if self.out.json {

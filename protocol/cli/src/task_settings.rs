@@ -23,6 +23,8 @@ pub enum Action {
         /// The length of the pause, such as 10m
         #[arg(value_parser = duration)]
         time: Duration,
+        #[command(flatten)]
+        create: Create,
     },
     /// End the pauses of a capability and its tenants
     Resume {
@@ -89,6 +91,15 @@ pub struct LimitFlags {
     tenant: Option<String>,
     #[command(flatten)]
     keep: Keep,
+    #[command(flatten)]
+    create: Create,
+}
+
+#[derive(Args)]
+pub struct Create {
+    /// Create the capability's queue if no worker or task has used it yet
+    #[arg(long)]
+    create: bool,
 }
 
 #[derive(Args)]
@@ -115,8 +126,9 @@ impl Action {
         let tasks = &client.tasks();
         match self {
             Self::Limits(flags) => flags.run(tasks, out).await,
-            Self::Pause { capability, time } => {
-                warning_if_unknown(&capability, tasks, out, pause(&capability, time, tasks, out)).await
+            Self::Pause { capability, time, create } => {
+                create.check(&capability, tasks).await?;
+                pause(&capability, time, tasks, out).await
             }
             Self::Resume { capability } => pause(&capability, Duration::ZERO, tasks, out).await,
             Self::Schedule {
@@ -130,8 +142,14 @@ impl Action {
                 let mut recurrence = Recurrence::new(name, cron).overlap(overlap);
                 recurrence.time_zone = time_zone;
                 let options = options.build()?;
-                let storing = tasks.schedule(&capability, &recurrence, body.read(client, out)?, &options);
-                out.fields(&schedule_json(&warning_if_unknown(&capability, tasks, out, storing).await?))
+                let input = body.read(client, out)?;
+                let settings = Box::pin(tasks.configure(&capability, &Limits::new())).await;
+                let schedule = tasks.schedule(&capability, &recurrence, input, &options).await?;
+                // Like a submission, a schedule may precede the first worker.
+                if matches!(settings, Err(Error::Api { code: 404, .. })) {
+                    out.note(format!("Warning: {}", unknown(&capability)));
+                }
+                out.fields(&schedule_json(&schedule))
             }
             Self::Unschedule(Named { capability, name }) => {
                 if !tasks.unschedule(&capability, &name).await? {
@@ -174,12 +192,12 @@ impl LimitFlags {
             limits.tenant.clone_from(&self.tenant);
         }
         limits.keep = self.keep.keep;
-        let configuring = tasks.configure(&self.capability, &limits);
-        let mut settings = if limits == Limits::new() {
-            configuring.await?
-        } else {
-            warning_if_unknown(&self.capability, tasks, out, configuring).await?
-        };
+        if limits != Limits::new() {
+            self.create.check(&self.capability, tasks).await?;
+        } else if self.create.create {
+            return Err(Status::Usage.because("--create needs a limit to set"));
+        }
+        let mut settings = tasks.configure(&self.capability, &limits).await?;
         // Among many tenants, the answer may omit this one.
         if let Some(tenant) = self.tenant.as_ref().filter(|_| limits.tenant.is_none())
             && settings.unlisted_tenants > 0
@@ -231,20 +249,23 @@ impl Setup {
     }
 }
 
-/// Makes a change, and warns if its capability had no queue. That is no error, because scripts make such
-/// changes before the first worker starts.
-async fn warning_if_unknown<T, E>(
-    capability: &str,
-    tasks: &Tasks,
-    out: Output,
-    change: impl Future<Output = std::result::Result<T, E>>,
-) -> std::result::Result<T, E> {
-    let settings = Box::pin(tasks.configure(capability, &Limits::new())).await;
-    let changed = change.await?;
-    if matches!(settings, Err(Error::Api { code: 404, .. })) {
-        out.note(format!("Warning: no worker or task has used the capability {capability}; check the name"));
+impl Create {
+    /// A change would create the queue of a misspelt capability, and leave the intended one as it is.
+    async fn check(&self, capability: &str, tasks: &Tasks) -> Result {
+        if self.create {
+            return Ok(());
+        }
+        match tasks.configure(capability, &Limits::new()).await {
+            Err(Error::Api { code: 404, .. }) => {
+                Err(Status::NotFound.because(format!("{}, or add --create", unknown(capability))))
+            }
+            settings => Ok(settings.map(drop)?),
+        }
     }
-    Ok(changed)
+}
+
+fn unknown(capability: &str) -> String {
+    format!("no worker or task has used the capability {capability}; check the name")
 }
 
 async fn pause(capability: &str, length: Duration, tasks: &Tasks, out: Output) -> Result {

@@ -33,6 +33,21 @@ fn dead_letters_are_managed_over_tls_with_a_token() {
 
 #[needs(ip, namespaces)]
 #[test]
+fn replay_of_all_dead_letters_fails_if_it_keeps_one() {
+    isolated(
+        r#""$SERVER" keys new token token; serve --admin-token-file token
+        export RINGBOLT_ADMIN_TOKEN_FILE=token
+        for subject in served lost; do ringbolt pub $subject x -H Ringbolt-Unroutable:dead-letter; done
+        await prints 0 served ringbolt dlq list; await prints 0 lost ringbolt dlq list
+        ringbolt sub served 2>log & await grep -q Listening log
+        prints 6 'lost*1 replayed*were kept' ringbolt dlq replay --all
+        prints 0 '1 purged' ringbolt dlq purge --all
+        prints 0 '0 replayed' ringbolt dlq replay --all"#,
+    );
+}
+
+#[needs(ip, namespaces)]
+#[test]
 fn admin_commands_name_what_to_add_and_change_nothing_if_the_variable_names_another_host() {
     isolated(
         r#"serve

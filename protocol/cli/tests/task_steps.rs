@@ -31,8 +31,8 @@ fn program_fans_out_and_waits_for_approval_on_one_slot() {
         prints 0 'note: Send it?*step 2, attempt 1 on work started*a-1-*completed' ringbolt task get a
         [[ $(ringbolt task output a --no-follow) = asking ]]
         prints 0 'waiting for the signal approval' ringbolt task signal a aproval
-        ringbolt task signal a approval yes; ringbolt task result a; test ! -e went-on";
-    assert_eq!(with_worker("", program, lines), "a\nStored\nFAIR WINDS 3 approval yes\n");
+        ringbolt task answer a $(ringbolt task question a) yes; ringbolt task result a; test ! -e went-on";
+    assert_eq!(with_worker("", program, lines), "a\nAnswered\nFAIR WINDS 3 approval yes\n");
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn output_is_followed_live_and_is_harmless_on_a_terminal() {
     shell.run("touch go");
     viewer.exits(1);
     stop(&shell, worker);
-    assert_eq!(shell.run("cat seen"), "\x1b[2Jé\x1b[2Jé");
+    assert_eq!(shell.run("cat seen"), "\x1b[2Jé");
     shell.run("prints 0 'attempt 1*attempt 2*failed: exhausted' cat notes");
     let events = objects(&shell.run("! ringbolt task output a --json"));
     assert_eq!([&events[0]["event"], &events[2]["data"]], ["start", "é"]);
@@ -226,15 +226,76 @@ fn one_person_is_selected_by_a_prefix_and_erased() {
 }
 
 #[test]
-fn erasure_names_the_nodes_that_are_down_and_succeeds() {
+fn erasure_with_nodes_down_names_them_and_has_its_own_status() {
     // Without streams, the requests are ordinary messages.
     let shell = Shell::start(&["--streams-directory", ""]);
     let _hub = shell.listen(r#"ringbolt reply '$TASKAPI.>' '{"deleted": 1, "unreachable": ["n2", "n3"]}'"#);
     for words in ["delete a", "delete a b", "delete --tenant t", "delete-tenant t"] {
         let line = format!("ringbolt task {words} --erase");
-        assert!(shell.run(&line).contains("; erased except on n2, n3, which are down"), "{line}");
-        assert_eq!(shell.json(&line)[0]["unreachable"], serde_json::json!(["n2", "n3"]), "{line}");
+        shell.run(&format!("prints 6 'erased except on n2, n3*are down*(n2, n3)' {line}"));
+        shell.run(&format!(r#"prints 6 '"erased":false*"unreachable":?"n2","n3"' {line} --json"#));
     }
+}
+
+#[needs(ip, namespaces)]
+#[test]
+fn deletion_of_a_tenant_names_the_regions_that_it_has_not_reached() {
+    isolated(
+        r#""$SERVER" cluster start 3 --clusters 2 --streams
+        far=$(sed 's/.*"native": *"\([^"]*\)".*/\1/;t;d' ringbolt-cluster/node4/ports)
+        for server in 127.0.0.1:7700 $far; do
+            await ringbolt task submit work x --id a --tenant t -s $server
+        done
+        prints 6 'Deleted 1 task*(cluster2)*--this-region' ringbolt task delete-tenant t --cancel
+        prints 0 'Deleted 1 task' ringbolt task delete-tenant t --cancel --this-region -s $far"#,
+    );
+}
+
+#[test]
+fn signal_approves_no_question_whether_it_comes_early_or_twice() {
+    let program = r#"case $TASK_STEP in
+        1) ringbolt job suspend --signal approval --note 'Send the mail?' ;;
+        2) ringbolt job suspend "$(ringbolt job received)" --signal approval --note 'Refund 5000?' ;;
+        3) echo $(ringbolt job state) $(ringbolt job received) ;;
+        esac"#;
+    let lines = "ringbolt task pause work 1h --create >/dev/null; ringbolt task submit work x --id a
+        ringbolt task signal a approval early; ringbolt task resume work
+        mail=$(ringbolt task question a)
+        prints 0 'signals: approval*Send the mail?' ringbolt task get a
+        for click in 1 2; do prints 1 '`answer`' ringbolt task signal a approval yes; done
+        ringbolt task answer a $mail yes
+        ringbolt task answer a $(ringbolt task question a) no; ringbolt task result a";
+    assert_eq!(with_worker("", program, lines), "a\nStored\nResumed\nAnswered\nAnswered\nyes no\n");
+}
+
+#[test]
+fn output_after_a_retry_is_the_text_of_the_winning_run_or_a_failure() {
+    let program = r#"test "$(ringbolt job state)" && exec "$PROGRAM" job write 'Pay 100'
+        ringbolt job write 'Plan. '; ringbolt job checkpoint planned; ringbolt job write 'Pay 9'
+        until test -e go; do sleep 0.02; done; exit 1"#;
+    let lines = r#"ringbolt task submit work x --id a >/dev/null; echo before >appended
+        ringbolt task output a >file & viewers=$!
+        ringbolt task output a >>appended & viewers+=" $!"
+        { ringbolt task output a 2>notes || echo " status $?"; } | cat >piped & viewers+=" $!"
+        for name in file appended piped; do await grep -qs 'Pay 9' $name; done
+        touch go; for viewer in $viewers; do wait $viewer; done
+        grep -q 'later attempt has replaced' notes
+        ringbolt task output a | cat >late
+        ringbolt task output a --json >events
+        cursor=$(sed -n '/Pay 9/s/.*"cursor":"\([^"]*\)".*/\1/p' events)
+        prints 6 'Pay 100*replaced' ringbolt task output a --cursor $cursor
+        paste -sd '|' file appended piped late"#;
+    let whole = "Plan. Pay 100";
+    let expected = format!("{whole}\nbefore|{whole}\nPlan. Pay 9Pay 100 status 6\n{whole}\n");
+    assert_eq!(with_worker("--backoff 10ms", program, lines), expected);
+}
+
+#[test]
+fn output_with_a_gap_is_a_failure() {
+    let lines = "ringbolt task call work x --id a; ringbolt stream purge TASK_OUTPUT --force
+        prints 6 'output is missing: it has expired' ringbolt task output a
+        prints 6 'output is missing' ringbolt task output a --json";
+    with_worker("", "ringbolt job write text", lines);
 }
 
 #[test]

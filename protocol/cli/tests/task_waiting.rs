@@ -36,13 +36,17 @@ fn call_and_timeouts_name_the_cause_and_the_nearest_capability() {
 }
 
 #[test]
-fn change_of_an_unknown_capability_is_made_with_a_warning() {
+fn pause_or_limit_of_an_unknown_capability_needs_a_flag() {
     Shell::start(&[]).run(
-        r#"warning='Warning: no worker or task has used the capability'
-        prints 0 "$warning a;" ringbolt task pause a 1m
-        prints 0 paused_until ringbolt task limits a
-        prints 0 "$warning b;" ringbolt task limits b --concurrency 1
-        prints 0 "$warning c;" ringbolt task schedule c yearly @yearly x
+        r#"warning='no worker or task has used the capability'
+        for words in 'pause a 1m' 'limits a --concurrency 1' 'limits a --keep'; do
+            prints 5 "$warning a;*--create" ringbolt task $words
+        done
+        [[ -z $(ringbolt stream list --json) ]]
+        prints 2 'needs a limit' ringbolt task limits a --create
+        prints 0 'Paused until' ringbolt task pause a 1m --create
+        prints 0 'concurrency: 1' ringbolt task limits b --concurrency 1 --create
+        prints 0 "Warning: $warning c;" ringbolt task schedule c yearly @yearly x
         ringbolt task submit d x
         for words in 'pause d 1m' 'limits d --concurrency 1' 'schedule d yearly @yearly x'; do
             ringbolt task $words 2>notes; test ! -s notes

@@ -8,6 +8,8 @@ use serde_json::Value;
 use std::fmt::Display;
 
 const RAW_HELP: &str = "Print only the payload: its exact bytes, unless the output is a terminal";
+/// The most that the server lists of each shard and stream.
+const COMPARED_MAX: usize = 1000;
 
 pub fn command() -> Command {
     let id = || Arg::new("id").value_name("ID").help("ID of a dead letter, as shown by `dlq list`");
@@ -33,6 +35,8 @@ pub fn command() -> Command {
 pub enum Output {
     Text(String),
     Payload(Vec<u8>),
+    /// A text, and why the command fails after it.
+    Partial(String, &'static str),
 }
 
 /// Returns the server's answer and its printable form. `ask` sends a method and a URL-encoded target to the
@@ -52,6 +56,9 @@ pub fn run<E: From<String> + Display>(
         None => "all=1".to_owned(),
     };
     let look_up = || ask("GET", &format!("/dead-letters?{which}"));
+    let is_for_all = matches!(name, "replay" | "purge") && id.is_none();
+    let before =
+        if is_for_all { ask("GET", &format!("/dead-letters?limit={COMPARED_MAX}"))? } else { Value::Null };
     let answer = match name {
         "list" => ask("GET", "/dead-letters")?,
         "show" => look_up()?,
@@ -64,8 +71,27 @@ pub fn run<E: From<String> + Display>(
             _ => format!("dead letter {id} could not be deleted"),
         }));
     }
-    if name == "replay" && id.is_none() {
-        report_remaining(ask("GET", "/dead-letters?limit=20"), warn);
+    if is_for_all {
+        let (done, why) = match name {
+            "replay" => ("replayed", "some dead letters were kept: no subscriber or stream accepted them"),
+            _ => ("purged", "some dead letters could not be deleted"),
+        };
+        let text = format!("{} {done}\n", answer["count"]);
+        let problem = match ask("GET", "/dead-letters?limit=20") {
+            Ok(letters) if letters.get(0).is_none() => None,
+            Ok(letters) => {
+                warn("dead letters remain. Oldest:");
+                list(&letters).lines().for_each(warn);
+                has_any_of(&letters, &before).then_some(why)
+            }
+            Err(error) => {
+                warn(&error.to_string());
+                Some("cannot tell whether dead letters remain")
+            }
+        };
+        if let Some(problem) = problem {
+            return Ok((answer, Output::Partial(text, problem)));
+        }
     }
     let output = match name {
         "list" => Output::Text(list(&answer)),
@@ -77,15 +103,11 @@ pub fn run<E: From<String> + Display>(
     Ok((answer, output))
 }
 
-fn report_remaining(oldest: Result<Value, impl Display>, warn: impl Fn(&str)) {
-    match oldest {
-        Ok(letters) if letters.get(0).is_none() => {}
-        Ok(letters) => {
-            warn("dead letters remain that are new, or that no subscriber or stream accepted. Oldest:");
-            list(&letters).lines().for_each(warn);
-        }
-        Err(error) => warn(&format!("cannot tell whether dead letters remain: {error}")),
-    }
+/// Whether a letter that remains is not a new one. If the earlier list may lack some, each counts as old.
+fn has_any_of(remaining: &Value, before: &Value) -> bool {
+    let [remaining, before] = [remaining, before].map(|list| list.as_array().map_or(&[][..], Vec::as_slice));
+    let is_old = |letter: &Value| before.iter().any(|old| old["id"] == letter["id"]);
+    remaining.iter().any(|letter| before.len() >= COMPARED_MAX || is_old(letter))
 }
 
 /// Subjects and errors come from clients, and must not begin a line of their own.

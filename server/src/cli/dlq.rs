@@ -24,6 +24,11 @@ pub fn main(matches: &ArgMatches, config: &Config) -> ExitCode {
         Ok(Output::Text(text)) => say(&text),
         Ok(Output::Payload(bytes)) if std::io::stdout().is_terminal() => say(&(text::lines(bytes) + "\n")),
         Ok(Output::Payload(bytes)) => write_exactly(&bytes),
+        Ok(Output::Partial(text, problem)) => {
+            say(&text);
+            complain(problem);
+            ExitCode::from(EXIT_HOST)
+        }
         Err(error) => {
             complain(error);
             ExitCode::from(EXIT_HOST)

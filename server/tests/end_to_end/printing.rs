@@ -19,12 +19,13 @@ fn print<'a>(arguments: &[&'a str]) -> &'a str {
     assert!(stderr.contains("standard output: No space left on device"), "{arguments:?}: {stderr}");
     let closed = std::io::pipe().expect("a pipe").1;
     let (code, stderr) = told(closed.into());
-    if arguments.ends_with(&["replay", "--all"]) {
+    let keeps_letters = arguments.ends_with(&["replay", "--all"]);
+    if keeps_letters {
         assert!(stderr.contains("dead letters remain") && !stderr.contains("standard output"), "{stderr}");
     } else {
         assert_eq!(stderr, "", "{arguments:?}");
     }
-    assert_eq!(code, Some(0), "{arguments:?}");
+    assert_eq!(code, Some(keeps_letters.into()), "{arguments:?}");
     arguments[0]
 }
 

@@ -41,6 +41,8 @@ pub struct Deleted {
     pub count: u64,
     /// The nodes that were down during an [erasure](Deletion::erase). They erase when they return.
     pub unreachable: Vec<String>,
+    /// For a tenant, the other regions that can have its tasks. Each needs a deletion of its own.
+    pub other_regions: Vec<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -50,6 +52,8 @@ struct Slice {
     waiting: Option<String>,
     #[serde(default)]
     unreachable: Vec<String>,
+    #[serde(default)]
+    other_regions: Vec<String>,
 }
 
 impl Deletion {
@@ -106,7 +110,7 @@ impl Tasks {
         Ok(self.delete_tenant_with_report(tenant, capability, options).await?.count)
     }
 
-    /// Like `delete_tenant`, and names the nodes that an erasure has not reached.
+    /// Like `delete_tenant`, and names the nodes and the regions that it has not reached.
     pub async fn delete_tenant_with_report(
         &self,
         tenant: &str,
@@ -165,7 +169,8 @@ impl Tasks {
             let has_progressed = slice.has_progressed();
             total = Slice { deleted: total.deleted + slice.deleted, ..slice };
             if total.cursor.is_none() {
-                return Ok(Deleted { count: total.deleted, unreachable: total.unreachable });
+                let Slice { deleted, unreachable, other_regions, .. } = total;
+                return Ok(Deleted { count: deleted, unreachable, other_regions });
             } else if !has_progressed {
                 self.client.sleep(RETRY_DELAY).await;
             } else if options.timeout.is_none() {

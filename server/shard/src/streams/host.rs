@@ -15,7 +15,7 @@ use crate::bus::fan_out::{Deliverable, FanOut, HOPS_MAX};
 use crate::bus::stream_blocks::asker_of;
 use crate::clients::{Client, Clients};
 use crate::cluster::link::{ChannelId, SLOW_GROUP};
-use crate::cluster::remote_streams::pattern_of_stream;
+use crate::cluster::remote_streams::{API_PATTERN, pattern_of_stream};
 use crate::control::ControlEvent;
 use crate::event::turn::Turn;
 use crate::mesh::WindowKey;
@@ -702,6 +702,11 @@ impl Host for ShardHost<'_, '_> {
     fn has_remote_stream(&self, account: &str, stream: &str) -> bool {
         let links = &self.bus.sinks.links;
         links.locate(links.remote_streams.of_pattern(account, &pattern_of_stream(stream))).is_some()
+    }
+
+    fn other_regions(&self, account: &str) -> Vec<String> {
+        let regions = self.bus.sinks.links.remote_streams.of_pattern(account, API_PATTERN);
+        regions.map(|(key, _)| key.cluster.clone()).collect()
     }
 
     fn tell(&mut self, shard: u16, note: &[u8]) {

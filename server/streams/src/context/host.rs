@@ -343,6 +343,12 @@ pub trait Host {
         false
     }
 
+    /// The other clusters in which the account can have tasks of its own, also those that are unreachable.
+    #[doc(hidden)]
+    fn other_regions(&self, _account: &str) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Reports a problem that an administrator should know about.
     fn report(&mut self, incident: Incident, text: std::fmt::Arguments<'_>);
 

@@ -156,6 +156,10 @@ impl Deletion {
                 if !unreachable.is_empty() {
                     answer["unreachable"] = json!(unreachable);
                 }
+                let regions = site.turn.host.other_regions(&site.machine.birth.account);
+                if !self.request.tenant.is_empty() && !regions.is_empty() {
+                    answer["other_regions"] = json!(regions);
+                }
                 send_json(to, &answer.to_string(), false, site.turn);
             }
             _ if now < due => {}
