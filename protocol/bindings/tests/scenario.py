@@ -270,8 +270,15 @@ class RealCaller(Caller):
             await get(found.result(WAIT_SECONDS))
         check_end(await get(found.status()), **end)
 
-    async def op_signal(self, task: str, name: str, text: str, id: str | None = None) -> None:
-        await get((await self.find(task)).signal(name, text, id=id))
+    async def op_signal(
+        self, task: str, name: str, text: str, id: str | None = None, refused: bool = False
+    ) -> None:
+        try:
+            await get((await self.find(task)).signal(name, text, id=id))
+        except ringbolt.ApiError as error:
+            assert refused and error.code == 412 and "`answer`" in str(error), error
+        else:
+            assert not refused, "the signal was taken"
 
     async def op_cancel(self, task: str) -> None:
         await get((await self.find(task)).cancel())

@@ -168,7 +168,7 @@ def test_status_and_job_follow_a_suspension_and_a_retry(client: Client) -> None:
         assert [status.id for status in client.tasks.list_tasks(state="suspended")] == [task.id]
         assert next(task.progress()).waiting
         assert task.signal("other").signals == ("other",)
-        task.signal("go on", True)
+        task.answer(waiting.question, True)
         with pytest.raises(ringbolt.TaskFailedError):
             task.result()
         assert [(run.step, run.attempt) for run in task.status().attempts] == [(1, 1), (2, 1)]

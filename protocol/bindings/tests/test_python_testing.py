@@ -66,6 +66,17 @@ def test_answer_reaches_only_its_question_and_an_early_signal_waits() -> None:
     assert task.state_json() is True
 
 
+def test_wait_with_a_note_takes_only_its_answer() -> None:
+    task = FakeTask()
+    task.signal("vote", "early")
+    task.run(lambda job: job.suspend(signal="vote", note="Pay?"))
+    with pytest.raises(ringbolt.ApiError, match="`answer`"):
+        task.signal("vote", "plain")
+    task.answer(task.question(), "no")
+    task.run(lambda job: job.received.data)
+    assert (task.result(), task.status().signals) == (b"no", ("vote",))
+
+
 def test_answer_that_is_not_json_rejects_the_task_unless_the_handler_catches_that() -> None:
     def catch(job: Job) -> None:
         with pytest.raises(ringbolt.CodecError):

@@ -45,7 +45,7 @@ pub enum Action {
         body: OptionalPayload,
         #[command(flatten)]
         wake: Wake,
-        /// A text for 'task question' and 'task get', such as the question that a person should answer
+        /// A text for people; with --signal it is a question, which only 'task answer' wakes
         #[arg(long, value_name = "TEXT")]
         note: Option<String>,
     },

@@ -81,11 +81,11 @@ pub enum Action {
         #[command(flatten)]
         signal: SignalData,
     },
-    /// Send a signal, which wakes the task when it is suspended for that name
+    /// Send a signal, which wakes the task when it waits for that name; a question needs 'task answer'
     Signal {
         #[command(flatten)]
         task: Id,
-        /// The name of the signal, such as approval
+        /// The name of the signal, such as paid
         name: String,
         #[command(flatten)]
         signal: SignalData,

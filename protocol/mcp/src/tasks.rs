@@ -214,7 +214,7 @@ impl Bus {
     }
 
     /// Sends a signal to a task, and returns its state. The signal is kept until the task waits for that
-    /// name, so a later question may take it. To answer a question, use task_answer.
+    /// name. It never answers a wait with a note: use task_answer for that.
     #[tool]
     async fn task_signal(&self, Parameters(signal): Parameters<Signal>) -> Outcome {
         let Signal { id, capability, name, payload, signal_id } = signal;

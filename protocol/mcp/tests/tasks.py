@@ -29,10 +29,12 @@ async def output_and_signals(bus: Bus, mcp: Client) -> None:
         await bus.request(job.reply, b"", PATIENCE, headers={"Ringbolt-Ack": "result", **outcome})
 
     assert (await call(mcp, "task_output", id="c"))["payload"] == ""
-    await step(["a" * 9000, "b" * 9000, "c"], {"Task-Suspend": "true", "Task-Signal": "approval"})
+    asking = {"Task-Suspend": "true", "Task-Signal": "approval", "Task-Note": "Pay%3F"}
+    await step(["a" * 9000, "b" * 9000, "c"], asking)
     waiting = (await call(mcp, "task_get", id="c", seconds=600))["waiting"]
     [listed] = (await call(mcp, "task_get", state="asking", tenant="t"))["tasks"]
     assert waiting["signal"] == "approval" and listed["waiting"] == waiting
+    await fails("`answer`", mcp, "task_signal", id="c", name="approval", payload="yes")
     await call(mcp, "task_answer", id="c", question=waiting["question"], payload="yes")
     await fails("not taken", mcp, "task_answer", id="c", question=waiting["question"], payload="yes")
     assert (await call(mcp, "task_signal", id="c", name="hint"))["signals"] == ["hint"]

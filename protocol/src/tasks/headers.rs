@@ -26,6 +26,8 @@ pub const PARENT: &str = "Task-Parent";
 pub const PARENT_CAPABILITY: &str = "Task-Parent-Capability";
 pub const SIGNAL: &str = "Task-Signal";
 pub const SIGNAL_ID: &str = "Task-Signal-Id";
+/// With `task`, the id of an answer counts for all questions of the task, instead of only for its own.
+pub const SIGNAL_ID_SCOPE: &str = "Task-Signal-Id-Scope";
 pub const UNTIL: &str = "Task-Until";
 pub const RUN: &str = "Task-Run";
 pub const STEP: &str = "Task-Step";

@@ -93,8 +93,10 @@ class Caller {
         const answer = task.answer(this.#questions.get(operation.question) ?? assert.fail(), text, PATIENCE);
         return operation.stale ? assert.rejects(answer, StaleAnswer) : answer;
       }
-      case "signal":
-        return task.signal(name, text, { id: operation.id, ...PATIENCE });
+      case "signal": {
+        const signal = task.signal(name, text, { id: operation.id, ...PATIENCE });
+        return operation.refused ? assert.rejects(signal, { status: 412, message: /`answer`/ }) : signal;
+      }
       case "cancel":
         return task.cancel(PATIENCE);
       case "retry":

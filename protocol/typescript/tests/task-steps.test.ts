@@ -37,16 +37,18 @@ test("the status shows the signals that wait, the suspension, and the step of ea
     if (job.step === 3 && job.attempt === 1) throw new Error("again");
     const votes = [...(job.state ?? []), ...(job.received ? [job.received.data] : [])];
     if (votes.length === 2) return votes;
-    return job.suspend(votes, { signal: "a vote", timeout: 30 * 86_400_000, note: "Oui?\nNon?" });
+    const note = job.step === 2 ? "Oui?\nNon?" : undefined;
+    return job.suspend(votes, { signal: "a vote", timeout: 30 * 86_400_000, note });
   }, QUICK);
   const { state, waiting } = await task.wait({ until: "signal" });
   assert.deepEqual([state, waiting?.signal, waiting?.note], ["working", "a vote", "Oui?\nNon?"]);
   assert.ok(Number(waiting?.until) > Date.now() + 29 * 86_400_000);
-  await task.signal("a vote", "late", { id: "é" });
+  const question = waiting?.question ?? assert.fail();
+  await task.answer(question, "late", { id: "é" });
   assert.deepEqual(await task.result(), ["early", "late"]);
   const { errors, attempts } = await task.status();
   assert.deepEqual([errors[0]?.step, attempts.at(-1)?.step, attempts.at(-1)?.attempt], [3, 3, 2]);
-  assert.equal((await task.signal("a vote", "late", { id: "é" })).state, "completed");
+  assert.equal((await task.answer(question, "late", { id: "é" })).state, "completed");
   await assert.rejects(task.signal(), { status: 412 });
 });
 

@@ -137,3 +137,11 @@ test("a call that needs a server says so", async () => {
   assert.match(String((await job.run()).error), /needs a server/);
   await assert.rejects(define("b").submit(1), { code: "unsupported" });
 });
+
+test("a fake job's question takes an answer, but no signal", async () => {
+  const job = fakeJob("a", (own) => own.received?.name ?? own.suspend("", { signal: "ok", note: "Pay?" }));
+  await job.run();
+  assert.throws(() => job.signal("ok", "plain"), /use answer/);
+  job.answer("yes");
+  assert.equal((await job.run()).type, "completed");
+});

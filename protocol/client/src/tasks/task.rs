@@ -112,7 +112,7 @@ impl Task {
     }
 
     /// Stores a signal, which wakes the task as soon as it is suspended for that name. Fails with status 412
-    /// if the task has ended. For an approval, use [`answer`](Self::answer), which no later wait can take.
+    /// if the task has ended, or asks a question: a wait with a note takes only an [`answer`](Self::answer).
     pub async fn signal(&self, name: &str, data: impl AsRef<[u8]>) -> Result<Status> {
         self.signal_with_id(name, data, &self.tasks.client.session(Session::unique_name)).await
     }

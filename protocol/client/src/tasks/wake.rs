@@ -97,6 +97,7 @@ impl Wake {
         Self { until: Some(until), ..self }
     }
 
+    /// A text for people. It makes a wait for a signal a question, which only its answer ends.
     pub fn note(self, note: impl Into<String>) -> Self {
         Self { note: Some(note.into()), ..self }
     }

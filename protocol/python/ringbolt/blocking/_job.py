@@ -151,6 +151,7 @@ class Job:
 
         The handler is called again for the next step at the first of these: a `signal` of this name ("*" for
         any), the end of all `children`, `timeout` seconds, or the time `until`. The status shows the `note`.
+        With a note, a wait for a signal is a question, which only its answer ends.
         """
         try:
             suspension = Suspension(encode(state), signal, children, timeout, unix_time("until", until), note)

@@ -84,7 +84,8 @@ class Task:
     def signal(self, name: str = "signal", data: Value = None, *, id: str | None = None) -> TaskStatus:
         """Stores a signal, which wakes the task now or when a suspension asks for it.
 
-        Sending an `id` again changes nothing. Raises ApiError if the task has ended.
+        Sending an `id` again changes nothing. Raises ApiError if the task has ended, or asks a question: a
+        wait with a note takes only answer().
         """
         return self._runner.run(self._task.signal(name, encode(data), id))
 

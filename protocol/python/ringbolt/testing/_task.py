@@ -147,15 +147,16 @@ class FakeTask:
         current = self.question()
         if current is None or question not in (current, current.token):
             raise StaleAnswerError("the task does not wait for this answer", PRECONDITION_FAILED)
-        self.signal("signal" if current.signal == "*" else current.signal, data)
+        self._place.received = self._new_signal("signal" if current.signal == "*" else current.signal, data)
+        self._wake("signal")
 
     def signal(self, name: str = "signal", data: Value = None) -> None:
-        """Like Task.signal(): it wakes the task now, or when a suspension asks for it."""
+        """Like Task.signal(): it wakes the task now, or when a suspension without a note asks for it."""
         self._check_unfinished()
-        self._signals.append(
-            Signal(check_text("signal", name), self._signal_count + 1, payload(encode(data)))
-        )
-        self._signal_count += 1
+        if self._waiting and self._waiting.note and self._waiting.signal in ("*", name):
+            advice = "use `answer` with the question's token instead of a signal"
+            raise ApiError(f"the task asks a question: {advice}", PRECONDITION_FAILED)
+        self._signals.append(self._new_signal(name, data))
         self._wake_if_due()
 
     def time_out(self) -> None:
@@ -225,11 +226,16 @@ class FakeTask:
             self._covered = self.children[self._joined :]
         self._wake_if_due()
 
+    def _new_signal(self, name: str, data: Value) -> Signal:
+        signal = Signal(check_text("signal", name), self._signal_count + 1, payload(encode(data)))
+        self._signal_count += 1
+        return signal
+
     def _wake_if_due(self) -> None:
         if self._waiting is None:
             return
         for signal in self._signals:
-            if self._waiting.signal in ("*", signal.name):
+            if self._waiting.signal in ("*", signal.name) and not self._waiting.note:
                 self._signals.remove(signal)
                 self._place.received = signal
                 self._wake("signal")

@@ -18,7 +18,7 @@ export interface SuspendOptions {
   /** So many milliseconds have passed. */
   timeout?: number | undefined;
   until?: Date | undefined;
-  /** Shown in the task's status, such as the question that a person is asked. */
+  /** Shown in the task's status. It makes a wait for a signal a question, which only its answer ends. */
   note?: string | undefined;
 }
 

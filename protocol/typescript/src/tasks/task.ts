@@ -113,7 +113,7 @@ export class TypedTask<Result, Signal = unknown> {
 
   /**
    * Returns once the signal is stored. It waits there until a suspension asks for its name. A task that has
-   * ended is an error with status 412.
+   * ended is an error with status 412. So is a question: a wait with a note takes only `answer`.
    */
   async signal(name = "signal", data?: Signal, options: SignalOptions = {}): Promise<TaskStatus> {
     return this.#signal(new OutgoingHeaders().put("Task-Signal", tokenOf("signal", name)), data, options);

@@ -120,21 +120,21 @@ export class FakeJob<Result, State, Signal> {
     return outcome.isSuccess ? this.#succeed(outcome) : this.#fail(assignment.error);
   }
 
-  /** Wakes the task with a signal for which it waits. */
+  /** Wakes the task with a signal for which it waits. A wait with a note takes only `answer`. */
   signal(name: string, data?: Signal): void {
     const awaited = this.#waiting?.signal;
     if (awaited !== "*" && awaited !== new Name("signal", name).text) {
       throw invalid(`the task does not wait for the signal ${JSON.stringify(name)}`);
     }
-    const encoded = data === undefined ? "" : toBase64(this.#formats.signal.encode(data));
-    this.#wake({ woken: "signal", signal: { name, number: ++this.#signals, data: encoded } });
+    if (this.#waiting?.note) throw invalid("the task asks a question: use answer instead of a signal");
+    this.#receive(name, data);
   }
 
   /** Wakes the task with the signal for which it waits. */
   answer(data?: Signal): void {
     const awaited = this.#waiting?.signal;
     if (awaited === undefined) throw invalid("the task does not wait for a signal");
-    this.signal(awaited === "*" ? "signal" : awaited, data);
+    this.#receive(awaited === "*" ? "signal" : awaited, data);
   }
 
   /** Wakes the task as if the time of its suspension had come. */
@@ -159,6 +159,11 @@ export class FakeJob<Result, State, Signal> {
     if (open) throw invalid(`the task waits for its child ${JSON.stringify(open.id)}; see spawned()`);
     this.#joined += covered.length;
     this.#wake({ woken: "children" });
+  }
+
+  #receive(name: string, data: Signal | undefined): void {
+    const encoded = data === undefined ? "" : toBase64(this.#formats.signal.encode(data));
+    this.#wake({ woken: "signal", signal: { name, number: ++this.#signals, data: encoded } });
   }
 
   #wake(cause: Resumed): void {

@@ -40,6 +40,7 @@ export interface Operation {
   result?: string;
   signal?: string;
   stale?: boolean;
+  refused?: boolean;
   tenant?: string;
   tenant_only?: boolean;
   timeout?: number;
@@ -86,7 +87,7 @@ const MEMBERS: Record<string, string> = {
   ends: "task state result reason error causes",
   question: "task name signal step note",
   answer: "task question text stale",
-  signal: "task name text id",
+  signal: "task name text id refused",
   cancel: "task",
   retry: "task",
   delete: "task count",

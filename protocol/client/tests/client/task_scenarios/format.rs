@@ -120,6 +120,8 @@ pub enum CallerOperation {
         name: String,
         text: String,
         id: Option<String>,
+        #[serde(default)]
+        refused: bool,
     },
     Cancel {
         task: String,

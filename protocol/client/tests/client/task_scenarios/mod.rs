@@ -98,11 +98,17 @@ impl Caller {
                     matches!((&answered, stale), (Ok(_), false) | (Err(Error::StaleAnswer(_)), true));
                 assert!(is_met, "{answered:?}");
             }
-            CallerOperation::Signal { task, name, text, id: None } => {
-                self.task(&task).signal(&name, text).done();
-            }
-            CallerOperation::Signal { task, name, text, id: Some(id) } => {
-                self.task(&task).signal_with_id(&name, text, &id).done();
+            CallerOperation::Signal { task, name, text, id, refused } => {
+                let sent = match id {
+                    Some(id) => self.task(&task).signal_with_id(&name, text, &id).wait(),
+                    None => self.task(&task).signal(&name, text).wait(),
+                };
+                match sent {
+                    Err(Error::Api { code: 412, description, .. }) if refused => {
+                        assert!(description.contains("`answer`"), "{description}");
+                    }
+                    sent => assert!(sent.is_ok() && !refused, "{sent:?}"),
+                }
             }
             CallerOperation::Cancel { task } => drop(self.task(&task).cancel().done()),
             CallerOperation::Retry { task } => drop(self.task(&task).retry().done()),

@@ -16,8 +16,8 @@ use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
     AFTER, CANCEL, CHUNK, CURSOR, DEADLINE, DELAY, Denied, ERASE, GENERATION, ID, ID_PREFIX, KEY, LAST_ERROR,
     LENGTHS, LIMIT, NAMES_CAUSE, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN, QUESTION, RETRY_INPUT,
-    RUN, SERIES, SIGNAL, SIGNAL_ID, SINCE, START, STATE, STEP, STREAM, TENANT, TIMEOUT, TOKEN_BYTES_MAX,
-    TRIAL, UNTIL, WAIT, WORKER_KEPT, is_capability, is_token,
+    RUN, SERIES, SIGNAL, SIGNAL_ID, SIGNAL_ID_SCOPE, SINCE, START, STATE, STEP, STREAM, TENANT, TIMEOUT,
+    TOKEN_BYTES_MAX, TRIAL, UNTIL, WAIT, WORKER_KEPT, is_capability, is_token,
 };
 use crate::base::task_run::Run;
 use crate::base::time::{CENTURY, MILLISECOND, parse_duration};
@@ -103,6 +103,8 @@ pub struct Request {
     /// The name of a signal, and the hash of its id.
     pub signal: Option<CompactString>,
     pub signal_id: Option<u64>,
+    /// The id of an answer also marks its repeat for a later question.
+    pub has_id_for_task: bool,
     /// The sender of a signal, or empty.
     pub user: Box<str>,
     /// A signal is refused unless it starts this step.
@@ -217,7 +219,9 @@ impl Request {
             ..Request::default()
         });
         request.read_headers(input, turn)?;
-        if let Some((id, question)) = request.signal_id.as_mut().zip(request.question.as_ref()) {
+        if let Some((id, question)) = request.signal_id.as_mut().zip(request.question.as_ref())
+            && !request.has_id_for_task
+        {
             // A caller may give its answers to several questions one id.
             *id ^= XxHash3_64::oneshot(question.as_bytes()).rotate_left(1);
         }
@@ -364,6 +368,8 @@ impl Request {
             SIGNAL_ID if verb == Verb::Signal => {
                 self.signal_id = Some(XxHash3_64::oneshot(token(name, value)?.as_bytes()));
             }
+            SIGNAL_ID_SCOPE if value != "task" => return Err(wrong(name, "task", value)),
+            SIGNAL_ID_SCOPE if verb == Verb::Signal => self.has_id_for_task = true,
             STEP if verb == Verb::Signal => self.step = Some(number(name, value)?),
             CHUNK | LENGTHS if verb == Verb::Cut => {}
             RUN if verb.is_of_worker() => self.run = Some(run(name, value)?),

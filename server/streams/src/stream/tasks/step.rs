@@ -41,7 +41,8 @@ const _: () = assert!(SIGNALS_MAX + TAKEN_MAX + 2 < SERIES_MAX as usize);
 const SIGNAL_IDS_MAX: usize = 256;
 const NOTE_BYTES_MAX: usize = 2048;
 const RECORD_BYTES_MAX: usize = 64 << 10;
-pub const ANY_SIGNAL: &str = "*";
+const ANY_SIGNAL: &str = "*";
+const DEFAULT_SIGNAL: &str = "signal";
 
 /// What a task waits for. The first of these events wakes it.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -55,6 +56,10 @@ pub struct Condition {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub later_clock: Option<LaterClock>,
     pub note: String,
+    /// The wait is a question, which no signal ends but the answer with its token. Version 0.6.0 stores no
+    /// such mark, so its waits take any signal of their name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_token: bool,
     /// The length of a wait for a signal, which begins anew if its task is retried after it has run out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u64>,
@@ -123,6 +128,9 @@ pub struct Step {
     pub waiting: Option<Condition>,
     pub woken: Option<Cause>,
     pub received: Option<Signal>,
+    /// The number of the signal that has just come with the token of the wait.
+    #[serde(skip)]
+    answer: Option<u64>,
     /// The signals that are not taken, oldest first.
     pub signals: Vec<Signal>,
     /// The latest that are, oldest first.
@@ -183,7 +191,12 @@ impl Condition {
             return Err(Refusal::invalid(format!("it needs {SIGNAL}, {CHILDREN}, {DELAY} or {START}")));
         }
         condition.timeout = condition.signal.as_ref().and(condition.until).map(|it| it.saturating_sub(unix));
+        condition.needs_token = condition.signal.is_some() && !condition.note.is_empty();
         Ok(condition)
+    }
+
+    fn awaits(&self, name: &str) -> bool {
+        self.signal.as_ref().is_some_and(|awaited| awaited == ANY_SIGNAL || awaited == name)
     }
 
     /// The member `waiting` of a status.
@@ -395,9 +408,11 @@ impl Step {
     /// Ends the wait if its condition holds, and gives the step this `lifetime`. Returns whether it did.
     pub fn wake(&mut self, has_open_children: bool, unix: u64, lifetime: u64) -> bool {
         let Some(condition) = &mut self.waiting else { return false };
-        let awaited = condition.signal.as_deref().and_then(|name| {
-            self.signals.iter().position(|signal| name == ANY_SIGNAL || signal.name == name)
-        });
+        let awaited = match self.answer.take() {
+            Some(number) => self.signals.iter().position(|signal| signal.number == number),
+            None if condition.needs_token => None,
+            None => self.signals.iter().position(|signal| condition.awaits(&signal.name)),
+        };
         let cause = match awaited {
             Some(_) => Cause::Signal,
             None if condition.children && !has_open_children => Cause::Children,
@@ -421,18 +436,48 @@ impl Step {
         id.is_some_and(|id| self.signal_ids.contains(&id))
     }
 
-    /// Adds a signal, and returns its slot. That is the lowest free one, so the series has no gaps.
-    pub fn add_signal(&mut self, name: CompactString, id: Option<u64>) -> u64 {
+    /// Adds a signal, and returns its slot. That is the lowest free one, so the series has no gaps. A signal
+    /// with the token of a `question` is an answer, and the next [`Step::wake`] takes it.
+    pub fn add_signal(
+        &mut self,
+        name: Option<&str>,
+        id: Option<u64>,
+        question: Option<&str>,
+    ) -> Result<u64, Refusal> {
+        let name = self.admit_signal(name, question)?;
         let stored = self.signals.iter().chain(&self.received).chain(self.taken.iter().map(|it| &it.signal));
         let slots = stored.fold(1_u128, |slots, signal| slots | 1 << (signal.slot % 128));
         let slot = slots.trailing_ones().into();
         self.signal_count = self.signal_count.saturating_add(1);
         self.signals.push(Signal { name, number: self.signal_count, slot });
+        self.answer = question.map(|_| self.signal_count);
         self.signal_ids.extend(id);
         if self.signal_ids.len() > SIGNAL_IDS_MAX {
             self.signal_ids.pop_front();
         }
-        slot
+        Ok(slot)
+    }
+
+    /// Returns the name of a signal, unless it is an answer to another wait, or a question would need one.
+    fn admit_signal(&self, name: Option<&str>, question: Option<&str>) -> Result<CompactString, Refusal> {
+        let Some(question) = question else {
+            let name = name.unwrap_or(DEFAULT_SIGNAL);
+            if self.waiting.as_ref().is_some_and(|it| it.needs_token && it.awaits(name)) {
+                let advice = "use `answer` with the question's token instead of a signal";
+                return Err(Refusal::new(412, format!("the task asks a question: {advice}")));
+            }
+            return Ok(name.into());
+        };
+        if self.question().as_deref() != Some(question) {
+            let why = "it was answered, its time has run out, or the token is wrong";
+            return Err(Refusal::new(412, format!("the task does not ask {question}: {why}")));
+        }
+        match (name, self.awaited_signal().filter(|&awaited| awaited != ANY_SIGNAL)) {
+            (Some(name), Some(awaited)) if name != awaited => {
+                Err(Refusal::invalid(format!("this question waits for the signal {awaited}")))
+            }
+            (name, awaited) => Ok(name.or(awaited).unwrap_or(DEFAULT_SIGNAL).into()),
+        }
     }
 }
 
@@ -452,6 +497,16 @@ mod tests {
         assert_eq!((step.kept, step.taken[0].step), (Some(2), 2));
         assert_eq!(step.waiting.as_ref().and_then(|condition| condition.timeout), Some(5));
         assert_eq!(step.question().as_deref(), Some("3-d6b596af"));
-        assert_eq!(step.add_signal("a".into(), None), 2);
+        assert_eq!(step.add_signal(Some("a"), None, None).ok(), Some(2));
+    }
+
+    #[test]
+    fn a_stored_wait_keeps_the_rule_of_the_version_that_has_stored_it() {
+        for (mark, takes_signals) in [("", true), (r#","needs_token":true"#, false)] {
+            let stored = format!(r#"{{"waiting":{{"signal":"a","children":false,"note":"Pay%3F"{mark}}}}}"#);
+            let mut step: Step = serde_json::from_str(&stored).expect("it is readable");
+            assert_eq!(step.add_signal(Some("a"), None, None).is_ok(), takes_signals);
+            assert_eq!(step.wake(false, 0, 0), takes_signals);
+        }
     }
 }

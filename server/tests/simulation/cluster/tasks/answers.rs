@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 const APPROVAL: &str = "Task-Signal: approval";
 
-fn question(fleet: &mut Fleet, id: &str) -> String {
+pub fn question(fleet: &mut Fleet, id: &str) -> String {
     let asked = fleet.verb("wait", id, &["Task-Until: signal"], "");
     asked.header("Task-Question").unwrap_or_else(|| panic!("{id} asks nothing: {asked:?}")).to_owned()
 }
@@ -20,7 +20,7 @@ fn send_answer(fleet: &mut Fleet, id: &str, question: &str, data: &str) -> Ticke
     fleet.send_verb("signal", id, &headers, data)
 }
 
-fn answer(fleet: &mut Fleet, id: &str, question: &str, data: &str) -> u16 {
+pub fn answer(fleet: &mut Fleet, id: &str, question: &str, data: &str) -> u16 {
     let ticket = send_answer(fleet, id, question, data);
     fleet.answer(ticket).task_status()
 }
@@ -57,6 +57,30 @@ fn a_second_or_late_answer_does_not_approve_the_next_question() {
         // The id of an earlier answer does not make this one a repeat.
         assert_eq!(answer(fleet, "t", refund, "yes"), 200);
         assert_eq!(fleet.resumed("t"), "4 refund signal yes");
+    }
+}
+
+#[test]
+fn only_its_token_wakes_a_wait_with_a_note() {
+    for mut fleet in Fleet::each_with_worker(1) {
+        let fleet = &mut fleet;
+        fleet.submit("t", &[], "hold");
+        fleet.give_signal("t", "approval", "early");
+        for (awaited, step) in [(APPROVAL, 2), (ANY_SIGNAL, 3)] {
+            fleet.end_step("t", &[awaited, "Task-Note: Refund%3F"], "asked");
+            fleet.crash_ledger();
+            for headers in [&[APPROVAL][..], &[APPROVAL, &format!("Task-Step: {step}")]] {
+                assert_eq!(fleet.verb("signal", "t", headers, "plain").task_status(), 412);
+            }
+            fleet.verb("cancel", "t", &[], "");
+            fleet.verb("retry", "t", &[], "");
+            let token = &question(fleet, "t");
+            assert_eq!(fleet.get("t")["signals"], json!(["approval"]));
+            assert_eq!(answer(fleet, "t", token, "no"), 200);
+            assert_eq!(fleet.resumed("t"), format!("{step} asked signal no"));
+        }
+        fleet.end_step("t", &[APPROVAL], "event");
+        assert_eq!(fleet.resumed("t"), "4 event signal early");
     }
 }
 

@@ -1,6 +1,7 @@
 //! Open questions are counted and listed among any number of other tasks, and an answer leaves a trace.
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
+use super::answers::question;
 use super::fleet::Fleet;
 use crate::simulation::cluster::world::{SECOND, World};
 use serde_json::{Value, json};
@@ -100,7 +101,7 @@ fn a_question_keeps_its_time_and_its_answer_names_the_note_the_time_and_the_user
         let fleet = &mut fleet;
         fleet.submit("t", &[], "hold");
         fleet.give_signal("t", "early", "first");
-        fleet.end_step("t", &["Task-Signal: early", "Task-Note: Unseen"], "");
+        fleet.end_step("t", &["Task-Signal: early"], "");
         fleet.pass(5 * SECOND);
         fleet.end_step("t", &["Task-Signal: approval", "Task-Note: Pay%20%E2%82%AC5%3F"], "");
         let status = fleet.get("t");
@@ -110,7 +111,8 @@ fn a_question_keeps_its_time_and_its_answer_names_the_note_the_time_and_the_user
         fleet.give_signal("t", "unrelated", "second");
         assert_eq!(time_in(&fleet.get("t")["waiting"]["since"]), since);
         let forged = r#"Nats-Task-Author: [{"user":"boss","right":null}]"#;
-        fleet.verb("signal", "t", &["Task-Signal: approval", forged, "Task-Signal-Id: 1"], "yes");
+        let token = &format!("Task-Question: {}", question(fleet, "t"));
+        fleet.verb("signal", "t", &[token, forged, "Task-Signal-Id: 1"], "yes");
         fleet.crash_ledger();
         let taken = fleet.verb("inspect", "t", &[], "").task_json()["taken"].take();
         let traces = [0, 1].map(|index| json!([taken[index]["question"], taken[index]["user"]]));

@@ -1,6 +1,7 @@
 //! Retries of tasks that have children or signals, and what must not damage tasks.
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
+use super::answers::{answer, question};
 use super::fleet::{Fleet, QUEUE};
 use super::steps::restart_all;
 use crate::simulation::cluster::world::SECOND;
@@ -54,10 +55,13 @@ fn a_retry_waits_for_another_signal_only_if_the_task_has_rejected_its_own() {
     for mut fleet in Fleet::each_with_worker(2) {
         fleet.submit("t", &[], "hold");
         fleet.end_step("t", &[ANY_SIGNAL, "Task-Note: Ready"], "asked");
-        fleet.give_signal("t", "go", "typo");
+        let token = &question(&mut fleet, "t");
+        answer(&mut fleet, "t", token, "typo");
         fleet.end_step("t", &[], "an invalid suspension");
         assert_eq!(fleet.verb("retry", "t", &[], "").task_json()["waiting"]["note"], "Ready");
-        fleet.give_signal("t", "go", "yes");
+        assert_eq!(fleet.give_signal("t", "go", "plain").task_status(), 412);
+        let token = &question(&mut fleet, "t");
+        answer(&mut fleet, "t", token, "yes");
         assert_eq!(fleet.resumed("t"), "2 asked signal yes");
 
         let job = fleet.running_job("t");

@@ -22,9 +22,7 @@ use crate::stream::tasks::records::{HEADER_BYTES_MAX, failure, input_headers};
 use crate::stream::tasks::request::{Request, Verb};
 use crate::stream::tasks::signal_notes;
 use crate::stream::tasks::site::{Site, read};
-use crate::stream::tasks::step::{ANY_SIGNAL, Condition, SIGNALS_MAX, Step};
-
-const DEFAULT_SIGNAL: &str = "signal";
+use crate::stream::tasks::step::{Condition, SIGNALS_MAX, Step};
 
 /// A changed step, and the kind of record that takes the request's payload.
 pub(super) struct StepChange {
@@ -89,17 +87,8 @@ impl Ledger {
         site: &Site<'_, '_>,
     ) -> Result<StepChange, Refusal> {
         check_size(&request.input, site)?;
-        if let Some(question) = request.question.as_ref().filter(|&it| step.question().as_ref() != Some(it)) {
-            let why = "it was answered, its time has run out, or the token is wrong";
-            let text = format!("the task does not ask {question}: {why}");
-            return Err(Refusal::new(412, text));
-        }
-        let awaited = step.awaited_signal().filter(|&name| request.question.is_some() && name != ANY_SIGNAL);
-        if let Some(name) = awaited.filter(|&name| request.signal.as_ref().is_some_and(|own| own != name)) {
-            return Err(Refusal::invalid(format!("this question waits for the signal {name}")));
-        }
-        let name = request.signal.as_deref().or(awaited).unwrap_or(DEFAULT_SIGNAL).into();
-        let slot = step.add_signal(name, request.signal_id);
+        let slot =
+            step.add_signal(request.signal.as_deref(), request.signal_id, request.question.as_deref())?;
         let note = step.waiting.as_ref().map(|condition| condition.note.clone());
         let is_taken = self.wake(place, &mut step, agreed_time(site)?, site) && step.received.is_some();
         if let Some(number) = request.step.filter(|&number| !is_taken || number != u64::from(step.number)) {
