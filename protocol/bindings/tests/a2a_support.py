@@ -57,10 +57,11 @@ class Agent:
 
 @contextmanager
 def serving(
-    server: Server, *flags: str, capability: str = "work", signals: str = "--allow-signal=*"
+    server: Server, *flags: str, capability: str = "work", signals: str = "--conversation=*"
 ) -> Iterator[Agent]:
     """The agent must log nothing."""
-    own = ["--listen=127.0.0.1:0", f"--server={server.stable}", "--option=request_timeout=60", signals]
+    own = ["--listen=127.0.0.1:0", f"--server={server.stable}", "--option=request_timeout=60"]
+    own += signals.split()
     with tempfile.TemporaryFile("w+") as log:
         with subprocess.Popen(
             [*COMMAND, capability, *own, *flags], stdout=subprocess.PIPE, stderr=log, text=True

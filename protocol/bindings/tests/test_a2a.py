@@ -19,7 +19,7 @@ import ringbolt.a2a
 from a2a_support import COMMAND, Agent, RpcError, message, request, serving
 from conftest import Server, guide_examples, reserved_port, run
 from ringbolt import Client, Job
-from ringbolt.a2a._settings import TOKEN_VARIABLE, parse_settings
+from ringbolt.a2a._settings import TOKEN_VARIABLE, Signals, parse_settings
 
 pytestmark = pytest.mark.both_wheels
 CARD = "/.well-known/agent-card.json"
@@ -37,8 +37,8 @@ def texts(task: dict) -> dict[str, str]:
 
 def test_guide_with_a_worker_that_is_silent_for_longer_than_the_clients_timeout(server: Server) -> None:
     assert distribution("ringbolt").entry_points["ringbolt-a2a"].load() is ringbolt.a2a.main
-    flags = "--description=Greets you by name", "--require-question"
-    with serving(server, *flags, capability="greet", signals="--allow-signal=name") as agent:
+    description = "--description=Greets you by name"
+    with serving(server, description, capability="greet", signals="--allow-signal=name") as agent:
         [(program, output)] = guide_examples("a2a.md", "python", server)
         before, suspend, after = program.partition("return job.suspend(")
         assert suspend
@@ -76,7 +76,7 @@ def test_official_client_finishes_a_task_while_the_agent_is_replaced(
             stack.callback(caller.kill)
             assert caller.stdout.readline() == "streaming\n"
         go.release()
-        with serving(server, listen, "--require-question"):
+        with serving(server, listen, signals="--allow-signal=*"):
             print(file=caller.stdin, flush=True)
             assert caller.stdout.readline() == "resubscribed\n"
             go.release()
@@ -191,7 +191,7 @@ def test_subscription_stays_open_through_questions_until_the_end(client: Client,
                 seen.append(update["artifact"]["parts"][0]["text"])
             elif question := event.get("statusUpdate", {}).get("status", {}).get("message"):
                 seen.append(question["parts"][0]["text"])
-                client.tasks.get(id).signal("go")
+                client.tasks.get(id).answer(question["metadata"]["ringbolt.question"])
     assert seen == ["question 1", "question 2", "thanks", "question 3", "done"]
     assert event["statusUpdate"]["status"]["state"] == "TASK_STATE_COMPLETED"
 
@@ -366,13 +366,14 @@ def test_token_guards_everything_but_the_card(unstarted: Server, tmp_path: Path)
 
 
 @pytest.mark.parametrize("host", ["agent.invalid", "localhost", "[::1]"])
-def test_public_url_without_a_token_warns(
+def test_public_url_without_a_token_is_refused(
     host: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(sys, "argv", ["ringbolt-a2a", "work", "--no-signals", f"--url=https://{host}/"])
+    monkeypatch.setattr(sys, "argv", ["ringbolt-a2a", "work", f"--url=https://{host}/"])
     monkeypatch.delenv(TOKEN_VARIABLE, raising=False)
-    parse_settings()
-    assert ("warning" in capsys.readouterr().err) == (host == "agent.invalid")
+    with pytest.raises(SystemExit) if host == "agent.invalid" else ExitStack():
+        parse_settings()
+    assert ("--token-file" in capsys.readouterr().err) == (host == "agent.invalid")
     monkeypatch.setenv(TOKEN_VARIABLE, "secret")
     parse_settings()
     assert not capsys.readouterr().err
@@ -385,7 +386,7 @@ def test_bad_flags_are_refused(server: Server) -> None:
         ("--listen=9999", "HOST:PORT"),
         (f"--token-file={os.devnull}", "empty"),
         ("--option=colour=red", "NAME=VALUE"),
-        ("--allow-signal=", "--no-signals"),
+        ("--allow-signal=", "empty"),
         ("--name=a", "capability"),
     ]:
         ended = subprocess.run(
@@ -424,7 +425,9 @@ def test_caller_that_disconnects_leaves_its_task_and_no_wait(server: Server, met
             {"type": "http.request", "body": json.dumps(request(method, message=message("a"))).encode()}
         )
         async with await ringbolt.aio.connect(server.stable) as bus, asyncio.timeout(60):
-            app = Guard(Starlette(routes=create_jsonrpc_routes(Handler(bus, "work", ()), "/")), None, None)
+            app = Guard(
+                Starlette(routes=create_jsonrpc_routes(Handler(bus, "work", Signals()), "/")), None, None
+            )
             handling = asyncio.create_task(app(scope, received.get, asyncio.Queue().put))
             await waits_become(1)
             received.put_nowait({"type": "http.disconnect"})

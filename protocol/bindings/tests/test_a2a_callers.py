@@ -24,23 +24,30 @@ def answer_to(task: dict, text: str, **fields: object) -> dict:
     return message(text, taskId=task["id"], metadata=task["status"]["message"]["metadata"], **fields)
 
 
-@pytest.mark.parametrize("flags", [[], ["--require-question"]], ids=["optional", "required"])
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "--allow-signal=approval",
+        "--allow-signal=approval --require-question",
+        "--allow-signal=approval --conversation=*",
+        "--allow-signal=* --conversation=reply",
+    ],
+)
 def test_answer_is_taken_only_by_the_question_that_it_names(
-    server: Server, client: Client, flags: list[str]
+    server: Server, client: Client, flags: str
 ) -> None:
     def handle(job: Job) -> object:
         answers = (job.state or b"") + (job.received.data if job.received else b"")
         return answers if job.step == 3 else job.suspend(answers, signal="approval")
 
-    with serving(server, *flags) as agent, client.tasks.work("work", handle):
+    with serving(server, signals=flags) as agent, client.tasks.work("work", handle):
         mail = agent.send(message("start"))
         refund = agent.send(first := answer_to(mail, "yes", messageId="1"))
         assert agent.send(first) == refund
         with pytest.raises(RpcError, match="-32004.*no longer open"):
             agent.send(answer_to(mail, "yes"))
-        if flags:
-            with pytest.raises(RpcError, match="-32602.*ringbolt.question"):
-                agent.send(message("yes", taskId=mail["id"]))
+        with pytest.raises(RpcError, match="-32602.*ringbolt.question"):
+            agent.send(message("yes", taskId=mail["id"]))
         assert agent.call("GetTask", id=mail["id"]) == refund
         # An equal message for another question is no repeat.
         done = agent.send(answer_to(refund, "yes", messageId="1"))
@@ -53,7 +60,7 @@ def test_caller_sends_only_the_allowed_signals(server: Server, client: Client, a
     def handle(job: Job) -> object:
         return job.received.data if job.step == 3 else job.suspend(signal=awaited if job.received else "name")
 
-    with serving(server, signals="--allow-signal=name") as agent, client.tasks.work("work", handle):
+    with serving(server, signals="--conversation=name") as agent, client.tasks.work("work", handle):
         id = agent.send(message("draft"))["id"]
         answer = message("Ada", taskId=id)
         waiting = agent.send(answer)
@@ -67,14 +74,35 @@ def test_caller_sends_only_the_allowed_signals(server: Server, client: Client, a
         assert (task.result(), task.status().signals) == (b"false", ())
 
 
-def test_start_warns_unless_a_flag_names_the_signals(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize("flags", ["", "--no-signals"])
+def test_caller_sends_no_signal_by_default(server: Server, client: Client, flags: str) -> None:
+    def handle(job: Job) -> object:
+        return "paid" if job.received else job.suspend(signal="approval", note="Refund 5000?")
+
+    with serving(server, signals=flags) as agent, client.tasks.work("work", handle):
+        task = agent.send(message("refund"))
+        for answer in answer_to(task, "yes"), message("yes", taskId=task["id"]):
+            with pytest.raises(RpcError, match="-32004.*may not send"):
+                agent.send(answer)
+        assert agent.call("GetTask", id=task["id"]) == task
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "--no-signals --conversation=a",
+        "--no-signals --allow-signal=a",
+        "--require-question --conversation=a",
+        "--allow-signal=a --conversation=a",
+    ],
+)
+def test_contradicting_flags_are_refused(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], flags: str
 ) -> None:
-    for flags, signals in ([], ("*",)), (["--no-signals"], ()), (["--allow-signal=*"], ("*",)):
-        monkeypatch.setattr(sys, "argv", ["ringbolt-a2a", "work", *flags])
-        settings = parse_settings()
-        assert ("approve their own" in capsys.readouterr().err) == (not flags)
-        assert settings.signals == signals
+    monkeypatch.setattr(sys, "argv", ["ringbolt-a2a", "work", *flags.split()])
+    with pytest.raises(SystemExit):
+        parse_settings()
+    assert "not both" in capsys.readouterr().err.splitlines()[-1]
 
 
 def test_messages_of_different_users_with_one_id_get_their_own_tasks(server: Server) -> None:

@@ -24,6 +24,7 @@ from google.protobuf.message import Message
 from .. import aio, errors
 from ..types import ListedState, TaskStatus
 from . import _mapping as mapping
+from ._settings import Signals
 from ._viewer import Update, Viewer
 
 LOG = logging.getLogger("ringbolt")
@@ -49,13 +50,10 @@ RETRY_SECONDS = 0.2
 
 
 class Handler(RequestHandler):
-    def __init__(
-        self, bus: aio.Client, capability: str, signals: tuple[str, ...], requires_question: bool = False
-    ) -> None:
+    def __init__(self, bus: aio.Client, capability: str, signals: Signals) -> None:
         self._bus = bus
         self._capability = capability
         self._signals = signals
-        self._requires_question = requires_question
         # Gets the error once the client has stopped reconnecting.
         self.closure: asyncio.Future[errors.Error] = asyncio.get_running_loop().create_future()
 
@@ -215,10 +213,6 @@ class Handler(RequestHandler):
             task, status = await self._find(message.task_id)
             if message.context_id not in ("", mapping.context_of(task.id)):
                 raise a2a.InvalidParamsError("the task belongs to another contextId")
-            if self._requires_question and question is None:
-                raise a2a.InvalidParamsError(
-                    f"an answer must repeat the metadata {mapping.QUESTION} of the task's status message"
-                )
             id = mapping.message_digest(self._capability, message, *([question] if question else []))
             await self._answer(status, question, id, data)
             return task
@@ -228,20 +222,25 @@ class Handler(RequestHandler):
         return await self._bus.tasks.submit(self._capability, data, id=id, headers=headers)
 
     async def _answer(self, status: TaskStatus, question: str | None, id: str, data: bytes) -> None:
-        """Answers the named question, or else the open one. No answer is ever kept for a later question."""
+        """Answers the named question, or in a conversation the open one. Nothing is kept for a later one."""
         awaited = mapping.awaited_signal(status)
         name = "signal" if awaited is None or awaited == "*" else awaited
-        is_allowed = name in self._signals or "*" in self._signals
-        is_stale = question not in (None, mapping.open_question(status))
+        is_allowed = self._signals.allows(name)
+        open_question = mapping.open_question(status)
+        is_stale = question not in (None, open_question)
+        token = question or (open_question if self._signals.is_conversation(name) else None)
         headers = {
             "Task-Id": _encode(status.id),
             "Task-Signal": _encode(name),
             "Task-Signal-Id": id,
             # No signal starts step 1, so the server then accepts only the repeat of an earlier answer.
-            "Task-Step": str(status.step if is_allowed and not is_stale else 1),
+            "Task-Step": str(status.step if token and is_allowed and not is_stale else 1),
         }
-        if question:
-            headers["Task-Question"] = _encode(question)
+        if token:
+            headers["Task-Question"] = _encode(token)
+        if token and not question:
+            # The repeat of this message would come with the token of the next question.
+            headers["Task-Signal-Id-Scope"] = "task"
         subject = f"$TASKAPI.signal.{self._capability}"
         async with asyncio.timeout(ANSWER_SECONDS):
             while True:
@@ -255,7 +254,11 @@ class Handler(RequestHandler):
                 raise a2a.TaskNotFoundError
             case 412 if awaited and not is_allowed and not is_stale:
                 raise a2a.UnsupportedOperationError("the task waits for a signal that callers may not send")
-            case 412 if question:
+            case 412 if awaited and not token:
+                raise a2a.InvalidParamsError(
+                    f"an answer must repeat the metadata {mapping.QUESTION} of the task's status message"
+                )
+            case 412 if token:
                 raise a2a.UnsupportedOperationError("the question is no longer open; read the task again")
             case 412:
                 raise a2a.UnsupportedOperationError("the task is not waiting for input")

@@ -61,7 +61,7 @@ async def serve(settings: Settings) -> None:
             host = f"[{settings.host}]" if family == socket.AF_INET6 else settings.host
             local = f"http://{host}:{listener.getsockname()[1]}/"
             url = settings.url or local
-            handler = Handler(bus, settings.capability, settings.signals, settings.requires_question)
+            handler = Handler(bus, settings.capability, settings.signals)
             routes = create_agent_card_routes(agent_card(settings, url), cache_control=CARD_CACHING)
             routes += create_jsonrpc_routes(handler, "/")
             config = uvicorn.Config(

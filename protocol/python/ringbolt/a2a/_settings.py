@@ -4,7 +4,6 @@ import argparse
 import ipaddress
 import os
 import re
-import sys
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import cast
@@ -19,6 +18,23 @@ TOKEN_VARIABLE = "RINGBOLT_A2A_TOKEN"
 
 
 @dataclass(frozen=True)
+class Signals:
+    """The names that callers may send. "*" stands for all that the other list does not name."""
+
+    # A message must name its question.
+    answers: tuple[str, ...] = ()
+    # A message goes to the question that is open.
+    conversation: tuple[str, ...] = ()
+
+    def is_conversation(self, name: str) -> bool:
+        is_answer = name in self.answers
+        return name in self.conversation or ("*" in self.conversation and not is_answer)
+
+    def allows(self, name: str) -> bool:
+        return bool({name, "*"} & {*self.answers, *self.conversation})
+
+
+@dataclass(frozen=True)
 class Settings:
     capability: str
     name: str
@@ -28,9 +44,7 @@ class Settings:
     port: int
     url: str | None
     token: str | None
-    # The names that callers may send. "*" stands for all.
-    signals: tuple[str, ...]
-    requires_question: bool
+    signals: Signals
     server: str | None
     options: ConnectOptions
 
@@ -56,17 +70,14 @@ def parse_settings() -> Settings:
         type=_read,
         help=f"the callers' bearer token (default: ${TOKEN_VARIABLE})",
     )
-    signals = parser.add_mutually_exclusive_group()
-    signals.add_argument(
-        "--allow-signal",
-        metavar="NAME",
-        type=_signal,
-        action="append",
-        default=[],
-        help="a signal that callers may send, or * for all; repeatable (default: all, with a warning)",
-    )
-    signals.add_argument("--no-signals", action="store_true", help="callers may send no signal")
-    add("--require-question", action="store_true", help="refuse an answer that does not name its question")
+    for flag, target in (
+        ("--allow-signal", "the question that they name"),
+        ("--conversation", "whichever question is open, so not for approvals"),
+    ):
+        text = f"a signal that callers may send to {target}; * for all; repeatable"
+        add(flag, metavar="NAME", type=_signal, action="append", default=[], help=text)
+    add("--no-signals", action="store_true", help="callers may send no signal (the default)")
+    add("--require-question", action="store_true", help="every answer must name its question (the default)")
     add("--server", metavar="ADDRESS", help="ringbolt servers, separated by commas (default: this host's)")
     add(
         "--option",
@@ -86,12 +97,7 @@ def parse_settings() -> Settings:
     if not is_loopback(host) and not (token and flags.url):
         parser.error(f"other hosts can reach {host}: give --url, and --token-file or {TOKEN_VARIABLE}")
     if flags.url and not token and not is_loopback(urlsplit(flags.url).hostname or ""):
-        warning = f"whoever reaches --url can run and read tasks: give --token-file or {TOKEN_VARIABLE}"
-        print(f"{parser.prog}: warning: {warning}", file=sys.stderr)
-    if not flags.allow_signal and not flags.no_signals:
-        flags.allow_signal = ["*"]
-        warning = "callers can send any signal, and so approve their own tasks"
-        print(f"{parser.prog}: warning: {warning}: give --allow-signal or --no-signals", file=sys.stderr)
+        parser.error(f"whoever reaches --url could run and read tasks: give --token-file or {TOKEN_VARIABLE}")
     return Settings(
         capability=flags.capability,
         name=flags.name or flags.capability,
@@ -101,11 +107,20 @@ def parse_settings() -> Settings:
         port=port,
         url=flags.url,
         token=token,
-        signals=tuple(flags.allow_signal),
-        requires_question=flags.require_question,
+        signals=_signals(parser, flags),
         server=flags.server,
         options=cast(ConnectOptions, dict(flags.option)),
     )
+
+
+def _signals(parser: argparse.ArgumentParser, flags: argparse.Namespace) -> Signals:
+    if flags.no_signals and (flags.allow_signal or flags.conversation):
+        parser.error("give --no-signals or the names of signals, not both")
+    if flags.require_question and flags.conversation:
+        parser.error("give --require-question or --conversation, not both")
+    if both := set(flags.allow_signal) & set(flags.conversation):
+        parser.error(f"give {min(both)!r} to --allow-signal or to --conversation, not both")
+    return Signals(tuple(flags.allow_signal), tuple(flags.conversation))
 
 
 def _address(text: str) -> tuple[str, int]:
@@ -126,7 +141,7 @@ def _url(text: str) -> str:
 
 def _signal(text: str) -> str:
     if not text:
-        raise argparse.ArgumentTypeError("the name is empty; to allow no signal, give --no-signals")
+        raise argparse.ArgumentTypeError("the name is empty")
     return text
 
 
