@@ -1,5 +1,5 @@
-//! The rules of users that may not do what they were written for. A misspelt allow rule only refuses requests,
-//! so `check-config` warns of it. A misspelt deny rule lets them pass, and is an error.
+//! The rules of users that may not do what they were written for. A misspelt allow rule only refuses
+//! requests, so `check-config` warns of it. A misspelt deny rule lets them pass, and is an error.
 
 use crate::config::ConfigError;
 use ringbolt_protocol::tasks::Verb;

@@ -187,7 +187,7 @@ fn scrape() -> String {
     scrape
 }
 
-/// Some metrics exist only while a queue is stuck, or there are tasks.
+/// Some metrics exist only while a queue is stuck or nearly full, or there are tasks.
 fn stuck_queue() -> QueueMonitor {
     let monitor = QueueMonitor::default();
     for seconds in [0, 60] {
@@ -195,6 +195,8 @@ fn stuck_queue() -> QueueMonitor {
         let account = QueueAccount::Number(0);
         census.add(QueueReport { account, name: "w".into(), is_durable: false, figures }, |_| "$G".into());
         census.tasks.push(ringbolt_streams::TaskReport::default());
+        let owner = ringbolt_streams::MqttQueueOwner { account: "A".into(), queue: "q".into(), client: None };
+        census.mqtt_queues.push((owner, 600));
         monitor.record(census, Instant::now() + Duration::from_secs(seconds));
     }
     monitor

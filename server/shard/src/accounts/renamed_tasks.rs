@@ -1,8 +1,8 @@
 //! Restates a user's rules for the task requests that an import offers under other subjects.
 //!
-//! A rule about tasks covers more than its subject, such as other verbs and the answer to an open wait. All of
-//! that is written for `$TASKAPI`. So the rules follow the imports into the account that has the tasks, and
-//! the same checks apply there.
+//! A rule about tasks covers more than its subject, such as other verbs and the answer to an open wait. All
+//! of that is written for `$TASKAPI`. So the rules follow the imports into the account that has the tasks,
+//! and the same checks apply there.
 
 use super::imports::{DEPTH_MAX, Imports};
 use crate::auth::{AccountLink, LinkKind, Rule, Rules};

@@ -29,7 +29,8 @@ impl DeadLetter {
 /// A shard's dead letters by number. At the limit, the account that uses the most memory loses its oldest
 /// unroutable message or, if it has none, its oldest failed job.
 ///
-/// A confirmed job is never dropped. It stays outside that limit, and keeps the room that it had in its group.
+/// A confirmed job is never dropped. It stays outside that limit, and keeps the room that it had in its
+/// group.
 #[derive(Debug, Default)]
 pub struct DeadLetters {
     kept: BTreeMap<u64, DeadLetter>,

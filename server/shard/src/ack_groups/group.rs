@@ -154,7 +154,8 @@ impl Group {
     }
 
     /// Whether waiting and backed-off messages have reached the `pending` limit for a message of this lane.
-    /// Nothing is evicted, so the backlog of the lower lanes must not count, or it would keep urgent ones out.
+    /// Nothing is evicted, so the backlog of the lower lanes must not count, or it would keep urgent ones
+    /// out.
     #[inline]
     pub fn is_full(&self, lane: Lane) -> bool {
         debug_assert!(self.in_flight() <= self.tasks, "more in flight than retained");

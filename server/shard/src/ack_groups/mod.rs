@@ -1,10 +1,11 @@
 //! Ack groups: queue groups whose members acknowledge messages.
 //!
 //! The member's shard retains a message in memory until it is acknowledged or dead-lettered. The limits are
-//! `pending` per group, `inflight` per member and `work_bytes_max` per shard (see `usage`).
+//! `pending` per group, `inflight` per member and `work_bytes_max` per shard (see `admission`).
 
 pub mod ack_format;
 pub mod acks;
+mod admission;
 mod bookmarks;
 pub mod capacity;
 mod check;

@@ -1,16 +1,10 @@
-//! Decides whether an ack group has room for a message. Nothing is evicted for one, so each group and each
-//! account must leave a part of the shard's memory to the others.
+//! Totals the memory of the ack groups that have messages.
 
-use super::AckGroups;
 use super::group::Group;
-use crate::message::retained::Task;
+use crate::base::ids::AccountId;
 
 /// Group overhead up to this size does not count toward the message limit.
 const OVERHEAD_BYTES_FREE: usize = 64 << 10;
-/// A group that has this many times the free memory gets no more. It so takes 7/8 of what the others leave.
-const GROUP_TO_FREE_MAX: usize = 7;
-/// The same for all groups of an account.
-const ACCOUNT_TO_FREE_MAX: usize = 31;
 
 /// Covers only the groups that have messages.
 #[derive(Default, Debug)]
@@ -25,6 +19,10 @@ impl Usage {
     /// The group overhead that counts toward the message limit.
     pub fn bounded_overhead_bytes(&self) -> usize {
         self.overhead_bytes.saturating_sub(OVERHEAD_BYTES_FREE)
+    }
+
+    pub fn of_account(&self, account: AccountId) -> usize {
+        self.by_account.get(usize::from(account.0)).copied().unwrap_or(0)
     }
 
     /// Sets a group's message bytes.
@@ -49,25 +47,5 @@ impl Usage {
         }
         assert_eq!(self.overhead_bytes, overhead_bytes, "memory of groups that have messages");
         assert_eq!(self.by_account, by_account, "memory of accounts");
-    }
-}
-
-impl AckGroups {
-    /// Whether a message fits its group, its account and the shard.
-    #[inline]
-    pub fn has_room_for(&self, task: &Task, bytes_max: usize) -> bool {
-        let group = &self.groups[task.group];
-        let free = bytes_max.saturating_sub(self.bytes + self.usage.bounded_overhead_bytes());
-        if task.is_replay() {
-            // The server replays a dead letter, which it may have given up already. That frees as much.
-            return task.weight() <= free;
-        }
-        let free = free.saturating_sub(self.dead_letters.confirmed_bytes());
-        let of_account = self.usage.by_account.get(usize::from(group.account.0)).copied().unwrap_or(0)
-            + self.dead_letters.confirmed_bytes_of(group.account);
-        !group.is_full(task.lane())
-            && task.weight() <= free
-            && (group.bytes < GROUP_TO_FREE_MAX * free || group.waiting_below(task.lane()) > 0)
-            && of_account < ACCOUNT_TO_FREE_MAX * free
     }
 }

@@ -1,8 +1,8 @@
 //! What an account's JWT says about users that are not connected.
 //!
-//! The server has no list of JWT users, and must not store a user's JWT, which may be a bearer token. A schedule
-//! therefore notes how its author's rights came about, and the account's current JWT shows whether they would
-//! still come about that way.
+//! The server has no list of JWT users, and must not store a user's JWT, which may be a bearer token. A
+//! schedule therefore notes how its author's rights came about, and the account's current JWT shows whether
+//! they would still come about that way.
 
 use super::{Grant, Permissions};
 use crate::budget::steps::steps_of_rules;

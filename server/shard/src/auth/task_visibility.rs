@@ -61,8 +61,8 @@ impl Rules {
             || self.deletable_capabilities().is_some()
     }
 
-    /// The patterns of the capabilities to which a rule for `$TASKAPI.delete` is limited, because the user has
-    /// no other right to the rest. A user that only deletes has no such limit.
+    /// The patterns of the capabilities to which a rule for `$TASKAPI.delete` is limited, because the user
+    /// has no other right to the rest. A user that only deletes has no such limit.
     pub(super) fn deletable_capabilities(&self) -> Option<Vec<&str>> {
         let allowed = self.allow.as_ref()?;
         let requests = allowed.iter().filter_map(|rule| split_request(&rule.pattern));

@@ -95,7 +95,8 @@ impl Shard {
         (reports, next.map(QueueCursor))
     }
 
-    /// A page of the figures of the tasks and MQTT sessions that are led here, and the cursor for the next page.
+    /// A page of the figures of the tasks and MQTT sessions that are led here, and the cursor for the next
+    /// page.
     #[doc(hidden)]
     pub fn report_led(&self, after: Option<StreamId>) -> (LeaderReports, Option<StreamId>) {
         self.state.streams.as_ref().map(|own| own.streams.leader_reports(after)).unwrap_or_default()

@@ -7,7 +7,6 @@ use super::catalogue::Catalogue;
 use super::cluster::state::ClusterState;
 use super::directory::Directory;
 use super::read_queue::ReadQueue;
-use super::task_scrubs::Erasure;
 use super::usage::{Amounts, Usage};
 use crate::base::scheduler::Scheduler;
 use crate::context::host::{Incident, StreamId};
@@ -47,6 +46,17 @@ pub struct Engine {
     /// The stream that last took a message or an ack, and the bytes that it may still take before it is
     /// admitted and counted again. Its usage is out of date until [`Engine::settle_credit`].
     pub credit: Option<(StreamId, usize)>,
+}
+
+/// A shard's progress through one erasure.
+#[derive(Debug, Default)]
+pub struct Erasure {
+    pub token: u64,
+    /// The streams that may still refer to removed messages, each with whether it has begun to rewrite them.
+    /// Streams that are created later are not added, so that they cannot hold the erasure up.
+    pub streams: VecDeque<(StreamId, bool)>,
+    /// Once there are none: the number of the scrub on each volume.
+    pub scrubs: Option<Vec<(u16, u64)>>,
 }
 
 impl Engine {

@@ -22,8 +22,8 @@ pub struct TaskReport {
 #[derive(Debug, Default)]
 pub struct LeaderReports {
     pub tasks: Vec<TaskReport>,
-    /// For each account whose MQTT queues are nearly full: the longest, and the thousandths of their share that
-    /// they take.
+    /// For each account whose MQTT queues are nearly full: the longest, and the thousandths of their share
+    /// that they take.
     pub mqtt_queues: Vec<(Owner, u64)>,
 }
 

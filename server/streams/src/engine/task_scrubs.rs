@@ -6,7 +6,7 @@
 //! those of a stream or a replica that no longer exists.
 
 use super::cluster::state::METADATA_ID;
-use super::state::Engine;
+use super::state::{Engine, Erasure};
 use super::tasks::is_stream_of_tasks;
 use crate::base::members::METADATA;
 use crate::base::node::NodeId;
@@ -18,21 +18,9 @@ use crate::context::network::Network;
 use crate::context::turn::Turn;
 use crate::shard_message::ShardMessage;
 use crate::stream::state::Stream;
-use std::collections::VecDeque;
 
 /// The most streams that one poll looks at on a shard.
 const STREAMS_PER_POLL: usize = 256;
-
-/// A shard's progress through one erasure.
-#[derive(Debug, Default)]
-pub struct Erasure {
-    token: u64,
-    /// The streams that may still refer to removed messages, each with whether it has begun to rewrite them.
-    /// Streams that are created later are not added, so that they cannot hold the erasure up.
-    streams: VecDeque<(StreamId, bool)>,
-    /// Once there are none: the number of the scrub on each volume.
-    scrubs: Option<Vec<(u16, u64)>>,
-}
 
 /// Whether a replica rewrites its chunks without a command in its log. A stream that has lost its majority
 /// logs the command when a node returns and is polled. The metadata only has to be current.

@@ -1,5 +1,5 @@
-//! Stores the [jumps of the clock](crate::base::jumps) as bookmarks, so that checkpoints, catch-up and backups
-//! carry them without a change of their formats. [`Machine::jumps`] is derived from those.
+//! Stores the [jumps of the clock](crate::base::jumps) as bookmarks, so that checkpoints, catch-up and
+//! backups carry them without a change of their formats. [`Machine::jumps`] is derived from those.
 
 use super::command::Position;
 use super::state::Machine;

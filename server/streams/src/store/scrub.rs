@@ -1,8 +1,8 @@
 //! Overwrites the dead bytes in a volume's files, after a secure erase or when encryption is turned on.
 //!
 //! A message can have copies in the log, the state and any segment that once held its chunk. A scrub does not
-//! track them. It takes a full checkpoint, and then zeroes all bytes that this checkpoint does not need. Files
-//! that the volume discards are overwritten when they are removed, so a scrub only waits for those.
+//! track them. It takes a full checkpoint, and then zeroes all bytes that this checkpoint does not need.
+//! Files that the volume discards are overwritten when they are removed, so a scrub only waits for those.
 
 use super::removals::Removals;
 use super::segments::Segments;

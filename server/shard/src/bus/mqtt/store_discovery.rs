@@ -182,8 +182,8 @@ impl Bus {
         }
     }
 
-    /// What the settings lead to stays. A server with a store presumes such a region again, until that connects
-    /// without a store.
+    /// What the settings lead to stays. A server with a store presumes such a region again, until that
+    /// connects without a store.
     fn forget_unreachable_stores(&mut self, turn: &mut Turn<'_>) {
         let expiry = |store: &PeerStore| {
             store.sources.is_empty().then_some(Nanos(store.changed_at.0 + OUTAGE_NANOS_MAX))

@@ -1,8 +1,8 @@
 //! Whose session a client id has.
 //!
-//! A stored subscription names its user by a hash. Another user's login would delete or read that user's queue,
-//! so it is refused before it closes any connection. Once the user can no longer log in, the id is free, and
-//! whoever resumes the session loses what it may not receive.
+//! A stored subscription names its user by a hash. Another user's login would delete or read that user's
+//! queue, so it is refused before it closes any connection. Once the user can no longer log in, the id is
+//! free, and whoever resumes the session loses what it may not receive.
 
 use super::client::MqttClient;
 use super::record::{self, Record, Subscriber, session_key};

@@ -1,12 +1,12 @@
 //! Keeps the queues of sessions within their *allowance*, a share of the space that other data leaves.
 //!
-//! Queues share their messages, so only a scan of the index, the *survey*, can tell their lengths in bytes. The
-//! leader makes one whenever nearly full queues have changed by a little. [`Lengths`] then refuses what the
-//! longest need.
+//! Queues share their messages, so only a scan of the index, the *survey*, can tell their lengths in bytes.
+//! The leader makes one whenever nearly full queues have changed by a little. [`Lengths`] then refuses what
+//! the longest need.
 //!
 //! If the operator prefers losses, a second scan releases the deepest messages. A message's *depth* is the
-//! bytes ahead of it in the shortest queue that needs it. So the longest queues are cut to one length, however
-//! they overlap, and replicas of any version apply ordinary releases.
+//! bytes ahead of it in the shortest queue that needs it. So the longest queues are cut to one length,
+//! however they overlap, and replicas of any version apply ordinary releases.
 
 use std::task::{Poll, ready};
 
@@ -204,8 +204,8 @@ pub struct Overflow {
     permille: u64,
     /// The stream's size at the start of the last survey.
     surveyed_bytes: u64,
-    /// The stream has grown since this node began to serve it. So a restart, an upgrade or a lower limit alone
-    /// drops nothing.
+    /// The stream has grown since this node began to serve it. So a restart, an upgrade or a lower limit
+    /// alone drops nothing.
     has_grown: bool,
     /// The stream's least size since the last survey, or since this node began to serve it.
     least_bytes: Option<u64>,

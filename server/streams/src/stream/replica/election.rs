@@ -35,7 +35,8 @@ impl Replicator<'_> {
             let view = &turn.common.network.view;
             let may_have_leader = group.consensus.leader().is_some()
                 || group.consensus.members.has_quorum(|replica| group.is_reachable(replica, view));
-            // Such a follower may not hear its leader, and would keep the whole group awake with its campaigns.
+            // Such a follower may not hear its leader, and would keep the whole group awake with its
+            // campaigns.
             let may_be_deaf = turn.common.network.has_stalled_shard && !group.is_leader();
             let is_slow = !may_have_leader || may_be_deaf || group.health >= Health::Lossy;
             let slowdown = if is_slow { SLOW_TICKS } else { 1 };

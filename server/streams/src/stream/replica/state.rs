@@ -82,8 +82,8 @@ pub enum Pace {
     Quiesced,
 }
 
-/// What a leader has waited for since some time: that all responsive members store an entry, and that a quorum
-/// confirms a round of reads.
+/// What a leader has waited for since some time: that all responsive members store an entry, and that a
+/// quorum confirms a round of reads.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Awaited {
     pub index: u64,

@@ -51,7 +51,8 @@ fn live_retained_and_queued_messages_obey_the_permissions_of_the_connection() {
                 );
             }
         };
-        // A user with all rights starts the session, and the limited one resumes it after that user's removal.
+        // A user with all rights starts the session, and the limited one resumes it after that user's
+        // removal.
         let mut device = Device::connect(world, v5("d").persistent(60).as_user("former", "p"));
         ["t/+", "t/secret", "$share/g/t/secret"]
             .iter()

@@ -343,9 +343,9 @@ impl Copies {
         }
     }
 
-    /// A queue of the store may be full, which must not hold up other topics. So a write that is refused alone
-    /// ends with the error if a client waits for it, or if it is a will. Other messages wait again, because the
-    /// store may be full or in a restore. In the end a large one is dropped.
+    /// A queue of the store may be full, which must not hold up other topics. So a write that is refused
+    /// alone ends with the error if a client waits for it, or if it is a will. Other messages wait again,
+    /// because the store may be full or in a restore. In the end a large one is dropped.
     fn on_refusal(&mut self, destination: Destination, failure: Failure, bus: &mut Bus, turn: &mut Turn<'_>) {
         let (account, name) = destination;
         let awaits_all = bus.mqtt_stores().awaits_peer(account);

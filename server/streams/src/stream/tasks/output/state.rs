@@ -302,7 +302,8 @@ impl Output {
         }
     }
 
-    /// Discards the oldest output if unfinished tasks alone have so many subjects that new tasks would lack memory.
+    /// Discards the oldest output if unfinished tasks alone have so many subjects that new tasks would lack
+    /// memory.
     fn limit_subjects(&mut self, site: &mut Site<'_, '_>) {
         let Machine { messages, config, .. } = &*site.machine;
         if messages.subjects.count() > subjects_max(site)
