@@ -35,7 +35,10 @@ fn await_stopped(server: &Server, reader: &Creds, names: &[&str]) {
 fn a_schedule_stops_while_its_author_lacks_its_signing_key_or_its_right() {
     let (operator, account) = (Operator::new(), KeyPair::new_account());
     let [plain, scoped, templated] = [(); 3].map(|()| KeyPair::new_account());
-    let scope = |key: &KeyPair, allow: [&str; 2]| json!({ "kind": "user_scope", "key": key.public_key(), "template": { "pub": { "allow": allow } } });
+    let scope = |key: &KeyPair, allow: [&str; 2]| {
+        let template = json!({ "pub": { "allow": allow } });
+        json!({ "kind": "user_scope", "key": key.public_key(), "template": template })
+    };
     let version = |iat: u64, capability: &str, other: &str, keeps_key: bool| {
         let (own, by_tag) =
             (format!("$TASKAPI.*.{capability}"), format!("$TASKAPI.*.{{{{tag({capability})}}}}"));

@@ -5,8 +5,6 @@
 //! they would still come about that way.
 
 use super::{Grant, Permissions};
-use crate::budget::steps::steps_of_rules;
-use crate::event::turn::Turn;
 use ringbolt_streams::task_protocol::JwtIssue;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -52,12 +50,13 @@ impl JwtAuthority {
     }
 
     /// Whether a user that could publish to a subject still can. The rules in its own JWT never change.
-    pub(crate) fn may_publish(&self, issue: &JwtIssue, subject: &str, turn: &mut Turn<'_>) -> bool {
+    /// `charge` gets the number of rules that are compared.
+    pub(crate) fn may_publish(&self, issue: &JwtIssue, subject: &str, charge: impl FnOnce(usize)) -> bool {
         let Some(scope) = self.signers.get(&issue.signer) else { return true };
         let defaults = self.default_permissions.as_ref().filter(|_| issue.has_defaults);
         (scope.templates == 0 || scope.templates == issue.templates)
             && scope.permissions.as_ref().or(defaults).is_none_or(|permissions| {
-                turn.charge(steps_of_rules(permissions.publish.count(), subject.len()));
+                charge(permissions.publish.count());
                 permissions.may_publish(subject)
             })
     }

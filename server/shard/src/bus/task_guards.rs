@@ -111,7 +111,8 @@ impl Bus {
                 } else if authority.has_lost_signer(issue) {
                     return Some(format!("the signing key of user {name:?} was removed"));
                 }
-                Some(authority.may_publish(issue, &right.subject, turn))
+                let charge = |rules| turn.charge(steps_of_rules(rules, right.subject.len()));
+                Some(authority.may_publish(issue, &right.subject, charge))
             }
         };
         match is_permitted {

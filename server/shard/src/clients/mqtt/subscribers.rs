@@ -43,12 +43,8 @@ impl MqttClient {
             return Ok(());
         }
         let key = session_key(&self.client_id);
-        let advice = || {
-            format!(
-                "to delete the other user's session: ringbolt stream purge '{STREAM}' --subject {RECORDS}{key}"
-            )
-        };
-        self.report(advice, bus, turn);
+        let command = format!("ringbolt stream purge '{STREAM}' --subject {RECORDS}{key}");
+        self.report(|| format!("to delete the other user's session: {command}"), bus, turn);
         Err(OF_ANOTHER_USER)
     }
 
