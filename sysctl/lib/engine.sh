@@ -2,7 +2,7 @@
 # The engine behind `apply`, `irq apply` and both reverts: what would change, the journal, the writes, the way
 # back.
 
-# Reads what item $1 is now; returns 1, and decides skip, when this host cannot have what it asks.
+# Reads what item $1 is now; returns 1, and decides skip or missing, when this host cannot have what it asks.
 read_item() {
     local locator=${ITEM_LOCATOR[$1]}
     if [[ $locator == */rps_flow_cnt || $locator == */rps_sock_flow_entries ]]; then
@@ -12,19 +12,20 @@ read_item() {
     if read_value "$locator"; then
         ITEM_NOW[$1]=$REPLY
         ! value_offered "$locator" "${ITEM_VALUE[$1]}" || return 0
-        ITEM_NOTE[$1]="this host offers only: $REPLY"
+        lack_item "$1" "this host offers only: $REPLY"
     elif cpu_is_off "$locator"; then
-        ITEM_NOTE[$1]='its CPU is offline'
+        lack_item "$1" 'its CPU is offline'
+        # A pattern stands for the CPUs that are there.
+        [[ ${ITEM_KEY[$1]} != *[*?[]* ]] || ITEM_STATUS[$1]=skip
     elif [[ -f $ROOT$locator ]]; then
-        ITEM_NOTE[$1]='it cannot be read, so it could not be restored'
+        lack_item "$1" 'it cannot be read, so it could not be restored'
     else
-        ITEM_NOTE[$1]='not on this host'
+        lack_item "$1" 'not on this host'
     fi
-    ITEM_STATUS[$1]=skip
     return 1
 }
 
-# Decides for every open item what apply would do: same, change or skip. $1 is the owner.
+# Decides for every open item what apply would do: same, change, skip or missing. $1 is the owner.
 plan_items() {
     local index locator now base
     for index in "${!ITEM_LOCATOR[@]}"; do
@@ -44,7 +45,7 @@ plan_items() {
     done
 }
 
-# Decides for every open item whether the host has what the profile wants: ok, differs or skip.
+# Decides for every open item whether the host has what the profile wants: ok, differs, skip or missing.
 verify_items() {
     local index locator now
     for index in "${!ITEM_LOCATOR[@]}"; do
@@ -117,7 +118,7 @@ drifted() {
 # Applies the planned items for owner $1. RESULT counts what came of them; the caller has the lock.
 apply_items() {
     local index status
-    RESULT=([written]=0 [same]=0 [skip]=0 [opt-in]=0 [refused]=0 [partial]=0 [managed]=0)
+    RESULT=([written]=0 [same]=0 [skip]=0 [missing]=0 [opt-in]=0 [refused]=0 [partial]=0 [managed]=0)
     RESULT+=([restored]=0 [kept]=0 [stuck]=0)
     find_released "$1"
     journal_items "$1"
@@ -318,7 +319,7 @@ restore_one() {
     drop_owner "$1" "$locator"
     if [[ -n $REPLY ]]; then
         JOURNAL_OWNERS["$locator"]=$REPLY
-        note_restore kept "$locator" "$REPLY still uses it; revert that to restore it"
+        ((REVERTS_ALL)) || note_restore kept "$locator" "$REPLY still uses it; revert that to restore it"
         return 0
     fi
     if ! read_value "$locator"; then
@@ -349,7 +350,11 @@ restore_one() {
         same_value "$locator" "$REPLY" "$original" || return 1
     fi
     JOURNAL_OWNERS["$locator"]=''
-    note_restore restored "$locator" "$now" "$original"
+    if ! same_value "$locator" "$now" "$original"; then
+        note_restore restored "$locator" "$now → $original"
+    elif [[ ${JOURNAL_STATE["$locator"]} == refused ]]; then
+        note_restore kept "$locator" 'the kernel refused it at apply: nothing to restore'
+    fi
 }
 
 # A path that has vanished with its value (a NIC pulled, a module unloaded) or a thread that has ended.
@@ -366,16 +371,10 @@ locator_gone() {
 }
 
 note_restore() {
-    local name
     RESULT[$1]=$((RESULT[$1] + 1))
     ((QUIET == 0)) || return 0
     show_name "$2"
-    name=$REPLY
-    if [[ $1 == kept ]]; then
-        say_item kept "$name" "$3"
-    elif [[ $3 != "$4" ]]; then
-        say_item restored "$name" "$3 → $4"
-    fi
+    say_item "$1" "$REPLY" "$3"
 }
 
 # Said once, however often the value is tried.

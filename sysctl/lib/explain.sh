@@ -53,7 +53,7 @@ explain_row() {
             "${ROW_VALUE[$1]}"
         explain_present "$1"
     fi
-    for field in asked instead opt-in why risk source; do
+    for field in asked instead opt-in optional why risk source; do
         ! row_text "$1" "$field" || print_wrapped "$field" "$REPLY"
     done
     printf '\n'

@@ -56,7 +56,7 @@ Common options:
 
 Exit codes:
   0   success
-  1   verify found a difference, or some values could not be applied or restored
+  1   verify found a difference, a setting is missing, or some values could not be applied or restored
   2   invalid command line; nothing was changed
   75  another ringbolt-tune is running; nothing was changed
   77  the command needs root; nothing was changed
@@ -67,7 +67,7 @@ END
 help_choices() {
     cat <<'END'
   --cores LIST        the server's cores, such as 2-7; sizes the huge pages and moves kernel work elsewhere
-  --with KEY[=VALUE]  enable an opt-in setting, or override a setting's value
+  --with KEY[=VALUE]  enable an opt-in setting, or override a setting's value; the host must have it
   --without KEY       skip a setting
 KEY is a full key such as sysctl:vm.swappiness, or its short name (see `explain`).
 END
@@ -87,7 +87,8 @@ help_plan() {
     cat <<'END'
 ringbolt-tune plan PROFILE [--cores LIST] [--with KEY[=VALUE]] [--without KEY] [--json]
 
-Prints the changes that `apply` would make, without making them. Does not need root.
+Prints the changes that `apply` would make, without making them. Does not need root. Exits with 1 if the host
+lacks a setting that is not optional.
 
 END
     help_choices
@@ -101,7 +102,8 @@ Saves the current values to the journal, writes the new values and reads each on
 again rewrites values that have drifted and keeps the saved originals. Applying a different profile has the
 same result as reverting first. Changes survive a reboot only after `persist`.
 
-Exits with 1 if the kernel rejected some values, and lists them.
+Exits with 1 if the kernel rejected some values, or if the host lacks a setting that is not optional,
+and lists them. The other values are applied.
 
   --boot              for the unit of `persist`: leave out offline cores instead of refusing them
 END
@@ -118,7 +120,8 @@ too. Until then, no other ringbolt-tune can change the host. `ringbolt-loadgen a
 
 With --nic, "on" also applies the plan for that card, which takes the options of `irq apply`.
 
-Exits with 1 if some values could not be restored. They move to the journal for the next revert.
+Exits with 1 at once if the host lacks a setting that is not optional, and at the end if the kernel rejected
+some values. Also if some values could not be restored: they move to the journal for the next revert.
 
 END
     help_choices

@@ -17,6 +17,7 @@ forget_items() {
     ITEM_NOTE=()
     ITEM_COUNT=0
     IRQ_ITEM=()
+    REQUIRED=()
 }
 
 # Appends an item: locator, key, rule, value and, when it is decided already, status and note.
@@ -26,13 +27,29 @@ add_item() {
     ITEM_NOW[index]='' ITEM_AFTER[index]='' ITEM_STATUS[index]=${5:-} ITEM_NOTE[index]=${6:-}
 }
 
+# Decides item $1, which this host cannot have for the reason $2: missing if its key is in REQUIRED, which
+# fails the command, and otherwise skip.
+lack_item() {
+    ITEM_STATUS[$1]=skip ITEM_NOTE[$1]=$2
+    [[ -z ${REQUIRED["${ITEM_KEY[$1]}"]:-} ]] || ITEM_STATUS[$1]=missing
+}
+
+# Like add_item, for an item that this host cannot have for the reason $5.
+add_lacking_item() {
+    add_item "${@:1:4}"
+    lack_item $((ITEM_COUNT - 1)) "$5"
+}
+
 # Turns the chosen rows of the loaded profile into the items of this host.
 expand_rows() {
     local row
     for row in "${!ROW_KEY[@]}"; do
         choose_row "$row"
         case $CHOSEN in
-            use) expand_row "${ROW_KEY[row]}" "${ROW_RULE[row]}" "$CHOSEN_VALUE" ;;
+            use)
+                REQUIRED["${ROW_KEY[row]}"]=$CHOSEN_REQUIRED
+                expand_row "${ROW_KEY[row]}" "${ROW_RULE[row]}" "$CHOSEN_VALUE"
+                ;;
             opt-in)
                 row_text "$row" opt-in
                 add_item "${ROW_KEY[row]}" "${ROW_KEY[row]}" "${ROW_RULE[row]}" "$CHOSEN_VALUE" opt-in \
@@ -95,12 +112,15 @@ expand_row() {
     local key=$1 rule=$2 value=$3
     if [[ $value == @housekeeping ]]; then
         if ! housekeeping_mask; then
-            add_item "$key" "$key" "$rule" "$value" skip "$REPLY"
+            add_lacking_item "$key" "$key" "$rule" "$value" "$REPLY"
             return
         fi
         value=$REPLY
     fi
     case $key in
+        sysctl:[Ii][Nn][Cc][Ll][Uu][Dd][Ee])
+            add_lacking_item "${key#*:}" "$key" "$rule" "$value" 'no sysctl key: write include in lower case'
+            ;;
         sysctl:*[*?[]*)
             sysctl_path "${key#sysctl:}"
             expand_files "$key" "$rule" "$value" "$REPLY"
@@ -126,7 +146,7 @@ expand_files() {
         [[ -z ${SYSCTL_NAMED["${path#"$ROOT"}"]:-} ]] || continue
         add_item "${path#"$ROOT"}" "$1" "$2" "$3"
     done
-    ((found)) || add_item "$4" "$1" "$2" "$3" skip 'not on this host'
+    ((found)) || add_lacking_item "$4" "$1" "$2" "$3" 'not on this host'
 }
 
 # Huge pages are asked for on every NUMA node: a shard's buffers must lie beside its core.
@@ -196,7 +216,7 @@ not \"$3\""
             add_item "scheduling $pid $tid ${STAT[19]}" "$key" "$2" "$3"
         done
     done
-    ((found)) || add_item "$key" "$key" "$2" "$3" skip "no process $name is running"
+    ((found)) || add_lacking_item "$key" "$key" "$2" "$3" "no process $name is running"
 }
 
 # The mask of the CPUs that --cores leaves over; those that are off are in it, and may come back. Isolated
@@ -282,8 +302,7 @@ find_file_conflicts() {
     read_sysctl_file "$ROOT/etc/sysctl.conf"
     for index in "${!ITEM_LOCATOR[@]}"; do
         locator=${ITEM_LOCATOR[index]}
-        [[ $locator == /proc/sys/* && ${ITEM_STATUS[index]} != skip && ${ITEM_STATUS[index]} != opt-in ]] ||
-            continue
+        [[ $locator == /proc/sys/* && ! ${ITEM_STATUS[index]} =~ ^(skip|missing|opt-in)$ ]] || continue
         source=$locator
         if [[ -z ${set_value["$locator"]+known} ]]; then
             for pattern in "${patterns[@]}"; do

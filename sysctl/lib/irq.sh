@@ -8,17 +8,20 @@
 RFS_FLOWS=32768
 
 command_irq() {
-    local action=${WORDS[1]:-}
+    local action=${WORDS[1]:-} is_card_late=0
     need_words 2 'irq plan|apply|revert --nic NAME [--cores LIST]'
     [[ $action =~ ^(plan|apply|revert)$ ]] || die "$EXIT_USAGE" "irq can plan, apply or revert, not $action"
     [[ -n $NIC ]] || die "$EXIT_USAGE" "irq $action needs --nic NAME: see /sys/class/net"
     [[ $NIC =~ ^[A-Za-z0-9._@:-]+$ && $NIC != . && $NIC != .. ]] ||
         die "$EXIT_USAGE" "there is no network card \"$NIC\" on this host: see /sys/class/net"
     ((!BOOT)) || drop_offline_cores
-    ((!BOOT && ${#WAIT_FOR[@]} == 0)) || await_cards
+    ((!BOOT && ${#WAIT_FOR[@]} == 0)) || await_cards || is_card_late=1
     [[ $action == plan ]] || begin_changes "irq $action"
     load_journal
     if [[ $action == revert ]]; then
+        find_card_owners
+        [[ -e $ROOT/sys/class/net/$NIC || " ${CARD_OWNERS[*]} " == *" irq:$NIC "* ]] ||
+            die "$EXIT_USAGE" "neither this host nor the journal has a card $NIC: see ringbolt-tune show"
         finish_revert "irq:$NIC"
         ((RESULT[stuck] == 0)) || exit "$EXIT_DIFFERS"
         renew_isolation
@@ -30,9 +33,11 @@ command_irq() {
         find_released "irq:$NIC"
         print_plan 'irq plan' "$NIC"
         if ((JSON)); then print_irq_notes >&2; else print_irq_notes; fi
+        end_if_missing
     else
         print_irq_notes
         finish_apply "irq:$NIC" "$NIC" "ringbolt-tune irq revert --nic $NIC"
+        ((!is_card_late)) || exit "$EXIT_DIFFERS"
     fi
 }
 
@@ -142,8 +147,6 @@ irq_items() {
     ((!ISOLATE)) || isolation_items "$1"
     ((!BUSY_POLL)) || IRQ_NOTES+=("warning: ringbolt-server does not poll the card, so --busy-poll can only \
 delay its packets: use it for another program that polls")
-    [[ -z $RX_USECS || -n $ETHTOOL ]] ||
-        IRQ_NOTES+=("--rx-usecs needs the program ethtool, which is not installed: the delay stays as it is")
     server_note "$has_rps" "$lacks_queues" "${cores[@]}"
 }
 
@@ -231,6 +234,7 @@ receive_items() {
             raise-only $RFS_FLOWS
     fi
     for queue in "${queues[@]##*/}"; do
+        [[ $RPS != on ]] || REQUIRED["nic:$card/$queue/rps_cpus"]=1
         add_irq_item "/sys/class/net/$card/queues/$queue/rps_cpus" "nic:$card/$queue/rps_cpus" set "$mask"
         ((flows == 0)) ||
             add_irq_item "/sys/class/net/$card/queues/$queue/rps_flow_cnt" "nic:$card/$queue/rps_flow_cnt" \
@@ -274,13 +278,19 @@ transmit_items() {
 }
 
 busy_poll_items() {
+    REQUIRED["nic:$1/napi_defer_hard_irqs"]=1 REQUIRED["nic:$1/gro_flush_timeout"]=1
     add_irq_item "/sys/class/net/$1/napi_defer_hard_irqs" "nic:$1/napi_defer_hard_irqs" set 2
     add_irq_item "/sys/class/net/$1/gro_flush_timeout" "nic:$1/gro_flush_timeout" set 200000
 }
 
 # Adaptive coalescing overrules a fixed delay, so it goes off first.
 coalesce_items() {
-    [[ -n $ETHTOOL ]] || return 0
+    REQUIRED["nic:$1/rx-usecs"]=1
+    if [[ -z $ETHTOOL ]]; then
+        add_lacking_item "ethtool $1 rx-usecs" "nic:$1/rx-usecs" set "$RX_USECS" \
+            '--rx-usecs needs the program ethtool, which is not installed'
+        return
+    fi
     add_irq_item "ethtool $1 adaptive-rx" "nic:$1/adaptive-rx" set off
     add_irq_item "ethtool $1 rx-usecs" "nic:$1/rx-usecs" set "$RX_USECS"
 }

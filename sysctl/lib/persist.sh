@@ -38,7 +38,10 @@ it first"
 another name first"
     if ((REMOVE)); then remove_unit; else install_unit; fi
     [[ -n $ROOT || ! -d /run/systemd/system ]] || systemctl daemon-reload ||
-        printf 'warning: run "systemctl daemon-reload", so that systemd sees the change\n'
+        die "$EXIT_DIFFERS" 'systemd has not seen the change: run "systemctl daemon-reload"'
+    ((REMOVE)) || [[ ${JOURNAL_KEY[*]} != *process:* ]] ||
+        die "$EXIT_DIFFERS" "the server starts after this unit, so its priority is not persisted: set Nice= \
+or CPUSchedulingPolicy= in the server's unit"
 }
 
 remove_unit() {
@@ -160,8 +163,6 @@ report_persisted() {
         say_item irq "$nic" "${PLAN_OPTIONS["$nic"]}"
     done
     print_lines
-    [[ ${JOURNAL_KEY[*]} != *process:* ]] || IRQ_NOTES+=("warning: the server starts after this unit, so its \
-priority is not persisted: set Nice= or CPUSchedulingPolicy= in the server's unit")
     is_only_ours "$PROGRAM" || IRQ_NOTES+=("warning: the unit runs $PROGRAM as root, and that file is \
 temporary, or another user can change it: install the tuner, and persist again")
     [[ -d $ROOT/run/systemd/system ]] ||
@@ -201,6 +202,7 @@ drop_offline_cores() {
 }
 
 # For --boot: waits until NIC exists, and the cards of --wait-for are below it and have their interrupts.
+# Returns 1 if it gives up.
 await_cards() {
     local seconds=${RINGBOLT_TUNE_CARD_SECONDS:-30} began=$SECONDS
     find_late_card || return 0
@@ -208,7 +210,7 @@ await_cards() {
     while find_late_card; do
         if ((SECONDS - began >= seconds)); then
             printf 'warning: %s is not ready, so the plan goes on without it\n' "$REPLY"
-            return
+            return 1
         fi
         sleep 0.5
     done

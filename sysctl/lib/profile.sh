@@ -6,13 +6,14 @@
 #   #: source  who measured or recommends it
 #   #: name    short names for `explain` (optional)
 #   #: opt-in  when to ask for it; such a row is used only with --with KEY (optional)
+#   #: optional  which hosts lack it; on those, such a row is skipped instead of failing (optional)
 #   sysctl:net.core.somaxconn  raise-only  4096  # an optional comment
 #
 # A line of sysctl.d(5) is a row too, and needs no comments. "include PROFILE" stands for another's rows.
 #
 # The list of what is not shipped has the same comments (asked, instead, why, source) above "not-shipped KEY".
 
-ROW_FIELDS=(why risk source name opt-in asked instead)
+ROW_FIELDS=(why risk source name opt-in optional asked instead)
 
 forget_rows() {
     ROW_KEY=()
@@ -24,7 +25,7 @@ forget_rows() {
     ROWS_OF_KEY=()
     PROFILE_LINES=()
     INCLUDING=()
-    INCLUDE_COUNT=0
+    INCLUDED=()
 }
 
 # Sets PROFILE_FILE and PROFILE_NAME for a profile given by name or by path. A shipped name comes first.
@@ -92,6 +93,9 @@ parse_rows() {
             [[ " ${ROW_FIELDS[*]} " == *" $field "* ]] ||
                 die "$EXIT_BROKEN" "$1:$number: #: $field is unknown: use one of ${ROW_FIELDS[*]}"
             text[$field]=${BASH_REMATCH[2]}
+            comments+=("$line")
+        elif [[ $line == '#: optional' ]]; then
+            text[optional]=yes field=''
             comments+=("$line")
         elif [[ $line =~ ^\#:\ \ +(.+)$ && -n $field ]]; then
             text[$field]+=" ${BASH_REMATCH[1]}"
@@ -212,15 +216,18 @@ row_text() {
     REPLY=${REPLY%%$'\n'*}
 }
 
-# Applies --with and --without to row $1: sets CHOSEN (use it, opt-in or dropped) and CHOSEN_VALUE.
+# Applies --with and --without to row $1: sets CHOSEN (use it, opt-in or dropped) and CHOSEN_VALUE, and
+# CHOSEN_REQUIRED if the host must have the setting.
 choose_row() {
     local key=${ROW_KEY[$1]} asked
     CHOSEN=use
     CHOSEN_VALUE=${ROW_VALUE[$1]}
+    CHOSEN_REQUIRED=1
+    ! row_text "$1" optional && [[ -z ${SYSCTL_MAY_FAIL["$key"]:-} ]] || CHOSEN_REQUIRED=''
     ! row_text "$1" opt-in || CHOSEN=opt-in
     for asked in "${WITH[@]}"; do
         if [[ ${asked%%=*} == "$key" ]]; then
-            CHOSEN=use
+            CHOSEN=use CHOSEN_REQUIRED=1
             [[ $asked != *=* ]] || CHOSEN_VALUE=${asked#*=}
         fi
     done

@@ -112,10 +112,18 @@ print_conflicts() {
 
 count_statuses() {
     local status
-    COUNT=([change]=0 [same]=0 [skip]=0 [opt-in]=0 [ok]=0 [differs]=0)
+    COUNT=([change]=0 [same]=0 [skip]=0 [missing]=0 [opt-in]=0 [ok]=0 [differs]=0)
     for status in "${ITEM_STATUS[@]}"; do
         COUNT["$status"]=$((${COUNT["$status"]:-0} + 1))
     done
+}
+
+# Ends the program if the host lacks a setting that was asked for.
+end_if_missing() {
+    count_statuses
+    ((COUNT[missing] == 0)) ||
+        die "$EXIT_DIFFERS" "this host lacks ${COUNT[missing]} of the settings, listed as missing: correct \
+them, leave them out, or write \"#: optional\" above their rows"
 }
 
 # $1 as a JSON string.

@@ -6,6 +6,7 @@
 # "partial".
 
 command_try() {
+    local was_refused=0
     [[ -n $NIC && ${#WORDS[@]} == 1 ]] || need_words 2 'try [PROFILE] [--nic NAME]'
     [[ -n $NIC ]] || ((!ISOLATE)) ||
         die "$EXIT_USAGE" '--isolate is a part of the plan for a card: add --nic NAME'
@@ -19,15 +20,16 @@ command_try() {
     print_irq_notes
     [[ -z $NIC ]] || print_trial_conflicts
     print_items change
-    print_items skip
+    print_items skip missing
+    end_if_missing
     trap leave_trial EXIT
-    count_statuses
     printf 'ready: %d to change; enter on or off, and end with Ctrl-D\n' "${COUNT[change]}"
     while read_order; do
         case $REPLY in
             on)
                 end_trial || exit "$EXIT_DIFFERS"
                 start_trial
+                ((RESULT[refused] + RESULT[partial] == 0)) || was_refused=1
                 ;;
             off)
                 end_trial || exit "$EXIT_DIFFERS"
@@ -37,6 +39,7 @@ command_try() {
             *) die "$EXIT_USAGE" "try takes the lines on and off, not \"$REPLY\"" ;;
         esac
     done
+    ((!was_refused)) || exit "$EXIT_DIFFERS"
 }
 
 # Reads a line into REPLY. A signal ends the program only here, between two orders.
@@ -73,8 +76,7 @@ plan_trial() {
     for index in "${!ITEM_LOCATOR[@]}"; do
         locator=${ITEM_LOCATOR[index]}
         [[ ${ITEM_STATUS[index]} == change && $locator == /* && ! -w $ROOT$locator ]] || continue
-        ITEM_STATUS[index]=skip
-        ITEM_NOTE[index]='it is read-only here'
+        lack_item "$index" 'it is read-only here'
     done
 }
 

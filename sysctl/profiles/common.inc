@@ -7,6 +7,7 @@
 #: risk     A longer queue hides an overloaded server for longer; each waiting connection costs about 2 KiB.
 #: source   Linux default since 5.4; Seastar perftune.py
 #: name     somaxconn accept-queue
+#: optional sandboxes hide it
 sysctl:net.core.somaxconn  raise-only  4096
 
 #: why      Half-open connections kept while thousands of clients connect together; beyond it the kernel sends
@@ -14,6 +15,7 @@ sysctl:net.core.somaxconn  raise-only  4096
 #: risk     About 300 bytes for each half-open connection of a SYN flood.
 #: source   Seastar perftune.py; kernel Documentation/networking/ip-sysctl.rst
 #: name     syn-backlog
+#: optional containers and sandboxes may hide it
 sysctl:net.ipv4.tcp_max_syn_backlog  raise-only  4096
 
 #: why      The largest receive buffer a program may ask for itself. 16 MiB covers 10 Gbit/s at 13 ms.
@@ -21,6 +23,7 @@ sysctl:net.ipv4.tcp_max_syn_backlog  raise-only  4096
 #: source   TuneD network-throughput; the 128 MiB often asked for is meant for long-distance links (explain
 #:          rmem_max)
 #: name     rmem_max
+#: optional containers and sandboxes may hide it
 sysctl:net.core.rmem_max  raise-only  16777216
 
 #: why      The largest send buffer a program may ask for itself. 16 MiB covers 10 Gbit/s at 13 ms.
@@ -28,6 +31,7 @@ sysctl:net.core.rmem_max  raise-only  16777216
 #: source   TuneD network-throughput; the 128 MiB often asked for is meant for long-distance links (explain
 #:          rmem_max)
 #: name     wmem_max
+#: optional containers and sandboxes may hide it
 sysctl:net.core.wmem_max  raise-only  16777216
 
 #: why      Keeps the congestion window while a connection is idle, so the next burst is not slowed by TCP
@@ -35,6 +39,7 @@ sysctl:net.core.wmem_max  raise-only  16777216
 #: risk     A burst loses packets if the path has become congested in the meantime.
 #: source   TuneD network-throughput; RFC 5681 section 4.1 is what it turns off
 #: name     slow_start_after_idle
+#: optional containers and sandboxes may hide it
 sysctl:net.ipv4.tcp_slow_start_after_idle  set  0
 
 # Memory
@@ -44,12 +49,14 @@ sysctl:net.ipv4.tcp_slow_start_after_idle  set  0
 #: risk     Programs that rely on "always" lose huge pages. Strict hosts choose never: --with thp=never.
 #: source   kernel Documentation/admin-guide/mm/transhuge.rst; Redis advises against always too
 #: name     thp transparent_hugepage
+#: optional the kernel may be built without them
 sysfs:kernel/mm/transparent_hugepage/enabled  set  madvise
 
 #: why      Prefers dropping page cache to swapping a program's memory.
 #: risk     Under memory pressure, cached files must be read from disk again.
 #: source   TuneD network-latency and throughput-performance; kernel Documentation/admin-guide/sysctl/vm.rst
 #: name     swappiness
+#: optional sandboxes hide it
 sysctl:vm.swappiness  set  10
 
 #: why      2 MiB pages on each NUMA node for the shards' buffers: fewer TLB misses, never swapped. A shard's

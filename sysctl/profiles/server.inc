@@ -9,6 +9,7 @@ include common
 #: risk     Up to 16 MiB of kernel memory per busy connection on a high-latency link.
 #: source   TuneD network-throughput
 #: name     tcp_wmem
+#: optional containers and sandboxes may hide it
 sysctl:net.ipv4.tcp_wmem  raise-only  4096 16384 16777216
 
 #: why      Limits unsent data in a socket to 128 KiB. Further messages stay in the server's outbox, where
@@ -16,6 +17,7 @@ sysctl:net.ipv4.tcp_wmem  raise-only  4096 16384 16777216
 #: risk     More, smaller sends on a fast and long link.
 #: source   TuneD network-throughput; kernel Documentation/networking/ip-sysctl.rst
 #: name     notsent_lowat
+#: optional containers and sandboxes may hide it
 sysctl:net.ipv4.tcp_notsent_lowat  set  131072
 
 #: why      Length of the per-core queue of received packets. Only RPS, loopback and veth use this queue.
@@ -32,9 +34,11 @@ sysctl:net.core.netdev_max_backlog  raise-only  5000
 #: risk     Other programs on this host, if they are not pinned, may run with remote memory.
 #: source   TuneD network-latency; kernel Documentation/admin-guide/sysctl/kernel.rst
 #: name     numa_balancing
+#: optional the kernel may be built without it
 sysctl:kernel.numa_balancing  set  0
 
 # The row in common is opt-in.
+#: optional not every kernel has pages of this size
 hugepages:2048kB  raise-only  @shards
 
 # Processor
@@ -44,12 +48,14 @@ hugepages:2048kB  raise-only  @shards
 #: risk     Power and heat.
 #: source   TuneD network-latency; kernel Documentation/admin-guide/pm/intel_pstate.rst
 #: name     epp
+#: optional only some frequency drivers have it
 sysfs:devices/system/cpu/cpu[0-9]*/cpufreq/energy_performance_preference  set  performance
 
 #: why      Keeps the clock high after idle periods. Frequency changes take tens of microseconds.
 #: risk     Power and heat.
 #: source   TuneD network-latency; kernel Documentation/admin-guide/pm/cpufreq.rst
 #: name     governor scaling_governor
+#: optional most virtual machines have no frequency control
 sysfs:devices/system/cpu/cpu[0-9]*/cpufreq/scaling_governor  set  performance
 
 # The server

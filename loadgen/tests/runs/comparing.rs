@@ -126,19 +126,20 @@ fn ab_and_the_demo_default_to_ten_pairs_of_two_seconds() {
 }
 
 #[test]
-fn ab_names_skipped_rows_and_stops_if_the_profile_changes_nothing() {
-    let row = |key: &str| format!("#: why a test\n#: risk none\n#: source a test\nsysctl:{key} set 1\n\n");
-    for (more, code, words) in
-        [(String::new(), 2, "changes nothing"), (row("vm.swappiness"), 0, "current settings → profile")]
-    {
+fn ab_names_skipped_rows_and_stops_if_the_profile_lacks_a_setting_or_changes_nothing() {
+    for (rows, code, words) in [
+        ("-vm.swapiness = 1", 2, "changes nothing"),
+        ("-vm.swapiness = 1\nvm.swappiness = 1", 0, "current settings → profile"),
+        ("vm.swapiness = 1\nvm.swappiness = 1", 2, "listed as missing"),
+    ] {
         let host = FakeHost::new();
-        let profile = host.put("mine.conf", &(row("vm.swapiness") + &more));
+        let profile = host.put("mine.conf", rows);
         let flags = "ab --rounds 1 -r 1k -d 50ms --warm-up 10ms --profile".split(' ');
         let output =
             command().args(flags).arg(profile).env("RINGBOLT_TUNE", host.tuner()).output().expect("it runs");
         let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
         assert_eq!(output.status.code(), Some(code), "{text}");
-        assert!(text.contains("vm.swapiness: not on this host") && text.contains(words), "{text}");
+        assert!(["vm.swapiness", "not on this host", words].iter().all(|part| text.contains(part)), "{text}");
         assert_eq!(text.contains("round 1"), code == 0, "{text}");
     }
 }

@@ -134,7 +134,7 @@ fn a_check_names_skipped_rows_and_counts_changes_for_the_cores_of_the_server() {
     let before = host.state();
     let check = |profile, cores: &[usize]| tuning::check(&host.tuner(), profile, cores).expect("a preview");
     assert_eq!((check("latency", &[]).changes, check("latency", &[1]).changes), (2, 3));
-    let misspelt = host.put("mine.conf", "#: why a\n#: risk b\n#: source c\nsysctl:vm.swapiness set 1\n");
+    let misspelt = host.put("mine.conf", "-vm.swapiness = 1\n");
     let skipped = vec!["vm.swapiness: not on this host".to_owned()];
     assert_eq!(check(misspelt.to_str().expect("UTF-8"), &[]), Preview { changes: 0, skipped });
     assert_eq!(host.state(), before);

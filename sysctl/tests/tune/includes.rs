@@ -69,6 +69,25 @@ fn a_path_is_relative_to_the_file_that_includes_it() {
 }
 
 #[test]
+fn each_profile_is_loaded_once() {
+    let host = FakeHost::plain();
+    write(&host, "first.conf", "include latency\ninclude base.conf\nvm.swappiness = 7\nvm.stat_interval = 8");
+    write(&host, "second.conf", "include latency\ninclude throughput\ninclude ./link.conf\ninclude 0.conf");
+    write(&host, "base.conf", "vm.stat_interval = 3");
+    host.link("link.conf", "base.conf");
+    // Loading each of these twice would make a million includes.
+    for level in 0..20 {
+        write(&host, &format!("{level}.conf"), &format!("include {}.conf\n", level + 1).repeat(2));
+    }
+    write(&host, "20.conf", "");
+    host.run(&["apply", &write(&host, "mine.conf", "include first.conf\ninclude second.conf")]).expect(0);
+    let values = ["swappiness", "stat_interval"].map(|key| host.value(&format!("proc/sys/vm/{key}")));
+    assert_eq!(values, ["7", "8"]);
+    // This reads the journal's copy of the profile.
+    host.tune("verify").expect(0);
+}
+
+#[test]
 fn a_copy_of_a_shipped_profile_works_anywhere() {
     let host = FakeHost::plain();
     let text = fs::read_to_string(sysctl_directory().join("profiles/latency.conf")).expect("it ships");
@@ -82,10 +101,6 @@ fn a_broken_include_is_refused_with_its_line() {
     let before = host.snapshot();
     write(&host, "second.conf", "\ninclude ./mine.conf");
     write(&host, "broken.conf", "\n\nsysctl:vm.swappiness");
-    for level in 0..20 {
-        write(&host, &format!("{level}.conf"), &format!("include {}.conf\n", level + 1).repeat(2));
-    }
-    write(&host, "20.conf", "");
     for (line, said) in [
         ("include mine.conf", "mine.conf:2: mine.conf includes itself"),
         ("include second.conf", "second.conf:2: ./mine.conf includes itself"),
@@ -95,7 +110,7 @@ fn a_broken_include_is_refused_with_its_line() {
         ("include # latency", "mine.conf:2: write include PROFILE"),
         ("include broken.conf", "broken.conf:3: "),
         ("#: opt-in rarely\ninclude latency", "mine.conf:3: an include cannot"),
-        ("include 0.conf", "more than 100 includes"),
+        ("#: optional\ninclude latency", "mine.conf:3: an include cannot"),
     ] {
         let profile = write(&host, "mine.conf", &format!("vm.swappiness = 1\n{line}"));
         host.run(&["apply", &profile]).expect(78).says(said);

@@ -210,5 +210,5 @@ fn interrupt_delay_and_busy_poll_are_set_when_asked_and_restored() {
     run(&["irq", "revert", "--nic", "eth2"]).expect(0);
     assert_eq!((host.value("bin/a"), host.value("bin/u")), ("on".to_owned(), "50".to_owned()));
     assert_eq!(host.value("sys/class/net/eth2/gro_flush_timeout"), "0");
-    assert!(host.run(&apply).expect(0).text.contains("--rx-usecs needs the program ethtool"));
+    assert!(host.run(&apply).expect(1).text.contains("--rx-usecs needs the program ethtool"));
 }

@@ -18,6 +18,7 @@ mod promise;
 mod released_data;
 mod released_interface;
 mod scale;
+mod status;
 mod sysctl_files;
 mod topology;
 mod trial;

@@ -119,7 +119,7 @@ fn a_value_that_does_not_go_back_is_left_to_revert() {
     let mut trial = switch_on(&host, &profile);
     host.link(SWAPPINESS, READ_ONLY_NUMBER);
     assert_eq!(trial.wait().expect("it ends").code(), Some(1));
-    assert!(host.run(&["try", &profile]).expect(0).line("vm.swappiness").contains("read-only"));
+    assert!(host.run(&["try", &profile]).expect(1).line("vm.swappiness").contains("read-only"));
     host.put(SWAPPINESS, "1");
     host.run(&["revert"]).expect(0);
     host.is_as(&FakeHost::plain().snapshot());
