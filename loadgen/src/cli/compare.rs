@@ -53,8 +53,11 @@ pub struct GateArgs {
     /// Regression in percent that --gate tolerates
     #[arg(long, value_name = "PERCENT", default_value_t = 0.0, requires = "gate", value_parser = tolerance)]
     fail_over: f64,
-    /// Exit with 3 instead of 0 if the runs neither show nor rule out the regression that --gate looks for
+    /// Exit with 0 instead of 3 if the runs neither show nor rule out the regression that --gate looks for
     #[arg(long, requires = "gate")]
+    pass_inconclusive: bool,
+    /// The default. Of this and --pass-inconclusive, the last one counts
+    #[arg(long, requires = "gate", overrides_with = "pass_inconclusive")]
     fail_inconclusive: bool,
 }
 
@@ -65,7 +68,7 @@ fn tolerance(text: &str) -> Result<f64, String> {
 
 impl GateArgs {
     pub fn gate(&self) -> Option<compare::Gate> {
-        let (percent, fails_inconclusive) = (self.fail_over, self.fail_inconclusive);
-        self.gate.clone().map(|metric| compare::Gate { metric, percent, fails_inconclusive })
+        let (percent, passes_inconclusive) = (self.fail_over, self.pass_inconclusive);
+        self.gate.clone().map(|metric| compare::Gate { metric, percent, passes_inconclusive })
     }
 }

@@ -19,8 +19,8 @@ pub struct Gate {
     pub metric: String,
     /// The regression that is tolerated. With 0, every finding of one fails.
     pub percent: f64,
-    /// An inconclusive gate has an exit status of its own, instead of 0.
-    pub fails_inconclusive: bool,
+    /// An inconclusive gate exits with 0, instead of a status of its own.
+    pub passes_inconclusive: bool,
 }
 
 /// The highest of several comparisons counts.
@@ -58,7 +58,7 @@ impl Gate {
         }
         Ok(match worst {
             Status::Failed => ExitCode::FAILURE,
-            Status::Inconclusive if self.fails_inconclusive => ExitCode::from(EXIT_INCONCLUSIVE),
+            Status::Inconclusive if !self.passes_inconclusive => ExitCode::from(EXIT_INCONCLUSIVE),
             Status::Inconclusive | Status::Passed => ExitCode::SUCCESS,
         })
     }

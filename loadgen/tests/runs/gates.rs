@@ -81,14 +81,15 @@ fn gate_passes_only_complete_correct_runs_of_one_workload_in_every_format() {
 fn gate_is_inconclusive_if_the_runs_cannot_rule_out_a_regression() {
     let runs = sides([100, 101, 102], [210, 900, 4000], |_, _| {});
     for flags in ["--gate p99 --fail-over 10", "--gate p99"] {
-        let text = assert_gate(&runs, "run.json", flags, 0, &["gate: p99 is inconclusive", "too wide"]);
+        let text = assert_gate(&runs, "run.json", flags, 3, &["gate: p99 is inconclusive", "too wide"]);
         let row = text.lines().find(|line| line.starts_with("  p99 ")).expect("a row");
         assert!(row.ends_with("inconclusive") && !row.contains(['…', '±']), "{text}");
-        assert_gate(&runs, "run.json", &format!("{flags} --fail-inconclusive"), 3, &[]);
+        assert_gate(&runs, "run.json", &format!("{flags} --pass-inconclusive"), 0, &["is inconclusive"]);
+        assert_gate(&runs, "run.json", &format!("{flags} --pass-inconclusive --fail-inconclusive"), 3, &[]);
     }
     let runs = sides([100, 101, 102], [104, 105, 106], |_, _| {});
     for (tolerated, code, words) in [(1, 1, "p99 failed"), (5, 3, "inconclusive"), (10, 0, "p99 passed")] {
-        let flags = format!("--gate p99 --fail-inconclusive --fail-over {tolerated}");
+        let flags = format!("--gate p99 --fail-over {tolerated}");
         assert_gate(&runs, "run.json", &flags, code, &[words]);
     }
     assert_gate(&runs, "run.json", "--gate p99 --fail-over=-1", 2, &["--fail-over"]);
@@ -200,7 +201,7 @@ fn late_generator_does_not_excuse_a_stalled_server() {
 fn closed_loop_of_tasks_is_judged_by_its_throughput_unless_the_generator_was_paused() {
     for (gap_nanos, code, words) in [
         (0, 1, "Throughput is worse: it fell by 40 %, from 1 000 to 600 task/s"),
-        (800_000_000, 0, "Throughput gives no verdict on the server"),
+        (800_000_000, 3, "Throughput gives no verdict on the server"),
     ] {
         let runs = sides([100; 3], [100; 3], |name, run| {
             let is_after = name.starts_with('b');
@@ -218,7 +219,7 @@ fn offered_rate_has_no_interval_unless_a_search_found_it() {
     let runs = sides([100; 3], [100; 3], |name, run| {
         run.rates.delivered_per_second = if name.starts_with('a') { 100.5 } else { 99.5 };
     });
-    let text = assert_gate(&runs, "run.json", "--gate rate --fail-inconclusive", 0, &["rate passed"]);
+    let text = assert_gate(&runs, "run.json", "--gate rate", 0, &["rate passed"]);
     let line = text.lines().find(|line| line.starts_with("  rate")).expect("a row");
     assert!(line.ends_with("as offered") && !line.contains('…') && !line.contains('±'), "{line}");
 

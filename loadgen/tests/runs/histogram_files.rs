@@ -243,7 +243,7 @@ fn change_too_small_to_matter_is_no_finding() {
         assert!(rows.iter().any(|row| row["metric"] == "rate" && row["finding"] == finding), "{table}");
         assert_eq!(runs.compare(&format!("{sides} --gate rate")).code, Some((finding == "worse").into()));
     }
-    assert_eq!(runs.compare("a,a,a b,b,b --gate rate --fail-over 0.0001 --fail-inconclusive").code, Some(3));
+    assert_eq!(runs.compare("a,a,a b,b,b --gate rate --fail-over 0.0001").code, Some(3));
 }
 
 #[test]

@@ -120,7 +120,7 @@ fn small_change_needs_rounds_that_alternate() {
     assert_verdict(&groups, "Median latency is worse: it rose by 6 %", "");
     groups[1].runs.iter_mut().for_each(|run| run.started_unix_millis += 60_000);
     let comparison = assert_verdict(&groups, "Median latency shows no change", "");
-    let gate = Gate { metric: "p50".to_owned(), percent: 0.0, fails_inconclusive: false };
+    let gate = Gate { metric: "p50".to_owned(), percent: 0.0, passes_inconclusive: false };
     assert_eq!(gate.judge(&[comparison]).expect("a metric"), ExitCode::SUCCESS, "as the sentence says");
 }
 
