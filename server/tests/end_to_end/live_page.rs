@@ -23,6 +23,12 @@ fn live_page_shows_why_tasks_have_failed_and_retries_only_those() {
     run("live_tasks.cjs");
 }
 
+#[needs(chromium, ip, namespaces, node)]
+#[test]
+fn live_page_changes_only_what_it_shows_and_says_what_came_of_it() {
+    run("live_approvals.cjs");
+}
+
 fn run(script: &str) {
     let (node, chromium) = (ringbolt_testkit::node(), ringbolt_testkit::tool("chromium"));
     let (mut command, directory) = (isolated(), tempfile::tempdir().unwrap());

@@ -2,62 +2,15 @@
 // runs this in a network namespace. A third argument names a directory for screenshots.
 
 const assert = require("node:assert/strict");
-const { spawn } = require("node:child_process");
 const { once } = require("node:events");
-const fs = require("node:fs");
 const http = require("node:http");
 const { setTimeout: sleep } = require("node:timers/promises");
-const { connect, headers } = require("@nats-io/transport-node");
-const { chromium } = require("playwright-core");
+const kit = require("./live_kit.cjs");
 
-const [program, executablePath, pictures] = process.argv.slice(2);
-const ADMIN = "http://127.0.0.1:9090";
-const TOKEN = "0123456789abcdef0123456789abcdef";
+const { ADMIN, TOKEN, timeout, start, see, work, inspect, block, ask, confirm, answer } = kit;
 const MARKUP = "<img src=x onerror=alert`1`>";
 const PARENT = encodeURIComponent(`report&#:${MARKUP}\u202e`);
-const timeout = 60000;
-let bus;
 let page;
-
-async function start(...flags) {
-  const always = ["--shards=2", "--wait=efficient", "--log=error", "--streams-directory=data"];
-  const server = spawn(program, [...always, ...flags], { stdio: "inherit" });
-  process.on("exit", () => server.kill("SIGKILL"));
-  while (!(await fetch(`${ADMIN}/readyz`).catch(() => ({}))).ok) {
-    assert.equal(server.exitCode, null);
-    await sleep(50);
-  }
-  return server;
-}
-
-const see = (selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
-const work = (name, options) =>
-  bus.subscribe(`$TASK.job.${name}`, { queue: `task-${name};ack;durable;task=gpu-1;slots=8`, ...options });
-
-async function inspect(name) {
-  assert.equal(await page.locator("img").count(), 0);
-  if (pictures) await page.screenshot({ path: `${pictures}/${name}.png`, fullPage: true });
-}
-
-function block(options) {
-  const all = headers();
-  for (const [name, value] of Object.entries(options)) {
-    all.set(name === "Ack" ? "Ringbolt-Ack" : `Task-${name}`, value);
-  }
-  return { headers: all, timeout };
-}
-
-async function ask(verb, options, payload = "") {
-  const answer = await bus.request(`$TASKAPI.${verb}`, payload, block(options));
-  assert.ok(!answer.headers?.code, answer.string());
-  return answer;
-}
-
-async function confirm(button, outcome) {
-  await page.click(`button:text-is("${button}")`);
-  await page.click("#yes");
-  await see("#outcome", outcome);
-}
 
 async function repairFailures() {
   const reruns = [];
@@ -185,9 +138,10 @@ async function answerQuestions() {
   await see("#outcome", "taken the answer");
   await suspend("Refund 50 EUR?");
   await open("50 EUR");
-  await ask("signal.refund", { Id: "refund-1", Signal: "approval" }, "by someone else");
+  await answer("refund-1", "by someone else");
   await suspend("Refund 500 EUR?");
   await see("#questions", "500 EUR");
+  await page.fill("#answer-data", "yes");
   await page.click("#send");
   await see("#answer-error", "no longer open");
   await inspect("stale");
@@ -219,7 +173,7 @@ async function visitOtherSite(browser) {
     await other.evaluate((request) => fetch(...request).catch(() => {}), [url, options]);
   }
   assert.equal((await ask("get", { Id: "chart-2" })).json().state, "submitted");
-  await other.setContent(`<iframe src="${ADMIN}/live#/tasks?id=chart-2"></iframe>`);
+  await other.setContent(`<iframe src="${ADMIN}/live#token=${TOKEN}&/tasks?id=chart-2"></iframe>`);
   await other.frameLocator("iframe").locator("#task").waitFor({ timeout });
   assert.ok(await other.frameLocator("iframe").locator("#cancel").isHidden());
   await other.close();
@@ -227,12 +181,15 @@ async function visitOtherSite(browser) {
 }
 
 async function signIn() {
+  await page.click("#sign-out");
+  await page.click("nav >> text=Tasks");
   await page.fill("#task-token", "wrong");
   await page.keyboard.press("Enter");
   await see("#task-refused");
   await inspect("locked");
   await page.fill("#task-token", TOKEN);
   await page.keyboard.press("Enter");
+  await page.click("#rows a[href]:has-text('report&#:')");
   await confirm("Cancel", "Canceled 1 of 1");
   await see("#rows", "chart-2canceled");
 }
@@ -240,13 +197,12 @@ async function signIn() {
 // Only a listener for other hosts asks for a token at once. This one is alone in its network namespace.
 async function readWithTokenForTasks(browser) {
   const refusals = [];
-  bus = await connect({ servers: "127.0.0.1:4222", reconnect: false, timeout });
+  await kit.connectBus();
   const jobs = work("ticket")[Symbol.asyncIterator]();
   await ask("submit.ticket", { Id: "ticket-1" }, "My parcel is late.");
   const { value: job } = await jobs.next();
   job.respond("", block({ Ack: "result", Suspend: "true", Signal: "approval", Note: "Send%20it%3F" }));
-  page = await browser.newPage();
-  page.setDefaultTimeout(timeout);
+  page = await kit.openPage(browser);
   await page.goto(`${ADMIN}/live#/connections`);
   await page.fill("#token", TOKEN);
   page.on("response", (response) => response.status() >= 400 && refusals.push(response.url()));
@@ -263,17 +219,13 @@ async function readWithTokenForTasks(browser) {
 }
 
 async function main() {
-  const server = await start();
-  const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--no-proxy-server"] });
-  const faults = [];
-  page = await browser.newPage();
-  page.setDefaultTimeout(timeout);
-  page.on("pageerror", (error) => faults.push(error));
-  page.on("console", (line) => /Security Policy/.test(line.text()) && faults.push(line.text()));
-  await page.goto(`${ADMIN}/live`);
+  const server = await start("--admin-token-file=token");
+  const browser = await kit.launch();
+  page = await kit.openPage(browser);
+  await page.goto(`${ADMIN}/live#token=${TOKEN}`);
   await page.click("nav >> text=Tasks");
   await see("#empty", "No task was found");
-  bus = await connect({ servers: "127.0.0.1:4222", reconnect: false, timeout });
+  const bus = await kit.connectBus();
   await repairFailures();
   await cancelFamily();
   await changeMoreThanOnePage();
@@ -282,17 +234,13 @@ async function main() {
   await followParent();
   await visitOtherSite(browser);
   await bus.close();
-  server.kill();
-  await once(server, "exit");
-  fs.writeFileSync("token", TOKEN, { mode: 0o600 });
-  const guarded = await start("--admin-token-file=token");
   await signIn();
   await page.close();
-  guarded.kill();
-  await once(guarded, "exit");
+  server.kill();
+  await once(server, "exit");
   await start("--admin-tasks-token-file=token", "--admin=0.0.0.0:9090");
   await readWithTokenForTasks(browser);
-  assert.deepEqual(faults, []);
+  assert.deepEqual(kit.faults, []);
   await browser.close();
 }
 

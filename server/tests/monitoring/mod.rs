@@ -5,6 +5,7 @@ mod prometheus;
 mod queues;
 mod task_board;
 mod task_causes;
+mod task_tiles;
 mod task_token;
 mod tasks;
 mod waiting_tasks;

@@ -1,6 +1,5 @@
 // The tab of tasks: its selectors, the causes of failures, the view of one task, and retrying and canceling.
 
-const TASK_TOKEN = `ringbolt-task-token:${location.pathname}`;
 const TASKS = "overview/tasks";
 const SELECTORS = ["state", "capability", "tenant", "parent"];
 const ROWS_MAX = 1000;
@@ -18,7 +17,7 @@ const ACTIONS = {
   cancel: {
     title: "Cancel",
     done: "Canceled",
-    states: ["submitted", "delayed", "working", "suspended", "asking"],
+    states: ["queued", "running", "submitted", "delayed", "working", "suspended", "asking"],
     searched: ["submitted", "working"],
   },
 };
@@ -63,7 +62,8 @@ function resetTasks() {
   $("cause-list").replaceChildren();
   $("confirm").close();
   $("answer-dialog").close();
-  setText($("outcome"), "");
+  drawOutcome("");
+  selectedQuestions = [];
   boardPoll.stop();
   drawBoard(EMPTY_BOARD);
   clearTask();
@@ -109,11 +109,13 @@ function drawTaskList(page) {
     [`${count}`, capability, error].forEach((text, index) => setText(link.children[index], text));
     link.href = taskLink({ ...selection, table: "", state: "failed", cause: !isCurrent && key });
     link.ariaCurrent = isCurrent;
-  });
+  }, ({ key }) => key);
   Object.assign($("older"), { hidden: !cursor, href: taskLink({ ...selection, table: "", cursor }) });
   // Someone has stopped a canceled task on purpose, so a list retries those only if it selects them.
   const isMeant = ({ state }) => state !== "canceled" || selection.state === state;
   drawActions(rows.map(taskOf).filter(isMeant), Boolean(cursor || selection.cursor));
+  selectedQuestions = page.questions ?? [];
+  drawBoard(shownBoard);
   if (!boardPoll.isActive) boardPoll.start();
 }
 
@@ -184,14 +186,32 @@ function drawActions(tasks, isPartial = false) {
 
 function confirmChange(verb, tasks) {
   const effect = verb === "cancel" ? " Any children are canceled too." : "";
-  setText($("question"), `${ACTIONS[verb].title} ${counted(tasks.length)}?${effect}`);
-  $("yes").onclick = () => change(verb, selection.account, tasks, !selection.id);
+  const { account, id } = selection;
+  const question = `${ACTIONS[verb].title} ${counted(tasks.length)}?${effect}`;
+  askFirst(question, () => change(verb, account, tasks, !id));
+}
+
+function askFirst(question, proceed) {
+  setText($("question"), question);
+  $("yes").onclick = (event) => {
+    // The second half of the double click that has opened the dialog is no consent.
+    if (event.detail > 1) return;
+    $("confirm").close();
+    proceed();
+  };
   $("confirm").showModal();
 }
 
-function drawOutcome(text, className = "") {
-  setText($("outcome"), text);
-  $("outcome").className = className;
+function drawOutcome(text, className) {
+  $("outcome").replaceChildren();
+  if (text) addOutcome(text, className);
+}
+
+// Requests end in any order, so the outcome of one does not replace that of another.
+function addOutcome(textContent, className = "") {
+  const line = Object.assign(document.createElement("p"), { textContent, className });
+  $("outcome").appendChild(line).scrollIntoView({ block: "nearest" });
+  return line;
 }
 
 async function confirmForAllPages(verb) {
@@ -251,52 +271,47 @@ function* changeQueries(verb, account, tasks, isSelection) {
 }
 
 async function change(verb, account, tasks, isSelection) {
-  const total = tasks.length;
-  const refusals = [];
-  let stop = "";
-  let changed = 0;
-  $("confirm").close();
-  drawOutcome("Working…");
+  const result = { changed: 0, unknown: [], skipped: [], stop: "" };
+  drawOutcome("");
+  const progress = addOutcome("Working…");
   for (const query of changeQueries(verb, account, tasks, isSelection)) {
-    const { data, problem } = await request(`${TASKS}/${verb}?${query}`, "POST");
+    const { data, status, problem } = await request(`${TASKS}/${verb}?${query}`, "POST");
     if (!data) {
-      stop = `Stopped: ${problem}`;
+      const doubts = query.getAll("key").map((key) => `${idOf(key)}: ${problem}`);
+      if (isUnknown(status)) result.unknown.push(...doubts);
+      result.stop = problem;
       break;
     }
-    changed += data.changed;
-    refusals.push(...data.refused.map(({ id, error }) => `${id}: ${error}`));
+    result.changed += data.changed;
+    for (const { id, error, unknown } of data.refused) {
+      (unknown ? result.unknown : result.skipped).push(`${id}: ${error}`);
+    }
   }
-  const skipped = refusals.length ? `Skipped ${refusals.length}, first ${refusals[0]}` : "";
-  const why = stop || skipped || (changed < total ? "The others had changed meanwhile." : "");
-  const className = stop || skipped ? "critical" : "healthy";
-  drawOutcome(`${ACTIONS[verb].done} ${changed} of ${counted(total)}. ${why}`, className);
+  progress.remove();
+  addOutcome(...describeChange(verb, tasks.length, result));
   refreshTasks();
 }
 
-// The other tabs keep working with a reader's token, or with none.
-function askForTaskToken() {
-  resetTasks();
-  drawTable({ columns: [], rows: [], note: "" });
-  $("task-refused").hidden = !sessionStorage.getItem(TASK_TOKEN);
-  sessionStorage.removeItem(TASK_TOKEN);
-  $("selectors").hidden = $("filter").hidden = $("jump").hidden = $("empty").hidden = true;
-  $("task-login").hidden = false;
+function describeChange(verb, total, { changed, unknown, skipped, stop }) {
+  const rest = total - changed - unknown.length - skipped.length;
+  const sentences = [
+    (changed || !unknown.length) && `${ACTIONS[verb].done} ${changed} of ${counted(total)}`,
+    unknown.length && `The outcome is unknown for ${counted(unknown.length)}, first ${unknown[0]}`,
+    skipped.length && `Skipped ${skipped.length}, first ${skipped[0]}`,
+    rest && (stop ? `Stopped before ${counted(rest)}: ${stop}` : "The others had changed meanwhile"),
+  ];
+  const className = stop || unknown.length || skipped.length ? "critical" : "healthy";
+  return [`${sentences.filter(Boolean).join(". ")}.`, className];
 }
 
 function listenForTasks() {
   for (const name of [...SELECTORS, "account"]) {
-    $(name).oninput = () => select({ [name]: $(name).value, cause: "", cursor: "" }, TYPING_MS);
+    $(name).oninput = () => select({ [name]: $(name).value.trim(), cause: "", cursor: "" }, TYPING_MS);
   }
   $("jump").onsubmit = (event) => {
     event.preventDefault();
-    location.hash = taskLink({ id: $("jump-id").value });
+    location.hash = taskLink({ id: $("jump-id").value.trim() });
     $("jump").reset();
   };
   $("no").onclick = () => $("confirm").close();
-  $("task-login").onsubmit = (event) => {
-    event.preventDefault();
-    sessionStorage.setItem(TASK_TOKEN, $("task-token").value.trim());
-    $("task-login").reset();
-    readAddress();
-  };
 }

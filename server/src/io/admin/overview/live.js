@@ -7,7 +7,6 @@ const TYPING_MS = 150;
 const BACKOFF = 3;
 const HISTORY_MS = { min: 30e3, max: 300e3 };
 const HINTS_MAX = 3;
-const TOKEN = `ringbolt-token:${location.pathname}`;
 
 const $ = (id) => document.getElementById(id);
 let samples = [];
@@ -36,11 +35,24 @@ function parseVisibly(json) {
   return JSON.parse(json.replace(/((?:\\u[0-9a-f]{4}|\\[bfnrt])+)|\\./g, (all, run) => (run ? keep(run) : all)));
 }
 
-// Gives `parent` one copy of a template per item. Reusing them keeps focus and scroll positions.
-function drawEach(parent, template, items, draw) {
-  while (parent.children.length > items.length) parent.lastElementChild.remove();
-  const add = () => parent.appendChild($(template).content.firstElementChild.cloneNode(true));
-  items.forEach((item, index) => draw(parent.children[index] ?? add(), item, index));
+// Gives `parent` one copy of a template per item. A copy stays with its item's key, so the focus does too.
+function drawEach(parent, template, items, draw, keyOf = (_, index) => index) {
+  const unused = new Map([...parent.children].map((child) => [child.key, child]));
+  const copies = items.map((item, index) => {
+    const key = keyOf(item, index);
+    const copy = unused.get(key) ?? document.importNode($(template).content.firstElementChild, true);
+    unused.delete(key);
+    draw(Object.assign(copy, { key }), item, index);
+    return copy;
+  });
+  const kept = new Set(copies);
+  for (const child of [...parent.children]) if (!kept.has(child)) child.remove();
+  let next = parent.firstElementChild;
+  for (const copy of copies) {
+    // An element that is moved loses the focus, so the others move around it.
+    if (copy === next || copy.contains(document.activeElement)) next = copy.nextElementSibling;
+    else parent.insertBefore(copy, next);
+  }
 }
 
 function drawStatus(status) {
@@ -100,6 +112,8 @@ function drawSummary({ server, version, uptime, status, figures, busy, hints, ta
   const time = Date.now();
   hasOnlyTasks = tables.every(({ name }) => name === "tasks");
   if (!tablePoll.isActive) chooseFirstTable(tasks);
+  // After a failover, a load balancer leads to another node.
+  if (server !== $("server").textContent) samples = [];
   samples = [...samples.filter((sample) => time - sample.time < HISTORY_MS.max), { time, figures }];
   $("outage").hidden = true;
   $("main").hidden = false;
@@ -111,12 +125,12 @@ function drawSummary({ server, version, uptime, status, figures, busy, hints, ta
   setText($("failures"), `${counted(tasks.failed_in_last_hour)} failed in the last hour`);
   drawEach($("figures"), "figure", figures, drawFigure);
   drawEach($("shards"), "shard", busy, drawShard);
-  drawEach($("hints"), "hint", hints.slice(0, HINTS_MAX), drawHint);
+  drawEach($("hints"), "hint", hints.slice(0, HINTS_MAX), drawHint, ({ id }) => id);
   drawEach($("tabs"), "tab", tables, (tab, { name, title, alert }) => {
     setText(tab, name === "hints" && hints.length ? `${title} (${hints.length})` : title);
     tab.href = `#/${name}`;
     tab.classList.toggle("alert", alert);
-  });
+  }, ({ name }) => name);
   markCurrentTab();
   if (!tablePoll.isActive) tablePoll.start();
 }
@@ -143,7 +157,7 @@ function drawTable({ columns, rows, sort, descending, total, note }) {
       setLink(cell.firstChild, text, index === 0 && row.key && taskLink({ id: idOf(row.key) }));
       cell.className = columns[index].numeric ? "number" : text.length > 40 ? "long" : "";
     });
-  });
+  }, ({ key, id }) => (key ? idOf(key) : id));
   // Columns only grow, so that they do not jump with each update.
   columns.forEach(({ numeric }, index) => {
     const { style } = $("columns").children[index];
@@ -169,29 +183,19 @@ function drawTableError(problem, status) {
   $("empty").hidden = true;
 }
 
-// Polling stops, because the server locks out an address after a few failed attempts.
-function askForToken() {
-  summaryPoll.stop();
-  tablePoll.stop();
-  outputPoll.stop();
-  boardPoll.stop();
-  $("refused").hidden = !sessionStorage.getItem(TOKEN);
-  sessionStorage.removeItem(TOKEN);
-  $("main").hidden = $("outage").hidden = $("pause").hidden = true;
-  $("login").hidden = false;
-  $("token").focus();
-  drawStatus("locked");
-}
+// Without a response, or after an error of the server or a proxy, a change may have been made all the same.
+const isUnknown = (status) => !status || status >= 500;
 
 async function request(url, method = "GET", body = null) {
-  const taskToken = url.startsWith(TASKS) && sessionStorage.getItem(TASK_TOKEN);
-  const token = taskToken || sessionStorage.getItem(TOKEN);
+  const token = tokenFor(url);
   const headers = { "Ringbolt-Admin": "1", ...(token && { Authorization: `Bearer ${token}` }) };
   const signal = AbortSignal.timeout(TIMEOUT_MS);
   try {
     const answer = await fetch(url, { method, headers, body, signal, cache: "no-store" });
     if (answer.ok) return { data: parseVisibly(await answer.text()) };
-    return { status: answer.status, problem: (await answer.text()).trim().slice(0, 300) };
+    // A proxy answers with a page of its own, or with nothing.
+    const text = answer.headers.get("Content-Type")?.includes("html") ? "" : await answer.text();
+    return { status: answer.status, problem: text.trim().slice(0, 300) || `HTTP status ${answer.status}` };
   } catch {
     return { problem: "the server does not respond" };
   }
@@ -213,7 +217,7 @@ function poll(url, draw, drawError, isWanted, interval = () => INTERVAL_MS) {
         const elapsed = performance.now() - started;
         if (current !== own) return;
         // The poll stays active, so that only a token or another address starts it again.
-        if ([401, 403].includes(status) && url().startsWith(TASKS)) return askForTaskToken();
+        if ([401, 403].includes(status) && url().startsWith(TASKS)) return askForTaskToken(status);
         if (status === 401) return askForToken();
         if (data) draw(data);
         else drawError(problem, status);
@@ -247,6 +251,8 @@ function select(change, delay) {
   Object.assign(selection, change);
   history.replaceState(null, "", `#${selectionPath()}`);
   drawActions([]);
+  $("scroller").className = "stale";
+  selectedQuestions = [];
   // The table starts the poll again. The questions of one account must not be answered in another.
   if (change.account) boardPoll.stop();
   drawBoard(change.account ? EMPTY_BOARD : shownBoard);
@@ -254,6 +260,7 @@ function select(change, delay) {
 }
 
 function readAddress() {
+  takeLinkedToken();
   const [, table = firstTable, query] = location.hash.match(/^#\/([a-z-]+)(\?.*)?$/) ?? [];
   selection = { ...Object.fromEntries(new URLSearchParams(query)), table };
   if (hasOnlyTasks && table !== "tasks") selection = { table: "tasks" };
@@ -272,7 +279,7 @@ const outputUrl = () => taskUrl("output", outputCursor);
 const outputPoll = poll(outputUrl, drawOutput, drawOutputError, isWatched, outputPause);
 const boardPoll = poll(boardUrl, drawBoard, drawBoardError, isWatched, boardPause);
 
-$("filter").oninput = () => select({ filter: $("filter").value }, TYPING_MS);
+$("filter").oninput = () => select({ filter: $("filter").value.trim() }, TYPING_MS);
 $("pause").onclick = () => {
   isPaused = !isPaused;
   setText($("pause"), isPaused ? "Resume" : "Pause");
@@ -283,20 +290,13 @@ $("pause").onclick = () => {
     summaryPoll.start();
   }
 };
-$("login").onsubmit = (event) => {
-  event.preventDefault();
-  sessionStorage.setItem(TOKEN, $("token").value.trim());
-  $("login").reset();
-  $("login").hidden = true;
-  $("pause").hidden = false;
-  summaryPoll.start();
-};
 addEventListener("keydown", (event) => {
   if (event.key !== "/" || event.target.matches("input, textarea")) return;
   event.preventDefault();
   $("filter").focus();
 });
 addEventListener("hashchange", readAddress);
+listenForTokens();
 listenForTasks();
 listenForAnswers();
 readAddress();

@@ -5,8 +5,12 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use sha2::{Digest, Sha256};
 
 /// The files form one module, which starts at the end of the last.
-const SCRIPT: &str =
-    concat!(include_str!("live-tasks.js"), include_str!("live-board.js"), include_str!("live.js"));
+const SCRIPT: &str = concat!(
+    include_str!("live-access.js"),
+    include_str!("live-tasks.js"),
+    include_str!("live-board.js"),
+    include_str!("live.js")
+);
 
 pub fn live_page() -> Response {
     // Browsers hash the text after normalizing its line ends.

@@ -97,7 +97,9 @@ fn task_summary(state: &AdminState, viewer: Viewer) -> Value {
 
 /// Adds the table that has the details of a problem, if there is one.
 fn with_table(mut hint: Value) -> Value {
+    let says = |words| hint["summary"].as_str().is_some_and(|summary| summary.contains(words));
     let table = match hint["id"].as_str().unwrap_or_default() {
+        "slow_consumer" if says("disconnected") && !says("queued") => clients::CLOSED,
         "slow_consumer" | "connection_limit" | "refused_connections" => clients::CONNECTIONS,
         "stuck" | "busy_shard" | "cpu_contention" | "latency" | "memory_pressure" => load::SHARDS,
         "drops" => load::DROPS,

@@ -1,7 +1,7 @@
 //! An account's tasks at a glance: their counts, their questions, the pauses of their queues, and schedules.
 
 use super::account::{Account, encode, text_of};
-use super::list::{self, Listing, time};
+use super::list::{self, Listing, QUEUED, RUNNING, time};
 use super::questions;
 use crate::io::admin::overview::table::{ROWS_MAX, items};
 use crate::io::admin::query::Query;
@@ -74,8 +74,8 @@ async fn counts(
                 });
             }
             counts.extend([
-                count("Queued", "submitted", active - running, false),
-                count("Running", "working", running, false),
+                count("Queued", QUEUED, active - running, false),
+                count("Running", RUNNING, running, false),
                 count("Delayed", "delayed", figures.delayed_tasks, false),
                 count("Suspended", "suspended", figures.suspended_tasks, false),
                 count("Asking", "asking", figures.asking_tasks.unwrap_or(0), false),

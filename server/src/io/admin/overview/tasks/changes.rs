@@ -36,10 +36,16 @@ pub async fn apply(account: &Account<'_>, verb: &str, query: &Query<'_>) -> Resu
     let mut refused = Vec::new();
     for ([generation, _, id], request) in tasks.iter().zip(requests) {
         let outcome = timeout_at(deadline, has_changed(verb, generation, request)).await;
-        match outcome.unwrap_or_else(|_| Err(problem(503, "no response in time, so the outcome is unknown")))
+        match outcome.unwrap_or_else(|_| Err(problem(503, "the leader of the tasks did not respond in time")))
         {
             Ok(has_changed) => changed += usize::from(has_changed),
-            Err((.., error)) => refused.push(json!({ "id": decode(id.as_bytes()), "error": error.trim() })),
+            Err((status, _, error)) => {
+                let mut refusal = json!({ "id": decode(id.as_bytes()), "error": error.trim() });
+                if status == 503 {
+                    refusal["unknown"] = true.into();
+                }
+                refused.push(refusal);
+            }
         }
     }
     Ok(json!({ "changed": changed, "unchanged": tasks.len() - changed - refused.len(), "refused": refused }))

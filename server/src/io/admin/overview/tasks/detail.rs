@@ -7,6 +7,7 @@ use crate::io::admin::overview::table::{Table, items, joined};
 use crate::io::admin::query::Query;
 use crate::io::admin::state::Response;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use jiff::{SignedDuration, Timestamp};
 use ringbolt_protocol::text;
 use ringbolt_streams::task_protocol::ID;
 use serde_json::{Value, json};
@@ -68,11 +69,21 @@ fn fields(status: &Value, inspected: &Value) -> Value {
         ("Submitted", time(&status["submitted"])),
         match status.get("finished") {
             Some(finished) => ("Finished", time(finished)),
-            None => ("Deadline", time(&status["deadline"])),
+            None => ("Deadline", deadline(&status["deadline"])),
         },
     ];
     let present = fields.into_iter().filter(|(_, text)| !text.is_empty());
     present.map(|(title, text)| json!({ "title": title, "text": text })).collect()
+}
+
+/// A deadline that does not run is stored as one that is a century away.
+fn deadline(value: &Value) -> String {
+    const NEVER: SignedDuration = SignedDuration::from_hours(90 * 365 * 24);
+    let deadline = value.as_str().and_then(|text| text.parse::<Timestamp>().ok());
+    match deadline {
+        Some(deadline) if deadline.duration_since(Timestamp::now()) > NEVER => String::new(),
+        _ => time(value),
+    }
 }
 
 /// Names a run by its generation, step and attempt.

@@ -1,7 +1,7 @@
 //! The table of tasks. There may be millions, so a page reads only the newest that its selectors match.
 
 use super::account::{Account, encode, text_of};
-use super::{causes, changes};
+use super::{causes, changes, questions};
 use crate::io::admin::overview::columns::{Column, Unit::*};
 use crate::io::admin::overview::table::{self, Layout, ROWS_MAX, Table, items};
 use crate::io::admin::query::Query;
@@ -9,10 +9,17 @@ use crate::io::admin::state::Response;
 use jiff::Timestamp;
 use ringbolt_streams::task_protocol::{CURSOR, ID, LIMIT, PARENT, STATE, TENANT, is_token};
 use serde_json::{Value, json};
+use std::cmp::Reverse;
+use std::collections::HashMap;
 
 pub const PARAMETERS: [&str; 6] = ["state", "capability", "tenant", "parent", "cause", "cursor"];
 /// The requests for one page. Each examines a few thousand tasks.
 const REQUESTS_MAX: usize = 8;
+/// Two states that only the views have. A task stays `working` while its retry or its next step is queued.
+pub const QUEUED: &str = "queued";
+pub const RUNNING: &str = "running";
+/// In the cursor of several searches, it stands for one that has ended.
+const ENDED: &str = "end";
 
 pub const TASKS: Layout = Layout {
     name: "tasks",
@@ -65,6 +72,9 @@ pub async fn page(account: &Account<'_>, query: &Query<'_>) -> Result<Value, Res
         }
     }
     let mut page = table.finish();
+    if state == "asking" {
+        page["questions"] = questions_of(&page["rows"], older.iter().chain(&listing.tasks));
+    }
     if account.state.info.streams.is_none() {
         page["note"] = "This server has no tasks, because it runs without --streams-directory.".into();
     } else if !listing.cursor.is_empty() {
@@ -77,6 +87,12 @@ pub async fn page(account: &Account<'_>, query: &Query<'_>) -> Result<Value, Res
     page["causes"] = causes.into();
     page["read_only"] = (!account.viewer.may_change()).into();
     Ok(page)
+}
+
+/// The questions of exactly these rows, in their order.
+fn questions_of<'t>(rows: &Value, tasks: impl Iterator<Item = &'t Value>) -> Value {
+    let by_key: HashMap<_, _> = tasks.map(|task| (changes::key(task), task)).collect();
+    items(rows).filter_map(|row| questions::describe(by_key.get(text_of(row, "key"))?)).collect()
 }
 
 /// The selected task whose id is the text of the filter, if the listing has not reached it.
@@ -98,10 +114,23 @@ async fn named_by_filter(
     let has = |member| query.text(member).is_none_or(|wanted| status[member] == *wanted);
     let has_state = match query.text("state").as_deref() {
         Some("asking") => status["waiting"]["signal"].is_string(),
+        Some(state @ (QUEUED | RUNNING)) => activity(&status) == Some(state),
         wanted => has("state") || wanted == Some(label(&status)),
     };
     let is_selected = has_state && ["capability", "tenant", "parent"].into_iter().all(has);
     Ok(is_selected.then_some(status))
+}
+
+/// Whether a task is queued or running, as the board counts them.
+fn activity(status: &Value) -> Option<&'static str> {
+    match (text_of(status, "state"), status["waits_for"]["cause"].as_str()) {
+        _ if !status["waiting"].is_null() => None,
+        ("working", None) => Some(RUNNING),
+        // While its queue does not answer, it may be either.
+        ("working", Some("queue")) => None,
+        ("submitted" | "working", _) => Some(QUEUED),
+        _ => None,
+    }
 }
 
 /// Reads the tasks in a state that the query's other selectors match.
@@ -111,22 +140,71 @@ pub async fn read(
     state: &str,
     limit: usize,
 ) -> Result<Listing, Response> {
-    let [capability, tenant, parent, cursor] =
-        ["capability", "tenant", "parent", "cursor"].map(|name| query.text(name).unwrap_or_default());
-    let [tenant, parent] = [&*tenant, &*parent].map(encode);
-    let mut listing = Listing { tasks: Vec::new(), cursor: cursor.into_owned() };
-    for _ in 0..REQUESTS_MAX {
-        let left = (limit - listing.tasks.len()).to_string();
-        let options =
-            [(STATE, state), (TENANT, &tenant), (PARENT, &parent), (CURSOR, &listing.cursor), (LIMIT, &left)];
-        let page = account.send("list", &capability, &options)?.answer().await?.json();
-        listing.tasks.extend(items(&page["tasks"]).cloned());
-        listing.cursor = text_of(&page, "cursor").to_owned();
-        if listing.cursor.is_empty() || listing.tasks.len() >= limit {
-            break;
+    let cursor = query.text("cursor").unwrap_or_default();
+    let search = |state, activity| Search { account, query, state, activity };
+    match state {
+        QUEUED => {
+            read_both(["working", "submitted"].map(|state| search(state, Some(QUEUED))), &cursor, limit).await
+        }
+        RUNNING => search("working", Some(RUNNING)).read(&cursor, limit).await,
+        _ => search(state, None).read(&cursor, limit).await,
+    }
+}
+
+/// The cursor has a part for each search.
+async fn read_both(searches: [Search<'_>; 2], cursor: &str, limit: usize) -> Result<Listing, Response> {
+    let mut cursors =
+        <[&str; 2]>::from(cursor.split_once('-').unwrap_or((cursor, cursor))).map(str::to_owned);
+    let mut tasks = Vec::new();
+    for (search, cursor) in searches.iter().zip(&mut cursors) {
+        if cursor != ENDED && tasks.len() < limit {
+            let part = search.read(cursor, limit - tasks.len()).await?;
+            tasks.extend(part.tasks);
+            *cursor = if part.cursor.is_empty() { ENDED.to_owned() } else { part.cursor };
         }
     }
-    Ok(listing)
+    tasks.sort_by_cached_key(|task| Reverse(text_of(task, "submitted").parse::<Timestamp>().ok()));
+    Ok(Listing { tasks, cursor: if cursors == [ENDED; 2] { String::new() } else { cursors.join("-") } })
+}
+
+struct Search<'a> {
+    account: &'a Account<'a>,
+    query: &'a Query<'a>,
+    /// A state that the leader of the tasks can select.
+    state: &'a str,
+    /// Keeps only a part of what the leader has selected.
+    activity: Option<&'static str>,
+}
+
+impl Search<'_> {
+    async fn read(&self, cursor: &str, limit: usize) -> Result<Listing, Response> {
+        let [capability, tenant, parent] =
+            ["capability", "tenant", "parent"].map(|name| self.query.text(name).unwrap_or_default());
+        let [tenant, parent] = [&*tenant, &*parent].map(encode);
+        let is_kept = |task: &&Value| self.activity.is_none() || activity(task) == self.activity;
+        let mut listing = Listing { tasks: Vec::new(), cursor: cursor.to_owned() };
+        // After a page of which nothing was kept, large pages reach further.
+        let mut is_sparse = false;
+        for _ in 0..REQUESTS_MAX {
+            let left = limit - listing.tasks.len();
+            let asked = if is_sparse { ROWS_MAX } else { left }.to_string();
+            let selectors = [(STATE, self.state), (TENANT, &tenant), (PARENT, &parent)];
+            let options = [&selectors[..], &[(CURSOR, &listing.cursor), (LIMIT, &asked)]].concat();
+            let page = self.account.send("list", &capability, &options)?.answer().await?.json();
+            let kept = Vec::from_iter(items(&page["tasks"]).filter(is_kept).cloned());
+            is_sparse = self.activity.is_some() && kept.is_empty();
+            if kept.len() > left {
+                // Its cursor lies behind tasks that have no room, so a small page takes its place.
+                continue;
+            }
+            listing.tasks.extend(kept);
+            listing.cursor = text_of(&page, "cursor").to_owned();
+            if listing.cursor.is_empty() || listing.tasks.len() >= limit {
+                break;
+            }
+        }
+        Ok(listing)
+    }
 }
 
 pub fn push(status: &Value, table: &mut Table) {
