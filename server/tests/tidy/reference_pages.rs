@@ -195,8 +195,7 @@ fn stuck_queue() -> QueueMonitor {
         let account = QueueAccount::Number(0);
         census.add(QueueReport { account, name: "w".into(), is_durable: false, figures }, |_| "$G".into());
         census.tasks.push(ringbolt_streams::TaskReport::default());
-        let owner = ringbolt_streams::MqttQueueOwner { account: "A".into(), queue: "q".into(), client: None };
-        census.mqtt_queues.push((owner, 600));
+        census.mqtt_queues.push((ringbolt_streams::MqttQueueOwner::default(), 600));
         monitor.record(census, Instant::now() + Duration::from_secs(seconds));
     }
     monitor

@@ -42,7 +42,9 @@ impl Imports {
 
     /// The rules, and what they say about the task requests that the account imports under other subjects.
     pub fn with_renamed_rules(&self, account: AccountId, rules: &Rules) -> Rules {
-        let renames = |link: &&AccountLink| !is_task_request(&link.pattern) && is_task_request(&link.image());
+        let renames = |link: &&AccountLink| {
+            !is_task_request(&link.pattern) && link.image_of(">").is_some_and(|all| is_task_request(&all))
+        };
         let mut all = restated(rules, self.services_of(account).filter(renames));
         all.allow.iter_mut().for_each(|allow| allow.extend(rules.allow.iter().flatten().cloned()));
         all.deny.extend_from_slice(&rules.deny);

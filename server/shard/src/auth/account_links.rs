@@ -49,7 +49,7 @@ impl AccountLink {
     }
 
     /// The subject pattern in the destination account.
-    pub(crate) fn image(&self) -> String {
+    fn image(&self) -> String {
         match &self.mapping {
             Mapping::Same => self.pattern.clone(),
             Mapping::Prefix(prefix) => format!("{prefix}.{}", self.pattern),

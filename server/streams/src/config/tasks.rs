@@ -73,18 +73,24 @@ impl StreamConfig {
         Ok(())
     }
 
-    /// Refuses an update with which a stream of so many `bytes` would discard schedules or accepted jobs,
-    /// or would have tasks that the server has not written.
-    pub fn check_task_update(&self, old: &StreamConfig, bytes: u64) -> Result<()> {
-        let discards = self.discard == Discard::Old && old.discard != Discard::Old
-            || self.max_age > 0 && self.max_age != old.max_age
-            || self.max_msgs_per_subject > 0 && self.max_msgs_per_subject != old.max_msgs_per_subject;
+    /// Refuses an update with which a stream of so many `bytes` would have tasks that the server has not written.
+    pub fn check_task_role(&self, old: &StreamConfig, bytes: u64) -> Result<()> {
         let changes_role = self.is_of_tasks() != old.is_of_tasks() && (old.is_of_tasks() || bytes > 0)
             || old.is_of_tasks() && self.subject_transform != old.subject_transform;
         refuse! {
             changes_role && !old.is_restoring() => codes::STREAM_INVALID,
                 "only the server writes the streams of tasks, so no update changes what makes one: its \
                  subjects, subject_transform or limit per subject";
+        }
+        Ok(())
+    }
+
+    /// Refuses an update with which a stream of so many `bytes` would discard schedules or accepted jobs.
+    pub fn check_task_update(&self, old: &StreamConfig, bytes: u64) -> Result<()> {
+        let discards = self.discard == Discard::Old && old.discard != Discard::Old
+            || self.max_age > 0 && self.max_age != old.max_age
+            || self.max_msgs_per_subject > 0 && self.max_msgs_per_subject != old.max_msgs_per_subject;
+        refuse! {
             discards && self.task_capability().is_some() && !old.is_restoring() => codes::STREAM_INVALID,
                 "a queue of tasks takes no max_age, max_msgs_per_subject or discard old: use deadlines";
             self.holds_task_schedules() && bytes > self.max_bytes as u64 => codes::STREAM_INVALID,

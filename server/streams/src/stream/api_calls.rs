@@ -190,6 +190,9 @@ impl Stream {
         turn: &mut Turn<'_>,
     ) -> Result<()> {
         config.check_update(&self.machine.config)?;
+        if !turn.common.takes_task_writes {
+            config.check_task_role(&self.machine.config, self.machine.messages.bytes)?;
+        }
         config.check_task_update(&self.machine.config, self.machine.messages.bytes)?;
         let limits = config.consumer_limits;
         let consumers = &self.machine.consumers;

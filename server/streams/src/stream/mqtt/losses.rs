@@ -62,7 +62,7 @@ impl Losses {
 }
 
 /// Names a queue for the operator.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Owner {
     pub account: String,
     /// The name of the consumer.

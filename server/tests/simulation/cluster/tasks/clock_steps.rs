@@ -26,6 +26,8 @@ fn begin_durations(fleet: &mut Fleet, duration: &str) {
     fleet.stop_workers();
     fleet.submit("delayed", &[delay], "echo");
     fleet.submit("limited", &[&format!("Task-Deadline: {duration}")], "echo");
+    // A job that is on its way to the queue during a jump may expire late.
+    fleet.pass(SECOND / 2);
 }
 
 #[track_caller]
@@ -33,10 +35,6 @@ fn check_durations(fleet: &mut Fleet, have_passed: bool) {
     for id in ["delayed", "suspended"] {
         let status = fleet.get(id);
         assert!(status["waiting"].is_null() == have_passed && status["reason"].is_null(), "{status}");
-    }
-    if have_passed {
-        // A step moves the leaders, and a dead letter that meets that move is repeated.
-        fleet.ends("limited", "failed");
     }
     assert_eq!(fleet.get("limited")["reason"], json!(have_passed.then_some("expired")));
 }

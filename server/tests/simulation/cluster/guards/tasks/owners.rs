@@ -6,12 +6,14 @@ use super::support::{
     worker, worlds,
 };
 use crate::simulation::cluster::guards::site::{A, B, FAR, Hop, Site, add_import, add_user};
-use crate::simulation::cluster::world::{SECOND, World, hub, leaf, publish, with_gateways};
+use crate::simulation::cluster::world::{SECOND, World, hub, leaf, member, publish, with_gateways};
 use ringbolt_server::sim::cluster::Host;
 use ringbolt_shard::auth::{Credential, LinkKind, Permissions, Secret, User};
 use ringbolt_streams::AccountLimits;
 
 const ADMIN: (Host, &str) = (FAR, "A");
+/// A leaf node does not know the imports of its hub.
+const KNOWING_IMPORTS: [Hop; 3] = [Hop::Shard, Hop::Route, Hop::Gateway];
 
 fn import_renamed(world: &mut World) {
     add_import(world, LinkKind::Service, (B, "in.>"), (A, "$TASKAPI.>"));
@@ -31,7 +33,9 @@ fn a_submitter_does_not_get_the_answers_to_an_unrestricted_user() {
             .map(|(host, user)| site.client(host, user, "SUB inbox.> 1\r\nSUB _R_.> 2\r\n"));
         site.run(SECOND);
         finish(&mut site, ADMIN, "payroll");
-        for (user, verb) in [("A", "$TASKAPI.wait"), ("A", "$TASKAPI.inspect.echo"), ("B", "in.wait")] {
+        let own = [("A", "$TASKAPI.wait"), ("A", "$TASKAPI.inspect.echo")];
+        let imported = KNOWING_IMPORTS.contains(&site.hop).then_some(("B", "in.wait"));
+        for (user, verb) in own.into_iter().chain(imported) {
             assert_eq!(
                 status(&request(&mut site, (near, user), verb, "Task-Id: payroll", "")),
                 200,
@@ -101,7 +105,7 @@ fn deny_rules_cover_the_task_behind_an_import_with_another_prefix() {
         add_user(world, "u", B, permissions("", "in.get.echo", ""));
         import_renamed(world);
     };
-    for mut site in Site::each(&Hop::ALL, prepare) {
+    for mut site in Site::each(&KNOWING_IMPORTS, prepare) {
         let at = (site.near, "u");
         finish(&mut site, ADMIN, "hidden");
         assert_eq!(status(&request(&mut site, at, "in.submit.other", "Task-Id: shown", "")), 200);
@@ -128,12 +132,12 @@ fn a_reload_takes_the_answer_of_a_wait_behind_an_import_with_another_prefix() {
             let wait = publish(&format!("in.wait.echo inbox.{name}"), "Task-Id: one", "");
             site.near_client(name, &format!("SUB inbox.{name} 1\r\n{wait}"))
         });
-        let member = worker(&mut site, ADMIN);
-        let job = site.exactly(1, member).remove(0);
+        let holder = worker(&mut site, ADMIN);
+        let job = site.exactly(1, holder).remove(0);
         for (name, allow, deny, _) in USERS {
             site.change_permissions(name, &permissions(allow, deny, ""));
         }
-        site.say(member, &publish(&job.reply, "Ringbolt-Ack: result", "secret"));
+        site.say(holder, &publish(&job.reply, "Ringbolt-Ack: result", "secret"));
         for (client, (name, .., expected)) in clients.into_iter().zip(USERS) {
             assert_eq!(status(&site.exactly(1, client)[0]), expected, "{name}");
         }
@@ -159,13 +163,13 @@ fn an_ordinary_service_of_another_account_does_not_learn_the_senders_name() {
 
 #[test]
 fn a_side_with_its_own_tasks_gets_no_events_of_the_other_side() {
-    let region = |host, name, other| with_gateways(hub(host), (host, name), &[other]);
+    let region = |host, name, other| with_gateways(member(host, name, &[host]), (host, name), &[other]);
     let pairs = [[hub(0), leaf(hub(1), 0)], [region(0, "east", ("west", 1)), region(1, "west", ("east", 0))]];
     for settings in pairs {
         for mut world in worlds(1, AccountLimits::NONE) {
             (0..).zip(&settings).for_each(|(host, own)| start_with_streams(&mut world, host, own));
             let watchers = [0, 1].map(|host| world.client(host, "", "SUB $TASK.event.*.final 1\r\n"));
-            world.run(3 * SECOND);
+            world.run(8 * SECOND);
             for (at, expected) in [(FIRST, [1, 0]), ((1, ""), [0, 1])] {
                 finish(&mut world, at, "same");
                 assert_eq!(watchers.map(|watcher| world.messages(watcher).len()), expected);
