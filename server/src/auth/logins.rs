@@ -4,6 +4,7 @@ use super::AuthService;
 use super::callout::CalloutRequest;
 use super::identity::{Identity, account_key};
 use super::jwt::token::{Token, is_key};
+use super::oidc::{KeysRead, Unverified};
 use super::output::Output;
 use super::pending_logins::{PendingLogin, VerifiedLogin, WaitReason};
 use super::resolver_sync;
@@ -42,14 +43,8 @@ impl AuthService {
                 user
             };
             user.map(|user| Some(Identity::Jwt(Box::new(user)))).map_err(Denial::from)
-        } else if trust.callout.is_some() {
-            Ok(None)
-        } else if self.keys.is_empty() {
-            Err(retry_later("no OIDC signing key is loaded: check oidc.jwks"))
         } else {
-            let credentials = &login.credentials;
-            let token = if credentials.jwt.is_empty() { &credentials.auth_token } else { &credentials.jwt };
-            self.keys.verify(token).map(|claims| Some(Identity::Oidc(claims))).map_err(Denial::from)
+            Ok(None)
         };
         self.logins += 1;
         let until = (now + self.timeout_nanos, self.logins);
@@ -65,6 +60,48 @@ impl AuthService {
     pub(super) fn resume_logins(&mut self, wait_reason: &WaitReason, now: u64) {
         while let Some(pending) = self.waiting.take(wait_reason) {
             self.try_login(pending, now);
+        }
+    }
+
+    /// Decides the logins that wait for keys. One that came during this reading may wait for the next.
+    pub(super) fn take_keys(&mut self, KeysRead { from, keys, request }: KeysRead, now: u64) {
+        if self.registry.trust.oidc.as_ref().is_none_or(|oidc| oidc.jwks != from) {
+            return;
+        }
+        let has_failed = keys.is_none();
+        if let Some(keys) = keys {
+            (self.keys, self.keys_after_login) = (keys, request);
+        }
+        let waiting = Vec::from_iter(std::iter::from_fn(|| self.waiting.take(&WaitReason::Keys)));
+        for pending in waiting {
+            if !has_failed {
+                self.try_login(pending, now);
+            } else if pending.until.1 <= request {
+                self.send_result(
+                    &pending.login,
+                    Err(retry_later("the OIDC keys cannot be read: check oidc.jwks")),
+                );
+            } else {
+                self.waiting.add(WaitReason::Keys, pending);
+            }
+        }
+    }
+
+    /// A token is refused for its signature only by keys that were read after it had arrived.
+    fn verify_token(&mut self, pending: &PendingLogin) -> Result<Identity, NotGranted> {
+        let (credentials, number) = (&pending.login.credentials, pending.until.1);
+        let token = if credentials.jwt.is_empty() { &credentials.auth_token } else { &credentials.jwt };
+        match self.keys.verify(token) {
+            Ok(claims) => Ok(Identity::Oidc(claims)),
+            Err(Unverified::NotJwt) => Err("the token is not a JWT".into()),
+            Err(Unverified::ByTheseKeys(_)) if number > self.keys_after_login => {
+                self.registry.outputs.push(Output::FetchKeys(number));
+                Err(NotGranted::Wait(WaitReason::Keys))
+            }
+            Err(_) if self.keys.is_empty() => {
+                Err(retry_later("no OIDC signing key is loaded: check oidc.jwks").into())
+            }
+            Err(Unverified::ByTheseKeys(why)) => Err(why.into()),
         }
     }
 
@@ -94,6 +131,7 @@ impl AuthService {
                     retry_later(&warning)
                 }
                 WaitReason::Account(_) => retry_later("the account resolver timed out"),
+                WaitReason::Keys => retry_later("the OIDC provider did not send its keys in time"),
                 // Some services reject a login by not responding.
                 WaitReason::Callout(_) => "the auth callout timed out".into(),
             };
@@ -156,6 +194,9 @@ impl AuthService {
     }
 
     fn decide(&mut self, pending: &mut PendingLogin, now: u64) -> Result<Grant, NotGranted> {
+        if pending.identity.is_none() && self.registry.trust.callout.is_none() {
+            pending.identity = Some(self.verify_token(pending)?);
+        }
         let Some(identity) = &pending.identity else { return Err(self.start_callout(pending, now)) };
         for user in identity.users() {
             self.ensure_loaded(account_key(user), &pending.login, &mut pending.fetched, now)?;

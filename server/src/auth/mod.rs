@@ -22,7 +22,7 @@ mod updates;
 
 pub use callout::omit_empty;
 pub use jwt::account_validation::AccountJwt;
-pub use oidc::Keys;
+pub use oidc::{Keys, KeysRead};
 pub use output::{Change, Output};
 pub use pending_logins::VerifiedLogin;
 pub use server_keys::ServerKeys;
@@ -57,8 +57,8 @@ pub enum Input {
     StreamAccount(String),
     /// The result of an account lookup; `None` if the account does not exist.
     Fetched(String, Result<Option<String>, String>),
-    /// The location and the signing keys of the OpenID Connect provider.
-    Keys(String, Keys),
+    /// The signing keys of the OpenID Connect provider.
+    Keys(KeysRead),
     /// A full resolver with links needs this several times per second.
     Peers(Peers),
     /// Send this at [`AuthService::due`].
@@ -84,6 +84,8 @@ pub struct AuthService {
     seats: Seats,
     waiting: PendingLogins,
     keys: Keys,
+    /// The last login that came before the latest reading of the keys.
+    keys_after_login: u64,
     system_account: Option<AccountId>,
     timeout_nanos: u64,
     logins: u64,
@@ -113,6 +115,7 @@ impl AuthService {
             seats: Seats::default(),
             waiting,
             keys,
+            keys_after_login: 0,
             system_account: None,
             timeout_nanos: 0,
             logins: 0,
@@ -152,12 +155,8 @@ impl AuthService {
             Input::StreamAccount(key) => self.load_stream_account(&key, now),
             Input::Fetched(key, jwt) => self.fetched(&key, jwt, now),
             Input::Peers(peers) => self.tick_sync(peers, now),
-            Input::Keys(from, keys)
-                if self.registry.trust.oidc.as_ref().is_some_and(|oidc| oidc.jwks == from) =>
-            {
-                self.keys = keys;
-            }
-            Input::Keys(..) | Input::Tick => {}
+            Input::Keys(read) => self.take_keys(read, now),
+            Input::Tick => {}
         }
         self.set_barrier();
         std::mem::take(&mut self.registry.outputs)

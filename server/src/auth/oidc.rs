@@ -8,6 +8,24 @@ use serde_json::Value;
 
 /// How far the provider's clock may be ahead.
 const LEEWAY: u64 = 30 * SECOND;
+/// Keys without an id cannot be told apart, and each costs a signature check.
+const KEYS_TRIED_MAX: usize = 4;
+
+pub enum Unverified {
+    NotJwt,
+    /// Newer keys may verify the token.
+    ByTheseKeys(AuthError),
+}
+
+/// The end of an attempt to read the provider's keys.
+pub struct KeysRead {
+    /// The location of the JWKS.
+    pub from: String,
+    /// `None` if the attempt has failed.
+    pub keys: Option<Keys>,
+    /// The number in the last request for keys before the attempt began.
+    pub request: u64,
+}
 
 /// Each key with its id and allowed algorithms. A token never chooses the algorithm.
 #[derive(Default)]
@@ -39,15 +57,17 @@ impl Keys {
     }
 
     /// Verifies a token's signature and returns its claims.
-    pub fn verify(&self, token: &str) -> Result<Value, AuthError> {
+    pub fn verify(&self, token: &str) -> Result<Value, Unverified> {
         let token = without_newline(token);
-        let header = jsonwebtoken::decode_header(token).map_err(|_| "the token is not a JWT")?;
-        let named =
-            self.0.iter().find(|(id, ..)| *id == header.kid || header.kid.is_none() && self.0.len() == 1);
-        let (_, key, validation) = named.ok_or("the token's kid is not in the provider's JWKS")?;
-        jsonwebtoken::decode(token, key, validation)
-            .map(|data| data.claims)
-            .map_err(|_| "the token has an invalid signature or no exp claim")
+        let header = jsonwebtoken::decode_header(token).map_err(|_| Unverified::NotJwt)?;
+        let mut named =
+            self.0.iter().filter(|(id, ..)| *id == header.kid || header.kid.is_none() && self.0.len() == 1);
+        let first =
+            named.next().ok_or(Unverified::ByTheseKeys("the token's kid is not in the provider's JWKS"))?;
+        let mut decoded = [first].into_iter().chain(named.take(KEYS_TRIED_MAX - 1));
+        let data = decoded.find_map(|(_, key, validation)| jsonwebtoken::decode(token, key, validation).ok());
+        data.map(|data| data.claims)
+            .ok_or(Unverified::ByTheseKeys("the token has an invalid signature or no exp claim"))
     }
 
     pub fn is_empty(&self) -> bool {

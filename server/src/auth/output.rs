@@ -12,6 +12,8 @@ pub enum Output {
         account: String,
         url: String,
     },
+    /// Read the keys of the OpenID Connect provider, and report that with this number.
+    FetchKeys(u64),
     /// An account was loaded, updated or deleted.
     Account {
         change: Change,

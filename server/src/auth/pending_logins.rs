@@ -1,5 +1,5 @@
-//! Logins that wait for a shard, a resolver or a callout. One address may take at most half of the capacity
-//! that the others leave.
+//! Logins that wait for a shard, a resolver, a callout or a key. One address may take at most half of the
+//! capacity that the others leave.
 
 use super::callout::CalloutRequest;
 use super::identity::Identity;
@@ -46,7 +46,7 @@ impl VerifiedLogin {
 
 pub struct PendingLogin {
     pub login: Login,
-    /// `None` until the callout responds, on a server without an operator.
+    /// `None` until the callout responds or the token is verified, on a server without an operator.
     pub identity: Option<Identity>,
     pub has_seed: bool,
     pub request: Option<CalloutRequest>,
@@ -62,6 +62,8 @@ pub enum WaitReason {
     Account(String),
     /// The callout's response for this user key.
     Callout(String),
+    /// The OpenID Connect provider may have added the key of the token.
+    Keys,
 }
 
 #[derive(Default)]

@@ -79,6 +79,24 @@ fn only_scope_claims_are_space_separated_lists() {
 }
 
 #[test]
+fn the_first_login_with_a_new_key_of_the_provider_waits_for_it() {
+    let (first, jwks) = provider_key();
+    let place = oidc_place("jwks", "sub");
+    place.write("jwks", &jwks);
+    let (server, mut keys) = (place.start(""), jwks.parse::<serde_json::Value>().expect("JSON"));
+    await_some("the keys", || log_in(&server, &first, "orders"));
+    for _ in 0..2 {
+        let (next, jwks) = provider_key();
+        assert!(log_in(&server, &next, "orders").is_none(), "the provider does not have this key");
+        let added = jwks.parse::<serde_json::Value>().expect("JSON")["keys"][0].take();
+        keys["keys"].as_array_mut().expect("keys").push(added);
+        place.write("jwks", &keys.to_string());
+        assert!(log_in(&server, &next, "orders").is_some());
+    }
+    assert!(log_in(&server, &first, "orders").is_some());
+}
+
+#[test]
 fn an_empty_jwks_reply_keeps_the_previous_keys() {
     let ((key, mut jwks), (provider, port), files) = (provider_key(), listen(), Authority::new());
     let chain = vec![CertificateDer::from_pem_file(files.path("localhost")).expect("a certificate")];

@@ -39,8 +39,8 @@ pub(super) fn run(mut auth: AuthService, requests: &QueueReceiver<AuthRequest>, 
                     if let ControlCommand::Verdict(_, Err(denial)) = &command
                         && denial.reason == CloseReason::Authorization
                     {
-                        // The OIDC provider may have rotated its keys.
-                        fetcher.refresh_keys();
+                        // The OIDC provider may have withdrawn a key.
+                        fetcher.refresh_keys(0);
                     }
                     control.send_command(shard, command);
                 }
@@ -48,6 +48,7 @@ pub(super) fn run(mut auth: AuthService, requests: &QueueReceiver<AuthRequest>, 
                     (0..control.shards() as ShardId)
                         .for_each(|shard| control.send_command(shard, command.clone()));
                 }
+                Output::FetchKeys(request) => fetcher.refresh_keys(request),
                 Output::Fetch { account, url } => failed_fetches.extend(fetcher.fetch(account, url)),
                 Output::Account { change, number, key, name, issuer } => {
                     state.change_account(number, &key, (change != Change::Deleted).then_some(&name));
