@@ -3,6 +3,7 @@
 use crate::dialect::Dialect;
 use crate::host::{Link, Order};
 use crate::transport::{Transport, Wire};
+use ringbolt_commands::local_admin;
 use ringbolt_ring::Address;
 use socket2::Socket;
 use std::error::Error;
@@ -74,10 +75,17 @@ impl AdminAccess {
     }
 }
 
-/// Sends an HTTP request, and returns all that comes back.
+/// Sends an HTTP request, and returns all that comes back. Root and the server's user need no token.
 pub fn exchange(address: SocketAddr, transport: &Transport, request: &str) -> Result<String, String> {
     let page = converse(&address.into(), transport.wire(Dialect::Raw), request.into(), PATIENCE, |_| false);
-    page.map(|page| String::from_utf8_lossy(&page).into_owned()).map_err(|error| error.to_string())
+    let mut page = page.map_err(|error| error.to_string())?;
+    if let Some((401, _)) = local_admin::split(&page)
+        && !request.contains("\r\nAuthorization:")
+        && let Some((socket, path)) = local_admin::connect_as_owner(address).zip(request.split(' ').nth(1))
+    {
+        page = local_admin::exchange(socket, "GET", path, PATIENCE).map_err(|error| error.to_string())?;
+    }
+    Ok(String::from_utf8_lossy(&page).into_owned())
 }
 
 /// Sends `out` on a new connection, and reads until the answer `is_done` or the server closes.

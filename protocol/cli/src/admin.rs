@@ -3,8 +3,12 @@
 use crate::failure::{Failure, Result, Status};
 use crate::secret_files::{https_config, token};
 use clap::Args;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use ringbolt_commands::local_admin::{self, LINK_PATH, RESPONSE_BYTES_MAX};
 use serde_json::Value;
-use std::net::IpAddr;
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use ureq::http::{Request, Uri};
@@ -28,11 +32,11 @@ pub const TABLES: [&str; 13] = [
     "stalls",
     "hints",
 ];
-pub const NO_TOKEN: &str = "authentication required: give --admin-token-file, here and to the server";
-/// Enough for a dead letter with the largest payload.
-const RESPONSE_BYTES_MAX: u64 = 128 << 20;
+pub const NO_TOKEN: &str =
+    "authentication required: give --admin-token-file, or use sudo on the server's host";
 /// The answer of a server that listens but is still recovering its streams. It has not acted on the request.
 const STARTING: &str = "the server is starting";
+const IN_FRAGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 #[derive(Args, Default)]
@@ -134,7 +138,44 @@ impl Admin {
         }
     }
 
-    fn send_once(&self, method: &str, target: &str) -> Result<Value> {
+    /// The link that opens the live page with this caller's rights.
+    pub fn live_link(&self) -> Result<String> {
+        if !self.has_credentials {
+            return Ok(self.send("GET", LINK_PATH)?["url"].as_str().unwrap_or_default().to_owned());
+        }
+        self.send("GET", "/overview")?;
+        let token = self.token_file.as_deref().map(token).transpose()?;
+        let encoded = token.map(|token| format!("#token={}", utf8_percent_encode(&token, IN_FRAGMENT)));
+        Ok(format!("{}/live{}", self.url, encoded.unwrap_or_default()))
+    }
+
+    /// The socket on which a server of this host takes root and its own user for administrators, and the base
+    /// path. Whoever gives credentials gets only their rights.
+    fn local_socket(&self) -> Option<(UnixStream, String)> {
+        let url = self.url.parse::<Uri>().ok().filter(|_| !self.has_credentials)?;
+        let hosts: Vec<IpAddr> = match url.host()?.trim_matches(['[', ']']) {
+            "localhost" => vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()],
+            host => vec![host.parse().ok()?],
+        };
+        let port = url.port_u16()?;
+        let socket =
+            hosts.into_iter().find_map(|host| local_admin::connect_as_owner(SocketAddr::new(host, port)));
+        Some((socket?, url.path().trim_end_matches('/').to_owned()))
+    }
+
+    /// Returns the status and the body.
+    fn exchange(&self, method: &str, target: &str) -> Result<(u16, Vec<u8>)> {
+        if let Some((socket, base)) = self.local_socket() {
+            let response = local_admin::exchange(socket, method, &format!("{base}{target}"), self.timeout);
+            let parts = response.and_then(|response| {
+                let (status, body) = local_admin::split(&response).ok_or(ErrorKind::UnexpectedEof)?;
+                Ok((status, body.to_vec()))
+            });
+            return parts.map_err(|error| match error.kind() {
+                ErrorKind::WouldBlock => self.unreachable(&ureq::Error::Timeout(ureq::Timeout::Global)),
+                _ => self.unreachable(&error.into()),
+            });
+        }
         let url = format!("{}{target}", self.url);
         let mut request = Request::builder().method(method).uri(url).header("Ringbolt-Admin", "1");
         if let Some(file) = &self.token_file {
@@ -144,11 +185,15 @@ impl Admin {
             request.header("Content-Length", 0).body(()).map_err(|error| Status::Usage.because(error))?;
         let mut response = self.agent.run(request).map_err(|error| self.unreachable(&error))?;
         let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
-        let body = body.map_err(|error| self.unreachable(&error))?;
+        Ok((response.status().as_u16(), body.map_err(|error| self.unreachable(&error))?))
+    }
+
+    fn send_once(&self, method: &str, target: &str) -> Result<Value> {
+        let (status, body) = self.exchange(method, target)?;
         let text: String = String::from_utf8_lossy(&body).trim().chars().take(500).collect();
         let foreign = || Status::Failed.because("not the admin API of a current ringbolt").about(&self.url);
         let denied = |problem: &str| Err(Status::Connection.because(problem).about(&self.url));
-        match response.status().as_u16() {
+        match status {
             200 => serde_json::from_slice(&body).map_err(|_| foreign()),
             400 => Err(Status::Usage.because(text)),
             401 if self.has_credentials => denied("the credentials were not accepted"),
@@ -157,7 +202,7 @@ impl Admin {
             404 if target.starts_with(TASKS) && !text.starts_with("not found") => {
                 Err(Status::NotFound.because(text))
             }
-            404 if target.starts_with("/overview") => Err(foreign()),
+            404 if target.starts_with("/overview") || target == LINK_PATH => Err(foreign()),
             404 if target.starts_with("/dead-letters") => Err(Status::NotFound.because(text)),
             _ => Err(Status::Failed.because(text)),
         }

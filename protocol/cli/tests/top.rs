@@ -149,3 +149,25 @@ fn a_token_for_tasks_opens_on_them_and_shows_why_they_wait() {
     shell.run(&format!("export RINGBOLT_ADMIN_TOKEN_FILE={token}{TERMINAL}{session}"));
     shell.fails(&format!("ringbolt top queues --admin-token-file {token}"), 3, "only reads tasks");
 }
+
+#[needs(curl, ip, namespaces, script)]
+#[test]
+fn the_link_to_the_live_page_reaches_a_terminal_and_the_servers_user_but_no_log() {
+    crate::support::isolated(
+        r#"tasks=127.0.0.1:9090/overview/tasks
+        status() { curl -so /dev/null -w '%{http_code}' -H 'Ringbolt-Admin: 1' "$@" $tasks; }
+        script -qfc '"$SERVER" --streams-directory data --log debug 2>log' terminal >/dev/null &
+        await grep -qs 'live#token=' terminal
+        link=$(ringbolt top --link); token=${link#http://127.0.0.1:9090/live#token=}
+        grep -qF "$link" terminal; [[ $(<log) != *$token* ]]
+        [[ $(status) = 401 && $(status -H "Authorization: Bearer $token") = 200 ]]
+        echo 'authorization { user: a, password: a }' >access; "$SERVER" keys new token token
+        serve --access-file access --admin-tasks-token-file token --nats off --native 127.0.0.1:7701 \
+            --admin 0.0.0.0:9091 --admin-base-path /bus --streams-directory other >output
+        [[ ! -s output ]]; export RINGBOLT_ADMIN=localhost:9091/bus
+        ringbolt top; ringbolt top tasks
+        prints 0 'http://127.0.0.1:9091/bus/live#token=' ringbolt top --link
+        link=$(ringbolt top --link --admin-token-file token)
+        [[ $link = http://localhost:9091/bus/live#token=$(<token) ]]"#,
+    );
+}

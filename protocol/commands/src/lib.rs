@@ -2,6 +2,7 @@
 
 pub mod dlq;
 pub mod error_patterns;
+pub mod local_admin;
 pub mod manual;
 pub mod nodes;
 

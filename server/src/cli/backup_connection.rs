@@ -1,8 +1,8 @@
 //! The connection of `streams backup` and `streams restore` to the server's local admin socket.
 
-use super::admin_client::connect_locally;
 use super::wrong_port;
 use crate::config::Config;
+use ringbolt_commands::local_admin;
 use ringbolt_streams::backup::Server;
 use serde_bytes::Bytes;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -25,7 +25,7 @@ impl Connection {
         let address = config.admin.ok_or("the admin listener is off: give its address with --admin")?;
         let opened = Instant::now();
         loop {
-            let socket = connect_locally(address).ok_or_else(|| not_found(address))?;
+            let socket = local_admin::connect(address).ok_or_else(|| not_found(address))?;
             let mut connection = Connection { socket: BufReader::new(socket), opened };
             match connection.handshake(address, path) {
                 Ok((200, _)) => return Ok(connection),

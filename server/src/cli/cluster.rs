@@ -3,14 +3,14 @@
 //! Each node has its own subdirectory, with a log, a ports file and a lock that it holds while it lives.
 
 use super::words::complain;
-use crate::io::files::{named, replace};
+use crate::io::files::{create, named, replace};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, arg, value_parser};
+use ringbolt_commands::local_admin;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::fs::{File, TryLockError};
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{self, Child};
@@ -27,6 +27,8 @@ const LAST_PORTS: &str = "last-ports";
 const LAST_LOG: &str = "last-log";
 /// The file with the arguments of the last start.
 const PLAN: &str = "plan";
+/// The file with the password of routes and gateways.
+const PASSWORD: &str = "link-password";
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub fn command() -> Command {
@@ -66,12 +68,15 @@ pub fn command() -> Command {
         .subcommand(Command::new("stop").about("Stop all nodes"))
 }
 
-pub fn main(matches: &ArgMatches) -> Result<String, String> {
+/// Names the links that need a login, and get none from these server flags.
+pub type LackingLogins = fn(&[String]) -> Vec<&'static str>;
+
+pub fn main(matches: &ArgMatches, lacking_logins: LackingLogins) -> Result<String, String> {
     let (name, matches) = matches.subcommand().expect("clap requires it");
     let directory: &PathBuf = matches.get_one("directory").expect("it has a default");
     if name == "start" {
         let mut children = Vec::new();
-        if let Err(error) = start(directory, matches, &mut children) {
+        if let Err(error) = start(directory, matches, lacking_logins, &mut children) {
             children.iter_mut().for_each(|child| drop(child.kill().and_then(|()| child.wait())));
             return Err(error);
         }
@@ -139,7 +144,12 @@ fn plan(directory: &Path, matches: &ArgMatches) -> Result<Plan, String> {
     })
 }
 
-fn start(directory: &Path, matches: &ArgMatches, children: &mut Vec<Child>) -> Result<(), String> {
+fn start(
+    directory: &Path,
+    matches: &ArgMatches,
+    lacking_logins: LackingLogins,
+    children: &mut Vec<Child>,
+) -> Result<(), String> {
     let plan = plan(directory, matches)?;
     let (count, port) = (plan.nodes * plan.clusters.unwrap_or(1), plan.port);
     if count > NODES_MAX {
@@ -148,6 +158,7 @@ fn start(directory: &Path, matches: &ArgMatches, children: &mut Vec<Child>) -> R
     if plan.streams && count < 2 {
         return Err("--streams needs at least 2 nodes".to_owned());
     }
+    let logins = link_logins(directory, &lacking_logins(&plan.flags))?;
     let running = || {
         let nodes = (0..).zip(Node::all(directory));
         nodes.filter_map(|(index, node)| Some((plan.cluster_of(index), node.ports()?))).collect::<Vec<_>>()
@@ -179,7 +190,7 @@ fn start(directory: &Path, matches: &ArgMatches, children: &mut Vec<Child>) -> R
             command.arg("--streams-directory").arg(node.folder.join("store"));
             command.args(["--cluster-expected-nodes", &plan.nodes.to_string()]);
         }
-        command.args(&plan.flags);
+        command.args(&plan.flags).envs(logins.iter().cloned());
         children.push(command.spawn().map_err(|error| format!("cannot start {}: {error}", node.name))?);
         // The command has a copy of the lock.
         drop(command);
@@ -195,6 +206,24 @@ fn start(directory: &Path, matches: &ArgMatches, children: &mut Vec<Child>) -> R
     wait_until(|| all.iter().all(|node| is_connected(node, &all, &plan)))
         .then_some(())
         .ok_or_else(|| format!("the nodes did not connect: see the logs in {}", directory.display()))
+}
+
+/// The variables that give these links, named by their keys, a login.
+fn link_logins(directory: &Path, links: &[&str]) -> Result<Vec<(String, String)>, String> {
+    if links.is_empty() {
+        return Ok(Vec::new());
+    }
+    let file = directory.join(PASSWORD);
+    if !file.exists() {
+        std::fs::create_dir_all(directory).map_err(named(directory))?;
+        create(&file, &nkeys::KeyPair::new_user().public_key()).map_err(named(&file))?;
+    }
+    let password = std::fs::read_to_string(&file).map_err(named(&file))?;
+    let login = |key: &&str| {
+        [("USER", "node"), ("PASSWORD", password.trim())]
+            .map(|(name, value)| (format!("RINGBOLT_{}_{name}", key.to_uppercase()), value.to_owned()))
+    };
+    Ok(links.iter().flat_map(login).collect())
 }
 
 /// Whether a node has all its routes and gateways. Each node is given with its cluster.
@@ -327,11 +356,9 @@ impl Node {
 /// A JSON page of a node, or null if it does not answer.
 fn page(ports: &Value, path: &str) -> Value {
     let fetch = || {
-        let (mut stream, mut answer) = (TcpStream::connect(ports["admin"].as_str()?).ok()?, String::new());
-        stream.set_read_timeout(Some(Duration::from_secs(2))).ok()?;
-        write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").ok()?;
-        stream.read_to_string(&mut answer).ok()?;
-        serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
+        let stream = local_admin::connect(ports["admin"].as_str()?.parse().ok()?)?;
+        let response = local_admin::exchange(stream, "GET", path, Duration::from_secs(2)).ok()?;
+        serde_json::from_slice(local_admin::split(&response)?.1).ok()
     };
     fetch().unwrap_or_default()
 }

@@ -33,6 +33,9 @@ use words::{EXIT_CONFIG, complain, printed, say, told};
 
 pub use command::command;
 
+/// The settings of the packaged service.
+const PACKAGE_FILE: &str = "/etc/ringbolt/ringbolt.toml";
+
 pub fn main() -> ExitCode {
     // Reading the settings would already take several huge pages.
     crate::io::huge_pages::disable();
@@ -56,7 +59,8 @@ pub fn main() -> ExitCode {
     if let Some(status) = matches.subcommand().and_then(|(name, matches)| run_tool(name, matches)) {
         return status;
     }
-    let (sources, errors) = sources(&matches);
+    let is_check = matches!(matches.subcommand_name(), Some("check-config" | "check-host"));
+    let (sources, errors) = sources(&matches, if is_check { file_to_check(&matches) } else { None });
     if matches.subcommand_name() == Some("print-config") {
         let told = words::write_exactly(print_config(&sources).as_bytes());
         if told != ExitCode::SUCCESS {
@@ -91,7 +95,7 @@ pub fn main() -> ExitCode {
             start::hide_link_secrets(&sources);
             let read = Read::at_start(sources, &config);
             let reload = || {
-                let (now, errors) = self::sources(&matches);
+                let (now, errors) = self::sources(&matches, None);
                 let (config, limits) = checked(&now, errors).map_err(|errors| sentence(&errors))?;
                 read.again(now, config, limits)
             };
@@ -105,7 +109,7 @@ fn run_tool(name: &str, matches: &ArgMatches) -> Option<ExitCode> {
     let tool: fn(&ArgMatches) -> ExitCode = match name {
         "replay" => replay::main,
         "dev-certs" => dev_certs::main,
-        "cluster" => |matches| told(cluster::main(matches)),
+        "cluster" => |matches| told(cluster::main(matches, lacking_logins)),
         "keys" => |matches| told(keys::main(matches)),
         "streams" if !matches!(matches.subcommand_name(), Some("backup" | "restore")) => {
             |matches| told(streams::main(matches))
@@ -126,6 +130,17 @@ fn run_tool(name: &str, matches: &ArgMatches) -> Option<ExitCode> {
     Some(tool(matches))
 }
 
+/// See [`cluster::LackingLogins`]. A node reports what is wrong with its flags.
+fn lacking_logins(flags: &[String]) -> Vec<&'static str> {
+    let words = ["ringbolt-server"].into_iter().chain(flags.iter().map(String::as_str));
+    let Ok(matches) = command().try_get_matches_from(words) else { return Vec::new() };
+    let (sources, errors) = sources(&matches, None);
+    // Flags that need those of the cluster fail here, and may still have users.
+    let is_open = checked(&sources, errors).is_ok_and(|(config, _)| !config.restricts_clients());
+    let lacks_login = |key: &&str| !is_open && sources.get(&format!("{key}_user")).is_none();
+    ["cluster", "gateway"].into_iter().filter(lacks_login).collect()
+}
+
 /// Describes the per-address limits, if other hosts can reach a listener.
 fn limited(sources: &Sources, config: &Config) -> String {
     match sources.value("trusted_addresses").unwrap_or_default() {
@@ -137,12 +152,31 @@ fn limited(sources: &Sources, config: &Config) -> String {
     }
 }
 
+/// The file for a check that was given none. Says what is read, so that nobody takes a verdict on the
+/// defaults for one on the service.
+fn file_to_check(matches: &ArgMatches) -> Option<&'static str> {
+    let matches = matches.subcommand().map_or(matches, |(_, below)| below);
+    if matches.contains_id("config") {
+        return None;
+    }
+    let has_flags = SETTINGS.iter().any(|setting| matches.contains_id(setting.key));
+    // A file in a closed directory may exist, and then fails the check.
+    let is_installed = Path::new(PACKAGE_FILE).try_exists().unwrap_or(true);
+    match (has_flags, is_installed) {
+        (false, true) => complain(format_args!("checking {PACKAGE_FILE}")),
+        (false, false) => complain("checking the defaults and the environment: name a file with --config"),
+        (true, true) => complain(format_args!("checking the flags, and not {PACKAGE_FILE}")),
+        (true, false) => {}
+    }
+    (is_installed && !has_flags).then_some(PACKAGE_FILE)
+}
+
 /// Layers the file, the environment and the flags over the defaults, and collects all errors.
-fn sources(matches: &ArgMatches) -> (Sources, Vec<ConfigError>) {
+fn sources(matches: &ArgMatches, default_file: Option<&str>) -> (Sources, Vec<ConfigError>) {
     let matches = matches.subcommand().map_or(matches, |(_, below)| below);
     let mut sources = Sources::defaults();
     let mut errors = Vec::new();
-    if let Some(path) = matches.get_one::<String>("config") {
+    if let Some(path) = matches.get_one::<String>("config").map(String::as_str).or(default_file) {
         errors.extend(sources.add_file(Path::new(path)).err().into_iter().flatten());
     }
     match sources.add_environment(std::env::vars_os()) {

@@ -4,7 +4,7 @@ use super::start::{Read, checked, config_errors, hide_link_secrets, run, secured
 use super::words::{EXIT_CONFIG, EXIT_HOST, complain, say};
 use crate::config::nats::flags::{self, Action, Flags};
 use crate::config::nats::{self as nats_config, ThisProcess};
-use crate::config::{Config, ConfigError, ConfigFile, Origin, text};
+use crate::config::{Origin, text};
 use crate::io::secrets;
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use rustix::process::{Pid, Signal, kill_process};
@@ -33,13 +33,13 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
         Ok(checked) => checked,
         Err(errors) => return config_errors(&errors),
     };
-    config.file = ConfigFile { path: flags.config.clone(), digest: options.digest.clone(), is_of_nats: true };
+    (config.file.path, config.file.digest) = (flags.config.clone(), options.digest.clone());
     if matches!(sources.get("name"), Some((_, Origin::Default))) {
         config.server_name.clear();
     }
     let warnings = std::mem::take(&mut options.warnings);
     options.complete(&mut config);
-    if let Err(errors) = check_open(&config, &config).and_then(|()| secured(&sources, &config, &config)) {
+    if let Err(errors) = secured(&sources, &config, &config) {
         return config_errors(&errors);
     }
     if flags.action == Action::Test && !warnings.is_empty() {
@@ -57,7 +57,6 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
     }
     hide_link_secrets(&sources);
     let read = Read::at_start(sources, &config);
-    let listening = &config;
     let reload = || {
         let (now, options, errors) = nats_config::sources(&flags, &ThisProcess);
         if options.says_nothing {
@@ -66,15 +65,9 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
         let (mut config, limits) = checked(&now, errors).map_err(|errors| sentence(&errors))?;
         config.file.digest.clone_from(&options.digest);
         options.complete(&mut config);
-        check_open(&config, listening).map_err(|errors| sentence(&errors))?;
         read.again(now, config, limits)
     };
     run(&config, &limits, &reload)
-}
-
-/// Like nats-server, this mode allows listeners without authentication, unless `open` is set to `no`.
-fn check_open(config: &Config, listening: &Config) -> Result<(), Vec<ConfigError>> {
-    if config.security.open { Ok(()) } else { config.check_exposure(listening) }
 }
 
 /// Every user of the host can read a command line.

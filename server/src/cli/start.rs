@@ -73,8 +73,8 @@ pub(super) fn secured(
     {
         return wrong("users", "this FIPS 140-3 build supports neither bcrypt nor nkeys: use certificates");
     }
+    config.check_exposure(listening)?;
     if !listening.file.is_of_nats {
-        config.check_exposure(listening)?;
         super::rule_warnings::check_deny_rules(&config.access)?;
     }
     LoadedTls::load(&config.tls).map_err(|(listener, error)| {

@@ -1,8 +1,11 @@
-//! Which listeners other hosts can reach, and whether those listeners require authentication.
+//! Which listeners need a credential or TLS, and whether the settings give them that.
+//!
+//! Where a connection comes from proves nothing: a tunnel, a proxy and every user of the host reach loopback.
+//! So once clients must log in, every other way to their messages needs a credential too.
 
 use super::{ClientCertificates, Config, ConfigError, Listener};
 use ringbolt_shard::Transport;
-use ringbolt_shard::auth::ConnectionType;
+use ringbolt_shard::auth::{ConnectionType, Credential, Delegation, Secret, User};
 use std::net::SocketAddr;
 
 /// Why a listener that other hosts can reach is unsafe.
@@ -40,33 +43,109 @@ impl Config {
         Listener::ALL.into_iter().filter_map(of).collect()
     }
 
-    /// Rejects the exposures with which the server must not run. The check does not apply when the server
-    /// replaces nats-server, which allows them.
+    /// Rejects the listeners with which the server must not run. nats-server allows them, so in its place
+    /// only `open = no` asks for this, and only about other hosts.
     pub fn check_exposure(&self, listening: &Config) -> Result<(), Vec<ConfigError>> {
-        let refusal = |(listener, address, exposure): (Listener, SocketAddr, Exposure)| {
-            let cure = match (exposure, listener) {
-                (Exposure::Clear, _) => return None,
-                (_, Listener::Admin) => "set admin_token_file, or listen on 127.0.0.1",
-                _ if self.security.open => return None,
-                (_, Listener::Cluster) => "set cluster_user and cluster_password, use TLS, or set open = yes",
-                (_, Listener::Gateway) => "set gateway_user and gateway_password, use TLS, or set open = yes",
-                (_, Listener::Leaf) => "set leaf_user and leaf_password or access_file, or set open = yes",
-                _ => "set access_file or tls_verify = yes, listen on 127.0.0.1, or set open = yes",
+        let is_of_nats = listening.file.is_of_nats;
+        if is_of_nats && self.security.open {
+            return Ok(());
+        }
+        let refusal = |listener: Listener| {
+            let address = listening.address_of(listener)?;
+            let is_exposed = listening.exposed(listener).is_some();
+            let fault = if is_exposed && let Some(cure) = self.cure_for_open(listener) {
+                format!("would be open to anyone who can reach it: {cure}")
+            } else if is_of_nats {
+                return None;
+            } else if let Some(lines) = self.missing_link_login(listener) {
+                let fault = format!("would admit any server, although clients must log in. Add {lines}");
+                format!("{fault}\n  Or, to admit whoever reaches it:\n    open = \"yes\"")
+            } else if self.takes_secrets_in_clear(listener, listening) {
+                let (fault, cure) = ("would take passwords without TLS", self.cure_for_clear(listener));
+                format!("{fault}. {cure}\n  Or, if the network is trusted:\n    auth_plaintext = \"yes\"")
+            } else {
+                return None;
             };
-            let message = format!("{address} would be open to anyone who can reach it: {cure}");
-            Some(ConfigError { key: listener.key().to_owned(), message })
+            Some(ConfigError { key: listener.key().to_owned(), message: format!("{address} {fault}") })
         };
-        let errors: Vec<ConfigError> = self.exposures(listening).into_iter().filter_map(refusal).collect();
+        let errors: Vec<ConfigError> = Listener::ALL.into_iter().filter_map(refusal).collect();
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
-    /// Whether every user of this host can connect without credentials, with all rights in the default
-    /// account.
-    pub(crate) fn admits_anyone(&self, listening: &Config) -> bool {
-        let is_open = |listener| {
-            listening.address_of(listener).is_some() && self.exposure(listener) == Some(Exposure::Open)
+    /// Whether the pages of a reader need a credential. Tasks and changes always do.
+    pub fn guards_admin_readers(&self, listening: &Config) -> bool {
+        let admin = &self.security.admin;
+        listening.exposed(Listener::Admin).is_some() && admin.exist()
+            || !self.security.open && (self.restricts_clients() || admin.has_readers())
+    }
+
+    /// Whether a client needs a credential for anything.
+    pub fn restricts_clients(&self) -> bool {
+        self.access.required(Transport::Tcp) || self.verifies_clients()
+    }
+
+    fn verifies_clients(&self) -> bool {
+        Listener::OF_CLIENTS.iter().filter_map(|one| self.tls.get(one)).any(|tls| tls.clients.are_required())
+    }
+
+    /// What a listener lacks to face other hosts.
+    fn cure_for_open(&self, listener: Listener) -> Option<&'static str> {
+        Some(match listener {
+            _ if self.exposure(listener) != Some(Exposure::Open) => return None,
+            Listener::Admin => "set admin_token_file, or listen on 127.0.0.1",
+            _ if self.security.open => return None,
+            Listener::Cluster => "set cluster_user and cluster_password, use TLS, or set open = yes",
+            Listener::Gateway => "set gateway_user and gateway_password, use TLS, or set open = yes",
+            Listener::Leaf => "set leaf_user and leaf_password or access_file, or set open = yes",
+            _ => "set access_file or tls_verify = yes, listen on 127.0.0.1, or set open = yes",
+        })
+    }
+
+    /// The lines to add, if another server would get without a credential what a client does not.
+    fn missing_link_login(&self, listener: Listener) -> Option<String> {
+        let is_open = self.exposure(listener) == Some(Exposure::Open) && !self.security.open;
+        let is_like_client =
+            listener == Listener::Leaf && self.links.leaf_users.is_empty() && !self.verifies_clients();
+        let is_missing =
+            Listener::OF_LINKS.contains(&listener) && is_open && self.restricts_clients() && !is_like_client;
+        is_missing.then(|| login_lines(listener.key()))
+    }
+
+    /// Whether clients of other hosts could send a password or a token without TLS. The login is refused
+    /// too, but only once the secret has been sent. The native listener has only that check.
+    fn takes_secrets_in_clear(&self, listener: Listener, listening: &Config) -> bool {
+        let gate = &listening.security.gate;
+        let is_proxied = gate.proxy_protocol.contains(&listener)
+            || listener == Listener::WebSocket && !gate.proxies.is_empty();
+        let has_clients = match listener {
+            Listener::Nats | Listener::WebSocket | Listener::Mqtt => true,
+            Listener::Leaf => self.links.leaf_users.is_empty(),
+            Listener::Native | Listener::Admin | Listener::Cluster | Listener::Gateway => false,
         };
-        !self.access.required(Transport::Tcp) && (is_open(Listener::Nats) || is_open(Listener::Native))
+        let has_secret = |user: &User| {
+            let is_keyed = user.credential == Credential::Nkey;
+            let is_empty = user.credential == Credential::Password(Secret::new(""));
+            !is_keyed && !is_empty && self.access.no_auth_user != Some(user.number)
+        };
+        // An operator's users sign a nonce, except over MQTT.
+        let has_secrets = match self.access.delegation {
+            Delegation::None => self.access.users().iter().any(has_secret),
+            Delegation::Operator => listener == Listener::Mqtt,
+            _ => true,
+        };
+        has_clients
+            && has_secrets
+            && (is_proxied || listening.exposed(listener).is_some())
+            && self.tls.get(&listener).is_none_or(|tls| tls.is_optional())
+            && !self.security.auth_plaintext
+    }
+
+    fn cure_for_clear(&self, listener: Listener) -> String {
+        let has_certificate = self.tls.values().any(|tls| !tls.certificates.is_empty());
+        match has_certificate {
+            true => format!("Set:\n    tls_{} = \"required\"", listener.key()),
+            false => "Add:\n    tls_cert_file = \"<certificate>\"\n    tls_key_file = \"<key>\"".to_owned(),
+        }
     }
 
     /// Whether keys, passwords or tokens pass through the memory of the server.
@@ -102,4 +181,14 @@ impl Config {
             _ => Some(Exposure::Open),
         }
     }
+}
+
+/// The lines that give the link listener with this key a login.
+pub(super) fn login_lines(key: &str) -> String {
+    let (place, user) = match key {
+        "leaf" => ("these lines, and the same login to the URLs of the leaf nodes", "leaf"),
+        "cluster" => ("the same lines on every node", "route"),
+        _ => ("the same lines in every region", "gateway"),
+    };
+    format!("{place}:\n    {key}_user = \"{user}\"\n    {key}_password = \"<a new secret>\"")
 }

@@ -36,6 +36,10 @@ impl<'s> Reader<'s> {
         if self.errors.is_empty() { Ok(config) } else { Err(self.errors) }
     }
 
+    pub(super) fn is_of_nats(&self) -> bool {
+        self.sources.is_of_nats
+    }
+
     pub(super) fn text(&self, key: &str) -> String {
         self.value(key).unwrap_or("").to_owned()
     }

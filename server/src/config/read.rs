@@ -75,7 +75,7 @@ impl Config {
             labels,
             streams: streams(read, &links),
             links,
-            file: ConfigFile::default(),
+            file: ConfigFile { is_of_nats: sources.is_of_nats, ..ConfigFile::default() },
             log: read.log_filter("log"),
             log_format: read.choice("log_format", LOG_FORMATS),
             log_file: read.path("log_file"),

@@ -1,5 +1,6 @@
 //! Reads the TLS settings.
 
+use super::exposure::login_lines;
 use super::link_url::LinkUrl;
 use super::parse::Reader;
 use super::sections::Section;
@@ -27,6 +28,7 @@ impl Config {
             self.links.settings.leaf_remotes.iter().map(|remote| remote.account.clone()).collect();
         (self.access.is_audited, self.access.auth_plaintext) =
             (self.security.audit.is_some(), self.security.auth_plaintext);
+        self.access.secures_all_dialects = !self.file.is_of_nats;
         self.access.nats_headers = self.security.nats_headers;
         self.access.span_percent = self.security.otlp.as_ref().map_or(0, |otlp| otlp.percent);
         self.access.by_certificate = Transports {
@@ -70,10 +72,10 @@ impl Reader<'_> {
                 "needs a server certificate: set tls_cert_file and tls_key_file".to_owned(),
             );
         }
-        let [cluster, leaf, gateway] = self.tls_of_links(common.as_ref());
         // Clients offer ALPN names of their own choice, or none.
         let mqtt = self.tls_of_listener(("mqtt", Section::MqttTls), common.as_ref());
         let mqtt = mqtt.map(|tls| TlsSettings { first: HandshakeFirst::Always, ..tls });
+        let [cluster, leaf, gateway] = self.tls_of_links(common.as_ref(), mqtt.as_ref());
         let asks = common
             .iter()
             .chain(&own)
@@ -130,25 +132,36 @@ impl Reader<'_> {
     }
 
     /// The TLS settings of the route, leaf and gateway listeners.
-    fn tls_of_links(&mut self, common: Option<&TlsSettings>) -> [Option<TlsSettings>; 3] {
+    fn tls_of_links(
+        &mut self,
+        common: Option<&TlsSettings>,
+        mqtt: Option<&TlsSettings>,
+    ) -> [Option<TlsSettings>; 3] {
         let sections =
             [("cluster", Section::ClusterTls), ("leaf", Section::LeafTls), ("gateway", Section::GatewayTls)];
         let [mut cluster, leaf, mut gateway] = sections.map(|names| self.tls_of_listener(names, common));
+        let of_clients = [common, mqtt, leaf.as_ref()];
         let routes = ["cluster_routes", "cluster_dns"].map(|key| self.list(key)).concat();
-        self.make_mutual(("cluster", "route", Section::ClusterTls), cluster.as_mut(), common, &routes);
+        self.make_mutual(("cluster", "route", Section::ClusterTls), cluster.as_mut(), of_clients, &routes);
         let mut gateways =
             self.sections(Section::GatewayRemote, |own| own.list("gateway_remote_urls")).concat();
         gateways.extend(self.list("gateway_remote_urls"));
-        self.make_mutual(("gateway", "gateway", Section::GatewayTls), gateway.as_mut(), common, &gateways);
+        self.make_mutual(
+            ("gateway", "gateway", Section::GatewayTls),
+            gateway.as_mut(),
+            of_clients,
+            &gateways,
+        );
         [cluster, leaf, gateway]
     }
 
     /// The peer of a route or a gateway may use every account, so it needs a certificate that no client has.
+    /// `of_clients` begins with the common settings.
     fn make_mutual(
         &mut self,
         (key, link, section): (&str, &str, Section),
         tls: Option<&mut TlsSettings>,
-        common: Option<&TlsSettings>,
+        of_clients: [Option<&TlsSettings>; 3],
         urls: &[String],
     ) {
         let known_urls = &format!("{key}_tls_known_urls");
@@ -169,18 +182,28 @@ impl Reader<'_> {
                 format!("{link}s use mutual TLS: set the CA file that signs the nodes' certificates"),
             );
         }
-        let clients_ca = common.filter(|tls| tls.clients.are_required()).and_then(|tls| tls.ca_file.as_ref());
+        let admits_alike = |other: &&TlsSettings| {
+            let is_apart = !tls.pinned_keys.is_empty() && tls.pinned_keys != other.pinned_keys;
+            other.clients.are_required()
+                && other.ca_file.is_some()
+                && other.ca_file == tls.ca_file
+                && !is_apart
+        };
+        // A block of nats.conf has nats-server's meaning.
         let is_inherited = self.sections(section, |_| ()).is_empty();
-        if is_inherited
-            && clients_ca.is_some()
-            && !checks_hosts
-            && self.text(&format!("{key}_user")).is_empty()
-        {
+        let compared = if self.is_of_nats() { usize::from(is_inherited) } else { of_clients.len() };
+        let is_shared = of_clients[..compared].iter().flatten().any(admits_alike);
+        let has_login = !self.text(&format!("{key}_user")).is_empty();
+        if is_shared && !checks_hosts && !has_login {
             let message = format!(
-                "any client certificate could open a {link}: set {key}_user and {key}_password, or give \
-                 {link}s their own CA in [{key}_tls]"
+                "any client certificate could open a {link}. Add {}\n  Or give {link}s their own CA in \
+                 [{key}_tls]",
+                login_lines(key)
             );
             self.fail(key, message);
+        }
+        if !self.is_of_nats() {
+            tls.nodes_except = Some(["admin_readers", "admin_operators"].map(|key| self.list(key)).concat());
         }
     }
 
@@ -196,6 +219,7 @@ impl Reader<'_> {
         );
         TlsSettings {
             known_hosts: Vec::new(),
+            nodes_except: None,
             certificates: self.certificates(),
             ca_file: self.path("tls_ca_file"),
             crl_file: self.path("tls_crl_file"),

@@ -62,6 +62,10 @@ impl AdminCredentials {
         self.tokens.iter().any(Option::is_some) || self.names.iter().any(|names| !names.is_empty())
     }
 
+    pub fn has_readers(&self) -> bool {
+        self.tokens[Role::Reader as usize].is_some() || !self.names[Role::Reader as usize].is_empty()
+    }
+
     /// The roles of a caller that presents this token and a certificate with these names.
     pub fn roles(&self, bearer: Option<&[u8]>, names: &[String]) -> Vec<Role> {
         let has_role = |&role: &Role| {
@@ -149,7 +153,7 @@ impl AdminToken {
         Ok(token)
     }
 
-    pub(super) fn equals(&self, other: &AdminToken) -> bool {
+    pub fn equals(&self, other: &AdminToken) -> bool {
         self.digest == other.digest
     }
 

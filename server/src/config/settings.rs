@@ -400,8 +400,8 @@ settings! {
              advertised.";
         websocket_origins: "LIST" = "same", Normal Restart Public,
             "Browser origins allowed to connect: `https://HOST[:PORT]`, `same` (the origin must match the \
-             Host header) or `*` (any). If `same` is combined with origins, both checks apply. Listing \
-             origins is safer, because `same` does not prevent DNS rebinding.";
+             Host header) or `*` (any). If `same` is combined with origins, both checks apply. Without \
+             TLS, `same` alone needs a Host that is localhost, an IP address or this server's name.";
         websocket_handshake_timeout: "TIME" = "5s", Normal Restart Public,
             "Time allowed for the HTTP upgrade request, counted from when the server starts reading it. \
              `hello_timeout` applies at the same time.";
@@ -518,9 +518,10 @@ settings! {
              credentials and have all permissions.";
         open: "yes|no" = "no", Common Reload Public,
             "Allow unauthenticated clients from other hosts. With `no`, a client listener on a non-loopback \
-             address requires `access_file` or `tls_verify`.";
+             address requires `access_file` or `tls_verify`, and with either of those, links and monitoring \
+             pages require a credential on loopback too.";
         auth_plaintext: "yes|no" = "no", Normal Reload Public,
-            "Allow native clients on other hosts to send passwords and tokens without TLS.";
+            "Allow clients on other hosts to send passwords and tokens without TLS.";
         core_dumps: "yes|no" = "no", Normal Restart Public,
             "Allow core dumps, and tracing or profiling by the same user, even when the server holds keys, \
              passwords or tokens.";
@@ -690,10 +691,11 @@ settings! {
             "HTTP listen address for health and metrics. It also serves the NATS monitoring pages and the \
              admin operations.";
         admin_token_file: "PATH" = "", Common Reload Public,
-            "File with the administrator's bearer token, needed over TCP for dead letters, reload and kick. \
-             On a non-loopback admin address, every path except /healthz and /readyz requires credentials.";
+            "File with the administrator's bearer token, needed over TCP for tasks, dead letters, reload and \
+             kick. A non-loopback admin address requires credentials.";
         admin_reader_token_file: "PATH" = "", Normal Reload Public,
-            "File with a bearer token for read-only access to the admin API.";
+            "File with a bearer token for read-only access to the admin API, which then requires a \
+             credential on loopback too.";
         admin_tasks_token_file: "PATH" = "", Normal Reload Public,
             "File with a bearer token that only reads the tasks of all accounts, with their payloads, on the \
              live page and in `ringbolt top`. It must differ from the other two tokens.";

@@ -43,6 +43,8 @@ pub struct Sources {
     pub sections: Vec<(Section, Sources)>,
     /// Warnings about link options of nats-server that have no effect here.
     pub link_warnings: Vec<String>,
+    /// The server replaces nats-server, so the settings keep the meaning that they have there.
+    pub is_of_nats: bool,
 }
 
 impl Sources {

@@ -21,6 +21,9 @@ pub struct TlsSettings {
     pub pinned_keys: Vec<[u8; 32]>,
     /// If not empty, a client certificate must be valid for one of these hosts.
     pub known_hosts: Vec<String>,
+    /// Set if only a node's certificate is admitted: it may serve TLS, and has none of these names, which
+    /// are those of the admin API's callers.
+    pub nodes_except: Option<Vec<String>>,
     pub first: HandshakeFirst,
     /// NATS clients may connect without TLS.
     pub plain_allowed: bool,

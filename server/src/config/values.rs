@@ -155,6 +155,8 @@ pub struct WebSocket {
     /// The address advertised to clients in place of the listen address.
     pub advertise: Option<String>,
     pub rules: Rules,
+    /// A page of the same origin must also name this server, because any site can point its name here.
+    pub checks_host: bool,
     pub handshake_nanos_max: u64,
     /// Set if the timeouts differ from those of other clients.
     pub hello_timeout_nanos: Option<u64>,

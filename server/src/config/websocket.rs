@@ -30,11 +30,14 @@ impl Reader<'_> {
             ["websocket_hello_timeout", "websocket_ping_interval"]
                 .map(|key| (!self.text(key).is_empty()).then(|| self.duration(key)));
         let secured = tls.contains_key(&Listener::WebSocket);
+        // With TLS, the browser has checked the name against the certificate.
+        let checks_host = origins.same && origins.allowed.is_empty() && !secured && !self.is_of_nats();
         let rules = Rules { origins, native, secured, compression, headers: String::new() };
         Some(WebSocket {
             address: address?,
             advertise,
             rules,
+            checks_host,
             handshake_nanos_max,
             hello_timeout_nanos,
             ping_interval_nanos,

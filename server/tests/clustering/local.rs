@@ -86,3 +86,13 @@ fn flags_outlast_the_death_of_all_nodes_but_not_a_stop() {
     place.must("cluster stop");
     assert_ne!(column(&place.must("cluster start 1 --port 0"), 3), ["-"]);
 }
+
+#[test]
+fn local_clusters_with_users_give_their_links_a_login() {
+    let Local(place) = &Local(Place::with("authorization { user: a, password: a }"));
+    let table = place.must("cluster start 2 --clusters 2 --port 0 -- --access-file conf");
+    assert_eq!(column(&table, 5), ["1"; 4], "{table}");
+    let ports: serde_json::Value = place.read("ringbolt-cluster/node1/ports").parse().expect("JSON");
+    let mut stranger = std::net::TcpStream::connect(ports["cluster"].as_str().expect("an address")).unwrap();
+    assert!(crate::harness::raw_nats::read_until(&mut stranger, "\r\n").contains(r#""auth_required":true"#));
+}

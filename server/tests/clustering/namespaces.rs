@@ -54,12 +54,24 @@ pub fn command_in(index: usize, kind: Kind) -> Command {
 
 /// `name` selects the calling test, which must be ignored by default.
 pub fn run_inside(name: &str, test: fn()) {
+    if std::env::var_os(INSIDE).is_none() {
+        ringbolt_testkit::require_root();
+    }
+    run_unshared("-nm", name, test);
+}
+
+/// Like [`run_inside`], for a test that needs only user namespaces.
+pub fn run_as_mapped_root(name: &str, test: fn()) {
+    run_unshared("-rnm", name, test);
+}
+
+fn run_unshared(namespaces: &str, name: &str, test: fn()) {
     if std::env::var_os(INSIDE).is_some() {
         return test();
     }
-    ringbolt_testkit::require_root();
     let mut command = Command::new("unshare");
-    command.args(["--net", "--mount"]).arg(std::env::current_exe().expect("the test executable"));
-    command.args([name, "--ignored", "--nocapture"]).env(INSIDE, "1");
+    command.arg(namespaces).arg(std::env::current_exe().expect("the test executable"));
+    command.args([name, "--include-ignored", "--nocapture"]).env(INSIDE, "1");
+    command.env("RINGBOLT_SERVER_PROGRAM", ringbolt_testkit::server_program());
     assert!(command.status().expect("unshare runs").success());
 }

@@ -26,14 +26,37 @@ fn directory() -> tempfile::TempDir {
 #[test]
 fn the_defaults_are_valid() {
     let (code, stdout, stderr) = output(program().arg("check-config"));
-    assert_eq!((code, stdout.as_str(), stderr.as_str()), (Some(0), "the configuration is valid\n", ""));
+    assert_eq!((code, stdout.as_str()), (Some(0), "the configuration is valid\n"));
+    assert!(stderr.contains("checking ") && stderr.lines().count() == 1, "{stderr}");
+}
+
+#[ringbolt_needs::needs(namespaces)]
+#[test]
+fn a_check_without_arguments_reads_the_file_of_the_package() {
+    let check = |words: &str| {
+        let script = format!(
+            "mount -t tmpfs none /etc; mkdir /etc/ringbolt; echo 'shards = 0x' >/etc/ringbolt/ringbolt.toml
+             exec \"$0\" {words}"
+        );
+        let mut command = Command::new("unshare");
+        ringbolt_testkit::launch::remove_inherited_settings(&mut command);
+        output(command.args(["-rm", "sh", "-ec", &script]).arg(ringbolt_testkit::server_program()))
+    };
+    for (words, code, told) in [
+        ("check-config", EXIT_CONFIG, "/etc/ringbolt/ringbolt.toml: is not valid TOML"),
+        ("check-host", EXIT_CONFIG, "/etc/ringbolt/ringbolt.toml: is not valid TOML"),
+        ("check-config --shards 1", 0, "and not /etc/ringbolt/ringbolt.toml"),
+    ] {
+        let (found, _, stderr) = check(words);
+        assert!(found == Some(code) && stderr.contains(told), "{words}: {found:?} {stderr}");
+    }
 }
 
 #[test]
 fn a_variable_that_is_no_setting_is_told_and_keeps_nothing_from_starting() {
     let (code, stdout, stderr) = output(
         program()
-            .arg("check-config")
+            .args(["check-config", "--shards", "1"])
             .env("RINGBOLT_NAEM", "a")
             // A Service of Kubernetes that is called ringbolt sets these in every pod.
             .env("RINGBOLT_PORT", "tcp://10.0.0.1:4222")

@@ -130,3 +130,21 @@ fn no_path_leads_to_what_is_switched_off() {
         assert!(answer(format!("GET {path} HTTP/1.1\r\nHost: a\r\n")).starts_with("HTTP/1.1 40"), "{path}");
     }
 }
+
+#[test]
+fn a_page_of_a_foreign_name_gets_no_websocket() {
+    let status = |server: &crate::harness::server::Server, host: &str, origin: &str| {
+        let request = super::peers::UPGRADE.replace("Host: a", &format!("Host: {host}{origin}"));
+        ask(&mut from(1, &server.websocket), request + "\r\n", "\r\n")[9..12].to_owned()
+    };
+    let (default, listed) = (server(""), server("--websocket-origins http://bus.example:8080"));
+    for (server, host, expected) in [
+        (&default, "bus.example:8080", "421"),
+        (&default, "localhost:8080", "101"),
+        (&default, "127.0.0.1:8080", "101"),
+        (&listed, "bus.example:8080", "101"),
+    ] {
+        assert_eq!(status(server, host, &format!("\r\nOrigin: http://{host}")), expected, "{host}");
+    }
+    assert_eq!(status(&default, "bus.example:8080", ""), "101", "only pages send an origin");
+}

@@ -116,6 +116,10 @@ impl Authority {
     pub fn certify(&self, file: &str, name: &str, key: &KeyPair) {
         let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
         params.serial_number = Some(Vec::from(name).into());
+        self.sign(file, &params, key);
+    }
+
+    pub fn sign(&self, file: &str, params: &CertificateParams, key: &KeyPair) {
         self.write(file, &(params.signed_by(key, &self.issuer).expect("signs").pem() + &key.serialize_pem()));
     }
 

@@ -2,6 +2,7 @@
 
 use super::peers::{Authority, program};
 use crate::checks::nats_blocks;
+use crate::identity::wire::Place;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use proptest::prelude::*;
@@ -46,6 +47,92 @@ fn nothing_is_open_to_other_hosts_unless_that_is_said_aloud() {
             said.contains(told) && output.status.success() == told.contains("is valid"),
             "{flags}: {said}"
         );
+    }
+}
+
+const USERS: &str = "authorization { users: [{ user: app, password: secret }] }";
+
+/// Checks settings, with the users in `conf`. If they are refused, each set of advised lines must cure them.
+#[track_caller]
+fn assert_advice(users: &str, settings: &str, advised: &[&str]) {
+    let (files, place) = (Authority::new(), Place::with(users));
+    let check = |lines: &str| {
+        let access = if users.is_empty() { "" } else { "access_file = 'conf'" };
+        let text = format!("{access}\n{lines}\n{settings}").replace("<ca>", &files.path("ca"));
+        let own = files.path("localhost");
+        place.write("toml", &text.replace("<certificate>", &own).replace("<key>", &own));
+        place.run("check-config --config toml")
+    };
+    let (is_valid, said) = check("");
+    let lines = said.split('\n').map(|line| line.strip_prefix("    ").unwrap_or("|"));
+    let joined = Vec::from_iter(lines).join("\n");
+    let cures = Vec::from_iter(joined.split('|').map(str::trim).filter(|cure| !cure.is_empty()));
+    let keys = Vec::from_iter(cures.iter().map(|cure| cure.split(' ').next().expect("a key")));
+    assert_eq!((is_valid, &keys[..]), (advised.is_empty(), advised), "{settings}: {said}");
+    for cure in cures.into_iter().filter(|cure| !settings.contains(cure.split(' ').next().expect("a key"))) {
+        let (is_valid, said) = check(cure);
+        assert!(is_valid, "{settings} with {cure}: {said}");
+    }
+}
+
+#[test]
+fn links_need_a_login_on_loopback_once_clients_do() {
+    let tls = "tls_cert_file = '<certificate>'\ntls_key_file = '<key>'\ntls_ca_file = '<ca>'";
+    let with_guest = &format!("{USERS}\nno_auth_user: app");
+    for users in [USERS, with_guest] {
+        assert_advice(users, "cluster = '127.0.0.1:6222'", &["cluster_user", "open"]);
+        assert_advice(users, "gateway = '127.0.0.1:7222'\ncluster_name = 'a'", &["gateway_user", "open"]);
+        assert_advice(users, "leaf = '127.0.0.1:7422'", &[]);
+        assert_advice(users, &format!("cluster = '127.0.0.1:6222'\n{tls}"), &[]);
+    }
+    assert_advice("", "cluster = '127.0.0.1:6222'", &[]);
+    for link in ["cluster", "leaf"] {
+        let settings = format!("{link} = '127.0.0.1:1'\ntls_{link} = 'off'\ntls_verify = 'yes'\n{tls}");
+        assert_advice("", &settings, &[&format!("{link}_user"), "open"]);
+    }
+    let (is_valid, said) =
+        Place::with(USERS).run("check-config --access-file conf --leaf 127.0.0.1:1 --leaf-user a");
+    assert!(!is_valid && said.contains("leaf_password = "), "a name is no secret: {said}");
+}
+
+#[test]
+fn a_ca_that_signs_clients_is_no_proof_of_a_node() {
+    let table = "cert_file = '<certificate>'\nkey_file = '<key>'\nca_file = '<ca>'";
+    for clients in ["mqtt", "leaf"] {
+        let settings = format!(
+            "cluster = '127.0.0.1:1'\n{clients} = '127.0.0.1:2'\n[cluster_tls]\n{table}\n\
+             [{clients}_tls]\n{table}\nverify = 'yes'"
+        );
+        assert_advice(USERS, &settings, &["cluster_user"]);
+    }
+    let files = Authority::new();
+    let flags =
+        format!("{} --cluster 127.0.0.1:1 --tls-admin required --admin-readers localhost", files.flags());
+    let (is_valid, said) = Place::with("").run(&format!("check-config {flags}"));
+    assert!(!is_valid && said.contains("lists its name localhost"), "{said}");
+}
+
+#[test]
+fn passwords_need_tls_on_every_listener_for_other_hosts() {
+    let both = &["tls_cert_file", "auth_plaintext"];
+    let keyed =
+        &format!("authorization {{ users: [{{ nkey: {} }}] }}", nkeys::KeyPair::new_user().public_key());
+    for listener in ["nats", "mqtt", "websocket", "leaf"] {
+        assert_advice(USERS, &format!("{listener} = '0.0.0.0:1'"), both);
+        assert_advice(USERS, &format!("{listener} = '127.0.0.1:1'"), &[]);
+        assert_advice(keyed, &format!("{listener} = '0.0.0.0:1'"), &[]);
+    }
+    assert_advice("authorization { token: secret }", "nats = '0.0.0.0:1'\nopen = 'yes'", both);
+    assert_advice(USERS, "proxy_trusted = '127.0.0.1'\nproxy_protocol = 'nats'", both);
+    let optional = "tls_cert_file = '<certificate>'\ntls_key_file = '<key>'\ntls_nats = 'optional'";
+    assert_advice(USERS, &format!("nats = '0.0.0.0:1'\n{optional}"), &["tls_nats", "auth_plaintext"]);
+}
+
+#[test]
+fn a_nats_conf_keeps_its_open_routes_and_clear_passwords() {
+    for own in ["", "ringbolt { open: no }"] {
+        let place = Place::with(&format!("{USERS}\ncluster {{ listen: '127.0.0.1:6222' }}\n{own}"));
+        place.must("nats -t -c conf");
     }
 }
 

@@ -1,9 +1,11 @@
 //! A blocking HTTP client for the admin API and the monitoring pages.
 
 use super::server::PATIENCE;
+use ringbolt_server::io::admin::local_socket;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::os::unix::net::UnixStream;
 
 #[derive(Debug)]
 pub struct Response {
@@ -20,18 +22,29 @@ impl Response {
     }
 }
 
+/// Reads a page, as the server's user if it needs a credential. [`request`] shows what a stranger gets.
 pub fn get(address: impl ToSocketAddrs, path: &str) -> Response {
-    request(address, &format!("GET {path}"), &[])
+    let line = format!("GET {path}");
+    let response = request(&address, &line, &[]);
+    if response.status == 401 { as_owner(address, &line, "") } else { response }
+}
+
+/// Sends a request over the local socket of an admin listener, where the server's user is an administrator.
+pub fn as_owner(address: impl ToSocketAddrs, line: &str, body: &str) -> Response {
+    let address = address.to_socket_addrs().expect("an address").next().expect("an address");
+    let stream = UnixStream::connect_addr(&local_socket(address).expect("a name")).expect("a local socket");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    exchange(stream, line, &["Ringbolt-Admin: 1"], body)
 }
 
 /// Sends a request such as `POST /reload`, with headers such as `Ringbolt-Admin: 1`.
 pub fn request(address: impl ToSocketAddrs, line: &str, headers: &[&str]) -> Response {
-    request_with_body(address, line, headers, "")
+    let stream = TcpStream::connect(address).expect("the HTTP listener accepts");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    exchange(stream, line, headers, "")
 }
 
-pub fn request_with_body(address: impl ToSocketAddrs, line: &str, headers: &[&str], body: &str) -> Response {
-    let mut stream = TcpStream::connect(address).expect("the HTTP listener accepts");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+fn exchange(mut stream: impl Read + Write, line: &str, headers: &[&str], body: &str) -> Response {
     // HTTP/1.0 responses are never chunked and end with the connection.
     let first = format!("{line} HTTP/1.0");
     let length = (!body.is_empty()).then(|| format!("Content-Length: {}", body.len()));

@@ -176,8 +176,9 @@ fn readers_read_and_only_operators_change_by_token_and_by_certificate() {
         ("ann", "", "200"),
     ] {
         let mut client = super::native::named(&server, "ann");
-        let page = status(name, "GET /connz?sort=uptime", token);
+        let page = status("bob", "GET /connz?sort=uptime", "");
         let page: Value = page[page.find('{').expect("JSON")..].parse().expect("JSON");
+        assert_eq!(&status(name, "GET /connz", token)[..3], if wanted == "401" { "401" } else { "200" });
         let kick = format!("POST /kick?cid={}", page["connections"][0]["cid"]);
         for request in ["POST /reload", "POST /dead-letters/purge?all=1", "GET /dead-letters", &kick] {
             assert_eq!(&status(name, request, token)[..3], wanted, "{name} {request}");

@@ -121,6 +121,24 @@ fn a_certificate_names_the_user_and_nobody_comes_by_its_name_alone() {
 }
 
 #[test]
+fn no_bearer_jwt_is_taken_in_clear_from_a_nats_client_of_another_host_unless_that_is_said() {
+    let (operator, account) = (super::mint::Operator::new(), nkeys::KeyPair::new_account());
+    let place = Place::with(&operator.file(
+        &serde_json::json!({}),
+        "MEMORY",
+        &[operator.account(&account, &serde_json::json!({}))],
+    ));
+    let jwt = super::mint::Creds::new(&account, &serde_json::json!({ "bearer_token": true })).jwt;
+    for word in ["no", "yes"] {
+        let server =
+            place.start(&format!("--proxy-trusted 127.0.0.1 --proxy-protocol nats --auth-plaintext {word}"));
+        let login =
+            format!("PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\nCONNECT {{\"jwt\":\"{jwt}\"}}\r\nPING\r\n");
+        assert_eq!(ask(&mut from(1, &server.nats), login, "PONG").contains("PONG"), word == "yes");
+    }
+}
+
+#[test]
 fn no_password_is_taken_in_clear_from_another_host_unless_that_is_said() {
     let place = Place::with("authorization { user: a, pass: a }");
     for word in ["no", "yes"] {

@@ -13,7 +13,7 @@
 
 mod container;
 mod packages;
-mod page;
+pub mod page;
 mod readme;
 mod recipes;
 

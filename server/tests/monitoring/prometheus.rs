@@ -198,7 +198,7 @@ fn tasks_that_need_a_person_fire_alerts_and_expected_waiting_fires_none() {
     let program = tool("prometheus");
     let users =
         "authorization { users: [{ user: app, password: app }, { user: planner, password: planner }] }";
-    let (server, folder) = (start("--access-file access", users), scratch());
+    let (server, folder) = (start("--access-file access --open yes", users), scratch());
     let headers = ["Task-Schedule: digest", "Task-Cron: @yearly"];
     send(&mut Nats::connect(&server, "planner"), "schedule.mail", &headers, b"");
     fs::write(server.folder.path().join("access"), users.replace("planner", "successor")).expect("a file");

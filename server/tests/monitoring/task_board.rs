@@ -40,7 +40,7 @@ pub(super) fn suspend(client: &mut Nats, job: &Message, note: &str) {
 fn every_node_counts_tasks_and_failures_and_lists_schedules() {
     let cluster = Cluster::start(3, "");
     let summary = |node| http::get(&cluster.node(node).admin, "/overview").json();
-    assert_eq!(summary(0)["tasks"], json!({ "exist": false, "need_token": false, "failed_in_last_hour": 0 }));
+    assert_eq!(summary(0)["tasks"], json!({ "exist": false, "need_token": true, "failed_in_last_hour": 0 }));
     assert_eq!(await_page(cluster.node(0), "/board", |_| true)["notes"], json!([]));
     let mut client = Nats::connect(cluster.node(0), "");
     let job = start_task(&mut client);
@@ -175,7 +175,7 @@ fn no_view_keeps_anything_of_a_deleted_task() {
     let summary = http::get(&server.admin, "/overview").json();
     let tables = summary["tables"].as_array().unwrap().iter().map(|table| table["name"].as_str().unwrap());
     for path in tables.chain(["tasks/board", "tasks?filter=MARKER"]) {
-        let page = http::request(&server.admin, &format!("GET /overview/{path}"), &["Ringbolt-Admin: 1"]);
+        let page = http::as_owner(&server.admin, &format!("GET /overview/{path}"), "");
         assert!(page.status == 200 && !page.body.contains("MARKER"), "{path}: {}", page.body);
     }
 }

@@ -72,7 +72,7 @@ fn its_summary_has_only_what_concerns_tasks() {
 }
 
 #[test]
-fn it_closes_an_open_server_and_a_reload_replaces_it() {
+fn a_reload_replaces_it() {
     let server = start("--admin-tasks-token-file access", TOKEN);
     assert_eq!(http::request(&server.admin, ROUTES[4], &[INTENT]).status, 401);
     let next = TOKEN.to_uppercase();

@@ -7,8 +7,6 @@ use crate::harness::server::{Server, await_some, program, scratch};
 use crate::replication::support::Cluster;
 use serde_json::{Value, json};
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 
 pub(super) const INTENT: &str = "Ringbolt-Admin: 1";
@@ -43,12 +41,19 @@ fn statuses(server: &Server, headers: &[&str]) -> [u16; 7] {
     ROUTES.map(|line| http::request(&server.admin, line, headers).status)
 }
 
+/// The header with the token in the link to the live page.
+fn linked_token(server: &Server) -> String {
+    let link = http::as_owner(&server.admin, "GET /live/link", "").json();
+    let start = format!("http://{}/live#token=", server.admin);
+    format!("Authorization: Bearer {}", link["url"].as_str().unwrap().strip_prefix(&start).unwrap())
+}
+
 pub(super) fn ask(server: &Server, method: &str, rest: &str) -> Response {
-    http::request(&server.admin, &format!("{method} /overview/tasks{rest}"), &[INTENT])
+    http::as_owner(&server.admin, &format!("{method} /overview/tasks{rest}"), "")
 }
 
 pub(super) fn answer(server: &Server, query: &str, text: &str) -> Response {
-    http::request_with_body(&server.admin, &format!("POST /overview/tasks/answer?{query}"), &[INTENT], text)
+    http::as_owner(&server.admin, &format!("POST /overview/tasks/answer?{query}"), text)
 }
 
 pub(super) fn ids(page: &Value) -> Vec<&Value> {
@@ -77,33 +82,38 @@ pub(super) fn reject(client: &mut Nats, job: &Message) {
 }
 
 #[test]
-fn an_open_server_serves_tasks_to_its_own_page_and_to_no_other_site_or_proxy() {
+fn tasks_are_served_to_the_page_with_the_linked_token_and_to_no_other_site() {
     let server = start("--admin-hosts * --admin-origins *", "");
     start_task(&mut Nats::connect(&server, ""));
-    assert_eq!(statuses(&server, &[]), [403; 7]);
-    for (header, status) in [
-        ("Origin: http://localhost:3000", 403),
-        ("Origin: null", 403),
-        ("Sec-Fetch-Site: same-site", 403),
-        ("Sec-Fetch-Site: cross-site", 403),
-        ("X-Forwarded-For: 127.0.0.2", 401),
+    assert_eq!(statuses(&server, &[INTENT, "Origin: http://localhost"]), [401; 7]);
+    let token = &linked_token(&server);
+    assert_eq!(statuses(&server, &[token]), [403; 7]);
+    for header in [
+        "Origin: http://localhost:3000",
+        "Origin: null",
+        "Sec-Fetch-Site: same-site",
+        "Sec-Fetch-Site: cross-site",
     ] {
-        assert_eq!(statuses(&server, &[INTENT, header]), [status; 7], "{header}");
+        assert_eq!(statuses(&server, &[INTENT, token, header]), [403; 7], "{header}");
     }
-    let mut rebound = TcpStream::connect(&server.admin).unwrap();
-    write!(rebound, "{} HTTP/1.0\r\nHost: rebound.example\r\n{INTENT}\r\n\r\n", ROUTES[4]).unwrap();
-    let mut start = [0; 12];
-    rebound.read_exact(&mut start).unwrap();
-    assert_eq!(&start, b"HTTP/1.1 401");
     assert_eq!(ask(&server, "GET", "/cancel?key=1:ocr:a").status, 405);
     assert_ne!(ask(&server, "GET", "/show?id=a").json()["state"], "canceled");
-    assert_eq!(statuses(&server, &[INTENT, "Origin: http://localhost"]), SERVED);
-    assert_eq!(ask(&server, "GET", "?account=B").status, 403);
-    assert_eq!(http::request(&server.admin, "GET /overview/tasks/../../dead-letters", &[INTENT]).status, 401);
+    assert_eq!(statuses(&server, &[INTENT, token, "Origin: http://localhost"]), SERVED);
 }
 
 #[test]
-fn tasks_need_a_token_wherever_clients_or_readers_are_restricted() {
+fn a_new_token_of_the_administrator_ends_the_links() {
+    let server = start("--admin-token-file administrator", "");
+    let token = &linked_token(&server);
+    let reload = || http::request(&server.admin, "POST /reload", &[INTENT, token]).status;
+    assert_eq!([reload(), reload()], [200; 2]);
+    fs::write(server.folder.path().join("administrator"), ADMINISTRATOR.to_uppercase()).unwrap();
+    assert_eq!([reload(), reload()], [200, 401]);
+    assert_ne!(&linked_token(&server), token);
+}
+
+#[test]
+fn monitoring_pages_need_a_token_wherever_clients_or_readers_are_restricted() {
     let folder = scratch();
     assert!(program().args(["dev-certs", "."]).current_dir(&folder).output().unwrap().status.success());
     let tls = [("cert", "server"), ("key", "server-key"), ("ca", "ca")]
@@ -115,7 +125,13 @@ fn tasks_need_a_token_wherever_clients_or_readers_are_restricted() {
         ("--admin-reader-token-file reader", ""),
         (&(tls.concat() + "--tls-verify yes"), ""),
     ] {
-        assert_eq!(statuses(&start(flags, access), &[INTENT]), [401; 7], "{flags} {access}");
+        for (open, status) in [("no", 401), ("yes", 200)] {
+            let server = start(&format!("{flags} --open {open}"), access);
+            assert_eq!(statuses(&server, &[INTENT]), [401; 7], "{flags} {access}");
+            let found =
+                ["/connz", "/readyz"].map(|path| http::request(&server.admin, &format!("GET {path}"), &[]));
+            assert_eq!(found.map(|page| page.status), [status, 200], "{flags} {access}");
+        }
     }
 }
 
@@ -148,13 +164,14 @@ fn the_audit_log_has_each_change_and_a_repeated_read_once() {
     assert!(program().args(["keys", "new", "audit"]).arg(&key).output().unwrap().status.success());
     let mut server = start(&format!("--audit-file audit --audit-key-file {}", key.display()), "");
     start_task(&mut Nats::connect(&server, ""));
-    assert_eq!([statuses(&server, &[INTENT]), statuses(&server, &[INTENT])], [SERVED; 2]);
+    let token = &linked_token(&server);
+    assert_eq!([(); 2].map(|()| statuses(&server, &[INTENT, token])), [SERVED; 2]);
     assert_eq!(answer(&server, "key=1:ocr:a&question=1-00000000", "confidential").status, 412);
     server.signal("TERM");
     server.await_exit();
     let log = fs::read_to_string(server.folder.path().join("audit")).unwrap();
-    let words = ["/show", "/output", "/board", "/cancel", "/answer", "confidential"];
-    assert_eq!(words.map(|word| log.matches(word).count()), [1, 1, 1, 2, 3, 0], "{log}");
+    let words = ["/show", "/output", "/board", "/cancel", "/answer", "confidential", &token[22..]];
+    assert_eq!(words.map(|word| log.matches(word).count()), [1, 1, 1, 2, 3, 0, 0], "{log}");
 }
 
 #[test]

@@ -102,7 +102,7 @@ impl West {
         let gateway = crate::mqtt::free_address().to_string();
         let flags = format!(
             "--access-file access.conf --streams-directory store {MQTT_FLAGS} --shards 1 \
-             --name west --cluster-name west --gateway {gateway}"
+             --name west --cluster-name west --gateway {gateway} --open yes"
         );
         let server = start(directory.path(), &flags);
         let mut reader = Mqtt::connect(&server.mqtt(), device_login("reader", "west"));
@@ -114,7 +114,7 @@ impl West {
     /// The flags of a standalone server with a gateway to this region.
     pub fn peer_flags(&self) -> String {
         format!(
-            "{MQTT_FLAGS} --name n0 --cluster-name test --gateway 127.0.0.1:0 \
+            "{MQTT_FLAGS} --name n0 --cluster-name test --gateway 127.0.0.1:0 --open yes \
              --gateway-remote-name west --gateway-remote-urls {}",
             self.gateway
         )

@@ -51,6 +51,9 @@ pub struct Top {
     /// Print once and exit, which is also the behaviour with --json or without a terminal
     #[arg(long)]
     once: bool,
+    /// Print a link that opens the live page, and exit. It has a token, so treat it as a password
+    #[arg(long, conflicts_with_all = ["table", "sort", "filter", "limit", "interval", "once"])]
+    link: bool,
     #[command(flatten)]
     tasks: Selectors,
     #[command(flatten)]
@@ -63,9 +66,13 @@ fn tables() -> PossibleValuesParser {
 
 impl Top {
     pub fn run(self, admin: Admin, out: Output) -> Result {
-        let Top { table, sort, filter, limit, interval, once, tasks, .. } = self;
+        let Top { table, sort, filter, limit, interval, once, link, tasks, .. } = self;
         if table.as_deref() != Some(tasks::TABLE) && tasks != Selectors::default() {
             return Err(Status::Usage.because("the flags that select tasks need 'ringbolt top tasks'"));
+        }
+        if link {
+            let url = admin.live_link()?;
+            return out.line(&json!({ "url": url }), &url);
         }
         let task = tasks.id.clone().map(|id| TaskView::new(id, tasks.account.clone()));
         let summary = admin.get(SUMMARY, &Value::Null)?;

@@ -65,8 +65,11 @@ pub struct Access {
     pub has_default_system_account: bool,
     /// There is an audit log.
     pub is_audited: bool,
-    /// Remote native clients may send secrets without TLS.
+    /// Remote clients may send secrets without TLS.
     pub auth_plaintext: bool,
+    /// NATS and MQTT clients need `auth_plaintext` too, as they do not in the place of nats-server.
+    #[serde(default)]
+    pub secures_all_dialects: bool,
     /// NATS clients may send and receive headers.
     pub nats_headers: bool,
     /// The percentage of sampled traces for which spans are recorded.
@@ -190,6 +193,7 @@ impl Default for Access {
             has_default_system_account: false,
             is_audited: false,
             auth_plaintext: false,
+            secures_all_dialects: false,
             nats_headers: true,
             span_percent: 0,
             given: IssuedIds { accounts: 1, users: 0 },

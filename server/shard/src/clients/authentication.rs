@@ -65,11 +65,8 @@ impl Sender {
             ..PendingAuth::default()
         }));
         let is_in_clear = self.secured.is_none() && self.peer.is_some_and(|peer| !peer.ip().is_loopback());
-        if self.protocol == Protocol::Native
-            && is_in_clear
-            && shown.are_replayable()
-            && !access.auth_plaintext
-        {
+        let needs_tls = self.protocol == Protocol::Native || access.secures_all_dialects;
+        if needs_tls && is_in_clear && shown.are_replayable() && !access.auth_plaintext {
             return Some(Err("a secret was sent without TLS: see auth_plaintext".into()));
         }
         let claim = access.claim(shown, request.challenge, names, how);

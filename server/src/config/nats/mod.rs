@@ -53,6 +53,7 @@ pub fn sources(
     surroundings: &dyn Surroundings,
 ) -> (Sources, NatsOptions, Vec<ConfigError>) {
     let mut sources = Sources::defaults();
+    sources.is_of_nats = true;
     for &(key, value) in DEFAULTS {
         set(&mut sources, key, value.to_owned(), Origin::Default);
     }

@@ -11,15 +11,14 @@ use crate::audit::Event;
 use crate::config::Role;
 use crate::io::telemetry::log::LogLimiter;
 use crate::io::transport::connection_limiter::Activity;
+use ringbolt_commands::local_admin::LINK_PATH;
 use ringbolt_shard::Nanos;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
-use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{self as unix, UnixStream};
+use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use tokio::net::UnixStream;
 
 /// Load balancer probes use any host name and have no token. These pages reveal nothing.
 pub(super) const PUBLIC_PATHS: [&str; 2] = ["/healthz", "/readyz"];
@@ -37,12 +36,6 @@ pub(super) enum Caller {
     Remote(IpAddr),
 }
 
-/// The local socket that belongs to an admin address. It is abstract (unix(7)), so it shares the port's
-/// network namespace and needs no directory.
-pub fn local_socket(admin: SocketAddr) -> io::Result<unix::SocketAddr> {
-    unix::SocketAddr::from_abstract_name(format!("ringbolt-admin-{admin}"))
-}
-
 /// Whether the other end of a local socket is root, or the user of this process.
 pub(super) fn is_administrator(stream: &UnixStream) -> bool {
     let peer = rustix::net::sockopt::socket_peercred(stream);
@@ -52,7 +45,7 @@ pub(super) fn is_administrator(stream: &UnixStream) -> bool {
 /// Whether a path changes state or exposes messages.
 pub(super) fn is_admin_path(path: &str) -> bool {
     path.starts_with(dead_letters::PATH)
-        || [operations::RELOAD, operations::KICK].contains(&path)
+        || [operations::RELOAD, operations::KICK, LINK_PATH].contains(&path)
         || cluster::OPERATIONS.contains(&path)
         || tasks::is_path(path)
 }
@@ -69,29 +62,21 @@ fn permits(role: Role, path: &str) -> bool {
 #[derive(Debug)]
 pub(super) struct Rights {
     roles: Vec<Role>,
-    /// The caller may use the tasks of the default account without credentials, as it could over a client
-    /// connection. Admin credentials, a proxy or a public name suggest callers that cannot reach a client
-    /// port.
-    is_guest: bool,
+    guards_readers: bool,
 }
 
 impl Rights {
     pub fn of(state: &AdminState, caller: Caller, request: &Request, names: &[String]) -> Rights {
-        match caller {
-            Caller::Administrator => Rights { roles: vec![Role::Operator], is_guest: false },
-            Caller::Remote(address) => {
-                let roles = state.credentials().roles(request.bearer.as_deref(), names);
-                Rights {
-                    roles,
-                    is_guest: address.is_loopback() && request.is_direct && state.admits_guests(),
-                }
-            }
+        let (admission, bearer) = (state.admission(), request.bearer.as_deref());
+        let mut roles = admission.credentials.roles(bearer, names);
+        if caller == Caller::Administrator || bearer.is_some_and(|shown| admission.own_token.is(shown)) {
+            roles = vec![Role::Operator];
         }
+        Rights { roles, guards_readers: admission.guards_readers }
     }
 
     pub fn viewer(&self) -> tasks::Viewer {
         match &self.roles[..] {
-            _ if self.is_guest => tasks::Viewer::Guest,
             roles if roles.contains(&Role::Operator) => tasks::Viewer::Administrator,
             [Role::TaskReader] => tasks::Viewer::OnlyTasks,
             roles if roles.contains(&Role::TaskReader) => tasks::Viewer::ReadsAll,
@@ -148,9 +133,8 @@ impl Guard {
         let limiter = &state.info.limiter;
         // The token for tasks has the same reach on every listener.
         let reads_tasks = rights.roles.contains(&Role::TaskReader);
-        let is_guarded =
-            is_admin_path(path) || reads_tasks || state.info.is_exposed && state.credentials().exist();
-        if !is_guarded || rights.is_guest && tasks::is_path(path) || path == LIVE_PAGE {
+        let is_guarded = is_admin_path(path) || reads_tasks || rights.guards_readers;
+        if !is_guarded || path == LIVE_PAGE {
             return None;
         }
         if !limiter.allows(address, Activity::AdminFailure, self.now()) {
@@ -162,6 +146,7 @@ impl Guard {
         }
         let cure = match tasks::is_view(path) {
             true => "admin_tasks_token_file or admin_token_file",
+            false if !is_admin_path(path) => "admin_reader_token_file or admin_token_file",
             false => "admin_token_file",
         };
         if !rights.roles.is_empty() {
@@ -173,7 +158,8 @@ impl Guard {
         self.report(state, address, "no valid token");
         let text = format!(
             "authentication required: send the token in {cure} as 'Authorization: Bearer TOKEN', or run the \
-             CLI on the server's host as root or as the server's user\n"
+             CLI on the server's host as root or as the server's user. There, `ringbolt top --link` prints \
+             a link to the live page\n"
         );
         Some((401, TEXT, text))
     }

@@ -1,6 +1,5 @@
 //! Minimal HTTP/1.1 on top of httparse. Only the answer to a task's question may have a body.
 
-use super::hosts;
 use super::state::{JSON, TEXT};
 use ringbolt_protocol::{decimal, text};
 use std::borrow::Cow;
@@ -11,7 +10,6 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 /// It may follow a base path.
 const PATH_WITH_BODY: &str = "/overview/tasks/answer";
 const HEADERS_MAX: usize = 64;
-const PROXY_HEADERS: [&str; 5] = ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
 const BEARER: &[u8] = b"Bearer ";
 
 #[derive(PartialEq, Eq)]
@@ -40,8 +38,6 @@ pub(super) struct Request {
     pub from_browser: bool,
     /// The request may come from a web page that this listener has not served.
     pub from_other_site: bool,
-    /// The request names a loopback host, and shows no sign of a proxy.
-    pub is_direct: bool,
     /// The bearer token (RFC 6750).
     pub bearer: Option<Vec<u8>>,
     pub accept: Vec<u8>,
@@ -117,8 +113,6 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
         None => origin.as_deref().is_none_or(is_own),
     };
     let from_other_site = value("ringbolt-admin").is_none() || !is_same_origin;
-    let is_direct = value("host").is_some_and(hosts::is_loopback)
-        && PROXY_HEADERS.iter().all(|name| value(name).is_none());
     let header = value("authorization").and_then(|header| header.split_at_checked(BEARER.len()));
     let bearer = header.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(BEARER));
     let bearer = bearer.map(|(_, token)| token.trim_ascii().to_vec());
@@ -133,7 +127,6 @@ pub(super) fn parse(buffer: &[u8]) -> Parsed {
         origin,
         from_browser,
         from_other_site,
-        is_direct,
         bearer,
         accept: value("accept").unwrap_or_default().to_vec(),
     })
@@ -227,7 +220,6 @@ mod tests {
             origin,
             from_browser,
             from_other_site: true,
-            is_direct: false,
             bearer: None,
             accept: Vec::new(),
         });

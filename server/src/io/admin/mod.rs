@@ -3,6 +3,7 @@
 //! It reads the counters that shards publish and queries them for the rest. It never touches their state.
 
 mod account_purge;
+mod admission;
 mod authorization;
 mod backup;
 mod cluster;
@@ -12,8 +13,8 @@ mod dead_letters;
 mod diagnostics;
 mod exposition;
 mod history;
-mod hosts;
 mod http;
+mod live_link;
 mod liveness;
 mod nats;
 mod operations;
@@ -34,13 +35,13 @@ mod system;
 #[cfg(test)]
 mod tests;
 
-pub use authorization::local_socket;
 pub(crate) use backup::{BACKUP_PATH, RESTORE_PATH};
 pub use cluster::report_load;
-pub use hosts::Hosts;
+pub use live_link::live_link;
 pub use nats::{mqtt, websocket};
 pub use peer_watch::report_peers;
 pub use queues::{Census, QueueMonitor};
+pub use ringbolt_commands::local_admin::socket_name as local_socket;
 pub use security_metrics::SecurityMetrics;
 pub(crate) use server::CONNECTIONS_MAX;
 pub use server::{AdminHandle, spawn, spawn_on};

@@ -1,8 +1,6 @@
 //! The admin listener on a single-threaded tokio runtime, which works with and without io_uring.
 
-use super::authorization::{
-    Caller, Guard, LIVE_PAGE, PUBLIC_PATHS, Rights, is_admin_path, is_administrator, local_socket,
-};
+use super::authorization::{Caller, Guard, LIVE_PAGE, PUBLIC_PATHS, Rights, is_admin_path, is_administrator};
 use super::backup::{self, Sessions};
 use super::cluster;
 use super::connection::HttpConnection;
@@ -10,6 +8,7 @@ use super::dead_letters;
 use super::diagnostics;
 use super::exposition;
 use super::http::{self, Method, Parsed, Request};
+use super::live_link;
 use super::liveness::Liveness;
 use super::nats;
 use super::operations;
@@ -22,17 +21,17 @@ use super::state::{AdminState, Response, TEXT};
 use crate::audit::Event;
 use crate::config::Listener;
 use crate::io::telemetry::log::LogLimiter;
+use ringbolt_commands::local_admin::{LINK_PATH, socket_name};
 use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::net::UnixListener;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
-use tokio::net::{TcpListener, UnixStream};
+use tokio::net::{TcpListener, UnixListener};
 use tokio::task::{JoinHandle, LocalSet, spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 
@@ -40,7 +39,7 @@ pub(crate) const CONNECTIONS_MAX: usize = 64;
 /// A connection older than this is closed after its next response.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(300);
 const FAILURES_REPORTED_EVERY: Duration = Duration::from_secs(10);
-/// How often the thread checks shard liveness, the local socket and the stop flag.
+/// How often the thread checks shard liveness and the stop flag, and retries a failed listener.
 const HEARTBEAT: Duration = Duration::from_millis(50);
 /// Shutdown continues without the admin thread after this time.
 const STOP_TIME_MAX: Duration = Duration::from_secs(2);
@@ -123,6 +122,7 @@ enum Phase {
 
 /// What the tasks of the thread share.
 struct Context {
+    address: SocketAddr,
     state: Arc<AdminState>,
     liveness: RefCell<Liveness>,
     guard: RefCell<Guard>,
@@ -146,19 +146,20 @@ fn register(listener: std::net::TcpListener, address: SocketAddr) -> io::Result<
 }
 
 fn listen_locally(admin: SocketAddr) -> io::Result<UnixListener> {
-    let listener = UnixListener::bind_addr(&local_socket(admin)?)?;
+    let listener = std::os::unix::net::UnixListener::bind_addr(&socket_name(admin)?)?;
     listener.set_nonblocking(true)?;
-    Ok(listener)
+    UnixListener::from_std(listener)
 }
 
 async fn serve(
     listener: TcpListener,
     address: SocketAddr,
-    mut local: Option<UnixListener>,
+    local: Option<UnixListener>,
     state: Arc<AdminState>,
 ) {
     let (liveness, guard) = (RefCell::new(state.liveness()), RefCell::new(Guard::new()));
     let context = Rc::new(Context {
+        address,
         state,
         liveness,
         guard,
@@ -167,20 +168,32 @@ async fn serve(
         baselines: Baselines::default(),
     });
     spawn_local(accept(listener, Rc::clone(&context)));
+    spawn_local(accept_locally(local, Rc::clone(&context)));
     spawn_local(survey_queues(Rc::clone(&context)));
     spawn_local(survey_others(Rc::clone(&context)));
     spawn_local(watch_tasks(Rc::clone(&context)));
     while !context.state.stop.load(Ordering::Relaxed) {
         context.state.observe(&mut context.liveness.borrow_mut());
+        sleep(HEARTBEAT).await;
+    }
+}
+
+async fn accept_locally(mut listener: Option<UnixListener>, context: Rc<Context>) {
+    loop {
         // A previous server may have held the name until now.
-        local = local.or_else(|| listen_locally(address).ok());
-        let waiting = local.iter().flat_map(UnixListener::incoming).map_while(Result::ok);
-        for stream in waiting.take(CONNECTIONS_MAX).filter(is_administrator) {
-            if let Ok(stream) = stream.set_nonblocking(true).and_then(|()| UnixStream::from_std(stream)) {
+        listener = listener.or_else(|| listen_locally(context.address).ok());
+        let accepted = match &listener {
+            Some(listener) => listener.accept().await.ok(),
+            None => None,
+        };
+        match accepted {
+            Some((stream, _)) if is_administrator(&stream) => {
                 begin(&context, HttpConnection::new(stream, None), Caller::Administrator).await;
             }
+            Some(_) => {}
+            None => sleep(HEARTBEAT).await,
         }
-        sleep(HEARTBEAT).await;
+        yield_now().await;
     }
 }
 
@@ -330,6 +343,8 @@ async fn answer(request: &Request, caller: Caller, names: &[String], context: &C
     let was_starting = !state.ready.load(Ordering::Relaxed);
     let mut answer = if backup::is_path(&request.path) {
         context.backups.admit(state, caller)
+    } else if path == LINK_PATH {
+        live_link::answer(state, context.address, caller)
     } else if is_for_tasks {
         tasks::answer(state, request, path, &query, viewer).await
     } else {

@@ -1,9 +1,9 @@
 //! Server information that is fixed at startup.
 
-use super::hosts::Hosts;
 use crate::config::StreamSettings;
 use crate::io::channels::control::ControlChannels;
 use crate::io::transport::connection_limiter::ConnectionLimiter;
+use crate::io::transport::hosts::Hosts;
 use crate::io::transport::listeners::Bound;
 use crate::io::transport::tls::TlsAcceptors;
 use serde_json::Value;

@@ -1,5 +1,6 @@
 //! The admin API's shared state, and the responses that need no shard query.
 
+use super::admission::Admission;
 use super::cpu_usage::CpuUsage;
 use super::history::History;
 use super::liveness::Liveness;
@@ -69,14 +70,12 @@ pub struct AdminState {
     /// All shards have started.
     pub ready: AtomicBool,
     pub draining: AtomicBool,
-    /// Clients need no credentials, and have all rights in the default account.
-    pub(crate) admits_anyone: AtomicBool,
     replica_wait: Mutex<ReplicaWait>,
     pub(super) stop: AtomicBool,
     pub(super) requests: Requests,
     usage: Mutex<CpuUsage>,
     history: Mutex<History>,
-    credentials: Mutex<AdminCredentials>,
+    admission: Mutex<Admission>,
     /// Requests that wait for the result of the next reload.
     reload_waiters: Mutex<Vec<Sender<Result<(), String>>>>,
     pub(super) security: Arc<SecurityMetrics>,
@@ -105,7 +104,7 @@ impl AdminState {
         AdminState {
             security,
             queues,
-            credentials: Mutex::default(),
+            admission: Mutex::new(Admission::new()),
             reload_waiters: Mutex::default(),
             registry,
             history: Mutex::new(History::new(counters.len())),
@@ -117,7 +116,6 @@ impl AdminState {
             query_sender,
             ready: AtomicBool::new(false),
             draining: AtomicBool::new(false),
-            admits_anyone: AtomicBool::new(false),
             replica_wait: Mutex::default(),
             stop: AtomicBool::new(false),
             requests: Requests::default(),
@@ -130,21 +128,17 @@ impl AdminState {
         self.settings().take_over(access, limits, digest);
     }
 
-    /// Sets the admin credentials, and which listeners accept unauthenticated clients.
-    pub fn apply_security(&self, credentials: AdminCredentials, open: &[Listener]) {
-        *self.credentials() = credentials;
+    /// Sets the admin credentials, whether readers need them, and which listeners accept unauthenticated
+    /// clients.
+    pub fn apply_security(&self, credentials: AdminCredentials, guards_readers: bool, open: &[Listener]) {
+        self.admission().change(credentials, guards_readers);
         for (listener, is_open) in Listener::ALL.iter().zip(&self.security.open) {
             is_open.store(open.contains(listener), Ordering::Relaxed);
         }
     }
 
-    pub(super) fn credentials(&self) -> MutexGuard<'_, AdminCredentials> {
-        self.credentials.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether local callers may use the tasks of the default account without credentials.
-    pub(super) fn admits_guests(&self) -> bool {
-        !self.info.is_exposed && !self.credentials().exist() && self.admits_anyone.load(Ordering::Relaxed)
+    pub(super) fn admission(&self) -> MutexGuard<'_, Admission> {
+        self.admission.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn reload_waiters(&self) -> MutexGuard<'_, Vec<Sender<Result<(), String>>>> {

@@ -64,7 +64,11 @@ fn ready_only_between_start_and_drain() {
 #[test]
 fn dead_letters_are_not_for_pages_in_a_browser() {
     let (handle, state, _) = start();
-    state.apply_security(AdminCredentials { tokens: [None, token(), None], ..Default::default() }, &[]);
+    state.apply_security(
+        AdminCredentials { tokens: [None, token(), None], ..Default::default() },
+        false,
+        &[],
+    );
     let request = |line: &str, header: &str| {
         ask(
             &handle,
@@ -246,9 +250,9 @@ fn exposed_listener_requires_a_token_except_for_probes() {
     state.info.is_exposed = true;
     let state = Arc::new(state);
     let handle = spawn(SocketAddr::from(([127, 0, 0, 1], 0)), Arc::clone(&state)).expect("a free port");
-    state.apply_security(AdminCredentials::default(), &[Listener::Admin]);
+    state.apply_security(AdminCredentials::default(), false, &[Listener::Admin]);
     assert!(get(&handle, "/metrics").contains("ringbolt_listener_open{listener=\"admin\"} 1\n"));
-    state.apply_security(AdminCredentials { tokens: [None, token(), None], ..Default::default() }, &[]);
+    state.apply_security(AdminCredentials { tokens: [None, token(), None], ..Default::default() }, true, &[]);
     for (path, status) in [("/metrics", "401"), ("/varz", "401"), ("/", "401"), ("/healthz", "200")] {
         assert_eq!(&get(&handle, path)[9..12], status, "{path}");
     }

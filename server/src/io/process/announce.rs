@@ -1,12 +1,13 @@
-//! Announces the running server and its addresses in the pid file, the ports files and the log.
+//! Announces the running server and its addresses: in the pid file, the ports files, the log and a terminal.
 
-use crate::config::{Config, HandshakeFirst, Listener, LogFormat, WebSocket};
+use crate::config::{Config, HandshakeFirst, Listener, LogFormat, Role, WebSocket};
+use crate::io::admin::{AdminState, live_link};
 use crate::io::transport::listeners::Bound;
 use crate::io::transport::sockets::{is_abandoned, reachable};
 use ringbolt_protocol::nats::COMPATIBLE_VERSION;
 use ringbolt_ring::Backend;
 use ringbolt_shard::ServerIdentity;
-use std::io;
+use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -88,6 +89,18 @@ pub fn announce(config: &Config, bound: &Bound, identity: &ServerIdentity) -> Re
         );
     }
     Ok(())
+}
+
+/// Shows a person who has configured no token how to open the live page. The link must reach no log, and
+/// the terminal of a container is one.
+pub fn show_live_link(config: &Config, bound: &Bound, state: &AdminState) {
+    let has_token = config.security.admin.tokens[Role::Operator as usize].is_some();
+    let is_for_person = io::stdout().is_terminal() && std::process::id() != 1 && !config.file.is_of_nats;
+    if let Some(address) = bound.admin.filter(|_| is_for_person && !has_token) {
+        let line = format!("The live page is at {}\n", live_link(state, address));
+        // A stopped terminal must not hold up the server. `ringbolt top --link` prints the link too.
+        let _ = std::thread::Builder::new().spawn(move || io::stdout().write_all(line.as_bytes()));
+    }
 }
 
 /// Removes the files and logs the stop.

@@ -9,7 +9,7 @@ use super::shard_thread::{ShardOptions, ShardSetup, await_shards, spawn_shard};
 use super::signals::{Reload, SIGNALS, Supervisor, apply_security};
 use crate::auth::ServerKeys;
 use crate::config::{Config, Links, Listener, Resources};
-use crate::io::admin::{self, AdminState, Hosts, QueryShards, ServerInfo};
+use crate::io::admin::{self, AdminState, QueryShards, ServerInfo};
 use crate::io::channels::commands::{Commands, ShardQuery};
 use crate::io::channels::control::{self, ControlChannels};
 use crate::io::channels::hand_overs::{self, HandOverEndpoint};
@@ -26,6 +26,7 @@ use crate::io::storage::{ShardStore, Store};
 use crate::io::telemetry::capture_file::CaptureFile;
 use crate::io::telemetry::metrics::SharedCounters;
 use crate::io::transport::connection_limiter::ConnectionLimiter;
+use crate::io::transport::hosts::Hosts;
 use crate::io::transport::listeners::{self, Bound};
 use crate::io::transport::tls::{LoadedTls, TlsAcceptors};
 use crate::io::workers::credentials::VerifiedSecrets;
@@ -122,6 +123,7 @@ pub fn run(config: &Config, limits: &Limits, reload: &Reload<'_>) -> Result<(), 
     admin_state.ready.store(true, Ordering::Relaxed);
     bound.admin = admin.as_ref().map(|admin| admin.address);
     announce::announce(config, &bound, &identity).map_err(RunError)?;
+    announce::show_live_link(config, &bound, &admin_state);
     notifier.ready(&admin_state, &counters);
     let (access, limits) = (RefCell::new(config.access.clone()), RefCell::new(limits.clone()));
     let supervisor =

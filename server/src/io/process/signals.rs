@@ -255,6 +255,5 @@ pub(super) fn apply_security(config: &Config, at_start: &Config, admin: &AdminSt
         }
         open.extend((exposure == Exposure::Open).then_some(listener));
     }
-    admin.admits_anyone.store(config.admits_anyone(at_start), Ordering::Relaxed);
-    admin.apply_security(config.security.admin.clone(), &open);
+    admin.apply_security(config.security.admin.clone(), config.guards_admin_readers(at_start), &open);
 }

@@ -177,11 +177,7 @@ pub fn bind(config: &Config, acceptors: &TlsAcceptors) -> Result<(Vec<ShardListe
 
 fn spec(which: Listener, config: &Config, acceptors: &TlsAcceptors) -> ListenerSpec {
     let frames = config.websocket.as_ref().filter(|_| which == Listener::WebSocket);
-    let frames = frames.map(|settings| {
-        let paths =
-            websocket::Paths { leaf: config.links.leaf.is_some(), mqtt: config.mqtt.address.is_some() };
-        websocket::wrap(settings, config.control_line_bytes_max, paths)
-    });
+    let frames = frames.map(|settings| websocket::wrap(config, settings));
     let transport = if frames.is_some() { Transport::WebSocket } else { Transport::Tcp };
     // A WebSocket client overrides this with its subprotocol.
     let protocol = match which {

@@ -5,6 +5,7 @@ pub mod compression;
 pub mod connection;
 pub mod connection_limiter;
 pub mod dial;
+pub mod hosts;
 pub mod layer;
 pub mod layer_stack;
 pub mod listeners;

@@ -95,11 +95,11 @@ impl Secrets {
     }
 }
 
-fn login(name: &'static str, options: Value) -> Login {
+pub fn login(name: &'static str, options: Value) -> Login {
     Login { name, certificate: "", options, signer: None }
 }
 
-fn signed(name: &'static str, options: Value, signer: &KeyPair) -> Login {
+pub fn signed(name: &'static str, options: Value, signer: &KeyPair) -> Login {
     Login { signer: Some(signer.clone()), ..login(name, options) }
 }
 
@@ -153,7 +153,7 @@ fn certificate_logins(key: &KeyPair) -> Vec<Login> {
     ]
 }
 
-fn client_config(files: &Authority, certificate: &str) -> Arc<ClientConfig> {
+pub fn client_config(files: &Authority, certificate: &str) -> Arc<ClientConfig> {
     let builder = ClientConfig::builder_with_provider(default_provider().into())
         .with_safe_default_protocol_versions()
         .expect("versions")

@@ -1,6 +1,7 @@
 //! The login matrix: every login on every listener, under every way to configure users. ringbolt must admit
 //! exactly the logins that a setup lists, and nats-server must admit each of them into the same account.
 
+mod deployments;
 mod listeners;
 mod logins;
 mod setups;
@@ -216,7 +217,8 @@ fn start_with_own_settings(setup: &Setup, settings: &str, secrets: &Secrets) -> 
         command.args([flag, "127.0.0.1:0"]);
     }
     command.args(["--admin-token-file", &secrets.files.path("token")]);
-    Server::start_in(folder, command, &["--cluster-name", "test", "--log", "off"])
+    // Most setups leave routes and gateways without a login.
+    Server::start_in(folder, command, &["--cluster-name", "test", "--log", "off", "--open", "yes"])
 }
 
 /// Admits `pam` into the account `APP` until the server stops.

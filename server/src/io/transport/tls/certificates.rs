@@ -98,6 +98,18 @@ pub fn names(certificate: &CertificateDer<'_>) -> CertificateNames {
     }
 }
 
+/// Why a certificate is not that of a node, if it is not. `others` are the names of other roles.
+pub fn lack_as_node(certificate: &CertificateDer<'_>, others: &[String]) -> Option<String> {
+    if let Some(name) = names(certificate).alternatives.iter().find(|name| others.contains(name)) {
+        return Some(format!("admin_readers or admin_operators lists its name {name}"));
+    }
+    let serves = X509Certificate::from_der(certificate).is_ok_and(|(_, own)| {
+        let usage = own.extended_key_usage();
+        usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.any || usage.value.server_auth))
+    });
+    (!serves).then(|| "it lacks the usage serverAuth".to_owned())
+}
+
 /// The subject, most specific part first. `None` if an attribute has no short name.
 fn subject_of(name: &X509Name<'_>) -> Option<Subject> {
     let mut subject = Subject::new();

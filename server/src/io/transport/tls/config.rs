@@ -73,6 +73,13 @@ impl TlsConfig {
         let mut keys = Vec::new();
         for (certificate, key) in &settings.certificates {
             let certified = certified_key(certificate, key, &provider)?;
+            // The first certificate is the one with which this node dials the others.
+            let node = certified.cert.first().filter(|_| keys.is_empty()).zip(settings.nodes_except.as_ref());
+            if let Some(lack) = node.and_then(|(own, others)| certificates::lack_as_node(own, others)) {
+                let cure = "give each node a certificate for serverAuth, and a name that no other role has";
+                let message = format!("other nodes would refuse this certificate, because {lack}: {cure}");
+                return Err(in_file("tls_cert_file", certificate)(message));
+            }
             warn(&certified, certificate, key, &mut warnings);
             keys.push(Arc::new(certified));
         }

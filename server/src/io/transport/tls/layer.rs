@@ -168,6 +168,10 @@ impl TlsLayer {
         {
             return self.fail("the certificate is not for any host in the configured routes", into);
         }
+        let node = certificates.first().zip(self.tls_config.settings.nodes_except.as_ref());
+        if let Some(lack) = node.and_then(|(own, others)| certificates::lack_as_node(own, others)) {
+            return self.fail(format!("the certificate is not that of a node: {lack}"), into);
+        }
         // A leaf node on the WebSocket listener is mapped by the rules of the leaf listener.
         let is_mapped = self.tls_config.settings.clients != ClientCertificates::Unasked;
         into.secured = Some(Box::new(TlsInfo {

@@ -39,6 +39,7 @@ fn fixture(change: impl FnOnce(&mut TlsSettings)) -> Fixture {
     std::fs::write(&key, signing_key.serialize_pem()).expect("a file");
     let mut settings = TlsSettings {
         known_hosts: Vec::new(),
+        nodes_except: None,
         certificates: vec![(certificate.clone(), key)],
         ca_file: None,
         crl_file: None,

@@ -4,9 +4,9 @@ mod cookies;
 mod demo;
 pub mod dialled;
 
+use super::hosts::{Hosts, without_port};
 use super::layer::{Layer, LayerFactory, Next, Unpacked};
-use crate::config::Cookies;
-use crate::config::WebSocket as Settings;
+use crate::config::{Config, Cookies, Listener, WebSocket as Settings};
 use cookies::CookieCredentials;
 use ringbolt_protocol::websocket::upgrade::{
     HeadEnd, REQUEST_BYTES_MAX, Refusal, Request, Rules, Subprotocol,
@@ -19,6 +19,8 @@ use std::sync::Arc;
 
 /// The bytes compressed per connection and turn, at up to 10 ns each.
 const COMPRESSED_BYTES_MAX: usize = 32 << 10;
+const MISDIRECTED: &str =
+    "the host is not a name of this server: list the page's origin in websocket_origins";
 
 thread_local! {
     static DEFLATE: RefCell<Deflate> = RefCell::default();
@@ -26,20 +28,26 @@ thread_local! {
 
 /// The paths that are served besides those of NATS and native clients.
 #[derive(Clone, Copy, Debug)]
-pub struct Paths {
-    pub leaf: bool,
-    pub mqtt: bool,
+struct Paths {
+    leaf: bool,
+    mqtt: bool,
 }
 
 /// The layer factory of a WebSocket listener.
-pub fn wrap(settings: &Settings, line_bytes_max: usize, paths: Paths) -> LayerFactory {
+pub fn wrap(config: &Config, settings: &Settings) -> LayerFactory {
+    let advertised = settings.advertise.as_deref().map(|address| without_port(address).to_owned());
+    let names = Vec::from_iter(
+        config.listener_names.get(&Listener::WebSocket).cloned().into_iter().chain(advertised),
+    );
     let options = Arc::new(Options {
+        hosts: settings.checks_host.then(|| Hosts::new(&names)),
+        is_exposed: config.exposed(Listener::WebSocket).is_some(),
         rules: settings.rules.clone(),
         cookies: settings.cookies.clone(),
         handshake_nanos_max: settings.handshake_nanos_max,
-        line_bytes_max,
+        line_bytes_max: config.control_line_bytes_max,
         demo: settings.demo,
-        paths,
+        paths: Paths { leaf: config.links.leaf.is_some(), mqtt: config.mqtt.address.is_some() },
     });
     Arc::new(move |accepted| Box::new(WebSocket::new(Arc::clone(&options), accepted)))
 }
@@ -47,6 +55,9 @@ pub fn wrap(settings: &Settings, line_bytes_max: usize, paths: Paths) -> LayerFa
 /// The settings shared by a listener's connections.
 #[derive(Debug)]
 struct Options {
+    /// The names under which a page may connect, if they are limited.
+    hosts: Option<Hosts>,
+    is_exposed: bool,
     rules: Rules,
     cookies: Cookies,
     handshake_nanos_max: u64,
@@ -54,6 +65,15 @@ struct Options {
     line_bytes_max: usize,
     demo: bool,
     paths: Paths,
+}
+
+impl Options {
+    /// Whether a page has reached this listener under a name that is not the server's.
+    fn is_misdirected(&self, request: &Request<'_>) -> bool {
+        let is_page = request.value("Origin").or_else(|| request.value("Sec-WebSocket-Origin")).is_some();
+        let host = request.value("Host").unwrap_or_default().as_bytes();
+        is_page && self.hosts.as_ref().is_some_and(|hosts| !hosts.admit(host, self.is_exposed))
+    }
 }
 
 #[derive(Debug)]
@@ -135,6 +155,15 @@ impl WebSocket {
             return Ok(Next::End);
         }
         let mut upgrade = request.judge(&self.options.rules)?;
+        if self.options.is_misdirected(&request) {
+            into.fault = Some(format!("websocket handshake error: {MISDIRECTED}"));
+            let head = "HTTP/1.1 421 Misdirected Request\r\nContent-Type: text/plain\r\nConnection: close";
+            let answer =
+                format!("{head}\r\nContent-Length: {}\r\n\r\n{MISDIRECTED}\n", MISDIRECTED.len() + 1);
+            into.answer.extend_from_slice(answer.as_bytes());
+            self.stage = Stage::Over;
+            return Ok(Next::Failure(CloseReason::ProtocolError));
+        }
         if is_mqtt {
             upgrade.choose_mqtt(&request);
         }

@@ -38,8 +38,6 @@ pub fn lines(bytes: impl AsRef<[u8]>) -> Value {
 pub enum Viewer {
     /// Nothing.
     Stranger,
-    /// Everything, in the default account.
-    Guest,
     /// Read them, and no other page.
     OnlyTasks,
     /// Read them, and the pages of a reader.
@@ -49,7 +47,7 @@ pub enum Viewer {
 
 impl Viewer {
     pub fn may_change(self) -> bool {
-        matches!(self, Viewer::Guest | Viewer::Administrator)
+        self == Viewer::Administrator
     }
 }
 
@@ -67,25 +65,24 @@ impl<'s> Account<'s> {
         viewer: Viewer,
     ) -> Result<Account<'s>, Response> {
         let default = Account { state, name: GLOBAL_ACCOUNT.to_owned(), viewer };
+        let is_known = |name: &str| state.settings().account_names().iter().any(|known| known == name);
         let name = match name {
-            Some(name) if default.permitted().iter().any(|known| known == name) => Some(name.to_owned()),
-            Some(_) if viewer == Viewer::Guest => {
-                return Err(problem(403, "other accounts need the token in admin_token_file"));
-            }
+            Some(name) if is_known(name) => Some(name.to_owned()),
             Some(name) => return Err(problem(400, format!("there is no account {name:?}"))),
             None => default.choices().await?.into_iter().next(),
         };
         Ok(Account { name: name.unwrap_or(default.name), ..default })
     }
 
-    /// The accounts that have tasks, and that the caller may use.
+    /// The accounts that have tasks.
     pub async fn choices(&self) -> Result<Vec<String>, Response> {
         let mut found = Vec::new();
         if self.state.info.streams.is_none() {
             return Ok(found);
         }
         let body = json!({ "subject": format!("{RECORDS}>") });
-        for names in self.permitted().chunks(AT_ONCE) {
+        let all = self.state.settings().account_names();
+        for names in all.chunks(AT_ONCE) {
             let ask = |name: &String| request(self.state, name, "STREAM.NAMES", body.to_string());
             for (name, asked) in names.iter().zip(names.iter().map(ask).collect::<Vec<_>>()) {
                 if response(asked).await?["total"].as_u64() > Some(0) {
@@ -127,13 +124,6 @@ impl<'s> Account<'s> {
         headers::with(b"", &lines, &mut block);
         block.extend_from_slice(data);
         Ok(Pending(send_request(self.state, &self.name, subject, block)))
-    }
-
-    fn permitted(&self) -> Vec<String> {
-        match self.viewer {
-            Viewer::Guest => vec![GLOBAL_ACCOUNT.to_owned()],
-            _ => self.state.settings().account_names(),
-        }
     }
 }
 

@@ -7,21 +7,27 @@ use std::net::IpAddr;
 #[derive(Clone, Debug, Default)]
 pub struct Hosts {
     names: Vec<String>,
+    /// The machine's host name, which an attacker does not control.
+    own: Option<String>,
 }
 
 impl Hosts {
-    /// Accepts `configured` and the machine's host name, which an attacker does not control.
     pub fn new(configured: &[String]) -> Hosts {
         let own = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let own = Some(own.trim().to_owned()).filter(|name| !name.is_empty() && name != "(none)");
-        Hosts { names: configured.iter().cloned().chain(own).collect() }
+        Hosts { names: configured.to_vec(), own }
+    }
+
+    /// The first configured name that is not a pattern.
+    pub fn configured_name(&self) -> Option<&String> {
+        self.names.iter().find(|name| !name.starts_with('*'))
     }
 
     /// Whether a `Host` header names this server. IP addresses always do, since they cannot be rebound.
     ///
     /// Service names of Kubernetes and Compose are admitted if other hosts can reach the listener. Only the
     /// local network can spoof such a name, and it can already connect by address.
-    pub(super) fn admit(&self, host: &[u8], is_exposed: bool) -> bool {
+    pub fn admit(&self, host: &[u8], is_exposed: bool) -> bool {
         let Ok(host) = std::str::from_utf8(host) else { return false };
         let name = without_port(host.trim());
         let name = name.strip_suffix('.').unwrap_or(name);
@@ -29,16 +35,9 @@ impl Hosts {
             name.rsplit('.').next().is_some_and(|last| last.eq_ignore_ascii_case("localhost"));
         under_localhost
             || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-            || self.names.iter().any(|pattern| matches(pattern, name))
+            || self.names.iter().chain(&self.own).any(|pattern| matches(pattern, name))
             || is_exposed && is_service_name(name)
     }
-}
-
-/// Whether a `Host` header has a name that no DNS server can point at this host.
-pub(super) fn is_loopback(host: &[u8]) -> bool {
-    let name = without_port(str::from_utf8(host).unwrap_or_default());
-    name.eq_ignore_ascii_case("localhost")
-        || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 /// `pattern` is a name, `*.suffix` or `*`.
@@ -54,7 +53,7 @@ fn is_service_name(name: &str) -> bool {
     is_label || matches("*.svc", name) || matches("*.svc.cluster.local", name)
 }
 
-fn without_port(host: &str) -> &str {
+pub(super) fn without_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if !port.contains(']') && !name.is_empty() => name,
         _ => host,
@@ -67,7 +66,7 @@ mod tests {
 
     #[test]
     fn addresses_localhost_and_configured_names_are_this_server() {
-        let hosts = Hosts { names: vec!["metrics.example.org".to_owned()] };
+        let hosts = Hosts { names: vec!["metrics.example.org".to_owned()], own: None };
         for host in [
             "localhost",
             "LocalHost:9090",
@@ -96,7 +95,7 @@ mod tests {
             assert!(!hosts.admit(host.as_bytes(), true), "{host}");
         }
         assert!(!hosts.admit(b"\xff", true));
-        assert!(Hosts { names: vec!["*".to_owned()] }.admit(b"any.example", false));
+        assert!(Hosts { names: vec!["*".to_owned()], own: None }.admit(b"any.example", false));
     }
 
     #[test]
