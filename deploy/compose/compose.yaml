@@ -17,7 +17,7 @@ x-node: &node
   security_opt: ["seccomp=../seccomp.json"]
   env_file: [secrets/route.env]
   configs: [{source: ringbolt, target: /etc/ringbolt/ringbolt.toml}]
-  secrets: [access.conf, reader-token]
+  secrets: [access.conf, reader-token, ca.pem, node.pem, node.key]
 
 services:
   bus-1:
@@ -58,5 +58,8 @@ configs:
 secrets:
   access.conf: {file: secrets/access.conf}
   reader-token: {file: secrets/reader-token}
+  ca.pem: {file: secrets/ca.pem}
+  node.pem: {file: secrets/node.pem}
+  node.key: {file: secrets/node.key}
 
 volumes: {bus-1: {}, bus-2: {}, bus-3: {}}

@@ -12,8 +12,10 @@ data:
 
     access_file = "/etc/ringbolt-secrets/access.conf"
     admin_reader_token_file = "/etc/ringbolt-secrets/reader-token"
-    # Replace this with TLS unless the pod network is trusted.
-    auth_plaintext = "yes"
+    tls_ca_file = "/etc/ringbolt-secrets/ca.pem"
+    tls_cert_file = "/etc/ringbolt-secrets/node.pem"
+    tls_key_file = "/etc/ringbolt-secrets/node.key"
+    tls_admin = "required"
 
     cluster = "0.0.0.0:6222"
     cluster_name = "ringbolt"
@@ -105,7 +107,7 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
-            # Without the final dot, a wildcard record in a search domain would receive the route password.
+            # Without the final dot, a wildcard record in a search domain could answer for this name.
             - name: RINGBOLT_CLUSTER_DNS
               value: ringbolt-nodes.$(NAMESPACE).svc.cluster.local.:6222
             - name: RINGBOLT_CLUSTER_PASSWORD
@@ -122,16 +124,16 @@ spec:
             limits: {cpu: "2", memory: 2Gi}
           # Allows 30 minutes to recover the streams.
           startupProbe:
-            httpGet: {path: /readyz, port: admin}
+            httpGet: {path: /readyz, port: admin, scheme: HTTPS}
             periodSeconds: 2
             failureThreshold: 900
           # A rolling update or a drain stops the next pod only once this one's replicas are current.
           readinessProbe:
-            httpGet: {path: "/readyz?replicas=current", port: admin}
+            httpGet: {path: "/readyz?replicas=current", port: admin, scheme: HTTPS}
             periodSeconds: 2
           # A restart does not help with a full disk or a lost quorum, so this checks only the shards.
           livenessProbe:
-            httpGet: {path: "/healthz?js-enabled-only=true", port: admin}
+            httpGet: {path: "/healthz?js-enabled-only=true", port: admin, scheme: HTTPS}
             timeoutSeconds: 5
           securityContext:
             allowPrivilegeEscalation: false
@@ -145,7 +147,7 @@ spec:
         - name: config
           configMap: {name: ringbolt}
         - name: secrets
-          secret: {secretName: ringbolt}
+          secret: {secretName: ringbolt, defaultMode: 288} # 0440
   volumeClaimTemplates:
     - metadata:
         name: data

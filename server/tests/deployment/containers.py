@@ -32,7 +32,7 @@ def prepare() -> None:
         echo 'hosts: files' >nsswitch.conf
         echo 'multi on' >host.conf
     """)
-    subprocess.run([DEPLOY / "make-secrets", "secrets"], check=True)
+    subprocess.run([DEPLOY / "make-secrets", "secrets", "shop"], check=True)
 
 
 def start(

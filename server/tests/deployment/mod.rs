@@ -2,6 +2,7 @@
 
 use crate::harness::server::scratch;
 use ringbolt_needs::needs;
+use ringbolt_server::config::{Config, Listener, Sources};
 use ringbolt_testkit::server_program;
 use ringbolt_testkit::{command_program, python, tool};
 use std::process::Command;
@@ -45,4 +46,53 @@ fn the_stateful_set_keeps_a_stream_while_each_pod_moves_to_a_new_address() {
 #[ignore = "long tier: needs root"]
 fn haproxy_and_nginx_front_the_compose_cluster_and_avoid_a_dead_node() {
     run("compose");
+}
+
+/// Stands in for systemd, and logs what would change the service.
+const UPGRADE: &str = r#"
+    mount -t tmpfs none /run; mkdir -p /run/systemd/system bin
+    mount -t tmpfs none /etc; mkdir /etc/ringbolt; cp "$SETTINGS" /etc/ringbolt/ringbolt.toml
+    printf '#!/bin/sh\necho "$*" >>"%s/calls"\n' "$PWD" >bin/systemctl
+    chmod +x bin/systemctl; cp bin/systemctl bin/deb-systemd-invoke; cp bin/systemctl bin/systemd-sysusers
+    PATH=$PWD/bin:${SERVER%/*}:$PATH exec sh "$0" configure 0.6.0"#;
+
+#[needs(namespaces)]
+#[test]
+fn the_debian_package_restarts_the_service_only_with_settings_that_the_new_version_accepts() {
+    let directory = scratch();
+    let file = |name: &str| directory.path().join(name);
+    std::fs::write(file("users"), "authorization { user: a, password: a }").expect("a file");
+    for (line, is_accepted) in [("", true), ("cluster = '127.0.0.1:6222'", false)] {
+        std::fs::write(file("settings"), format!("access_file = {:?}\n{line}", file("users")))
+            .expect("a file");
+        std::fs::write(file("calls"), "").expect("a file");
+        let mut command = Command::new("unshare");
+        ringbolt_testkit::launch::remove_inherited_settings(&mut command);
+        command.args(["-rm", "sh", "-ec", UPGRADE, &format!("{ROOT}/deploy/debian/postinst")]);
+        command.current_dir(&directory).env("SETTINGS", file("settings")).env("SERVER", server_program());
+        let output = command.output().expect("unshare runs");
+        let has_restarted = std::fs::read_to_string(file("calls")).expect("a file").contains("restart");
+        let advises = String::from_utf8_lossy(&output.stderr).contains("cluster_user = ");
+        assert_eq!([output.status.success(), has_restarted, !advises], [is_accepted; 3], "{output:?}");
+    }
+}
+
+#[test]
+fn the_cluster_examples_send_no_password_in_clear() {
+    let manifest = crate::manual::page::read("deploy/kubernetes/ringbolt.yaml");
+    let (_, of_pods) = manifest.split_once("ringbolt.toml: |\n").expect("the settings");
+    let of_pods = of_pods.split_once("\n---").expect("their end").0.to_owned();
+    for text in [of_pods, crate::manual::page::read("deploy/compose/ringbolt.toml")] {
+        let mut sources = Sources::defaults();
+        let pod = "name = 'a'\ncluster_password = 'p'";
+        let dns = if text.contains("cluster_routes") { "" } else { "cluster_dns = 'nodes.invalid.'" };
+        let settings =
+            text.lines().filter(|line| !line.contains("_token_file")).collect::<Vec<_>>().join("\n");
+        sources.add_toml(&format!("{pod}\n{dns}\n{settings}"), "example".as_ref()).expect("TOML");
+        let config = Config::from_sources(&sources).expect("valid settings");
+        let clear = Listener::ALL
+            .into_iter()
+            .filter(|&one| config.exposed(one).is_some() && !config.tls.contains_key(&one));
+        assert_eq!((Vec::from_iter(clear), config.security.auth_plaintext), (vec![], false), "{text}");
+    }
 }

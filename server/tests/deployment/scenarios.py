@@ -6,6 +6,7 @@ Usage, in new namespaces: scenarios.py kubernetes|compose RINGBOLT_SERVER RINGBO
 import asyncio
 import json
 import shutil
+import ssl
 import sys
 import time
 from collections.abc import Awaitable, Callable
@@ -38,16 +39,24 @@ def secret(name: str) -> str:
     return Path("secrets", name).read_text()
 
 
+def tls() -> ssl.SSLContext:
+    return ssl.create_default_context(cafile="secrets/ca.pem")
+
+
 async def get(url: str, token: str = "") -> None:
     headers = {"Authorization": f"Bearer {token}"} if token else {}
-    async with aiohttp.request("GET", url, headers=headers) as response:
+    async with (
+        aiohttp.ClientSession(headers=headers) as session,
+        session.get(url, ssl=tls(), server_hostname="ringbolt-nodes") as response,
+    ):
         assert response.status == 200, f"{url}: {await response.text()}"
 
 
 async def store(url: str, number: int) -> None:
     """Store message `number` on three replicas, and read all messages so far."""
     login = {"user": "app", "password": secret("app-password")}
-    async with await nats.connect(url, allow_reconnect=False, **login) as client:
+    secured = {"tls": tls(), "tls_hostname": "ringbolt"}
+    async with await nats.connect(url, allow_reconnect=False, **secured, **login) as client:
         assert not client.discovered_servers
         streams = client.jetstream(timeout=2)
         if number == 1:
@@ -58,8 +67,9 @@ async def store(url: str, number: int) -> None:
 
 
 async def publish_natively(address: str) -> None:
-    url = f"ringbolt://app:{secret('app-password')}@{address}"
-    process = await asyncio.create_subprocess_exec(COMMAND, "--server", url, "pub", "greeting", "hello")
+    url = f"tls://app:{secret('app-password')}@{address}"
+    words = ["--server", url, "--ca", "secrets/ca.pem", "pub", "greeting", "hello"]
+    process = await asyncio.create_subprocess_exec(COMMAND, *words)
     assert await process.wait() == 0
 
 
@@ -81,7 +91,7 @@ def start_pod(objects: dict[str, Any], ordinal: int, address: str) -> Process:
     volumes = {claim["metadata"]["name"]: containers.volume(name)}
     for volume in pod["volumes"]:
         path = volumes[volume["name"]] = containers.volume(f"{name}-{volume['name']}")
-        if volume.get("secret") == {"secretName": "ringbolt"}:
+        if volume.get("secret", {}).get("secretName") == "ringbolt":
             shutil.copytree("secrets", path, dirs_exist_ok=True)
             continue
         for file, text in objects[f"ConfigMap/{volume['configMap']['name']}"]["data"].items():
@@ -108,13 +118,16 @@ async def kubernetes() -> None:
 
     async def check(address: str, number: int) -> None:
         for probe in (container[f"{kind}Probe"]["httpGet"] for kind in ["startup", "readiness", "liveness"]):
-            await get(f"http://{address}:{ports[probe['port']]}{probe['path']}")
-        await get(f"http://{address}:{ports['admin']}/healthz")
-        await get(f"http://{address}:{ports['admin']}/metrics", secret("reader-token"))
+            await get(f"{probe['scheme'].lower()}://{address}:{ports[probe['port']]}{probe['path']}")
+        await get(f"https://{address}:{ports['admin']}/healthz")
+        await get(f"https://{address}:{ports['admin']}/metrics", secret("reader-token"))
         await store(f"nats://{address}:{ports['nats']}", number)
-        await publish_natively(f"{address}:{ports['native']}")
+        Path("client-hosts").write_text(f"{address} ringbolt\n")
+        await publish_natively(f"ringbolt:{ports['native']}")
 
     update_dns()
+    Path("client-hosts").touch()
+    containers.shell("mount --bind client-hosts /etc/hosts")
     pods = [start_pod(objects, ordinal, address) for ordinal, address in enumerate(addresses)]
     for address in addresses:
         await eventually(check, address, 1)
@@ -133,17 +146,17 @@ async def check_proxy(proxy: str, nodes: set[str], number: int) -> None:
     lines = [(await reader.readline()).decode() for reader, _ in connections]
     for _, writer in connections:
         writer.close()
-    url, forged = f"http://{proxy}:8080", {"X-Forwarded-For": "192.0.2.1"}
+    url, forged = f"https://{proxy}:8080", {"X-Forwarded-For": "192.0.2.1"}
     async with (
         aiohttp.ClientSession(headers=forged) as session,
-        session.ws_connect(url, origin=url) as socket,
+        session.ws_connect(url, origin=url, ssl=tls()) as socket,
     ):
         lines.append((await socket.receive_bytes()).decode())
     assert all(line.startswith("INFO ") for line in lines), lines
     infos = [json.loads(line.removeprefix("INFO ")) for line in lines]
     assert {(info["server_name"], info["client_ip"]) for info in infos} == {(node, CLIENT) for node in nodes}
     await store(f"nats://{proxy}:4222", number)
-    await store(f"ws://{proxy}:8080", number)
+    await store(f"wss://{proxy}:8080", number)
     await publish_natively(f"{proxy}:7700")
 
 
@@ -171,7 +184,7 @@ async def compose() -> None:
     ]:
         nodes |= {name: start_node(name) for name in services["proxy"]["depends_on"] if name not in nodes}
         for name in nodes:
-            await eventually(get, f"http://{addresses[name]}:9090/healthz")
+            await eventually(get, f"https://{addresses[name]}:9090/healthz")
         mounts = {"/etc/proxy": config} | {
             f"/var/{kind}/nginx": containers.volume(kind) for kind in ["lib", "log"]
         }
