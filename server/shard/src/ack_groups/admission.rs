@@ -20,8 +20,8 @@ impl AckGroups {
             return task.weight() <= free;
         }
         let free = free.saturating_sub(self.dead_letters.confirmed_bytes());
-        let of_account = self.usage.of_account(group.account)
-            + self.dead_letters.confirmed_bytes_of(group.account);
+        let of_account =
+            self.usage.of_account(group.account) + self.dead_letters.confirmed_bytes_of(group.account);
         !group.is_full(task.lane())
             && task.weight() <= free
             && (group.bytes < GROUP_TO_FREE_MAX * free || group.waiting_below(task.lane()) > 0)

@@ -73,7 +73,8 @@ impl StreamConfig {
         Ok(())
     }
 
-    /// Refuses an update with which a stream of so many `bytes` would have tasks that the server has not written.
+    /// Refuses an update with which a stream of so many `bytes` would have tasks that the server has not
+    /// written.
     pub fn check_task_role(&self, old: &StreamConfig, bytes: u64) -> Result<()> {
         let changes_role = self.is_of_tasks() != old.is_of_tasks() && (old.is_of_tasks() || bytes > 0)
             || old.is_of_tasks() && self.subject_transform != old.subject_transform;
