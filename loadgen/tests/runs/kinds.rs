@@ -2,6 +2,7 @@
 
 use super::interrupted::Running;
 use super::support::{Finished, await_true, loadgen, server_program, short_run};
+use ringbolt_commands::local_admin;
 use ringbolt_loadgen::result::{RunResult, decode};
 use ringbolt_testkit::Server;
 use rustix::process::Signal;
@@ -31,10 +32,10 @@ fn saved(line: &str) -> (RunResult, Finished) {
 
 /// Each stream's number of messages.
 fn streams(server: &Server) -> Vec<(String, u64)> {
-    let mut admin = TcpStream::connect(&server.admin).expect("it listens");
-    write!(admin, "GET /jsz?streams=true HTTP/1.0\r\nHost: {}\r\n\r\n", server.admin).expect("a request");
-    let page = io::read_to_string(admin).expect("an answer");
-    let page: Value = serde_json::from_str(page.split_once("\r\n\r\n").expect("a body").1).expect("JSON");
+    let admin = local_admin::connect(server.admin.parse().expect("an address")).expect("it listens");
+    let page = local_admin::exchange(admin, "GET", "/jsz?streams=true", Duration::from_secs(30));
+    let page = page.expect("an answer");
+    let page: Value = serde_json::from_slice(local_admin::split(&page).expect("a body").1).expect("JSON");
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let all = list(&page["account_details"]).into_iter().flat_map(|account| list(&account["stream_detail"]));
     let count = |stream: &Value| stream["state"]["messages"].as_u64().expect("a count");
@@ -289,6 +290,10 @@ fn streams_and_tasks_run_over_tls_with_the_listed_rights() {
     let server = Server::start(&words(&flags));
     let address = format!("--address {}", server.nats.replace("127.0.0.1", "localhost"));
     let secured = format!("{address} --ca {} --user load", path("ca.pem"));
+    let watched = format!("streams kv-get {secured} --password secret --admin {} -d 200ms", server.admin);
+    let (_, finished) = saved(&format!("{watched} --rate 100 --warm-up 0s"));
+    let said = finished.stdout + &finished.stderr;
+    assert!(!said.contains("needs credentials"), "the server's user needs no token: {said}");
     for kind in [
         "streams stream-publish",
         "streams kv-get",

@@ -149,6 +149,7 @@ fn cve_2026_23479_who_leaves_while_it_is_asked_about_leaves_nothing_and_other_ac
         service.publish(&message.reply, admit(&claims_of(&String::from_utf8_lossy(&message.payload))));
         assert!(client.is_none_or(|client| client.admitted().is_ok()));
     }
-    let is_alone = || super::wire::admin(&server, "GET /metrics", "").contains("ringbolt_grants 1\n");
+    let is_alone =
+        || super::wire::admin(&server, "GET /metrics", super::wire::TOKEN).contains("ringbolt_grants 1\n");
     crate::harness::server::await_some("grants to be given back", || is_alone().then_some(()));
 }

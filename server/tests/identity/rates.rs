@@ -27,7 +27,7 @@ fn a_user_on_two_shards_is_paused_told_so_and_loses_nothing() {
     (0..2000).for_each(|_| drop(listener.message()));
     assert!(began.elapsed() > Duration::from_millis(850), "{:?}", began.elapsed());
     assert_eq!([publishers[0].next(), publishers[0].next()], [Some(Got::Flow(true)), Some(Got::Flow(false))]);
-    let page = admin(&server, "GET /connz", "");
+    let page = admin(&server, "GET /connz", super::wire::TOKEN);
     assert_eq!(
         [page.matches("in_msgs_per_second").count() > 2, page.contains("\"native\"")],
         [true; 2],

@@ -48,7 +48,7 @@ fn a_running_server_is_backed_up_and_restored_on_another() {
 
     let mut client = Nats::connect(&old, "shop");
     assert!(client.request("$BACKUP.CALL.ORDERS_A", "\x02\x01").payload.is_empty(), "clients cannot export");
-    assert_eq!(http::request(&old.admin, "POST /streams/backup", &["Ringbolt-Admin: 1"]).status, 403);
+    assert_eq!(http::request(&old.admin, "POST /streams/backup", &["Ringbolt-Admin: 1"]).status, 401);
 
     let bytes = fs::read(directory.join("all")).expect("the backup");
     fs::write(directory.join("cut"), &bytes[..bytes.len() - 16]).expect("a writable directory");
