@@ -11,10 +11,10 @@ fn dead_letters_are_managed_over_tls_with_a_token() {
         serve --tls-cert-file server.pem --tls-key-file server-key.pem --tls-admin required \
             --admin 127.0.0.1:9443 --admin-token-file token
         admin='--admin localhost:9443 --admin-ca ca.pem'
-        prints 3 --admin-token-file ringbolt dlq list $admin
+        ringbolt dlq list $admin
         prints 3 'not accepted' ringbolt dlq $admin list --admin-token-file wrong
         context add far --ca ca.pem $admin --admin-token-file token --select
-        prints 3 'authentication required' ringbolt dlq list $admin
+        prints 3 'not accepted' ringbolt dlq list $admin --admin-cert client.pem --admin-key client-key.pem
         ringbolt reply jobs -q 'w;ack;max=999' --command 'test -e fixed || exit 65; cat >result' 2>log &
         await grep -q Listening log
         ringbolt pub jobs 'job {{Count}}' --count 2; await prints 0 'jobs*jobs' ringbolt dlq list
@@ -51,15 +51,14 @@ fn replay_of_all_dead_letters_fails_if_it_keeps_one() {
 fn admin_commands_name_what_to_add_and_change_nothing_if_the_variable_names_another_host() {
     isolated(
         r#"serve
-        prints 3 '--admin-token-file*`ringbolt-server dlq`' ringbolt dlq list
         for url in LocalHost:7701 nats://127.0.0.1 127.0.0.2:7700 '[::1]:7700' {unix,shm}://$PWD/bus; do
             export RINGBOLT_URL=$url
             ringbolt top 2>notes; [[ ! -s notes ]]
-            prints 3 --admin-token-file ringbolt dlq purge --all
+            prints 0 '0 purged' ringbolt dlq purge --all
         done
         export RINGBOLT_URL=bus.invalid:7700
         prints 0 'Using 127.0.0.1:9090*--admin' ringbolt top
-        prints 3 'Using 127.0.0.1:9090*--admin-token-file' ringbolt dlq list
+        prints 0 'Using 127.0.0.1:9090*--admin' ringbolt dlq list
         for words in 'dlq purge --all' 'nodes balance'; do prints 2 RINGBOLT_ADMIN ringbolt $words; done
         RINGBOLT_ADMIN=127.0.0.1:9090 ringbolt top 2>notes; [[ ! -s notes ]]"#,
     );
@@ -77,7 +76,6 @@ fn cluster_is_found_and_managed_even_without_its_first_node() {
         (cd below; prints 0 'node1*node2*node3' ringbolt nodes list)
         (cd ..; ringbolt pub a x -s 127.0.0.1:7700; prints 0 node1 ringbolt top)
         (cd ..; prints 3 'add --server*cluster status' ringbolt pub a x -s nats://localhost:4223)
-        prints 3 --admin-token-file ringbolt nodes balance
         export RINGBOLT_ADMIN_TOKEN_FILE=token
         prints 2 --accept-data-loss ringbolt nodes recover
         prints 1 'ringbolt: stream not found' ringbolt nodes step-down --stream T
