@@ -7,7 +7,7 @@ global:
 rule_files: [alerts.yml]
 scrape_configs:
   - job_name: ringbolt
-    # For servers on other hosts:
+    # For servers with logins, or on other hosts:
     # scheme: https
     # authorization: {credentials_file: prometheus.token}
     static_configs:

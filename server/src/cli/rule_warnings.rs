@@ -1,7 +1,7 @@
 //! The rules of users that may not do what they were written for. A misspelt allow rule only refuses
 //! requests, so `check-config` warns of it. A misspelt deny rule lets them pass, and is an error.
 
-use crate::config::ConfigError;
+use crate::config::{Config, ConfigError};
 use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::subjects::split_request;
 use ringbolt_shard::auth::{Access, Rule};
@@ -10,7 +10,10 @@ use std::collections::BTreeSet;
 /// Why a rule that looks like one for tasks matches nothing of theirs.
 fn misspelling(Rule { pattern, .. }: &Rule) -> Option<String> {
     let first = pattern.split('.').next().unwrap_or_default();
-    if first.to_ascii_uppercase().starts_with("$TASK") && !matches!(first, "$TASK" | "$TASKAPI") {
+    let is_alike = |rest: &str| matches!(rest, "" | "S") || rest.len() <= 5 && rest.contains("AP");
+    if first.to_ascii_uppercase().strip_prefix("$TASK").is_some_and(is_alike)
+        && !matches!(first, "$TASK" | "$TASKAPI")
+    {
         return Some(format!("their subjects start with $TASKAPI, not with {first}"));
     }
     let (verb, _) = split_request(pattern)?;
@@ -19,9 +22,9 @@ fn misspelling(Rule { pattern, .. }: &Rule) -> Option<String> {
         .then(|| format!("tasks have no verb '{verb}': write one of {}", verbs()))
 }
 
-pub(super) fn check_deny_rules(access: &Access) -> Result<(), Vec<ConfigError>> {
+pub(super) fn check_deny_rules(config: &Config) -> Result<(), Vec<ConfigError>> {
     let mut messages = BTreeSet::new();
-    for user in access.users() {
+    for user in config.access.users().iter().chain(config.links.leaf_users.iter().map(|(user, _)| user)) {
         for rule in user.permissions.iter().flat_map(|own| &own.publish.deny) {
             let (pattern, name) = (&rule.pattern, &user.name);
             messages.extend(misspelling(rule).map(|why| {

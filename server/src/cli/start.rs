@@ -75,7 +75,7 @@ pub(super) fn secured(
     }
     config.check_exposure(listening)?;
     if !listening.file.is_of_nats {
-        super::rule_warnings::check_deny_rules(&config.access)?;
+        super::rule_warnings::check_deny_rules(config)?;
     }
     LoadedTls::load(&config.tls).map_err(|(listener, error)| {
         let own = match listener {

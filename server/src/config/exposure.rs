@@ -61,7 +61,8 @@ impl Config {
                 let fault = format!("would admit any server, although clients must log in. Add {lines}");
                 format!("{fault}\n  Or, to admit whoever reaches it:\n    open = \"yes\"")
             } else if self.takes_secrets_in_clear(listener, listening) {
-                let (fault, cure) = ("would take passwords without TLS", self.cure_for_clear(listener));
+                let (fault, cure) =
+                    ("would take passwords without TLS", self.cure_for_clear(listener, listening));
                 format!("{fault}. {cure}\n  Or, if the network is trusted:\n    auth_plaintext = \"yes\"")
             } else {
                 return None;
@@ -140,11 +141,18 @@ impl Config {
             && !self.security.auth_plaintext
     }
 
-    fn cure_for_clear(&self, listener: Listener) -> String {
+    fn cure_for_clear(&self, listener: Listener, listening: &Config) -> String {
         let has_certificate = self.tls.values().any(|tls| !tls.certificates.is_empty());
         match has_certificate {
             true => format!("Set:\n    tls_{} = \"required\"", listener.key()),
-            false => "Add:\n    tls_cert_file = \"<certificate>\"\n    tls_key_file = \"<key>\"".to_owned(),
+            false => {
+                // The certificate would turn on TLS for the links too, which the running peers lack.
+                let is_plain = |link: &Listener| *link != listener && listening.address_of(*link).is_some();
+                let links = Listener::OF_LINKS.into_iter().filter(is_plain);
+                let lines =
+                    String::from_iter(links.map(|link| format!("\n    tls_{} = \"off\"", link.key())));
+                format!("Add:\n    tls_cert_file = \"<certificate>\"\n    tls_key_file = \"<key>\"{lines}")
+            }
         }
     }
 

@@ -54,6 +54,7 @@ const UPGRADE: &str = r#"
     mount -t tmpfs none /etc; mkdir /etc/ringbolt; cp "$SETTINGS" /etc/ringbolt/ringbolt.toml
     printf '#!/bin/sh\necho "$*" >>"%s/calls"\n' "$PWD" >bin/systemctl
     chmod +x bin/systemctl; cp bin/systemctl bin/deb-systemd-invoke; cp bin/systemctl bin/systemd-sysusers
+    printf '#!/bin/sh\n[ "$2" = ringbolt ] && shift 3 && exec "$@"\n' >bin/runuser; chmod +x bin/runuser
     PATH=$PWD/bin:${SERVER%/*}:$PATH exec sh "$0" configure 0.6.0"#;
 
 #[needs(namespaces)]

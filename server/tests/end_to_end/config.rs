@@ -77,7 +77,7 @@ fn a_misspelt_rule_for_tasks_is_an_error_if_it_denies_and_a_warning_if_it_allows
             format!("authorization {{ users: [{{ user: app, password: p, permissions: {rules} }}] }}");
         output(program().args(command).arg(file(directory.path(), &users)))
     };
-    for deny in ["$TASKAPI.delete.>", "$TASK.job.a", "$TASKAPI.*"] {
+    for deny in ["$TASKAPI.delete.>", "$TASK.job.a", "$TASKAPI.*", "$TASKFORCE.>"] {
         let (code, _, stderr) = check(&["check-config", "--access-file"], deny);
         assert_eq!((code, stderr.lines().count()), (Some(0), 1), "{stderr}");
         assert!(stderr.contains("warning: the rule $TASKAPI.sumbit.ticket of user 'app'"), "{stderr}");

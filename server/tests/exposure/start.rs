@@ -122,6 +122,8 @@ fn passwords_need_tls_on_every_listener_for_other_hosts() {
         assert_advice(USERS, &format!("{listener} = '127.0.0.1:1'"), &[]);
         assert_advice(keyed, &format!("{listener} = '0.0.0.0:1'"), &[]);
     }
+    let node = "nats = '0.0.0.0:1'\ncluster = '127.0.0.1:2'\ncluster_user = 'r'\ncluster_password = 'p'";
+    assert_advice(USERS, node, both);
     assert_advice("authorization { token: secret }", "nats = '0.0.0.0:1'\nopen = 'yes'", both);
     assert_advice(USERS, "proxy_trusted = '127.0.0.1'\nproxy_protocol = 'nats'", both);
     let optional = "tls_cert_file = '<certificate>'\ntls_key_file = '<key>'\ntls_nats = 'optional'";

@@ -69,8 +69,13 @@ impl Streams {
         self.client.call(Publish::new(&subject, &body).headers(&headers), Retry::Write, parse_reply).await
     }
 
+    /// With a `num_replicas` of 0, the stream keeps its replicas.
     pub async fn update_stream(&self, config: &StreamConfig) -> Result<StreamInfo> {
-        self.idempotent(&format!("STREAM.UPDATE.{}", token("stream", &config.name)?), config).await
+        let mut config = config.clone();
+        if config.num_replicas == 0 {
+            config.num_replicas = self.stream_info(&config.name).await?.config.num_replicas;
+        }
+        self.idempotent(&format!("STREAM.UPDATE.{}", token("stream", &config.name)?), &config).await
     }
 
     pub async fn stream_info(&self, stream: &str) -> Result<StreamInfo> {

@@ -46,7 +46,8 @@ fn replicated_stream_continues_when_the_clients_server_and_leader_dies() {
     let config = kv::Config { bucket: "b".into(), num_replicas: 3, ..Default::default() };
     eventually(|| admin.streams().create_stream(&stream(3)).wait().is_ok());
     eventually(|| kv::Store::create(&admin, &config).wait().is_ok_and(|kv| kv.put("k", "v").wait().is_ok()));
-    let info = admin.streams().stream_info("S").done();
+    let info = admin.streams().update_stream(&stream(0)).done();
+    assert_eq!(info.config.num_replicas, 3, "an update without a count keeps the replicas");
     let leader: usize = info.extra["cluster"]["leader"].as_str().unwrap().parse().unwrap();
     let client = client_of(&nodes[leader].native);
     eventually(|| client.server_info().unwrap().connect_urls.len() == 3);

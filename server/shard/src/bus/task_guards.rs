@@ -12,7 +12,7 @@ use crate::control::ControlEvent;
 use crate::event::turn::Turn;
 use crate::message::{Message, Publication, parsed_prefix};
 use ringbolt_protocol::headers;
-use ringbolt_streams::task_protocol::{AUTHORS, Author, AuthorRight, DENIED, UserKind};
+use ringbolt_streams::task_protocol::{AUTHORS, Author, AuthorRight, DENIED, UNLOADED_ACCOUNT, UserKind};
 
 /// A copy of a task request that names the capabilities which these publish rules deny, if it needs that.
 pub fn with_denials(
@@ -96,6 +96,7 @@ impl Bus {
         if own.is_none() && matches!(right.kind, UserKind::Jwt(_)) {
             // Otherwise an importing account is loaded only once one of its users has logged in.
             turn.effects.notices.push(ControlEvent::StreamAccount(right.account.as_str().into()));
+            return Some(UNLOADED_ACCOUNT.to_owned());
         }
         let Some(own) = own.filter(|&own| own == account || self.accounts.is_exported(own, &right.subject))
         else {

@@ -10,6 +10,8 @@ pub const DENIED: &str = "Nats-Task-Denied";
 /// The [`Author`]s of a schedule or a signal as a JSON array: the client's user, and then those of any leaf
 /// links.
 pub const AUTHORS: &str = "Nats-Task-Author";
+/// The fault of an author that the server cannot judge yet. A due task waits for that.
+pub const UNLOADED_ACCOUNT: &str = "the account of its author is not loaded";
 const AUTHORS_BYTES_MAX: usize = 32 << 10;
 
 /// The value of [`DENIED`]. A client that sends the header itself only hides more.

@@ -7,7 +7,9 @@ pub use ringbolt_protocol::tasks::{Effect, Verb};
 use serde_json::json;
 
 use crate::base::error::Error;
-pub use crate::base::task_access::{AUTHORS, Author, AuthorRight, DENIED, Denied, JwtIssue, UserKind};
+pub use crate::base::task_access::{
+    AUTHORS, Author, AuthorRight, DENIED, Denied, JwtIssue, UNLOADED_ACCOUNT, UserKind,
+};
 
 /// The keys of a queue's options in the metadata of its consumer: a range such as `1s..5m`, and a duration.
 pub const BACKOFF_KEY: &str = "ringbolt.task_backoff";

@@ -17,6 +17,9 @@ use ringbolt_streams::mqtt_protocol::{RECORDS, STREAM};
 const OF_ANOTHER_USER: Violation =
     Violation::new(Reason::NOT_AUTHORIZED, "another user has a persistent session with this client id");
 
+/// A revocation closes its user's connection within this time.
+const DISMISSAL_SECONDS: i64 = 60;
+
 fn hash_of(name: &str) -> u32 {
     stable_hash(0, name.as_bytes()) as u32
 }
@@ -39,7 +42,10 @@ impl MqttClient {
         turn: &mut Turn<'_>,
     ) -> Result<(), Violation> {
         let mut owners = record.subscriptions.iter().filter_map(|own| own.subscriber);
-        if owners.next_back().is_none_or(|owner| self.is_user(owner) || !self.may_log_in(owner, bus, turn)) {
+        if owners
+            .next_back()
+            .is_none_or(|owner| self.is_user(owner) || !self.may_log_in(owner, record, bus, turn))
+        {
             return Ok(());
         }
         let key = session_key(&self.client_id);
@@ -57,7 +63,7 @@ impl MqttClient {
     }
 
     /// The server knows its configured users and the revoked JWTs. Any other user may still exist.
-    fn may_log_in(&self, owner: Subscriber, bus: &Bus, turn: &mut Turn<'_>) -> bool {
+    fn may_log_in(&self, owner: Subscriber, record: &Record, bus: &Bus, turn: &mut Turn<'_>) -> bool {
         let (access, account) = (bus.accounts.access(), self.sender.account.0);
         if access.delegation == Delegation::None {
             turn.charge(access.users().len() / 4);
@@ -68,7 +74,10 @@ impl MqttClient {
         }
         let Some(authority) = bus.accounts.jwt_authorities.get(&account) else { return true };
         turn.charge(authority.revocations.len() / 4);
-        authority.revocations.keys().all(|key| hash_of(key) != owner.name)
+        let Some(closed) = record.closed else { return true };
+        // A user that has stayed connected beyond its revocation has a later JWT.
+        let is_current = |until: i64| until >= (closed.unix_millis / 1000) as i64 - DISMISSAL_SECONDS;
+        !authority.revocations.iter().any(|(key, &until)| hash_of(key) == owner.name && is_current(until))
     }
 
     /// Unlike that of a NATS client, a new subscription needs an allow rule that covers the whole pattern.

@@ -69,7 +69,7 @@ pub struct Owner {
     pub queue: String,
     /// The client id, if the queue is a session's.
     pub client: Option<String>,
-    is_outbox: bool,
+    pub(super) is_outbox: bool,
 }
 
 impl Owner {

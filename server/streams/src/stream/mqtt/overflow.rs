@@ -317,11 +317,15 @@ impl Overflow {
         self.longest = None;
         if name.is_some() {
             let owner = self.longest.insert(ready!(Owner::of(key, machine, &mut turn.budget)));
+            let advice = match owner.is_outbox {
+                true => "Check that region's link and its own queues. If it is gone for good",
+                false => "If it is abandoned",
+            };
             turn.host.log(
                 true,
                 format_args!(
-                    "{owner} is the longest, and the queues have {}% of their share of the storage. If it is \
-                     abandoned, remove it with: ringbolt consumer rm '$MQTT' {}",
+                    "{owner} is the longest, and the queues have {}% of their share of the storage. \
+                     {advice}, remove it with: ringbolt consumer rm '$MQTT' {}",
                     self.permille / 10,
                     owner.queue
                 ),

@@ -8,7 +8,7 @@ use std::task::{Poll, ready};
 use super::plan::{FIRING, PLAN, UNREADABLE, split, stop_reason, subject};
 use crate::base::headers::with_header;
 use crate::base::node::NodeId;
-use crate::base::task_protocol::{ID, REQUESTS, SINCE, ScheduledTask, decode};
+use crate::base::task_protocol::{ID, REQUESTS, SINCE, ScheduledTask, UNLOADED_ACCOUNT, decode};
 use crate::base::task_relay::header_number;
 use crate::base::time::{SECOND, Time};
 use crate::context::host::Incident;
@@ -201,6 +201,11 @@ impl Firings {
     fn submit_first(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
         let (_, key) = self.waiting.first().expect("a schedule is due");
         let sequence = ready!(first_firing(key, site));
+        if ready!(awaits_author(key, sequence, site)) {
+            let (_, key) = self.waiting.pop_first().expect("a schedule is due");
+            self.waiting.insert((site.turn.clock.now + SECOND, key));
+            return Poll::Ready(());
+        }
         let task = ready!(task_of(key, sequence, self.confirmed_at, site));
         let (_, key) = self.waiting.pop_first().expect("a schedule is due");
         match (sequence, task) {
@@ -241,6 +246,17 @@ impl Firings {
         site.log.propose(site.turn.clock.unix, &Command::Release(vec![sequence]), waiter);
         self.removing.insert(number, key);
     }
+}
+
+/// Whether a recent firing must wait, because the account of its author is being loaded.
+fn awaits_author(key: &str, firing: Option<u64>, site: &mut Site<'_, '_>) -> Poll<bool> {
+    let messages = &mut site.machine.messages;
+    let stored_at = ready!(read(messages, firing)).map_or(0, |firing| firing.time);
+    let plan = ready!(messages.last_of(&subject(PLAN, key), &mut site.turn.budget));
+    let Some(plan) = ready!(read(messages, plan)) else { return Poll::Ready(false) };
+    let is_recent = site.turn.clock.unix < stored_at.saturating_add(CATCH_UP_NANOS);
+    let why = stop_reason(plan.parts().0, &site.machine.birth.account, site.turn);
+    Poll::Ready(is_recent && why.as_deref() == Some(UNLOADED_ACCOUNT))
 }
 
 /// The submission for a firing. It is `None` if the firing or its plan is gone, or the plan has stopped.
