@@ -33,7 +33,7 @@ def ask(client: Client, call: str, body: object = None) -> Any:
 def counters(client: Client, stream: str, pid: str) -> tuple[int, int]:
     """The messages that the stream has stored, and the bytes that the server has sent to the disk."""
     messages = ask(client, f"STREAM.INFO.{stream}")["state"]["last_seq"]
-    return messages, int(re.findall(r"^write_bytes: (\d+)", Path(f"/proc/{pid}/io").read_text(), re.M)[0])
+    return messages, int(re.findall(r"\nwrite_bytes: (\d+)", Path(f"/proc/{pid}/io").read_text())[0])
 
 
 def measure(server: str, load: str, options: argparse.Namespace, folder: Path) -> dict[str, float]:
@@ -64,7 +64,7 @@ def measure(server: str, load: str, options: argparse.Namespace, folder: Path) -
         "bytes written per byte": (last[1] - first[1]) / (last[0] - first[0]) / options.payload,
         "server CPU, µs per message": run["usage"]["server"]["cpu_nanos_per_message"] / 1000,
         "MB/s": run["rates"]["delivered_bytes_per_second"] / 1e6,
-    } | {f"{name}, µs": float(value) for name, value in re.findall(r"^  (p50|p99) +([\d.]+)", report, re.M)}
+    } | {f"{name}, µs": float(value) for name, value in re.findall(r"\n  (p50|p99) +([\d.]+)", report)}
 
 
 def main() -> None:
