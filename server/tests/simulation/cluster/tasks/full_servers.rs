@@ -53,12 +53,7 @@ impl Run {
     fn new(mut world: World) -> Run {
         world.mqtt.is_enabled = true;
         world.stream_memory_bytes_max = 6 << 20;
-        world.store_sizes = Sizes {
-            wal_bytes: 256 << 10,
-            checkpoint_bytes: 256 << 10,
-            chunk_bytes: 4096,
-            cache_bytes_max: 64 << 10,
-        };
+        world.store_sizes = Sizes { chunk_bytes: 4096, cache_bytes_max: 64 << 10, ..Sizes::for_disk(0, 1) };
         let has_small_disk = world.seed % 4 >= 2;
         world.stored_bytes_max = (!has_small_disk).then_some(2 << 20);
         let mut fleet = Fleet::by_seed(world);
@@ -89,7 +84,8 @@ impl Run {
         }
         run.fleet.pass(2 * SECOND);
         for disk in run.fleet.site.disks.values_mut().filter(|_| has_small_disk) {
-            disk.capacity = Some(disk.used() + (5 << 20));
+            // The log of each of three volumes can keep 2 MiB, and tasks need as much again to be free.
+            disk.capacity = Some(disk.used() + (9 << 20));
         }
         run
     }
