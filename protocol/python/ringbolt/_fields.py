@@ -155,6 +155,8 @@ def suspension_fields(wake: Suspension) -> Fields:
         raise InvalidError("a suspension must wait for a signal, children or a time")
     if wake.timeout is not None and wake.until is not None:
         raise InvalidError("a suspension takes either a timeout or a time to wait until")
+    if wake.signal is not None and wake.note == "":
+        raise InvalidError("the note of a question must not be empty")
     return {
         "Task-Suspend": "true",
         "Task-Signal": "*" if wake.signal == "*" else token("signal", wake.signal),

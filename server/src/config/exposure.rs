@@ -191,6 +191,9 @@ impl Config {
     }
 }
 
+/// Stands for a password in advice, and is refused as one.
+pub(super) const PLACEHOLDER: &str = "<a new secret>";
+
 /// The lines that give the link listener with this key a login.
 pub(super) fn login_lines(key: &str) -> String {
     let (place, user) = match key {
@@ -198,5 +201,5 @@ pub(super) fn login_lines(key: &str) -> String {
         "cluster" => ("the same lines on every node", "route"),
         _ => ("the same lines in every region", "gateway"),
     };
-    format!("{place}:\n    {key}_user = \"{user}\"\n    {key}_password = \"<a new secret>\"")
+    format!("{place}:\n    {key}_user = \"{user}\"\n    {key}_password = \"{PLACEHOLDER}\"")
 }

@@ -1,5 +1,6 @@
 //! Reads the settings of routes and leaf nodes.
 
+use super::exposure::PLACEHOLDER;
 use super::link_url::LinkUrl;
 use super::links::{DialOptions, LeafKey, Links};
 use super::parse::{Reader, YES_OR_NO};
@@ -199,7 +200,7 @@ impl Reader<'_> {
         tls: Option<&TlsSettings>,
     ) -> (Access, Url) {
         let key = &format!("{prefix}_user");
-        let (user, password) = (self.text(key), self.text(&format!("{prefix}_password")));
+        let (user, password) = (self.text(key), self.password(&format!("{prefix}_password")));
         let (mut access, credential) = (Access::default(), Credential::Password(Secret::new(&password)));
         let is_mapped = tls.is_some_and(|tls| tls.clients == ClientCertificates::Mapped);
         access.by_certificate = if is_mapped { Transports::ALL } else { Transports::NONE };
@@ -266,8 +267,17 @@ impl Reader<'_> {
         }
     }
 
+    fn password(&mut self, key: &str) -> String {
+        let text = self.text(key);
+        if text == PLACEHOLDER {
+            self.fail(key, "is the placeholder of an advice: replace it with a secret".to_owned());
+        }
+        text
+    }
+
     fn leaf_user(&mut self, is_required: bool) -> Option<(User, String)> {
-        let [name, password, nkey] = ["leaf_user", "leaf_password", "leaf_nkey"].map(|key| self.text(key));
+        let [name, nkey] = ["leaf_user", "leaf_nkey"].map(|key| self.text(key));
+        let password = self.password("leaf_password");
         let is_key = nkey.starts_with('U') && nkeys::KeyPair::from_public_key(&nkey).is_ok();
         let user = match [&name, &password, &nkey].map(|text| !text.is_empty()) {
             [true, _, false] => User::new(&name, Credential::Password(Secret::new(&password)), 0),

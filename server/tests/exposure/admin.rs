@@ -49,6 +49,7 @@ fn a_token_makes_an_operator_until_it_is_replaced_and_cannot_be_guessed() {
     let files = Authority::new();
     files.write("token", &format!("{TOKEN}\n"));
     let server = server(&format!("--admin-token-file {}", files.path("token")));
+    assert!((0..15).all(|_| status(&server, 2, PURGE, "") == 401), "a request without a token is no guess");
     assert!((0..15).any(|_| status(&server, 2, PURGE, &TOKEN[1..]) == 429));
     assert_eq!([status(&server, 2, PURGE, TOKEN), status(&server, 3, PURGE, TOKEN)], [429, 200]);
     files.write("token", &TOKEN.repeat(2));

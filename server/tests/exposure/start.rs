@@ -70,7 +70,8 @@ fn assert_advice(users: &str, settings: &str, advised: &[&str]) {
     let keys = Vec::from_iter(cures.iter().map(|cure| cure.split(' ').next().expect("a key")));
     assert_eq!((is_valid, &keys[..]), (advised.is_empty(), advised), "{settings}: {said}");
     for cure in cures.into_iter().filter(|cure| !settings.contains(cure.split(' ').next().expect("a key"))) {
-        let (is_valid, said) = check(cure);
+        assert!(!cure.contains("<a new secret>") || !check(cure).0, "the placeholder is no password");
+        let (is_valid, said) = check(&cure.replace("<a new secret>", "secret"));
         assert!(is_valid, "{settings} with {cure}: {said}");
     }
 }

@@ -114,6 +114,9 @@ impl Wake {
         if self.timeout.is_some() && self.until.is_some() {
             return Err(Error::Invalid("a suspension takes either a timeout or a time to wait until".into()));
         }
+        if self.signal.is_some() && self.note.as_deref() == Some("") {
+            return Err(Error::Invalid("the note of a question must not be empty".into()));
+        }
         let mut headers = headers(&[(names::SUSPEND, "true")])?;
         match self.signal.as_deref() {
             Some(ANY_SIGNAL) => headers.append(names::SIGNAL, ANY_SIGNAL)?,

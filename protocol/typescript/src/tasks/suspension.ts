@@ -38,6 +38,7 @@ export class Suspension {
     if (!children && (signal ?? timeout ?? until) === undefined) {
       throw invalid("a suspension needs one of signal, children, timeout and until");
     }
+    if (signal !== undefined && note === "") throw invalid("the note of a question must not be empty");
     const headers = new OutgoingHeaders()
       .put("Ringbolt-Ack", "result")
       .put("Task-Suspend", "true")

@@ -115,8 +115,14 @@ impl Bus {
             }
         }
         if taken && !is_only && publication.header_bytes > 0 && publication.source().link.is_none() {
-            let most = self.sinks.limits.requests_bytes_max();
-            self.requests.track_if_requested(publication, most, turn);
+            // The deadline in a task request is the task's, and its answer reports that it has passed.
+            let subjects = &self.accounts.namespace(publication.account).subjects;
+            if publication.header_options.deadline.is_none()
+                || !is_task_request(subjects.text(publication.subject))
+            {
+                let most = self.sinks.limits.requests_bytes_max();
+                self.requests.track_if_requested(publication, most, turn);
+            }
         }
         taken
     }

@@ -63,6 +63,7 @@ fn permits(role: Role, path: &str) -> bool {
 pub(super) struct Rights {
     roles: Vec<Role>,
     guards_readers: bool,
+    has_token: bool,
 }
 
 impl Rights {
@@ -72,7 +73,7 @@ impl Rights {
         if caller == Caller::Administrator || bearer.is_some_and(|shown| admission.own_token.is(shown)) {
             roles = vec![Role::Operator];
         }
-        Rights { roles, guards_readers: admission.guards_readers }
+        Rights { roles, guards_readers: admission.guards_readers, has_token: bearer.is_some() }
     }
 
     pub fn viewer(&self) -> tasks::Viewer {
@@ -154,7 +155,10 @@ impl Guard {
             self.report(state, address, &format!("the credentials {limit}"));
             return Some((403, TEXT, format!("these credentials {limit}: use the token in {cure}\n")));
         }
-        limiter.count(address, Activity::AdminFailure, self.now());
+        // A request without a token guesses none, and must not lock out the others behind its proxy.
+        if rights.has_token {
+            limiter.count(address, Activity::AdminFailure, self.now());
+        }
         self.report(state, address, "no valid token");
         let text = format!(
             "authentication required: send the token in {cure} as 'Authorization: Bearer TOKEN', or run the \

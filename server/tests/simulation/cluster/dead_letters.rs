@@ -3,6 +3,7 @@
 use super::durable_groups::Site;
 use super::world::{SECOND, World, hub, publish};
 use ringbolt_server::sim::cluster::Socket;
+use ringbolt_shard::REPLAY_DEAD_LETTER;
 use ringbolt_shard::metrics::Counter;
 use ringbolt_streams::AccountLimits;
 use serde_json::{Value, json};
@@ -66,6 +67,27 @@ fn a_job_stays_in_its_queue_while_the_dead_letters_are_full() {
         site.run(7 * SECOND);
         assert_eq!([site.stored(LETTERS), site.stored("GROUP_w")], [4, 0]);
         assert_eq!(total(&mut site, Counter::StreamDeadLettersFull), 0);
+    }
+}
+
+#[test]
+fn rejected_jobs_that_fill_the_store_can_be_replayed() {
+    for mut world in World::each(2) {
+        world.stored_bytes_max = Some(200 << 10);
+        let nodes = [1, 3][world.seed as usize % 2];
+        let mut site = Site::new(world, nodes, 2);
+        let member = site.join("wait=10m");
+        loop {
+            site.say(member, &publish("jobs.a", "", &"x".repeat(3000)));
+            site.run(SECOND / 20);
+            let Some(job) = site.messages(member).pop() else { break };
+            site.say(member, &publish(&job.reply, "", "+TERM"));
+        }
+        site.run(6 * SECOND);
+        let first = site.info((0, "A"), LETTERS)["state"]["first_seq"].take();
+        let request = json!({ "seq": first }).to_string();
+        site.administer(0, "A", &format!("$JS.API.{REPLAY_DEAD_LETTER}"), request.as_bytes());
+        assert_eq!(site.exactly(1, member)[0].body.len(), 3000);
     }
 }
 

@@ -49,7 +49,7 @@ impl MqttClient {
             return Ok(());
         }
         let key = session_key(&self.client_id);
-        let command = format!("ringbolt stream purge '{STREAM}' --subject {RECORDS}{key}");
+        let command = format!("ringbolt stream purge --force '{STREAM}' --subject {RECORDS}{key}");
         self.report(|| format!("to delete the other user's session: {command}"), bus, turn);
         Err(OF_ANOTHER_USER)
     }

@@ -325,7 +325,7 @@ impl Overflow {
                 true,
                 format_args!(
                     "{owner} is the longest, and the queues have {}% of their share of the storage. \
-                     {advice}, remove it with: ringbolt consumer rm '$MQTT' {}",
+                     {advice}, remove it with: ringbolt consumer rm --force '$MQTT' {}",
                     self.permille / 10,
                     owner.queue
                 ),

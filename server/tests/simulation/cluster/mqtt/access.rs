@@ -216,7 +216,8 @@ fn the_command_in_the_log_frees_a_client_id_without_showing_its_messages() {
         let successor = v5("d").persistent(600).as_user("limited", "p");
         assert_eq!(Device::refusal(world, successor.clone()), 0x87);
         let log = world.log.join("\n");
-        let (_, rest) = log.split_once("ringbolt stream purge '$MQTT' --subject ").expect("the advice");
+        let (_, rest) =
+            log.split_once("ringbolt stream purge --force '$MQTT' --subject ").expect("the advice");
         let filter = serde_json::json!({ "filter": rest.split_whitespace().next() });
         assert_eq!(world.call((0, "A"), "$JS.API.STREAM.PURGE.$MQTT", &filter.to_string())["purged"], 1);
         let mut device = Device::open(world, 0, successor);

@@ -126,7 +126,7 @@ fn the_longest_queue_is_named_before_anything_is_refused_and_its_removal_ends_th
         (0..70).for_each(|number| assert!(is_acknowledged(world, 0, message("t", number))));
         let (owner, _) = longest(world).expect("a report");
         assert_eq!(owner.client.as_deref(), Some("away"));
-        assert_eq!(world.logged(&format!("consumer rm '$MQTT' {}", owner.queue)), 1);
+        assert_eq!(world.logged(&format!("consumer rm --force '$MQTT' {}", owner.queue)), 1);
         fill(world, 0, "t");
         world.call((0, ""), &format!("$JS.API.CONSUMER.DELETE.$MQTT.{}", owner.queue), "");
         assert!(is_acknowledged(world, 0, message("t", 0)));
