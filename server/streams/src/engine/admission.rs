@@ -326,7 +326,7 @@ impl Engine {
             return self.admit_to_memory_and_disk(id, 0, true, turn);
         }
         // A replay deletes its dead letter next. Otherwise failed jobs that fill a limit could never run.
-        if admitted.is_err() && input.has_stored_subject {
+        if admitted.is_err() && input.has_replay_bookmark() && turn.is_internal(input.client) {
             return self.admit_to_memory_and_disk(id, bytes, false, turn);
         }
         admitted
