@@ -31,6 +31,9 @@ pub const DELETED: &str = "Task-Deleted";
 /// Only the server sends this header. It names the schedule of a submission that must not overlap with the
 /// schedule's earlier tasks. The record `submitted` has the hash of that name.
 pub const SERIES: &str = "Task-Series";
+/// In the plan of a schedule: a day must match both day fields. The plans of earlier releases lack this
+/// header, and so keep their times.
+pub const BOTH_DAYS: &str = "Task-Both-Days";
 /// Marks the copy of a task's end that goes to subscribers. A leaf link may carry it to another stream
 /// `TASKS`, whose task with this id is a different one.
 pub const STORED: &str = "Task-Stored";

@@ -69,6 +69,13 @@ pub fn has_fixed_times(pattern: &str) -> bool {
     pattern.split_whitespace().skip(1).take(2).all(|field| !field.starts_with(['*', '?']))
 }
 
+/// Whether crontab requires both days of a pattern of five fields, where nats-server would take either.
+pub fn needs_both_days(pattern: &str) -> bool {
+    let [_, _, day, _, weekday] = Vec::from_iter(pattern.split_whitespace())[..] else { return false };
+    let days = [day, weekday];
+    days.iter().any(|field| field.starts_with('*')) && !days.iter().any(|&field| matches!(field, "*" | "?"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::normalise;

@@ -6,7 +6,7 @@ use crate::base::codes;
 use crate::base::error::{Error, Result, refuse};
 use crate::base::filter::{self, covers};
 use crate::base::headers::{with_header, without_headers};
-use crate::base::task_protocol::CRON;
+use crate::base::task_protocol::{BOTH_DAYS, CRON};
 use crate::base::time::{SECOND, Time, parse_duration};
 use crate::config::stream::StreamConfig;
 use croner::parser::CronParser;
@@ -17,6 +17,15 @@ use ringbolt_protocol::{decimal, headers};
 const PATTERN_BYTES_MAX: usize = 1024;
 /// Every valid date recurs within this many years. The limit ends the search for a date like 30 February.
 const HORIZON_YEARS: i16 = 8;
+/// The same for a date on a given weekday.
+const BOTH_DAYS_HORIZON_YEARS: i16 = 40;
+
+/// The six fields of a cron pattern.
+#[derive(Clone, Copy, Debug)]
+struct Fields<'a> {
+    text: &'a str,
+    needs_both_days: bool,
+}
 
 #[derive(Debug)]
 enum Pattern<'a> {
@@ -24,9 +33,9 @@ enum Pattern<'a> {
     At(u64),
     /// At this interval in nanoseconds.
     Every(u64),
-    Cron(&'a str, TimeZone),
+    Cron(Fields<'a>, TimeZone),
     /// A task's pattern with fixed times of day, each of which is due once when the clocks change.
-    TimesOfDay(&'a str, TimeZone),
+    TimesOfDay(Fields<'a>, TimeZone),
 }
 
 #[derive(Debug)]
@@ -74,15 +83,16 @@ fn second_of(unix: u64) -> Option<Timestamp> {
     Timestamp::from_second((unix / SECOND) as i64).ok()
 }
 
-fn next_occurrence(fields: &str, start: &Zoned) -> Option<Zoned> {
-    let pattern = format!("{} {}-{}", cron::normalise(fields), start.year(), start.year() + HORIZON_YEARS);
-    let cron = CronParser::builder().sloppy_ranges(true).build().parse(&pattern);
-    cron.ok()?.find_next_occurrence(start, false).ok()
+fn next_occurrence(fields: Fields<'_>, start: &Zoned) -> Option<Zoned> {
+    let years = if fields.needs_both_days { BOTH_DAYS_HORIZON_YEARS } else { HORIZON_YEARS };
+    let pattern = format!("{} {}-{}", cron::normalise(fields.text), start.year(), start.year() + years);
+    let parser = CronParser::builder().sloppy_ranges(true).dom_and_dow(fields.needs_both_days).build();
+    parser.parse(&pattern).ok()?.find_next_occurrence(start, false).ok()
 }
 
 /// Follows Debian's cron: a time that the clocks pass twice is due the first time, and one that they skip is
 /// due when they change. So the search runs on the wall clock's readings, as if those were UTC.
-fn next_time_of_day(fields: &str, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
+fn next_time_of_day(fields: Fields<'_>, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
     let second = SignedDuration::from_secs(1);
     let last_change = zone.preceding(after.checked_add(second).ok()?).next();
     let before_change = last_change.and_then(|change| change.timestamp().checked_sub(second).ok());
@@ -96,7 +106,7 @@ fn next_time_of_day(fields: &str, after: Timestamp, zone: &TimeZone) -> Option<T
 }
 
 impl<'a> Pattern<'a> {
-    fn read(text: &'a str, zone: Option<TimeZone>) -> Option<Pattern<'a>> {
+    fn read(text: &'a str, zone: Option<TimeZone>, needs_both_days: bool) -> Option<Pattern<'a>> {
         if let Some(time) = text.strip_prefix("@at ").filter(|_| zone.is_none()) {
             let nanos = time.parse::<Timestamp>().ok()?.as_nanosecond();
             return Some(Pattern::At(nanos.clamp(0, i64::MAX.into()) as u64));
@@ -114,7 +124,8 @@ impl<'a> Pattern<'a> {
         };
         let is_cron =
             fields.len() <= PATTERN_BYTES_MAX && fields.is_ascii() && fields.split_whitespace().count() == 6;
-        is_cron.then(|| Pattern::Cron(fields, zone.unwrap_or(TimeZone::UTC)))
+        is_cron
+            .then(|| Pattern::Cron(Fields { text: fields, needs_both_days }, zone.unwrap_or(TimeZone::UTC)))
     }
 }
 
@@ -128,8 +139,10 @@ impl<'a> Schedule<'a> {
     fn read_in(block: &'a [u8], local: Option<&TimeZone>) -> Result<Option<Schedule<'a>>> {
         let Some(pattern) = header(block, "Nats-Schedule") else { return Ok(None) };
         let zone = header(block, "Nats-Schedule-Time-Zone").map(|name| time_zone(name, local)).transpose()?;
-        let pattern = match Pattern::read(pattern, zone).ok_or_else(bad_pattern)? {
-            Pattern::Cron(fields, zone) if header(block, CRON).is_some() && cron::has_fixed_times(fields) => {
+        let is_of_task = header(block, CRON).is_some();
+        let needs_both_days = is_of_task && header(block, BOTH_DAYS).is_some();
+        let pattern = match Pattern::read(pattern, zone, needs_both_days).ok_or_else(bad_pattern)? {
+            Pattern::Cron(fields, zone) if is_of_task && cron::has_fixed_times(fields.text) => {
                 Pattern::TimesOfDay(fields, zone)
             }
             pattern => pattern,
@@ -167,11 +180,11 @@ impl<'a> Schedule<'a> {
                 start.checked_add((after.saturating_sub(start) / interval + 1).checked_mul(*interval)?)
             }
             Pattern::Cron(fields, zone) => {
-                let next = next_occurrence(fields, &second_of(after)?.to_zoned_datetime(zone.clone()))?;
+                let next = next_occurrence(*fields, &second_of(after)?.to_zoned_datetime(zone.clone()))?;
                 u64::try_from(next.timestamp().as_nanosecond()).ok().filter(|&next| next > after)
             }
             Pattern::TimesOfDay(fields, zone) => {
-                let next = next_time_of_day(fields, second_of(after)?, zone)?;
+                let next = next_time_of_day(*fields, second_of(after)?, zone)?;
                 u64::try_from(next.as_nanosecond()).ok().filter(|&next| next > after)
             }
         }

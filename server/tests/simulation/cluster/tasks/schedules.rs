@@ -286,3 +286,21 @@ fn each_time_has_one_task_after_a_step_back_is_undone() {
         check_each_time(&mut fleet, "s", 2);
     }
 }
+
+#[test]
+fn five_fields_need_both_days_if_one_begins_with_a_star() {
+    for mut fleet in Fleet::each(1) {
+        // The clock starts at 08:00 on Friday, 15 January 2027.
+        for (cron, day) in [
+            ("0 9 */2 * 1", "2027-01-25"),
+            ("0 9 20 * */2", "2027-02-20"),
+            ("0 9 29 2 */7", "2032-02-29"),
+            ("0 9 */31 2 5", "2030-02-01"),
+            ("0 9 1-31/2 * 1", "2027-01-15"),
+            // Six fields have the meaning of a message schedule.
+            ("0 0 9 */2 * 1", "2027-01-15"),
+        ] {
+            assert_eq!(schedule(&mut fleet, "s", cron)["next"], format!("{day}T09:00:00Z"), "{cron}");
+        }
+    }
+}

@@ -8,13 +8,14 @@ use crate::base::error::Error;
 use crate::base::filter::Filter;
 use crate::base::headers::without_headers;
 use crate::base::task_protocol::{
-    AUTHORS, Author, CRON, CURSOR, DEADLINE, Denied, KEY, OVERLAP, RETRY_INPUT, SCHEDULE, SERIES, TENANT,
-    TIME_ZONE, TIMEOUT,
+    AUTHORS, Author, BOTH_DAYS, CRON, CURSOR, DEADLINE, Denied, KEY, OVERLAP, RETRY_INPUT, SCHEDULE, SERIES,
+    TENANT, TIME_ZONE, TIMEOUT,
 };
 use crate::base::task_relay::Parts;
 use crate::context::input::Input;
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
+use crate::machine::cron::needs_both_days;
 use crate::machine::schedule_headers::Schedule;
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::options::{check_no_payload, read_options, required};
@@ -136,6 +137,7 @@ fn read_plan(capability: &str, input: Input<'_>, turn: &mut Turn<'_>) -> Result<
         .text_if_any(ZONE, zone.unwrap_or_default())
         .text("Nats-Rollup", "sub")
         .text(CRON, cron)
+        .flag(BOTH_DAYS, needs_both_days(cron))
         .text_if_any(AUTHORS, &Author::write_all(&Author::read_all(input.headers)))
         .number(RETRY_INPUT, options.len() as u64)
         .finish();
