@@ -3,7 +3,9 @@
 use crate::failure::Result;
 use crate::output::{Output, result_json, time, with_bytes, without_nulls};
 use crate::task_selection::print_table;
-use ringbolt_client::tasks::{Attempt, AttemptError, Filter, Inspection, Status, TakenSignal, Task, Tasks};
+use ringbolt_client::tasks::{
+    Attempt, AttemptError, Filter, Inspection, State, Status, TakenSignal, Task, Tasks,
+};
 use serde_json::{Value, json};
 
 const CHILDREN_SHOWN_MAX: usize = 20;
@@ -32,7 +34,7 @@ pub async fn print(task: &Task, inspects: bool, tasks: &Tasks, out: Output) -> R
     print_runs(&status, out)?;
     taken.iter().try_for_each(|signal| print_signal(signal, out))?;
     if status.children > 0 {
-        match tasks.list_with(CHILDREN_SHOWN_MAX, &Filter::new().parent(task.id())).await {
+        match shown_children(task, tasks).await {
             Ok(children) => print_table(&children, out)?,
             Err(error) => out.note(format!("Cannot list the children: {error}")),
         }
@@ -41,6 +43,27 @@ pub async fn print(task: &Task, inspects: bool, tasks: &Tasks, out: Output) -> R
         out.note("See all children with 'task list --parent ID --limit N'");
     }
     Ok(())
+}
+
+/// The children that hold a parent up or have failed it come first, so that the completed ones never hide
+/// them. Up to half of the rows are kept for failed ones, which a long backlog would hide.
+async fn shown_children(parent: &Task, tasks: &Tasks) -> ringbolt_client::Result<Vec<Status>> {
+    let filter = |state| Filter::new().parent(parent.id()).state(state);
+    let mut failed = tasks.list_with(CHILDREN_SHOWN_MAX, &filter(State::Failed)).await?;
+    let kept = failed.len().min(CHILDREN_SHOWN_MAX / 2);
+    let mut shown: Vec<Status> = Vec::new();
+    for state in [State::Submitted, State::Working, State::Failed, State::Canceled, State::Completed] {
+        let room = CHILDREN_SHOWN_MAX - shown.len();
+        let mut found = match state {
+            State::Submitted | State::Working => tasks.list_with(room - kept, &filter(state)).await?,
+            State::Failed => failed.split_off(failed.len().saturating_sub(room)),
+            _ => tasks.list_with(room, &filter(state)).await?,
+        };
+        // A child may have changed its state between two lists.
+        found.retain(|child| shown.iter().all(|earlier| earlier.id != child.id));
+        shown.append(&mut found);
+    }
+    Ok(shown)
 }
 
 fn print_signal(signal: &TakenSignal, out: Output) -> Result {

@@ -96,3 +96,14 @@ fn user_of_one_capability_is_advised_and_its_answer_is_attributed() {
         prints 0 '"user":"ann"' ringbolt task get a --inspect --json"#,
     );
 }
+
+#[test]
+fn parent_shows_its_unfinished_and_failed_children_first() {
+    let lines = "ringbolt task submit idle x --id p
+        ringbolt task submit work bad --id broken --parent p
+        ringbolt task submit idle x --id stuck --parent p
+        for n in {1..28}; do ringbolt task submit work x --id done$n --parent p --wait; done
+        prints 0 'stuck *no worker*broken *failed*done11 *done28 ' ringbolt task get p
+        [[ $(ringbolt task get p | grep -c completed) = 18 ]]";
+    with_worker("", "test $(cat) = x || exit 65", lines);
+}
