@@ -66,7 +66,8 @@ fn failed_task_shows_its_errors_and_is_retried() {
     let text = shell.run("ringbolt task get a --capability work");
     assert!(text.contains("attempt 2 on work (failed): ") && text.contains("\n  1\n  2\n"), "{text}");
     assert_eq!(shell.json("ringbolt task get a")[0]["errors"][1]["attempt"], 2);
-    shell.run("prints 0 'a already exists (failed)' ringbolt task submit work other --id a");
+    shell.run("prints 0 'a already exists (failed)' ringbolt task submit work in --id a");
+    shell.run("prints 1 'exists with another input' ringbolt task call work other --id a");
     assert_eq!(shell.json("ringbolt task submit idle x")[0]["existed"], false);
     assert_eq!(shell.json("ringbolt task list --state failed --capability work").len(), 1);
     shell.fails("ringbolt task list --state broken", 2, "failed or canceled");

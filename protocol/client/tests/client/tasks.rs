@@ -91,7 +91,8 @@ fn same_id_is_the_same_task() {
     assert!(matches!(tasks.submit("other", "", &with_id("a")).error(), Error::Api { code: 409, .. }));
     let (_, worker) = worker(&server, slots(1));
     take(&worker).complete("").done();
-    let finished = tasks.submit("work", "new input", &with_id("a")).done();
+    assert!(matches!(tasks.submit("work", "new input", &with_id("a")).error(), Error::Api { code: 409, .. }));
+    let finished = submit(&tasks, "a");
     assert_eq!((finished.existing_state(), finished.result().done()), (Some(State::Completed), "".into()));
     eventually(|| queued(&client) == 0);
 

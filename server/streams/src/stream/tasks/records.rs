@@ -204,6 +204,9 @@ pub struct Submission {
     /// The caller has named this time, which a jump of the clock does not move.
     pub named_deadline: Option<u64>,
     pub key: Option<u64>,
+    /// The hash of the input, unless the id is derived or the record is of an earlier release. It is the
+    /// record's payload, because events show the headers to users who may not read inputs.
+    pub input_hash: Option<[u8; 8]>,
     /// See [`SERIES`].
     pub series: Option<u64>,
     /// These two may be empty.
@@ -228,6 +231,7 @@ impl Submission {
         let mut found = Submission { generation: 1, ..Submission::default() };
         let Some(record) = record else { return found };
         found.origin = record.time;
+        found.input_hash = record.parts().1.try_into().ok();
         for (name, value) in fields(record.parts().0).flatten() {
             let number = || value.parse().ok();
             match name {

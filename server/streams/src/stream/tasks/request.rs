@@ -69,6 +69,9 @@ pub struct Request {
     /// The headers for the job, without the block's last line, and its input.
     pub headers: Vec<u8>,
     pub input: Vec<u8>,
+    /// Tells a repeat from another use of the id. A derived id has none: a later attempt may give a named
+    /// child another input, and a schedule may be replaced while it submits.
+    pub input_hash: Option<[u8; 8]>,
     pub has_key: bool,
     /// The request replays a dead letter, and has its job.
     pub is_replay: bool,
@@ -428,6 +431,7 @@ impl Request {
         }
         self.has_derived_id =
             !self.id.is_empty() && (!self.parent.is_empty() || self.is_of_server(input, turn));
+        self.input_hash = (!self.has_derived_id).then(|| XxHash3_64::oneshot(input.payload).to_le_bytes());
         if self.id.is_empty() {
             if headers::find(input.headers, MESSAGE_ID).is_some() {
                 return Err(Refusal::invalid(format!(

@@ -120,7 +120,7 @@ fn submitting_an_id_again_reports_that_it_exists_and_its_state() {
         assert_eq!(fleet.submit("a%2Fb", &[], "echo 2000").header("Task-Existed"), None);
         for state in ["submitted", "working", "completed"] {
             fleet.eventually(state, |fleet| fleet.get("a%2Fb")["state"] == state);
-            let again = fleet.submit("a%2Fb", &[], "reject");
+            let again = fleet.submit("a%2Fb", &[], "echo 2000");
             assert_eq!(
                 [again.header("Task-Existed"), again.header("Task-State")],
                 [Some("true"), Some(state)]
@@ -222,5 +222,30 @@ fn lists_filter_by_tenant_parent_and_what_a_task_waits_for() {
             assert_eq!(list(&mut fleet, "$TASKAPI.list", headers), ids, "{headers:?}");
         }
         assert_eq!(list(&mut fleet, "$TASKAPI.list.other", &["Task-Parent: a"]), "");
+    }
+}
+
+#[test]
+fn an_id_with_another_input_is_refused_unless_it_names_a_child() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        let check = |fleet: &mut Fleet| {
+            for (verb, input) in [("submit", "echo"), ("call", "echo"), ("call", "")] {
+                let answer = fleet.verb(verb, "t", &[], input);
+                assert!(answer.task_status() == 422 && answer.body.contains("another input"), "{answer:?}");
+            }
+            assert_eq!(fleet.submit("t", &[], "hold").header("Task-Existed"), Some("true"));
+        };
+        fleet.submit("t", &[], "hold");
+        check(&mut fleet);
+        fleet.add_child("t", "named", "echo 1");
+        assert_eq!(fleet.add_child("t", "named", "echo 2").header("Task-Existed"), Some("true"));
+        fleet.verb("cancel", "t", &[], "");
+        check(&mut fleet);
+        fleet.restart_worker(0);
+        fleet.verb("retry", "t", &[], "");
+        check(&mut fleet);
+        assert!(fleet.end_run("t", &[], "first"));
+        fleet.crash_ledger();
+        check(&mut fleet);
     }
 }

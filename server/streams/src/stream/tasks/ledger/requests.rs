@@ -153,6 +153,7 @@ impl Ledger {
             capability => check_capability(request, capability)?,
         }
         check_tenant(request, &submission.tenant)?;
+        check_input(request, &submission)?;
         if submission.damage.is_none() {
             ready!(self.check_parent(request, (&submission.parent, submission.child), site))?;
         }
@@ -279,6 +280,10 @@ impl Ledger {
         check_capability(request, capability)?;
         let task = self.task(place);
         check_tenant(request, tenants.name(task.tenant))?;
+        if request.input_hash.is_some() {
+            site.turn.budget.charge(16);
+            check_input(request, &ready!(submission_of(id, site.machine)))?;
+        }
         ready!(self.check_parent(request, task.parent().unwrap_or_default(), site))?;
         let run = request.run.unwrap_or_default();
         if request.verb.is_of_worker() && (run.ticket != task.ticket || task.is_waiting()) {
@@ -463,6 +468,16 @@ fn check_tenant(request: &Request, tenant: &str) -> Result<(), Refusal> {
     }
     let id = decode(request.id.as_bytes());
     Err(Refusal::new(422, format!("task {id:?} exists for another tenant; put the tenant into its ids")))
+}
+
+/// A submission with another input is no repeat, and must not get the first one's result. The status is not
+/// 409, because clients repeat a request after that.
+fn check_input(request: &Request, stored: &Submission) -> Result<(), Refusal> {
+    if request.input_hash.zip(stored.input_hash).is_none_or(|(new, first)| new == first) {
+        return Ok(());
+    }
+    let id = decode(request.id.as_bytes());
+    Err(Refusal::new(422, format!("task {id:?} exists with another input; use a new id")))
 }
 
 /// The job that a task has kept. `None` if the request has brought it.

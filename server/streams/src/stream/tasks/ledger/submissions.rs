@@ -97,12 +97,13 @@ impl Ledger {
         };
         let step = first_step(kept_step, &submission, deadline, times).map(|step| step.record());
         let submitted = submission.record(Some(deadline));
+        let input_hash = submission.input_hash.as_ref().map_or(&[][..], |hash| hash);
         let link = (!submission.parent.is_empty())
             .then(|| link_headers(id, (&request.capability, &submission.tenant), end.as_deref()));
         // With `submitted` last, a backup that ends between these records has no part of a task.
         let mut stored = vec![
             Message { subject: INPUT, headers: input.headers(), payload: input.payload() },
-            Message { subject: SUBMITTED, headers: &submitted, payload: b"" },
+            Message { subject: SUBMITTED, headers: &submitted, payload: input_hash },
         ];
         if let Some((headers, payload)) = &step {
             stored.insert(1, Message { subject: CURRENT_STEP, headers, payload });
@@ -147,6 +148,7 @@ impl Ledger {
         }
         if start.earlier.is_none() {
             submission.ancestors.clone_from(&start.ancestors);
+            submission.input_hash = request.input_hash;
         }
         // The parent's next worker may be of another version.
         if !request.parent.is_empty() {
