@@ -2,7 +2,9 @@
 //! keeps the job from timing out, and sends the outcome.
 //!
 //! The server takes back the jobs of a lost connection. A job without a key runs on, since the first result
-//! wins. A job with a key is canceled, since the key may now be with another worker.
+//! wins. A job with a key is canceled, since the key may now be with another worker. If its
+//! handler finishes without having learned of that, the server takes the result unless another run has
+//! started.
 
 use super::crew::{Crew, change, until};
 use super::failure::Failure;
@@ -58,6 +60,7 @@ impl Delivery {
             has_slot: false,
             is_draining: false,
             stop: None,
+            is_stop_final: false,
             outcome: None,
             verdict: None,
         });
@@ -117,16 +120,21 @@ impl Delivery {
         // The driver may not have had a turn since the process was suspended.
         self.leave_connection(crew, crew.connection());
         let is_closed = crew.tasks.client.session(|session| session.check_open()).is_err();
-        is_closed || lock(&self.hold).stop.is_some()
+        is_closed || lock(&self.hold).tell_stop().is_some()
     }
 
     pub async fn canceled(&self, crew: &Crew) {
-        until(&crew.tasks.client, &self.hold, |hold| hold.stop).await.ok();
+        until(&crew.tasks.client, &self.hold, Hold::tell_stop).await.ok();
     }
 
     /// Frees the slot, and has the outcome sent unless the job has one already.
     pub fn conclude(&self, crew: &Crew, outcome: Outcome) {
+        // A lost job has stopped storing its output, which would not match the result.
+        let is_whole = !matches!(outcome, Outcome::Failure(_)) && lock(&self.writer).accepted == 0;
         change(&crew.tasks.client, &self.hold, |hold| {
+            if is_whole && hold.outcome.is_none() && !hold.is_stop_final {
+                hold.stop.take_if(|stop| *stop == Stop::Lost);
+            }
             hold.outcome.get_or_insert(outcome);
         });
         crew.change(|roster| roster.free_slot(self));
@@ -156,6 +164,7 @@ impl Delivery {
         }
         change(&crew.tasks.client, &self.hold, |hold| {
             if hold.takes(stop) {
+                hold.is_stop_final |= hold.stop.is_some();
                 hold.stop = Some(stop);
             }
         });
@@ -183,7 +192,8 @@ impl Delivery {
         // A result that is not confirmed yet goes to the new delivery, whereas a failed job runs again.
         let continues = !matches!(hold.outcome, Some(Outcome::Failure(_)))
             && hold.stop.is_none()
-            && (self.key.is_none() || hold.connection == connection);
+            && (self.key.is_none() || hold.connection == connection || hold.has_result());
+        hold.is_stop_final |= !continues;
         if continues {
             hold.latest = message.clone();
             hold.received = Instant::now();
@@ -269,8 +279,11 @@ impl Delivery {
         }
         let start = Instant::now();
         loop {
+            let answered = self.latest();
             match (self.send_outcome(crew, &outcome).await, &outcome) {
                 (Ok(()), _) => return verdict,
+                // The job has returned to this worker meanwhile.
+                (Err(Error::Api { code: GONE, .. }), _) if !Arc::ptr_eq(&answered, &self.latest()) => {}
                 (Err(Error::Api { code: GONE, .. }), _) => return verdict,
                 // Another run would only produce the same result.
                 (Err(error @ Error::Invalid(_)), Outcome::Result(_)) => {

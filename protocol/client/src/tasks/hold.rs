@@ -55,6 +55,8 @@ pub struct Hold {
     pub has_slot: bool,
     pub is_draining: bool,
     pub stop: Option<Stop>,
+    /// The handler may know of the stop and have cut its work short, or the job has come again since.
+    pub is_stop_final: bool,
     pub outcome: Option<Outcome>,
     pub verdict: Option<Result<()>>,
 }
@@ -69,8 +71,20 @@ impl Hold {
     pub fn takes(&self, stop: Stop) -> bool {
         match stop {
             Stop::Interrupted => self.stop.is_none() && self.outcome.is_none(),
+            Stop::Lost if self.has_result() => false,
             Stop::Ended | Stop::Lost => matches!(self.stop, None | Some(Stop::Interrupted)),
         }
+    }
+
+    /// Whether the handler has done its work. Only the server knows whether another run has replaced it.
+    pub fn has_result(&self) -> bool {
+        self.stop.is_none() && matches!(self.outcome, Some(Outcome::Result(_) | Outcome::Suspension(..)))
+    }
+
+    /// The reason to stop, for the handler.
+    pub fn tell_stop(&mut self) -> Option<Stop> {
+        self.is_stop_final |= self.stop.is_some();
+        self.stop
     }
 
     pub fn is_running(&self, delivery: &Arc<Message>) -> bool {

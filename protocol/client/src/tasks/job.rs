@@ -177,6 +177,7 @@ impl Job {
 
     /// Ends the attempt with a result, and waits for the server's confirmation. The client goes on trying if
     /// this future is dropped. Only the first outcome of a job counts, and none once it is canceled.
+    /// If a job has lost its key without the handler noticing, its result counts until another run starts.
     /// A result that is too large for the server fails the task without another attempt.
     pub async fn complete(&self, result: impl Into<Bytes>) -> Result<()> {
         self.finish(Outcome::Result(result.into())).await

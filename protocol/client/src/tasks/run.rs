@@ -38,7 +38,8 @@ impl Delivery {
         request: impl Fn(&Message) -> Result<Request<'a>>,
     ) -> Result<Message> {
         let over = async {
-            let is_over = |hold: &mut Hold| (hold.stop.is_some() || hold.verdict.is_some()).then_some(());
+            let is_over =
+                |hold: &mut Hold| (hold.tell_stop().is_some() || hold.verdict.is_some()).then_some(());
             until(&crew.tasks.client, &self.hold, is_over).await?;
             Err(Error::TaskCanceled)
         };

@@ -357,3 +357,18 @@ fn closing_worker_hands_back_an_unstarted_job_at_once_and_a_running_one_when_it_
     take(&other).complete("done").done();
     assert_eq!((running.result().done(), running.status().done().errors), ("done".into(), Vec::new()));
 }
+
+#[test]
+fn late_result_of_a_job_with_a_key_counts_if_no_other_run_has_started() {
+    let (mut server, _client, tasks) = bus();
+    let (client, worker) = worker(&server, slots(1));
+    let task = submit_keyed(&tasks, "a", "k");
+    let job = take(&worker);
+    server.kill();
+    eventually(|| !client.is_connected());
+    let mut completion = std::pin::pin!(job.complete("paid once"));
+    assert!(completion.as_mut().wait_timeout(SECOND / 10).is_none(), "the result was discarded");
+    server.restart();
+    completion.done();
+    assert_eq!(task.result().done(), "paid once");
+}

@@ -131,6 +131,16 @@ impl Consumer {
         })
     }
 
+    /// Whether another member runs a job, and not in the run that an outcome names. The numbers of their
+    /// attempts are equal after an interruption.
+    fn is_with_another_run(&self, sequence: u64, outcome: Input<'_>, turn: &Turn<'_>) -> bool {
+        let Some(group) = &self.dispatch else { return false };
+        group.members.holder(sequence).is_some_and(|(key, hold)| {
+            !group.members.is_client(key, outcome.client, turn)
+                && Run::of_outcome(outcome.headers).is_some_and(|run| run.time != hold.sent_at)
+        })
+    }
+
     /// Returns whether the member gets a confirmation as soon as the progress is logged.
     fn acknowledge_job(
         &mut self,
@@ -203,7 +213,15 @@ impl Consumer {
                 self.fail(sequence, Failure::Nak(delay), origin, turn);
             }
             // The key must stay blocked while another member works on the job.
-            _ if is_superseded && has_key && !is_decided => return false,
+            _ if has_key
+                && !is_decided
+                && (is_superseded || self.is_with_another_run(sequence, input, turn)) =>
+            {
+                if is_task {
+                    turn.status(input.reply().within(input.account), &STOPPED);
+                }
+                return false;
+            }
             Some((AckKind::Term, _)) if is_decided => {}
             Some((AckKind::Term, words)) => {
                 let reason = String::from_utf8_lossy(words.trim_ascii());

@@ -122,3 +122,28 @@ fn a_winner_whose_chunks_have_expired_ends_the_output_with_a_cut() {
         assert!(rest.contains("expired") && rest.ends_with("[completed]"), "{rest}");
     }
 }
+
+#[test]
+fn a_late_result_with_a_key_counts_only_until_another_run_starts() {
+    for mut fleet in Fleet::each_with_worker(1) {
+        let fleet = &mut fleet;
+        for (id, is_replaced) in [("alone", false), ("replaced", true)] {
+            fleet.submit(id, &["Task-Key: k"], "hold");
+            let job = fleet.running_job(id);
+            let run = &format!("Nats-Task-Run: {}", job.header("Task-Run").expect("a run"));
+            if is_replaced {
+                // As after the failure of a node, the next run has the same number.
+                fleet.checks_keys = false;
+                fleet.request(&job.reply, &["Task-Hand-Back: true", run], "-NAK");
+                fleet.await_starts(id, 2, 5 * SECOND);
+            } else {
+                fleet.stop_workers();
+                fleet.pass(10 * SECOND);
+            }
+            let answer = fleet.request(&job.reply, &["Ringbolt-Ack: result", run], "late");
+            let expected = if is_replaced { (410, "working") } else { (200, "completed") };
+            assert_eq!((answer.task_status(), fleet.get(id)["state"].as_str().expect("a state")), expected);
+            fleet.add_worker(1);
+        }
+    }
+}
