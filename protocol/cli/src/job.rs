@@ -65,7 +65,12 @@ pub enum Action {
         delay: Delay,
     },
     /// Print the result of each child; without --json, fail if one has none
-    Children,
+    Children {
+        /// If any child has failed, end the program and fail the task, whose retry then repeats those
+        /// children
+        #[arg(long)]
+        or_reject: bool,
+    },
     /// End the program without using an attempt, and pause the capability
     Pause {
         /// The length of the pause, up to 24h

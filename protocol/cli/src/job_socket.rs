@@ -5,7 +5,7 @@ use crate::failure::{Failure, Result, Status};
 use crate::job::{self, Action, DATA_BYTES_MAX, Request};
 use crate::output::{json_line, result_json, with_bytes};
 use crate::task_output::Chunker;
-use ringbolt_client::tasks::{Job, Wake};
+use ringbolt_client::tasks::{Job, State, Wake};
 use ringbolt_client::{Bytes, Wait};
 use rustix::net::sockopt::socket_peercred;
 use rustix::process::geteuid;
@@ -40,6 +40,7 @@ pub enum Ending {
     Suspend(Bytes, Wake),
     Pause { time: Duration, tenant_only: bool },
     Decline,
+    Reject { reason: String, children: Vec<String> },
 }
 
 enum Answer {
@@ -148,7 +149,7 @@ impl Run {
                 // The program's standard output is its result, so the id would be in the way.
                 (json!({ "id": child.id(), "existed": child.existed() }), Bytes::new())
             }
-            Action::Children => return self.children(json).map(Answer::Print),
+            Action::Children { or_reject } => return self.children(json, or_reject),
             Action::Suspend { wake: flags, note, .. } => {
                 let mut wake = Wake::new();
                 wake.signal = flags.signal;
@@ -167,9 +168,17 @@ impl Run {
         Ok(Answer::Print(if json { json_line(&object).into() } else { text.into() }))
     }
 
-    fn children(&self, json: bool) -> Result<Vec<u8>> {
+    fn children(&self, json: bool, or_reject: bool) -> Result<Answer> {
+        let all = self.job.children().wait()?;
+        let mut failed = all.iter().filter(|child| child.state == State::Failed && !child.deleted).peekable();
+        // Only this flag names causes. An exit status does not say whether the program has replaced a child.
+        if or_reject && let Some(first) = failed.peek() {
+            let reason = format!("child {} failed: {}", first.id, first.why().unwrap_or_default());
+            let children = failed.map(|child| child.id.clone()).collect();
+            return Ok(Answer::End(Ending::Reject { reason, children }));
+        }
         let mut lines = Vec::new();
-        for child in self.job.children().wait()? {
+        for child in all {
             match child.outcome() {
                 _ if json => {
                     let mut object = result_json(&child);
@@ -187,7 +196,7 @@ impl Run {
                 None => return Err(Status::Failed.because(format!("child {} has not ended", child.id))),
             }
         }
-        Ok(lines)
+        Ok(Answer::Print(lines))
     }
 }
 

@@ -138,8 +138,6 @@ impl Work {
     }
 
     fn handle(&self, job: &Job, socket: &JobSocket, client: &Client, out: Output) {
-        // An exit status does not say whether a child's failure has caused it.
-        job.omit_causes();
         let mut shell = program::shell(&self.command);
         shell.env("TASK_ID", job.id()).env("TASK_ATTEMPT", job.attempt().to_string());
         shell.env("TASK_CAPABILITY", &self.capability).env("TASK_KEY", job.key().unwrap_or_default());
@@ -175,6 +173,9 @@ impl Work {
             }
             (Some(Ending::Pause { time, .. }), _) => {
                 ("paused".to_owned(), job.fail(RateLimited(*time).into()).wait())
+            }
+            (Some(Ending::Reject { reason, children }), _) => {
+                (format!("rejected: {reason}"), job.fail(Failure::reject(reason).caused_by(children)).wait())
             }
             (Some(Ending::Decline), _) => ("declined".to_owned(), job.fail(Failure::decline()).wait()),
             (None, Ok(output)) => ("completed".to_owned(), job.complete(output).wait()),

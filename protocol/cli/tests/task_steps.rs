@@ -299,15 +299,27 @@ fn output_with_a_gap_is_a_failure() {
 }
 
 #[test]
-fn retry_of_a_program_repeats_the_failed_children_that_it_has_waited_for() {
+fn retry_of_a_program_repeats_the_failed_children_that_it_has_named() {
     let program = r#"case $(cat)$TASK_WOKEN in
         order) ringbolt job spawn work card; ringbolt job suspend --children ;;
         card) test -e funded || exit 65; echo paid ;;
-        *) ringbolt job children ;;
+        *) ringbolt job children --or-reject ;;
         esac"#;
     let lines = "prints 1 'failed' ringbolt task call work order --id a
         touch funded; ringbolt task retry a >/dev/null; ringbolt task result a";
     assert_eq!(with_worker("--attempts 1", program, lines), "paid\n");
+}
+
+#[test]
+fn retry_of_a_program_does_not_repeat_a_child_that_it_has_replaced() {
+    let program = r#"case $(cat)$TASK_WOKEN in
+        order) ringbolt job spawn work card; ringbolt job suspend --children ;;
+        card) test -e funded || exit 65; echo card ;;
+        *) ringbolt job children || echo bank; test -e funded ;;
+        esac"#;
+    let lines = "prints 1 'failed' ringbolt task call work order --id a
+        touch funded; ringbolt task retry a >/dev/null; ringbolt task result a";
+    assert_eq!(with_worker("--attempts 1", program, lines), "bank\n");
 }
 
 #[test]

@@ -20,7 +20,6 @@ use ringbolt_protocol::tasks::Verb;
 use sha2::{Digest, Sha256};
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::atomic::Ordering::Relaxed;
 
 const NAME_DIGITS: usize = 16;
 const ID_DIGITS: usize = 32;
@@ -56,8 +55,7 @@ impl Job {
         let options = self.child_options(name, options)?;
         let (mut task, request, span) =
             crew.tasks.prepare(Verb::Submit, capability, data.as_ref(), &options)?;
-        let request =
-            request.with_optional(names::NAMES_CAUSE, self.0.names_causes.load(Relaxed).then_some(true))?;
+        let request = request.with(names::NAMES_CAUSE, "true")?;
         let (turn, bytes) = (self.0.turns.join(&crew.tasks.client), data.as_ref().len());
         if options.key.is_some() {
             // The server checks only that the child before exists, which it may from an earlier attempt.
@@ -104,13 +102,6 @@ impl Job {
                 return Ok(children);
             }
         }
-    }
-
-    /// For a handler that cannot tell [which children have made it fail](Failure::caused_by), such as one
-    /// that runs another program. A retry of this task then repeats the children that it spawns from now on
-    /// if they have failed, unless it has saved a checkpoint or spawned another child since they woke it.
-    pub fn omit_causes(&self) {
-        self.0.names_causes.store(false, Relaxed);
     }
 
     fn witness(&self) -> &Witness {

@@ -14,7 +14,6 @@ use crate::message::Publish;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -32,7 +31,6 @@ pub(super) struct Handle {
     /// The last error that a later attempt would get too. A handler may catch it and go on.
     pub incurable: Mutex<Option<String>>,
     pub witness: OnceLock<Witness>,
-    pub names_causes: AtomicBool,
     headers: OnceLock<Headers>,
     tenant: OnceLock<Option<String>>,
     parent: OnceLock<Option<String>>,
@@ -72,7 +70,6 @@ impl Job {
             spawned: Mutex::default(),
             incurable: Mutex::default(),
             witness: OnceLock::new(),
-            names_causes: AtomicBool::new(true),
             headers: OnceLock::new(),
             tenant: OnceLock::new(),
             parent: OnceLock::new(),

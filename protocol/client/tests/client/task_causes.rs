@@ -60,20 +60,6 @@ fn retry_repeats_only_the_children_that_have_ended_their_parent() {
     }
 }
 
-#[test]
-fn retry_repeats_all_failed_children_of_a_job_that_omits_causes() {
-    let (server, _client, tasks) = bus();
-    let (_, worker) = worker(&server, slots(1));
-    let parent = submit(&tasks, "order");
-    let job = take(&worker);
-    job.omit_causes();
-    let (job, children) = after_failed_children(&worker, job);
-    job.fail(Failure::reject("no")).done();
-    eventually(|| parent.status().done().state == State::Failed);
-    parent.retry().done();
-    eventually(|| children.iter().all(|child| child.status().done().generation == 2));
-}
-
 /// Fails the attempt, and returns the children that the worker has named.
 fn named(client: &Client, job: &Job, failure: Failure) -> Option<String> {
     let outcomes = client.subscribe("$JS.ACK.>").done();

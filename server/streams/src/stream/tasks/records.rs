@@ -22,6 +22,7 @@ pub const HEADER_BYTES_MAX: usize = 60 << 10;
 const KEY_HASH: &str = "Task-Key-Hash";
 const ORIGIN: &str = "Task-Origin";
 const ANCESTORS: &str = "Task-Ancestors";
+/// Without this, a leader of version 0.6.0 repeats a failed child that nobody has named.
 const CAUSE_NAMED: &str = "Task-Names-Cause";
 const REVIVED: &str = "Task-Revived";
 /// In the record of a run, the time in its name.
@@ -218,8 +219,6 @@ pub struct Submission {
     pub origin: u64,
     /// The nearest ancestors above its parent.
     pub ancestors: Vec<Ancestor>,
-    /// The parent's worker names the children whose failure has ended it.
-    pub names_cause: bool,
     /// The retry of its parent has begun this generation.
     pub is_revived: bool,
     /// The record is damaged, so at most the capability is known.
@@ -247,7 +246,6 @@ impl Submission {
                 CHILD => found.child = number().unwrap_or(0),
                 ORIGIN => found.origin = number().unwrap_or(0),
                 ANCESTORS => found.ancestors = value.split(' ').filter_map(Ancestor::parse).collect(),
-                CAUSE_NAMED => found.names_cause = true,
                 REVIVED => found.is_revived = true,
                 _ => {}
             }
@@ -280,7 +278,7 @@ impl Submission {
             block = block.text(ANCESTORS, &Vec::from_iter(names).join(" "));
         }
         block
-            .flag(CAUSE_NAMED, self.names_cause)
+            .flag(CAUSE_NAMED, !self.parent.is_empty())
             .flag(REVIVED, self.is_revived)
             .flag(FIXED_DEADLINE, self.has_fixed_deadline)
             .number_above(KEY_HASH, self.key.unwrap_or(0), 0)

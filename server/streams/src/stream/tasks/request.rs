@@ -15,9 +15,9 @@ use crate::base::headers::put;
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
     AFTER, CANCEL, CHUNK, CURSOR, DEADLINE, DELAY, Denied, ERASE, GENERATION, ID, ID_PREFIX, KEY, LAST_ERROR,
-    LENGTHS, LIMIT, NAMES_CAUSE, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN, QUESTION, RETRY_INPUT,
-    RUN, SERIES, SIGNAL, SIGNAL_ID, SIGNAL_ID_SCOPE, SINCE, START, STATE, STEP, STREAM, TENANT, TIMEOUT,
-    TOKEN_BYTES_MAX, TRIAL, UNTIL, WAIT, WORKER_KEPT, is_capability, is_token,
+    LENGTHS, LIMIT, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN, QUESTION, RETRY_INPUT, RUN, SERIES,
+    SIGNAL, SIGNAL_ID, SIGNAL_ID_SCOPE, SINCE, START, STATE, STEP, STREAM, TENANT, TIMEOUT, TOKEN_BYTES_MAX,
+    TRIAL, UNTIL, WAIT, WORKER_KEPT, is_capability, is_token,
 };
 use crate::base::task_run::Run;
 use crate::base::time::{CENTURY, MILLISECOND, parse_duration};
@@ -127,8 +127,6 @@ pub struct Request {
     pub erases: bool,
     /// A list selects only the ids that begin with this, in their encoded form.
     pub id_prefix: CompactString,
-    /// The parent's worker names the children whose failure has ended it.
-    pub names_cause: bool,
     pub sent: Sent,
     pub limit: usize,
     pub cursor: Option<u64>,
@@ -345,7 +343,6 @@ impl Request {
             CANCEL if verb == Verb::Delete => self.cancels = flag(name, value)?,
             ID_PREFIX if verb == Verb::List => self.id_prefix = token(name, value)?.into(),
             ID_PREFIX => return Err(Refusal::invalid(format!("this request takes no header {name}"))),
-            NAMES_CAUSE if verb.submits() => self.names_cause = flag(name, value)?,
             QUESTION if verb == Verb::Signal => self.question = Some(token(name, value)?.into()),
             WORKER_KEPT if verb == Verb::Checkpoint => self.kept = kept(value)?,
             UNTIL if matches!(verb, Verb::Call | Verb::Wait) => match value {

@@ -304,9 +304,9 @@ impl Step {
     }
 
     /// Whether the retry of this task repeats a child that has failed. The task may have done that work
-    /// another way, unless it has failed for that child. A worker that cannot say so gets all retried.
-    pub fn repeats(&self, id: &str, child: &Submission) -> bool {
-        !child.names_cause || self.causes.contains(&0) || self.causes.contains(&hash_of_id(id))
+    /// another way, unless it has named that child as a cause of its failure.
+    pub fn repeats(&self, id: &str) -> bool {
+        self.causes.contains(&0) || self.causes.contains(&hash_of_id(id))
     }
 
     pub fn on_checkpoint(&mut self, kept: u64) {

@@ -5,8 +5,6 @@ use super::fleet::{Fleet, QUEUE};
 use super::output::{Viewer, Writer};
 use crate::simulation::cluster::world::{MILLISECOND, SECOND};
 
-const NAMES_CAUSE: &str = "Nats-Task-Names-Cause: true";
-
 /// Rejects the running job of a task, with these headers.
 fn reject(fleet: &mut Fleet, id: &str, headers: &[&str]) {
     let job = fleet.running_job(id);
@@ -15,9 +13,8 @@ fn reject(fleet: &mut Fleet, id: &str, headers: &[&str]) {
     fleet.restart_worker(0);
 }
 
-fn spawn_failing(fleet: &mut Fleet, parent: &str, id: &str, headers: &[&str]) {
-    let ticket = fleet.send_child(parent, id, headers, "reject");
-    fleet.succeed(ticket);
+fn spawn_failing(fleet: &mut Fleet, parent: &str, id: &str) {
+    fleet.add_child(parent, id, "reject");
     fleet.ends(id, "failed");
 }
 
@@ -25,14 +22,14 @@ fn spawn_failing(fleet: &mut Fleet, parent: &str, id: &str, headers: &[&str]) {
 fn a_retry_repeats_only_the_failed_children_that_have_ended_their_parent() {
     for mut fleet in Fleet::each_with_worker(4) {
         let fleet = &mut fleet;
-        let cases = [("", [1, 1, 2]), ("x mail", [1, 2, 2]), ("*", [2, 2, 2])];
+        let cases = [("", [1, 1, 1]), ("x mail", [1, 2, 1]), ("*", [2, 2, 2])];
         for (awaits, (cause, expected)) in
             [true, false].into_iter().flat_map(|it| cases.map(|case| (it, case)))
         {
             let spawn = |fleet: &mut Fleet| {
-                spawn_failing(fleet, "t", "card", &[NAMES_CAUSE]);
-                spawn_failing(fleet, "t", "mail", &[NAMES_CAUSE]);
-                spawn_failing(fleet, "t", "older", &[]);
+                spawn_failing(fleet, "t", "card");
+                spawn_failing(fleet, "t", "mail");
+                spawn_failing(fleet, "t", "other");
             };
             fleet.submit("t", &[], "hold");
             spawn(fleet);
@@ -46,11 +43,24 @@ fn a_retry_repeats_only_the_failed_children_that_have_ended_their_parent() {
             if !awaits {
                 spawn(fleet);
             }
-            let generations = ["card", "mail", "older"].map(|id| fleet.get(id)["generation"].clone());
+            let generations = ["card", "mail", "other"].map(|id| fleet.get(id)["generation"].clone());
             assert_eq!(generations, expected, "{cause}, awaits: {awaits}");
             fleet.delete(&["Task-Id: t", "Task-Cancel: true"]);
             fleet.restart_worker(0);
         }
+    }
+}
+
+#[test]
+fn a_child_that_was_canceled_before_its_parent_ended_stays_canceled() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        let fleet = &mut fleet;
+        fleet.submit("t", &[], "hold");
+        fleet.add_child("t", "card", "hold");
+        fleet.verb("cancel", "card", &[], "");
+        reject(fleet, "t", &[]);
+        fleet.verb("retry", "t", &[], "");
+        assert_eq!(fleet.add_child("t", "card", "hold").header("Task-State"), Some("canceled"));
     }
 }
 

@@ -160,7 +160,7 @@ impl Ledger {
         if request.verb.is_of_worker() {
             return Poll::Ready(Err(Refusal::superseded()));
         }
-        let is_needed_again = ready!(self.is_needed_again(request, &submission, end, site))?;
+        let is_needed_again = ready!(self.is_needed_again(request, end, site))?;
         let record = ready!(read_end(&mut site.machine.messages, end));
         let state = State::of_end(record.0);
         let to = request.reply.within(&site.machine.birth.account);
@@ -196,21 +196,22 @@ impl Ledger {
     fn is_needed_again(
         &self,
         request: &Request,
-        child: &Submission,
         end: u64,
         site: &mut Site<'_, '_>,
     ) -> Poll<Result<bool, Refusal>> {
         if self.places.get(&request.parent).is_none_or(|parent| parent.position <= end) {
             return Poll::Ready(Ok(false));
         }
-        Poll::Ready(Ok(match State::of_end(ready!(read_end(&mut site.machine.messages, end)).0) {
-            State::Failed if child.names_cause => {
-                let step = ready!(Step::of(&request.parent, site));
-                step.map_err(|damage| Refusal::new(412, format!("in the parent, {damage}")))?
-                    .repeats(&request.id, child)
-            }
-            state => state != State::Completed,
-        }))
+        let state = State::of_end(ready!(read_end(&mut site.machine.messages, end)).0);
+        if state == State::Completed {
+            return Poll::Ready(Ok(false));
+        }
+        let step = ready!(Step::of(&request.parent, site));
+        let step = step.map_err(|damage| Refusal::new(412, format!("in the parent, {damage}")))?;
+        // The parent may also have replaced a child that was canceled while it ran.
+        let has_ended_with_parent =
+            state == State::Canceled && step.revival.as_ref().is_some_and(|revival| revival.end < end);
+        Poll::Ready(Ok(has_ended_with_parent || step.repeats(&request.id)))
     }
 
     /// Reads the generation that a request replaces. With a damaged record, a retry could repeat finished

@@ -85,7 +85,7 @@ fn retry_of(
     let can_retry = is_capability(&submission.capability)
         && submission.parent == parent
         && submission.child == number
-        && (state != Some(State::Failed) || step.repeats(&request.id, &submission))
+        && (state != Some(State::Failed) || step.repeats(&request.id))
         && ready!(machine.task_record(&request.id, FINAL)).is_some()
         && ready!(machine.task_record(&request.id, INPUT)).is_some();
     request.capability = submission.capability;

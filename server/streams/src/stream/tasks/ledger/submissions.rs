@@ -150,10 +150,6 @@ impl Ledger {
             submission.ancestors.clone_from(&start.ancestors);
             submission.input_hash = request.input_hash;
         }
-        // The parent's next worker may be of another version.
-        if !request.parent.is_empty() {
-            submission.names_cause = request.names_cause;
-        }
         submission.tenant = match start.parent {
             _ if !request.tenant.is_empty() => request.tenant.clone(),
             Some(parent) => self.queues[parent.queue].tenants.name(self.task(parent).tenant).into(),
