@@ -1,4 +1,4 @@
-//! Marks the submissions and deletions of tasks with how old they may be.
+//! Marks the submissions, schedules and deletions of tasks with how old they may be.
 //!
 //! A caller repeats a submission until it is answered, and a copy can wait in the socket of a stalled node
 //! until its task has run and was deleted. Only its age tells such a copy from a new submission of that id.
@@ -13,18 +13,16 @@ use crate::event::turn::Turn;
 use crate::message::{Message, parsed_prefix};
 use compact_str::ToCompactString;
 use ringbolt_protocol::{decimal, headers};
-use ringbolt_streams::task_protocol::{AGE, ID, SINCE, is_deletion, is_submission};
+use ringbolt_streams::task_protocol::{AGE, SINCE, needs_age};
 
 /// The socket of a publisher that is faster than the server is never empty, but its input does not get older.
 const BEHIND_NANOS_MAX: u64 = 600_000_000_000;
 
-/// How long ago a submission or a deletion may have been sent. It is `None` for other messages, and for a
-/// submission without an id, which nobody can repeat.
+/// How long ago a request may have been sent. It is `None` unless that matters to a deletion.
 fn age_of(message: &Message<'_>, (delivery, own): (&Delivery, ShardId), turn: &Turn<'_>) -> Option<u64> {
     let Message { subject, publication } = *message;
     let block = parsed_prefix(publication.parts().0);
-    let is_repeatable = is_submission(subject) && headers::find(block, ID).is_some() || is_deletion(subject);
-    if !is_repeatable {
+    if !needs_age(subject, block) {
         return None;
     }
     let (publisher, polled_at) = (publication.publisher, delivery.polled_at);

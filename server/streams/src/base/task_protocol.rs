@@ -1,6 +1,7 @@
 //! The names of tasks from `ringbolt_protocol::tasks`, and those that only the server needs.
 
 use compact_str::ToCompactString;
+use ringbolt_protocol::headers;
 pub use ringbolt_protocol::tasks::headers::*;
 pub use ringbolt_protocol::tasks::subjects::*;
 pub use ringbolt_protocol::tasks::{Effect, Verb};
@@ -126,8 +127,12 @@ pub fn is_submission(subject: &str) -> bool {
     Verb::of(subject).is_some_and(|(verb, _)| verb.submits())
 }
 
-pub fn is_deletion(subject: &str) -> bool {
-    Verb::of(subject).is_some_and(|(verb, _)| verb == Verb::Delete)
+/// Whether a late copy of a request could undo a deletion, or delete what has followed one.
+pub fn needs_age(subject: &str, block: &[u8]) -> bool {
+    Verb::of(subject).is_some_and(|(verb, _)| match verb {
+        Verb::Submit | Verb::Call => [ID, TENANT].iter().any(|name| headers::find(block, name).is_some()),
+        _ => matches!(verb, Verb::Delete | Verb::Schedule),
+    })
 }
 
 /// Whether a quorum must confirm the leader before it serves a request. A commit does that for a change, and

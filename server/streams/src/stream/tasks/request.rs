@@ -34,7 +34,7 @@ const ADDED_BYTES_MAX: usize = 128;
 /// When a submission or a deletion may have been sent.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Sent {
-    /// It has no id, or has come through a node that does not measure this. It counts as new.
+    /// It has no id and no tenant, or has come through a node that does not measure this. It counts as new.
     #[default]
     Unmarked,
     /// At this monotonic time or later. It may precede the start of this node.

@@ -88,6 +88,51 @@ fn a_deletion_in_the_socket_of_a_stalled_node_spares_the_task_that_follows_its_r
 }
 
 #[test]
+fn a_schedule_in_the_socket_of_a_stalled_node_does_not_return_after_its_removal() {
+    let headers = ["Task-Schedule: s", "Task-Cron: @every 5s", SELECTORS[1]];
+    for mut fleet in clusters(4) {
+        let fleet = &mut fleet;
+        fleet.request("$TASKAPI.schedule.c", &["Task-Schedule: other", "Task-Cron: @yearly"], "echo");
+        let (host, socket) = connect_aside(fleet);
+        let copy =
+            publish(&format!("$TASKAPI.schedule.c inbox.{socket}.copy"), &headers.join("\r\n"), "echo");
+        fleet.site.stall(host, 25 * SECOND);
+        fleet.write(socket, &copy);
+        assert_eq!(fleet.request("$TASKAPI.schedule.c", &headers, "echo").task_status(), 200);
+        if fleet.site.seed % 2 == 0 {
+            fleet.delete(&[SELECTORS[1], CANCEL]);
+        } else {
+            fleet.request("$TASKAPI.unschedule.c", &headers[..1], "");
+        }
+        if fleet.site.seed % 4 >= 2 {
+            fleet.order("STREAM.LEADER.STEPDOWN.TASK_SCHEDULES");
+        }
+        let count = |fleet: &mut Fleet| {
+            fleet.request("$TASKAPI.schedules", &[], "").task_json()["schedules"].as_array().map(Vec::len)
+        };
+        fleet.pass(35 * SECOND);
+        assert_eq!(count(fleet), Some(1));
+        fleet.write(socket, &copy);
+        fleet.pass(2 * SECOND);
+        assert_eq!(count(fleet), Some(2));
+    }
+}
+
+#[test]
+fn a_stalled_submission_without_an_id_does_not_bring_its_deleted_tenant_back() {
+    for mut fleet in clusters(1) {
+        let fleet = &mut fleet;
+        let (host, socket) = connect_aside(fleet);
+        fleet.site.stall(host, 20 * SECOND);
+        fleet
+            .write(socket, &publish(&format!("$TASKAPI.submit.c inbox.{socket}.copy"), SELECTORS[1], "echo"));
+        run_and_delete(fleet, SELECTORS[1]);
+        fleet.pass(30 * SECOND);
+        assert_eq!((fleet.starts.len(), fleet.count_in("TASKS")), (1, 0));
+    }
+}
+
+#[test]
 fn a_submission_that_a_link_has_held_back_does_not_run_its_deleted_task_again() {
     for mut fleet in clusters(2) {
         let fleet = &mut fleet;

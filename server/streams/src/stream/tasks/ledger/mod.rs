@@ -29,7 +29,7 @@ mod submissions;
 mod substitutes;
 mod task;
 mod tenants;
-mod tombstones;
+pub mod tombstones;
 pub mod trials;
 mod turn;
 mod views;

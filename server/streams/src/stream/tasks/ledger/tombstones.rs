@@ -5,6 +5,8 @@
 //! later ones start a new task. It is a bookmark with a keyed hash, so it names nothing. Its time is
 //! monotonic and is known only to its leader. A new leader takes its own start instead, which errs towards
 //! refusing, and a refusal only makes the caller repeat its request.
+//!
+//! The leader of the schedules keeps its own tombstones, for tenants and for the names of schedules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -32,6 +34,9 @@ const TOMBSTONE_BYTES: usize = 80;
 const ANY: u64 = 0;
 /// The tombstones that one command removes.
 const EXPIRED_MAX: usize = 64;
+
+/// A header, its value and a capability.
+pub type Name<'a> = (&'a str, &'a str, &'a str);
 
 #[derive(Debug, Default)]
 pub struct Tombstones {
@@ -97,7 +102,15 @@ impl Tombstones {
 
     /// Call this before each command that removes tasks for this request.
     pub fn add(&mut self, deletion: &Request, site: &mut Site<'_, '_>) {
-        let hash = hash_of_deletion(deletion, site);
+        self.add_hash(hash_of_deletion(deletion, site), site);
+    }
+
+    /// Call this before removing what has this value in this header, in one capability or in all.
+    pub fn add_name(&mut self, (header, value, capability): Name<'_>, site: &mut Site<'_, '_>) {
+        self.add_hash(hash(header, value, capability, site), site);
+    }
+
+    fn add_hash(&mut self, hash: u64, site: &mut Site<'_, '_>) {
         let is_stored = site.machine.counters.positions.contains_key(&change(hash, true).0);
         let mut changes =
             Vec::from_iter((!is_stored || !self.times.contains_key(&hash)).then(|| change(hash, true)));
@@ -147,31 +160,35 @@ impl Tombstones {
         submission: &Submission,
         site: &Site<'_, '_>,
     ) -> Result<(), Refusal> {
-        let since = match request.sent {
-            Sent::Unmarked => return Ok(()),
-            Sent::Since(since) => Some(since),
-            Sent::Unknown => None,
-        };
-        let is_too_old = since.is_some_and(|since| since < site.turn.clock.now as i64 - KEPT_NANOS as i64);
-        let is_older = |time: &u64| since <= Some(*time as i64);
-        let names = [
+        let names: [Name<'_>; 3] = [
             (ID, &request.id, &request.capability),
             (ID, &submission.parent, &request.parent_capability),
             (TENANT, &submission.tenant, &request.capability),
         ];
-        let hashes = names
-            .into_iter()
-            .filter(|(_, name, _)| !name.is_empty())
-            .flat_map(|(header, name, own)| ["", own].map(|capability| hash(header, name, capability, site)));
-        // Most submissions are later than every deletion, and need no hash.
-        let is_late = self.order.last().is_some_and(|(latest, _)| is_older(latest))
-            && hashes.chain([ANY]).any(|hash| self.times.get(&hash).is_some_and(is_older));
-        if is_too_old || is_late {
+        if self.may_precede(request.sent, &names, site) {
             return Err(Refusal::new(
                 503,
                 "the submission may be older than a deletion of its task: repeat it",
             ));
         }
         Ok(())
+    }
+
+    /// Whether a request may have been sent before one of these names was deleted.
+    pub fn may_precede(&self, sent: Sent, names: &[Name<'_>], site: &Site<'_, '_>) -> bool {
+        let since = match sent {
+            Sent::Unmarked => return false,
+            Sent::Since(since) => Some(since),
+            Sent::Unknown => None,
+        };
+        let is_too_old = since.is_some_and(|since| since < site.turn.clock.now as i64 - KEPT_NANOS as i64);
+        let is_older = |time: &u64| since <= Some(*time as i64);
+        let hashes = names.iter().filter(|(_, name, _)| !name.is_empty()).flat_map(|&(header, name, own)| {
+            ["", own].map(|capability| hash(header, name, capability, site))
+        });
+        // Most requests are later than every deletion, and need no hash.
+        let is_late = self.order.last().is_some_and(|(latest, _)| is_older(latest))
+            && hashes.chain([ANY]).any(|hash| self.times.get(&hash).is_some_and(is_older));
+        is_too_old || is_late
     }
 }

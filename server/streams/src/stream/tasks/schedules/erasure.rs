@@ -4,12 +4,16 @@ use std::task::{Poll, ready};
 
 use super::firings::{Firings, may_submit_again, report};
 use super::plan::{FIRING, PLAN, UNREADABLE, split, subject, tenant_of};
+use crate::base::task_protocol::TENANT;
 use crate::base::task_relay::Erasure;
 use crate::stream::tasks::erasures::{is_protected, release};
+use crate::stream::tasks::ledger::tombstones::Tombstones;
 use crate::stream::tasks::site::{Site, read_in_order};
 
 #[derive(Debug, Default)]
 pub struct Progress {
+    /// The proposal number of the last command before the tenant's plans were refused.
+    closed_at: Option<u64>,
     next: u64,
     /// The key and the sequence of the plan that is being removed, and the proposal number of that.
     removed: Option<(String, u64, u64)>,
@@ -19,6 +23,7 @@ pub fn erase(
     erasure: &Erasure,
     progress: &mut Progress,
     firings: &Firings,
+    tombstones: &mut Tombstones,
     site: &mut Site<'_, '_>,
 ) -> Poll<()> {
     for task in &erasure.tasks {
@@ -28,6 +33,14 @@ pub fn erase(
     }
     if erasure.tenant.is_empty() {
         return Poll::Ready(());
+    }
+    let closed_at = *progress.closed_at.get_or_insert_with(|| {
+        tombstones.add_name((TENANT, &erasure.tenant, &erasure.capability), site);
+        site.log.proposed
+    });
+    // The search must find a plan that is still in the log.
+    if !site.log.has_applied(closed_at) {
+        return Poll::Pending;
     }
     loop {
         if let Some((key, plan, command)) = &progress.removed {

@@ -1,5 +1,6 @@
 //! Parses and validates the requests `schedule`, `unschedule` and `schedules`.
 
+use compact_str::CompactString;
 use ringbolt_protocol::headers;
 
 use super::plan::{FIRING, PLAN, ZONE, stop_reason, subject};
@@ -20,7 +21,7 @@ use crate::machine::schedule_headers::Schedule;
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::options::{check_no_payload, read_options, required};
 use crate::stream::tasks::records::{Block, HEADER_BYTES_MAX};
-use crate::stream::tasks::request::{Request as Submission, check_capability, number, token, wrong};
+use crate::stream::tasks::request::{Request as Submission, Sent, check_capability, number, token, wrong};
 
 /// A name must leave room for the capability and the time in a task's id.
 const NAME_BYTES_MAX: usize = 100;
@@ -33,6 +34,8 @@ pub enum Operation {
     Schedule {
         key: String,
         plan: Parts,
+        tenant: CompactString,
+        sent: Sent,
     },
     Unschedule {
         key: String,
@@ -145,7 +148,8 @@ fn read_plan(capability: &str, input: Input<'_>, turn: &mut Turn<'_>) -> Result<
     if let Some(why) = stop_reason(&block, input.account, turn) {
         return Err(Refusal::new(403, format!("on the node that runs the schedules, {why}")));
     }
-    Ok(Operation::Schedule { key, plan: Parts::new((&block, &payload)) })
+    let plan = Parts::new((&block, &payload));
+    Ok(Operation::Schedule { key, plan, tenant: submission.tenant.clone(), sent: submission.sent })
 }
 
 /// The pattern of a message schedule that means the same.

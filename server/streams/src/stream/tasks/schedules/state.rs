@@ -14,7 +14,7 @@ use crate::base::codes;
 use crate::base::error::{Error, LOST, SEALED, TOO_MANY_REQUESTS};
 use crate::base::filter::Filter;
 use crate::base::scheduler::earliest;
-use crate::base::task_protocol::{Denied, SCHEDULE_STREAM};
+use crate::base::task_protocol::{Denied, SCHEDULE, SCHEDULE_STREAM, TENANT};
 use crate::base::task_relay::{Body, Parts, Relay};
 use crate::base::time::SECOND;
 use crate::context::turn::Turn;
@@ -23,11 +23,14 @@ use crate::machine::command::{Command, Message, Outcome, Purge};
 use crate::stream::tasks::answers::{Refusal, send_json, send_repeat};
 use crate::stream::tasks::damage::read_record;
 use crate::stream::tasks::erasures::Erasures;
+use crate::stream::tasks::ledger::tombstones::Tombstones;
+use crate::stream::tasks::request::Sent;
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::waiters::Waiter;
 
 const STEPS: i64 = 4096;
 const PAGE_BYTES_MAX: usize = 64 << 10;
+const LATE: &str = "the request may be older than the removal of its schedule or tenant: repeat it";
 
 /// The JSON of an answer, or `None` after a command was proposed.
 type Progress = Poll<Result<Option<String>, Refusal>>;
@@ -42,11 +45,16 @@ pub struct Schedules {
     pub firings: Firings,
     census: Census,
     erasures: Erasures<erasure::Progress>,
+    tombstones: Tombstones,
 }
 
 impl Schedules {
     pub fn bytes(&self) -> usize {
-        self.request_bytes + self.firings.bytes() + self.census.bytes() + self.erasures.bytes()
+        self.request_bytes
+            + self.firings.bytes()
+            + self.census.bytes()
+            + self.erasures.bytes()
+            + self.tombstones.bytes()
     }
 
     /// Each capability that has stopped schedules, with their number.
@@ -82,11 +90,17 @@ impl Schedules {
     pub fn work(&mut self, site: &mut Site<'_, '_>) -> Option<u64> {
         let now = site.turn.clock.now;
         let due = |can_continue: bool| if can_continue { 0 } else { now + SECOND };
+        if let Some(can_continue) = site.run(STEPS, |site| self.tombstones.load(site)) {
+            return Some(due(can_continue));
+        }
         earliest([
             site.run(STEPS, |site| self.serve_requests(site)).map(due),
             site.run(STEPS, |site| self.firings.work(site)).map(due).or(self.firings.due()),
             site.run(STEPS, |site| self.census.work(site)).map(due).or(self.census.due()),
-            self.erasures.serve(site, |it, done, site| erasure::erase(it, done, &self.firings, site)),
+            self.erasures.serve(site, |it, done, site| {
+                erasure::erase(it, done, &self.firings, &mut self.tombstones, site)
+            }),
+            self.tombstones.expire(site),
         ])
     }
 
@@ -108,9 +122,12 @@ impl Schedules {
                 (Some(Outcome::Refused(error)), _) => Poll::Ready(Err(error.clone().into())),
                 (Some(Outcome::Stored(sequence, _)), _) => confirm(Some(*sequence), site),
                 (Some(_), _) => Poll::Ready(Ok(Some(removal(true)))),
-                (None, Operation::Schedule { key, plan }) =>
+                (None, Operation::Schedule { key, tenant, sent, .. })
+                    if is_late(key, tenant, *sent, &self.tombstones, site) =>
+                    Poll::Ready(Err(Refusal::new(503, LATE))),
+                (None, Operation::Schedule { key, plan, .. }) =>
                     store(key, plan, request.shortage.as_ref(), site),
-                (None, Operation::Unschedule { key }) => remove(key, site),
+                (None, Operation::Unschedule { key }) => remove(key, &mut self.tombstones, site),
                 (None, Operation::List { filter, next, page }) =>
                     list(filter, &request.denied, next, page, site),
             });
@@ -154,6 +171,11 @@ fn confirm(sequence: Option<u64>, site: &mut Site<'_, '_>) -> Progress {
     )))
 }
 
+fn is_late(key: &str, tenant: &str, sent: Sent, tombstones: &Tombstones, site: &Site<'_, '_>) -> bool {
+    let capability = key.split_once('.').map_or("", |(_, capability)| capability);
+    tombstones.may_precede(sent, &[(SCHEDULE, key, ""), (TENANT, tenant, capability)], site)
+}
+
 fn store(key: &str, plan: &Parts, shortage: Option<&Error>, site: &mut Site<'_, '_>) -> Progress {
     let subject = &subject(PLAN, key);
     let messages = &mut site.machine.messages;
@@ -181,7 +203,10 @@ fn store(key: &str, plan: &Parts, shortage: Option<&Error>, site: &mut Site<'_, 
     propose(&Command::Publish(Message { subject, headers: plan.headers(), payload: plan.payload() }), site)
 }
 
-fn remove(key: &str, site: &mut Site<'_, '_>) -> Progress {
+fn remove(key: &str, tombstones: &mut Tombstones, site: &mut Site<'_, '_>) -> Progress {
+    if !site.machine.config.sealed {
+        tombstones.add_name((SCHEDULE, key, ""), site);
+    }
     if site.machine.messages.count_of(&subject(PLAN, key)) == 0 {
         return Poll::Ready(Ok(Some(removal(false))));
     }
