@@ -142,9 +142,13 @@ pub unsafe extern "C" fn ringbolt_request(
     produce(out_reply, || {
         let (client, time) = (required(client, "client")?, timeout(timeout_ms)?);
         // SAFETY: `data` has `size` bytes.
-        let publish = Publish::new(subject.get("subject")?, unsafe { slice(data.cast(), size, "data") }?);
-        with_options(publish, options, |publish| client.wait(client.inner.send_request(publish, time)))
-            .map(export_message)
+        let (subject, data) = (subject.get("subject")?, unsafe { slice(data.cast(), size, "data") }?);
+        let capability = subject.strip_prefix("$REG.call.");
+        with_options(Publish::new(capability.unwrap_or(subject), data), options, |publish| match capability {
+            Some(_) => client.wait(client.inner.registry().send_call(publish, time)),
+            None => client.wait(client.inner.send_request(publish, time)),
+        })
+        .map(export_message)
     })
 }
 

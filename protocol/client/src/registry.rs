@@ -3,7 +3,7 @@
 use crate::api::{Retry, parse_reply, to_json, token};
 use crate::client::{Client, Subscriber, Topic, lock};
 use crate::error::{Error, Result};
-use crate::message::Message;
+use crate::message::{Message, Publish};
 use crate::session::Session;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 const REPAIR_DELAY: Duration = Duration::from_millis(500);
+/// The error headers of the NATS services API.
+const ERROR: &str = "Nats-Service-Error";
+const ERROR_CODE: &str = "Nats-Service-Error-Code";
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -165,10 +168,25 @@ impl Registry {
         }
     }
 
-    /// Sends a request to the best agent that has this capability. If the agent goes away before it answers,
-    /// the error is [`Error::Api`] with code 502, and the call may have taken effect.
+    /// Sends a request to the best agent that has this capability. The agent's error is [`Error::Api`], with
+    /// its code and text. If the agent goes away before it answers, the code is 502, and the call may have
+    /// taken effect.
     pub async fn call(&self, capability: &str, payload: impl AsRef<[u8]>) -> Result<Message> {
-        self.client.request(format!("$REG.call.{capability}"), payload).await
+        self.send_call(Publish::new(capability, payload.as_ref()), self.client.request_timeout()).await
+    }
+
+    /// Like `call`, with headers, a priority or a deadline. The subject of the message is the capability.
+    pub async fn send_call(&self, call: Publish<'_>, timeout: Duration) -> Result<Message> {
+        let subject = &format!("$REG.call.{}", call.subject);
+        let reply = self.client.send_request(Publish { subject, ..call }, timeout).await?;
+        match [ERROR_CODE, ERROR].map(|name| reply.headers.get(name)) {
+            [None, None] => Ok(reply),
+            [code, text] => Err(Error::Api {
+                code: code.and_then(|code| code.parse().ok()).unwrap_or(500),
+                error_code: 0,
+                description: text.unwrap_or("the call failed").into(),
+            }),
+        }
     }
 
     /// Follows changes. They are not stored, so list the agents again after a reconnect.

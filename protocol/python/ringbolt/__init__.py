@@ -29,6 +29,7 @@ from .blocking import (
     connect,
 )
 from .errors import (
+    AgentError,
     ApiError,
     BufferFullError,
     ChecksumError,
@@ -78,6 +79,7 @@ from .types import (
 
 __all__ = [
     "Agent",
+    "AgentError",
     "ApiError",
     "Bucket",
     "BufferFullError",

@@ -91,6 +91,10 @@ class ApiError(Error):
         self.error_code = error_code
 
 
+class AgentError(ApiError):
+    """An agent has answered a call with an error. Its `code` is 400 for a rejection, and else usually 500."""
+
+
 class NotFoundError(ApiError):
     """The task, stream, consumer, bucket or object does not exist."""
 

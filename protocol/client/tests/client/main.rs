@@ -1,5 +1,6 @@
 //! The client's tests: its core against a model, and its drivers against server processes.
 
+mod agents;
 mod cluster;
 mod domains;
 mod examples;

@@ -8,10 +8,14 @@ from typing import Unpack, cast
 from .. import _native
 from .._lifetime import is_interrupt
 from .._native import Message
-from ..errors import ClosedError, Error
+from ..errors import AgentError, ClosedError, Error
 from ..types import AgentChange, AgentInfo, Found, MessageOptions, Payload, Query, Registration
 from ._runner import Runner
 from ._sources import Reader, Subscription
+
+# The error headers of the NATS services API.
+ERROR = "Nats-Service-Error"
+ERROR_CODE = "Nats-Service-Error-Code"
 
 
 class Agent(Subscription):
@@ -111,9 +115,15 @@ class Registry:
     ) -> Message:
         """Sends a request to the best agent that has the capability.
 
-        Raises ApiError with code 502 if the agent goes away before it answers.
+        Raises AgentError if it answers with an error, and ApiError with code 502 if it goes away first.
         """
-        return await self._runner.run(self._client.request(f"$REG.call.{capability}", data, options, timeout))
+        request = self._client.request(f"$REG.call.{capability}", data, options, timeout)
+        reply = await self._runner.run(request)
+        if ERROR in reply.headers or ERROR_CODE in reply.headers:
+            code = reply.headers.get(ERROR_CODE, "")
+            is_valid = code.isdecimal() and len(code) <= 5
+            raise AgentError(reply.headers.get(ERROR, "the call failed"), int(code) if is_valid else 500)
+        return reply
 
     async def watch(self) -> Reader[AgentChange]:
         """Yields changes. They are not stored, so list the agents again after a reconnect."""
