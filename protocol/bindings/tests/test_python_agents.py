@@ -1,9 +1,15 @@
 """Agents and their callers."""
 
+import time
+from collections import Counter
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from threading import Thread
 
 import pytest
 import ringbolt
+from conftest import Server, wait_until
 from ringbolt import Client
 
 pytestmark = pytest.mark.both_wheels
@@ -34,3 +40,96 @@ def test_error_of_an_agent_is_raised(
         code,
         text,
     )
+
+
+def serve(
+    client: Client, name: str, code: Callable[[], str | None], load: float = 0
+) -> None:
+    """An agent that fails at once with the current code, and without one takes some time to say its name."""
+
+    def answer() -> None:
+        with suppress(ringbolt.Error):
+            for call in agent:
+                if failure := code():
+                    client.respond(call, headers={TEXT: "broken", CODE: failure})
+                else:
+                    time.sleep(0.002)
+                    client.respond(call, name)
+
+    agent = client.registry.register(name, caps=["a"], load=load)
+    Thread(target=answer, daemon=True).start()
+
+
+def outcome(client: Client) -> str:
+    try:
+        return client.registry.call("a").data.decode()
+    except ringbolt.AgentError:
+        return "error"
+
+
+def test_failing_agent_is_avoided_until_it_recovers(unstarted: Server) -> None:
+    unstarted.start(shards=2)
+    code: str | None = "500"
+    with (
+        ringbolt.connect(unstarted.address) as agents,
+        ringbolt.connect(unstarted.address) as client,
+    ):
+        serve(agents, "bad", lambda: code)
+        for _ in range(4):
+            serve(agents, "good", lambda: None)
+
+        def outcomes(count: int) -> Counter[str]:
+            with ThreadPoolExecutor(8) as pool:
+                return Counter(pool.map(outcome, [client] * count))
+
+        errors = outcomes(1000)["error"]
+        assert 3 <= errors < 30
+        [found] = client.registry.find(name="bad")["agents"]
+        assert found["errors"] == errors and found["breaker"] != "closed"
+        code = None
+        wait_until(
+            lambda: (
+                outcomes(50) and client.registry.get(found["id"])["breaker"] == "closed"
+            )
+        )
+        assert outcomes(500)["bad"] > 50
+
+
+@pytest.mark.parametrize(("code", "first"), [("500", "good"), ("400", "bad")])
+def test_last_agent_is_called_despite_failures_and_rejections_are_none(
+    client: Client, code: str, first: str
+) -> None:
+    serve(client, "bad", lambda: code)
+    assert [outcome(client) for _ in range(10)] == ["error"] * 10
+    serve(client, "good", lambda: None, load=5)
+
+    def is_ranked() -> bool:
+        # If the breaker has become half-open meanwhile, this call opens it again.
+        outcome(client)
+        return client.registry.find()["agents"][0]["name"] == first
+
+    wait_until(is_ranked)
+    assert client.registry.find(name="bad")["agents"][0]["errors"] >= 10
+
+
+def test_agent_that_misses_deadlines_is_avoided(client: Client) -> None:
+    def is_answered() -> bool:
+        with suppress(TimeoutError):
+            return (
+                client.registry.call("a", timeout=0.3, deadline=time.time() + 0.2).data
+                == b"good"
+            )
+        return False
+
+    serve(client, "good", lambda: None, load=5)
+    with client.registry.register("silent", caps=["a"]):
+        assert any(is_answered() for _ in range(20))
+
+
+def test_task_worker_is_marked_and_a_call_advises_a_task(client: Client) -> None:
+    with client.tasks.work("work", lambda _: ""):
+        assert client.registry.find()["agents"][0]["meta"] == {"task_worker": True}
+        with pytest.raises(ringbolt.NoRespondersError, match="submit a task"):
+            client.registry.call("work")
+        with pytest.raises(ringbolt.NoRespondersError, match=r"^no responders$"):
+            client.registry.call("other")

@@ -45,6 +45,8 @@ pub enum Error {
 
 /// The error code of a stream whose nodes are all down.
 pub(crate) const OFFLINE: u32 = 10118;
+/// The code of a call to a capability that only task workers have.
+const ONLY_WORKERS: u16 = 501;
 /// How the error of a request starts if the server has refused the subscription to its reply.
 pub(crate) const INBOX_REFUSED: &str = "cannot receive replies on";
 
@@ -81,7 +83,7 @@ impl Error {
         let header = |name| headers::find(block, name).map(String::from_utf8_lossy);
         let code = header("Nats-Service-Error-Code").and_then(|code| code.parse::<u16>().ok());
         match (code, header("Nats-Service-Error")) {
-            (Some(code @ headers::AGENT_LOST), Some(description)) => {
+            (Some(code @ (headers::AGENT_LOST | ONLY_WORKERS)), Some(description)) => {
                 Error::Api { code, error_code: 0, description: description.into_owned() }
             }
             _ => Error::NoResponders,

@@ -499,6 +499,8 @@ class AgentInfo(TypedDict):
     server: str
     subject: str
     ttl: NotRequired[float | None]
+    errors: NotRequired[int]
+    breaker: NotRequired[Literal["closed", "open", "half-open"]]
 
 
 class Found(TypedDict):

@@ -145,3 +145,11 @@ test("an agent of the NATS services API shares the connection", async (t) => {
   const [ping] = await collect(bus.gather("$SRV.PING", "", { count: 1 }));
   assert.equal(ping?.json<{ name: string }>().name, "agents");
 });
+
+test("a task worker is marked, and a call to it advises a task", async (t) => {
+  const { bus } = await start(t);
+  const worker = await bus.tasks.work("work", () => "");
+  assert.deepEqual((await bus.agents.list())[0]?.meta, { task_worker: true });
+  await assert.rejects(bus.agents.call("work"), { code: "no_responders", message: /submit a task/ });
+  await worker.close();
+});

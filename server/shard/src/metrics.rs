@@ -277,6 +277,7 @@ counters! {
         Counter "registry_requests", "Requests to the agent registry, including calls." => RegistryRequests;
         Counter "registry_refusals", "Requests to the agent registry that failed." => RegistryRefusals;
         Counter "registry_calls", "Calls by capability that were passed to an agent." => RegistryCalls;
+        Counter "registry_errors", "Calls that an agent answered with an error." => RegistryErrors;
         Counter "registry_expired", "Agents that were removed because their TTL ran out." => RegistryExpired;
     }
     "Streams" {

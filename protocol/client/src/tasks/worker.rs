@@ -57,8 +57,9 @@ impl Tasks {
     /// `None` if the server has no registry, or the user may not use it.
     async fn register(&self, name: &str, capability: &str) -> Result<Option<Agent>> {
         let registry = self.client.registry();
+        let meta = [("task_worker".to_owned(), true.into())].into_iter().collect();
         let registration =
-            Registration { name: name.into(), caps: vec![capability.into()], ..Default::default() };
+            Registration { name: name.into(), caps: vec![capability.into()], meta, ..Default::default() };
         let agent = match registry.register(registration.clone()).await {
             Err(Error::NoResponders) => return Ok(None),
             Err(error) if is_denied(&error) => return Ok(None),

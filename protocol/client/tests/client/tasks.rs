@@ -195,7 +195,9 @@ fn worker_is_an_agent_with_a_load_and_finishes_its_jobs_when_it_stops() {
     let job = take(&worker);
     eventually(|| client.registry().list().done().first().is_some_and(|agent| agent.load == 0.5));
     assert_eq!(client.registry().list().done()[0].caps, ["work"]);
-    assert_eq!(client.registry().call("work", "").error(), Error::NoResponders);
+    assert_eq!(client.registry().list().done()[0].meta["task_worker"], true);
+    let error = client.registry().call("work", "").error();
+    assert!(matches!(error, Error::Api { code: 501, .. }) && error.to_string().contains("submit a task"));
     worker.stop();
     eventually(|| client.registry().list().done().is_empty());
     let later = submit(&tasks, "b");

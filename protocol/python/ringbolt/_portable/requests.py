@@ -121,8 +121,8 @@ def checked(answer: Message) -> Message:
     if status is None or status < 400:
         return answer
     if status == 503 and not answer.data:
-        if answer.headers.get("Nats-Service-Error-Code") == "502":
-            raise api_error(answer.headers.get("Nats-Service-Error", ""), 502)
+        if (code := answer.headers.get("Nats-Service-Error-Code", "")) in ("501", "502"):
+            raise api_error(answer.headers.get("Nats-Service-Error", ""), int(code))
         raise NoRespondersError("no responders")
     error = parse(answer).get("error", {}) if answer.data else {}
     description = error.get("description", answer.status_text or "")

@@ -36,7 +36,7 @@ class Worker:
         self._concurrency = concurrency
         group = f"task-{capability.replace('.', '~')};ack;durable;task={encode(name)};slots={concurrency}"
         self._jobs = Subscription(link, Receiver(f"$TASK.job.{capability}", self._receive, self._fail), group)
-        self._presence = Keeper(link, {"name": name, "caps": [capability]})
+        self._presence = Keeper(link, {"name": name, "caps": [capability], "meta": {"task_worker": True}})
         self._all: set[Delivery] = set()
         self._waiting: list[Delivery] = []
         self._running: set[Delivery] = set()

@@ -9,7 +9,7 @@ from typing import Unpack, cast
 from .. import _native
 from .._lifetime import is_interrupt
 from .._native import Message
-from ..errors import AgentError, ClosedError, Error
+from ..errors import AgentError, ApiError, ClosedError, Error, NoRespondersError
 from ..types import AgentChange, AgentInfo, Found, MessageOptions, Payload, Query, Registration
 from ._runner import Runner
 from ._sources import Reader, Subscription
@@ -17,6 +17,8 @@ from ._sources import Reader, Subscription
 # The error headers of the NATS services API.
 ERROR = "Nats-Service-Error"
 ERROR_CODE = "Nats-Service-Error-Code"
+# The code of a call to a capability that only task workers have.
+ONLY_WORKERS = 501
 
 
 class Agent(Subscription):
@@ -119,7 +121,12 @@ class Registry:
         Raises AgentError if it answers with an error, and ApiError with code 502 if it goes away first.
         """
         request = self._client.request(f"$REG.call.{capability}", data, options, timeout)
-        reply = self._runner.run(request)
+        try:
+            reply = self._runner.run(request)
+        except ApiError as error:
+            if error.code == ONLY_WORKERS:
+                raise NoRespondersError(str(error)) from None
+            raise
         if ERROR in reply.headers or ERROR_CODE in reply.headers:
             code = reply.headers.get(ERROR_CODE, "")
             is_valid = code.isdecimal() and len(code) <= 5

@@ -41,6 +41,9 @@ export interface AgentInfo {
   server: string;
   /** Append `.CAPABILITY` to send a request to this agent. */
   subject: string;
+  /** The calls that it has answered with an error, of those that the answering server has routed. */
+  errors?: number;
+  breaker?: "closed" | "open" | "half-open";
 }
 
 export interface Query {

@@ -393,5 +393,7 @@ export function checkStatus(subject: string, reply: Msg): void {
   if (numberHeader(reply, "Nats-Service-Error-Code") === 502) {
     throw new RingboltError("agent_lost", header(reply, "Nats-Service-Error") ?? "", { status: 502 });
   }
-  throw new RingboltError("no_responders", `no responders on ${subject}`, { status });
+  const advice = header(reply, "Nats-Service-Error");
+  const text = `no responders on ${subject}`;
+  throw new RingboltError("no_responders", advice ? `${text}: ${advice}` : text, { status });
 }

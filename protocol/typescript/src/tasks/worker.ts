@@ -54,7 +54,8 @@ export async function startWorker(
 
   const { connection } = operations;
   await operations.configure(capability, options, limit);
-  const presence = await Presence.register(connection, report, { name, caps: [capability] }, limit);
+  const registration = { name, caps: [capability], meta: { task_worker: true } };
+  const presence = await Presence.register(connection, report, registration, limit);
   const role: Role = {
     connection,
     report,

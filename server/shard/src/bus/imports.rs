@@ -80,7 +80,7 @@ impl Bus {
         while let Some(mut hop) = hops.pop() {
             let Some(subject) = self.resolve_hop(&mut hop, turn) else { continue };
             if !self.requests.is_idle() && !publication.header_options.is_trace {
-                self.requests.answer_calls(hop.account, &hop.subject, publication.correlation_id, turn);
+                self.requests.answer_calls(hop.account, &hop.subject, publication, turn);
             }
             let reply = hop.reply.as_deref();
             let foreign = self.sinks.delivery.is_foreign(reply);

@@ -76,7 +76,7 @@ impl Bus {
     pub(super) fn defer(&mut self, publish: MeshPublish<'_>, turn: &mut Turn<'_>) {
         let MeshPublish { subject, ref publication, way } = publish;
         let subject = std::str::from_utf8(subject).expect("the subject is valid UTF-8");
-        self.requests.answer_calls(publication.account, subject, publication.correlation_id, turn);
+        self.requests.answer_calls(publication.account, subject, publication, turn);
         let to = Audience::FromShard { plain: way.plain, group: way.group().map(Into::into), hops: way.hops };
         let message = Message { subject, publication };
         let job = FanOutJob::of(&message, way.subject_hash, to, self.sinks.delivery.subscriptions_made);

@@ -257,7 +257,7 @@ impl Bus {
             return;
         }
         let is_late = self.requests.tracks(account, subject)
-            && self.requests.late(account, subject, publication.correlation_id, turn).is_some();
+            && self.requests.late(account, subject, publication, turn).is_some();
         match link {
             _ if is_late => {}
             Some(link) => self.sinks.return_on_link(&link, behind, answer, turn),

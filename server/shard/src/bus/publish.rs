@@ -143,10 +143,10 @@ impl Bus {
         }
         // An incrementally delivered reply would arrive after the end-of-gather marker.
         if self.sinks.delivery.is_large_fan_out(match_set, publication.size(subject), turn) {
-            self.requests.answer_calls(account, subject, publication.correlation_id, turn);
+            self.requests.answer_calls(account, subject, publication, turn);
             return None;
         }
-        self.requests.late(account, subject, publication.correlation_id, turn)
+        self.requests.late(account, subject, publication, turn)
     }
 
     /// Delivers within the publisher's account, but not to `except`.
@@ -294,7 +294,7 @@ impl Bus {
             }
         }
         let late = if way.plain && self.requests.tracks(publication.account, subject) {
-            self.requests.late(publication.account, subject, publication.correlation_id, turn)
+            self.requests.late(publication.account, subject, &publication, turn)
         } else {
             None
         };

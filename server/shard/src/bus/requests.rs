@@ -13,6 +13,7 @@ use crate::event::follow_up::{FollowUp, Gathered};
 use crate::event::turn::Turn;
 use crate::message::Publication;
 use crate::metrics::Counter;
+use crate::registry::notes::Outcome;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use ringbolt_protocol::subject::Subject;
@@ -52,7 +53,7 @@ pub struct Requests {
     /// Calls are added and ended only through this type, which counts their reply subjects.
     pub calls: Calls,
     /// Calls whose end the registry has yet to handle.
-    pub ended_calls: VecDeque<Followed>,
+    pub ended_calls: VecDeque<(Followed, Outcome)>,
     /// Counts of requests and calls by hash of account and reply subject. While any exist, every message is
     /// looked up here.
     subjects: HashMap<u64, u32, FixedState>,
@@ -196,10 +197,10 @@ impl Requests {
         Some(number)
     }
 
-    pub fn end_call(&mut self, number: u64) {
+    pub fn end_call(&mut self, number: u64, outcome: Outcome) {
         let Some(call) = self.calls.remove(number) else { return };
         self.release_subject(call.asker.account, &call.reply);
-        self.ended_calls.push_back(call);
+        self.ended_calls.push_back((call, outcome));
         self.ask_for_turn();
     }
 
@@ -213,13 +214,18 @@ impl Requests {
         &mut self,
         account: AccountId,
         subject: &str,
-        correlation_id: u64,
+        reply: &Publication<'_>,
         turn: &mut Turn<'_>,
     ) {
         if self.tracks(account, subject) {
-            for number in self.calls.answered_by(account, subject, correlation_id) {
+            let numbers = self.calls.answered_by(account, subject, reply.correlation_id);
+            // A reply that fits calls to several agents does not say which of them has sent it.
+            let outcome =
+                if numbers.len() == 1 { Outcome::of_reply(reply.parts().0) } else { Outcome::Unknown };
+            turn.counters.add(Counter::RegistryErrors, u64::from(outcome.is_error()));
+            for number in numbers {
                 turn.charge(TRACK_STEPS);
-                self.end_call(number);
+                self.end_call(number, outcome);
             }
         }
     }
@@ -256,11 +262,11 @@ impl Requests {
         &mut self,
         account: AccountId,
         subject: &str,
-        correlation_id: u64,
+        reply: &Publication<'_>,
         turn: &mut Turn<'_>,
     ) -> Option<ConnectionId> {
-        self.answer_calls(account, subject, correlation_id, turn);
-        let late = self.take_reply(&(account, Rc::from(subject), correlation_id), turn);
+        self.answer_calls(account, subject, reply, turn);
+        let late = self.take_reply(&(account, Rc::from(subject), reply.correlation_id), turn);
         turn.counters.add(Counter::RepliesLate, u64::from(late.is_some()));
         late
     }

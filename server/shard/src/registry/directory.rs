@@ -1,7 +1,8 @@
 //! All agents that a server knows, its own and its peers', and the events that their changes produce.
 
-use super::notes::{Callee, Loss, Status};
+use super::notes::{Callee, Loss, Outcome, Status};
 use super::table::{Agent, Table};
+use crate::base::ids::Nanos;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -71,6 +72,12 @@ impl Directory {
     pub fn count_running(&mut self, callee: &Callee, change: i64) {
         if let Some(table) = self.tables.get_mut(&*callee.account) {
             table.count_running(&callee.id, change);
+        }
+    }
+
+    pub fn judge(&mut self, callee: &Callee, outcome: Outcome, now: Nanos) {
+        if let Some(table) = self.tables.get_mut(&*callee.account) {
+            table.judge(&callee.id, outcome, now);
         }
     }
 

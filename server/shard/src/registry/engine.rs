@@ -84,7 +84,10 @@ impl Engine {
                 Some(Input::Request(request)) => self.serve(request, host, turn),
                 Some(Input::Frame { peer, bytes, .. }) => self.receive(&peer, &bytes, host, turn),
                 Some(Input::Started(callee)) => self.running.start(callee, &mut self.directory),
-                Some(Input::Ended(callee)) => self.running.end(&callee, &mut self.directory),
+                Some(Input::Ended(callee, outcome)) => {
+                    self.running.end(&callee, &mut self.directory);
+                    self.directory.judge(&callee, outcome, turn.now);
+                }
                 Some(Input::Closed(client)) => {
                     if let Some(slot) = self.owned.first_bound_to(client) {
                         self.owned.remove(slot, "disconnected", &mut self.directory);

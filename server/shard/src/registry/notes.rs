@@ -4,6 +4,7 @@
 
 use super::api::Answer;
 use crate::base::ids::{AccountId, PublisherId};
+use ringbolt_protocol::headers::find;
 use serde::{Deserialize, Serialize};
 
 /// The end of a server's id, which changes at each start. The ids of its agents begin with it.
@@ -20,6 +21,8 @@ pub enum Note {
     Done(Vec<Choice>),
     /// The last agent of an inbox is gone.
     Lost(AccountId, String, Loss),
+    /// Like `Done` without agents, for a call of a capability that task workers have.
+    OnlyWorkers,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -76,7 +79,33 @@ pub enum Input {
     /// A call goes to a substitute.
     Started(Callee),
     /// A call that was counted as running is no longer followed.
-    Ended(Callee),
+    Ended(Callee, Outcome),
+}
+
+/// What the end of a call says about its agent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Outcome {
+    Answered,
+    /// An error with a code from 400 to 499, which blames the call or says that the agent is full.
+    Rejected,
+    Failed,
+    TimedOut,
+    Unknown,
+}
+
+impl Outcome {
+    /// Reads the error headers of the NATS services API.
+    pub fn of_reply(block: &[u8]) -> Outcome {
+        match [find(block, "Nats-Service-Error-Code"), find(block, "Nats-Service-Error")] {
+            [None, None] => Outcome::Answered,
+            [Some([b'4', _, _]), _] => Outcome::Rejected,
+            _ => Outcome::Failed,
+        }
+    }
+
+    pub fn is_error(self) -> bool {
+        matches!(self, Outcome::Rejected | Outcome::Failed)
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -142,6 +171,9 @@ pub struct Profile {
     pub load_per_call: f64,
     /// The members of the JSON object that clients see, except for the status.
     pub members: String,
+    /// The agent takes tasks, and no calls.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_worker: bool,
 }
 
 impl Profile {

@@ -144,7 +144,7 @@ impl Peer {
                 if directory.bytes + profile.bytes() > bytes_max {
                     self.is_partial = true;
                 } else {
-                    self.agents.insert(slot, directory.insert(Agent { profile: *profile, status }));
+                    self.agents.insert(slot, directory.insert(Agent::new(*profile, status)));
                 }
             }
         }

@@ -18,7 +18,7 @@ impl Engine {
     }
 }
 
-fn describe(Agent { profile, status }: &Agent) -> AgentReport {
+fn describe(Agent { profile, status, .. }: &Agent) -> AgentReport {
     AgentReport {
         account: profile.account.clone(),
         id: profile.id.clone(),

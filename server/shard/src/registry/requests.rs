@@ -27,10 +27,15 @@ impl Engine {
     /// Handles a request from one of this server's connections.
     pub(super) fn serve(&mut self, request: Request, host: &mut impl Host, turn: &mut Turn<'_>) {
         let (asker, shard) = (request.asker.clone(), request.asker.client.shard);
+        if let Some(table) = self.directory.tables.get_mut(&*request.account) {
+            table.review_breakers(turn.now);
+        }
         let owner = match Operation::of(request.subject.as_bytes()) {
             Some(Operation::Call(capability)) => {
                 let choices = self.choose(capability, &request, host, turn);
-                return host.tell(shard, Note::Done(choices), turn);
+                let is_for_workers = choices.is_empty() && self.has_worker(&request.account, capability);
+                let note = if is_for_workers { Note::OnlyWorkers } else { Note::Done(choices) };
+                return host.tell(shard, note, turn);
             }
             Some(Operation::Get(id) | Operation::Renew(id) | Operation::Load(id) | Operation::Leave(id)) => {
                 id.rsplit_once('-').and_then(|(tag, _)| self.peers.get_key_value(tag))
@@ -88,6 +93,7 @@ impl Engine {
         let (zone, inbox) = (zone.unwrap_or_else(|| self.zone.clone()), inbox.unwrap_or_else(|| id.clone()));
         let (subject, ttl) =
             (format!("{INBOXES}{inbox}"), ttl_nanos.map(|nanos| nanos as f64 / SECOND as f64));
+        let is_worker = meta.get("task_worker").is_some_and(|mark| *mark == true);
         let shown = json!({
             "id": id, "name": name, "version": version, "caps": caps, "zone": zone, "meta": meta,
             "subject": subject, "server": self.server_name, "ttl": ttl,
@@ -101,10 +107,10 @@ impl Engine {
         let secret = lease.as_ref().map(|lease| &lease.secret);
         let reply = json!({ "id": id, "calls": format!("{subject}.>"), "lease": secret, "ttl": ttl });
         let (account, members) = (request.account.clone(), shown[1..shown.len() - 1].to_owned());
-        let profile = Profile { account, id, name, zone, caps, inbox, load_per_call, members };
+        let profile = Profile { account, id, name, zone, caps, inbox, load_per_call, members, is_worker };
         self.check_capacity(&profile, limits)?;
         let status = Status { load, healthy: healthy.unwrap_or(true) };
-        let place = self.directory.insert(Agent { profile, status });
+        let place = self.directory.insert(Agent::new(profile, status));
         let client = request.is_direct.then_some(request.asker.client);
         self.owned.insert(Entry { place, number: self.registrations, client, lease });
         Ok(reply.to_string())
@@ -189,6 +195,11 @@ impl Engine {
         turn.charge(found.steps + json.len() / 64);
         let (total, stale) = (found.total, self.peers.values().any(Peer::is_stale));
         json + &format!(r#"],"total":{total},"stale":{stale}{cursor}}}"#)
+    }
+
+    fn has_worker(&self, account: &str, capability: &str) -> bool {
+        let query = Query { all: vec![capability.to_owned()], ..Query::default() };
+        self.directory.tables.get(account).is_some_and(|table| table.has_worker(&query))
     }
 
     /// The best agent for a call, and a substitute.

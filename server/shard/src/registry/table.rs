@@ -1,27 +1,43 @@
 //! The agents of one account, with a bitmap for each capability, name, zone and state of health.
 
 use super::api::{Health, Pick, Query};
-use super::notes::{Profile, Status};
+use super::notes::{Outcome, Profile, Status};
+use crate::base::ids::Nanos;
 use crate::base::random::Random;
+use ringbolt_streams::breaker::{Breaker, State};
 use slab::Slab;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::fmt::Write;
 
 /// Agents are similar up to this multiple of the least load, plus the margin. The margin also keeps an idle
 /// agent's running calls from counting as nothing.
 const SIMILAR_FACTOR: f32 = 1.5;
 const LOAD_MARGIN: f32 = 0.05;
+/// Limit on the breakers that one lookup makes half-open.
+const REVIEWED_MAX: usize = 16;
 
 #[derive(Debug)]
 pub struct Agent {
     pub profile: Profile,
     pub status: Status,
+    /// These two follow the calls that this server has routed, and are not copied to peers.
+    breaker: Breaker,
+    errors: u64,
 }
 
 impl Agent {
+    pub fn new(profile: Profile, status: Status) -> Agent {
+        Agent { profile, status, breaker: Breaker::default(), errors: 0 }
+    }
+
     pub fn write_json(&self, out: &mut String) {
         let (members, Status { load, healthy }) = (&self.profile.members, self.status);
-        write!(out, "{{{members},\"load\":{load},\"healthy\":{healthy}}}").expect("a string accepts writes");
+        write!(out, "{{{members},\"load\":{load},\"healthy\":{healthy}").expect("a string accepts writes");
+        if self.errors > 0 || self.breaker.state() != State::Closed {
+            let (errors, breaker) = (self.errors, self.breaker.state().name());
+            write!(out, r#","errors":{errors},"breaker":"{breaker}""#).expect("a string accepts writes");
+        }
+        out.push('}');
     }
 }
 
@@ -78,6 +94,11 @@ pub struct Table {
     zones: Index,
     healthy: Rows,
     unhealthy: Rows,
+    workers: Rows,
+    /// The agents whose breaker admits no further call. They rank last, since they are better than none.
+    avoided: Rows,
+    /// The rows of the open breakers, by the time at which they become half-open.
+    open_breakers: BTreeSet<(u64, usize)>,
 }
 
 #[derive(Default, Debug)]
@@ -108,6 +129,7 @@ impl Table {
         self.unhealthy.set(row, false);
         self.bytes -= self.agents[row].profile.bytes();
         self.running[row] = 0;
+        self.change_breaker(row, |breaker| *breaker = Breaker::default());
         let agent = *self.agents.remove(row);
         let Profile { id, inbox, .. } = &agent.profile;
         self.rows_by_id.remove(id.as_str());
@@ -138,7 +160,48 @@ impl Table {
     pub fn count_running(&mut self, id: &str, change: i64) {
         if let Some(&row) = self.rows_by_id.get(id) {
             self.running[row] = (i64::from(self.running[row]) + change).clamp(0, u32::MAX.into()) as u32;
+            self.update_avoided(row);
         }
+    }
+
+    /// Counts the end of a call for or against its agent.
+    pub fn judge(&mut self, id: &str, outcome: Outcome, now: Nanos) {
+        let Some(&row) = self.rows_by_id.get(id) else { return };
+        self.agents[row].errors += u64::from(outcome.is_error());
+        self.change_breaker(row, |breaker| match outcome {
+            Outcome::Answered => _ = breaker.succeeded(),
+            Outcome::Failed | Outcome::TimedOut => _ = breaker.failed(now.0),
+            Outcome::Rejected | Outcome::Unknown => {}
+        });
+    }
+
+    /// Makes a bounded number of the breakers that are due half-open. Each lookup does this first.
+    pub fn review_breakers(&mut self, now: Nanos) {
+        for _ in 0..REVIEWED_MAX {
+            let Some(&(_, row)) = self.open_breakers.first().filter(|due| due.0 <= now.0) else { return };
+            self.change_breaker(row, |breaker| _ = breaker.tick(now.0));
+        }
+    }
+
+    fn change_breaker(&mut self, row: usize, change: impl FnOnce(&mut Breaker)) {
+        let breaker = &mut self.agents[row].breaker;
+        if let State::Open(until) = breaker.state() {
+            self.open_breakers.remove(&(until, row));
+        }
+        change(breaker);
+        if let State::Open(until) = breaker.state() {
+            self.open_breakers.insert((until, row));
+        }
+        self.update_avoided(row);
+    }
+
+    fn update_avoided(&mut self, row: usize) {
+        self.avoided.set(row, self.running[row] >= self.agents[row].breaker.admits(u32::MAX));
+    }
+
+    pub fn has_worker(&self, query: &Query) -> bool {
+        let matches = self.matches(query);
+        self.workers.0.iter().any(|&(position, word)| matches[position] & word != 0)
     }
 
     /// Whether a further call to this agent should rather go to a similar one.
@@ -146,14 +209,15 @@ impl Table {
         self.running[row] > 0 && self.agents[row].profile.load_per_call == 0.0
     }
 
-    /// Finds agents that are as near as `best`, have a similar load and no `load_per_call`. Their order gives
+    /// Finds agents of the same tier as `best`, with a similar load and no `load_per_call`. Their order gives
     /// each a share of the running calls that is inversely proportional to its load.
     pub fn find_similar(&self, query: &Query, zone: &str, best: usize, limit: usize, salt: u64) -> Found {
         let (matches, near) = (self.matches(query), self.rows_in(zone));
         let total: usize = matches.iter().map(|word| word.count_ones() as usize).sum();
-        let flip = if near[best / 64] >> (best % 64) & 1 == 1 { 0 } else { u64::MAX };
+        let avoided = self.union([&self.avoided]);
+        let has_best = |rows: &[u64]| rows[best / 64] >> (best % 64) & 1 == 1;
         let load_max = self.loads[best] * SIMILAR_FACTOR + LOAD_MARGIN;
-        let similar = members(matches.iter().zip(&near).map(|(all, near)| all & (near ^ flip)))
+        let similar = tier(&matches, [(&avoided, has_best(&avoided)), (&near, has_best(&near))])
             .filter(|&row| self.loads[row] <= load_max && self.agents[row].profile.load_per_call == 0.0);
         let cost = |row: usize| (self.loads[row] + LOAD_MARGIN) * (self.running[row] as f32 + 1.0);
         let rows = lowest(similar, cost, limit, salt);
@@ -163,18 +227,20 @@ impl Table {
     /// Finds up to `limit` agents, preferring `zone` unless it is empty. `salt` breaks ties.
     pub fn find(&self, query: &Query, zone: &str, limit: usize, salt: u64) -> Found {
         let (matches, near) = (self.matches(query), self.rows_in(zone));
-        let total = matches.iter().map(|word| word.count_ones() as usize).sum();
+        let total: usize = matches.iter().map(|word| word.count_ones() as usize).sum();
         let rows = match query.pick {
             Pick::All => {
                 let first = query.cursor.unwrap_or(0) as usize;
                 members(matches.iter().copied()).filter(|&row| row >= first).take(limit).collect()
             }
             pick => {
-                let part = |flip: u64| matches.iter().zip(&near).map(move |(all, near)| all & (near ^ flip));
+                let (avoided, mut rows) = (self.union([&self.avoided]), Vec::new());
                 let cost = |row: usize| if pick == Pick::Least { self.loads[row] } else { 0.0 };
-                let mut rows = lowest(members(part(0)), cost, limit, salt);
-                if rows.len() < limit {
-                    rows.extend(lowest(members(part(u64::MAX)), cost, limit - rows.len(), salt));
+                for (is_avoided, is_near) in [(false, true), (false, false), (true, true), (true, false)] {
+                    if rows.len() < limit.min(total) {
+                        let part = tier(&matches, [(&avoided, is_avoided), (&near, is_near)]);
+                        rows.extend(lowest(part, cost, limit - rows.len(), salt));
+                    }
                 }
                 rows
             }
@@ -213,10 +279,18 @@ impl Table {
 
     fn index(&mut self, row: usize, is_member: bool) {
         let profile = &self.agents[row].profile;
+        self.workers.set(row, is_member && profile.is_worker);
         self.names.set(&profile.name, row, is_member);
         self.zones.set(&profile.zone, row, is_member);
         profile.caps.iter().for_each(|term| self.capabilities.set(term, row, is_member));
     }
+}
+
+/// The matches that are in, or are not in, each of two sets.
+fn tier(matches: &[u64], sets: [(&[u64], bool); 2]) -> impl Iterator<Item = usize> {
+    members(matches.iter().enumerate().map(move |(position, &all)| {
+        sets.iter().fold(all, |word, &(set, is_in)| word & if is_in { set[position] } else { !set[position] })
+    }))
 }
 
 /// The rows of the lowest cost, in order.
@@ -270,12 +344,12 @@ mod tests {
             match table.agents.contains(row) {
                 true if random.below(2) == 0 => _ = table.remove(row),
                 true => table.set_status(row, status),
-                false => _ = table.insert(Agent { profile, status }),
+                false => _ = table.insert(Agent::new(profile, status)),
             }
             let [all, any, none, mut name] = [2, 2, 1, 1].map(|most| terms(random, most));
             let query = Query { all, any, none, name: name.pop(), ..Query::default() };
             let rank = |row: usize| {
-                let Agent { profile, status } = &*table.agents[row];
+                let Agent { profile, status, .. } = &*table.agents[row];
                 let has = |term| profile.caps.contains(term);
                 let is_match = query.all.iter().all(has)
                     && (query.any.is_empty() || query.any.iter().any(has))

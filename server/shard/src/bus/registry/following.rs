@@ -10,7 +10,7 @@ use crate::message::Publication;
 use crate::message::origin::split_reply;
 use crate::metrics::Counter;
 use crate::registry::api::SECOND;
-use crate::registry::notes::{Asker, Choice, Input, Loss};
+use crate::registry::notes::{Asker, Choice, Input, Loss, Outcome};
 use crate::router::MatchSet;
 use ringbolt_protocol::headers::AGENT_LOST;
 use ringbolt_protocol::subject::{Pattern, Subject};
@@ -108,7 +108,7 @@ impl Bus {
             done += 1;
             turn.charge(TRACK_STEPS);
             match due {
-                Due::TooOld(number) => self.requests.end_call(number),
+                Due::TooOld(number) => self.requests.end_call(number, Outcome::TimedOut),
                 Due::Lost(number, loss) => self.fail_call(number, loss, turn),
                 Due::Settled => {}
             }
@@ -121,13 +121,13 @@ impl Bus {
 
     pub(super) fn report_ended_calls(&mut self, turn: &mut Turn<'_>) {
         for _ in 0..CALLS_AT_ONCE {
-            let Some(call) = self.requests.ended_calls.pop_front() else { return };
+            let Some((call, outcome)) = self.requests.ended_calls.pop_front() else { return };
             turn.charge(TRACK_STEPS);
             if call.is_watched {
                 self.release_interest(call.asker.account, &call.reply, turn);
             }
             if !self.draining {
-                self.tell_engine(Input::Ended(call.choice.callee), turn);
+                self.tell_engine(Input::Ended(call.choice.callee, outcome), turn);
             }
         }
     }
@@ -143,7 +143,7 @@ impl Bus {
         {
             return;
         }
-        self.requests.end_call(number);
+        self.requests.end_call(number, Outcome::Unknown);
         // A caller that has unsubscribed no longer waits, and its answer may have passed unseen.
         if self.draining || !is_watched && !self.subscribes_to(&asker, &reply, turn) {
             return;
@@ -166,7 +166,7 @@ impl Bus {
         for done in 0..most {
             if let Some(number) = self.requests.calls.first_of(id) {
                 turn.charge(TRACK_STEPS);
-                self.requests.end_call(number);
+                self.requests.end_call(number, Outcome::Unknown);
             } else if !self.registry.held.has_markers_of(id) {
                 return done;
             } else if self.draining || !self.sinks.mesh.is_flooded_with_interest() {

@@ -11,7 +11,7 @@ use crate::message::origin::{PRIVATE_ANSWER, Requester, private_reply, split_rep
 use crate::message::{HeaderOptions, Message, Payload, Publication};
 use crate::metrics::Counter;
 use crate::registry::api::{Answer, Operation, PREFIX, REQUEST_BYTES_MAX, refuse};
-use crate::registry::notes::{Asker, Choice, Input, Note, Request, tag_of};
+use crate::registry::notes::{Asker, Choice, Input, Note, Outcome, Request, tag_of};
 use ringbolt_protocol::subject::{Subject, matches};
 use serde_json::json;
 
@@ -21,6 +21,10 @@ const WINDOW_BYTES: usize = 128 << 10;
 const PENDING_BYTES: usize = 512;
 /// With this much input queued, requests that peers forward are dropped.
 const INPUTS_MAX: usize = 4096;
+const NOBODY: &str = "NATS/1.0 503\r\n\r\n";
+const ONLY_WORKERS: &str = "NATS/1.0 503\r\n\
+    Nats-Service-Error: only task workers have this capability, and they take no calls: submit a task\r\n\
+    Nats-Service-Error-Code: 501\r\n\r\n";
 
 impl Bus {
     /// Whether this server's registry answers on a subject. It yields to the subscribers, streams and imports
@@ -183,18 +187,22 @@ impl Bus {
             }
             Note::Reply(asker, answer) => self.reply_from_registry(&asker, answer, turn),
             Note::Lost(account, inbox, loss) => self.lose_agent(account, &inbox, loss),
-            Note::Done(choices) => {
-                let Pending { bytes, paused, call } =
-                    self.registry.pending.pop_front().expect("a request is pending");
-                self.registry.pending_bytes -= bytes;
-                call.inspect(|call| self.deliver_call(call, &choices, turn));
-                paused.inspect(|&id| self.sinks.delivery.resume(id, turn));
-            }
+            Note::Done(choices) => self.complete_request(&choices, NOBODY, turn),
+            Note::OnlyWorkers => self.complete_request(&[], ONLY_WORKERS, turn),
         }
     }
 
+    /// `refusal` is the header block of the reply to a call that no agent takes.
+    fn complete_request(&mut self, choices: &[Choice], refusal: &str, turn: &mut Turn<'_>) {
+        let Pending { bytes, paused, call } =
+            self.registry.pending.pop_front().expect("a request is pending");
+        self.registry.pending_bytes -= bytes;
+        call.inspect(|call| self.deliver_call(call, choices, refusal, turn));
+        paused.inspect(|&id| self.sinks.delivery.resume(id, turn));
+    }
+
     /// Publishes a call on behalf of its client, so that backpressure and deadlines apply as to any request.
-    fn deliver_call(&mut self, call: &Call, choices: &[Choice], turn: &mut Turn<'_>) {
+    fn deliver_call(&mut self, call: &Call, choices: &[Choice], refusal: &str, turn: &mut Turn<'_>) {
         let Call { ref asker, flags, timestamp_nanos, header_bytes, ref payload, .. } = *call;
         let options = HeaderOptions::read(&payload[..header_bytes as usize], self.identity.unix_epoch_nanos);
         turn.charge(RETAIN_STEPS + steps_of(payload.len()) + steps_of_text(header_bytes as usize));
@@ -228,7 +236,7 @@ impl Bus {
             self.dead_letter_unroutable(&Message { subject: &call.subject, publication }, turn);
         } else {
             turn.counters.add(Counter::NoResponders, 1);
-            self.send_registry_reply(asker, "NATS/1.0 503\r\n\r\n", "", turn);
+            self.send_registry_reply(asker, refusal, "", turn);
         }
     }
 
@@ -257,9 +265,9 @@ impl Bus {
         let is_taken =
             is_listening && self.publish_as(publication.publisher, &choice.subject, publication, turn);
         match number {
-            Some(number) if !is_taken => self.requests.end_call(number),
+            Some(number) if !is_taken => self.requests.end_call(number, Outcome::Unknown),
             None if asker.reply.is_some() && !self.draining => {
-                self.tell_engine(Input::Ended(choice.callee.clone()), turn);
+                self.tell_engine(Input::Ended(choice.callee.clone(), Outcome::Unknown), turn);
             }
             _ => {}
         }

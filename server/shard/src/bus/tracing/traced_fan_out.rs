@@ -287,7 +287,7 @@ impl Bus {
         if !is_only && !plain.is_empty() {
             turn.counters.add(Counter::DropsExpired, publication.header_options.is_expired(turn.now).into());
             if way.is_some() && self.requests.tracks(own, subject) {
-                except = self.requests.late(own, subject, publication.correlation_id, turn);
+                except = self.requests.late(own, subject, publication, turn);
             }
         }
         let mut taken = except.is_some();
