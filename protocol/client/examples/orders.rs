@@ -58,12 +58,9 @@ pub async fn run(addresses: &str, out: &mut impl Write) -> Result<(), Box<dyn Er
 
     let registration =
         Registration { name: "crier".into(), caps: vec!["shout".into()], ..Default::default() };
-    let (agent, responder) = (client.registry().register(registration).await?, client.clone());
+    let agent = client.registry().register(registration).await?;
     tokio::spawn(async move {
-        while let Some(call) = agent.calls().next().await.transpose()? {
-            responder.respond(&call, call.payload.to_ascii_uppercase()).await?;
-        }
-        ringbolt_client::Result::<()>::Ok(())
+        agent.run(8, |call| async move { Ok(call.payload.to_ascii_uppercase().into()) }).await
     });
     let reply = client.registry().call("shout", "ahoy").await?;
     writeln!(out, "{}", str::from_utf8(&reply.payload)?)?;

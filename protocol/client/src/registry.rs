@@ -1,6 +1,11 @@
 //! The agent registry: registering, finding and calling programs by capability.
 
-use crate::api::{Retry, parse_reply, to_json, token};
+mod handler;
+mod watch;
+
+pub use watch::Watch;
+
+use crate::api::{Retry, to_json, token};
 use crate::client::{Client, Subscriber, Topic, lock};
 use crate::error::{Error, Result};
 use crate::message::{Message, Publish};
@@ -124,6 +129,7 @@ impl Registry {
         check_load(registration.load).and(check_load(registration.load_per_call))?;
         let inbox = registration.inbox.get_or_insert_with(|| self.client.session(Session::unique_name));
         let calls = self.client.subscribe(format!("$REG.agent.{}.>", token("inbox", inbox)?)).await?;
+        calls.rank_calls();
         let keeper = Arc::new(Keeper {
             registry: self.clone(),
             registration: Mutex::new(registration),
@@ -189,9 +195,9 @@ impl Registry {
         }
     }
 
-    /// Follows changes. They are not stored, so list the agents again after a reconnect.
+    /// Returns `up` for each current agent, and then every change, including those during a reconnect.
     pub async fn watch(&self) -> Result<Watch> {
-        self.client.subscribe("$EVENTS.agent.*").await.map(Watch)
+        Watch::start(self.clone()).await
     }
 
     async fn ask<T: DeserializeOwned>(&self, operation: &str, mut body: Value, retry: Retry) -> Result<T> {
@@ -199,14 +205,6 @@ impl Registry {
             fields.retain(|_, value| !value.is_null());
         }
         self.client.call_json(&format!("$REG.{operation}"), &to_json(&body)?, retry).await
-    }
-}
-
-pub struct Watch(Subscriber);
-
-impl Watch {
-    pub async fn next(&self) -> Result<Change> {
-        parse_reply(&self.0.receive().await?)
     }
 }
 
@@ -222,7 +220,8 @@ impl Agent {
         lock(&self.keeper.lease).id.clone()
     }
 
-    /// The calls, to be answered with [`Client::respond`]. Each subject ends with the capability.
+    /// The calls, to be answered with [`Client::respond`]. Each subject ends with the capability. The most
+    /// urgent call comes first, and one whose deadline has passed is skipped.
     pub fn calls(&self) -> &Subscriber {
         &self.calls
     }

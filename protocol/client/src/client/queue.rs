@@ -2,17 +2,24 @@
 //!
 //! A full queue first holds up reading, which passes the pressure to the server. That also delays replies and
 //! other subscriptions, so after `HOLD_TIME` the queue drops instead, until it is half empty.
+//!
+//! The calls of an agent wait here while it is busy, so its queue keeps their priorities and deadlines.
 
 use crate::error::{Error, Result};
 use crate::message::{Message, MessageRef};
+use ringbolt_protocol::command::Priority;
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 pub const HOLD_TIME: Duration = Duration::from_secs(1);
+const URGENCY: [Priority; 5] =
+    [Priority::Critical, Priority::High, Priority::Normal, Priority::Low, Priority::Background];
 
 #[derive(Default)]
 pub struct Queue {
     items: VecDeque<Result<Message>>,
+    /// An agent's calls, by priority with the most urgent first. Empty for other subscribers.
+    lanes: Vec<VecDeque<Message>>,
     bytes: usize,
     bytes_max: usize,
     pub is_dropping: bool,
@@ -27,10 +34,17 @@ impl Queue {
         Queue { bytes_max, ..Queue::default() }
     }
 
+    pub fn rank_calls(&mut self) {
+        self.lanes.resize_with(URGENCY.len(), VecDeque::new);
+    }
+
     pub fn push(&mut self, message: &MessageRef<'_>) {
         if !self.is_dropping {
             self.bytes += message.footprint();
-            return self.items.push_back(Ok(message.to_message()));
+            return match self.lanes.iter_mut().zip(URGENCY).find(|(_, own)| *own == message.priority) {
+                Some((lane, _)) => lane.push_back(message.to_message()),
+                None => self.items.push_back(Ok(message.to_message())),
+            };
         }
         self.dropped += 1;
         match self.items.back_mut() {
@@ -46,16 +60,27 @@ impl Queue {
 
     /// `None` if the caller must wait, and `Error::Closed` after the last item.
     pub fn pop(&mut self) -> Option<Result<Message>> {
+        while let Some(call) = self.lanes.iter_mut().find_map(VecDeque::pop_front) {
+            self.release(&call);
+            if call.deadline().is_none_or(|deadline| deadline > SystemTime::now()) {
+                return Some(Ok(call));
+            }
+        }
         let item = self.items.pop_front();
         if let Some(Ok(message)) = &item {
-            self.bytes -= message.view().footprint();
-            self.is_dropping &= self.bytes > self.bytes_max / 2;
+            self.release(message);
         }
         item.or(self.is_ended.then_some(Err(Error::Closed)))
     }
 
+    fn release(&mut self, message: &Message) {
+        self.bytes -= message.view().footprint();
+        self.is_dropping &= self.bytes > self.bytes_max / 2;
+    }
+
+    /// If this is true, `pop` takes no error out of the queue.
     pub fn has_message(&self) -> bool {
-        matches!(self.items.front(), Some(Ok(_)))
+        self.items.front().map_or_else(|| self.lanes.iter().any(|lane| !lane.is_empty()), Result::is_ok)
     }
 
     pub fn is_holding(&self) -> bool {

@@ -121,6 +121,11 @@ impl Subscriber {
         self.id
     }
 
+    /// From now on, returns the most urgent message first, and none whose deadline has passed.
+    pub(crate) fn rank_calls(&self) {
+        self.client.shared().with(|state| state.queues.get_mut(&self.id).map(Queue::rank_calls));
+    }
+
     pub(crate) async fn receive(&self) -> Result<Message> {
         self.client.shared().until(self.topic(), |state| state.pop(self.id)).await
     }

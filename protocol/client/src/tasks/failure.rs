@@ -134,6 +134,13 @@ impl Failure {
         &self.reason
     }
 
+    /// The code and the text of an agent's error.
+    pub(crate) fn of_call(&self) -> (&'static str, String) {
+        let text =
+            self.reason.chars().take(REASON_CHARS_MAX).map(|one| if one.is_control() { ' ' } else { one });
+        (if self.is_permanent { "400" } else { "500" }, text.collect())
+    }
+
     pub(super) fn without_detail(self) -> Failure {
         Failure { detail: String::new(), ..self }
     }
