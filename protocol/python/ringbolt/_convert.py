@@ -7,11 +7,14 @@ import traceback
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from .errors import Error, InvalidError
+from .errors import Decline, Error, InvalidError, RateLimited, RejectTask, RetryTask
 from .types import ConnectOptions, Payload, Readable
 
 # The extension copies what it is given, so large data crosses in pieces of this size.
 PIECE_BYTES = 1 << 20
+
+# The exceptions by which a handler chooses its outcome. Of several in a group, the first kind counts.
+VERDICTS = (RejectTask, RateLimited, Decline, RetryTask)
 
 # The fields that JetStream counts in nanoseconds.
 DURATIONS = {
@@ -70,8 +73,15 @@ def printable(text: str) -> str:
     return text.encode(errors="replace").decode()
 
 
+def text_of(error: BaseException) -> str:
+    try:
+        return printable(str(error))
+    except Exception:  # noqa: BLE001
+        return "an exception that has no text"
+
+
 def describe(error: BaseException) -> str:
-    return printable(f"{type(error).__name__}: {error}")
+    return f"{type(error).__name__}: {text_of(error)}"
 
 
 def stack(error: BaseException) -> str:
@@ -79,13 +89,27 @@ def stack(error: BaseException) -> str:
     return printable("".join(traceback.format_exception(error)).rstrip())
 
 
-def causes(error: BaseException) -> list[BaseException]:
-    """An exception, the ones that it was raised from, and the members of groups among them."""
-    found = [error]
+def causes(error: BaseException, until: tuple[type[Error], ...] = ()) -> list[BaseException]:
+    """An exception, the ones that it was raised from, and the members of groups among them.
+
+    It does not look behind an exception of the types `until`.
+    """
+    found, seen = [error], {id(error)}
     for own in found:
         members = own.exceptions if isinstance(own, BaseExceptionGroup) else ()
-        found += [cause for cause in (own.__cause__, *members) if cause is not None and cause not in found]
+        for cause in () if isinstance(own, until) else (own.__cause__, *members):
+            if cause is not None and id(cause) not in seen:
+                seen.add(id(cause))
+                found.append(cause)
     return found
+
+
+def verdict_of(error: BaseException) -> BaseException | None:
+    """The handler's choice, which a task group or a framework may have wrapped in its own exception."""
+    found = causes(error, until=VERDICTS)
+    if pauses := [own for own in found if isinstance(own, RateLimited)]:
+        found.insert(0, max(pauses, key=lambda pause: pause.duration))
+    return next((own for kind in VERDICTS for own in found if isinstance(own, kind)), None)
 
 
 def failed_tasks(error: BaseException) -> list[str]:

@@ -6,7 +6,7 @@ from functools import cached_property, partial
 from typing import Any, Unpack
 
 from .. import _native, _tracing
-from .._convert import causes, describe, failed_tasks, printable, stack
+from .._convert import causes, describe, failed_tasks, printable, stack, text_of, verdict_of
 from .._lifetime import LOG
 from .._requests import Submission
 from .._values import decode, duration, encode, unix_time
@@ -203,15 +203,24 @@ class Job:
             raise RejectTask(describe(error)) from error
 
     def _fail(self, error: BaseException) -> _native.Operation[object]:
-        job, children = self._job, failed_tasks(error)
-        if isinstance(error, RejectTask):
-            return job.reject(printable(str(error)), stack(error), children)
-        if isinstance(error, RetryTask):
-            return job.fail(printable(str(error)), stack(error), error.delay, children)
-        if isinstance(error, Decline):
+        """Reading an exception runs the program's code, and the job needs an outcome even if that fails."""
+        try:
+            return self._outcome_of(error)
+        except BaseException as unreadable:  # noqa: BLE001
+            reason = f"{describe(error)} (cannot read it: {describe(unreadable)})"
+            LOG.warning("attempt %d of task %r failed: %s", self.attempt, self.id, reason)
+            return self._job.fail(reason, "", None, [])
+
+    def _outcome_of(self, error: BaseException) -> _native.Operation[object]:
+        job, children, verdict = self._job, failed_tasks(error), verdict_of(error)
+        if isinstance(verdict, RejectTask):
+            return job.reject(text_of(verdict), stack(error), children)
+        if isinstance(verdict, RetryTask):
+            return job.fail(text_of(verdict), stack(error), verdict.delay, children)
+        if isinstance(verdict, Decline):
             return job.decline()
-        if isinstance(error, RateLimited):
-            return job.pause(printable(str(error)), error.duration, bool(error.tenant_only))
+        if isinstance(verdict, RateLimited):
+            return job.pause(text_of(verdict), verdict.duration, bool(verdict.tenant_only))
         if not (isinstance(error, TaskCanceledError) and job.is_canceled()):
             LOG.warning("attempt %d of task %r failed", self.attempt, self.id, exc_info=error)
         incurable, prefix = self._incurable

@@ -12,7 +12,7 @@ from .._requests import Submission
 from .._values import decode, encode
 from ..aio import _runner as aio_runner
 from ..blocking import _runner as blocking_runner
-from ..errors import ApiError, Decline, InvalidError, StaleAnswerError
+from ..errors import ApiError, InvalidError, StaleAnswerError
 from ..types import (
     FailedAttempt,
     Question,
@@ -286,5 +286,5 @@ def _failing(job: aio.Job | blocking.Job, run: Run) -> Iterator[None]:
     try:
         yield
     except Exception as error:  # noqa: BLE001
-        run.error = None if isinstance(error, Decline) else error
         job._fail(error)
+        run.error = None if run.outcome == "declined" else error

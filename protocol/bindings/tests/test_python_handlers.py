@@ -1,0 +1,88 @@
+"""Handlers as programs write them: with task groups, odd exceptions, thread-local state and any result."""
+
+import asyncio
+import dataclasses
+
+import pytest
+import ringbolt
+from conftest import Server
+from ringbolt import Client, Decline, RateLimited, RejectTask, aio
+from ringbolt.testing import FakeTask
+
+pytestmark = pytest.mark.both_wheels
+
+
+def caused(error: Exception, cause: Exception) -> Exception:
+    error.__cause__ = cause
+    return error
+
+
+@pytest.mark.parametrize("verdict", [RateLimited(0.01), Decline(), RejectTask("no")], ids=repr)
+def test_verdict_works_through_task_groups_and_causes(server: Server, verdict: Exception) -> None:
+    attempts = []
+
+    async def tool() -> None:
+        raise RuntimeError("the tool has failed") from verdict
+
+    async def handle(job: aio.Job) -> None:
+        attempts.append(job.attempt)
+        if len(attempts) == 1:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(tool())
+
+    async def main() -> None:
+        async with await aio.connect(server.address) as bus, await bus.tasks.work("a", handle, attempts=1):
+            if isinstance(verdict, RejectTask):
+                with pytest.raises(ringbolt.TaskFailedError) as failure:
+                    await bus.tasks.call("a")
+                assert (failure.value.reason, failure.value.error) == ("rejected", "no")
+            else:
+                await bus.tasks.call("a")
+                assert len(attempts) == 2
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("error", "outcome"),
+    [
+        (ExceptionGroup("", [ValueError(), Decline(), RateLimited(1)]), "paused"),
+        (ExceptionGroup("", [RateLimited(1), ExceptionGroup("", [RejectTask()])]), "rejected"),
+        (caused(RateLimited(1), RejectTask()), "paused"),
+        (caused(ValueError(), Decline()), "declined"),
+    ],
+)
+def test_outer_verdict_wins_and_then_the_strongest(error: Exception, outcome: str) -> None:
+    def handle(_: ringbolt.Job) -> None:
+        raise error
+
+    run = FakeTask().run(handle)
+    assert (run.outcome, run.error) == (outcome, None if outcome == "declined" else error)
+
+
+class Mute(Exception):
+    def __str__(self) -> str:
+        raise ValueError
+
+
+class Uninitialized(RateLimited):
+    def __init__(self) -> None:
+        pass
+
+
+@dataclasses.dataclass
+class Incomparable(Exception):
+    def __eq__(self, other: object) -> bool:
+        raise ValueError
+
+
+@pytest.mark.parametrize(
+    "error", [Mute(), Uninitialized(), caused(Incomparable(), Incomparable())], ids=["str", "init", "eq"]
+)
+def test_odd_exception_fails_its_attempt(client: Client, error: Exception) -> None:
+    def handle(_: ringbolt.Job) -> None:
+        raise error
+
+    with client.tasks.work("a", handle, attempts=1), pytest.raises(ringbolt.TaskFailedError) as failure:
+        client.tasks.call("a", timeout=15)
+    assert type(error).__name__ in failure.value.error
