@@ -1,11 +1,13 @@
 """Handlers as programs write them: with task groups, odd exceptions, thread-local state and any result."""
 
 import asyncio
+import contextvars
 import dataclasses
+import threading
 
 import pytest
 import ringbolt
-from conftest import Server
+from conftest import Server, wait_until
 from ringbolt import Client, Decline, RateLimited, RejectTask, aio
 from ringbolt.testing import FakeTask
 
@@ -86,3 +88,22 @@ def test_odd_exception_fails_its_attempt(client: Client, error: Exception) -> No
     with client.tasks.work("a", handle, attempts=1), pytest.raises(ringbolt.TaskFailedError) as failure:
         client.tasks.call("a", timeout=15)
     assert type(error).__name__ in failure.value.error
+
+
+def test_blocking_worker_has_one_thread_per_slot(client: Client) -> None:
+    threads: set[threading.Thread] = set()
+    user = contextvars.ContextVar("user", default="nobody")
+    both = threading.Barrier(2)
+
+    def handle(job: ringbolt.Job) -> str:
+        threads.add(threading.current_thread())
+        both.wait(30)
+        inherited = user.get()
+        user.set(job.id)
+        return inherited
+
+    tasks = [client.tasks.submit("a") for _ in range(40)]
+    with client.tasks.work("a", handle, concurrency=2):
+        assert {task.result() for task in tasks} == {b"nobody"}
+    assert len(threads) == 2
+    wait_until(lambda: not any(thread.is_alive() for thread in threads))

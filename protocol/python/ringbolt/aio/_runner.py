@@ -284,3 +284,16 @@ class Activity:
     async def join(self, timeout: float | None = None) -> None:
         """Cancelling the wait leaves the function running."""
         await asyncio.wait([self._task], timeout=timeout)
+
+
+class Slots:
+    """Runs each handler as a task of its own. The worker gets no more jobs than it has slots."""
+
+    def __init__(self, _count: int) -> None:
+        pass
+
+    def start(self, function: Callable[[], Coroutine[None, None, None]]) -> Activity:
+        return Activity(function)
+
+    def close(self) -> None:
+        """Does nothing, because a task ends with its function."""

@@ -13,7 +13,7 @@ from .._values import duration
 from ..errors import Error, _Interrupted
 from ..types import Suspension, Value
 from ._job import Job
-from ._runner import Activity, Handler, Interrupts, Runner, call_handler
+from ._runner import Activity, Handler, Interrupts, Runner, Slots, call_handler
 
 # How often an interrupted worker checks that it is still connected.
 CHECK_SECONDS = 0.1
@@ -27,13 +27,14 @@ class Worker:
     """Runs a handler for each job, in the background. Close it before its client."""
 
     def __init__(
-        self, runner: Runner, worker: _native.Worker, handler: Handler[Job], interrupt: bool
+        self, runner: Runner, worker: _native.Worker, handler: Handler[Job], concurrency: int, interrupt: bool
     ) -> None:
         self._runner = runner
         self._worker = worker
         self._handler = handler
         self._interrupt = interrupt
         self._interrupts = Interrupts()
+        self._slots = Slots(concurrency)
         self._failure: Error | None = None
         # A task that is cancelled before its first turn runs none of its code.
         self._unstarted: set[_native.Job] = set()
@@ -114,11 +115,12 @@ class Worker:
                     running[:] = [activity for activity in running if not activity.is_done]
                     kept = len(running)
                 self._unstarted.add(job)
-                running.append(Activity(partial(self._handle, job)))
+                running.append(self._slots.start(partial(self._handle, job)))
         except Error as error:
             LOG.warning("a worker has ended: %s", error)
             self._failure = error
         finally:
+            self._slots.close()
             self._worker.stop()
 
     async def _handle(self, backend: _native.Job) -> None:

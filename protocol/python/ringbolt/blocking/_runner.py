@@ -1,13 +1,16 @@
 """Runs operations by blocking, while a native thread does the client's I/O."""
 
+import contextvars
+import queue
 import threading
 import weakref
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from typing import ClassVar, TypeVar
 
 from .. import _native
-from .._lifetime import Connection, log_loss
+from .._lifetime import LOG, Connection, log_loss
 from ..errors import Error, RejectTask, _Interrupted
 from ..types import Suspension, Value
 
@@ -75,13 +78,19 @@ class Interrupts:
             raise _Interrupted
 
 
+def _start_thread(function: Callable[[], None]) -> None:
+    threading.Thread(target=function, name="ringbolt-worker", daemon=True).start()
+
+
 class Activity:
     """Runs a function in the background, on a thread that does not keep the program from exiting."""
 
-    def __init__(self, function: Callable[[], None]) -> None:
+    def __init__(
+        self, function: Callable[[], None], start: Callable[[Callable[[], None]], None] = _start_thread
+    ) -> None:
         # Ctrl-C during Thread.join() can make a running thread count as finished.
         self._done = threading.Event()
-        threading.Thread(target=self._run, args=[function], name="ringbolt-worker", daemon=True).start()
+        start(partial(self._run, function))
 
     @property
     def is_done(self) -> bool:
@@ -99,3 +108,41 @@ class Activity:
             function()
         finally:
             self._done.set()
+
+
+class Slots:
+    """Runs handlers on one thread per slot, because libraries such as Django keep a connection per thread.
+
+    A ThreadPoolExecutor would keep the program from exiting. Only one thread may call the methods.
+    """
+
+    def __init__(self, count: int) -> None:
+        self._count = count
+        self._threads = 0
+        self._idle = threading.Semaphore(0)
+        self._functions: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+
+    def start(self, function: Callable[[], None]) -> Activity:
+        return Activity(function, self._assign)
+
+    def close(self) -> None:
+        """The threads end after the functions that were started."""
+        for _ in range(self._threads):
+            self._functions.put(None)
+
+    def _assign(self, function: Callable[[], None]) -> None:
+        if self._threads < self._count and not self._idle.acquire(blocking=False):
+            _start_thread(self._serve)
+            self._threads += 1
+        self._functions.put(function)
+
+    def _serve(self) -> None:
+        while function := self._functions.get():
+            try:
+                # The context variables of one job must not reach the next.
+                contextvars.Context().run(function)
+            except Exception:  # noqa: BLE001
+                LOG.exception("a worker could not run a job")
+            # An idle thread must not keep the job's data.
+            del function
+            self._idle.release()

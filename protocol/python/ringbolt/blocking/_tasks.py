@@ -235,7 +235,7 @@ class Tasks:
             duration("backoff", seconds)
         queue = (attempts, duration("wait", wait), backoff, duration("attempt_timeout", attempt_timeout))
         worker = self._runner.run(self._tasks.worker(capability, name, concurrency, queue))
-        started = Worker(self._runner, worker, handler, interrupt)
+        started = Worker(self._runner, worker, handler, concurrency, interrupt)
         self._workers.add(started)
         return started
 
