@@ -72,7 +72,6 @@ pub struct Source(Kind);
 enum Kind {
     Subscriber(Subscriber),
     Agent(Agent),
-    Changes(registry::Watch),
     Stored(Stored),
 }
 
@@ -93,6 +92,7 @@ enum Cursor {
     Watch(Box<kv::Watch>),
     Objects(Box<objects::Watch>),
     Task(Box<tasks::Watch>),
+    Agents(Box<registry::Watch>),
 }
 
 impl Source {
@@ -113,7 +113,7 @@ impl Source {
     pub async fn receive(&self, max: usize) -> Result<Vec<Received>> {
         check_count(max)?;
         match &self.0 {
-            Kind::Stored(_) | Kind::Changes(_) => Ok(vec![self.next().await?]),
+            Kind::Stored(_) => Ok(vec![self.next().await?]),
             Kind::Subscriber(_) | Kind::Agent(_) => {
                 let messages = self.subscriber()?.next_many(max).await.ok_or(Error::Closed)??;
                 Ok(messages.into_iter().map(Received::from).collect())
@@ -125,10 +125,6 @@ impl Source {
     pub async fn next(&self) -> Result<Received> {
         match &self.0 {
             Kind::Stored(stored) => stored.next().await,
-            Kind::Changes(watch) => {
-                let change = watch.next().await?;
-                Ok(Received::new(change.event.clone(), json::print(change)?.into()))
-            }
             Kind::Subscriber(_) | Kind::Agent(_) => {
                 self.subscriber()?.next().await.ok_or(Error::Closed)?.map(Received::from)
             }
@@ -219,6 +215,10 @@ impl Cursor {
                 };
                 Ok(Received { deliveries: update.attempt, ..received })
             }
+            Cursor::Agents(watch) => {
+                let change = watch.next().await?;
+                Ok(Received::new(change.event.clone(), json::print(change)?.into()))
+            }
             Cursor::Objects(watch) => {
                 let info = watch.next().await?;
                 let received = Received::new(info.name.clone(), json::print(info)?.into());
@@ -242,7 +242,7 @@ impl From<Agent> for Source {
 
 impl From<registry::Watch> for Source {
     fn from(watch: registry::Watch) -> Self {
-        Self(Kind::Changes(watch))
+        Self::stored(0, Cursor::Agents(watch.into()))
     }
 }
 

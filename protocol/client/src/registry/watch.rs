@@ -53,6 +53,8 @@ impl Watch {
                 (Some(state.link.session.statistics().connects) != listed).then_some(None)
             });
             match race(async { Some(self.events.receive().await) }, reconnect).await {
+                // The listing has this change too, after the ends that were missed.
+                Some(Ok(_)) if listed != Some(client.statistics().connects) => {}
                 // Another program may have published something else on the subjects of events.
                 Some(Ok(event)) => {
                     if let Ok(change) = serde_json::from_slice(&event.payload) {
