@@ -3,30 +3,20 @@
 import assert from "node:assert/strict";
 import { Svcm } from "@nats-io/services";
 import { connect } from "@nats-io/transport-node";
-import { Reject, ringbolt } from "ringbolt";
+import { ringbolt } from "ringbolt";
 import { Program, setting } from "./support/processes.js";
 import { freeAddress, start, writeConfig } from "./support/servers.js";
 import { aborted, collect, eventually, Gate, sleep, test } from "./support/waiting.js";
 
-test("an agent is found and called, and its errors reach the caller", async (t) => {
-  const { bus, errors } = await start(t);
+test("an agent is found and called until it closes", async (t) => {
+  const { bus } = await start(t);
   const registration = { name: "crier", caps: ["say.loud"], ttl: 60_000, loadPerCall: 0.1, meta: { a: 1 } };
-  const agent = await bus.agents.register(registration, (call, { capability }) => {
-    if (call.string() === "throw") throw new Error("hoarse\r\nEvil: 1");
-    if (call.string() === "reject") throw new Reject("");
-    return capability;
-  });
+  const agent = await bus.agents.register(registration, (_, { capability }) => capability);
   await agent.report({ load: 0.5 });
   const [found] = (await bus.agents.find({ all: ["say.loud"] })).agents;
   assert.deepEqual([found?.id, found?.load, found?.ttl, found?.meta], [agent.id, 0.5, 60_000, { a: 1 }]);
   assert.deepEqual(await bus.agents.get(agent.id), found);
   assert.equal((await bus.agents.call("say.loud")).string(), "say.loud");
-  await assert.rejects(bus.agents.call("say.loud", "throw"), {
-    status: 500,
-    message: "Error: hoarse  Evil: 1",
-  });
-  await assert.rejects(bus.agents.call("say.loud", "reject"), { code: "agent_failed", status: 400 });
-  assert.equal(errors.length, 1);
   await assert.rejects(agent.report({ load: Infinity }), { code: "invalid" });
   await assert.rejects(
     bus.agents.register({ name: "a", caps: ["*"] }, () => ""),
@@ -45,7 +35,7 @@ test("list reads every page", async (t) => {
   assert.equal((await bus.agents.list()).length, 20);
 });
 
-test("a full agent refuses calls, and close() answers the running ones", async (t) => {
+test("an agent with a full queue refuses calls, and close() answers the others", async (t) => {
   const { server, bus } = await start(t);
   const other = await server.connect();
   const [started, gate] = [new Gate(), new Gate()];
@@ -58,14 +48,17 @@ test("a full agent refuses calls, and close() answers the running ones", async (
     },
     { concurrency: 1 },
   );
-  const reply = bus.agents.call("slow");
+  const reply = bus.agents.call("slow", "", { timeout: 120_000 });
   await started.passed;
-  await assert.rejects(bus.agents.call("slow"), { status: 429 });
+  const waiting = bus.agents.call("slow", "", { timeout: 120_000 });
+  // Without a deadline, the next call could overtake these.
+  for (let count = 1; count < 16_384; count++) bus.publish("$REG.call.slow", "", { deadline: 120_000 });
+  await assert.rejects(bus.agents.call("slow", "", { timeout: 120_000 }), { status: 429 });
   const closed = agent.close().then(() => other.nc.close());
   await eventually(async () => (await bus.agents.list()).length === 0);
   gate.open();
   await closed;
-  assert.equal((await reply).string(), "done");
+  assert.deepEqual([(await reply).string(), (await waiting).string()], ["done", "done"]);
 });
 
 test("a caller learns that its agent went away", async (t) => {

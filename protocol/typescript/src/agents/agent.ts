@@ -14,7 +14,7 @@ export interface Agent extends AsyncDisposable {
   readonly id: string;
   /** Reports load or health. If the registry is unreachable, the report is repeated in the background. */
   report(state: AgentState, options?: WaitOptions): Promise<void>;
-  /** Leaves the registry, and waits until the running calls are answered. */
+  /** Leaves the registry, and waits until the running and the waiting calls are answered. */
   close(options?: WaitOptions): Promise<void>;
 }
 

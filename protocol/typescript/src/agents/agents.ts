@@ -24,7 +24,7 @@ import {
 import { watchAgents } from "./watch.js";
 
 export interface RegisterOptions extends WaitOptions {
-  /** How many calls run at once, 4096 by default. Further calls fail with status 429. */
+  /** How many calls run at once, 4096 by default. Further calls wait, and the most urgent runs next. */
   concurrency?: number | undefined;
 }
 
