@@ -180,5 +180,7 @@ pub async fn request(message: &Outgoing, client: &Client, out: Output) -> Result
 /// Fails after printing if the reply is a service error.
 pub fn print_reply(reply: &Message, out: Output) -> Result {
     out.payload(&message_json(reply), &reply.payload, b"")?;
-    reply.headers.get("Nats-Service-Error").map_or(Ok(()), |error| Err(Status::Failed.because(error)))
+    let code = reply.headers.get("Nats-Service-Error-Code").map(|code| format!("error code {code}"));
+    let error = reply.headers.get("Nats-Service-Error").map(str::to_owned).or(code);
+    error.map_or(Ok(()), |error| Err(Status::Failed.because(error)))
 }

@@ -48,6 +48,16 @@ fn observed_call_fails_when_its_agent_exits() {
 }
 
 #[test]
+fn call_reports_the_error_of_an_agent_and_advises_a_task_for_a_worker() {
+    let shell = Shell::start(&[]);
+    shell.run("ringbolt agents register one x --ttl 10m --inbox w");
+    let _agent = shell.listen("ringbolt reply '$REG.agent.w.>' --command 'echo broken >&2; exit 1'");
+    shell.fails("ringbolt agents call x job", 1, "exit status");
+    shell.run(r#"ringbolt agents register two y --ttl 10m --meta '{"task_worker":true}'"#);
+    shell.fails("ringbolt agents call y job", 1, "submit a task");
+}
+
+#[test]
 fn disabled_registry_is_explained() {
     Shell::start(&["--registry", "no"]).fails("ringbolt agents list", 1, "no registry answers");
 }

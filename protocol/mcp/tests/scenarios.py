@@ -118,9 +118,16 @@ async def stuck_queue_is_explained(mcp: Client, bus: Bus) -> None:
 
 async def agent_is_called_by_capability(mcp: Client, bus: Bus) -> None:
     async def answer(task: Msg) -> None:
+        if task.data == b"throw":
+            await bus.publish(task.reply, headers={"Nats-Service-Error": "out of order"})
+            return
         await task.respond(f"{task.subject.split('.')[2]}: {task.data.decode()}".encode())
 
     await fails("no healthy agent", mcp, "agent_call", capability="translate")
+    worker = {"name": "worker", "caps": ["translate"], "meta": {"task_worker": True}}
+    registered = await bus.request("$REG.register", json.dumps(worker).encode(), PATIENCE)
+    await fails("submit a task", mcp, "agent_call", capability="translate")
+    await bus.request(f"$REG.leave.{json.loads(registered.data)['id']}", b"", PATIENCE)
     await bus.subscribe("$REG.agent.>", cb=answer)
     for name, capability, load in (("busy", "translate", 9), ("idle", "translate", 1), ("other", "ocr", 0)):
         registration = {"name": name, "inbox": name, "caps": [capability], "load": load}
@@ -128,6 +135,7 @@ async def agent_is_called_by_capability(mcp: Client, bus: Bus) -> None:
     found = await call(mcp, "agents_find", capabilities=["translate"])
     assert [agent["name"] for agent in found["agents"]] == ["idle", "busy"]
     assert (await call(mcp, "agent_call", capability="translate", payload="hi"))["payload"] == "idle: hi"
+    await fails("reported an error: out of order", mcp, "agent_call", capability="translate", payload="throw")
 
 
 async def call_fails_with_its_agent(mcp: Client, bus: Bus) -> None:
