@@ -34,7 +34,7 @@ def metadata_files(project: dict[str, Any], version: str) -> dict[str, bytes]:
         "Metadata-Version: 2.4",
         f"Name: {project['name']}",
         f"Version: {version}",
-        "Summary: Python client for the tasks and the agent registry of the ringbolt message bus",
+        "Summary: Python client for the tasks, agents, messages and buckets of the ringbolt message bus",
         f"License-Expression: {project['license']}",
         *(f"License-File: {path.name}" for path in licenses),
         *(

@@ -11,6 +11,7 @@ REPLACEMENTS = {
     r"\b(async|await) ": "",
     r"__a(enter|exit|iter|next)__": r"__\1__",
     "StopAsyncIteration": "StopIteration",
+    r"\basyncio(?=\n|\.Semaphore)": "threading",
     # The imports must stay sorted.
     "AsyncIterator, Callable": "Callable, Iterator",
     "AsyncIterator": "Iterator",

@@ -1,4 +1,4 @@
-"""What only the portable wheel does. The tests that are marked both_wheels cover its tasks and agents."""
+"""What only the portable wheel does. The tests that are marked both_wheels cover the rest."""
 
 import ast
 import asyncio
@@ -38,15 +38,15 @@ def test_wheel_has_no_native_code_and_defaults_to_the_nats_port() -> None:
 
 
 def test_every_method_of_the_extension_has_a_counterpart() -> None:
-    from ringbolt._portable import Client, Job, Message, Task, Tasks, Worker
+    from ringbolt._portable import Bucket, Client, Job, Message, Task, Tasks, Worker
 
     stub = {
         node.name: node.body
         for node in ast.parse((PACKAGE / "_native.pyi").read_text()).body
         if isinstance(node, ast.ClassDef)
     }
-    for own in Client, Job, Message, Task, Tasks, Worker:
-        assert {method.name for method in stub[own.__name__]} - set(dir(own)) <= {"_operation"}
+    for own in Bucket, Client, Job, Message, Task, Tasks, Worker:
+        assert {method.name for method in stub[own.__name__]} <= set(dir(own))
 
 
 @pytest.mark.parametrize("platform", ["darwin", "win32"])
@@ -80,10 +80,11 @@ run(main())
 
 def test_calls_that_need_the_extension_say_so(server: Server, client: Client) -> None:
     for call in [
-        lambda: client.publish("a"),
-        lambda: client.subscribe("a"),
+        lambda: client.publish("a", timestamp_ns=1),
+        lambda: client.subscribe("a", "workers;ack"),
+        lambda: client.subscribe("a", slow_consumer="drop-oldest"),
         lambda: client.streams.create("A"),
-        lambda: client.kv.create("a"),
+        lambda: client.streams.in_domain("hub").publish("a"),
         lambda: client.objects.create("a"),
         lambda: client.transfers.offer("a", "b"),
         lambda: client.request("a", correlated=True),
@@ -109,6 +110,13 @@ def test_arguments_cannot_break_the_protocol(client: Client) -> None:
         lambda: client.tasks.submit("work", bytes(20_000_000)),
         lambda: client.tasks.schedule("work", name="a", cron="@daily\nA: b"),
         lambda: client.registry.call("a 0\r\n"),
+        lambda: client.publish("a b"),
+        lambda: client.publish("a", reply="b 0\r\n"),
+        lambda: client.publish("a", bytes(20_000_000)),
+        lambda: client.subscribe("a.>.b"),
+        lambda: client.subscribe("a", "b 1\r\n"),
+        lambda: client.kv.create("a").put("a b", ""),
+        lambda: client.kv.create("a").watch("a\r\n"),
         lambda: client.registry.get("a b"),
         lambda: client.registry.register("a", inbox="*"),
     ]:

@@ -10,7 +10,15 @@ from typing import Any
 
 import pytest
 import ringbolt
-from conftest import ROOT, TRANSPORTS, Server, guide_examples, run, wait_until
+from conftest import (
+    IS_PORTABLE,
+    ROOT,
+    TRANSPORTS,
+    Server,
+    guide_examples,
+    run,
+    wait_until,
+)
 from ringbolt import Client
 
 
@@ -53,6 +61,7 @@ def test_transport_keeps_order_under_backpressure(unstarted: Server, transport: 
     assert [message.data for message in subscription] == payloads[1000:]
 
 
+@pytest.mark.both_wheels
 def test_message_keeps_its_options(client: Client) -> None:
     subscription, deadline, tags = client.subscribe("a.*"), time.time() + 600, [("Tag", "ü"), ("Tag", "b")]
     client.publish("a.é", headers=tags, reply="back", priority="low", compression="zstd")
@@ -60,39 +69,52 @@ def test_message_keeps_its_options(client: Client) -> None:
     assert (message.subject, message.reply, message.data) == ("a.é", "back", b"")
     assert (message.headers, message.header_list) == ({"Tag": "ü"}, tags)
     assert (message.priority, message.compression, message.deadline) == ("low", "zstd", None)
-    client.publish("a.b", deadline=deadline, correlation_id=7, timestamp_ns=9)
+    stamp = 0 if IS_PORTABLE else 9
+    client.publish("a.b", deadline=deadline, correlation_id=7, timestamp_ns=stamp)
     message = subscription.next()
     assert message.deadline == pytest.approx(deadline, abs=0.001)
-    assert (message.correlation_id, message.timestamp_ns) == (7, 9)
+    assert (message.correlation_id, message.timestamp_ns) == (7, stamp)
     client.publish_batch("a.b", ["ü", bytearray(b"\0"), memoryview(b"abc")[::2], memoryview(array("H", [0]))])
     assert [subscription.next().data for _ in range(4)] == ["ü".encode(), b"\0", b"ac", b"\0\0"]
 
 
-def test_bad_arguments_send_nothing(server: Server, client: Client) -> None:
+@pytest.mark.both_wheels
+def test_bad_arguments_send_nothing(client: Client) -> None:
+    everything = client.subscribe("*")
     cases: list[tuple[Any, dict[str, Any], type[Exception], str]] = [
-        (client.publish, {"data": 5}, TypeError, "not int"),
+        (client.publish, {"data": 5}, TypeError, "not '?int"),
         (client.publish, {"header": {}}, TypeError, "header"),
         (client.publish, {"headers": {"a": "b\r\nc: d"}}, ValueError, "line break"),
-        (client.publish, {"headers": iter([("a", "b")])}, TypeError, "Sequence"),
         (client.publish, {"priority": "urgent"}, ValueError, "critical"),
         (client.publish, {"deadline": 5}, ValueError, "time.time"),
         (client.publish_batch, {"payloads": "text"}, TypeError, "one payload"),
         (client.request, {"timeout": float("nan")}, ValueError, "timeout"),
         (client.subscribe, {"slow_consumer": "drop"}, ValueError, "drop-oldest"),
         (client.streams.create, {"max_age": "1h"}, ValueError, "max_age"),
-        (client.streams.read, {"durable_name": "d"}, ValueError, "takes only"),
         (client.kv.create, {"histroy": 2}, ValueError, "histroy"),
+        (client.kv.create, {"history": 65}, ValueError, "history"),
+        (client.registry.register, {"handler": "text"}, TypeError, "callable"),
+        (client.registry.register, {"handler": print, "concurrency": 0}, ValueError, "concurrency"),
+        (client.registry.register, {"concurrency": 2}, ValueError, "needs a handler"),
     ]
+    if not IS_PORTABLE:
+        cases.append((client.publish, {"headers": iter([("a", "b")])}, TypeError, "Sequence"))
+        cases.append((client.streams.read, {"durable_name": "d"}, ValueError, "takes only"))
     for method, arguments, error, text in cases:
         with pytest.raises(error, match=text):
             method("a", **arguments)
-    assert client.statistics["published"] == 0
+    client.publish("last")
+    assert everything.next().subject == "last"
+
+
+def test_bad_options_are_named(server: Server) -> None:
     options: dict[str, Any] = {"nmae": None, "spin": -1, "batching": "no", "name": [], "max_reconnects": 1.5}
     for name, value in options.items():
         with pytest.raises((TypeError, ValueError), match=name):
             ringbolt.connect(server.address, **{name: value})
 
 
+@pytest.mark.both_wheels
 def test_refusal_fails_the_flush_and_names_the_publish(unstarted: Server) -> None:
     unstarted.start_with_access('users: [{user: a, password: b, permissions: {publish: "open"}}]')
     with pytest.raises(ringbolt.UnauthorizedError):
@@ -102,9 +124,12 @@ def test_refusal_fails_the_flush_and_names_the_publish(unstarted: Server) -> Non
         with pytest.raises(ringbolt.RefusedError) as refusal:
             client.flush()
         assert pickle.loads(pickle.dumps(refusal.value)).code == "NotPermitted"
-        assert client.next_event().kind == "connected"
-        event = client.next_event()
-        assert (event.kind, list(event.publishes)) == ("refused", [number])
+        client.publish("open")
+        client.flush()
+        if not IS_PORTABLE:
+            assert client.next_event().kind == "connected"
+            event = client.next_event()
+            assert (event.kind, list(event.publishes)) == ("refused", [number])
 
 
 @pytest.mark.parametrize("form", ["{}", "{}\n", "\ufeff{}\r\n"])
@@ -131,11 +156,13 @@ def test_nkey_logs_in_from_text_or_a_file(unstarted: Server, tmp_path: Path) -> 
         ringbolt.connect(unstarted.address)
 
 
+@pytest.mark.both_wheels
 def test_overflow_is_reported_with_its_count(server: Server) -> None:
     with ringbolt.connect(server.address, receive_buffer_bytes=4096) as client:
         subscription = client.subscribe("a")
         client.publish_batch("a", [bytes(1000)] * 2000)
-        wait_until(lambda: client.statistics["received"] == 2000)
+        # A reply follows the messages on the connection.
+        client.registry.list_agents()
         kept = len(subscription.next_many(2000))
         with pytest.raises(ringbolt.SlowConsumerError) as gap:
             subscription.next()
@@ -210,6 +237,7 @@ def test_reader_recovers_from_a_restart_while_polled(server: Server, client: Cli
     wait_until(has_arrived)
 
 
+@pytest.mark.both_wheels
 def test_bucket(client: Client) -> None:
     client.kv.create("b", history=5, max_age=600)
     bucket = client.kv.open("b")
@@ -275,3 +303,19 @@ def test_job_has_a_count_a_result_and_a_reason(client: Client, group: str) -> No
         client.nak(job := jobs.next(), reason=f"try {count}")
         assert job.deliveries == count
     assert results.next().headers["Ringbolt-Error"] == "try 2"
+
+
+@pytest.mark.both_wheels
+def test_publishes_wait_for_a_reconnect_in_a_bounded_buffer(server: Server) -> None:
+    with ringbolt.connect(server.stable, reconnect_delay_max=0.05, request_timeout=2) as client:
+        members = [client.subscribe("a", "group"), client.subscribe("a")]
+        server.kill()
+        wait_until(lambda: not client.is_connected)
+        queued = 0
+        with pytest.raises(ringbolt.BufferFullError):
+            while queued < 100:
+                client.publish("a", b"%500000d" % queued)
+                queued += 1
+        server.start()
+        for member in members:
+            assert [int(member.next(60).data) for _ in range(queued)] == list(range(queued))

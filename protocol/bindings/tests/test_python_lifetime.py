@@ -133,6 +133,7 @@ run(main())
     with ringbolt.connect(address) as client, started(in_flavor(flavor, code), address) as process:
         assert client.registry.call("echo").data == b"1"
         changes = client.registry.watch()
+        assert changes.next(20)["event"] == "up"
         process.kill()
         assert changes.next(20)["reason"] == "disconnected"
 
@@ -204,6 +205,7 @@ def test_asyncio_agent_gets_calls_unless_its_loop_is_blocked(server: Server, cli
         ("blocking", "with", "runs"),
     ],
 )
+@pytest.mark.both_wheels
 def test_cancelled_client_flushes_to_a_stalled_server(
     server: Server, client: Client, flavor: str, form: str, then: str
 ) -> None:
@@ -238,7 +240,7 @@ async def main():
 asyncio.run(main())
 """
     subscription = client.subscribe("a")
-    with started(in_flavor(flavor, publish) + code, server.unix) as process:
+    with started(in_flavor(flavor, publish) + code, server.stable) as process:
         time.sleep(0.5)
         server.process.send_signal(signal.SIGCONT)
         assert len([subscription.next(20) for _ in range(30)]) == 30
@@ -285,6 +287,7 @@ except KeyboardInterrupt:
         assert process.returncode == (0 if form == "caught" else -signal.SIGINT)
 
 
+@pytest.mark.both_wheels
 def test_ctrl_c_still_flushes_and_finishes_jobs_while_connected(server: Server, client: Client) -> None:
     def handle(_: ringbolt.Job) -> str:
         running.set()
@@ -292,7 +295,7 @@ def test_ctrl_c_still_flushes_and_finishes_jobs_while_connected(server: Server, 
         return "done"
 
     running, subscription, task = threading.Event(), client.subscribe("a"), client.tasks.submit("w")
-    with pytest.raises(KeyboardInterrupt), ringbolt.connect(server.unix) as worker:
+    with pytest.raises(KeyboardInterrupt), ringbolt.connect(server.stable) as worker:
         try:
             with worker.tasks.work("w", handle):
                 assert running.wait(30)

@@ -20,9 +20,10 @@ from test_polling import REQUESTS, TIMED_CALLS_PER_SECOND_MAX, count_calls
 
 
 def script(server: Server, code: str) -> list[str]:
-    return [sys.executable, "-uc", f"import os, sys, ringbolt\naddress = {server.unix!r}\n{code}"]
+    return [sys.executable, "-uc", f"import os, sys, ringbolt\naddress = {server.stable!r}\n{code}"]
 
 
+@pytest.mark.both_wheels
 def test_threads_share_a_client_and_close_wakes_them(client: Client) -> None:
     requests, payloads = client.subscribe("echo"), [b"%d" % number for number in range(100)]
     with ThreadPoolExecutor(6) as pool, client:
@@ -62,6 +63,7 @@ except KeyboardInterrupt:
             process.kill()
 
 
+@pytest.mark.both_wheels
 def test_exit_flushes_an_unclosed_client(server: Server, client: Client) -> None:
     code = """
 import threading
@@ -91,6 +93,7 @@ def test_garbage_collection_flushes_or_warns(server: Server) -> None:
         assert sum(len(subscription.next(30).data) for _ in range(50)) == 5_000_000
 
 
+@pytest.mark.both_wheels
 def test_asyncio_worker_that_never_yields_sends_its_reply(server: Server, client: Client) -> None:
     async def main() -> None:
         async with await aio.connect(server.address) as worker:
@@ -206,6 +209,7 @@ def test_asyncio_tasks_share_a_consumer(server: Server) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.both_wheels
 def test_asyncio_publisher_lets_a_nats_subscriber_run(server: Server) -> None:
     async def main() -> None:
         async with await aio.connect(server.address) as client, await nats.connect(server.nats) as peer:

@@ -3,6 +3,7 @@
 import asyncio
 import io
 import random
+from contextlib import suppress
 
 import nats
 import pytest
@@ -80,6 +81,7 @@ def test_asyncio_shares_objects_with_nats_py(server: Server) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.both_wheels
 def test_keys_expire_separately(client: Client) -> None:
     bucket = client.kv.create("leases", limit_marker_ttl=60)
     changes = bucket.watch("put")
@@ -97,6 +99,54 @@ def test_keys_expire_separately(client: Client) -> None:
         client.kv.create("plain").put("a", "x", ttl=1)
 
 
+@pytest.mark.both_wheels
+def test_bucket_watch_misses_nothing_across_a_restart(server: Server, client: Client) -> None:
+    bucket = client.kv.create("b", history=2)
+    keys = [f"k{number:04}" for number in range(600)]
+    for key in keys[:3] + keys:
+        bucket.put(key, "first")
+    watch = bucket.watch()
+    assert watch.pending == 600
+    seen = [watch.next(60).key for _ in range(10)]
+    server.kill()
+    server.start()
+    wait_until(lambda: client.is_connected)
+    assert bucket.keys() == keys
+    for value in "second", "third":
+        bucket.put(keys[0], value)
+    seen += [watch.next(60).key for _ in range(590)]
+    assert seen == keys and [watch.next(60).value for _ in range(2)] == [b"second", b"third"]
+
+    bucket.destroy()
+    client.kv.create("b").put("new", "x")
+    with pytest.raises(ringbolt.ApiError) as raised:
+        while True:
+            watch.next(60)
+    # The watch may have looked for the bucket between the two calls.
+    if raised.value.code == 404:
+        with pytest.raises(ringbolt.ApiError) as raised:
+            watch.next(60)
+    assert (raised.value.code, watch.next(60).key) == (410, "new")
+
+
+@pytest.mark.both_wheels
+def test_domain_reaches_the_buckets_of_a_hub(unstarted: Server) -> None:
+    def is_linked() -> bool:
+        with suppress(ringbolt.NoRespondersError):
+            return buckets.list_buckets() == []
+        return False
+
+    unstarted.start("--name=hub", "--streams-domain=hub", "--leaf=127.0.0.1:0")
+    with temporary_server() as leaf:
+        leaf.start("--name=edge", "--streams-domain=edge", f"--leaf-remote-urls={unstarted.ports['leaf']}")
+        with ringbolt.connect(leaf.address) as client:
+            buckets = client.kv.in_domain("hub")
+            wait_until(is_linked)
+            bucket = buckets.create("b")
+            bucket.put("k", "v")
+            assert (bucket.get("k"), bucket.keys(), client.kv.list_buckets()) == (b"v", ["k"], [])
+
+
 def test_domain_reaches_the_storage_of_a_hub(unstarted: Server) -> None:
     async def main(leaf: Server) -> None:
         async with await aio.connect(leaf.unix) as client:
@@ -107,15 +157,13 @@ def test_domain_reaches_the_storage_of_a_hub(unstarted: Server) -> None:
                     break
                 except ringbolt.NoRespondersError:
                     await asyncio.sleep(0.05)
-            bucket = await client.kv.in_domain("hub").create("b")
-            await bucket.put("k", "v")
             store = await client.objects.in_domain("hub").create("o")
             await store.put("a", DATA)
             async with streams.pipeline() as pipeline:
                 await pipeline.publish("S", "x")
             assert (await (await streams.create_consumer("S")).next(30)).data == b"x"
-            assert await bucket.get("k") == b"v" and await store.get("a") == DATA
-            assert len(await streams.list_streams()) == 3 and await client.streams.list_streams() == []
+            assert await store.get("a") == DATA
+            assert len(await streams.list_streams()) == 2 and await client.streams.list_streams() == []
             with pytest.raises(ringbolt.InvalidError):
                 client.streams.in_domain("a.b")
 

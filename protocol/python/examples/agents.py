@@ -6,20 +6,22 @@ Usage: python agents.py [ADDRESS]
 import asyncio
 import sys
 
-from ringbolt import aio
+from ringbolt import Message, aio
 
 
-async def serve(client: aio.Client, agent: aio.Agent, name: str) -> None:
-    async for call in agent:
-        await client.respond(call, f"{name} translated {call.data.decode()}")
+async def start_agent(client: aio.Client, name: str, load: float) -> aio.Agent:
+    async def translate(call: Message) -> str:
+        return f"{name} translated {call.data.decode()}"
+
+    return await client.registry.register(name, translate, caps=["translate"], load=load)
 
 
 async def main() -> None:
-    # Closing the client ends the agents' loops, and with them the task group.
-    async with asyncio.TaskGroup() as tasks, await aio.connect(sys.argv[1:] or "127.0.0.1:7700") as client:
-        for name, load in ("busy", 0.9), ("idle", 0.1):
-            agent = await client.registry.register(name, caps=["translate"], load=load)
-            tasks.create_task(serve(client, agent, name))
+    async with (
+        await aio.connect(sys.argv[1:] or "127.0.0.1:7700") as client,
+        await start_agent(client, "busy", 0.9),
+        await start_agent(client, "idle", 0.1),
+    ):
         reply = await client.registry.call("translate", "hello")
         print(reply.data.decode())
 

@@ -27,7 +27,7 @@ RESERVED_HEADERS = ("task-", "nats-", "ringbolt-")
 def unsupported(feature: str) -> UnsupportedError:
     return UnsupportedError(
         f"{feature}: this needs the native extension of ringbolt, which runs on Linux; "
-        "the portable wheel has tasks and the registry, and nats-py can use subjects and streams"
+        "the portable wheel has tasks, agents, messages and buckets, and nats-py can use streams"
     )
 
 
@@ -87,6 +87,14 @@ def check_subject(subject: str) -> str:
     if len(subject.encode()) > SUBJECT_BYTES_MAX or not all(map(SUBJECT_TOKEN.fullmatch, subject.split("."))):
         raise InvalidError(f"subject {subject!r} is too long, or has an empty token, a space or a wildcard")
     return subject
+
+
+def check_pattern(pattern: str) -> str:
+    *tokens, last = pattern.split(".")
+    literal = [*("_" if token == "*" else token for token in tokens), "_" if last in ("*", ">") else last]
+    if len(pattern.encode()) > SUBJECT_BYTES_MAX or not all(map(SUBJECT_TOKEN.fullmatch, literal)):
+        raise InvalidError(f"pattern {pattern!r} is too long, or has an empty token, a space or an inner >")
+    return pattern
 
 
 def check_subject_token(kind: str, text: str) -> str:

@@ -7,15 +7,20 @@ from .._fields import Fields, parse_time
 from ..errors import InvalidError
 
 HEADER_NAME = re.compile("[!-9;-~]+")
+# The native protocol has these as flags, so a program does not see them among the headers.
+FLAGS = ("Ringbolt-Priority", "Ringbolt-Compression", "Ringbolt-Correlation-Id")
+# An estimate of the memory that an empty message takes.
+MESSAGE_BYTES = 512
 
 
 class Message:
     """A received message. `headers` has the first value of each name, and `header_list` has all."""
 
-    __slots__ = ("data", "header_list", "headers", "reply", "status", "status_text", "subject")
+    __slots__ = ("_flags", "data", "header_list", "headers", "reply", "status", "status_text", "subject")
 
     # Only messages of streams and of the native protocol have these.
     timestamp_ns = sequence = stored_ns = deliveries = pending = 0
+    _operation = "put"
 
     def __init__(self, subject: str, reply: str, data: bytes, block: bytes | None) -> None:
         self.subject = subject
@@ -25,20 +30,21 @@ class Message:
         self.status_text: str | None = None
         self.header_list: list[tuple[str, str]] = []
         self.headers: dict[str, str] = {}
+        self._flags: dict[str, str] = {}
         if block:
             self._read_headers(block)
 
     @property
     def priority(self) -> str:
-        return self.headers.get("Ringbolt-Priority", "normal")
+        return self._flags.get("Ringbolt-Priority", "normal")
 
     @property
     def compression(self) -> str:
-        return self.headers.get("Ringbolt-Compression", "none")
+        return self._flags.get("Ringbolt-Compression", "none")
 
     @property
     def correlation_id(self) -> int:
-        text = self.headers.get("Ringbolt-Correlation-Id", "")
+        text = self._flags.get("Ringbolt-Correlation-Id", "")
         return int(text) if text.isdecimal() and len(text) <= 20 else 0
 
     @property
@@ -56,7 +62,9 @@ class Message:
             self.status_text = status[3:].strip()
         for line in lines:
             name, colon, value = line.partition(":")
-            if colon:
+            if name in FLAGS:
+                self._flags.setdefault(name, value.strip(" \t"))
+            elif colon:
                 self.header_list.append((name, value.strip(" \t")))
         self.headers.update(reversed(self.header_list))
 

@@ -1,29 +1,27 @@
-"""Keeps agents registered, and queues their calls and the registry's events."""
+"""Keeps agents registered, and follows the registry."""
 
 import asyncio
+import json
 import math
 import time
 import weakref
-from collections import deque
 from contextlib import suppress
 from typing import NamedTuple
 
-from .._fields import count
 from ..errors import ClosedError, Error, InvalidError, NotFoundError, SlowConsumerError
-from .link import Link, Subscription, wait_for
+from .link import Link, wait_for
 from .message import Message
 from .records import Document
-from .requests import call, has_status
+from .requests import RETRY_SECONDS, call, has_status, is_transient
 from .runtime import operation
-from .session import Receiver
+from .session import Session
+from .sources import Follower, Mailbox, Source
 
 # The registry of a hub accepts the agents of leaf nodes only with a TTL.
 LEAF_TTL_SECONDS = 30
 REPAIR_SECONDS = 0.5
 # The shortest time between two reports of a worker's load.
 REPORT_SECONDS = 0.25
-# An estimate of the memory that an empty message takes.
-MESSAGE_BYTES = 512
 
 
 def check_load(load: float) -> float:
@@ -176,86 +174,67 @@ class Keeper:
             await self._release(lease)
 
 
-class Mailbox:
-    """The unread messages of a subscription. A number in the queue stands for that many dropped ones."""
+class Watch(Follower):
+    """Events are not stored, so a listing replaces those before the start, a reconnect or a gap."""
 
-    def __init__(self, link: Link, pattern: str) -> None:
-        self.link = link
-        self._subscription = Subscription(link, Receiver(pattern, self._receive, self._end))
-        self._queue: deque[Message | int] = deque()
-        self._bytes = 0
-        self._changed = asyncio.Event()
-        self._ending: Error | None = None
+    def __init__(self, link: Link) -> None:
+        super().__init__(link, "$EVENTS.agent.*")
+        self._known: dict[str, Document] = {}
+        # The connection whose events continue the listing. None after a gap.
+        self._listed: Session | None = None
 
-    async def start(self) -> None:
-        await self._subscription.start()
-        self.link.listeners.add(self._changed.set)
+    async def _begin(self) -> None:
+        await self._list()
 
-    async def stop(self) -> None:
+    async def _step(self) -> None:
         try:
-            await self._subscription.drain()
-        finally:
-            self._end(ClosedError("the subscription is closed"))
+            if self._listed is not await self.link.connected():
+                await self._list()
+            elif events := self._mailbox.pop(1):
+                self._read(events[0])
+            else:
+                await self._mailbox.wait()
+        except SlowConsumerError:
+            self._listed = None
+        except Error as error:
+            if not is_transient(error):
+                raise
+            await asyncio.sleep(RETRY_SECONDS)
 
-    async def take(self, most: int) -> list[Message]:
-        while not self._queue:
-            if self._ending:
-                raise self._ending
-            self.link.check_open()
-            self._changed.clear()
-            await self._changed.wait()
-        if isinstance(dropped := self._queue[0], int):
-            self._queue.popleft()
-            raise SlowConsumerError(f"{dropped} messages were dropped because the buffer was full", dropped)
-        taken: list[Message] = []
-        while self._queue and len(taken) < most and isinstance(message := self._queue[0], Message):
-            self._queue.popleft()
-            self._bytes -= _size(message)
-            taken.append(message)
-        return taken
+    async def _list(self) -> None:
+        session = await self.link.connected()
+        # After a reconnect, the subscription must precede the listing.
+        await session.ping()
+        # An old event could bring back an agent whose end was missed.
+        self._mailbox.clear()
+        agents = {agent["id"]: agent for agent in await list_agents(self.link)}
+        for gone in [agent for id, agent in self._known.items() if id not in agents]:
+            self._apply("down", gone, "unknown")
+        for agent in agents.values():
+            self._apply("up", agent)
+        self._listed = session
 
-    def _receive(self, message: Message) -> None:
-        if self._bytes < self.link.options.receive_buffer_bytes:
-            self._bytes += _size(message)
-            self._queue.append(message)
-        elif isinstance(dropped := self._queue[-1], int):
-            self._queue[-1] = dropped + 1
+    def _read(self, event: Message) -> None:
+        # Another program may have published something else on the subjects of events.
+        with suppress(ValueError, RecursionError):
+            match json.loads(event.data):
+                case {"event": str(kind), "agent": {"id": str(), "healthy": bool()} as agent} as change:
+                    self._apply(kind, agent, change.get("reason"))
+
+    def _apply(self, event: str, agent: Document, reason: str | None = None) -> None:
+        """Compares with the known agents, so that no change is reported twice."""
+        before = self._known.get(agent["id"])
+        if event == "down":
+            if before is None:
+                return
+            del self._known[agent["id"]]
         else:
-            self._queue.append(1)
-        self._changed.set()
-
-    def _end(self, error: Error) -> None:
-        self._ending = self._ending or error
-        self._subscription.stop()
-        self.link.listeners.discard(self._changed.set)
-        self._changed.set()
-
-
-class Source:
-    """Yields messages until it is garbage-collected."""
-
-    def __init__(self, mailbox: Mailbox) -> None:
-        self.link = link = mailbox.link
-        self._mailbox = mailbox
-        weakref.finalize(self, link.call_soon, lambda: link.spawn(mailbox.stop())).atexit = False
-
-    def try_next(self) -> None:
-        """Leaves every message to receive(), which runs on the event loop."""
-
-    def pending(self) -> int:
-        return 0
-
-    def subscription_id(self) -> int:
-        return id(self._mailbox)
-
-    @operation
-    async def receive(self, most: int) -> list[Message]:
-        count("count", most, 1)
-        return await self._mailbox.take(most)
-
-    @operation
-    async def unsubscribe(self) -> None:
-        await self._mailbox.stop()
+            self._known[agent["id"]] = agent
+            if before and before["healthy"] == agent["healthy"]:
+                return
+            event = "up" if before is None else "healthy" if agent["healthy"] else "unhealthy"
+        change = {"event": event, "agent": agent, "reason": reason}
+        self._ready.append(Message(event, "", json.dumps(change).encode(), None))
 
 
 class Agent(Source):
@@ -284,10 +263,14 @@ class Agent(Source):
         try:
             await self._keeper.leave()
         finally:
-            await self._mailbox.stop()
+            await self._feed.stop()
 
 
-def _size(message: Message) -> int:
-    return (
-        MESSAGE_BYTES + len(message.data) + sum(len(name) + len(text) for name, text in message.header_list)
-    )
+async def list_agents(link: Link) -> list[Document]:
+    agents = []
+    cursor = None
+    while True:
+        page = await call(link, "$REG.find", {"health": "any", "pick": "all", "cursor": cursor})
+        agents += page["agents"]
+        if (cursor := page.get("cursor")) is None:
+            return agents

@@ -18,6 +18,7 @@ from ..errors import (
     RefusedError,
     TimedOutError,
     UncertainError,
+    WrongRevisionError,
 )
 from .link import ATTEMPT_SECONDS, Link, within
 from .message import Message, header_block
@@ -39,6 +40,7 @@ PRECONDITION_FAILED = 412
 # JetStream's error codes.
 NO_LEADER = 10008
 ACCOUNT_LACKS_STREAMS = 10039
+WRONG_REVISION = 10071
 NOT_ENABLED = 10076
 OFFLINE = 10118
 
@@ -105,7 +107,8 @@ def needs_streams() -> ApiError:
 
 def api_error(description: str, code: int, error_code: int = 0) -> ApiError:
     number = f"error {error_code}" if error_code else f"status {code}"
-    return (NotFoundError if code == 404 else ApiError)(f"{description} ({number})", code, error_code)
+    kind = NotFoundError if code == 404 else WrongRevisionError if error_code == WRONG_REVISION else ApiError
+    return kind(f"{description} ({number})", code, error_code)
 
 
 def parse(answer: Message) -> dict[str, Any]:
@@ -113,6 +116,14 @@ def parse(answer: Message) -> dict[str, Any]:
         if isinstance(document := json.loads(answer.data), dict):
             return document
     raise ProtocolError("protocol error: the server's answer is not a JSON object")
+
+
+def parse_answer(answer: Message) -> dict[str, Any]:
+    """Like parse(), but raises the error that the document reports."""
+    document = parse(answer)
+    if refusal := document.get("error"):
+        raise api_error(refusal["description"], refusal["code"], refusal.get("err_code", 0))
+    return document
 
 
 def checked(answer: Message) -> Message:
@@ -204,16 +215,20 @@ async def call(
     """Calls the JSON API of streams or of the registry."""
     members = {name: value for name, value in (body or {}).items() if value is not None}
     data = json.dumps(members).encode() if members else b""
+    return await repeat(link, subject, data, b"", parse_answer, is_repeatable=is_repeatable)
+
+
+async def repeat(
+    link: Link, subject: str, data: bytes, block: bytes, read: Callable[[Message], T], *, is_repeatable: bool
+) -> T:
+    """Tries for up to the request timeout. Unless repeatable, only attempts without effect are repeated."""
     deadline = link.loop.time() + link.options.request_timeout
     attempt_seconds = ATTEMPT_SECONDS if is_repeatable else link.options.request_timeout
     unanswered = 0
     while True:
         try:
             timeout = max(0, min(attempt_seconds, deadline - link.loop.time()))
-            document = parse(checked(await link.exchange(subject, data, b"", timeout)))
-            if refusal := document.get("error"):
-                raise api_error(refusal["description"], refusal["code"], refusal.get("err_code", 0))
-            return document
+            return read(checked(await link.exchange(subject, data, block, timeout)))
         except Error as error:
             unanswered += isinstance(error, NoRespondersError)
             may_repeat = is_transient(error) if is_repeatable else is_unavailable(error)

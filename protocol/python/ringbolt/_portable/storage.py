@@ -41,10 +41,7 @@ async def setup(link: Link, wanted: Document) -> None:
     found = await _records(link, wanted)
     # The queues go first, because a queue with too few replicas refuses new members.
     if "num_replicas" in wanted:
-        names: list[str] = []
-        while page := (await call(link, "$JS.API.STREAM.NAMES", {"offset": len(names)}))["streams"]:
-            names += page
-        for name in names:
+        for name in await stream_names(link):
             if name.startswith("GROUP_task-") or name in ("TASK_OUTPUT", "TASK_SCHEDULES"):
                 await _update(link, await _config(link, name), {"num_replicas": wanted["num_replicas"]})
     await _update(link, found, wanted)
@@ -56,6 +53,13 @@ async def setup_output(link: Link, wanted: Document) -> None:
     size = min(OUTPUT_BYTES, quota // OUTPUT_QUOTA_PARTS) if quota > 0 else OUTPUT_BYTES
     found = await _find_or_create(link, {**OUTPUT, "num_replicas": replicas, "max_bytes": size, **wanted})
     await _update(link, found, wanted)
+
+
+async def stream_names(link: Link, api: str = "$JS.API") -> list[str]:
+    names: list[str] = []
+    while page := (await call(link, f"{api}.STREAM.NAMES", {"offset": len(names)}))["streams"]:
+        names += page
+    return names
 
 
 async def _records(link: Link, wanted: Document) -> Document:

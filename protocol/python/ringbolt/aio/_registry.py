@@ -1,34 +1,40 @@
 """The agent registry."""
 
+import inspect
 import json
 import threading
 from contextlib import suppress
 from typing import Unpack, cast
 
 from .. import _native
+from .._fields import count
 from .._lifetime import is_interrupt
 from .._native import Message
-from ..errors import AgentError, ApiError, ClosedError, Error, NoRespondersError
-from ..types import AgentChange, AgentInfo, Found, MessageOptions, Payload, Query, Registration
-from ._runner import Runner
+from .._values import encode
+from ..errors import AgentError, ApiError, ClosedError, Error, InvalidError, NoRespondersError
+from ..types import AgentChange, AgentInfo, Found, MessageOptions, Query, Registration, Value
+from ._responder import ERROR, ERROR_CODE, Responder
+from ._runner import Handler, Runner
 from ._sources import Reader, Subscription
 
-# The error headers of the NATS services API.
-ERROR = "Nats-Service-Error"
-ERROR_CODE = "Nats-Service-Error-Code"
+CONCURRENCY_MAX = 1 << 20
 # The code of a call to a capability that only task workers have.
 ONLY_WORKERS = 501
 
 
 class Agent(Subscription):
-    """Yields calls, for Client.respond(). It stays registered until it leaves or is garbage-collected.
+    """A registered agent. With a handler, it answers calls in the background until it leaves.
+
+    Without one, it yields calls for Client.respond(), and also ends when it is garbage-collected.
 
     A blocking agent that has taken a call must ask for the next one, or report(), within its TTL. Otherwise
-    it is unhealthy until it does. An asyncio agent is renewed for as long as its event loop runs.
+    it is unhealthy until it does. A handler asks whenever it has a free slot. An asyncio agent is renewed for
+    as long as its event loop runs.
     """
 
     def __init__(self, runner: Runner, source: _native.Source) -> None:
         super().__init__(runner, source)
+        self._responder: Responder | None = None
         self._lock = threading.Lock()
         self._readers = 0
 
@@ -66,8 +72,19 @@ class Agent(Subscription):
         await self._runner.run(self._source.report(load, healthy))
 
     async def leave(self) -> None:
-        """Leaves the registry. The calls in transit can still be read."""
+        """Leaves the registry. The calls that wait or are in transit are still answered, or can be read."""
         await self._runner.run(self._source.leave())
+
+    async def wait(self) -> None:
+        """Waits until the agent has left or its client has closed, and its handlers have returned.
+
+        Raises the error that ended the agent, if any.
+        """
+        if self._responder is None:
+            raise InvalidError("only an agent with a handler can be waited for")
+        await self._responder.activity.join()
+        if self._responder.failure is not None:
+            raise self._responder.failure
 
     async def __anext__(self) -> Message:
         try:
@@ -82,9 +99,13 @@ class Agent(Subscription):
             with suppress(Error):
                 await self._runner.run(self._source.leave(), connection.grace)
             await self.unsubscribe()
+            if self._responder:
+                await self._responder.activity.join(connection.grace)
         else:
             with suppress(ClosedError):
                 await self.leave()
+            if self._responder:
+                await self.wait()
 
 
 class Registry:
@@ -94,9 +115,26 @@ class Registry:
         self._runner = runner
         self._client = client
 
-    async def register(self, name: str, **registration: Unpack[Registration]) -> Agent:
+    async def register(
+        self,
+        name: str,
+        handler: Handler[Message] | None = None,
+        *,
+        concurrency: int = 1,
+        **registration: Unpack[Registration],
+    ) -> Agent:
+        """Registers an agent, and does so again after a reconnect.
+
+        The handler runs for up to `concurrency` calls at once, the most urgent first. It returns the answer,
+        which is encoded like a task's result. Its exception becomes the caller's AgentError, with code 400
+        for RejectTask and otherwise 500.
+        """
+        self._check_handler(handler, concurrency)
         operation = self._client.register(json.dumps({"name": name, **registration}))
-        return Agent(self._runner, await self._runner.run(operation))
+        agent = Agent(self._runner, await self._runner.run(operation))
+        if handler is not None:
+            agent._responder = Responder(self._runner, self._client, agent, handler, concurrency)
+        return agent
 
     async def find(self, **query: Unpack[Query]) -> Found:
         return cast(Found, json.loads(await self._runner.run(self._client.find_agents(json.dumps(query)))))
@@ -111,15 +149,16 @@ class Registry:
     async def call(
         self,
         capability: str,
-        data: Payload = b"",
+        data: Value = b"",
         timeout: float | None = None,
         **options: Unpack[MessageOptions],
     ) -> Message:
-        """Sends a request to the best agent that has the capability.
+        """Sends a request to the best agent that has the capability. The data is encoded like a task's input.
 
+        With a `deadline`, the call does not start after that time. The timeout only ends the caller's wait.
         Raises AgentError if it answers with an error, and ApiError with code 502 if it goes away first.
         """
-        request = self._client.request(f"$REG.call.{capability}", data, options, timeout)
+        request = self._client.request(f"$REG.call.{capability}", encode(data), options, timeout)
         try:
             reply = await self._runner.run(request)
         except ApiError as error:
@@ -133,6 +172,16 @@ class Registry:
         return reply
 
     async def watch(self) -> Reader[AgentChange]:
-        """Yields changes. They are not stored, so list the agents again after a reconnect."""
+        """Yields "up" for each current agent, and then every change, including those during a reconnect."""
         source = await self._runner.run(self._client.watch_agents())
         return Reader(self._runner, source, lambda message: json.loads(message.data))
+
+    def _check_handler(self, handler: object, concurrency: int) -> None:
+        count("concurrency", concurrency, 1, CONCURRENCY_MAX)
+        if handler is None:
+            if concurrency != 1:
+                raise InvalidError("concurrency needs a handler")
+        elif not callable(handler):
+            raise TypeError(f"the handler must be callable, not {type(handler).__name__}")
+        elif self._runner.has_thread and inspect.iscoroutinefunction(handler):
+            raise TypeError("a handler that is a coroutine function needs a client of ringbolt.aio")
