@@ -43,7 +43,7 @@ pages! {
     streams_guide_stores_messages_keys_and_objects: "docs/guides/streams.md",
     mapping_guide_partitions_orders: "docs/guides/subject-mapping.md",
     tracing_page_traces_a_message: "docs/operating/tracing.md",
-    agent_guide_finds_and_calls_by_capability: "docs/guides/agents.md",
+    registry_page_finds_and_calls_by_capability: "docs/reference/registry.md",
     migration_guide_starts_from_a_nats_conf: "docs/guides/migrating-from-nats.md",
     clustering_guide_runs_a_local_cluster: "docs/guides/clustering.md",
     mqtt_guide_keeps_a_session_and_calls_a_service: "docs/guides/mqtt.md"

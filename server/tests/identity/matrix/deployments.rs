@@ -113,8 +113,8 @@ fn prepare(files: &Authority) -> Vec<Login> {
     files.write("package", &read("deploy/ringbolt.toml"));
     files.write("container", &read("deploy/container/ringbolt.toml"));
     files.write("ca.pem", &files.read("ca"));
-    let keys =
-        ["app", "worker", "oncall", "admin", "chat", "contexts"].map(|role| (role, KeyPair::new_user()));
+    let keys = ["app", "worker", "oncall", "admin", "chat", "contexts", "swarm"]
+        .map(|role| (role, KeyPair::new_user()));
     let lines = keys.iter().map(|(role, key)| format!("{role}: {}\n", key.public_key()));
     files.write("keys.conf", &lines.collect::<String>());
     let mut logins = vec![login("none", json!({}))];
