@@ -7,15 +7,21 @@ use crate::reply::{self, Outcome, PREVIEW_BYTES, Problem, Reply};
 use crate::writing::{Content, Lane};
 use ringbolt_cli::output::task_json;
 use ringbolt_client::tasks::{Deletion, Filter, Status, Submission, Task, TaskOptions};
+use rmcp::model::RequestMetaObject;
 use rmcp::schemars::{self, JsonSchema};
 use rmcp::{tool, tool_router};
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
 /// A reply has this many of a task's latest attempts and errors, and both ends of the last error's detail.
 const ERRORS_MAX: usize = 5;
+/// Hosts give up on a call after 60 s, and the model would never see the id. So `task_submit` waits only
+/// until the first of these times, and must have read the status by the second.
+const SUBMIT_WAIT_TIME: Duration = Duration::from_secs(45);
+const SUBMIT_ANSWER_TIME: Duration = Duration::from_secs(49);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -24,7 +30,8 @@ struct Submit {
     /// The input, as text.
     #[serde(default)]
     payload: String,
-    /// Submitting an id again returns the same task, so give one to make a retry safe. Random by default.
+    /// Submitting an id again with the same payload returns the same task, so give one to make a retry safe.
+    /// With another payload it is an error. Random by default.
     id: Option<String>,
     /// Tasks with the same key run one at a time, in order.
     key: Option<String>,
@@ -41,7 +48,8 @@ struct Submit {
     /// Headers for the worker, such as traceparent.
     #[serde(default)]
     headers: BTreeMap<String, String>,
-    /// How long to wait for the task to end: not at all by default, at most 600.
+    /// How long to wait for the task to end: not at all by default. The wait ends after 45 s at the latest;
+    /// continue it with task_get.
     seconds: Option<usize>,
 }
 
@@ -122,11 +130,13 @@ struct Delete {
 #[tool_router(router = task_tools, vis = "pub")]
 impl Bus {
     /// Stores a task for the workers of a capability, and returns its id and state. Unlike a call, it
-    /// waits for a free worker, is retried, and keeps its result for task_get. If `existed` is true, the id
-    /// was in use, and this payload was ignored.
+    /// waits for a free worker, is retried, and keeps its result for task_get. If `existed` is true, this
+    /// is the task of an earlier submission. An id that is in use with another payload is refused with 409.
     #[tool]
-    async fn task_submit(&self, Parameters(wanted): Parameters<Submit>) -> Outcome {
-        let Submit { capability, payload, id, key, priority, headers, .. } = wanted;
+    async fn task_submit(&self, Parameters(wanted): Parameters<Submit>, meta: RequestMetaObject) -> Outcome {
+        let start = Instant::now();
+        let Submit { capability, payload, id, key, priority, mut headers, .. } = wanted;
+        inherit_trace(&meta, &mut headers);
         let content = Content::of_headers(headers);
         self.authorize("task_submit", &capability, &content)?;
         let time = waiting_time(wanted.seconds)?;
@@ -139,7 +149,10 @@ impl Bus {
         let task = self.client().await?.tasks().submit_with(&capability, payload, &options).await?;
         let explain =
             |Problem(error)| Problem(format!("task {} was submitted, but then: {error}", task.id()));
-        let Reply(mut shown) = show(&task, time, &self.answers).await.map_err(explain)?;
+        let time = time.map(|time| time.min(SUBMIT_WAIT_TIME.saturating_sub(start.elapsed())));
+        let shown = timeout_at(start + SUBMIT_ANSWER_TIME, show(&task, time, &self.answers)).await;
+        let shown = shown.unwrap_or_else(|_| Err(Problem("its state did not arrive; use task_get".into())));
+        let Reply(mut shown) = shown.map_err(explain)?;
         shown["existed"] = task.existed().into();
         Ok(Reply(shown))
     }
@@ -238,6 +251,19 @@ impl Bus {
         self.authorize(tool, &capability, &Content::default())?;
         // With the capability in each request, the server changes no task of another.
         Ok(tasks.task(&id, Some(&capability))?)
+    }
+}
+
+/// Adds the trace context of the host's request, unless the model has given one.
+fn inherit_trace(meta: &RequestMetaObject, headers: &mut BTreeMap<String, String>) {
+    for name in ["traceparent", "tracestate", "baggage"] {
+        let is_given = headers.keys().any(|own| own.eq_ignore_ascii_case(name));
+        if let Some(value) = meta.get(name).and_then(|value| value.as_str()).filter(|_| !is_given) {
+            headers.insert(name.into(), value.into());
+        } else if name == "traceparent" {
+            // The other two belong to the host's trace.
+            return;
+        }
     }
 }
 

@@ -53,6 +53,13 @@ fn client_submits_reads_and_cancels_tasks() {
     assert!(log.contains("refused task_cancel deploy"), "{log}");
 }
 
+#[test]
+#[ignore = "waits for 45 s; run by `.ci/long bindings`"]
+fn submission_answers_before_a_host_gives_up() {
+    let server = Server::start(&["--shards=1"]);
+    run(python().args(["tests/patience.py", PROGRAM, &server.native]));
+}
+
 #[needs(python)]
 #[test]
 fn client_reads_long_payloads_in_pages() {

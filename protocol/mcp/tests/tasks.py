@@ -75,6 +75,18 @@ async def arguments_as_models_write_them(mcp: Client) -> None:
     await fails(": headers: ", mcp, "agent_call", capability="ask", headers={"a": 1}, payload="x")
 
 
+async def trace_of_the_host(bus: Bus) -> None:
+    jobs = await bus.subscribe("$TASK.job.traced", queue="task-traced;ack;durable;task")
+    host = {"traceparent": f"00-{'a' * 32}-{'b' * 16}-01", "tracestate": "host=1"}
+    model = {"traceparent": f"00-{'c' * 32}-{'d' * 16}-01"}
+    async with connect(PROGRAM, NATIVE, "--allow-call=traced") as mcp:
+        for given, expected in ({}, host), (model, model):
+            await mcp.call_tool("task_submit", {"capability": "traced", "headers": given}, meta=host)
+            job = await jobs.next_msg(PATIENCE)
+            assert {name: text for name, text in job.headers.items() if name in host} == expected
+            await job.respond(b"+ACK")
+
+
 async def deletion(mcp: Client) -> None:
     await fails("not allowed", mcp, "task_delete", id="a")
     assert await call(mcp, "task_delete", id="a", capability="deploy") == {"deleted": 0}
@@ -123,7 +135,8 @@ async def main() -> None:
         listed = (await call(reader, "task_get"))["tasks"]
         assert [task["state"] for task in listed] == ["canceled", "failed", "completed"]
         assert failed["errors"][0]["cause"] == "rejected" and not failed["existed"]
-        assert (await call(writer, "task_submit", capability="shout", id="a"))["existed"]
+        assert (await call(writer, "task_submit", capability="shout", payload="ahoy", id="a"))["existed"]
+        await fails("another input", writer, "task_submit", capability="shout", payload="avast", id="a")
         assert len((await call(reader, "task_get", state="failed", capability="shout"))["tasks"]) == 1
         await fails("not allowed", writer, "task_retry", id="b")
         await fails("no task", writer, "task_retry", id="b", capability="shout")
@@ -146,6 +159,7 @@ async def main() -> None:
             misspelt = await call(typist, "task_submit", capability="asc", seconds=1)
             assert misspelt["waits_for"]["similar"] == "ask"
         await deletion(deleter)
+        await trace_of_the_host(bus)
 
 
 asyncio.run(main())
