@@ -3,6 +3,7 @@
 
 PACKING_TOOLS=(auditwheel==6.8.2 wheel==0.48.0)
 COMPILING_TOOLS=(maturin==1.17.1 ziglang==0.17.1)
+CLIENT_DEPENDENCIES=(nats-py==2.16.0)
 
 # Installs the given Python packages in the virtual environment $tools, unless it has them.
 install_tools() {
@@ -70,6 +71,15 @@ build_portable_wheel() {
     mkdir "$work/portable"
     python3 "$repository/protocol/python/build_portable.py" "$work/portable" >/dev/null
     deliver "$work/portable/ringbolt-$version-py3-none-any.whl"
+}
+
+# With these beside them, the client's wheels install without an index.
+fetch_client_dependencies() {
+    local wheel
+    install_tools pip
+    "$tools/bin/pip" download --quiet --disable-pip-version-check --only-binary :all: \
+        --dest "$work/dependencies" "${CLIENT_DEPENDENCIES[@]}" >&2
+    for wheel in "$work"/dependencies/*.whl; do deliver "$wheel"; done
 }
 
 build_client_wheel() {

@@ -12,8 +12,6 @@ from typing import Any
 
 SOURCE = Path(__file__).resolve().parent
 TAG = "py3-none-any"
-# ringbolt/_portable/session.py overrides private methods, so each minor version needs a run of the tests.
-NATS = "nats-py>=2.16,<2.18"
 # The first time that a ZIP file can hold.
 YEAR_1980 = 315_532_800
 
@@ -42,7 +40,7 @@ def metadata_files(project: dict[str, Any], version: str) -> dict[str, bytes]:
             for name in project["classifiers"]
         ),
         f"Requires-Python: {project['requires-python']}",
-        f"Requires-Dist: {NATS}",
+        *(f"Requires-Dist: {requirement}" for requirement in project["dependencies"]),
     ]
     for extra, requirements in project["optional-dependencies"].items():
         fields.append(f"Provides-Extra: {extra}")
