@@ -2,6 +2,7 @@
 
 import asyncio
 import contextvars
+import ctypes
 import dataclasses
 import threading
 
@@ -107,3 +108,47 @@ def test_blocking_worker_has_one_thread_per_slot(client: Client) -> None:
         assert {task.result() for task in tasks} == {b"nobody"}
     assert len(threads) == 2
     wait_until(lambda: not any(thread.is_alive() for thread in threads))
+
+
+class Row(ctypes.Structure):
+    _fields_ = (("number", ctypes.c_int64), ("name", ctypes.py_object))
+
+
+class Order(ctypes.Structure):
+    _fields_ = (("OrderId", ctypes.c_int64),)
+
+
+def test_array_of_objects_is_rejected(client: Client) -> None:
+    """These have the buffer formats of NumPy's arrays of objects and of records."""
+    results = [(ctypes.py_object * 2)("a", "b"), Row(1, "a"), Order(7)]
+    with client.tasks.work("a", lambda job: results[job.json()]):
+        for index in 0, 1:
+            with pytest.raises(ringbolt.TaskFailedError, match="rejected.*array of objects"):
+                client.tasks.call("a", index)
+            with pytest.raises(TypeError, match="array of objects"):
+                client.request("a", results[index])
+        assert client.tasks.call("a", 2) == bytes(results[2])
+
+
+def test_json_of_another_language_returns_unchanged(client: Client) -> None:
+    text = r'{"cut":"é\\\ud83d","id":18446744073709551617}'
+    with client.tasks.work("echo", lambda job: job.json()):
+        assert client.tasks.call("echo", text).decode() == text
+
+
+def test_id_with_another_input_is_refused(client: Client) -> None:
+    with client.tasks.work("a", lambda job: job.data):
+        client.tasks.call("a", {"amount": 1}, id="order-1")
+        for send in client.tasks.submit, client.tasks.call:
+            with pytest.raises(ringbolt.ApiError, match="another input") as refusal:
+                send("a", {"amount": 2}, id="order-1")
+            assert refusal.value.code == 409
+        assert client.tasks.call_json("a", {"amount": 1}, id="order-1") == {"amount": 1}
+
+
+def test_named_child_keeps_its_first_input_in_a_worker_and_in_a_fake(client: Client) -> None:
+    def handle(job: ringbolt.Job) -> list[bool]:
+        return [job.spawn("b", data, name="child").existed for data in ("first", "second")]
+
+    with client.tasks.work("a", handle):
+        assert client.tasks.call_json("a") == FakeTask().run(handle).json() == [False, True]

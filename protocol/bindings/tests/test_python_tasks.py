@@ -27,7 +27,8 @@ def test_task_is_run_and_found_again(client: Client) -> None:
     with client.tasks.work("shout", shout, name="crier"):
         seen = list(updates)
     assert ringbolt.TaskUpdate("working", 1, b"doc 7 k 1") in seen and seen[-1].state == "completed"
-    assert client.tasks.get("doc 7").result() == client.tasks.submit("shout", id="doc 7").result() == b"AHOY"
+    again = client.tasks.submit("shout", "ahoy", id="doc 7")
+    assert client.tasks.get("doc 7").result() == again.result() == b"AHOY"
     status = task.status()
     assert (status.capability, status.worker, status.result) == ("shout", "crier", b"AHOY")
     assert [status.id for status in client.tasks.list_tasks()] == ["doc 7"]
@@ -70,7 +71,7 @@ def test_failed_task_keeps_its_tracebacks_and_is_retried(client: Client) -> None
     with client.tasks.work("work", look_up, attempts=2, backoff=(3600, 7200), attempt_timeout=99):
         with pytest.raises(ringbolt.TaskFailedError, match="no price yet"):
             client.tasks.call("work", "rope", id="a", headers={"traceparent": "t"})
-        task = client.tasks.submit("work", "other", id="a")
+        task = client.tasks.submit("work", "rope", id="a")
         assert (task.existed, task.existing_state) == (True, "failed")
         first, second = task.status().errors
         assert (first.attempt, second.attempt, second.cause, second.worker) == (1, 2, "failed", "work")

@@ -7,6 +7,7 @@ import traceback
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+from ._fields import view_of
 from .errors import Decline, Error, InvalidError, RateLimited, RejectTask, RetryTask
 from .types import ConnectOptions, Payload, Readable
 
@@ -62,7 +63,7 @@ def pieces(data: Payload | Readable) -> Iterator[Payload]:
         if piece is None:
             raise InvalidError("the file is in non-blocking mode and has no data yet; use a blocking file")
         return
-    view = memoryview(data.encode() if isinstance(data, str) else data)
+    view = view_of(data.encode() if isinstance(data, str) else data)
     view = view.cast("B") if view.c_contiguous and view.nbytes else memoryview(view.tobytes())
     for start in range(0, len(view), PIECE_BYTES):
         yield view[start : start + PIECE_BYTES].tobytes()

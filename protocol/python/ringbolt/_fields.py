@@ -34,7 +34,15 @@ def unsupported(feature: str) -> UnsupportedError:
 def payload(data: Payload) -> bytes:
     if isinstance(data, bytes):
         return data
-    return data.encode() if isinstance(data, str) else memoryview(data).tobytes()
+    return data.encode() if isinstance(data, str) else view_of(data).tobytes()
+
+
+def view_of(data: bytes | bytearray | memoryview) -> memoryview:
+    view = memoryview(data)
+    # The names of a structure's fields stand between colons.
+    if any("O" in codes for codes in view.format.split(":")[::2]):
+        raise TypeError("an array of objects holds only their addresses; send it as a list")
+    return view
 
 
 def pairs(headers: Headers | None) -> list[tuple[str, str]]:

@@ -34,7 +34,8 @@ def encode(value: object) -> bytes | str | memoryview:
     with suppress(TypeError):
         return memoryview(cast(bytes, value))
     try:
-        return _ENCODER.encode(value)
+        # A lone surrogate, as of a text that JavaScript has cut, has no form in UTF-8 but an escape in JSON.
+        return _ENCODER.encode(value).encode(errors="backslashreplace")
     except (ValueError, RecursionError) as error:
         raise InvalidError(f"the value has no form in JSON: {error}") from error
 

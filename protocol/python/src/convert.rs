@@ -18,6 +18,13 @@ pub fn payload<'a>(data: &'a Bound<'_, PyAny>) -> PyResult<Cow<'a, [u8]>> {
         let kind = data.get_type().name()?;
         return Err(PyTypeError::new_err(format!("a payload must be bytes-like or str, not {kind}")));
     };
+    // The names of a structure's fields stand between colons.
+    let format: String = view.getattr("format")?.extract()?;
+    if format.split(':').step_by(2).any(|codes| codes.contains('O')) {
+        return Err(PyTypeError::new_err(
+            "an array of objects holds only their addresses; send it as a list",
+        ));
+    }
     Ok(view.call_method0("tobytes")?.cast::<PyBytes>()?.as_bytes().to_vec().into())
 }
 

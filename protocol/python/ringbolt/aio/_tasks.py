@@ -56,6 +56,7 @@ class Tasks:
     ) -> Task:
         """Returns once the task is stored. Submitting an `id` again returns the same task.
 
+        With another input, capability or tenant, the `id` raises ApiError with the code 409.
         Tasks with the same `key` run one at a time, in order. `deadline` is in seconds from now.
         An attempt fails after `attempt_timeout` seconds. The handler gets the `headers`, such as traceparent.
         Each `tenant` gets a fair share of the workers. The task waits for `delay` seconds, or until `start`.
