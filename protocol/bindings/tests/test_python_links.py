@@ -3,12 +3,13 @@
 import asyncio
 import math
 import signal
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 import pytest
 from conftest import Server
-from ringbolt import OutputStart, aio
+from ringbolt import OutputStart, UncertainError, aio
 
 pytestmark = pytest.mark.both_wheels
 
@@ -21,10 +22,15 @@ class Proxy:
         self._target = target
         self._rate = bytes_per_second
         self._writers: list[asyncio.StreamWriter] = []
+        self._forgotten: list[asyncio.StreamWriter] = []
 
     def cut(self) -> None:
         for writer in self._writers:
             writer.transport.abort()
+
+    def forget(self) -> None:
+        """Drops all further data of the current connections, as a NAT does after their idle time."""
+        self._forgotten += self._writers
 
     async def relay(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.relays.append(asyncio.current_task())
@@ -35,6 +41,8 @@ class Proxy:
     async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with suppress(OSError):
             while (data := await reader.read(16_384)) and not writer.is_closing():
+                if writer in self._forgotten:
+                    continue
                 writer.write(data)
                 self.passed_bytes += len(data)
                 await asyncio.sleep(len(data) / self._rate)
@@ -51,6 +59,46 @@ async def proxied(server: Server, bytes_per_second: float = math.inf) -> AsyncIt
         finally:
             proxy.cut()
             await asyncio.gather(*proxy.relays)
+
+
+def test_caller_leaves_a_forgotten_connection_within_one_submission(server: Server) -> None:
+    async def main() -> None:
+        async with proxied(server) as proxy, await aio.connect(proxy.address) as bus:
+            await bus.tasks.submit("a")
+            proxy.forget()
+            await bus.tasks.submit("a")
+            assert (len(await bus.tasks.list_tasks()), len(proxy.relays)) == (2, 2)
+
+    asyncio.run(main())
+
+
+def test_caller_checks_its_connection_after_a_freeze(server: Server) -> None:
+    async def main() -> None:
+        async with proxied(server) as proxy, await aio.connect(proxy.address, ping_interval=3) as bus:
+            await bus.tasks.submit("a")
+            proxy.forget()
+            time.sleep(13.1)  # noqa: ASYNC251
+            # This request is sent once. The regular pings would end its connection only after its timeout.
+            with pytest.raises(UncertainError):
+                await bus.request("$JS.API.INFO", timeout=5.5)
+            await bus.tasks.submit("a")
+
+    asyncio.run(main())
+
+
+def test_subscriber_keeps_its_connection_while_the_server_stalls(server: Server) -> None:
+    async def main() -> None:
+        async with (
+            proxied(server) as proxy,
+            await aio.connect(proxy.address, request_timeout=60) as bus,
+            await bus.tasks.work("a", lambda _: asyncio.sleep(0)),
+        ):
+            server.process.send_signal(signal.SIGSTOP)
+            asyncio.get_running_loop().call_later(6, server.process.send_signal, signal.SIGCONT)
+            await (await bus.tasks.submit("a")).result()
+            assert len(proxy.relays) == 1
+
+    asyncio.run(main())
 
 
 def test_concurrent_spawns_are_sent_together_and_keep_their_order(server: Server) -> None:

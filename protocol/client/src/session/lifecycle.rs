@@ -1,5 +1,6 @@
 //! Connecting, keeping alive, leaving and reconnecting.
 
+use super::probe::GAP_TIME;
 use super::servers::is_host;
 use super::{INBOX, LinkState, Session, Stage, Token};
 use crate::address::{Address, Transport};
@@ -49,7 +50,7 @@ impl Session {
 
     /// When `tick` is due if nothing else happens. `None` once the session is closed.
     pub fn deadline(&self) -> Option<Instant> {
-        let timers = [Some(self.stage_deadline), self.confirm_at, self.leave_at];
+        let timers = [Some(self.stage_deadline), self.confirm_at, self.leave_at, self.probe_deadline()];
         timers.into_iter().flatten().min().filter(|_| !self.is_closed())
     }
 
@@ -222,8 +223,14 @@ impl Session {
             self.outbox.release();
         }
         if now >= self.stage_deadline {
+            if now - self.stage_deadline >= GAP_TIME {
+                self.doubt_connection();
+            }
             self.stage_deadline = after(now, self.options.ping_interval);
             self.check_silence()?;
+        }
+        if self.link.probe.is_some() {
+            self.tick_probe(now)?;
         }
         self.tick_confirmation(now);
         if self.link.is_lame_duck && self.leave_at.is_none() && self.can_move() {

@@ -9,6 +9,7 @@
 
 mod lifecycle;
 mod outbox;
+mod probe;
 mod receive;
 mod servers;
 mod settle;
@@ -121,6 +122,10 @@ struct LinkState {
     is_paused: bool,
     is_lame_duck: bool,
     silent_intervals: u32,
+    probe: Option<probe::Probe>,
+    /// The written bytes that may not have reached the server, and those of them before the last ping.
+    unconfirmed_bytes: u64,
+    pinged_bytes: u64,
     server_ping_interval: Duration,
     /// Unanswered pings, each with the end of the publishes that it confirms.
     pings: VecDeque<(Token, u64)>,
@@ -222,7 +227,9 @@ impl Session {
 
     /// Stops waiting for a request or flush. A queued request is still sent.
     pub fn cancel(&mut self, token: Token) {
-        self.requests.remove(&token);
+        if self.requests.remove(&token).is_some_and(|request| request.uses_inbox) {
+            self.doubt_connection();
+        }
         self.flushes.remove(&token);
     }
 
@@ -266,6 +273,7 @@ impl Session {
     /// Records that the transport took this many bytes of the last `output`.
     #[inline]
     pub fn advance(&mut self, bytes: usize) {
+        self.link.unconfirmed_bytes += bytes as u64;
         self.outbox.advance(bytes);
     }
 

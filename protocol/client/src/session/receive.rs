@@ -25,7 +25,7 @@ impl Session {
         input: &[u8],
         handler: &mut impl FnMut(MessageRef<'_>, Option<Token>, &mut Outbox),
     ) -> Result<usize> {
-        self.link.silent_intervals = 0;
+        (self.link.silent_intervals, self.link.probe) = (0, None);
         let mut rest = input;
         while !rest.is_empty() {
             let decoded = decode_frame(rest, &LIMITS).map_err(|error| self.undecodable(rest, &error))?;

@@ -47,6 +47,7 @@ impl Session {
         if self.stage == Stage::Ready {
             let correlation_id = self.new_token();
             self.link.pings.push_back((correlation_id, self.outbox.next));
+            self.link.pinged_bytes = self.link.unconfirmed_bytes;
             self.outbox.control_in_order(&Control::Ping(Ping { correlation_id }));
         }
     }
@@ -55,6 +56,10 @@ impl Session {
         let Ok(index) = self.link.pings.binary_search_by_key(&token, |ping| ping.0) else { return };
         self.accept(self.link.pings[index].1);
         self.link.pings.drain(..=index);
+        if self.link.pings.is_empty() {
+            let later_bytes = self.link.unconfirmed_bytes - self.link.pinged_bytes;
+            self.link.unconfirmed_bytes = if self.has_unsettled() { later_bytes } else { 0 };
+        }
         self.finish_flushes(token, &Ok(()));
     }
 
