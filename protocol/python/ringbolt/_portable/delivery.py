@@ -1,8 +1,9 @@
 """The life of one job in a worker: its lease, its requests and its outcome.
 
 The server takes back the jobs of a lost connection. A job without a key runs on, since the first result wins.
-A job with a key is canceled, since the key may now be with another worker. When the server stops a job,
-extensions go on until the handler returns, which keeps the slot taken.
+A job with a key is canceled, since the key may now be with another worker. If its handler finishes without
+having learned of that, the server takes the result unless another run has started. When the server stops a
+job, extensions go on until the handler returns, which keeps the slot taken.
 """
 
 import asyncio
@@ -10,7 +11,7 @@ import json
 import math
 import re
 import string
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import NamedTuple, Protocol
 from urllib.parse import quote
 
@@ -20,10 +21,12 @@ from .alarms import Alarms
 from .link import ATTEMPT_SECONDS, LOG, Link
 from .message import Message, header_block, ordinal
 from .requests import GONE, RETRY_SECONDS, Request, ask, checked, has_status, is_transient
+from .session import Session
 
 ACK_PREFIX = "$JS.ACK."
 TOKEN = re.compile(r"[\w%-]{1,200}", re.ASCII)
 LEASE_SECONDS = 30
+EXTENSION = b"+WPI"
 # How often a job is extended while only the answer can stop it, because the worker has no subscription.
 UNSUBSCRIBED_SECONDS = 1
 # The bounds of a job's wait for a slot. The lower one keeps a tiny timeout from causing a busy loop.
@@ -63,6 +66,11 @@ def failure(reason: str, detail: str = "", delay: float | None = None) -> Outcom
 
 def rejection(reason: str, detail: str = "") -> Outcome:
     return Outcome(False, f"+TERM {one_line(reason)}".encode(), _detail_block(detail))
+
+
+def lease_of(job: Message) -> float:
+    """How long the server leaves the job with a silent worker."""
+    return parse_millis(job.headers.get("Task-Lease")) or LEASE_SECONDS
 
 
 def _detail_block(detail: str) -> bytes:
@@ -117,11 +125,15 @@ class Delivery:
         self._latest = message
         self._session = link.session
         self._arrival = link.loop.time()
-        self._lease = parse_millis(message.headers.get("Task-Lease")) or LEASE_SECONDS
+        self._lease = lease_of(message)
         # The server's timer started before the job arrived.
         self._held_until = self._arrival + 0.9 * self._lease
         # The job may be with another worker, which a message about it could disturb.
         self._is_lost = False
+        # The handler may know of the cancellation and have cut its work short, or the job has come again.
+        self._is_cancel_final = False
+        # The subject of the answer to the last extension of stand_in(), and when that was sent.
+        self._stand_in_extension = "", self._arrival
         self._outcome: Outcome | None = None
         self._requests: set[asyncio.Timeout] = set()
         self._extender: asyncio.Task[None] | None = None
@@ -132,8 +144,14 @@ class Delivery:
         """Also notices a lease that ran out while the event loop was blocked. Any thread may call this."""
         return self.canceled.is_set() or (self._outcome is None and not self._may_continue())
 
+    def tell_canceled(self) -> bool:
+        """Like is_canceled(), for the handler."""
+        if is_canceled := self.is_canceled():
+            self._is_cancel_final = True
+        return is_canceled
+
     def check_running(self) -> None:
-        if self.is_canceled():
+        if self.tell_canceled():
             raise TaskCanceledError("the job was canceled")
         if self._outcome:
             raise InvalidError("the job's handler has returned")
@@ -151,6 +169,7 @@ class Delivery:
         """Cancels the job, and hands it back when its handler has stopped, unless that has ended in time."""
         if self._outcome is None and not self.has_handler_ended and not self.is_canceled():
             self._release = HANDED_BACK
+            self._is_cancel_final = True
             self._cancel()
 
     def limit_wait(self, is_key_taken: bool) -> None:
@@ -181,6 +200,7 @@ class Delivery:
             if name != own_name:
                 return False
         if self.is_canceled() or self._is_lost or (self._outcome and not self._outcome.is_success):
+            self._is_cancel_final = True
             self._lose()
             return False
         self._latest = message
@@ -220,12 +240,17 @@ class Delivery:
 
     async def settle(self, outcome: Outcome) -> None:
         """Sends the outcome until the server confirms it, or the job must have passed to another worker."""
+        self.check_hold()
+        # A lost job has stopped storing its output, which would not match the result.
+        if self._is_lost and outcome.is_success and not (self._is_cancel_final or self.has_written):
+            self._is_lost = False
+            self.canceled.clear()
         if self.canceled.is_set():
             outcome = self._release
         start = self.link.loop.time()
         while True:
-            self.check_hold()
             self._outcome = outcome
+            self.check_hold()
             # Once the server has taken the job back, a failure would be about its next attempt.
             if self._is_lost or not (outcome.is_success or self._is_held()):
                 return
@@ -257,6 +282,18 @@ class Delivery:
 
     def start_extending(self) -> None:
         self._extender = self.link.spawn(self._extend())
+
+    def stand_in(self, session: Session, answers: Mapping[str, Message]) -> None:
+        """Extends the job from another thread. `answers` has what the blocked loop has yet to read."""
+        if self._is_lost or self._session is not session:
+            return
+        inbox, sent = self._stand_in_extension
+        if (answer := answers.get(inbox)) and answer.status is None:
+            self._prolong(sent)
+        if (now := self.link.loop.time()) >= sent + self._lease / 3:
+            # Only a job with a key depends on the confirmation.
+            inbox = session.send_past_loop(self._latest.reply or "", EXTENSION, wants_reply=bool(self.key))
+            self._stand_in_extension = inbox, now
 
     def dispose(self) -> None:
         self.owner.extensions.discard(self)
@@ -297,9 +334,17 @@ class Delivery:
         return self._session is self.link.session
 
     def _may_continue(self) -> bool:
-        if self.key is None:
+        # Only the server knows whether another run has replaced a result.
+        has_result = self._outcome is not None and self._outcome.is_success and not self.canceled.is_set()
+        if self.key is None or has_result:
             return not self.link.is_closed
+        if self._is_cancel_final and not self.canceled.is_set():
+            # The handler has seen the lease run out, and a late confirmation cannot take that back.
+            return False
         return self._is_held() and self.link.loop.time() < self._held_until
+
+    def _prolong(self, sent: float) -> None:
+        self._held_until = max(self._held_until, sent + self._lease)
 
     def _has_timed_out(self) -> bool:
         return self.timeout is not None and self.link.loop.time() - self._arrival >= self.timeout
@@ -318,6 +363,7 @@ class Delivery:
 
     def _stop(self, reason: str) -> None:
         self._release = STOPPED
+        self._is_cancel_final = True
         self._cancel()
         self.owner.on_stopped(self, reason)
 
@@ -336,7 +382,7 @@ class Delivery:
             if sent >= due or self.owner.is_stopping or not self._is_held():
                 left = self._held_until - sent
                 if await self._extend_once(min(left, interval) if left > 0 else interval):
-                    self._held_until = sent + self._lease
+                    self._prolong(sent)
                     due = sent + interval
                 else:
                     self.check_hold()
@@ -347,7 +393,7 @@ class Delivery:
         """Returns whether the server has answered."""
         job = self._latest
         try:
-            checked(await self.link.exchange(job.reply or "", b"+WPI", b"", timeout))
+            checked(await self.link.exchange(job.reply or "", EXTENSION, b"", timeout))
         except Error as error:
             if not has_status(error, GONE) or job is not self._latest:
                 return False

@@ -102,11 +102,12 @@ class Job:
         return self._writer.cut if self._writer else None
 
     def is_canceled(self) -> bool:
-        return self._delivery.is_canceled()
+        return self._delivery.tell_canceled()
 
     @operation
     async def canceled(self) -> None:
         await self._delivery.canceled.wait()
+        self._delivery.tell_canceled()
 
     def progress(self, data: Payload) -> None:
         block = header_block({"Task-Attempt": self.attempt(), "Task-Capability": self.capability()})

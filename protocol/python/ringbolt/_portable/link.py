@@ -22,7 +22,8 @@ from ..errors import (
 )
 from .message import Message
 from .options import Address, Options, parse_address
-from .session import OldServerError, Receiver, Session
+from .session import Receiver, Session
+from .wire import OldServerError
 
 T = TypeVar("T")
 LOG = logging.getLogger("ringbolt")
@@ -62,6 +63,8 @@ class Link:
         self.listeners: set[Callable[[], None]] = set()
         # Awaited before the link closes because its event loop has cancelled all tasks.
         self.last_duties: set[Callable[[], Awaitable[None]]] = set()
+        # Called on another thread, several times a second, while the event loop is blocked.
+        self.stand_ins: set[Callable[[Session], None]] = set()
         self._thread: int | None = None
         self._addresses = addresses
         self._discovered: list[Address] = []
@@ -155,7 +158,7 @@ class Link:
                         await session.ended.wait()
                 except asyncio.CancelledError:
                     try:
-                        await self._finish_duties(session)
+                        await self._finish_duties()
                     finally:
                         self.abort()
                         await session.dispose()
@@ -167,12 +170,11 @@ class Link:
         finally:
             self.abort()
 
-    async def _finish_duties(self, session: Session) -> None:
+    async def _finish_duties(self) -> None:
         if self.is_closed or not self.last_duties:
             return
         with suppress(TimeoutError):
             async with asyncio.timeout(HANDLER_STOP_SECONDS):
-                await session.resume_reading()
                 for duty in list(self.last_duties):
                     await duty()
 

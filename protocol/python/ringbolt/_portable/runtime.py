@@ -4,7 +4,6 @@ import asyncio
 import concurrent.futures
 import functools
 import os
-import threading
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
@@ -13,6 +12,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
 from .._fields import check_timeout
 from ..errors import Error
 from .link import LOG, Link, within
+from .thread import shared_thread
 
 # On Windows, Ctrl-C does not interrupt the wait for a lock.
 WAKE_SECONDS = 0.2
@@ -52,7 +52,7 @@ class Operation(Generic[T]):
 class Closing(Operation[None]):
     def wait(self, timeout: float | None) -> None:
         # The garbage collector can close a client on the very thread that has to do the work.
-        if threading.current_thread() is _shared.thread:
+        if shared_thread.is_current:
             self.detach()
         elif not self.link.is_closed:
             super().wait(timeout)
@@ -64,6 +64,9 @@ class Closing(Operation[None]):
             except Error as error:
                 LOG.warning("an unclosed ringbolt client may have lost messages: %s", error)
 
+        session = self.link.session
+        if session and self.link.loop.is_closed() and not self.link.is_inherited:
+            session.wire.abort()
         self.link.call_soon(lambda: self.link.spawn(close()))
 
 
@@ -80,7 +83,7 @@ class Driver:
     def __init__(self, closing: Closing) -> None:
         self._link = closing.link
         self.start_closing = self.abandon = closing.detach
-        _shared.links.add(self._link)
+        _links.add(self._link)
         with suppress(RuntimeError):
             self._link.loop = asyncio.get_running_loop()
 
@@ -89,47 +92,34 @@ class Driver:
             raise RuntimeError("this client belongs to another event loop")
         return operation.start() if timeout is None else operation.run(timeout)
 
+    def stand_in(self) -> None:
+        if session := self._link.session:
+            session.wire.answer_ping()
+            for stand_in in self._link.stand_ins.copy():
+                stand_in(session)
+
     def spawn(self) -> None:
         if not self._link.has_thread:
-            self._link.loop = _shared.start()
+            self._link.loop = shared_thread.start()
             self._link.has_thread = True
 
     def socket_number(self) -> None:
         """after_fork() releases the sockets, because Python would close their numbers a second time."""
 
 
-class _Shared:
-    """What the clients of one process share."""
-
-    def __init__(self) -> None:
-        self.links: weakref.WeakSet[Link] = weakref.WeakSet()
-        self.thread: threading.Thread | None = None
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._lock = threading.Lock()
-
-    def start(self) -> asyncio.AbstractEventLoop:
-        with self._lock:
-            if self._loop is None:
-                # The default loop of Windows would take over the main thread's wake-up for signals.
-                self._loop = asyncio.SelectorEventLoop()
-                self.thread = threading.Thread(target=self._loop.run_forever, name="ringbolt", daemon=True)
-                self.thread.start()
-            return self._loop
-
-
 def after_fork() -> None:
     """A child's copies of the sockets would keep a dead parent's connections open."""
-    global _shared
-    links = list(_shared.links)
+    links = list(_links)
     _inherited.extend(links)
-    _shared = _Shared()
+    _links.clear()
+    shared_thread.forget()
     for link in links:
         link.is_inherited = True
-        if link.session and (socket := link.session.socket) and not socket.is_closing():
+        if link.session and (socket := link.session.wire.socket) and not socket.is_closing():
             with open(os.devnull, "rb") as nothing:
                 os.dup2(nothing.fileno(), socket.get_extra_info("socket").fileno(), inheritable=False)
 
 
-_shared = _Shared()
+_links: weakref.WeakSet[Link] = weakref.WeakSet()
 # A forked child never finalizes the tasks and the loops of its parent.
 _inherited: list[Link] = []

@@ -1,51 +1,38 @@
-"""One connection of nats-py, from its login to its end. No other module uses nats-py.
+"""The requests, subscriptions and pings of one connection. They live on the event loop of the client.
 
-nats-py dials, negotiates TLS, parses and pings. Its private hooks are overridden because by itself it closes
-for good after a refused subscription, lets a PING overtake queued commands, stops reading after a cancelled
-flush, keeps requests waiting through a disconnect, and logs in without TLS unless the server requires it.
+A NAT forgets the connection of a frozen process without telling either end, and the regular pings take longer
+to show that than a request may last. So a long gap, or a request that was given up, causes a ping with a
+short deadline. A client with subscriptions keeps to the regular pings, because a reconnect would cost it
+messages and jobs whenever the server stalls.
 """
 
 import asyncio
 import itertools
-import json
 import math
 import re
 import secrets
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any, NamedTuple
 
-import nats.aio.client
-import nats.errors
-from nats.aio.transport import TcpTransport
-from nats.protocol.command import hpub_cmd, pub_cmd, sub_cmd, unsub_cmd
-
-from ..errors import (
-    ConnectError,
-    Error,
-    InvalidError,
-    RefusedError,
-    TimedOutError,
-    UnauthorizedError,
-    UncertainError,
-)
+from ..errors import Error, InvalidError, RefusedError, TimedOutError, UncertainError
 from .alarms import Alarms
 from .message import Message
 from .options import Address, Options
+from .wire import Control, Input, Wire, hpub_cmd, pub_cmd, sub_cmd, unsub_cmd
 
 # nats-py passes errors on in lower case.
 VIOLATION = re.compile(r'permissions violation for (publish|subscription) to "([^ ]*)"')
-CLOSE_SECONDS = 1
-# With more unsent bytes, replies wait and progress reports are dropped.
-BACKLOG_BYTES = 8 << 20
 # On a slow link, requests of this size can take longer to send than to answer.
 LARGE_BYTES = 4096
-TOO_OLD = re.compile(r"0\.[0-5]\.")
-
-
-class OldServerError(ConnectError):
-    """Waiting does not cure this, so it ends the attempts to connect as rejected credentials do."""
+SILENT_INTERVALS_MAX = 2
+# A regular ping that is this late shows that the process has not run.
+GAP_SECONDS = 10
+PROBE_SECONDS = 2.5
+# A probe counts its time in such steps, so that a blocked loop uses up only one.
+PROBE_STEP_SECONDS = 0.5
+# A probe queues behind earlier data, which gets the time that it needs at this rate.
+BYTES_PER_SECOND_MIN = 16 << 10
 
 
 class Receiver(NamedTuple):
@@ -55,11 +42,11 @@ class Receiver(NamedTuple):
     fail: Callable[[Error], None]
 
 
-class Session(nats.aio.client.Client):
+class Session:
     def __init__(self, address: Address, options: Options) -> None:
-        super().__init__()
         self.address = address
-        self.info: dict[str, Any] = {}
+        self.wire = Wire(address, options, self._receive)
+        self.info: dict[str, Any] = self.wire.info
         self.ended = asyncio.Event()
         self.on_end: Callable[[], None] | None = None
         self._settings = options
@@ -71,47 +58,27 @@ class Session(nats.aio.client.Client):
         self._receivers: dict[int, Receiver] = {}
         self._requests: dict[str, tuple[str, asyncio.Future[Message]]] = {}
         self._timeouts = Alarms(self._loop, _expire)
-        self._pings: deque[asyncio.Future[Error | None]] = deque()
+        # Each with the number of bytes that its answer confirms.
+        self._pings: deque[tuple[asyncio.Future[Error | None], int]] = deque()
         self._error_since_pong: Error | None = None
+        self._sent_bytes = 0
+        self._confirmed_bytes = 0
+        self._silent_intervals = 0
+        self._pinger: asyncio.Task[None] | None = None
+        self._prober: asyncio.Task[None] | None = None
 
     @property
-    def socket(self) -> asyncio.WriteTransport | None:
-        writer = self._transport._bare_io_writer if isinstance(self._transport, TcpTransport) else None
-        return writer.transport if writer else None
+    def max_payload(self) -> int:
+        return self.wire.max_payload
 
     @property
     def is_congested(self) -> bool:
-        writer = self._transport._io_writer if isinstance(self._transport, TcpTransport) else None
-        return (
-            writer is not None
-            and not writer.is_closing()
-            and writer.transport.get_write_buffer_size() > BACKLOG_BYTES
-        )
+        return self.wire.is_congested
 
     async def open(self) -> None:
-        settings = self._settings
-        options: dict[str, Any] = {
-            "allow_reconnect": False,
-            "connect_timeout": settings.connection_timeout,
-            "error_cb": self._on_error,
-            "name": settings.name,
-            "ping_interval": settings.ping_interval,
-            "tls_hostname": settings.tls_server_name or self.address.tls_name,
-        }
-        try:
-            await self.connect(f"nats://{self.address}", **options)
-        except Error:
-            raise
-        except (OSError, ValueError, nats.errors.Error) as error:
-            if re.search("authorization|authentication", str(error), re.IGNORECASE):
-                raise UnauthorizedError(f"not authorized: {error}") from None
-            hint = "" if self.info else "; the portable wheel needs the NATS port, 4222 by default"
-            raise ConnectError(
-                f"cannot connect to {self.address}: {str(error) or 'timed out'}{hint}"
-            ) from None
-        if not self.is_connected:
-            raise ConnectError(f"cannot connect to {self.address}: the server did not confirm the login")
+        await self.wire.open()
         self.listen(Receiver(f"{self._inbox}.*", self._on_reply, self._on_inbox_refused))
+        self._pinger = self._loop.create_task(self._keep_pinging())
 
     def end(self) -> None:
         """Fails everything that waits for the server."""
@@ -125,19 +92,17 @@ class Session(nats.aio.client.Client):
         while self._pings:
             self._settle_ping(_lost())
 
-    async def resume_reading(self) -> None:
-        """Replaces the reading task of nats-py, if that has been cancelled."""
-        if (reading := self._reading_task) and (reading.done() or reading.cancelling()):
-            await asyncio.wait([reading])
-            self._reading_task = self._loop.create_task(self._read_loop())
-
     async def dispose(self) -> None:
         self.end()
-        if self.socket:
-            self.socket.abort()
-            with suppress(OSError, RuntimeError):
-                async with asyncio.timeout(CLOSE_SECONDS):
-                    await self.close()
+        for task in filter(None, (self._pinger, self._prober)):
+            task.cancel()
+        await self.wire.dispose()
+
+    def send_past_loop(self, subject: str, data: bytes, *, wants_reply: bool = False) -> str:
+        """Sends from another thread while the loop is blocked. Returns the subject of the reply, if any."""
+        reply = f"{self._inbox}.{secrets.token_hex(8)}" if wants_reply else ""
+        self.wire.write(pub_cmd(subject, reply, data))
+        return reply
 
     def send(self, subject: str, data: bytes, block: bytes = b"", reply: str = "") -> None:
         if (size := len(data) + len(block)) > self.max_payload:
@@ -159,11 +124,17 @@ class Session(nats.aio.client.Client):
         self.send(subject, data, block, inbox)
         reply: asyncio.Future[Message] = self._loop.create_future()
         self._requests[inbox] = subject, reply
+        sent_bytes = self._sent_bytes
         try:
             if grace > 0 and len(data) >= LARGE_BYTES:
                 await self._await_arrival(reply, grace)
             self._timeouts.add(reply, timeout)
-            return await reply
+            answer = await reply
+            self._confirmed_bytes = max(self._confirmed_bytes, sent_bytes)
+            return answer
+        except (TimedOutError, asyncio.CancelledError):
+            self._doubt()
+            raise
         finally:
             reply.cancel()
             self._timeouts.discard(reply)
@@ -185,7 +156,7 @@ class Session(nats.aio.client.Client):
     def ping(self) -> asyncio.Future[Error | None]:
         """The future has the error that the commands since the previous ping have caused, if any."""
         pong: asyncio.Future[Error | None] = self._loop.create_future()
-        self._pings.append(pong)
+        self._pings.append((pong, self._sent_bytes))
         self._queue(b"PING\r\n")
         if self.ended.is_set():
             self._settle_ping(_lost())
@@ -196,18 +167,54 @@ class Session(nats.aio.client.Client):
         timeout = None if seconds == math.inf else seconds
         await asyncio.wait(signs, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
 
+    async def _keep_pinging(self) -> None:
+        interval = self._settings.ping_interval
+        while True:
+            due = self._loop.time() + interval
+            await asyncio.sleep(interval)
+            if self._silent_intervals >= SILENT_INTERVALS_MAX:
+                self.end()
+                return
+            if self._loop.time() - due >= GAP_SECONDS:
+                self._doubt()
+            self._silent_intervals += 1
+            self.ping()
+
+    def _may_leave_early(self) -> bool:
+        has_only_inbox = len(self._receivers) == 1
+        return has_only_inbox and self._settings.max_reconnects > 0 and not self.ended.is_set()
+
+    def _doubt(self) -> None:
+        if self._may_leave_early() and (self._prober is None or self._prober.done()):
+            self._prober = self._loop.create_task(self._probe())
+
+    async def _probe(self) -> None:
+        patience = PROBE_SECONDS + (self._sent_bytes - self._confirmed_bytes) // BYTES_PER_SECOND_MIN
+        pong = self.ping()
+        silence = 0.0
+        while silence < patience:
+            received_bytes = self.wire.received_bytes
+            await asyncio.wait([pong], timeout=PROBE_STEP_SECONDS)
+            if pong.done():
+                return
+            silence = silence + PROBE_STEP_SECONDS if self.wire.received_bytes == received_bytes else 0
+        if self._may_leave_early():
+            self.end()
+
     def _queue(self, command: bytes) -> None:
         if not self._outbox:
             self._loop.call_soon(self._write)
         self._outbox.append(command)
+        self._sent_bytes += len(command)
 
     def _write(self) -> None:
-        if self._outbox and self._transport and not self.ended.is_set():
-            self._transport.write(b"".join(self._outbox))
+        if self._outbox and not self.ended.is_set():
+            self.wire.write(b"".join(self._outbox))
         self._outbox.clear()
 
     def _settle_ping(self, error: Error | None) -> None:
-        if not (pong := self._pings.popleft()).done():
+        pong, self._confirmed_bytes = self._pings.popleft()
+        if not pong.done():
             pong.set_result(error)
 
     def _fail_requests(self, error: Error) -> None:
@@ -223,56 +230,31 @@ class Session(nats.aio.client.Client):
         self._inbox_error = error
         self._fail_requests(error)
 
-    async def _on_error(self, error: Exception) -> None:
-        # nats-py would dial again by itself.
-        if self.socket is None:
-            raise error
+    def _receive(self, received: Input) -> None:
+        if self.ended.is_set():
+            return
+        match received:
+            case (number, message):
+                if receiver := self._receivers.get(number):
+                    receiver.receive(message)
+            case str(text):
+                self._on_error(text)
+            case Control.PING:
+                self.wire.answer_ping()
+            case Control.PONG:
+                self._on_pong()
+            case Control.END:
+                self.end()
 
-    # The hooks of nats-py follow.
-
-    async def _process_info(self, info: dict[str, Any], initial_connection: bool = False) -> None:
-        # nats-py 2.17 also sets `initial_connection` for an INFO between the login and its confirmation.
-        is_greeting = not self.info
-        # The member `version` is that of nats-server, which has no `ringbolt`.
-        if TOO_OLD.match(version := str(info.get("ringbolt"))):
-            raise OldServerError(
-                f"cannot connect to {self.address}: the server reports ringbolt {version}; "
-                "upgrade it to 0.6.0 or later first (see docs/operating/upgrade.md)"
-            )
-        if is_greeting and (self.address.is_tls or self._settings.require_tls):
-            if not (info.get("tls_required") or info.get("tls_available")):
-                raise ConnectError(f"cannot connect to {self.address}: the server does not offer TLS")
-            info["tls_required"] = True
-            self.options["tls"] = self._settings.tls_context()
-        if is_greeting and info.get("tls_required"):
-            # Anybody on the path can have written these addresses, and they would get the login.
-            info.pop("connect_urls", None)
-        self.info |= info
-        self._max_payload = info.get("max_payload", self._max_payload)
-
-    def _connect_command(self) -> bytes:
-        fields = json.loads(super()._connect_command().removeprefix(b"CONNECT"))
-        fields |= self._settings.login(self.address, self.info.get("nonce", ""))
-        return f"CONNECT {json.dumps(fields)}\r\n".encode()
-
-    async def _process_msg(self, sid: int, subject: bytes, reply: bytes, data: bytes, headers: bytes) -> None:
-        if (receiver := self._receivers.get(sid)) and not self.ended.is_set():
-            receiver.receive(
-                Message(subject.decode(errors="replace"), reply.decode(errors="replace"), data, headers)
-            )
-
-    async def _send_ping(self, future: object = None) -> None:
-        self.ping()
-
-    async def _process_pong(self) -> None:
-        self._pings_outstanding = 0
+    def _on_pong(self) -> None:
+        self._silent_intervals = 0
         if self._pings:
             self._settle_ping(self._error_since_pong)
         self._error_since_pong = None
 
-    async def _process_err(self, err_msg: str) -> None:
-        if not (violation := VIOLATION.search(err_msg)):
-            self._error_since_pong = RefusedError("refused: " + err_msg.strip("'"))
+    def _on_error(self, text: str) -> None:
+        if not (violation := VIOLATION.search(text)):
+            self._error_since_pong = RefusedError("refused: " + text.strip("'"))
             return
         action = "subscribe" if violation[1] == "subscription" else "publish"
         self._error_since_pong = _denial(action, violation[2])
@@ -285,9 +267,6 @@ class Session(nats.aio.client.Client):
             for subject, reply in self._requests.values():
                 if subject.lower() == violation[2] and not reply.done():
                     reply.set_exception(_denial(action, subject))
-
-    async def _process_op_err(self, e: Exception) -> None:
-        self.end()
 
 
 def _denial(action: str, subject: str) -> RefusedError:

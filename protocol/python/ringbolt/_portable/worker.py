@@ -12,13 +12,23 @@ from functools import partial
 from .._fields import check_capability, check_text, count, encode
 from ..errors import Error, InvalidError, NoRespondersError, ProtocolError, RefusedError
 from .alarms import Alarms
-from .delivery import ACK_PREFIX, HANDED_BACK, STOPPED, Delivery, Outcome, failure, rejection
+from .delivery import (
+    ACK_PREFIX,
+    EXTENSION,
+    HANDED_BACK,
+    STOPPED,
+    Delivery,
+    Outcome,
+    failure,
+    lease_of,
+    rejection,
+)
 from .job import Job
 from .link import ATTEMPT_SECONDS, Link, Subscription, within
 from .message import Message
 from .registry import Keeper
 from .runtime import operation
-from .session import Receiver
+from .session import Receiver, Session
 
 CONCURRENCY_MAX = 4096
 NAME_BYTES_MAX = 128
@@ -35,7 +45,8 @@ class Worker:
             raise InvalidError(f"worker name {name!r} must have at most {NAME_BYTES_MAX} bytes")
         self._concurrency = concurrency
         group = f"task-{capability.replace('.', '~')};ack;durable;task={encode(name)};slots={concurrency}"
-        self._jobs = Subscription(link, Receiver(f"$TASK.job.{capability}", self._receive, self._fail), group)
+        self._subject = f"$TASK.job.{capability}"
+        self._jobs = Subscription(link, Receiver(self._subject, self._receive, self._fail), group)
         self._presence = Keeper(link, {"name": name, "caps": [capability], "meta": {"task_worker": True}})
         self._all: set[Delivery] = set()
         self._waiting: list[Delivery] = []
@@ -49,6 +60,8 @@ class Worker:
         # No more handlers start, and their jobs are handed back.
         self._is_closing = False
         self._failure: Error | None = None
+        # When to extend each job that a blocked loop has yet to read, by its reply subject.
+        self._unread_due: dict[str, float] = {}
 
     async def start(self) -> None:
         try:
@@ -64,6 +77,7 @@ class Worker:
             raise
         self.link.listeners.add(self._on_link_change)
         self.link.last_duties.add(self._await_end)
+        self.link.stand_ins.add(self._stand_in)
 
     @operation
     async def next(self) -> Job | None:
@@ -72,6 +86,7 @@ class Worker:
             if (self._is_drained and not self._all) or self.link.is_closed:
                 self.link.listeners.discard(self._on_link_change)
                 self.link.last_duties.discard(self._await_end)
+                self.link.stand_ins.discard(self._stand_in)
                 if self._failure:
                     raise self._failure
                 if not self.is_stopping:
@@ -130,6 +145,22 @@ class Worker:
         while self.link.session and (self._all or not self._is_drained):
             self._changed.clear()
             await self._changed.wait()
+
+    def _stand_in(self, session: Session) -> None:
+        """Also extends the jobs that arrive meanwhile, which would otherwise run here and elsewhere."""
+        unread = session.wire.unread()
+        answers = {message.subject: message for message in unread}
+        for delivery in self._all.copy():
+            delivery.stand_in(session, answers)
+        now = self.link.loop.time()
+        earlier, self._unread_due = self._unread_due, {}
+        for job in unread:
+            if job.subject == self._subject and job.reply and job.reply.startswith(ACK_PREFIX):
+                if (due := earlier.get(job.reply, now)) <= now:
+                    session.send_past_loop(job.reply, EXTENSION)
+                    # Its Delivery will assume that nine tenths of the lease are left.
+                    due = now + lease_of(job) / 10
+                self._unread_due[job.reply] = due
 
     def _receive(self, message: Message) -> None:
         if message.reply is None and "Task-Stop" in message.headers:

@@ -1,4 +1,4 @@
-"""Runs operations and the client's I/O on an asyncio event loop, without a thread."""
+"""Runs operations and the client's I/O on an asyncio event loop. A thread only stands in for a blocked one."""
 
 import asyncio
 import inspect
@@ -6,11 +6,12 @@ import threading
 import time
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, suppress
 from typing import ClassVar, Protocol, TypeVar, runtime_checkable
 
 from .. import _native
 from .._lifetime import Connection, log_loss, warn_of_loss
+from .._standby import Standby
 from ..errors import Error, InvalidError, RejectTask, TaskCanceledError, TimedOutError, _Interrupted
 from ..types import Suspension, Value
 
@@ -26,12 +27,16 @@ POLL_SECONDS = 0.001
 # How long a loop that had other tasks is assumed to still have them. Listing them can be slow.
 SHARED_SECONDS = 0.1
 
+# How often the standby thread drives the client at each check. A turn reads up to 64 KiB.
+STAND_IN_TURNS = 32
+
 
 @runtime_checkable
 class _Driving(Protocol):
     async def run(self, operation: _native.Operation[T], timeout: float | None = None) -> T: ...
     def start_closing(self) -> None: ...
     def abandon(self) -> None: ...
+    def stand_in(self) -> None: ...
 
 
 class Runner:
@@ -47,12 +52,21 @@ class Runner:
         self.connection = connection
         self.run = driver.run
         self.start_closing = driver.start_closing
+        self._standby = Standby(driver.stand_in)
         # Everything that uses the client holds its runner, but the loop holds only the driver.
         weakref.finalize(self, driver.abandon).atexit = False
 
     async def pause(self) -> None:
         """Lets other tasks and the client's I/O run."""
         await asyncio.sleep(0)
+
+    def standing_by(self) -> AbstractContextManager[None]:
+        """Within the block, the client keeps its jobs and its connection while the loop is blocked."""
+        return self._standby.active()
+
+    def note_progress(self) -> None:
+        """Tells that the loop does not hang."""
+        self._standby.note_progress()
 
     def time_limit(self, seconds: float | None) -> AbstractAsyncContextManager[object]:
         """Cancels the block after this time, which then raises TimeoutError."""
@@ -96,6 +110,9 @@ class _LoopDriver:
         self._poll_thread: int | None = None
         self._poll_until = 0.0
         self._shared_until = 0.0
+        # The tokens that stand_in() has got, and whether the loop knows that it must catch up.
+        self._missed: list[int] = []
+        self._is_catching_up = False
         # A loop that is closed drops its readers, and with them this object.
         weakref.finalize(self, connection.release).atexit = False
         for descriptor in driver.descriptors():
@@ -154,6 +171,23 @@ class _LoopDriver:
         if self._connection.is_released:
             return
         self._connection.closing = self._connection.closing or self._connection.client.close()
+        self._drive()
+
+    def stand_in(self) -> None:
+        """Does the client's I/O on another thread. The loop wakes the waiting tasks when it runs again."""
+        # A message that one turn queues is written by the next.
+        for _ in range(STAND_IN_TURNS):
+            self._missed.extend(self._driver.drive()[1])
+        if not self._is_catching_up:
+            self._is_catching_up = True
+            # The loop can close at any time.
+            with suppress(RuntimeError):
+                self._loop.call_soon_threadsafe(self._catch_up)
+
+    def _catch_up(self) -> None:
+        self._is_catching_up = False
+        while self._missed:
+            self._wake(self._missed.pop(0))
         self._drive()
 
     def _continue_closing(self, closing: _native.Operation[object]) -> None:

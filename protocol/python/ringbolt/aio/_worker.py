@@ -87,9 +87,10 @@ class Worker:
     async def _serve(self) -> None:
         running: list[Activity] = []
         try:
-            await self._take_jobs(running)
-            for activity in running:
-                await activity.join()
+            with self._runner.standing_by():
+                await self._take_jobs(running)
+                for activity in running:
+                    await activity.join()
         finally:
             if is_interrupt(sys.exception()):
                 await self._wind_up(running)
@@ -125,6 +126,7 @@ class Worker:
 
     async def _handle(self, backend: _native.Job) -> None:
         self._unstarted.discard(backend)
+        self._runner.note_progress()
         job = Job(self._runner, backend)
         timeout = None
         try:

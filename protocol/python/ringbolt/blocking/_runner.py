@@ -34,6 +34,13 @@ class Runner:
     def pause(self) -> None:
         """Does nothing, because threads are preempted."""
 
+    def standing_by(self) -> AbstractContextManager[None]:
+        """Does nothing, because the client's I/O has its own thread."""
+        return nullcontext()
+
+    def note_progress(self) -> None:
+        """Does nothing, as standing_by()."""
+
     def time_limit(self, _seconds: float | None) -> AbstractContextManager[object]:
         """Does nothing, because a thread cannot be interrupted."""
         return nullcontext()

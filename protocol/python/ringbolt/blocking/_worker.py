@@ -88,9 +88,10 @@ class Worker:
     def _serve(self) -> None:
         running: list[Activity] = []
         try:
-            self._take_jobs(running)
-            for activity in running:
-                activity.join()
+            with self._runner.standing_by():
+                self._take_jobs(running)
+                for activity in running:
+                    activity.join()
         finally:
             if is_interrupt(sys.exception()):
                 self._wind_up(running)
@@ -126,6 +127,7 @@ class Worker:
 
     def _handle(self, backend: _native.Job) -> None:
         self._unstarted.discard(backend)
+        self._runner.note_progress()
         job = Job(self._runner, backend)
         timeout = None
         try:
