@@ -49,9 +49,17 @@ export function ringbolt(nc: NatsConnection, options: BusOptions = {}): Bus {
 
 /** Logs the error with the stack of its cause, whose text may come from another program. */
 function warn({ message, cause }: Error): void {
-  const stack = cause instanceof Error ? cause.stack?.replace(cause.message, "") : undefined;
-  const frames = stack?.split("\n").filter((line) => /^ +at \P{Cc}*$/u.test(line)) ?? [];
-  console.warn([`ringbolt: ${message}`, ...frames].join("\n"));
+  console.warn([`ringbolt: ${message}`, ...framesOf(cause)].join("\n"));
+}
+
+function framesOf(cause: unknown): string[] {
+  try {
+    const stack = cause instanceof Error ? cause.stack?.replace(cause.message, "") : undefined;
+    return stack?.split("\n").filter((line) => /^ +at \P{Cc}*$/u.test(line)) ?? [];
+  } catch {
+    // A handler can throw anything, and an exception here would end the process.
+    return [];
+  }
 }
 
 export class Bus {

@@ -109,3 +109,22 @@ for (const fault of ["reconnect", "stall"]) {
     });
   }
 }
+
+for (const fault of ["reconnect", "stall"]) {
+  test(`the result of a job with a key counts after a ${fault} that its handler has missed`, async (t) => {
+    const { nc, bus } = await start(t);
+    let runs = 0;
+    await bus.tasks.work(
+      "a",
+      async () => {
+        if (++runs > 1) return "second";
+        if (fault === "stall") Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1500);
+        else await Promise.all([nextStatus(nc, "disconnect"), nc.reconnect()]);
+        return "first";
+      },
+      { wait: 1000 },
+    );
+    const result = await bus.tasks.call("a", "", { key: "k", timeout: 30_000 });
+    assert.deepEqual([result.string(), runs], ["first", 1]);
+  });
+}

@@ -1,9 +1,9 @@
-// Workers behind a slow or broken link.
+// Workers and callers behind a slow or broken link.
 
 import assert from "node:assert/strict";
 import { Link } from "./support/link.js";
 import { start } from "./support/servers.js";
-import { eventually, Gate, test } from "./support/waiting.js";
+import { eventually, Gate, sleep, test } from "./support/waiting.js";
 
 for (const kind of ["result", "suspension", "checkpoint", "write", "spawn"]) {
   test(`a ${kind} is not repeated while it is on its way`, async (t) => {
@@ -58,3 +58,41 @@ for (const lastWriter of [1, 2]) {
     assert.deepEqual([(await task.result()).string(), text], ["run 1", "run 1"]);
   });
 }
+
+test("a caller leaves a forgotten connection within one submission", async (t) => {
+  const { server } = await start(t);
+  const link = new Link();
+  const { bus } = await link.connect(server);
+  await bus.tasks.submit("a");
+  link.hold();
+  await bus.tasks.submit("a");
+  assert.equal((await bus.tasks.list()).length, 2);
+});
+
+test("a caller checks its connection after a long gap", async (t) => {
+  const { server } = await start(t);
+  const link = new Link();
+  const { bus } = await link.connect(server);
+  await bus.tasks.submit("a");
+  link.hold();
+  const now = performance.now.bind(performance);
+  t.mock.method(performance, "now", () => now() + 45_000);
+  // This request is sent once, and fails with its connection long before its timeout.
+  await assert.rejects(bus.request("$JS.API.INFO", "", { timeout: 30_000 }), { code: "disconnected" });
+  await bus.tasks.submit("a");
+});
+
+test("a subscriber keeps its connection while the server stalls", async (t) => {
+  const { server } = await start(t);
+  const link = new Link();
+  const { nc, bus } = await link.connect(server);
+  nc.subscribe("news");
+  await nc.flush();
+  const connection = nc.info?.client_id;
+  link.hold();
+  await assert.rejects(bus.request("$JS.API.INFO", "", { timeout: 100 }), { code: "timeout" });
+  await sleep(4000);
+  link.release();
+  await bus.tasks.submit("a");
+  assert.deepEqual([typeof connection, nc.info?.client_id], ["number", connection]);
+});

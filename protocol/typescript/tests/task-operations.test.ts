@@ -27,8 +27,8 @@ test("a submitter learns that its id existed, also after the deadline", async (t
   assert.deepEqual([first.existed, first.state], [false, "submitted"]);
   await bus.tasks.work("echo", (job) => job.data);
   for (const deadline of [undefined, new Date(0)]) {
-    assert.equal((await bus.tasks.call("echo", "two", { id: "a", deadline })).string(), "one");
-    const again = await bus.tasks.submit("echo", "two", { id: "a", deadline });
+    assert.equal((await bus.tasks.call("echo", "one", { id: "a", deadline })).string(), "one");
+    const again = await bus.tasks.submit("echo", "one", { id: "a", deadline });
     assert.deepEqual([again.existed, again.state], [true, "completed"]);
   }
 });

@@ -16,6 +16,7 @@ import { Alarm } from "./alarm.js";
 import { describe, hasCode, isDenial, RingboltError } from "./errors.js";
 import { header, headersOf, numberHeader } from "./headers.js";
 import { Mutex } from "./mutex.js";
+import { Probe } from "./probe.js";
 import {
   after,
   ATTEMPT_TIME,
@@ -55,6 +56,8 @@ const LARGE_BYTES = 4096;
 interface Pending extends Settler<Msg> {
   readonly number: number;
   readonly message: Outgoing;
+  /** What the connection had sent up to the end of the request. */
+  readonly sentBytes: number;
   due: number;
   readonly stopListening: (() => void) | undefined;
 }
@@ -80,7 +83,9 @@ export class Connection {
   readonly #requests = new TransientMap<number, Pending>();
   readonly #timeouts = new Alarm<Pending>(this.#requests, ({ number, message }) => {
     this.#take(number)?.reject(timedOut(`a reply on ${message.subject}`));
+    this.#probe.start();
   });
+  readonly #probe: Probe;
   readonly #subscribing = new Mutex();
   #inbox: string | undefined;
   #requestCount = 0;
@@ -96,6 +101,7 @@ export class Connection {
 
   private constructor(readonly nc: NatsConnection) {
     this.#payloadBytesMax = nc.info?.max_payload ?? 0;
+    this.#probe = new Probe(nc, (limit, flush) => this.#roundTrip(limit, flush));
     if (!nc.info) this.epoch = undefined;
     void this.#follow();
   }
@@ -177,9 +183,18 @@ export class Connection {
       if (timeLeft(limit) <= 0) throw timedOut(`a reply on ${message.subject}`);
       const number = this.#requestCount++;
       this.#inbox ??= this.#openInbox();
+      this.#probe.onRequest();
       this.publish(message, `${this.#inbox}.${number}`);
       const stopListening = signal && onAbort(signal, () => this.#take(number)?.reject(signal.reason));
-      const request = { number, message, due, stopListening, resolve, reject };
+      const request = {
+        number,
+        message,
+        sentBytes: this.nc.stats().outBytes,
+        due,
+        stopListening,
+        resolve,
+        reject,
+      };
       this.#requests.set(number, request);
       if (answerTime !== Infinity && (message.data?.length ?? 0) >= LARGE_BYTES) {
         const onArrival = (): void => this.#expectAnswer(request, answerTime);
@@ -292,7 +307,11 @@ export class Connection {
     const inbox = this.newInbox();
     this.subscribe({
       subject: `${inbox}.*`,
-      receive: (reply) => this.#take(Number(reply.subject.slice(inbox.length + 1)))?.resolve(reply),
+      receive: (reply) => {
+        const request = this.#take(Number(reply.subject.slice(inbox.length + 1)));
+        this.#probe.onAnswer(request?.sentBytes ?? 0);
+        request?.resolve(reply);
+      },
       fail: (error) => {
         this.#inbox = undefined;
         this.#requests.forEach(({ number }) => this.#take(number)?.reject(error));
@@ -318,6 +337,7 @@ export class Connection {
         }
         isLeaving = false;
         this.#payloadBytesMax = this.payloadBytesMax;
+        this.#probe.onAnswer(this.nc.stats().outBytes);
         this.epoch = ++connects;
         this.#emit("connected");
       } else if (["disconnect", "reconnecting"].includes(status.type) && this.epoch !== undefined) {

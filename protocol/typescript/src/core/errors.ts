@@ -196,6 +196,45 @@ export function isDeliberate(error: unknown): error is Reject | Retry | Decline 
   return error instanceof Reject || error instanceof Retry || error instanceof Decline;
 }
 
+/** Enough for all children of a task, each with a few wrappers. It ends a chain that getters make up. */
+const LINKS_MAX = 1 << 18;
+
+/** An exception, its causes, and the members of arrays and aggregates among them. */
+export function linksOf(error: unknown, isLast: (link: unknown) => boolean = () => false): unknown[] {
+  // The loop also visits what is added during it, and nothing twice.
+  const chain = new Set([error]);
+  const links: unknown[] = [];
+  for (const link of chain) {
+    try {
+      const isError = link instanceof Error;
+      links.push(link);
+      if (isLast(link) || chain.size > LINKS_MAX) continue;
+      if (isError) chain.add(link.cause);
+      const members = link instanceof AggregateError ? link.errors : link;
+      if (Array.isArray(members)) members.forEach((member) => chain.add(member));
+    } catch {
+      // A handler can throw anything, and its attempt must fail nevertheless.
+    }
+  }
+  return links;
+}
+
+/**
+ * The handler's choice, which `Promise.any` or a framework may have wrapped in its own exception. One that
+ * has another as its cause overrides that.
+ */
+export function verdictOf(error: unknown): Reject | Retry | Decline | undefined {
+  // The cause of the package's own error can be an invalid `Retry`.
+  const links = linksOf(error, (link) => isDeliberate(link) || link instanceof RingboltError);
+  const pauses = links.filter((link) => link instanceof RateLimited);
+  return (
+    links.find((link) => link instanceof Reject) ??
+    pauses.sort((one, other) => other.delay - one.delay)[0] ??
+    links.find((link) => link instanceof Decline) ??
+    links.find((link) => link instanceof Retry)
+  );
+}
+
 /** Error codes of the JetStream API. */
 export const API = {
   noPeers: 10005,
@@ -250,9 +289,9 @@ export function describe(error: unknown): string {
 }
 
 function oneLine(error: unknown, charactersMax: number): string {
-  const hasText: boolean = error instanceof Error || typeof error !== "object";
   let text: string;
   try {
+    const hasText: boolean = error instanceof Error || typeof error !== "object";
     if (isDeliberate(error) || error instanceof RingboltError) text = error.message;
     else text = hasText ? String(error) : JSON.stringify(error);
     return text

@@ -2,6 +2,7 @@
 
 import type { Payload } from "@nats-io/nats-core";
 import { invalid, RingboltError } from "./errors.js";
+import { parse, stringify } from "./json.js";
 
 const encoder = new TextEncoder();
 const lossyDecoder = new TextDecoder();
@@ -26,7 +27,10 @@ export class Content {
     return lossyDecoder.decode(this.data);
   }
 
-  /** Parses the bytes. The type is the caller's claim, and is not checked. */
+  /**
+   * Parses the bytes. An integer that a number would change is a `bigint`. The type is the caller's claim,
+   * and is not checked.
+   */
   json<T = unknown>(): T {
     return decodeJson(this.data) as T;
   }
@@ -40,7 +44,7 @@ export const textCodec: Codec<string> = {
 export const bytesCodec: Codec<Uint8Array> = { encode: (data) => data, decode: (data) => data };
 
 export function jsonCodec<T>(): Codec<T> {
-  return { encode: (value) => JSON.stringify(value), decode: (data) => decodeJson(data) as T };
+  return { encode: stringify, decode: (data) => decodeJson(data) as T };
 }
 
 function decodeJson(data: Uint8Array): unknown {
@@ -51,7 +55,7 @@ function decodeJson(data: Uint8Array): unknown {
       "the payload is a typed message in binary form; send it as JSON without an envelope",
     );
   }
-  return JSON.parse(strictDecoder.decode(data));
+  return parse(strictDecoder.decode(data));
 }
 
 export function toBytes(payload: unknown): Uint8Array {

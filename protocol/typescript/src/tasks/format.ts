@@ -53,18 +53,12 @@ export function formatsOf<Input, Result, State, Signal>(
   };
 }
 
-/** Refuses the numbers that `JSON.stringify` would turn into `null`. */
-function finite(_name: string, value: unknown): unknown {
-  if (typeof value === "number" && !Number.isFinite(value)) throw invalid(`${value} has no form in JSON`);
-  return value;
-}
-
 function formatOf<T>(codec: Codec<T> | undefined): Format<T> {
   if (codec === undefined) {
     // JSON has no `undefined`, so an empty payload stands for it.
     const json = jsonCodec<T>();
     return {
-      encode: (value) => toBytes(value === undefined ? "" : JSON.stringify(value, finite)),
+      encode: (value) => toBytes(value === undefined ? "" : json.encode(value)),
       decode: ({ data }) => (data.length === 0 ? (undefined as T) : json.decode(data)),
     };
   }

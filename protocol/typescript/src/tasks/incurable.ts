@@ -1,6 +1,6 @@
 // Errors that each attempt would get again. A handler may catch one, and otherwise its task is rejected.
 
-import { describe, Reject } from "../core/errors.js";
+import { describe, linksOf, Reject, verdictOf } from "../core/errors.js";
 
 const failedActions = new WeakMap<object, string>();
 
@@ -16,6 +16,7 @@ export function markingIncurable<T>(action: string, perform: () => T): T {
 
 /** What a handler's exception means for its task. */
 export function rejectingIncurable(cause: unknown): unknown {
-  const action = failedActions.get(cause as object);
-  return action ? new Reject(`cannot ${action}: ${describe(cause)}`, { cause }) : cause;
+  const incurable = linksOf(cause).find((link) => failedActions.has(link as object));
+  if (!incurable || verdictOf(cause)) return cause;
+  return new Reject(`cannot ${failedActions.get(incurable)}: ${describe(incurable)}`, { cause });
 }

@@ -106,12 +106,12 @@ export class BaseJob<Saved, State, Signal> extends Content {
    * the attempt has timed out, the connection is closed, or the job has a key and may be with another worker.
    */
   get signal(): AbortSignal {
-    return this.#run.delivery.signal;
+    return this.#run.delivery.watch();
   }
 
   /** The same as `signal.aborted`. */
   get canceled(): boolean {
-    return this.#run.delivery.isCanceled();
+    return this.#run.delivery.tellCanceled();
   }
 
   /** Parses the input. Its error rejects the task unless the handler catches it. */

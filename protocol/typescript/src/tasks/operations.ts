@@ -63,7 +63,7 @@ export class Operations {
   }
 
   async #submit(submission: Submission): Promise<Receipt> {
-    if (submission.isLate) return this.#findLate(submission);
+    if (submission.isLate) await this.#findLate(submission);
     const reply = await (submission.predecessor
       ? this.#sendEarly(submission)
       : this.#send("submit", submission));
@@ -75,9 +75,8 @@ export class Operations {
   }
 
   async #call(submission: Submission): Promise<Content> {
-    const { isLate } = submission;
-    if (isLate) await this.#findLate(submission);
-    const ending = isLate ? undefined : endingOf(await this.#send("call", submission));
+    if (submission.isLate) await this.#findLate(submission);
+    const ending = endingOf(await this.#send("call", submission));
     return resultOf(submission.id, ending ?? (await this.#awaitCall(submission)));
   }
 
@@ -190,10 +189,10 @@ export class Operations {
     return this.requester.ask({ verb, capability, headers, data: undefined, retry: "always" }, limit);
   }
 
-  /** A submission may be repeated after its deadline. */
-  async #findLate(submission: Submission): Promise<Receipt> {
+  /** A submission may be repeated after its deadline. It is still sent, so that its input is compared. */
+  async #findLate(submission: Submission): Promise<void> {
     try {
-      return { existed: true, state: (await this.status(submission, submission.limit)).state };
+      await this.status(submission, submission.limit);
     } catch (error) {
       throw hasCode(error, "not_found") ? invalid("the deadline of a new task must be in the future") : error;
     }

@@ -96,7 +96,7 @@ export class Run {
 
   /** Call this before a result or a suspension. Without a write, viewers would keep a failed run's output. */
   withdrawOutput(): Promise<void> | undefined {
-    if (!this.resumed?.kept || this.writer?.count || this.delivery.isCanceled()) return undefined;
+    if (!this.resumed?.kept || this.writer?.count || this.delivery.tellCanceled()) return undefined;
     this.writer ??= this.#newWriter();
     return this.writer.writeEmpty();
   }
@@ -183,7 +183,7 @@ export class Run {
   }
 
   #endError(): Error | undefined {
-    if (this.delivery.isCanceled()) return this.delivery.signal.reason as RingboltError;
+    if (this.delivery.tellCanceled()) return this.delivery.signal.reason as RingboltError;
     if (!this.delivery.hasHandlerEnded) return undefined;
     return invalid(`the handler of ${this.task.id.label} has returned`);
   }
@@ -212,6 +212,8 @@ export class Run {
       try {
         return await this.#persist(action);
       } catch (error) {
+        // The error may be that of the cancellation.
+        this.delivery.tellCanceled();
         if (!hasStatus(error, GONE)) throw error;
         if (first !== token()) continue;
         this.delivery.stopAsGone();

@@ -19,7 +19,10 @@ import type { TaskState } from "./status.js";
 import type { Predecessor } from "./turns.js";
 
 export interface SubmitOptions extends WaitOptions {
-  /** Submitting an id again returns the same task, which makes a retry safe. The default is random. */
+  /**
+   * Submitting an id again returns the same task, which makes a retry safe. With another input, it fails with
+   * status 409. The default is random.
+   */
   id?: string | undefined;
   /** Tasks of one capability with the same key run one at a time, in the order in which they were stored. */
   key?: string | undefined;
@@ -110,6 +113,8 @@ export class Submission {
 
   /** Returns the headers of a request that is about to be sent. */
   prepare(): OutgoingHeaders {
+    // The server checks a start against the deadline before it looks for the task.
+    const { start, delay } = this.isLate ? {} : this;
     const headers = new OutgoingHeaders()
       .put("Task-Id", this.id.token)
       .put("Task-Key", this.key?.token)
@@ -119,10 +124,13 @@ export class Submission {
       .put("Nats-Task-Parent-Run", this.parent?.runToken())
       .put("Nats-Task-Names-Cause", this.parent && "true")
       .put("Task-After", this.predecessor?.token)
-      .put("Task-Start", this.start?.toISOString())
-      .putDuration("Task-Delay", this.delay)
+      .put("Task-Start", start?.toISOString())
+      .putDuration("Task-Delay", delay)
       .put("Ringbolt-Priority", this.priority)
-      .putDuration("Task-Deadline", this.deadline && Math.max(timeUntil(this.deadline), 1))
+      .putDuration(
+        "Task-Deadline",
+        this.deadline === undefined ? undefined : Math.max(timeUntil(this.deadline), 1),
+      )
       .putDuration("Task-Timeout", this.attemptTimeout);
     for (const [name, values] of this.headers ?? []) headers.headers.set(name, values);
     return headers;

@@ -3,7 +3,7 @@
 // All 1.x copies of @opentelemetry/api share one global, so the package needs no copy of its own.
 
 import { Match, type MsgHdrs } from "@nats-io/nats-core";
-import { Decline, describe } from "../core/errors.js";
+import { Decline, describe, verdictOf } from "../core/errors.js";
 
 const API = Symbol.for("opentelemetry.js.api.1");
 const SPAN = Symbol.for("OpenTelemetry Context Key SPAN");
@@ -105,7 +105,7 @@ export class Tracer {
     try {
       return await action(parent.setValue(SPAN, span));
     } catch (error) {
-      if (error instanceof Decline) throw error;
+      if (verdictOf(error) instanceof Decline) throw error;
       span.recordException(error instanceof Error ? error : describe(error));
       span.setStatus({ code: STATUS_ERROR, message: describe(error) });
       throw error;

@@ -2,7 +2,7 @@
 
 import type { Payload } from "@nats-io/nats-core";
 import { checkOptions, DAY } from "../core/checks.js";
-import { Decline, invalid, RateLimited, Reject } from "../core/errors.js";
+import { Decline, invalid, RateLimited, Reject, verdictOf } from "../core/errors.js";
 import { parseTime, toDate } from "../core/headers.js";
 import { concat, Content, toBase64, toBytes } from "../core/payload.js";
 import { ignore } from "../core/time.js";
@@ -196,9 +196,10 @@ export class FakeJob<Result, State, Signal> {
   }
 
   #fail(error: unknown): FakeOutcome<Result, State> {
-    if (error instanceof Decline) return { type: "declined" };
-    if (error instanceof RateLimited) return { type: "paused", error };
-    if (error instanceof Reject) this.#end = "rejected";
+    const verdict = verdictOf(error);
+    if (verdict instanceof Decline) return { type: "declined" };
+    if (verdict instanceof RateLimited) return { type: "paused", error };
+    if (verdict instanceof Reject) this.#end = "rejected";
     else this.#backend.attempt++;
     return { type: this.#end ?? "failed", error };
   }

@@ -67,8 +67,8 @@ export function failure(error: unknown, delayNanos?: number): Outcome {
   return { isSuccess: false, data };
 }
 
-/** A failure with the stack and the causes, which the server keeps for a task. */
-export function detailedFailure(error: unknown): Outcome {
+/** A failure with the stack and the causes of what was `thrown`, which the server keeps for a task. */
+export function detailedFailure(error: unknown, thrown: unknown): Outcome {
   if (error instanceof RateLimited) {
     const headers = new OutgoingHeaders()
       .putDuration("Task-Pause", error.delay || 1)
@@ -76,7 +76,7 @@ export function detailedFailure(error: unknown): Outcome {
     return { ...failure(error), headers };
   }
   // The way through UTF-8 also replaces lone surrogates, which cannot be percent-encoded.
-  const detail = new Content(toBytes(describeFully(error)).subarray(0, DETAIL_BYTES_MAX)).string();
+  const detail = new Content(toBytes(describeFully(thrown)).subarray(0, DETAIL_BYTES_MAX)).string();
   const encoded = detail.replace(/[^ -$&-~]+/g, encodeURIComponent);
   return { ...failure(error), headers: new OutgoingHeaders().put("Task-Error-Detail", encoded) };
 }

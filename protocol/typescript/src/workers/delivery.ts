@@ -4,6 +4,9 @@
 // result wins. A job with a key is canceled, since the key may now be with another worker. So is a job of an
 // in-memory group, which accepts an outcome only on the connection that received the job.
 //
+// If the handler of a task with a key finishes without having learned of that, the server takes the result
+// unless another run has started.
+//
 // The server can stop the job of a task. Extensions then go on until the handler returns, which keeps the
 // slot taken.
 
@@ -13,12 +16,12 @@ import {
   describe,
   hasCode,
   hasStatus,
-  isDeliberate,
   isTooLarge,
   isTransient,
   Reject,
   type Reporter,
   RingboltError,
+  verdictOf,
 } from "../core/errors.js";
 import { OutgoingHeaders } from "../core/header-block.js";
 import { after, ATTEMPT_TIME, ignore, type Limit, RETRY_DELAY, within } from "../core/time.js";
@@ -99,6 +102,8 @@ export class Delivery {
   #replacement: Outcome | undefined;
   /** The job may be with another worker, which a message about it could disturb. */
   #isLost = false;
+  /** The handler may know of a cancellation and have cut its work short, or the job has come again. */
+  #isCancelFinal = false;
   #outcome: Outcome | undefined;
   #controller: AbortController | undefined;
   #endPatience: (() => void) | undefined;
@@ -142,18 +147,34 @@ export class Delivery {
     return this.#cancellation !== undefined;
   }
 
+  /** Like `isCanceled`, for the handler. */
+  tellCanceled(): boolean {
+    const isCanceled = this.isCanceled();
+    this.#isCancelFinal ||= isCanceled;
+    return isCanceled;
+  }
+
+  /** Like `signal`, for the handler. */
+  watch(): AbortSignal {
+    this.#isCancelFinal = true;
+    return this.signal;
+  }
+
   /** Cancels a job that cannot go on without its connection or its lease. */
   checkHold(): void {
-    const { connection, isDurable } = this.#context;
-    const hasKey = this.assignment.key !== undefined;
+    const { connection, hasTasks, isDurable } = this.#context;
+    // Only the server knows whether another run has replaced a task's result.
+    const hasResult = hasTasks && this.#outcome?.isSuccess === true && !this.#cancellation;
+    const needsKey = this.assignment.key !== undefined && !hasResult;
     if (connection.closure) this.#lose("the connection is closed");
-    else if ((hasKey || !isDurable) && !this.#isHeld()) this.#lose("the connection was lost");
-    else if (hasKey && this.#lease <= performance.now()) this.#lose("the job may be with another worker");
+    else if ((needsKey || !isDurable) && !this.#isHeld()) this.#lose("the connection was lost");
+    else if (needsKey && this.#lease <= performance.now()) this.#lose("the job may be with another worker");
   }
 
   /** Tells the handler to stop. It has no effect once the handler has returned. */
   cancel(reason: string, replacement = failure(reason)): void {
     if (this.#cancellation || this.#outcome) return;
+    this.#isCancelFinal ||= !this.#isLost;
     this.#replacement = replacement;
     this.#cancellation = new RingboltError("canceled", reason);
     this.#controller?.abort(this.#cancellation);
@@ -188,6 +209,7 @@ export class Delivery {
   /** Obeys the server, if it names this delivery. */
   stop(name: string, reason: string): void {
     if (name !== this.#ack.delivery) return;
+    this.#isCancelFinal = true;
     this.cancel(reason === "timeout" ? "the attempt has timed out" : ENDED, STOPPED);
     this.#onStop(this, reason);
   }
@@ -220,6 +242,7 @@ export class Delivery {
       this.#replacement === STOPPED ||
       this.#outcome?.isSuccess === false
     ) {
+      this.#isCancelFinal = true;
       this.#lose("the job was delivered again");
       return false;
     }
@@ -235,13 +258,11 @@ export class Delivery {
     // This keeps the handler from running inside the parser of nats.js.
     await Promise.resolve();
     try {
-      const result = this.isCanceled() ? undefined : await assignment.run(this);
+      const result = this.tellCanceled() ? undefined : await assignment.run(this);
       this.#outcome = result && "isSuccess" in result ? result : success(result);
+      if (this.#isLost && this.#outcome.isSuccess) this.#reclaim();
     } catch (error) {
-      if (!this.isCanceled() && !isDeliberate(error)) {
-        this.#context.report(`attempt ${this.attempt} of ${assignment.label} failed`, error);
-      }
-      this.#outcome = this.#failure(error);
+      this.#outcome = this.#conclude(error);
     }
     return this.#outcome;
   }
@@ -322,13 +343,39 @@ export class Delivery {
     this.dispose();
   }
 
+  /** Lets a late result count. A lost job has stopped storing its output, which would not match it. */
+  #reclaim(): void {
+    if (!this.#context.hasTasks || this.#isCancelFinal || this.hasWritten) return;
+    this.#isLost = false;
+    this.#cancellation = undefined;
+    this.#replacement = undefined;
+  }
+
   #giveWay(): void {
     this.cancel("the worker has no slot for the job", HANDED_BACK);
   }
 
-  #failure(error: unknown): Outcome {
+  /** Reading an exception runs the program's code, and the job needs an outcome even if that fails. */
+  #conclude(error: unknown): Outcome {
+    const report = (cause: unknown): void => {
+      if (this.isCanceled()) return;
+      this.#context.report(`attempt ${this.attempt} of ${this.assignment.label} failed`, cause);
+    };
+    try {
+      const verdict = verdictOf(error);
+      const outcome = this.#failure(verdict ?? error, error);
+      if (!verdict) report(error);
+      return outcome;
+    } catch (cause) {
+      const unreadable = new Error(`cannot read the exception: ${describe(cause)}`);
+      report(unreadable);
+      return failure(unreadable);
+    }
+  }
+
+  #failure(error: unknown, thrown = error): Outcome {
     if (!this.#context.hasTasks) return failure(error);
-    return error instanceof Decline ? DECLINED : detailedFailure(error);
+    return error instanceof Decline ? DECLINED : detailedFailure(error, thrown);
   }
 
   /** Restarts the server's timer, again and again. */

@@ -28,7 +28,7 @@ export class Link {
     return server.connect({ servers: `127.0.0.1:${port}`, ignoreClusterUpdates: true });
   }
 
-  /** Delivers nothing until `release`. */
+  /** Delivers nothing on the current connections until `release`, as a NAT that has forgotten them. */
   hold(): void {
     for (const socket of this.#sockets) socket.cork();
   }
