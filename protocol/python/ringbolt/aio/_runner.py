@@ -1,4 +1,4 @@
-"""Runs operations and the client's I/O on an asyncio event loop. A thread only stands in for a blocked one."""
+"""Runs operations and the client's I/O on an asyncio event loop, for which a thread can stand in."""
 
 import asyncio
 import inspect
