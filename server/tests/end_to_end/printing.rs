@@ -22,6 +22,8 @@ fn print<'a>(arguments: &[&'a str]) -> &'a str {
     let keeps_letters = arguments.ends_with(&["replay", "--all"]);
     if keeps_letters {
         assert!(stderr.contains("dead letters remain") && !stderr.contains("standard output"), "{stderr}");
+    } else if arguments == ["check-config"] {
+        assert!(stderr.starts_with("ringbolt-server: checking ") && stderr.lines().count() == 1, "{stderr}");
     } else {
         assert_eq!(stderr, "", "{arguments:?}");
     }
