@@ -116,6 +116,21 @@ def test_agent_that_misses_deadlines_is_avoided(client: Client) -> None:
         assert any(is_answered() for _ in range(20))
 
 
+def test_busy_agent_that_skips_expired_calls_is_not_avoided(client: Client) -> None:
+    with client.registry.register("busy", caps=["a"]) as agent, ThreadPoolExecutor() as pool:
+        call = pool.submit(client.registry.call, "a")
+        client.respond(agent.next(30))
+        call.result()
+        for _ in range(5):
+            with pytest.raises(TimeoutError):
+                client.registry.call("a", timeout=0.1, deadline=time.time() + 0.05)
+        # The server notices a deadline at its next tick.
+        end = time.monotonic() + 2
+        while time.monotonic() < end:
+            assert "breaker" not in client.registry.find()["agents"][0]
+            time.sleep(0.05)
+
+
 def test_task_worker_is_marked_and_a_call_advises_a_task(client: Client) -> None:
     with client.tasks.work("work", lambda _: ""):
         assert client.registry.find()["agents"][0]["meta"] == {"task_worker": True}

@@ -66,7 +66,7 @@ pub struct Store {
     marker_ttl: Duration,
 }
 
-/// The latest entry of each matching key, and then every change.
+/// The latest entry of each matching key, and then each change that the history still has.
 pub struct Watch(Reader);
 
 impl Streams {

@@ -3,7 +3,7 @@
 //! A call is taken only when a slot is free. The others stay in the subscriber's queue, which already has a
 //! bound, and which applies their priorities and deadlines.
 
-use super::{Agent, ERROR, ERROR_CODE};
+use super::agents::{Agent, ERROR, ERROR_CODE};
 use crate::client::{FutureSet, race};
 use crate::error::{Error, Result};
 use crate::headers::Headers;
@@ -33,7 +33,7 @@ impl Agent {
                 until(&mut running, || false).await;
                 Err(Error::Closed)
             };
-            let call = match race(self.calls.receive(), handlers).await {
+            let call = match race(self.calls().receive(), handlers).await {
                 Ok(call) => call,
                 // The callers of the dropped calls time out.
                 Err(Error::SlowConsumer { .. }) => continue,
@@ -54,7 +54,7 @@ impl Agent {
     }
 
     async fn answer(&self, call: &Message, outcome: std::result::Result<Bytes, Failure>) -> Result<u64> {
-        let client = &self.keeper.registry.client;
+        let client = self.client();
         let failure = match outcome {
             Ok(answer) => match client.respond(call, answer).await {
                 Err(error @ Error::Invalid(_)) => Failure::retry(error),

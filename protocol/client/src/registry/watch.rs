@@ -3,7 +3,7 @@
 //! Its events are not stored, so a listing replaces those that may have been missed: at the start, after a
 //! reconnect and after a gap. Both are compared with the known agents, so that no change is reported twice.
 
-use super::{AgentInfo, Change, Registry};
+use super::agents::{AgentInfo, Change, Registry};
 use crate::api::RETRY_DELAY;
 use crate::client::{Subscriber, Topic, lock, race};
 use crate::error::{Error, Result};
@@ -24,13 +24,16 @@ struct View {
     connects: Option<u64>,
 }
 
-impl Watch {
-    pub(super) async fn start(registry: Registry) -> Result<Watch> {
-        let events = registry.client.subscribe("$EVENTS.agent.*").await?;
-        let watch = Watch { registry, events, view: Mutex::default() };
+impl Registry {
+    /// Returns `up` for each current agent, and then every change, including those during a reconnect.
+    pub async fn watch(&self) -> Result<Watch> {
+        let events = self.client.subscribe("$EVENTS.agent.*").await?;
+        let watch = Watch { registry: self.clone(), events, view: Mutex::default() };
         watch.list().await.map(|()| watch)
     }
+}
 
+impl Watch {
     /// Cancelling this future loses nothing.
     pub async fn next(&self) -> Result<Change> {
         let client = &self.registry.client;

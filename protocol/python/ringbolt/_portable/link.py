@@ -270,7 +270,7 @@ class Subscription:
     async def _join(self) -> Session:
         while True:
             session = await self._link.connected()
-            if self._group and "ringbolt" not in session.info:
+            if ";" in self._group and "ringbolt" not in session.info:
                 # nats-server would take the options for the name of a plain group, and lose its jobs.
                 raise InvalidError("a worker needs a connection to a ringbolt server")
             # The server's error names no subscription, so this one gets a pair of pings to itself.

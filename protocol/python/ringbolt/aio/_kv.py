@@ -63,7 +63,7 @@ class Bucket:
         return [_entry(message) for message in await self._runner.run(self._bucket.history(key))]
 
     async def watch(self, pattern: str = ">") -> Reader[Entry]:
-        """Yields the latest entry of each matching key, and then every change."""
+        """Yields the latest entry of each matching key, and then each change that the history still has."""
         return Reader(self._runner, await self._runner.run(self._bucket.watch(pattern)), _entry)
 
     async def status(self) -> StreamInfo:

@@ -130,6 +130,9 @@ class Worker:
         job = Job(self._runner, backend)
         timeout = None
         try:
+            # The job may have waited for its slot's thread, and be with another worker by now.
+            if backend.is_canceled():
+                raise _Interrupted
             with job._span():
                 with self._interrupts:
                     result = await self._call_handler(job)

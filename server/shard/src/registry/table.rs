@@ -13,6 +13,9 @@ use std::fmt::Write;
 /// agent's running calls from counting as nothing.
 const SIMILAR_FACTOR: f32 = 1.5;
 const LOAD_MARGIN: f32 = 0.05;
+/// A busy agent skips expired calls without a reply, so those count against it only after this long a
+/// silence.
+const SILENT_NANOS: u64 = 30_000_000_000;
 /// Limit on the breakers that one lookup makes half-open.
 const REVIEWED_MAX: usize = 16;
 
@@ -20,14 +23,15 @@ const REVIEWED_MAX: usize = 16;
 pub struct Agent {
     pub profile: Profile,
     pub status: Status,
-    /// These two follow the calls that this server has routed, and are not copied to peers.
+    /// These three follow the calls that this server has routed, and are not copied to peers.
     breaker: Breaker,
     errors: u64,
+    answered_at: Option<Nanos>,
 }
 
 impl Agent {
     pub fn new(profile: Profile, status: Status) -> Agent {
-        Agent { profile, status, breaker: Breaker::default(), errors: 0 }
+        Agent { profile, status, breaker: Breaker::default(), errors: 0, answered_at: None }
     }
 
     pub fn write_json(&self, out: &mut String) {
@@ -167,9 +171,15 @@ impl Table {
     /// Counts the end of a call for or against its agent.
     pub fn judge(&mut self, id: &str, outcome: Outcome, now: Nanos) {
         let Some(&row) = self.rows_by_id.get(id) else { return };
-        self.agents[row].errors += u64::from(outcome.is_error());
+        let agent = &mut self.agents[row];
+        agent.errors += u64::from(outcome.is_error());
+        if outcome == Outcome::Answered {
+            agent.answered_at = Some(now);
+        }
+        let is_busy = agent.answered_at.is_some_and(|time| now.since(time) < SILENT_NANOS);
         self.change_breaker(row, |breaker| match outcome {
             Outcome::Answered => _ = breaker.succeeded(),
+            Outcome::TimedOut if is_busy => {}
             Outcome::Failed | Outcome::TimedOut => _ = breaker.failed(now.0),
             Outcome::Rejected | Outcome::Unknown => {}
         });

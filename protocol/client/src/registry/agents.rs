@@ -1,9 +1,4 @@
-//! The agent registry: registering, finding and calling programs by capability.
-
-mod handler;
-mod watch;
-
-pub use watch::Watch;
+//! The requests to the registry, and the registration of an agent, which the client keeps alive.
 
 use crate::api::{Retry, to_json, token};
 use crate::client::{Client, Subscriber, Topic, lock};
@@ -19,8 +14,8 @@ use std::time::{Duration, Instant};
 
 const REPAIR_DELAY: Duration = Duration::from_millis(500);
 /// The error headers of the NATS services API.
-const ERROR: &str = "Nats-Service-Error";
-const ERROR_CODE: &str = "Nats-Service-Error-Code";
+pub(super) const ERROR: &str = "Nats-Service-Error";
+pub(super) const ERROR_CODE: &str = "Nats-Service-Error-Code";
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -113,7 +108,7 @@ pub struct Change {
 
 #[derive(Clone, Debug)]
 pub struct Registry {
-    client: Client,
+    pub(super) client: Client,
 }
 
 impl Client {
@@ -195,11 +190,6 @@ impl Registry {
         }
     }
 
-    /// Returns `up` for each current agent, and then every change, including those during a reconnect.
-    pub async fn watch(&self) -> Result<Watch> {
-        Watch::start(self.clone()).await
-    }
-
     async fn ask<T: DeserializeOwned>(&self, operation: &str, mut body: Value, retry: Retry) -> Result<T> {
         if let Value::Object(fields) = &mut body {
             fields.retain(|_, value| !value.is_null());
@@ -215,6 +205,10 @@ pub struct Agent {
 }
 
 impl Agent {
+    pub(super) fn client(&self) -> &Client {
+        &self.keeper.registry.client
+    }
+
     /// The id changes whenever the agent registers again.
     pub fn id(&self) -> String {
         lock(&self.keeper.lease).id.clone()
