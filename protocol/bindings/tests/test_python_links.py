@@ -3,12 +3,14 @@
 import asyncio
 import math
 import signal
+import threading
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 import pytest
-from conftest import Server
+import ringbolt
+from conftest import Server, wait_until
 from ringbolt import OutputStart, UncertainError, aio
 
 pytestmark = pytest.mark.both_wheels
@@ -190,3 +192,31 @@ def test_first_result_wins_and_has_the_last_output(server: Server, has_second_wr
             assert (await task.result()).decode() == text == "run 1"
 
     asyncio.run(main())
+
+
+def test_worker_keeps_its_jobs_when_its_node_shuts_down(cluster: list[Server]) -> None:
+    runs: list[str] = []
+    may_end = threading.Event()
+
+    def handle(job: ringbolt.Job) -> None:
+        runs.append(job.id)
+        may_end.wait(60)
+        raise ValueError(f"canceled: {job.canceled}")
+
+    with (
+        ringbolt.connect(cluster[0].address) as moving,
+        ringbolt.connect(cluster[1].address) as staying,
+        moving.tasks.work("a", handle, concurrency=2, attempts=1),
+    ):
+        tasks = [staying.tasks.submit("a"), staying.tasks.submit("a", key="k")]
+        wait_until(lambda: len(runs) == 2)
+        with staying.tasks.work("a", handle, concurrency=2):
+            cluster[0].process.terminate()
+            cluster[0].process.wait(60)
+            # Without a claim, the jobs would have gone to the other worker by now.
+            time.sleep(7)
+            may_end.set()
+            for task in tasks:
+                with pytest.raises(ringbolt.TaskFailedError, match="canceled: False"):
+                    task.result(60)
+    assert len(runs) == 2

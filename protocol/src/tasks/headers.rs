@@ -94,6 +94,10 @@ pub const ERASE: &str = "Task-Erase";
 pub const ID_PREFIX: &str = "Nats-Task-Id-Prefix";
 /// The [`RUN`] of the job, which a worker adds to every outcome.
 pub const OUTCOME_RUN: &str = "Nats-Task-Run";
+/// With a `+WPI`, the [`RUN`] of a job that came on an earlier connection, and that the worker wants to keep.
+pub const CLAIM: &str = "Nats-Task-Claim";
+/// A random text that each request of one deletion has.
+pub const DELETION: &str = "Nats-Task-Deletion";
 /// With the submission of a child, promises that the parent's worker sends [`CAUSE`].
 pub const NAMES_CAUSE: &str = "Nats-Task-Names-Cause";
 /// With `-NAK` or `+TERM`, the ids of the children whose failure has ended the attempt, separated by spaces.

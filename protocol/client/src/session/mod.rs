@@ -82,6 +82,8 @@ pub struct Session {
     confirm_at: Option<Instant>,
     /// When to leave a server in lame duck mode. In `Leaving`, when to stop waiting for replies.
     leave_at: Option<Instant>,
+    /// The latest [connection](Self::connection) whose server has said that it shuts down.
+    pub(crate) dismissed: Option<u64>,
     connected_at: Instant,
     /// Attempts and rejected logins since the last connection, and rounds since the last stable one.
     attempts: u32,
@@ -146,6 +148,7 @@ impl Session {
             stage_deadline: now,
             confirm_at: None,
             leave_at: None,
+            dismissed: None,
             connected_at: now,
             attempts: 0,
             rejections: 0,

@@ -130,7 +130,12 @@ impl Session {
                 self.link.is_paused = flow.paused;
                 self.events.push(Event::Flow { paused: flow.paused });
             }
-            Control::Close(close) => return Err(close_error(&close)),
+            Control::Close(close) => {
+                if close.code == CloseCode::ShuttingDown {
+                    self.dismissed = self.connection().or(self.dismissed);
+                }
+                return Err(close_error(&close));
+            }
             _ => return Err(unexpected(frame)),
         }
         Ok(())
@@ -157,6 +162,7 @@ impl Session {
             self.servers.learn(&connect_urls);
         }
         if lame_duck && !std::mem::replace(&mut self.link.is_lame_duck, true) {
+            self.dismissed = self.connection().or(self.dismissed);
             self.events.push(Event::LameDuck);
         }
         self.link.server_ping_interval = Duration::from_millis(welcome.ping_interval_millis.into());

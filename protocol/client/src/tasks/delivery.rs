@@ -1,10 +1,10 @@
 //! The life of a job in a worker. Each delivery has a task on the client's driver, which waits for a slot,
 //! keeps the job from timing out, and sends the outcome.
 //!
-//! The server takes back the jobs of a lost connection. A job without a key runs on, since the first result
-//! wins. A job with a key is canceled, since the key may now be with another worker. If its
-//! handler finishes without having learned of that, the server takes the result unless another run has
-//! started.
+//! After a reconnect, the worker claims its jobs. One without a key runs on in any case, since the first
+//! result wins. One with a key is canceled, since the key may now be with another worker, unless its server
+//! has announced its end and the claim is granted in time. If its handler finishes without having learned of
+//! that, the server takes the result unless another run has started.
 
 use super::crew::{Crew, change, until};
 use super::failure::Failure;
@@ -25,6 +25,9 @@ use std::time::{Duration, Instant};
 const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 /// Without a subscription, a worker learns that a job should stop only by extending it.
 const DRAINING_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a job with a key runs on without a granted claim. The server waits longer.
+const CLAIM_TIME: Duration = Duration::from_secs(3);
+const CLAIMED: u16 = 202;
 /// The bounds of a job's wait for a slot. The lower one keeps a tiny timeout from causing a busy loop.
 const PATIENCE_MIN: Duration = Duration::from_millis(50);
 const PATIENCE_MAX: Duration = Duration::from_secs(1);
@@ -57,6 +60,8 @@ impl Delivery {
             connection: crew.connection(),
             // The server's timer started before the job arrived.
             lease: received + wait * 9 / 10,
+            has_moved: false,
+            awaits_claim: false,
             has_slot: false,
             is_draining: false,
             stop: None,
@@ -100,10 +105,20 @@ impl Delivery {
         change(&crew.tasks.client, &self.hold, |hold| hold.is_draining = true);
     }
 
-    /// Cancels a job with a key, unless it came on the `current` connection.
+    /// Cancels a job with a key, unless the server has it on the `current` connection or waits for its claim.
     pub fn leave_connection(&self, crew: &Crew, current: Option<u64>) {
+        let is_held = lock(&self.hold).is_on(current);
+        if !is_held {
+            let dismissed = crew.tasks.client.session(|session| session.dismissed);
+            change(&crew.tasks.client, &self.hold, |hold| {
+                hold.has_moved = true;
+                if hold.is_on(dismissed) && !std::mem::replace(&mut hold.awaits_claim, true) {
+                    hold.lease = hold.lease.min(Instant::now() + CLAIM_TIME);
+                }
+            });
+        }
         let hold = lock(&self.hold);
-        let is_lost = self.key.is_some() && (!hold.is_on(current) || hold.lease <= Instant::now());
+        let is_lost = self.key.is_some() && (!is_held && !hold.awaits_claim || hold.lease <= Instant::now());
         drop(hold);
         if is_lost {
             self.stop(crew, Stop::Lost);
@@ -197,7 +212,7 @@ impl Delivery {
         if continues {
             hold.latest = message.clone();
             hold.received = Instant::now();
-            hold.connection = connection;
+            (hold.connection, hold.has_moved, hold.awaits_claim) = (connection, false, false);
         } else if hold.stop.is_none() || hold.latest.deliveries() == message.deliveries() {
             // The server would take another message about this run for one about the next.
             hold.connection = None;
@@ -309,9 +324,9 @@ impl Delivery {
     async fn send_outcome(&self, crew: &Crew, outcome: &Outcome) -> Result<()> {
         let connection = crew.connection();
         self.leave_connection(crew, connection);
-        let (latest, is_held, stop) = {
+        let (latest, is_held, may_be_claimed, stop) = {
             let hold = lock(&self.hold);
-            (hold.latest.clone(), hold.is_on(connection), hold.stop)
+            (hold.latest.clone(), hold.is_on(connection), hold.may_be_claimed(), hold.stop)
         };
         let subject = latest.view().ack_subject()?;
         let payload;
@@ -323,6 +338,7 @@ impl Delivery {
             (None, Outcome::Suspension(state, wake)) => {
                 (latest.view().response(state)?.correlation_id(0), wake.clone())
             }
+            (None, _) if !is_held && may_be_claimed => return Err(Error::TimedOut),
             // The server has taken the job back, and this is not about its next attempt.
             _ if !is_held => return Ok(()),
             (Some(Stop::Ended), _) => (Publish::new(subject, b"-NAK"), Headers::new()),
@@ -344,7 +360,7 @@ impl Delivery {
         if let Some(run) = job.headers.get(names::RUN) {
             headers.append(names::OUTCOME_RUN, run)?;
         }
-        confirm(crew, connection, publish.headers(&headers), ATTEMPT_TIME).await
+        confirm(crew, connection, publish.headers(&headers), ATTEMPT_TIME).await.map(drop)
     }
 
     /// A result is worth waiting for a server, unless the program wants to exit or the queue is gone.
@@ -359,18 +375,29 @@ impl Delivery {
         while self.await_extension(crew, delay).await.is_ok() {
             let connection = crew.connection();
             self.leave_connection(crew, connection);
-            let (latest, lease) = match &*lock(&self.hold) {
+            let (latest, lease, has_moved) = match &*lock(&self.hold) {
                 Hold { stop: Some(Stop::Lost), .. } => return,
                 hold if hold.stop.is_some() && !hold.is_on(connection) => return,
-                hold => (hold.latest.clone(), hold.lease),
+                hold => (hold.latest.clone(), hold.lease, hold.has_moved),
             };
+            let is_held = lock(&self.hold).is_on(connection);
             let sent = Instant::now();
-            let time = lease.checked_duration_since(sent).map_or(interval, |left| left.min(interval));
-            let extension = Publish::new(latest.reply.as_deref().unwrap_or_default(), b"+WPI");
+            let longest = if is_held { interval } else { interval.min(CLAIM_TIME / 6) };
+            let time = lease.checked_duration_since(sent).map_or(longest, |left| left.min(longest));
+            // Without an inbox, the worker would not learn that its claim was granted.
+            let run = latest.headers.get(names::RUN).filter(|_| has_moved && !crew.lacks_inbox.load(Relaxed));
+            let claim = names::headers(run.map(|run| (names::CLAIM, run)).as_slice()).unwrap_or_default();
+            let extension =
+                Publish::new(latest.reply.as_deref().unwrap_or_default(), b"+WPI").headers(&claim);
             let answer = Box::pin(confirm(crew, connection, extension, time)).await;
             delay = interval.saturating_sub(sent.elapsed());
             match answer {
-                Ok(()) => lock(&self.hold).lease = sent + self.wait,
+                Ok(Some(CLAIMED)) => {
+                    let mut hold = lock(&self.hold);
+                    (hold.connection, hold.awaits_claim, hold.lease) = (connection, false, sent + self.wait);
+                }
+                Ok(_) if is_held => lock(&self.hold).lease = sent + self.wait,
+                Ok(_) => delay = delay.min(longest),
                 Err(Error::Api { code: GONE, .. }) if lock(&self.hold).is_running(&latest) => {
                     self.stop(crew, Stop::Ended);
                 }
@@ -382,32 +409,41 @@ impl Delivery {
     /// Waits until the next extension is due. Fails if the client has closed.
     async fn await_extension(&self, crew: &Crew, delay: Duration) -> Result<()> {
         let client = &crew.tasks.client;
-        let draining = async {
-            until(client, &self.hold, |hold| hold.is_draining.then_some(())).await.ok();
-            client.sleep(DRAINING_INTERVAL).await;
+        let early = async {
+            let is_hurried =
+                |hold: &mut Hold| (hold.is_draining || hold.has_moved).then(|| hold.may_be_claimed());
+            let awaits_claim = until(client, &self.hold, is_hurried).await == Ok(true);
+            client.sleep(if awaits_claim { RETRY_DELAY } else { DRAINING_INTERVAL }).await;
         };
-        race(client.sleep(delay), draining).await;
+        race(client.sleep(delay), early).await;
         client.session(|session| session.check_open())
     }
 }
 
 /// Sends a message about a job on this connection or not at all, and waits for the server's confirmation.
-async fn confirm(crew: &Crew, connection: Option<u64>, publish: Publish<'_>, time: Duration) -> Result<()> {
+/// Returns the status of that.
+async fn confirm(
+    crew: &Crew,
+    connection: Option<u64>,
+    publish: Publish<'_>,
+    time: Duration,
+) -> Result<Option<u16>> {
     let client = &crew.tasks.client;
     let connection = connection.ok_or(Error::TimedOut)?;
     if crew.lacks_inbox.load(Relaxed) {
-        return client.try_send(Publish { is_best_effort: true, ..publish }).map(drop);
+        return client.try_send(Publish { is_best_effort: true, ..publish }).map(|_| None);
     }
     let payload = publish.payload;
     let request = async {
         let pending = client.start(|session| session.request_on(connection, publish)).await?;
-        check_status(&pending.answer().await?.expect("only a reply completes a request"))
+        let answer = pending.answer().await?.expect("only a reply completes a request");
+        check_status(&answer).map(|()| answer.headers.status().map(|(code, _)| code))
     };
     match await_answer(client, payload, names::CENTURY, time, request).await {
         // The request is sent nevertheless.
         Err(error) if error.is_inbox_refused() => {
             crew.lacks_inbox.store(true, Relaxed);
-            Ok(())
+            Ok(None)
         }
         answer => answer,
     }

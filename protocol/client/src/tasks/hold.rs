@@ -52,6 +52,10 @@ pub struct Hold {
     pub connection: Option<u64>,
     /// Until when the server leaves the job with this worker.
     pub lease: Instant,
+    /// The job came on an earlier connection, so each extension claims it.
+    pub has_moved: bool,
+    /// The server of `connection` has gone in order, so the job waits for a claim until the lease ends.
+    pub awaits_claim: bool,
     pub has_slot: bool,
     pub is_draining: bool,
     pub stop: Option<Stop>,
@@ -64,6 +68,10 @@ pub struct Hold {
 impl Hold {
     pub fn is_on(&self, connection: Option<u64>) -> bool {
         connection.is_some() && self.connection == connection
+    }
+
+    pub fn may_be_claimed(&self) -> bool {
+        self.awaits_claim && Instant::now() < self.lease
     }
 
     /// The first reason to stop counts, except that a job which the server has taken cannot be handed back.

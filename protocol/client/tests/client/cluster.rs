@@ -2,7 +2,9 @@
 
 use crate::storage::{durable, registration, stream};
 use crate::support::*;
+use crate::tasks::{SECOND, slots, submit, submit_keyed, take, worker};
 use ringbolt_client::streams::DeliverPolicy;
+use ringbolt_client::tasks::{Failure, WorkerOptions};
 use ringbolt_client::*;
 use rustix::process::Signal;
 
@@ -37,6 +39,33 @@ fn lame_duck_moves_the_client_to_a_learned_address_without_loss() {
     assert!(events(&client).contains(&Event::LameDuck));
     assert!((0..sent).all(|number| number_of(&next(&subscriber).payload) == number));
     eventually(|| agent.id() != old_id && client.registry().list().done().len() == 1);
+}
+
+#[test]
+fn worker_keeps_its_jobs_when_its_node_shuts_down() {
+    let flags = ["--lame-duck-grace", "10m", "--lame-duck-time", "20m"];
+    for (test, stop) in [(6, Signal::USR2), (7, Signal::TERM)] {
+        let nodes = cluster(3, test, &flags);
+        let caller = client_of(&nodes[1].native);
+        let tasks = caller.tasks();
+        eventually(|| tasks.worker("work", &slots(1)).wait().is_ok());
+        let (client, first) = worker(&nodes[0], WorkerOptions { attempts: Some(1), ..slots(2) });
+        eventually(|| client.server_info().unwrap().connect_urls.len() == 3);
+        let (plain, keyed) = (submit(&tasks, "plain"), submit_keyed(&tasks, "keyed", "k"));
+        let jobs = [take(&first), take(&first)];
+        let (_idle, second) = worker(&nodes[2], slots(2));
+        signal(&nodes[0], stop);
+        eventually(|| client.statistics().connects == 2);
+        // Without a claim, the jobs would have gone to the other worker by now.
+        assert!(caller.timeout(7 * SECOND, second.next()).wait().is_err(), "a job runs twice");
+        for job in jobs {
+            assert!(!job.is_canceled(), "{} after {stop:?}", job.id());
+            job.fail(Failure::retry("no luck")).done();
+        }
+        for task in [plain, keyed] {
+            assert!(matches!(task.result().error(), Error::TaskFailed { error, .. } if error == "no luck"));
+        }
+    }
 }
 
 #[test]

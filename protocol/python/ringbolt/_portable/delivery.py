@@ -1,9 +1,10 @@
 """The life of one job in a worker: its lease, its requests and its outcome.
 
-The server takes back the jobs of a lost connection. A job without a key runs on, since the first result wins.
-A job with a key is canceled, since the key may now be with another worker. If its handler finishes without
-having learned of that, the server takes the result unless another run has started. When the server stops a
-job, extensions go on until the handler returns, which keeps the slot taken.
+After a reconnect, the worker claims its jobs. One without a key runs on in any case, since the first result
+wins. One with a key is canceled, since the key may now be with another worker, unless its server has
+announced its end and the claim is granted in time. If its handler finishes without having learned of that,
+the server takes the result unless another run has started. When the server stops a job, extensions go on
+until the handler returns, which keeps the slot taken.
 """
 
 import asyncio
@@ -29,6 +30,10 @@ LEASE_SECONDS = 30
 EXTENSION = b"+WPI"
 # How often a job is extended while only the answer can stop it, because the worker has no subscription.
 UNSUBSCRIBED_SECONDS = 1
+# How long a job with a key runs on without a granted claim. The server waits longer.
+CLAIM_SECONDS = 3
+CLAIM_INTERVAL_SECONDS = 0.5
+CLAIMED = 202
 # The bounds of a job's wait for a slot. The lower one keeps a tiny timeout from causing a busy loop.
 PATIENCE_SECONDS_MIN = 0.05
 PATIENCE_SECONDS_MAX = 1
@@ -128,6 +133,8 @@ class Delivery:
         self._lease = lease_of(message)
         # The server's timer started before the job arrived.
         self._held_until = self._arrival + 0.9 * self._lease
+        # The job came on an earlier connection, so each extension claims it.
+        self._has_moved = False
         # The job may be with another worker, which a message about it could disturb.
         self._is_lost = False
         # The handler may know of the cancellation and have cut its work short, or the job has come again.
@@ -205,6 +212,7 @@ class Delivery:
             return False
         self._latest = message
         self._session = self.link.session
+        self._has_moved = False
         return True
 
     async def ask(self, verb: str, fields: Fields, data: bytes = b"") -> Message:
@@ -251,9 +259,14 @@ class Delivery:
         while True:
             self._outcome = outcome
             self.check_hold()
-            # Once the server has taken the job back, a failure would be about its next attempt.
-            if self._is_lost or not (outcome.is_success or self._is_held()):
+            if self._is_lost:
                 return
+            if not (outcome.is_success or self._is_held()):
+                # Without a claim, a failure would be about the job's next attempt.
+                if self.link.loop.time() >= self._claim_end():
+                    return
+                await asyncio.sleep(RETRY_SECONDS)
+                continue
             subject = self._latest.reply or ""
             try:
                 block = self._block_of(outcome)
@@ -331,7 +344,14 @@ class Delivery:
         return outcome.block.removesuffix(b"\r\n") + more.partition(b"\r\n")[2]
 
     def _is_held(self) -> bool:
-        return self._session is self.link.session
+        session = self._session
+        return session is not None and session is self.link.session and session.wire.ended_at == math.inf
+
+    def _claim_end(self) -> float:
+        """Until when the job waits for its claim, if the server of its connection has gone in order."""
+        if self._session is None or not self._session.info.get("ldm"):
+            return -math.inf
+        return self._session.wire.ended_at + CLAIM_SECONDS
 
     def _may_continue(self) -> bool:
         # Only the server knows whether another run has replaced a result.
@@ -341,7 +361,8 @@ class Delivery:
         if self._is_cancel_final and not self.canceled.is_set():
             # The handler has seen the lease run out, and a late confirmation cannot take that back.
             return False
-        return self._is_held() and self.link.loop.time() < self._held_until
+        now = self.link.loop.time()
+        return now < self._held_until and (self._is_held() or now < self._claim_end())
 
     def _prolong(self, sent: float) -> None:
         self._held_until = max(self._held_until, sent + self._lease)
@@ -379,11 +400,14 @@ class Delivery:
             if self._is_lost:
                 return
             sent = now()
-            if sent >= due or self.owner.is_stopping or not self._is_held():
+            self._has_moved |= not self._is_held()
+            if sent >= due or self.owner.is_stopping or self._has_moved:
                 left = self._held_until - sent
-                if await self._extend_once(min(left, interval) if left > 0 else interval):
-                    self._prolong(sent)
-                    due = sent + interval
+                longest = interval if self._is_held() else min(interval, CLAIM_INTERVAL_SECONDS)
+                if await self._extend_once(min(left, longest) if left > 0 else longest):
+                    if self._is_held():
+                        self._prolong(sent)
+                    due = sent + longest
                 else:
                     self.check_hold()
                     due = now() + RETRY_SECONDS
@@ -392,8 +416,11 @@ class Delivery:
     async def _extend_once(self, timeout: float) -> bool:
         """Returns whether the server has answered."""
         job = self._latest
+        claim = header_block({"Nats-Task-Claim": job.headers.get("Task-Run") if self._has_moved else None})
         try:
-            checked(await self.link.exchange(job.reply or "", EXTENSION, b"", timeout))
+            answer = checked(await self.link.exchange(job.reply or "", EXTENSION, claim, timeout))
+            if answer.status == CLAIMED:
+                self._session = self.link.session
         except Error as error:
             if not has_status(error, GONE) or job is not self._latest:
                 return False

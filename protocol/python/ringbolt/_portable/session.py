@@ -85,6 +85,7 @@ class Session:
         if self.ended.is_set():
             return
         self._write()
+        self.wire.ended_at = min(self.wire.ended_at, self._loop.time())
         self.ended.set()
         if self.on_end:
             self.on_end()

@@ -11,6 +11,7 @@ disconnect, and logs in without TLS unless the server requires it.
 import asyncio
 import enum
 import json
+import math
 import re
 import threading
 from collections import deque
@@ -74,6 +75,8 @@ class Wire(nats.aio.client.Client):
         super().__init__()
         self.info: dict[str, Any] = {}
         self.received_bytes = 0
+        # A blocked event loop reads the end of the connection later than this.
+        self.ended_at = math.inf
         self._ps = _Parser(self, self._on_read)
         self._address = address
         self._settings = options
@@ -287,5 +290,6 @@ class Wire(nats.aio.client.Client):
         self._parsed.append(err_msg)
 
     async def _process_op_err(self, e: Exception) -> None:
+        self.ended_at = min(self.ended_at, self._owner.time())
         self._parsed.append(Control.END)
         self._post(0)

@@ -77,6 +77,8 @@ const connections = new WeakMap<NatsConnection, Connection>();
 export class Connection {
   /** Counts the connects, and is undefined while there is no server. */
   epoch: number | undefined = 1;
+  /** The latest epoch whose server has said that it shuts down. */
+  dismissedEpoch: number | undefined;
   /** Set once the connection has closed for good. It has a cause unless the program closed it. */
   closure: RingboltError | undefined;
   readonly #listeners = new Set<(event: ConnectionEvent) => void>();
@@ -327,6 +329,8 @@ export class Connection {
     for await (const status of this.nc.status()) {
       if (status.type === "error") {
         this.#emit(status.error);
+      } else if (status.type === "ldm") {
+        this.dismissedEpoch = this.epoch;
       } else if (["forceReconnect", "staleConnection"].includes(status.type)) {
         isLeaving = true;
       } else if (status.type === "reconnect") {

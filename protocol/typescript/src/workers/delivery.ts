@@ -1,8 +1,11 @@
 // The life of one job in a worker: runs the handler, keeps the job from timing out, and sends the outcome.
 //
-// The server takes back the jobs of a lost connection. A durable job without a key runs on, since the first
-// result wins. A job with a key is canceled, since the key may now be with another worker. So is a job of an
-// in-memory group, which accepts an outcome only on the connection that received the job.
+// A durable job without a key outlasts its connection, since the first result wins. A job with a key is
+// canceled, since the key may now be with another worker. So is a job of an in-memory group, which accepts an
+// outcome only on the connection that received the job.
+//
+// After a reconnect, the worker claims the jobs of tasks. One with a key runs on if its server has announced
+// its end and the claim is granted in time.
 //
 // If the handler of a task with a key finishes without having learned of that, the server takes the result
 // unless another run has started.
@@ -24,6 +27,7 @@ import {
   verdictOf,
 } from "../core/errors.js";
 import { OutgoingHeaders } from "../core/header-block.js";
+import { headersOf } from "../core/headers.js";
 import { after, ATTEMPT_TIME, ignore, type Limit, RETRY_DELAY, within } from "../core/time.js";
 import {
   type AckSubject,
@@ -42,6 +46,10 @@ export const GONE = 410;
 /** How often a task is extended while only the answer can tell the worker to stop. */
 const UNSUBSCRIBED_INTERVAL = 1000;
 const ENDED = "the task was canceled, has expired or was finished elsewhere";
+/** How long a job with a key runs on without a granted claim. The server waits longer. */
+const CLAIM_TIME = 3000;
+const CLAIM_INTERVAL = 500;
+const CLAIMED = 202;
 /** A job that ends sooner needs no extension. */
 const ASSIST_DELAY = 100;
 /** The bounds of a task's wait for a slot. The lower one keeps a tiny timeout from causing a busy loop. */
@@ -97,6 +105,10 @@ export class Delivery {
   #epoch: number | undefined;
   /** Until when the server leaves the job with this worker. */
   #lease: number;
+  /** The job came on an earlier connection, so each extension claims it. */
+  #hasMoved = false;
+  /** The server of `#epoch` has gone in order, so the job waits for a claim until the lease ends. */
+  #awaitsClaim = false;
   #cancellation: RingboltError | undefined;
   /** Sent in place of a canceled handler's outcome. */
   #replacement: Outcome | undefined;
@@ -166,8 +178,10 @@ export class Delivery {
     // Only the server knows whether another run has replaced a task's result.
     const hasResult = hasTasks && this.#outcome?.isSuccess === true && !this.#cancellation;
     const needsKey = this.assignment.key !== undefined && !hasResult;
+    if (hasTasks && !this.#isHeld()) this.#leaveConnection();
+    const isGone = !this.#isHeld() && !this.#awaitsClaim;
     if (connection.closure) this.#lose("the connection is closed");
-    else if ((needsKey || !isDurable) && !this.#isHeld()) this.#lose("the connection was lost");
+    else if ((needsKey || !isDurable) && isGone) this.#lose("the connection was lost");
     else if (needsKey && this.#lease <= performance.now()) this.#lose("the job may be with another worker");
   }
 
@@ -249,6 +263,7 @@ export class Delivery {
     this.latest = assignment;
     this.#ack = ack;
     this.#epoch = this.#context.connection.epoch;
+    this.#hasMoved = this.#awaitsClaim = false;
     return true;
   }
 
@@ -274,8 +289,13 @@ export class Delivery {
     const start = performance.now();
     for (;;) {
       this.checkHold();
-      // The server has taken the job back, and anything but a success would be about its next attempt.
-      if (this.#isLost || (!this.#isHeld() && (this.#replacement || !outcome.isSuccess))) return;
+      if (this.#isLost) return;
+      if (!this.#isHeld() && (this.#replacement || !outcome.isSuccess)) {
+        // Without a claim, anything but a success would be about the job's next attempt.
+        if (!this.#awaitsClaim || this.#lease <= performance.now()) return;
+        await connection.sleep(RETRY_DELAY);
+        continue;
+      }
       const { subject } = this.#ack;
       const { data, headers } = this.#replacement ?? outcome;
       try {
@@ -337,6 +357,13 @@ export class Delivery {
     return this.#epoch !== undefined && this.#epoch === this.#context.connection.epoch;
   }
 
+  #leaveConnection(): void {
+    this.#hasMoved = true;
+    if (this.#awaitsClaim || this.#epoch === undefined) return;
+    this.#awaitsClaim = this.#epoch === this.#context.connection.dismissedEpoch;
+    if (this.#awaitsClaim) this.#lease = Math.min(this.#lease, performance.now() + CLAIM_TIME);
+  }
+
   #lose(reason: string): void {
     this.#isLost = true;
     this.cancel(reason);
@@ -388,13 +415,14 @@ export class Delivery {
       const left = due - performance.now();
       const isEarly = hasTasks && left > UNSUBSCRIBED_INTERVAL;
       await connection.sleep(isEarly ? UNSUBSCRIBED_INTERVAL : left, limit);
-      if (isEarly && !stopping.aborted && this.#isHeld()) continue;
+      if (isEarly && !stopping.aborted && this.#isHeld() && !this.#hasMoved) continue;
       this.checkHold();
       const sent = performance.now();
-      const time = this.#lease > sent ? Math.min(this.#lease - sent, interval) : interval;
+      const longest = hasTasks && !this.#isHeld() ? Math.min(interval, CLAIM_INTERVAL) : interval;
+      const time = this.#lease > sent ? Math.min(this.#lease - sent, longest) : longest;
       if (await this.#extendOnce(within(time, limit))) {
-        this.#lease = sent + wait;
-        due = sent + interval;
+        if (this.#isHeld()) this.#lease = sent + wait;
+        due = sent + longest;
       } else {
         this.checkHold();
         due = performance.now() + RETRY_DELAY;
@@ -405,8 +433,15 @@ export class Delivery {
   /** Returns whether the server has answered. */
   async #extendOnce(limit: Limit): Promise<boolean> {
     const ack = this.#ack;
+    const { connection } = this.#context;
+    const run = this.#hasMoved ? this.latest.runToken : undefined;
+    const headers = run === undefined ? undefined : new OutgoingHeaders().put("Nats-Task-Claim", run);
     try {
-      await this.#context.connection.request({ subject: ack.subject, data: "+WPI" }, limit);
+      const answer = await connection.request({ subject: ack.subject, data: "+WPI", headers }, limit);
+      if (headersOf(answer)?.code === CLAIMED) {
+        this.#epoch = connection.epoch;
+        this.#awaitsClaim = false;
+      }
     } catch (error) {
       if (!hasStatus(error, GONE) || ack !== this.#ack) return false;
       this.stopAsGone();

@@ -5,7 +5,6 @@
 
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::base::random::Random;
-use crate::base::task_requests::GROUP_PREFIX;
 use ringbolt_streams::group_protocol::GROUP_CONSUMER;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -44,6 +43,8 @@ pub struct DurableMember {
     /// A job has arrived that the member could not take.
     pub has_declined: bool,
     pub is_closed: bool,
+    /// It is a worker, and has closed because this server shuts down.
+    pub has_left: bool,
     /// The member has lost its permission, and may acknowledge only what it holds.
     is_revoked: bool,
     /// The time of its entry in `DurableMembers::timers`.
@@ -125,6 +126,7 @@ impl DurableMembers {
             is_paused: false,
             has_declined: false,
             is_closed: false,
+            has_left: false,
             is_revoked: false,
             timer: Nanos(0),
         });
@@ -165,10 +167,7 @@ impl DurableMembers {
     pub fn set_closed(&mut self, number: u64) {
         let Some(member) = self.all.get_mut(&number).filter(|member| !member.is_closed) else { return };
         member.is_closed = true;
-        // The consumer takes back the jobs that a report omits, and does not count their attempts.
-        if self.is_leaving && member.name.starts_with(GROUP_PREFIX) {
-            member.held.clear();
-        }
+        member.has_left = self.is_leaving && member.worker.is_some();
         member.idle_reports = 0;
         member.report_from = 0;
         if let Some(numbers) = self.numbers.get_mut(&member.connection.slot)

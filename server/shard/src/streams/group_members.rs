@@ -18,7 +18,7 @@ use ringbolt_streams::group_protocol::{
     GROUP_CONSUMER, GROUP_REQUESTS, GROUP_STREAM, GroupRequest, MemberNotice, MemberReport, OUTCOME_REPLIES,
     Presence, REPORTED_MAX, is_same_consumer,
 };
-use ringbolt_streams::task_protocol::{DELIVERY, STOP};
+use ringbolt_streams::task_protocol::{CLAIM, DELIVERY, STOP};
 use ringbolt_streams::{
     Address, Content, DeliveryInfo, GROUPS, Incoming, Outgoing, Reach, Response, job_verb,
 };
@@ -34,6 +34,8 @@ const PAUSED_NANOS: u64 = 1_000_000;
 /// result. A closed member is reported as often, unless the consumer answers.
 const IDLE_REPORTS_MAX: u8 = 10;
 
+/// A member with this many jobs reports no further claims. Its consumer still counts them.
+const CLAIMED_MAX: usize = 8192;
 /// Limit on the subscriptions of one member that get a stop message.
 const STOPPED_MAX: usize = 256;
 
@@ -120,19 +122,25 @@ impl ShardHost<'_, '_> {
         if is_full { Reach::Full } else { Reach::Ready }
     }
 
-    /// Notes that a member no longer holds the job that it acknowledges.
+    /// Notes that a member no longer holds the job that it acknowledges, or holds the one that it claims. If
+    /// the consumer refuses a claim, it calls the job stale.
     #[inline(never)]
     pub fn on_member_ack(&mut self, Incoming { asker, subject, headers, payload, .. }: &Incoming<'_>) {
         let Some((name, sequence, deliveries)) = parse_ack_subject(subject) else { return };
         let is_local = asker.shard == self.bus.sinks.own;
         let members = self.members();
         let member = members.find(asker.slot, name).and_then(|number| members.all.get_mut(&number));
-        if let Some(member) =
-            member.filter(|member| is_local && member.connection.generation == asker.generation)
-            && member.held.get(&sequence) == Some(&deliveries)
-            && !matches!(job_verb(headers, payload), Some((AckKind::Progress, _)))
+        let is_sender = |member: &&mut DurableMember| member.connection.generation == asker.generation;
+        let Some(member) = member.filter(|member| is_local && is_sender(member)) else { return };
+        if !matches!(job_verb(headers, payload), Some((AckKind::Progress, _))) {
+            if member.held.get(&sequence) == Some(&deliveries) {
+                member.held.remove(&sequence);
+            }
+        } else if member.worker.is_some()
+            && member.held.len() < CLAIMED_MAX
+            && headers::find(headers, CLAIM).is_some()
         {
-            member.held.remove(&sequence);
+            member.held.entry(sequence).or_insert(deliveries);
         }
     }
 
@@ -300,6 +308,7 @@ fn next_page(number: u64, member: &mut DurableMember, now: Nanos) -> MemberRepor
         member.idle_reports = if is_idle { member.idle_reports + 1 } else { 0 };
     }
     let presence = match member {
+        DurableMember { has_left: true, .. } => Presence::Left,
         DurableMember { is_closed: true, .. } => Presence::Closed,
         _ if member.subscriptions.is_empty() => Presence::Unsubscribed,
         DurableMember { is_paused: true, .. } => Presence::Paused,

@@ -63,6 +63,14 @@ pub enum Presence {
     Unsubscribed,
     /// The member will acknowledge nothing more.
     Closed,
+    /// The same for a worker whose node shuts down. The worker may claim its jobs through another node.
+    Left,
+}
+
+impl Presence {
+    pub fn is_closed(self) -> bool {
+        matches!(self, Presence::Closed | Presence::Left)
+    }
 }
 
 /// The complete state of a member, sent at each change and once per second.

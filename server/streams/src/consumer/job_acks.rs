@@ -131,14 +131,21 @@ impl Consumer {
         })
     }
 
-    /// Whether another member runs a job, and not in the run that an outcome names. The numbers of their
-    /// attempts are equal after an interruption.
+    /// Whether another member runs a job, and perhaps not in the run that an outcome names. The numbers of
+    /// their attempts are equal after an interruption.
     fn is_with_another_run(&self, sequence: u64, outcome: Input<'_>, turn: &Turn<'_>) -> bool {
         let Some(group) = &self.dispatch else { return false };
         group.members.holder(sequence).is_some_and(|(key, hold)| {
             !group.members.is_client(key, outcome.client, turn)
                 && Run::of_outcome(outcome.headers).is_some_and(|run| run.time != hold.sent_at)
         })
+    }
+
+    /// Whether a delivery is known to be replaced. A new leader does not know the runs of the earlier one.
+    pub(super) fn is_replaced(&mut self, delivery: Delivery, run: Option<Run>) -> bool {
+        let hold = self.group().members.holder(delivery.sequence).filter(|(_, hold)| hold.sent_at > 0);
+        self.is_superseded(delivery)
+            || hold.is_some_and(|(_, hold)| run.is_none_or(|run| run.time != hold.sent_at))
     }
 
     /// Returns whether the member gets a confirmation as soon as the progress is logged.
@@ -157,7 +164,10 @@ impl Consumer {
             return is_confirmed;
         }
         let is_task = self.tasks().is_some();
-        if is_task && self.on_attempt_message(delivery, is_progress, input, turn) {
+        if is_task
+            && (self.on_attempt_message(delivery, is_progress, input, turn)
+                || is_progress && self.on_claim(delivery, input, origin, turn))
+        {
             return false;
         }
         let members = &mut self.group().members;
@@ -191,10 +201,7 @@ impl Consumer {
             Some((AckKind::Progress, _)) if !is_current && !is_decided && has_key => return false,
             Some((AckKind::Nak(_) | AckKind::Progress, _)) if is_decided || !is_current => {}
             Some((AckKind::Progress, _)) => {
-                self.group().progress_count += 1;
-                let due = turn.clock.now + self.config.wait(pending.deliveries);
-                let end = self.attempt_end(sequence, origin, turn.clock.now).unwrap_or(due);
-                self.progress.reschedule(sequence, Next::Timer(due.min(end)));
+                self.extend_job(sequence, pending.deliveries, origin, turn.clock.now);
             }
             Some((AckKind::Nak(_), _)) if has_valid_pause.unwrap_or_else(|| is_task && hands_back(input)) => {
                 let is_declined = headers::find(input.headers, DECLINE) == Some(b"true");
@@ -205,9 +212,9 @@ impl Consumer {
                 }
             }
             Some((AckKind::Nak(delay), words)) => {
-                self.advise("MSG_NAKED", "nak", delivery.fields(), origin.stream_name(), turn);
                 let reason =
                     has_valid_pause.map_or_else(|| reason_of(input, words), |_| INVALID_PAUSE.into());
+                self.advise("MSG_NAKED", "nak", delivery.fields(), origin.stream_name(), turn);
                 self.set_error(sequence, &reason);
                 self.note_attempt_error(sequence, ("failed", &reason), input.headers, turn);
                 self.fail(sequence, Failure::Nak(delay), origin, turn);
@@ -217,21 +224,18 @@ impl Consumer {
                 && !is_decided
                 && (is_superseded || self.is_with_another_run(sequence, input, turn)) =>
             {
-                if is_task {
+                // In doubt, the worker repeats its outcome.
+                if is_task && self.is_replaced(delivery, Run::of_outcome(input.headers)) {
                     turn.status(input.reply().within(input.account), &STOPPED);
                 }
                 return false;
             }
             Some((AckKind::Term, _)) if is_decided => {}
             Some((AckKind::Term, words)) => {
-                let reason = String::from_utf8_lossy(words.trim_ascii());
                 if is_late {
                     self.group().members.demote(sequence);
                 }
-                self.group().progress_count += 1;
-                self.note_attempt_error(sequence, ("rejected", &reason), input.headers, turn);
-                self.reject(sequence, &reason);
-                self.advise_terminated(delivery, &reason, origin, turn);
+                self.terminate_job(delivery, words, input, origin, turn);
             }
             Some((AckKind::Ack | AckKind::Next, _)) | None => {
                 if is_late {
@@ -245,6 +249,36 @@ impl Consumer {
             }
         }
         true
+    }
+
+    /// Restarts the timer of a job's current delivery.
+    pub(super) fn extend_job(
+        &mut self,
+        sequence: u64,
+        deliveries: u64,
+        origin: &mut StreamView<'_>,
+        now: u64,
+    ) {
+        self.group().progress_count += 1;
+        let due = now + self.config.wait(deliveries);
+        let end = self.attempt_end(sequence, origin, now).unwrap_or(due);
+        self.progress.reschedule(sequence, Next::Timer(due.min(end)));
+    }
+
+    /// Handles a `+TERM`, after which `words` follow.
+    fn terminate_job(
+        &mut self,
+        delivery: Delivery,
+        words: &[u8],
+        input: Input<'_>,
+        origin: &mut StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let reason = String::from_utf8_lossy(words.trim_ascii());
+        self.group().progress_count += 1;
+        self.note_attempt_error(delivery.sequence, ("rejected", &reason), input.headers, turn);
+        self.reject(delivery.sequence, &reason);
+        self.advise_terminated(delivery, &reason, origin, turn);
     }
 
     /// Frees the slot of a job that a member has completed, and settles the job or passes on its result.

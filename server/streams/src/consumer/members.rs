@@ -95,6 +95,11 @@ pub struct Member {
 }
 
 impl Member {
+    /// Whether its node has restarted or become unreachable since its last report.
+    pub fn is_cut_off(&self, turn: &Turn<'_>) -> bool {
+        self.node_changes != turn.common.network.view.changes(self.id.0)
+    }
+
     /// Whether its breaker is open or half-open.
     pub fn is_suspect(&self) -> bool {
         self.breaker.state() != breaker::State::Closed
@@ -291,7 +296,7 @@ impl Members {
             let key = self.balance(tried, turn)?;
             let member = &self.all[key];
             // A node that has restarted no longer has the member.
-            if member.node_changes != turn.common.network.view.changes(member.id.0) {
+            if member.is_cut_off(turn) {
                 self.change(key, |member| member.is_listed = false);
             } else if turn.reach(member.inbox.within(account)) == Reach::Ready {
                 self.cursor = key + 1;

@@ -36,6 +36,7 @@ pub mod state;
 mod task_attempts;
 pub mod task_backlog;
 mod task_choice;
+mod task_claims;
 mod task_declining;
 mod task_ends;
 pub mod task_jobs;

@@ -115,7 +115,7 @@ impl Consumer {
             ingress.interest_due = 0;
         }
         let known = group.members.find(id);
-        let is_closed = report.presence == Presence::Closed;
+        let is_closed = report.presence.is_closed();
         if report.tenure != group.tenure && !is_closed {
             if let Some(key) = known {
                 group.members.change(key, |member| member.is_listed = false);
@@ -133,7 +133,7 @@ impl Consumer {
         let stale = self.claim_jobs(key, report, turn);
         self.recall_jobs(key, report, turn);
         if is_closed && report.until.is_none() {
-            self.remove_member(key, true, origin, turn);
+            self.remove_member(key, Some(report.presence), origin, turn);
             return notify(&inbox, &MemberNotice::Dismissed, origin.account, turn);
         }
         let node_changes = turn.common.network.view.changes(id.0);
@@ -204,7 +204,7 @@ impl Consumer {
         let now = turn.clock.now;
         let wait = self.config.wait(1);
         let members = &self.group().members;
-        let mark = if report.presence == Presence::Closed { u64::MAX } else { report.mark };
+        let mark = if report.presence.is_closed() { u64::MAX } else { report.mark };
         let mut recalled = Vec::new();
         let covered = (Included(report.from), report.until.map_or(Unbounded, Excluded));
         for (&sequence, hold) in members.all[key].held.range(covered) {
@@ -222,8 +222,16 @@ impl Consumer {
         }
     }
 
-    /// Removes a member and frees its jobs. Unless it `is_closed`, it may still be working on them.
-    fn remove_member(&mut self, key: usize, is_closed: bool, origin: &StreamView<'_>, turn: &mut Turn<'_>) {
+    /// Removes a member after its `last` report, or without one. Unless that says `Closed`, the member may
+    /// still be working on its jobs.
+    fn remove_member(
+        &mut self,
+        key: usize,
+        last: Option<Presence>,
+        origin: &StreamView<'_>,
+        turn: &mut Turn<'_>,
+    ) {
+        let is_closed = last.is_some();
         while let Some((&sequence, _)) = self.group().members.all[key].held.first_key_value() {
             turn.budget.charge(8);
             let keeps_job = !is_closed && (self.lanes().has_key(sequence) || self.limits_concurrency());
@@ -235,8 +243,8 @@ impl Consumer {
                 group.members.release(sequence);
                 group.orphans.insert(sequence);
                 group.orphan_sweeps = group.orphan_sweeps.and(Some(ORPHAN_SWEEPS));
-            } else if !is_closed && group.tasks.is_some() {
-                self.recall(sequence);
+            } else if last != Some(Presence::Closed) && group.tasks.is_some() {
+                self.await_claim(sequence, turn.clock.now);
             } else {
                 self.fail(sequence, Failure::MemberGone, origin, turn);
             }
@@ -260,7 +268,7 @@ impl Consumer {
             if let Some(member) = group.members.all.get_mut(key) {
                 member.silent_sweeps += 1;
                 if member.silent_sweeps > SILENT_SWEEPS_MAX || network.view.is_down(member.id.0) {
-                    self.remove_member(key, false, origin, turn);
+                    self.remove_member(key, None, origin, turn);
                 }
             } else if key >= group.members.all.capacity() {
                 group.sweep_from = 0;
@@ -284,7 +292,7 @@ impl Consumer {
                 break;
             };
             group.keyless_from = sequence + 1;
-            if !self.lanes().has_key(sequence) {
+            if !self.lanes().has_key(sequence) && !self.is_attended(sequence) {
                 self.fail(sequence, Failure::MemberGone, origin, turn);
             }
         }
@@ -293,7 +301,7 @@ impl Consumer {
             let Some(sequence) = group.orphans.at_least(group.orphans_from) else { break };
             ready!(turn.budget.take(8));
             group.orphans_from = sequence + 1;
-            if group.tasks.as_ref().is_none_or(|tasks| !tasks.attended.contains(sequence)) {
+            if !self.is_attended(sequence) {
                 self.fail(sequence, Failure::MemberGone, origin, turn);
             }
         }

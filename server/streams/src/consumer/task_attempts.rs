@@ -240,10 +240,8 @@ impl Consumer {
     /// the member, or the member's node has restarted or become unreachable since its last report.
     pub(super) fn is_interrupted(&mut self, sequence: u64, failure: Failure, turn: &Turn<'_>) -> bool {
         let group = self.group();
-        let is_cut_off = group.members.holder(sequence).is_some_and(|(key, _)| {
-            let member = &group.members.all[key];
-            member.node_changes != turn.common.network.view.changes(member.id.0)
-        });
+        let is_cut_off =
+            group.members.holder(sequence).is_some_and(|(key, _)| group.members.all[key].is_cut_off(turn));
         group.orphans.contains(sequence) || is_cut_off && failure == Failure::TimedOut
     }
 

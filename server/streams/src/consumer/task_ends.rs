@@ -59,6 +59,9 @@ impl Consumer {
         let group = self.group();
         group.members.changed = None;
         group.tasks = Some(tasks);
+        // Handlers outlive their connections, so even a standalone server waits for their claims.
+        group.orphan_sweeps = group.orphan_sweeps.and(Some(ORPHAN_SWEEPS));
+        group.keyless_sweeps = group.orphan_sweeps;
     }
 
     /// Lets jobs start, because the feed has read the limits in the bookmarks.
@@ -68,8 +71,6 @@ impl Consumer {
         tasks.limiter.unread_from = None;
         tasks.limiter.find_kinds();
         if tasks.limiter.has_concurrency {
-            // Handlers outlive their connections, so even a standalone server waits for them.
-            group.orphan_sweeps = group.orphan_sweeps.and(Some(ORPHAN_SWEEPS));
             group.keyless_sweeps = None;
         }
     }

@@ -89,7 +89,8 @@ pub struct TaskJobs {
     /// The jobs that were taken back without counting their delivery.
     pub(super) recalled: Sequences,
     pub(super) refusals: Refusals,
-    /// Under a limit on concurrency, the orphans whose handlers report progress through a new connection.
+    /// The orphans that only their timer frees, because their workers may yet claim them, or report progress
+    /// through a new connection.
     pub(super) attended: Sequences,
     /// The sweeps within which the members report the handlers that an earlier leader has told to stop.
     pub(super) roll_call_sweeps: u8,

@@ -38,8 +38,14 @@ impl Members {
     }
 
     pub fn is_worker(&self, client: Client, turn: &mut Turn<'_>) -> bool {
+        self.worker_at(client, turn).is_some()
+    }
+
+    /// The member that is a worker on this connection.
+    pub fn worker_at(&self, client: Client, turn: &mut Turn<'_>) -> Option<usize> {
         turn.budget.charge(self.all.len() / 8);
-        self.all.iter().any(|(key, member)| member.worker.is_some() && self.is_client(key, client, turn))
+        let mut workers = self.all.iter().filter(|(_, member)| member.worker.is_some()).map(|(key, _)| key);
+        workers.find(|&key| self.is_client(key, client, turn))
     }
 
     pub fn tell_to_stop(&self, sequence: u64, reason: &str, account: &str, turn: &mut Turn<'_>) {
