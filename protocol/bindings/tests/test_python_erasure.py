@@ -18,7 +18,6 @@ pytestmark = pytest.mark.both_wheels
 
 # A page of a server that ignores the prefix.
 PAGE = {"tasks": [{"id": id, "capability": "work", "state": "failed"} for id in ("a:2", "other", "a:1")]}
-NOTHING = {"deleted": 0}
 ERASED = {"deleted": 1, "unreachable": ["n2"]}
 
 
@@ -89,14 +88,8 @@ def test_selection_is_erased_once(unstarted: Server, case: str) -> None:
     with scripted(unstarted) as (tasks, hub, pool):
         call = pool.submit(tasks.delete_all, id_prefix="a:", erase=True)
         assert hub.next({} if case == "empty" else PAGE)["Nats-Task-Id-Prefix"] == "a%3A"
-        assert hub.next(NOTHING)["Task-Erase"] == "false"
-        if case != "empty":
-            assert hub.next(NOTHING) == {"Task-Id": "a%3A2", "Task-Generation": "1"}
-            last = hub.refuse(412, "unfinished") if case == "refused" else hub.next(ERASED)
-            assert last == {"Task-Id": "a%3A1", "Task-Generation": "1", "Task-Erase": "true"}
-        if case != "deleted":
-            request = hub.next(ERASED)
-            assert request["Task-Erase"] == "true" and len(request["Task-Id"]) > 20
+        refused = [{"id": "a:1", "code": 412, "description": "unfinished"}] * (case == "refused")
+        assert hub.next({**ERASED, "refused": refused})["Task-Erase"] == "true"
         changes = call.result(60)
         assert (list(changes.refused), changes.unreachable) == (["a:1"] * (case == "refused"), ["n2"])
         tenant = pool.submit(tasks.delete_tenant, "t", erase=True)
@@ -104,13 +97,22 @@ def test_selection_is_erased_once(unstarted: Server, case: str) -> None:
         assert pickle.loads(pickle.dumps(tenant.result(60))).unreachable == ["n2"]
 
 
-def test_server_that_refuses_to_erase_is_asked_to_delete_nothing(unstarted: Server) -> None:
+def test_selection_fails_if_the_server_refuses_to_erase(unstarted: Server) -> None:
     with scripted(unstarted) as (tasks, hub, pool):
         selection = pool.submit(tasks.delete_all, tenant="t", erase=True)
         hub.next(PAGE)
-        assert hub.refuse(501, "cannot erase")["Task-Erase"] == "false"
+        assert hub.refuse(501, "cannot erase")["Task-Erase"] == "true"
         with pytest.raises(ringbolt.ApiError, match=r"cannot erase \(status 501\)"):
             selection.result(60)
+
+
+def test_selection_that_exceeds_one_list_is_deleted_whole(unstarted: Server) -> None:
+    unstarted.start("--payload-bytes-max=4KiB")
+    with ringbolt.connect(unstarted.address) as client:
+        for _ in range(40):
+            client.tasks.submit("a")
+        assert len(client.tasks.delete_all(capability="a", cancel=True).changed) == 40
+        assert client.tasks.list_tasks() == []
 
 
 def test_submission_is_repeated_under_its_id_after_status_503(unstarted: Server) -> None:

@@ -104,7 +104,7 @@ static void retried(void) {
     OK(ringbolt_task_retry(task, NULL));
     take_job(1);
     OK(ringbolt_job_complete(job, "done", 4));
-    OK(ringbolt_task_call(client, "work", "", 0, "{\"id\":\"r\"}", PATIENCE, &message));
+    OK(ringbolt_task_call(client, "work", "a\0b", 3, "{\"id\":\"r\"}", PATIENCE, &message));
     consume(message, "done");
 }
 

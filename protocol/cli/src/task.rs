@@ -183,7 +183,7 @@ impl NewTask {
         let existing_state = task.existing_state().filter(|_| self.id.is_some());
         match existing_state {
             Some(state) => {
-                out.note(format!("Task {} already exists ({state}); this input is ignored", task.id()));
+                out.note(format!("Task {} already exists ({state}); nothing was submitted", task.id()));
             }
             None if waits => out.note(format!("Submitted {}", task.id())),
             None => {}

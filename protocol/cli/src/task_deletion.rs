@@ -1,15 +1,14 @@
 //! `ringbolt task delete` and `delete-tenant`.
 
-use crate::failure::{Failure, Result, Status};
+use crate::failure::{Result, Status};
 use crate::input::duration;
 use crate::output::Output;
 use crate::task_selection::{Selectors, counted, print_changes_with, print_plan};
 use clap::Args;
 use ringbolt_client::Error;
-use ringbolt_client::tasks::{Deletion, Filter, State, Task, Tasks};
+use ringbolt_client::tasks::{Changes, Deletion, Filter, Tasks};
 use ringbolt_protocol::tasks::headers::CANCEL;
 use serde_json::{Value, json};
-use std::cmp::Reverse;
 use std::time::Duration;
 
 #[derive(Args)]
@@ -49,7 +48,7 @@ struct Flags {
     /// Then overwrite all deleted data of the account on every node, which takes seconds to minutes
     #[arg(long)]
     erase: bool,
-    /// Stop waiting for a task or the tenant after this long; the server may go on
+    /// Stop waiting after this long; the server may go on
     /// [default: after 5m without progress]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     within: Option<Duration>,
@@ -80,73 +79,37 @@ impl Delete {
             if self.flags.dry_run {
                 return print_plan("delete", with_descendants, &tasks.deletable(&filter).await?, out);
             }
-            let mut changes = tasks.delete_all(&filter, &self.flags.options()).await?;
-            changes.refused = changes.refused.into_iter().map(|(id, error)| (id, with_flag(error))).collect();
-            let erased = self.flags.erase.then_some(&*changes.unreachable);
-            let print = |counts, text| print_summary(counts, text, erased, out);
-            print_changes_with("Deleted", with_descendants, &changes, out, print)?;
-            return check_reach(&changes.unreachable, &[]);
+            let changes = tasks.delete_all(&filter, &self.flags.options()).await?;
+            let print = |counts, text, erased: Option<&[String]>| print_summary(counts, text, erased, out);
+            return report(changes, self.flags.erase, print, out);
         }
-        // An invalid id is refused before anything is gone.
-        let open = |id: &String| tasks.task(id, self.selectors.capability.as_deref());
-        let mut named: Vec<_> = self.ids.iter().map(open).collect::<ringbolt_client::Result<_>>()?;
-        if self.flags.options().cancel && named.len() > 1 {
-            named = unstarted_first(named).await;
+        let (capability, options) = (self.selectors.capability.as_deref(), self.flags.options());
+        if let [id] = &*self.ids {
+            let deleted =
+                tasks.task(id, capability)?.delete_with_report(&options).await.map_err(with_flag)?;
+            print_count(deleted.count, options.erase.then_some(&deleted.unreachable), out)?;
+            return check_reach(&deleted.unreachable, &[]);
         }
-        self.delete_named(&named, tasks, out).await
-    }
-
-    /// Stops at the first error. An erasure covers all earlier deletions, so only the last asks for one.
-    /// An id without a task asks too, because only an erasure looks for the descendants of an expired task.
-    async fn delete_named(&self, named: &[Task], tasks: &Tasks, out: Output) -> Result {
-        let (capability, erase) = (self.selectors.capability.as_deref(), self.flags.erase);
-        let erases_several = erase && named.len() > 1;
-        if erases_several {
-            tasks.check_erasure(capability).await?;
+        let mut changes = tasks.delete_ids(&self.ids, capability, &options).await?;
+        if let Some(error) = changes.erasure_error.take() {
+            return Err(error.into());
         }
-        let (mut deleted, mut unreachable) = (0, Vec::new());
-        for (index, task) in named.iter().enumerate() {
-            let options = self.flags.options().erase(erase && index + 1 == named.len());
-            let mut result = task.delete_with_report(&options).await;
-            if erase && !options.erase && result.as_ref().is_ok_and(|report| report.count == 0) {
-                result = task.delete_with_report(&options.erase(true)).await;
-            }
-            let error = match result {
-                Ok(report) => {
-                    deleted += report.count;
-                    unreachable = report.unreachable;
-                    continue;
-                }
-                Err(error) => error,
-            };
-            let mut erased = None;
-            if erases_several {
-                match tasks.erase_deleted(capability, self.flags.within).await {
-                    Ok(nodes) => erased = Some(nodes),
-                    Err(error) => out.note(format!("The erasure has failed: {error}")),
-                }
-            }
-            print_count(deleted, erased.as_deref(), out)?;
-            return Err(Failure::from(with_flag(error)).about(format!("stopped at task {}", task.id())));
-        }
-        print_count(deleted, erase.then_some(&unreachable), out)?;
-        check_reach(&unreachable, &[])
+        let count = changes.deleted;
+        report(changes, options.erase, |_, _, erased| print_count(count, erased, out), out)
     }
 }
 
-/// Puts the tasks that have not started first, and the newest of those ahead, because the end of an earlier
-/// task would give them its key or its slot. A user that may not read the tasks keeps its own order.
-async fn unstarted_first(named: Vec<Task>) -> Vec<Task> {
-    let mut ranked = Vec::new();
-    let mut can_read = true;
-    for task in named {
-        let status = if can_read { Some(task.status().await) } else { None };
-        can_read &= !matches!(status, Some(Err(Error::Refused { .. })));
-        let unstarted = status.and_then(|status| status.ok()).filter(|own| own.state == State::Submitted);
-        ranked.push((Reverse(unstarted.and_then(|own| own.submitted)), task));
-    }
-    ranked.sort_by_key(|&(rank, _)| rank);
-    ranked.into_iter().map(|(_, task)| task).collect()
+/// `print` gets the counts of a selection, their text, and the nodes that an erasure has not reached.
+fn report(
+    mut changes: Changes,
+    has_erased: bool,
+    print: impl FnOnce(Value, String, Option<&[String]>) -> Result,
+    out: Output,
+) -> Result {
+    changes.refused = changes.refused.into_iter().map(|(id, error)| (id, with_flag(error))).collect();
+    let print = |counts, text| print(counts, text, has_erased.then_some(&*changes.unreachable));
+    print_changes_with("Deleted", with_descendants, &changes, out, print)?;
+    check_reach(&changes.unreachable, &[])
 }
 
 impl DeleteTenant {

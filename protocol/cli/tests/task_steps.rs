@@ -191,7 +191,7 @@ fn deleting_needs_a_selection_and_spares_unfinished_tasks() {
         done
         prints 2 'is empty' ringbolt task submit work x --order-key ''
         prints 0 'Would delete 5 tasks' ringbolt task delete --all --capability work --dry-run
-        prints 1 'stopped at task a*or add --cancel' ringbolt task delete a
+        prints 1 'is unfinished*or add --cancel' ringbolt task delete a
         prints 1 'Deleted 0 tasks*Task a: *or add --cancel' ringbolt task delete --tenant t
         prints 0 'Would delete 4*descendants' ringbolt task delete --tenant t --cancel --dry-run
         prints 0 '4 tasks and their desc*schedule yearly' ringbolt task delete-tenant t --cancel --dry-run
@@ -218,7 +218,7 @@ fn one_person_is_selected_by_a_prefix_and_erased() {
         prints 0 'Deleted 1 task*erased on' ringbolt task delete --id-prefix ann: --erase --cancel
         prints 0 'Deleted 0 tasks; erased on every node' ringbolt task delete --id-prefix ann: --erase
         ringbolt task cancel b
-        prints 1 'Deleted 1 task; erased on*stopped at task c' ringbolt task delete b c d --erase
+        prints 1 'Deleted 1 task; erased on*Task c: *--cancel*Task d: ' ringbolt task delete b c d --erase
         prints 0 'Deleted 2 tasks; erased on every node' ringbolt task delete c d --erase --cancel
         summary=$(ringbolt --json task delete-tenant t --erase --cancel)
         test "$summary" = '{"deleted":1,"erased":true,"unreachable":[]}'"#,

@@ -8,7 +8,6 @@ import { eventually, test } from "./support/waiting.js";
 
 /** A page of a server that ignores the prefix. */
 const PAGE = { tasks: ["a:2", "other", "a:1"].map((id) => ({ id, capability: "work", state: "failed" })) };
-const NOTHING = { deleted: 0 };
 const ERASED = { deleted: 1, unreachable: ["n2"] };
 
 /** On a server without streams, answers requests with these bodies or statuses, and notes their headers. */
@@ -52,27 +51,30 @@ test("one person of a tenant is found and erased", async (t) => {
 });
 
 for (const [name, answers, expected] of [
-  ["deleted", [PAGE, NOTHING, NOTHING, ERASED], ["a%3A2 ", "a%3A1 true"]],
-  ["refused", [PAGE, NOTHING, NOTHING, 412, ERASED], ["a%3A2 ", "a%3A1 true", "random true"]],
-  ["empty", [{ tasks: [] }, NOTHING, ERASED], ["random true"]],
+  ["deleted", [PAGE, ERASED], [["a:2", "a:1"], []]],
+  ["refused", [PAGE, { ...ERASED, refused: [{ id: "a:1", description: "no" }] }], [["a:2"], ["a:1"]]],
+  ["empty", [{ tasks: [] }, ERASED], [[], []]],
 ] as const) {
   test(`a selection that is ${name} is erased once`, async (t) => {
     const { nc, bus } = await start(t, []);
-    const requests = script(nc, [...answers], ["Task-Id", "Task-Erase"]);
-    assert.deepEqual((await bus.tasks.deleteAll({ idPrefix: "a:", erase: true })).unreachable, ["n2"]);
-    assert.deepEqual(
-      requests.map((text) => text.replace(/^\w{22}/, "random")),
-      [" ", "random false", ...expected],
-    );
+    const requests = script(nc, [...answers], ["Task-Erase"]);
+    const { changed, skipped, unreachable } = await bus.tasks.deleteAll({ idPrefix: "a:", erase: true });
+    assert.deepEqual([changed, skipped, unreachable, requests], [...expected, ["n2"], ["", "true"]]);
   });
 }
 
-test("a server that refuses to erase is asked to delete nothing", async (t) => {
+test("a selection fails if the server refuses to erase", async (t) => {
   const { nc, bus } = await start(t, []);
-  const requests = script(nc, [PAGE, 501], ["Task-Erase"]);
+  script(nc, [PAGE, 501], []);
   const refusal = { code: "unsupported", status: 501, message: "scripted refusal" };
   await assert.rejects(bus.tasks.deleteAll({ tenant: "t", erase: true }), refusal);
-  assert.deepEqual(requests, ["", "false"]);
+});
+
+test("a selection that exceeds one list is deleted whole", async (t) => {
+  const { tasks } = (await start(t, ["--streams-directory=data", "--payload-bytes-max=4KiB"])).bus;
+  for (let count = 0; count < 40; count++) await tasks.submit("a");
+  assert.equal((await tasks.deleteAll({ capability: "a", cancel: true })).changed.length, 40);
+  assert.deepEqual(await tasks.list(), []);
 });
 
 test("a submission is repeated under its id after status 503", async (t) => {

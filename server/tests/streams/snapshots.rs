@@ -99,6 +99,29 @@ fn await_messages(client: &mut Nats, name: &str, count: u64) {
     });
 }
 
+#[test]
+fn a_child_whose_id_is_taken_keeps_its_other_id_through_a_snapshot() {
+    let store = Store::in_memory();
+    let server = store.start(ours(2), "");
+    let client = &mut Nats::connect(&server, "");
+    let submit = |client: &mut Nats, capability: &str, headers: &[&str]| {
+        await_some("a submission", || {
+            client.publish(&format!("$TASKAPI.submit.{capability}"), INBOX, headers, "");
+            let answer = client.message(INBOX).headers;
+            answer.lines().find_map(|line| line.strip_prefix("Task-Id: ")).map(str::to_owned)
+        })
+    };
+    let child = ["Task-Id: child", "Task-Parent: parent", "Task-Parent-Capability: work"];
+    submit(client, "work", &["Task-Id: parent"]);
+    submit(client, "other", &child[..1]);
+    let id = submit(client, "work", &child);
+    assert_ne!(id, "child");
+    let saved = snapshot(client, "TASKS");
+    must(client, "STREAM.DELETE.TASKS", json!({}));
+    restore(client, &saved);
+    assert_eq!(submit(client, "work", &child), id);
+}
+
 /// With `RINGBOLT_BLESS_SNAPSHOT=2.10`, this records that fixture from `RINGBOLT_NATS_SERVER`.
 #[needs(nats_server)]
 #[test]

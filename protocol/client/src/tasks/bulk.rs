@@ -1,6 +1,6 @@
-//! Retries, cancels or deletes many tasks: a list, and then one request for each task, several at a time.
+//! Changes many tasks. A retry or a cancellation is one request for each listed task, several at a time.
 
-use super::deletion::{Deleted, Deletion};
+use super::deletion::Deletion;
 use super::list::Filter;
 use super::names;
 use super::request::PRECONDITION_FAILED;
@@ -30,6 +30,8 @@ pub struct Changes {
     pub refused: Vec<(String, Error)>,
     /// The children that a retry has left alone, each with the reason.
     pub skipped: Vec<(String, String)>,
+    /// The number of tasks that a deletion has removed, with their descendants.
+    pub deleted: u64,
     /// The nodes that were down during an [erasure](Deletion::erase). They erase when they return.
     pub unreachable: Vec<String>,
     /// Why the erasure of [`Tasks::delete_each`] has failed. Repeat it, even if no task is left.
@@ -65,10 +67,7 @@ impl Tasks {
     /// cannot, it fails.
     pub async fn delete_all(&self, filter: &Filter, options: &Deletion) -> Result<Changes> {
         let tasks = self.deletable(filter).await?;
-        if !options.erase {
-            return Ok(self.delete_each(&tasks, options).await);
-        }
-        let changes = Box::pin(self.erase_each(&tasks, filter.capability.as_deref(), options)).await;
+        let changes = self.delete_listed(&tasks, filter.capability.as_deref(), options).await;
         changes.erasure_error.clone().map_or(Ok(changes), Err)
     }
 
@@ -117,48 +116,6 @@ impl Tasks {
         change_each(&rounds(tasks, tasks.iter().rev()), |listed| self.cancel_listed(listed)).await
     }
 
-    /// [Deletes](super::Task::delete) listed tasks with their descendants, in the order of `cancel_each`. A
-    /// task that has been retried since is refused. The timeout applies to each task.
-    ///
-    /// It [erases](Deletion::erase) once, at the end, also if the list is empty or tasks were refused. If the
-    /// server cannot erase, all tasks are refused.
-    pub async fn delete_each(&self, tasks: &[Status], options: &Deletion) -> Changes {
-        if options.erase {
-            return Box::pin(self.erase_each(tasks, None, options)).await;
-        }
-        self.delete_rounds(&rounds(tasks, tasks.iter().rev()), options).await
-    }
-
-    async fn delete_rounds(&self, rounds: &[Vec<&Status>], options: &Deletion) -> Changes {
-        let delete = |listed| async move { self.delete_listed(listed, options).await.map(|_| Change::Made) };
-        change_each(rounds, delete).await
-    }
-
-    /// An erasure is slow, and covers all earlier deletions. So only the last deletion asks for one.
-    async fn erase_each(&self, tasks: &[Status], capability: Option<&str>, options: &Deletion) -> Changes {
-        let mut rounds = rounds(tasks, tasks.iter().rev());
-        let last = rounds.last_mut().and_then(Vec::pop);
-        let capability = capability.or(last.and_then(|task| task.capability.as_deref()));
-        if let Err(error) = self.check_erasure(capability).await {
-            let refused = tasks.iter().map(|task| (task.id.clone(), error.clone())).collect();
-            return Changes { refused, erasure_error: Some(error), ..Changes::default() };
-        }
-        let mut changes = self.delete_rounds(&rounds, &options.clone().erase(false)).await;
-        if let Some(last) = last {
-            match self.delete_listed(last, options).await {
-                Ok(Deleted { unreachable, .. }) => {
-                    changes.changed.push(last.id.clone());
-                    return Changes { unreachable, ..changes };
-                }
-                Err(error) => changes.refused.push((last.id.clone(), error)),
-            }
-        }
-        match self.erase_deleted(capability, options.timeout).await {
-            Ok(unreachable) => Changes { unreachable, ..changes },
-            Err(error) => Changes { erasure_error: Some(error), ..changes },
-        }
-    }
-
     async fn retry_listed(&self, listed: &Status, deadline: Option<Duration>) -> Result<Change> {
         let task = self.task(&listed.id, listed.capability.as_deref())?;
         let is_child = listed.parent.is_some();
@@ -180,11 +137,6 @@ impl Tasks {
         let request = task.write(Verb::Cancel)?.with(names::GENERATION, &listed.generation.to_string())?;
         let answer = self.ask(&request).await?;
         Ok(Change::made_if(Status::from_answer(&answer)?.state == State::Canceled))
-    }
-
-    async fn delete_listed(&self, listed: &Status, options: &Deletion) -> Result<Deleted> {
-        let task = self.task(&listed.id, listed.capability.as_deref())?;
-        task.delete_generation(Some(listed.generation), options).await
     }
 }
 

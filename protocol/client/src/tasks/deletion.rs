@@ -1,22 +1,27 @@
-//! Deletes a task or a tenant. The server works in slices, and each answer says where to go on.
+//! Deletes tasks or a tenant. The server works in slices, and each answer says where to go on.
 
-use super::names;
+use super::bulk::Changes;
+use super::names::{self, Name};
 use super::request::Request;
 use super::setup::Tasks;
-use super::status::parse_json;
+use super::status::{State, Status, parse_json};
 use super::task::Task;
 use crate::api::RETRY_DELAY;
 use crate::error::{Error, Result};
 use crate::options::after;
 use crate::session::Session;
 use ringbolt_protocol::tasks::Verb;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// How long the server works on one request.
 const SLICE_TIME: Duration = Duration::from_secs(2);
 /// How long a deletion without a timeout may make no progress.
 const STALL_TIME_MAX: Duration = Duration::from_secs(300);
+/// The tasks of one list, and the most bytes that each takes in it.
+const LISTED_MAX: usize = 4096;
+const LISTED_BYTES: usize = 256;
 
 /// The options of a deletion.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -54,6 +59,21 @@ struct Slice {
     unreachable: Vec<String>,
     #[serde(default)]
     other_regions: Vec<String>,
+    #[serde(default)]
+    refused: Vec<Refused>,
+}
+
+#[derive(Serialize)]
+struct Listed<'a> {
+    id: &'a str,
+    generation: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct Refused {
+    id: String,
+    code: u16,
+    description: String,
 }
 
 impl Deletion {
@@ -83,18 +103,8 @@ impl Task {
 
     /// Like `delete`, and names the nodes that an erasure has not reached.
     pub async fn delete_with_report(&self, options: &Deletion) -> Result<Deleted> {
-        self.delete_generation(None, options).await
-    }
-
-    pub(super) async fn delete_generation(
-        &self,
-        generation: Option<u64>,
-        options: &Deletion,
-    ) -> Result<Deleted> {
-        let request = Request::write(Verb::Delete, self.known_capability().unwrap_or_default())
-            .with(names::ID, &self.id.token)?
-            .with_optional(names::GENERATION, generation)?;
-        self.tasks.delete(request, options).await
+        let request = Request::write(Verb::Delete, self.known_capability().unwrap_or_default());
+        self.tasks.delete(request.with(names::ID, &self.id.token)?, options).await.map(Slice::into_report)
     }
 }
 
@@ -119,37 +129,81 @@ impl Tasks {
     ) -> Result<Deleted> {
         let capability = capability.map(names::check_capability).transpose()?;
         let request = Request::write(Verb::Delete, capability.unwrap_or_default());
-        self.delete(request.with_name(names::TENANT, "tenant", Some(tenant))?, options).await
+        let request = request.with_name(names::TENANT, "tenant", Some(tenant))?;
+        self.delete(request, options).await.map(Slice::into_report)
     }
 
-    /// Fails unless the server can [erase](Deletion::erase), and changes nothing. The capability is for a
-    /// user whose permission to delete names one.
-    pub async fn check_erasure(&self, capability: Option<&str>) -> Result<()> {
-        let request = self.delete_nothing(capability)?.with(names::ERASE, "false")?;
-        self.ask(&request.slow(SLICE_TIME).harmless()).await.map(drop)
-    }
-
-    /// [Erases](Deletion::erase) what the account has deleted so far, and deletes nothing. Returns the nodes
-    /// that are down. The capability is as for `check_erasure`.
-    pub async fn erase_deleted(
+    /// [Deletes](Task::delete) the tasks with these ids together, so that the end of one starts no other.
+    /// With a capability, it spares the tasks of others.
+    pub async fn delete_ids(
         &self,
+        ids: &[impl AsRef<str>],
         capability: Option<&str>,
-        timeout: Option<Duration>,
-    ) -> Result<Vec<String>> {
-        let options = Deletion { cancel: false, timeout, erase: true };
-        Ok(self.delete(self.delete_nothing(capability)?, &options).await?.unreachable)
-    }
-
-    /// No task has a random id.
-    fn delete_nothing(&self, capability: Option<&str>) -> Result<Request<'static>> {
+        options: &Deletion,
+    ) -> Result<Changes> {
         let capability = capability.map(names::check_capability).transpose()?;
-        Request::write(Verb::Delete, capability.unwrap_or_default())
-            .with(names::ID, &self.client.session(Session::unique_name))
+        ids.iter().try_for_each(|id| Name::new("id", id.as_ref()).map(drop))?;
+        let listed = Vec::from_iter(ids.iter().map(|id| Listed { id: id.as_ref(), generation: None }));
+        Ok(self.delete_lists(&listed, capability, options).await)
     }
 
-    async fn delete(&self, request: Request<'_>, options: &Deletion) -> Result<Deleted> {
+    /// [Deletes](Task::delete) listed tasks together. A task that has been retried since is refused. An
+    /// [erasure](Deletion::erase) follows also if the list is empty or tasks were refused.
+    pub async fn delete_each(&self, tasks: &[Status], options: &Deletion) -> Changes {
+        self.delete_listed(tasks, None, options).await
+    }
+
+    pub(super) async fn delete_listed(
+        &self,
+        tasks: &[Status],
+        capability: Option<&str>,
+        options: &Deletion,
+    ) -> Changes {
+        // A user's permission to delete may name a capability.
+        let first = tasks.first().and_then(|task| task.capability.as_deref());
+        let shared = first.filter(|_| tasks.iter().all(|task| task.capability.as_deref() == first));
+        // If one list cannot take all, those that could start go before those whose end would start them.
+        let mut tasks = Vec::from_iter(tasks.iter().rev());
+        tasks.sort_by_key(|task| (task.state.is_final(), task.state != State::Submitted));
+        let listed = tasks.iter().map(|task| Listed { id: &task.id, generation: Some(task.generation) });
+        self.delete_lists(&Vec::from_iter(listed), capability.or(shared), options).await
+    }
+
+    /// An erasure is slow, and covers all earlier deletions. So only the last list asks for one.
+    async fn delete_lists(
+        &self,
+        tasks: &[Listed<'_>],
+        capability: Option<&str>,
+        options: &Deletion,
+    ) -> Changes {
+        let limit = self.client.session(|session| session.server_info().map(|it| it.payload_bytes_max));
+        let count = limit.map_or(LISTED_MAX, |bytes| (bytes / LISTED_BYTES).clamp(1, LISTED_MAX));
+        let mut changes = Changes::default();
+        let mut rest = tasks;
+        while !rest.is_empty() || options.erase {
+            let (list, later) = rest.split_at(count.min(rest.len()));
+            let payload = serde_json::to_vec(list).expect("a list is plain data");
+            let request = Request::write(Verb::Delete, capability.unwrap_or_default()).payload(&payload);
+            match self.delete(request, &options.clone().erase(options.erase && later.is_empty())).await {
+                Ok(slice) => slice.add_to(list, &mut changes),
+                Err(error) => {
+                    changes.refused.extend(rest.iter().map(|task| (task.id.to_owned(), error.clone())));
+                    changes.erasure_error = options.erase.then_some(error);
+                    break;
+                }
+            }
+            if later.is_empty() {
+                break;
+            }
+            rest = later;
+        }
+        changes
+    }
+
+    async fn delete(&self, request: Request<'_>, options: &Deletion) -> Result<Slice> {
         let request = request
             .slow(SLICE_TIME)
+            .with(names::DELETION, &self.client.session(Session::unique_name))?
             .with_optional(names::CANCEL, options.cancel.then_some(true))?
             .with_optional(names::ERASE, options.erase.then_some(true))?;
         let mut deadline = after(Instant::now(), options.timeout.unwrap_or(STALL_TIME_MAX));
@@ -169,8 +223,7 @@ impl Tasks {
             let has_progressed = slice.has_progressed();
             total = Slice { deleted: total.deleted + slice.deleted, ..slice };
             if total.cursor.is_none() {
-                let Slice { deleted, unreachable, other_regions, .. } = total;
-                return Ok(Deleted { count: deleted, unreachable, other_regions });
+                return Ok(total);
             } else if !has_progressed {
                 self.client.sleep(RETRY_DELAY).await;
             } else if options.timeout.is_none() {
@@ -181,6 +234,25 @@ impl Tasks {
 }
 
 impl Slice {
+    fn into_report(self) -> Deleted {
+        Deleted { count: self.deleted, unreachable: self.unreachable, other_regions: self.other_regions }
+    }
+
+    fn add_to(self, list: &[Listed<'_>], changes: &mut Changes) {
+        let mut refused =
+            BTreeMap::from_iter(self.refused.into_iter().map(|Refused { id, code, description }| {
+                (id, Error::Api { code, error_code: 0, description })
+            }));
+        for task in list {
+            match refused.remove_entry(task.id) {
+                Some(refusal) => changes.refused.push(refusal),
+                None => changes.changed.push(task.id.to_owned()),
+            }
+        }
+        changes.deleted += self.deleted;
+        changes.unreachable = self.unreachable;
+    }
+
     /// The cursor names the deletion, and so never changes. A server that waits for nothing is searching.
     fn has_progressed(&self) -> bool {
         self.deleted > 0 || self.waiting.is_none()

@@ -13,15 +13,9 @@ const PAGE: &str = r#"{"tasks": [
     {"id": "other", "capability": "work", "state": "failed"},
     {"id": "é:1", "capability": "work", "state": "failed", "generation": 3}
 ]}"#;
-const NOTHING: &str = r#"{"deleted": 0}"#;
 
 fn erasing() -> Deletion {
     Deletion::new().erase(true)
-}
-
-fn id_and_erase(request: &Message) -> (&str, Option<&str>) {
-    assert_eq!(request.subject, "$TASKAPI.delete.work");
-    (request.headers.get("Task-Id").unwrap(), request.headers.get("Task-Erase"))
 }
 
 #[test]
@@ -57,24 +51,24 @@ fn selection_is_erased_once_and_also_after_a_refusal_or_without_tasks() {
             }
         });
         let erased = r#"{"deleted": 0, "unreachable": ["n2"]}"#;
-        for (page, is_refused) in [(PAGE, false), (PAGE, true), ("{}", true)] {
+        for (page, is_refused) in [(PAGE, false), (PAGE, true), ("{}", false)] {
             assert_eq!(answer("", page).headers.get("Nats-Task-Id-Prefix"), Some("%C3%A9%3A"));
-            assert!(matches!(id_and_erase(&answer("", NOTHING)), (id, Some("false")) if id.len() == 22));
-            if page == PAGE {
-                assert_eq!(id_and_erase(&answer("", NOTHING)), ("%C3%A9%3A2", None));
-                let last = if is_refused { answer(" 412 unfinished", "") } else { answer("", erased) };
-                assert_eq!(id_and_erase(&last), ("%C3%A9%3A1", Some("true")));
-                assert_eq!(last.headers.get("Task-Generation"), Some("3"));
-            }
-            if is_refused {
-                assert!(matches!(id_and_erase(&answer("", erased)), (id, Some("true")) if id.len() == 22));
-            }
+            let refused = r#"{"deleted": 0, "unreachable": ["n2"],
+                "refused": [{"id": "é:1", "code": 412, "description": "unfinished"}]}"#;
+            let request = answer("", if is_refused { refused } else { erased });
+            assert_eq!(request.subject, "$TASKAPI.delete.work");
+            assert_eq!(request.headers.get("Task-Erase"), Some("true"));
+            let list: serde_json::Value = serde_json::from_slice(&request.payload).unwrap();
+            let ids =
+                Vec::from_iter(list.as_array().unwrap().iter().map(|task| task["id"].as_str().unwrap()));
+            assert_eq!(ids, if page == PAGE { &["é:2", "é:1"][..] } else { &[] });
+            assert!(page != PAGE || list[1]["generation"] == 3);
         }
     });
 }
 
 #[test]
-fn server_that_refuses_to_erase_is_asked_to_delete_nothing() {
+fn selection_fails_if_the_server_refuses_to_erase() {
     let (_server, tasks, answer) = scripted();
     scope(|scope| {
         scope.spawn(|| {
@@ -82,7 +76,7 @@ fn server_that_refuses_to_erase_is_asked_to_delete_nothing() {
             assert!(matches!(error, Error::Api { code: 501, .. }), "{error}");
         });
         answer("", PAGE);
-        assert_eq!(answer(" 501", "").headers.get("Task-Erase"), Some("false"));
+        assert_eq!(answer(" 501", "").headers.get("Task-Erase"), Some("true"));
     });
 }
 

@@ -1,4 +1,4 @@
-"""Deletes a task or a tenant. The server does that in parts, each of which needs another request."""
+"""Deletes tasks or a tenant. The server does that in parts, each of which needs another request."""
 
 import asyncio
 import secrets
@@ -18,6 +18,20 @@ PART_SECONDS = 2
 
 
 async def delete(link: Link, capability: str | None, target: Fields, deletion: Deletion) -> Deleted:
+    report = await run_deletion(link, capability, target, b"", deletion)
+    return Deleted(report["deleted"], report.get("unreachable", ()))
+
+
+async def run_deletion(
+    link: Link, capability: str | None, target: Fields, listed: bytes, deletion: Deletion
+) -> Document:
+    """Returns the last answer, with the count of all."""
+    fields = {
+        **target,
+        "Nats-Task-Deletion": secrets.token_hex(12),
+        "Task-Cancel": "true" if deletion.cancel else None,
+        "Task-Erase": "true" if deletion.erase else None,
+    }
     deleted = 0
     cursor = None
     obstacle = "the server has not answered"
@@ -26,9 +40,10 @@ async def delete(link: Link, capability: str | None, target: Fields, deletion: D
             STALLED_SECONDS if deletion.timeout is None else deletion.timeout
         ) as limit:
             while True:
-                fields = {**target, "Task-Cancel": "true" if deletion.cancel else None, "Task-Cursor": cursor}
+                request = Request("delete", capability, {**fields, "Task-Cursor": cursor}, listed)
+                request.wait = PART_SECONDS
                 try:
-                    part = await _ask_part(link, capability, fields, deletion.erase or None)
+                    part = parse(await ask(link, request))
                 except Error as error:
                     # Only a deletion that has begun outlasts an outage.
                     if cursor is None or not is_transient(error):
@@ -38,7 +53,7 @@ async def delete(link: Link, capability: str | None, target: Fields, deletion: D
                     continue
                 deleted += int(part["deleted"])
                 if (cursor := part.get("cursor")) is None:
-                    return Deleted(deleted, part.get("unreachable", ()))
+                    return {**part, "deleted": deleted}
                 waiting = part.get("waiting")
                 obstacle = f"waiting: {waiting}" if waiting else "more is left"
                 if waiting and not part["deleted"]:
@@ -50,20 +65,3 @@ async def delete(link: Link, capability: str | None, target: Fields, deletion: D
             "the deletion is not finished and may go on in the server, "
             f"so repeat it ({deleted} deleted; {obstacle})"
         ) from None
-
-
-def no_task() -> Fields:
-    """A target with which a request deletes nothing."""
-    return {"Task-Id": secrets.token_hex(12)}
-
-
-async def check_erasure(link: Link, capability: str | None) -> None:
-    """Fails unless the server can erase, and changes nothing."""
-    await _ask_part(link, capability, no_task(), False)
-
-
-async def _ask_part(link: Link, capability: str | None, fields: Fields, erase: bool | None) -> Document:
-    flag = None if erase is None else str(erase).lower()
-    request = Request("delete", capability, {**fields, "Task-Erase": flag})
-    request.wait = PART_SECONDS
-    return parse(await ask(link, request))

@@ -1,24 +1,28 @@
 """Lists tasks, and retries, cancels or deletes those that a filter selects."""
 
 import asyncio
+import json
 import re
 import sys
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
-from .._fields import Fields, token
+from .._fields import token
 from .._requests import Deletion, Filter
 from ..errors import Error, InvalidError
 from ..types import TaskChanges, TaskStatus
 from . import records
-from .deletion import check_erasure, delete, no_task
+from .deletion import run_deletion
 from .link import Link
-from .requests import PRECONDITION_FAILED, Request, ask, has_status, is_transient, parse
+from .requests import PRECONDITION_FAILED, Request, api_error, ask, has_status, is_transient, parse
 from .task import Task
 
 PAGE_TASKS_MAX = 1000
 REQUESTS_IN_FLIGHT = 64
+# The tasks of one deletion, and the most bytes that each takes in its list.
+LISTED_MAX = 4096
+LISTED_BYTES = 256
 # An id that is used again can make a task its own ancestor.
 ANCESTORS_MAX = 256
 # The start of a stack frame of Rust, JavaScript, Java or Python.
@@ -97,33 +101,35 @@ async def cancel_all(link: Link, filter: Filter) -> TaskChanges:
 
 
 async def delete_all(link: Link, filter: Filter, deletion: Deletion) -> TaskChanges:
-    def target(listed: TaskStatus) -> Fields:
-        return {"Task-Id": token("id", listed.id), "Task-Generation": listed.generation}
-
-    async def remove(listed: TaskStatus) -> bool:
-        # The count is 0 for a child that has gone with its parent.
-        await delete(link, listed.capability, target(listed), deletion._replace(erase=False))
-        return True
-
     _check_selects(filter)
-    rounds = _rounds((await select(link, filter))[::-1])
-    if not deletion.erase:
-        return await _change_each(rounds, remove)
-    # An erasure is slow, and covers all earlier deletions. So only the last deletion asks for one.
-    last = rounds[-1].pop() if rounds else None
-    capability = filter.capability or (last.capability if last else None)
-    await check_erasure(link, capability)
-    changes = await _change_each(rounds, remove)
-    erased = None
-    if last:
+    # If one list cannot take all, those that could start go before those whose end would start them.
+    tasks = sorted(
+        reversed(await select(link, filter)),
+        key=lambda task: (task.state in records.FINAL_STATES, task.state != "submitted"),
+    )
+    # A user's permission to delete may name a capability.
+    capabilities = {task.capability for task in tasks}
+    capability = filter.capability or (capabilities.pop() if len(capabilities) == 1 else None)
+    count = max(1, min(LISTED_MAX, link.info["max_payload"] // LISTED_BYTES))
+    refused: dict[str, Error] = {}
+    unreachable = []
+    for start in range(0, max(len(tasks), deletion.erase), count):
+        listed = [{"id": task.id, "generation": task.generation} for task in tasks[start : start + count]]
+        data = json.dumps(listed, ensure_ascii=False, separators=(",", ":")).encode()
+        # An erasure is slow, and covers all earlier deletions. So only the last list asks for one.
+        erase = deletion.erase and start + count >= len(tasks)
         try:
-            erased = await delete(link, last.capability, target(last), deletion)
-            changes.changed.append(last.id)
+            report = await run_deletion(link, capability, {}, data, deletion._replace(erase=erase))
         except Error as error:
-            changes.refused[last.id] = error
-    if erased is None:
-        erased = await delete(link, capability, no_task(), deletion._replace(cancel=False))
-    return replace(changes, unreachable=erased.unreachable)
+            if deletion.erase:
+                raise
+            refused |= {task.id: error for task in tasks[start:]}
+            break
+        for refusal in report.get("refused", ()):
+            refused[refusal["id"]] = api_error(refusal["description"], refusal["code"])
+        unreachable = report.get("unreachable", [])
+    changed = [task.id for task in tasks if task.id not in refused]
+    return TaskChanges(changed, [], refused, unreachable=unreachable)
 
 
 def _rounds(found: list[TaskStatus]) -> list[list[TaskStatus]]:

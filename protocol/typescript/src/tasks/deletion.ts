@@ -1,9 +1,10 @@
-// Deletes a task or a tenant, with one request after another until the server says that all is gone.
+// Deletes tasks or a tenant, with one request after another until the server says that all is gone.
 
 import { nuid } from "@nats-io/nats-core";
 import { checkChoice } from "../core/checks.js";
 import { hasStatus, isTransient, RingboltError } from "../core/errors.js";
 import { OutgoingHeaders } from "../core/header-block.js";
+import { toBytes } from "../core/payload.js";
 import { type Limit, RETRY_DELAY, type WaitOptions, within } from "../core/time.js";
 import { Name } from "./names.js";
 import { BUSY, type Request, type Requester } from "./requester.js";
@@ -34,10 +35,21 @@ export interface Erasure {
   unreachable: string[];
 }
 
-/** It has an id or a tenant. */
+/** A task in a list. */
+export interface Listed {
+  id: string;
+  generation: number;
+}
+
+interface Refusal {
+  id: string;
+  description: string;
+}
+
+/** It has an id, a list or a tenant. */
 interface Deletion {
   id?: Name;
-  generation?: number;
+  list?: Listed[];
   tenant?: Name;
   capability: string | undefined;
   cancel?: boolean | undefined;
@@ -50,39 +62,27 @@ interface Page {
   cursor?: string;
   waiting?: string;
   unreachable?: string[];
-}
-
-/** Fails unless the server can erase, and changes nothing. */
-export async function checkErasure(
-  requester: Requester,
-  capability: string | undefined,
-  limit: Limit,
-): Promise<void> {
-  const headers = new OutgoingHeaders().put("Task-Id", nuid.next()).put("Task-Erase", "false");
-  const request: Request = { verb: "delete", capability, headers: () => headers, retry: "always" };
-  await requester.ask(request, limit);
-}
-
-/** Erases what the account has deleted so far. It deletes nothing, because no task has a random id. */
-export function eraseDeleted(
-  requester: Requester,
-  capability: string | undefined,
-  limit: Limit,
-): Promise<Erasure> {
-  return deleteTasks(requester, { id: new Name("id", nuid.next()), capability, erase: true }, limit);
+  refused?: Refusal[];
 }
 
 export async function deleteTasks(requester: Requester, deletion: Deletion, limit: Limit): Promise<Erasure> {
-  const { id, generation, tenant, capability, cancel, erase } = deletion;
+  const { deleted, unreachable = [] } = await runDeletion(requester, deletion, limit);
+  return { deleted, unreachable };
+}
+
+/** Returns the last answer, with the count of all. */
+export async function runDeletion(requester: Requester, deletion: Deletion, limit: Limit): Promise<Page> {
+  const { id, list, tenant, capability, cancel, erase } = deletion;
   checkChoice("erase", erase, [true, false]);
   checkChoice("cancel", cancel, [true, false]);
   const headers = new OutgoingHeaders()
     .put("Task-Id", id?.token)
-    .put("Task-Generation", generation?.toString())
+    .put("Nats-Task-Deletion", nuid.next())
     .put("Task-Tenant", tenant?.token)
     .put("Task-Cancel", cancel ? "true" : undefined)
     .put("Task-Erase", erase ? "true" : undefined);
-  const request: Request = { verb: "delete", capability, headers: () => headers, retry: "always" };
+  const data = list && toBytes(JSON.stringify(list));
+  const request: Request = { verb: "delete", capability, headers: () => headers, data, retry: "always" };
   const renew = (): Limit => (limit.end === undefined ? within(STALL_TIME, limit) : limit);
   let patience = renew();
   let last: Page | undefined;
@@ -91,7 +91,7 @@ export async function deleteTasks(requester: Requester, deletion: Deletion, limi
     for (;;) {
       const page = (await requester.ask(request, patience)).message.json<Page>();
       count += page.deleted;
-      if (page.cursor === undefined) return { deleted: count, unreachable: page.unreachable ?? [] };
+      if (page.cursor === undefined) return { ...page, deleted: count };
       last = page;
       headers.put("Task-Cursor", page.cursor);
       // The cursor names the deletion, and so never changes. A server that waits for nothing is searching.

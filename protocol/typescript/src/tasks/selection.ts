@@ -3,8 +3,8 @@
 import { checkChoice } from "../core/checks.js";
 import { describe, hasCode, hasStatus, invalid, PRECONDITION_FAILED } from "../core/errors.js";
 import { OutgoingHeaders } from "../core/header-block.js";
-import { ignore, type Limit } from "../core/time.js";
-import { checkErasure, deleteTasks, eraseDeleted, type MayErase } from "./deletion.js";
+import type { Limit } from "../core/time.js";
+import { type MayErase, runDeletion } from "./deletion.js";
 import { checkCapability, Name, tokenOf } from "./names.js";
 import type { Operations, Target } from "./operations.js";
 import type { Request } from "./requester.js";
@@ -13,6 +13,9 @@ import { parseStatus, STATES, type StatusJson, type TaskState, type TaskStatus }
 const PAGE_TASKS_MAX = 1000;
 /** How many tasks are changed at a time. */
 const WINDOW = 128;
+/** The tasks of one deletion, and the most bytes that each takes in its list. */
+const LISTED_MAX = 4096;
+const LISTED_BYTES = 256;
 const WAITS = ["delayed", "suspended", "asking"] as const;
 const CHANGED = "the task has changed since it was listed";
 /** An id that is used again can make a task its own ancestor. */
@@ -95,43 +98,34 @@ export class Selection {
     });
   }
 
-  async delete({ cancel, erase }: MayErase): Promise<BulkOutcome> {
+  async delete({ cancel, erase }: MayErase): Promise<BulkOutcome & { unreachable?: string[] }> {
     checkChoice("erase", erase, [true, false]);
     checkChoice("cancel", cancel, [true, false]);
     // Otherwise a tenant that the caller has failed to look up would select the tasks of all tenants.
     const unset = FILTERS.find((name) => name in this.filter && this.filter[name] === undefined);
     if (unset) throw invalid(`cannot select tasks to delete by an undefined ${unset}; give or omit it`);
-    // Parents go first, and take their descendants along.
-    const rounds = byDepth(await this.#select([this.filter.state]));
-    if (erase) return this.#erase(rounds, cancel);
-    return this.#change(rounds, async (target, { generation }) => {
-      await deleteTasks(this.operations.requester, { ...target, generation, cancel }, this.limit);
-      return true;
-    });
-  }
-
-  /** An erasure is slow, and covers all earlier deletions. So only the last deletion asks for one. */
-  async #erase(rounds: TaskStatus[][], cancel?: boolean): Promise<BulkOutcome & { unreachable: string[] }> {
-    const { requester } = this.operations;
-    const last = rounds.at(-1)?.pop();
-    const capability = this.filter.capability ?? last?.capability;
-    await checkErasure(requester, capability, this.limit);
-    let unreachable: string[] | undefined;
-    let outcome: BulkOutcome;
-    try {
-      outcome = await this.#change([...rounds, last ? [last] : []], async (target, listed) => {
-        const deletion = { ...target, generation: listed.generation, cancel, erase: listed === last };
-        const report = await deleteTasks(requester, deletion, this.limit);
-        if (deletion.erase) unreachable = report.unreachable;
-        return true;
-      });
-    } catch (error) {
-      // Some tasks may be gone. The caller learns of the first error, and repeats the call.
-      await eraseDeleted(requester, capability, this.limit).catch(ignore);
-      throw error;
+    const tasks = await this.#select([this.filter.state]);
+    // If one list cannot take all, those that could start go before those whose end would start them.
+    const rank = ({ state }: TaskStatus): number => ["working", "submitted"].indexOf(state);
+    tasks.sort((first, second) => rank(second) - rank(first));
+    // A user's permission to delete may name a capability.
+    const capabilities = [...new Set(tasks.map((task) => task.capability))];
+    const capability = this.filter.capability ?? (capabilities.length === 1 ? capabilities[0] : undefined);
+    const { connection, requester } = this.operations;
+    const count = Math.max(1, Math.min(LISTED_MAX, Math.floor(connection.payloadBytesMax / LISTED_BYTES)));
+    const reasons = new Map<string, string>();
+    let unreachable: string[] = [];
+    // An erasure is slow, and covers all earlier deletions. So only the last list asks for one.
+    for (let start = 0; start < Math.max(tasks.length, erase ? 1 : 0); start += count) {
+      const list = tasks.slice(start, start + count).map(({ id, generation }) => ({ id, generation }));
+      const deletion = { list, capability, cancel, erase: erase && start + count >= tasks.length };
+      const report = await runDeletion(requester, deletion, this.limit);
+      for (const { id, description } of report.refused ?? []) reasons.set(id, description);
+      unreachable = report.unreachable ?? [];
     }
-    unreachable ??= (await eraseDeleted(requester, capability, this.limit)).unreachable;
-    return { ...outcome, unreachable };
+    const changed = tasks.map(({ id }) => id).filter((id) => !reasons.has(id));
+    const outcome = { changed, skipped: [...reasons.keys()], reasons: Object.fromEntries(reasons) };
+    return erase ? { ...outcome, unreachable } : outcome;
   }
 
   /** Each task once, and newest first within a state. */

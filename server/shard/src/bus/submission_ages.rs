@@ -1,10 +1,11 @@
-//! Marks the submissions, schedules and deletions of tasks with how old they may be.
+//! Marks the requests that change tasks with how old they may be.
 //!
 //! A caller repeats a submission until it is answered, and a copy can wait in the socket of a stalled node
 //! until its task has run and was deleted. Only its age tells such a copy from a new submission of that id.
 //! A late copy of a deletion would likewise remove a task that was submitted after its repeat.
-//! A message counts as sent when its socket was last seen empty. That needs no wall clock and nothing from
-//! the client, and an error only makes the message look older, which costs its caller a repeat.
+//! A message counts as sent when its socket was last seen empty before its first byte. That needs no wall
+//! clock and nothing from the client, and an error only makes the message look older, which costs its caller
+//! a repeat.
 
 use super::tracing::recording::Rewritten;
 use crate::base::ids::ShardId;
@@ -26,8 +27,9 @@ fn age_of(message: &Message<'_>, (delivery, own): (&Delivery, ShardId), turn: &T
         return None;
     }
     let (publisher, polled_at) = (publication.publisher, delivery.polled_at);
-    let receiver = delivery.receivers.get(publisher.connection).filter(|_| publisher.shard == own);
-    let behind = receiver.filter(|it| it.is_behind(polled_at)).map(|it| polled_at.since(it.behind_since));
+    let begun = delivery.begun.filter(|&(id, _)| id == publisher.connection);
+    let sent = begun.map_or(polled_at, |(_, time)| time).min(delivery.seen_empty_at(publisher.connection));
+    let behind = (publisher.shard == own).then(|| polled_at.since(sent));
     let forwarded = publication.source().link.and_then(|_| decimal::parse(headers::find(block, AGE)?, 18));
     Some(turn.now.since(polled_at) + behind.unwrap_or(0).min(BEHIND_NANOS_MAX) + forwarded.unwrap_or(0))
 }

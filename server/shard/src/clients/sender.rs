@@ -82,6 +82,8 @@ pub struct Sender {
     pub bytes_in: u64,
     /// The beginning of a frame or operation whose rest has not arrived.
     partial: Vec<u8>,
+    /// The time after which the first byte of `partial` has arrived.
+    begun_after: Nanos,
     /// When reassembly of the current large message started.
     reassembly_start: Option<Nanos>,
     /// The position in the queue for reassembly memory.
@@ -127,6 +129,7 @@ impl Sender {
             messages_in: 0,
             bytes_in: 0,
             partial: Vec::new(),
+            begun_after: Nanos(0),
             reassembly_start: None,
             ticket: None,
             deferred: None,
@@ -169,6 +172,9 @@ impl Sender {
     pub fn keep(&mut self, rest: &[u8], bus: &mut Bus) -> bool {
         debug_assert!(!rest.is_empty(), "empty input");
         let mut partial = self.take_partial(bus);
+        if partial.is_empty() {
+            self.begun_after = bus.sinks.delivery.seen_empty_at(self.id);
+        }
         if partial.capacity() == 0 {
             partial = bus.sinks.delivery.pool.take_partial();
         }
@@ -212,9 +218,16 @@ impl Sender {
         if bytes_needed < bus.limits().gathered_bytes_min || self.stage != Stage::Ready {
             return self.keep(rest, bus);
         }
+        self.begun_after = bus.sinks.delivery.seen_empty_at(self.id);
         let mut partial = Vec::with_capacity(bytes_needed);
         partial.extend_from_slice(rest);
         self.put_back(partial, bus)
+    }
+
+    /// The value of [`Delivery::begun`](crate::delivery::Delivery::begun) for the next input.
+    #[inline]
+    pub fn begun(&self) -> Option<(ConnectionId, Nanos)> {
+        (!self.partial.is_empty()).then_some((self.id, self.begun_after))
     }
 
     /// Whether a message of this size may be reassembled now. If not, the client resumes when memory is free.

@@ -15,6 +15,12 @@ use std::collections::BTreeSet;
 const STALLED_AFTER_NANOS: u64 = 500_000_000;
 
 impl Delivery {
+    /// When a connection's socket was last seen empty.
+    pub fn seen_empty_at(&self, id: ConnectionId) -> Nanos {
+        let behind = self.receivers.get(id).filter(|receiver| receiver.is_behind(self.polled_at));
+        behind.map_or(self.polled_at, |receiver| receiver.behind_since.min(self.polled_at))
+    }
+
     /// Stops reading while a client has deferred input. The wait is short, so no FLOW frame is sent.
     pub fn receive_later(&mut self, id: ConnectionId, turn: &mut Turn<'_>) {
         let Some(receiver) = self.receivers.get_mut(id) else { return };

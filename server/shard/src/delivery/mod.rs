@@ -95,6 +95,8 @@ pub(crate) struct Delivery {
     pub is_late: bool,
     /// The input that had arrived by this time is read, except on the connections that are behind.
     pub polled_at: Nanos,
+    /// Set while input continues an operation: its connection, and the time after which it has begun.
+    pub begun: Option<(ConnectionId, Nanos)>,
     pub pool: BufferPool,
     /// The sum over all outboxes, and the part of it that is counted repeatedly.
     outbox_bytes: usize,
@@ -140,6 +142,7 @@ impl Delivery {
             has_long_ids: false,
             is_late: false,
             polled_at: Nanos(0),
+            begun: None,
             pool,
             outbox_bytes: 0,
             overcount: Overcount::default(),

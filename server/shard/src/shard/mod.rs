@@ -496,6 +496,7 @@ impl ShardState {
         let goes_on = self.budget.has_left(turn.now);
         let share = self.budget.share();
         turn.allow(share);
+        self.bus.sinks.delivery.begun = client.sender().begun();
         let left = match client {
             Client::Native(client) => {
                 client.sender.record_input(turn.now);

@@ -239,6 +239,7 @@ impl ShardState {
             && turn.has_budget()
             && let Some(rest) = client.sender_mut().deferred(&mut self.bus.sinks.memory)
         {
+            self.bus.sinks.delivery.begun = client.sender().begun();
             let left = client.receive(&rest, &mut self.bus, turn);
             if left > 0 {
                 let memory = &mut self.bus.sinks.memory;

@@ -3,6 +3,7 @@
 use super::consumers::Saved;
 use super::input::{Parsed, Stop, require};
 use crate::base::frame;
+use crate::base::task_protocol::SUFFIX_SECRET;
 use crate::base::time::Time;
 use crate::config::positions::Positions;
 use crate::config::stream::StreamConfig;
@@ -100,9 +101,8 @@ impl Records {
                     .positions
                     .insert(SCHEDULES.to_owned(), positions.remove(SCHEDULES).unwrap_or_default());
             }
-            self.counters
-                .positions
-                .extend(positions.into_iter().filter(|(name, _)| is_bookmark_of_limits(name)));
+            positions.retain(|name, _| is_bookmark_of_limits(name) || name == SUFFIX_SECRET);
+            self.counters.positions.append(&mut positions);
         }
         self.state = state;
     }
@@ -264,12 +264,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_snapshot_restores_the_limits_of_tenants_and_no_other_bookmark() {
-        let names = [" clock", " limits", " limits acme 5/1m", "origin"];
+    fn a_snapshot_restores_only_the_bookmarks_of_tenants_and_suffixes() {
+        let names = [" clock", " limits", " limits acme 5/1m", SUFFIX_SECRET, "origin"];
         let positions = names.iter().map(|&name| (name.to_owned(), Position::default())).collect();
         let birth = Birth { account: "A".to_owned(), created: 1, seed: 1 };
         let mut records = Records::new(StreamConfig::default(), birth, State::default(), 2);
         records.begin(State { ringbolt: Some(Lineage { created: 1, positions }), ..State::default() });
-        assert!(records.counters.positions.keys().eq(&names[1..3]));
+        assert!(records.counters.positions.keys().eq(&names[1..4]));
     }
 }

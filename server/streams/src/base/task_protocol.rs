@@ -35,6 +35,8 @@ pub const SERIES: &str = "Task-Series";
 /// In the plan of a schedule: a day must match both day fields. The plans of earlier releases lack this
 /// header, and so keep their times.
 pub const BOTH_DAYS: &str = "Task-Both-Days";
+/// The bookmark that keeps the secret behind the suffixes of taken ids. A restored stream has another seed.
+pub const SUFFIX_SECRET: &str = " suffix secret";
 /// Marks the copy of a task's end that goes to subscribers. A leaf link may carry it to another stream
 /// `TASKS`, whose task with this id is a different one.
 pub const STORED: &str = "Task-Stored";
@@ -78,14 +80,18 @@ pub fn is_unrouted(stream: &str, pattern: &str) -> bool {
     matches!((stream, pattern), (OUTPUT_STREAM, OUTPUT_PATTERN) | (SCHEDULE_STREAM, SCHEDULE_PATTERN))
 }
 
-/// Whether the text is an id or a key in the one form that clients may send.
-pub fn is_token(token: &str) -> bool {
+/// An id or a key as it stands in headers and subjects.
+pub fn encode(text: &str) -> compact_str::CompactString {
     const ESCAPED: &percent_encoding::AsciiSet =
         &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'_');
+    percent_encoding::utf8_percent_encode(text, ESCAPED).collect()
+}
+
+/// Whether the text is an id or a key in the one form that clients may send.
+pub fn is_token(token: &str) -> bool {
     let is_canonical = || {
         let text = decode(token.as_bytes());
-        !text.contains(char::is_control)
-            && percent_encoding::utf8_percent_encode(&text, ESCAPED).to_string() == token
+        !text.contains(char::is_control) && encode(&text) == token
     };
     (1..=TOKEN_BYTES_MAX).contains(&token.len()) && (token.bytes().all(is_word_byte) || is_canonical())
 }
@@ -127,11 +133,11 @@ pub fn is_submission(subject: &str) -> bool {
     Verb::of(subject).is_some_and(|(verb, _)| verb.submits())
 }
 
-/// Whether a late copy of a request could undo a deletion, or delete what has followed one.
+/// Whether a late copy of a request could undo a deletion, or change what has followed one.
 pub fn needs_age(subject: &str, block: &[u8]) -> bool {
     Verb::of(subject).is_some_and(|(verb, _)| match verb {
         Verb::Submit | Verb::Call => [ID, TENANT].iter().any(|name| headers::find(block, name).is_some()),
-        _ => matches!(verb, Verb::Delete | Verb::Schedule),
+        _ => matches!(verb, Verb::Delete | Verb::Schedule | Verb::Cancel | Verb::Retry | Verb::Signal),
     })
 }
 

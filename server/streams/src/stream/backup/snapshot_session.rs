@@ -16,6 +16,7 @@ use crate::context::turn::Turn;
 use crate::index::messages::ReadError;
 use crate::machine::state::Machine;
 use crate::stream::log::Log;
+use crate::stream::tasks::ledger::tombstones;
 use serde_json::json;
 use std::task::{Poll, ready};
 
@@ -223,8 +224,10 @@ impl SnapshotSession {
         let count = std::mem::take(&mut self.consumer_count);
         let consumers = std::mem::take(&mut self.consumer_entries);
         let out = self.plain.tail();
-        let lineage =
-            Lineage { created: machine.birth.created, positions: machine.counters.positions.clone() };
+        let mut positions = machine.counters.positions.clone();
+        // With the secret of the suffixes, a tombstone would confirm a guess of what was deleted.
+        positions.retain(|name, _| !name.starts_with(tombstones::PREFIX));
+        let lineage = Lineage { created: machine.birth.created, positions };
         state["consumer_count"] = count.into();
         state["ringbolt"] = json!(lineage);
         out.extend_from_slice(entries::MAGIC);

@@ -58,6 +58,10 @@ impl Refusal {
         matches!(self.status, 404 | 412)
     }
 
+    pub fn status(&self) -> u16 {
+        self.status
+    }
+
     pub fn description(&self) -> &str {
         &self.description
     }

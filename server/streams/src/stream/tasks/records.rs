@@ -217,7 +217,7 @@ pub struct Submission {
     pub child: u64,
     /// The Unix time at which the first generation was stored, or 0 before that.
     pub origin: u64,
-    /// The nearest ancestors above its parent.
+    /// The nearest ancestors above its parent, and last the first task of its family.
     pub ancestors: Vec<Ancestor>,
     /// The retry of its parent has begun this generation.
     pub is_revived: bool,

@@ -7,6 +7,7 @@ pub use ringbolt_protocol::tasks::Verb;
 use twox_hash::XxHash3_64;
 
 use super::answers::Refusal;
+use super::ledger::deletion::selection::{self, Listed};
 use super::output::cursor::Cursor;
 use super::records::{HEADER_BYTES_MAX, State, fields, has_prefix, is_passed_on};
 use super::signal_notes::user_of;
@@ -14,10 +15,10 @@ use crate::base::error::Error;
 use crate::base::headers::put;
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
-    AFTER, CANCEL, CHUNK, CURSOR, DEADLINE, DELAY, Denied, ERASE, GENERATION, ID, ID_PREFIX, KEY, LAST_ERROR,
-    LENGTHS, LIMIT, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN, QUESTION, RETRY_INPUT, RUN, SERIES,
-    SIGNAL, SIGNAL_ID, SIGNAL_ID_SCOPE, SINCE, START, STATE, STEP, STREAM, TENANT, TIMEOUT, TOKEN_BYTES_MAX,
-    TRIAL, UNTIL, WAIT, WORKER_KEPT, is_capability, is_token,
+    AFTER, CANCEL, CHUNK, CURSOR, DEADLINE, DELAY, DELETION, Denied, ERASE, GENERATION, ID, ID_PREFIX, KEY,
+    LAST_ERROR, LENGTHS, LIMIT, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN, QUESTION, RETRY_INPUT,
+    RUN, SERIES, SIGNAL, SIGNAL_ID, SIGNAL_ID_SCOPE, SINCE, START, STATE, STEP, STREAM, TENANT, TIMEOUT,
+    TOKEN_BYTES_MAX, TRIAL, UNTIL, WAIT, WORKER_KEPT, is_capability, is_token,
 };
 use crate::base::task_run::Run;
 use crate::base::time::{CENTURY, MILLISECOND, parse_duration};
@@ -31,7 +32,7 @@ const LISTED_MAX: usize = 1000;
 /// The headers that servers add to a request.
 const ADDED_BYTES_MAX: usize = 128;
 
-/// When a submission or a deletion may have been sent.
+/// When a request that changes tasks may have been sent.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Sent {
     /// It has no id and no tenant, or has come through a node that does not measure this. It counts as new.
@@ -44,6 +45,15 @@ pub enum Sent {
 }
 
 impl Sent {
+    /// Whether the request may have been sent by this monotonic time.
+    pub fn may_precede(self, time: u64) -> bool {
+        match self {
+            Sent::Unmarked => false,
+            Sent::Since(since) => since <= time as i64,
+            Sent::Unknown => true,
+        }
+    }
+
     fn read(value: &str, input: Input<'_>, turn: &Turn<'_>) -> Sent {
         let network = &turn.common.network;
         let offset = match input.client.ingress.filter(|ingress| ingress.node != network.node) {
@@ -125,6 +135,10 @@ pub struct Request {
     /// A deletion cancels unfinished tasks, and overwrites the bytes of what it has removed.
     pub cancels: bool,
     pub erases: bool,
+    /// The tasks to delete, unless the request names an id or a tenant.
+    pub listed: Option<Listed>,
+    /// The hash of [`DELETION`].
+    pub deletion: Option<u64>,
     /// A list selects only the ids that begin with this, in their encoded form.
     pub id_prefix: CompactString,
     pub sent: Sent,
@@ -206,7 +220,7 @@ impl Request {
         let is_served = |verb: &Verb| verb.stream() == STREAM && *verb != Verb::Configure;
         let verb = Verb::parse(name).filter(is_served).ok_or_else(|| unknown_verb(name))?;
         check_capability(capability, verb.may_omit_capability())?;
-        if input.headers.len() > HEADER_BYTES_MAX + usize::from(verb.submits()) * ADDED_BYTES_MAX {
+        if input.headers.len() > HEADER_BYTES_MAX + ADDED_BYTES_MAX {
             return Err(Refusal::invalid(format!("the headers have more than {HEADER_BYTES_MAX} bytes")));
         }
         turn.budget.charge_bytes(8 * input.headers.len() + input.payload.len());
@@ -229,10 +243,11 @@ impl Request {
         if verb == Verb::Signal {
             request.user = user_of(input.headers).into();
         }
+        let selectors = [request.id.as_bytes(), request.tenant.as_bytes(), input.payload];
         if verb.submits() {
             request.complete_submission(input, turn)?;
-        } else if verb == Verb::Delete && request.id.is_empty() == request.tenant.is_empty() {
-            return Err(Refusal::invalid(format!("{name} needs either the header {ID} or {TENANT}")));
+        } else if verb == Verb::Delete && selectors.iter().filter(|it| !it.is_empty()).count() != 1 {
+            return Err(Refusal::invalid(format!("{name} needs one of {ID}, {TENANT} and a list of tasks")));
         } else if request.id.is_empty() && request.generation.is_some() {
             return Err(Refusal::invalid(format!("the header {GENERATION} needs {ID}")));
         } else if request.id.is_empty() && !matches!(verb, Verb::List | Verb::Delete) {
@@ -241,6 +256,9 @@ impl Request {
             return Err(Refusal::invalid(format!("{name} needs the job's header {RUN}")));
         } else if matches!(verb, Verb::Signal | Verb::Checkpoint) {
             request.input = input.payload.to_vec();
+        } else if verb == Verb::Delete && !input.payload.is_empty() {
+            turn.budget.charge_bytes(32 * input.payload.len());
+            request.listed = Some(selection::parse(input.payload)?);
         } else if !input.payload.is_empty() && !request.is_replay {
             return Err(Refusal::invalid(format!("{name} takes its options in headers, and no payload")));
         }
@@ -264,6 +282,7 @@ impl Request {
             + self.user.len()
             + self.headers.len()
             + self.input.len()
+            + self.listed.as_ref().map_or(0, |listed| listed.len() * selection::TASK_BYTES)
     }
 
     /// Checks the deadline of a task that starts after this many nanoseconds.
@@ -302,8 +321,11 @@ impl Request {
                 self.is_replay = true;
             } else if name == SERIES && self.verb.submits() && self.is_of_server(input, turn) {
                 self.series = Some(XxHash3_64::oneshot(value.as_bytes()) >> 1 | 1);
-            } else if name == SINCE && (self.verb.adds_work() || self.verb == Verb::Delete) {
+            } else if name == SINCE {
                 self.sent = Sent::read(value, input, turn);
+            } else if name == DELETION && self.verb == Verb::Delete {
+                // A cursor must fit a number in JSON.
+                self.deletion = Some(XxHash3_64::oneshot(token(name, value)?.as_bytes()) >> 12 | 1);
             } else if name == ERASE && self.verb == Verb::Delete {
                 self.erases = flag(name, value)?;
             } else {

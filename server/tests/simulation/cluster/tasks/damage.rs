@@ -2,9 +2,9 @@
 
 use super::agents::{ANY_SIGNAL, CHILDREN};
 use super::fleet::{Fleet, QUEUE};
-use super::oracle::decode;
 use super::output::{Viewer, Writer};
 use crate::simulation::cluster::world::{SECOND, World};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use ringbolt_streams::{FileKind, Sizes};
 use serde_json::{Value, json};
 
@@ -73,9 +73,9 @@ impl Fleet {
 
     /// Flips a bit this many bytes before each copy of a message in the segments.
     fn flip_before(&mut self, answer: &Value, distance: usize) {
-        let [headers, payload] = ["hdrs", "data"].map(|member| decode(&answer["message"][member]));
-        let body =
-            [&(headers.len() as u32).to_le_bytes()[..], headers.as_bytes(), payload.as_bytes()].concat();
+        let bytes = |member| BASE64_STANDARD.decode(answer["message"][member].as_str().unwrap_or_default());
+        let [headers, payload] = ["hdrs", "data"].map(|member| bytes(member).expect("base64"));
+        let body = [&(headers.len() as u32).to_le_bytes()[..], &headers, &payload].concat();
         self.flip_before_bytes(&body, distance);
     }
 
@@ -220,7 +220,7 @@ fn a_task_whose_end_is_damaged_is_lost_and_does_not_run_again() {
         let listed = fleet.request("$TASKAPI.list.c", &["Task-State: failed"], "").task_json();
         assert_eq!(listed["tasks"][0]["id"], "t");
         assert_eq!(fleet.verb("retry", "t", &[], "").task_status(), 412);
-        assert_eq!(fleet.submit("t", &[], "echo").header("Task-Existed"), Some("true"));
+        assert_eq!(fleet.submit("t", &[], "reject").header("Task-Existed"), Some("true"));
     }
 }
 

@@ -14,11 +14,16 @@ impl Fleet {
     /// Repeats a deletion until it has ended. Returns the last answer, and the sum of the counts.
     #[track_caller]
     pub fn try_delete(&mut self, subject: &str, headers: &[&str]) -> (Message, u64) {
+        self.try_delete_with(subject, headers, "")
+    }
+
+    #[track_caller]
+    pub fn try_delete_with(&mut self, subject: &str, headers: &[&str], list: &str) -> (Message, u64) {
         let end = self.now() + 4 * MINUTE;
         let mut cursor = None;
         let mut count = 0;
         loop {
-            let answer = self.request(subject, &[headers, cursor.as_deref().as_slice()].concat(), "");
+            let answer = self.request(subject, &[headers, cursor.as_deref().as_slice()].concat(), list);
             let fields = answer.task_json();
             count += fields["deleted"].as_u64().unwrap_or(0);
             let Some(next) = fields["cursor"].as_str() else { return (answer, count) };
@@ -276,7 +281,7 @@ fn deletions_race_with_submissions_retries_and_leader_changes() {
             fleet.pass(millis * MILLISECOND);
         }
         for ticket in tickets {
-            assert!(matches!(fleet.answer(ticket).task_status(), 200 | 404 | 412));
+            assert!(matches!(fleet.answer(ticket).task_status(), 200 | 404 | 412 | 422));
         }
         fleet.pass(15 * SECOND);
         fleet.check_jobs_match();

@@ -19,7 +19,8 @@ const NAMES: &str = "Task-Id Task-Key Task-Deadline Task-Timeout Task-Wait Task-
     Task-Pause Task-Chunk Task-Lengths Task-Rate Task-Concurrency Task-Tenant-Concurrency Task-Tenant-Rate \
     Task-Tenant-Tasks Task-Schedule Task-Cron Task-Time-Zone Ringbolt-Compression Nats-Task-Denied \
     Nats-Task-Author Task-Question Task-Cancel Task-Only-Awaited Task-Keep Task-Overlap Task-Hand-Back \
-    Task-Pause-Scope Task-Series Task-Deleted Nats-Task-Kept Nats-Task-Parent-Run";
+    Task-Pause-Scope Task-Series Task-Deleted Nats-Task-Kept Nats-Task-Parent-Run Nats-Task-Claim \
+    Nats-Task-Deletion Task-Erase";
 const VALUES: &str = " 0 1 2 -1 4294967295 18446744073709551615 99999999999999999999 0s 1ns 50ms 2s 2562047h \
     1ms..1s 1h..2562047h .. f a.b * > % %FF é true failed result critical 1970-01-01T00:00:00Z \
     9999-12-30T00:00:00Z $TASK.state.a.final a signal suspended 1.1.1 0.0.9999999999999999999 1,0,3 , +1 \
@@ -48,7 +49,10 @@ fn usual_headers(world: &mut World, verb: &str, id: &str, job: Option<&Message>)
         "schedule" => {
             "Task-Schedule:ID;Task-Cron:@every_1s Task-Schedule:ID;Task-Cron:@daily;Task-Time-Zone:UTC"
         }
-        "delete" => "Task-Id:ID Task-Id:JOB;Task-Cancel:true Task-Tenant:a;Task-Cancel:true",
+        "delete" => {
+            "Task-Id:ID Task-Id:JOB;Task-Cancel:true Task-Tenant:a;Task-Cancel:true \
+             Task-Cancel:true Task-Cancel:false;Nats-Task-Deletion:ID"
+        }
         "unschedule" => "Task-Schedule:ID",
         "submit" => {
             "Task-Id:ID Task-Id:ID;Task-Delay:40ms Task-Tenant:a;Task-Key:ID \
@@ -61,7 +65,7 @@ fn usual_headers(world: &mut World, verb: &str, id: &str, job: Option<&Message>)
         "resume" | "checkpoint" | "children" => "Task-Id:JOB;Task-Run:RUN",
         "ack" => {
             "Other:x Other:x Task-Pause:9ms END;Task-Signal:* END;Task-Children:true END;Task-Delay:9ms \
-             Task-Pause:9ms;Task-Pause-Scope:tenant Task-Hand-Back:true"
+             Task-Pause:9ms;Task-Pause-Scope:tenant Task-Hand-Back:true Nats-Task-Claim:RUN"
         }
         _ => "Task-Id:ID",
     };
@@ -78,6 +82,18 @@ fn usual_headers(world: &mut World, verb: &str, id: &str, job: Option<&Message>)
         format!("{name}: {}", value.replace('_', " "))
     });
     Vec::from_iter(lines).join("\r\n")
+}
+
+/// The payload of a deletion, with a byte missing in some.
+fn list(world: &mut World) -> String {
+    let entries = (0..world.below(6)).map(|_| {
+        let id = word(world, "a b c d e f g h é % \\u0000 \\ud800 ");
+        let generation = word(world, "null null null null 1 1 2 0 -1 18446744073709551615");
+        format!(r#"{{"id":"{id}","generation":{generation}}}"#)
+    });
+    let text = format!("[{}]", Vec::from_iter(entries).join(","));
+    let missing = world.below(8 * text.len());
+    text.char_indices().filter(|&(place, _)| place != missing).map(|(_, letter)| letter).collect()
 }
 
 /// One publish about the capability `f`, which has delivered these jobs so far.
@@ -97,7 +113,7 @@ fn operation(world: &mut World, inbox: &str, jobs: &[Message]) -> String {
         (1, _) => {
             ("$TASK.job.f".to_owned(), format!("Task-Id: {id}\r\nRingbolt-Result: $TASK.state.{id}.final"))
         }
-        (2..4, Some(job)) => (job.reply.clone(), usual_headers(world, "ack", id, None)),
+        (2..4, Some(job)) => (job.reply.clone(), usual_headers(world, "ack", id, Some(job))),
         _ => {
             let verb = word(world, VERBS);
             let subject = format!("$TASKAPI.{verb}{}", word(world, ".f .f .f .f .f .f .f .f .f.g .é "));
@@ -110,6 +126,7 @@ fn operation(world: &mut World, inbox: &str, jobs: &[Message]) -> String {
     let reply = if world.below(8) > 0 { inbox } else { "" };
     let body = match subject.ends_with(".step") {
         true => word(world, STEPS).to_owned(),
+        false if subject.contains("delete") && world.below(2) == 0 => list(world),
         false => word(world, BODIES).replace('_', " ").repeat(world.pick(&[0, 0, 0, 1, 1, 1, 300])),
     };
     publish(format!("{subject} {reply}").trim_end(), &headers.join("\r\n"), &body)

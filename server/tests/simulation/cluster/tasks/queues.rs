@@ -153,7 +153,8 @@ fn waiters_get_the_result_soon_after_the_leader_has_crashed_or_stepped_down() {
             fleet.stop_workers();
             fleet.reconnect_callers();
             fleet.submit(&id, &[], "echo");
-            let waiters = ["wait", "call"].map(|verb| fleet.send_verb(verb, &id, &[], ""));
+            let waiters =
+                [("wait", ""), ("call", "echo")].map(|(verb, input)| fleet.send_verb(verb, &id, &[], input));
             let leader = fleet.leader("TASKS");
             match round % 2 {
                 0 => fleet.crash(leader, 3 * SECOND),

@@ -3,6 +3,7 @@
 use super::agents::{ANY_SIGNAL, CHILDREN};
 use super::deletion::{CANCEL, LETTERS};
 use super::fleet::{DAY, Fleet, QUEUE};
+use super::lists::list_of;
 use super::output::{OUTPUT, Writer};
 use super::replays::await_letter;
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
@@ -114,6 +115,39 @@ fn a_deletion_finds_the_descendants_behind_expired_tasks() {
         fleet.submit("stranger", &["Task-Delay: 24h"], "echo");
         assert_eq!(fleet.delete(&["Task-Id: root", CANCEL]), 2);
         assert_eq!(fleet.unfinished(), ["stranger"]);
+    }
+}
+
+#[test]
+fn a_deletion_finds_the_descendants_behind_any_number_of_expired_tasks() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        let fleet = &mut fleet;
+        fleet.submit("t0", &[], "hold");
+        for depth in 1..=20 {
+            let parent = &format!("t{}", depth - 1);
+            fleet.add_child(parent, &format!("t{depth}"), "hold");
+            if depth <= 2 {
+                fleet.end_step(parent, &[ANY_SIGNAL], "");
+            } else {
+                fleet.end_run(parent, &[], "");
+            }
+        }
+        fleet.end_step("t20", &[ANY_SIGNAL], "");
+        fleet.put_clocks_ahead(15 * DAY);
+        fleet.eventually("the expiry", |fleet| fleet.records("*.submitted").len() == 3);
+        assert_eq!(fleet.delete(&["Task-Id: t0", CANCEL]), 3);
+    }
+}
+
+#[test]
+fn unknown_ids_in_a_list_share_one_search() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        let fleet = &mut fleet;
+        add_family_with_a_gap(fleet);
+        let list = list_of(&["a", "b", "c", "secret", "x", "y", "z"]);
+        assert_eq!(fleet.delete_list(&[CANCEL, "Task-Erase: true"], &list), (1, vec![]));
+        assert!(!fleet.stores("secret"));
+        assert_eq!(fleet.unfinished(), ["root"]);
     }
 }
 

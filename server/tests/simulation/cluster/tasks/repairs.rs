@@ -8,7 +8,7 @@ use crate::simulation::cluster::world::SECOND;
 use serde_json::json;
 
 #[test]
-fn a_retry_reaches_the_descendants_that_ended_with_their_parent_or_failed_it() {
+fn a_retry_reaches_the_descendants_that_ended_with_their_parent() {
     for mut fleet in Fleet::each_with_worker(8) {
         fleet.submit("t", &[], "hold");
         for id in ["done", "failed", "unwanted", "middle"] {
@@ -35,17 +35,12 @@ fn a_retry_reaches_the_descendants_that_ended_with_their_parent_or_failed_it() {
         assert_eq!(fleet.get("t")["waiting"]["children"], true);
         fleet.update(QUEUE, &[("max_msgs", 100)]);
         fleet.add_worker(8);
-        for id in ["failed", "leaf", "middle"] {
+        for id in ["leaf", "middle"] {
             assert!(fleet.end_run(id, &[], "second"), "{id}");
         }
         assert_eq!(
             fleet.joined("t"),
-            [
-                "done completed first",
-                "failed completed second",
-                "unwanted canceled",
-                "middle completed second"
-            ]
+            ["done completed first", "failed failed", "unwanted canceled", "middle completed second"]
         );
     }
 }

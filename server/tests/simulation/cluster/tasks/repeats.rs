@@ -71,12 +71,19 @@ fn a_deletion_in_the_socket_of_a_stalled_node_spares_the_task_that_follows_its_r
         let selector = SELECTORS[fleet.site.seed as usize % 2];
         let (host, socket) = connect_aside(fleet);
         let copy = publish(&format!("$TASKAPI.delete inbox.{socket}.copy"), selector, "");
-        fleet.site.stall(host, 20 * SECOND);
-        fleet.write(socket, &copy);
+        // Without a stall, the copy is late by only a moment, because its end is missing.
+        let stalls = fleet.site.seed % 4 >= 2;
+        let (start, end) = copy.split_at(copy.len() - usize::from(!stalls));
+        if stalls {
+            fleet.site.stall(host, 20 * SECOND);
+        }
+        fleet.write(socket, start);
         run_and_delete(fleet, selector);
         fleet.submit("t", &[SELECTORS[1]], "echo");
-        if fleet.site.seed % 4 >= 2 {
+        if stalls {
             fleet.order("STREAM.LEADER.STEPDOWN.TASKS");
+        } else {
+            fleet.write(socket, end);
         }
         fleet.pass(30 * SECOND);
         assert_eq!(fleet.get("t")["state"], "completed");
@@ -84,6 +91,58 @@ fn a_deletion_in_the_socket_of_a_stalled_node_spares_the_task_that_follows_its_r
         fleet.write(socket, &copy);
         fleet.pass(5 * SECOND);
         assert_eq!(fleet.count_in("TASKS"), 0);
+    }
+}
+
+#[test]
+fn a_deletion_with_an_identity_is_made_once_wherever_its_copy_has_waited() {
+    for mut fleet in clusters(2) {
+        let fleet = &mut fleet;
+        let headers = [SELECTORS[fleet.site.seed as usize % 2], "Nats-Task-Deletion: once"];
+        for count in [1, 0] {
+            fleet.verb("call", "t", &[SELECTORS[1]], "echo");
+            assert_eq!(fleet.delete(&headers), count);
+            fleet.crash_ledger();
+            fleet.pass(5 * SECOND);
+        }
+        assert_eq!(fleet.get("t")["state"], "completed");
+    }
+}
+
+#[test]
+fn a_submission_that_arrives_in_pieces_is_as_old_as_the_first() {
+    for mut fleet in clusters(2) {
+        let fleet = &mut fleet;
+        let (_, socket) = connect_aside(fleet);
+        let input = format!("echo 0 {}", "x".repeat(20_000));
+        let copy = publish(&format!("$TASKAPI.submit.c inbox.{socket}.copy"), SELECTORS[0], &input);
+        for (place, piece) in copy.as_bytes().chunks(5000).enumerate() {
+            fleet.site.write(socket, piece);
+            if place == 0 {
+                run_and_delete(fleet, SELECTORS[0]);
+            }
+            fleet.pass(400 * MILLISECOND);
+        }
+        check_only_a_new_submission_runs(fleet, socket);
+    }
+}
+
+#[test]
+fn a_stalled_change_of_a_deleted_task_does_not_reach_the_next_with_its_id() {
+    for mut fleet in clusters(3) {
+        let fleet = &mut fleet;
+        let (verb, input, state) =
+            [("cancel", "hold", "working"), ("signal", "hold", "working"), ("retry", "reject", "failed")]
+                [fleet.site.seed as usize % 3];
+        let (host, socket) = connect_aside(fleet);
+        fleet.site.stall(host, 20 * SECOND);
+        fleet.write(socket, &publish(&format!("$TASKAPI.{verb}.c inbox.{socket}.copy"), SELECTORS[0], ""));
+        run_and_delete(fleet, SELECTORS[0]);
+        fleet.submit("t", &[], input);
+        fleet.pass(30 * SECOND);
+        let status = fleet.get("t");
+        assert_eq!((status["state"].as_str(), fleet.starts.len()), (Some(state), 2), "{verb}");
+        assert!(fleet.read(socket).iter().all(|answer| answer.task_status() == 503), "{verb}");
     }
 }
 
@@ -115,6 +174,20 @@ fn a_schedule_in_the_socket_of_a_stalled_node_does_not_return_after_its_removal(
         fleet.write(socket, &copy);
         fleet.pass(2 * SECOND);
         assert_eq!(count(fleet), Some(2));
+    }
+}
+
+#[test]
+fn the_first_schedule_of_an_account_does_not_bring_its_deleted_tenant_back() {
+    for mut fleet in clusters(1) {
+        let fleet = &mut fleet;
+        let (host, socket) = connect_aside(fleet);
+        fleet.site.stall(host, 20 * SECOND);
+        let headers = format!("Task-Schedule: s\r\nTask-Cron: @every 2s\r\n{}", SELECTORS[1]);
+        fleet.write(socket, &publish(&format!("$TASKAPI.schedule.c inbox.{socket}.copy"), &headers, "echo"));
+        run_and_delete(fleet, SELECTORS[1]);
+        fleet.pass(30 * SECOND);
+        assert_eq!(fleet.starts.len(), 1);
     }
 }
 

@@ -10,8 +10,6 @@ use std::collections::BTreeMap;
 
 /// A queue that has lost contact with the records goes on for so long, and may miss a cancellation.
 const CANCELLATION_NANOS: u64 = 3 * SECOND;
-/// A copy of a deletion that is younger than this counts as a new deletion.
-const LATE_DELETION_NANOS: u64 = 2 * SECOND;
 
 /// The tasks that a deletion has removed, with the times at which it was first sent, and confirmed.
 #[derive(Debug)]
@@ -31,6 +29,8 @@ pub struct Oracle {
     /// By id and generation: the time at which a question was sent whose answer was an end, and the time from
     /// which no job may follow.
     ends: BTreeMap<(String, u64), (u64, u64)>,
+    /// By id: when its latest confirmed submission was first sent, and when it was confirmed.
+    submitted: BTreeMap<String, (u64, u64)>,
     checked: usize,
 }
 
@@ -45,12 +45,28 @@ impl Oracle {
         self.ends.entry((id.to_owned(), generation)).or_insert((asked, from));
     }
 
+    pub fn on_submitted(&mut self, id: String, times: (u64, u64)) {
+        self.submitted.insert(id, times);
+    }
+
+    /// A task that was submitted after all deletions had ended must exist, whatever copies of them are late.
+    #[track_caller]
+    pub fn on_absence(&self, id: &str, asked: u64) {
+        let Some(&(sent, _)) = self.submitted.get(id).filter(|(_, confirmed)| *confirmed < asked) else {
+            return;
+        };
+        let may_follow = |it: &Deletion| it.ended.is_none_or(|ended| sent <= ended);
+        let is_explained = self.deletions.iter().any(may_follow) || self.losses.last() >= Some(&sent);
+        assert!(is_explained, "{id} is gone at {asked}, although it was submitted at {sent}");
+    }
+
     /// Forgets everything but what a backup holds. `lacks` says whether it has no trace of an id's record.
     pub fn on_restore(&mut self, fleet: &Fleet, lacks: impl Fn(&str) -> bool, began: u64) {
         let ids = fleet.callers.submissions.keys().filter(|id| root_of(id) == *id && lacks(id));
         self.deletions =
             vec![Deletion { roots: ids.cloned().collect(), tenant: None, began, ended: Some(fleet.now()) }];
         self.ends.clear();
+        self.submitted.clear();
     }
 
     /// Checks the jobs since the last call.
@@ -78,9 +94,9 @@ impl Oracle {
         }
         let generation = job.header("Task-Generation").map_or(1, |text| text.parse().expect("a number"));
         if let Some(&(asked, from)) = self.ends.get(&(id.clone(), generation)) {
-            // A late copy of a deletion may have freed the id, also one that its tenant has used just after.
+            // A tenant's deletion may also have freed an id that was first used while it ran.
             let is_near = |it: &Deletion| {
-                let window = it.began..=it.ended.map_or(u64::MAX, |ended| ended + LATE_DELETION_NANOS);
+                let window = it.began..=it.ended.unwrap_or(u64::MAX);
                 it.tenant.as_ref().is_some_and(|tenant| root.starts_with(tenant))
                     && times.iter().any(|time| window.contains(time))
             };

@@ -5,19 +5,24 @@ use super::backups::replacing;
 use super::callers::Ticket;
 use super::deletion::{CANCEL, LETTERS};
 use super::fleet::{Fleet, QUEUE};
+use super::lists::list_of;
 use super::rerun_oracle::{Deletion, Oracle};
-use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
+use crate::simulation::cluster::world::{MILLISECOND, SECOND, World, publish};
 use ringbolt_server::sim::cluster::Host;
 use std::collections::BTreeSet;
 
 const TENANTS: [&str; 2] = ["x", "y"];
 /// The input of the tasks that wait behind an approval which never comes.
 const NEVER: &str = "echo 0 never";
+/// Time enough for the other nodes to take over, and to delete both tenants.
+const STALL_NANOS: u64 = 60 * SECOND;
 
 enum Request {
-    /// The place among the oracle's deletions, and the selector.
-    Delete(usize, String),
-    Get(u64),
+    /// The place among the oracle's deletions, the headers and the list.
+    Delete(usize, Vec<String>, String),
+    /// The task, and when its submission was first sent.
+    Submit(String, u64),
+    Get(String, u64),
     Other,
 }
 
@@ -77,14 +82,24 @@ impl Run {
             };
             let fields: serde_json::Value = serde_json::from_str(&answer.body).unwrap_or_default();
             match (request, fields["cursor"].as_str(), fields["state"].as_str()) {
-                _ if answer.task_status() != 200 => {}
-                (Request::Delete(place, selector), Some(cursor), _) => {
-                    let headers = [&selector, CANCEL, &format!("Task-Cursor: {cursor}")];
-                    let ticket = self.fleet.send("$TASKAPI.delete", &headers, "");
-                    self.requests.push((ticket, Request::Delete(place, selector)));
+                (Request::Get(id, asked), ..) if answer.task_status() == 404 => {
+                    self.oracle.on_absence(&id, asked);
                 }
-                (Request::Delete(place, _), None, _) => self.oracle.deletions[place].ended = Some(now),
-                (Request::Get(asked), _, Some(state @ ("completed" | "failed" | "canceled"))) => {
+                _ if answer.task_status() != 200 => {}
+                (Request::Submit(id, sent), ..) => self.oracle.on_submitted(id, (sent, now)),
+                (Request::Delete(place, mut headers, list), Some(cursor), _) => {
+                    headers.retain(|header| !header.starts_with("Task-Cursor"));
+                    headers.push(format!("Task-Cursor: {cursor}"));
+                    self.send_deletion(place, headers, list);
+                }
+                (Request::Delete(place, ..), None, _) => {
+                    let deletion = &mut self.oracle.deletions[place];
+                    for refused in fields["refused"].as_array().into_iter().flatten() {
+                        deletion.roots.retain(|id| refused["id"] != *id);
+                    }
+                    deletion.ended = Some(now);
+                }
+                (Request::Get(_, asked), _, Some(state @ ("completed" | "failed" | "canceled"))) => {
                     let id = fields["id"].as_str().expect("an id").replace(':', "%3A");
                     let generation = fields["generation"].as_u64().expect("a generation");
                     let is_outcome = state != "canceled" && fields["reason"] != "lost";
@@ -98,8 +113,12 @@ impl Run {
 
     fn send(&mut self, verb: &str, id: &str, headers: &[&str], body: &str) {
         let ticket = self.fleet.send_verb(verb, id, headers, body);
-        self.requests
-            .push((ticket, if verb == "get" { Request::Get(self.fleet.now()) } else { Request::Other }));
+        let request = match verb {
+            "get" => Request::Get(id.to_owned(), self.fleet.now()),
+            "submit" => Request::Submit(id.to_owned(), self.fleet.now()),
+            _ => Request::Other,
+        };
+        self.requests.push((ticket, request));
     }
 
     /// One of a few ids, so that they are used again.
@@ -135,14 +154,29 @@ impl Run {
         }
     }
 
+    fn send_deletion(&mut self, place: usize, headers: Vec<String>, list: String) {
+        let lines = Vec::from_iter(headers.iter().map(String::as_str));
+        let ticket = self.fleet.send("$TASKAPI.delete", &lines, &list);
+        self.requests.push((ticket, Request::Delete(place, headers, list)));
+    }
+
+    /// The selector is a header or a list. Half of the deletions have an identity.
     fn delete(&mut self, selector: String, is_selected: impl Fn(&str) -> bool) {
         let started = self.fleet.starts.iter().map(|start| &start.id);
         let known = BTreeSet::from_iter(self.fleet.callers.submissions.keys().chain(started));
         let roots = known.into_iter().filter(|id| is_selected(id)).cloned().collect();
         let tenant = selector.strip_prefix("Task-Tenant: ").map(str::to_owned);
         self.oracle.deletions.push(Deletion { roots, tenant, began: self.fleet.now(), ended: None });
-        let ticket = self.fleet.send("$TASKAPI.delete", &[&selector, CANCEL], "");
-        self.requests.push((ticket, Request::Delete(self.oracle.deletions.len() - 1, selector)));
+        let place = self.oracle.deletions.len() - 1;
+        let mut headers = vec![CANCEL.to_owned()];
+        if self.fleet.site.below(2) == 0 {
+            headers.push(format!("Nats-Task-Deletion: {}", self.fleet.site.below(1 << 30)));
+        }
+        if selector.starts_with('[') {
+            return self.send_deletion(place, headers, selector);
+        }
+        headers.push(selector);
+        self.send_deletion(place, headers, String::new());
     }
 
     fn delete_tenant(&mut self, tenant: &str) {
@@ -191,7 +225,7 @@ impl Run {
     fn step(&mut self) {
         let is_healthy = self.victim.is_none() && self.fleet.now() >= self.stalled_until;
         let tenant = self.fleet.site.pick(&TENANTS);
-        match (self.fleet.site.below(40), self.started_id()) {
+        match (self.fleet.site.below(46), self.started_id()) {
             (0..4, _) if is_healthy => self.strike(),
             (0..2, _) => self.mend(),
             (4, _) if is_healthy => {
@@ -211,6 +245,21 @@ impl Run {
                 let ticket =
                     self.fleet.send("$TASKAPI.schedule.c", &[&name, &tenant, "Task-Cron: @every 2s"], "echo");
                 self.requests.push((ticket, Request::Other));
+            }
+            (40..42, Some(id)) => {
+                let ids = [id, self.some_id(), self.some_id()].map(|id| id.replace("%3A", ":"));
+                let ids = ids.each_ref().map(String::as_str);
+                self.delete(list_of(&ids).to_string(), |own| ids.contains(&&*own.replace("%3A", ":")));
+            }
+            (42, Some(id)) => self.send("signal", &id, &[], "late"),
+            (43, _) => {
+                let ticket =
+                    self.fleet.send("$TASKAPI.unschedule.c", &[&format!("Task-Schedule: {tenant}")], "");
+                self.requests.push((ticket, Request::Other));
+            }
+            (44..46, _) => {
+                let id = self.some_id();
+                self.send("get", &id, &[], "");
             }
             (27..29, _) => self.pass(2 * SECOND),
             _ => self.submit(),
@@ -251,7 +300,18 @@ impl Run {
         let Some(place) = self.backups.len().checked_sub(1 + self.fleet.site.below(2)) else { return };
         let (file, began) = (&self.backups[place], self.fleet.now());
         self.fleet.stop_workers();
-        self.fleet.eventually("a restore", |fleet| fleet.restore(file, &[], &replacing()).is_ok());
+        let mut is_refused = false;
+        self.fleet.eventually("a restore", |fleet| {
+            let outcome = fleet.restore(file, &[], &replacing()).inspect_err(|error| fleet.note(error));
+            // The backup may be of the store that a repair has left with gaps.
+            let has_gaps = outcome.as_ref().is_err_and(|error| error.contains("lacks unreadable records"));
+            is_refused = has_gaps && fleet.has_lost_records;
+            outcome.is_ok() || is_refused
+        });
+        if is_refused {
+            self.fleet.add_worker(6);
+            return;
+        }
         let lacks = |id: &str| {
             let subject = format!("$TASK.state.{id}");
             !file.windows(subject.len()).any(|window| window == subject.as_bytes())
@@ -276,12 +336,40 @@ impl Run {
         self.pass(10 * SECOND);
     }
 
+    /// Leaves a request of each kind in the socket of a node that stalls until the tenants are deleted.
+    fn send_late_copies(&mut self) {
+        let nodes = self.fleet.site.nodes;
+        let host = self.fleet.site.below(nodes.into()) as Host;
+        self.fleet.avoid(host);
+        let socket = self.fleet.connect_to(host);
+        self.pass(SECOND);
+        self.fleet.site.stall(host, STALL_NANOS);
+        self.stalled_until = self.fleet.now() + STALL_NANOS;
+        let id = self.some_id();
+        let [name, tenant] = [format!("Task-Id: {id}"), format!("Task-Tenant: {}", tenant_of(&id))];
+        for (verb, headers, input) in [
+            ("submit", format!("{name}\r\n{tenant}"), "echo"),
+            ("call", tenant.clone(), "echo"),
+            ("schedule", format!("Task-Schedule: late\r\nTask-Cron: @every 2s\r\n{tenant}"), "echo"),
+            ("signal", name.clone(), "late"),
+            ("retry", name.clone(), ""),
+            ("cancel", name, ""),
+        ] {
+            self.fleet.write(socket, &publish(&format!("$TASKAPI.{verb}.c nobody"), &headers, input));
+        }
+    }
+
     fn finish_and_check(mut self) {
         self.settle();
+        if self.fleet.site.nodes > 1 {
+            self.send_late_copies();
+        }
         for tenant in TENANTS {
             self.delete_tenant(tenant);
         }
         self.settle();
+        let schedules = self.fleet.request("$TASKAPI.schedules", &[], "").task_json();
+        assert_eq!(schedules["schedules"], serde_json::json!([]));
         for start in self.fleet.starts.iter().filter(|start| start.job.body == NEVER) {
             let approval = start.id.split('_').nth(1).and_then(|number| number.parse().ok());
             assert!(approval <= Some(self.freed_approvals), "a deletion has started {}", start.id);

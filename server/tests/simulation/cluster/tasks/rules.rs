@@ -60,11 +60,9 @@ fn a_retried_parent_that_has_dealt_with_a_failed_child_does_not_run_it_again() {
             fleet.end_step(order, &[], "an invalid suspension");
             fleet.ends(order, "failed");
             fleet.verb("retry", order, &[], "");
-            if order != "gives-up" {
-                assert_eq!(fleet.verb("retry", card, &[ONLY_AWAITED], "").task_status(), 412);
-            }
+            assert_eq!(fleet.verb("retry", card, &[ONLY_AWAITED], "").task_status(), 412);
             assert!(fleet.end_run(order, &[], ""));
-            assert_eq!(fleet.starts_of(card).len(), if order == "gives-up" { 2 } else { 1 }, "{order}");
+            assert_eq!(fleet.starts_of(card).len(), 1, "{order}");
         }
     }
 }

@@ -167,7 +167,7 @@ fn a_chosen_deadline_ends_a_suspended_task_and_a_retry_goes_on_waiting() {
         fleet.end_step("t", &[ANY_SIGNAL, "Task-Delay: 1h"], "state");
         assert_eq!(fleet.ends("t", "failed")["reason"], "expired");
         assert_eq!(fleet.verb("retry", "t", &[], "").task_json()["waiting"]["signal"], "*");
-        for answer in [fleet.submit("t", &[], ""), fleet.verb("wait", "t", &["Task-Wait: 0s"], "")] {
+        for answer in [fleet.submit("t", &[], "hold"), fleet.verb("wait", "t", &["Task-Wait: 0s"], "")] {
             assert_eq!(answer.header("Task-State"), Some("working"));
         }
         fleet.give_signal("t", "go", "yes");

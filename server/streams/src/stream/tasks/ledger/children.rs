@@ -248,7 +248,13 @@ impl Ledger {
         let origin =
             Some(ready!(submission_of(&own.parent, site.machine)).origin).filter(|&it| it <= own.origin);
         let nearest = Ancestor::new(&own.parent, origin.unwrap_or(0));
-        Poll::Ready(std::iter::once(nearest).chain(own.ancestors).take(NAMED_ANCESTORS_MAX).collect())
+        let mut ancestors = own.ancestors;
+        ancestors.insert(0, nearest);
+        // The first task of the family stays, so that its deletion finds all descendants.
+        if ancestors.len() > NAMED_ANCESTORS_MAX {
+            ancestors.remove(NAMED_ANCESTORS_MAX - 1);
+        }
+        Poll::Ready(ancestors)
     }
 
     /// Whether a child would overtake the one that it names, which is neither stored nor in the log.

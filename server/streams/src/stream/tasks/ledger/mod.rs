@@ -7,7 +7,7 @@
 mod ages;
 mod children;
 mod deadlocks;
-mod deletion;
+pub mod deletion;
 mod explanations;
 mod follow;
 mod held_answers;

@@ -114,6 +114,12 @@ impl Ledger {
 
     fn decide(&self, request: &Request, site: &mut Site<'_, '_>) -> Poll<Result<Decision, Refusal>> {
         let id = &request.id;
+        if matches!(request.verb, Verb::Cancel | Verb::Retry | Verb::Signal)
+            && self.tombstones.may_precede_any(request.sent, site)
+        {
+            // The id may have gone to another task since the request was sent.
+            self.tombstones.check(request, &ready!(submission_of(id, site.machine)), site)?;
+        }
         if let Some(&place) = self.places.get(id) {
             return self.decide_unfinished(request, place, site);
         }

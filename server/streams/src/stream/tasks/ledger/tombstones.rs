@@ -6,6 +6,8 @@
 //! monotonic and is known only to its leader. A new leader takes its own start instead, which errs towards
 //! refusing, and a refusal only makes the caller repeat its request.
 //!
+//! A deletion with an identity also leaves a tombstone for that, which tells its copies that it has been made.
+//!
 //! The leader of the schedules keeps its own tombstones, for tenants and for the names of schedules.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,12 +24,9 @@ use crate::stream::tasks::records::Submission;
 use crate::stream::tasks::request::{Request, Sent};
 use crate::stream::tasks::site::Site;
 
-const PREFIX: &str = " deleted ";
+pub const PREFIX: &str = " deleted ";
 /// A submission that may be older than this is refused in any case.
 const KEPT_NANOS: u64 = 3600 * SECOND;
-/// A younger deletion counts as new. An idle shard overestimates ages by its sleep, and a program that
-/// deletes twice in a row must not get a refusal for that.
-const FRESH_DELETION_NANOS: u64 = 2 * SECOND;
 const TOMBSTONES_MAX: usize = 4096;
 const TOMBSTONE_BYTES: usize = 80;
 /// The hash of the tombstone that stands for those beyond the limit, and so matches every submission.
@@ -52,11 +51,6 @@ pub struct Tombstones {
 fn hash(header: &str, value: &str, capability: &str, site: &Site<'_, '_>) -> u64 {
     XxHash3_64::oneshot_with_seed(site.machine.birth.seed, [header, value, capability].join(" ").as_bytes())
         | 1
-}
-
-fn hash_of_deletion(request: &Request, site: &Site<'_, '_>) -> u64 {
-    let (header, value) = if request.id.is_empty() { (TENANT, &request.tenant) } else { (ID, &request.id) };
-    hash(header, value, &request.capability, site)
 }
 
 fn change(hash: u64, is_kept: bool) -> (String, Option<Position>) {
@@ -100,17 +94,9 @@ impl Tombstones {
         Poll::Ready(())
     }
 
-    /// Call this before each command that removes tasks for this request.
-    pub fn add(&mut self, deletion: &Request, site: &mut Site<'_, '_>) {
-        self.add_hash(hash_of_deletion(deletion, site), site);
-    }
-
     /// Call this before removing what has this value in this header, in one capability or in all.
     pub fn add_name(&mut self, (header, value, capability): Name<'_>, site: &mut Site<'_, '_>) {
-        self.add_hash(hash(header, value, capability, site), site);
-    }
-
-    fn add_hash(&mut self, hash: u64, site: &mut Site<'_, '_>) {
+        let hash = hash(header, value, capability, site);
         let is_stored = site.machine.counters.positions.contains_key(&change(hash, true).0);
         let mut changes =
             Vec::from_iter((!is_stored || !self.times.contains_key(&hash)).then(|| change(hash, true)));
@@ -140,20 +126,11 @@ impl Tombstones {
         Some(0)
     }
 
-    /// Refuses a deletion that may be a late copy of one that has been made. It would remove the tasks that
-    /// were submitted since.
-    pub fn check_deletion(&self, request: &Request, site: &Site<'_, '_>) -> Result<(), Refusal> {
-        let fresh_since = site.turn.clock.now as i64 - FRESH_DELETION_NANOS as i64;
-        let Sent::Since(since) = request.sent else { return Ok(()) };
-        let mut times =
-            [hash_of_deletion(request, site), ANY].into_iter().filter_map(|it| self.times.get(&it));
-        if since < fresh_since && times.any(|&time| since <= time as i64) {
-            return Err(Refusal::new(503, "the deletion may be a late copy of an earlier one: repeat it"));
-        }
-        Ok(())
+    pub fn has(&self, (header, value, capability): Name<'_>, site: &Site<'_, '_>) -> bool {
+        self.times.contains_key(&hash(header, value, capability, site))
     }
 
-    /// Refuses a submission for an id without records, if it may be a copy of one whose task was deleted.
+    /// Refuses a request that may be a copy of one whose task was deleted.
     pub fn check(
         &self,
         request: &Request,
@@ -166,29 +143,26 @@ impl Tombstones {
             (TENANT, &submission.tenant, &request.capability),
         ];
         if self.may_precede(request.sent, &names, site) {
-            return Err(Refusal::new(
-                503,
-                "the submission may be older than a deletion of its task: repeat it",
-            ));
+            return Err(Refusal::new(503, "the request may be older than a deletion of its task: repeat it"));
         }
         Ok(())
     }
 
+    /// Whether a request may have been sent before any deletion. Most are later, and need no hash.
+    pub fn may_precede_any(&self, sent: Sent, site: &Site<'_, '_>) -> bool {
+        is_too_old(sent, site) || self.order.last().is_some_and(|&(latest, _)| sent.may_precede(latest))
+    }
+
     /// Whether a request may have been sent before one of these names was deleted.
     pub fn may_precede(&self, sent: Sent, names: &[Name<'_>], site: &Site<'_, '_>) -> bool {
-        let since = match sent {
-            Sent::Unmarked => return false,
-            Sent::Since(since) => Some(since),
-            Sent::Unknown => None,
-        };
-        let is_too_old = since.is_some_and(|since| since < site.turn.clock.now as i64 - KEPT_NANOS as i64);
-        let is_older = |time: &u64| since <= Some(*time as i64);
         let hashes = names.iter().filter(|(_, name, _)| !name.is_empty()).flat_map(|&(header, name, own)| {
             ["", own].map(|capability| hash(header, name, capability, site))
         });
-        // Most requests are later than every deletion, and need no hash.
-        let is_late = self.order.last().is_some_and(|(latest, _)| is_older(latest))
-            && hashes.chain([ANY]).any(|hash| self.times.get(&hash).is_some_and(is_older));
-        is_too_old || is_late
+        let is_later = |hash| self.times.get(&hash).is_some_and(|&time| sent.may_precede(time));
+        is_too_old(sent, site) || self.may_precede_any(sent, site) && hashes.chain([ANY]).any(is_later)
     }
+}
+
+fn is_too_old(sent: Sent, site: &Site<'_, '_>) -> bool {
+    matches!(sent, Sent::Since(since) if since < site.turn.clock.now as i64 - KEPT_NANOS as i64)
 }

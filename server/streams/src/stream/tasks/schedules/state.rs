@@ -46,6 +46,8 @@ pub struct Schedules {
     census: Census,
     erasures: Erasures<erasure::Progress>,
     tombstones: Tombstones,
+    /// The monotonic time of this leader's first turn.
+    began_at: Option<u64>,
 }
 
 impl Schedules {
@@ -89,6 +91,7 @@ impl Schedules {
     /// Returns when the next turn is due.
     pub fn work(&mut self, site: &mut Site<'_, '_>) -> Option<u64> {
         let now = site.turn.clock.now;
+        self.began_at.get_or_insert(now);
         let due = |can_continue: bool| if can_continue { 0 } else { now + SECOND };
         if let Some(can_continue) = site.run(STEPS, |site| self.tombstones.load(site)) {
             return Some(due(can_continue));
@@ -123,7 +126,7 @@ impl Schedules {
                 (Some(Outcome::Stored(sequence, _)), _) => confirm(Some(*sequence), site),
                 (Some(_), _) => Poll::Ready(Ok(Some(removal(true)))),
                 (None, Operation::Schedule { key, tenant, sent, .. })
-                    if is_late(key, tenant, *sent, &self.tombstones, site) =>
+                    if is_late((key, tenant, *sent), &self.tombstones, self.began_at, site) =>
                     Poll::Ready(Err(Refusal::new(503, LATE))),
                 (None, Operation::Schedule { key, plan, .. }) =>
                     store(key, plan, request.shortage.as_ref(), site),
@@ -171,9 +174,17 @@ fn confirm(sequence: Option<u64>, site: &mut Site<'_, '_>) -> Progress {
     )))
 }
 
-fn is_late(key: &str, tenant: &str, sent: Sent, tombstones: &Tombstones, site: &Site<'_, '_>) -> bool {
+fn is_late(
+    (key, tenant, sent): (&str, &str, Sent),
+    tombstones: &Tombstones,
+    began_at: Option<u64>,
+    site: &Site<'_, '_>,
+) -> bool {
     let capability = key.split_once('.').map_or("", |(_, capability)| capability);
-    tombstones.may_precede(sent, &[(SCHEDULE, key, ""), (TENANT, tenant, capability)], site)
+    // A tenant that was deleted before this stream existed has no tombstone in it.
+    let precedes_stream = !tenant.is_empty() && began_at.is_some_and(|time| sent.may_precede(time));
+    precedes_stream
+        || tombstones.may_precede(sent, &[(SCHEDULE, key, ""), (TENANT, tenant, capability)], site)
 }
 
 fn store(key: &str, plan: &Parts, shortage: Option<&Error>, site: &mut Site<'_, '_>) -> Progress {

@@ -125,7 +125,8 @@ fn a_reload_takes_the_answers_of_open_requests_with_the_rights() {
             let mut text = format!("SUB inbox.{name} 1\r\n");
             for verb in ["wait", "wait.echo", "call.echo", "output", "output.echo"] {
                 let headers = if verb.starts_with("output") { next } else { "Task-Id: one" };
-                text += &publish(&format!("$TASKAPI.{verb} inbox.{name}"), headers, "");
+                let input = if verb == "call.echo" { "one" } else { "" };
+                text += &publish(&format!("$TASKAPI.{verb} inbox.{name}"), headers, input);
             }
             site.near_client(name, &text)
         });

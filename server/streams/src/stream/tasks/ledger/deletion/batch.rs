@@ -5,10 +5,12 @@ use std::task::{Poll, ready};
 
 use compact_str::CompactString;
 
+use super::selection::Named;
 use super::state::{Deletion, Stage};
 use crate::base::task_protocol::{
-    CHECKPOINT, CHILD_LINKS, CLAIMED, CURRENT_STEP, ERRORS, FINAL, INPUT, LETTER_STREAM, OUTPUT,
-    OUTPUT_STREAM, QUEUES, RUNS, SIGNALS, SUBMITTED, decode, is_capability, queue_stream,
+    CHECKPOINT, CHILD_LINKS, CLAIMED, CURRENT_STEP, ERRORS, FINAL, ID, INPUT, LETTER_STREAM, OUTPUT,
+    OUTPUT_STREAM, QUEUES, RUNS, SCHEDULE_STREAM, SIGNALS, SUBMITTED, TENANT, decode, is_capability,
+    queue_stream,
 };
 use crate::base::task_relay::{Body, ErasedTask, Erasure};
 use crate::base::time::SECOND;
@@ -18,6 +20,7 @@ use crate::stream::tasks::damage::read_end;
 use crate::stream::tasks::erasures::release;
 use crate::stream::tasks::ledger::state::Ledger;
 use crate::stream::tasks::records::{State, deleted_link_headers};
+use crate::stream::tasks::request::Request;
 use crate::stream::tasks::session::{detour, post};
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::status::submission_of;
@@ -77,7 +80,7 @@ impl Deletion {
         if self.repeat_at <= now {
             for stream in &self.streams {
                 let body = Body::Erase(Box::new(self.erasure_for(stream)));
-                site.turn.budget.charge(self.batch.len());
+                site.turn.budget.charge(self.batch.len().max(self.selection.iter().len()));
                 post("", self.question, detour(self.attempts, site.turn), body, site.turn);
             }
             self.attempts += 1;
@@ -94,9 +97,17 @@ impl Deletion {
         let tenant =
             if self.batch.is_empty() { self.request.tenant.clone() } else { CompactString::default() };
         let mut tasks = Vec::from_iter(tasks.cloned());
-        if self.batch.is_empty() && tenant.is_empty() {
-            let (id, origin) = (self.request.id.clone(), self.origin);
-            tasks.push(ErasedTask { id, capability: capability.clone(), origin });
+        if self.batch.is_empty() {
+            // The schedules are asked about the tasks that exist, and the other streams about the rest.
+            let named =
+                self.selection.iter().filter(|(_, named)| named.is_absent != (stream == SCHEDULE_STREAM));
+            let capability = &capability;
+            let erased = |(id, named): (&CompactString, &Named)| ErasedTask {
+                id: id.clone(),
+                capability: capability.clone(),
+                origin: named.origin,
+            };
+            tasks.extend(named.map(erased));
         }
         Erasure { stream: stream.clone(), tasks, tenant, capability }
     }
@@ -182,7 +193,12 @@ impl Ledger {
                 ready!(deletion.release_links(index, site));
                 continue;
             }
-            self.tombstones.add(&deletion.request, site);
+            let Request { tenant, capability, .. } = &*deletion.request;
+            if !tenant.is_empty() {
+                self.tombstones.add_name((TENANT, tenant, capability), site);
+            } else if deletion.selection.get(id).is_some() {
+                self.tombstones.add_name((ID, id, capability), site);
+            }
             let link = task.link.as_ref().map(|(subject, number)| ChildLink {
                 number: *number,
                 record: Message { subject, headers: &headers, payload: b"" },

@@ -16,21 +16,24 @@ use crate::stream::tasks::site::{Site, read_in_order};
 use crate::stream::tasks::status::submission_of;
 use crate::stream::waiters::Waiter;
 
+/// The id of the expired child, and the headers that replace its link.
+type Link = (String, Vec<u8>);
+
 impl Deletion {
-    /// Advances `next_record` to the next such link. Returns the headers that replace it.
-    pub(super) fn find_link(&mut self, site: &mut Site<'_, '_>) -> Poll<Option<Vec<u8>>> {
+    /// Advances `next_record` to the next such link.
+    pub(super) fn find_link(&mut self, site: &mut Site<'_, '_>) -> Poll<Option<Link>> {
         let max_age = site.machine.config.max_age;
         // An erasure also finds the links to tasks that were purged, or that expired under a lower limit.
-        let reads_all = self.request.erases && (self.is_of_tenant() || self.is_absent);
+        let reads_all = self.request.erases && (self.is_of_tenant() || self.has_absent);
         while let Some(entry) = ready!(site.machine.messages.at_least(self.next_record))
             && (reads_all || max_age > 0 && site.nanos_to_age(entry, max_age as u64) == 0)
         {
             self.next_record = entry.sequence;
             if let Some((token, "child")) = split_record(site.machine.messages.subject(entry))
                 && let Some(parent) = token.split_once('~').map(|(parent, _)| parent.to_owned())
-                && let Some(headers) = ready!(self.replacement(&parent, site))
+                && let Some(link) = ready!(self.replacement(&parent, site))
             {
-                return Poll::Ready(Some(headers));
+                return Poll::Ready(Some(link));
             }
             self.next_record += 1;
             ready!(site.turn.budget.take(2));
@@ -38,13 +41,16 @@ impl Deletion {
         Poll::Ready(None)
     }
 
-    fn replacement(&self, parent: &str, site: &mut Site<'_, '_>) -> Poll<Option<Vec<u8>>> {
+    fn replacement(&self, parent: &str, site: &mut Site<'_, '_>) -> Poll<Option<Link>> {
         site.turn.budget.charge(8);
         let request = &self.request;
         let link = ready!(read_in_order(&mut site.machine.messages, Some(self.next_record)));
         let text = |name| link.and_then(|link| header_text(link.parts().0, name)).unwrap_or_default();
-        let is_selected =
-            if self.is_of_tenant() { text(TENANT) == request.tenant } else { text(ID) == request.id };
+        let is_selected = if self.is_of_tenant() {
+            text(TENANT) == request.tenant
+        } else {
+            self.selection.get(text(ID)).is_some()
+        };
         if !is_selected || !request.reaches(text(CAPABILITY)) {
             return Poll::Ready(None);
         }
@@ -52,11 +58,11 @@ impl Deletion {
         let headers =
             deleted_link_headers(text(CAPABILITY), State::parse(text(STATE)).unwrap_or(State::Canceled));
         let id = text(ID).to_owned();
-        submission_of(&id, site.machine).map(|child| (child.parent != parent).then_some(headers))
+        submission_of(&id, site.machine).map(|child| (child.parent != parent).then_some((id, headers)))
     }
 
     pub(super) fn forget_links(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
-        while let Some(headers) = ready!(self.find_link(site)) {
+        while let Some((_, headers)) = ready!(self.find_link(site)) {
             if site.conditions.lacks_log_space() {
                 STORE_IS_FULL.clone_into(&mut self.obstacle);
                 return Poll::Pending;

@@ -1,6 +1,6 @@
 //! Deletes tasks with all that the server holds of them.
 //!
-//! The tasks of a tenant or a family go on running while they are deleted, and the end of one can start the
+//! The tasks of a tenant, a list or a family go on running while they are deleted, and the end of one can start the
 //! next. So such a deletion first logs a [mark](marks) that covers them, and [dooms](dooming) the unfinished
 //! ones, which makes their queues withhold their jobs. Only then is any canceled.
 //!
@@ -15,6 +15,7 @@ pub(super) mod eraser;
 mod links;
 mod marks;
 mod requests;
+pub mod selection;
 mod stages;
 pub(super) mod state;
 mod walk;

@@ -5,9 +5,10 @@ use std::task::Poll;
 use compact_str::CompactString;
 use serde_json::json;
 
-use super::state::{Deletion, Stage};
+use super::selection::Listed;
+use super::state::{Deletion, Stage, late_copy};
 use crate::base::error::TOO_MANY_REQUESTS;
-use crate::base::task_protocol::{CANCEL, QUEUES, STREAM, decode};
+use crate::base::task_protocol::{CANCEL, DELETION, ID, QUEUES, STREAM, TENANT, decode};
 use crate::base::time::SECOND;
 use crate::stream::tasks::answers::{Refusal, send_json};
 use crate::stream::tasks::erasures::is_protected;
@@ -22,19 +23,31 @@ const FORGET_NANOS: u64 = 10 * SECOND;
 /// A marked deletion goes on without its client, unless something stays in its way for this long.
 const HINDERED_NANOS_MAX: u64 = 600 * SECOND;
 
+fn has_same_tasks(first: &Request, second: &Request) -> bool {
+    (&first.id, &first.tenant, &first.listed) == (&second.id, &second.tenant, &second.listed)
+}
+
 fn is_same_selection(first: &Request, second: &Request) -> bool {
-    let selection = |it: &Request| (it.id.clone(), it.tenant.clone(), it.generation, it.cancels, it.erases);
-    selection(first) == selection(second)
+    let options = |it: &Request| (it.generation, it.cancels, it.erases);
+    has_same_tasks(first, second)
+        && options(first) == options(second)
         && first.capability == second.capability
         && first.denied == second.denied
 }
 
+/// The name of the tombstone which says that this deletion has been made. It covers the selection, in case a
+/// client gives two deletions one identity.
+pub(super) fn identity_of(request: &Request) -> Option<String> {
+    let Request { deletion, id, tenant, listed, .. } = request;
+    Some(format!("{} {id} {tenant} {listed:?}", (*deletion)?))
+}
+
 impl Ledger {
-    /// Starts a deletion, or continues the one that the cursor names. With an unknown cursor, it starts anew.
+    /// Continues the deletion that the cursor or the identity names, or starts one.
     pub(in super::super) fn delete(&mut self, request: Box<Request>, site: &mut Site<'_, '_>) {
         let now = site.turn.clock.now;
         let is_continued = |it: &&mut Deletion| {
-            Some(it.cursor) == request.cursor && is_same_selection(&it.request, &request)
+            Some(it.cursor) == request.cursor.or(request.deletion) && is_same_selection(&it.request, &request)
         };
         if let Some(deletion) = self.deletions.items.iter_mut().find(is_continued) {
             self.request_bytes -= request.bytes();
@@ -42,25 +55,37 @@ impl Ledger {
             deletion.answer_at = Some(now + ANSWER_NANOS);
             return;
         }
-        if let Err(refusal) = self.check_deletion(&request, site) {
+        let is_made = identity_of(&request)
+            .is_some_and(|identity| self.tombstones.has((DELETION, &identity, &request.capability), site));
+        let checked =
+            TOO_MANY_REQUESTS.when(self.deletions.items.len() >= DELETIONS_MAX).map_err(Refusal::from);
+        if let Err(refusal) =
+            checked.and_then(|()| if is_made { Ok(()) } else { self.check_deletion(&request, site) })
+        {
             return self.refuse(&request, &refusal, site);
         }
         self.request_bytes -= request.bytes();
-        self.tombstones.add(&request, site);
-        let mut deletion = Deletion {
-            cursor: site.turn.random() >> 12 | 1,
-            request,
-            answer_at: Some(now + ANSWER_NANOS),
-            unhindered_at: now,
-            ..Deletion::default()
-        };
+        let cursor = request.deletion.unwrap_or_else(|| site.turn.random() >> 12 | 1);
+        let mut deletion = Deletion::new(request, cursor, now);
+        deletion.answer_at = Some(now + ANSWER_NANOS);
+        if is_made {
+            // Only its erasure may be left.
+            deletion.stage = deletion.close(Ok(()), site);
+            return self.deletions.items.push_back(deletion);
+        }
+        if deletion.is_of_tenant() {
+            self.tombstones.add_name((TENANT, &deletion.request.tenant, &deletion.request.capability), site);
+        } else {
+            deletion.may_be_late = self.may_be_late(&deletion.request, site);
+        }
         self.deletions.items.iter_mut().for_each(|earlier| deletion.take_over(earlier, now));
         self.deletions.items.push_back(deletion);
     }
 
     fn check_deletion(&self, request: &Request, site: &mut Site<'_, '_>) -> Result<(), Refusal> {
-        TOO_MANY_REQUESTS.when(self.deletions.items.len() >= DELETIONS_MAX)?;
-        self.tombstones.check_deletion(request, site)?;
+        if !request.tenant.is_empty() && self.may_be_late(request, site) {
+            return Err(late_copy());
+        }
         if is_protected(site) {
             return Err(Refusal::new(412, format!("stream {STREAM} is sealed, or has deny_delete")));
         }
@@ -81,6 +106,18 @@ impl Ledger {
                 Err(Refusal::new(412, format!("tenant {tenant:?} has {count} unfinished tasks: {advice}")))
             }
         }
+    }
+
+    /// Whether a deletion may be the copy of one that has ended, and so would remove later tasks.
+    fn may_be_late(&self, request: &Request, site: &mut Site<'_, '_>) -> bool {
+        let ids = request.listed.iter().flat_map(Listed::keys).chain([&request.id]).map(|id| (ID, id));
+        let names = ids.chain([(TENANT, &request.tenant)]);
+        let names = Vec::from_iter(names.map(|(header, name)| (header, name.as_str(), &*request.capability)));
+        site.turn.budget.charge(4 * names.len());
+        // A running deletion keeps renewing its tombstone, and its client cannot have gone on yet.
+        let is_running = |it: &Deletion| it.covered.is_some() && has_same_tasks(&it.request, request);
+        !self.deletions.items.iter().any(is_running)
+            && self.tombstones.may_precede(request.sent, &names, site)
     }
 
     /// Returns when the next turn is due.
@@ -155,6 +192,9 @@ impl Deletion {
             Stage::Ended(Ok(unreachable)) => {
                 if !unreachable.is_empty() {
                     answer["unreachable"] = json!(unreachable);
+                }
+                if let Some(refused) = self.selection.refusals() {
+                    answer["refused"] = refused;
                 }
                 let regions = site.turn.host.other_regions(&site.machine.birth.account);
                 if !self.request.tenant.is_empty() && !regions.is_empty() {

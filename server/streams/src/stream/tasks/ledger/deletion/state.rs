@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use compact_str::CompactString;
 
-use crate::base::task_relay::{ErasedTask, hash_of_id};
+use super::selection::Selection;
+use crate::base::task_relay::ErasedTask;
 use crate::base::time::SECOND;
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::records::{Ancestor, Submission};
@@ -30,10 +31,10 @@ pub struct Found {
 
 #[derive(Debug, Default)]
 pub enum Stage {
-    /// Looks at the task that the request names.
+    /// Looks at the tasks that the request names.
     #[default]
     Opening,
-    /// That task has no records. Looks for a link which shows that it has expired.
+    /// Some of those have no records. Looks for the links which show that they have expired.
     Searching,
     /// Looks for an unfinished task, so that a refused deletion has removed nothing.
     Checking,
@@ -50,11 +51,15 @@ pub enum Stage {
     Collecting,
     /// A job that is still in its queue may yet become a dead letter, so the queues come first.
     ClearingQueues,
+    /// Before the round without tasks, spares the named ids that have been used since.
+    Rechecking,
     ClearingOthers,
     /// Proposes the removal of the batch's records, from this index on.
     Removing(usize),
     Counting(usize),
     Unlinking,
+    /// Checks that the refused tasks still exist, from this index on.
+    Reviewing(usize),
     /// Waits until the mark is gone and the tombstone is stored.
     Closing(Result<(), Refusal>),
     /// Waits for the eraser's scrub with this number.
@@ -65,7 +70,7 @@ pub enum Stage {
 
 #[derive(Debug, Default)]
 pub struct Deletion {
-    /// The random number with which a client continues this deletion.
+    /// The number with which a client continues this deletion. It is random, or follows from the identity.
     pub cursor: u64,
     /// The latest request.
     pub request: Box<Request>,
@@ -85,9 +90,11 @@ pub struct Deletion {
     pub marks: Vec<String>,
     /// Set if an earlier leader has logged the mark.
     pub resumed_at: Option<u64>,
-    /// The origin of the task that the request names, and whether that has no records.
-    pub origin: u64,
-    pub is_absent: bool,
+    pub selection: Selection,
+    /// The request may be a late copy, so the named tasks that exist may have followed its deletion.
+    pub may_be_late: bool,
+    /// Some named task has no records.
+    pub has_absent: bool,
     /// The deletion may concern more than one task.
     pub has_many: bool,
     /// The tasks that it has doomed and not canceled yet, each as the key of its queue and its position.
@@ -96,6 +103,11 @@ pub struct Deletion {
     /// `next_record` on.
     pub roots: Vec<CompactString>,
     pub next_record: u64,
+    /// The latest of the roots that was entered, and the gaps that were found below it.
+    pub root: CompactString,
+    pub gaps_of_root: Vec<Ancestor>,
+    /// A chain of tasks is longer than a path may be.
+    pub is_too_deep: bool,
     /// The tasks with a link to an expired child, whose own descendants may still exist.
     pub gaps: BTreeSet<Ancestor>,
     /// The task whose links are being followed, after its ancestors.
@@ -118,11 +130,24 @@ pub struct Deletion {
     pub repeat_at: u64,
 }
 
+pub fn late_copy() -> Refusal {
+    Refusal::new(503, "the deletion may be a late copy of an earlier one: repeat it")
+}
+
 impl Deletion {
+    pub fn new(request: Box<Request>, cursor: u64, now: u64) -> Deletion {
+        let selection = Selection::of(&request);
+        let mut deletion = Deletion { cursor, request, selection, unhindered_at: now, ..Deletion::default() };
+        deletion.rewind();
+        deletion
+    }
+
     pub fn bytes(&self) -> usize {
         let tasks = self.roots.len() + self.path.len() + self.batch.len() + self.streams.len();
-        let entries = self.doomed.len() + self.gaps.len() + self.links.len();
-        size_of::<Deletion>() + self.request.bytes() + tasks * TASK_BYTES + entries * ENTRY_BYTES
+        let entries = self.doomed.len() + self.gaps.len() + self.gaps_of_root.len() + self.links.len();
+        let names =
+            self.request.bytes() + self.selection.bytes() + self.marks.iter().map(String::len).sum::<usize>();
+        size_of::<Deletion>() + names + tasks * TASK_BYTES + entries * ENTRY_BYTES
     }
 
     pub fn is_of_tenant(&self) -> bool {
@@ -137,29 +162,47 @@ impl Deletion {
     /// Whether its tasks may be doomed in their queues, although this leader has not found them yet.
     pub fn precedes_sessions(&self, now: u64) -> bool {
         // The search behind gaps reads the account's whole history.
-        let is_early = matches!(self.stage, Stage::Opening) || self.is_surveying() && self.next_record == 0;
+        let is_early = matches!(self.stage, Stage::Opening | Stage::Searching)
+            || self.is_surveying() && self.next_record == 0;
         self.request.cancels && is_early && self.resumed_at.is_some_and(|at| now < at + RESUMING_NANOS)
     }
 
-    /// Begins a walk from the task that the request names, or through the tenant's.
+    /// Begins a walk from the tasks that the request names, or through the tenant's.
     pub fn rewind(&mut self) {
-        self.roots = Vec::from_iter((!self.is_of_tenant()).then(|| self.request.id.clone()));
+        self.roots = self.selection.iter().map(|(id, _)| id.clone()).collect();
         self.path.clear();
         self.next_record = 0;
     }
 
-    /// Whether the mark covers a task as a descendant of the named one.
+    /// Goes on without the current root if that is a listed task. Any other refusal ends the deletion.
+    pub fn spare_root(&mut self, refusal: Refusal) -> Result<(), Refusal> {
+        if self.request.listed.is_none() || self.selection.get(&self.root).is_none() {
+            return Err(refusal);
+        }
+        self.roots.pop_if(|id| *id == self.root);
+        self.path.clear();
+        for gap in self.gaps_of_root.drain(..) {
+            self.gaps.remove(&gap);
+        }
+        self.selection.refuse(std::mem::take(&mut self.root), refusal);
+        Ok(())
+    }
+
+    /// Whether the mark covers a task as a descendant of a named one.
     pub fn covers_descendant(&self, submission: &Submission) -> bool {
-        let root = hash_of_id(&self.request.id);
-        let is_below = submission.parent == self.request.id
-            || submission.ancestors.iter().any(|it| it.id_hash == root || self.gaps.contains(it));
+        let is_below = self.selection.get(&submission.parent).is_some()
+            || submission
+                .ancestors
+                .iter()
+                .any(|it| self.selection.has_hash(it.id_hash) || self.gaps.contains(it));
         self.covered.is_some() && !self.is_of_tenant() && is_below
     }
 
     /// Whether the mark covers the task whose record `submitted` has this sequence.
     pub fn covers(&self, (id, position): (&str, u64), tenant: &str, capability: &str) -> bool {
         let request = &self.request;
-        let is_selected = if self.is_of_tenant() { request.tenant == tenant } else { request.id == id };
+        let is_selected =
+            if self.is_of_tenant() { request.tenant == tenant } else { self.selection.get(id).is_some() };
         self.covered >= Some(position) && is_selected && request.reaches(capability)
     }
 }

@@ -72,24 +72,35 @@ impl Ledger {
         site: &mut Site<'_, '_>,
     ) -> Poll<Result<(), Refusal>> {
         while deletion.batch.len() < BATCH_MAX {
-            if !deletion.path.is_empty() {
-                ready!(self.follow_link(deletion, site))?;
-            } else if let Some(id) = deletion.roots.last().cloned() {
-                // The walk before may have come too deep, and its batch makes the chain shorter.
-                if !deletion.batch.is_empty() && !deletion.is_of_tenant() {
-                    break;
-                }
-                let root = ready!(self.enter_root(&id, deletion, site))?;
-                deletion.roots.pop();
-                deletion.path.extend(root);
-            } else if !deletion.is_of_tenant() && deletion.gaps.is_empty()
-                || !ready!(deletion.find_root(site))
-            {
-                break;
+            match ready!(self.walk_on(deletion, site)) {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(refusal) => deletion.spare_root(refusal)?,
             }
             ready!(site.turn.budget.take(16));
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// Takes one step. Returns false if the walk is over, or must wait for the removal of its batch.
+    fn walk_on(&mut self, deletion: &mut Deletion, site: &mut Site<'_, '_>) -> Poll<Result<bool, Refusal>> {
+        if !deletion.path.is_empty() {
+            return self.follow_link(deletion, site).map_ok(|()| true);
+        }
+        let Some(id) = deletion.roots.last().cloned() else {
+            let searches = deletion.is_of_tenant() || !deletion.gaps.is_empty();
+            return Poll::Ready(Ok(searches && ready!(deletion.find_root(site))));
+        };
+        // The batch makes the chain shorter.
+        if deletion.is_too_deep && !deletion.batch.is_empty() && !deletion.is_of_tenant() {
+            return Poll::Ready(Ok(false));
+        }
+        deletion.root.clone_from(&id);
+        deletion.gaps_of_root.clear();
+        let root = ready!(self.enter_root(&id, deletion, site))?;
+        deletion.roots.pop();
+        deletion.path.extend(root);
+        Poll::Ready(Ok(true))
     }
 
     fn enter_root(
@@ -115,7 +126,12 @@ impl Ledger {
     ) -> Poll<Result<Option<Root>, Refusal>> {
         let submission = ready!(owner_of(id, site));
         let request = &deletion.request;
-        let is_named = *id == request.id;
+        let named = deletion.selection.get(id);
+        let is_named = named.is_some();
+        // The id has been used since the deletion began.
+        if named.is_some_and(|named| named.is_absent) {
+            return Poll::Ready(Ok(None));
+        }
         // A resumed deletion may have removed its task already, and the id be another's.
         if is_named
             && deletion.covered.is_some()
@@ -129,9 +145,8 @@ impl Ledger {
             let text = "no record names this task's capability, so delete it without one";
             return Poll::Ready(if is_hidden { Err(Refusal::new(412, text)) } else { Ok(None) });
         }
-        if is_named
-            && !submission.capability.is_empty()
-            && request.generation.is_some_and(|named| named != submission.generation)
+        if !submission.capability.is_empty()
+            && named.and_then(|named| named.generation).is_some_and(|named| named != submission.generation)
         {
             let text = format!("the task is in generation {} now", submission.generation);
             return Poll::Ready(Err(Refusal::new(412, text)));
@@ -175,7 +190,11 @@ impl Ledger {
             if (&submission.parent, submission.child) == (&parent, number) {
                 child = ready!(self.enter(&id, submission, deletion, site))?;
             } else if deletion.is_surveying() {
-                deletion.gaps.insert(Ancestor::new(&parent, origin));
+                // A distant descendant names only its nearest ancestors and the first of its family.
+                let first = &deletion.path[0].name;
+                for gap in [Ancestor::new(&parent, origin), Ancestor::new(&first.id, first.origin.max(1))] {
+                    deletion.gaps_of_root.extend(deletion.gaps.insert(gap).then_some(gap));
+                }
             }
         }
         deletion.path.last_mut().expect("the path has a task").children = number;
@@ -184,6 +203,7 @@ impl Ledger {
             // A check removes nothing, so it would come just as deep again.
             if !deletion.is_surveying() {
                 deletion.roots.push(deletion.path[0].name.id.clone());
+                deletion.is_too_deep = true;
             }
             deletion.path.drain(..PATH_MAX / 2);
         }
