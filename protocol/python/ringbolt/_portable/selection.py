@@ -103,10 +103,8 @@ async def cancel_all(link: Link, filter: Filter) -> TaskChanges:
 async def delete_all(link: Link, filter: Filter, deletion: Deletion) -> TaskChanges:
     _check_selects(filter)
     # If one list cannot take all, those that could start go before those whose end would start them.
-    tasks = sorted(
-        reversed(await select(link, filter)),
-        key=lambda task: (task.state in records.FINAL_STATES, task.state != "submitted"),
-    )
+    tasks = (await select(link, filter))[::-1]
+    tasks.sort(key=lambda task: (task.state in records.FINAL_STATES, task.state != "submitted"))
     # A user's permission to delete may name a capability.
     capabilities = {task.capability for task in tasks}
     capability = filter.capability or (capabilities.pop() if len(capabilities) == 1 else None)

@@ -411,6 +411,7 @@ fn frames_of(file: &[u8]) -> (Vec<u8>, Vec<Vec<u8>>) {
 
 /// Damage, and changes by someone who recomputes the checksums. Runs for `RINGBOLT_FUZZ_SECONDS`.
 #[test]
+#[expect(clippy::disallowed_types, reason = "a long run is limited by real time")]
 fn fuzzed_encrypted_backups_are_refused() {
     let derive = |key: &str| {
         FileKey::derive(&ringbolt_streams::Keys { current: key.into(), ..Default::default() }, [7; 16])

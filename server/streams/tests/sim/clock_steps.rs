@@ -93,9 +93,9 @@ fn messages_of_this_run_keep_their_age_when_the_clock_jumps() {
         let mut world = timed_stream(0);
         world.publish("S.before", "", "");
         if restarts {
-            world.kill()
+            world.kill();
         } else {
-            world.stop()
+            world.stop();
         }
         world.start(2);
         world.publish("S.old", "", "");
