@@ -30,6 +30,9 @@ use crate::stream::waiters::Waiter;
 
 const STEPS: i64 = 4096;
 const PAGE_BYTES_MAX: usize = 64 << 10;
+/// An account's first schedule may wait this long for its stream. Its caller has not given up by then, so it
+/// is concurrent with a deletion, and no late copy.
+const CREATION_NANOS: i64 = 5 * SECOND as i64;
 const LATE: &str = "the request may be older than the removal of its schedule or tenant: repeat it";
 
 /// The JSON of an answer, or `None` after a command was proposed.
@@ -182,7 +185,8 @@ fn is_late(
 ) -> bool {
     let capability = key.split_once('.').map_or("", |(_, capability)| capability);
     // A tenant that was deleted before this stream existed has no tombstone in it.
-    let precedes_stream = !tenant.is_empty() && began_at.is_some_and(|time| sent.may_precede(time));
+    let is_older = |time: u64| matches!(sent, Sent::Since(since) if since < time as i64 - CREATION_NANOS);
+    let precedes_stream = !tenant.is_empty() && began_at.is_some_and(is_older);
     precedes_stream
         || tombstones.may_precede(sent, &[(SCHEDULE, key, ""), (TENANT, tenant, capability)], site)
 }
