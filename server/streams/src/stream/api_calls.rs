@@ -1,4 +1,7 @@
-//! API calls to one stream. They run in order, each after all commands proposed before it.
+//! API calls to one stream. They start in order, each after the commands that were proposed before it came.
+//!
+//! A call whose command is in the log leaves the queue, so that an independent call can join the same sync
+//! (see [`super::logged_calls`]). It returns with its outcome, ahead of the calls that have yet to log one.
 
 use std::task::{Poll, ready};
 
@@ -6,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::conditions::Conditions;
 use super::details::DetailsScan;
+use super::logged_calls::Scope;
 use super::reads::Read;
 use super::state::{QueuedCall, Step, Stream};
 use super::waiters::Waiter;
@@ -26,7 +30,13 @@ impl Stream {
     /// Queues an API call.
     pub fn call(&mut self, call: Call) {
         self.calls_bytes += call.bytes();
-        self.calls.push_back(QueuedCall { after_command: self.log.proposed, call, shown_tenant: None });
+        self.calls.push_back(QueuedCall {
+            after_command: self.log.proposed,
+            call,
+            step: Step::Waiting,
+            scope: Scope::Stream,
+            shown_tenant: None,
+        });
     }
 
     /// The call in progress.
@@ -36,18 +46,18 @@ impl Stream {
 
     /// Whether there is a first call, and it does not wait for the log.
     pub fn has_runnable_call(&self) -> bool {
-        !matches!(self.step, Step::Logged)
-            && self.calls.front().is_some_and(|queued| self.log.has_applied(queued.after_command))
+        self.calls.front().is_some_and(|queued| self.log.has_applied(queued.after_command))
     }
 
     pub fn serve_calls(&mut self, conditions: Conditions, turn: &mut Turn<'_>) -> Poll<()> {
+        self.logged_calls.update(&self.log);
         while self.has_runnable_call() {
             ready!(turn.budget.take(0));
-            let mut step = std::mem::take(&mut self.step);
+            let mut step = std::mem::take(&mut self.calls[0].step);
             match self.advance_call(&mut step, conditions, turn) {
                 Poll::Pending => {
                     let is_idle = matches!(&step, Step::RemovingJobs(removal) if removal.is_announced);
-                    self.step = step;
+                    self.calls[0].step = step;
                     return if is_idle { Poll::Ready(()) } else { Poll::Pending };
                 }
                 Poll::Ready(Ok(())) => {}
@@ -65,13 +75,16 @@ impl Stream {
         turn: &mut Turn<'_>,
     ) -> Poll<Result<()>> {
         match step {
-            Step::Logged => unreachable!("it waits for its outcome"),
             Step::Waiting => {
-                if self.await_session_calls(!self.is_session_call(turn)) {
-                    return Poll::Ready(Ok(()));
-                }
                 turn.budget.charge(json::steps(self.first_call().payload.len()));
                 let request = self.first_call().read(turn.common)?;
+                // A call to a stream of tasks also changes the ledger or the feed.
+                let has_role = self.is_for_tasks || self.holds_dead_letters;
+                let scope = if has_role { Scope::Stream } else { Scope::of(&request, self.first_call()) };
+                if self.await_logged_calls(&scope) {
+                    return Poll::Ready(Ok(()));
+                }
+                self.calls[0].scope = scope;
                 if self.machine.traits.has_sessions {
                     ready!(self.check_record_sequence(&request, turn))?;
                 }
@@ -106,6 +119,13 @@ impl Stream {
         Poll::Ready(Ok(()))
     }
 
+    /// Makes the first call wait for the logged calls that affect `scope`. Returns whether there are any.
+    pub(super) fn await_logged_calls(&mut self, scope: &Scope) -> bool {
+        let Some(command) = self.logged_calls.obstacle(scope) else { return false };
+        self.calls[0].after_command = command;
+        true
+    }
+
     fn begin_call(&mut self, request: Request, conditions: Conditions, turn: &mut Turn<'_>) -> Result<()> {
         let call = self.first_call();
         let config = &self.machine.config;
@@ -133,7 +153,7 @@ impl Stream {
             Request::Delete => self.propose_for_call(&Command::Delete, conditions, turn)?,
             // In a cluster, the reply to a create or an update is produced by an info request.
             Request::Info(_) if call.kind != "stream_info" => self.answer(Ok(self.info(true, turn)), turn),
-            Request::Info(details) => self.step = Step::Details(DetailsScan::new(details)),
+            Request::Info(details) => self.calls[0].step = Step::Details(DetailsScan::new(details)),
             Request::Purge(purge) => {
                 refuse! { config.deny_purge => codes::PURGE_FAILED, "stream purge not permitted"; }
                 self.propose_removal(Command::Purge(purge), conditions, turn)?;
@@ -154,8 +174,8 @@ impl Stream {
                 self.step_down(request, turn)?;
                 self.answer(Ok(json!({ "success": true })), turn);
             }
-            Request::Consumers(page) => self.step = Step::Listing(page),
-            Request::ConsumerInfo => self.step = Step::ConsumerInfo(consumer.ok_or(NO_CONSUMER)?),
+            Request::Consumers(page) => self.calls[0].step = Step::Listing(page),
+            Request::ConsumerInfo => self.calls[0].step = Step::ConsumerInfo(consumer.ok_or(NO_CONSUMER)?),
             Request::Control(control) => {
                 self.control_consumer(consumer.ok_or(NO_CONSUMER)?, control, conditions, turn)?;
             }
@@ -164,23 +184,28 @@ impl Stream {
         Ok(())
     }
 
-    /// Proposes the first call's command. The call continues in `on_call_outcome`.
+    /// Proposes the first call's command, and lets the next call start. The call continues in `resume_call`.
     pub fn propose_for_call(
         &mut self,
         command: &Command<'_>,
         conditions: Conditions,
         turn: &Turn<'_>,
     ) -> Result<()> {
+        self.check_may_log(command, conditions)?;
+        let scope = std::mem::take(&mut self.calls[0].scope);
+        let waiter = match self.is_session_call(turn) {
+            true => self.take_session_call(),
+            false => Waiter::Caller(Box::new(self.take_queued_call())),
+        };
+        let number = self.log.propose(turn.clock.unix, command, waiter);
+        self.logged_calls.add(number, scope);
+        Ok(())
+    }
+
+    pub(super) fn check_may_log(&self, command: &Command<'_>, conditions: Conditions) -> Result<()> {
         READ_ONLY.when(self.is_read_only)?;
         DISK_FULL
-            .when(conditions.is_wal_reserve_low && !matches!(command, Command::Purge(_) | Command::Delete))?;
-        if self.is_session_call(turn) {
-            self.propose_session_call(command, turn);
-            return Ok(());
-        }
-        self.log.propose(turn.clock.unix, command, Waiter::Caller);
-        self.step = Step::Logged;
-        Ok(())
+            .when(conditions.is_wal_reserve_low && !matches!(command, Command::Purge(_) | Command::Delete))
     }
 
     fn update_config(
@@ -234,6 +259,19 @@ impl Stream {
         }
     }
 
+    /// Continues a logged call. If its answer needs another step, it waits behind those that came back before.
+    pub fn resume_call(&mut self, queued: QueuedCall, outcome: Outcome, turn: &mut Turn<'_>) {
+        let others = self.calls.len();
+        self.calls_bytes += queued.call.bytes();
+        self.calls.push_front(queued);
+        self.on_call_outcome(outcome, turn);
+        if self.calls.len() > others {
+            let queued = self.calls.pop_front().expect("it is not answered");
+            let place = self.calls.partition_point(|other| matches!(other.step, Step::ConsumerInfo(_)));
+            self.calls.insert(place, queued);
+        }
+    }
+
     /// Continues the first call with the outcome of its command.
     pub fn on_call_outcome(&mut self, outcome: Outcome, turn: &mut Turn<'_>) {
         let mut answer = json!({ "success": true });
@@ -249,7 +287,7 @@ impl Stream {
                 let Some(key) = self.machine.consumers.find(GROUP_CONSUMER) else {
                     return self.answer(Err(NO_CONSUMER), turn);
                 };
-                self.step = Step::ConsumerInfo(key);
+                self.calls[0].step = Step::ConsumerInfo(key);
                 return;
             }
             (Outcome::Dismissed(mut consumer), _) => self.on_consumer_deleted(&mut consumer, turn),
@@ -267,13 +305,16 @@ impl Stream {
 
     /// Removes the first call from the queue without answering it.
     pub fn take_call(&mut self) -> Call {
-        let QueuedCall { call, .. } = self.calls.pop_front().expect("one is being carried out");
-        self.calls_bytes -= call.bytes();
-        self.step = Step::Waiting;
+        self.take_queued_call().call
+    }
+
+    fn take_queued_call(&mut self) -> QueuedCall {
+        let queued = self.calls.pop_front().expect("one is being carried out");
+        self.calls_bytes -= queued.call.bytes();
         if self.calls.is_empty() {
             self.calls.shrink_to(4);
         }
-        call
+        queued
     }
 
     /// Ends the first call with this result. A create, update or delete is answered through all shards, so

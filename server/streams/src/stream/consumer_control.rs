@@ -58,7 +58,7 @@ impl Stream {
                 self.machine.consumers.scheduler.wake(key);
                 self.answer(Ok(json!({})), turn);
             }
-            Control::Reset(Reset { seq, .. }) => self.step = Step::Resetting(key, seq),
+            Control::Reset(Reset { seq, .. }) => self.calls[0].step = Step::Resetting(key, seq),
         }
         Ok(())
     }
@@ -132,7 +132,7 @@ impl Stream {
             self.propose_for_call(&Command::Reset(definition), conditions, turn)?;
         } else {
             self.machine.consumers.reset(definition, false);
-            self.step = Step::ConsumerInfo(key);
+            self.calls[0].step = Step::ConsumerInfo(key);
         }
         self.with_consumer(key, |consumer, _| consumer.restart(start));
         Ok(())

@@ -1,6 +1,7 @@
 //! The API calls that create, update, inspect, list and delete consumers.
 
 use super::conditions::Conditions;
+use super::logged_calls::Scope;
 use super::state::{Step, Stream};
 use super::waiters::Waiter;
 use crate::api::requests::{Action, Call, Define, INFOS_PER_PAGE, NAMES_PER_PAGE, Page};
@@ -49,7 +50,7 @@ impl Stream {
         let consumers = &self.machine.consumers;
         let old = consumers.find(&config.name).map(|key| (key, &consumers.all[key]));
         if let Some((key, _)) = old.filter(|(_, old)| old.config == *config && !config.sourcing) {
-            self.step = Step::ConsumerInfo(key);
+            self.calls[0].step = Step::ConsumerInfo(key);
             return change.map_or(Ok(()), |command| self.propose_for_call(&command, conditions, turn));
         }
         let consumers_max = [self.machine.config.max_consumers, limits.max_consumers]
@@ -61,11 +62,13 @@ impl Stream {
             || !is_exempt && (consumers.all.len() - consumers.copiers) as i64 >= consumers_max;
         let differs = old.is_some_and(|(_, old)| old.config != *config);
         let shapes = consumers.filters.new_shapes(&Filter::new(config.patterns()));
-        // The limits must count the consumers that are still in the log.
-        let logged = self.sessions.as_ref().map_or(0, |sessions| sessions.calls.count());
-        let may_exceed = (consumers.all.len() + logged) as i64 >= consumers_max || !shapes.is_empty();
+        // The limits and a work queue's check of the filters must count the consumers that are still in the log.
+        let depends_on_others = (consumers.all.len() + self.logged_calls.count()) as i64 >= consumers_max
+            || !shapes.is_empty()
+            || turn.common.is_out_of_memory
+            || self.machine.config.retention == Retention::WorkQueue;
         let old = old.map(|(key, _)| key);
-        if may_exceed && self.await_session_calls(true) {
+        if depends_on_others && self.await_logged_calls(&Scope::Stream) {
             return Ok(());
         }
         let consumers = &self.machine.consumers;
@@ -85,7 +88,7 @@ impl Stream {
             self.check_work_queue_consumer(config, old.is_none(), turn)?;
         }
         let Some(key) = old else {
-            self.step = Step::FindingStart(define, 0..self.machine.end());
+            self.calls[0].step = Step::FindingStart(define, 0..self.machine.end());
             return Ok(());
         };
         let old = &consumers.all[key];
@@ -107,11 +110,12 @@ impl Stream {
                 turn,
             );
         }
-        self.install_definition(definition, old.is_logged || config.wants_dead_letters(), conditions, turn)?;
+        let is_logged = old.is_logged || config.wants_dead_letters();
         if let Some(command) = change {
+            self.check_may_log(&command, conditions)?;
             self.calls[0].after_command = self.log.propose(turn.clock.unix, &command, Waiter::Nobody);
         }
-        Ok(())
+        self.install_definition(definition, is_logged, conditions, turn)
     }
 
     /// A work queue's consumers must acknowledge their messages, and their filters must not overlap.
@@ -239,7 +243,7 @@ impl Stream {
         {
             self.with_consumer(key, |consumer, origin| consumer.advise_pause(origin, turn));
         }
-        self.step = Step::ConsumerInfo(key);
+        self.calls[0].step = Step::ConsumerInfo(key);
     }
 
     pub(super) fn advise_new_consumer(&self, key: usize, turn: &mut Turn<'_>) {

@@ -397,6 +397,10 @@ impl Log {
         self.batches.iter_mut().for_each(|batch| batch.waiters.forget_callers());
     }
 
+    pub fn has_caller(&self) -> bool {
+        self.batches.iter().any(|batch| batch.waiters.has_caller())
+    }
+
     /// Records that a checkpoint has saved the result of [`Log::replica`].
     pub fn mark_saved(&mut self) {
         if let Some(state) = &mut self.replicated {
@@ -596,7 +600,7 @@ impl Log {
         if self.needs_totals {
             batch.lacks_totals |= command.stores_messages();
             // An API call may delete a counter's last message, which makes an older total the current one.
-            batch.is_complete |= matches!(waiter, Waiter::Caller);
+            batch.is_complete |= matches!(waiter, Waiter::Caller(_));
         }
         batch.has_messages |= waiter.adds_message() || is_for_task(command);
         batch.waiters.push(number, waiter);
@@ -711,15 +715,15 @@ impl Log {
     }
 
     /// Drops the closed entries that are not known to be written, and with `all` the written ones too. They
-    /// may or may not be on disk. Returns whether an API call waited for one of them.
-    pub fn abandon(&mut self, all: bool) -> bool {
+    /// may or may not be on disk. Returns their waiters.
+    pub fn abandon(&mut self, all: bool) -> Vec<Waiters> {
         let mut unsent = self.batches.split_off(self.closed());
         let abandoned = self.truncate(if all { 0 } else { self.written });
         if let Some(state) = &mut self.replicated {
             state.unsealed = unsent.len();
         }
         self.batches.append(&mut unsent);
-        abandoned.iter().any(|batch| batch.waiters.has_caller())
+        abandoned.into_iter().map(|batch| batch.waiters).collect()
     }
 
     /// Removes from the open entries the commands whose waiters match `should_withdraw`, and returns those

@@ -129,6 +129,7 @@ impl Stream {
     /// Whether a client or background work may wait until the proposed commands are applied.
     fn is_log_awaited(&self) -> bool {
         !self.calls.is_empty()
+            || self.logged_calls.count() > 0
             || self.reads.bytes > 0
             || self.export.is_some()
             || !self.snapshots.is_empty()

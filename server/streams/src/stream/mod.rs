@@ -11,6 +11,7 @@ mod consumers;
 mod details;
 pub mod interest_retention;
 pub mod log;
+mod logged_calls;
 pub mod maintenance;
 mod mirrors;
 pub mod mqtt;

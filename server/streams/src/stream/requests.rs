@@ -103,7 +103,8 @@ impl Stream {
         } else {
             !self.log.is_empty()
         };
-        !has_unapplied && self.reads.bytes == 0 && self.calls.is_empty() && !self.machine.is_deleted
+        let has_calls = !self.calls.is_empty() || self.logged_calls.count() > 0;
+        !has_unapplied && self.reads.bytes == 0 && !has_calls && !self.machine.is_deleted
     }
 
     /// Answers or queues a direct get. `subject` is the rest of the request's subject after the stream

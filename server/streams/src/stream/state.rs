@@ -11,8 +11,8 @@ use super::backup::snapshot_session::SnapshotSession;
 use super::details::DetailsScan;
 use super::interest_retention::Releases;
 use super::log::Log;
+use super::logged_calls::{LoggedCalls, Scope};
 use super::mirrors::copies::Copies;
-use super::mqtt::calls::LoggedCalls;
 use super::mqtt::ceiling::Ceiling;
 use super::mqtt::losses::Losses;
 use super::mqtt::overflow::Overflow;
@@ -34,15 +34,12 @@ use crate::context::turn::Turn;
 use crate::machine::command::Command;
 use crate::machine::state::Machine;
 
-/// The progress of the first queued API call. Calls run one at a time, so each is checked against a state
-/// that includes all earlier ones.
+/// The progress of a queued API call.
 #[derive(Debug, Default)]
 pub enum Step {
     /// The call has not started.
     #[default]
     Waiting,
-    /// The call's command is proposed and not yet applied.
-    Logged,
     /// The subjects and deleted sequences for a stream info are being collected.
     Details(Box<DetailsScan>),
     /// A new consumer's start is being searched for in this range of sequences.
@@ -90,10 +87,13 @@ pub struct ClockState {
 
 /// An API call in a stream's queue.
 #[derive(Debug)]
-pub(super) struct QueuedCall {
+pub struct QueuedCall {
     /// The number of the last command proposed before the call arrived. The call waits until it is applied.
     pub after_command: u64,
     pub call: Call,
+    pub step: Step,
+    /// Known once the call has started.
+    pub scope: Scope,
     /// For the patch of a queue: the tenant whose limits the answer shows, or the empty name for any.
     pub shown_tenant: Option<compact_str::CompactString>,
 }
@@ -101,7 +101,6 @@ pub(super) struct QueuedCall {
 /// The state of a stream whose consumers are the queues of sessions.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
-    pub calls: LoggedCalls,
     pub ceiling: Ceiling,
     pub overflow: Overflow,
     pub losses: Losses,
@@ -121,12 +120,11 @@ pub struct Stream {
     pub machine: Machine,
     /// The entries that are not yet applied.
     pub log: Log,
-    /// The unanswered API calls, oldest first. Only the first is in progress.
+    /// The unanswered API calls whose commands are not in the log, oldest first. The first is in progress.
     pub(super) calls: VecDeque<QueuedCall>,
     /// The total size of `calls`, in bytes.
     pub calls_bytes: usize,
-    /// The progress of the first call.
-    pub(super) step: Step,
+    pub(super) logged_calls: LoggedCalls,
     /// The message gets in progress.
     pub reads: Reads,
     /// The stream's mirror or sources, and the fetches of streams that copy it.
@@ -198,7 +196,7 @@ impl Stream {
             log: Log::new(sizes.entry_bytes_max(), machine.counters.index),
             calls: VecDeque::new(),
             calls_bytes: 0,
-            step: Step::Waiting,
+            logged_calls: LoggedCalls::default(),
             reads: Reads::default(),
             copies: Copies::default(),
             publishing: None,

@@ -305,7 +305,8 @@ impl Stream {
             }
             _ => return self.propose_for_call(&command, conditions, turn),
         };
-        self.step = Step::RemovingJobs(Box::new(JobRemoval { command, jobs, keep, is_announced: false }));
+        self.calls[0].step =
+            Step::RemovingJobs(Box::new(JobRemoval { command, jobs, keep, is_announced: false }));
         Ok(())
     }
 

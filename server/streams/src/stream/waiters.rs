@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use super::state::QueuedCall;
 use crate::api::requests::Call;
 use crate::context::host::Asker;
 use crate::context::reply::{Client, Reply};
@@ -17,8 +18,8 @@ pub enum Waiter {
     Copier(u64),
     /// A client that waits for the confirmation of its consumer ack.
     Acknowledger(Reply),
-    /// The API call that the stream is executing.
-    Caller,
+    /// An API call, which returns to the stream's queue with its outcome.
+    Caller(Box<QueuedCall>),
     /// The server's call that creates (`is_new`), changes or deletes the consumer of a session.
     Session {
         call: Box<Call>,
@@ -63,12 +64,12 @@ pub struct Committer {
 impl Waiter {
     /// The memory that the waiter is counted as.
     pub(super) fn bytes(&self) -> usize {
-        let subject_bytes = if let Waiter::Publisher(reply) | Waiter::Acknowledger(reply) = self {
-            reply.subject.len()
-        } else {
-            0
+        let owned_bytes = match self {
+            Waiter::Publisher(reply) | Waiter::Acknowledger(reply) => reply.subject.len(),
+            Waiter::Caller(queued) => queued.call.bytes(),
+            _ => 0,
         };
-        size_of::<Waiter>() + subject_bytes
+        size_of::<Waiter>() + owned_bytes
     }
 
     pub fn adds_message(&self) -> bool {
@@ -130,7 +131,14 @@ impl Waiters {
     }
 
     pub fn has_caller(&self) -> bool {
-        self.slots.iter().any(|(_, slot)| matches!(slot, Slot::One(Waiter::Caller)))
+        self.slots.iter().any(|(_, slot)| matches!(slot, Slot::One(Waiter::Caller(_))))
+    }
+
+    pub fn into_callers(self) -> impl Iterator<Item = Box<QueuedCall>> {
+        self.slots.into_iter().filter_map(|(_, slot)| match slot {
+            Slot::One(Waiter::Caller(queued)) => Some(queued),
+            _ => None,
+        })
     }
 
     /// The client of the first command and its number of consecutive publishes, if that is a publish.
@@ -198,7 +206,7 @@ impl Waiters {
     /// Drops the waiters of API calls, mirrors and sources.
     pub fn forget_callers(&mut self) {
         for (_, slot) in &mut self.slots {
-            if matches!(slot, Slot::One(Waiter::Caller | Waiter::Copier(_))) {
+            if matches!(slot, Slot::One(Waiter::Caller(_) | Waiter::Copier(_))) {
                 *slot = Slot::One(Waiter::Nobody);
             }
         }

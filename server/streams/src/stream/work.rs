@@ -115,7 +115,7 @@ impl Stream {
 
     /// Whether a call can start, or a memory stream has proposed commands to apply.
     fn has_ready_work(&self) -> bool {
-        self.has_runnable_call() && matches!(self.step, Step::Waiting)
+        self.has_runnable_call() && matches!(self.calls[0].step, Step::Waiting)
             || !self.is_on_disk() && self.log.offered().is_some() && !self.is_paused_by_export()
     }
 
@@ -350,7 +350,7 @@ impl Stream {
             (Waiter::Session { call, is_new }, outcome) => {
                 self.on_session_outcome(&call, is_new, outcome, turn);
             }
-            (Waiter::Caller, outcome) => self.on_call_outcome(outcome, turn),
+            (Waiter::Caller(queued), outcome) => self.resume_call(*queued, outcome, turn),
             _ => {}
         }
     }
@@ -413,9 +413,13 @@ impl Stream {
     /// Refuses the commands that have not reached the disk: those that add messages, or all if `everything`
     /// is set. A command that may have reached the disk gets no reply.
     pub fn refuse(&mut self, everything: bool, error: &Error, turn: &mut Turn<'_>) {
-        if self.is_read_only && self.log.abandon(self.machine.is_broken) {
-            self.calls[0].call.reply = Reply::default();
-            self.answer(Err(error.clone()), turn);
+        if self.is_read_only {
+            for mut queued in
+                self.log.abandon(self.machine.is_broken).into_iter().flat_map(Waiters::into_callers)
+            {
+                queued.call.reply = Reply::default();
+                self.resume_call(*queued, Outcome::Refused(error.clone()), turn);
+            }
         }
         for waiter in self.log.withdraw(|waiter| everything || waiter.adds_message()) {
             self.reply_to_waiter(waiter, Outcome::Refused(error.clone()), turn);

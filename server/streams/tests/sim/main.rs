@@ -23,6 +23,7 @@ mod memory;
 mod model;
 mod nats_bugs;
 mod paging;
+mod pipelined_calls;
 mod placement;
 mod publishing;
 mod random;

@@ -1,7 +1,6 @@
 //! What the stream of MQTT state does beyond others. See [`crate::base::mqtt_protocol`].
 
 mod batches;
-pub mod calls;
 pub mod ceiling;
 pub mod lengths;
 pub mod losses;

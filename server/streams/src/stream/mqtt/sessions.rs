@@ -16,14 +16,14 @@ use crate::base::error::{Error, Result};
 use crate::base::mqtt_protocol::{self, KEEPER, QUEUED_MAX, RECORD_SEQUENCE, RECORDS};
 use crate::base::scheduler::earliest;
 use crate::context::turn::Turn;
-use crate::machine::command::{Command, Outcome};
+use crate::machine::command::Outcome;
 use crate::stream::conditions::Conditions;
 use crate::stream::state::Stream;
 use crate::stream::waiters::Waiter;
 
 impl Stream {
-    /// Whether the first call is the server's own change of a session's consumer. Those of different sessions
-    /// are independent, and need no info in their answers.
+    /// Whether the first call is the server's own change of a session's consumer. It needs no info in its
+    /// answer.
     pub fn is_session_call(&self, turn: &Turn<'_>) -> bool {
         let Call { verb, kind, reply, .. } = self.first_call();
         self.machine.traits.has_sessions
@@ -31,28 +31,13 @@ impl Stream {
             && (kind.is_empty() || mqtt_protocol::is_inbox(&reply.subject) && turn.is_internal(reply.client))
     }
 
-    /// Makes the first call wait for the logged session calls: for all, or for that of its own consumer.
-    /// Returns whether there are any.
-    pub fn await_session_calls(&mut self, awaits_all: bool) -> bool {
-        let Some(sessions) = &self.sessions else { return false };
-        let first = &mut self.calls[0];
-        let consumer = (!awaits_all).then_some(first.call.rest.as_str());
-        let Some(command) = sessions.calls.unapplied(consumer, &self.log) else { return false };
-        first.after_command = command;
-        true
-    }
-
-    /// Proposes the first call's command, and lets the next call start.
-    pub fn propose_session_call(&mut self, command: &Command<'_>, turn: &Turn<'_>) {
+    /// Takes the first call, which is a session call, as the waiter of its command.
+    pub fn take_session_call(&mut self) -> Waiter {
         let call = Box::new(Call { payload: Vec::new(), ..self.take_call() });
-        let name = call.rest.clone();
-        let is_new = self.machine.consumers.find(&name).is_none();
-        let number = self.log.propose(turn.clock.unix, command, Waiter::Session { call, is_new });
-        self.sessions.as_mut().expect("the stream has sessions").calls.add(&name, number, &self.log);
+        Waiter::Session { is_new: self.machine.consumers.find(&call.rest).is_none(), call }
     }
 
     pub fn on_session_outcome(&mut self, call: &Call, is_new: bool, outcome: Outcome, turn: &mut Turn<'_>) {
-        self.sessions.as_mut().expect("the stream has sessions").calls.remove(&call.rest);
         let mut result = Ok(json!({ "success": true }));
         match outcome {
             Outcome::Refused(error) => result = Err(error),

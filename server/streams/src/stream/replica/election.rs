@@ -16,7 +16,7 @@ use crate::base::time::SECOND;
 use crate::cluster::wire::{Health, Message, ReplicaMessage};
 use crate::context::network::{Network, NodeView, View};
 use crate::context::turn::Turn;
-use crate::stream::state::{Step, Stream};
+use crate::stream::state::Stream;
 use std::cmp::Reverse;
 
 /// A replica whose sync takes longer is unfit, so a leader transfers its leadership.
@@ -223,11 +223,10 @@ impl Group {
 
 impl Stream {
     /// Gives the proposed commands to Raft, and transfers leadership if a successor is chosen. A fit leader
-    /// first completes the API call that it has logged.
+    /// first completes the API calls that it has logged.
     pub(super) fn propose_or_transfer(&mut self, turn: &mut Turn<'_>) {
-        let is_calling = matches!(self.step, Step::Logged);
         let transfers = self.group().is_some_and(|group| {
-            group.leading.successor.is_some() && (!is_calling || group.health > Health::Fit)
+            group.leading.successor.is_some() && (group.health > Health::Fit || !self.log.has_caller())
         });
         if transfers && self.is_serving() {
             self.log_all_progress(turn);

@@ -17,7 +17,7 @@ use crate::machine::command::{ClusterCommand, Command};
 use crate::store::replica::Replica;
 use crate::stream::clock_steps::ClockEvent;
 use crate::stream::conditions::Conditions;
-use crate::stream::state::{Step, Stream};
+use crate::stream::state::Stream;
 use crate::stream::waiters::Waiter;
 
 /// The interval between requests for adoption.
@@ -271,9 +271,6 @@ impl Stream {
         self.end_task_role(turn);
         if self.log.is_replicated() {
             self.begin_handback(tenure, turn);
-        }
-        if matches!(self.step, Step::Logged) {
-            self.take_call();
         }
         while !self.calls.is_empty() {
             let call = self.take_call();
