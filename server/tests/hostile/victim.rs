@@ -32,8 +32,7 @@ const REST: Duration = Duration::from_secs(1);
 
 /// Most of what nobody uses is given back within this time.
 const SETTLES_WITHIN: Duration = Duration::from_secs(5);
-/// The victims keep the server busy, so it may keep free pages for 30 s if no shard had counted them.
-const RETURNS_WITHIN: Duration = Duration::from_secs(35);
+const RETURNS_WITHIN: Duration = Duration::from_secs(10);
 const NEXT_TO_NOTHING: u64 = 8 << 20;
 /// Tables stay as long as they were, and the allocator keeps pages in which something is left.
 const LEFT_BYTES_MAX: u64 = 24 << 20;

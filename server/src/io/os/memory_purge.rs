@@ -2,7 +2,7 @@
 //! must not delay clients.
 //!
 //! A busy server reuses its free pages, and each one that was returned costs it a page fault. The pages
-//! therefore stay until usage has fallen, the process is idle, or memory is short. This makes the allocator
+//! therefore stay for a few seconds, unless the process is idle or memory is short. This makes the allocator
 //! the pool for all large buffers.
 
 use rustix::time::{ClockId, clock_gettime};
@@ -12,40 +12,26 @@ use std::{io, thread};
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// A process that uses less CPU time than this between two checks is idle.
 const IDLE_CPU_TIME: Duration = Duration::from_millis(10);
-/// Purges go on for this long after usage has fallen, because pools and tables shrink later.
-const SETTLES_WITHIN: Duration = Duration::from_secs(5);
-/// How long a busy server may keep free pages without a fall, such as those that no shard has counted.
-const KEPT_FOR: Duration = Duration::from_secs(30);
-
-/// What the shards report together.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Shards {
-    pub memory_bytes_max: u64,
-    /// How often the usage of a shard has halved.
-    pub falls: u64,
-}
+/// How long a busy server may keep free pages.
+const KEPT_FOR: Duration = Duration::from_secs(4);
+/// The allocator's own delay, which never ends while the thread runs.
+const AUTOMATIC_PURGE_DELAY: Duration = Duration::from_secs(120);
 
 /// Starts the thread, which ends with the process.
 ///
 /// It keeps the normal priority. A killed process closes its sockets only after every thread has run, which
 /// takes seconds for a thread of low priority on busy CPUs.
-pub fn start(read_shards: impl Fn() -> Shards + Send + 'static) -> io::Result<()> {
+pub fn start(memory_bytes_max: impl Fn() -> u64 + Send + 'static) -> io::Result<()> {
     let purge = move || {
         let (mut purged_at, mut worked) = (Instant::now(), cpu_time());
-        let (mut falls_seen, mut fell_at) = (0, Instant::now());
         loop {
             thread::sleep(CHECK_EVERY);
             let before = std::mem::replace(&mut worked, cpu_time());
-            let Shards { memory_bytes_max, falls } = read_shards();
-            if std::mem::replace(&mut falls_seen, falls) != falls {
-                fell_at = Instant::now();
-            }
             let state = State {
-                since_fall: fell_at.elapsed(),
                 cpu_time: worked.saturating_sub(before),
                 since_purge: purged_at.elapsed(),
                 resident_bytes: resident_bytes(),
-                memory_bytes_max,
+                memory_bytes_max: memory_bytes_max(),
             };
             if state.needs_purge() {
                 ringbolt_ring::purge_free_pages();
@@ -59,7 +45,7 @@ pub fn start(read_shards: impl Fn() -> Shards + Send + 'static) -> io::Result<()
 /// Keeps the allocator from purging by itself, which it would do on whichever thread frees memory next. Call
 /// it before other threads start.
 pub fn disable_automatic_purges() {
-    ringbolt_ring::delay_purges(4 * KEPT_FOR);
+    ringbolt_ring::delay_purges(AUTOMATIC_PURGE_DELAY);
 }
 
 /// The process at one check.
@@ -67,7 +53,6 @@ pub fn disable_automatic_purges() {
 struct State {
     /// Since the last check.
     cpu_time: Duration,
-    since_fall: Duration,
     since_purge: Duration,
     /// This includes the free pages.
     resident_bytes: Option<u64>,
@@ -77,8 +62,7 @@ struct State {
 impl State {
     fn needs_purge(self) -> bool {
         let has_room = self.resident_bytes.is_some_and(|bytes| bytes < self.memory_bytes_max / 2);
-        let is_steady = self.cpu_time >= IDLE_CPU_TIME && self.since_fall >= SETTLES_WITHIN;
-        !is_steady || self.since_purge >= KEPT_FOR || !has_room
+        self.cpu_time < IDLE_CPU_TIME || self.since_purge >= KEPT_FOR || !has_room
     }
 }
 
@@ -101,7 +85,6 @@ mod tests {
     fn only_a_busy_server_with_room_keeps_its_free_pages_and_only_for_a_while() {
         let busy = State {
             cpu_time: CHECK_EVERY,
-            since_fall: KEPT_FOR,
             since_purge: CHECK_EVERY,
             resident_bytes: Some(300 << 20),
             memory_bytes_max: 1 << 30,
@@ -109,7 +92,6 @@ mod tests {
         assert!(!busy.needs_purge());
         for state in [
             State { cpu_time: Duration::from_millis(1), ..busy },
-            State { since_fall: 2 * CHECK_EVERY, ..busy },
             State { since_purge: KEPT_FOR, ..busy },
             State { memory_bytes_max: 512 << 20, ..busy },
             State { resident_bytes: None, ..busy },

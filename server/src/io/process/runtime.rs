@@ -244,11 +244,7 @@ fn start_threads(
         .map_err(|error| failed("tls_handshake_threads", &error))?;
     acceptors.watch(config.security.tls_watch).map_err(|error| failed("tls_watch", &error))?;
     let shards = counters.to_vec();
-    let read_shards = move || memory_purge::Shards {
-        memory_bytes_max: shards.iter().map(|shard| shard.report().profile.memory_bytes_max).sum(),
-        falls: shards.iter().map(|shard| shard.memory_falls.load(Ordering::Relaxed)).sum(),
-    };
-    memory_purge::start(read_shards)
+    memory_purge::start(move || shards.iter().map(|shard| shard.report().profile.memory_bytes_max).sum())
         .map_err(|error| failed("cannot start the memory purge thread", &error))?;
     Ok((offloads, handshakes))
 }

@@ -23,8 +23,6 @@ pub struct SharedCounters {
     turn_sum_nanos: AtomicU64,
     /// The number of updates. A live shard publishes on every tick.
     published: AtomicU64,
-    /// How often the shard's memory usage has halved.
-    pub(crate) memory_falls: AtomicU64,
     report: Mutex<TickReport>,
 }
 
@@ -35,7 +33,6 @@ impl Default for SharedCounters {
             turns: std::array::from_fn(|_| AtomicU64::new(0)),
             turn_sum_nanos: AtomicU64::new(0),
             published: AtomicU64::new(0),
-            memory_falls: AtomicU64::new(0),
             report: Mutex::default(),
         }
     }

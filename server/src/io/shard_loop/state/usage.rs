@@ -6,7 +6,6 @@ use ringbolt_ring::collect_free_pages;
 use ringbolt_shard::Nanos;
 use ringbolt_shard::metrics::Counters;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// Counters are published at this interval while the shard is busy, and before every sleep.
 const PUBLISH_NANOS: u64 = 10_000_000;
@@ -58,7 +57,6 @@ impl Usage {
         self.peak_bytes = self.peak_bytes.max(used_bytes);
         if self.peak_bytes >= TRIM_BYTES_MIN && used_bytes < self.peak_bytes / 2 && !has_deferred_work {
             collect_free_pages();
-            self.shared.memory_falls.fetch_add(1, Ordering::Relaxed);
             self.peak_bytes = used_bytes;
         }
     }
