@@ -92,6 +92,7 @@ function listenForTokens() {
   $("sign-out").onclick = () => {
     for (const key of [TOKEN, TASK_TOKEN]) setToken(key, null);
     history.replaceState(null, "", location.pathname);
+    for (const each of [summaryPoll, tablePoll, outputPoll, boardPoll]) each.stop();
     document.body.replaceChildren();
     location.reload();
   };
