@@ -115,6 +115,14 @@ pub struct Session {
     statistics: Statistics,
 }
 
+/// The check of a connection that is in doubt.
+#[derive(Clone, Copy)]
+enum Probe {
+    Wanted,
+    /// Any input ends it.
+    Sent(Instant),
+}
+
 /// The state that ends with a connection.
 #[derive(Default)]
 struct LinkState {
@@ -124,7 +132,7 @@ struct LinkState {
     is_paused: bool,
     is_lame_duck: bool,
     silent_intervals: u32,
-    probe: Option<probe::Probe>,
+    probe: Option<Probe>,
     /// The written bytes that may not have reached the server, and those of them before the last ping.
     unconfirmed_bytes: u64,
     pinged_bytes: u64,

@@ -5,7 +5,7 @@
 //! causes a ping with a short deadline. A client with subscriptions keeps to the regular pings, because a
 //! reconnect would cost it messages and jobs whenever the server stalls.
 
-use super::{INBOX, Session};
+use super::{INBOX, Probe, Session};
 use crate::error::{Error, Result};
 use std::time::{Duration, Instant};
 
@@ -16,13 +16,6 @@ const ANSWER_TIME: Duration = Duration::from_millis(2500);
 const LATE_TIME: Duration = Duration::from_secs(1);
 /// The ping queues behind earlier data, which gets the time that it needs at this rate.
 const BYTES_PER_SECOND_MIN: u64 = 16 << 10;
-
-#[derive(Clone, Copy)]
-pub(super) enum Probe {
-    Wanted,
-    /// Any input ends it.
-    Sent(Instant),
-}
 
 impl Session {
     pub(super) fn doubt_connection(&mut self) {

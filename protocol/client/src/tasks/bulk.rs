@@ -1,5 +1,6 @@
 //! Changes many tasks. A retry or a cancellation is one request for each listed task, several at a time.
 
+use super::changes::Changes;
 use super::deletion::Deletion;
 use super::list::Filter;
 use super::names;
@@ -18,25 +19,6 @@ use std::time::Duration;
 const REQUESTS_IN_FLIGHT: usize = 64;
 /// An id that is used again can make a task its own ancestor.
 const ANCESTORS_MAX: usize = 256;
-
-/// The ids of the selected tasks, by what became of them.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub struct Changes {
-    /// Includes those that the same change has reached in another way, such as through their parent.
-    pub changed: Vec<String>,
-    /// Something else has become of these since they were listed.
-    pub unchanged: Vec<String>,
-    pub refused: Vec<(String, Error)>,
-    /// The children that a retry has left alone, each with the reason.
-    pub skipped: Vec<(String, String)>,
-    /// The number of tasks that a deletion has removed, with their descendants.
-    pub deleted: u64,
-    /// The nodes that were down during an [erasure](Deletion::erase). They erase when they return.
-    pub unreachable: Vec<String>,
-    /// Why the erasure of [`Tasks::delete_each`] has failed. Repeat it, even if no task is left.
-    pub erasure_error: Option<Error>,
-}
 
 #[derive(Clone)]
 enum Change {

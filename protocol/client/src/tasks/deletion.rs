@@ -1,6 +1,6 @@
 //! Deletes tasks or a tenant. The server works in slices, and each answer says where to go on.
 
-use super::bulk::Changes;
+use super::changes::Changes;
 use super::names::{self, Name};
 use super::request::Request;
 use super::setup::Tasks;

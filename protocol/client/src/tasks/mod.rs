@@ -20,6 +20,7 @@
 mod bulk;
 mod canonical;
 mod causes;
+mod changes;
 mod children;
 mod crew;
 mod deletion;
@@ -56,7 +57,7 @@ mod worker;
 mod write_buffer;
 mod writer;
 
-pub use bulk::Changes;
+pub use changes::Changes;
 pub use deletion::{Deleted, Deletion};
 pub use failure::{Failure, RateLimited};
 pub use inspection::{Inspection, TakenSignal};

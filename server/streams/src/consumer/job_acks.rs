@@ -204,8 +204,7 @@ impl Consumer {
                 self.extend_job(sequence, pending.deliveries, origin, turn.clock.now);
             }
             Some((AckKind::Nak(_), _)) if has_valid_pause.unwrap_or_else(|| is_task && hands_back(input)) => {
-                let is_declined = headers::find(input.headers, DECLINE) == Some(b"true");
-                match is_declined || has_valid_pause.is_some() {
+                match has_valid_pause.is_some() || headers::find(input.headers, DECLINE) == Some(b"true") {
                     _ if self.is_of_earlier_run(sequence, input, turn) => {}
                     true => self.take_refused(sequence, has_valid_pause.is_none(), turn),
                     false => self.recall(sequence),

@@ -1,13 +1,16 @@
 //! Parses and validates the requests of tasks. Durations and times are in nanoseconds.
 
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+
 use compact_str::{CompactString, format_compact};
 use ringbolt_protocol::command::Flags;
 use ringbolt_protocol::headers::{self, MESSAGE_ID, PRIORITY, RESULT, ServerHeaders, VERSION_LINE};
 pub use ringbolt_protocol::tasks::Verb;
+use serde::Deserialize;
 use twox_hash::XxHash3_64;
 
 use super::answers::Refusal;
-use super::ledger::deletion::selection::{self, Listed};
 use super::output::cursor::Cursor;
 use super::records::{HEADER_BYTES_MAX, State, fields, has_prefix, is_passed_on};
 use super::signal_notes::user_of;
@@ -18,7 +21,7 @@ use crate::base::task_protocol::{
     AFTER, CANCEL, CHUNK, CURSOR, DEADLINE, DELAY, DELETION, Denied, ERASE, GENERATION, ID, ID_PREFIX, KEY,
     LAST_ERROR, LENGTHS, LIMIT, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN, QUESTION, RETRY_INPUT,
     RUN, SERIES, SIGNAL, SIGNAL_ID, SIGNAL_ID_SCOPE, SINCE, START, STATE, STEP, STREAM, TENANT, TIMEOUT,
-    TOKEN_BYTES_MAX, TRIAL, UNTIL, WAIT, WORKER_KEPT, is_capability, is_token,
+    TOKEN_BYTES_MAX, TRIAL, UNTIL, WAIT, WORKER_KEPT, encode, is_capability, is_token,
 };
 use crate::base::task_run::Run;
 use crate::base::time::{CENTURY, MILLISECOND, parse_duration};
@@ -182,6 +185,32 @@ pub fn token<'a>(name: &str, value: &'a str) -> Result<&'a str, Refusal> {
     is_token(value).then_some(value).ok_or_else(|| wrong(name, &expected(), value))
 }
 
+/// The list of a deletion is parsed and logged in one turn.
+const DELETED_MAX: usize = 4096;
+/// With an id of the greatest length.
+pub const LISTED_TASK_BYTES: usize = 256;
+
+/// The tasks that a deletion names. By id, the only generation that may be deleted.
+pub type Listed = BTreeMap<CompactString, Option<u64>>;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ListedTask {
+    id: String,
+    generation: Option<NonZeroU64>,
+}
+
+fn parse_listed(payload: &[u8]) -> Result<Listed, Refusal> {
+    let expected = || format!(r#"the list must be a JSON array of up to {DELETED_MAX} objects with an "id""#);
+    let entries: Option<Vec<ListedTask>> = (payload.len() <= DELETED_MAX * LISTED_TASK_BYTES)
+        .then(|| serde_json::from_slice(payload).ok())
+        .flatten();
+    let entries = entries.filter(|entries| entries.len() <= DELETED_MAX);
+    let read =
+        |ListedTask { id, generation }| Ok((token("an id", &encode(&id))?.into(), generation.map(u64::from)));
+    entries.ok_or_else(|| Refusal::invalid(expected()))?.into_iter().map(read).collect()
+}
+
 pub fn duration(name: &str, value: &str) -> Result<u64, Refusal> {
     let nanos = parse_duration(value)
         .filter(|&nanos| nanos <= CENTURY && (nanos > 0 || matches!(name, WAIT | DELAY)));
@@ -258,7 +287,7 @@ impl Request {
             request.input = input.payload.to_vec();
         } else if verb == Verb::Delete && !input.payload.is_empty() {
             turn.budget.charge_bytes(32 * input.payload.len());
-            request.listed = Some(selection::parse(input.payload)?);
+            request.listed = Some(parse_listed(input.payload)?);
         } else if !input.payload.is_empty() && !request.is_replay {
             return Err(Refusal::invalid(format!("{name} takes its options in headers, and no payload")));
         }
@@ -282,7 +311,7 @@ impl Request {
             + self.user.len()
             + self.headers.len()
             + self.input.len()
-            + self.listed.as_ref().map_or(0, |listed| listed.len() * selection::TASK_BYTES)
+            + self.listed.as_ref().map_or(0, |listed| listed.len() * LISTED_TASK_BYTES)
     }
 
     /// Checks the deadline of a task that starts after this many nanoseconds.

@@ -6,7 +6,7 @@
 //! monotonic and is known only to its leader. A new leader takes its own start instead, which errs towards
 //! refusing, and a refusal only makes the caller repeat its request.
 //!
-//! A deletion with an identity also leaves a tombstone for that, which tells its copies that it has been made.
+//! A deletion with an identity also leaves a tombstone for that, which tells its copies that it was made.
 //!
 //! The leader of the schedules keeps its own tombstones, for tenants and for the names of schedules.
 

@@ -1,8 +1,8 @@
 //! Deletes tasks with all that the server holds of them.
 //!
-//! The tasks of a tenant, a list or a family go on running while they are deleted, and the end of one can start the
-//! next. So such a deletion first logs a [mark](marks) that covers them, and [dooms](dooming) the unfinished
-//! ones, which makes their queues withhold their jobs. Only then is any canceled.
+//! The tasks of a tenant, a list or a family go on running while they are deleted, and the end of one can
+//! start the next. So such a deletion first logs a [mark](marks) that covers them, and [dooms](dooming) the
+//! unfinished ones, which makes their queues withhold their jobs. Only then is any canceled.
 //!
 //! The deletion then [finds](walk) ended tasks in batches, descendants first. For each [batch], the queues,
 //! the output and the dead letters confirm that they have nothing left, and only then are the records

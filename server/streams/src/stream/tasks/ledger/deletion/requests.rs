@@ -5,7 +5,6 @@ use std::task::Poll;
 use compact_str::CompactString;
 use serde_json::json;
 
-use super::selection::Listed;
 use super::state::{Deletion, Stage, late_copy};
 use crate::base::error::TOO_MANY_REQUESTS;
 use crate::base::task_protocol::{CANCEL, DELETION, ID, QUEUES, STREAM, TENANT, decode};
@@ -13,7 +12,7 @@ use crate::base::time::SECOND;
 use crate::stream::tasks::answers::{Refusal, send_json};
 use crate::stream::tasks::erasures::is_protected;
 use crate::stream::tasks::ledger::state::Ledger;
-use crate::stream::tasks::request::Request;
+use crate::stream::tasks::request::{Listed, Request};
 use crate::stream::tasks::site::Site;
 
 const DELETIONS_MAX: usize = 128;

@@ -5,43 +5,17 @@
 //! of a listed task spares only that task and its descendants.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroU64;
 
 use compact_str::CompactString;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::base::task_protocol::{decode, encode};
+use crate::base::task_protocol::decode;
 use crate::base::task_relay::hash_of_id;
 use crate::stream::tasks::answers::Refusal;
-use crate::stream::tasks::request::{Request, token};
+use crate::stream::tasks::request::{LISTED_TASK_BYTES, Request};
 
-/// A list is parsed and logged in one turn.
-const LISTED_MAX: usize = 4096;
-/// With an id of the greatest length.
-pub const TASK_BYTES: usize = 256;
 /// A longer reason is replaced, so that the answer is not much larger than its request can be.
 const REASON_BYTES_MAX: usize = 160;
-
-/// By id, the only generation that may be deleted.
-pub type Listed = BTreeMap<CompactString, Option<u64>>;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Entry {
-    id: String,
-    generation: Option<NonZeroU64>,
-}
-
-pub fn parse(payload: &[u8]) -> Result<Listed, Refusal> {
-    let expected = || format!(r#"the list must be a JSON array of up to {LISTED_MAX} objects with an "id""#);
-    let entries: Option<Vec<Entry>> =
-        (payload.len() <= LISTED_MAX * TASK_BYTES).then(|| serde_json::from_slice(payload).ok()).flatten();
-    let entries = entries.filter(|entries| entries.len() <= LISTED_MAX);
-    let read =
-        |Entry { id, generation }| Ok((token("an id", &encode(&id))?.into(), generation.map(u64::from)));
-    entries.ok_or_else(|| Refusal::invalid(expected()))?.into_iter().map(read).collect()
-}
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Named {
@@ -70,7 +44,7 @@ impl Selection {
     }
 
     pub fn bytes(&self) -> usize {
-        (self.tasks.len() + 2 * self.refused.len()) * TASK_BYTES
+        (self.tasks.len() + 2 * self.refused.len()) * LISTED_TASK_BYTES
     }
 
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&CompactString, &Named)> {
