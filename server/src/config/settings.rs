@@ -119,7 +119,7 @@ settings! {
              it is available, and otherwise uses epoll and logs why.";
         wait: "MODE" = "balanced", Normal Restart Public,
             "How an idle shard waits for work. `latency` never sleeps and uses a whole core, `balanced` \
-             spins briefly and then sleeps, `efficient` sleeps immediately.";
+             spins while an answer is likely and then sleeps, `efficient` sleeps immediately.";
         turns: "LENGTH" = "auto", Internal Restart Public,
             "How much work a busy shard does per event-loop iteration. `short` lowers latency, `long` \
              lowers CPU time per message, `auto` uses short turns while an interactive client is \

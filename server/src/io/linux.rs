@@ -57,6 +57,10 @@ impl Platform for Linux {
         self.thread.read()
     }
 
+    fn yield_cpu(&self) {
+        std::thread::yield_now();
+    }
+
     /// Two keyed hashes (SipHash) of a count.
     fn nonce(&mut self) -> u128 {
         self.nonces += 1;

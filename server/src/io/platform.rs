@@ -42,6 +42,9 @@ pub trait Platform {
         ThreadTimes::default()
     }
 
+    /// Lets a thread that waits for this CPU run first.
+    fn yield_cpu(&self) {}
+
     /// An unpredictable number.
     fn nonce(&mut self) -> u128;
 }

@@ -5,6 +5,7 @@
 //! Mail that was read any earlier could lack a subscription that was confirmed in between.
 
 use super::ShardLoop;
+use super::state::idle_strategy::Peer;
 use crate::io::platform::{Mesh, Platform};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_shard::{Event, Nanos, ShardId};
@@ -70,6 +71,9 @@ impl<P: Platform> ShardLoop<P> {
             }
             if taken > 0 {
                 self.mesh.endpoint().notify_capacity(from);
+                if self.mesh.take_addressed(from) && self.turn_mode.is_short() {
+                    self.waiter.note_exchange(Peer::Shard(from));
+                }
                 worked = true;
             }
         }
@@ -102,6 +106,9 @@ impl<P: Platform> ShardLoop<P> {
                 || (sent || !is_full) && (self.capture.is_some() || !self.shard.settle_link(shard))
             {
                 self.handle(now, Event::MeshRoom(shard))?;
+            }
+            if sent {
+                self.mesh.mark_addressed(shard);
             }
             if is_full {
                 self.mesh.retry(shard);

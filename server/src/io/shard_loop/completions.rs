@@ -4,6 +4,7 @@ use super::ShardLoop;
 use super::effects::run_core;
 use super::state::client_log::is_traced;
 use super::state::hand_overs::FIRST_HAND_OVER;
+use super::state::idle_strategy::Peer;
 use super::state::link_io::FIRST_ADOPTION;
 use super::state::turn_mode::{INTERACTIVE_NANOS, SMALL_READ_BYTES_MAX};
 use crate::io::platform::{Buffer, Platform, Transport};
@@ -94,6 +95,9 @@ impl<P: Platform> ShardLoop<P> {
         connection.filled_buffer = bytes >= fill_bytes;
         let is_large = bytes > SMALL_READ_BYTES_MAX || connection.filled_buffer;
         let is_interactive = connection.record_input(is_large, now, Nanos(now.0 + INTERACTIVE_NANOS));
+        if std::mem::take(&mut connection.is_addressed) && is_interactive {
+            self.waiter.note_exchange(Peer::Connection { slot: slot.0 });
+        }
         if !armed {
             connection.receiving = ReceiveState::Idle;
         }

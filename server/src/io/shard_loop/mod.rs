@@ -217,7 +217,7 @@ impl<P: Platform> ShardLoop<P> {
         }
         if worked {
             let ended = self.platform.now();
-            self.waiter.worked();
+            self.waiter.worked(started);
             self.stopwatch.activity = Activity::Busy { submitted: ended };
             let counters = self.shard.counters_mut();
             counters.observe_turn(ended.since(started));
@@ -232,9 +232,8 @@ impl<P: Platform> ShardLoop<P> {
                 let is_shortest = self.turn_mode.length() == TurnLength::Shortest;
                 self.shard.counters_mut().add(Counter::ShortestTurns, is_shortest.into());
             }
-        } else if self.stream_io.awaits_disk() || self.waiter.should_sleep(started) {
-            // The kernel's disk worker needs this CPU and would wait milliseconds behind a spin. The clock is
-            // read again only after a tick, since other idle turns take no time.
+        } else if self.should_sleep(started) {
+            // The clock is read again only after a tick, since other idle turns take no time.
             return self.sleep(if self.timers.has_ticked_at(started) {
                 self.platform.now()
             } else {
@@ -242,6 +241,9 @@ impl<P: Platform> ShardLoop<P> {
             });
         } else {
             self.shard.counters_mut().add(Counter::Spins, 1);
+            if self.waiter.awaits_peer() {
+                self.platform.yield_cpu();
+            }
             std::hint::spin_loop();
             self.ring.turn(Wait::Poll)?;
         }
@@ -270,6 +272,16 @@ impl<P: Platform> ShardLoop<P> {
         self.layers.set_turn_length(self.turn_mode.length());
         self.shard.counters_mut().set(Counter::ShortTurns, self.turn_mode.is_short().into());
         self.handle(now, Event::Turns(self.turn_mode.length()))
+    }
+
+    #[inline]
+    fn should_sleep(&mut self, now: Nanos) -> bool {
+        // The kernel's disk worker needs this CPU and would wait milliseconds behind a spin.
+        if self.stream_io.awaits_disk() {
+            self.waiter.must_sleep();
+            return true;
+        }
+        self.waiter.should_sleep(now)
     }
 
     fn sleep(&mut self, now: Nanos) -> io::Result<Step> {

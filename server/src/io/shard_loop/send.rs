@@ -61,6 +61,7 @@ impl<P: Platform> ShardLoop<P> {
         {
             return Ok(0);
         }
+        connection.is_addressed = true;
         if connection.layered {
             return self.send_layered(now, id);
         }

@@ -1,11 +1,22 @@
 //! Whether an idle shard spins or sleeps.
+//!
+//! A wake-up costs tens of microseconds on a virtual machine, and a request between two shards needs four.
+//! Spinning avoids them, but only pays if work comes soon. The shard therefore spins long only after a peer
+//! has taken its turn in an exchange, which means that the peer sent a little after it had been sent
+//! something. One-way traffic never does that. The shard learns for each peer whether the next step follows
+//! in time: after a request it usually does, and after the last reply of a burst it does not.
+//!
+//! A thread that spins loses its right to preempt others, so a busy process on the same core would delay it
+//! by whole time slices. The shard notices such gaps, and then does without long spins for a while.
 
 use crate::config::WaitMode;
-use ringbolt_shard::Nanos;
+use ringbolt_shard::{Nanos, ShardId};
 
-/// The longest spin in `balanced` mode: about the cost of a sleep on a virtual machine, where it is highest
+/// The longest spin outside an exchange: about the cost of a sleep on a virtual machine, where it is highest
 /// (docs/decisions/0008-waiting.md). With longer spins, CPU use would not follow load.
-const BALANCED_SPIN_NANOS: u64 = 20_000;
+const SHORT_SPIN_NANOS: u64 = 20_000;
+/// The longest spin in an exchange. A client in Python that sleeps answers within this time.
+const LONG_SPIN_NANOS: u64 = 250_000;
 /// The share of spins, in 256ths, that must find work for spinning to continue.
 const HIT_RATE_MIN: u32 = 128;
 /// While spinning is off, one in this many idle periods still spins as a probe.
@@ -15,48 +26,83 @@ const PROBE_BACKOFF: u32 = 16;
 const PROBE_EVERY_MAX: u32 = 256;
 /// The moving average gives the past a weight of 7/8.
 const SHIFT: u32 = 3;
+/// Peers share this many records, so that a connection needs none of its own.
+const RECORDS: usize = 64;
+/// A gap of this length between two polls is the time slice of another process.
+const GAP_NANOS: u64 = 1_000_000;
+/// A gap pauses long spins for the first time. The pause grows fourfold, up to the second, whenever fewer
+/// than `CALM_SPINS` spins came between two gaps.
+const PAUSE_NANOS_MIN: u64 = 10_000_000;
+const PAUSE_NANOS_MAX: u64 = 10_000_000_000;
+const CALM_SPINS: u32 = 200;
+
+/// Who has taken its turn in an exchange.
+#[derive(Clone, Copy, Debug)]
+pub enum Peer {
+    Connection { slot: u32 },
+    Shard(ShardId),
+}
+
+impl Peer {
+    /// Record 0 is for idle periods outside an exchange. Slots are reused, so most are low.
+    fn record(self) -> usize {
+        match self {
+            Peer::Connection { slot } => 1 + slot as usize % (RECORDS - 1),
+            Peer::Shard(shard) => RECORDS - 1 - usize::from(shard) % (RECORDS - 1),
+        }
+    }
+}
 
 /// Decides between polling again and sleeping.
-///
-/// A spin is a hit if work arrives before it ends. `balanced` mode spins while the hit rate is high and
-/// otherwise sleeps at once. Occasional probes detect a change.
 #[derive(Debug)]
 pub struct Waiter {
     mode: WaitMode,
-    /// `None` while the shard is busy.
-    idle_since: Option<Nanos>,
-    /// The current idle period is spinning.
-    spinning: bool,
-    /// Share of recent spins that found work, in 256ths.
-    hit_rate: u32,
-    /// Idle periods from one probe to the next, and since the last spin.
-    probe_every: u32,
-    periods_since_spin: u32,
+    records: [SpinRecord; RECORDS],
+    /// The record that decides the next idle period.
+    next_record: usize,
+    period: Period,
+    contention: Contention,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Period {
+    Busy,
+    Spinning { record: usize, until: Nanos, polled_at: Nanos },
+    Sleeping,
 }
 
 impl Waiter {
     pub fn new(mode: WaitMode) -> Waiter {
-        let probe_every = PROBE_EVERY_MIN;
         Waiter {
             mode,
-            idle_since: None,
-            spinning: false,
-            hit_rate: 0,
-            probe_every,
-            periods_since_spin: probe_every,
+            records: [SpinRecord::NEW; RECORDS],
+            next_record: 0,
+            period: Period::Busy,
+            contention: Contention::default(),
         }
     }
 
-    /// Call after a busy turn.
+    /// Call when `peer` has sent a little after it was sent something.
     #[inline]
-    pub fn worked(&mut self) {
-        if self.idle_since.take().is_some() && self.spinning {
-            self.learn(true);
-            self.spinning = false;
+    pub fn note_exchange(&mut self, peer: Peer) {
+        self.next_record = peer.record();
+    }
+
+    /// Call after a busy turn that began at `started`.
+    #[inline]
+    pub fn worked(&mut self, started: Nanos) {
+        if let Period::Spinning { record, polled_at, .. } = std::mem::replace(&mut self.period, Period::Busy)
+        {
+            self.end_spin(record, true, polled_at, started);
         }
     }
 
-    /// Call after an idle turn.
+    /// Call after an idle turn in which the shard must sleep, whatever it has learned.
+    pub fn must_sleep(&mut self) {
+        (self.period, self.next_record) = (Period::Sleeping, 0);
+    }
+
+    /// Call after any other idle turn.
     #[inline]
     pub fn should_sleep(&mut self, now: Nanos) -> bool {
         match self.mode {
@@ -66,18 +112,87 @@ impl Waiter {
         }
     }
 
+    /// Whether the shard waits for a peer, which may need this core to answer.
+    #[inline]
+    pub fn awaits_peer(&self) -> bool {
+        matches!(self.period, Period::Spinning { record: 1.., .. })
+    }
+
     fn balance(&mut self, now: Nanos) -> bool {
-        let Some(since) = self.idle_since else {
-            self.idle_since = Some(now);
-            self.spinning = self.is_spinning_useful() || self.periods_since_spin + 1 >= self.probe_every;
-            self.periods_since_spin = if self.spinning { 0 } else { self.periods_since_spin + 1 };
-            return !self.spinning;
+        self.period = match self.period {
+            Period::Busy => self.begin_period(now),
+            Period::Spinning { record, until, .. } if now < until => {
+                Period::Spinning { record, until, polled_at: now }
+            }
+            Period::Spinning { record, polled_at, .. } => {
+                self.end_spin(record, false, polled_at, now);
+                Period::Sleeping
+            }
+            Period::Sleeping => Period::Sleeping,
         };
-        if self.spinning && now.since(since) >= BALANCED_SPIN_NANOS {
-            self.learn(false);
-            self.spinning = false;
+        matches!(self.period, Period::Sleeping)
+    }
+
+    fn begin_period(&mut self, now: Nanos) -> Period {
+        let (record, nanos) = match std::mem::take(&mut self.next_record) {
+            record @ 1.. if now >= self.contention.paused_until => (record, LONG_SPIN_NANOS),
+            _ => (0, SHORT_SPIN_NANOS),
+        };
+        match self.records[record].take_spin() {
+            true => Period::Spinning { record, until: Nanos(now.0 + nanos), polled_at: now },
+            false => Period::Sleeping,
         }
-        !self.spinning
+    }
+
+    fn end_spin(&mut self, record: usize, is_hit: bool, polled_at: Nanos, now: Nanos) {
+        if record != 0 {
+            self.contention.record_spin(now.since(polled_at), now);
+        }
+        self.records[record].learn(is_hit);
+    }
+}
+
+/// Whether another process wants the core.
+#[derive(Debug, Default)]
+struct Contention {
+    paused_until: Nanos,
+    pause_nanos: u64,
+    spins_since_gap: u32,
+}
+
+impl Contention {
+    fn record_spin(&mut self, gap_nanos: u64, now: Nanos) {
+        if gap_nanos < GAP_NANOS {
+            self.spins_since_gap = self.spins_since_gap.saturating_add(1);
+            return;
+        }
+        let is_lasting = std::mem::take(&mut self.spins_since_gap) < CALM_SPINS;
+        let pause_nanos = if is_lasting { 4 * self.pause_nanos } else { self.pause_nanos / 4 };
+        self.pause_nanos = pause_nanos.clamp(PAUSE_NANOS_MIN, PAUSE_NANOS_MAX);
+        self.paused_until = Nanos(now.0 + self.pause_nanos);
+    }
+}
+
+/// How the recent spins of one kind ended. A spin is a hit if work arrives before it ends. The shard spins
+/// while the hit rate is high and otherwise sleeps at once. Occasional probes detect a change.
+#[derive(Clone, Copy, Debug)]
+struct SpinRecord {
+    /// Share of recent spins that found work, in 256ths.
+    hit_rate: u32,
+    /// Idle periods from one probe to the next, and since the last spin.
+    probe_every: u32,
+    periods_since_spin: u32,
+}
+
+impl SpinRecord {
+    const NEW: SpinRecord =
+        SpinRecord { hit_rate: 0, probe_every: PROBE_EVERY_MIN, periods_since_spin: PROBE_EVERY_MIN };
+
+    /// Counts an idle period, and returns whether it spins.
+    fn take_spin(&mut self) -> bool {
+        let spins = self.is_spinning_useful() || self.periods_since_spin + 1 >= self.probe_every;
+        self.periods_since_spin = if spins { 0 } else { self.periods_since_spin + 1 };
+        spins
     }
 
     fn is_spinning_useful(&self) -> bool {
@@ -118,7 +233,7 @@ mod tests {
                 at += 500;
             }
             spun += if period + 1000 >= periods { at } else { 0 };
-            waiter.worked();
+            waiter.worked(Nanos(start + at));
         }
         (slept, spun)
     }
@@ -136,13 +251,13 @@ mod tests {
     fn failed_probes_back_off_until_one_hits() {
         let mut waiter = Waiter::new(WaitMode::Balanced);
         let spun = idle(&mut waiter, 4000, 50_000).1;
-        assert!((3..=4).contains(&(spun / BALANCED_SPIN_NANOS)), "{spun} ns in a thousand periods");
+        assert!((3..=4).contains(&(spun / SHORT_SPIN_NANOS)), "{spun} ns in a thousand periods");
         idle(&mut waiter, 256, 8_000);
-        assert!(waiter.is_spinning_useful());
+        assert!(waiter.records[0].is_spinning_useful());
         idle(&mut waiter, 20, 50_000);
-        assert!(!waiter.is_spinning_useful());
+        assert!(!waiter.records[0].is_spinning_useful());
         idle(&mut waiter, 32, 8_000);
-        assert!(waiter.is_spinning_useful());
+        assert!(waiter.records[0].is_spinning_useful());
     }
 
     #[test]
@@ -152,7 +267,65 @@ mod tests {
             idle(&mut waiter, 3, 8_000);
             idle(&mut waiter, 1, 50_000);
         }
-        assert!(waiter.is_spinning_useful());
+        assert!(waiter.records[0].is_spinning_useful());
+    }
+
+    const REQUESTER: Peer = Peer::Connection { slot: 0 };
+    const RESPONDER: Peer = Peer::Connection { slot: 1 };
+
+    /// One idle period of `nanos` after a turn of `peer`, polled every `poll_nanos`. Returns the time spun.
+    fn wait(waiter: &mut Waiter, now: &mut u64, peer: Option<Peer>, nanos: u64, poll_nanos: u64) -> u64 {
+        peer.into_iter().for_each(|peer| waiter.note_exchange(peer));
+        let mut spun = 0;
+        while spun < nanos && !waiter.should_sleep(Nanos(*now + spun)) {
+            spun += poll_nanos;
+        }
+        *now += nanos.max(spun);
+        waiter.worked(Nanos(*now));
+        spun
+    }
+
+    #[test]
+    fn rare_requests_spin_for_the_reply_but_not_for_the_next_request() {
+        let (waiter, now, mut wasted) = (&mut Waiter::new(WaitMode::Balanced), &mut 0, 0);
+        for _ in 0..4000 {
+            assert_eq!(wait(waiter, now, Some(REQUESTER), 150_000, 1000), 150_000);
+            wasted += wait(waiter, now, Some(RESPONDER), 10_000_000, 1000);
+        }
+        assert!(wasted / 4000 < 2000, "{wasted} ns");
+    }
+
+    #[test]
+    fn one_way_traffic_gets_no_long_spin_even_after_an_exchange() {
+        let (waiter, now) = (&mut Waiter::new(WaitMode::Balanced), &mut 0);
+        assert_eq!(wait(waiter, now, Some(REQUESTER), 100_000, 1000), 100_000);
+        let spun: u64 = (0..1000).map(|_| wait(waiter, now, None, 100_000, 1000)).sum();
+        assert!(spun < 1000 * 1000, "{spun} ns");
+    }
+
+    #[test]
+    fn a_wait_for_the_disk_ends_the_exchange() {
+        let (waiter, now) = (&mut Waiter::new(WaitMode::Balanced), &mut 0);
+        waiter.note_exchange(REQUESTER);
+        waiter.must_sleep();
+        waiter.worked(Nanos(0));
+        assert_eq!(wait(waiter, now, None, 100_000, 1000), SHORT_SPIN_NANOS);
+    }
+
+    #[test]
+    fn long_spins_stop_beside_a_busy_process_and_resume_after_it() {
+        let (waiter, now) = (&mut Waiter::new(WaitMode::Balanced), &mut 0);
+        let mut lost_slices = 0;
+        for _ in 0..100_000 {
+            waiter.note_exchange(REQUESTER);
+            let spins = !waiter.should_sleep(Nanos(*now)) && waiter.awaits_peer();
+            lost_slices += u32::from(spins);
+            *now += if spins { 3_000_000 } else { 200_000 };
+            waiter.worked(Nanos(*now));
+        }
+        assert!((5..10).contains(&lost_slices), "{lost_slices} in 20 s");
+        *now += PAUSE_NANOS_MAX;
+        assert_eq!(wait(waiter, now, Some(REQUESTER), 100_000, 1000), 100_000);
     }
 
     #[test]
