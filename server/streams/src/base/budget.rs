@@ -36,6 +36,15 @@ impl Budget {
         result
     }
 
+    /// Runs `work` with at most `steps` of the budget.
+    pub fn portion<R>(&mut self, steps: i64, work: impl FnOnce(&mut Budget) -> R) -> R {
+        let kept = self.0 - self.0.min(steps);
+        self.0 -= kept;
+        let result = work(self);
+        self.0 += kept;
+        result
+    }
+
     /// Charges `steps`, or returns [`Poll::Pending`] without charging if the budget is already spent.
     pub fn take(&mut self, steps: usize) -> Poll<()> {
         if self.is_spent() {

@@ -1,5 +1,6 @@
 //! Subject filters: sets of literal and wildcard patterns.
 
+use compact_str::CompactString;
 use ringbolt_protocol::subject::Pattern;
 pub use ringbolt_protocol::subject::{covers, is_literal, overlap};
 
@@ -52,9 +53,58 @@ impl Filter {
             || self.wildcards.iter().any(|pattern| covers(pattern, subject))
     }
 
+    pub fn patterns(&self) -> impl Iterator<Item = &String> {
+        self.literals.iter().chain(&self.wildcards)
+    }
+
+    /// The approximate memory of the patterns.
+    pub fn bytes(&self) -> usize {
+        self.patterns().map(|pattern| 48 + pattern.len()).sum()
+    }
+
+    /// The literals that do not sort before `subject`.
+    pub fn literals_from(&self, subject: &str) -> &[String] {
+        &self.literals[self.literals.partition_point(|literal| literal.as_str() < subject)..]
+    }
+
+    /// A text such that no pattern matches anything from `subject` up to it, in the order of bytes. `None` if
+    /// no pattern matches anything from `subject` on.
+    pub fn lowest_from(&self, subject: &str) -> Option<CompactString> {
+        let literal = self.literals_from(subject).first().map(CompactString::from);
+        let bounds = self.wildcards.iter().filter_map(|pattern| lowest_from(pattern, subject));
+        bounds.map(CompactString::from_iter).chain(literal).min()
+    }
+
     /// The cost of [`Filter::matches`] in budget steps.
     pub fn steps(&self, subject: &str) -> usize {
         1 + self.wildcards.iter().map(|pattern| pattern.len() + subject.len()).sum::<usize>() / 32
+    }
+}
+
+/// [`Filter::lowest_from`] for one pattern. The text is in two parts.
+fn lowest_from<'a>(mut pattern: &'a str, subject: &'a str) -> Option<[&'a str; 2]> {
+    // The length of the subject's tokens that match so far, with their dots.
+    let mut matched = 0;
+    // Follows all subjects that share the tokens up to the last `*`, because `/` follows the dot.
+    let mut next_branch = None;
+    loop {
+        let tokens =
+            pattern.split_inclusive('.').take_while(|token| !matches!(*token, "*" | "*." | ">" | ">."));
+        let (fixed, wild) = pattern.split_at(tokens.map(str::len).sum());
+        let (head, rest) = subject.split_at(matched);
+        if rest < fixed {
+            return Some([head, fixed]);
+        }
+        let Some(rest) = rest.strip_prefix(fixed).filter(|rest| rest.is_empty() || !wild.is_empty()) else {
+            return next_branch;
+        };
+        let Some(token_length) = rest.find('.').filter(|_| wild.starts_with('*')) else {
+            return Some([subject, ""]);
+        };
+        matched += fixed.len() + token_length + 1;
+        next_branch = Some([&subject[..matched - 1], "/"]);
+        let Some(later) = wild.strip_prefix("*.") else { return next_branch };
+        pattern = later;
     }
 }
 

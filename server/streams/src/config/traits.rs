@@ -14,7 +14,7 @@ pub struct Traits {
     /// Only the server may acknowledge. Many users may publish to all ack subjects, which would let them read
     /// and delete sessions.
     pub has_private_acks: bool,
-    /// A batch get is a page: it is not counted first, and it searches sorted subjects.
+    /// A batch get is a page: it is not counted first.
     pub has_paged_reads: bool,
     /// Clients renew the TTLs of their records, so expiry pauses after a forward step of the time.
     pub has_renewed_records: bool,

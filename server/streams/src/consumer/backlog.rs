@@ -65,13 +65,15 @@ impl Backlog {
         }
         // If each subject has only one message, no search is needed.
         if self.is_listing() && messages.count == messages.subject_count() {
-            *self = Backlog::new(self.next, 0, self.tally);
+            *self = Backlog::new(self.next, 0, self.tally.clone());
         }
-        while let Some(cursor) = &mut self.listing {
-            match ready!(messages.next_last(filter, self.next..self.last_per_subject_end, cursor, budget)) {
-                Some(sequence) => self.last_per_subject.insert(sequence),
-                None => self.listing = None,
-            }
+        if let Some(cursor) = &mut self.listing {
+            let range = self.next..self.last_per_subject_end;
+            ready!(messages.visit_lasts(filter, range, cursor, budget, |sequence| {
+                self.last_per_subject.insert(sequence);
+                None::<()>
+            }));
+            self.listing = None;
         }
         self.tally.move_to(self.all_from(), filter, messages, budget)
     }
@@ -123,16 +125,16 @@ impl Backlog {
     }
 
     /// Counts a message that the stream has just stored.
-    pub fn stored(&mut self, entry: Entry) {
+    pub fn stored(&mut self, entry: Entry, subject: &str) {
         if self.count() == 0 && self.is_counted() {
             self.skip_to(entry.sequence);
         }
-        self.tally.count += u64::from(self.tally.includes(entry));
+        self.tally.count += u64::from(self.tally.includes(entry, || subject));
     }
 
     /// Call this before the message is removed.
     pub fn removing(&mut self, entry: Entry, messages: &Messages) {
-        self.tally.count -= u64::from(self.tally.includes(entry));
+        self.tally.count -= u64::from(self.tally.includes(entry, || messages.subject(entry)));
         if !self.last_per_subject.remove(entry.sequence) || messages.is_only(entry) {
             return;
         }
@@ -154,8 +156,8 @@ impl Backlog {
     }
 
     /// Asserts that the counts agree with `entries`, the index entries of all matching messages.
-    pub fn check(&self, entries: impl Iterator<Item = Entry> + Clone) {
-        let counted = entries.clone().filter(|&entry| self.tally.includes(entry));
+    pub fn check(&self, messages: &Messages, entries: impl Iterator<Item = Entry> + Clone) {
+        let counted = entries.clone().filter(|&entry| self.tally.includes(entry, || messages.subject(entry)));
         assert_eq!(self.tally.count, counted.count() as u64, "num_pending");
         let early = entries.filter(|entry| (self.next..self.last_per_subject_end).contains(&entry.sequence));
         let subject = |entry: Entry| (entry.subject, entry.is_named().then_some(entry.sequence));

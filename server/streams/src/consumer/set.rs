@@ -137,7 +137,7 @@ impl Consumers {
         for key in keys.drain(..) {
             // This changes none of the totals that `change` maintains.
             let Consumer { backlog, config, .. } = &mut *self.all[key];
-            backlog.stored(entry);
+            backlog.stored(entry, subject);
             if backlog.count() == 1 || config.priority_policy == PriorityPolicy::Overflow {
                 self.scheduler.wake(key);
             }

@@ -256,7 +256,7 @@ impl Consumer {
         self.times.replayed = None;
         self.is_held = true;
         self.dispatch = None;
-        self.reset_backlog(self.backlog.tally);
+        self.reset_backlog(self.backlog.tally.clone());
     }
 
     /// The ack floor to report. A durable group delivers out of order, so its floor must also stay below the
@@ -286,7 +286,7 @@ impl Consumer {
         self.progress = self.committed.working_copy();
         self.is_rewound = false;
         self.dispatch = None;
-        self.reset_backlog(self.backlog.tally);
+        self.reset_backlog(self.backlog.tally.clone());
     }
 
     /// Ends the waiting pull requests, because this node no longer serves the stream. Returns whether the
@@ -440,7 +440,7 @@ impl Consumer {
             let mut permitted = group.tasks.iter().flat_map(|tasks| tasks.limiter.permitted());
             assert!(permitted.all(|job| self.lanes().staged.contains(&job)), "only staged jobs have permits");
         }
-        self.backlog
-            .check(entries.iter().copied().filter(|&entry| self.filter.matches(messages.subject(entry))));
+        let matching = entries.iter().copied().filter(|&entry| self.filter.matches(messages.subject(entry)));
+        self.backlog.check(messages, matching);
     }
 }

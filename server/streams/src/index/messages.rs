@@ -5,6 +5,7 @@ use super::chunks::Chunks;
 use super::occurrences::Occurrences;
 use super::page::{Entry, HAS_HEADERS, NAMED, Page};
 use super::pager::{Load, Pager};
+use super::selections::Selections;
 use super::sequences::Sequences;
 use super::subjects::{GROUP_LENGTH, Subject, Subjects};
 use super::task_directory::TaskDirectory;
@@ -79,6 +80,7 @@ pub struct Messages {
     pub(super) listed_max: usize,
     pub chunks: Chunks,
     pub subjects: Subjects,
+    pub(super) selections: Selections,
     /// Set if rows may be named. See [`super::named_rows`].
     pub(super) tasks: Option<Box<TaskDirectory>>,
     /// Groups of purged subjects whose memory is not freed yet.
@@ -149,6 +151,7 @@ impl Messages {
     pub fn resident_bytes(&self) -> usize {
         self.chunks.weight[RESIDENT]
             + self.subjects.bytes()
+            + self.selections.bytes()
             + self.tasks.as_ref().map_or(0, |tasks| tasks.bytes())
             + self.purged_subjects.len() * GROUP_LENGTH * size_of::<Subject>()
     }
@@ -188,6 +191,24 @@ impl Messages {
 
     pub fn contains(&self, sequence: u64) -> Poll<bool> {
         self.pager.find(&self.chunks, sequence).map(|found| found.is_some())
+    }
+
+    /// Skips the messages that follow `sequence` without a gap, up to the end of its chunk. Returns
+    /// `sequence` if it has no message.
+    pub fn skip_present(&self, sequence: u64, budget: &mut Budget) -> Poll<u64> {
+        let Some((key, chunk, first)) = ready!(self.pager.find(&self.chunks, sequence)) else {
+            return Poll::Ready(sequence);
+        };
+        let summary = &chunk.summary;
+        if summary.end - summary.first_sequence() == u64::from(summary.live_rows) {
+            return Poll::Ready(summary.end);
+        }
+        let page = ready!(self.pager.page(key, chunk));
+        let rows = (first..page.rows()).zip(sequence..);
+        let present =
+            rows.take_while(|&(row, next)| summary.is_live(row) && page.sequence(row) == next).count();
+        budget.charge(present / 16);
+        Poll::Ready(sequence + present as u64)
     }
 
     pub fn get(&self, sequence: u64) -> Poll<Option<Entry>> {
@@ -331,6 +352,9 @@ impl Messages {
         }
         if empties_chunk {
             self.chunks.remove(key);
+            if self.count == 0 {
+                self.selections = Selections::default();
+            }
             return;
         }
         let is_wasteful = self.chunks.change(key, |chunk| {
@@ -353,6 +377,7 @@ impl Messages {
             self.unreadable = Sequences::None;
             self.unreadable_bytes = 0;
             self.purged_subjects = self.subjects.clear();
+            self.selections = Selections::default();
             self.chunks.purge();
             if let Some(tasks) = &mut self.tasks {
                 tasks.purge();
@@ -397,6 +422,7 @@ impl Messages {
         deadline: impl Fn(Entry) -> Option<(u64, u64)>,
     ) {
         self.check_names(entries, &name_of);
+        self.subjects.check();
         let size = |&entry: &Entry| self.size(name_of(entry), entry.flags & HAS_HEADERS != 0, entry.bytes);
         let bytes = entries.iter().map(size).sum();
         assert_eq!((self.count, self.bytes), (entries.len() as u64, bytes));

@@ -129,6 +129,12 @@ impl Occurrences {
         }
     }
 
+    /// Ascending ranges that together contain all messages.
+    pub fn spans(&self) -> impl Iterator<Item = Range<u64>> {
+        let from = |start| self.at_least(start).map(Hint::range);
+        std::iter::successors(from(0), move |span| from(span.end))
+    }
+
     /// Where to look for the last message before `end`. `None` if there is no such message.
     pub fn before(&self, end: u64) -> Option<Hint> {
         match self {

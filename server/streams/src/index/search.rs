@@ -1,19 +1,35 @@
 //! Finds messages by subject and by time, without reading bodies. A search that returns `Pending` has
 //! narrowed its range and continues from there.
+//!
+//! A filter with a few subjects follows their occurrences, and one with many follows its
+//! [selection](super::selections). Rows are compared by name if most of them match, and while the subjects
+//! are not sorted.
 
+use super::chunk::Chunk;
 use super::messages::Messages;
 use super::occurrences::Hint;
 use super::page::{Entry, Page};
+use super::selections::Extent;
+use super::subject_walk::SubjectWalk;
 use super::task_matcher::TaskMatcher;
 use crate::base::budget::Budget;
-use crate::base::filter::{Filter, covers};
+use crate::base::filter::Filter;
 use std::ops::Range;
 use std::task::{Poll, ready};
 
-/// Up to this many literal subjects are compared by number. Larger filters are compared by name.
+/// Up to this many subjects are compared by number. Larger filters are compared by name.
 const NUMBERS_MAX: usize = 32;
-/// Up to this many sorted subjects are compared with a wildcard filter.
-const CANDIDATES_MAX: usize = 256;
+/// Up to this many patterns are looked up anew by each search.
+const LOOKED_UP_MAX: usize = 256;
+/// What that may cost, and how much more for each pattern.
+const LOOKUP_STEPS: i64 = 512;
+const PATTERN_STEPS: i64 = 32;
+/// A filter with more patterns gets no selection, because finding that again would cost more than it saves.
+const SELECTED_MAX: usize = 1024;
+/// What a search spends on the nearest rows before it looks up subjects.
+const NEARBY_STEPS: i64 = 16;
+/// A scan and an incomplete selection alternate in portions of this many steps.
+const PORTION_STEPS: i64 = 128;
 /// Rows compared by number per step.
 const ROWS_PER_STEP: usize = 16;
 
@@ -40,13 +56,26 @@ impl Direction {
             Direction::Backward => range.end = covered.start.max(range.start).min(range.end),
         }
     }
+
+    /// Removes everything from `range` that precedes `rest` in this direction.
+    fn advance_to_rest(self, range: &mut Range<u64>, rest: &Range<u64>) {
+        let next = if self == Direction::Forward { rest.start } else { rest.end };
+        self.advance_past(range, next..next);
+    }
 }
 
-/// The position of [`Messages::next_last`].
-#[derive(Clone, Copy, Debug, Default)]
+/// Whether comparing all rows of a range costs less than looking up a filter's subjects.
+fn is_short(range: &Range<u64>) -> bool {
+    range.end.saturating_sub(range.start) <= NUMBERS_MAX as u64
+}
+
+/// The position of [`Messages::visit_lasts`].
+#[derive(Clone, Debug, Default)]
 pub struct SubjectCursor {
-    /// An index into the filter's literals, or a subject number if the filter is not literal.
-    subject: usize,
+    /// An index into the filter's literals, if it has no other patterns.
+    literal: usize,
+    /// The position among the subjects of any other filter, and the number of the one that is searched.
+    walk: Option<(SubjectWalk, Option<u32>)>,
     /// The end of the range that remains to be searched for this subject, once its search has begun.
     searched_to: Option<u64>,
     /// With named rows, subjects are found by a backward scan: the end of the range that remains.
@@ -65,10 +94,11 @@ impl Messages {
             return self.with_task_matcher(filter, budget, search);
         }
         if !filter.is_literal() || filter.literals.len() > NUMBERS_MAX {
-            if !filter.wildcards.is_empty() && self.subjects.sorted().is_some() {
+            if !filter.wildcards.is_empty() && self.subjects.is_sorted() {
                 // The lookup is repeated when a search resumes, so it must not take the search's budget.
                 let mut lookup = Budget(0);
-                let numbers = self.few_subjects(filter, &mut lookup);
+                let has_many = self.selections.has(filter, &mut lookup);
+                let numbers = if has_many { None } else { self.few_subjects(filter, &mut lookup) };
                 let result =
                     search(numbers.as_deref().map_or(Matcher::Names(filter), Matcher::Numbers), budget);
                 budget.0 += lookup.0;
@@ -104,26 +134,27 @@ impl Messages {
     /// The subjects that a wildcard filter matches, if the sorted index shows that they are few.
     #[inline(never)]
     pub(super) fn few_subjects(&self, filter: &Filter, budget: &mut Budget) -> Option<Vec<u32>> {
-        let sorted = self
-            .subjects
-            .sorted()
-            .filter(|_| filter.literals.len() + filter.wildcards.len() <= CANDIDATES_MAX)?;
+        if !self.subjects.is_sorted() || filter.patterns().count() > LOOKED_UP_MAX {
+            return None;
+        }
         let mut numbers: Vec<u32> =
             filter.literals.iter().filter_map(|name| self.subjects.number(name)).collect();
-        let mut candidates = 0..CANDIDATES_MAX;
-        for pattern in &filter.wildcards {
-            let fixed = pattern.split('.').take_while(|token| !matches!(*token, "*" | ">"));
-            let prefix = &pattern[..fixed.map(|token| token.len() + 1).sum()];
-            budget.charge(8);
-            for (name, number) in sorted.starting_with(prefix) {
-                candidates.next().filter(|_| numbers.len() <= NUMBERS_MAX)?;
-                budget.charge(1 + name.len() / 64);
-                numbers.extend(covers(pattern, name).then_some(number));
-            }
-        }
+        let steps = LOOKUP_STEPS + PATTERN_STEPS * filter.wildcards.len() as i64;
+        let mut lookup = Budget(steps);
+        // One pattern at a time, so that a subject is not compared with all.
+        let is_complete = filter.wildcards.iter().all(|pattern| {
+            let part = Filter::new([pattern.as_str()]);
+            let mut walk = SubjectWalk::new(&part, &self.subjects);
+            let overflow = walk.resume(&part, &self.subjects, &mut lookup, |number, _| {
+                numbers.push(number);
+                (numbers.len() > NUMBERS_MAX).then_some(())
+            });
+            overflow == Poll::Ready(None)
+        });
+        budget.0 += lookup.0 - steps;
         numbers.sort_unstable();
         numbers.dedup();
-        (numbers.len() <= NUMBERS_MAX).then_some(numbers)
+        (is_complete && numbers.len() <= NUMBERS_MAX).then_some(numbers)
     }
 
     /// Removes the part of `range` in which these subjects are known to have no message.
@@ -164,6 +195,115 @@ impl Messages {
         budget: &mut Budget,
         mut visit: impl FnMut(&Page, usize) -> Option<R>,
     ) -> Poll<Option<R>> {
+        match matcher {
+            Matcher::Names(filter) if !is_short(range) && self.can_select(filter) => {
+                self.scan_selection(filter, direction, range, budget, &mut visit)
+            }
+            _ => self.scan_rows(matcher, direction, range, budget, visit),
+        }
+    }
+
+    fn can_select(&self, filter: &Filter) -> bool {
+        SubjectWalk::can_skip(filter, &self.subjects)
+            && !self.has_named_rows()
+            && filter.patterns().count() <= SELECTED_MAX
+    }
+
+    /// Scans the spans of a filter's selection. Until that is complete, it gets as many steps as a scan of
+    /// all rows does, so the search costs at most about twice what the better one would.
+    #[inline(never)]
+    fn scan_selection<R>(
+        &self,
+        filter: &Filter,
+        direction: Direction,
+        range: &mut Range<u64>,
+        budget: &mut Budget,
+        visit: &mut dyn FnMut(&Page, usize) -> Option<R>,
+    ) -> Poll<Option<R>> {
+        let is_forward = direction == Direction::Forward;
+        let stored = self.span();
+        let extent = Extent { subjects: &self.subjects, messages: self.count, end: stored.end };
+        loop {
+            let rest = range.start.max(stored.start)..range.end.min(stored.end);
+            if rest.is_empty() {
+                break;
+            }
+            ready!(budget.take(0));
+            // The scan must advance, so the lookup is charged afterwards.
+            let mut lookup = Budget(PORTION_STEPS);
+            let (mut span, steps) =
+                match self.selections.next_span(filter, &rest, is_forward, extent, &mut lookup) {
+                    Poll::Ready(Some(span)) => (span, i64::MAX),
+                    Poll::Ready(None) => {
+                        budget.0 += lookup.0 - PORTION_STEPS;
+                        break;
+                    }
+                    Poll::Pending => (rest, PORTION_STEPS),
+                };
+            let (found, is_spent) = budget.portion(steps, |budget| {
+                let found = self.scan_rows(Matcher::Names(filter), direction, &mut span, budget, &mut *visit);
+                (found, budget.is_spent())
+            });
+            budget.0 += lookup.0 - PORTION_STEPS;
+            direction.advance_to_rest(range, &span);
+            match found {
+                Poll::Ready(None) => {}
+                Poll::Pending if is_spent => {}
+                Poll::Ready(Some(_)) | Poll::Pending => return found,
+            }
+        }
+        direction.advance_past(range, 0..u64::MAX);
+        Poll::Ready(None)
+    }
+
+    /// Compares the first few rows of `range`, if they are in memory. A filter that matches much of the
+    /// stream then needs no lookup of its subjects.
+    #[inline(never)]
+    fn find_nearby(
+        &self,
+        filter: &Filter,
+        direction: Direction,
+        range: &mut Range<u64>,
+        budget: &mut Budget,
+    ) -> Option<Entry> {
+        let (key, chunk) =
+            self.first_chunk(direction, range).filter(|(_, chunk)| chunk.resident.is_some())?;
+        let mut rows = range.start.max(key)..range.end.min(chunk.summary.end);
+        let found = budget.portion(NEARBY_STEPS, |budget| {
+            self.scan_rows(Matcher::Names(filter), direction, &mut rows, budget, |page, row| {
+                Some(page.entry(row))
+            })
+        });
+        direction.advance_to_rest(range, &rows);
+        if let Poll::Ready(entry) = found { entry } else { None }
+    }
+
+    /// Whether a search for the filter would begin with a costly lookup of its subjects.
+    #[inline]
+    fn needs_lookup(&self, filter: &Filter) -> bool {
+        (!filter.wildcards.is_empty() || filter.literals.len() > NUMBERS_MAX) && self.can_select(filter)
+    }
+
+    /// The first chunk in this direction that overlaps `range`.
+    #[inline]
+    fn first_chunk(&self, direction: Direction, range: &Range<u64>) -> Option<(u64, &Chunk)> {
+        let next = match direction {
+            Direction::Forward => self.chunks.at_least(range.start),
+            Direction::Backward => self.chunks.at_most(range.end.saturating_sub(1)),
+        };
+        next.filter(|(key, chunk)| range.start.max(*key) < range.end.min(chunk.summary.end))
+    }
+
+    /// Like [`Messages::scan`], without a selection.
+    #[inline]
+    fn scan_rows<R>(
+        &self,
+        matcher: Matcher<'_>,
+        direction: Direction,
+        range: &mut Range<u64>,
+        budget: &mut Budget,
+        mut visit: impl FnMut(&Page, usize) -> Option<R>,
+    ) -> Poll<Option<R>> {
         let is_forward = direction == Direction::Forward;
         loop {
             match matcher {
@@ -172,13 +312,7 @@ impl Messages {
                 Matcher::All | Matcher::Names(_) => {}
             }
             let Range { start, end } = *range;
-            let next = if is_forward {
-                self.chunks.at_least(start)
-            } else {
-                self.chunks.at_most(end.saturating_sub(1))
-            };
-            let Some((key, chunk)) = next.filter(|(key, chunk)| start.max(*key) < end.min(chunk.summary.end))
-            else {
+            let Some((key, chunk)) = self.first_chunk(direction, range) else {
                 direction.advance_past(range, 0..u64::MAX);
                 return Poll::Ready(None);
             };
@@ -208,7 +342,7 @@ impl Messages {
                     Matcher::Names(filter) => {
                         let name = self.subjects.name_of(page, row);
                         budget.charge(filter.steps(name));
-                        filter.matches(name)
+                        self.subjects.compare(filter, name)
                     }
                 };
                 let result = if matches { visit(page, row) } else { None };
@@ -226,8 +360,13 @@ impl Messages {
 
     /// Returns the first matching message in `range`, and moves the start of `range` past it.
     pub fn next(&self, filter: &Filter, range: &mut Range<u64>, budget: &mut Budget) -> Poll<Option<Entry>> {
-        let is_short =
-            !filter.wildcards.is_empty() && range.end.saturating_sub(range.start) <= NUMBERS_MAX as u64;
+        let is_short = !filter.wildcards.is_empty() && is_short(range);
+        if !is_short
+            && self.needs_lookup(filter)
+            && let Some(entry) = self.find_nearby(filter, Direction::Forward, range, budget)
+        {
+            return Poll::Ready(Some(entry));
+        }
         let mut search = |matcher: Matcher<'_>, budget: &mut Budget| {
             self.scan(matcher, Direction::Forward, range, budget, |page, row| Some(page.entry(row)))
         };
@@ -253,6 +392,11 @@ impl Messages {
             let found = ready!(self.named_in(name, range));
             range.end = found.unwrap_or(range.start.min(range.end));
             return Poll::Ready(found);
+        }
+        if self.needs_lookup(filter)
+            && let Some(entry) = self.find_nearby(filter, Direction::Backward, range, budget)
+        {
+            return Poll::Ready(Some(entry.sequence));
         }
         self.with_matcher(filter, budget, |matcher, budget| self.scan_back(matcher, range, budget))
     }
@@ -309,38 +453,83 @@ impl Messages {
         found
     }
 
-    /// For the next matching subject that has messages in `range`, the sequence of the last one.
-    pub fn next_last(
+    /// For each matching subject that has messages in `range`, passes the sequence of the last one to
+    /// `visit`, until that returns a value.
+    pub fn visit_lasts<R>(
         &self,
         filter: &Filter,
         range: Range<u64>,
         cursor: &mut SubjectCursor,
         budget: &mut Budget,
-    ) -> Poll<Option<u64>> {
-        if self.has_named_rows() && !filter.is_literal() {
-            return self.scan_for_last(filter, range, cursor, budget);
+        mut visit: impl FnMut(u64) -> Option<R>,
+    ) -> Poll<Option<R>> {
+        if !filter.is_literal() && !self.has_named_rows() {
+            return self.walk_to_lasts(filter, range, cursor, budget, visit);
         }
-        let count =
-            if filter.is_literal() { filter.literals.len() } else { self.subjects.numbers() as usize };
-        while cursor.subject < count {
-            ready!(budget.take(2));
-            let subject = if filter.is_literal() {
-                self.subjects.number(&filter.literals[cursor.subject])
+        loop {
+            let last = if filter.is_literal() {
+                self.next_last_of_literals(&filter.literals, range.clone(), cursor, budget)
             } else {
-                let name = &self.subjects.at(cursor.subject as u32).name;
-                budget.charge(filter.steps(name));
-                filter.matches(name).then_some(cursor.subject as u32)
+                self.scan_for_last(filter, range.clone(), cursor, budget)
             };
+            let Some(last) = ready!(last) else { return Poll::Ready(None) };
+            if let Some(result) = visit(last) {
+                return Poll::Ready(Some(result));
+            }
+        }
+    }
+
+    fn walk_to_lasts<R>(
+        &self,
+        filter: &Filter,
+        range: Range<u64>,
+        cursor: &mut SubjectCursor,
+        budget: &mut Budget,
+        mut visit: impl FnMut(u64) -> Option<R>,
+    ) -> Poll<Option<R>> {
+        let SubjectCursor { walk, searched_to, .. } = cursor;
+        let (walk, searched) = walk.get_or_insert_with(|| (SubjectWalk::new(filter, &self.subjects), None));
+        let stop = ready!(walk.resume(filter, &self.subjects, budget, |number, budget| {
+            budget.charge(2);
+            // The subject whose search was interrupted may be gone.
+            let end = searched_to.take().filter(|_| *searched == Some(number));
+            let mut rest = range.start..end.unwrap_or(range.end);
+            match budget.overdraw(|budget| self.scan_back(Matcher::Numbers(&[number]), &mut rest, budget)) {
+                Poll::Ready(last) => last.and_then(&mut visit).map(Poll::Ready),
+                Poll::Pending => {
+                    *searched = Some(number);
+                    *searched_to = Some(rest.end);
+                    Some(Poll::Pending)
+                }
+            }
+        }));
+        let Some(stop) = stop else { return Poll::Ready(None) };
+        let result = ready!(stop);
+        walk.pass();
+        Poll::Ready(Some(result))
+    }
+
+    /// The next of the last sequences, for subjects that may have named rows instead of numbers.
+    fn next_last_of_literals(
+        &self,
+        literals: &[String],
+        range: Range<u64>,
+        cursor: &mut SubjectCursor,
+        budget: &mut Budget,
+    ) -> Poll<Option<u64>> {
+        while let Some(name) = literals.get(cursor.literal) {
+            ready!(budget.take(2));
             let mut rest = range.start..cursor.searched_to.unwrap_or(range.end);
-            let matcher = Matcher::Numbers(subject.as_slice());
-            let found = if subject.is_none() && filter.is_literal() {
-                self.named_in(&filter.literals[cursor.subject], &rest)
-            } else {
-                budget.overdraw(|budget| self.scan_back(matcher, &mut rest, budget))
+            let found = match self.subjects.number(name) {
+                Some(number) => {
+                    budget.overdraw(|budget| self.scan_back(Matcher::Numbers(&[number]), &mut rest, budget))
+                }
+                None => self.named_in(name, &rest),
             };
             cursor.searched_to = Some(rest.end);
             let found = ready!(found);
-            *cursor = SubjectCursor { subject: cursor.subject + 1, ..SubjectCursor::default() };
+            cursor.literal += 1;
+            cursor.searched_to = None;
             if found.is_some() {
                 return Poll::Ready(found);
             }
@@ -348,7 +537,7 @@ impl Messages {
         Poll::Ready(None)
     }
 
-    /// Like [`Messages::next_last`], by rows. Subjects may move between the table and the pages meanwhile.
+    /// The next of the last sequences, by rows. Subjects may move between the table and the pages meanwhile.
     #[inline(never)]
     fn scan_for_last(
         &self,

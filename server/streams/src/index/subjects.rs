@@ -6,13 +6,19 @@ use super::sequences::{bit, first_bit};
 use super::sorted_subjects::SortedSubjects;
 use super::table::{ENTRY_BYTES, Table};
 use crate::base::budget::Budget;
+use crate::base::filter::Filter;
 use compact_str::CompactString;
 use ringbolt_protocol::swar;
+use std::cell::Cell;
 use std::task::{Poll, ready};
 use twox_hash::XxHash3_64;
 
 /// The number of subjects per allocation.
 pub const GROUP_LENGTH: usize = 1024;
+/// The subjects are sorted once wildcard filters have been compared with this many names in vain.
+const MISSES_MAX: u32 = 1024;
+/// A match makes up for this many misses, so a filter that matches much of a stream has nothing sorted.
+const MISSES_PER_MATCH: u32 = 16;
 
 #[derive(Debug, Default)]
 pub struct Subject {
@@ -42,12 +48,18 @@ pub struct Subjects {
     table: Table,
     /// Set by [`Subjects::sort`].
     sorted: Option<Box<SortedSubjects>>,
+    /// See [`MISSES_MAX`].
+    misses: Cell<u32>,
     /// The memory that the subjects own outside `groups`.
     heap_bytes: usize,
     /// A bit per number that changed since a checkpoint saved it.
     unsaved: Vec<u64>,
     /// All subjects that checkpoints have saved were removed since.
     pub was_cleared: bool,
+}
+
+fn subject_at(groups: &[Vec<Subject>], number: u32) -> &Subject {
+    &groups[number as usize / GROUP_LENGTH][number as usize % GROUP_LENGTH]
 }
 
 impl Subjects {
@@ -70,31 +82,62 @@ impl Subjects {
             + self.count() * ENTRY_BYTES
             + self.free.capacity() * 4
             + self.heap_bytes
-            + self.sorted.as_ref().map_or(0, |sorted| sorted.bytes)
+            + self.sorted.as_ref().map_or(0, |sorted| sorted.bytes())
     }
 
-    /// The subjects in order, if that index is complete.
-    pub fn sorted(&self) -> Option<&SortedSubjects> {
-        self.sorted.as_deref().filter(|sorted| sorted.next.is_none())
+    /// Whether a filter matches a name that a scan has come to. Many misses ask for the sorted index.
+    #[inline]
+    pub fn compare(&self, filter: &Filter, name: &str) -> bool {
+        let matches = filter.matches(name);
+        let misses = self.misses.get();
+        if misses < MISSES_MAX && !filter.wildcards.is_empty() {
+            self.misses.set(if matches { misses.saturating_sub(MISSES_PER_MATCH) } else { misses + 1 });
+        }
+        matches
+    }
+
+    /// Whether searches have asked for the sorted index, and it is not complete.
+    pub fn wants_sorting(&self) -> bool {
+        self.misses.get() == MISSES_MAX && !self.is_sorted()
+    }
+
+    pub fn is_sorted(&self) -> bool {
+        self.sorted.as_ref().is_some_and(|sorted| sorted.is_complete())
     }
 
     /// Builds the sorted index, which is kept up to date from then on.
     pub fn sort(&mut self, budget: &mut Budget) -> Poll<()> {
-        let sorted = self.sorted.get_or_insert_with(|| Box::new(SortedSubjects::unbuilt()));
-        while let Some(number) = sorted.next.filter(|&next| next < self.numbers) {
-            let subject = &self.groups[number as usize / GROUP_LENGTH][number as usize % GROUP_LENGTH];
-            ready!(budget.take(8 + subject.name.len() / 32));
-            if subject.occurrences.count() > 0 {
-                sorted.insert(&subject.name, number);
+        let Subjects { sorted, groups, numbers, .. } = self;
+        let sorted = sorted.get_or_insert_with(|| Box::new(SortedSubjects::new(*numbers)));
+        while !sorted.is_complete() {
+            ready!(budget.take(1));
+            if let Some(number) = sorted.pop_unsorted()
+                && subject_at(groups, number).occurrences.count() > 0
+            {
+                budget.charge(12 + subject_at(groups, number).name.len() / 16);
+                sorted.insert(number, &|number| &subject_at(groups, number).name);
             }
-            sorted.next = Some(number + 1);
         }
-        sorted.next = None;
         Poll::Ready(())
     }
 
+    /// The numbers and names of the subjects from `name` on, in order. Requires [`Subjects::is_sorted`].
+    pub fn sorted_from<'a>(&'a self, name: &str) -> impl Iterator<Item = (u32, &'a str)> + use<'a> {
+        let name_of = move |number| self.at(number).name.as_str();
+        let sorted = self.sorted.as_ref().expect("subjects stay sorted");
+        sorted.at_least(name, &name_of).map(move |number| (number, name_of(number)))
+    }
+
+    /// Asserts that the sorted index agrees with the table.
+    pub fn check(&self) {
+        if let Some(sorted) = &self.sorted {
+            let used = (0..self.numbers).filter(|&number| self.at(number).occurrences.count() > 0);
+            sorted.check(used, &|number| &self.at(number).name);
+        }
+    }
+
     pub fn at(&self, number: u32) -> &Subject {
-        &self.groups[number as usize / GROUP_LENGTH][number as usize % GROUP_LENGTH]
+        subject_at(&self.groups, number)
     }
 
     /// The name of a subject. `None` for [`super::page::NAMED`], which is beyond all groups.
@@ -145,7 +188,7 @@ impl Subjects {
         self.set(number, Subject { name: name.into(), occurrences: Occurrences::None });
         self.table.insert(self.hash(name), number);
         if let Some(sorted) = &mut self.sorted {
-            sorted.insert(name, number);
+            sorted.insert(number, &|number| &subject_at(&self.groups, number).name);
         }
         number
     }
@@ -192,7 +235,7 @@ impl Subjects {
             let subject = self.change(number, std::mem::take);
             self.table.remove(self.hash(&subject.name), number);
             if let Some(sorted) = &mut self.sorted {
-                sorted.remove(&subject.name);
+                sorted.remove(number, &subject.name);
             }
             self.free.push(number);
         }
@@ -203,7 +246,9 @@ impl Subjects {
 
     /// Removes all subjects, and returns them so that the caller can free them gradually.
     pub fn clear(&mut self) -> Vec<Vec<Subject>> {
-        std::mem::replace(self, Subjects { was_cleared: true, ..Subjects::new(self.seed) }).groups
+        // Walks by name continue in the empty index.
+        let sorted = self.sorted.is_some().then(|| Box::new(SortedSubjects::new(0)));
+        std::mem::replace(self, Subjects { was_cleared: true, sorted, ..Subjects::new(self.seed) }).groups
     }
 
     pub fn mark_all_unsaved(&mut self) {

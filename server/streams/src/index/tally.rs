@@ -3,6 +3,7 @@
 use super::messages::Messages;
 use super::page::Entry;
 use super::search::{Direction, Matcher};
+use super::subject_walk::SubjectWalk;
 use crate::base::budget::Budget;
 use crate::base::filter::Filter;
 use serde::{Deserialize, Serialize};
@@ -12,35 +13,61 @@ use std::task::{Poll, ready};
 ///
 /// The count stays exact, even while it is incomplete, if its owner adjusts it for each matching message that
 /// is stored or removed and that the tally [includes](Tally::includes).
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(from = "Saved", into = "Saved")]
 pub struct Tally {
     /// The first sequence that is counted.
     pub from: u64,
     pub count: u64,
-    /// While counting by subject: the first subject number that is not counted yet.
+    /// While counting by subject: the subjects that this walk has passed are counted.
+    walk: Option<Box<SubjectWalk>>,
+}
+
+/// A tally in a checkpoint. An unfinished count by name begins again, because only a number is saved.
+#[derive(Serialize, Deserialize)]
+struct Saved {
+    from: u64,
+    count: u64,
     next_subject: Option<u32>,
+}
+
+impl From<Tally> for Saved {
+    fn from(Tally { from, count, walk }: Tally) -> Saved {
+        match walk.map(|walk| walk.number()) {
+            Some(None) => Tally::EMPTY.into(),
+            next_subject => Saved { from, count, next_subject: next_subject.flatten() },
+        }
+    }
+}
+
+impl From<Saved> for Tally {
+    fn from(Saved { from, count, next_subject }: Saved) -> Tally {
+        Tally { from, count, walk: next_subject.map(|next| Box::new(SubjectWalk::from_number(next))) }
+    }
 }
 
 impl Tally {
     pub const EMPTY: Tally = Tally::at(u64::MAX, 0);
 
     const fn at(from: u64, count: u64) -> Tally {
-        Tally { from, count, next_subject: None }
+        Tally { from, count, walk: None }
     }
 
     /// Whether the count is complete and starts at `from`.
     pub fn is_at(&self, from: u64) -> bool {
-        self.from == from && self.next_subject.is_none()
+        self.from == from && self.walk.is_none()
     }
 
     /// Whether a message, if it matches the filter, is part of the count so far.
-    pub fn includes(&self, entry: Entry) -> bool {
-        entry.sequence >= self.from && self.next_subject.is_none_or(|next| entry.subject < next)
+    #[inline]
+    pub fn includes<'a>(&self, entry: Entry, subject: impl FnOnce() -> &'a str) -> bool {
+        entry.sequence >= self.from
+            && self.walk.as_ref().is_none_or(|walk| walk.has_passed(entry.subject, subject()))
     }
 
     /// Drops an unfinished count by subject, which would miss named rows.
     pub fn stop_counting_subjects(&mut self) {
-        if self.next_subject.is_some() {
+        if self.walk.is_some() {
             *self = Tally::EMPTY;
         }
     }
@@ -69,10 +96,13 @@ impl Tally {
                     let count = numbers.iter().map(|&number| messages.occurrences(number).count()).sum();
                     (1, Tally::at(0, count))
                 }
-                Matcher::Names(_) if !messages.has_named_rows() => (
-                    messages.subjects.numbers().max(1).into(),
-                    Tally { next_subject: Some(0), ..Tally::at(0, 0) },
-                ),
+                Matcher::Names(_) if !messages.has_named_rows() => {
+                    let subjects = &messages.subjects;
+                    let can_skip = SubjectWalk::can_skip(filter, subjects);
+                    let visits = if can_skip { subjects.count() as u64 } else { subjects.numbers().into() };
+                    let walk = Some(Box::new(SubjectWalk::new(filter, subjects)));
+                    (visits.max(1), Tally { walk, ..Tally::at(0, 0) })
+                }
                 Matcher::Names(_) | Matcher::Tasks(_) => {
                     self.stop_counting_subjects();
                     (u64::MAX, Tally::EMPTY)
@@ -95,17 +125,13 @@ impl Tally {
 
     /// Continues adding up the totals of the matching subjects.
     fn count_subjects(&mut self, filter: &Filter, messages: &Messages, budget: &mut Budget) -> Poll<()> {
-        while let Some(number) = self.next_subject
-            && number < messages.subjects.numbers()
-        {
-            let subject = messages.subjects.at(number);
-            ready!(budget.take(filter.steps(&subject.name)));
-            if filter.matches(&subject.name) {
-                self.count += subject.occurrences.count();
-            }
-            self.next_subject = Some(number + 1);
+        if let Some(walk) = &mut self.walk {
+            ready!(walk.resume(filter, &messages.subjects, budget, |number, _| {
+                self.count += messages.occurrences(number).count();
+                None::<()>
+            }));
         }
-        self.next_subject = None;
+        self.walk = None;
         Poll::Ready(())
     }
 

@@ -50,9 +50,8 @@ impl Messages {
         budget: &mut Budget,
     ) -> Option<TaskMatcher<'a>> {
         let tasks = self.tasks.as_ref()?;
-        let patterns = || filter.literals.iter().chain(&filter.wildcards);
         let ids = || filter.wildcards.iter().map(|pattern| split(pattern).0);
-        if patterns().count() > PATTERNS_MAX || !ids().all(is_literal) {
+        if filter.patterns().count() > PATTERNS_MAX || !ids().all(is_literal) {
             return None;
         }
         let mut numbers = if filter.is_literal() || self.subjects.count() == 0 {
@@ -61,7 +60,7 @@ impl Messages {
             self.few_subjects(filter, budget)?
         };
         numbers.sort_unstable();
-        let mut tags: Vec<u16> = patterns().map(|pattern| tag_of(split(pattern).0)).collect();
+        let mut tags: Vec<u16> = filter.patterns().map(|pattern| tag_of(split(pattern).0)).collect();
         tags.sort_unstable();
         let keys = filter.literals.iter().flat_map(|name| tasks.chunks_with(tasks.fingerprint(name)));
         let keys = keys.chain(ids().flat_map(|id| tasks.chunks_of_task(id)));

@@ -61,6 +61,16 @@ impl Machine {
     fn continue_cleanup(&mut self, cleanup: &mut Cleanup, budget: &mut Budget) -> Poll<()> {
         match cleanup {
             Cleanup::Purge { filter, range, keep } => {
+                // Without a filter, whole chunks are kept without their pages.
+                while filter.is_all()
+                    && let Some((key, chunk)) = self.messages.chunks.at_most(range.end.saturating_sub(1))
+                    && chunk.summary.end <= range.end
+                    && let Some(left) = keep.checked_sub(chunk.summary.live_rows.into())
+                {
+                    ready!(budget.take(2));
+                    *keep = left;
+                    range.end = key;
+                }
                 while *keep > 0 && ready!(self.messages.next_back(filter, range, budget)).is_some() {
                     *keep -= 1;
                     ready!(budget.take(1));

@@ -46,6 +46,12 @@ pub fn log_bounds(streams: &Streams, id: StreamId) -> Option<(u64, super::HardSt
     Some((stream.machine.counters.index, replica.hard_state, terms))
 }
 
+/// Whether a stream has sorted its subjects. `None` if no search has asked for that.
+pub fn has_sorted_subjects(streams: &Streams, id: StreamId) -> Option<bool> {
+    let subjects = &streams.engine.streams.get(&id)?.0.machine.messages.subjects;
+    (subjects.is_sorted() || subjects.wants_sorting()).then(|| subjects.is_sorted())
+}
+
 /// Returns the first intact one of a page's two copies.
 fn read_page(root: &Root, place: PagePlace, disk: &Disk) -> Option<Page> {
     (0..2).find_map(|copy| {
@@ -88,9 +94,8 @@ fn check_named(streams: &Streams, stream: &Stream, disk: &Disk) {
     let ages = machine.ages();
     machine.messages.check_with(&entries, name_of, |entry| ages.deadline(entry));
     for (_, consumer) in &machine.consumers.all {
-        consumer
-            .backlog
-            .check(entries.iter().copied().filter(|&entry| consumer.filter.matches(name_of(entry))));
+        let matching = entries.iter().copied().filter(|&entry| consumer.filter.matches(name_of(entry)));
+        consumer.backlog.check(&machine.messages, matching);
     }
 }
 

@@ -13,7 +13,9 @@ pub use crate::engine::METADATA_ID as METADATA;
 pub use crate::store::flush::{HardState, Record};
 pub use dice::Dice;
 pub use disk::{Disk, Fault, File, SECTOR};
-pub use inspect::{check, check_replication, describe, log_bounds, records, reseal_flush};
+pub use inspect::{
+    check, check_replication, describe, has_sorted_subjects, log_bounds, records, reseal_flush,
+};
 pub use log_feed::feed_record;
 pub use replicas::{ReplicaView, allow_task_writes, describe_frame, narrow_task_slots, replica};
 

@@ -353,7 +353,7 @@ impl Checkpoint {
             bytes: machine.messages.bytes,
             ids: machine.duplicates.count,
             consumers: logged
-                .map(|(_, consumer)| (consumer.config.name.clone(), consumer.backlog.tally))
+                .map(|(_, consumer)| (consumer.config.name.clone(), consumer.backlog.tally.clone()))
                 .collect(),
             replica,
         };

@@ -5,6 +5,9 @@ use crate::base::budget::Budget;
 use crate::base::codes;
 use crate::base::error::{Error, Result};
 use crate::base::filter::Filter;
+use crate::index::sequences::Sequences;
+use crate::index::subject_walk::SubjectWalk;
+use crate::index::subjects::Subjects;
 use crate::machine::state::Machine;
 use serde_json::{Value, json};
 use std::ops::Range;
@@ -20,8 +23,12 @@ const DELETED_BYTES_MAX: usize = 4 << 20;
 pub struct DetailsScan {
     request: Details,
     filter: Filter,
-    /// The number of the next subject to examine.
-    next_subject: u32,
+    walk: Option<SubjectWalk>,
+    /// The walk has ended.
+    has_walked: bool,
+    /// The numbers of the matching subjects that are not yet listed. Pages are in the order of numbers, so
+    /// that they fit together even if the subjects were sorted between two of them.
+    numbers: Sequences,
     /// The sequences that remain to be searched for named rows, whose subjects have no number.
     named: Option<Range<u64>>,
     /// The next sequence to check for a gap.
@@ -47,13 +54,8 @@ impl DetailsScan {
 
     pub fn gather(&mut self, machine: &Machine, budget: &mut Budget) -> Poll<Result<()>> {
         let messages = &machine.messages;
-        while !self.request.subjects_filter.is_empty() && self.next_subject < messages.subjects.numbers() {
-            let subject = messages.subjects.at(self.next_subject);
-            ready!(budget.take(4 + subject.name.len() / 32 + self.filter.steps(&subject.name)));
-            self.next_subject += 1;
-            if subject.occurrences.count() > 0 && self.filter.matches(&subject.name) {
-                self.add_subject(&subject.name, subject.occurrences.count());
-            }
+        if !self.request.subjects_filter.is_empty() {
+            ready!(self.list_subjects(&messages.subjects, budget));
         }
         while !self.request.subjects_filter.is_empty()
             && messages.has_named_rows()
@@ -69,14 +71,40 @@ impl DetailsScan {
         let has_gaps = machine.first() + messages.count < machine.end();
         while self.request.deleted_details && has_gaps && self.next_sequence < machine.end() {
             ready!(budget.take(2));
-            if !ready!(messages.contains(self.next_sequence)) {
+            self.next_sequence = ready!(messages.skip_present(self.next_sequence, budget));
+            if self.next_sequence < machine.end() && !ready!(messages.contains(self.next_sequence)) {
                 self.deleted += &format!(",{}", self.next_sequence);
+                self.next_sequence += 1;
             }
-            self.next_sequence += 1;
             Error::new(codes::DETAILS_TOO_LARGE, "deleted details would exceed maximum allowed")
                 .when(self.deleted.len() > DELETED_BYTES_MAX)?;
         }
         Poll::Ready(Ok(()))
+    }
+
+    fn list_subjects(&mut self, subjects: &Subjects, budget: &mut Budget) -> Poll<()> {
+        if !self.has_walked {
+            let walk = self.walk.get_or_insert_with(|| SubjectWalk::new(&self.filter, subjects));
+            ready!(walk.resume(&self.filter, subjects, budget, |number, budget| {
+                budget.charge(1);
+                self.numbers.insert(number.into());
+                None::<()>
+            }));
+            self.has_walked = true;
+        }
+        while let Some(number) = self.numbers.at_least(0) {
+            ready!(budget.take(4));
+            self.numbers.remove(number);
+            // The number may have been freed, or given to another subject.
+            if number < subjects.numbers().into() {
+                let subject = subjects.at(number as u32);
+                budget.charge(subject.name.len() / 32 + self.filter.steps(&subject.name));
+                if subject.occurrences.count() > 0 && self.filter.matches(&subject.name) {
+                    self.add_subject(&subject.name, subject.occurrences.count());
+                }
+            }
+        }
+        Poll::Ready(())
     }
 
     fn add_subject(&mut self, name: &str, count: u64) {

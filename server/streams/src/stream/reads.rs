@@ -266,11 +266,9 @@ impl Read {
     }
 
     fn bytes(&self) -> usize {
-        let patterns =
-            self.filter.literals.iter().chain(&self.filter.wildcards).map(|pattern| 48 + pattern.len());
         2 * size_of::<Read>()
             + self.reply.subject.len()
-            + patterns.sum::<usize>()
+            + self.filter.bytes()
             + self.batch.map_or(0, |_| 8 * LASTS_MAX)
     }
 
@@ -468,11 +466,12 @@ fn collect(
     messages: &Messages,
     budget: &mut Budget,
 ) -> Poll<Result<(), Status>> {
-    while let Some(last) = ready!(messages.next_last(filter, 0..end, next, budget)) {
+    let overflow = ready!(messages.visit_lasts(filter, 0..end, next, budget, |last| {
         lasts.push(last);
-        if lasts.len() > LASTS_MAX {
-            return Poll::Ready(Err(Status::new(413, "Too Many Results")));
-        }
+        (lasts.len() > LASTS_MAX).then_some(())
+    }));
+    if overflow.is_some() {
+        return Poll::Ready(Err(Status::new(413, "Too Many Results")));
     }
     Poll::Ready(if lasts.is_empty() { Err(Status::new(404, "No Results")) } else { Ok(()) })
 }

@@ -26,8 +26,6 @@ use crate::machine::state::Derived;
 
 /// The budget of each part of a turn.
 const SHARE_STEPS: i64 = 4096;
-/// Up to this many consumers scan the stream for their wildcard filters.
-const FEW_CONSUMERS: usize = 256;
 /// How many streams may republish one message. Republish rules can form a cycle.
 const REPUBLISHED_MAX: usize = 4;
 
@@ -71,13 +69,14 @@ impl Stream {
             let publishing_due = turn.share(SHARE_STEPS, |turn| self.serve_publishing(conditions, turn));
             reads_due = earliest([reads_due, publishing_due]);
         }
-        if !self.is_serving() {
-            return earliest([(can_apply_more || self.has_ready_work()).then_some(0), reads_due, queues_due]);
-        }
-        let can_sort_more = self.needs_sorted_subjects()
+        let can_sort_more = self.needs_sorted_subjects(turn)
             && turn
                 .share(SHARE_STEPS, |turn| self.machine.messages.subjects.sort(&mut turn.budget))
                 .is_pending();
+        if !self.is_serving() {
+            let has_ready_work = can_apply_more || can_sort_more || self.has_ready_work();
+            return earliest([has_ready_work.then_some(0), reads_due, queues_due]);
+        }
         turn.share(SHARE_STEPS, |turn| self.serve_consumers(turn));
         if self.is_for_tasks {
             tasks_due = earliest([tasks_due, self.report_tasks(conditions, turn)]);
@@ -105,12 +104,10 @@ impl Stream {
             && !conditions.is_disk_full
     }
 
-    /// Whether many searches for wildcard filters are expected.
-    fn needs_sorted_subjects(&self) -> bool {
-        let consumers = &self.machine.consumers;
-        consumers.all.len() > FEW_CONSUMERS && consumers.filters.has_wildcards()
-            || self.machine.traits.has_paged_reads
-            || self.machine.traits.has_sessions
+    /// Searches can scan while memory is full, but the expiry of sessions depends on the order.
+    fn needs_sorted_subjects(&self, turn: &Turn<'_>) -> bool {
+        self.machine.messages.subjects.wants_sorting() && !turn.common.is_out_of_memory
+            || self.machine.traits.has_sessions && self.is_serving()
     }
 
     /// Whether a call can start, or a memory stream has proposed commands to apply.

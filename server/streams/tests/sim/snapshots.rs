@@ -30,7 +30,7 @@ impl World {
         }
     }
 
-    fn snapshot(&mut self, name: &str) -> Snapshot {
+    pub fn snapshot(&mut self, name: &str) -> Snapshot {
         (self.begin_snapshot(name), self.finish_snapshot())
     }
 
@@ -47,7 +47,7 @@ impl World {
         subject.to_owned()
     }
 
-    fn restore_snapshot(&mut self, snapshot: &Snapshot) -> Value {
+    pub fn restore_snapshot(&mut self, snapshot: &Snapshot) -> Value {
         let subject = self.upload(snapshot);
         self.ask(&subject, "", "")[0].json()
     }

@@ -176,6 +176,8 @@ pub struct World {
     pub turn_steps: i64,
     pub steps_max: usize,
     pub turns: u64,
+    /// The steps of all turns, events and inputs.
+    pub steps_total: usize,
     /// No operation of the disk ends.
     pub is_stalled: bool,
     pub account: &'static str,
@@ -206,6 +208,7 @@ impl World {
             turn_steps: 10_000,
             steps_max: 0,
             turns: 0,
+            steps_total: 0,
             is_stalled: false,
             account: "A",
             entries: None,
@@ -327,6 +330,7 @@ impl World {
             )
         };
         self.steps_max = self.steps_max.max(steps);
+        self.steps_total += steps;
         true
     }
 
@@ -449,10 +453,12 @@ impl World {
         if ringbolt_streams::is_request(subject.as_bytes()) || matches!(&**reply, "administrator" | "member")
         {
             self.bus.shard = self.shards[0].shard_of(account, subject);
-            self.shards[usize::from(self.bus.shard)].request(incoming, &mut self.bus, self.clock);
+            self.steps_total +=
+                self.shards[usize::from(self.bus.shard)].request(incoming, &mut self.bus, self.clock);
         } else if let Some(id) = self.listener(account, subject) {
             self.bus.shard = id.shard(self.shards.len() as u16);
-            self.shards[usize::from(self.bus.shard)].publish(id, incoming, &mut self.bus, self.clock);
+            self.steps_total +=
+                self.shards[usize::from(self.bus.shard)].publish(id, incoming, &mut self.bus, self.clock);
         }
     }
 

@@ -159,6 +159,12 @@ impl Recovery<'_> {
                 self.load_page(stream, page);
             }
         }
+        // The log may hold thousands of purges that were cheap only because the subjects were sorted.
+        if let Some(machine) = self.recovered.machines.get_mut(&stream)
+            && machine.messages.subjects.wants_sorting()
+        {
+            assert!(machine.messages.subjects.sort(&mut Budget::unbounded()).is_ready(), "it reads nothing");
+        }
     }
 }
 

@@ -88,10 +88,15 @@ impl Stream {
         if !consumer.config.metadata.contains_key(QUEUED_MAX) {
             return consumer.config.is_outbox() && queued > 0;
         }
-        let Some(subjects) = self.machine.messages.subjects.sorted() else { return true };
+        let subjects = &self.machine.messages.subjects;
+        if !subjects.is_sorted() {
+            return true;
+        }
         let name = &consumer.config.name;
         turn.budget.charge(16);
-        let has_record = subjects.starting_with(&format!("{RECORDS}{name}")).next().is_some();
+        let prefix = format!("{RECORDS}{name}");
+        let has_record =
+            subjects.sorted_from(&prefix).next().is_some_and(|(_, first)| first.starts_with(&prefix));
         if !has_record || queued <= turn.host.mqtt_queue_limits().messages_max {
             return has_record;
         }

@@ -40,10 +40,11 @@ impl Timetable {
         while let Scan::Subjects(cursor, found) = &mut self.scan {
             if found.is_none() {
                 let budget = &mut turn.budget;
-                *found = ready!(messages.next_last(&Filter::default(), 0..self.scanned, cursor, budget));
+                *found =
+                    ready!(messages.visit_lasts(&Filter::default(), 0..self.scanned, cursor, budget, Some));
             }
             let Some(sequence) = *found else { break };
-            let cursor = *cursor;
+            let cursor = cursor.clone();
             if let Some(entry) = ready!(messages.get(sequence)) {
                 ready!(self.examine(entry, messages, ages, turn));
             }
