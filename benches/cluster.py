@@ -39,7 +39,7 @@ def node(command: list[str], cores: int | str, text: str, file: Path) -> Iterato
     log = file.with_suffix(".log")
     file.parent.mkdir(parents=True, exist_ok=True)
     file.write_text(text + "\n")
-    log.touch()
+    log.write_text("")
     flags = ["-a", "127.0.0.1", "-p", "-1", "-c", str(file), "-l", str(log)]
     with subprocess.Popen(["taskset", "-c", str(cores), *command, *flags]) as process:
         try:

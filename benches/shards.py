@@ -31,7 +31,7 @@ WORKLOADS = {
     "request/reply": f"{CLOSED} --workload request -p 16 -s 16 --payload 64 --window 64",
     "16 streams": "streams stream-publish --streams 16 --window 250",
 }
-CONNECT = b'CONNECT {"verbose":false}\r\n'
+CONNECT = b'CONNECT {"verbose":false,"headers":true}\r\n'
 SUBSCRIBERS = 256
 SUBSCRIPTIONS_PER_WRITE = 100
 CONNECTIONS = 100_000
@@ -55,26 +55,33 @@ def listed(cores: Sequence[int]) -> str:
 
 
 @contextmanager
-def serving(
-    options: argparse.Namespace, folder: Path, cores: Sequence[int], shards: int, *flags: str
-) -> Iterator[Server]:
+def listening(program: Path, folder: Path, flags: Sequence[str]) -> Iterator[tuple[int, dict[str, str]]]:
+    """Runs a ringbolt-server. Yields its pid, and the address of each listener."""
     folder.mkdir(parents=True, exist_ok=True)
     ports = folder / "ports"
     ports.unlink(missing_ok=True)
-    command = [str(options.binaries.resolve() / "ringbolt-server"), f"--ports-file={ports}"]
-    command += [f"--log-file={folder}/log"]
+    command = [str(program), f"--ports-file={ports}", f"--log-file={folder}/log"]
     command += [f"--{name}=127.0.0.1:0" for name in ("native", "nats", "admin")]
-    command += [f"--cores={listed(cores)}", f"--shards={shards}", "--oversubscribe=yes"]
-    with subprocess.Popen([*command, "--wait=efficient", "--turns=long", *flags]) as process:
+    with subprocess.Popen([*command, *flags]) as process:
         try:
             while not ports.exists():
                 if process.poll() is not None:
-                    raise ValueError(f"a server with {shards} shards did not start: see {folder}/log")
+                    raise ValueError(f"a server did not start: see {folder}/log")
                 time.sleep(0.02)
-            host, port = json.loads(ports.read_text())["nats"].rsplit(":", 1)
-            yield Server(process.pid, (host, int(port)))
+            yield process.pid, json.loads(ports.read_text())
         finally:
             process.kill()
+
+
+@contextmanager
+def serving(
+    options: argparse.Namespace, folder: Path, cores: Sequence[int], shards: int, *flags: str
+) -> Iterator[Server]:
+    layout = [f"--cores={listed(cores)}", f"--shards={shards}", "--oversubscribe=yes"]
+    layout += ["--wait=efficient", "--turns=long"]
+    with listening(options.binaries.resolve() / "ringbolt-server", folder, [*layout, *flags]) as (pid, ports):
+        host, port = ports["nats"].rsplit(":", 1)
+        yield Server(pid, (host, int(port)))
 
 
 def drive(

@@ -1,5 +1,6 @@
 //! Four rows of `ringbolt-loadgen peers`, written as an application would write them with the official Rust
 //! client of NATS. It shares no code with ringbolt, has one thread, and sleeps while it waits.
+//! `respond` and `ask` are the two ends that `benches/requester.py` describes.
 
 use async_nats::jetstream::consumer::pull;
 use async_nats::jetstream::{self, Context, kv, stream};
@@ -9,8 +10,8 @@ use std::time::{Duration, Instant};
 
 type Result<T> = std::result::Result<T, async_nats::Error>;
 
-const USAGE: &str =
-    "arguments: request|streams-100|pull-ack|kv-gets ADDRESS SERVER_PID WARM_UP_SECONDS SECONDS";
+const USAGE: &str = "arguments: request|streams-100|pull-ack|kv-gets ADDRESS SERVER_PID WARM_UP_SECONDS \
+                     SECONDS, or respond|ask ADDRESS";
 static PAYLOAD: Bytes = Bytes::from_static(&[b'x'; 128]);
 const STREAMS: usize = 100;
 const KEYS: usize = 1000;
@@ -28,6 +29,15 @@ struct Run {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    match &arguments[..] {
+        [role, address] if role == "respond" => {
+            let echo = responder(address).await?;
+            println!("ready");
+            return echo.await;
+        }
+        [role, address] if role == "ask" => return ask(address).await,
+        _ => {}
+    }
     let [row, address, server_pid, warm_up, seconds] = <[String; 5]>::try_from(arguments).or(Err(USAGE))?;
     let warm_up = Duration::try_from_secs_f64(warm_up.parse()?)?;
     let duration = Duration::try_from_secs_f64(seconds.parse()?)?;
@@ -43,17 +53,7 @@ async fn main() -> Result<()> {
 
 impl Run {
     async fn request(&self) -> Result<()> {
-        let responder = async_nats::connect(&self.address).await?;
-        let mut requests = responder.subscribe("echo").await?;
-        // Once this has come back, the server knows the subscription.
-        responder.publish("echo", Bytes::new()).await?;
-        requests.next().await;
-        tokio::spawn(async move {
-            while let Some(request) = requests.next().await {
-                responder.publish(request.reply.ok_or("no reply subject")?, request.payload).await?;
-            }
-            Result::Ok(())
-        });
+        tokio::spawn(responder(&self.address).await?);
         let requester = async_nats::connect(&self.address).await?;
         let payload = PAYLOAD.slice(..64);
         self.steady(1, async |_| verify(requester.request("echo", payload.clone()).await?.payload == payload))
@@ -134,6 +134,44 @@ impl Run {
         }
         Ok(())
     }
+}
+
+/// Subscribes, and returns the future that echoes the requests.
+async fn responder(address: &str) -> Result<impl Future<Output = Result<()>> + use<>> {
+    let responder = async_nats::connect(address).await?;
+    let mut requests = responder.subscribe("echo").await?;
+    // Once this has come back, the server knows the subscription.
+    responder.publish("echo", Bytes::new()).await?;
+    requests.next().await;
+    Ok(async move {
+        while let Some(request) = requests.next().await {
+            responder.publish(request.reply.ok_or("no reply subject")?, request.payload).await?;
+        }
+        Ok(())
+    })
+}
+
+async fn ask(address: &str) -> Result<()> {
+    let requester = async_nats::connect(address).await?;
+    for line in std::io::stdin().lines() {
+        let line = line?;
+        let [size, pause, seconds] = Vec::from_iter(line.split(' '))[..] else { return Err(USAGE.into()) };
+        let payload = Bytes::from(vec![b'x'; size.parse()?]);
+        let pause = Duration::try_from_secs_f64(pause.parse()?)?;
+        let end = Instant::now() + Duration::try_from_secs_f64(seconds.parse()?)?;
+        let mut trips = Vec::new();
+        while Instant::now() < end {
+            let began = Instant::now();
+            let reply = requester.request("echo", payload.clone()).await?;
+            trips.push((1e6 * began.elapsed().as_secs_f64()).to_string());
+            verify(reply.payload == payload)?;
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
+        }
+        println!("{}", trips.join(" "));
+    }
+    Ok(())
 }
 
 /// Runs `operation` for each number, `window` at a time, and returns the latencies.
