@@ -1,24 +1,28 @@
 //! Runs a shell command for one task or request.
+//!
+//! The calling thread polls the program's pipes and its exit, because threads for them would cost more than
+//! a short program does.
 
 use crate::input::duration;
 use ringbolt_client::{Bytes, Client};
-use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::ioctl_fionread;
-use rustix::process::{Pid, Signal, kill_process_group};
-use std::io::{self, BufRead, BufReader, PipeReader, Read, Write};
-use std::os::fd::AsFd;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::{ioctl_fionbio, ioctl_fionread, retry_on_intr};
+use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, kill_process_group, pidfd_open, waitpid};
+use std::io::{self, PipeReader, Read, Write};
+use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+/// What a pipe holds.
+const READ_BYTES: usize = 64 << 10;
 /// How often a running job is checked for a cancellation.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The time between SIGTERM and SIGKILL.
 pub const GRACE: Duration = Duration::from_secs(5);
 /// A longer line of standard error becomes several reports.
-const REPORT_BYTES_MAX: u64 = 4096;
+const REPORT_BYTES_MAX: usize = 4096;
 /// With the exit status, this fits the 200 characters that the server keeps of a reason.
 const ERROR_CHARS_MAX: usize = 160;
 /// The server keeps this much of a failed attempt's detail.
@@ -38,56 +42,119 @@ pub struct Failed {
     pub delay: Option<Duration>,
 }
 
-enum Event {
-    Exited(io::Result<ExitStatus>),
-    /// The output and the end of standard error.
-    Read(io::Result<(Option<Vec<u8>>, String)>),
-}
-
-/// A pipe that ends with the program, even if a child in the background keeps it open.
-struct Pipe<R> {
-    source: R,
-    /// Becomes readable when the program has ended.
-    ended: PipeReader,
-    /// What remains of the bytes that the pipe had by then.
+/// Standard output or standard error. It ends with the program, even if a child in the background keeps it
+/// open.
+struct Pipe {
+    /// `None` after the end.
+    source: Option<PipeReader>,
+    /// What remains of the bytes that the pipe had when the program ended.
     bytes_left: Option<u64>,
 }
 
-impl<R: Read + AsFd> Read for Pipe<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.bytes_left.is_none() {
-            let mut both =
-                [PollFd::new(&self.ended, PollFlags::IN), PollFd::new(&self.source, PollFlags::IN)];
-            poll(&mut both, None)?;
-            if !both[0].revents().is_empty() {
-                self.bytes_left = Some(ioctl_fionread(&self.source)?);
+impl Pipe {
+    fn new(source: impl Into<OwnedFd>) -> Pipe {
+        Pipe { source: Some(source.into().into()), bytes_left: None }
+    }
+
+    /// Reads once. Call it only when that cannot block.
+    fn read<'a>(&mut self, buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
+        let Some(source) = &self.source else { return Ok(&[]) };
+        let bytes = source.take(self.bytes_left.unwrap_or(u64::MAX)).read(buffer)?;
+        self.bytes_left = self.bytes_left.map(|left| left - bytes as u64);
+        self.source.take_if(|_| bytes == 0 || self.bytes_left == Some(0));
+        Ok(&buffer[..bytes])
+    }
+
+    fn end_with_program(&mut self) -> io::Result<()> {
+        self.bytes_left = self.source.as_ref().map(ioctl_fionread).transpose()?;
+        self.source.take_if(|_| self.bytes_left == Some(0));
+        Ok(())
+    }
+}
+
+/// Turns standard error into reports, and keeps its end.
+struct Reports<F> {
+    send: F,
+    line: Vec<u8>,
+    tail: String,
+}
+
+impl<F: Fn(&[u8])> Reports<F> {
+    fn push(&mut self, bytes: &[u8]) {
+        for &byte in bytes {
+            self.line.push(byte);
+            if byte == b'\n' || self.line.len() == REPORT_BYTES_MAX {
+                self.end_line();
             }
         }
-        let bytes = self.source.by_ref().take(self.bytes_left.unwrap_or(u64::MAX)).read(buffer)?;
-        self.bytes_left = self.bytes_left.map(|left| left - bytes as u64);
-        Ok(bytes)
     }
-}
 
-/// Collects the output and copies it. An error of the copy waits for `flush`, because a canceled program
-/// must still be able to write.
-struct Tee<W> {
-    all: Vec<u8>,
-    copy: W,
-    copied: io::Result<()>,
-}
-
-impl<W: Write> Write for Tee<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.all.extend(bytes);
-        if self.copied.is_ok() {
-            self.copied = self.copy.write_all(bytes);
+    fn end_line(&mut self) {
+        let report = self.line.trim_ascii_end();
+        if !report.is_empty() {
+            (self.send)(report);
+            self.tail += &String::from_utf8_lossy(report);
+            self.tail.push('\n');
+            self.tail.drain(..self.tail.ceil_char_boundary(self.tail.len().saturating_sub(ERROR_BYTES_MAX)));
         }
-        Ok(bytes.len())
+        self.line.clear();
+    }
+}
+
+/// A running program, and this process's ends of its pipes.
+struct Program {
+    child: Child,
+    /// Readable once the program has exited. On a kernel without these, an exit is noticed at the next check.
+    exit: Option<OwnedFd>,
+    input: Option<ChildStdin>,
+    unwritten: Bytes,
+    output: Pipe,
+    errors: Pipe,
+}
+
+impl Program {
+    fn start(shell: &mut Command, data: Bytes) -> io::Result<Program> {
+        let mut child = shell.spawn()?;
+        let pipes = child.stdin.take().zip(child.stdout.take()).zip(child.stderr.take());
+        let ((input, output), errors) = pipes.expect("all are pipes");
+        ioctl_fionbio(&input, true)?;
+        let exit = pidfd_open(Pid::from_child(&child), PidfdFlags::empty()).ok();
+        let (output, errors) = (Pipe::new(output), Pipe::new(errors));
+        Ok(Program { child, exit, input: Some(input), unwritten: data, output, errors })
     }
 
-    fn flush(&mut self) -> io::Result<()> {
-        std::mem::replace(&mut self.copied, Ok(())).and_then(|()| self.copy.flush())
+    /// Writes what the pipe takes. A program need not read its input.
+    fn feed(&mut self) {
+        match self.input.as_mut().map(|input| input.write(&self.unwritten)) {
+            Some(Ok(bytes)) if bytes < self.unwritten.len() => self.unwritten = self.unwritten.slice(bytes..),
+            Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => {}
+            _ => self.input = None,
+        }
+    }
+
+    /// Waits for any event until the next check. Returns whether the output and the errors can be read.
+    fn wait(&self) -> io::Result<[bool; 2]> {
+        let watched = [
+            self.output.source.as_ref().map(|output| PollFd::new(output, PollFlags::IN)),
+            self.errors.source.as_ref().map(|errors| PollFd::new(errors, PollFlags::IN)),
+            self.exit.as_ref().map(|exit| PollFd::new(exit, PollFlags::IN)),
+            self.input.as_ref().map(|input| PollFd::new(input, PollFlags::OUT)),
+        ];
+        let mut events = Vec::from_iter(watched.into_iter().flatten());
+        let time = Timespec::try_from(CHECK_INTERVAL).expect("it is short");
+        retry_on_intr(|| poll(&mut events, Some(&time)))?;
+        let mut readable = events.iter().map(|event| !event.revents().is_empty());
+        Ok([&self.output, &self.errors].map(|pipe| pipe.source.is_some() && readable.next() == Some(true)))
+    }
+}
+
+impl Drop for Program {
+    /// Leaves no zombie after a failure. A killed program may take long to end, so a thread waits for it.
+    fn drop(&mut self) {
+        if matches!(self.child.try_wait(), Ok(None)) {
+            let pid = Pid::from_child(&self.child);
+            _ = thread::Builder::new().spawn(move || waitpid(Some(pid), WaitOptions::empty()));
+        }
     }
 }
 
@@ -130,8 +197,8 @@ pub fn run(
     shell: Command,
     input: Bytes,
     client: &Client,
-    report: impl Fn(&[u8]) + Send + 'static,
-    copy: impl Write + Send + 'static,
+    report: impl Fn(&[u8]),
+    copy: impl Write,
     is_canceled: impl FnMut() -> bool,
 ) -> Result<Vec<u8>, Failed> {
     let bytes_max = client.server_info().map_or(0, |server| server.payload_bytes_max);
@@ -171,82 +238,61 @@ fn supervise(
     mut shell: Command,
     data: Bytes,
     bytes_max: usize,
-    report: impl Fn(&[u8]) + Send + 'static,
-    copy: impl Write + Send + 'static,
+    report: impl Fn(&[u8]),
+    mut copy: impl Write,
     mut is_canceled: impl FnMut() -> bool,
 ) -> io::Result<Ending> {
-    let (ended, running) = io::pipe()?;
-    let also_ended = ended.try_clone()?;
     let watchdog = Watchdog::start()?;
     let group = Pid::from_child(&watchdog.0);
-    let mut child = shell.process_group(group.as_raw_nonzero().get()).spawn()?;
-    let pipes = child.stdin.take().zip(child.stdout.take()).zip(child.stderr.take());
-    let ((mut input, output), errors) = pipes.expect("all are pipes");
-    let output = Pipe { source: output, ended, bytes_left: None };
-    let errors = Pipe { source: errors, ended: also_ended, bytes_left: None };
-    let (sender, events) = mpsc::channel();
-    let exits = sender.clone();
-    thread::Builder::new().spawn(move || drop(exits.send(Event::Exited(child.wait()))))?;
-    // These threads are not joined, because a process that has left the group can keep a pipe open.
-    // A program need not read its input.
-    thread::Builder::new().spawn(move || drop(input.write_all(&data)))?;
-    let tail = thread::Builder::new().spawn(move || forward_reports(errors, report))?;
-    thread::Builder::new().spawn(move || {
-        let mut tee = Tee { all: Vec::new(), copy, copied: Ok(()) };
-        let read = io::copy(&mut output.take(bytes_max as u64 + 1), &mut tee).and_then(|_| tee.flush());
-        let output = (tee.all.len() <= bytes_max).then_some(tee.all);
-        if output.is_none() {
-            signal_group(group, Signal::KILL);
+    let mut program = Program::start(shell.process_group(group.as_raw_nonzero().get()), data)?;
+    let mut reports = Reports { send: report, line: Vec::new(), tail: String::new() };
+    let (mut output, mut buffer) = (Vec::new(), vec![0; READ_BYTES]);
+    // An error of the copy waits until the end, because a canceled program must still be able to write.
+    let mut copied = Ok(());
+    let (mut status, mut canceled) = (None, None::<Instant>);
+    let mut checked = Instant::now();
+    let status = loop {
+        match (status, &program.output.source, &program.errors.source) {
+            (Some(status), None, None) => break status,
+            _ => program.feed(),
         }
-        let errors = tail.join().unwrap_or_default();
-        _ = sender.send(Event::Read(read.map(|()| (output, errors))));
-    })?;
-    let mut running = Some(running);
-    let mut canceled: Option<Instant> = None;
-    let mut status = None;
-    let mut texts: Option<io::Result<_>> = None;
-    loop {
-        if let Some(status) = status
-            && let Some(read) = texts
-        {
-            let (output, errors) = read?;
-            return Ok(Ending { output, errors, status });
-        }
-        match (events.recv_timeout(CHECK_INTERVAL), canceled) {
-            (Ok(Event::Exited(exit)), _) => {
-                status = Some(exit?);
-                // The children of a canceled program are awaited, and killed after the grace period.
-                running.take_if(|_| canceled.is_none());
-            }
-            (Ok(Event::Read(read)), _) => texts = Some(read),
-            (Err(RecvTimeoutError::Disconnected), _) => return Err(io::ErrorKind::BrokenPipe.into()),
-            (_, None) if is_canceled() => {
-                signal_group(group, Signal::TERM);
-                canceled = Some(Instant::now());
-            }
-            (_, Some(time)) if time.elapsed() > GRACE => {
+        let [has_output, has_errors] = program.wait()?;
+        if has_output {
+            let room = (bytes_max + 1 - output.len()).min(READ_BYTES);
+            let bytes = program.output.read(&mut buffer[..room])?;
+            output.extend_from_slice(bytes);
+            copied = copied.and_then(|()| copy.write_all(bytes));
+            if output.len() > bytes_max {
                 signal_group(group, Signal::KILL);
-                return Err(io::ErrorKind::TimedOut.into());
+                program.output.source = None;
             }
-            _ => {}
         }
-    }
-}
-
-/// Sends each line as a report, and returns the end of the text.
-fn forward_reports(errors: impl Read, send: impl Fn(&[u8])) -> String {
-    let (mut errors, mut line, mut tail) = (BufReader::new(errors), Vec::new(), String::new());
-    while errors.by_ref().take(REPORT_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
-        let report = line.trim_ascii_end();
-        if !report.is_empty() {
-            send(report);
-            tail += &String::from_utf8_lossy(report);
-            tail.push('\n');
-            tail.drain(..tail.ceil_char_boundary(tail.len().saturating_sub(ERROR_BYTES_MAX)));
+        if has_errors {
+            reports.push(program.errors.read(&mut buffer)?);
         }
-        line.clear();
-    }
-    tail.trim_end().to_owned()
+        if status.is_none()
+            && let Some(exit) = program.child.try_wait()?
+        {
+            (status, program.exit) = (Some(exit), None);
+            // The children of a canceled program are awaited, and killed after the grace period.
+            if canceled.is_none() {
+                program.output.end_with_program()?;
+                program.errors.end_with_program()?;
+            }
+        }
+        if canceled.is_some_and(|time| time.elapsed() > GRACE) {
+            signal_group(group, Signal::KILL);
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        if checked.elapsed() >= CHECK_INTERVAL && canceled.is_none() {
+            checked = Instant::now();
+            canceled = is_canceled().then_some(checked).inspect(|_| signal_group(group, Signal::TERM));
+        }
+    };
+    reports.end_line();
+    copied.and_then(|()| copy.flush())?;
+    let output = (output.len() <= bytes_max).then_some(output);
+    Ok(Ending { output, errors: reports.tail.trim_end().to_owned(), status })
 }
 
 fn signal_group(group: Pid, signal: Signal) {

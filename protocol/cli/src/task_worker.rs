@@ -147,10 +147,9 @@ impl Work {
         shell.env("TASK_WOKEN", job.woken().map(|woken| woken.to_string()).unwrap_or_default());
         shell.env("TASK_SIGNAL", job.received().map_or("", |signal| &signal.name));
         export_headers(job, &mut shell);
-        let reporter = job.clone();
         // Progress is best effort.
-        let report = move |line: &[u8]| drop(reporter.progress(line));
-        let copy: Box<dyn Write + Send> =
+        let report = |line: &[u8]| drop(job.progress(line));
+        let copy: Box<dyn Write> =
             if self.stream { Box::new(Chunker::new(job)) } else { Box::new(io::sink()) };
         let run = socket.add(job, &mut shell);
         let should_end = || job.is_canceled() || run.ending().is_some();

@@ -42,3 +42,12 @@ fn signal_ends_the_running_program() {
     service.exits(1);
     shell.run("test ! -e /proc/$(<pid)");
 }
+
+#[test]
+fn program_writes_more_than_its_pipes_hold_while_it_reads() {
+    let shell = Shell::start(&[]);
+    let service =
+        shell.listen("ringbolt reply a -n 1 >/dev/null --command 'seq 999 >&2; cat; exec >&-; seq 9 >&2'");
+    shell.run("seq 100000 >sent; ringbolt request a <sent | cmp - sent");
+    service.exits(0);
+}
