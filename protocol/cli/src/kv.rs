@@ -4,7 +4,7 @@ use crate::failure::{Failure, Result, Status};
 use crate::info::{self, Layout};
 use crate::input::{Payload, duration};
 use crate::messaging::Until;
-use crate::output::{self, Output};
+use crate::output::{self, Lines, Output};
 use crate::stream::{Force, Storage};
 use clap::{Args, Subcommand, value_parser};
 use ringbolt_client::kv::{Entry, Operation, Store};
@@ -142,7 +142,7 @@ impl Action {
                     None => ("bucket", streams.list_buckets().await?),
                 };
                 names.sort();
-                names.iter().try_for_each(|name| out.line(&json!({ member: name }), name))
+                out.names(member, &names)
             }
             Self::Info { bucket, layout } => {
                 layout.print(info::BUCKET, &json!(bucket.open(streams).await?.status().await?), out)
@@ -156,16 +156,23 @@ impl Action {
             },
             Self::History(key) => match &key.bucket.open(streams).await?.history(&key.name).await?[..] {
                 [] => Err(key.missing()),
-                entries => entries.iter().try_for_each(|entry| print(entry, out)),
+                entries => {
+                    let mut lines = Lines::new(out);
+                    entries.iter().try_for_each(|entry| print(entry, &mut lines))?;
+                    lines.flush()
+                }
             },
             Self::Watch { bucket, pattern, until } => {
                 let (mut watch, mut seen) = (bucket.open(streams).await?.watch(&pattern).await?, 0);
                 out.note(format!("Listening on bucket {}", bucket.name));
-                while let Some(entry) = until.next(seen, client, watch.next()).await? {
-                    print(&entry?, out)?;
+                let mut lines = Lines::new(out);
+                while let Some(entry) =
+                    lines.next(async || until.next(seen, client, watch.next()).await).await?
+                {
+                    print(&entry?, &mut lines)?;
                     seen += 1;
                 }
-                Ok(())
+                lines.flush()
             }
             Self::Del { key: Key { bucket, name }, purge, ttl } => {
                 let store = bucket.open(streams).await?;
@@ -208,14 +215,21 @@ impl Put {
 }
 
 fn entry_json(entry: &Entry) -> Value {
-    let (operation, time) = (format!("{:?}", entry.operation).to_lowercase(), output::time(entry.created));
+    let (operation, time) = (operation(entry), output::time(entry.created));
     let object =
         json!({ "key": entry.key, "revision": entry.revision, "operation": operation, "time": time });
     output::with_bytes(object, "value", &entry.value)
 }
 
-fn print(entry: &Entry, out: Output) -> Result {
-    let value = entry_json(entry);
-    let label = format!("{} {} {} ", entry.revision, output::cell(&value["operation"]), entry.key);
-    out.line(&value, [label.as_bytes(), &entry.value].concat())
+fn operation(entry: &Entry) -> &'static str {
+    match entry.operation {
+        Operation::Put => "put",
+        Operation::Delete => "delete",
+        Operation::Purge => "purge",
+    }
+}
+
+fn print(entry: &Entry, lines: &mut Lines) -> Result {
+    let label = format_args!("{} {} {} ", entry.revision, operation(entry), entry.key);
+    lines.line(|| entry_json(entry), label, &entry.value)
 }

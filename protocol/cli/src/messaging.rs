@@ -3,7 +3,7 @@
 use crate::failure::{Failure, Result, Status, unanswered};
 use crate::handover::{Handover, Holding};
 use crate::input::{Outgoing, duration, with_count};
-use crate::output::{Output, message_json};
+use crate::output::{Lines, Output, message_json};
 use clap::Args;
 use ringbolt_client::{Ack, Client, Error, Message, Publish};
 use serde_json::json;
@@ -73,7 +73,7 @@ impl Until {
             return Ok(None);
         }
         let Some(idle) = self.idle else { return Ok(Some(next.await)) };
-        match (client.timeout(idle, next).await, self.count) {
+        match (Box::pin(client.timeout(idle, next)).await, self.count) {
             (Err(Error::TimedOut), _) if !client.is_connected() => {
                 Err(Status::Connection.because("the connection was lost"))
             }
@@ -133,9 +133,10 @@ impl Pub {
 impl Sub {
     pub async fn run(self, client: &Client, out: Output) -> Result {
         let mut handover = self.ack.then(|| Handover::new(out)).transpose()?;
-        let print = async |message: &Message, holding: &mut Holding<'_>| {
-            out.message(&message_json(message), &message.subject, message, self.raw)?;
+        let print = async |message: &Message, holding: &mut Holding<'_>, lines: &mut Lines| {
+            lines.message(|| message_json(message), &message.subject, message, self.raw)?;
             if let Some(handover) = &mut handover {
+                lines.flush()?;
                 handover.await_reader(|| holding.extend(message))?;
                 client.ack(message, Ack::Ack).await?;
             }
@@ -151,7 +152,7 @@ impl Listener {
         &self,
         client: &Client,
         out: Output,
-        mut handle: impl AsyncFnMut(&Message, &mut Holding<'_>) -> Result<bool>,
+        mut handle: impl AsyncFnMut(&Message, &mut Holding<'_>, &mut Lines) -> Result<bool>,
     ) -> Result {
         let messages = match &self.queue {
             Some(group) => client.queue_subscribe(&self.pattern, group).await?,
@@ -161,10 +162,13 @@ impl Listener {
         out.note(format!("Listening on {}", self.pattern));
         let listening = async {
             let (mut holding, mut seen) = (Holding::new(client, Some(&messages)), 0);
-            while let Some(message) = self.until.next(seen, client, holding.next()).await? {
-                seen += u64::from(handle(&message?, &mut holding).await?);
+            let mut lines = Lines::new(out);
+            while let Some(message) =
+                lines.next(async || self.until.next(seen, client, holding.next()).await).await?
+            {
+                seen += u64::from(handle(&message?, &mut holding, &mut lines).await?);
             }
-            Ok(())
+            lines.flush()
         };
         let result: Result = listening.await;
         result.and(client.flush().await.map_err(Failure::from))

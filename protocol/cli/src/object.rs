@@ -140,7 +140,7 @@ impl Action {
             Self::List { bucket: None } => {
                 let mut names = streams.list_object_stores().await?;
                 names.sort();
-                names.iter().try_for_each(|name| out.line(&json!({ "bucket": name }), name))
+                out.names("bucket", &names)
             }
             Self::List { bucket: Some(name) } => {
                 let mut objects = Bucket { name }.open(streams).await?.list().await?;

@@ -2,14 +2,17 @@
 
 use crate::failure::{Failure, Result, Status};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use futures_util::FutureExt;
 use ringbolt_client::{Message, tasks};
 use ringbolt_protocol::text;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::time::SystemTime;
 
 const COLUMN_WIDTH_MAX: usize = 128;
+const PIPE_BUF: usize = 4096;
 
 #[derive(Clone, Copy)]
 pub struct Output {
@@ -27,19 +30,10 @@ impl Output {
         if self.json {
             write(json_line(value))
         } else if io::stdout().is_terminal() {
-            write(text::lines(payload.strip_suffix(b"\n").unwrap_or(payload)) + "\n")
+            write(shown_payload(payload))
         } else {
             write([payload, end].concat())
         }
-    }
-
-    /// Prints `value`, or else the message's payload after `label`, and its headers below.
-    pub fn message(self, value: &Value, label: &str, message: &Message, is_raw: bool) -> Result {
-        if self.json || is_raw {
-            return self.payload(value, &message.payload, b"\n");
-        }
-        self.line(value, [label.as_bytes(), b" ", &message.payload].concat())?;
-        message.headers.iter().try_for_each(|(name, text)| self.line(value, format!("  {name}: {text}")))
     }
 
     /// Prints an object, with a line for each member.
@@ -49,8 +43,10 @@ impl Output {
 
     /// Prints one object per line. The columns are JSON pointers.
     pub fn table(self, columns: &[&str], objects: &[Value]) -> Result {
+        let mut lines = Lines::new(self);
         if self.json {
-            return objects.iter().try_for_each(|object| write(json_line(object)));
+            objects.iter().try_for_each(|object| lines.add(json_line(object).as_bytes(), b""))?;
+            return lines.flush();
         }
         let title = |column: &&str| column.rsplit('/').next().unwrap_or_default().to_uppercase();
         let mut rows: Vec<Vec<String>> = vec![columns.iter().map(title).collect()];
@@ -61,11 +57,19 @@ impl Output {
         }
         let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0);
         let widths: Vec<usize> = (0..columns.len()).map(|at| width(at).min(COLUMN_WIDTH_MAX)).collect();
-        rows.iter().try_for_each(|row| {
+        for row in &rows {
             let line: String =
                 row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}  ")).collect();
-            write(format!("{}\n", line.trim_end()))
-        })
+            lines.add(line.trim_end().as_bytes(), b"\n")?;
+        }
+        lines.flush()
+    }
+
+    /// Prints each name on a line, or as the only `member` of an object.
+    pub fn names(self, member: &str, names: &[String]) -> Result {
+        let mut lines = Lines::new(self);
+        names.iter().try_for_each(|name| lines.line(|| json!({ member: name }), "", name.as_bytes()))?;
+        lines.flush()
     }
 
     /// Reports progress on standard error.
@@ -85,6 +89,116 @@ impl Output {
     fn format(self, value: &Value, text: &[u8]) -> String {
         if self.json { json_line(value) } else { text::line(text) + "\n" }
     }
+}
+
+/// Prints many lines with few system calls, and builds JSON only for `--json`.
+///
+/// Each write has whole lines and fits `PIPE_BUF`, unless one line is longer, so the lines of several
+/// commands that share a pipe do not mix. End with `flush`. Dropping it also prints the rest, for a command
+/// that fails, but ignores errors.
+pub struct Lines {
+    json: bool,
+    is_terminal: bool,
+    bytes: Vec<u8>,
+}
+
+impl Lines {
+    pub fn new(out: Output) -> Lines {
+        Lines { json: out.json, is_terminal: io::stdout().is_terminal(), bytes: Vec::new() }
+    }
+
+    /// Adds `value`, or else one line of `label` and `data`.
+    pub fn line(&mut self, value: impl FnOnce() -> Value, label: impl Display, data: &[u8]) -> Result {
+        if self.json {
+            return self.add(json_line(&value()).as_bytes(), b"");
+        }
+        let start = self.bytes.len();
+        write!(self.bytes, "{label}").expect("a vector takes everything");
+        self.bytes.extend_from_slice(data);
+        if !is_plain(&self.bytes[start..]) {
+            let escaped = text::line(self.bytes.split_off(start));
+            self.bytes.extend_from_slice(escaped.as_bytes());
+        }
+        self.bytes.push(b'\n');
+        self.end_item(start)
+    }
+
+    /// Adds `value`, or else the message's payload after `label`, and its headers below.
+    pub fn message(
+        &mut self,
+        value: impl FnOnce() -> Value,
+        label: impl Display,
+        message: &Message,
+        is_raw: bool,
+    ) -> Result {
+        if is_raw && !self.json {
+            return match self.is_terminal {
+                true => self.add(shown_payload(&message.payload).as_bytes(), b""),
+                false => self.add(&message.payload, b"\n"),
+            };
+        }
+        self.line(value, format_args!("{label} "), &message.payload)?;
+        if !self.json {
+            for (name, text) in message.headers.iter() {
+                self.line(Value::default, format_args!("  {name}: "), text.as_bytes())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Awaits `next`, and prints the lines so far unless it is ready.
+    ///
+    /// A future that is not ready is dropped, and must lose nothing by that. If it were kept, its timeouts
+    /// would run while a slow reader holds up the write.
+    pub async fn next<T>(&mut self, mut next: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+        if !self.bytes.is_empty() {
+            if let Some(item) = next().now_or_never() {
+                return item;
+            }
+            self.flush()?;
+        }
+        next().await
+    }
+
+    pub fn flush(&mut self) -> Result {
+        self.print(self.bytes.len())
+    }
+
+    fn add(&mut self, bytes: &[u8], end: &[u8]) -> Result {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(bytes);
+        self.bytes.extend_from_slice(end);
+        self.end_item(start)
+    }
+
+    fn end_item(&mut self, start: usize) -> Result {
+        if self.bytes.len() > PIPE_BUF {
+            self.print(start)?;
+        }
+        if self.bytes.len() >= PIPE_BUF { self.flush() } else { Ok(()) }
+    }
+
+    fn print(&mut self, end: usize) -> Result {
+        let written = write(&self.bytes[..end]);
+        self.bytes.drain(..if written.is_ok() { end } else { self.bytes.len() });
+        written
+    }
+}
+
+impl Drop for Lines {
+    fn drop(&mut self) {
+        _ = self.flush();
+    }
+}
+
+/// Whether no byte needs an escape. Without an early exit, the compiler checks many bytes at once.
+fn is_plain(bytes: &[u8]) -> bool {
+    bytes.iter().fold(true, |is_plain, byte| is_plain & matches!(byte, b' '..=b'~'))
+}
+
+/// A payload for a terminal.
+fn shown_payload(payload: &[u8]) -> String {
+    text::lines(payload.strip_suffix(b"\n").unwrap_or(payload)) + "\n"
 }
 
 pub fn write(bytes: impl AsRef<[u8]>) -> Result {

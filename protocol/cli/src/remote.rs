@@ -40,7 +40,7 @@ pub fn run(name: &str, matches: &ArgMatches, admin: &Admin, out: Output) -> Resu
     };
     match answer {
         _ if !out.json => output::write(text),
-        Value::Array(objects) => objects.iter().try_for_each(|object| out.fields(object)),
+        Value::Array(objects) => out.table(&[], &objects),
         object => out.fields(&object),
     }
 }

@@ -4,7 +4,7 @@ use crate::failure::{Result, Status};
 use crate::handover::Holding;
 use crate::input::Payload;
 use crate::messaging::Listener;
-use crate::output::{Output, message_json};
+use crate::output::{Lines, Output, message_json};
 use crate::program::{self, Failed};
 use clap::Args;
 use ringbolt_client::{Client, Headers, Message};
@@ -49,8 +49,9 @@ impl Reply {
     pub async fn run(self, client: &Client, out: Output) -> Result {
         let runner = self.command.map(Runner::new).transpose()?;
         let fixed = if self.echo || runner.is_some() { None } else { Some(self.body.read(client, out)?) };
-        let answer = async |request: &Message, holding: &mut Holding<'_>| {
-            out.message(&message_json(request), &request.subject, request, false)?;
+        let answer = async |request: &Message, holding: &mut Holding<'_>, lines: &mut Lines| {
+            lines.message(|| message_json(request), &request.subject, request, false)?;
+            lines.flush()?;
             let answered = match &runner {
                 Some(runner) if request.view().response(b"").is_ok() => {
                     match runner.run(request, holding, client, out)? {

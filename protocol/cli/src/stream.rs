@@ -5,7 +5,7 @@ use crate::handover::{Handover, Holding};
 use crate::info::{self, Layout};
 use crate::input::{duration, size};
 use crate::messaging::Until;
-use crate::output::{self, Output, message_json};
+use crate::output::{self, Lines, Output, message_json};
 use crate::{stream_edit, stream_pub};
 use clap::{Args, Subcommand, value_parser};
 use ringbolt_client::streams::{
@@ -213,16 +213,16 @@ impl Reading {
     async fn read(&self, from: u64, client: &Client, streams: &Streams, out: Output) -> Result {
         let start = DeliverPolicy::ByStartSequence { opt_start_seq: from };
         let mut reader = streams.read(&self.stream.name, self.subject.as_deref(), start).await?;
-        let mut seen = 0;
+        let (mut lines, mut seen) = (Lines::new(out), 0);
         let mut next =
             async || if self.follow { reader.next().await.map(Some) } else { reader.next_stored().await };
-        while let Some(read) = self.until.next(seen, client, next()).await?
+        while let Some(read) = lines.next(async || self.until.next(seen, client, next()).await).await?
             && let Some(message) = read?
         {
-            self.print(&message, out)?;
+            self.print(&message, &mut lines)?;
             seen += 1;
         }
-        Ok(())
+        lines.flush()
     }
 
     async fn consume(&self, name: &str, client: &Client, streams: &Streams, out: Output) -> Result {
@@ -270,12 +270,12 @@ impl Reading {
         }
         // One message at a time, so that exiting leaves none waiting for its redelivery.
         let wait = if self.follow { Duration::MAX } else { Duration::ZERO };
-        let mut seen = 0;
+        let (mut lines, mut seen) = (Lines::new(out), 0);
         while let Some(fetched) = self.until.next(seen, client, consumer.fetch(1, wait)).await?
             && let Some(message) = fetched?.pop()
         {
             let mut holding = Holding::new(client, None);
-            let printed = self.print(&message, out);
+            let printed = self.print(&message, &mut lines).and_then(|()| lines.flush());
             if let Err(failure) = printed.and_then(|()| handover.await_reader(|| holding.extend(&message))) {
                 // This keeps the message first in line. Otherwise it returns after the ack wait.
                 _ = client.ack(&message, Ack::Nak(None)).await.and(client.flush().await);
@@ -294,9 +294,9 @@ impl Reading {
         Ok(seen)
     }
 
-    fn print(&self, message: &StoredMessage, out: Output) -> Result {
-        let label = format!("{} {}", message.sequence, message.subject);
-        out.message(&stored_json(message), &label, message, self.raw)
+    fn print(&self, message: &StoredMessage, lines: &mut Lines) -> Result {
+        let label = format_args!("{} {}", message.sequence, message.subject);
+        lines.message(|| stored_json(message), label, message, self.raw)
     }
 }
 

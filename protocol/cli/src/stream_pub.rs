@@ -2,7 +2,7 @@
 
 use crate::failure::{Failure, Result, Status, unanswered};
 use crate::input::Outgoing;
-use crate::output::Output;
+use crate::output::{Lines, Output};
 use clap::Args;
 use ringbolt_client::streams::{PublishAck, Streams};
 use ringbolt_client::{Client, Error, Publish};
@@ -67,11 +67,14 @@ impl Pub {
 
     /// Prints the acknowledgements. After a failure, it accounts for each line from `first_line` on.
     fn report(&self, first_line: usize, outcomes: &[Outcome], out: Output) -> Result {
+        let mut lines = Lines::new(out);
         for ack in outcomes.iter().flatten() {
             let verb = if ack.duplicate { "Already stored" } else { "Stored" };
-            let value = json!({ "stream": ack.stream, "sequence": ack.sequence, "duplicate": ack.duplicate });
-            out.line(&value, format!("{verb} in {} as {}", ack.stream, ack.sequence))?;
+            let value =
+                || json!({ "stream": ack.stream, "sequence": ack.sequence, "duplicate": ack.duplicate });
+            lines.line(value, format_args!("{verb} in {} as {}", ack.stream, ack.sequence), b"")?;
         }
+        lines.flush()?;
         // Uncertainty outranks a refusal, which would tell the caller that sending again is safe.
         let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         let Some(worst) = errors.min_by_key(|error| !matches!(error, Error::Uncertain(_) | Error::TimedOut))

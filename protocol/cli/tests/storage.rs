@@ -3,6 +3,8 @@
 use crate::support::{Shell, isolated};
 use ringbolt_needs::needs;
 use serde_json::json;
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
 
 #[test]
 fn streams_are_written_read_and_consumed_across_a_crash() {
@@ -87,6 +89,25 @@ fn read_ends_when_the_remaining_messages_are_purged() {
     // The full pipe holds the command within its first pull.
     let rest = shell.run("ringbolt stream read S | { read; ringbolt stream purge S --force >&2; wc -l; }");
     assert!(rest.trim().parse::<u32>().unwrap() < 600, "{rest}");
+}
+
+#[test]
+fn long_output_is_whole_and_a_follower_holds_back_no_line() {
+    let shell = Shell::start(&[]);
+    shell.run(
+        r"ringbolt stream add S s --storage memory
+        { seq 3000; printf '%09000d\n' 0; printf 'é\e\xff\n'; } >sent
+        ringbolt stream pub s --lines <sent >acks; [[ $(wc -l <acks) = 3002 ]]
+        ringbolt stream read S --raw | cmp - sent",
+    );
+    let mut follower =
+        shell.command("ringbolt stream read S -fn 3003").stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(follower.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(lines.nth(3001).unwrap(), r"3002 s é\u{1b}\xff");
+    shell.run("ringbolt stream pub s last -H A:b");
+    assert_eq!(Vec::from_iter(lines), ["3003 s last", "  A: b"]);
+    assert!(follower.wait().unwrap().success());
+    shell.fails("ringbolt stream read S -n 1 >/dev/full", 1, "cannot write the output");
 }
 
 #[test]

@@ -9,9 +9,9 @@ use crate::streams::{
     DeliverPolicy, Discard, Reader, Storage, StoredMessage, StreamConfig, StreamInfo, Streams,
 };
 use bytes::Bytes;
+use ringbolt_protocol::headers;
 use ringbolt_protocol::subject::Subject;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 /// The `error_code` when [`Store::update`] or [`Store::create_key`] finds another revision.
@@ -227,14 +227,24 @@ impl Store {
     /// The keys that have a value, sorted.
     pub async fn keys(&self) -> Result<Vec<String>> {
         let mut reader = self.streams.reader(&self.stream, None, DeliverPolicy::LastPerSubject, true).await?;
-        let mut keys = BTreeSet::new();
+        let mut keys = Vec::new();
+        // The sort is stable, so a key that changes meanwhile has its latest entry last.
         while let Some(entry) = reader.next_stored().await?.map(Entry::new) {
-            match entry.operation {
-                Operation::Put => keys.insert(entry.key),
-                Operation::Delete | Operation::Purge => keys.remove(&entry.key),
-            };
+            keys.push((entry.key, entry.operation));
         }
-        Ok(keys.into_iter().collect())
+        keys.sort_by(|one, other| one.0.cmp(&other.0));
+        keys.dedup_by(|later, kept| {
+            let is_same = later.0 == kept.0;
+            if is_same {
+                kept.1 = later.1;
+            }
+            is_same
+        });
+        Ok(keys
+            .into_iter()
+            .filter(|(_, operation)| *operation == Operation::Put)
+            .map(|(key, _)| key)
+            .collect())
     }
 
     /// The kept entries of a key, oldest first.
@@ -352,12 +362,15 @@ pub(crate) fn check_name(kind: &str, name: &str, symbols: &str) -> Result<()> {
 
 impl Entry {
     fn new(stored: StoredMessage) -> Entry {
-        let operation = match (stored.headers.get(OPERATION), stored.headers.get("Nats-Marker-Reason")) {
-            (Some("DEL"), _) | (None, Some("Remove")) => Operation::Delete,
-            (Some("PURGE"), _) | (None, Some(_)) => Operation::Purge,
+        let header = |name| headers::find(stored.headers.as_bytes(), name);
+        let operation = match (header(OPERATION), header("Nats-Marker-Reason")) {
+            (Some(b"DEL"), _) | (None, Some(b"Remove")) => Operation::Delete,
+            (Some(b"PURGE"), _) | (None, Some(_)) => Operation::Purge,
             _ => Operation::Put,
         };
-        let key = stored.subject.splitn(3, '.').last().unwrap_or_default().to_owned();
+        let mut key = stored.message.subject;
+        let key_bytes = key.as_bytes().splitn(3, |&byte| byte == b'.').last().map_or(0, <[u8]>::len);
+        key.drain(..key.len() - key_bytes);
         Entry {
             key,
             value: stored.message.payload,

@@ -73,6 +73,11 @@ impl Queue {
         item.or(self.is_ended.then_some(Err(Error::Closed)))
     }
 
+    /// Whether the next item is a message with a reply subject.
+    pub fn has_request(&self) -> bool {
+        matches!(self.items.front(), Some(Ok(Message { reply: Some(_), .. })))
+    }
+
     fn release(&mut self, message: &Message) {
         self.bytes -= message.view().footprint();
         self.is_dropping &= self.bytes > self.bytes_max / 2;

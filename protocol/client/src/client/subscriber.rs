@@ -126,6 +126,13 @@ impl Subscriber {
         self.client.shared().with(|state| state.queues.get_mut(&self.id).map(Queue::rank_calls));
     }
 
+    /// Takes the next message if it has arrived and has a reply subject, as a consumer's deliveries do.
+    pub(crate) fn take_request(&self) -> Option<Message> {
+        self.client.shared().with(|state| {
+            if state.queues.get(&self.id)?.has_request() { state.pop(self.id)?.ok() } else { None }
+        })
+    }
+
     pub(crate) async fn receive(&self) -> Result<Message> {
         self.client.shared().until(self.topic(), |state| state.pop(self.id)).await
     }

@@ -127,11 +127,22 @@ impl Consumer {
     /// The next message, or `None` when a pull ends early. Sends a pull if none is open.
     pub(super) async fn step(&mut self, batch: usize, wait: Duration) -> Result<Option<StoredMessage>> {
         let result = self.receive(batch, wait).await;
+        self.count(matches!(result, Ok(Some(_))));
+        result
+    }
+
+    /// Like `step`, for a message that has arrived.
+    pub(super) fn take_arrived(&mut self) -> Option<Result<StoredMessage>> {
+        let result = StoredMessage::from_delivery(self.subscriber.take_request()?);
+        self.count(result.is_ok());
+        Some(result)
+    }
+
+    fn count(&mut self, is_message: bool) {
         self.pull.take_if(|pull| {
             pull.remaining -= 1;
-            pull.remaining == 0 || !matches!(result, Ok(Some(_)))
+            pull.remaining == 0 || !is_message
         });
-        result
     }
 
     async fn receive(&mut self, batch: usize, wait: Duration) -> Result<Option<StoredMessage>> {

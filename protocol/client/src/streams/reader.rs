@@ -10,7 +10,9 @@ use crate::error::{Error, Result};
 use serde_json::Value;
 use std::time::Duration;
 
-const PREFETCH_MESSAGES: usize = 512;
+/// Pulls grow with what has been read, so a long read needs few round trips and a short one wastes little.
+const PREFETCH_MESSAGES_MIN: u64 = 512;
+const PREFETCH_MESSAGES_MAX: u64 = 4096;
 /// Room for a message's subjects, which count towards the size of a pull.
 const OVERHEAD_BYTES: usize = 8 << 10;
 
@@ -92,8 +94,11 @@ impl Reader {
     /// stream was created again or restored to an older state, one call fails with status 410, and the next
     /// reads it from its start.
     pub async fn next(&mut self) -> Result<StoredMessage> {
+        if let Some(message) = self.take_arrived()? {
+            return Ok(message);
+        }
         loop {
-            if let Some(message) = self.step(Duration::MAX).await? {
+            if let Some(message) = Box::pin(self.step(Duration::MAX)).await? {
                 return Ok(message);
             }
         }
@@ -101,6 +106,20 @@ impl Reader {
 
     /// Like `next`, but returns `None` once the reader has caught up, and fails after the request timeout.
     pub async fn next_stored(&mut self) -> Result<Option<StoredMessage>> {
+        if self.pending > 0
+            && let Some(message) = self.take_arrived()?
+        {
+            return Ok(Some(message));
+        }
+        Box::pin(self.await_stored()).await
+    }
+
+    /// How many stored messages followed the last one returned, when the server sent it.
+    pub fn pending(&self) -> u64 {
+        self.pending
+    }
+
+    async fn await_stored(&mut self) -> Result<Option<StoredMessage>> {
         let client = self.streams.client.clone();
         let read = async {
             while self.pending > 0 {
@@ -117,51 +136,71 @@ impl Reader {
             }
             Ok(None)
         };
-        Box::pin(client.timeout(client.request_timeout(), read)).await?
+        client.timeout(client.request_timeout(), read).await?
     }
 
-    /// How many stored messages followed the last one returned, when the server sent it.
-    pub fn pending(&self) -> u64 {
-        self.pending
+    /// Most messages have arrived when they are wanted, and building the futures that could wait for them
+    /// would cost more than the rest.
+    fn take_arrived(&mut self) -> Result<Option<StoredMessage>> {
+        match self.consumer.as_mut().and_then(Consumer::take_arrived).transpose()? {
+            Some(message) if self.count(&message) => return Ok(self.advance(&message).then_some(message)),
+            Some(_) => self.discard(),
+            None => {}
+        }
+        Ok(None)
     }
 
     async fn step(&mut self, wait: Duration) -> Result<Option<StoredMessage>> {
         while let Some(message) = self.receive(wait).await? {
-            let is_new = self.listing.as_ref().is_none_or(|listing| message.sequence > listing.returned);
-            match &mut self.listing {
-                // The repeated listing has only the last of the changes to each subject.
-                &mut Some(Listing { end, is_repeated: true, .. }) if message.sequence > end => {
-                    self.pending = self.pending.saturating_add(1);
-                    self.resume_after(end);
-                    self.discard();
-                    break;
-                }
-                Some(listing)
-                    if listing.is_repeated || message.sequence < listing.end && message.pending > 0 =>
-                {
-                    listing.returned = listing.returned.max(message.sequence);
-                }
-                _ => self.resume_after(message.sequence),
-            }
-            if is_new {
-                self.checkpoint = Some(Checkpoint { sequence: message.sequence, time: message.time });
+            if self.advance(&message) {
                 return Ok(Some(message));
+            } else if self.consumer.is_none() {
+                break;
             }
         }
         Ok(None)
     }
 
+    /// Counts a delivery, or returns false if there is a gap before it.
+    fn count(&mut self, message: &StoredMessage) -> bool {
+        let is_next = message.consumer_sequence == self.delivered + 1;
+        if is_next {
+            (self.delivered, self.pending) = (message.consumer_sequence, message.pending);
+        }
+        is_next
+    }
+
+    /// Moves the reader's position. Returns whether the caller should get the message.
+    fn advance(&mut self, message: &StoredMessage) -> bool {
+        let is_new = self.listing.as_ref().is_none_or(|listing| message.sequence > listing.returned);
+        match &mut self.listing {
+            // The repeated listing has only the last of the changes to each subject.
+            &mut Some(Listing { end, is_repeated: true, .. }) if message.sequence > end => {
+                self.pending = self.pending.saturating_add(1);
+                self.resume_after(end);
+                self.discard();
+                return false;
+            }
+            Some(listing) if listing.is_repeated || message.sequence < listing.end && message.pending > 0 => {
+                listing.returned = listing.returned.max(message.sequence);
+            }
+            _ => self.resume_after(message.sequence),
+        }
+        if is_new {
+            self.checkpoint = Some(Checkpoint { sequence: message.sequence, time: message.time });
+        }
+        is_new
+    }
+
     /// The consumer's next message, or `None` if a pull ended or the consumer is being replaced.
     async fn receive(&mut self, wait: Duration) -> Result<Option<StoredMessage>> {
+        let batch = self.delivered.clamp(PREFETCH_MESSAGES_MIN, PREFETCH_MESSAGES_MAX) as usize;
         let result = match &mut self.consumer {
-            Some(consumer) => consumer.step(PREFETCH_MESSAGES, wait).await,
+            Some(consumer) => consumer.step(batch, wait).await,
             None => Box::pin(self.replace()).await.map(|()| None),
         };
         match result {
-            Ok(Some(message)) if message.consumer_sequence == self.delivered + 1 => {
-                (self.delivered, self.pending) = (message.consumer_sequence, message.pending);
-                return Ok(Some(message));
-            }
+            Ok(Some(message)) if self.count(&message) => return Ok(Some(message)),
             Ok(None) => return Ok(None),
             Ok(Some(_)) | Err(Error::SlowConsumer { .. }) => {}
             Err(Error::Api { code: 409, description, .. }) if description == "Consumer Deleted" => {}

@@ -4,6 +4,7 @@ use crate::api::{check_status, parse_reply};
 use crate::error::{Error, Result};
 use crate::message::{Message, MessageRef, parse_time};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use ringbolt_protocol::decimal;
 use ringbolt_protocol::headers::ServerHeaders;
 use serde::Deserialize;
 use std::ops::Deref;
@@ -26,9 +27,10 @@ pub struct StoredMessage {
 impl StoredMessage {
     /// Reads `$JS.ACK.[DOMAIN.ACCOUNT.]STREAM.CONSUMER.DELIVERIES.SEQUENCE.CONSUMER_SEQUENCE.TIME.PENDING`.
     pub fn from_delivery(message: Message) -> Result<StoredMessage> {
-        let tokens = message.view().ack_subject()?.split('.');
+        let subject = message.view().ack_subject()?.as_bytes();
+        let tokens = subject.split(|&byte| byte == b'.');
         let names = if tokens.clone().count() == 9 { 4 } else { 6 };
-        let mut numbers = tokens.skip(names).map(|token| token.parse().ok());
+        let mut numbers = tokens.skip(names).map(parse_number);
         let mut next = || numbers.next().flatten().ok_or_else(|| malformed("acknowledgement subject"));
         let (deliveries, sequence, consumer_sequence) = (next()?, next()?, next()?);
         let (time, pending) = (SystemTime::UNIX_EPOCH + Duration::from_nanos(next()?), next()?);
@@ -77,6 +79,10 @@ impl StoredMessage {
         }
         StoredMessage { message, sequence, time, deliveries: 0, consumer_sequence: 0, pending: 0 }
     }
+}
+
+fn parse_number(digits: &[u8]) -> Option<u64> {
+    decimal::parse(digits, 19).or_else(|| str::from_utf8(digits).ok()?.parse().ok())
 }
 
 fn malformed(part: &str) -> Error {
