@@ -2,6 +2,7 @@
 
 use crate::allowed::Allowed;
 use crate::answers::Answers;
+use crate::keys::Keys;
 use ringbolt_cli::admin::{Admin, AdminFlags};
 use ringbolt_cli::connection::Flags;
 use ringbolt_cli::failure::{Result, Status};
@@ -19,6 +20,7 @@ pub struct Bus {
     pub allowed: Allowed,
     pub admin: Admin,
     pub answers: Arc<Answers>,
+    pub keys: Keys,
     pub timeout: Duration,
     server: String,
     options: ConnectOptions,
@@ -41,6 +43,7 @@ impl Bus {
             allowed,
             admin,
             answers: Arc::new(Answers::new()),
+            keys: Keys::default(),
             timeout: flags.timeout,
             server: flags.server,
             options,

@@ -5,6 +5,7 @@ mod answers;
 mod arguments;
 mod bus;
 mod diagnosis;
+mod keys;
 mod prompting;
 mod reading;
 mod replies;

@@ -187,6 +187,18 @@ async def bucket_is_read(mcp: Client, bus: Bus) -> None:
     assert (await call(mcp, "kv_get", bucket="settings", key="a"))["payload"] == "dark"
     await fails("no key", mcp, "kv_get", bucket="settings", key="c")
 
+    async def page(**wanted: object) -> tuple[object, object]:
+        found = await call(mcp, "storage_list", bucket="settings", limit=2, **wanted)
+        return found["total"], found["keys"]
+
+    for key in "b3", "b1", "b2", "d":
+        await bucket.put(key, b"")
+    assert await page(prefix="b") == (4, ["b", "b1"])
+    assert await page(prefix="b", after="b1") == (2, ["b2", "b3"])
+    assert await page(prefix="b", after="c") == (0, [])
+    await bus.jetstream().purge_stream("KV_settings", subject="$KV.settings.b2")
+    assert await page(after="b1") == (2, ["b3", "d"])
+
 
 async def invisible_characters_are_spelled_out(mcp: Client, bus: Bus) -> None:
     bucket = await bus.jetstream(timeout=PATIENCE).key_value("settings")
