@@ -12,6 +12,7 @@ use crate::error::{Error, Result};
 use crate::message::MessageRef;
 use crate::options::{ConnectOptions, after};
 use crate::session::{Outbox, Session, Token};
+use ringbolt_protocol::native::peek_frame;
 use ringbolt_shm::{Interest, Stream};
 use rustix::event::epoll::{self, EventData, EventFlags};
 use std::io::{self, ErrorKind};
@@ -24,6 +25,8 @@ use wire::Wire;
 
 /// The size of one read. The buffer grows for a larger frame.
 const READ_BYTES: usize = 64 << 10;
+/// A read takes up to this much of a frame that has begun, because each costs a turn of the caller's loop.
+const FRAME_READ_BYTES_MAX: usize = 1 << 20;
 /// Only the socket tells a shared-memory client that never sleeps that its server has died.
 const SOCKET_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(500);
@@ -89,7 +92,8 @@ impl Link {
     #[inline]
     pub fn read(&mut self, handler: &mut impl FnMut(MessageRef<'_>, Option<Token>, &mut Outbox)) -> bool {
         self.disarm();
-        let end = self.filled + READ_BYTES;
+        let frame_bytes = peek_frame(&self.input[..self.filled]).map_or(0, |(_, bytes)| bytes);
+        let end = frame_bytes.clamp(self.filled + READ_BYTES, self.filled + FRAME_READ_BYTES_MAX);
         if self.input.len() < end {
             self.input.resize(end, 0);
         }

@@ -27,7 +27,7 @@ POLL_SECONDS = 0.001
 # How long a loop that had other tasks is assumed to still have them. Listing them can be slow.
 SHARED_SECONDS = 0.1
 
-# How often the standby thread drives the client at each check. A turn reads up to 64 KiB.
+# How often the standby thread drives the client at each check. A turn reads 64 KiB, or one large frame.
 STAND_IN_TURNS = 32
 
 
