@@ -1,9 +1,9 @@
 """Runs operations: on the caller's event loop for asyncio, and on one shared thread for blocking clients."""
 
 import asyncio
-import concurrent.futures
 import functools
 import os
+import threading
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
@@ -37,16 +37,38 @@ class Operation(Generic[T]):
         self.start = start
 
     async def run(self, timeout: float | None) -> T:
-        return await within(check_timeout(timeout), self.start())
+        return await (self.start() if timeout is None else within(check_timeout(timeout), self.start()))
 
     def wait(self, timeout: float | None) -> T:
-        future = asyncio.run_coroutine_threadsafe(self.run(timeout), self.link.loop)
+        """A bare lock takes a fraction of the time that run_coroutine_threadsafe() does."""
+        loop = self.link.loop
+        started: list[asyncio.Task[T]] = []
+        running = threading.Lock()
+
+        def start() -> None:
+            started.append(loop.create_task(self.run(timeout)))
+            started[0].add_done_callback(lambda _: running.release())
+
+        running.acquire()
         try:
-            while not future.done():
-                concurrent.futures.wait([future], WAKE_SECONDS)
-            return future.result()
-        finally:
-            future.cancel()
+            loop.call_soon_threadsafe(start)
+            while not running.acquire(timeout=WAKE_SECONDS):
+                pass
+        except BaseException:
+            loop.call_soon_threadsafe(lambda: started and started[0].cancel())
+            raise
+        return started.pop().result()
+
+
+class Taking(Operation[T]):
+    """A blocking caller first tries `take` on its own thread, which saves two switches of threads."""
+
+    def __init__(self, link: Link, start: Callable[[], Awaitable[T]], take: Callable[[], T | None]) -> None:
+        super().__init__(link, start)
+        self._take = take
+
+    def wait(self, timeout: float | None) -> T:
+        return super().wait(timeout) if (item := self._take()) is None else item
 
 
 class Closing(Operation[None]):

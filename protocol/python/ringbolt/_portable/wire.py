@@ -121,7 +121,7 @@ class Wire(nats.aio.client.Client):
         with self._lock:
             self._unsent.append(commands)
             self._unsent_bytes += len(commands)
-        self._call(self._has_unsent.set)
+        self._call(self._write_soon)
 
     def answer_ping(self) -> None:
         """The shared thread does not answer by itself, because the server must notice a loop that hangs."""
@@ -190,6 +190,13 @@ class Wire(nats.aio.client.Client):
                 self._has_unsent.clear()
                 self._write_unsent()
                 await self._transport._io_writer.drain()
+
+    def _write_soon(self) -> None:
+        """Leaves the writing to its task only if the socket is behind, because that takes another turn."""
+        if self.is_connected and (socket := self.socket) and socket.get_write_buffer_size() == 0:
+            self._write_unsent()
+        else:
+            self._has_unsent.set()
 
     def _write_unsent(self) -> None:
         with self._lock:

@@ -27,7 +27,7 @@ from .job import Job
 from .link import ATTEMPT_SECONDS, Link, Subscription, within
 from .message import Message
 from .registry import Keeper
-from .runtime import operation
+from .runtime import Operation, Taking
 from .session import Receiver, Session
 
 CONCURRENCY_MAX = 4096
@@ -79,10 +79,21 @@ class Worker:
         self.link.last_duties.add(self._await_end)
         self.link.stand_ins.add(self._stand_in)
 
-    @operation
-    async def next(self) -> Job | None:
+    def next(self) -> Operation[Job | None]:
         """Returns None once the worker has stopped and all its jobs have ended."""
-        while not self._ready:
+        if self._is_closing:
+            return Operation(self.link, self._next)
+        return Taking(self.link, self._next, self._take)
+
+    def _take(self) -> Job | None:
+        """Any thread may call this."""
+        try:
+            return self._ready.popleft()[1]
+        except IndexError:
+            return None
+
+    async def _next(self) -> Job | None:
+        while (job := self._take()) is None:
             if (self._is_drained and not self._all) or self.link.is_closed:
                 self.link.listeners.discard(self._on_link_change)
                 self.link.last_duties.discard(self._await_end)
@@ -94,12 +105,14 @@ class Worker:
                 return None
             self._changed.clear()
             await self._changed.wait()
-        return self._ready.popleft()[1]
+        return job
 
     def stop(self) -> None:
         self.link.call(self._stop)
 
     def stop_within(self, timeout: float) -> None:
+        # The loop may run later than the next call of next().
+        self._is_closing = True
         self.link.call(partial(self._stop_within, timeout))
 
     async def finish(self, delivery: Delivery, outcome: Outcome) -> None:
@@ -267,11 +280,12 @@ class Worker:
 
     def _stop_within(self, timeout: float) -> None:
         self._stop()
-        self._is_closing = True
         for delivery in self._waiting[:]:
             delivery.interrupt()
-        while self._ready:
-            self._hand_back(self._ready.popleft()[0])
+        # A blocking worker's thread takes from it too.
+        with suppress(IndexError):
+            while True:
+                self._hand_back(self._ready.popleft()[0])
         self.link.loop.call_later(timeout, self._interrupt)
 
     def _interrupt(self) -> None:
