@@ -211,6 +211,11 @@ impl Messages {
         Poll::Ready(sequence + present as u64)
     }
 
+    /// Frees what searches remember about their filters.
+    pub fn drop_selections(&mut self) {
+        self.selections = Selections::default();
+    }
+
     pub fn get(&self, sequence: u64) -> Poll<Option<Entry>> {
         let Some((key, chunk, row)) = ready!(self.pager.find(&self.chunks, sequence)) else {
             return Poll::Ready(None);
@@ -353,7 +358,7 @@ impl Messages {
         if empties_chunk {
             self.chunks.remove(key);
             if self.count == 0 {
-                self.selections = Selections::default();
+                self.drop_selections();
             }
             return;
         }
@@ -377,7 +382,7 @@ impl Messages {
             self.unreadable = Sequences::None;
             self.unreadable_bytes = 0;
             self.purged_subjects = self.subjects.clear();
-            self.selections = Selections::default();
+            self.drop_selections();
             self.chunks.purge();
             if let Some(tasks) = &mut self.tasks {
                 tasks.purge();

@@ -17,7 +17,7 @@ use crate::api::backup::FINISH_KIND;
 use crate::api::requests::{Call, Removal, Request};
 use crate::api::subjects::Verb;
 use crate::base::error::{
-    DISK_FULL, NO_CONSUMER, NO_STREAM, READ_ONLY, RESTORING, Result, SEALED, SERVER_FULL, refuse,
+    DISK_FULL, NO_CONSUMER, NO_LEADER, NO_STREAM, READ_ONLY, RESTORING, Result, SEALED, SERVER_FULL, refuse,
 };
 use crate::base::group_protocol::GROUP_CONSUMER;
 use crate::base::{codes, json};
@@ -192,7 +192,7 @@ impl Stream {
         turn: &Turn<'_>,
     ) -> Result<()> {
         self.check_may_log(command, conditions)?;
-        let scope = std::mem::take(&mut self.calls[0].scope);
+        let scope = self.calls[0].scope.clone();
         let waiter = match self.is_session_call(turn) {
             true => self.take_session_call(),
             false => Waiter::Caller(Box::new(self.take_queued_call())),
@@ -281,6 +281,8 @@ impl Stream {
         match (outcome, self.first_call().verb) {
             (Outcome::Refused(error), _) => return self.answer(Err(error), turn),
             (Outcome::Purged(count), _) => answer["purged"] = count.into(),
+            // Only a leader counts the pending messages. Repeating the call changes nothing.
+            (Outcome::Defined(_), _) if !self.is_serving() => return self.answer(Err(NO_LEADER), turn),
             (Outcome::Defined(key), _) => return self.on_consumer_defined(key, turn),
             // The call has changed only the bookmark of a tenant.
             (Outcome::Done, _) if self.calls[0].shown_tenant.is_some() => {

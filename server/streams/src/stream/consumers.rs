@@ -208,8 +208,11 @@ impl Stream {
         if is_logged {
             return self.propose_for_call(&Command::Define(definition), conditions, turn);
         }
-        let key = self.machine.consumers.define(definition, false);
-        self.on_consumer_defined(key, turn);
+        // It must not overtake the logged calls. If there are any, this call starts again after them.
+        if !self.await_logged_calls(&Scope::Stream) {
+            let key = self.machine.consumers.define(definition, false);
+            self.on_consumer_defined(key, turn);
+        }
         Ok(())
     }
 
@@ -346,7 +349,9 @@ impl Stream {
             self.take_call();
         } else if consumer.is_logged {
             self.propose_for_call(&Command::Dismiss(&name), conditions, turn)?;
-        } else if let Some(consumer) = self.machine.consumers.remove(&name) {
+        } else if !self.await_logged_calls(&Scope::Stream)
+            && let Some(consumer) = self.machine.consumers.remove(&name)
+        {
             self.on_call_outcome(Outcome::Dismissed(consumer), turn);
         }
         Ok(())

@@ -391,8 +391,7 @@ impl Log {
         Some(batch.commands.seal())
     }
 
-    /// Drops the waiters of API calls, mirrors and sources. Publishers still get a reply if their entry
-    /// commits.
+    /// See [`Waiters::forget_callers`]. The other waiters still get a reply if their entry commits.
     pub fn forget_callers(&mut self) {
         self.batches.iter_mut().for_each(|batch| batch.waiters.forget_callers());
     }

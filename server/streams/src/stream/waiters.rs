@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use super::logged_calls::Scope;
 use super::state::QueuedCall;
 use crate::api::requests::Call;
 use crate::context::host::Asker;
@@ -203,10 +204,14 @@ impl Waiters {
         ReplyList { subjects: self.replies.take(taken), id_step }
     }
 
-    /// Drops the waiters of API calls, mirrors and sources.
+    /// Drops the waiters of mirrors and sources, and of API calls that only a leader can complete.
     pub fn forget_callers(&mut self) {
         for (_, slot) in &mut self.slots {
-            if matches!(slot, Slot::One(Waiter::Caller(_) | Waiter::Copier(_))) {
+            let is_forgotten = match slot {
+                Slot::One(Waiter::Caller(queued)) => matches!(queued.scope, Scope::Stream),
+                slot => matches!(slot, Slot::One(Waiter::Copier(_))),
+            };
+            if is_forgotten {
                 *slot = Slot::One(Waiter::Nobody);
             }
         }

@@ -69,6 +69,9 @@ impl Stream {
             let publishing_due = turn.share(SHARE_STEPS, |turn| self.serve_publishing(conditions, turn));
             reads_due = earliest([reads_due, publishing_due]);
         }
+        if turn.common.is_out_of_memory {
+            self.machine.messages.drop_selections();
+        }
         let can_sort_more = self.needs_sorted_subjects(turn)
             && turn
                 .share(SHARE_STEPS, |turn| self.machine.messages.subjects.sort(&mut turn.budget))

@@ -74,6 +74,21 @@ fn two_hundred_calls_share_a_few_syncs_and_none_is_answered_before() {
     }
 }
 
+#[test]
+fn a_change_that_needs_no_sync_does_not_overtake_one_that_does() {
+    let mut world = start(0, json!({}), 1);
+    let unlogged = [define("M", json!({ "mem_storage": true })), ("CONSUMER.DELETE.S.M".into(), Value::Null)];
+    for (name, call) in ["A", "B"].into_iter().zip(unlogged) {
+        world.is_stalled = true;
+        let inboxes = send_all(&mut world, &[define(name, json!({})), call]);
+        world.settle();
+        assert_eq!(world.take(&inboxes[1]), []);
+        world.is_stalled = false;
+        world.settle();
+        assert_eq!(world.take(&inboxes[1])[0].json()["error"], Value::Null);
+    }
+}
+
 fn random_call(world: &mut World, kind: usize) -> Call {
     let (name, number) = (format!("C{}", world.dice.below(6)), world.dice.below(30));
     let policy = ["all", "all", "last", "new"][world.dice.below(4)];

@@ -99,6 +99,28 @@ fn requests_that_a_frozen_leader_did_not_commit_are_forwarded_again() {
 }
 
 #[test]
+fn pipelined_deletions_are_answered_truthfully_through_a_change_of_leader() {
+    each_seed(24, |seed| {
+        let mut cluster = Cluster::with_stream(seed, 3, json!({}));
+        let [leader, follower] = cluster.roles("S");
+        cluster.fill(leader, "S", 20);
+        let delete =
+            |seq| cluster.call(leader, "STREAM.MSG.DELETE.S", json!({ "seq": seq, "no_erase": true }));
+        let inboxes: Vec<String> = (1..=20).map(delete).collect();
+        cluster.steps(seed as usize % 24 * 6);
+        cluster.nodes[leader].is_paused = true;
+        cluster.pass(2 * SECOND);
+        cluster.nodes[leader].is_paused = false;
+        let answers: Vec<_> = inboxes.iter().map(|inbox| cluster.json_answer(inbox)).collect();
+        let left = cluster.messages(follower, "S");
+        for (sequence, answer) in (1..).zip(answers) {
+            assert!(!answer.is_null(), "{sequence} is not answered");
+            assert_eq!(is_success(&answer), !left.contains_key(&sequence), "{sequence}: {answer}");
+        }
+    });
+}
+
+#[test]
 fn a_leader_whose_large_frames_are_lost_gives_way() {
     each_seed(8, |seed| {
         let mut cluster = Cluster::with_stream(seed, 3, json!({}));
