@@ -71,9 +71,7 @@ impl<P: Platform> ShardLoop<P> {
             }
             if taken > 0 {
                 self.mesh.endpoint().notify_capacity(from);
-                if self.mesh.take_addressed(from) && self.turn_mode.is_short() {
-                    self.waiter.note_exchange(Peer::Shard(from));
-                }
+                self.waiter.note_input(Peer::Shard(from), self.turn_mode.is_short());
                 worked = true;
             }
         }
@@ -108,7 +106,7 @@ impl<P: Platform> ShardLoop<P> {
                 self.handle(now, Event::MeshRoom(shard))?;
             }
             if sent {
-                self.mesh.mark_addressed(shard);
+                self.waiter.note_output(Peer::Shard(shard));
             }
             if is_full {
                 self.mesh.retry(shard);

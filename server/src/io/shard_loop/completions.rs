@@ -95,9 +95,7 @@ impl<P: Platform> ShardLoop<P> {
         connection.filled_buffer = bytes >= fill_bytes;
         let is_large = bytes > SMALL_READ_BYTES_MAX || connection.filled_buffer;
         let is_interactive = connection.record_input(is_large, now, Nanos(now.0 + INTERACTIVE_NANOS));
-        if std::mem::take(&mut connection.is_addressed) && is_interactive {
-            self.waiter.note_exchange(Peer::Connection { slot: slot.0 });
-        }
+        self.waiter.note_input(Peer::Connection { slot: slot.0 }, is_interactive);
         if !armed {
             connection.receiving = ReceiveState::Idle;
         }

@@ -2,6 +2,7 @@
 
 use super::ShardLoop;
 use super::state::client_log::is_traced;
+use super::state::idle_strategy::Peer;
 use super::state::send_queues::{SMALL_BYTES_MAX, SendClass, send_steps};
 use crate::io::platform::{Platform, Transport};
 use crate::io::telemetry::trace::Direction;
@@ -61,7 +62,7 @@ impl<P: Platform> ShardLoop<P> {
         {
             return Ok(0);
         }
-        connection.is_addressed = true;
+        self.waiter.note_output(Peer::Connection { slot: id.slot });
         if connection.layered {
             return self.send_layered(now, id);
         }

@@ -95,8 +95,6 @@ pub struct Connection {
     /// The layer cannot take more input now.
     pub layer_busy: bool,
     pub sending: bool,
-    /// It was sent something since its last input.
-    pub is_addressed: bool,
     /// The peer has closed its sending side. It may still be reading.
     pub input_ended: bool,
     pub close_state: CloseState,
@@ -144,7 +142,6 @@ impl Connection {
             layered: false,
             layer_busy: false,
             sending: false,
-            is_addressed: false,
             input_ended: false,
             close_deadline: Nanos(0),
             close_state: CloseState::Open,

@@ -36,7 +36,7 @@ const PAUSE_NANOS_MIN: u64 = 10_000_000;
 const PAUSE_NANOS_MAX: u64 = 10_000_000_000;
 const CALM_SPINS: u32 = 200;
 
-/// Who has taken its turn in an exchange.
+/// What a shard exchanges messages with.
 #[derive(Clone, Copy, Debug)]
 pub enum Peer {
     Connection { slot: u32 },
@@ -44,11 +44,12 @@ pub enum Peer {
 }
 
 impl Peer {
-    /// Record 0 is for idle periods outside an exchange. Slots are reused, so most are low.
-    fn record(self) -> usize {
+    /// Slots are reused, so the numbers are dense.
+    #[inline]
+    fn number(self) -> usize {
         match self {
-            Peer::Connection { slot } => 1 + slot as usize % (RECORDS - 1),
-            Peer::Shard(shard) => RECORDS - 1 - usize::from(shard) % (RECORDS - 1),
+            Peer::Connection { slot } => 2 * slot as usize,
+            Peer::Shard(shard) => 2 * usize::from(shard) + 1,
         }
     }
 }
@@ -57,6 +58,9 @@ impl Peer {
 #[derive(Debug)]
 pub struct Waiter {
     mode: WaitMode,
+    /// By a peer's number, whether it was sent something since its last input.
+    addressed: Vec<bool>,
+    /// Record 0 is for idle periods outside an exchange.
     records: [SpinRecord; RECORDS],
     /// The record that decides the next idle period.
     next_record: usize,
@@ -75,6 +79,7 @@ impl Waiter {
     pub fn new(mode: WaitMode) -> Waiter {
         Waiter {
             mode,
+            addressed: Vec::new(),
             records: [SpinRecord::NEW; RECORDS],
             next_record: 0,
             period: Period::Busy,
@@ -82,10 +87,20 @@ impl Waiter {
         }
     }
 
-    /// Call when `peer` has sent a little after it was sent something.
     #[inline]
-    pub fn note_exchange(&mut self, peer: Peer) {
-        self.next_record = peer.record();
+    pub fn note_output(&mut self, peer: Peer) {
+        if self.addressed.len() <= peer.number() {
+            self.addressed.resize(peer.number() + 1, false);
+        }
+        self.addressed[peer.number()] = true;
+    }
+
+    /// Only interactive input is a turn in an exchange.
+    #[inline]
+    pub fn note_input(&mut self, peer: Peer, is_interactive: bool) {
+        if self.addressed.get_mut(peer.number()).is_some_and(std::mem::take) && is_interactive {
+            self.next_record = 1 + peer.number() % (RECORDS - 1);
+        }
     }
 
     /// Call after a busy turn that began at `started`.
@@ -273,12 +288,17 @@ mod tests {
     const REQUESTER: Peer = Peer::Connection { slot: 0 };
     const RESPONDER: Peer = Peer::Connection { slot: 1 };
 
-    /// One idle period of `nanos` after a turn of `peer`, polled every `poll_nanos`. Returns the time spun.
-    fn wait(waiter: &mut Waiter, now: &mut u64, peer: Option<Peer>, nanos: u64, poll_nanos: u64) -> u64 {
-        peer.into_iter().for_each(|peer| waiter.note_exchange(peer));
+    fn take_turn(waiter: &mut Waiter, peer: Peer) {
+        waiter.note_output(peer);
+        waiter.note_input(peer, true);
+    }
+
+    /// One idle period of `nanos` after a turn of `peer`, polled every microsecond. Returns the time spun.
+    fn wait(waiter: &mut Waiter, now: &mut u64, peer: Option<Peer>, nanos: u64) -> u64 {
+        peer.into_iter().for_each(|peer| take_turn(waiter, peer));
         let mut spun = 0;
         while spun < nanos && !waiter.should_sleep(Nanos(*now + spun)) {
-            spun += poll_nanos;
+            spun += 1000;
         }
         *now += nanos.max(spun);
         waiter.worked(Nanos(*now));
@@ -289,8 +309,8 @@ mod tests {
     fn rare_requests_spin_for_the_reply_but_not_for_the_next_request() {
         let (waiter, now, mut wasted) = (&mut Waiter::new(WaitMode::Balanced), &mut 0, 0);
         for _ in 0..4000 {
-            assert_eq!(wait(waiter, now, Some(REQUESTER), 150_000, 1000), 150_000);
-            wasted += wait(waiter, now, Some(RESPONDER), 10_000_000, 1000);
+            assert_eq!(wait(waiter, now, Some(REQUESTER), 150_000), 150_000);
+            wasted += wait(waiter, now, Some(RESPONDER), 10_000_000);
         }
         assert!(wasted / 4000 < 2000, "{wasted} ns");
     }
@@ -298,18 +318,23 @@ mod tests {
     #[test]
     fn one_way_traffic_gets_no_long_spin_even_after_an_exchange() {
         let (waiter, now) = (&mut Waiter::new(WaitMode::Balanced), &mut 0);
-        assert_eq!(wait(waiter, now, Some(REQUESTER), 100_000, 1000), 100_000);
-        let spun: u64 = (0..1000).map(|_| wait(waiter, now, None, 100_000, 1000)).sum();
+        assert_eq!(wait(waiter, now, Some(REQUESTER), 100_000), 100_000);
+        let forward = |_| {
+            waiter.note_input(REQUESTER, true);
+            waiter.note_output(RESPONDER);
+            wait(waiter, now, None, 100_000)
+        };
+        let spun: u64 = (0..1000).map(forward).sum();
         assert!(spun < 1000 * 1000, "{spun} ns");
     }
 
     #[test]
     fn a_wait_for_the_disk_ends_the_exchange() {
         let (waiter, now) = (&mut Waiter::new(WaitMode::Balanced), &mut 0);
-        waiter.note_exchange(REQUESTER);
+        take_turn(waiter, REQUESTER);
         waiter.must_sleep();
         waiter.worked(Nanos(0));
-        assert_eq!(wait(waiter, now, None, 100_000, 1000), SHORT_SPIN_NANOS);
+        assert_eq!(wait(waiter, now, None, 100_000), SHORT_SPIN_NANOS);
     }
 
     #[test]
@@ -317,7 +342,7 @@ mod tests {
         let (waiter, now) = (&mut Waiter::new(WaitMode::Balanced), &mut 0);
         let mut lost_slices = 0;
         for _ in 0..100_000 {
-            waiter.note_exchange(REQUESTER);
+            take_turn(waiter, REQUESTER);
             let spins = !waiter.should_sleep(Nanos(*now)) && waiter.awaits_peer();
             lost_slices += u32::from(spins);
             *now += if spins { 3_000_000 } else { 200_000 };
@@ -325,7 +350,7 @@ mod tests {
         }
         assert!((5..10).contains(&lost_slices), "{lost_slices} in 20 s");
         *now += PAUSE_NANOS_MAX;
-        assert_eq!(wait(waiter, now, Some(REQUESTER), 100_000, 1000), 100_000);
+        assert_eq!(wait(waiter, now, Some(REQUESTER), 100_000), 100_000);
     }
 
     #[test]

@@ -11,8 +11,6 @@ pub struct MeshLinks<M> {
     spare: Vec<ShardId>,
     /// A bit for each shard that has got urgent mail and is yet to be woken.
     to_wake: u128,
-    /// A bit for each shard that was sent a batch since the last one came from it.
-    addressed: u128,
     /// The core's count of announcements when its control records were last posted.
     pub announcements: u64,
     polled_first: ShardId,
@@ -26,7 +24,6 @@ impl<M: Mesh> MeshLinks<M> {
             pending: Vec::new(),
             spare: Vec::new(),
             to_wake: 0,
-            addressed: 0,
             announcements: 0,
             polled_first: 0,
             is_asleep: false,
@@ -95,19 +92,6 @@ impl<M: Mesh> MeshLinks<M> {
         let is_urgent = self.to_wake >> shard & 1 == 1;
         self.to_wake &= !(1 << shard);
         is_urgent
-    }
-
-    #[inline]
-    pub fn mark_addressed(&mut self, shard: ShardId) {
-        self.addressed |= 1 << shard;
-    }
-
-    /// Whether `shard` was sent a batch since the last call.
-    #[inline]
-    pub fn take_addressed(&mut self, shard: ShardId) -> bool {
-        let is_addressed = self.addressed >> shard & 1 == 1;
-        self.addressed &= !(1 << shard);
-        is_addressed
     }
 
     pub fn take_pending(&mut self) -> Vec<ShardId> {
