@@ -4,11 +4,9 @@ use crate::failure::{Failure, Result, Status};
 use crate::input::past_time;
 use crate::output::{Output, task_json};
 use clap::Args;
-use ringbolt_client::tasks::{self, Blocked, Changes, Filter, State, Tasks, Waiting};
-use ringbolt_commands::error_patterns::{pattern, shared};
+use ringbolt_client::tasks::{self, Blocked, Changes, Count, Filter, State, Tasks, Waiting};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 const REFUSALS_SHOWN_MAX: usize = 10;
@@ -90,7 +88,7 @@ impl List {
         let shows_questions = self.selectors.state.as_deref() == Some("asking");
         let filter = self.selectors.filter()?;
         if self.count {
-            return print_counts(&tasks.list_with(usize::MAX, &filter).await?, out);
+            return print_counts(tasks.count(&filter).await?, out);
         }
         let found = tasks.list_with(self.limit.saturating_add(1), &filter).await?;
         let has_more = found.len() > self.limit;
@@ -194,19 +192,11 @@ fn describe(waiting: &Waiting) -> String {
     Vec::from_iter([signal, children, until].into_iter().flatten()).join(", ")
 }
 
-fn print_counts(found: &[tasks::Status], out: Output) -> Result {
-    let mut groups: BTreeMap<_, Vec<&tasks::Status>> = BTreeMap::new();
-    for task in found {
-        let cause = task.why().map(|why| pattern(&why, &task.id));
-        groups.entry((&task.capability, task.label(), cause)).or_default().push(task);
-    }
-    let mut rows = Vec::new();
-    for ((capability, state, _), members) in groups {
-        let count = members.len();
-        let error = shared(members.into_iter().filter_map(tasks::Status::why));
-        rows.push(json!({ "count": count, "capability": capability, "state": state, "error": error }));
-    }
-    rows.sort_by_key(|row| Reverse(row["count"].as_u64()));
+fn print_counts(mut counts: Vec<Count>, out: Output) -> Result {
+    counts.sort_by_key(|count| Reverse(count.tasks));
+    let rows = Vec::from_iter(counts.into_iter().map(|Count { capability, state, error, tasks, .. }| {
+        json!({ "count": tasks, "capability": capability, "state": state, "error": error })
+    }));
     out.table(&["/count", "/capability", "/state", "/error"], &rows)
 }
 

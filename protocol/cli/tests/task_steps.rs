@@ -81,6 +81,8 @@ fn user_finds_out_why_tasks_failed_and_reruns_only_those() {
         await prints 0 'expired: ' ringbolt task list --capability idle
         prints 0 'latest 20' ringbolt task list --state failed
         prints 0 '50  *work  *failed  rejected: no quota' ringbolt task list --state failed --count
+        prints 0 '50  *work  *failed  rejected: no quota' ringbolt task list --error quota --count
+        prints 0 '1  *idle  *failed  expired: no worker' ringbolt task list --since 1h --count
         prints 2 'select tasks' ringbolt task retry
         prints 2 'select tasks' ringbolt task cancel --dry-run
         prints 2 'cannot be used' ringbolt task retry a --error quota

@@ -92,6 +92,12 @@ pub const RETRY_INPUT: &str = "Task-Input-Headers";
 pub const ERASE: &str = "Task-Erase";
 /// With `list`, selects the ids that begin with this text.
 pub const ID_PREFIX: &str = "Nats-Task-Id-Prefix";
+/// With `list`, selects the tasks that were submitted or have ended at this time or later.
+pub const CHANGED_SINCE: &str = "Nats-Task-Changed-Since";
+/// With `list`, leaves out the delayed and the suspended tasks.
+pub const SKIP_WAITING: &str = "Nats-Task-Skip-Waiting";
+/// With `list`, asks for the numbers of the selected tasks, by `states` or also by `errors`.
+pub const COUNT: &str = "Task-Count";
 /// The [`RUN`] of the job, which a worker adds to every outcome.
 pub const OUTCOME_RUN: &str = "Nats-Task-Run";
 /// With a `+WPI`, the [`RUN`] of a job that came on an earlier connection, and that the worker wants to keep.

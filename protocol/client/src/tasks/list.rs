@@ -1,13 +1,16 @@
-//! Lists the latest tasks.
+//! Lists the latest tasks, or counts all.
 
 use super::names;
 use super::request::Request;
 use super::setup::Tasks;
 use super::status::{State, Status, StatusJson, parse_json};
 use crate::error::{Error, Result};
+use crate::message::format_time;
 use ringbolt_protocol::tasks::Verb;
+use ringbolt_protocol::tasks::error_patterns::{pattern, shared};
 use serde::Deserialize;
-use std::time::SystemTime;
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 const PAGE_TASKS_MAX: usize = 1000;
 const ASKING: &str = "asking";
@@ -87,8 +90,8 @@ impl Filter {
         Ok(Self { state: Some(state), is_waiting, is_asking: false, ..self })
     }
 
-    /// Checks what the server does not. It checks the prefix too, because a server ignores a `Nats-` header
-    /// that it does not know, and a deletion must never take other tasks.
+    /// Checks what the server does not. It checks the prefix and the time too, because a server ignores a
+    /// `Nats-` header that it does not know, and a deletion must never take other tasks.
     fn admits(&self, task: &Status) -> bool {
         self.error.as_ref().is_none_or(|part| has_error(task, &part.to_lowercase()))
             && self.id_prefix.as_ref().is_none_or(|prefix| task.id.starts_with(prefix))
@@ -108,6 +111,7 @@ impl Filter {
         let limit = if drops_some { PAGE_TASKS_MAX } else { wanted.min(PAGE_TASKS_MAX) };
         let is_asking = self.is_asking && state == Some(State::Working);
         let label = if is_asking { Some(ASKING) } else { state.map(|state| state.label(self.is_waiting)) };
+        let since = self.since.filter(|&time| time > UNIX_EPOCH).map(format_time).transpose()?;
         Request::read(Verb::List, capability)
             .with(names::LIMIT, &limit.to_string())?
             .with_optional(names::STATE, label)?
@@ -115,6 +119,7 @@ impl Filter {
             .with_name(names::TENANT, "tenant", self.tenant.as_deref())?
             .with_name(names::PARENT, "id", self.parent.as_deref())?
             .with_name(names::ID_PREFIX, "id prefix", self.id_prefix.as_deref())?
+            .with_optional(names::CHANGED_SINCE, since)?
             .with_optional(names::CURSOR, cursor)
     }
 }
@@ -157,13 +162,57 @@ pub struct Page {
     pub cursor: Option<String>,
 }
 
+/// The tasks that have the same capability and state, and a similar error.
+#[doc(hidden)]
+#[derive(Clone, Debug, Deserialize)]
+pub struct Count {
+    pub capability: Option<String>,
+    /// As in [`Status::label`].
+    pub state: String,
+    /// The words that all of the errors share.
+    pub error: Option<String>,
+    #[serde(rename = "count")]
+    pub tasks: u64,
+    pattern: Option<String>,
+}
+
+impl Count {
+    fn of(task: &Status) -> Count {
+        Count {
+            capability: task.capability.clone(),
+            state: task.label().to_owned(),
+            error: shared(task.why().into_iter()),
+            tasks: 1,
+            pattern: task.why().map(|why| pattern(&why, &task.id)),
+        }
+    }
+}
+
+#[derive(Deserialize)]
+struct CountPage {
+    counts: Vec<Count>,
+    cursor: Option<String>,
+}
+
+/// Adds up the counts of each group.
+fn join(parts: Vec<Count>) -> Vec<Count> {
+    let mut groups = BTreeMap::new();
+    for part in parts {
+        let key = (part.capability.clone(), part.state.clone(), part.pattern.clone());
+        let group = groups.entry(key).or_insert_with(|| Count { tasks: 0, ..part.clone() });
+        group.tasks += part.tasks;
+        group.error = shared(group.error.take().into_iter().chain(part.error));
+    }
+    groups.into_values().collect()
+}
+
 impl Tasks {
     /// The tasks that were submitted last, oldest first, without their `result` and `errors`.
     pub async fn list(&self, limit: usize) -> Result<Vec<Status>> {
         self.list_with(limit, &Filter::new()).await
     }
 
-    /// Like `list`, with a filter. If few tasks match, the server searches all that it keeps.
+    /// Like `list`, with a filter. It finds tasks of any age.
     pub async fn list_with(&self, limit: usize, filter: &Filter) -> Result<Vec<Status>> {
         let mut found = Vec::new();
         let mut cursor = None;
@@ -184,5 +233,25 @@ impl Tasks {
         found.truncate(limit);
         found.reverse();
         Ok(found)
+    }
+
+    /// Counts all tasks that a filter selects, for `ringbolt task list --count`.
+    #[doc(hidden)]
+    pub async fn count(&self, filter: &Filter) -> Result<Vec<Count>> {
+        // Only the client selects by error, so it needs those tasks anyway.
+        if filter.error.is_some() {
+            return Ok(join(self.list_with(usize::MAX, filter).await?.iter().map(Count::of).collect()));
+        }
+        let mut parts = Vec::new();
+        let mut cursor = None;
+        loop {
+            let request = filter.request(PAGE_TASKS_MAX, cursor)?.with(names::COUNT, "errors")?;
+            let page: CountPage = parse_json(&self.ask(&request).await?)?;
+            parts.extend(page.counts);
+            cursor = page.cursor;
+            if cursor.is_none() {
+                return Ok(join(parts));
+            }
+        }
     }
 }

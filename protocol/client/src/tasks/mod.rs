@@ -62,7 +62,7 @@ pub use failure::{Failure, RateLimited};
 pub use inspection::{Inspection, TakenSignal};
 pub use job::Job;
 pub use limits::{Limits, Pause, Rate, Settings, TenantLimits};
-pub use list::Filter;
+pub use list::{Count, Filter};
 pub use options::{QueueOptions, Submission, TaskOptions, WorkerOptions};
 pub use output::{Chunk, Cut, Output, OutputEvent};
 pub use output_setup::OutputConfig;

@@ -7,6 +7,7 @@ use crate::message::{Message, format_time, parse_time};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use ringbolt_protocol::headers::{ERROR, REASON};
+use ringbolt_protocol::tasks::error_patterns;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use std::fmt;
@@ -223,15 +224,8 @@ impl Status {
 
     /// The reason and the last error of a failed task, as one text.
     pub fn why(&self) -> Option<String> {
-        let reason = self.reason.as_deref()?;
-        Some(match (reason, &self.error) {
-            (_, Some(error)) => format!("{reason}: {error}"),
-            ("expired", None) if self.attempt == 0 && self.step == 1 => {
-                "expired: no worker started it before its deadline".to_owned()
-            }
-            ("expired", None) => "expired: it did not end before its deadline".to_owned(),
-            (_, None) => reason.to_owned(),
-        })
+        let has_started = self.attempt > 0 || self.step > 1;
+        Some(error_patterns::why(self.reason.as_deref()?, self.error.as_deref(), has_started))
     }
 
     /// The name of the signal for which the task is suspended.

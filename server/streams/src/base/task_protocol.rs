@@ -27,6 +27,8 @@ pub const LETTER_STREAM: &str = "DEAD_LETTERS";
 pub const AS_CONFIGURED_KEY: &str = "ringbolt.as_configured";
 /// The record with which clients of version 0.3.0 have reserved an id. A deletion removes it.
 pub const CLAIMED: &str = "claimed";
+/// The first record of the series [`RUNS`]. With it, a task is `working`.
+pub const FIRST_RUN: &str = "working.1";
 /// Marks a parent's link to a deleted child.
 pub const DELETED: &str = "Task-Deleted";
 /// Only the server sends this header. It names the schedule of a submission that must not overlap with the

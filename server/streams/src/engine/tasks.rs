@@ -152,6 +152,7 @@ impl Engine {
         let not_yet = |name| Err(Refusal::new(503, format!("stream {name} does not exist yet")));
         match request {
             RoleRequest::Ledger(request) => match request.verb {
+                Verb::List if request.count.is_some() => Ok(r#"{"counts":[]}"#.to_owned()),
                 Verb::List => Ok(r#"{"tasks":[]}"#.to_owned()),
                 _ if request.is_trial && self.directory.get(account, STREAM).is_none() => {
                     try_first(request, turn).and_then(|()| not_yet(STREAM))

@@ -14,6 +14,7 @@ pub mod export;
 mod import;
 mod publish;
 mod publishes;
+pub mod removed_records;
 mod replication;
 mod retention;
 pub mod schedule_headers;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::command::{Birth, CopierId, Outcome, Position};
+use super::removed_records::RemovedRecords;
 use crate::base::budget::Budget;
 use crate::base::counter::{Counted, Totals};
 use crate::base::filter::Filter;
@@ -176,6 +177,8 @@ pub struct Machine {
     pub(super) added_link: Option<u64>,
     /// The record `submitted` of an unfinished task may have been removed. The leader clears this.
     pub has_removed_open_task: bool,
+    /// Set while this node runs the ledger of the stream's tasks.
+    pub removed_records: Option<Box<RemovedRecords>>,
     /// The subject of the message just stored, if it now exceeds its limit.
     pub(super) overfull_subject: Option<u32>,
     /// [`Counters::copied`] as a filter, unless it is empty.
@@ -211,6 +214,7 @@ impl Machine {
             is_removing_task: false,
             added_link: None,
             has_removed_open_task: false,
+            removed_records: None,
             overfull_subject: None,
             copied: None,
             max_age_cursor: 0,
@@ -293,6 +297,9 @@ impl Machine {
     pub(super) fn remove(&mut self, entry: Entry, budget: &mut Budget) {
         if entry.sequence < self.removals.below && entry.sequence > self.first() {
             self.removals.sequences.insert(entry.sequence);
+        }
+        if let Some(removed) = &mut self.removed_records {
+            removed.add(self.messages.subject(entry), entry.sequence, self.task_step.is_some());
         }
         self.consumers.removing(entry, &self.messages, budget);
         self.messages.remove(entry, budget);

@@ -70,6 +70,7 @@ impl Stream {
     }
 
     pub fn end_task_role(&mut self, turn: &mut Turn<'_>) {
+        self.machine.removed_records = None;
         match self.tasks.take() {
             Some(Role::Ledger(ledger)) => ledger.resign(self.account(), turn),
             Some(Role::Output(output)) => output.resign(self.account(), turn),

@@ -8,11 +8,13 @@ use compact_str::CompactString;
 use serde_json::Value;
 
 use super::answers::{Refusal, send_json};
-use super::request::{Request, Verb};
+use super::counts::Counts;
+use super::list_search::ListSearch;
+use super::request::{Grouping, Request, Verb};
 use super::site::{Site, read};
 use super::status::{FindBlock, StatusRead, submission_of};
 use super::step_reads::{ResumeRead, awaited_links, read_child};
-use crate::base::budget::Budget;
+use super::summary::state::{Found, TaskSummary};
 use crate::base::filter::Filter;
 use crate::base::task_protocol::{CHILD_LINKS, ID, SUBMISSION_PATTERN, split_record};
 use crate::base::task_relay::header_text;
@@ -23,20 +25,11 @@ const PAGE_BYTES_MAX: usize = 512 << 10;
 /// The most that the member `waits_for` adds to a status.
 const EXPLANATION_BYTES: usize = 192;
 
-/// A waiting task, by the sequence of its record `submitted`, and whether a list may select it.
-#[derive(Clone, Copy)]
-pub struct Candidate {
-    pub position: u64,
-    pub is_selected: bool,
-}
-
-/// Finds a list's next candidate before a position.
-pub type FindWaiting<'a> = &'a dyn Fn(u64, &Request, &mut Budget) -> Option<Candidate>;
-
 /// The JSON of an answer.
 #[derive(Debug, Default)]
 pub struct Page {
     tasks: Vec<String>,
+    counts: Counts,
     bytes: usize,
     examined: usize,
     /// The answer is a list, and not its only task.
@@ -49,7 +42,7 @@ pub struct Page {
 impl Page {
     fn has_room(&self, site: &Site<'_, '_>) -> bool {
         self.examined < EXAMINED_MAX
-            && self.bytes < PAGE_BYTES_MAX.min(site.turn.host.payload_bytes_max() / 2)
+            && self.bytes + self.counts.bytes() < PAGE_BYTES_MAX.min(site.turn.host.payload_bytes_max() / 2)
     }
 
     pub fn bytes(&self) -> usize {
@@ -73,11 +66,15 @@ impl Page {
     }
 
     pub fn send(&self, request: &Request, site: &mut Site<'_, '_>) {
-        let tasks = self.tasks.join(",");
+        let members = match request.count {
+            Some(_) => format!(r#""counts":{}"#, self.counts.to_json()),
+            None if self.is_list => format!(r#""tasks":[{}]"#, self.tasks.join(",")),
+            None => String::new(),
+        };
         let text = match self.cursor {
-            _ if !self.is_list => tasks,
-            Some(cursor) => format!(r#"{{"tasks":[{tasks}],"cursor":"{cursor}"}}"#),
-            None => format!(r#"{{"tasks":[{tasks}]}}"#),
+            _ if !self.is_list => self.tasks.join(","),
+            Some(cursor) => format!(r#"{{{members},"cursor":"{cursor}"}}"#),
+            None => format!("{{{members}}}"),
         };
         send_json(request.reply.within(&site.machine.birth.account), &text, request.existed, site.turn);
     }
@@ -106,11 +103,11 @@ impl Reading {
     pub fn advance(
         &mut self,
         find_block: FindBlock<'_>,
-        find_waiting: FindWaiting<'_>,
+        summary: &TaskSummary,
         site: &mut Site<'_, '_>,
     ) -> Poll<Result<Page, Refusal>> {
         match self.request.verb {
-            Verb::List => ready!(self.list(find_block, find_waiting, site)),
+            Verb::List => ready!(self.list(find_block, summary, site)),
             Verb::Children => ready!(self.children(site))?,
             Verb::Resume => self.page.push(ready!(self.resume.advance(&self.request, site))?, None),
             _ => ready!(self.status(find_block, site))?,
@@ -134,7 +131,7 @@ impl Reading {
     fn list(
         &mut self,
         find_block: FindBlock<'_>,
-        find_waiting: FindWaiting<'_>,
+        summary: &TaskSummary,
         site: &mut Site<'_, '_>,
     ) -> Poll<()> {
         let filter = Filter::new([SUBMISSION_PATTERN]);
@@ -150,8 +147,13 @@ impl Reading {
             if let Some(current) = &mut self.current {
                 let status = ready!(current.advance(&self.request, find_block, site));
                 let unexplained = self.current.take().and_then(StatusRead::into_unexplained);
-                if let Ok(Some(status)) = status {
-                    self.page.push(status.to_string(), unexplained);
+                match (status, self.request.count) {
+                    (Ok(Some(status)), None) => self.page.push(status.to_string(), unexplained),
+                    (Ok(Some(status)), Some(grouping)) => {
+                        self.page.counts.add_status(&status, grouping == Grouping::Errors);
+                        site.turn.budget.charge(32);
+                    }
+                    (Ok(None) | Err(_), _) => {}
                 }
                 self.page.examined += 1;
                 site.turn.budget.charge_bytes(16 * self.request.denied.bytes());
@@ -169,21 +171,28 @@ impl Reading {
             } else if range.end <= range.start {
                 self.page.end_list(None);
                 return Poll::Ready(());
-            } else if parent.is_empty() && self.request.only_waiting {
-                let next = find_waiting(range.end, &self.request, &mut site.turn.budget);
-                range.end = next.map_or(0, |task| task.position);
-                self.found = next.filter(|task| task.is_selected).map(|task| task.position);
-                self.page.examined += usize::from(next.is_some_and(|task| !task.is_selected));
             } else if parent.is_empty() {
-                self.found = ready!(messages.next_back(&filter, range, &mut site.turn.budget));
-                range.end = self.found.unwrap_or(0);
+                let search = ListSearch::new(summary, &self.request);
+                match search.run(range.end, &mut self.page.counts, &mut site.turn.budget) {
+                    Found::Task(position) => (self.found, range.end) = (Some(position), position),
+                    Found::PassedTo(position) => {
+                        range.end = position;
+                        self.page.examined += 1;
+                    }
+                    Found::Unread => {
+                        self.found = ready!(messages.next_back(&filter, range, &mut site.turn.budget));
+                        range.end = self.found.unwrap_or(0);
+                    }
+                }
             } else {
                 self.found = ready!(site.machine.series_record(parent, CHILD_LINKS, range.end - 1));
                 range.end -= 1;
             }
             ready!(site.turn.budget.take(8));
         }
-        self.page.end_list(Some(range.end));
+        // A search can fill a page with counts, and have found a task or passed the last.
+        let cursor = range.end + u64::from(self.found.is_some());
+        self.page.end_list((cursor > 0).then_some(cursor));
         Poll::Ready(())
     }
 

@@ -15,10 +15,11 @@ use crate::base::error::Error;
 use crate::base::headers::put;
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::{
-    AFTER, CANCEL, CHUNK, CURSOR, DEADLINE, DELAY, DELETION, Denied, ERASE, GENERATION, ID, ID_PREFIX, KEY,
-    LAST_ERROR, LENGTHS, LIMIT, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN, QUESTION, RETRY_INPUT,
-    RUN, SERIES, SIGNAL, SIGNAL_ID, SIGNAL_ID_SCOPE, SINCE, START, STATE, STEP, STREAM, TENANT, TIMEOUT,
-    TOKEN_BYTES_MAX, TRIAL, UNTIL, WAIT, WORKER_KEPT, is_capability, is_token,
+    AFTER, CANCEL, CHANGED_SINCE, CHUNK, COUNT, CURSOR, DEADLINE, DELAY, DELETION, Denied, ERASE, GENERATION,
+    ID, ID_PREFIX, KEY, LAST_ERROR, LENGTHS, LIMIT, ONLY_AWAITED, PARENT, PARENT_CAPABILITY, PARENT_RUN,
+    QUESTION, RETRY_INPUT, RUN, SERIES, SIGNAL, SIGNAL_ID, SIGNAL_ID_SCOPE, SINCE, SKIP_WAITING, START,
+    STATE, STEP, STREAM, TENANT, TIMEOUT, TOKEN_BYTES_MAX, TRIAL, UNTIL, WAIT, WORKER_KEPT, is_capability,
+    is_token,
 };
 use crate::base::task_run::Run;
 use crate::base::time::{CENTURY, MILLISECOND, parse_duration};
@@ -66,6 +67,14 @@ impl Sent {
     }
 }
 
+/// What a count tells apart besides the capabilities.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Grouping {
+    States,
+    /// The states, and the errors of failed tasks.
+    Errors,
+}
+
 #[derive(Debug, Default)]
 pub struct Request {
     pub verb: Verb,
@@ -100,6 +109,12 @@ pub struct Request {
     pub only_waiting: bool,
     /// Of those, it selects only the ones that wait for a signal.
     pub only_asking: bool,
+    /// A list leaves out the tasks that are delayed or suspended.
+    pub skips_waiting: bool,
+    /// A list selects only the tasks that were submitted or have ended since this Unix time.
+    pub changed_since: u64,
+    /// A list has the numbers of its tasks instead of their statuses.
+    pub count: Option<Grouping>,
     /// A list includes the last of each task's `errors`.
     pub wants_last_error: bool,
     pub until_signal: bool,
@@ -359,12 +374,16 @@ impl Request {
             GENERATION if matches!(verb, Verb::Retry | Verb::Cancel | Verb::Delete) => {
                 self.generation = Some(number(name, value)?);
             }
-            STATE if verb == Verb::List => self.select_state(value)?,
-            LAST_ERROR if verb == Verb::List => self.wants_last_error = flag(name, value)?,
+            STATE | LAST_ERROR | LIMIT | COUNT | ID_PREFIX | CHANGED_SINCE | SKIP_WAITING
+                if verb == Verb::List =>
+            {
+                self.read_list_header(name, value)?;
+            }
             ONLY_AWAITED if verb == Verb::Retry => self.only_awaited = flag(name, value)?,
             CANCEL if verb == Verb::Delete => self.cancels = flag(name, value)?,
-            ID_PREFIX if verb == Verb::List => self.id_prefix = token(name, value)?.into(),
-            ID_PREFIX => return Err(Refusal::invalid(format!("this request takes no header {name}"))),
+            ID_PREFIX | CHANGED_SINCE | SKIP_WAITING => {
+                return Err(Refusal::invalid(format!("this request takes no header {name}")));
+            }
             QUESTION if verb == Verb::Signal => self.question = Some(token(name, value)?.into()),
             WORKER_KEPT if verb == Verb::Checkpoint => self.kept = kept(value)?,
             UNTIL if matches!(verb, Verb::Call | Verb::Wait) => match value {
@@ -396,10 +415,6 @@ impl Request {
             CHUNK | LENGTHS if verb == Verb::Cut => {}
             RUN if verb.is_of_worker() => self.run = Some(run(name, value)?),
             PARENT_RUN if verb.submits() => self.run = Some(run(name, value)?),
-            LIMIT if verb == Verb::List => {
-                let limit = value.parse().ok().filter(|limit| (1..=LISTED_MAX).contains(limit));
-                self.limit = limit.ok_or_else(|| wrong(name, &format!("from 1 to {LISTED_MAX}"), value))?;
-            }
             CURSOR if matches!(verb, Verb::List | Verb::Children | Verb::Delete) => {
                 self.cursor = Some(number(name, value)?);
             }
@@ -413,6 +428,27 @@ impl Request {
                 headers::put(name, value.as_bytes(), self.job_headers());
             }
             _ => {}
+        }
+        Ok(())
+    }
+
+    fn read_list_header(&mut self, name: &str, value: &str) -> Result<(), Refusal> {
+        match (name, value) {
+            (STATE, _) => self.select_state(value)?,
+            (LAST_ERROR, _) => self.wants_last_error = flag(name, value)?,
+            (SKIP_WAITING, _) => self.skips_waiting = flag(name, value)?,
+            (ID_PREFIX, _) => self.id_prefix = token(name, value)?.into(),
+            (CHANGED_SINCE, _) => {
+                let time = parse_deadline(value.as_bytes());
+                self.changed_since = time.ok_or_else(|| wrong(name, "a time in RFC 3339", value))?;
+            }
+            (COUNT, "states") => self.count = Some(Grouping::States),
+            (COUNT, "errors") => self.count = Some(Grouping::Errors),
+            (COUNT, _) => return Err(wrong(name, "states or errors", value)),
+            _ => {
+                let limit = value.parse().ok().filter(|limit| (1..=LISTED_MAX).contains(limit));
+                self.limit = limit.ok_or_else(|| wrong(name, &format!("from 1 to {LISTED_MAX}"), value))?;
+            }
         }
         Ok(())
     }

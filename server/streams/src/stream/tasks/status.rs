@@ -19,8 +19,8 @@ use crate::base::budget::Budget;
 use crate::base::json::without_empty;
 use crate::base::jumps::moved;
 use crate::base::task_protocol::{
-    ATTEMPT, CAPABILITY, CHILD_LINKS, DEADLINE, ERRORS, FINAL, INPUT, KEY, RUNS, STEP, SUBMITTED, WORKER,
-    decode,
+    ATTEMPT, CAPABILITY, CHILD_LINKS, DEADLINE, ERRORS, FINAL, FIRST_RUN, INPUT, KEY, RUNS, STEP, SUBMITTED,
+    WORKER, decode,
 };
 use crate::base::task_relay::{header_number, header_text};
 use crate::base::task_waiting::{Cause, WaitsFor};
@@ -34,14 +34,14 @@ const DETAILS_MAX: usize = 16;
 
 /// The state of a task that has no final record.
 pub fn unfinished_state(id: &str, machine: &Machine) -> Poll<State> {
-    machine.task_record(id, "working.1").map(|run| run.map_or(State::Submitted, |_| State::Working))
+    machine.task_record(id, FIRST_RUN).map(|run| run.map_or(State::Submitted, |_| State::Working))
 }
 
 /// The first intact record that names a task's capability, and the damage of `submitted`. That record expires
 /// first if a client has written it.
 fn naming_record(id: &str, machine: &mut Machine) -> Poll<(Option<u64>, Option<Damage>)> {
     let mut damage = None;
-    for kind in [SUBMITTED, INPUT, "working.1"] {
+    for kind in [SUBMITTED, INPUT, FIRST_RUN] {
         let sequence = ready!(machine.task_record(id, kind));
         match ready!(read_record(&mut machine.messages, kind, sequence)) {
             Ok(Some(_)) => return Poll::Ready((sequence, damage)),
@@ -111,6 +111,8 @@ pub struct StatusRead {
     fields: Value,
     attempt: u64,
     ticket: u64,
+    /// The Unix time of the end, or else of the submission.
+    changed_at: u64,
     attempts: Vec<Value>,
     starts: BTreeSet<u64>,
     errors: Vec<Value>,
@@ -200,6 +202,8 @@ impl StatusRead {
         }
         let is_selected = request.state.is_none_or(|state| self.fields["state"] == state.name())
             && (!request.only_waiting || self.fields.get("waiting").is_some())
+            && (!request.skips_waiting || self.fields.get("waiting").is_none())
+            && self.changed_at >= request.changed_since
             && (!request.only_asking || self.fields["waiting"]["signal"].is_string());
         Poll::Ready(Ok(is_selected.then(|| self.finish())))
     }
@@ -233,17 +237,19 @@ impl StatusRead {
         }
         if let (Some(record), [Some(_), _]) = (record, self.version) {
             self.fields["submitted"] = json!(Time(record.time));
+            self.changed_at = record.time;
         }
         Poll::Ready(true)
     }
 
     fn read_end(&mut self, request: &Request, site: &mut Site<'_, '_>) -> Poll<()> {
         let [_, Some(end)] = self.version else { return Poll::Ready(()) };
-        let time = ready!(site.machine.messages.get(end)).map(|entry| Time(entry.time));
+        let time = ready!(site.machine.messages.get(end)).map(|entry| entry.time);
         let (block, result) = ready!(read_end(&mut site.machine.messages, end));
         let state = State::of_end(block);
         self.fields["state"] = state.name().into();
-        self.fields["finished"] = json!(time);
+        self.fields["finished"] = json!(time.map(Time));
+        self.changed_at = time.unwrap_or(0);
         self.attempt = header_number(block, DELIVERIES).unwrap_or(0);
         copy_headers(&mut self.fields, block, &[("reason", REASON)]);
         if !is_unreadable(request) {
@@ -254,6 +260,12 @@ impl StatusRead {
             site.turn.budget.charge_bytes(8 * result.len());
             self.fields["result"] = BASE64_STANDARD.encode(result).into();
             copy_headers(&mut self.fields, block, &[("compression", COMPRESSION)]);
+        }
+        // Lists must find the task among the failed ones from now on, however it had ended.
+        if site.machine.messages.unreadable.contains(end)
+            && let Some(removed) = &mut site.machine.removed_records
+        {
+            removed.add_state_of(&self.id);
         }
         Poll::Ready(())
     }

@@ -40,6 +40,8 @@ mod rerun_oracle;
 mod reruns;
 mod rules;
 mod schedules;
+mod selection_costs;
+mod selections;
 mod starts;
 mod steps;
 mod stopped_schedules;

@@ -1,7 +1,7 @@
 //! Groups failed tasks by their error, apart from the ids and numbers in it.
 
 use super::account::text_of;
-use ringbolt_commands::error_patterns::{pattern, shared};
+use ringbolt_protocol::tasks::error_patterns::{pattern, shared};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

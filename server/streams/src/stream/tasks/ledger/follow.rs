@@ -6,15 +6,19 @@ use compact_str::CompactString;
 
 use super::state::{Ledger, Place, Proposal, Purpose};
 use super::task::Task;
-use crate::base::task_protocol::{CURRENT_STEP, FINAL, SUBMITTED, is_capability, is_token, split_record};
+use crate::base::task_protocol::{
+    CURRENT_STEP, FINAL, FIRST_RUN, SUBMITTED, is_capability, is_token, split_record,
+};
 use crate::base::task_relay::{JobName, Order};
 use crate::base::time::SECOND;
+use crate::index::page::Entry;
 use crate::machine::command::Outcome;
 use crate::stream::tasks::answers::{send_awaited, send_end};
 use crate::stream::tasks::damage::{read_end, read_record_in_order};
 use crate::stream::tasks::records::{State, Submission};
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::step::Step;
+use crate::stream::tasks::summary::stage::Stage;
 use crate::stream::tasks::waits::Awaited;
 
 impl Ledger {
@@ -54,25 +58,32 @@ impl Ledger {
 
     fn on_record(&mut self, sequence: u64, site: &mut Site<'_, '_>) -> Poll<()> {
         let messages = &site.machine.messages;
-        match ready!(messages.get(sequence)).and_then(|entry| split_record(messages.subject(entry))) {
+        let Some(entry) = ready!(messages.get(sequence)) else { return Poll::Ready(()) };
+        match split_record(messages.subject(entry)) {
             Some((id, SUBMITTED))
                 if is_token(id) && ready!(site.machine.task_record(id, FINAL)).is_none() =>
             {
-                self.on_submitted(id.into(), sequence, site)
+                return self.on_submitted(id.into(), entry, site);
             }
-            Some((id, CURRENT_STEP)) => match self.places.get(id) {
-                Some(&place) => self.on_step(place, site),
-                None => Poll::Ready(()),
+            Some((_, SUBMITTED)) => self.summary.add_unknown(sequence),
+            Some((id, kind @ (FIRST_RUN | CURRENT_STEP | FINAL))) => match (self.places.get(id), kind) {
+                (Some(place), FIRST_RUN) => self.summary.change_stage(place.position, Stage::after_run),
+                (Some(&place), CURRENT_STEP) => return self.on_step(place, site),
+                (Some(&place), _) => return self.on_end(place, entry, site),
+                (None, FINAL) => {
+                    if let Some(position) = ready!(site.machine.task_record(id, SUBMITTED)) {
+                        self.summary.add_unknown(position);
+                    }
+                }
+                (None, _) => {}
             },
-            Some((id, FINAL)) => match self.places.get(id) {
-                Some(&place) => self.on_end(place, sequence, site),
-                None => Poll::Ready(()),
-            },
-            _ => Poll::Ready(()),
+            _ => {}
         }
+        Poll::Ready(())
     }
 
-    fn on_submitted(&mut self, id: CompactString, position: u64, site: &mut Site<'_, '_>) -> Poll<()> {
+    fn on_submitted(&mut self, id: CompactString, entry: Entry, site: &mut Site<'_, '_>) -> Poll<()> {
+        let position = entry.sequence;
         if let Some(&earlier) = self.places.get(&id) {
             self.abandon(earlier, site);
         }
@@ -80,12 +91,14 @@ impl Ledger {
             match ready!(read_record_in_order(&mut site.machine.messages, SUBMITTED, Some(position))) {
                 Ok(record) => Submission::read(record),
                 Err(damage) => {
+                    self.summary.add_unknown(position);
                     self.lose_at(id, position, damage, site);
                     return Poll::Ready(());
                 }
             };
         site.turn.budget.charge(12);
         if !is_capability(&submission.capability) {
+            self.summary.add_unknown(position);
             return Poll::Ready(());
         }
         let step = if self.earlier.is_empty() {
@@ -93,6 +106,10 @@ impl Ledger {
         } else {
             ready!(Step::kept(&id, &submission, site))
         };
+        let is_past_first_step = matches!(&step, Ok(Some(step)) if step.number > 1);
+        let has_started = is_past_first_step || ready!(site.machine.task_record(&id, FIRST_RUN)).is_some();
+        let stage = if has_started { Stage::Started } else { Stage::Queued };
+        self.summary.add(position, &submission, stage, entry.time);
         let queue = self.wake_queue(&submission.capability);
         let tenant = self.queues[queue].tenants.add(&submission.tenant, &mut self.task_bytes);
         self.queues[queue].counts.submitted += u64::from(self.earlier.is_empty());
@@ -105,6 +122,12 @@ impl Ledger {
             self.take_step(place, &step);
         }
         Poll::Ready(())
+    }
+
+    /// Takes over a task's record `step`.
+    pub(super) fn take_step(&mut self, place: Place, step: &Step) {
+        self.queues[place.queue].on_step(place.position, step);
+        self.summary.change_stage(place.position, |stage| stage.after_step(step));
     }
 
     fn on_step(&mut self, place: Place, site: &mut Site<'_, '_>) -> Poll<()> {
@@ -137,9 +160,9 @@ impl Ledger {
         Poll::Ready(())
     }
 
-    fn on_end(&mut self, place: Place, sequence: u64, site: &mut Site<'_, '_>) -> Poll<()> {
+    fn on_end(&mut self, place: Place, entry: Entry, site: &mut Site<'_, '_>) -> Poll<()> {
         ready!(self.release_viewers(place, site));
-        let end = ready!(read_end(&mut site.machine.messages, sequence));
+        let end = ready!(read_end(&mut site.machine.messages, entry.sequence));
         let capability = &self.queues[place.queue].capability;
         while let Some(wait) = self.waits.pop_of(place.position) {
             let to = wait.reply.within(&site.machine.birth.account);
@@ -152,6 +175,7 @@ impl Ledger {
             queue.order(Order::Drop { sequence, has_outcome: task.has_outcome });
         }
         let state = State::of_end(end.0);
+        self.summary.end(place.position, state, entry.time);
         match state {
             State::Completed => queue.counts.completed += 1,
             State::Canceled => queue.counts.canceled += 1,

@@ -33,6 +33,4 @@ pub mod tombstones;
 pub mod trials;
 mod turn;
 mod views;
-mod waiting;
-mod waiting_index;
 mod wakes;

@@ -18,6 +18,7 @@ use crate::base::time::SECOND;
 use crate::machine::state::Machine;
 use crate::stream::tasks::answers::{Refusal, send, send_awaited, send_end, send_state};
 use crate::stream::tasks::damage::{Damage, read_end, read_record};
+use crate::stream::tasks::list_search;
 use crate::stream::tasks::output::page::Page;
 use crate::stream::tasks::reading::Reading;
 use crate::stream::tasks::records::{Block, State, Submission, cancellation, job_in};
@@ -444,7 +445,12 @@ impl Ledger {
                 let to = request.reply.within(&site.machine.birth.account);
                 send(to, Block::new(0).text(CUT, "full"), false, b"", site.turn);
             }
-            Verb::List => self.lists.push_back(Reading::new(request, after_command)),
+            Verb::List => {
+                if list_search::needs_history(&request) && !request.lacks_memory {
+                    self.summary.want_history();
+                }
+                self.lists.push_back(Reading::new(request, after_command));
+            }
             _ => self.readings.push_back(Reading::new(request, after_command)),
         }
     }

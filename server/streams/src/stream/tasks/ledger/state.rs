@@ -13,10 +13,9 @@ use super::held_answers::Explanations;
 use super::id_map::IdMap;
 use super::lost_tasks::Losses;
 use super::queue::{Queue, TaskCounts};
-use super::task::Task;
+use super::task::{Phase, Task};
 use super::tenants::Tenant;
 use super::tombstones::Tombstones;
-use super::waiting_index::Waiting;
 use crate::base::headers::with_header;
 use crate::base::node::NodeId;
 use crate::base::scheduler::Scheduler;
@@ -30,6 +29,7 @@ use crate::stream::tasks::records::link_headers;
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::rounds::Rounds;
 use crate::stream::tasks::site::Site;
+use crate::stream::tasks::summary::state::TaskSummary;
 use crate::stream::tasks::waits::Waits;
 use crate::stream::waiters::Waiter;
 
@@ -99,7 +99,7 @@ pub struct Ledger {
     pub(super) losses: Losses,
     pub(super) places: IdMap<Place>,
     pub(super) task_bytes: usize,
-    pub(super) waiting: Waiting,
+    pub(super) summary: TaskSummary,
     /// The queue of each unfinished child, by the hash of its parent's id and its own position.
     pub(super) children: BTreeMap<(u128, u64), usize>,
     /// For each parent that has failed, or was canceled or retried, the next of those keys to review.
@@ -144,6 +144,7 @@ impl Ledger {
             last_loaded_mark: Some(String::new()),
             places: IdMap::new(seed),
             locked: IdMap::new(seed),
+            summary: TaskSummary::new(end, seed),
             ..Ledger::default()
         }
     }
@@ -151,7 +152,7 @@ impl Ledger {
     pub fn bytes(&self) -> usize {
         self.task_bytes
             + self.request_bytes
-            + self.waiting.bytes()
+            + self.summary.bytes()
             + self.waits.bytes()
             + self.losses.bytes()
             + self.tombstones.bytes()
@@ -245,9 +246,6 @@ impl Ledger {
         let task = self.queues[place.queue].remove(place.position)?;
         self.queues[place.queue].tenants.remove(task.tenant, &mut self.task_bytes);
         self.places.remove(&task.id);
-        if task.is_waiting() {
-            self.waiting.remove(place.position);
-        }
         if let Some((parent, _)) = task.parent() {
             self.remove_child(place, parent);
         }
@@ -335,13 +333,17 @@ impl Ledger {
         assert_eq!(requests.map(Request::bytes).sum::<usize>(), self.request_bytes, "requests");
         for queue in queues() {
             assert_eq!(queue.tasks.values().filter(|task| task.is_running).count(), queue.running, "runs");
+            let TaskCounts { delayed, suspended, asking, .. } = queue.counts;
+            let count = |has: fn(&Task) -> bool| queue.tasks.values().filter(|task| has(task)).count() as u64;
+            assert_eq!(count(Task::is_waiting), delayed + suspended, "waiting tasks");
+            assert_eq!(count(|task| matches!(task.phase, Phase::Waiting { for_signal: true, .. })), asking);
         }
         let task_bytes = queues().flat_map(|queue| queue.tasks.values()).map(Task::bytes).sum::<usize>();
         let tenant_bytes = queues().map(|queue| queue.tenants.bytes()).sum::<usize>();
         assert_eq!(task_bytes + tenant_bytes, self.task_bytes, "the memory of tasks");
         queues().flat_map(|queue| &queue.link).for_each(|link| link.session.check());
         self.waits.check();
-        self.check_waiting();
+        self.summary.check();
     }
 }
 

@@ -19,6 +19,12 @@ impl Ledger {
     pub fn work(&mut self, site: &mut Site<'_, '_>) -> Option<u64> {
         let now = site.turn.clock.now;
         let due = |can_continue: bool| if can_continue { 0 } else { now + SECOND };
+        // This comes first, so that the removals do not pile up while a long expiry holds up all else.
+        let removals =
+            site.run(STEPS, |site| self.summary.follow_removals(site.machine, &mut site.turn.budget));
+        if let Some(can_continue) = removals {
+            return Some(due(can_continue));
+        }
         if site.machine.is_changing_task() {
             return None;
         }
@@ -41,10 +47,11 @@ impl Ledger {
         let has_sessions = !self.deletions.items.iter().any(|it| it.precedes_sessions(now));
         let queues = if has_sessions { site.run(2 * STEPS, |site| self.serve_queues(site)) } else { None };
         let readings = site.run(STEPS, |site| self.serve_readings(|ledger| &mut ledger.readings, site));
+        let history = site.run(STEPS, |site| self.summary.read_history(site));
         let lists = site.run(STEPS, |site| self.serve_readings(|ledger| &mut ledger.lists, site));
         let waits = site.run(STEPS, |site| self.end_waits(site));
         earliest([
-            [losses, orphans, questions, requests, queues, readings, lists, waits]
+            [losses, orphans, questions, requests, queues, readings, history, lists, waits]
                 .into_iter()
                 .flatten()
                 .max()
@@ -90,11 +97,9 @@ impl Ledger {
     ) -> Poll<()> {
         while readings(self).front().is_some_and(|reading| site.log.has_applied(reading.after_command)) {
             let mut reading = readings(self).pop_front().expect("there is a first");
-            let Poll::Ready(answer) = reading.advance(
-                &|id, budget| self.blocked(id, budget),
-                &|end, list, budget| self.waiting_before(end, list, budget),
-                site,
-            ) else {
+            let Poll::Ready(answer) =
+                reading.advance(&|id, budget| self.blocked(id, budget), &self.summary, site)
+            else {
                 readings(self).push_front(reading);
                 return Poll::Pending;
             };

@@ -10,6 +10,8 @@ use super::state::{Deletion, Stage};
 use crate::stream::tasks::ledger::queue::Doom;
 use crate::stream::tasks::ledger::state::{Ledger, Place};
 use crate::stream::tasks::site::Site;
+use crate::stream::tasks::summary::stage::Stages;
+use crate::stream::tasks::summary::state::Selector;
 
 impl Ledger {
     pub(in super::super) fn is_doomed(&self, place: Place) -> bool {
@@ -50,7 +52,12 @@ impl Ledger {
             let queue = self.queues.get(key).filter(|queue| {
                 request.reaches(&queue.capability) && queue.tenants.count(&request.tenant) > 0
             });
-            let first = queue.and_then(|queue| Some((queue, queue.tasks.range(next..).next()?)));
+            let first = queue.and_then(|queue| {
+                let stages = Stages::matching(|stage| !stage.is_final());
+                let selector = Selector { stages, capability: &queue.capability, ..deletion.selector() };
+                let next = self.summary.skip(next, &selector, &mut site.turn.budget);
+                Some((queue, queue.tasks.range(next..).next()?))
+            });
             let is_covered = |position| deletion.covered.is_none_or(|last| position <= last);
             let Some((queue, (&position, task))) = first.filter(|(_, (position, _))| is_covered(**position))
             else {

@@ -19,6 +19,7 @@ use crate::stream::tasks::records::{Ancestor, State, Submission, cancellation, j
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::{Site, read, read_in_order};
 use crate::stream::tasks::status::submission_of;
+use crate::stream::tasks::summary::state::{Selector, TaskSummary};
 
 const BATCH_MAX: usize = 512;
 /// A chain of tasks that each start the next can be longer. Its end is then deleted first.
@@ -89,7 +90,10 @@ impl Ledger {
         }
         let Some(id) = deletion.roots.last().cloned() else {
             let searches = deletion.is_of_tenant() || !deletion.gaps.is_empty();
-            return Poll::Ready(Ok(searches && ready!(deletion.find_root(site))));
+            if searches && !deletion.request.lacks_memory {
+                self.summary.want_history();
+            }
+            return Poll::Ready(Ok(searches && ready!(deletion.find_root(&self.summary, site))));
         };
         // The batch makes the chain shorter.
         if deletion.is_too_deep && !deletion.batch.is_empty() && !deletion.is_of_tenant() {
@@ -261,11 +265,12 @@ impl Ledger {
 }
 
 impl Deletion {
-    /// Examines the next submission. Returns false after the last that the mark covers. Without a mark, a
-    /// retry stores its submission anew, so the search cannot miss it either.
-    fn find_root(&mut self, site: &mut Site<'_, '_>) -> Poll<bool> {
+    /// Examines the next submission that may be selected. Returns false after the last that the mark covers.
+    /// Without a mark, a retry stores its submission anew, so the search cannot miss it either.
+    fn find_root(&mut self, summary: &TaskSummary, site: &mut Site<'_, '_>) -> Poll<bool> {
         let end = site.machine.end().min(self.covered.map_or(u64::MAX, |last| last.saturating_add(1)));
-        let mut range = self.next_record..end.max(self.next_record);
+        let end = end.max(self.next_record);
+        let mut range = summary.skip(self.next_record, &self.selector(), &mut site.turn.budget).min(end)..end;
         let found =
             site.machine.messages.next(&Filter::new([SUBMISSION_PATTERN]), &mut range, &mut site.turn.budget);
         self.next_record = range.start;
@@ -282,6 +287,16 @@ impl Deletion {
         }
         self.next_record += 1;
         Poll::Ready(true)
+    }
+
+    /// Covers the tasks that [`Deletion::selects`].
+    pub(super) fn selector(&self) -> Selector<'_> {
+        let Request { tenant, capability, .. } = &*self.request;
+        if self.is_of_tenant() {
+            Selector { capability, tenant, ..Selector::ALL }
+        } else {
+            Selector { only_children: true, ..Selector::ALL }
+        }
     }
 
     fn selects(&self, submission: &Submission) -> bool {

@@ -1,4 +1,5 @@
-//! Groups errors that differ only in ids and numbers.
+//! Describes the failures of tasks, and groups those that differ only in ids and numbers. The server groups
+//! a page of a count and the client joins the pages, so both need the same rules.
 
 const VARIES: &str = "…";
 /// After these words, or at the start, a short number tells causes apart.
@@ -8,6 +9,16 @@ const BEFORE_CODES: [&str; 9] =
 const WHOLE_CHARS_MAX: usize = 198;
 /// Such an error is compared by this much of its pattern.
 const CUT_PATTERN_CHARS: usize = 120;
+
+/// The reason and the last error of a failed task, as one text.
+pub fn why(reason: &str, error: Option<&str>, has_started: bool) -> String {
+    match (reason, error) {
+        (_, Some(error)) => format!("{reason}: {error}"),
+        ("expired", None) if has_started => "expired: it did not end before its deadline".to_owned(),
+        ("expired", None) => "expired: no worker started it before its deadline".to_owned(),
+        (_, None) => reason.to_owned(),
+    }
+}
 
 /// The error without the words that may vary within its group. `id` is that of its task.
 pub fn pattern(error: &str, id: &str) -> String {
