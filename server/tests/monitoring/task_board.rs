@@ -84,6 +84,35 @@ fn the_filter_finds_an_exact_id_behind_any_number_of_newer_tasks() {
 }
 
 #[test]
+fn the_views_find_and_count_tasks_behind_any_number_of_newer_ones() {
+    const NEWER: usize = 34_000;
+    let server = start("", "");
+    let mut client = Nats::connect(&server, "");
+    send(&mut client, "submit.mail", &["Task-Id: queued", "Task-Tenant: acme"], b"");
+    let job = start_task(&mut client);
+    reject(&mut client, &job);
+    for number in 1..=NEWER {
+        if number % 1000 == 0 {
+            send(&mut client, "submit.later", &["Task-Delay: 1h"], b"");
+        } else {
+            client.publish("$TASKAPI.submit.later", "", &["Task-Delay: 1h"], "");
+        }
+    }
+    for (query, id) in [
+        ("?state=failed", "a"),
+        ("?capability=ocr", "a"),
+        ("?tenant=acme", "queued"),
+        ("?state=queued", "queued"),
+    ] {
+        let page = ask(&server, "GET", query).json();
+        assert!(ids(&page) == [id] && page["cursor"].is_null(), "{query}: {page}");
+    }
+    assert_eq!(ask(&server, "GET", "").json()["causes"][0]["error"], "rejected: unreadable");
+    let expected = json!({ "Queued": "1", "Delayed": NEWER.to_string(), "Failed": "1" });
+    await_page(&server, "/board", |board| counts(board) == expected);
+}
+
+#[test]
 fn an_answer_reaches_only_the_question_that_the_view_has_shown() {
     let server = start("", "");
     let mut client = Nats::connect(&server, "");

@@ -9,9 +9,13 @@ use ringbolt_streams::task_protocol::{RECORDS, REQUESTS, is_capability};
 use serde_json::{Value, json};
 use std::fmt::Display;
 use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
 
 /// Concurrent requests.
 const AT_ONCE: usize = 64;
+/// A view answers with what it has after this time, well before the page and `top` give up. A search takes so
+/// long only while a new leader summarizes a long history, and the next update then finds the rest.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
 
 pub fn problem(status: u16, text: impl Display) -> Response {
     (status, TEXT, format!("{text}\n"))
@@ -55,6 +59,7 @@ pub struct Account<'s> {
     pub state: &'s AdminState,
     pub name: String,
     pub viewer: Viewer,
+    asked_at: Instant,
 }
 
 impl<'s> Account<'s> {
@@ -64,7 +69,7 @@ impl<'s> Account<'s> {
         name: Option<&str>,
         viewer: Viewer,
     ) -> Result<Account<'s>, Response> {
-        let default = Account { state, name: GLOBAL_ACCOUNT.to_owned(), viewer };
+        let default = Account { state, name: GLOBAL_ACCOUNT.to_owned(), viewer, asked_at: Instant::now() };
         let is_known = |name: &str| state.settings().account_names().iter().any(|known| known == name);
         let name = match name {
             Some(name) if is_known(name) => Some(name.to_owned()),
@@ -72,6 +77,11 @@ impl<'s> Account<'s> {
             None => default.choices().await?.into_iter().next(),
         };
         Ok(Account { name: name.unwrap_or(default.name), ..default })
+    }
+
+    /// Whether a search may ask for a further page.
+    pub fn has_time(&self) -> bool {
+        self.asked_at.elapsed() < SEARCH_TIME_MAX
     }
 
     /// The accounts that have tasks.

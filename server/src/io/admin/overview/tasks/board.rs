@@ -8,7 +8,7 @@ use crate::io::admin::query::Query;
 use crate::io::admin::queues;
 use crate::io::admin::state::Response;
 use ringbolt_streams::GroupReport;
-use ringbolt_streams::task_protocol::{CURSOR, GROUP_PREFIX, STREAM};
+use ringbolt_streams::task_protocol::{COUNT, CURSOR, GROUP_PREFIX, STREAM};
 use serde_json::{Value, json};
 
 /// The board has so many questions, pauses and schedules.
@@ -47,17 +47,12 @@ fn count(title: &str, state: &str, value: u64, is_partial: bool) -> Value {
     json!({ "title": title, "state": state, "value": value, "partial": is_partial, "text": text })
 }
 
-/// Also returns the tasks that ask. Only the unfinished tasks are counted by their leader, so the others have
-/// to be searched.
+/// Also returns the tasks that ask.
 async fn counts(
     account: &Account<'_>,
     groups: &Groups,
     notes: &mut Vec<String>,
 ) -> Result<(Vec<Value>, Vec<Value>), Response> {
-    let search = async |state| list::read(account, &Query(""), state, ROWS_MAX).await;
-    let found = |title, state, listing: &Listing| {
-        count(title, state, listing.tasks.len() as u64, !listing.cursor.is_empty())
-    };
     let mut counts = Vec::new();
     let mut asking = Listing::default();
     match queues::figures(account.state, &[(&account.name, STREAM)]).await.pop().flatten() {
@@ -68,10 +63,11 @@ async fn counts(
             let reports = groups.iter().filter_map(|(_, report)| report.as_ref());
             let running = reports.map(|report| report.in_flight).sum::<u64>().min(active);
             if figures.suspended_tasks > 0 {
-                asking = search("asking").await.unwrap_or_else(|(.., why)| {
-                    notes.push(format!("Questions cannot be listed: {}.", why.trim()));
-                    Listing::default()
-                });
+                asking =
+                    list::read(account, &Query(""), "asking", ROWS_MAX).await.unwrap_or_else(|(.., why)| {
+                        notes.push(format!("Questions cannot be listed: {}.", why.trim()));
+                        Listing::default()
+                    });
             }
             counts.extend([
                 count("Queued", QUEUED, active - running, false),
@@ -83,13 +79,30 @@ async fn counts(
         }
         None => notes.push("The leader of the tasks has not counted the unfinished ones.".to_owned()),
     }
-    for (title, state) in [("Completed", "completed"), ("Failed", "failed"), ("Canceled", "canceled")] {
-        counts.push(found(title, state, &search(state).await?));
+    match finished_counts(account).await {
+        Ok(finished) => counts.extend(finished),
+        Err((.., why)) => notes.push(format!("Finished tasks cannot be counted: {}.", why.trim())),
     }
     if counts.iter().any(|count| count["partial"] == true) {
         notes.push("A count with + omits older tasks.".to_owned());
     }
     Ok((counts, asking.tasks))
+}
+
+async fn finished_counts(account: &Account<'_>) -> Result<[Value; 3], Response> {
+    let mut totals = [("Completed", "completed", 0), ("Failed", "failed", 0), ("Canceled", "canceled", 0)];
+    let mut cursor = String::new();
+    loop {
+        let page = account.send("list", "", &[(COUNT, "states"), (CURSOR, &cursor)])?.answer().await?.json();
+        for (_, state, total) in &mut totals {
+            let groups = items(&page["counts"]).filter(|group| group["state"] == *state);
+            *total += groups.filter_map(|group| group["count"].as_u64()).sum::<u64>();
+        }
+        text_of(&page, "cursor").clone_into(&mut cursor);
+        if cursor.is_empty() || !account.has_time() {
+            return Ok(totals.map(|(title, state, total)| count(title, state, total, !cursor.is_empty())));
+        }
+    }
 }
 
 async fn pauses(account: &Account<'_>, groups: &Groups) -> Vec<Value> {

@@ -7,14 +7,12 @@ use crate::io::admin::overview::table::{self, Layout, ROWS_MAX, Table, items};
 use crate::io::admin::query::Query;
 use crate::io::admin::state::Response;
 use jiff::Timestamp;
-use ringbolt_streams::task_protocol::{CURSOR, ID, LIMIT, PARENT, STATE, TENANT, is_token};
+use ringbolt_streams::task_protocol::{CURSOR, ID, LIMIT, PARENT, SKIP_WAITING, STATE, TENANT, is_token};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
 pub const PARAMETERS: [&str; 6] = ["state", "capability", "tenant", "parent", "cause", "cursor"];
-/// The requests for one page. Each examines a few thousand tasks.
-const REQUESTS_MAX: usize = 8;
 /// Two states that only the views have. A task stays `working` while its retry or its next step is queued.
 pub const QUEUED: &str = "queued";
 pub const RUNNING: &str = "running";
@@ -185,10 +183,12 @@ impl Search<'_> {
         let mut listing = Listing { tasks: Vec::new(), cursor: cursor.to_owned() };
         // After a page of which nothing was kept, large pages reach further.
         let mut is_sparse = false;
-        for _ in 0..REQUESTS_MAX {
+        let skips_waiting = if self.activity.is_some() { "true" } else { "" };
+        loop {
             let left = limit - listing.tasks.len();
             let asked = if is_sparse { ROWS_MAX } else { left }.to_string();
-            let selectors = [(STATE, self.state), (TENANT, &tenant), (PARENT, &parent)];
+            let selectors =
+                [(STATE, self.state), (TENANT, &tenant), (PARENT, &parent), (SKIP_WAITING, skips_waiting)];
             let options = [&selectors[..], &[(CURSOR, &listing.cursor), (LIMIT, &asked)]].concat();
             let page = self.account.send("list", &capability, &options)?.answer().await?.json();
             let kept = Vec::from_iter(items(&page["tasks"]).filter(is_kept).cloned());
@@ -199,11 +199,10 @@ impl Search<'_> {
             }
             listing.tasks.extend(kept);
             listing.cursor = text_of(&page, "cursor").to_owned();
-            if listing.cursor.is_empty() || listing.tasks.len() >= limit {
-                break;
+            if listing.cursor.is_empty() || listing.tasks.len() >= limit || !self.account.has_time() {
+                return Ok(listing);
             }
         }
-        Ok(listing)
     }
 }
 
