@@ -209,7 +209,7 @@ impl Waiters {
         for (_, slot) in &mut self.slots {
             let is_forgotten = match slot {
                 Slot::One(Waiter::Caller(queued)) => matches!(queued.scope, Scope::Stream),
-                slot => matches!(slot, Slot::One(Waiter::Copier(_))),
+                _ => matches!(slot, Slot::One(Waiter::Copier(_))),
             };
             if is_forgotten {
                 *slot = Slot::One(Waiter::Nobody);
