@@ -1,6 +1,7 @@
 //! What the live views show of tasks beyond their list: counts, questions, pauses, blocks and failures.
 
 use super::tasks::{answer, ask, ids, reject, send, start, start_task};
+use super::waiting_tasks::Scene;
 use crate::harness::http;
 use crate::harness::nats::Nats;
 use crate::harness::raw_nats::Message;
@@ -87,12 +88,13 @@ fn the_filter_finds_an_exact_id_behind_any_number_of_newer_tasks() {
 fn the_views_find_and_count_tasks_behind_any_number_of_newer_ones() {
     const NEWER: usize = 34_000;
     let server = start("", "");
+    let _scene = Scene::start(&server, "question");
     let mut client = Nats::connect(&server, "");
     send(&mut client, "submit.mail", &["Task-Id: queued", "Task-Tenant: acme"], b"");
     let job = start_task(&mut client);
     reject(&mut client, &job);
     for number in 1..=NEWER {
-        if number % 1000 == 0 {
+        if number.is_multiple_of(1000) {
             send(&mut client, "submit.later", &["Task-Delay: 1h"], b"");
         } else {
             client.publish("$TASKAPI.submit.later", "", &["Task-Delay: 1h"], "");
@@ -108,8 +110,10 @@ fn the_views_find_and_count_tasks_behind_any_number_of_newer_ones() {
         assert!(ids(&page) == [id] && page["cursor"].is_null(), "{query}: {page}");
     }
     assert_eq!(ask(&server, "GET", "").json()["causes"][0]["error"], "rejected: unreadable");
-    let expected = json!({ "Queued": "1", "Delayed": NEWER.to_string(), "Failed": "1" });
-    await_page(&server, "/board", |board| counts(board) == expected);
+    let newer = NEWER.to_string();
+    let expected = json!({ "Queued": "1", "Delayed": newer, "Suspended": "1", "Asking": "1", "Failed": "1" });
+    let board = await_page(&server, "/board", |board| counts(board) == expected);
+    assert_eq!(board["questions"][0]["id"], "question");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Every node of a cluster gives the same answer to why a task waits, and its hints agree with its tables.
 
-use super::task_board::{await_page, part};
+use super::task_board::part;
 use super::tasks::{ask, send};
 use super::waiting_tasks::{CAUSES, Scene};
 use crate::harness::cluster::Kind;
@@ -8,7 +8,7 @@ use crate::harness::http;
 use crate::harness::nats::Nats;
 use crate::harness::server::{Server, await_some, scratch};
 use crate::replication::support::Cluster;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 fn start(extra: &str) -> Cluster {
     let cluster = Cluster::start_in(scratch(), Kind::Ringbolt(2), 3, extra);
@@ -92,20 +92,4 @@ fn every_node_has_the_hint_for_a_stopped_schedule() {
     for node in (0..3).map(|node| cluster.node(node)) {
         await_some("the hint", || hints(node).contains("Schedules of tasks: 1 stopped.").then_some(()));
     }
-}
-
-#[test]
-fn a_question_is_found_and_counted_behind_any_number_of_newer_tasks() {
-    let server = super::tasks::start("", "");
-    let _scene = Scene::start(&server, "question");
-    let mut client = Nats::connect(&server, "");
-    for batch in 0..68 {
-        (1..500).for_each(|_| client.publish("$TASKAPI.submit.mail", "unread", &[], ""));
-        send(&mut client, "submit.mail", &[&format!("Task-Id: {batch}")], b"");
-    }
-    let board = await_page(&server, "/board", |board| board["counts"][3]["value"] == 1);
-    assert_eq!(
-        [&board["counts"][4]["text"], &board["questions"][0]["id"]],
-        [&json!("1"), &json!("question")]
-    );
 }

@@ -66,7 +66,7 @@ impl Fleet {
 }
 
 /// An empty text selects every task.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Query {
     state: &'static str,
     capability: &'static str,
@@ -189,6 +189,15 @@ impl Scene {
         fleet.end_step(&id, &[condition], "");
     }
 
+    /// Makes a running task `submitted` again, without any new record.
+    fn purge_run(&mut self) {
+        let fleet = &mut self.fleet;
+        let id = format!("r{}", fleet.now());
+        fleet.submit(&id, &["Task-Deadline: 1000h"], "hold");
+        fleet.eventually("a run", |fleet| fleet.get(&id)["state"] == "working");
+        fleet.api("STREAM.PURGE.TASKS", &json!({ "filter": format!("$TASK.state.{id}.working.1") }));
+    }
+
     /// Purges the older half, or all and so far ahead that the next tasks lie in two windows of the summary.
     fn purge(&mut self) {
         let state = self.fleet.api("STREAM.INFO.TASKS", &json!({}))["state"].take();
@@ -212,6 +221,7 @@ impl Scene {
                 Some(file) => fleet.restore(&file, &[], &replacing()).expect("a restore"),
                 None => self.backup = fleet.save(&mut |_| ()).ok(),
             },
+            6 | 7 => self.purge_run(),
             _ => {}
         }
     }
@@ -220,8 +230,10 @@ impl Scene {
     fn compare_lists(&mut self) -> bool {
         self.tasks = self.scan();
         let mut answers = Vec::new();
-        for _ in 0..12 {
-            let query = Query::random(&mut self.fleet.site, &self.tasks);
+        for round in 0..12 {
+            let random = Query::random(&mut self.fleet.site, &self.tasks);
+            // One count covers every task.
+            let query = if round == 0 { Query::default() } else { random };
             let limit = self.fleet.site.pick(&["Task-Limit: 3", "Task-Limit: 1000"]);
             let listed = self.fleet.all_pages(&query.subject(), &[&query.headers(limit)], "tasks");
             let counts = self.fleet.counts(&query.subject(), &[&query.headers("Task-Count: states")]);

@@ -139,10 +139,13 @@ impl TaskSummary {
 
     /// Takes over the removals since the last call. A purge from the start of the stream reports none, but
     /// ends the ledger.
+    ///
+    /// It takes all of them whatever is left of the budget. They are one turn's, which may have spent it, and
+    /// no request is served while one is left.
     pub fn follow_removals(&mut self, machine: &mut Machine, budget: &mut Budget) -> Poll<()> {
         machine.removed_records.get_or_insert_default();
         while let Some(first) = machine.removed_records.as_ref().and_then(|removed| removed.first()) {
-            ready!(budget.take(2));
+            budget.charge(1);
             match first {
                 &Removed::Submission(position) => self.remove(position),
                 Removed::State(id) => {
@@ -223,7 +226,7 @@ impl TaskSummary {
         for (&first, window) in self.windows.range(split(floor).0..end).rev() {
             let offsets = floor.saturating_sub(first) as u16..(end - first).min(SEQUENCES) as u16;
             for (passed, row) in window.rows(offsets, &sieve).rev().enumerate() {
-                budget.charge(usize::from((passed + 1) % ROWS_PER_STEP == 0));
+                budget.charge(usize::from((passed + 1).is_multiple_of(ROWS_PER_STEP)));
                 let position = first + u64::from(row.offset);
                 let Row { stage, capability, .. } = row;
                 match sieve.admits(row) {
