@@ -65,14 +65,16 @@ impl Ledger {
             {
                 return self.on_submitted(id.into(), entry, site);
             }
-            Some((_, SUBMITTED)) => self.summary.add_unknown(sequence),
+            Some((_, SUBMITTED)) => return self.summary.read_task(entry, site.machine),
             Some((id, kind @ (FIRST_RUN | CURRENT_STEP | FINAL))) => match (self.places.get(id), kind) {
                 (Some(place), FIRST_RUN) => self.summary.change_stage(place.position, Stage::after_run),
                 (Some(&place), CURRENT_STEP) => return self.on_step(place, site),
                 (Some(&place), _) => return self.on_end(place, entry, site),
                 (None, FINAL) => {
-                    if let Some(position) = ready!(site.machine.task_record(id, SUBMITTED)) {
-                        self.summary.add_unknown(position);
+                    if let Some(position) = ready!(site.machine.task_record(id, SUBMITTED))
+                        && let Some(submitted) = ready!(messages.get(position))
+                    {
+                        return self.summary.read_task(submitted, site.machine);
                     }
                 }
                 (None, _) => {}

@@ -185,6 +185,23 @@ impl TaskSummary {
         Poll::Ready(())
     }
 
+    /// Adds a task that is not among the ledger's unfinished ones, from its records.
+    pub fn read_task(&mut self, submitted: Entry, machine: &mut Machine) -> Poll<()> {
+        let position = submitted.sequence;
+        let id = split_record(machine.messages.subject(submitted)).map_or("", |(id, _)| id);
+        let id = CompactString::from(id);
+        let submission = Submission::read(ready!(read_in_order(&mut machine.messages, Some(position))));
+        match ready!(machine.task_record(&id, FINAL)) {
+            Some(end) if is_capability(&submission.capability) => {
+                let time = ready!(machine.messages.get(end)).map_or(0, |entry| entry.time);
+                let (block, _) = ready!(read_end(&mut machine.messages, end));
+                self.add(position, &submission, Stage::of_end(State::of_end(block)), time);
+            }
+            _ => self.add_unknown(position),
+        }
+        Poll::Ready(())
+    }
+
     /// A position from `start` on before which the selector has no task.
     pub fn skip(&self, start: u64, selector: &Selector<'_>, budget: &mut Budget) -> u64 {
         let unread = self.unread_for(selector).filter(|unread| start < unread.end);
@@ -287,22 +304,6 @@ impl TaskSummary {
         } else {
             self.window_bytes += window.bytes();
         }
-    }
-
-    fn read_task(&mut self, submitted: Entry, machine: &mut Machine) -> Poll<()> {
-        let position = submitted.sequence;
-        let id = split_record(machine.messages.subject(submitted)).map_or("", |(id, _)| id);
-        let id = CompactString::from(id);
-        let submission = Submission::read(ready!(read_in_order(&mut machine.messages, Some(position))));
-        match ready!(machine.task_record(&id, FINAL)) {
-            Some(end) if is_capability(&submission.capability) => {
-                let time = ready!(machine.messages.get(end)).map_or(0, |entry| entry.time);
-                let (block, _) = ready!(read_end(&mut machine.messages, end));
-                self.add(position, &submission, Stage::of_end(State::of_end(block)), time);
-            }
-            _ => self.add_unknown(position),
-        }
-        Poll::Ready(())
     }
 
     fn unread_for(&self, selector: &Selector<'_>) -> Option<&Range<u64>> {
