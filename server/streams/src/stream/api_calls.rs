@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::conditions::Conditions;
 use super::details::DetailsScan;
-use super::logged_calls::Scope;
+use super::queued_call::{QueuedCall, Scope, Step};
 use super::reads::Read;
-use super::state::{QueuedCall, Step, Stream};
+use super::state::Stream;
 use super::waiters::Waiter;
 use crate::api::backup::FINISH_KIND;
 use crate::api::requests::{Call, Removal, Request};
@@ -259,7 +259,7 @@ impl Stream {
         }
     }
 
-    /// Continues a logged call. If its answer needs another step, it waits behind those that came back before.
+    /// Continues a logged call. If its answer needs another step, it queues behind the earlier such calls.
     pub fn resume_call(&mut self, queued: QueuedCall, outcome: Outcome, turn: &mut Turn<'_>) {
         let others = self.calls.len();
         self.calls_bytes += queued.call.bytes();

@@ -1,7 +1,8 @@
 //! Pauses, unpins and resets consumers, and completes the consumer requests of mirrors and sources.
 
 use super::conditions::Conditions;
-use super::state::{Step, Stream};
+use super::queued_call::Step;
+use super::state::Stream;
 use super::tenant_limits::TenantChange;
 use crate::api::consumer_control::{Control, Pause, Reset, STREAM_IDENTITY, Unpin};
 use crate::api::requests::{Call, Define};

@@ -1,8 +1,8 @@
 //! The API calls that create, update, inspect, list and delete consumers.
 
 use super::conditions::Conditions;
-use super::logged_calls::Scope;
-use super::state::{Step, Stream};
+use super::queued_call::{Scope, Step};
+use super::state::Stream;
 use super::waiters::Waiter;
 use crate::api::requests::{Action, Call, Define, INFOS_PER_PAGE, NAMES_PER_PAGE, Page};
 use crate::api::subjects::Verb;
@@ -62,7 +62,7 @@ impl Stream {
             || !is_exempt && (consumers.all.len() - consumers.copiers) as i64 >= consumers_max;
         let differs = old.is_some_and(|(_, old)| old.config != *config);
         let shapes = consumers.filters.new_shapes(&Filter::new(config.patterns()));
-        // The limits and a work queue's check of the filters must count the consumers that are still in the log.
+        // The limits, and a work queue's check of filters, must count the consumers that are in the log.
         let depends_on_others = (consumers.all.len() + self.logged_calls.count()) as i64 >= consumers_max
             || !shapes.is_empty()
             || turn.common.is_out_of_memory

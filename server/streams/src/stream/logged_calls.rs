@@ -6,40 +6,10 @@
 use std::collections::VecDeque;
 
 use super::log::Log;
-use crate::api::requests::{Call, Request};
+use super::queued_call::Scope;
 
 /// Each new call is compared with all logged ones.
 const CALLS_MAX: usize = 1024;
-
-/// What a call reads and changes.
-#[derive(Clone, Debug, Default)]
-pub enum Scope {
-    /// A purge or deletion, which is checked when it is applied.
-    Messages,
-    /// The name is empty if the server chooses it.
-    Consumer(String),
-    #[default]
-    Stream,
-}
-
-impl Scope {
-    pub fn of(request: &Request, call: &Call) -> Scope {
-        match request {
-            Request::Purge(_) | Request::Remove(_) => Scope::Messages,
-            Request::Define(define) => Scope::Consumer(define.config.name.clone()),
-            Request::Dismiss => Scope::Consumer(call.rest.clone()),
-            _ => Scope::Stream,
-        }
-    }
-
-    fn is_independent_of(&self, other: &Scope) -> bool {
-        match (self, other) {
-            (Scope::Messages, Scope::Messages) => true,
-            (Scope::Consumer(name), Scope::Consumer(other)) => name != other || name.is_empty(),
-            _ => false,
-        }
-    }
-}
 
 #[derive(Debug, Default)]
 pub struct LoggedCalls {
@@ -55,7 +25,8 @@ impl LoggedCalls {
     /// Forgets the commands that were applied, or that the log has lost without an outcome.
     #[inline]
     pub fn update(&mut self, log: &Log) {
-        while self.commands.pop_front_if(|(command, _)| log.has_applied(*command)).is_some() {
+        while self.commands.front().is_some_and(|&(command, _)| log.has_applied(command)) {
+            self.commands.pop_front();
             if self.commands.is_empty() {
                 self.commands.shrink_to(0);
             }

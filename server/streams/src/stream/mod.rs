@@ -17,6 +17,7 @@ mod mirrors;
 pub mod mqtt;
 pub mod persistence;
 pub mod publishing;
+mod queued_call;
 mod reads;
 pub mod replica;
 pub mod requests;

@@ -1,27 +1,25 @@
 //! The `Stream` struct: all the state that a shard holds for one stream.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::ops::Range;
 
 use serde_json::{Value, json};
 
 use super::backup::export_session::ExportSession;
 use super::backup::restore_session::RestoreSession;
 use super::backup::snapshot_session::SnapshotSession;
-use super::details::DetailsScan;
 use super::interest_retention::Releases;
 use super::log::Log;
-use super::logged_calls::{LoggedCalls, Scope};
+use super::logged_calls::LoggedCalls;
 use super::mirrors::copies::Copies;
 use super::mqtt::ceiling::Ceiling;
 use super::mqtt::losses::Losses;
 use super::mqtt::overflow::Overflow;
 use super::publishing::state::Publishing;
+use super::queued_call::QueuedCall;
 use super::reads::Reads;
 use super::replica::clustered::Clustered;
 use super::replica::state::Group;
 use super::tasks::role::Role;
-use crate::api::requests::{Call, Define, Page};
 use crate::base::settings::Sizes;
 use crate::base::time::Time;
 use crate::base::transform::Transform;
@@ -31,39 +29,7 @@ use crate::consumer::state::Consumer;
 use crate::context::host::StreamId;
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
-use crate::machine::command::Command;
 use crate::machine::state::Machine;
-
-/// The progress of a queued API call.
-#[derive(Debug, Default)]
-pub enum Step {
-    /// The call has not started.
-    #[default]
-    Waiting,
-    /// The subjects and deleted sequences for a stream info are being collected.
-    Details(Box<DetailsScan>),
-    /// A new consumer's start is being searched for in this range of sequences.
-    FindingStart(Box<Define>, Range<u64>),
-    /// The info of the consumer with this key is returned once its pending messages are counted.
-    ConsumerInfo(usize),
-    /// The consumer with this key is reset to this sequence, once the sequence is validated.
-    Resetting(usize, u64),
-    /// A page of consumer names or infos is being built.
-    Listing(Page),
-    /// The tasks of the jobs that the call removes are being canceled.
-    RemovingJobs(Box<JobRemoval>),
-}
-
-/// A purge or a deletion in the queue of a capability.
-#[derive(Debug)]
-pub struct JobRemoval {
-    pub command: Command<'static>,
-    /// The sequences that the command removes, apart from the last `keep` jobs.
-    pub jobs: Range<u64>,
-    pub keep: u64,
-    /// The call now waits for the leader of the records.
-    pub is_announced: bool,
-}
 
 /// A stream's view of the wall clock while this node serves it. A doubt is a period in which the clock may be
 /// behind.
@@ -83,19 +49,6 @@ pub struct ClockState {
     pub step: Option<crate::base::wall_clock::Step>,
     /// The number of the last proposed `Command::ClockJump`.
     pub jump_command: u64,
-}
-
-/// An API call in a stream's queue.
-#[derive(Debug)]
-pub struct QueuedCall {
-    /// The number of the last command proposed before the call arrived. The call waits until it is applied.
-    pub after_command: u64,
-    pub call: Call,
-    pub step: Step,
-    /// Known once the call has started.
-    pub scope: Scope,
-    /// For the patch of a queue: the tenant whose limits the answer shows, or the empty name for any.
-    pub shown_tenant: Option<compact_str::CompactString>,
 }
 
 /// The state of a stream whose consumers are the queues of sessions.

@@ -4,7 +4,8 @@ use std::ops::Range;
 use std::task::{Poll, ready};
 
 use super::conditions::Conditions;
-use super::state::{JobRemoval, Step, Stream};
+use super::queued_call::{JobRemoval, Step};
+use super::state::Stream;
 use super::tasks::answers::Refusal;
 use super::tasks::feed::Feed;
 use super::tasks::ledger::queue::TaskCounts;

@@ -2,8 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::logged_calls::Scope;
-use super::state::QueuedCall;
+use super::queued_call::{QueuedCall, Scope};
 use crate::api::requests::Call;
 use crate::context::host::Asker;
 use crate::context::reply::{Client, Reply};

@@ -5,9 +5,10 @@ use std::task::{Poll, ready};
 
 use super::commands::{Commands, SharedPublish};
 use super::conditions::Conditions;
+use super::queued_call::Step;
 use super::reads::describe;
 use super::replica::clustered::DecidedRecord;
-use super::state::{Step, Stream};
+use super::state::Stream;
 use super::waiters::{Waiter, Waiters};
 use crate::api::backup::{Answer, answer};
 use crate::api::subjects::is_request;
