@@ -295,6 +295,12 @@ fn supervise(
     Ok(Ending { output, errors: reports.tail.trim_end().to_owned(), status })
 }
 
+/// Waits until the next check for room in this process's standard error. Returns false if there is none.
+pub fn await_standard_error() -> bool {
+    let (errors, time) = (io::stderr(), Timespec::try_from(CHECK_INTERVAL).expect("it is short"));
+    retry_on_intr(|| poll(&mut [PollFd::new(&errors, PollFlags::OUT)], Some(&time))) != Ok(0)
+}
+
 fn signal_group(group: Pid, signal: Signal) {
     // It fails if the group has just ended.
     _ = kill_process_group(group, signal);

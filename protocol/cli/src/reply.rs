@@ -11,6 +11,7 @@ use ringbolt_client::{Client, Headers, Message};
 use ringbolt_protocol::text;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
+use std::cell::RefCell;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
@@ -113,13 +114,24 @@ impl Runner {
         if request.payload.len() <= VARIABLE_BYTES_MAX && !request.payload.contains(&0) {
             shell.env("NATS_REQUEST_BODY", OsStr::from_bytes(&request.payload));
         }
-        let report = move |line: &[u8]| out.note(String::from_utf8_lossy(line));
         self.is_idle.store(false, Ordering::SeqCst);
         holding.extend(request);
-        let answer = program::run(shell, request.payload.clone(), client, report, std::io::sink(), || {
-            holding.extend(request);
+        let holding = RefCell::new(holding);
+        let should_end = || {
+            holding.borrow_mut().extend(request);
             is_late() || self.is_interrupted.load(Ordering::SeqCst)
-        });
+        };
+        // The job must not time out while the reader of standard error is behind.
+        let report = |line: &[u8]| {
+            while !program::await_standard_error() {
+                if should_end() {
+                    return;
+                }
+            }
+            out.note(String::from_utf8_lossy(line));
+        };
+        let answer =
+            program::run(shell, request.payload.clone(), client, report, std::io::sink(), should_end);
         self.is_idle.store(true, Ordering::SeqCst);
         if self.is_interrupted.load(Ordering::SeqCst) {
             return Err(Status::Failed.because("interrupted: the last request was not answered"));

@@ -35,6 +35,18 @@ fn slow_job_and_the_one_behind_it_run_once_and_a_failed_one_again() {
 }
 
 #[test]
+fn job_runs_once_while_nobody_reads_its_errors() {
+    let shell = Shell::start(&[]);
+    let service = shell.listen(
+        r#"ringbolt reply jobs -q 'w;ack;wait=3s' -n 2 >/dev/null --command 'cat >>runs; seq 30000 >&2' \
+            2> >(read -r line; echo "$line" >&2; await test -s runs; sleep 5; touch resumed; cat >errors)"#,
+    );
+    shell.run("ringbolt pub jobs 1; await test -e resumed; ringbolt pub jobs 2");
+    service.exits(0);
+    assert_eq!(shell.run("cat runs"), "12");
+}
+
+#[test]
 fn signal_ends_the_running_program() {
     let shell = Shell::start(&[]);
     let service = shell.listen("ringbolt reply a --command 'echo $$ >pid; kill $PPID; exec sleep 100'");
