@@ -1,7 +1,8 @@
 //! Keeps the sorted keys of the bucket that was listed last.
 //!
-//! A server can neither sort keys nor count those after a name, so a page needs all of them. They are read
-//! again only if the bucket has changed, which keeps each page as current as a listing of its own.
+//! A server can neither sort keys nor count those after a name, so a page needs all of them. A later page
+//! reads them again only if the bucket has changed, which keeps it as current as a listing of its own. A
+//! first page always does, so that the server checks the user's rights.
 
 use ringbolt_client::Result;
 use ringbolt_client::kv::Store;
@@ -15,9 +16,12 @@ const KEPT_BYTES_MAX: usize = 64 << 20;
 pub struct Keys(Mutex<Option<(StreamInfo, Arc<[String]>)>>);
 
 impl Keys {
-    pub async fn of(&self, store: &Store) -> Result<Arc<[String]>> {
+    pub async fn of(&self, store: &Store, is_first_page: bool) -> Result<Arc<[String]>> {
         let info = store.status().await?;
-        if let Some((_, keys)) = self.0.lock().await.as_ref().filter(|(kept, _)| is_unchanged(kept, &info)) {
+        if !is_first_page
+            && let Some((_, keys)) =
+                self.0.lock().await.as_ref().filter(|(kept, _)| is_unchanged(kept, &info))
+        {
             return Ok(keys.clone());
         }
         let keys: Arc<[String]> = store.keys().await?.into();

@@ -147,7 +147,7 @@ impl Bus {
         let (limit, client) = (reply::bounded("limit", wanted.limit, 50, 500)?, self.client().await?);
         let is_wanted = |name: &String| name.starts_with(&wanted.prefix) && *name > wanted.after;
         if let Some(bucket) = &wanted.bucket {
-            let keys = self.keys.of(&Store::open(&client, bucket).await?).await?;
+            let keys = self.keys.of(&Store::open(&client, bucket).await?, wanted.after.is_empty()).await?;
             let keys = &keys[keys.partition_point(|key| *key < wanted.prefix || *key <= wanted.after)..];
             let keys = &keys[..keys.partition_point(is_wanted)];
             return Ok(Reply(json!({ "total": keys.len(), "keys": keys[..limit.min(keys.len())] })));

@@ -238,10 +238,17 @@ impl Tasks {
     /// Counts all tasks that a filter selects, for `ringbolt task list --count`.
     #[doc(hidden)]
     pub async fn count(&self, filter: &Filter) -> Result<Vec<Count>> {
-        // Only the client selects by error, so it needs those tasks anyway.
-        if filter.error.is_some() {
-            return Ok(join(self.list_with(usize::MAX, filter).await?.iter().map(Count::of).collect()));
+        // Only the client selects by error. A leader of version 0.6.0 refuses to count.
+        if filter.error.is_none() {
+            match self.count_in_server(filter).await {
+                Err(Error::Api { code: 400, .. }) => {}
+                counted => return counted,
+            }
         }
+        Ok(join(self.list_with(usize::MAX, filter).await?.iter().map(Count::of).collect()))
+    }
+
+    async fn count_in_server(&self, filter: &Filter) -> Result<Vec<Count>> {
         let mut parts = Vec::new();
         let mut cursor = None;
         loop {
