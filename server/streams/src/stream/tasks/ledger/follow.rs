@@ -65,16 +65,15 @@ impl Ledger {
             {
                 return self.on_submitted(id.into(), entry, site);
             }
-            Some((_, SUBMITTED)) => return self.summary.read_task(entry, site.machine),
+            // Reading such a task would need several pages at once, and the log waits meanwhile.
+            Some((_, SUBMITTED)) => self.summary.add_unknown(sequence),
             Some((id, kind @ (FIRST_RUN | CURRENT_STEP | FINAL))) => match (self.places.get(id), kind) {
                 (Some(place), FIRST_RUN) => self.summary.change_stage(place.position, Stage::after_run),
                 (Some(&place), CURRENT_STEP) => return self.on_step(place, site),
                 (Some(&place), _) => return self.on_end(place, entry, site),
                 (None, FINAL) => {
-                    if let Some(position) = ready!(site.machine.task_record(id, SUBMITTED))
-                        && let Some(submitted) = ready!(messages.get(position))
-                    {
-                        return self.summary.read_task(submitted, site.machine);
+                    if let Some(position) = ready!(site.machine.task_record(id, SUBMITTED)) {
+                        self.summary.add_unknown(position);
                     }
                 }
                 (None, _) => {}

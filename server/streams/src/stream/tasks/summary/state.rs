@@ -186,7 +186,7 @@ impl TaskSummary {
     }
 
     /// Adds a task that is not among the ledger's unfinished ones, from its records.
-    pub fn read_task(&mut self, submitted: Entry, machine: &mut Machine) -> Poll<()> {
+    fn read_task(&mut self, submitted: Entry, machine: &mut Machine) -> Poll<()> {
         let position = submitted.sequence;
         let id = split_record(machine.messages.subject(submitted)).map_or("", |(id, _)| id);
         let id = CompactString::from(id);
