@@ -1,5 +1,7 @@
 // One end of the round trips of round_trips.py, with nats.js. requester.py describes the arguments and the lines.
 
+/* global Buffer, console, performance, process */
+
 const assert = require("node:assert");
 const { createInterface } = require("node:readline");
 const { setTimeout: sleep } = require("node:timers/promises");

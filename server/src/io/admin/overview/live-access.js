@@ -1,7 +1,7 @@
 // The tokens of this tab. They last until it closes or signs out, and never stay in its address.
 
 /* global sessionStorage, location, history, $, drawStatus, drawTable, resetTasks, readAddress, TASKS */
-/* global document, summaryPoll, tablePoll */
+/* global document, summaryPoll, tablePoll, outputPoll, boardPoll */
 /* exported tokenFor, takeLinkedToken, askForToken, askForTaskToken, listenForTokens */
 
 const TOKEN = `ringbolt-token:${location.pathname}`;
