@@ -99,7 +99,8 @@ fn a_late_claim_takes_no_job_from_its_next_run() {
         fleet.avoid(0);
         fleet.site.lame_duck(0);
         fleet.await_starts("plain", 1, 20 * SECOND);
-        fleet.await_starts("keyed", 1, SECOND);
+        // A job with a key may return only after its ack wait.
+        fleet.await_starts("keyed", 1, MINUTE);
         worker.rejoin(fleet);
         for _ in 0..3 {
             let answers = worker.claim(fleet);
