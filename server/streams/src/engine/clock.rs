@@ -52,7 +52,7 @@ impl Engine {
             return;
         }
         turn.budget.charge(self.streams.len());
-        for id in self.streams.keys().copied().collect::<Vec<StreamId>>() {
+        for id in self.streams.ids().collect::<Vec<StreamId>>() {
             self.update_and_wake(id, |stream| {
                 stream.note_step(step);
                 if let Some(event) = event {

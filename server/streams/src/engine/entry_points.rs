@@ -384,7 +384,7 @@ impl Streams {
     pub fn leave(&mut self, host: &mut dyn Host, clock: Clock) {
         self.common.is_shutting_down = true;
         self.enter(host, clock, INTAKE_STEPS, |engine, turn| {
-            for id in engine.streams.keys().copied().collect::<Vec<StreamId>>() {
+            for id in engine.streams.ids().collect::<Vec<StreamId>>() {
                 engine.update_and_wake(id, |stream| {
                     for key in stream.machine.consumers.names.values().copied().collect::<Vec<usize>>() {
                         stream.with_consumer(key, |consumer, origin| {
@@ -462,7 +462,7 @@ impl Streams {
     /// Checks the invariants of the logs, the replicas, the forwarded requests and the controller. This is
     /// cheap.
     pub(crate) fn check_replication(&self) {
-        for (stream, _) in self.engine.streams.values() {
+        for stream in self.engine.streams.range(..) {
             stream.check_log(self.common.is_stopping);
         }
         self.engine.cluster.forwarder.check();
@@ -472,7 +472,7 @@ impl Streams {
     /// For tests: recounts every running sum and checks every invariant. Panics if one is wrong.
     pub fn check(&self) {
         self.check_replication();
-        let streams = || self.engine.streams.values().map(|(stream, _)| stream);
+        let streams = || self.engine.streams.range(..);
         for stream in streams().filter(|stream| !stream.machine.is_deleted && !stream.machine.is_broken) {
             stream.machine.check(stream.machine.messages.entries(|_| None).as_deref());
         }

@@ -72,11 +72,11 @@ impl Streams {
     ) -> (Vec<GroupReport>, Option<StreamId>) {
         let mut reports = Vec::new();
         let mut visited = 0;
-        for (&id, (stream, _)) in self.engine.streams.range((after.map_or(Unbounded, Excluded), Unbounded)) {
+        for stream in self.engine.streams.range((after.map_or(Unbounded, Excluded), Unbounded)) {
             visited += 1;
             reports.extend(report_of(stream, clock, &mut visited));
             if visited >= VISITED_MAX {
-                return (reports, Some(id));
+                return (reports, Some(stream.id));
             }
         }
         (reports, None)

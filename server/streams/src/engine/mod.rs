@@ -27,6 +27,7 @@ mod replica_reports;
 mod shard_messages;
 mod state;
 mod stream_placer;
+mod stream_table;
 mod task_overrun;
 mod task_reports;
 mod task_scrubs;

@@ -72,7 +72,7 @@ impl Streams {
             Describer { common: &self.common, query, clock: self.common.wall_clock.corrected(clock) };
         let mut page = ReplicaPage::default();
         let mut cost = 0;
-        for (&id, (stream, _)) in self.engine.streams.range(from.stream..) {
+        for stream @ &Stream { id, .. } in self.engine.streams.range(from.stream..) {
             if cost >= PAGE_COST_MAX {
                 page.next = Some(ReplicaCursor { stream: id, consumer: None });
                 break;

@@ -7,6 +7,7 @@ use super::catalogue::Catalogue;
 use super::cluster::state::ClusterState;
 use super::directory::Directory;
 use super::read_queue::ReadQueue;
+use super::stream_table::StreamTable;
 use super::usage::{Amounts, Usage};
 use crate::base::scheduler::Scheduler;
 use crate::context::host::{Incident, StreamId};
@@ -19,8 +20,7 @@ use crate::stream::state::Stream;
 
 #[derive(Debug, Default)]
 pub struct Engine {
-    /// This shard's streams, each with the amounts that `usage` last counted for it.
-    pub streams: BTreeMap<StreamId, (Box<Stream>, Amounts)>,
+    pub streams: StreamTable,
     /// This shard's volumes, by number.
     pub volumes: BTreeMap<u16, Volume>,
     /// Decides which stream has the next turn.
@@ -63,7 +63,7 @@ impl Engine {
     pub fn add(&mut self, mut stream: Box<Stream>) {
         let id = stream.id;
         stream.is_read_only = stream.is_on_disk() && self.volumes[&id.volume].has_failed;
-        self.streams.insert(id, (stream, Amounts::default()));
+        self.streams.insert(stream);
         self.update_and_wake(id, |_| ());
     }
 
@@ -77,7 +77,9 @@ impl Engine {
         let (stream, counted) = self.streams.get_mut(&id)?;
         let result = change(stream);
         let current = if stream.is_gone { Amounts::default() } else { Amounts::of(stream) };
-        self.usage.replace(stream.account(), std::mem::replace(counted, current), current);
+        if current != *counted {
+            self.usage.replace(stream.account(), std::mem::replace(counted, current), current);
+        }
         Some(result)
     }
 
@@ -166,7 +168,7 @@ impl Engine {
     /// The streams that are stored on a volume.
     pub fn of_volume(&self, volume: u16) -> Vec<StreamId> {
         let all = self.streams.range(StreamId { volume, number: 0 }..=StreamId { volume, number: u64::MAX });
-        all.filter(|(_, (stream, _))| stream.is_on_disk()).map(|(&id, _)| id).collect()
+        all.filter(|stream| stream.is_on_disk()).map(|stream| stream.id).collect()
     }
 
     pub fn volume(&mut self, volume: u16) -> &mut Volume {

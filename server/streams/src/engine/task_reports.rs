@@ -34,7 +34,7 @@ impl Streams {
     pub fn leader_reports(&self, after: Option<StreamId>) -> (LeaderReports, Option<StreamId>) {
         let mut reports = LeaderReports::default();
         let streams = self.engine.streams.range((after.map_or(Unbounded, Excluded), Unbounded));
-        for (visited, (&id, (stream, _))) in streams.enumerate() {
+        for (visited, stream) in streams.enumerate() {
             reports.mqtt_queues.extend(stream.longest_queue().map(|(owner, share)| (owner.clone(), share)));
             reports.tasks.extend(stream.task_counts().map(|(capability, unfinished, counts)| TaskReport {
                 account: stream.account().to_owned(),
@@ -43,7 +43,7 @@ impl Streams {
                 counts,
             }));
             if visited + reports.tasks.len() >= VISITED_MAX {
-                return (reports, Some(id));
+                return (reports, Some(stream.id));
             }
         }
         (reports, None)

@@ -70,8 +70,12 @@ impl Engine {
             let is_new = stream.machine.is_restoring && name != STREAM && !is_stream_of_tasks(name);
             stream.is_on_disk() && !is_new && (stream.account() == poll.account || stream.id == METADATA_ID)
         };
-        let covered = self.streams.iter().filter(|(_, (stream, _))| is_covered(stream));
-        Erasure { token: poll.token, streams: covered.map(|(&id, _)| (id, false)).collect(), scrubs: None }
+        let covered = self.streams.range(..).filter(|stream| is_covered(stream));
+        Erasure {
+            token: poll.token,
+            streams: covered.map(|stream| (stream.id, false)).collect(),
+            scrubs: None,
+        }
     }
 
     /// Whether a stream no longer refers to removed messages. Asks it if it has not begun. The request goes

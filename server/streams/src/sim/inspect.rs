@@ -102,7 +102,7 @@ fn check_named(streams: &Streams, stream: &Stream, disk: &Disk) {
 /// Runs [`Streams::check`], then checks each stream's index including the pages that are only on disk.
 pub fn check(streams: &Streams, disk: &Disk) {
     streams.check();
-    for (stream, _) in streams.engine.streams.values() {
+    for stream in streams.engine.streams.range(..) {
         if stream.machine.is_deleted || stream.machine.is_broken {
             continue;
         }

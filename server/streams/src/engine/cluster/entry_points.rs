@@ -78,7 +78,7 @@ impl Streams {
         if cluster.avoided_accounts != accounts {
             cluster.avoided_accounts = accounts;
             self.due = Some(0);
-            for &id in streams.keys() {
+            for id in streams.ids() {
                 scheduler.wake(id);
             }
         }

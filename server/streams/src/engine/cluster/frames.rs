@@ -141,14 +141,14 @@ impl Engine {
                 turn.common.network.monotonic_offsets.extend(offset.map(|offset| (node, offset)));
             }
             ClusterMessage::Balance => {
-                for (&id, (stream, _)) in &mut self.streams {
+                self.streams.change_each(|stream| {
                     if stream
                         .replicator(turn)
                         .is_some_and(|mut replicator| replicator.return_to_preferred(true, turn))
                     {
-                        self.scheduler.wake(id);
+                        self.scheduler.wake(stream.id);
                     }
-                }
+                });
             }
         }
         if let Some(next) = turn.common.shard.checked_sub(1) {
@@ -160,14 +160,14 @@ impl Engine {
         turn.common.network.set_view(view, turn.clock.now);
         self.update_clock(turn.common.wall_clock.uncorrected(turn.clock), turn);
         turn.budget.charge(self.streams.len());
-        for (&id, (stream, _)) in &mut self.streams {
-            self.scheduler.wake(id);
+        self.streams.change_each(|stream| {
+            self.scheduler.wake(stream.id);
             // Replicas from before a forced recovery may be reachable again, and must learn of the new epoch.
             let cluster = stream.clustered();
             if let Some(tenure) = cluster.tenure.filter(|_| cluster.term() >> EPOCH_SHIFT > 0) {
                 Message::Leads { term: cluster.term(), tenure }.broadcast(cluster.id, turn);
             }
-        }
+        });
         self.cluster.forwarder.on_view_change();
     }
 

@@ -102,7 +102,7 @@ impl Engine {
         let known = &mut turn.common.network.has_stalled_shard;
         if std::mem::replace(known, has_stalled_shard) != has_stalled_shard {
             turn.budget.charge(self.streams.len());
-            self.streams.keys().for_each(|&id| self.scheduler.wake(id));
+            self.streams.ids().for_each(|id| self.scheduler.wake(id));
         }
     }
 

@@ -143,10 +143,10 @@ impl Engine {
             // Streams stop serving first, so that they do not treat the missing listings as deleted mirrors.
             self.cluster.records.clear();
             self.cluster.unsupported_records.clear();
-            for (&id, (stream, _)) in &mut self.streams {
+            self.streams.change_each(|stream| {
                 stream.forget_record(turn);
-                self.scheduler.wake(id);
-            }
+                self.scheduler.wake(stream.id);
+            });
             for listing in self.directory.after("", "").cloned().collect::<Vec<Listing>>() {
                 self.relist(&listing.account, &listing.name, None, turn);
             }
