@@ -3,7 +3,11 @@
 
 use super::command::Position;
 use super::state::Machine;
+use crate::base::group_protocol::GROUP_CONSUMER;
 use crate::base::jumps::{JUMPS_MAX, Jump, Jumps};
+use crate::base::time::Time;
+use crate::consumer::state::{Consumer, Definition};
+use crate::consumer::task_pauses;
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// The time after the jump follows, with 20 digits. `created` is the first sequence, `sequence` the last, and
@@ -39,7 +43,27 @@ impl Machine {
             self.store_jump(Jump { first, last: self.counters.last, nanos: nanos.unsigned_abs(), to: time });
             self.counters.stepped = (self.counters.last, time);
         }
+        self.move_pauses(time, nanos);
         self.load_jumps(None);
+    }
+
+    /// Moves the stored ends of a queue's pauses. Each replica does that itself, because a jump often costs
+    /// the leader its role before it could log them again.
+    fn move_pauses(&mut self, time: u64, nanos: i64) {
+        let later =
+            self.counters.positions.range_mut::<str, _>((Excluded(task_pauses::BOOKMARK_PREFIX), Unbounded));
+        for (_, pause) in later.take_while(|(name, _)| name.starts_with(task_pauses::BOOKMARK_PREFIX)) {
+            pause.time = pause.time.saturating_add_signed(nanos);
+        }
+        let Some(key) = self.consumers.find(GROUP_CONSUMER) else { return };
+        let Consumer { definition, config, is_logged, .. } = &*self.consumers.all[key];
+        let remaining = config.pause_remaining(time.saturating_add_signed(-nanos));
+        if config.delivers_tasks() && remaining > 0 {
+            let mut config = config.clone();
+            config.set_pause(Some(Time(time.saturating_add(remaining))));
+            let definition = Definition { config: config.to_json().to_string(), ..*definition };
+            self.consumers.define(definition, *is_logged);
+        }
     }
 
     /// A step back by `nanos` to `time` takes back the jumps beyond that time, the latest first.

@@ -156,7 +156,7 @@ fn a_handler_that_outlives_a_restart_of_its_server_still_counts() {
 #[test]
 fn a_handlers_pause_keeps_its_length_when_the_clock_jumps() {
     for scope in ["capability", "tenant"] {
-        for mut fleet in Fleet::each(2) {
+        for mut fleet in Fleet::each(4) {
             fleet.configure(&["Task-Attempts: 1"]);
             submit_many(&mut fleet, "t", 1, &["Task-Tenant: a"], "echo");
             let worker = Puppet::join(&mut fleet);

@@ -42,7 +42,10 @@ impl PauseLog {
         }
         let bookmarks =
             site.machine.counters.positions.range::<str, _>((Excluded(BOOKMARK_PREFIX), Unbounded));
-        let found = bookmarks.map_while(|(name, position)| Some((Cause::of_bookmark(name)?, position.time)));
+        // A new leader may have proposed a jump of the clock, which has not moved the bookmarks yet.
+        let jump = site.machine.jumps.as_ref().map_or(0, |jumps| jumps.proposed_since(u64::MAX));
+        let found =
+            bookmarks.map_while(|(name, at)| Some((Cause::of_bookmark(name)?, at.time.saturating_add(jump))));
         let found = Vec::from_iter(found);
         site.turn.budget.charge(16 * found.len());
         change(site.machine, consumer, |pauses| {
