@@ -23,11 +23,15 @@ impl Relay {
     }
 
     /// Whether the client has left the node, or the node has failed. The client may already be subscribed
-    /// elsewhere, so the interest of the whole cluster does not show that.
+    /// elsewhere, so the interest of the whole cluster does not show that. A relay also ends if its receiver
+    /// has never been on that node. Behind a gateway, each node learns of the receiver at its own time, and
+    /// the relay's node would drop the first deliveries.
     pub(super) fn has_ended(&mut self, account: &str, turn: &mut Turn<'_>) -> bool {
         let is_subscribed = turn.host.has_interest_on(self.node, account, &self.reply.subject);
-        let has_left = std::mem::replace(&mut self.was_subscribed, is_subscribed) && !is_subscribed;
+        let was_subscribed = std::mem::replace(&mut self.was_subscribed, is_subscribed);
+        let is_elsewhere =
+            !is_subscribed && (was_subscribed || turn.host.has_named_receiver(account, &self.reply.subject));
         let view = &turn.common.network.view;
-        has_left || view.changes(self.node) != self.node_changes || view.is_down(self.node)
+        is_elsewhere || view.changes(self.node) != self.node_changes || view.is_down(self.node)
     }
 }

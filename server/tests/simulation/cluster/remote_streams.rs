@@ -1,7 +1,9 @@
 //! Streams across gateways. Each cluster has its own metadata, and clients name a stream wherever it is.
 
 use super::peers::LEAF_LOGIN;
-use super::world::{SECOND, World, accounts, denying, gateways, hub, leaf, member, publish, with_gateways};
+use super::world::{
+    MILLISECOND, SECOND, World, accounts, denying, gateways, hub, leaf, member, publish, with_gateways,
+};
 use ringbolt_server::sim::cluster::{Host, LEAF_PORT, Socket};
 use ringbolt_shard::auth::{Credential, Permissions, Secret, User};
 use ringbolt_shard::cluster::LinkSettings;
@@ -212,6 +214,31 @@ fn the_streams_of_an_unreachable_cluster_are_unavailable_and_mirrors_resume() {
                 [Counter::RemoteStreams, Counter::StreamConflicts].map(|own| world.count(host, own)),
                 [2, 0]
             );
+        }
+    }
+}
+
+#[test]
+fn an_ordered_consumer_from_another_cluster_gets_its_first_deliveries() {
+    for mut world in World::each(4) {
+        world.start_regions();
+        world.add_stream(&EAST, &orders());
+        world.client(0, "", &publish("orders.new", "", "").repeat(5));
+        // At first, all gateways of a cluster lead to the same node.
+        world.separate();
+        world.heal();
+        world.await_regions();
+        for host in WEST {
+            // The nodes of the stream learn of the subscription at different times.
+            world.delays = WEST.map(|other| (other, if other == host { 0 } else { 20 * MILLISECOND })).into();
+            let config = json!({
+                "deliver_subject": format!("to.{host}"), "ack_policy": "none", "mem_storage": true,
+                "flow_control": true, "idle_heartbeat": 60 * SECOND,
+            });
+            let body = json!({ "stream_name": "ORDERS", "config": config }).to_string();
+            let create = publish("$JS.API.CONSUMER.CREATE.ORDERS nobody", "", &body);
+            let client = world.client(host, "", &format!("SUB to.{host} 1\r\n{create}"));
+            world.exactly(5, client);
         }
     }
 }
