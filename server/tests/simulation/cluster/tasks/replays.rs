@@ -61,7 +61,7 @@ fn a_replay_runs_a_child_only_while_its_parent_waits_for_it() {
     }
 }
 
-fn move_leader(fleet: &mut Fleet, stream: &str, host: Host) {
+pub fn move_leader(fleet: &mut Fleet, stream: &str, host: Host) {
     let subject = format!("$JS.API.STREAM.LEADER.STEPDOWN.{stream}");
     let body = json!({ "placement": { "preferred": format!("n{host}") } }).to_string();
     fleet.eventually("the new leader", |fleet| {

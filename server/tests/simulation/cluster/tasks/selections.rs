@@ -7,8 +7,11 @@ use super::agents::ANY_SIGNAL;
 use super::backups::replacing;
 use super::deletion::CANCEL;
 use super::fleet::{Fleet, MINUTE};
+use super::limits::submit_many;
+use super::replays::move_leader;
 use crate::simulation::cluster::world::{SECOND, World};
 use jiff::Timestamp;
+use ringbolt_shard::metrics::Counter;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -206,6 +209,21 @@ impl Scene {
         self.fleet.api("STREAM.PURGE.TASKS", &json!({ "seq": end }));
     }
 
+    /// The leader misses so many changes that it needs a snapshot, and then leads again.
+    fn lead_from_snapshot(&mut self) {
+        let host = self.fleet.leader("TASKS");
+        self.fleet.site.kill(host);
+        (0..6).for_each(|_| self.change_task());
+        let fleet = &mut self.fleet;
+        let prefix = format!("f{}-", fleet.now());
+        submit_many(fleet, &prefix, 20, &[], &format!("echo 0 {}", "x".repeat(30_000)));
+        fleet.pass(40 * SECOND);
+        fleet.site.start_node(host);
+        move_leader(fleet, "TASKS", host);
+        fleet.pass(SECOND);
+        assert!((0..3).any(|host| fleet.site.count(host, Counter::ClusterCatchUps) > 0));
+    }
+
     fn disturb(&mut self) {
         let fleet = &mut self.fleet;
         match fleet.site.below(10) {
@@ -287,11 +305,14 @@ fn lists_counts_and_deletions_find_what_a_scan_finds() {
         fleet.configure(&["Task-Ack-Wait: 5s", "Task-Attempts: 100", "Task-Backoff: 10ms..100ms"]);
         fleet.add_worker(200);
         let mut scene = Scene { fleet, tasks: Vec::new(), backup: None, selected: 0 };
-        for _ in 0..12 {
+        for round in 0..12 {
             (0..8).for_each(|_| scene.submit());
             (0..6).for_each(|_| scene.change_task());
             scene.suspend_one();
             scene.disturb();
+            if round == 5 && scene.fleet.site.nodes > 1 {
+                scene.lead_from_snapshot();
+            }
             let has_compared = (0..10).any(|_| {
                 scene.fleet.pass(2 * SECOND);
                 scene.compare_lists()
