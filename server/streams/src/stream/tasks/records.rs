@@ -27,6 +27,8 @@ const CAUSE_NAMED: &str = "Task-Names-Cause";
 const REVIVED: &str = "Task-Revived";
 /// In the record of a run, the time in its name.
 pub const STARTED: &str = "Task-Started";
+/// A deletion finds a descendant behind so many expired tasks in a row.
+pub const NAMED_ANCESTORS_MAX: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum State {
@@ -253,6 +255,12 @@ impl Submission {
         // A client of version 0.3.0 writes a deadline that its own records outlast.
         found.has_fixed_deadline |= found.ticket == 0;
         found
+    }
+
+    /// For a child, the hash of the id of its family's first task.
+    pub fn family(&self) -> Option<u64> {
+        (self.child > 0)
+            .then(|| self.ancestors.last().map_or_else(|| hash_of_id(&self.parent), |it| it.id_hash))
     }
 
     /// Adds the headers that the record and the job share.

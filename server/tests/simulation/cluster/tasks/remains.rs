@@ -118,24 +118,39 @@ fn a_deletion_finds_the_descendants_behind_expired_tasks() {
     }
 }
 
+/// Leaves `t0`, its child `t1` and their descendant `t20`.
+fn add_chain_with_a_long_gap(fleet: &mut Fleet) {
+    fleet.submit("t0", &[], "hold");
+    for depth in 1..=20 {
+        let parent = &format!("t{}", depth - 1);
+        fleet.add_child(parent, &format!("t{depth}"), "hold");
+        if depth <= 2 {
+            fleet.end_step(parent, &[ANY_SIGNAL], "");
+        } else {
+            fleet.end_run(parent, &[], "");
+        }
+    }
+    fleet.end_step("t20", &[ANY_SIGNAL], "");
+    fleet.put_clocks_ahead(15 * DAY);
+    fleet.eventually("the expiry", |fleet| fleet.records("*.submitted").len() == 3);
+}
+
 #[test]
 fn a_deletion_finds_the_descendants_behind_any_number_of_expired_tasks() {
     for mut fleet in Fleet::each_with_worker(4) {
-        let fleet = &mut fleet;
-        fleet.submit("t0", &[], "hold");
-        for depth in 1..=20 {
-            let parent = &format!("t{}", depth - 1);
-            fleet.add_child(parent, &format!("t{depth}"), "hold");
-            if depth <= 2 {
-                fleet.end_step(parent, &[ANY_SIGNAL], "");
-            } else {
-                fleet.end_run(parent, &[], "");
-            }
-        }
-        fleet.end_step("t20", &[ANY_SIGNAL], "");
-        fleet.put_clocks_ahead(15 * DAY);
-        fleet.eventually("the expiry", |fleet| fleet.records("*.submitted").len() == 3);
+        add_chain_with_a_long_gap(&mut fleet);
         assert_eq!(fleet.delete(&["Task-Id: t0", CANCEL]), 3);
+    }
+}
+
+#[test]
+fn a_deletion_that_cannot_tell_the_descendants_of_a_child_is_refused() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        add_chain_with_a_long_gap(&mut fleet);
+        let (answer, count) = fleet.try_delete("$TASKAPI.delete", &["Task-Id: t1", CANCEL]);
+        assert_eq!((answer.task_status(), count), (412, 0));
+        assert!(answer.body.contains("t20"), "{answer:?}");
+        assert_eq!(["t20", "t1"].map(|id| fleet.delete(&[&format!("Task-Id: {id}"), CANCEL])), [1, 1]);
     }
 }
 

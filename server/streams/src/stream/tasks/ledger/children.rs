@@ -8,7 +8,7 @@ use crate::base::task_protocol::{CHILD_LINKS, FINAL, ID, SUBMITTED, decode};
 use crate::base::task_relay::{header_text, key_of};
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::damage::read_record;
-use crate::stream::tasks::records::{Ancestor, State, Submission};
+use crate::stream::tasks::records::{Ancestor, NAMED_ANCESTORS_MAX, State, Submission};
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::tasks::status::submission_of;
@@ -16,8 +16,6 @@ use crate::stream::tasks::step::Step;
 
 /// The unfinished ancestors of one task.
 const ANCESTORS_MAX: usize = 256;
-/// A deletion finds a descendant behind so many expired tasks in a row.
-const NAMED_ANCESTORS_MAX: usize = 16;
 
 /// The least position of a task's children. Earlier ones had a parent whose id has been used again.
 fn first_child(generation: u64, position: u64) -> u64 {

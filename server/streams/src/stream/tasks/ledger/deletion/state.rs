@@ -27,6 +27,8 @@ pub struct Found {
     pub link: Option<(CompactString, u64)>,
     /// The number of its own links that were followed.
     pub children: u64,
+    /// See [`Submission::family`].
+    pub family: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -110,6 +112,8 @@ pub struct Deletion {
     pub is_too_deep: bool,
     /// The tasks with a link to an expired child, whose own descendants may still exist.
     pub gaps: BTreeSet<Ancestor>,
+    /// The families in which a root that is itself a child has a gap below it.
+    pub families: BTreeSet<u64>,
     /// The task whose links are being followed, after its ancestors.
     pub path: Vec<Found>,
     pub batch: Vec<Found>,
@@ -144,7 +148,8 @@ impl Deletion {
 
     pub fn bytes(&self) -> usize {
         let tasks = self.roots.len() + self.path.len() + self.batch.len() + self.streams.len();
-        let entries = self.doomed.len() + self.gaps.len() + self.gaps_of_root.len() + self.links.len();
+        let gaps = self.gaps.len() + self.gaps_of_root.len() + self.families.len();
+        let entries = self.doomed.len() + gaps + self.links.len();
         let names =
             self.request.bytes() + self.selection.bytes() + self.marks.iter().map(String::len).sum::<usize>();
         size_of::<Deletion>() + names + tasks * TASK_BYTES + entries * ENTRY_BYTES

@@ -15,7 +15,7 @@ use crate::base::time::SECOND;
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::damage::read_end;
 use crate::stream::tasks::ledger::state::{Ledger, Purpose};
-use crate::stream::tasks::records::{Ancestor, State, Submission, cancellation, job_in};
+use crate::stream::tasks::records::{Ancestor, NAMED_ANCESTORS_MAX, State, Submission, cancellation, job_in};
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::{Site, read, read_in_order};
 use crate::stream::tasks::status::submission_of;
@@ -93,7 +93,7 @@ impl Ledger {
             if searches && !deletion.request.lacks_memory {
                 self.summary.want_history();
             }
-            return Poll::Ready(Ok(searches && ready!(deletion.find_root(&self.summary, site))));
+            return if searches { deletion.find_root(&self.summary, site) } else { Poll::Ready(Ok(false)) };
         };
         // The batch makes the chain shorter.
         if deletion.is_too_deep && !deletion.batch.is_empty() && !deletion.is_of_tenant() {
@@ -195,7 +195,8 @@ impl Ledger {
                 child = ready!(self.enter(&id, submission, deletion, site))?;
             } else if deletion.is_surveying() {
                 // A distant descendant names only its nearest ancestors and the first of its family.
-                let first = &deletion.path[0].name;
+                let Found { name: first, family, .. } = &deletion.path[0];
+                deletion.families.extend(*family);
                 for gap in [Ancestor::new(&parent, origin), Ancestor::new(&first.id, first.origin.max(1))] {
                     deletion.gaps_of_root.extend(deletion.gaps.insert(gap).then_some(gap));
                 }
@@ -223,6 +224,7 @@ impl Ledger {
         site: &mut Site<'_, '_>,
     ) -> Poll<Result<Option<Found>, Refusal>> {
         let request = &deletion.request;
+        let family = submission.family();
         let Submission { capability, origin, tenant, .. } = submission;
         if !request.tenant.is_empty() && tenant != request.tenant {
             return Poll::Ready(Ok(None));
@@ -259,7 +261,7 @@ impl Ledger {
         }
         deletion.repeat_at = 0;
         let name = ErasedTask { id: id.clone(), capability, origin };
-        let task = Found { name, records: (submitted, end), link: None, children: 0 };
+        let task = Found { name, records: (submitted, end), link: None, children: 0, family };
         Poll::Ready(Ok((task.records != (0, 0)).then_some(task)))
     }
 }
@@ -267,14 +269,14 @@ impl Ledger {
 impl Deletion {
     /// Examines the next submission that may be selected. Returns false after the last that the mark covers.
     /// Without a mark, a retry stores its submission anew, so the search cannot miss it either.
-    fn find_root(&mut self, summary: &TaskSummary, site: &mut Site<'_, '_>) -> Poll<bool> {
+    fn find_root(&mut self, summary: &TaskSummary, site: &mut Site<'_, '_>) -> Poll<Result<bool, Refusal>> {
         let end = site.machine.end().min(self.covered.map_or(u64::MAX, |last| last.saturating_add(1)));
         let end = end.max(self.next_record);
         let mut range = summary.skip(self.next_record, &self.selector(), &mut site.turn.budget).min(end)..end;
         let found =
             site.machine.messages.next(&Filter::new([SUBMISSION_PATTERN]), &mut range, &mut site.turn.budget);
         self.next_record = range.start;
-        let Some(entry) = ready!(found) else { return Poll::Ready(false) };
+        let Some(entry) = ready!(found) else { return Poll::Ready(Ok(false)) };
         self.next_record = entry.sequence;
         let id =
             CompactString::from(split_record(site.machine.messages.subject(entry)).map_or("", |(id, _)| id));
@@ -284,9 +286,27 @@ impl Deletion {
         };
         if self.selects(&submission) {
             self.roots.push(id);
+        } else if ready!(self.may_select(&submission, site)) {
+            let text = format!(
+                "too many generations have expired to tell whether task {:?} is a descendant: delete that task \
+                 first, or the first task of its family",
+                decode(id.as_bytes())
+            );
+            self.root = id;
+            return Poll::Ready(Err(Refusal::new(412, text)));
         }
         self.next_record += 1;
-        Poll::Ready(true)
+        Poll::Ready(Ok(true))
+    }
+
+    /// Whether a root may be among the ancestors that a task does not name, and to which no link leads.
+    fn may_select(&self, submission: &Submission, site: &Site<'_, '_>) -> Poll<bool> {
+        let is_distant_relative = !self.is_of_tenant()
+            && submission.ancestors.len() >= NAMED_ANCESTORS_MAX
+            && submission.family().is_some_and(|family| self.families.contains(&family));
+        Poll::Ready(
+            is_distant_relative && ready!(site.machine.task_record(&submission.parent, SUBMITTED)).is_none(),
+        )
     }
 
     /// Covers the tasks that [`Deletion::selects`].
