@@ -144,6 +144,8 @@ pub struct QueuePatch {
     pub metadata: BTreeMap<String, Option<String>>,
     /// The encoded name of the tenant whose limits the answer must show.
     pub tenant: Option<String>,
+    /// The request's header [`SINCE`](super::task_protocol::SINCE).
+    pub since: Option<String>,
 }
 
 impl QueuePatch {

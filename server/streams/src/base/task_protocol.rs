@@ -139,6 +139,7 @@ pub fn is_submission(subject: &str) -> bool {
 pub fn needs_age(subject: &str, block: &[u8]) -> bool {
     Verb::of(subject).is_some_and(|(verb, _)| match verb {
         Verb::Submit | Verb::Call => [ID, TENANT].iter().any(|name| headers::find(block, name).is_some()),
+        Verb::Configure => headers::find(block, TENANT).is_some(),
         _ => matches!(verb, Verb::Delete | Verb::Schedule | Verb::Cancel | Verb::Retry | Verb::Signal),
     })
 }

@@ -149,6 +149,7 @@ impl Stream {
     pub(super) fn complete_definition(
         &mut self,
         define: &mut Define,
+        conditions: Conditions,
         turn: &mut Turn<'_>,
     ) -> Result<Option<TenantChange>> {
         let Define { config, identity, .. } = define;
@@ -173,6 +174,7 @@ impl Stream {
                 patch = config.take_queue_patch()?;
             }
             if let Some(patch) = &mut patch {
+                self.refuse_late_limits(patch, conditions, turn)?;
                 change = self.divert_tenant_limits(key, patch, turn)?;
             }
             let old = &self.machine.consumers.all[key].config;

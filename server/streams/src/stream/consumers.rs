@@ -41,7 +41,7 @@ impl Stream {
         conditions: Conditions,
         turn: &mut Turn<'_>,
     ) -> Result<()> {
-        let change = self.complete_definition(&mut define, turn)?;
+        let change = self.complete_definition(&mut define, conditions, turn)?;
         let change = change.as_ref().map(|(tenant, limits)| Command::TenantLimits(tenant, limits.clone()));
         let TierLimits { limits, .. } =
             TierLimits::of(self.account(), Tier::of(self.machine.config.num_replicas), turn)?;

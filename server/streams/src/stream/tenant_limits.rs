@@ -3,7 +3,11 @@
 use compact_str::CompactString;
 use serde_json::{Map, Value, json};
 
+use super::conditions::Conditions;
 use super::state::Stream;
+use super::tasks::request::Sent;
+use super::tasks::role::Role;
+use super::tasks::site::Site;
 use crate::base::codes;
 use crate::base::error::{Result, SERVER_FULL, refuse};
 use crate::base::group_protocol::{QueuePatch, SHOWN_TENANTS, STORED_TENANTS};
@@ -23,6 +27,23 @@ const SHOWN_BYTES_MAX: usize = 128 << 10;
 pub type TenantChange = (CompactString, OwnLimits);
 
 impl Stream {
+    /// Refuses the first call's patch if it may be a late copy that gives a deleted tenant its limits again.
+    pub(super) fn refuse_late_limits(
+        &mut self,
+        patch: &QueuePatch,
+        conditions: Conditions,
+        turn: &mut Turn<'_>,
+    ) -> Result<()> {
+        let (Some(since), Some(Role::Feed(feed))) = (&patch.since, &self.tasks) else { return Ok(()) };
+        let sent = Sent::read(since, self.first_call().reply.client, turn);
+        let site = &Site { machine: &mut self.machine, log: &mut self.log, conditions, turn };
+        refuse! {
+            !patch.metadata.is_empty() && feed.may_precede_deletion(sent, patched_tenant(patch), site)
+                => codes::NO_LEADER, "the request may be older than a deletion of its tenant: repeat it";
+        }
+        Ok(())
+    }
+
     /// Takes the limits that belong in a bookmark out of the first call's patch for the consumer `key`.
     pub(super) fn divert_tenant_limits(
         &mut self,

@@ -4,7 +4,7 @@ use crate::base::task_requests::{creates_queue, option_lines};
 use ringbolt_protocol::headers;
 use ringbolt_streams::group_protocol::{LIMIT_KEYS, PAUSE, QueuePatch, Rate, SHOWN_TENANTS, STORED_TENANTS};
 use ringbolt_streams::task_protocol::{
-    ACK_WAIT, ATTEMPTS, BACKOFF, BACKOFF_KEY, CONCURRENCY, CREATE, KEEP, KEEP_KEY, RATE, TENANT,
+    ACK_WAIT, ATTEMPTS, BACKOFF, BACKOFF_KEY, CONCURRENCY, CREATE, KEEP, KEEP_KEY, RATE, SINCE, TENANT,
     TENANT_CONCURRENCY, TENANT_RATE, TENANT_TASKS, TIMEOUT, TIMEOUT_KEY, decode, is_token,
 };
 use ringbolt_streams::{duration_text, parse_duration};
@@ -52,6 +52,7 @@ impl QueueChange {
         let mut change = QueueChange::default();
         let tenant = headers::find(block, TENANT).and_then(|name| str::from_utf8(name).ok());
         let tenant = tenant.filter(|name| is_token(name));
+        change.0.since = headers::find(block, SINCE).map(|time| String::from_utf8_lossy(time).into_owned());
         for line in option_lines(block) {
             let line = String::from_utf8_lossy(line);
             let (name, text) = line.split_once(':').unwrap_or((&line, ""));

@@ -16,7 +16,7 @@ use crate::context::turn::Turn;
 use crate::index::messages::ReadError;
 use crate::machine::state::Machine;
 use crate::stream::log::Log;
-use crate::stream::tasks::ledger::tombstones;
+use crate::stream::tasks::tombstones;
 use serde_json::json;
 use std::task::{Poll, ready};
 

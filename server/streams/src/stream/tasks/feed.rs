@@ -19,8 +19,10 @@ use self::pause_log::PauseLog;
 use self::reporter::Reporter;
 use self::start_log::StartLog;
 use super::erasures::Erasures;
+use super::request::Sent;
 use super::session::{Session, detour, next_period, next_second, post};
 use super::site::{Site, read, read_in_order};
+use super::tombstones::Tombstones;
 use crate::base::scheduler::earliest;
 use crate::base::task_relay::{Body, JobEvent, JobName, Order, Parts, Relay, Report};
 use crate::base::time::SECOND;
@@ -74,6 +76,7 @@ pub struct Feed {
     starts: StartLog,
     pauses: PauseLog,
     erasures: Erasures<erasure::Progress>,
+    tombstones: Tombstones,
 }
 
 impl Feed {
@@ -94,12 +97,14 @@ impl Feed {
             starts: StartLog::default(),
             pauses: PauseLog::default(),
             erasures: Erasures::default(),
+            tombstones: Tombstones::default(),
         }
     }
 
     pub fn bytes(&self) -> usize {
         let relayed = self.reporter.as_ref().map_or(0, |reporter| reporter.session.bytes());
-        size_of::<Feed>() + relayed + self.erasures.bytes() + self.settled.len() * size_of::<u64>()
+        let deletions = self.erasures.bytes() + self.tombstones.bytes();
+        size_of::<Feed>() + relayed + deletions + self.settled.len() * size_of::<u64>()
     }
 
     /// Whether the consumer still has the state that this feed has reported on.
@@ -164,6 +169,11 @@ impl Feed {
         }
     }
 
+    /// Whether a request may have been sent before its tenant was deleted.
+    pub fn may_precede_deletion(&self, sent: Sent, tenant: &str, site: &Site<'_, '_>) -> bool {
+        self.tombstones.may_precede_tenant(sent, tenant, "", site)
+    }
+
     /// Has the tasks of these jobs canceled. Returns whether that is done, or false if it cannot be.
     pub fn prepare_removal(&mut self, jobs: &Range<u64>, is_disk_full: bool, now: u64) -> Poll<bool> {
         let removal = self.removal.get_or_insert(Removal {
@@ -192,6 +202,9 @@ impl Feed {
     pub fn obey(&mut self, site: &mut Site<'_, '_>) -> bool {
         self.starts.confirm(self.consumer, site);
         self.pauses.load(self.consumer, site);
+        if !self.tombstones.is_loaded() && site.run(STEPS, |site| self.tombstones.load(site)).is_some() {
+            return true;
+        }
         if std::mem::take(&mut self.has_stale_keys) {
             self.change_keys(site, Consumer::forget_held_keys);
             if self.lacks_ledger {
@@ -294,12 +307,14 @@ impl Feed {
         if self.reporter.is_none() {
             self.hold_without_session(is_silent, site.machine);
         }
-        let mut erasures_due = None;
+        let mut erasures_due = self.tombstones.expire(site);
         if !self.erasures.is_empty() {
-            erasures_due = self.erasures.serve(site, |erasure, progress, site| {
+            let due = self.erasures.serve(site, |erasure, progress, site| {
+                ready!(erasure::close_tenant(erasure, progress, &mut self.tombstones, site));
                 let settled = self.settled.iter().copied().chain(releases.waiting());
                 erasure::erase(erasure, progress, (self.reporter.as_mut(), self.consumer), settled, site)
             });
+            erasures_due = earliest([erasures_due, due]);
         }
         let is_needed = site.machine.messages.count > 0 || self.removal.is_some();
         let due = match self.reporter.take() {

@@ -57,4 +57,5 @@ mod status;
 mod step;
 mod step_reads;
 mod summary;
+pub mod tombstones;
 mod waits;

@@ -28,7 +28,7 @@ use crate::base::task_run::Run;
 use crate::base::time::{CENTURY, MILLISECOND, parse_duration};
 use crate::consumer::lanes::parse_deadline;
 use crate::context::input::Input;
-use crate::context::reply::Reply;
+use crate::context::reply::{Client, Reply};
 use crate::context::turn::Turn;
 
 const LISTED_DEFAULT: usize = 100;
@@ -58,9 +58,10 @@ impl Sent {
         }
     }
 
-    fn read(value: &str, input: Input<'_>, turn: &Turn<'_>) -> Sent {
+    /// Reads the header [`SINCE`], which the client's node has set.
+    pub fn read(value: &str, client: Client, turn: &Turn<'_>) -> Sent {
         let network = &turn.common.network;
-        let offset = match input.client.ingress.filter(|ingress| ingress.node != network.node) {
+        let offset = match client.ingress.filter(|ingress| ingress.node != network.node) {
             Some(ingress) => network.monotonic_offsets.get(&ingress.node).copied(),
             None => Some(0),
         };
@@ -366,7 +367,7 @@ impl Request {
             } else if name == SERIES && self.verb.submits() && self.is_of_server(input, turn) {
                 self.series = Some(XxHash3_64::oneshot(value.as_bytes()) >> 1 | 1);
             } else if name == SINCE {
-                self.sent = Sent::read(value, input, turn);
+                self.sent = Sent::read(value, input.client, turn);
             } else if name == DELETION && self.verb == Verb::Delete {
                 // A cursor must fit a number in JSON.
                 self.deletion = Some(XxHash3_64::oneshot(token(name, value)?.as_bytes()) >> 12 | 1);

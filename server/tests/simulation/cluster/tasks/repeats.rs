@@ -192,6 +192,36 @@ fn the_first_schedule_of_an_account_does_not_bring_its_deleted_tenant_back() {
 }
 
 #[test]
+fn limits_in_the_socket_of_a_stalled_node_do_not_return_after_their_tenant_was_deleted() {
+    let headers = [SELECTORS[1], "Task-Tenant-Concurrency: 2"];
+    for mut fleet in clusters(3) {
+        let fleet = &mut fleet;
+        // The second queue does not exist when the tenant is deleted.
+        let subjects = ["$TASKAPI.configure.c", "$TASKAPI.configure.new"];
+        let (host, socket) = connect_aside(fleet);
+        let copies =
+            subjects.map(|to| publish(&format!("{to} inbox.{socket}.copy"), &headers.join("\r\n"), ""));
+        fleet.site.stall(host, 25 * SECOND);
+        fleet.write(socket, &copies.concat());
+        assert_eq!(fleet.configure(&headers)["tenants"]["blue"]["concurrency"], 2);
+        run_and_delete(fleet, SELECTORS[1]);
+        if fleet.site.seed % 3 == 0 {
+            fleet.order(&format!("STREAM.LEADER.STEPDOWN.{QUEUE}"));
+        }
+        let limits = |fleet: &mut Fleet| {
+            subjects
+                .map(|to| fleet.request(to, &[], "").task_json()["tenants"]["blue"]["concurrency"].as_u64())
+        };
+        fleet.pass(35 * SECOND);
+        assert_eq!(limits(fleet), [None; 2]);
+        assert_eq!(Vec::from_iter(fleet.read(socket).iter().map(|answer| answer.task_status())), [503; 2]);
+        fleet.write(socket, &copies.concat());
+        fleet.pass(2 * SECOND);
+        assert_eq!(limits(fleet), [Some(2); 2]);
+    }
+}
+
+#[test]
 fn a_stalled_submission_without_an_id_does_not_bring_its_deleted_tenant_back() {
     for mut fleet in clusters(1) {
         let fleet = &mut fleet;

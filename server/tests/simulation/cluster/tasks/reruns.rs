@@ -225,7 +225,7 @@ impl Run {
     fn step(&mut self) {
         let is_healthy = self.victim.is_none() && self.fleet.now() >= self.stalled_until;
         let tenant = self.fleet.site.pick(&TENANTS);
-        match (self.fleet.site.below(46), self.started_id()) {
+        match (self.fleet.site.below(47), self.started_id()) {
             (0..4, _) if is_healthy => self.strike(),
             (0..2, _) => self.mend(),
             (4, _) if is_healthy => {
@@ -257,7 +257,12 @@ impl Run {
                     self.fleet.send("$TASKAPI.unschedule.c", &[&format!("Task-Schedule: {tenant}")], "");
                 self.requests.push((ticket, Request::Other));
             }
-            (44..46, _) => {
+            (44, _) => {
+                let headers = [&*format!("Task-Tenant: {tenant}"), "Task-Tenant-Tasks: 1000"];
+                let ticket = self.fleet.send("$TASKAPI.configure.c", &headers, "");
+                self.requests.push((ticket, Request::Other));
+            }
+            (45..47, _) => {
                 let id = self.some_id();
                 self.send("get", &id, &[], "");
             }
@@ -351,6 +356,7 @@ impl Run {
             ("submit", format!("{name}\r\n{tenant}"), "echo"),
             ("call", tenant.clone(), "echo"),
             ("schedule", format!("Task-Schedule: late\r\nTask-Cron: @every 2s\r\n{tenant}"), "echo"),
+            ("configure", format!("{tenant}\r\nTask-Tenant-Tasks: 1000"), ""),
             ("signal", name.clone(), "late"),
             ("retry", name.clone(), ""),
             ("cancel", name, ""),
@@ -370,6 +376,7 @@ impl Run {
         self.settle();
         let schedules = self.fleet.request("$TASKAPI.schedules", &[], "").task_json();
         assert_eq!(schedules["schedules"], serde_json::json!([]));
+        assert_eq!(self.fleet.configure(&[]).get("tenants"), None);
         for start in self.fleet.starts.iter().filter(|start| start.job.body == NEVER) {
             let approval = start.id.split('_').nth(1).and_then(|number| number.parse().ok());
             assert!(approval <= Some(self.freed_approvals), "a deletion has started {}", start.id);

@@ -29,7 +29,6 @@ mod submissions;
 mod substitutes;
 mod task;
 mod tenants;
-pub mod tombstones;
 pub mod trials;
 mod turn;
 mod views;

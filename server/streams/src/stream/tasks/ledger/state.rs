@@ -15,7 +15,6 @@ use super::lost_tasks::Losses;
 use super::queue::{Queue, TaskCounts};
 use super::task::{Phase, Task};
 use super::tenants::Tenant;
-use super::tombstones::Tombstones;
 use crate::base::headers::with_header;
 use crate::base::node::NodeId;
 use crate::base::scheduler::Scheduler;
@@ -30,6 +29,7 @@ use crate::stream::tasks::request::Request;
 use crate::stream::tasks::rounds::Rounds;
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::summary::state::TaskSummary;
+use crate::stream::tasks::tombstones::Tombstones;
 use crate::stream::tasks::waits::Waits;
 use crate::stream::waiters::Waiter;
 

@@ -7,8 +7,8 @@ use super::plan::{FIRING, PLAN, UNREADABLE, split, subject, tenant_of};
 use crate::base::task_protocol::TENANT;
 use crate::base::task_relay::Erasure;
 use crate::stream::tasks::erasures::{is_protected, release};
-use crate::stream::tasks::ledger::tombstones::Tombstones;
 use crate::stream::tasks::site::{Site, read_in_order};
+use crate::stream::tasks::tombstones::Tombstones;
 
 #[derive(Debug, Default)]
 pub struct Progress {

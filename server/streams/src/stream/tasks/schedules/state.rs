@@ -14,7 +14,7 @@ use crate::base::codes;
 use crate::base::error::{Error, LOST, SEALED, TOO_MANY_REQUESTS};
 use crate::base::filter::Filter;
 use crate::base::scheduler::earliest;
-use crate::base::task_protocol::{Denied, SCHEDULE, SCHEDULE_STREAM, TENANT};
+use crate::base::task_protocol::{Denied, SCHEDULE, SCHEDULE_STREAM};
 use crate::base::task_relay::{Body, Parts, Relay};
 use crate::base::time::SECOND;
 use crate::context::turn::Turn;
@@ -23,16 +23,13 @@ use crate::machine::command::{Command, Message, Outcome, Purge};
 use crate::stream::tasks::answers::{Refusal, send_json, send_repeat};
 use crate::stream::tasks::damage::read_record;
 use crate::stream::tasks::erasures::Erasures;
-use crate::stream::tasks::ledger::tombstones::Tombstones;
 use crate::stream::tasks::request::Sent;
 use crate::stream::tasks::site::{Site, read};
+use crate::stream::tasks::tombstones::Tombstones;
 use crate::stream::waiters::Waiter;
 
 const STEPS: i64 = 4096;
 const PAGE_BYTES_MAX: usize = 64 << 10;
-/// An account's first schedule may wait this long for its stream. Its caller has not given up by then, so it
-/// is concurrent with a deletion, and no late copy.
-const CREATION_NANOS: i64 = 5 * SECOND as i64;
 const LATE: &str = "the request may be older than the removal of its schedule or tenant: repeat it";
 
 /// The JSON of an answer, or `None` after a command was proposed.
@@ -49,8 +46,6 @@ pub struct Schedules {
     census: Census,
     erasures: Erasures<erasure::Progress>,
     tombstones: Tombstones,
-    /// The monotonic time of this leader's first turn.
-    began_at: Option<u64>,
 }
 
 impl Schedules {
@@ -94,7 +89,6 @@ impl Schedules {
     /// Returns when the next turn is due.
     pub fn work(&mut self, site: &mut Site<'_, '_>) -> Option<u64> {
         let now = site.turn.clock.now;
-        self.began_at.get_or_insert(now);
         let due = |can_continue: bool| if can_continue { 0 } else { now + SECOND };
         if let Some(can_continue) = site.run(STEPS, |site| self.tombstones.load(site)) {
             return Some(due(can_continue));
@@ -129,7 +123,7 @@ impl Schedules {
                 (Some(Outcome::Stored(sequence, _)), _) => confirm(Some(*sequence), site),
                 (Some(_), _) => Poll::Ready(Ok(Some(removal(true)))),
                 (None, Operation::Schedule { key, tenant, sent, .. })
-                    if is_late((key, tenant, *sent), &self.tombstones, self.began_at, site) =>
+                    if is_late((key, tenant, *sent), &self.tombstones, site) =>
                     Poll::Ready(Err(Refusal::new(503, LATE))),
                 (None, Operation::Schedule { key, plan, .. }) =>
                     store(key, plan, request.shortage.as_ref(), site),
@@ -177,18 +171,10 @@ fn confirm(sequence: Option<u64>, site: &mut Site<'_, '_>) -> Progress {
     )))
 }
 
-fn is_late(
-    (key, tenant, sent): (&str, &str, Sent),
-    tombstones: &Tombstones,
-    began_at: Option<u64>,
-    site: &Site<'_, '_>,
-) -> bool {
+fn is_late((key, tenant, sent): (&str, &str, Sent), tombstones: &Tombstones, site: &Site<'_, '_>) -> bool {
     let capability = key.split_once('.').map_or("", |(_, capability)| capability);
-    // A tenant that was deleted before this stream existed has no tombstone in it.
-    let is_older = |time: u64| matches!(sent, Sent::Since(since) if since < time as i64 - CREATION_NANOS);
-    let precedes_stream = !tenant.is_empty() && began_at.is_some_and(is_older);
-    precedes_stream
-        || tombstones.may_precede(sent, &[(SCHEDULE, key, ""), (TENANT, tenant, capability)], site)
+    tombstones.may_precede(sent, &[(SCHEDULE, key, "")], site)
+        || !tenant.is_empty() && tombstones.may_precede_tenant(sent, tenant, capability, site)
 }
 
 fn store(key: &str, plan: &Parts, shortage: Option<&Error>, site: &mut Site<'_, '_>) -> Progress {

@@ -8,7 +8,8 @@
 //!
 //! A deletion with an identity also leaves a tombstone for that, which tells its copies that it was made.
 //!
-//! The leader of the schedules keeps its own tombstones, for tenants and for the names of schedules.
+//! The leader of the schedules keeps its own tombstones, for tenants and for the names of schedules. So does
+//! the leader of each queue, for the tenants whose limits a late request would bring back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -33,6 +34,9 @@ const TOMBSTONE_BYTES: usize = 80;
 const ANY: u64 = 0;
 /// The tombstones that one command removes.
 const EXPIRED_MAX: usize = 64;
+/// A request may wait this long for the creation of its stream. Its caller has not given up by then, so it is
+/// concurrent with a deletion, and no late copy.
+const CREATION_NANOS: i64 = 5 * SECOND as i64;
 
 /// A header, its value and a capability.
 pub type Name<'a> = (&'a str, &'a str, &'a str);
@@ -44,7 +48,8 @@ pub struct Tombstones {
     order: BTreeSet<(u64, u64)>,
     /// The name after which [`Tombstones::load`] continues.
     last_loaded: String,
-    is_loaded: bool,
+    /// The time at which that has ended.
+    loaded_at: Option<u64>,
 }
 
 /// `capability` is the one that the deletion has named, or empty.
@@ -75,9 +80,13 @@ impl Tombstones {
         change(hash, false)
     }
 
+    pub fn is_loaded(&self) -> bool {
+        self.loaded_at.is_some()
+    }
+
     /// Takes over the tombstones of earlier leaders.
     pub fn load(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
-        while !self.is_loaded {
+        while !self.is_loaded() {
             let later = (Excluded(PREFIX.max(&self.last_loaded)), Unbounded);
             let name = site.machine.counters.positions.range::<str, _>(later).next().map(|(name, _)| name);
             match name
@@ -88,7 +97,7 @@ impl Tombstones {
                     self.set(hash, site.turn.clock.now);
                     ready!(site.turn.budget.take(4));
                 }
-                None => self.is_loaded = true,
+                None => self.loaded_at = Some(site.turn.clock.now),
             }
         }
         Poll::Ready(())
@@ -151,6 +160,19 @@ impl Tombstones {
     /// Whether a request may have been sent before any deletion. Most are later, and need no hash.
     pub fn may_precede_any(&self, sent: Sent, site: &Site<'_, '_>) -> bool {
         is_too_old(sent, site) || self.order.last().is_some_and(|&(latest, _)| sent.may_precede(latest))
+    }
+
+    /// Like [`Tombstones::may_precede`], for a request about a tenant in another stream than the records. A
+    /// tenant that was deleted before that stream existed has no tombstone in it.
+    pub fn may_precede_tenant(
+        &self,
+        sent: Sent,
+        tenant: &str,
+        capability: &str,
+        site: &Site<'_, '_>,
+    ) -> bool {
+        let is_older = |time: u64| matches!(sent, Sent::Since(since) if since < time as i64 - CREATION_NANOS);
+        self.loaded_at.is_none_or(is_older) || self.may_precede(sent, &[(TENANT, tenant, capability)], site)
     }
 
     /// Whether a request may have been sent before one of these names was deleted.
