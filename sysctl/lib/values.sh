@@ -17,6 +17,14 @@ read_value() {
     # An empty value is an empty line. A file that cannot be read gives no line at all.
     read -r 2>/dev/null <"$ROOT$1" || [[ -n $REPLY ]] || return 1
     [[ -n $REPLY && $REPLY != *[$' \t']* ]] || fold_value
+    [[ $1 != /sys/*/nr_hugepages ]] || subtract_surplus_pages "$1"
+}
+
+# Sysfs also counts surplus pages, which are in use but not reserved: the kernel frees them after their use.
+subtract_surplus_pages() {
+    local surplus
+    read -r surplus 2>/dev/null <"$ROOT${1%/*}/surplus_hugepages" || return 0
+    [[ ! $REPLY$surplus =~ ^[0-9]+$ ]] || REPLY=$((REPLY - surplus))
 }
 
 read_other_value() {

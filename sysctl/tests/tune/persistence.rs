@@ -128,6 +128,34 @@ fn the_unit_finds_the_interrupts_again_and_outlives_revert() {
     assert!(host.exists(ENABLED));
 }
 
+/// Does what the kernel does while a server uses 8 pages: those above the written count become surplus
+/// pages, which it frees after their use. `nr_hugepages` reads as the sum of both kinds.
+fn keep_huge_pages_in_use(host: &FakeHost, node: usize) {
+    let file = huge_pages(node);
+    // The space marks a count that nothing has written since.
+    let text = fs::read_to_string(host.path().join(&file)).expect("the count");
+    if let Ok(written) = text.trim_end_matches('\n').parse::<u32>() {
+        host.put(&file.replace("nr_", "surplus_"), &(8 - written).to_string());
+        host.put(&file, "8 ");
+    }
+}
+
+#[test]
+fn huge_pages_stay_reserved_when_the_unit_restarts_under_a_running_server() {
+    let host = persisted_host();
+    let surplus = huge_pages(1).replace("nr_", "surplus_");
+    run_unit(&host, "ExecStop");
+    keep_huge_pages_in_use(&host, 1);
+    assert_eq!(host.value(&surplus), "8");
+    host.tune("verify latency --cores 4-7").expect(1).says("nr_hugepages");
+    run_unit(&host, "ExecStart");
+    keep_huge_pages_in_use(&host, 1);
+    assert_eq!(host.value(&surplus), "0", "the kernel would free these when the server stops");
+    host.tune("verify").expect(0);
+    host.tune("revert").expect(0);
+    assert_eq!(host.value(&huge_pages(1)), "0");
+}
+
 /// A host whose unit has an odd path, which must reach the tuner after a reboot.
 fn persist_with_odd_path() -> FakeHost {
     let host = two_sockets(4);
