@@ -219,32 +219,44 @@ not \"$3\""
     ((found)) || add_lacking_item "$key" "$key" "$2" "$3" "no process $name is running"
 }
 
-# The mask of the CPUs that --cores leaves over; those that are off are in it, and may come back. Isolated
-# CPUs are not: the kernel would accept them, and so end their isolation.
+# The mask of the CPUs that --cores leaves over. Work on a sibling thread slows the shard too, so siblings are
+# in it only if no other CPU is. Isolated CPUs are not: the kernel would accept them, and end their isolation.
 housekeeping_mask() {
-    local cpu found=0
-    local -a rest=() taken=()
+    local cpu
+    local -a taken=() siblings=()
     if [[ -z $CORES ]]; then
         REPLY='needs --cores LIST: the cores the server is pinned to'
         return 1
     fi
     add_cpus taken "$CORES"
+    for cpu in "${!taken[@]}"; do
+        add_threads_of_core siblings "$cpu"
+    done
     add_isolated_cpus taken
     # On Linux 6.12, this file has the CPUs of isolated cpuset partitions.
     ! read_value /sys/devices/virtual/workqueue/cpumask_isolated || add_mask taken "$REPLY"
-    read_online
-    read_cpu_list cpu/present
-    parse_cpu_list "${REPLY:-0}"
-    for cpu in "${CPU_LIST[@]}"; do
-        [[ -z ${taken[cpu]:-} ]] || continue
-        rest+=("$cpu")
-        [[ -z ${ONLINE[cpu]:-} ]] || found=1
-    done
-    if ((!found)); then
+    mask_without "${!taken[@]}" "${!siblings[@]}" || mask_without "${!taken[@]}" || {
         REPLY='the server has every core that is not isolated: none is left for the kernel'
         return 1
-    fi
-    cpu_mask "${rest[@]}"
+    }
+}
+
+# The mask of all CPUs but those given. Those that are off are in it, and may come back. Returns 1 if none of
+# its CPUs is online.
+mask_without() {
+    local cpu
+    local -a rest=()
+    read_online
+    read_cpu_list cpu/present
+    add_cpus rest "${REPLY:-0}"
+    for cpu; do
+        unset 'rest[cpu]'
+    done
+    cpu_mask "${!rest[@]}"
+    for cpu in "${!rest[@]}"; do
+        [[ -z ${ONLINE[cpu]:-} ]] || return 0
+    done
+    return 1
 }
 
 # What else sets these values: fills CONFLICT_WITH and CONFLICT_TEXT for the items at hand.

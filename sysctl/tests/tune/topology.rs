@@ -128,9 +128,21 @@ fn rps_leaves_out_the_isolated_cores_that_the_kernel_would_drop_or_refuse() {
 fn kernel_work_is_not_moved_to_isolated_cores() {
     let host = two_sockets(4);
     host.put("sys/devices/system/cpu/isolated", "2-7");
-    host.put("sys/devices/virtual/workqueue/cpumask_isolated", "8000");
+    host.put("sys/devices/virtual/workqueue/cpumask_isolated", "800");
     host.tune("apply latency --cores 4-7").expect(0);
-    assert_eq!(host.value("sys/devices/virtual/workqueue/cpumask"), "7f03");
+    assert_eq!(host.value("sys/devices/virtual/workqueue/cpumask"), "703");
+}
+
+#[test]
+fn kernel_work_leaves_the_siblings_of_the_shards_unless_no_other_cpu_is_online() {
+    for (cores, online, mask) in
+        [("4-7", "0-15", "f0f"), ("0-7", "0-15", "ff00"), ("1-7", "1-7,9-15", "ff01")]
+    {
+        let host = two_sockets(4);
+        host.put("sys/devices/system/cpu/online", online);
+        host.tune(&format!("apply latency --cores {cores}")).expect(0);
+        assert_eq!(host.value("sys/devices/virtual/workqueue/cpumask"), mask, "--cores {cores}");
+    }
 }
 
 #[test]
