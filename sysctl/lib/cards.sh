@@ -77,7 +77,7 @@ read_interrupt_names() {
 }
 
 # Fills QUEUE_NAME[irq] with the interrupts of card $1 that serve a queue: not those for configuration and
-# events. QUEUE_DRIVER is the driver that owns them. Needs INTERRUPT_NAME.
+# events. QUEUE_DRIVER is the PCI driver that owns them, if any. Needs INTERRUPT_NAME.
 find_queue_interrupts() {
     local card=$1 device owner irq name rest
     local -a listed=()
@@ -88,8 +88,7 @@ find_queue_interrupts() {
     [[ -d $owner/msi_irqs || ! $device =~ ^virtio[0-9]+$ ]] || owner=${owner%/*}
     QUEUE_DRIVER=''
     if [[ -n $owner ]]; then
-        QUEUE_DRIVER=$(readlink "$owner/driver")
-        QUEUE_DRIVER=${QUEUE_DRIVER##*/}
+        [[ ! $(readlink "$owner/driver") =~ /pci/drivers/(.+) ]] || QUEUE_DRIVER=${BASH_REMATCH[1]}
         for irq in "$owner"/msi_irqs/*; do
             listed[${irq##*/}]=1
         done

@@ -36,16 +36,17 @@ find_irqbalance_conflict() {
 10 seconds: restart it with $cure, or stop it unless the card's vendor recommends it (AWS does, for ENA)"
 }
 
-# --banmod matches a part of the name of the driver or of the interrupt.
+# From irqbalance 1.9.1 on, --banmod matches a part of the name of a PCI device's driver. It matches the name
+# of the interrupt only for other devices.
 is_banned_by_name() {
     local name
     for name in "${BANNED_NAMES[@]}"; do
-        [[ "${PLANNED_DRIVER[$1]} ${INTERRUPT_NAME[$1]}" != *"$name"* ]] || return 0
+        [[ ${PLANNED_DRIVER[$1]:-${INTERRUPT_NAME[$1]}} != *"$name"* ]] || return 0
     done
     return 1
 }
 
-# The options that ban all planned interrupts by their drivers. Returns 1 if a driver is unknown.
+# The options that ban all planned interrupts by their drivers. Returns 1 if one has no PCI driver.
 bans_by_name() {
     local driver
     REPLY=' '

@@ -158,7 +158,6 @@ fn irqbalance_is_no_conflict_once_it_leaves_the_plan_alone() {
     verify("--banirq=100 --banirq 101 -i 102 -i103", &[], 0);
     verify("--banirq=100 --banirq=101 --banirq=102 --banirq=1030", &[], 1).says("--banirq=103");
     verify("--banmod=mlx5_core", &[], 0);
-    verify("-m mlx5_comp", &[], 0);
     verify("--banmod=ixgbe", &[], 1);
     // It would move the card's interrupts off the CPUs that are banned.
     verify("-j", &["IRQBALANCE_BANNED_CPULIST=4-7"], 1);
@@ -176,4 +175,18 @@ fn irqbalance_is_no_conflict_once_it_leaves_the_plan_alone() {
     fs::remove_file(host.path().join("proc/41/environ")).expect("the file");
     host.put("etc/default/irqbalance", "#IRQBALANCE_BANNED_CPUS=1\nIRQBALANCE_BANNED_CPULIST=\"4-7,12-15\"");
     host.tune("verify --strict").expect(0);
+}
+
+#[test]
+fn irqbalance_bans_a_pci_card_by_its_driver_and_another_card_by_its_interrupts() {
+    let host = two_sockets(4);
+    host.tune("irq apply --nic eth2 --cores 4-7").expect(0);
+    let verify = |ban: &str| {
+        run_irqbalance(&host, &[ban], &[]);
+        host.tune("verify --strict")
+    };
+    verify("--banmod=mlx5_comp").expect(1).says("--banmod=mlx5_core");
+    host.link("sys/devices/pci0000/0000:af:00.0/driver", "../../../bus/platform/drivers/mlx5_core");
+    verify("--banmod=mlx5_core").expect(1).says("--banirq=100").never_says("--banmod");
+    verify("--banmod=mlx5_comp").expect(0);
 }
