@@ -8,7 +8,7 @@ use std::process::{Command, ExitCode, Stdio};
 
 /// The programs in `PATH` that tests use.
 const PROGRAMS: &str = "chromium curl ip mosquitto mosquitto_pub mosquitto_sub node prometheus promtool \
-    redis-server script shellcheck tmux";
+    redis-server script shellcheck strace systemd-analyze tmux";
 
 /// A property of the host, its description, and a script that succeeds if the host has it. `$0` is this
 /// program, which with an argument sets up a ring.

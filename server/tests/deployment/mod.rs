@@ -48,11 +48,45 @@ fn haproxy_and_nginx_front_the_compose_cluster_and_avoid_a_dead_node() {
     run("compose");
 }
 
+/// Runs a scenario of `service.py`. `command` starts Python.
+fn run_service(mut command: Command, scenario: &str) {
+    let directory = scratch();
+    let programs = [server_program(), command_program()];
+    let mut path =
+        programs.map(|program| program.parent().expect("a directory").display().to_string()).join(":");
+    path += &format!(":{}:/usr/sbin", std::env::var("PATH").expect("PATH is set"));
+    ringbolt_testkit::launch::remove_inherited_settings(&mut command);
+    command.arg(format!("{ROOT}/server/tests/deployment/service.py")).arg(scenario);
+    assert_succeeds(
+        command.env("PATH", path).env("XDG_CONFIG_HOME", directory.path()).current_dir(&directory),
+    );
+}
+
+#[needs(python, strace, systemd_analyze)]
+#[test]
+fn the_unit_refuses_no_system_call_of_the_main_job() {
+    run_service(python(), "unit-filter");
+}
+
+#[needs(python, strace)]
+#[test]
+fn the_seccomp_profile_refuses_no_system_call_of_the_main_job() {
+    run_service(python(), "profile");
+}
+
+#[needs(python, namespaces, ip)]
+#[test]
+fn the_unit_keeps_starting_until_a_late_address_is_there() {
+    let mut command = Command::new("unshare");
+    command.arg("-rn").arg(tool("python"));
+    run_service(command, "late-address");
+}
+
 /// Stands in for systemd, and logs what would change the service.
 const UPGRADE: &str = r#"
     mount -t tmpfs none /run; mkdir -p /run/systemd/system bin
     mount -t tmpfs none /etc; mkdir /etc/ringbolt; cp "$SETTINGS" /etc/ringbolt/ringbolt.toml
-    printf '#!/bin/sh\necho "$*" >>"%s/calls"\n' "$PWD" >bin/systemctl
+    printf '#!/bin/sh\necho "$*" >>"%s/calls"\n[ "$3" != MainPID ] || echo $PID\n' "$PWD" >bin/systemctl
     chmod +x bin/systemctl; cp bin/systemctl bin/deb-systemd-invoke; cp bin/systemctl bin/systemd-sysusers
     printf '#!/bin/sh\n[ "$2" = ringbolt ] && shift 3 && exec "$@"\n' >bin/runuser; chmod +x bin/runuser
     PATH=$PWD/bin:${SERVER%/*}:$PATH exec sh "$0" configure 0.6.0"#;
@@ -63,7 +97,9 @@ fn the_debian_package_restarts_the_service_only_with_settings_that_the_new_versi
     let directory = scratch();
     let file = |name: &str| directory.path().join(name);
     std::fs::write(file("users"), "authorization { user: a, password: a }").expect("a file");
-    for (line, is_accepted) in [("", true), ("cluster = '127.0.0.1:6222'", false)] {
+    let invalid = "cluster = '127.0.0.1:6222'";
+    // Between the attempts of a unit that cannot start, the main process is 0.
+    for (line, pid, is_accepted) in [("", 7, true), (invalid, 7, false), (invalid, 0, true)] {
         std::fs::write(file("settings"), format!("access_file = {:?}\n{line}", file("users")))
             .expect("a file");
         std::fs::write(file("calls"), "").expect("a file");
@@ -71,10 +107,11 @@ fn the_debian_package_restarts_the_service_only_with_settings_that_the_new_versi
         ringbolt_testkit::launch::remove_inherited_settings(&mut command);
         command.args(["-rm", "sh", "-ec", UPGRADE, &format!("{ROOT}/deploy/debian/postinst")]);
         command.current_dir(&directory).env("SETTINGS", file("settings")).env("SERVER", server_program());
-        let output = command.output().expect("unshare runs");
+        let output = command.env("PID", pid.to_string()).output().expect("unshare runs");
         let has_restarted = std::fs::read_to_string(file("calls")).expect("a file").contains("restart");
         let advises = String::from_utf8_lossy(&output.stderr).contains("cluster_user = ");
-        assert_eq!([output.status.success(), has_restarted, !advises], [is_accepted; 3], "{output:?}");
+        assert_eq!([output.status.success(), !advises], [is_accepted; 2], "{output:?}");
+        assert_eq!(has_restarted, is_accepted && pid != 0, "{output:?}");
     }
 }
 

@@ -178,8 +178,8 @@ fn odd_paths_reach_the_tuner() {
     persist_with_odd_path();
 }
 
+#[ringbolt_needs::needs(systemd_analyze)]
 #[test]
-#[ignore = "long tier: needs systemd-analyze"]
 fn systemd_accepts_the_unit() {
     let host = persist_with_odd_path();
     let analyze = ringbolt_testkit::tool("systemd-analyze");

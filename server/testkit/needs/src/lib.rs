@@ -12,6 +12,7 @@ use proc_macro::{Delimiter, Group, TokenStream, TokenTree};
 #[proc_macro_attribute]
 pub fn needs(names: TokenStream, test: TokenStream) -> TokenStream {
     let names = names.to_string().replace("redis_server", "redis-server");
+    let names = names.replace("systemd_analyze", "systemd-analyze");
     let names: Vec<&str> = names.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
     let modules = names.contains(&"node").then_some("node_modules");
     let lacks = names.iter().copied().chain(modules).map(lack_of).filter(|lack| !lack.is_empty());
