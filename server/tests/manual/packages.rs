@@ -65,3 +65,19 @@ fn agent_system_runs_from_the_tarball() {
 fn agent_system_runs_from_the_debian_package() {
     follow_guide(r#"dpkg-deb --extract "$DIST"/ringbolt_*.deb root; PATH=$PWD/root/usr/bin:$PATH"#);
 }
+
+const CHECK_FILES: &str = r#"
+dpkg-deb --extract "$DIST"/ringbolt_*.deb root
+cd root/usr/share
+ls ringbolt/{seccomp.json,make-secrets,kubernetes/ringbolt.yaml,proxies/{haproxy.cfg,nginx.conf}} \
+    ringbolt/monitoring/{alerts.yml,prometheus.yml,dashboards/*.json} \
+    ringbolt/workloads/{production.conf,busy-hour.toml} doc/ringbolt/CHANGELOG.md >/dev/null
+version=$(zcat doc/ringbolt/changelog.gz | dpkg-parsechangelog --file - --show-field Version)
+test "$version" = "$(dpkg-deb --field "$DIST"/ringbolt_*.deb Version)"
+"#;
+
+#[test]
+#[ignore = "run by `.ci/run packages`"]
+fn the_debian_package_has_the_files_that_the_manual_names_and_a_changelog() {
+    follow(&format!("```sh{CHECK_FILES}```"), Duration::from_secs(120));
+}
