@@ -1,4 +1,4 @@
-# Runs the long test tier, one job per step, and the nightly benchmarks.
+# Runs the long test tier, one job per step on a shared build, and the nightly benchmarks.
 name: nightly
 
 on:
@@ -20,32 +20,48 @@ defaults:
     shell: bash
 
 jobs:
-  list:
+  build:
     runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # The build looks for what the tests need, so it has the container of the tests. They create namespaces,
+    # cgroups and loop devices. Podman cannot store images on an overlay.
+    container: &container
+      image: node:22-bookworm
+      options: --init --privileged --cgroupns host --volume /tmp
     outputs:
       steps: ${{ steps.list.outputs.steps }}
     steps:
-      - uses: actions/checkout@v5
-        with: {persist-credentials: false}
+      # The upgrade tests build the last release from the history.
+      - &checkout
+        uses: actions/checkout@v5
+        with: {fetch-depth: 0, persist-credentials: false}
+      - uses: ./.github/actions/toolchain
       - id: list
-        run: .ci/long --list | jq -Rnr '"steps=\([inputs] - ["tools"])"' >>"$GITHUB_OUTPUT"
+        run: |
+          .ci/long --list | grep -vx tools |
+            xargs node -p '"steps=" + JSON.stringify(process.argv.slice(1))' >>"$GITHUB_OUTPUT"
+      - run: .ci/long tools
+      - run: .ci/run build
+      # An artifact keeps neither modes nor times, and cargo compares the times of sources and outputs.
+      - run: tar --create --gzip --format posix --exclude ./.git --file /tmp/build.tar.gz .
+      - uses: actions/upload-artifact@v6
+        with: {name: build, path: /tmp/build.tar.gz, compression-level: 0, retention-days: 1}
 
   long:
-    needs: list
+    needs: build
     strategy:
       fail-fast: false
       matrix:
-        step: ${{ fromJSON(needs.list.outputs.steps) }}
+        step: ${{ fromJSON(needs.build.outputs.steps) }}
     runs-on: ubuntu-24.04
-    # The tests create namespaces, cgroups and loop devices. Podman cannot store images on an overlay.
-    container:
-      image: node:22-bookworm
-      options: --init --privileged --cgroupns host --volume /tmp
+    timeout-minutes: 240
+    container: *container
     steps:
-      # The upgrade tests build the last release from the history.
-      - uses: actions/checkout@v5
-        with: {fetch-depth: 0, persist-credentials: false}
+      - *checkout
       - uses: ./.github/actions/toolchain
+      - uses: actions/download-artifact@v7
+        with: {name: build, path: /tmp}
+      - run: tar --extract --file /tmp/build.tar.gz && rm /tmp/build.tar.gz
       - uses: mamba-org/setup-micromamba@v3
         if: contains(fromJSON('["aarch64", "container", "node-versions", "workflows"]'), matrix.step)
         with: {init-shell: none}
@@ -56,6 +72,7 @@ jobs:
   benchmarks:
     # Times from shared runners are noisy. Set this variable to the label of an idle machine.
     runs-on: ${{ vars.BENCHMARK_RUNNER || 'ubuntu-24.04' }}
+    timeout-minutes: 180
     container:
       image: node:22-bookworm
       options: --init --security-opt seccomp=unconfined --ulimit memlock=-1
