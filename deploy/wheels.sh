@@ -40,10 +40,16 @@ License-File: LICENSE-APACHE
 License-File: LICENSE-MIT
 License-File: THIRD-PARTY-LICENSES
 Classifier: Operating System :: POSIX :: Linux
-Description-Content-Type: text/plain
+Description-Content-Type: text/markdown${address:+
+Project-URL: Repository, $address}
 
-This package installs the programs ringbolt-server, ringbolt and ringbolt-mcp.
-The Python client is the separate package ringbolt.
+# ringbolt-server
+
+ringbolt is a message bus for AI agents and services, with tasks, publish/subscribe, work queues and
+replicated streams. NATS and MQTT clients connect unchanged. This package installs its server, the
+\`ringbolt\` command and \`ringbolt-mcp\` on Linux. The Python client is the separate package \`ringbolt\`.
+
+    ringbolt-server --streams-directory data
 END
     cat >"$metadata/WHEEL" <<END
 Wheel-Version: 1.0

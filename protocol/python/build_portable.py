@@ -39,6 +39,8 @@ def metadata_files(project: dict[str, Any], version: str) -> dict[str, bytes]:
             f"Classifier: {name.replace('POSIX :: Linux', 'OS Independent')}"
             for name in project["classifiers"]
         ),
+        *(f"Project-URL: {label}, {url}" for label, url in project.get("urls", {}).items()),
+        "Description-Content-Type: text/markdown",
         f"Requires-Python: {project['requires-python']}",
         *(f"Requires-Dist: {requirement}" for requirement in project["dependencies"]),
     ]
@@ -47,7 +49,7 @@ def metadata_files(project: dict[str, Any], version: str) -> dict[str, bytes]:
         fields += [f"Requires-Dist: {requirement}; extra == '{extra}'" for requirement in requirements]
     scripts = [f"{name} = {function}" for name, function in project["scripts"].items()]
     return {
-        "METADATA": lines(*fields),
+        "METADATA": lines(*fields, "") + (SOURCE / project["readme"]).read_bytes(),
         "WHEEL": lines("Wheel-Version: 1.0", "Generator: ringbolt", "Root-Is-Purelib: true", f"Tag: {TAG}"),
         "entry_points.txt": lines("[console_scripts]", *scripts),
         **{f"licenses/{path.name}": path.read_bytes() for path in licenses},

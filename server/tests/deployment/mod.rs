@@ -134,3 +134,22 @@ fn the_cluster_examples_send_no_password_in_clear() {
         assert_eq!((Vec::from_iter(clear), config.security.auth_plaintext), (vec![], false), "{text}");
     }
 }
+
+#[needs(python)]
+#[test]
+fn a_release_is_published_in_order_and_goes_on_after_a_failure() {
+    let (directory, python) = (scratch(), tool("python"));
+    let path = std::env::var("PATH").expect("PATH is set");
+    let mut command = Command::new(format!("{ROOT}/server/tests/deployment/check-publish"));
+    command.env("PATH", format!("{}:{path}", python.parent().expect("a directory").display()));
+    assert_succeeds(command.env("CARGO", env!("CARGO")).current_dir(&directory));
+}
+
+#[test]
+fn every_job_of_the_workflows_has_a_time_limit() {
+    for file in std::fs::read_dir(format!("{ROOT}/.github/workflows")).expect("a directory").flatten() {
+        let text = std::fs::read_to_string(file.path()).expect("a workflow");
+        let count = |key: &str| text.matches(&format!("\n    {key}: ")).count();
+        assert_eq!(count("timeout-minutes"), count("runs-on"), "{file:?}");
+    }
+}

@@ -81,3 +81,18 @@ test "$version" = "$(dpkg-deb --field "$DIST"/ringbolt_*.deb Version)"
 fn the_debian_package_has_the_files_that_the_manual_names_and_a_changelog() {
     follow(&format!("```sh{CHECK_FILES}```"), Duration::from_secs(120));
 }
+
+/// PyPI and npm show these texts.
+const CHECK_READMES: &str = r#"
+for wheel in "$DIST"/ringbolt*.whl; do
+    python3 -m zipfile --extract "$wheel" "${wheel##*/}"
+    test "$(grep -cE '^(Summary: .|# ringbolt)' "${wheel##*/}"/*.dist-info/METADATA)" = 2
+done
+tar -tf "$DIST"/ringbolt-*.tgz package/README.md >/dev/null
+"#;
+
+#[test]
+#[ignore = "run by `.ci/run packages`"]
+fn the_wheels_and_the_npm_archive_have_a_readme() {
+    follow(&format!("```sh{CHECK_READMES}```"), Duration::from_secs(120));
+}
