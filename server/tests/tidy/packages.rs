@@ -39,6 +39,21 @@ fn path_dependencies_have_versions_and_are_published() {
     }
 }
 
+#[test]
+fn each_published_crate_has_a_description_and_its_own_readme() {
+    for package in published_packages() {
+        let name = package["name"].as_str().expect("a name");
+        assert!(package["description"].is_string(), "{name} lacks a description");
+        assert_eq!(package["readme"], "README.md", "{name}");
+        let manifest = Path::new(package["manifest_path"].as_str().expect("a path"));
+        let readme = std::fs::read_to_string(manifest.with_file_name("README.md")).expect("a README");
+        assert!(
+            readme.lines().take(3).any(|line| line.contains(name)),
+            "the README does not open with {name}"
+        );
+    }
+}
+
 /// With its defaults for Windows, Git checks out a link as a file that holds a path, and text with CR LF.
 #[test]
 fn a_clone_on_windows_has_what_the_container_needs() {
