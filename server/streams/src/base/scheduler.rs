@@ -18,6 +18,8 @@ pub struct Scheduler<K> {
 struct ItemState {
     /// The item is in the `ready` queue.
     is_queued: bool,
+    /// Only [`Scheduler::wake_briefly`] has put it there.
+    is_brief: bool,
     /// The due time of the item's entry in `timers`.
     timer: Option<u64>,
 }
@@ -26,8 +28,18 @@ impl<K: Copy + Ord + Hash> Scheduler<K> {
     /// Adds the item to the ready queue, unless it is already queued.
     pub fn wake(&mut self, key: K) {
         let state = self.states.entry(key).or_default();
+        state.is_brief = false;
         if !state.is_queued {
             state.is_queued = true;
+            self.ready.push_back(key);
+        }
+    }
+
+    /// Like [`Scheduler::wake`], for a cause that may need only a part of the item's turn.
+    pub fn wake_briefly(&mut self, key: K) {
+        let state = self.states.entry(key).or_default();
+        if !state.is_queued {
+            (state.is_queued, state.is_brief) = (true, true);
             self.ready.push_back(key);
         }
     }
@@ -65,6 +77,11 @@ impl<K: Copy + Ord + Hash> Scheduler<K> {
     /// Fires at most one due timer, and returns the next ready item. That item may have been passed to
     /// [`Scheduler::forget`] since it was queued.
     pub fn next(&mut self, now: u64) -> Option<K> {
+        self.next_turn(now).map(|(key, _)| key)
+    }
+
+    /// Like [`Scheduler::next`], and returns whether the item was only woken briefly.
+    pub fn next_turn(&mut self, now: u64) -> Option<(K, bool)> {
         if let Some(&(due, key)) = self.timers.first()
             && due <= now
         {
@@ -73,10 +90,9 @@ impl<K: Copy + Ord + Hash> Scheduler<K> {
             self.wake(key);
         }
         let key = self.ready.pop_front()?;
-        if let Some(state) = self.states.get_mut(&key) {
-            state.is_queued = false;
-        }
-        Some(key)
+        let Some(state) = self.states.get_mut(&key) else { return Some((key, false)) };
+        state.is_queued = false;
+        Some((key, state.is_brief))
     }
 
     /// Removes the item's state and timer, but not its entry in the ready queue.

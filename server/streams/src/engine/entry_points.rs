@@ -351,9 +351,11 @@ impl Streams {
             turn.share((steps / 2).max(1), |turn| engine.catalogue.work(&engine.directory, turn));
             turn.share(steps, |turn| {
                 while !turn.budget.is_spent()
-                    && let Some(id) = engine.scheduler.next(clock.now)
+                    && let Some((id, is_brief)) = engine.scheduler.next_turn(clock.now)
                 {
-                    engine.work(id, turn);
+                    if !(is_brief && engine.work_briefly(id, turn)) {
+                        engine.work(id, turn);
+                    }
                     turn.budget.charge(8);
                 }
             });

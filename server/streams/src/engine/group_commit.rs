@@ -125,9 +125,11 @@ impl Engine {
             Ok(streams) => {
                 for stream in streams {
                     self.volume(number).changed_since.get_or_insert(now);
-                    self.update_and_wake(StreamId { volume: number, number: stream }, |stream| {
+                    let id = StreamId { volume: number, number: stream };
+                    if let Some((stream, _)) = self.streams.get_mut(&id) {
                         stream.log.flushed();
-                    });
+                        self.scheduler.wake_briefly(id);
+                    }
                 }
             }
             Err(failure) => {

@@ -83,6 +83,14 @@ impl Engine {
         Some(result)
     }
 
+    /// Runs only Raft for a stream. Returns false if it needs its whole turn.
+    pub fn work_briefly(&mut self, id: StreamId, turn: &mut Turn<'_>) -> bool {
+        let Some((stream, _)) = self.streams.get_mut(&id) else { return false };
+        let Some(due) = stream.work_on_raft(turn) else { return false };
+        self.scheduler.reschedule(id, Some(due), turn.clock.now);
+        true
+    }
+
     /// Runs one turn of a stream, then collects its disk reads and consumer bindings and schedules its next
     /// turn.
     pub fn work(&mut self, id: StreamId, turn: &mut Turn<'_>) {

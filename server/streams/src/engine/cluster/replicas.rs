@@ -218,7 +218,15 @@ impl Engine {
             _ => return,
         }
         let conditions = self.conditions(id, turn);
-        self.update_and_wake(id, |stream| stream.on_replica_message(from, message, conditions, turn));
+        let Some((stream, _)) = self.streams.get_mut(&id) else { return };
+        let (is_for_raft, was_serving) = (matches!(message, ReplicaMessage::Raft(_)), stream.is_serving());
+        stream.on_replica_message(from, message, conditions, turn);
+        // Raft keeps what it has received until the turn, so the stream's usage is unchanged.
+        if is_for_raft && stream.is_steady() && stream.is_serving() == was_serving {
+            self.scheduler.wake_briefly(id);
+        } else {
+            self.update_and_wake(id, |_| ());
+        }
     }
 
     /// Creates a partial replica from the first step of a catch-up. Returns `None` if that fails.

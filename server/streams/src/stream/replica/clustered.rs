@@ -92,6 +92,8 @@ pub struct Clustered {
     pub unsupported_until: u64,
     /// Whether the replica was current in the last report to shard 0.
     pub is_reported_current: bool,
+    /// When the last whole turn wanted the next, apart from the replica's pace.
+    pub work_due: Option<u64>,
     /// This stream's contribution to the shard's gauges.
     pub counted: ReplicaGauges,
 }

@@ -57,6 +57,7 @@ impl Stream {
         if conditions.is_log_blocked {
             self.drop_unwritable_entries(turn);
         }
+        let applied = self.machine.counters.index;
         let due = self.work(conditions, turn);
         let progress = |stream: &Stream| {
             (
@@ -67,7 +68,9 @@ impl Stream {
             )
         };
         let before = progress(self);
-        self.synchronise(conditions, turn);
+        if self.machine.counters.index != applied || !self.is_steady() || turn.common.is_stopping {
+            self.synchronise(conditions, turn);
+        }
         if turn.common.is_stopping {
             return due;
         }
@@ -85,14 +88,45 @@ impl Stream {
         }
         self.propose_or_transfer(turn);
         self.synchronise(conditions, turn);
+        let mut pace_due = None;
         if let Some(mut replicator) = self.replicator(turn) {
-            ticks = earliest([ticks, replicator.keep_pace(turn)]);
+            pace_due = replicator.keep_pace(turn);
             replicator.compact(turn);
         }
         let has_more = self.advise_changes(turn) || progress(self) != before;
         let resumes = Some(self.clustered().unsupported_until).filter(|&until| until > turn.clock.now);
         let handback = self.clustered().handback.as_ref().map(|handback| handback.until);
-        earliest([due, reports, calls, ticks, resumes, handback, has_more.then_some(0)])
+        let due = earliest([due, reports, calls, ticks, resumes, handback, has_more.then_some(0)]);
+        self.clustered().work_due = due;
+        earliest([due, pace_due])
+    }
+
+    pub fn is_steady(&self) -> bool {
+        self.group().is_some_and(|group| group.pace == Pace::Steady)
+    }
+
+    /// The turn after a flush or a message of Raft. About half of those leave nothing to write or to apply,
+    /// and the rest of the stream then stays out of the CPU's cache. Returns when the next turn is due, or
+    /// `None` if the stream needs a whole turn now.
+    pub fn work_on_raft(&mut self, turn: &mut Turn<'_>) -> Option<u64> {
+        (self.is_steady() && self.is_on_disk() && !turn.common.is_shutting_down).then_some(())?;
+        self.replicator(turn)?.exchange(turn);
+        self.is_at_rest().then_some(())?;
+        let pace_due = self.replicator(turn)?.keep_pace(turn);
+        let due = earliest([pace_due, self.clustered().work_due]);
+        due.filter(|&due| due > turn.clock.now && self.is_at_rest())
+    }
+
+    /// Whether the replica is steady, and only waits for the disk or for other replicas.
+    fn is_at_rest(&mut self) -> bool {
+        self.is_steady()
+            && self.log.committed().is_none()
+            && self.log.offered().is_none()
+            && !self.log.has_open_entry()
+            && self.cluster.as_ref().is_some_and(|cluster| {
+                let needs_review = cluster.group.as_ref().is_some_and(|group| group.leading.needs_review);
+                cluster.reads.is_empty() && cluster.leads() == cluster.tenure.is_some() && !needs_review
+            })
     }
 
     pub fn on_replica_message(

@@ -299,7 +299,10 @@ impl Feed {
             return Some(0);
         }
         let now = site.turn.clock.now;
-        let has_lost_job = self.change_jobs(site.machine, |jobs| std::mem::take(&mut jobs.has_lost_job));
+        let has_lost_job = self.jobs(site.machine).has_lost_job;
+        if has_lost_job {
+            self.change_jobs(site.machine, |jobs| jobs.has_lost_job = false);
+        }
         let is_silent = self.reporter.as_ref().is_some_and(|reporter| reporter.session.is_silent(now));
         if has_lost_job || is_silent {
             self.restart();
@@ -356,6 +359,11 @@ impl Feed {
         }
     }
 
+    fn jobs<'m>(&self, machine: &'m Machine) -> &'m TaskJobs {
+        machine.consumers.all[self.consumer].tasks().expect("the feed is current")
+    }
+
+    /// This recounts the consumer's memory, so a turn without a change should not call it.
     fn change_jobs<R>(&self, machine: &mut Machine, change: impl FnOnce(&mut TaskJobs) -> R) -> R {
         machine
             .consumers
@@ -378,8 +386,7 @@ impl Feed {
     /// Fills the next batch. Returns whether more can be done at once.
     fn fill(&mut self, reporter: &mut Reporter, site: &mut Site<'_, '_>) -> bool {
         self.on_confirmations(reporter, site);
-        let TaskJobs { options, .. } =
-            site.machine.consumers.all[self.consumer].tasks().expect("the feed is current");
+        let TaskJobs { options, .. } = self.jobs(site.machine);
         if options.keeps != reporter.keeps {
             reporter.keeps = options.keeps;
             reporter.session.push(Report::Keeps(options.keeps), 0);
@@ -414,17 +421,20 @@ impl Feed {
         let confirmed = reporter.notes.iter().take_while(|&&batch| session.is_confirmed(batch)).count();
         let is_reconciled = reporter.listed_in.is_some_and(|batch| session.is_confirmed(batch));
         reporter.notes.drain(..confirmed);
-        let may_resume = self.change_jobs(machine, |jobs| {
-            let was_paused = !jobs.may_deliver();
-            jobs.confirm_notes(confirmed);
-            // No job starts while its records or its progress cannot be stored.
-            if site.conditions.lacks_log_space() || reporter.listed_in.is_some() && !is_reconciled {
-                jobs.held_until = jobs.held_until.max(Some(site.turn.clock.now + HOLD_NANOS));
-            } else if is_reconciled {
-                jobs.held_until = None;
-            }
-            was_paused && jobs.may_deliver()
-        });
+        // No job starts while its records or its progress cannot be stored.
+        let must_hold = site.conditions.lacks_log_space() || reporter.listed_in.is_some() && !is_reconciled;
+        let has_change = confirmed > 0 || must_hold || self.jobs(machine).held_until.is_some();
+        let may_resume = has_change
+            && self.change_jobs(machine, |jobs| {
+                let was_paused = !jobs.may_deliver();
+                jobs.confirm_notes(confirmed);
+                if must_hold {
+                    jobs.held_until = jobs.held_until.max(Some(site.turn.clock.now + HOLD_NANOS));
+                } else if is_reconciled {
+                    jobs.held_until = None;
+                }
+                was_paused && jobs.may_deliver()
+            });
         if may_resume {
             machine.consumers.scheduler.wake(self.consumer);
         }
