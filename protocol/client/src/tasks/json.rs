@@ -1,5 +1,6 @@
 //! Inputs, results, states and signals as serde types. They travel as plain JSON, so languages can mix.
 
+use super::finite::Finite;
 use super::{Failure, Job, Signal, Status, Task, TaskOptions, Tasks, Wake, Worker};
 use crate::client::lock;
 use crate::error::{Error, Result};
@@ -9,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 fn encode(kind: &str, value: impl Serialize) -> Result<Bytes> {
     let invalid = |error| Error::Invalid(format!("cannot encode the {kind} as JSON: {error}"));
-    serde_json::to_vec(&value).map(Bytes::from).map_err(invalid)
+    serde_json::to_vec(&Finite(value)).map(Bytes::from).map_err(invalid)
 }
 
 /// Empty data counts as `null`.

@@ -26,6 +26,7 @@ mod crew;
 mod deletion;
 mod delivery;
 mod failure;
+mod finite;
 mod hold;
 mod inspection;
 mod job;

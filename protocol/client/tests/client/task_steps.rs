@@ -49,6 +49,30 @@ async fn parent_children_and_approval_share_one_slot() {
 }
 
 #[test]
+fn number_that_json_lacks_is_refused_at_any_depth() {
+    #[derive(serde::Serialize)]
+    enum Score {
+        Single(f32),
+        Range(f64, f64),
+        Named { value: Option<f64> },
+    }
+    let (server, _client, tasks) = bus();
+    let (_, worker) = worker(&server, slots(1));
+    let options = TaskOptions::new();
+    let submit = |score| tasks.submit_json("work", HashMap::from([("a", vec![score])]), &options);
+    for score in
+        [Score::Single(f32::NAN), Score::Range(0.0, f64::INFINITY), Score::Named { value: Some(f64::NAN) }]
+    {
+        let error = submit(score).error();
+        assert!(matches!(&error, Error::Invalid(text) if text.contains("not a finite number")), "{error}");
+    }
+    submit(Score::Named { value: None }).done();
+    let job = take(&worker);
+    assert_eq!(job.data(), r#"{"a":[{"Named":{"value":null}}]}"#);
+    assert!(matches!(job.complete_json(f64::NEG_INFINITY).error(), Error::Invalid(_)));
+}
+
+#[test]
 fn invalid_suspension_is_refused() {
     let (server, _client, tasks) = bus();
     let (_, worker) = worker(&server, slots(1));
