@@ -156,6 +156,8 @@ def test_busy_agent_reads_urgent_calls_first_and_expired_ones_never(server: Serv
                 calls.append(
                     asyncio.create_task(bus.registry.call("a", data, priority=priority, deadline=deadline))
                 )
+                # The server would rank the calls that it gets together.
+                await bus.registry.list_agents()
             await asyncio.sleep(0.6)
             await bus.registry.list_agents()
             assert [call.data for call in await agent.next_many()] == [b"fix", b"chore"]

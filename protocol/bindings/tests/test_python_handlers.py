@@ -5,6 +5,7 @@ import contextvars
 import ctypes
 import dataclasses
 import threading
+import time
 
 import pytest
 import ringbolt
@@ -108,6 +109,34 @@ def test_blocking_worker_has_one_thread_per_slot(client: Client) -> None:
         assert {task.result() for task in tasks} == {b"nobody"}
     assert len(threads) == 2
     wait_until(lambda: not any(thread.is_alive() for thread in threads))
+
+
+def test_blocking_worker_starts_no_job_that_was_canceled_before_its_thread_was_free(client: Client) -> None:
+    runs = []
+    may_go_on = threading.Event()
+
+    class Lingering(str):
+        """Keeps the slot's thread after the job has ended."""
+
+        __slots__ = ()
+
+        def __del__(self) -> None:
+            may_go_on.wait(30)
+
+    def handle(job: ringbolt.Job) -> str:
+        runs.append(job.id)
+        return Lingering()
+
+    with client.tasks.work("a", handle):
+        client.tasks.call("a", id="first")
+        task = client.tasks.submit("a", id="canceled")
+        wait_until(lambda: task.status().state == "working")
+        task.cancel()
+        # The notice to the worker has no confirmation.
+        time.sleep(0.5)
+        may_go_on.set()
+        client.tasks.call("a", id="last")
+    assert runs == ["first", "last"]
 
 
 class Row(ctypes.Structure):

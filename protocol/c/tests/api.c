@@ -4,6 +4,7 @@
 #include "expect.h"
 #include <poll.h>
 #include <pthread.h>
+#include <time.h>
 #include <unistd.h>
 
 #define OPTIONS(...) &(ringbolt_publish_options_t){sizeof(ringbolt_publish_options_t), __VA_ARGS__}
@@ -247,6 +248,55 @@ static void registry(void) {
     ringbolt_subscription_free(watch);
 }
 
+static ringbolt_subscription_t *register_agent(void) {
+    ringbolt_subscription_t *agent;
+    OK(ringbolt_agent_register(client, "{\"name\":\"scanner\",\"caps\":[\"ocr\"]}", &agent));
+    return agent;
+}
+
+static void *fail_a_call(void *agent) {
+    ringbolt_message_t *call;
+    ringbolt_header_t headers[] = {{"Nats-Service-Error", "no luck"}, {"Nats-Service-Error-Code", "400"}};
+    OK(ringbolt_next(agent, PATIENCE, &call));
+    OK(ringbolt_respond(client, call, NULL, 0, OPTIONS(.headers = headers, .header_count = 2)));
+    ringbolt_message_free(call);
+    return NULL;
+}
+
+static void error_of_an_agent_is_the_error_of_its_call(void) {
+    ringbolt_subscription_t *agent = register_agent();
+    pthread_t thread;
+    assert(!pthread_create(&thread, NULL, fail_a_call, agent));
+    EXPECT(API_ERROR, ringbolt_request(client, "$REG.call.ocr", NULL, 0, NULL, PATIENCE, &message));
+    assert(strstr(ringbolt_last_error(), "no luck"));
+    pthread_join(thread, NULL);
+    ringbolt_subscription_free(agent);
+}
+
+// Returns once the call waits in the agent's queue.
+static void send_call(const char *data, const ringbolt_publish_options_t *options) {
+    OK(ringbolt_publish(client, "$REG.call.ocr", data, strlen(data), options, NULL));
+    CONTAINS(ringbolt_registry_find(client, "{}", &string), "scanner");
+}
+
+static void agent_reads_urgent_calls_first(void) {
+    ringbolt_subscription_t *agent = register_agent();
+    send_call("chore", OPTIONS(.priority = RINGBOLT_PRIORITY_BACKGROUND));
+    send_call("fix", OPTIONS(.priority = RINGBOLT_PRIORITY_CRITICAL));
+    consume(next(agent), "fix");
+    consume(next(agent), "chore");
+    ringbolt_subscription_free(agent);
+}
+
+static void agent_reads_no_expired_call(void) {
+    ringbolt_subscription_t *agent = register_agent();
+    send_call("late", OPTIONS(.deadline_ns = (time(NULL) + 2) * 1000000000ull));
+    send_call("patient", NULL);
+    sleep(3);
+    consume(next(agent), "patient");
+    ringbolt_subscription_free(agent);
+}
+
 static void event_loop_sleeps_when_idle(void) {
     ringbolt_client_t *looped;
     ringbolt_event_t *event;
@@ -332,7 +382,9 @@ int main(int argc, char **argv) {
     ringbolt_string_free(string);
     bool has_run = RUN(messaging) || RUN(requests_across_threads) || RUN(bad_arguments) || RUN(streams) ||
                    RUN(buckets) || RUN(registry) || RUN(event_loop_sleeps_when_idle) || RUN(lost_server) ||
-                   RUN(busy_worker_does_not_hold_back_its_reply) || RUN(jobs) || RUN(occasional_poller);
+                   RUN(busy_worker_does_not_hold_back_its_reply) || RUN(jobs) || RUN(occasional_poller) ||
+                   RUN(error_of_an_agent_is_the_error_of_its_call) || RUN(agent_reads_urgent_calls_first) ||
+                   RUN(agent_reads_no_expired_call);
     ringbolt_client_free(client);
     return !has_run;
 }
