@@ -5,6 +5,7 @@ import re
 import shlex
 import signal
 import subprocess
+import time
 from pathlib import Path
 from subprocess import PIPE
 
@@ -131,6 +132,24 @@ def test_tasks_reach_each_outcome_without_memory_errors(server: Server, tmp_path
 def test_job_outlasts_the_wait_of_its_queue_without_a_call(server: Server, tmp_path: Path) -> None:
     program = build(SOURCES / "tests/tasks.c", tmp_path, "-g", "-no-pie", "-fsanitize=address")
     run(program, "long_job", server.address)
+
+
+def test_stopping_worker_keeps_its_job_and_takes_no_other_when_its_node_shuts_down(
+    cluster: list[Server], tmp_path: Path
+) -> None:
+    command = [build(SOURCES / "tests/tasks.c", tmp_path), "stopping_worker", cluster[0].address]
+    with ringbolt.connect(cluster[1].address) as staying:
+        with subprocess.Popen(command, stdin=PIPE, stdout=PIPE) as worker:
+            assert worker.stdout and worker.stdout.readline()
+            wait_until(lambda: not staying.registry.list_agents())
+            waiting = staying.tasks.submit("work")
+            cluster[0].process.terminate()
+            cluster[0].process.wait(60)
+            # Without a claim, the job would be back in its queue by now.
+            time.sleep(7)
+        assert (worker.returncode, waiting.status().state) == (0, "submitted")
+        with pytest.raises(ringbolt.TaskFailedError, match="no luck"):
+            staying.tasks.get("running").result(60)
 
 
 def test_worker_example_serves_python_through_a_restart_and_exits_on_ctrl_c(

@@ -8,7 +8,7 @@ import time
 
 import pytest
 import ringbolt
-from conftest import Server
+from conftest import Server, wait_until
 from ringbolt import Client, aio
 
 pytestmark = pytest.mark.both_wheels
@@ -57,6 +57,44 @@ def test_job_that_arrives_at_a_blocked_worker_runs_once(server: Server, client: 
             assert await (await bus.tasks.get("second")).result() == b"answer"
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("key", [None, "k"])
+def test_blocked_worker_keeps_its_job_when_its_node_shuts_down(
+    cluster: list[Server], key: str | None
+) -> None:
+    runs = []
+
+    def take_over(job: ringbolt.Job) -> None:
+        runs.append(job.id)
+
+    async def handle(job: aio.Job) -> None:
+        runs.append(job.id)
+        if job.id == "running":
+            # The loop has yet to read this job when its connection ends.
+            unread = staying.tasks.submit("a", id="unread")
+            wait_until(lambda: unread.status().state == "working")
+            with staying.tasks.work("a", take_over, concurrency=2):
+                cluster[0].process.terminate()
+                cluster[0].process.wait(60)
+                # Without a claim, the job would have gone to the other worker by now.
+                time.sleep(7)  # noqa: ASYNC251
+            raise ValueError(f"canceled: {job.canceled}")
+
+    async def main() -> None:
+        async with (
+            await aio.connect(cluster[0].address) as moving,
+            await moving.tasks.work("a", handle, concurrency=2, attempts=1),
+        ):
+            task = staying.tasks.submit("a", id="running", key=key)
+            with pytest.raises(ringbolt.TaskFailedError, match="canceled: False"):
+                await asyncio.to_thread(task.result, 60)
+            await asyncio.to_thread(staying.tasks.get("unread").result, 60)
+            assert await moving.tasks.call("a", id="later") == b""
+
+    with ringbolt.connect(cluster[1].address) as staying:
+        asyncio.run(main())
+    assert runs == ["running", "unread", "later"]
 
 
 @pytest.mark.parametrize(("looks", "result"), [(False, b"1"), (True, b"2")])

@@ -6,6 +6,7 @@ import signal
 import threading
 import time
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 
 import pytest
@@ -194,7 +195,8 @@ def test_first_result_wins_and_has_the_last_output(server: Server, has_second_wr
     asyncio.run(main())
 
 
-def test_worker_keeps_its_jobs_when_its_node_shuts_down(cluster: list[Server]) -> None:
+@pytest.mark.parametrize("state", ["working", "stopping"])
+def test_worker_keeps_its_jobs_when_its_node_shuts_down(cluster: list[Server], state: str) -> None:
     runs: list[str] = []
     may_end = threading.Event()
 
@@ -206,10 +208,14 @@ def test_worker_keeps_its_jobs_when_its_node_shuts_down(cluster: list[Server]) -
     with (
         ringbolt.connect(cluster[0].address) as moving,
         ringbolt.connect(cluster[1].address) as staying,
-        moving.tasks.work("a", handle, concurrency=2, attempts=1),
+        moving.tasks.work("a", handle, concurrency=2, attempts=1) as worker,
+        ThreadPoolExecutor() as pool,
     ):
         tasks = [staying.tasks.submit("a"), staying.tasks.submit("a", key="k")]
         wait_until(lambda: len(runs) == 2)
+        if state == "stopping":
+            pool.submit(worker.close, 100)
+            wait_until(lambda: not staying.registry.list_agents())
         with staying.tasks.work("a", handle, concurrency=2):
             cluster[0].process.terminate()
             cluster[0].process.wait(60)

@@ -176,6 +176,21 @@ static void long_job(void) {
     consume(message, "done");
 }
 
+// The node shuts down between the line of output and the end of the input.
+static void stopping_worker(void) {
+    OK(ringbolt_worker_start(worker_client, "work", "{\"concurrency\":2,\"attempts\":1}", &worker));
+    submit("{\"id\":\"running\",\"key\":\"k\"}");
+    take_job(1);
+    OK(ringbolt_worker_stop(worker));
+    puts("stopped");
+    fflush(stdout);
+    getchar();
+    assert(!ringbolt_job_is_canceled(job));
+    OK(ringbolt_job_fail(job, "no luck"));
+    ringbolt_job_free(job);
+    EXPECT(CLOSED, ringbolt_worker_next(worker, PATIENCE, &job));
+}
+
 int main(int argc, char **argv) {
     assert(argc == 3);
     ringbolt_options_t *options = ringbolt_options_new();
@@ -184,7 +199,7 @@ int main(int argc, char **argv) {
     OK(ringbolt_connect(argv[2], options, &client));
     OK(ringbolt_connect(argv[2], options, &worker_client));
     ringbolt_options_free(options);
-    bool has_run = RUN(outcomes) || RUN(long_job);
+    bool has_run = RUN(outcomes) || RUN(long_job) || RUN(stopping_worker);
     ringbolt_client_free(client);
     ringbolt_client_free(worker_client);
     ringbolt_worker_free(worker);

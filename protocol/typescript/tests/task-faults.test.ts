@@ -130,27 +130,31 @@ for (const fault of ["reconnect", "stall"]) {
   });
 }
 
-test("a worker keeps its jobs when its node shuts down", async (t) => {
-  const [leaving, staying] = await startCluster(t);
-  const { nc, bus } = await leaving.connect();
-  const { tasks } = (await staying.connect()).bus;
-  const gate = new Gate();
-  const runs: string[] = [];
-  const handle = async ({ id, signal }: Job): Promise<never> => {
-    runs.push(id);
-    await gate.passed;
-    throw new Error(`canceled: ${signal.aborted}`);
-  };
-  await bus.tasks.work("a", handle, { concurrency: 2, attempts: 1 });
-  const submitted = [await tasks.submit("a"), await tasks.submit("a", "", { key: "k" })];
-  await eventually(() => runs.length === 2);
-  await tasks.work("a", handle, { concurrency: 2 });
-  const moved = nextStatus(nc, "reconnect");
-  leaving.program?.child.kill("SIGTERM");
-  await moved;
-  // Without a claim, the jobs would have gone to the other worker by now.
-  await sleep(7000);
-  gate.open();
-  for (const task of submitted) await assert.rejects(task.result(), /canceled: false/);
-  assert.equal(runs.length, 2);
-});
+for (const state of ["running", "stopping"]) {
+  test(`a ${state} worker keeps its jobs when its node shuts down`, async (t) => {
+    const [leaving, staying] = await startCluster(t);
+    const { nc, bus } = await leaving.connect();
+    const { tasks } = (await staying.connect()).bus;
+    const gate = new Gate();
+    const runs: string[] = [];
+    const handle = async ({ id, signal }: Job): Promise<never> => {
+      runs.push(id);
+      await gate.passed;
+      throw new Error(`canceled: ${signal.aborted}`);
+    };
+    const worker = await bus.tasks.work("a", handle, { concurrency: 2, attempts: 1 });
+    const submitted = [await tasks.submit("a"), await tasks.submit("a", "", { key: "k" })];
+    await eventually(() => runs.length === 2);
+    const closed = state === "stopping" && worker.close({ timeout: 100_000 });
+    await tasks.work("a", handle, { concurrency: 2 });
+    const moved = nextStatus(nc, "reconnect");
+    leaving.program?.child.kill("SIGTERM");
+    await moved;
+    // Without a claim, the jobs would have gone to the other worker by now.
+    await sleep(7000);
+    gate.open();
+    for (const task of submitted) await assert.rejects(task.result(), /canceled: false/);
+    await closed;
+    assert.equal(runs.length, 2);
+  });
+}

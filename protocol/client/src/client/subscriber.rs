@@ -26,10 +26,7 @@ impl Client {
     /// Returns once the subscription is active on the server.
     pub async fn subscribe(&self, subscribe: impl Into<Subscribe>) -> Result<Subscriber> {
         let subscribe = subscribe.into();
-        let id = self.shared().change(|state| {
-            let queue = Queue::new(state.link.session.options().receive_buffer_bytes);
-            state.link.session.subscribe(subscribe).inspect(|&id| drop(state.queues.insert(id, queue)))
-        })?;
+        let id = self.shared().change(|state| add_subscription(state, subscribe))?;
         let subscriber = Subscriber { client: self.clone(), id };
         let active = self.shared().until(subscriber.topic(), |state| match state.queues.get_mut(&id)? {
             queue if queue.is_active => Some(Ok(())),
@@ -46,6 +43,14 @@ impl Client {
         group: impl AsRef<str>,
     ) -> Result<Subscriber> {
         self.subscribe(Subscribe::new(pattern.as_ref()).queue_group(group.as_ref())).await
+    }
+
+    /// Subscribes and unsubscribes in one write. The subscriber gets what the server sends in between.
+    pub(crate) fn subscribe_briefly(&self, subscribe: Subscribe) -> Result<Subscriber> {
+        let id = self.shared().change(|state| {
+            add_subscription(state, subscribe).inspect(|&id| state.link.session.unsubscribe(id))
+        })?;
+        Ok(Subscriber { client: self.clone(), id })
     }
 
     /// Sends a request and returns the first `count` replies, or as many as arrive in time.
@@ -140,6 +145,11 @@ impl Subscriber {
     fn topic(&self) -> Topic {
         Topic::Token(self.id.into())
     }
+}
+
+fn add_subscription(state: &mut State, subscribe: Subscribe) -> Result<u32> {
+    let queue = Queue::new(state.link.session.options().receive_buffer_bytes);
+    state.link.session.subscribe(subscribe).inspect(|&id| drop(state.queues.insert(id, queue)))
 }
 
 fn unless_closed<T>(item: Result<T>) -> Option<Result<T>> {

@@ -9,6 +9,7 @@ use super::request::{Request, is_denied, pause_after};
 use super::setup::NOT_ENABLED;
 use crate::client::{Subscriber, Topic, lock, race};
 use crate::error::{Error, Result};
+use crate::message::Subscribe;
 use ringbolt_protocol::tasks::Verb;
 use std::sync::Arc;
 
@@ -27,12 +28,21 @@ impl Crew {
         }
         self.configure(worker, options).await?;
         let slots = lock(&self.roster).slots().max(1);
-        let (group, name) = (names::group_of(&self.capability), names::encode(&self.name));
-        let group = format!("{group};ack;durable;task={name};slots={slots}");
-        let subject = names::job_subject(&self.capability);
-        let jobs = Arc::new(self.tasks.client.queue_subscribe(&subject, group).await?);
+        let jobs = Arc::new(self.tasks.client.subscribe(self.subscription(slots)).await?);
         lock(&self.roster).subscription = Some(jobs.clone());
         Ok(Membership { jobs, slots })
+    }
+
+    fn subscription(&self, slots: usize) -> Subscribe {
+        let (group, name) = (names::group_of(&self.capability), names::encode(&self.name));
+        Subscribe::new(names::job_subject(&self.capability))
+            .queue_group(format!("{group};ack;durable;task={name};slots={slots}"))
+    }
+
+    /// Joins the queue and leaves it at once, because only a connection that has joined can claim jobs.
+    fn visit(self: &Arc<Self>) -> Result<()> {
+        let (crew, jobs) = (self.clone(), self.tasks.client.subscribe_briefly(self.subscription(1))?);
+        self.tasks.client.spawn(async move { drop(crew.receive(&jobs).await) })
     }
 
     async fn configure(&self, worker: &WorkerOptions, options: &QueueOptions) -> Result<()> {
@@ -77,7 +87,7 @@ impl Crew {
                 self.unsubscribe();
                 std::future::pending().await
             };
-            let ended = race(self.receive(&membership), leave).await;
+            let ended = race(self.receive(&membership.jobs), leave).await;
             self.deliveries().iter().for_each(|delivery| delivery.drain(self));
             let has_left = lock(&self.roster).subscription.take().is_none();
             if ended != Error::Closed || !has_left {
@@ -90,9 +100,9 @@ impl Crew {
     }
 
     /// Returns why the subscription has ended.
-    async fn receive(self: &Arc<Self>, membership: &Membership) -> Error {
+    async fn receive(self: &Arc<Self>, jobs: &Subscriber) -> Error {
         loop {
-            let message = membership.jobs.receive().await;
+            let message = jobs.receive().await;
             match message.and_then(|message| Delivery::accept(self, message)) {
                 // Dropped jobs return after the queue's wait.
                 Ok(()) | Err(Error::SlowConsumer { .. }) => {}
@@ -112,7 +122,7 @@ impl Crew {
         }
     }
 
-    async fn follow_connection(&self) {
+    async fn follow_connection(self: &Arc<Self>) {
         let client = &self.tasks.client;
         let mut seen = self.connection();
         while client.session(|session| session.check_open()).is_ok() {
@@ -121,6 +131,10 @@ impl Crew {
                 (session.connection() != seen || session.is_closed()).then(|| session.connection())
             });
             seen = change.await;
+            if seen.is_some() && lock(&self.roster).should_end() {
+                // It fails only if the client has closed.
+                self.visit().ok();
+            }
             for delivery in self.deliveries() {
                 delivery.leave_connection(self, seen);
                 if delivery.is_left_over(seen) {

@@ -4,7 +4,7 @@ use crate::storage::{durable, registration, stream};
 use crate::support::*;
 use crate::tasks::{SECOND, slots, submit, submit_keyed, take, worker};
 use ringbolt_client::streams::DeliverPolicy;
-use ringbolt_client::tasks::{Failure, WorkerOptions};
+use ringbolt_client::tasks::{Failure, Worker, WorkerOptions};
 use ringbolt_client::*;
 use rustix::process::Signal;
 
@@ -43,8 +43,17 @@ fn lame_duck_moves_the_client_to_a_learned_address_without_loss() {
 
 #[test]
 fn worker_keeps_its_jobs_when_its_node_shuts_down() {
+    shut_down_the_node_of_a_worker([6, 7], |_| {});
+}
+
+#[test]
+fn stopping_worker_keeps_its_jobs_when_its_node_shuts_down() {
+    shut_down_the_node_of_a_worker([8, 9], |worker| worker.stop_within(600 * SECOND));
+}
+
+fn shut_down_the_node_of_a_worker(tests: [usize; 2], prepare: impl Fn(&Worker)) {
     let flags = ["--lame-duck-grace", "10m", "--lame-duck-time", "20m"];
-    for (test, stop) in [(6, Signal::USR2), (7, Signal::TERM)] {
+    for (test, stop) in tests.into_iter().zip([Signal::USR2, Signal::TERM]) {
         let nodes = cluster(3, test, &flags);
         let caller = client_of(&nodes[1].native);
         let tasks = caller.tasks();
@@ -53,6 +62,7 @@ fn worker_keeps_its_jobs_when_its_node_shuts_down() {
         eventually(|| client.server_info().unwrap().connect_urls.len() == 3);
         let (plain, keyed) = (submit(&tasks, "plain"), submit_keyed(&tasks, "keyed", "k"));
         let jobs = [take(&first), take(&first)];
+        prepare(&first);
         let (_idle, second) = worker(&nodes[2], slots(2));
         signal(&nodes[0], stop);
         eventually(|| client.statistics().connects == 2);

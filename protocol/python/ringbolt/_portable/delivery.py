@@ -261,7 +261,7 @@ class Delivery:
             self.check_hold()
             if self._is_lost:
                 return
-            if not (outcome.is_success or self._is_held()):
+            if not (outcome.is_success or self.is_held()):
                 # Without a claim, a failure would be about the job's next attempt.
                 if self.link.loop.time() >= self._claim_end():
                     return
@@ -297,16 +297,27 @@ class Delivery:
         self._extender = self.link.spawn(self._extend())
 
     def stand_in(self, session: Session, answers: Mapping[str, Message]) -> None:
-        """Extends the job from another thread. `answers` has what the blocked loop has yet to read."""
-        if self._is_lost or self._session is not session:
+        """Extends or claims the job from another thread. `answers` has what the loop has yet to read."""
+        if self._is_lost or not (self.is_held() or self._may_continue()):
             return
+        self._has_moved |= not self.is_held()
         inbox, sent = self._stand_in_extension
-        if (answer := answers.get(inbox)) and answer.status is None:
-            self._prolong(sent)
-        if (now := self.link.loop.time()) >= sent + self._lease / 3:
-            # Only a job with a key depends on the confirmation.
-            inbox = session.send_past_loop(self._latest.reply or "", EXTENSION, wants_reply=bool(self.key))
+        if answer := answers.get(inbox):
+            if answer.status == CLAIMED:
+                self._session = session
+            if answer.status in (None, CLAIMED) and self.is_held():
+                self._prolong(sent)
+        if (now := self.link.loop.time()) >= sent + self._interval():
+            # Only a claim, and a job with a key, depend on the confirmation.
+            wants_reply = bool(self.key) or not self.is_held()
+            subject = self._latest.reply or ""
+            inbox = session.send_past_loop(subject, EXTENSION, self._claim(), wants_reply)
             self._stand_in_extension = inbox, now
+
+    def is_held(self) -> bool:
+        """Whether the server has the job on a connection that has not ended."""
+        session = self._session
+        return session is not None and not session.wire.has_ended and not self.link.is_closed
 
     def dispose(self) -> None:
         self.owner.extensions.discard(self)
@@ -343,9 +354,14 @@ class Delivery:
             return outcome.block or more
         return outcome.block.removesuffix(b"\r\n") + more.partition(b"\r\n")[2]
 
-    def _is_held(self) -> bool:
-        session = self._session
-        return session is not None and session is self.link.session and session.wire.ended_at == math.inf
+    def _interval(self) -> float:
+        """The time between two extensions."""
+        return self._lease / 3 if self.is_held() else min(self._lease / 3, CLAIM_INTERVAL_SECONDS)
+
+    def _claim(self) -> bytes:
+        """The headers of an extension."""
+        run = self._latest.headers.get("Task-Run")
+        return header_block({"Nats-Task-Claim": run if self._has_moved else None})
 
     def _claim_end(self) -> float:
         """Until when the job waits for its claim, if the server of its connection has gone in order."""
@@ -362,7 +378,7 @@ class Delivery:
             # The handler has seen the lease run out, and a late confirmation cannot take that back.
             return False
         now = self.link.loop.time()
-        return now < self._held_until and (self._is_held() or now < self._claim_end())
+        return now < self._held_until and (self.is_held() or now < self._claim_end())
 
     def _prolong(self, sent: float) -> None:
         self._held_until = max(self._held_until, sent + self._lease)
@@ -393,19 +409,18 @@ class Delivery:
 
     async def _extend(self) -> None:
         now = self.link.loop.time
-        interval = self._lease / 3
-        due = self._arrival + interval
+        due = self._arrival + self._lease / 3
         while True:
             self.check_hold()
             if self._is_lost:
                 return
             sent = now()
-            self._has_moved |= not self._is_held()
+            self._has_moved |= not self.is_held()
             if sent >= due or self.owner.is_stopping or self._has_moved:
                 left = self._held_until - sent
-                longest = interval if self._is_held() else min(interval, CLAIM_INTERVAL_SECONDS)
+                longest = self._interval()
                 if await self._extend_once(min(left, longest) if left > 0 else longest):
-                    if self._is_held():
+                    if self.is_held():
                         self._prolong(sent)
                     due = sent + longest
                 else:
@@ -416,10 +431,9 @@ class Delivery:
     async def _extend_once(self, timeout: float) -> bool:
         """Returns whether the server has answered."""
         job = self._latest
-        claim = header_block({"Nats-Task-Claim": job.headers.get("Task-Run") if self._has_moved else None})
         try:
-            answer = checked(await self.link.exchange(job.reply or "", EXTENSION, claim, timeout))
-            if answer.status == CLAIMED:
+            answer = checked(await self.link.exchange(job.reply or "", EXTENSION, self._claim(), timeout))
+            if answer.status == CLAIMED and not self.is_held():
                 self._session = self.link.session
         except Error as error:
             if not has_status(error, GONE) or job is not self._latest:

@@ -1,4 +1,7 @@
-"""Keeps a client connected, and its subscriptions alive. Each reconnect starts a new Session."""
+"""Keeps a client connected, and its subscriptions alive. Each reconnect starts a new Session.
+
+The shared thread dials, so that a worker gets a new connection even while a handler blocks the client's loop.
+"""
 
 import asyncio
 import contextvars
@@ -6,6 +9,7 @@ import logging
 import random
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
+from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, TypeVar
 
@@ -23,6 +27,7 @@ from ..errors import (
 from .message import Message
 from .options import Address, Options, parse_address
 from .session import Receiver, Session
+from .thread import shared_thread
 from .wire import OldServerError
 
 T = TypeVar("T")
@@ -47,12 +52,19 @@ async def wait_for(event: asyncio.Event, seconds: float | None) -> None:
         await within(seconds, event.wait())
 
 
+def _dialed(dialing: Future[Session]) -> Session | None:
+    has_succeeded = dialing.done() and not dialing.cancelled() and dialing.exception() is None
+    return dialing.result() if has_succeeded else None
+
+
 class Link:
     loop: asyncio.AbstractEventLoop
 
     def __init__(self, addresses: list[Address], options: Options) -> None:
         self.options = options
         self.session: Session | None = None
+        # The session that was dialed last. It may not be open yet, or the loop may not have taken it.
+        self.newest: Session | None = None
         # That of the current or last server.
         self.info: dict[str, Any] = {}
         self.is_closed = False
@@ -68,6 +80,8 @@ class Link:
         self._thread: int | None = None
         self._addresses = addresses
         self._discovered: list[Address] = []
+        self._dialing: Future[Session] | None = None
+        self._dialing_lock = threading.Lock()
         self._failure: Error | None = None
         self._settled = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -111,6 +125,13 @@ class Link:
             await self._settled.wait()
         return self.session
 
+    def stand_in(self) -> None:
+        """Keeps the client connected from another thread, while its loop is blocked."""
+        if session := _dialed(self._dial_if_needed()):
+            session.wire.answer_ping()
+            for stand_in in self.stand_ins.copy():
+                stand_in(session)
+
     async def exchange(
         self, subject: str, data: bytes, block: bytes, timeout: float, grace: float = 0
     ) -> Message:
@@ -128,6 +149,11 @@ class Link:
         self.is_closed = True
         if self.session:
             self.session.end()
+        with self._dialing_lock:
+            if self._dialing:
+                self._dialing.cancel()
+        if self.newest:
+            self.newest.wire.abort()
         self._change(None)
         for task in self._tasks - {asyncio.current_task()}:
             task.cancel()
@@ -136,6 +162,8 @@ class Link:
         self.abort()
         if self._supervisor:
             await asyncio.wait([self._supervisor])
+        if self.newest:
+            await self.newest.wire.dispose()
 
     def _change(self, session: Session | None) -> None:
         self.session = session
@@ -149,11 +177,12 @@ class Link:
     async def _stay_connected(self) -> None:
         try:
             while not self.is_closed:
-                session = await self._dial()
+                session = await asyncio.wrap_future(self._dial_if_needed())
                 try:
                     if not self.is_closed and not session.ended.is_set():
                         session.on_end = lambda: self._change(None)
                         self.info = session.info
+                        session.start_pinging()
                         self._change(session)
                         await session.ended.wait()
                 except asyncio.CancelledError:
@@ -164,7 +193,6 @@ class Link:
                         await session.dispose()
                     raise
                 await session.dispose()
-                self._discover(session)
         except Error as error:
             self._failure = error
         finally:
@@ -178,7 +206,18 @@ class Link:
                 for duty in list(self.last_duties):
                     await duty()
 
-    async def _dial(self) -> Session:
+    def _dial_if_needed(self) -> Future[Session]:
+        """Any thread may call this."""
+        with self._dialing_lock:
+            last = _dialed(self._dialing) if self._dialing else None
+            if self._dialing is None or (last and last.wire.has_ended and not self.is_closed):
+                self._dialing = asyncio.run_coroutine_threadsafe(self._dial(last), shared_thread.start())
+            return self._dialing
+
+    async def _dial(self, last: Session | None) -> Session:
+        if last:
+            last.wire.abort()
+            self._discover(last)
         options = self.options
         is_first = not self.info
         addresses = list(dict.fromkeys(self._addresses + self._discovered))
@@ -197,7 +236,8 @@ class Link:
                     break
                 await asyncio.sleep(random.uniform(0, delay))
                 delay = min(2 * delay, options.reconnect_delay_max)
-            self.check_open()
+            if self.is_closed or self.loop.is_closed():
+                break
             try:
                 return await self._open(addresses[index])
             except Error as error:
@@ -208,11 +248,11 @@ class Link:
         raise failure
 
     async def _open(self, address: Address) -> Session:
-        session = Session(address, self.options)
+        self.newest = session = Session(address, self.options, self.loop)
         try:
             await session.open()
         except BaseException:
-            await session.dispose()
+            await session.wire.dispose()
             raise
         return session
 

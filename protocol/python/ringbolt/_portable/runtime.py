@@ -86,7 +86,7 @@ class Closing(Operation[None]):
             except Error as error:
                 LOG.warning("an unclosed ringbolt client may have lost messages: %s", error)
 
-        session = self.link.session
+        session = self.link.newest
         if session and self.link.loop.is_closed() and not self.link.is_inherited:
             session.wire.abort()
         self.link.call_soon(lambda: self.link.spawn(close()))
@@ -105,6 +105,7 @@ class Driver:
     def __init__(self, closing: Closing) -> None:
         self._link = closing.link
         self.start_closing = self.abandon = closing.detach
+        self.stand_in = self._link.stand_in
         _links.add(self._link)
         with suppress(RuntimeError):
             self._link.loop = asyncio.get_running_loop()
@@ -113,12 +114,6 @@ class Driver:
         if asyncio.get_running_loop() is not self._link.loop:
             raise RuntimeError("this client belongs to another event loop")
         return operation.start() if timeout is None else operation.run(timeout)
-
-    def stand_in(self) -> None:
-        if session := self._link.session:
-            session.wire.answer_ping()
-            for stand_in in self._link.stand_ins.copy():
-                stand_in(session)
 
     def spawn(self) -> None:
         if not self._link.has_thread:
@@ -137,7 +132,7 @@ def after_fork() -> None:
     shared_thread.forget()
     for link in links:
         link.is_inherited = True
-        if link.session and (socket := link.session.wire.socket) and not socket.is_closing():
+        if link.newest and (socket := link.newest.wire.socket) and not socket.is_closing():
             with open(os.devnull, "rb") as nothing:
                 os.dup2(nothing.fileno(), socket.get_extra_info("socket").fileno(), inheritable=False)
 

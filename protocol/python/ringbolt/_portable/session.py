@@ -43,14 +43,14 @@ class Receiver(NamedTuple):
 
 
 class Session:
-    def __init__(self, address: Address, options: Options) -> None:
+    def __init__(self, address: Address, options: Options, loop: asyncio.AbstractEventLoop) -> None:
         self.address = address
-        self.wire = Wire(address, options, self._receive)
+        self.wire = Wire(address, options, loop, self._receive)
         self.info: dict[str, Any] = self.wire.info
         self.ended = asyncio.Event()
         self.on_end: Callable[[], None] | None = None
         self._settings = options
-        self._loop = asyncio.get_running_loop()
+        self._loop = loop
         self._numbers = itertools.count(1)
         self._inbox = f"{options.inbox_prefix}.{secrets.token_hex(11)}"
         self._inbox_error: Error | None = None
@@ -76,8 +76,12 @@ class Session:
         return self.wire.is_congested
 
     async def open(self) -> None:
+        """Runs on the shared thread."""
         await self.wire.open()
-        self.listen(Receiver(f"{self._inbox}.*", self._on_reply, self._on_inbox_refused))
+        inbox = Receiver(f"{self._inbox}.*", self._on_reply, self._on_inbox_refused)
+        self.wire.write(sub_cmd(inbox.pattern, "", self._add(inbox)))
+
+    def start_pinging(self) -> None:
         self._pinger = self._loop.create_task(self._keep_pinging())
 
     def end(self) -> None:
@@ -99,10 +103,10 @@ class Session:
             task.cancel()
         await self.wire.dispose()
 
-    def send_past_loop(self, subject: str, data: bytes, *, wants_reply: bool = False) -> str:
+    def send_past_loop(self, subject: str, data: bytes, block: bytes = b"", wants_reply: bool = False) -> str:
         """Sends from another thread while the loop is blocked. Returns the subject of the reply, if any."""
         reply = f"{self._inbox}.{secrets.token_hex(8)}" if wants_reply else ""
-        self.wire.write(pub_cmd(subject, reply, data))
+        self.wire.write(_publication(subject, reply, block, data))
         return reply
 
     def send(self, subject: str, data: bytes, block: bytes = b"", reply: str = "") -> None:
@@ -110,7 +114,7 @@ class Session:
             raise InvalidError(
                 f"the message has {size} bytes, but the server takes at most {self.max_payload}"
             )
-        self._queue(hpub_cmd(subject, reply, block, data) if block else pub_cmd(subject, reply, data))
+        self._queue(_publication(subject, reply, block, data))
 
     async def exchange(
         self, subject: str, data: bytes, block: bytes, timeout: float, grace: float = 0
@@ -142,10 +146,14 @@ class Session:
             del self._requests[inbox]
 
     def listen(self, receiver: Receiver, group: str = "") -> int:
-        number = next(self._numbers)
-        self._receivers[number] = receiver
+        number = self._add(receiver)
         self._queue(sub_cmd(receiver.pattern, group, number))
         return number
+
+    def listen_briefly(self, receiver: Receiver, group: str) -> None:
+        """Subscribes and unsubscribes in one write, on any thread. The receiver gets what comes between."""
+        number = self._add(receiver)
+        self.wire.write(sub_cmd(receiver.pattern, group, number) + unsub_cmd(number, 0))
 
     def stop_listening(self, number: int) -> asyncio.Future[Error | None]:
         """The future ends after the messages in transit."""
@@ -162,6 +170,11 @@ class Session:
         if self.ended.is_set():
             self._settle_ping(_lost())
         return pong
+
+    def _add(self, receiver: Receiver) -> int:
+        number = next(self._numbers)
+        self._receivers[number] = receiver
+        return number
 
     async def _await_arrival(self, reply: asyncio.Future[Message], seconds: float) -> None:
         signs: list[asyncio.Future[Any]] = [reply, self.ping()]
@@ -268,6 +281,10 @@ class Session:
             for subject, reply in self._requests.values():
                 if subject.lower() == violation[2] and not reply.done():
                     reply.set_exception(_denial(action, subject))
+
+
+def _publication(subject: str, reply: str, block: bytes, data: bytes) -> bytes:
+    return hpub_cmd(subject, reply, block, data) if block else pub_cmd(subject, reply, data)
 
 
 def _denial(action: str, subject: str) -> RefusedError:

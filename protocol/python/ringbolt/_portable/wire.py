@@ -69,9 +69,15 @@ class _Parser(Parser):
 
 
 class Wire(nats.aio.client.Client):
-    """`receive` runs on the loop that creates the wire. Any thread may use the members that are not async."""
+    """`receive` runs on the loop `owner`. Any thread may use the members that are not async."""
 
-    def __init__(self, address: Address, options: Options, receive: Callable[[Input], None]) -> None:
+    def __init__(
+        self,
+        address: Address,
+        options: Options,
+        owner: asyncio.AbstractEventLoop,
+        receive: Callable[[Input], None],
+    ) -> None:
         super().__init__()
         self.info: dict[str, Any] = {}
         self.received_bytes = 0
@@ -81,7 +87,7 @@ class Wire(nats.aio.client.Client):
         self._address = address
         self._settings = options
         self._receive = receive
-        self._owner = asyncio.get_running_loop()
+        self._owner = owner
         self._loop = shared_thread.start()
         # Guards the two queues, their sizes and `_is_delivering`.
         self._lock = threading.Lock()
@@ -106,6 +112,10 @@ class Wire(nats.aio.client.Client):
     @property
     def is_congested(self) -> bool:
         return self._unsent_bytes > BACKLOG_BYTES
+
+    @property
+    def has_ended(self) -> bool:
+        return self.ended_at < math.inf
 
     async def open(self) -> None:
         await self._run(self._open())

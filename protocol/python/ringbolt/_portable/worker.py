@@ -44,9 +44,10 @@ class Worker:
         if len(check_text("worker name", name).encode()) > NAME_BYTES_MAX:
             raise InvalidError(f"worker name {name!r} must have at most {NAME_BYTES_MAX} bytes")
         self._concurrency = concurrency
-        group = f"task-{capability.replace('.', '~')};ack;durable;task={encode(name)};slots={concurrency}"
+        queue = f"task-{capability.replace('.', '~')}"
+        self._group = f"{queue};ack;durable;task={encode(name)};slots={concurrency}"
         self._subject = f"$TASK.job.{capability}"
-        self._jobs = Subscription(link, Receiver(self._subject, self._receive, self._fail), group)
+        self._jobs = Subscription(link, Receiver(self._subject, self._receive, self._fail), self._group)
         self._presence = Keeper(link, {"name": name, "caps": [capability], "meta": {"task_worker": True}})
         self._all: set[Delivery] = set()
         self._waiting: list[Delivery] = []
@@ -62,6 +63,7 @@ class Worker:
         self._failure: Error | None = None
         # When to extend each job that a blocked loop has yet to read, by its reply subject.
         self._unread_due: dict[str, float] = {}
+        self._visited: Session | None = None
 
     async def start(self) -> None:
         try:
@@ -161,6 +163,7 @@ class Worker:
 
     def _stand_in(self, session: Session) -> None:
         """Also extends the jobs that arrive meanwhile, which would otherwise run here and elsewhere."""
+        self._visit(session)
         unread = session.wire.unread()
         answers = {message.subject: message for message in unread}
         for delivery in self._all.copy():
@@ -175,12 +178,26 @@ class Worker:
                     due = now + lease_of(job) / 10
                 self._unread_due[job.reply] = due
 
+    def _visit(self, session: Session) -> None:
+        """Joins the queue and leaves it at once, because only a connection that has joined can claim jobs."""
+
+        def hand_back(job: Message) -> None:
+            if job.reply:
+                session.send(job.reply, HANDED_BACK.data, HANDED_BACK.block)
+
+        if session is not self._visited and not all(own.is_held() for own in self._all.copy()):
+            self._visited = session
+            session.listen_briefly(Receiver(self._subject, hand_back, lambda _: None), self._group)
+
     def _receive(self, message: Message) -> None:
         if message.reply is None and "Task-Stop" in message.headers:
             for delivery in list(self._all):
                 delivery.stop(message.headers.get("Task-Delivery", ""), message.headers["Task-Stop"])
         elif message.reply is None or not message.reply.startswith(ACK_PREFIX):
             self._fail(ProtocolError("a job cannot be acknowledged; connect workers to a ringbolt server"))
+        elif self.link.session and self.link.session.wire.has_ended:
+            # The job has waited for a blocked loop without a claim, and may be with another worker.
+            return
         elif not self._is_drained and not self._adopt(message):
             try:
                 delivery = Delivery(self, message)
@@ -267,6 +284,8 @@ class Worker:
     def _on_link_change(self) -> None:
         for delivery in list(self._all):
             delivery.check_hold()
+        if self.is_stopping and self.link.session:
+            self._visit(self.link.session)
         self._changed.set()
 
     def _fail(self, error: Error) -> None:
@@ -277,6 +296,9 @@ class Worker:
         if not self.is_stopping:
             self.is_stopping = True
             self.link.spawn(self._leave())
+            # The subscription may not have followed a reconnect yet.
+            if self.link.session:
+                self._visit(self.link.session)
 
     def _stop_within(self, timeout: float) -> None:
         self._stop()

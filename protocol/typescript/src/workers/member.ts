@@ -1,7 +1,7 @@
 // A worker's membership of an ack group, from joining to its last job.
 
 import { deferred, type Msg, type Subscription } from "@nats-io/nats-core";
-import type { ConnectionEvent } from "../core/connection.js";
+import type { ConnectionEvent, Subscriber } from "../core/connection.js";
 import { describe, isDenial, RingboltError } from "../core/errors.js";
 import { header } from "../core/headers.js";
 import { ignore, type Limit, limitOf, until, type WaitOptions, within } from "../core/time.js";
@@ -106,11 +106,25 @@ export class Member implements Worker {
   }
 
   async #subscribe(limit: Limit): Promise<void> {
-    const { connection, subject, group } = this.#role;
-    const receive = (message: Msg): void => this.#receive(message);
-    const fail = (error: Error): void => this.#fail(error);
-    this.#subscription = await connection.subscribeConfirmed({ subject, queue: group, receive, fail }, limit);
+    this.#subscription = await this.#role.connection.subscribeConfirmed(this.#subscriber(), limit);
     if (this.#stopping.signal.aborted) this.#subscription.unsubscribe();
+  }
+
+  #subscriber(): Subscriber {
+    const { subject, group: queue } = this.#role;
+    return {
+      subject,
+      queue,
+      receive: (message) => this.#receive(message),
+      fail: (error) => this.#fail(error),
+    };
+  }
+
+  /** Joins the queue and leaves it at once, because only a connection that has joined can claim jobs. */
+  #visit(): void {
+    const { connection, hasTasks } = this.#role;
+    if (!hasTasks || this.#slots.isEmpty || connection.epoch === undefined || connection.isClosing) return;
+    void connection.drain(connection.subscribe(this.#subscriber()));
   }
 
   #receive(message: Msg): void {
@@ -140,6 +154,8 @@ export class Member implements Worker {
       this.#fail(closure);
     } else if (closure) {
       void this.#stop();
+    } else if (event === "connected" && this.#stopping.signal.aborted) {
+      this.#visit();
     } else if (event === "disconnected" && this.#subscription) {
       // nats.js would subscribe again, but would not notice if the server refused.
       this.#subscription.unsubscribe();
@@ -177,6 +193,8 @@ export class Member implements Worker {
   async #stop(): Promise<void> {
     if (this.#stopping.signal.aborted) return;
     this.#stopping.abort();
+    // The worker may not have rejoined since a reconnect.
+    if (this.#hasJoined && !this.#subscription) this.#visit();
     await Promise.all([
       this.#subscription && this.#role.connection.drain(this.#subscription),
       this.#role.onStop?.(),
