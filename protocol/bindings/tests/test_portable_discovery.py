@@ -26,6 +26,7 @@ def test_address_in_the_unencrypted_greeting_gets_no_login(tmp_path: Path, offer
     context.load_cert_chain(tmp_path / "certs/server.pem", tmp_path / "certs/server-key.pem")
     addresses: dict[str, str] = {}
     dialed: list[str] = []
+    has_connected = asyncio.Event()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Accepts the first login, and closes every connection."""
@@ -36,7 +37,7 @@ def test_address_in_the_unencrypted_greeting_gets_no_login(tmp_path: Path, offer
             await writer.start_tls(context)
             await reader.readuntil(b"PING\r\n")
             writer.write(b"PONG\r\n")
-            await reader.readuntil(b"SUB ")
+            await has_connected.wait()
         writer.transport.abort()
 
     async def main() -> None:
@@ -45,6 +46,7 @@ def test_address_in_the_unencrypted_greeting_gets_no_login(tmp_path: Path, offer
             addresses[name] = "{}:{}".format(*listener.sockets[0].getsockname())
         options = {"tls_ca_file": tmp_path / "certs/ca.pem", "connection_timeout": 60, "max_reconnects": 4}
         async with given, named, await aio.connect(f"tls://a:b@{addresses['given']}", **options):
+            has_connected.set()
             while len(dialed) < 5:
                 await asyncio.sleep(0.01)
         assert set(dialed) == {addresses["given"]}
