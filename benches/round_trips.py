@@ -106,9 +106,14 @@ def shards_used(options: argparse.Namespace, system: System, folder: Path) -> Ro
     command += ["--warm-up=200ms", f"--duration={2000 * options.seconds:.0f}ms"]
     command += ["--server-flags=--shards 16 --oversubscribe yes --wait efficient"]
     environment = os.environ | {"RINGBOLT_SERVER": str(system.program)}
-    while system.name != NATS:
-        run = subprocess.run(command, capture_output=True, text=True, env=environment, check=False)
+
+    def measure(workload: str) -> float:
+        words = [*command, f"--workload={workload}"]
+        run = subprocess.run(words, capture_output=True, text=True, env=environment, check=False)
         used = re.search(r"shards +([\d.]+) +of 16 used", run.stdout)
         if run.returncode or not used:
             raise ValueError(f"the generator failed:\n{run.stdout}{run.stderr}")
-        yield {"16 busy connections: shards used, of 16": float(used[1])}
+        return float(used[1])
+
+    while system.name != NATS:
+        yield {f"16 busy connections, {name}: shards used, of 16": measure(name) for name in ("request", "pubsub")}
