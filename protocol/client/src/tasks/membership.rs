@@ -42,7 +42,11 @@ impl Crew {
     /// Joins the queue and leaves it at once, because only a connection that has joined can claim jobs.
     fn visit(self: &Arc<Self>) -> Result<()> {
         let (crew, jobs) = (self.clone(), self.tasks.client.subscribe_briefly(self.subscription(1))?);
-        self.tasks.client.spawn(async move { drop(crew.receive(&jobs).await) })
+        self.tasks.client.spawn(async move {
+            // After the worker's end, nobody would run a job, and it would be extended for ever.
+            let ended = async { drop(crew.until(|roster| roster.has_ended().then_some(())).await) };
+            race(ended, async { drop(crew.receive(&jobs).await) }).await;
+        })
     }
 
     async fn configure(&self, worker: &WorkerOptions, options: &QueueOptions) -> Result<()> {

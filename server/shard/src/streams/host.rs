@@ -654,6 +654,12 @@ impl Host for ShardHost<'_, '_> {
             && self.state.match_set.peers.of(None).iter().any(|peer| peer.link.node == Some(node))
     }
 
+    fn has_interest_behind_gateway(&mut self, account: &str, subject: &str) -> bool {
+        let Some(&account) = self.state.accounts.get(account) else { return false };
+        self.match_subject(account, subject)
+            && self.state.match_set.peers.all().iter().any(|peer| peer.link.is_gateway())
+    }
+
     fn steps(&mut self) -> usize {
         debug_assert!(self.turn.is_unbounded(), "streams have their own budget");
         (self.turn.taken() - std::mem::replace(&mut self.steps_reported, self.turn.taken())) as usize

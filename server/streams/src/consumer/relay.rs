@@ -24,13 +24,13 @@ impl Relay {
 
     /// Whether the client has left the node, or the node has failed. The client may already be subscribed
     /// elsewhere, so the interest of the whole cluster does not show that. A relay also ends if its receiver
-    /// has never been on that node. Behind a gateway, each node learns of the receiver at its own time, and
-    /// the relay's node would drop the first deliveries.
+    /// is behind a gateway. Each node learns of such a receiver at its own time, so the relay's node could
+    /// drop the first deliveries.
     pub(super) fn has_ended(&mut self, account: &str, turn: &mut Turn<'_>) -> bool {
         let is_subscribed = turn.host.has_interest_on(self.node, account, &self.reply.subject);
         let was_subscribed = std::mem::replace(&mut self.was_subscribed, is_subscribed);
-        let is_elsewhere =
-            !is_subscribed && (was_subscribed || turn.host.has_named_receiver(account, &self.reply.subject));
+        let is_elsewhere = !is_subscribed
+            && (was_subscribed || turn.host.has_interest_behind_gateway(account, &self.reply.subject));
         let view = &turn.common.network.view;
         is_elsewhere || view.changes(self.node) != self.node_changes || view.is_down(self.node)
     }

@@ -270,6 +270,12 @@ pub trait Host {
         self.reach(Address::new(account, subject)) != Reach::Nobody
     }
 
+    /// Whether another cluster has announced a subscription that matches the subject.
+    #[doc(hidden)]
+    fn has_interest_behind_gateway(&mut self, _account: &str, _subject: &str) -> bool {
+        false
+    }
+
     /// Returns the budget steps that the host has spent since the previous call.
     fn steps(&mut self) -> usize;
 

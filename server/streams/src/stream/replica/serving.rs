@@ -123,6 +123,8 @@ impl Stream {
             && self.log.committed().is_none()
             && self.log.offered().is_none()
             && !self.log.has_open_entry()
+            && self.snapshots.is_empty()
+            && self.restore.is_none()
             && self.cluster.as_ref().is_some_and(|cluster| {
                 let needs_review = cluster.group.as_ref().is_some_and(|group| group.leading.needs_review);
                 cluster.reads.is_empty() && cluster.leads() == cluster.tenure.is_some() && !needs_review

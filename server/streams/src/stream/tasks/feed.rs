@@ -313,7 +313,13 @@ impl Feed {
         let mut erasures_due = self.tombstones.expire(site);
         if !self.erasures.is_empty() {
             let due = self.erasures.serve(site, |erasure, progress, site| {
-                ready!(erasure::close_tenant(erasure, progress, &mut self.tombstones, site));
+                if !erasure.tenant.is_empty() {
+                    ready!(self.tombstones.close_tenant(
+                        (&erasure.tenant, ""),
+                        &mut progress.closed_at,
+                        site
+                    ));
+                }
                 let settled = self.settled.iter().copied().chain(releases.waiting());
                 erasure::erase(erasure, progress, (self.reporter.as_mut(), self.consumer), settled, site)
             });

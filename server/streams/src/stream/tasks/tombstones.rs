@@ -122,6 +122,26 @@ impl Tombstones {
         }
     }
 
+    /// Adds a tenant's tombstone once, and notes the number of that proposal in `closed_at`. Is ready when the
+    /// earlier commands are applied, so that a search finds all that the tenant has in this stream.
+    pub fn close_tenant(
+        &mut self,
+        (tenant, capability): (&str, &str),
+        closed_at: &mut Option<u64>,
+        site: &mut Site<'_, '_>,
+    ) -> Poll<()> {
+        // On a full disk, the tombstone would block the purges behind it.
+        if closed_at.is_none() && !site.conditions.lacks_log_space() {
+            self.add_name((TENANT, tenant, capability), site);
+            *closed_at = Some(site.log.proposed);
+        }
+        if closed_at.is_some_and(|command| site.log.has_applied(command)) {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    }
+
     /// Removes the oldest tombstones if they are due. Returns when to call this again.
     pub fn expire(&mut self, site: &mut Site<'_, '_>) -> Option<u64> {
         let now = site.turn.clock.now;

@@ -155,6 +155,14 @@ fn a_deletion_that_cannot_tell_the_descendants_of_a_child_is_refused() {
 }
 
 #[test]
+fn a_distant_descendant_does_not_hinder_a_deletion_that_names_it() {
+    for mut fleet in Fleet::each_with_worker(4) {
+        add_chain_with_a_long_gap(&mut fleet);
+        assert_eq!(fleet.delete_list(&[CANCEL], &list_of(&["t1", "t20"])), (2, vec![]));
+    }
+}
+
+#[test]
 fn unknown_ids_in_a_list_share_one_search() {
     for mut fleet in Fleet::each_with_worker(4) {
         let fleet = &mut fleet;

@@ -6,11 +6,9 @@
 use std::task::{Poll, ready};
 
 use super::reporter::Reporter;
-use crate::base::task_protocol::TENANT;
 use crate::base::task_relay::{Erasure, JobName, Report};
 use crate::machine::command::Command;
 use crate::stream::tasks::site::{Site, read};
-use crate::stream::tasks::tombstones::Tombstones;
 use crate::stream::waiters::Waiter;
 
 /// The first exchange with the ledger brings the jobs that were on their way. The second brings the orders
@@ -32,7 +30,7 @@ pub struct Progress {
     /// The proposal number of the removal of the tenant's bookmark.
     limits_command: u64,
     /// The proposal number of the last command before the tenant's limits were refused.
-    closed_at: Option<u64>,
+    pub closed_at: Option<u64>,
 }
 
 impl Progress {
@@ -78,24 +76,6 @@ impl Progress {
         }
         Poll::Ready(())
     }
-}
-
-/// Refuses late requests for a deleted tenant's limits. Is ready once the earlier ones are applied, so that
-/// their limits can be found.
-pub(super) fn close_tenant(
-    erasure: &Erasure,
-    progress: &mut Progress,
-    tombstones: &mut Tombstones,
-    site: &mut Site<'_, '_>,
-) -> Poll<()> {
-    if erasure.tenant.is_empty() {
-        return Poll::Ready(());
-    }
-    let closed_at = *progress.closed_at.get_or_insert_with(|| {
-        tombstones.add_name((TENANT, &erasure.tenant, ""), site);
-        site.log.proposed
-    });
-    if site.log.has_applied(closed_at) { Poll::Ready(()) } else { Poll::Pending }
 }
 
 /// `settled` are the jobs that the consumer is done with, and whose removal is not in the log yet.

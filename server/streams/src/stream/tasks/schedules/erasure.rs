@@ -4,7 +4,6 @@ use std::task::{Poll, ready};
 
 use super::firings::{Firings, may_submit_again, report};
 use super::plan::{FIRING, PLAN, UNREADABLE, split, subject, tenant_of};
-use crate::base::task_protocol::TENANT;
 use crate::base::task_relay::Erasure;
 use crate::stream::tasks::erasures::{is_protected, release};
 use crate::stream::tasks::site::{Site, read_in_order};
@@ -34,14 +33,7 @@ pub fn erase(
     if erasure.tenant.is_empty() {
         return Poll::Ready(());
     }
-    let closed_at = *progress.closed_at.get_or_insert_with(|| {
-        tombstones.add_name((TENANT, &erasure.tenant, &erasure.capability), site);
-        site.log.proposed
-    });
-    // The search must find a plan that is still in the log.
-    if !site.log.has_applied(closed_at) {
-        return Poll::Pending;
-    }
+    ready!(tombstones.close_tenant((&erasure.tenant, &erasure.capability), &mut progress.closed_at, site));
     loop {
         if let Some((key, plan, command)) = &progress.removed {
             let messages = &site.machine.messages;

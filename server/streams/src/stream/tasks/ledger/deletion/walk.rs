@@ -196,7 +196,10 @@ impl Ledger {
             } else if deletion.is_surveying() {
                 // A distant descendant names only its nearest ancestors and the first of its family.
                 let Found { name: first, family, .. } = &deletion.path[0];
-                deletion.families.extend(*family);
+                if let Some(family) = *family {
+                    let earliest = deletion.families.entry(family).or_insert(first.origin);
+                    *earliest = first.origin.min(*earliest);
+                }
                 for gap in [Ancestor::new(&parent, origin), Ancestor::new(&first.id, first.origin.max(1))] {
                     deletion.gaps_of_root.extend(deletion.gaps.insert(gap).then_some(gap));
                 }
@@ -286,13 +289,14 @@ impl Deletion {
         };
         if self.selects(&submission) {
             self.roots.push(id);
-        } else if ready!(self.may_select(&submission, site)) {
+        } else if self.selection.get(&id).is_none() && ready!(self.may_select(&submission, site)) {
             let text = format!(
                 "too many generations have expired to tell whether task {:?} is a descendant: delete that task \
                  first, or the first task of its family",
                 decode(id.as_bytes())
             );
-            self.root = id;
+            // No listed task could be spared instead, so this ends the whole deletion.
+            self.root.clear();
             return Poll::Ready(Err(Refusal::new(412, text)));
         }
         self.next_record += 1;
@@ -303,7 +307,10 @@ impl Deletion {
     fn may_select(&self, submission: &Submission, site: &Site<'_, '_>) -> Poll<bool> {
         let is_distant_relative = !self.is_of_tenant()
             && submission.ancestors.len() >= NAMED_ANCESTORS_MAX
-            && submission.family().is_some_and(|family| self.families.contains(&family));
+            && submission
+                .family()
+                .and_then(|family| self.families.get(&family))
+                .is_some_and(|&root| root <= submission.origin);
         Poll::Ready(
             is_distant_relative && ready!(site.machine.task_record(&submission.parent, SUBMITTED)).is_none(),
         )
