@@ -24,7 +24,11 @@ impl Filter {
                 // An oversized pattern is treated as a literal. Matching it against every subject would let a
                 // client cause unbounded work.
                 _ if pattern.len() > PATTERN_BYTES_MAX => filter.literals.push(pattern.to_owned()),
-                _ if is_literal(pattern) => filter.literals.push(pattern.to_owned()),
+                // As in nats-server, `>` is a wildcard only at the end. A purge of `user.>.name` would
+                // otherwise remove every user.
+                _ if is_literal(pattern) || pattern.split_inclusive('.').any(|token| token == ">.") => {
+                    filter.literals.push(pattern.to_owned());
+                }
                 _ => filter.wildcards.push(pattern.to_owned()),
             }
         }

@@ -296,3 +296,19 @@ fn filters_find_what_a_scan_finds_before_while_and_after_subjects_are_sorted() {
     println!("{queries:?}");
     assert!(queries.values().sum::<usize>() < 600 || queries.len() == 3, "{queries:?}");
 }
+
+#[test]
+fn a_filter_with_a_token_after_its_full_wildcard_matches_nothing() {
+    let mut world = World::with(json!({}));
+    for subject in ["S.1.name", "S.1.mail", "S.2.mail"] {
+        world.publish(subject, "", "value");
+    }
+    for filter in ["S.>.mail", ">.mail", "S.*.>.>", "S.>."] {
+        assert_eq!(world.must("STREAM.PURGE.S", json!({ "filter": filter }))["purged"], 0, "{filter}");
+        let info = world.must("STREAM.INFO.S", json!({ "subjects_filter": filter }));
+        assert_eq!((&info["state"]["subjects"], &info["state"]["messages"]), (&Value::Null, &json!(3)));
+        for selector in ["last_by_subj", "next_by_subj"] {
+            assert!(world.api("STREAM.MSG.GET.S", json!({ selector: filter }))["message"].is_null());
+        }
+    }
+}
