@@ -6,6 +6,7 @@ mod limits;
 mod pause_log;
 mod provenance;
 mod reporter;
+mod stalls;
 mod start_log;
 
 use std::collections::VecDeque;
@@ -17,6 +18,7 @@ use ringbolt_protocol::headers;
 
 use self::pause_log::PauseLog;
 use self::reporter::Reporter;
+use self::stalls::StallWatch;
 use self::start_log::StartLog;
 use super::erasures::Erasures;
 use super::request::Sent;
@@ -73,6 +75,7 @@ pub struct Feed {
     removal: Option<Removal>,
     /// The held keys are those of an earlier session, or of records that no longer exist.
     has_stale_keys: bool,
+    stalls: StallWatch,
     starts: StartLog,
     pauses: PauseLog,
     erasures: Erasures<erasure::Progress>,
@@ -94,6 +97,7 @@ impl Feed {
             release_at: None,
             removal: None,
             has_stale_keys: false,
+            stalls: StallWatch::default(),
             starts: StartLog::default(),
             pauses: PauseLog::default(),
             erasures: Erasures::default(),
@@ -200,6 +204,11 @@ impl Feed {
 
     /// Carries out the ledger's orders. Returns whether more are waiting.
     pub fn obey(&mut self, site: &mut Site<'_, '_>) -> bool {
+        self.stalls.check(site);
+        if self.stalls.doubts_leadership(site) {
+            let until = Some(site.turn.clock.now + HOLD_NANOS);
+            self.change_jobs(site.machine, |jobs| jobs.held_until = jobs.held_until.max(until));
+        }
         self.starts.confirm(self.consumer, site);
         self.pauses.load(self.consumer, site);
         if !self.tombstones.is_loaded() && site.run(STEPS, |site| self.tombstones.load(site)).is_some() {
@@ -351,7 +360,15 @@ impl Feed {
         } else {
             self.starts.serve(self.consumer, site)
         };
-        earliest([due, self.release_at, starts_due, erasures_due, self.pauses.serve(self.consumer, site)])
+        let due = earliest([
+            due,
+            self.release_at,
+            starts_due,
+            erasures_due,
+            self.pauses.serve(self.consumer, site),
+        ]);
+        self.stalls.expect_turn(due, now);
+        due
     }
 
     /// A queue that the ledger cannot reach starts no job, because its tasks may be canceled or deleted.
@@ -422,13 +439,15 @@ impl Feed {
     }
 
     fn on_confirmations(&self, reporter: &mut Reporter, site: &mut Site<'_, '_>) {
+        let is_unsure = self.stalls.doubts_leadership(site);
         let machine = &mut *site.machine;
         let session = &reporter.session;
         let confirmed = reporter.notes.iter().take_while(|&&batch| session.is_confirmed(batch)).count();
         let is_reconciled = reporter.listed_in.is_some_and(|batch| session.is_confirmed(batch));
         reporter.notes.drain(..confirmed);
         // No job starts while its records or its progress cannot be stored.
-        let must_hold = site.conditions.lacks_log_space() || reporter.listed_in.is_some() && !is_reconciled;
+        let must_hold =
+            is_unsure || site.conditions.lacks_log_space() || reporter.listed_in.is_some() && !is_reconciled;
         let has_change = confirmed > 0 || must_hold || self.jobs(machine).held_until.is_some();
         let may_resume = has_change
             && self.change_jobs(machine, |jobs| {

@@ -95,6 +95,29 @@ fn a_deletion_in_the_socket_of_a_stalled_node_spares_the_task_that_follows_its_r
 }
 
 #[test]
+fn a_queue_that_wakes_from_a_stall_sends_no_job_of_a_task_that_was_deleted_meanwhile() {
+    for world in World::each(2) {
+        let fleet = &mut Fleet::new(world, 3);
+        fleet.configure(&["Task-Ack-Wait: 5s", "Task-Backoff: 10ms..100ms"]);
+        let [_, host] = fleet.separate_leaders();
+        fleet.avoid(host);
+        let worker = fleet.connect_to(host);
+        fleet.write(worker, "SUB $TASK.job.c task-c;ack;durable;task=w;slots=3 jobs\r\n");
+        let count_jobs = |fleet: &mut Fleet, nanos| {
+            fleet.pass(nanos);
+            fleet.read(worker).iter().filter(|job| job.body == "echo").count()
+        };
+        fleet.submit("t", &[], "echo");
+        assert_eq!(count_jobs(fleet, SECOND), 1);
+        // The node does not hear of its successor at once.
+        fleet.site.stall(host, 8 * SECOND);
+        (0..3).for_each(|other| fleet.site.cut(other, host));
+        assert_eq!(fleet.delete(&[SELECTORS[0], CANCEL]), 1);
+        assert_eq!(count_jobs(fleet, 20 * SECOND), 0);
+    }
+}
+
+#[test]
 fn a_deletion_with_an_identity_is_made_once_wherever_its_copy_has_waited() {
     for mut fleet in clusters(2) {
         let fleet = &mut fleet;
