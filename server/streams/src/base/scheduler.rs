@@ -1,17 +1,13 @@
 //! A round-robin queue of ready items, and timers for items that become ready later.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::hash::Hash;
-
-use foldhash::fast::FixedState;
-use hashbrown::HashMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 #[derive(Debug, Default)]
 pub struct Scheduler<K> {
     ready: VecDeque<K>,
     /// Ordered by due time. All times are monotonic nanoseconds.
     timers: BTreeSet<(u64, K)>,
-    states: HashMap<K, ItemState, FixedState>,
+    states: BTreeMap<K, ItemState>,
 }
 
 #[derive(Debug, Default)]
@@ -24,7 +20,7 @@ struct ItemState {
     timer: Option<u64>,
 }
 
-impl<K: Copy + Ord + Hash> Scheduler<K> {
+impl<K: Copy + Ord> Scheduler<K> {
     /// Adds the item to the ready queue, unless it is already queued.
     pub fn wake(&mut self, key: K) {
         let state = self.states.entry(key).or_default();

@@ -50,7 +50,7 @@ impl Streams {
         volumes: Vec<Recovered>,
         listings: Vec<Listing>,
     ) -> Streams {
-        let mut engine = Engine::default();
+        let mut engine = Engine::new(seed);
         engine.catalogue.last_number = listings.iter().map(|listing| listing.id.number).max().unwrap_or(0);
         for listing in &listings {
             engine.directory.insert(listing.clone());

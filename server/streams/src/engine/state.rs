@@ -18,7 +18,7 @@ use crate::stream::persistence::serve_volume;
 use crate::stream::replica::state::Pace;
 use crate::stream::state::Stream;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Engine {
     pub streams: StreamTable,
     /// This shard's volumes, by number.
@@ -60,6 +60,27 @@ pub struct Erasure {
 }
 
 impl Engine {
+    pub fn new(seed: u64) -> Engine {
+        Engine {
+            streams: StreamTable::new(seed),
+            volumes: BTreeMap::new(),
+            scheduler: Scheduler::default(),
+            directory: Directory::default(),
+            catalogue: Catalogue::default(),
+            usage: Usage::default(),
+            usage_sent_at: 0,
+            has_reported_failure: false,
+            postponed: VecDeque::new(),
+            bindings: BTreeSet::new(),
+            blocked: BTreeMap::new(),
+            erasures: BTreeMap::new(),
+            reads: ReadQueue::default(),
+            cache: Cache::default(),
+            cluster: ClusterState::default(),
+            credit: None,
+        }
+    }
+
     pub fn add(&mut self, mut stream: Box<Stream>) {
         let id = stream.id;
         stream.is_read_only = stream.is_on_disk() && self.volumes[&id.volume].has_failed;

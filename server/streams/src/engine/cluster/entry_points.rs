@@ -25,7 +25,7 @@ impl Streams {
         listings: Vec<Listing>,
     ) -> Streams {
         let node = volumes.first().expect("each shard has a volume").store.root.node_id();
-        let mut engine = Engine::default();
+        let mut engine = Engine::new(seed);
         // The catalogue's numbers only stand in until the controller draws a group id.
         engine.catalogue.last_number = METADATA / 2;
         engine.cluster.homes = Homes::new(node, shards, &listings);

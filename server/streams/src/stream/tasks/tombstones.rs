@@ -122,8 +122,8 @@ impl Tombstones {
         }
     }
 
-    /// Adds a tenant's tombstone once, and notes the number of that proposal in `closed_at`. Is ready when the
-    /// earlier commands are applied, so that a search finds all that the tenant has in this stream.
+    /// Adds a tenant's tombstone once, and notes the number of that proposal in `closed_at`. Is ready when
+    /// the earlier commands are applied, so that a search finds all that the tenant has in this stream.
     pub fn close_tenant(
         &mut self,
         (tenant, capability): (&str, &str),

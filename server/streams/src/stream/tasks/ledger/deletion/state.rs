@@ -112,8 +112,8 @@ pub struct Deletion {
     pub is_too_deep: bool,
     /// The tasks with a link to an expired child, whose own descendants may still exist.
     pub gaps: BTreeSet<Ancestor>,
-    /// The families in which a root that is itself a child has a gap below it, each with the earliest origin of
-    /// such a root.
+    /// The families in which a root that is itself a child has a gap below it, each with the earliest origin
+    /// of such a root.
     pub families: BTreeMap<u64, u64>,
     /// The task whose links are being followed, after its ancestors.
     pub path: Vec<Found>,

@@ -291,8 +291,8 @@ impl Deletion {
             self.roots.push(id);
         } else if self.selection.get(&id).is_none() && ready!(self.may_select(&submission, site)) {
             let text = format!(
-                "too many generations have expired to tell whether task {:?} is a descendant: delete that task \
-                 first, or the first task of its family",
+                "too many generations have expired to tell whether task {:?} is a descendant: delete that \
+                 task first, or the first task of its family",
                 decode(id.as_bytes())
             );
             // No listed task could be spared instead, so this ends the whole deletion.
