@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::headers::Headers;
 use crate::message::Publish;
 use ringbolt_protocol::headers;
-use ringbolt_protocol::subject::Subject;
+use ringbolt_protocol::subject::{Pattern, Subject};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -112,6 +112,11 @@ impl Streams {
     pub async fn purge_stream(&self, stream: &str, filter: Option<&str>) -> Result<u64> {
         if filter == Some("") {
             return Err(Error::Invalid("the filter is empty; omit it to purge the whole stream".into()));
+        }
+        // The server would purge nothing, and report success.
+        if let Some(filter) = filter {
+            Pattern::relaxed(filter.as_bytes())
+                .map_err(|error| Error::Invalid(format!("invalid filter {filter:?}: {error}")))?;
         }
         let body = filter.map(|filter| json!({ "filter": filter }));
         let reply: Value = self.api(&format!("STREAM.PURGE.{}", token("stream", stream)?), &body).await?;

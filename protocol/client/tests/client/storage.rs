@@ -52,6 +52,9 @@ fn streams_are_managed_and_read() {
         (streams.get_message("S", 1).done(), streams.purge_stream("S", Some("s.b")).done()),
         (None, 1)
     );
+    for filter in ["", "s..a", "s.>.a"] {
+        assert!(matches!(streams.purge_stream("S", Some(filter)).error(), Error::Invalid(_)), "{filter}");
+    }
     assert!(matches!(streams.delete_stream("S.T").error(), Error::Invalid(_)));
     streams.delete_stream("S").done();
     assert!(matches!(reader.next().error(), Error::Api { code: 404, .. }));
