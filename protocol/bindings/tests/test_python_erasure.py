@@ -115,6 +115,24 @@ def test_selection_that_exceeds_one_list_is_deleted_whole(unstarted: Server) -> 
         assert client.tasks.list_tasks() == []
 
 
+def test_selection_that_would_split_a_waiting_family_is_refused(unstarted: Server) -> None:
+    def order(job: Job) -> object:
+        for _ in range(16):
+            job.spawn("part")
+        return job.suspend(children=True)
+
+    unstarted.start("--payload-bytes-max=4KiB")
+    with ringbolt.connect(unstarted.address) as client, client.tasks.work("order", order):
+        client.tasks.submit("order", id="a", tenant="t")
+        wait_until(lambda: client.tasks.list_tasks(state="suspended"))
+        with pytest.raises(ringbolt.InvalidError, match=r"17 unfinished .* 16 .* cancel the selection first"):
+            client.tasks.delete_all(tenant="t", cancel=True)
+        assert len(client.tasks.list_tasks(state="submitted", capability="part")) == 16
+        client.tasks.cancel_all(tenant="t")
+        assert len(client.tasks.delete_all(tenant="t", cancel=True).changed) == 17
+        assert client.tasks.list_tasks() == []
+
+
 def test_submission_is_repeated_under_its_id_after_status_503(unstarted: Server) -> None:
     with scripted(unstarted) as (tasks, hub, pool):
         for send in tasks.submit, tasks.call:

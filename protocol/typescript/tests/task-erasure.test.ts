@@ -77,6 +77,22 @@ test("a selection that exceeds one list is deleted whole", async (t) => {
   assert.deepEqual(await tasks.list(), []);
 });
 
+test("a selection that would split a waiting family is refused", async (t) => {
+  const { tasks } = (await start(t, ["--streams-directory=data", "--payload-bytes-max=4KiB"])).bus;
+  await tasks.work("order", async (job) => {
+    for (let count = 0; count < 16; count++) await job.spawn("part");
+    return job.suspend("", { children: true });
+  });
+  await tasks.submit("order", "", { id: "a", tenant: "t" });
+  await eventually(async () => (await tasks.list({ state: "suspended" })).length === 1);
+  const refusal = { code: "invalid", message: /17 unfinished .* 16 .* cancel the selection first/ };
+  await assert.rejects(tasks.deleteAll({ tenant: "t", cancel: true }), refusal);
+  assert.equal((await tasks.list({ state: "submitted", capability: "part" })).length, 16);
+  await tasks.cancelAll({ tenant: "t" });
+  assert.equal((await tasks.deleteAll({ tenant: "t", cancel: true })).changed.length, 17);
+  assert.deepEqual(await tasks.list(), []);
+});
+
 test("a submission is repeated under its id after status 503", async (t) => {
   const { nc, bus } = await start(t, []);
   const requests = script(nc, [503, {}, 503, {}], ["Task-Id"]);

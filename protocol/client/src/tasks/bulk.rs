@@ -49,7 +49,7 @@ impl Tasks {
     /// cannot, it fails.
     pub async fn delete_all(&self, filter: &Filter, options: &Deletion) -> Result<Changes> {
         let tasks = self.deletable(filter).await?;
-        let changes = self.delete_listed(&tasks, filter.capability.as_deref(), options).await;
+        let changes = self.delete_listed(&tasks, filter.capability.as_deref(), options).await?;
         changes.erasure_error.clone().map_or(Ok(changes), Err)
     }
 

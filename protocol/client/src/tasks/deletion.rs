@@ -134,7 +134,7 @@ impl Tasks {
     }
 
     /// [Deletes](Task::delete) the tasks with these ids together, so that the end of one starts no other.
-    /// With a capability, it spares the tasks of others.
+    /// With a capability, it spares the tasks of others. With `cancel`, the ids must fit one list.
     pub async fn delete_ids(
         &self,
         ids: &[impl AsRef<str>],
@@ -143,6 +143,9 @@ impl Tasks {
     ) -> Result<Changes> {
         let capability = capability.map(names::check_capability).transpose()?;
         ids.iter().try_for_each(|id| Name::new("id", id.as_ref()).map(drop))?;
+        if options.cancel {
+            self.check_one_list(ids.len(), "ids")?;
+        }
         let listed = Vec::from_iter(ids.iter().map(|id| Listed { id: id.as_ref(), generation: None }));
         Ok(self.delete_lists(&listed, capability, options).await)
     }
@@ -150,7 +153,11 @@ impl Tasks {
     /// [Deletes](Task::delete) listed tasks together. A task that has been retried since is refused. An
     /// [erasure](Deletion::erase) follows also if the list is empty or tasks were refused.
     pub async fn delete_each(&self, tasks: &[Status], options: &Deletion) -> Changes {
-        self.delete_listed(tasks, None, options).await
+        self.delete_listed(tasks, None, options).await.unwrap_or_else(|error| Changes {
+            refused: tasks.iter().map(|task| (task.id.clone(), error.clone())).collect(),
+            erasure_error: options.erase.then_some(error),
+            ..Changes::default()
+        })
     }
 
     pub(super) async fn delete_listed(
@@ -158,7 +165,15 @@ impl Tasks {
         tasks: &[Status],
         capability: Option<&str>,
         options: &Deletion,
-    ) -> Changes {
+    ) -> Result<Changes> {
+        // A child's deletion would wake a parent in a later list.
+        let unfinished = || tasks.iter().filter(|task| !task.state.is_final());
+        if options.cancel
+            && unfinished().any(|task| task.children > 0)
+            && unfinished().any(|task| task.parent.is_some())
+        {
+            self.check_one_list(unfinished().count(), "unfinished tasks, with parents and children,")?;
+        }
         // A user's permission to delete may name a capability.
         let first = tasks.first().and_then(|task| task.capability.as_deref());
         let shared = first.filter(|_| tasks.iter().all(|task| task.capability.as_deref() == first));
@@ -166,7 +181,23 @@ impl Tasks {
         let mut tasks = Vec::from_iter(tasks.iter().rev());
         tasks.sort_by_key(|task| (task.state.is_final(), task.state != State::Submitted));
         let listed = tasks.iter().map(|task| Listed { id: &task.id, generation: Some(task.generation) });
-        self.delete_lists(&Vec::from_iter(listed), capability.or(shared), options).await
+        Ok(self.delete_lists(&Vec::from_iter(listed), capability.or(shared), options).await)
+    }
+
+    fn list_length_max(&self) -> usize {
+        let limit = self.client.session(|session| session.server_info().map(|it| it.payload_bytes_max));
+        limit.map_or(LISTED_MAX, |bytes| (bytes / LISTED_BYTES).clamp(1, LISTED_MAX))
+    }
+
+    fn check_one_list(&self, count: usize, what: &str) -> Result<()> {
+        let limit = self.list_length_max();
+        if count > limit {
+            return Err(Error::Invalid(format!(
+                "{count} {what} are more than the {limit} that one deletion takes: cancel the selection \
+                 first, or delete the tenant"
+            )));
+        }
+        Ok(())
     }
 
     /// An erasure is slow, and covers all earlier deletions. So only the last list asks for one.
@@ -176,8 +207,7 @@ impl Tasks {
         capability: Option<&str>,
         options: &Deletion,
     ) -> Changes {
-        let limit = self.client.session(|session| session.server_info().map(|it| it.payload_bytes_max));
-        let count = limit.map_or(LISTED_MAX, |bytes| (bytes / LISTED_BYTES).clamp(1, LISTED_MAX));
+        let count = self.list_length_max();
         let mut changes = Changes::default();
         let mut rest = tasks;
         while !rest.is_empty() || options.erase {

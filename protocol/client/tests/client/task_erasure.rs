@@ -95,3 +95,32 @@ fn submission_is_repeated_under_its_id_after_status_503() {
         }
     });
 }
+
+#[test]
+fn ids_that_exceed_one_list_are_not_canceled_in_parts() {
+    let server = start(&["--payload-bytes-max", "4KiB"]);
+    let tasks = client_of(&server.native).tasks();
+    let ids = Vec::from_iter((0..17).map(|number| submit(&tasks, &number.to_string()).id().to_owned()));
+    let error = tasks.delete_ids(&ids, None, &Deletion::new().cancel(true)).error();
+    assert!(matches!(&error, Error::Invalid(text) if text.contains("cancel the selection first")), "{error}");
+    assert_eq!(tasks.cancel_all(&Filter::new().capability("work")).done().changed.len(), 17);
+    assert_eq!(tasks.delete_ids(&ids, None, &Deletion::new()).done().deleted, 17);
+}
+
+#[test]
+fn selection_that_would_split_a_waiting_family_is_refused() {
+    let server = start(&["--payload-bytes-max", "4KiB"]);
+    let tasks = client_of(&server.native).tasks();
+    let (_client, worker) = worker(&server, slots(1));
+    tasks.submit_with("work", "", &TaskOptions::new().tenant("t")).done();
+    let job = take(&worker);
+    for _ in 0..16 {
+        job.spawn("part", "", &TaskOptions::new()).done();
+    }
+    let (all, options) = (Filter::new().tenant("t"), Deletion::new().cancel(true));
+    let error = tasks.delete_all(&all, &options).error();
+    assert!(matches!(&error, Error::Invalid(text) if text.starts_with("17 unfinished tasks")), "{error}");
+    let changes = async { Ok(tasks.delete_each(&tasks.deletable(&all).await?, &options).await) }.done();
+    assert_eq!((changes.changed.len(), changes.refused.len()), (0, 17));
+    assert_eq!(tasks.cancelable(&all).done().len(), 17);
+}

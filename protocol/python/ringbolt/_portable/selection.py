@@ -109,6 +109,8 @@ async def delete_all(link: Link, filter: Filter, deletion: Deletion) -> TaskChan
     capabilities = {task.capability for task in tasks}
     capability = filter.capability or (capabilities.pop() if len(capabilities) == 1 else None)
     count = max(1, min(LISTED_MAX, link.info["max_payload"] // LISTED_BYTES))
+    if deletion.cancel:
+        _check_no_family_is_split(tasks, count)
     refused: dict[str, Error] = {}
     unreachable = []
     for start in range(0, max(len(tasks), deletion.erase), count):
@@ -128,6 +130,17 @@ async def delete_all(link: Link, filter: Filter, deletion: Deletion) -> TaskChan
         unreachable = report.get("unreachable", [])
     changed = [task.id for task in tasks if task.id not in refused]
     return TaskChanges(changed, [], refused, unreachable=unreachable)
+
+
+def _check_no_family_is_split(tasks: list[TaskStatus], limit: int) -> None:
+    """A child's deletion would wake a parent in a later list."""
+    unfinished = [task for task in tasks if task.state not in records.FINAL_STATES]
+    has_family = any(task.children for task in unfinished) and any(task.parent for task in unfinished)
+    if has_family and len(unfinished) > limit:
+        raise InvalidError(
+            f"{len(unfinished)} unfinished tasks, with parents and children, are more than the {limit} that "
+            "one deletion takes: cancel the selection first, or delete the tenant"
+        )
 
 
 def _rounds(found: list[TaskStatus]) -> list[list[TaskStatus]]:

@@ -113,6 +113,7 @@ export class Selection {
     const capability = this.filter.capability ?? (capabilities.length === 1 ? capabilities[0] : undefined);
     const { connection, requester } = this.operations;
     const count = Math.max(1, Math.min(LISTED_MAX, Math.floor(connection.payloadBytesMax / LISTED_BYTES)));
+    if (cancel) checkNoFamilyIsSplit(tasks, count);
     const reasons = new Map<string, string>();
     let unreachable: string[] = [];
     // An erasure is slow, and covers all earlier deletions. So only the last list asks for one.
@@ -185,6 +186,19 @@ export class Selection {
       headers.put("Task-Cursor", cursor);
       left -= tasks.length;
     }
+  }
+}
+
+/** A child's deletion would wake a parent in a later list. */
+function checkNoFamilyIsSplit(tasks: TaskStatus[], limit: number): void {
+  const unfinished = tasks.filter(({ state }) => state === "submitted" || state === "working");
+  const hasFamily =
+    unfinished.some(({ children }) => children > 0) && unfinished.some(({ parent }) => parent);
+  if (hasFamily && unfinished.length > limit) {
+    throw invalid(
+      `${unfinished.length} unfinished tasks, with parents and children, are more than the ${limit} ` +
+        "that one deletion takes: cancel the selection first, or delete the tenant",
+    );
   }
 }
 
