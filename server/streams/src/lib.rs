@@ -43,6 +43,8 @@ mod store;
 mod stream;
 
 #[doc(hidden)]
+pub use api::own as own_api;
+#[doc(hidden)]
 pub use api::subjects::block_prefix;
 pub use api::subjects::{is_request, response_kind};
 pub use base::disk::{Action, BLOCK_BYTES, Done, Failure, FileKind, FileName, Files, Operation, Tag};

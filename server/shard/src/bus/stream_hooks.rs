@@ -52,7 +52,7 @@ pub struct DurableJoin {
     /// The client has joined without a leader, and the setup continues in the background.
     pub is_admitted: bool,
     /// The configuration of the group's consumer, once the setup has found one.
-    pub found: serde_json::Value,
+    pub found: Box<ringbolt_streams::own_api::ConsumerConfig>,
 }
 
 /// The dialect-specific arguments of the subscription.

@@ -140,7 +140,7 @@ impl Bus {
             args,
             retries: 0,
             is_admitted: false,
-            found: serde_json::Value::Null,
+            found: Box::default(),
         });
         self.sinks.delivery.pause_and_yield(client, turn);
         Ok(())

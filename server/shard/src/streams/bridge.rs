@@ -384,8 +384,8 @@ impl Dispatcher<'_, '_> {
                 &Dispatch::Write(id, batch) => {
                     (StreamTarget::Stream(id), mqtt_protocol::BATCH, mqtt_protocol::BATCH_HEADERS, batch)
                 }
-                Dispatch::Api((subject, payload)) | Dispatch::SessionPull((subject, payload)) => {
-                    (StreamTarget::Api, &**subject, &b""[..], &**payload)
+                Dispatch::Api(call) | Dispatch::SessionPull(call) => {
+                    (StreamTarget::Api, &*call.subject, &b""[..], &*call.payload)
                 }
             };
             self.dispatch(target, Incoming { account, asker, subject, reply, headers, payload });

@@ -12,9 +12,10 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ringbolt_protocol::headers::{self, DELIVERED, MESSAGE_ID, PUBLISHER, REASON, REPLY, UNROUTABLE};
 use ringbolt_streams::codes;
+use ringbolt_streams::own_api::{Answer, Call, Discard, StreamConfig, StreamInfo};
 use ringbolt_streams::task_protocol::AS_CONFIGURED_KEY;
 use ringbolt_streams::{Host, Incident, Incoming, Streams, without_headers};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 pub use crate::cluster::remote_streams::DEAD_LETTERS_STREAM;
 
@@ -37,71 +38,93 @@ fn least_bytes(limits: &Limits) -> u64 {
     largest_letter_bytes(limits).max(limits.dead_letters_bytes_max as u64)
 }
 
-fn with_share(mut config: Value, bytes: u64) -> Value {
-    (config["max_bytes"], config["discard"]) = (bytes.into(), "new".into());
-    config["metadata"][AS_CONFIGURED_KEY] = "true".into();
+fn with_share(mut config: StreamConfig, bytes: u64) -> StreamConfig {
+    (config.max_bytes, config.discard) = (bytes as i64, Discard::New);
+    config.metadata.insert(AS_CONFIGURED_KEY.into(), "true".into());
     config
 }
 
-fn has_share(config: &Value) -> bool {
-    config["metadata"][AS_CONFIGURED_KEY] == "true"
+fn has_share(config: &StreamConfig) -> bool {
+    config.metadata.get(AS_CONFIGURED_KEY).is_some_and(|value| value == "true")
+}
+
+/// A call that creates or updates the stream, and whether it asks for the stream's share of the storage.
+#[derive(Clone, Debug)]
+pub struct Provision {
+    call: Call,
+    has_share: bool,
+}
+
+impl Provision {
+    fn new(call: fn(&StreamConfig) -> Call, config: &StreamConfig) -> Provision {
+        Provision { call: call(config), has_share: has_share(config) }
+    }
+
+    pub fn call(&self) -> Call {
+        self.call.clone()
+    }
+
+    /// Whether the account or the server had no room for the stream.
+    pub fn lacks_room(&self, answer: &Answer) -> bool {
+        match answer.code() {
+            Some(codes::STORAGE_LIMIT | codes::STREAM_BYTES_LIMIT) => true,
+            // In a cluster, a lack of storage shows as a lack of nodes. That may pass, so it shrinks no new
+            // stream.
+            Some(codes::NO_PEERS) => self.has_share,
+            _ => false,
+        }
+    }
 }
 
 /// The requests that create the stream, each for the case that the one before has found no room.
-pub fn creations(limits: &Limits, replicas: u8) -> Vec<(String, Value)> {
+pub fn creations(limits: &Limits, replicas: u8) -> Vec<Provision> {
     let least = least_bytes(limits);
-    let config = json!({
-        "name": DEAD_LETTERS_STREAM, "subjects": [format!("{DEAD_LETTERS}>")], "storage": "file",
-        "max_bytes": least, "discard": "new", "num_replicas": replicas,
-    });
+    let config = StreamConfig {
+        name: DEAD_LETTERS_STREAM.into(),
+        subjects: vec![format!("{DEAD_LETTERS}>")],
+        max_bytes: least as i64,
+        discard: Discard::New,
+        num_replicas: replicas.into(),
+        ..StreamConfig::default()
+    };
     let sizes = std::iter::successors(Some(least / DIVISOR), |bytes| Some(bytes / DIVISOR));
-    let shrunken = sizes.take_while(|&bytes| bytes >= BYTES_MIN).map(|bytes| {
-        let mut config = config.clone();
-        (config["max_bytes"], config["max_msg_size"]) = (bytes.into(), (bytes / 4 * 3).into());
-        config
+    let shrunken = sizes.take_while(|&bytes| bytes >= BYTES_MIN).map(|bytes| StreamConfig {
+        max_bytes: bytes as i64,
+        max_msg_size: (bytes / 4 * 3) as i64,
+        ..config.clone()
     });
     let configs = std::iter::once(config.clone()).chain(shrunken);
-    configs.map(|config| (format!("$JS.API.STREAM.CREATE.{DEAD_LETTERS_STREAM}"), config)).collect()
+    configs.map(|config| Provision::new(Call::create_stream, &config)).collect()
 }
 
 /// Like [`creations`], for a stream that may exist with this info. It gets at least so many replicas, and its
 /// share if it has begun to fill the size that the server has given it.
 pub fn provisions(
     account: AccountId,
-    info: &Value,
+    info: Answer,
     replicas: u8,
     streams: &Streams,
     host: &ShardHost<'_, '_>,
-) -> Vec<(String, Value)> {
-    let (mut config, limits) = (info["config"].clone(), host.bus.limits());
-    let Some(present) = config["num_replicas"].as_u64() else { return creations(limits, replicas) };
-    let replicas = replicas.max(present as u8);
-    config["num_replicas"] = replicas.into();
+) -> Vec<Provision> {
+    let limits = host.bus.limits();
+    let Answer::Stream(info) = info else { return creations(limits, replicas) };
+    let StreamInfo { mut config, bytes: used, .. } = *info;
+    let present = config.num_replicas as u8;
+    let replicas = replicas.max(present);
+    config.num_replicas = replicas.into();
     let share = host.share_of_store(account, replicas, DIVISOR as i64, streams) as u64;
-    let used = info["state"]["bytes"].as_u64().unwrap_or(0);
     let is_default = |size: &u64| [least_bytes(limits), FORMER_BYTES].contains(size) && !has_share(&config);
     let is_filling = |&size: &u64| used > size / 4 || used + largest_letter_bytes(limits) > size;
-    let size = config["max_bytes"].as_u64().filter(is_default).filter(is_filling);
+    let size = u64::try_from(config.max_bytes).ok().filter(is_default).filter(is_filling);
     let grown = size.map(|size| with_share(config.clone(), share.max(size)));
-    let configs = grown.into_iter().chain((present < replicas.into()).then_some(config));
-    configs.map(|config| (format!("$JS.API.STREAM.UPDATE.{DEAD_LETTERS_STREAM}"), config)).collect()
-}
-
-/// Whether the account or the server had no room for a stream with this configuration.
-pub fn lacks_room(config: &Value, answer: &Value) -> bool {
-    let code = &answer["error"]["err_code"];
-    // In a cluster, a lack of storage shows as a lack of nodes. That may pass, so it shrinks no new stream.
-    *code == codes::STORAGE_LIMIT
-        || *code == codes::STREAM_BYTES_LIMIT
-        || *code == codes::NO_PEERS && has_share(config)
+    let configs = grown.into_iter().chain((present < replicas).then_some(config));
+    configs.map(|config| Provision::new(Call::update_stream, &config)).collect()
 }
 
 /// A conflict is no failure: the account already has a stream for dead letters.
-pub fn report_failure(answer: &Value, host: &mut ShardHost<'_, '_>) {
-    const CONFLICTS: [u64; 2] = [codes::NAME_IN_USE as u64, codes::SUBJECTS_OVERLAP as u64];
-    let error = &answer["error"];
-    if let Some(why) =
-        error["description"].as_str().filter(|_| CONFLICTS.iter().all(|&code| error["err_code"] != code))
+pub fn report_failure(answer: &Answer, host: &mut ShardHost<'_, '_>) {
+    if let Answer::Refused(code, why) = answer
+        && ![codes::NAME_IN_USE, codes::SUBJECTS_OVERLAP].contains(code)
     {
         host.report(Incident::Refused, format_args!("cannot set up stream {DEAD_LETTERS_STREAM}: {why}"));
     }

@@ -2,8 +2,8 @@
 
 use crate::bus::stream_hooks::DurableJoin;
 use crate::queue_groups::options::AckOptions;
+use ringbolt_streams::own_api::{ConsumerConfig, StreamConfig};
 use ringbolt_streams::{GroupOptions, duration_text};
-use serde_json::{Value, json};
 
 fn stored_options(options: &AckOptions) -> GroupOptions {
     GroupOptions {
@@ -17,27 +17,24 @@ fn stored_options(options: &AckOptions) -> GroupOptions {
 }
 
 /// Sets the options in a consumer's configuration.
-pub fn write(options: &AckOptions, config: &mut Value) {
-    config["max_deliver"] = json!(options.deliveries_max);
-    config["max_ack_pending"] = json!(options.in_flight_max);
-    config["ack_wait"] = json!(options.wait_nanos);
-    config["backoff"] = json!([]);
-    let mut metadata = config["metadata"].as_object().cloned().unwrap_or_default();
+pub fn write(options: &AckOptions, config: &mut ConsumerConfig) {
+    config.max_deliver = options.deliveries_max.into();
+    config.max_ack_pending = options.in_flight_max.into();
+    config.ack_wait = options.wait_nanos as i64;
+    config.backoff.clear();
     for (_, key, value) in stored_options(options).entries() {
-        metadata.remove(key);
-        metadata.extend(value.map(|value| (key.to_owned(), value.into())));
+        config.metadata.remove(key);
+        config.metadata.extend(value.map(|value| (key.to_owned(), value)));
     }
-    config["metadata"] = metadata.into();
 }
 
 /// For each option of the consumer: its name, the member's value and the group's.
-fn values(options: &AckOptions, config: &Value) -> Vec<(&'static str, String, String)> {
-    let found = GroupOptions::read(|key| config["metadata"][key].as_str()).unwrap_or_default();
-    let wait = duration_text(config["ack_wait"].as_u64().unwrap_or(0));
+fn values(options: &AckOptions, config: &ConsumerConfig) -> Vec<(&'static str, String, String)> {
+    let found = GroupOptions::read(|key| config.metadata.get(key).map(String::as_str)).unwrap_or_default();
     let mut values = vec![
-        ("wait", duration_text(options.wait_nanos), wait),
-        ("max", options.deliveries_max.to_string(), config["max_deliver"].to_string()),
-        ("inflight", options.in_flight_max.to_string(), config["max_ack_pending"].to_string()),
+        ("wait", duration_text(options.wait_nanos), duration_text(config.ack_wait as u64)),
+        ("max", options.deliveries_max.to_string(), config.max_deliver.to_string()),
+        ("inflight", options.in_flight_max.to_string(), config.max_ack_pending.to_string()),
     ];
     let shown = |value: Option<String>| value.unwrap_or_else(|| "none".to_owned());
     for ((name, _, wanted), (_, _, found)) in
@@ -50,15 +47,15 @@ fn values(options: &AckOptions, config: &Value) -> Vec<(&'static str, String, St
 
 /// Whether the option `update` would change the group's consumer.
 pub fn needs_update(join: &DurableJoin) -> bool {
-    join.found["backoff"].is_array()
+    !join.found.backoff.is_empty()
         || values(&join.options, &join.found).iter().any(|(_, wanted, found)| wanted != found)
 }
 
 /// Describes each option in which a member differs from its group. `stream` is the stream's configuration.
-pub fn differences(join: &DurableJoin, stream: &Value) -> Vec<String> {
+pub fn differences(join: &DurableJoin, stream: &StreamConfig) -> Vec<String> {
     let DurableJoin { options, found, .. } = join;
     let mut values = values(options, found);
-    values.push(("pending", options.pending_max.to_string(), stream["max_msgs"].to_string()));
+    values.push(("pending", options.pending_max.to_string(), stream.max_msgs.to_string()));
     let differing = values.into_iter().filter(|(_, wanted, found)| wanted != found);
     differing.map(|(name, wanted, found)| format!("{name}={wanted} (the group has {found})")).collect()
 }

@@ -1,8 +1,8 @@
 //! The shard's own JetStream API client. It sets up durable groups and the streams of tasks, submits the
 //! tasks of schedules, and stores and replays dead letters.
 
-use super::dead_letters::{self, DEAD_LETTERS_STREAM, Returned};
-use super::durable_groups::{NO_LEADER, NO_STREAM, Setup, Stage};
+use super::dead_letters::{self, DEAD_LETTERS_STREAM, Provision, Returned};
+use super::durable_groups::{Setup, Stage, stream_of};
 use super::host::ShardHost;
 use super::tasks::intake::{Action, Purpose, TaskIntake};
 use super::tasks::replay::{FailedJob, get_request, has_started, is_unknown, sent_since};
@@ -14,9 +14,9 @@ use crate::budget::steps::{MEMBER_STEPS, steps_of_text};
 use crate::bus::Bus;
 use crate::bus::stream_hooks::DurableJoin;
 use crate::metrics::Counter;
-use crate::queue_groups::options::base_name;
 use ringbolt_protocol::headers;
-use ringbolt_streams::group_protocol::GROUP_STREAM;
+use ringbolt_streams::codes::NO_STREAM;
+use ringbolt_streams::own_api::{Answer, Call};
 use ringbolt_streams::task_protocol::ScheduledTask;
 use ringbolt_streams::{Host, StreamId, Streams, without_headers};
 use serde_json::{Value, json};
@@ -42,7 +42,7 @@ enum Pending {
     /// Looking whether consumers' dead letters have a stream with so many replicas.
     Inspect(u8),
     /// Creating or updating the stream with the first of these requests. A dead letter may be waiting for it.
-    Provide(Vec<(String, Value)>, Option<u64>),
+    Provide(Vec<Provision>, Option<u64>),
     /// The stages of replaying a dead letter.
     Read(Replay),
     Publish(Replay),
@@ -135,8 +135,7 @@ impl InternalClient {
         } else if let Some((account, replicas)) = host.state.dead_letter_needs.pop_first() {
             // A consumer asks again whenever a dead letter is not confirmed.
             if self.outstanding.count() < BACKGROUND_MAX {
-                let request = (format!("$JS.API.STREAM.INFO.{DEAD_LETTERS_STREAM}"), json!({}));
-                self.ask(account, request, Pending::Inspect(replicas), host);
+                self.ask(account, Call::stream_info(DEAD_LETTERS_STREAM), Pending::Inspect(replicas), host);
             }
         } else if self.tasks.step(streams, host) {
             // A released request must reach the engine before its sender's next one.
@@ -197,11 +196,11 @@ impl InternalClient {
     fn ask(
         &mut self,
         account: AccountId,
-        (subject, body): (String, Value),
+        Call { subject, payload }: Call,
         pending: Pending,
         host: &mut ShardHost<'_, '_>,
     ) {
-        let (ticket, payload) = (self.begin(account, pending, host), body.to_string().into_bytes());
+        let ticket = self.begin(account, pending, host);
         self.request = Some(Request { ticket, account, subject, payload, ..Request::default() });
     }
 
@@ -225,37 +224,43 @@ impl InternalClient {
         streams: &mut Streams,
         host: &mut ShardHost<'_, '_>,
     ) {
-        let answer: &Value = &serde_json::from_slice(response).unwrap_or_default();
-        let is_done = answer.is_object() && answer["error"].is_null();
-        let is_refused = NO_LEADER.iter().any(|&code| answer["error"]["err_code"] == code);
-        // Without the metadata, this node does not know the number of nodes for a new stream.
-        let is_early = answer["error"]["err_code"] == NO_STREAM && streams.lacks_metadata_leader();
-        let lacks_leader = streams.node_id().is_some() && (answer.is_null() || is_refused || is_early);
+        let json = || serde_json::from_slice::<Value>(response).unwrap_or_default();
+        let is_done = || json().as_object().is_some_and(|members| !members.contains_key("error"));
         match pending {
-            Pending::Join(join, _) if lacks_leader && join.retries < JOIN_RETRIES_MAX => {
-                self.join_without_leader(DurableJoin { retries: join.retries + 1, ..*join }, streams, host);
-            }
-            Pending::Join(durable_join, stage) => {
-                self.join(*durable_join, Some((stage, answer)), streams, host);
+            Pending::Join(join, stage) => {
+                let answer = Answer::read(response);
+                // Without the metadata, this node does not know the number of nodes for a new stream.
+                let is_early = answer.code() == Some(NO_STREAM) && streams.lacks_metadata_leader();
+                let lacks_leader = streams.node_id().is_some() && (answer.lacks_leader() || is_early);
+                if lacks_leader && join.retries < JOIN_RETRIES_MAX {
+                    self.join_without_leader(
+                        DurableJoin { retries: join.retries + 1, ..*join },
+                        streams,
+                        host,
+                    );
+                } else {
+                    self.join(*join, Some((stage, answer)), streams, host);
+                }
             }
             Pending::Inspect(replicas) => {
-                let requests = dead_letters::provisions(account, answer, replicas, streams, host);
+                let requests =
+                    dead_letters::provisions(account, Answer::read(response), replicas, streams, host);
                 self.provide(account, requests, None, host);
             }
             Pending::Provide(mut requests, letter) => {
-                let (_, config) = requests.remove(0);
-                if !requests.is_empty() && dead_letters::lacks_room(&config, answer) {
+                let answer = Answer::read(response);
+                if requests.remove(0).lacks_room(&answer) && !requests.is_empty() {
                     return self.provide(account, requests, letter, host);
                 }
-                dead_letters::report_failure(answer, host);
+                dead_letters::report_failure(&answer, host);
                 if let Some(number) = letter {
                     self.file(number, false, streams, host);
                 }
             }
-            Pending::File(number) if is_done => drop(host.bus.sinks.ack_groups.dead_letters.take(number)),
+            Pending::File(number) if is_done() => drop(host.bus.sinks.ack_groups.dead_letters.take(number)),
             // Storing failed, so the dead letter stays in memory.
             Pending::File(_) => {}
-            Pending::Read(replay) => self.return_letter(account, replay, &answer["message"], streams, host),
+            Pending::Read(replay) => self.return_letter(account, replay, &json()["message"], streams, host),
             Pending::FindTask(replay, job) => match job.retry_request(response) {
                 Some(request) if is_unknown(response) => {
                     let request = sent_since(request, host.turn.now);
@@ -265,20 +270,20 @@ impl InternalClient {
                 None => self.end_replay(account, &replay, false, host),
             },
             Pending::Reread(replay, job, request)
-                if FailedJob::of(&answer["message"]).as_ref() == Some(&job) =>
+                if FailedJob::of(&json()["message"]).as_ref() == Some(&job) =>
             {
                 self.ask_tasks(account, request, Pending::RetryTask(replay), host);
             }
             Pending::RetryTask(replay) if has_started(response) => {
                 self.delete_letter(account, replay, true, host);
             }
-            Pending::Publish(replay) if is_done => {
-                self.delete_letter(account, replay, answer["duplicate"] != true, host);
+            Pending::Publish(replay) if is_done() => {
+                self.delete_letter(account, replay, json()["duplicate"] != true, host);
             }
             Pending::Publish(replay) | Pending::Reread(replay, ..) | Pending::RetryTask(replay) => {
                 self.end_replay(account, &replay, false, host);
             }
-            Pending::Delete(replay) => self.end_replay(account, &replay, is_done, host),
+            Pending::Delete(replay) => self.end_replay(account, &replay, is_done(), host),
             Pending::Intake(purpose) => self.tasks.on_answer(purpose, response, host),
             Pending::Scheduled(name, ticket) => {
                 streams.on_scheduled_task(&name, ticket, refusal_in(response));
@@ -289,11 +294,11 @@ impl InternalClient {
     fn provide(
         &mut self,
         account: AccountId,
-        requests: Vec<(String, Value)>,
+        requests: Vec<Provision>,
         letter: Option<u64>,
         host: &mut ShardHost<'_, '_>,
     ) {
-        if let Some(request) = requests.first().cloned() {
+        if let Some(request) = requests.first().map(Provision::call) {
             self.ask(account, request, Pending::Provide(requests, letter), host);
         }
     }
@@ -331,8 +336,9 @@ impl InternalClient {
         host: &mut ShardHost<'_, '_>,
     ) {
         host.turn.counters.add(Counter::DeadLettersReplayed, is_new.into());
-        let mut request = (format!("$JS.API.STREAM.MSG.DELETE.{DEAD_LETTERS_STREAM}"), replay.1.clone());
-        request.1["no_erase"] = true.into();
+        let mut which = replay.1.clone();
+        which["no_erase"] = true.into();
+        let request = Call::new(&format!("STREAM.MSG.DELETE.{DEAD_LETTERS_STREAM}"), which.to_string());
         self.ask(account, request, Pending::Delete(replay), host);
     }
 
@@ -373,7 +379,7 @@ impl InternalClient {
         host: &mut ShardHost<'_, '_>,
     ) {
         let Some(client) = host.clients.get(join.client) else { return };
-        let name = format!("{GROUP_STREAM}{}", base_name(&join.group));
+        let name = stream_of(&join.group);
         let account = host.bus.accounts.access().account(client.sender().account.0);
         if !join.is_admitted && account.is_some_and(|own| streams.stores(&own.name, &name, &join.pattern)) {
             join.is_admitted = true;
@@ -387,13 +393,13 @@ impl InternalClient {
     fn join(
         &mut self,
         mut durable_join: DurableJoin,
-        answered: Option<(Stage, &Value)>,
+        answered: Option<(Stage, Answer)>,
         streams: &Streams,
         host: &mut ShardHost<'_, '_>,
     ) {
         let Some(client) = host.clients.get(durable_join.client) else { return };
         let account = client.sender().account;
-        let stream = format!("{GROUP_STREAM}{}", base_name(&durable_join.group));
+        let stream = stream_of(&durable_join.group);
         let stated = Some(durable_join.options.replicas).filter(|&count| count > 0);
         let replicas = stated.unwrap_or_else(|| host.replicas_for(account, &stream, streams));
         let limits = host.bus.limits();
@@ -412,12 +418,11 @@ impl InternalClient {
         }
         match next {
             Ok(Some(stage)) => {
-                let answer = answered.map_or(&Value::Null, |(_, answer)| answer);
                 if matches!(stage, Stage::Consumer) && stated.is_none() && replicas > 1 {
                     // The member has not asked for these replicas, so it needs no right to raise those.
                     host.need_dead_letters(account, replicas);
                 }
-                let request = stage.request(&durable_join, answer, replicas, host.bus.limits());
+                let request = stage.call(&durable_join, replicas, host.bus.limits());
                 self.ask(account, request, Pending::Join(Box::new(durable_join), stage), host);
             }
             _ if durable_join.is_admitted => {}
@@ -455,8 +460,8 @@ impl InternalClient {
     }
 }
 
-fn read_request((_, which): &Replay) -> (String, Value) {
-    (format!("$JS.API.STREAM.MSG.GET.{DEAD_LETTERS_STREAM}"), which.clone())
+fn read_request((_, which): &Replay) -> Call {
+    Call::new(&format!("STREAM.MSG.GET.{DEAD_LETTERS_STREAM}"), which.to_string())
 }
 
 fn answer_replay(ticket: u64, success: bool, host: &mut ShardHost<'_, '_>) {

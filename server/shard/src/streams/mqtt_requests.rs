@@ -9,6 +9,9 @@ use crate::limits::mqtt::MqttLimits;
 use ringbolt_streams::mqtt_protocol::{
     COPIES, KEEPER, OUTBOX, QUEUED, QUEUED_MAX, RECORD_SEQUENCE, RECORDS, RETAINED, REWIND, STREAM, SUBJECT,
 };
+use ringbolt_streams::own_api::{
+    AckPolicy, Call, ConsumerAction, ConsumerConfig, DeliverPolicy, Discard, Retention, StreamConfig,
+};
 use ringbolt_streams::{Streams, codes};
 use serde_json::{Value, json};
 
@@ -22,47 +25,50 @@ const WIDENED_PULL_NANOS: u64 = SECOND / 10;
 pub const PULL_BYTES: usize = 256 << 10;
 const PAGE_MESSAGES: usize = 256;
 
-/// A subject and a payload.
-pub type ApiRequest = (String, Vec<u8>);
-
-fn request(subject: String, body: &Value) -> ApiRequest {
-    (subject, serde_json::to_vec(body).expect("a value is JSON"))
-}
-
-pub fn create_stream(account: AccountId, streams: &Streams, host: &ShardHost<'_, '_>) -> ApiRequest {
+pub fn create_stream(account: AccountId, streams: &Streams, host: &ShardHost<'_, '_>) -> Call {
     let replicas = match host.bus.limits().mqtt.replicas {
         0 => host.replicas_for(account, STREAM, streams),
         replicas => replicas,
     };
-    let bytes_max = host.required_bytes(account, replicas, 4);
-    let config = json!({
-        "name": STREAM, "description": "MQTT sessions and retained messages", "subjects": [SUBJECT],
-        "storage": "file", "retention": "interest", "discard": "new", "max_bytes": bytes_max,
-        "num_replicas": replicas,
-        "allow_direct": true, "allow_rollup_hdrs": true, "allow_msg_ttl": true, "allow_atomic": true,
-        "duplicate_window": host.bus.limits().mqtt.store_timeout_nanos + 10 * SECOND,
-    });
-    request(format!("$JS.API.STREAM.CREATE.{STREAM}"), &config)
+    Call::create_stream(&StreamConfig {
+        name: STREAM.into(),
+        description: "MQTT sessions and retained messages".into(),
+        subjects: vec![SUBJECT.into()],
+        retention: Retention::Interest,
+        discard: Discard::New,
+        max_bytes: host.required_bytes(account, replicas, 4),
+        num_replicas: replicas.into(),
+        allow_direct: true,
+        allow_rollup_hdrs: true,
+        allow_msg_ttl: true,
+        allow_atomic: true,
+        duplicate_window: (host.bus.limits().mqtt.store_timeout_nanos + 10 * SECOND) as i64,
+        ..StreamConfig::default()
+    })
 }
 
-fn create_consumer(name: &str, mut config: Value, action: &str) -> ApiRequest {
-    config["durable_name"] = name.into();
-    let mut body = json!({ "stream_name": STREAM, "action": action });
-    body["config"] = config;
-    request(format!("$JS.API.CONSUMER.CREATE.{STREAM}.{name}"), &body)
+pub fn create_keeper() -> Call {
+    let config = ConsumerConfig {
+        durable_name: KEEPER.into(),
+        filter_subjects: vec![format!("{RECORDS}>"), format!("{RETAINED}>")],
+        ack_policy: AckPolicy::Explicit,
+        ..ConsumerConfig::default()
+    };
+    Call::set_consumer(STREAM, &config, ConsumerAction::Either)
 }
 
-pub fn create_keeper() -> ApiRequest {
-    let filters = [format!("{RECORDS}>"), format!("{RETAINED}>")];
-    create_consumer(KEEPER, json!({ "filter_subjects": filters, "ack_policy": "explicit" }), "")
-}
-
-pub fn create_outbox(key: &str) -> ApiRequest {
-    let config = json!({
-        "filter_subjects": [format!("{COPIES}{key}.>")], "deliver_policy": "new", "ack_policy": "all",
-        "ack_wait": NEVER_NANOS, "inactive_threshold": OUTAGE_NANOS_MAX, "metadata": { OUTBOX: "1" },
-    });
-    create_consumer(key, config, "")
+pub fn create_outbox(key: &str) -> Call {
+    let config = ConsumerConfig {
+        durable_name: key.into(),
+        filter_subjects: vec![format!("{COPIES}{key}.>")],
+        deliver_policy: DeliverPolicy::New,
+        ack_policy: AckPolicy::All,
+        ack_wait: NEVER_NANOS as i64,
+        inactive_threshold: OUTAGE_NANOS_MAX as i64,
+        metadata: [(OUTBOX.into(), "1".into())].into(),
+        ..ConsumerConfig::default()
+    };
+    Call::set_consumer(STREAM, &config, ConsumerAction::Either)
 }
 
 pub fn define(
@@ -71,30 +77,40 @@ pub fn define(
     must_exist: bool,
     record_sequence: Option<u64>,
     limits: &MqttLimits,
-) -> ApiRequest {
+) -> Call {
     if key.starts_with(OUTBOX_KEY) {
         return create_outbox(key);
     }
     let condition = record_sequence.map_or(String::new(), |sequence| sequence.to_string());
     if patterns.is_empty() {
-        return (format!("$JS.API.CONSUMER.DELETE.{STREAM}.{key}"), condition.into_bytes());
+        return Call::new(&format!("CONSUMER.DELETE.{STREAM}.{key}"), condition);
     }
     // A session asks for redeliveries itself. A member reports its progress, unless its node has failed.
-    let (policy, wait, threshold) = match key.starts_with(GROUP_KEY) {
-        true => ("explicit", 15 * SECOND, 10 * SECOND),
-        false => ("all", NEVER_NANOS, 60 * SECOND),
+    let (ack_policy, wait, threshold) = match key.starts_with(GROUP_KEY) {
+        true => (AckPolicy::Explicit, 15 * SECOND, 10 * SECOND),
+        false => (AckPolicy::All, NEVER_NANOS, 60 * SECOND),
     };
-    let filters: Vec<String> = patterns.iter().map(|pattern| format!("{QUEUED}{pattern}")).collect();
-    let config = json!({
-        "filter_subjects": filters, "deliver_policy": "new", "ack_policy": policy, "ack_wait": wait,
-        "inactive_threshold": threshold, "max_waiting": 4096,
-        "metadata": { QUEUED_MAX: limits.queued_max.to_string(), RECORD_SEQUENCE: condition },
-    });
-    create_consumer(key, config, if must_exist { "update" } else { "" })
+    let config = ConsumerConfig {
+        durable_name: key.into(),
+        filter_subjects: patterns.iter().map(|pattern| format!("{QUEUED}{pattern}")).collect(),
+        deliver_policy: DeliverPolicy::New,
+        ack_policy,
+        ack_wait: wait as i64,
+        inactive_threshold: threshold as i64,
+        max_waiting: 4096,
+        metadata: [(QUEUED_MAX.into(), limits.queued_max.to_string()), (RECORD_SEQUENCE.into(), condition)]
+            .into(),
+        ..ConsumerConfig::default()
+    };
+    Call::set_consumer(
+        STREAM,
+        &config,
+        if must_exist { ConsumerAction::Update } else { ConsumerAction::Either },
+    )
 }
 
-pub fn consumer_names(offset: usize) -> ApiRequest {
-    request(format!("$JS.API.CONSUMER.NAMES.{STREAM}"), &json!({ "offset": offset }))
+pub fn consumer_names(offset: usize) -> Call {
+    Call::new(&format!("CONSUMER.NAMES.{STREAM}"), json!({ "offset": offset }).to_string())
 }
 
 /// The names in the answer to [`consumer_names`], which are sorted.
@@ -103,27 +119,19 @@ pub fn names_in(body: &[u8]) -> Vec<String> {
     answer["consumers"].as_array().into_iter().flatten().filter_map(Value::as_str).map(Into::into).collect()
 }
 
-pub fn consumer_info(key: &str) -> ApiRequest {
-    (format!("$JS.API.CONSUMER.INFO.{STREAM}.{key}"), Vec::new())
+pub fn read_record(key: &str) -> Call {
+    Call::new(&format!("DIRECT.GET.{STREAM}.{RECORDS}{key}"), "")
 }
 
-pub fn read_record(key: &str) -> ApiRequest {
-    (format!("$JS.API.DIRECT.GET.{STREAM}.{RECORDS}{key}"), Vec::new())
-}
-
-pub fn read_page(prefix: &str, pattern: &str, from: u64) -> ApiRequest {
+pub fn read_page(prefix: &str, pattern: &str, from: u64) -> Call {
     let subject = format!("{prefix}{pattern}");
     let body =
         json!({ "seq": from, "next_by_subj": subject, "batch": PAGE_MESSAGES, "max_bytes": PULL_BYTES });
-    request(format!("$JS.API.DIRECT.GET.{STREAM}"), &body)
+    Call::new(&format!("DIRECT.GET.{STREAM}"), body.to_string())
 }
 
 /// `bytes` is 0 for no limit.
-pub fn pull(
-    &Pull { ref key, messages, rewinds, waits, .. }: &Pull,
-    bytes: usize,
-    is_widened: bool,
-) -> ApiRequest {
+pub fn pull(&Pull { ref key, messages, rewinds, waits, .. }: &Pull, bytes: usize, is_widened: bool) -> Call {
     let start = if rewinds { REWIND } else { "{" };
     let expires = match (waits, is_widened) {
         (true, _) => PULL_NANOS,
@@ -134,17 +142,17 @@ pub fn pull(
         r#"{start}"batch":{messages},"max_bytes":{bytes},"expires":{expires},"no_wait":{}}}"#,
         !waits
     );
-    (format!("$JS.API.CONSUMER.MSG.NEXT.{STREAM}.{key}"), body.into_bytes())
+    Call::new(&format!("CONSUMER.MSG.NEXT.{STREAM}.{key}"), body)
 }
 
-pub fn settle(key: &str, sequence: u64, settlement: Settlement) -> ApiRequest {
+pub fn settle(key: &str, sequence: u64, settlement: Settlement) -> Call {
     let verb: &[u8] = match settlement {
         Settlement::Done => b"",
         Settlement::Returned => b"-NAK",
         Settlement::Declined => br#"-NAK {"delay":100000000}"#,
         Settlement::InProgress => b"+WPI",
     };
-    (format!("$JS.ACK.{STREAM}.{key}.1.{sequence}.0.0.0"), verb.to_vec())
+    Call { subject: format!("$JS.ACK.{STREAM}.{key}.1.{sequence}.0.0.0"), payload: verb.to_vec() }
 }
 
 /// What an error of the JetStream API means for a request.

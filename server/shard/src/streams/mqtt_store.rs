@@ -3,7 +3,7 @@
 
 use super::host::ShardHost;
 use super::mqtt_output::StoreOutput;
-use super::mqtt_requests::{self as requests, ApiRequest, PULL_BYTES, PULL_NANOS, Problem, problem_of};
+use super::mqtt_requests::{self as requests, PULL_BYTES, PULL_NANOS, Problem, problem_of};
 use super::tickets::{CLUSTER_TIMEOUT_NANOS, Tickets};
 use crate::base::ids::{AccountId, ConnectionId, Nanos};
 use crate::budget::steps::{MEMBER_STEPS, steps_of};
@@ -15,6 +15,7 @@ use crate::clients::mqtt::with_copies;
 use crate::metrics::Counter;
 use ringbolt_streams::codes::texts;
 use ringbolt_streams::mqtt_protocol::{RECORDS, RETAINED, STREAM};
+use ringbolt_streams::own_api::Call;
 use ringbolt_streams::{Host, Incident, StreamId, Streams};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -107,8 +108,8 @@ impl Entry {
 /// A request for the bridge to dispatch.
 pub enum Dispatch<'a> {
     Write(StreamId, &'a [u8]),
-    Api(ApiRequest),
-    SessionPull(ApiRequest),
+    Api(Call),
+    SessionPull(Call),
 }
 
 #[derive(Debug, Default)]
@@ -273,7 +274,7 @@ impl MqttStore {
             (Stage::CreateKeeper, _) => Some(requests::create_keeper()),
             (Stage::CreateOutbox(index), _) => Some(requests::create_outbox(&entry.outboxes()[index])),
             (Stage::FindOutboxes(offset), _) => Some(requests::consumer_names(offset)),
-            (Stage::FindConsumer, StoreRequest::Pull(pull)) => Some(requests::consumer_info(&pull.key)),
+            (Stage::FindConsumer, StoreRequest::Pull(pull)) => Some(Call::consumer_info(STREAM, &pull.key)),
             (Stage::VerifyWrite, StoreRequest::Write { record: Some((key, _)), .. })
             | (_, StoreRequest::ReadRecord(key)) => Some(requests::read_record(key)),
             (_, StoreRequest::ReadRetained { pattern, from }) => {

@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod consumer_control;
+pub mod own;
 pub mod requests;
 pub mod restore;
 pub mod subjects;

@@ -39,7 +39,12 @@ pub fn parse<T: DeserializeOwned>(text: &[u8], strict: bool) -> Result<T> {
 
 /// Parses a configuration that a server wrote. Names must match exactly, and unknown members are ignored.
 pub(crate) fn parse_stored<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
-    convert(serde_json::from_str(text)?, &mut |_| ())
+    from_stored(serde_json::from_str(text)?)
+}
+
+/// Like [`parse_stored`], for a part of a larger text.
+pub(crate) fn from_stored<T: DeserializeOwned>(value: Value) -> serde_json::Result<T> {
+    convert(value, &mut |_| ())
 }
 
 /// All functions here share this deserializer, because each further one would compile another copy of `T`'s

@@ -75,7 +75,7 @@ pub enum ReplayPolicy {
 pub struct ConsumerConfig {
     pub durable_name: String,
     pub name: String,
-    description: String,
+    pub description: String,
     pub deliver_policy: DeliverPolicy,
     pub opt_start_seq: u64,
     pub opt_start_time: Option<Time>,

@@ -55,7 +55,7 @@ pub enum Storage {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Compression {
+pub enum Compression {
     #[default]
     None,
     S2,
@@ -104,7 +104,7 @@ pub struct ConsumerLimits {
 #[serde(default)]
 pub struct StreamConfig {
     pub name: String,
-    description: String,
+    pub description: String,
     pub subjects: Vec<String>,
     pub retention: Retention,
     pub max_consumers: i64,
@@ -122,7 +122,7 @@ pub struct StreamConfig {
     pub placement: Placement,
     pub mirror: Option<Source>,
     pub sources: Vec<Source>,
-    compression: Compression,
+    pub compression: Compression,
     pub first_seq: u64,
     pub subject_transform: Option<Mapping>,
     pub republish: Option<Republish>,
@@ -140,9 +140,9 @@ pub struct StreamConfig {
     pub allow_batched: bool,
     pub allow_msg_schedules: bool,
     pub persist_mode: PersistMode,
-    pub(crate) metadata: Metadata,
+    pub metadata: Metadata,
     /// An option of the request, which is not stored: a value that would be adjusted is refused instead.
-    pedantic: bool,
+    pub pedantic: bool,
 }
 
 impl StreamConfig {

@@ -2,7 +2,8 @@
 
 use crate::base::task_requests::{creates_queue, option_lines};
 use ringbolt_protocol::headers;
-use ringbolt_streams::group_protocol::{LIMIT_KEYS, PAUSE, QueuePatch, Rate, SHOWN_TENANTS, STORED_TENANTS};
+use ringbolt_streams::group_protocol::{LIMIT_KEYS, PAUSE, QueuePatch, Rate};
+use ringbolt_streams::own_api::{ConsumerConfig, ConsumerInfo};
 use ringbolt_streams::task_protocol::{
     ACK_WAIT, ATTEMPTS, BACKOFF, BACKOFF_KEY, CONCURRENCY, CREATE, KEEP, KEEP_KEY, RATE, SINCE, TENANT,
     TENANT_CONCURRENCY, TENANT_RATE, TENANT_TASKS, TIMEOUT, TIMEOUT_KEY, decode, is_token,
@@ -125,56 +126,55 @@ impl QueueChange {
 
     /// The configuration with which to update the consumer, unless it is known to stay the same. Only the
     /// consumer's leader knows whether a pause is over, and the limits that the metadata lacks.
-    pub fn apply(&self, info: &Value) -> Option<Value> {
-        let found = &info["config"];
+    pub fn apply(&self, info: &ConsumerInfo) -> Option<ConsumerConfig> {
+        let found = &info.config;
         let QueuePatch { attempts, ack_wait, pause, metadata, .. } = &*self.0;
-        let may_differ = attempts.is_some_and(|attempts| found["max_deliver"] != attempts)
-            || ack_wait.is_some_and(|wait| found["ack_wait"] != wait)
+        let may_differ = attempts.is_some_and(|attempts| found.max_deliver != attempts)
+            || ack_wait.is_some_and(|wait| found.ack_wait != wait)
             || pause.is_some()
-            || info[STORED_TENANTS].is_number()
-            || found["pause_until"].is_string()
-            || metadata.iter().any(|(key, text)| found["metadata"][key].as_str() != text.as_deref());
+            || info.stored_tenants > 0
+            || found.pause_until.is_some()
+            || metadata.iter().any(|(key, text)| found.metadata.get(key) != text.as_ref());
         may_differ.then(|| {
             let mut config = found.clone();
-            config["metadata"][QueuePatch::KEY] = json!(self.0).to_string().into();
+            config.metadata.insert(QueuePatch::KEY.into(), json!(self.0).to_string());
             config
         })
     }
 }
 
-/// The answer to `configure`, from the consumer's info.
-pub fn describe(info: &Value, may_read_tasks: bool) -> String {
-    let config = &info["config"];
-    let mut answer = json!({ "attempts": config["max_deliver"], "ack_wait": config["ack_wait"] });
-    if config["metadata"][KEEP_KEY] == "true" {
+/// The answer to `configure`.
+pub fn describe(info: &ConsumerInfo, may_read_tasks: bool) -> String {
+    let ConsumerInfo { config, pauses, shown_tenants, stored_tenants } = info;
+    let option = |key| config.metadata.get(key).map(String::as_str);
+    let mut answer = json!({ "attempts": config.max_deliver, "ack_wait": config.ack_wait });
+    if option(KEEP_KEY) == Some("true") {
         answer["keep"] = true.into();
     }
-    if let Some(pauses) = info["task_pauses"].as_array() {
+    if !pauses.is_empty() {
         let without_cause = |pause: &Value| json!({ "scope": pause["scope"], "until": pause["until"] });
         let shown = |pause: &Value| if may_read_tasks { pause.clone() } else { without_cause(pause) };
         answer["pauses"] = pauses.iter().map(shown).collect();
     }
-    if let Some(range) = config["metadata"][BACKOFF_KEY].as_str() {
+    if let Some(range) = option(BACKOFF_KEY) {
         answer["backoff"] = range.into();
     }
-    if let Some(timeout) = config["metadata"][TIMEOUT_KEY].as_str().and_then(parse_duration) {
+    if let Some(timeout) = option(TIMEOUT_KEY).and_then(parse_duration) {
         answer["timeout"] = timeout.into();
     }
-    if let Some(time) = config["pause_until"].as_str() {
-        answer["paused_until"] = time.into();
+    if let Some(time) = config.pause_until {
+        answer["paused_until"] = time.to_string().into();
     }
-    let shown = info[SHOWN_TENANTS].as_object();
-    for (tenant, limits) in shown.into_iter().flatten() {
+    for (tenant, limits) in shown_tenants {
         answer["tenants"][decode(tenant.as_bytes())] = limits.clone();
     }
-    let stored = info[STORED_TENANTS].as_u64().unwrap_or(0);
-    if let unlisted @ 1.. = stored.saturating_sub(shown.map_or(0, |shown| shown.len() as u64)) {
+    if let unlisted @ 1.. = stored_tenants.saturating_sub(shown_tenants.len() as u64) {
         answer["unlisted_tenants"] = unlisted.into();
     }
-    for (key, text) in config["metadata"].as_object().into_iter().flatten() {
-        let Some((name, text)) = key.strip_prefix(LIMIT_KEYS).zip(text.as_str()) else { continue };
+    for (key, text) in &config.metadata {
+        let Some(name) = key.strip_prefix(LIMIT_KEYS) else { continue };
         let (limit, tenant) = name.split_once('.').unwrap_or((name, ""));
-        let value = text.parse::<u64>().map_or_else(|_| text.into(), Value::from);
+        let value = text.parse::<u64>().map_or_else(|_| text.as_str().into(), Value::from);
         match limit.strip_prefix(OF_TENANT) {
             _ if LIMITS.iter().all(|&(_, known)| known != limit) => {}
             None => answer[limit] = value,

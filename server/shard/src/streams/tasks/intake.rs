@@ -13,11 +13,11 @@ use crate::clients::Client;
 use crate::streams::envelope::publisher_of;
 use crate::streams::host::ShardHost;
 use ringbolt_protocol::headers;
+use ringbolt_streams::own_api::{Answer, Call, ConsumerInfo};
 use ringbolt_streams::task_protocol::{
     Denied, JOBS, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, TRIAL, is_capability,
 };
 use ringbolt_streams::{Host, Incident, Incoming, Outgoing, Response, Streams};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Limit on the queues of one account that are set up at a time.
@@ -46,7 +46,7 @@ pub enum Purpose {
 /// What the intake needs of its caller.
 #[derive(Debug)]
 pub enum Action {
-    Ask(AccountId, (String, Value), Purpose),
+    Ask(AccountId, Call, Purpose),
     AskTasks(AccountId, TaskRequest, Purpose),
     Dispatch(HeldRequest),
     Join(Box<DurableJoin>, Result<(), String>),
@@ -265,17 +265,17 @@ impl TaskIntake {
             Purpose::Trial(key) => return self.end_trial(key, answer, host),
         };
         let queue = self.queues.get_mut(&key).expect("a queue stays while it awaits an answer");
-        let answer: Value = serde_json::from_slice(answer).unwrap_or_default();
+        let answer = Answer::read(answer);
         if is_update {
             let (held, _) = queue.requests.pop_front().expect("the change has its request");
             queue.bytes -= held.bytes();
             self.bytes -= held.bytes();
-            match queue.setup.on_updated(&answer) {
-                Ok(()) => answer_configure(&held, &answer, host),
+            match queue.setup.on_updated(answer) {
+                Ok(info) => answer_configure(&held, &info, host),
                 Err(failure) => failure.answer(&held.incoming(), host),
             }
         } else {
-            queue.setup.on_answer(&answer, host);
+            queue.setup.on_answer(answer, host);
         }
         queue.is_asking = false;
         self.timers.insert((host.turn.now, key));
@@ -350,7 +350,7 @@ impl TaskIntake {
             let refusal = outcome.err().filter(|failure| !(exists && failure.status == 503));
             let verdict = refusal.map_or(Ok(()), |failure| Err(failure.description.clone()));
             self.actions.push_back(Action::Join(Box::new(join), verdict));
-        } else if let (Ok(found), Some((_, Some(change)))) = (outcome, queue.requests.front())
+        } else if let (Ok(Some(found)), Some((_, Some(change)))) = (outcome, queue.requests.front())
             && let Some(config) = change.apply(found)
         {
             let request = queue.setup.update(&config);
@@ -362,7 +362,7 @@ impl TaskIntake {
             self.bytes -= held.bytes();
             let verb = held.verb();
             match outcome {
-                Ok(info) if change.is_some() => answer_configure(&held, info, host),
+                Ok(Some(info)) if change.is_some() => answer_configure(&held, info, host),
                 Err(Failure { status: 507, .. }) if (verb, &*key.1) == ("write", OUTPUT_PATTERN) => {
                     self.actions.push_back(Action::Dispatch(held.into_cut()));
                 }
@@ -450,7 +450,7 @@ fn needs_target(verb: &str, target: &str) -> bool {
     }
 }
 
-fn answer_configure(held: &HeldRequest, info: &Value, host: &mut ShardHost<'_, '_>) {
+fn answer_configure(held: &HeldRequest, info: &ConsumerInfo, host: &mut ShardHost<'_, '_>) {
     let Incoming { subject, headers, .. } = held.incoming();
     let (_, capability) = split_request(subject).unwrap_or_default();
     let body = describe(info, !Denied::read(headers).covers(capability));

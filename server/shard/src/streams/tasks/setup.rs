@@ -6,19 +6,22 @@ use crate::base::ids::{AccountId, Nanos};
 use crate::base::task_requests::{RECORD_PATTERN, group_of};
 use crate::budget::steps::steps_of_text;
 use crate::queue_groups::options::AckOptions;
-use crate::streams::durable_groups::{
-    CONSUMER_EXISTS, NAME_IN_USE, NO_CONSUMER, NO_LEADER, NO_STREAM, consumer_creation, consumer_update,
-    is_being_restored, stream_creation,
-};
+use crate::streams::durable_groups::{consumer_creation, stream_config};
 use crate::streams::host::ShardHost;
-use ringbolt_streams::codes;
+use ringbolt_streams::codes::{
+    ACK_PENDING_LIMIT, CONSUMER_EXISTS, NAME_IN_USE, NO_CONSUMER, NO_LEADER, NO_PEERS, NO_STREAM,
+    STORAGE_LIMIT, TOO_MANY_REQUESTS,
+};
 use ringbolt_streams::group_protocol::GROUP_CONSUMER;
+use ringbolt_streams::own_api::{
+    Answer, Call, ConsumerAction, ConsumerConfig, ConsumerInfo, Discard, Placement, Republish, Retention,
+    StreamConfig, read_creation,
+};
 use ringbolt_streams::task_protocol::{
     EVENT_PATTERN, JOBS, OUTPUT_PATTERN, OUTPUT_STREAM, SCHEDULE_PATTERN, SCHEDULE_STREAM, STREAM,
     queue_stream,
 };
 use ringbolt_streams::{AccountLimits, Incoming, Streams};
-use serde_json::{Value, json};
 
 const SECOND: u64 = 1_000_000_000;
 const MAX_AGE_NANOS: u64 = 14 * 86_400 * SECOND;
@@ -40,12 +43,6 @@ const SCOPE_KEY: &str = "ringbolt.task_scope";
 /// A request that creates `TASKS` is much shorter.
 const CREATION_BYTES_MAX: usize = 8 << 10;
 
-/// JetStream error codes.
-const NO_PEERS: u64 = codes::NO_PEERS as u64;
-const NO_STORAGE: u64 = codes::STORAGE_LIMIT as u64;
-const ACK_PENDING_LIMIT: u64 = codes::ACK_PENDING_LIMIT as u64;
-const TOO_MANY_REQUESTS: u64 = codes::TOO_MANY_REQUESTS as u64;
-
 #[derive(Debug)]
 enum Stage {
     LookAtRecords,
@@ -55,17 +52,17 @@ enum Stage {
     CreateConsumer,
     LookAtStream,
     CreateStream,
-    /// The consumer or the stream has this info.
-    Found(Value),
+    /// Has the info of a queue's consumer. The other targets have none.
+    Found(Option<Box<ConsumerInfo>>),
     Failed(Failure),
 }
 
 /// What a setup needs next.
 pub enum Progress<'a> {
-    Ask((String, Value)),
+    Ask(Call),
     Pause,
     /// The info of the queue's consumer.
-    Ended(Result<&'a Value, &'a Failure>),
+    Ended(Result<Option<&'a ConsumerInfo>, &'a Failure>),
 }
 
 #[derive(Debug)]
@@ -75,7 +72,7 @@ pub struct Setup {
     stage: Stage,
     /// Those of `TASKS`, once it is found.
     replicas: u8,
-    placement: Value,
+    placement: Placement,
     /// The server's limit on `max_ack_pending` is below that of a queue, so the default applies.
     has_default_window: bool,
     /// The size of the stream of output, once its creation has been tried.
@@ -103,27 +100,22 @@ pub fn has_streams(account: &str, target: &str, streams: &Streams) -> bool {
         }
 }
 
-/// The failure that an answer reports, if any. The answer is null after a timeout.
-fn failure_of(answer: &Value, stream: &str) -> Option<Failure> {
-    if answer["config"].is_object() {
-        return None;
-    }
-    let error = &answer["error"];
-    let code = error["err_code"].as_u64().unwrap_or(NO_LEADER[0]);
-    let may_pass = NO_LEADER.contains(&code)
-        || [NO_STREAM, NAME_IN_USE, CONSUMER_EXISTS, TOO_MANY_REQUESTS].contains(&code)
-        || is_being_restored(error);
-    let cause = error["description"].as_str().unwrap_or("the JetStream API request timed out");
-    let advice = if code == NO_PEERS { "; `ringbolt task setup --replicas N` chooses fewer" } else { "" };
-    Some(Failure {
+fn failure_of(answer: &Answer, stream: &str) -> Failure {
+    let error = answer.code().unwrap_or(NO_LEADER);
+    let may_pass = answer.lacks_leader()
+        || [NO_STREAM, NAME_IN_USE, CONSUMER_EXISTS, TOO_MANY_REQUESTS].contains(&error)
+        || answer.is_being_restored();
+    let cause = answer.failure().unwrap_or_default();
+    let advice = if error == NO_PEERS { "; `ringbolt task setup --replicas N` chooses fewer" } else { "" };
+    Failure {
         status: if may_pass { 503 } else { 507 },
-        error: code as u16,
+        error,
         description: format!("cannot set up stream {stream}: {cause}{advice}"),
-    })
+    }
 }
 
 fn conflict(description: String) -> Stage {
-    Stage::Failed(Failure { status: 507, error: NAME_IN_USE as u16, description })
+    Stage::Failed(Failure { status: 507, error: NAME_IN_USE, description })
 }
 
 impl Setup {
@@ -133,7 +125,7 @@ impl Setup {
             target: target.to_owned(),
             stage: Stage::LookAtRecords,
             replicas: 1,
-            placement: Value::Null,
+            placement: Placement::default(),
             has_default_window: false,
             output_bytes: None,
             since: now,
@@ -158,43 +150,51 @@ impl Setup {
             self.stage = Stage::Failed(Failure::new(503, "the cluster has no metadata leader"));
         }
         Progress::Ask(match self.stage {
-            Stage::LookAtRecords => (format!("$JS.API.STREAM.INFO.{STREAM}"), json!({})),
-            Stage::CreateRecords => self.records_creation(streams, host),
-            Stage::LookAtConsumer => {
-                (format!("$JS.API.CONSUMER.INFO.{}.{GROUP_CONSUMER}", self.stream()), json!({}))
-            }
-            Stage::CreateQueue => {
-                let (subject, mut config) = stream_creation(&self.group(), &self.jobs(), &self.options(host));
-                config["max_bytes"] = host.required_bytes(self.account, self.replicas, QUEUE_DIVISOR).into();
-                (subject, config)
-            }
+            Stage::LookAtRecords => Call::stream_info(STREAM),
+            Stage::CreateRecords => Call::create_stream(&self.records_config(streams, host)),
+            Stage::LookAtConsumer => Call::consumer_info(&self.stream(), GROUP_CONSUMER),
+            Stage::CreateQueue => Call::create_stream(&StreamConfig {
+                max_bytes: host.required_bytes(self.account, self.replicas, QUEUE_DIVISOR),
+                ..stream_config(&self.group(), &self.jobs(), &self.options(host))
+            }),
             Stage::CreateConsumer => consumer_creation(&self.group(), &self.jobs(), &self.options(host)),
-            Stage::LookAtStream => (format!("$JS.API.STREAM.INFO.{}", self.stream()), json!({})),
-            Stage::CreateStream => self.stream_creation(streams, host),
-            Stage::Found(ref info) => return Progress::Ended(Ok(info)),
+            Stage::LookAtStream => Call::stream_info(&self.stream()),
+            Stage::CreateStream => Call::create_stream(&self.named_config(streams, host)),
+            Stage::Found(ref info) => return Progress::Ended(Ok(info.as_deref())),
             Stage::Failed(ref failure) => return Progress::Ended(Err(failure)),
         })
     }
 
-    /// Takes the answer to the request of [`Progress::Ask`], which is null after a timeout.
-    pub fn on_answer(&mut self, answer: &Value, host: &mut ShardHost<'_, '_>) {
+    /// Takes the answer to the request of [`Progress::Ask`].
+    pub fn on_answer(&mut self, answer: Answer, host: &mut ShardHost<'_, '_>) {
+        self.stage = match answer {
+            Answer::Stream(info) => self.after_stream(info.config, host),
+            Answer::Consumer(info)
+                if info.config.filter_subject == self.jobs() && info.config.deliver_group == self.group() =>
+            {
+                Stage::Found(Some(info))
+            }
+            Answer::Consumer(_) => {
+                conflict(format!("stream {} belongs to a group with another pattern", self.stream()))
+            }
+            _ => self.after_failure(&answer, host),
+        };
+    }
+
+    fn after_failure(&mut self, answer: &Answer, host: &ShardHost<'_, '_>) -> Stage {
         let is_about_records = matches!(self.stage, Stage::LookAtRecords | Stage::CreateRecords);
         let stream = if is_about_records { STREAM } else { &self.stream() };
-        let Some(failure) = failure_of(answer, stream) else {
-            self.stage = self.after_success(answer, host);
-            return;
-        };
-        let code = u64::from(failure.error);
+        let failure = failure_of(answer, stream);
         let patience = match failure.status {
             503 => PATIENCE_NANOS,
-            _ if code == NO_PEERS => NODES_PATIENCE_NANOS,
+            _ if failure.error == NO_PEERS => NODES_PATIENCE_NANOS,
             _ => 0,
         };
-        self.stage = match (&self.stage, code) {
+        match (&self.stage, failure.error) {
             (Stage::LookAtRecords, NO_STREAM) => Stage::CreateRecords,
             (Stage::LookAtStream, NO_STREAM) => Stage::CreateStream,
             // In a cluster, a lack of storage shows as a lack of nodes.
-            (Stage::CreateStream, NO_STORAGE | NO_PEERS)
+            (Stage::CreateStream, STORAGE_LIMIT | NO_PEERS)
                 if self.output_bytes >= Some(OUTPUT_DIVISOR * OUTPUT_BYTES_MIN)
                     && host.turn.now.since(self.since) >= patience =>
             {
@@ -212,54 +212,46 @@ impl Setup {
                 Stage::LookAtRecords
             }
             _ => Stage::Failed(failure),
-        };
+        }
     }
 
-    fn after_success(&mut self, answer: &Value, host: &mut ShardHost<'_, '_>) -> Stage {
-        let config = &answer["config"];
+    fn after_stream(&mut self, config: StreamConfig, host: &mut ShardHost<'_, '_>) -> Stage {
         match self.stage {
-            Stage::LookAtRecords | Stage::CreateRecords if holds_records(config) => {
-                self.replicas = config["num_replicas"].as_u64().unwrap_or(1).max(1) as u8;
-                self.placement = config["placement"].clone();
+            Stage::LookAtRecords | Stage::CreateRecords if holds_records(&config) => {
+                self.replicas = config.num_replicas.max(1) as u8;
+                self.placement = config.placement;
                 named_stream(&self.target).map_or(Stage::LookAtConsumer, |_| Stage::LookAtStream)
             }
             Stage::LookAtRecords | Stage::CreateRecords => conflict(format!(
                 "stream {STREAM} exists, but does not keep the first message of each subject in \
                  {RECORD_PATTERN}"
             )),
-            Stage::LookAtStream | Stage::CreateStream if config["subjects"] == json!([self.target]) => {
-                Stage::Found(answer.clone())
-            }
-            Stage::LookAtStream | Stage::CreateStream => {
-                conflict(format!("stream {} exists, but its subjects are not {}", self.stream(), self.target))
-            }
             Stage::CreateQueue => {
                 // The stream of dead letters comes last, because it can shrink to the room that is left.
                 host.need_dead_letters(self.account, self.replicas);
                 Stage::CreateConsumer
             }
-            _ if config["filter_subject"] == self.jobs() && config["deliver_group"] == self.group() => {
-                Stage::Found(answer.clone())
+            _ if config.subjects == [&*self.target] => Stage::Found(None),
+            _ => {
+                conflict(format!("stream {} exists, but its subjects are not {}", self.stream(), self.target))
             }
-            _ => conflict(format!("stream {} belongs to a group with another pattern", self.stream())),
         }
     }
 
     /// The request that gives the queue's consumer this configuration.
-    pub fn update(&self, config: &Value) -> (String, Value) {
-        let stream = self.stream();
-        (consumer_update(&stream), json!({ "stream_name": stream, "config": config, "action": "update" }))
+    pub fn update(&self, config: &ConsumerConfig) -> Call {
+        Call::set_consumer(&self.stream(), config, ConsumerAction::Update)
     }
 
     /// Takes the answer to [`Setup::update`]. A failure concerns only that change.
-    pub fn on_updated(&mut self, answer: &Value) -> Result<(), Failure> {
-        if let Some(failure) = failure_of(answer, &self.stream()) {
+    pub fn on_updated(&mut self, answer: Answer) -> Result<ConsumerInfo, Failure> {
+        let Answer::Consumer(info) = answer else {
             // After a timeout, the configuration is unknown.
             self.stage = Stage::LookAtConsumer;
-            return Err(failure);
-        }
-        self.stage = Stage::Found(answer.clone());
-        Ok(())
+            return Err(failure_of(&answer, &self.stream()));
+        };
+        self.stage = Stage::Found(Some(info.clone()));
+        Ok(*info)
     }
 
     fn stream(&self) -> String {
@@ -285,36 +277,41 @@ impl Setup {
         options
     }
 
-    fn stream_creation(&mut self, streams: &Streams, host: &ShardHost<'_, '_>) -> (String, Value) {
-        let name = self.stream();
-        let mut config = json!({
-            "name": name, "subjects": [self.target], "storage": "file", "num_replicas": self.replicas,
-        });
-        if self.placement.is_object() {
-            config["placement"] = self.placement.clone();
-        }
+    fn named_config(&mut self, streams: &Streams, host: &ShardHost<'_, '_>) -> StreamConfig {
+        let mut config = StreamConfig {
+            name: self.stream(),
+            subjects: vec![self.target.clone()],
+            num_replicas: self.replicas.into(),
+            placement: self.placement.clone(),
+            ..StreamConfig::default()
+        };
         if self.target == OUTPUT_PATTERN {
             let share = host.share_of_store(self.account, self.replicas, OUTPUT_DIVISOR, streams);
-            config["max_bytes"] = json!(self.output_bytes.get_or_insert(share));
-            config["max_age"] = OUTPUT_AGE_NANOS.into();
+            config.max_bytes = *self.output_bytes.get_or_insert(share);
+            config.max_age = OUTPUT_AGE_NANOS as i64;
         } else {
-            config["max_bytes"] = host.required_bytes(self.account, self.replicas, QUEUE_DIVISOR).into();
-            config["allow_msg_schedules"] = true.into();
+            config.max_bytes = host.required_bytes(self.account, self.replicas, QUEUE_DIVISOR);
+            config.allow_msg_schedules = true;
         }
-        (format!("$JS.API.STREAM.CREATE.{name}"), config)
+        config
     }
 
-    fn records_creation(&self, streams: &Streams, host: &ShardHost<'_, '_>) -> (String, Value) {
+    fn records_config(&self, streams: &Streams, host: &ShardHost<'_, '_>) -> StreamConfig {
         let replicas = host.replicas_for(self.account, STREAM, streams);
-        let config = json!({
-            "name": STREAM, "subjects": [RECORD_PATTERN], "storage": "file", "num_replicas": replicas,
-            "max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true,
-            "max_age": MAX_AGE_NANOS,
-            "max_bytes": host.required_bytes(self.account, replicas, RECORDS_DIVISOR),
-            "republish": { "src": RECORD_PATTERN, "dest": EVENT_PATTERN, "headers_only": true },
-            "metadata": { SCOPE_KEY: "cluster" },
-        });
-        (format!("$JS.API.STREAM.CREATE.{STREAM}"), config)
+        let events = Republish { src: RECORD_PATTERN.into(), dest: EVENT_PATTERN.into(), headers_only: true };
+        StreamConfig {
+            name: STREAM.into(),
+            subjects: vec![RECORD_PATTERN.into()],
+            num_replicas: replicas.into(),
+            max_msgs_per_subject: 1,
+            discard: Discard::New,
+            discard_new_per_subject: true,
+            max_age: MAX_AGE_NANOS as i64,
+            max_bytes: host.required_bytes(self.account, replicas, RECORDS_DIVISOR),
+            republish: Some(events),
+            metadata: [(SCOPE_KEY.into(), "cluster".into())].into(),
+            ..StreamConfig::default()
+        }
     }
 }
 
@@ -324,17 +321,17 @@ pub fn marked_creation(request: &Incoming<'_>, host: &mut ShardHost<'_, '_>) -> 
     request.subject.strip_prefix("$JS.API.STREAM.CREATE.").filter(|&name| name == STREAM)?;
     let payload = Some(request.payload).filter(|payload| payload.len() <= CREATION_BYTES_MAX)?;
     host.turn.charge(steps_of_text(8 * payload.len()));
-    let mut config = serde_json::from_slice(payload).ok().filter(holds_records)?;
-    (config["metadata"].is_null() || config["metadata"].is_object()).then(|| {
-        config["metadata"][SCOPE_KEY] = "cluster".into();
-        config.to_string()
-    })
+    read_creation(payload).filter(holds_records)?;
+    // The request stays as it is otherwise, so that the engine can refuse its unknown members.
+    let mut config: serde_json::Value = serde_json::from_slice(payload).ok()?;
+    config["metadata"][SCOPE_KEY] = "cluster".into();
+    Some(config.to_string())
 }
 
 /// Whether a stream with this configuration can hold the records of tasks.
-fn holds_records(config: &Value) -> bool {
-    config["subjects"] == json!([RECORD_PATTERN])
-        && config["max_msgs_per_subject"] == 1
-        && config["discard_new_per_subject"] == true
-        && config["retention"].as_str().is_none_or(|retention| retention == "limits")
+fn holds_records(config: &StreamConfig) -> bool {
+    config.subjects == [RECORD_PATTERN]
+        && config.max_msgs_per_subject == 1
+        && config.discard_new_per_subject
+        && config.retention == Retention::Limits
 }
