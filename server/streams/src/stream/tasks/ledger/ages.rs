@@ -1,20 +1,49 @@
 //! Tells the leaders of output and of dead letters how long tasks have been over.
+//!
+//! An answer may need many reads, so each question waits here with its answer so far. A stream has one
+//! question at a time, which bounds them.
 
+use std::collections::VecDeque;
 use std::task::{Poll, ready};
 
-use super::state::Ledger;
+use compact_str::CompactString;
+
+use crate::base::node::NodeId;
 use crate::base::task_protocol::{FINAL, SUBMITTED};
 use crate::base::task_relay::{Body, TaskAges};
 use crate::stream::tasks::session::post;
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::status::submission_of;
 
-impl Ledger {
-    pub(super) fn tell_ages(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
-        while let Some(question) = self.age_questions.front_mut() {
+/// A question about the ages of tasks, and its answer so far.
+#[derive(Debug)]
+struct Question {
+    session: u64,
+    via: Option<NodeId>,
+    stream: CompactString,
+    ids: Vec<CompactString>,
+    ended_for: Vec<u64>,
+}
+
+#[derive(Debug, Default)]
+pub struct Ages {
+    questions: VecDeque<Question>,
+}
+
+impl Ages {
+    /// The question of a stream's new leader replaces that of the one before.
+    pub fn ask(&mut self, session: u64, via: Option<NodeId>, stream: CompactString, ids: Vec<CompactString>) {
+        self.questions.retain(|it| it.stream != stream || it.session == session);
+        if self.questions.iter().all(|it| it.session != session) {
+            self.questions.push_back(Question { session, via, stream, ids, ended_for: Vec::new() });
+        }
+    }
+
+    pub fn tell(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+        while let Some(question) = self.questions.front_mut() {
             if let Some(id) = question.ids.get(question.ended_for.len()) {
                 question.ended_for.push(ready!(ended_for(id, site)));
-            } else if let Some(question) = self.age_questions.pop_front() {
+            } else if let Some(question) = self.questions.pop_front() {
                 let max_age = site.machine.config.max_age.max(0) as u64;
                 let ages = TaskAges { max_age, ended_for: question.ended_for };
                 post("", question.session, question.via, Body::TellAges(question.stream, ages), site.turn);

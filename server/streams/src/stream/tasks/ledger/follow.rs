@@ -4,16 +4,20 @@ use std::task::{Poll, ready};
 
 use compact_str::CompactString;
 
-use super::state::{Ledger, Place, Proposal, Purpose};
-use super::task::Task;
+use super::deadlocks::WaitGraph;
+use super::keys::Mark;
+use super::proposals::{Proposal, Purpose};
+use super::state::Ledger;
+use super::task::{Place, Task};
+use super::views::release_viewers;
 use crate::base::task_protocol::{
     CURRENT_STEP, FINAL, FIRST_RUN, SUBMITTED, is_capability, is_token, split_record,
 };
-use crate::base::task_relay::{JobName, Order};
+use crate::base::task_relay::Order;
 use crate::base::time::SECOND;
 use crate::index::page::Entry;
 use crate::machine::command::Outcome;
-use crate::stream::tasks::answers::{send_awaited, send_end};
+use crate::stream::tasks::answers::{send_awaited, send_end, send_repeat};
 use crate::stream::tasks::damage::{read_end, read_record_in_order};
 use crate::stream::tasks::records::{State, Submission};
 use crate::stream::tasks::site::Site;
@@ -25,9 +29,7 @@ impl Ledger {
     pub(super) fn follow(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
         ready!(self.load_marks(site));
         ready!(self.tombstones.load(site));
-        if !std::mem::replace(&mut self.has_resumed_deletions, true) {
-            self.resume_deletions(site);
-        }
+        self.deletions.resume(site);
         while !self.earlier.is_empty() {
             let found =
                 ready!(site.machine.messages.next_open_task(&mut self.earlier, &mut site.turn.budget));
@@ -45,13 +47,21 @@ impl Ledger {
             self.next_record = entry.sequence + 1;
         }
         self.next_record = site.machine.end();
-        while let Some((number, outcome)) = self.decided.pop_front() {
-            let proposal = self.proposals.remove(&number).expect("a command is decided once");
-            if !self.retried_children.is_empty() {
-                self.on_retry_decided(number);
-            }
+        while let Some((proposal, outcome)) = self.proposals.pop_decided(&mut self.table) {
             self.on_decided(proposal, outcome, site);
             site.turn.budget.charge(4);
+        }
+        Poll::Ready(())
+    }
+
+    /// Takes over the marks on keys that earlier leaders have left.
+    fn load_marks(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+        while let Some(mark) = self.last_loaded_mark.take().and_then(|last| Mark::after(&last, site.machine))
+        {
+            let queue = self.table.wake_queue(mark.capability);
+            self.table[queue].keys.take_over(&mark);
+            self.last_loaded_mark = Some(mark.name.to_owned());
+            ready!(site.turn.budget.take(8));
         }
         Poll::Ready(())
     }
@@ -67,10 +77,10 @@ impl Ledger {
             }
             // Reading such a task would need several pages at once, and the log waits meanwhile.
             Some((_, SUBMITTED)) => self.summary.add_unknown(sequence),
-            Some((id, kind @ (FIRST_RUN | CURRENT_STEP | FINAL))) => match (self.places.get(id), kind) {
+            Some((id, kind @ (FIRST_RUN | CURRENT_STEP | FINAL))) => match (self.table.find(id), kind) {
                 (Some(place), FIRST_RUN) => self.summary.change_stage(place.position, Stage::after_run),
-                (Some(&place), CURRENT_STEP) => return self.on_step(place, site),
-                (Some(&place), _) => return self.on_end(place, entry, site),
+                (Some(place), CURRENT_STEP) => return self.on_step(place, site),
+                (Some(place), _) => return self.on_end(place, entry, site),
                 (None, FINAL) => {
                     if let Some(position) = ready!(site.machine.task_record(id, SUBMITTED)) {
                         self.summary.add_unknown(position);
@@ -85,7 +95,7 @@ impl Ledger {
 
     fn on_submitted(&mut self, id: CompactString, entry: Entry, site: &mut Site<'_, '_>) -> Poll<()> {
         let position = entry.sequence;
-        if let Some(&earlier) = self.places.get(&id) {
+        if let Some(earlier) = self.table.find(&id) {
             self.abandon(earlier, site);
         }
         let submission =
@@ -93,7 +103,7 @@ impl Ledger {
                 Ok(record) => Submission::read(record),
                 Err(damage) => {
                     self.summary.add_unknown(position);
-                    self.lose_at(id, position, damage, site);
+                    self.losses.add((id, position), damage, (&mut self.table, &mut self.proposals), site);
                     return Poll::Ready(());
                 }
             };
@@ -111,14 +121,15 @@ impl Ledger {
         let has_started = is_past_first_step || ready!(site.machine.task_record(&id, FIRST_RUN)).is_some();
         let stage = if has_started { Stage::Started } else { Stage::Queued };
         self.summary.add(position, &submission, stage, entry.time);
-        let queue = self.wake_queue(&submission.capability);
-        let tenant = self.queues[queue].tenants.add(&submission.tenant, &mut self.task_bytes);
-        self.queues[queue].counts.submitted += u64::from(self.earlier.is_empty());
+        let queue = self.table.wake_queue(&submission.capability);
+        let tenant =
+            self.table.change_tenants(queue, |tenants, bytes| tenants.add(&submission.tenant, bytes));
+        self.table[queue].counts.submitted += u64::from(self.earlier.is_empty());
         let place = Place { queue, position };
         let mut task = Task::new(id, submission, tenant);
         // Until its failure is stored, the task must not get the job of its first step.
         task.has_step_record = step.is_err();
-        self.insert(place, task);
+        self.table.insert(place, task);
         if let Some(step) = self.intact(place, step, site).flatten() {
             self.take_step(place, &step);
         }
@@ -127,12 +138,12 @@ impl Ledger {
 
     /// Takes over a task's record `step`.
     pub(super) fn take_step(&mut self, place: Place, step: &Step) {
-        self.queues[place.queue].on_step(place.position, step);
+        self.table[place.queue].on_step(place.position, step);
         self.summary.change_stage(place.position, |stage| stage.after_step(step));
     }
 
     fn on_step(&mut self, place: Place, site: &mut Site<'_, '_>) -> Poll<()> {
-        let step = ready!(Step::of(&self.task(place).id, site));
+        let step = ready!(Step::of(&self.table.task(place).id, site));
         let Some(step) = self.intact(place, step, site) else { return Poll::Ready(()) };
         let asking = step.asking();
         while let Some(asking) = &asking
@@ -141,37 +152,37 @@ impl Ledger {
             let to = wait.reply.within(&site.machine.birth.account);
             send_awaited(
                 to,
-                (&wait.id, &self.queues[place.queue].capability),
+                (&wait.id, &self.table[place.queue].capability),
                 asking,
                 wait.existed,
                 site.turn,
             );
             ready!(site.turn.budget.take(4));
         }
-        let was_holder = self.queues[place.queue].held_keys.contains_key(&place.position);
+        let was_holder = self.table[place.queue].keys.is_holder(place.position);
         self.take_step(place, &step);
         // The ledger also marks the key before it ends the holder, but a purge may do that first.
         if !was_holder {
-            self.mark_key(place, site);
+            self.table[place.queue].mark_key(place.position, site);
         }
         if step.key.is_some() && step.waiting.as_ref().is_some_and(|condition| condition.children) {
-            self.report_cycle(place, site);
+            WaitGraph::new(&self.table, &self.waits).report_cycle(place, site);
         }
-        self.scheduler.wake(place.queue);
+        self.table.wake(place.queue);
         Poll::Ready(())
     }
 
     fn on_end(&mut self, place: Place, entry: Entry, site: &mut Site<'_, '_>) -> Poll<()> {
-        ready!(self.release_viewers(place, site));
+        ready!(release_viewers(&mut self.waits, place, site));
         let end = ready!(read_end(&mut site.machine.messages, entry.sequence));
-        let capability = &self.queues[place.queue].capability;
+        let capability = &self.table[place.queue].capability;
         while let Some(wait) = self.waits.pop_of(place.position) {
             let to = wait.reply.within(&site.machine.birth.account);
             send_end(to, (&wait.id, capability), end, wait.existed, site.turn);
             ready!(site.turn.budget.take(4));
         }
-        let task = self.remove(place).expect("the task is unfinished");
-        let queue = &mut self.queues[place.queue];
+        let task = self.table.remove(place).expect("the task is unfinished");
+        let queue = &mut self.table[place.queue];
         if let Some(sequence) = queue.job_of(&task) {
             queue.order(Order::Drop { sequence, has_outcome: task.has_outcome });
         }
@@ -183,10 +194,10 @@ impl Ledger {
             _ => queue.counts.failed += 1,
         }
         if state != State::Completed {
-            self.review_children(&task.id);
+            self.table.review_children(&task.id);
         }
         if task.is_watched {
-            self.ended.push(task.id);
+            self.views.on_end(task.id);
         }
         site.turn.budget.charge(8);
         Poll::Ready(())
@@ -198,22 +209,14 @@ impl Ledger {
         outcome: Outcome,
         site: &mut Site<'_, '_>,
     ) {
-        let queue = &mut self.queues[place.queue];
-        if let Some(id) = purpose.locked_id() {
-            self.locked.remove(id);
-        }
-        if let Purpose::Start(_, tenant) = purpose {
-            queue.tenants.remove(tenant, &mut self.task_bytes);
-        }
+        let queue = &mut self.table[place.queue];
         // A review may have been skipped for the lock, or its command refused.
         let is_refused = matches!(outcome, Outcome::Refused(_));
         if (is_refused || matches!(purpose, Purpose::Step(..))) && queue.tasks.contains_key(&place.position) {
             queue.reviews.insert(place.position);
         }
-        queue.reserved -= usize::from(purpose.adds_task());
-        queue.proposed -= 1;
         followers.into_iter().rev().for_each(|request| self.requests.push_front(request));
-        self.scheduler.wake(place.queue);
+        self.table.wake(place.queue);
         if matches!(outcome, Outcome::Done) {
             // Had the task ended, it would have left the table.
             self.abandon(place, site);
@@ -239,29 +242,25 @@ impl Ledger {
             (Purpose::Start(request, _), _) => self.on_started(request, site),
             (Purpose::Cancel { request, has_job }, _) => self.defer(request, place.queue, !has_job, site),
             (_, Outcome::Refused(_)) => {
-                let queue = &mut self.queues[place.queue];
+                let queue = &mut self.table[place.queue];
                 queue.close();
                 queue.open_at = site.turn.clock.now + SECOND;
                 queue.review_at = queue.open_at;
             }
-            (Purpose::Adopt(job, epoch), _) if epoch == self.queues[place.queue].epoch => {
-                _ = self.bind_or_drop(place.queue, &job);
+            (Purpose::Adopt(job, epoch), _) if epoch == self.table[place.queue].epoch => {
+                _ = self.table.bind_or_drop(place.queue, &job);
             }
             (Purpose::Adopt(..) | Purpose::Step(..) | Purpose::Outcome | Purpose::Record, _) => {}
         }
     }
 
-    /// Returns the place of a job's task, or drops the job if no unfinished task needs it.
-    pub(super) fn bind_or_drop(&mut self, key: usize, job: &JobName) -> Option<Place> {
-        let queue = &mut self.queues[key];
-        let place = self
-            .places
-            .get(&job.id)
-            .copied()
-            .filter(|place| place.queue == key && queue.bind(place.position, job));
-        if place.is_none() {
-            queue.order(Order::Drop { sequence: job.sequence, has_outcome: false });
+    /// Forgets a task whose record `submitted` is gone. The next session adopts or drops its job.
+    fn abandon(&mut self, place: Place, site: &mut Site<'_, '_>) {
+        if self.table.remove(place).is_some() {
+            self.table[place.queue].close();
+            while let Some(wait) = self.waits.pop_of(place.position) {
+                send_repeat(wait.reply.within(&site.machine.birth.account), &wait.id, site.turn);
+            }
         }
-        place
     }
 }

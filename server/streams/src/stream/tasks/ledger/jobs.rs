@@ -2,10 +2,11 @@
 
 use std::task::{Poll, ready};
 
+use super::proposals::Purpose;
 use super::queue::{Link, Queue};
 use super::reports::PROPOSED_MAX;
-use super::state::{Ledger, Place, Purpose};
-use super::task::Task;
+use super::state::Ledger;
+use super::task::{Place, Task};
 use crate::base::shared_buffer;
 use crate::base::task_protocol::{CURRENT_STEP, INPUT};
 use crate::base::task_relay::{JobName, Order, Parts};
@@ -17,15 +18,15 @@ use crate::stream::tasks::step::Step;
 impl Ledger {
     /// Names the held keys, and adds the missing jobs in the order of their tasks, each once per session.
     pub(super) fn add_jobs(&mut self, key: usize, site: &mut Site<'_, '_>) -> Poll<()> {
-        while let Queue { link: Some(link), tasks, held_keys, doomed, epoch, .. } = &mut self.queues[key]
+        while let Queue { link: Some(link), tasks, keys, doomed, epoch, .. } = &mut self.table[key]
             && let Some(next) = link.next_task.filter(|_| link.session.has_room())
         {
             ready!(site.turn.budget.take(2));
             let needs_job = |position, task: &Task| task.needs_job(*epoch) && !doomed.contains_key(&position);
             if let Some(from) = link.next_holder {
-                let holder = held_keys.range(from..).next();
+                let holder = keys.next_holder(from);
                 link.session
-                    .push(holder.map_or(Order::KeysListed, |(&task, &key)| Order::HoldKey { key, task }), 0);
+                    .push(holder.map_or(Order::KeysListed, |(task, key)| Order::HoldKey { key, task }), 0);
                 link.next_holder = holder.map(|(position, _)| position + 1);
             } else if let Some(&position) = link.woken.front() {
                 let added = match tasks.get(&position).filter(|task| needs_job(position, task)) {
@@ -52,14 +53,20 @@ impl Ledger {
     /// Fails the tasks that have lost their job, and have no input from which to make another.
     pub(super) fn fail_jobless(&mut self, key: usize, site: &mut Site<'_, '_>) -> Poll<()> {
         while let Queue { link: Some(link), tasks, epoch, proposed: ..PROPOSED_MAX, .. } =
-            &mut self.queues[key]
+            &mut self.table[key]
             && let Some(&(batch, position, ticket)) = link.jobless.front()
             && link.session.is_confirmed(batch)
         {
             link.jobless.pop_front();
             if tasks.get(&position).is_some_and(|task| task.ticket == ticket && task.needs_job(*epoch)) {
                 let text = "its job has left the queue, and its input was not stored with the task";
-                self.end(Place { queue: key, position }, &failure(LOST_REASON, text), Purpose::Record, site);
+                self.proposals.end(
+                    &mut self.table,
+                    Place { queue: key, position },
+                    &failure(LOST_REASON, text),
+                    Purpose::Record,
+                    site,
+                );
             }
             ready!(site.turn.budget.take(4));
         }

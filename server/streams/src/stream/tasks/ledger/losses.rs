@@ -1,11 +1,15 @@
-//! Fails the tasks that need a damaged record. Every reader that meets one reports it here.
+//! Fails the tasks that need a damaged record.
+//!
+//! Every reader that meets such a record reports it here. A full disk may refuse the failure, so a lost task
+//! stays here, and starts nothing, until its final record is stored.
 
+use std::collections::{BTreeSet, VecDeque};
 use std::task::{Poll, ready};
 
 use compact_str::CompactString;
 
-use super::lost_tasks::Loss;
-use super::state::{Ledger, Place, Purpose};
+use super::proposals::{Proposals, Purpose};
+use super::table::Table;
 use crate::base::task_protocol::{FINAL, SUBMITTED};
 use crate::base::time::SECOND;
 use crate::machine::command::{Command, Message, TaskRecords};
@@ -14,46 +18,47 @@ use crate::stream::tasks::records::failure;
 use crate::stream::tasks::site::Site;
 use crate::stream::waiters::Waiter;
 
-impl Ledger {
-    /// Fails the task with this id, if it is unfinished.
-    pub(super) fn lose_id(&mut self, id: &str, damage: Damage, site: &mut Site<'_, '_>) {
-        if let Some(&place) = self.places.get(id) {
-            self.lose(place, damage, site);
-        }
-    }
+const LOSS_BYTES: usize = 320;
 
-    pub(super) fn lose(&mut self, place: Place, damage: Damage, site: &mut Site<'_, '_>) {
-        self.lose_at(self.task(place).id.clone(), place.position, damage, site);
-    }
+#[derive(Debug)]
+struct Loss {
+    id: CompactString,
+    position: u64,
+    damage: Damage,
+    /// The proposal number of the latest attempt to store the failure, and the monotonic time of its check.
+    command: u64,
+    check_at: u64,
+}
 
-    /// Returns what was read for a task, or else fails the task.
-    pub(super) fn intact<T>(
-        &mut self,
-        place: Place,
-        read: Result<T, Damage>,
-        site: &mut Site<'_, '_>,
-    ) -> Option<T> {
-        read.inspect_err(|&damage| self.lose(place, damage, site)).ok()
-    }
+/// The lost tasks whose failure may not be stored yet.
+#[derive(Debug, Default)]
+pub struct Losses {
+    positions: BTreeSet<u64>,
+    checks: VecDeque<Loss>,
+}
 
+/// What a failure changes.
+type Tasks<'a> = (&'a mut Table, &'a mut Proposals);
+
+impl Losses {
     /// Fails a task that need not be in the table. Without its record `submitted`, it belongs to no queue.
-    pub(super) fn lose_at(
+    pub fn add(
         &mut self,
-        id: CompactString,
-        position: u64,
+        (id, position): (CompactString, u64),
         damage: Damage,
+        tasks: Tasks<'_>,
         site: &mut Site<'_, '_>,
     ) {
-        if self.losses.positions.insert(position) {
-            self.propose_loss(Loss { id, position, damage, command: 0, check_at: 0 }, site);
+        if self.positions.insert(position) {
+            self.propose(Loss { id, position, damage, command: 0, check_at: 0 }, tasks, site);
         }
     }
 
-    fn propose_loss(&mut self, mut loss: Loss, site: &mut Site<'_, '_>) {
+    fn propose(&mut self, mut loss: Loss, (table, proposals): Tasks<'_>, site: &mut Site<'_, '_>) {
         if site.log.has_applied(loss.command) {
             let headers = &failure(LOST_REASON, &loss.damage.to_string());
-            if let Some(&place) = self.places.get(&loss.id) {
-                self.end(place, headers, Purpose::Record, site);
+            if let Some(place) = table.find(&loss.id) {
+                proposals.end(table, place, headers, Purpose::Record, site);
             } else {
                 let stored = vec![Message { subject: FINAL, headers, payload: b"" }];
                 let records =
@@ -64,26 +69,37 @@ impl Ledger {
             loss.command = site.log.proposed;
         }
         loss.check_at = site.turn.clock.now + SECOND;
-        self.losses.checks.push_back(loss);
+        self.checks.push_back(loss);
         site.turn.budget.charge(16);
     }
 
     /// Repeats the failures that a full disk has refused.
-    pub(super) fn check_losses(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
-        while let Some(first) = self.losses.checks.front().filter(|loss| loss.check_at <= site.turn.clock.now)
-        {
+    pub fn repeat(&mut self, (table, proposals): Tasks<'_>, site: &mut Site<'_, '_>) -> Poll<()> {
+        while let Some(first) = self.checks.front().filter(|loss| loss.check_at <= site.turn.clock.now) {
             let is_unfinished = ready!(site.machine.task_record(&first.id, SUBMITTED))
                 == Some(first.position)
                 && ready!(site.machine.task_record(&first.id, FINAL)).is_none();
-            let loss = self.losses.checks.pop_front().expect("there is a first");
+            let loss = self.checks.pop_front().expect("there is a first");
             if is_unfinished {
-                self.propose_loss(loss, site);
+                self.propose(loss, (table, proposals), site);
             } else {
-                self.losses.positions.remove(&loss.position);
-                self.review_children(&loss.id);
+                self.positions.remove(&loss.position);
+                table.review_children(&loss.id);
             }
             ready!(site.turn.budget.take(8));
         }
         Poll::Ready(())
+    }
+
+    pub fn contains(&self, position: u64) -> bool {
+        self.positions.contains(&position)
+    }
+
+    pub fn due(&self) -> Option<u64> {
+        self.checks.front().map(|loss| loss.check_at)
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.checks.len() * LOSS_BYTES
     }
 }

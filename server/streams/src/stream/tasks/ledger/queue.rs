@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use compact_str::CompactString;
 
+use super::keys::Keys;
+use super::starvation::Starvation;
 use super::task::{Deadline, Phase, Task};
 use super::tenants::Tenants;
 use crate::base::node::NodeId;
@@ -12,6 +14,7 @@ use crate::base::task_relay::{JobName, Order, Provenance, QueueLimits, Report};
 use crate::stream::tasks::clock_lag::EarlyDeadline;
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::session::Session;
+use crate::stream::tasks::site::Site;
 use crate::stream::tasks::step::Step;
 
 /// Figures for monitoring.
@@ -121,28 +124,12 @@ pub struct Queue {
     pub review_at: u64,
     pub reviving: BTreeMap<u64, Reviving>,
     pub doomed: BTreeMap<u64, Doom>,
-    /// The key that each task has kept through a suspension.
-    pub held_keys: BTreeMap<u64, u64>,
-    /// The same pairs, with the key first.
-    pub holders: BTreeSet<(u64, u64)>,
-    /// The tasks to review once their key is held, each after that key.
-    pub followers: BTreeSet<(u64, u64)>,
-    /// The keys whose followers are being reviewed, each with the last position that has waited for it.
-    pub followed_keys: BTreeMap<u64, u64>,
-    /// The tasks that have waited for a key, each after that key, until their later deadline is stored.
-    pub owed: BTreeSet<(u64, u64)>,
-    /// The keys with a [mark](super::key_marks), oldest first.
-    pub marked_keys: VecDeque<u64>,
+    pub keys: Keys,
     /// The tasks of schedules that skip overlaps, each after the hash of its schedule's name.
     pub series: BTreeSet<(u64, u64)>,
-    /// The number of tasks that are running, and of all starts under this leader.
+    /// The number of tasks that are running.
     pub running: usize,
-    pub starts: u64,
-    /// The children for which a client has waited while their parent was in this queue too.
-    pub awaited_children: BTreeSet<u64>,
-    /// When to look whether those are [starved](super::deadlocks), with `starts` at the time before.
-    pub starvation_check: Option<(u64, u64)>,
-    pub is_starved: bool,
+    pub starvation: Starvation,
     /// The commands for its tasks that are not decided, and how many of those add a task.
     pub proposed: usize,
     pub reserved: usize,
@@ -178,32 +165,11 @@ impl Queue {
         let task = self.tasks.get_mut(&position).expect("the task is unfinished");
         self.running -= usize::from(std::mem::replace(&mut task.is_running, is_running));
         self.running += usize::from(is_running);
-        self.starts += u64::from(is_running);
-        self.is_starved = false;
-    }
-
-    pub fn is_key_held(&self, key: Option<u64>) -> bool {
-        key.is_some_and(|key| self.holders.range((key, 0)..=(key, u64::MAX)).next().is_some())
-    }
-
-    /// Whether a task waits or has waited behind a held key. `key` is its [`Task::awaited_key`].
-    pub fn has_waited_for(&self, key: Option<u64>, position: u64) -> bool {
-        self.is_key_held(key)
-            || key.is_some_and(|key| {
-                self.followed_keys.get(&key) >= Some(&position) || self.owed.contains(&(key, position))
-            })
-    }
-
-    /// Whether a task has waited for this key, and its later deadline is not stored yet.
-    pub fn owes_extensions(&self, key: u64) -> bool {
-        let has_any = |tasks: &BTreeSet<_>, last| tasks.range((key, 0)..=(key, last)).next().is_some();
-        has_any(&self.owed, u64::MAX)
-            || self.followed_keys.get(&key).is_some_and(|&last| has_any(&self.followers, last))
+        self.starvation.on_change(is_running);
     }
 
     /// The job is extended at once, because the record may have to wait for disk space.
-    fn owe_extension(&mut self, key: u64, position: u64) {
-        self.owed.insert((key, position));
+    fn owe_extension(&mut self, position: u64) {
         self.reviews.insert(position);
         if let Some(sequence) = self.tasks.get(&position).and_then(|task| self.job_of(task)) {
             self.order(Order::Extend(sequence));
@@ -212,24 +178,20 @@ impl Queue {
 
     /// Has a task reviewed as soon as another holds this key.
     pub fn follow_key(&mut self, position: u64, key: Option<u64>) {
-        let Some(key) = key else { return };
-        if self.has_waited_for(Some(key), position) {
-            self.owe_extension(key, position);
-        } else {
-            self.followers.insert((key, position));
+        if key.is_some_and(|key| self.keys.follow(position, key)) {
+            self.owe_extension(position);
         }
     }
 
-    /// Moves one follower of a held key to the reviews, or drops a key that has none left.
+    /// Takes one step in moving the followers of held keys to the reviews.
     pub fn review_follower(&mut self) {
-        let Some((&key, &last)) = self.followed_keys.first_key_value() else { return };
-        match self.followers.range((key, 0)..=(key, last)).next().copied() {
-            Some((_, position)) => {
-                self.followers.remove(&(key, position));
-                self.owe_extension(key, position);
-            }
-            None => _ = self.followed_keys.pop_first(),
+        if let Some(position) = self.keys.next_follower() {
+            self.owe_extension(position);
         }
+    }
+
+    pub fn mark_key(&mut self, holder: u64, site: &mut Site<'_, '_>) {
+        self.keys.mark(&self.capability, holder, site);
     }
 
     pub fn job_of(&self, task: &Task) -> Option<u64> {
@@ -246,7 +208,7 @@ impl Queue {
             task.phase = Phase::Queued { epoch: self.epoch, job: job.sequence };
             task.learn_key(job.key);
             let key = task.awaited_key();
-            if is_new && (task.deadline == Deadline::Extended || self.has_waited_for(key, position)) {
+            if is_new && (task.deadline == Deadline::Extended || self.keys.has_waited_for(key, position)) {
                 self.order(Order::Extend(job.sequence));
             }
             if is_new && self.doomed.contains_key(&position) {
@@ -292,11 +254,8 @@ impl Queue {
             self.reviving.remove(&position);
         }
         if let Some(key) = step.key
-            && !self.held_keys.contains_key(&position)
+            && self.keys.hold(position, key)
         {
-            self.held_keys.insert(position, key);
-            self.holders.insert((key, position));
-            self.followed_keys.insert(key, u64::MAX);
             self.order(Order::HoldKey { key, task: position });
         }
         self.set_deadline(position, Deadline::of(step));
@@ -334,10 +293,7 @@ impl Queue {
     pub fn set_deadline(&mut self, position: u64, deadline: Deadline) {
         let task = self.tasks.get_mut(&position).expect("the task is unfinished");
         if let Some(key) = task.awaited_key() {
-            if deadline != Deadline::Extendable {
-                self.owed.remove(&(key, position));
-            }
-            self.followers.remove(&(key, position));
+            self.keys.unfollow(position, key, deadline == Deadline::Extendable);
         }
         task.deadline = deadline;
         let key = task.awaited_key();
@@ -362,7 +318,7 @@ impl Queue {
         self.reviews.remove(&position);
         self.running -= usize::from(task.is_running);
         if task.parent().is_some() {
-            self.awaited_children.remove(&position);
+            self.starvation.forget(position);
         }
         if let Some(series) = task.series() {
             self.series.remove(&(series, position));
@@ -371,18 +327,12 @@ impl Queue {
             self.timers.remove(&(deadline.due, position));
         }
         if let Some(key) = task.key() {
-            self.owed.remove(&(key, position));
-            self.followers.remove(&(key, position));
+            self.keys.unfollow(position, key, false);
         }
         self.reviving.remove(&position);
         self.doomed.remove(&position);
-        if let Some(key) = self.held_keys.remove(&position) {
-            self.holders.remove(&(key, position));
-            if !self.is_key_held(Some(key))
-                && let Some(last) = self.followed_keys.get_mut(&key)
-            {
-                *last = self.tasks.last_key_value().map_or(0, |(&position, _)| position);
-            }
+        let last = || self.tasks.last_key_value().map_or(0, |(&position, _)| position);
+        if let Some(key) = self.keys.release(position, last) {
             self.order(Order::ReleaseKey { key, task: position });
         }
         Some(task)

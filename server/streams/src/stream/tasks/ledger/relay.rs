@@ -2,8 +2,9 @@
 
 use std::task::{Poll, ready};
 
+use super::deadlocks::check_starvation;
 use super::queue::{Deferred, Knock, Link};
-use super::state::{AgeQuestion, Ledger, Question};
+use super::state::Ledger;
 use crate::base::node::NodeId;
 use crate::base::scheduler::earliest;
 use crate::base::task_relay::{Body, Relay};
@@ -21,30 +22,15 @@ const REOPEN_NANOS: u64 = 10 * MILLISECOND;
 impl Ledger {
     pub fn receive(&mut self, Relay { capability, session, from, via, body }: Relay, turn: &mut Turn<'_>) {
         match body {
-            Body::Ask(ids) | Body::Mark(ids) => {
-                return self.on_question(Question { session, via, ids, views: Vec::new() });
-            }
-            Body::AskAges(stream, ids) => {
-                // Each stream has one question, and a new leader's replaces it.
-                self.age_questions.retain(|it| it.stream != stream || it.session == session);
-                if self.age_questions.iter().all(|it| it.session != session) {
-                    self.age_questions.push_back(AgeQuestion {
-                        session,
-                        via,
-                        stream,
-                        ids,
-                        ended_for: Vec::new(),
-                    });
-                }
-                return;
-            }
-            Body::Erased(stream) => return self.on_erased(session, &stream),
-            Body::Queues(names) => return self.on_listed_queues(session, names),
-            Body::Scrubbed => return self.eraser.on_scrubbed(session, from),
+            Body::Ask(ids) | Body::Mark(ids) => return self.views.ask(session, via, ids),
+            Body::AskAges(stream, ids) => return self.ages.ask(session, via, stream, ids),
+            Body::Erased(stream) => return self.deletions.on_erased(session, &stream),
+            Body::Queues(names) => return self.deletions.on_listed_queues(session, names),
+            Body::Scrubbed => return self.deletions.on_scrubbed(session, from),
             _ => {}
         }
-        let key = self.wake_queue(&capability);
-        let queue = &mut self.queues[key];
+        let key = self.table.wake_queue(&capability);
+        let queue = &mut self.table[key];
         let is_over = match (&mut queue.link, body) {
             (None, Body::Knock | Body::Reports(_)) => true,
             (Some(link), Body::Knock) => session == 0 || session == link.session.id(),
@@ -61,10 +47,10 @@ impl Ledger {
 
     pub(super) fn serve_queues(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
         let now = site.turn.clock.now;
-        while let Some(key) = self.scheduler.next(now) {
-            if self.queues.contains(key) {
+        while let Some(key) = self.table.scheduler().next(now) {
+            if self.table.queues().contains(key) {
                 let due = self.serve_queue(key, site);
-                self.scheduler.wake_at(key, due, now);
+                self.table.scheduler().wake_at(key, due, now);
             }
             ready!(site.turn.budget.take(8));
         }
@@ -82,26 +68,25 @@ impl Ledger {
         let own_due = earliest([
             self.release_requests(key, site),
             self.serve_reviews(key, site),
-            self.check_starvation(key, site),
+            check_starvation(&mut self.table, &self.waits, key, site),
         ]);
-        let queue = &mut self.queues[key];
+        let queue = &mut self.table[key];
         let is_needed = queue.is_needed();
         let Some(link) = &mut queue.link else {
             if is_needed || queue.knock.is_some() {
                 return earliest([Some(queue.open_at), own_due]);
             }
-            self.task_bytes -= queue.tenants.bytes();
-            self.capabilities.remove(&self.queues.remove(key).capability);
-            self.scheduler.forget(key);
+            self.table.remove_queue(key);
             return None;
         };
         if !site.conditions.is_behind_disk && !site.conditions.lacks_log_space() {
             link.session.confirm(site.log, site.turn.clock.now);
         }
-        if progress.contains(&Some(false)) || link.session.is_committing() {
-            self.stalled.push(key);
-        }
+        let is_stalled = progress.contains(&Some(false)) || link.session.is_committing();
         let due = link.session.send(&queue.capability, is_needed, Body::Orders, site.turn);
+        if is_stalled {
+            self.table.stall(key);
+        }
         earliest([due, own_due, progress.contains(&Some(true)).then_some(0)])
     }
 
@@ -109,7 +94,7 @@ impl Ledger {
     fn keep_session(&mut self, key: usize, site: &mut Site<'_, '_>) {
         let now = site.turn.clock.now;
         let account = &site.machine.birth.account;
-        let queue = &mut self.queues[key];
+        let queue = &mut self.table[key];
         if queue.link.as_ref().is_some_and(|link| link.session.is_silent(now)) {
             queue.close();
             queue.failures += 1;
@@ -129,7 +114,7 @@ impl Ledger {
     }
 
     fn open(&mut self, key: usize, via: Option<NodeId>, turn: &mut Turn<'_>) {
-        let queue = &mut self.queues[key];
+        let queue = &mut self.table[key];
         let id = turn.random() | 1;
         queue.epoch = queue.epoch.wrapping_add(1).max(1);
         queue.open_at = turn.clock.now + REOPEN_NANOS;
@@ -153,26 +138,26 @@ impl Ledger {
     /// Answers the requests that no longer wait for the queue. Returns when the next one is due.
     fn release_requests(&mut self, key: usize, site: &mut Site<'_, '_>) -> Option<u64> {
         let now = site.turn.clock.now;
-        while self.queues[key].held.front().is_some_and(|&(until, _)| until <= now) {
-            let (_, request) = self.queues[key].held.pop_front()?;
+        while self.table[key].held.front().is_some_and(|&(until, _)| until <= now) {
+            let (_, request) = self.table[key].held.pop_front()?;
             let refusal = Refusal::new(503, format!("the queue of {} does not answer", request.capability));
             self.refuse(&request, &refusal, site);
         }
-        while let Some(first) = self.queues[key].deferred.front() {
+        while let Some(first) = self.table[key].deferred.front() {
             let is_late = first.until <= now;
             if !is_late
-                && self.queues[key].link.as_ref().is_some_and(|link| !link.session.is_confirmed(first.batch))
+                && self.table[key].link.as_ref().is_some_and(|link| !link.session.is_confirmed(first.batch))
             {
                 break;
             }
-            let Deferred { request, needs_second_batch, .. } = self.queues[key].deferred.pop_front()?;
+            let Deferred { request, needs_second_batch, .. } = self.table[key].deferred.pop_front()?;
             if needs_second_batch && !is_late {
                 self.defer(request, key, false, site);
             } else {
                 self.answer(request, site.log.proposed, site);
             }
         }
-        let queue = &self.queues[key];
+        let queue = &self.table[key];
         earliest([
             queue.held.front().map(|&(until, _)| until),
             queue.deferred.front().map(|first| first.until),

@@ -7,8 +7,9 @@ use ringbolt_protocol::headers::MESSAGE_ID;
 use serde_json::json;
 
 use super::overrun;
-use super::state::{Ledger, Place, Purpose};
-use super::task::Task;
+use super::proposals::Purpose;
+use super::state::Ledger;
+use super::task::{Place, Task};
 use crate::base::headers::without_headers;
 use crate::base::json::without_empty;
 use crate::base::task_protocol::{
@@ -28,9 +29,9 @@ pub const PROPOSED_MAX: usize = 4096;
 
 impl Ledger {
     pub(super) fn take_reports(&mut self, key: usize, site: &mut Site<'_, '_>) -> Poll<()> {
-        while let Some(report) = self.queues[key].link.as_mut().and_then(|link| link.session.pop(site.log)) {
+        while let Some(report) = self.table[key].link.as_mut().and_then(|link| link.session.pop(site.log)) {
             if self.on_report(key, &report, site).is_pending() {
-                self.queues[key].link.as_mut().expect("no report ends a session").session.put_back(report);
+                self.table[key].link.as_mut().expect("no report ends a session").session.put_back(report);
                 return Poll::Pending;
             }
             ready!(site.turn.budget.take(4));
@@ -39,19 +40,23 @@ impl Ledger {
     }
 
     fn on_report(&mut self, key: usize, report: &Report, site: &mut Site<'_, '_>) -> Poll<()> {
-        let queue = &mut self.queues[key];
+        let queue = &mut self.table[key];
+        let epoch = queue.epoch;
         let link = queue.link.as_mut().expect("the report is of a session");
         match report {
             // A deletion waits for this.
             Report::Ping => link.session.confirm_promptly(),
             Report::Limits(limits) => {
-                if !std::mem::replace(&mut link.has_limits, true) {
-                    site.turn.budget.charge(queue.tenants.keep_limits_of(queue.epoch, &mut self.task_bytes));
-                }
+                let is_first = !std::mem::replace(&mut link.has_limits, true);
                 queue.limits = Some(limits.clone());
                 queue.failures = 0;
                 for (_, request) in queue.held.drain(..).rev() {
                     self.requests.push_front(request);
+                }
+                if is_first {
+                    let steps =
+                        self.table.change_tenants(key, |tenants, bytes| tenants.keep_limits_of(epoch, bytes));
+                    site.turn.budget.charge(steps);
                 }
             }
             Report::Listed => {
@@ -63,7 +68,8 @@ impl Ledger {
             Report::Keeps(keeps) => link.keeps = *keeps,
             Report::Provenance(provenance) => link.provenance = provenance.clone(),
             &Report::TenantTasks(tenant, tasks) => {
-                queue.tenants.set_limit(tenant, tasks, queue.epoch, &mut self.task_bytes);
+                self.table
+                    .change_tenants(key, |tenants, bytes| tenants.set_limit(tenant, tasks, epoch, bytes));
             }
             Report::Removing(jobs) => return self.cancel_jobs(key, jobs, site),
             Report::Job(job, event) => {
@@ -84,8 +90,8 @@ impl Ledger {
         event: &JobEvent,
         site: &mut Site<'_, '_>,
     ) -> Poll<()> {
-        if !self.places.contains_key(&job.id) {
-            if self.locked.contains_key(&job.id) {
+        if !self.table.has(&job.id) {
+            if self.proposals.locks(&job.id) {
                 return Poll::Pending;
             }
             if ready!(site.machine.task_record(&job.id, FINAL)).is_none() {
@@ -94,10 +100,10 @@ impl Ledger {
         }
         let ends_step =
             matches!(event, JobEvent::Completed(_) | JobEvent::Failed(..) | JobEvent::Suspended(_));
-        if ends_step && self.locked.contains_key(&job.id) {
+        if ends_step && self.proposals.locks(&job.id) {
             return Poll::Pending;
         }
-        let Some(place) = self.bind_or_drop(key, job) else { return Poll::Ready(()) };
+        let Some(place) = self.table.bind_or_drop(key, job) else { return Poll::Ready(()) };
         if let Some(start) = event.start() {
             return self.record_run(place, &job.id, start, site);
         }
@@ -105,30 +111,48 @@ impl Ledger {
         match event {
             JobEvent::Stored(_) | JobEvent::Started { .. } | JobEvent::StartedAt { .. } => {}
             JobEvent::AttemptFailed(error) => {
-                self.queues[key].set_running(place.position, false);
-                let text = error_record(error, self.task(place));
-                self.queues[key].counts.failed_attempts += 1;
+                self.table[key].set_running(place.position, false);
+                let text = error_record(error, self.table.task(place));
+                self.table[key].counts.failed_attempts += 1;
                 let headers = &Block::new(0).number(ATTEMPT, error.attempt).finish();
                 let stored = vec![Message { subject: ERRORS, headers, payload: text.as_bytes() }];
                 // The task can do without this record: `final` has its last error.
                 if overrun::has_room(text.len(), site) {
-                    self.propose(key, TaskRecords { stored, ..expected }, Purpose::Record, site);
+                    self.proposals.propose(
+                        &mut self.table,
+                        key,
+                        TaskRecords { stored, ..expected },
+                        Purpose::Record,
+                        site,
+                    );
                 }
             }
             JobEvent::Completed(result) if ready!(self.fails_by_result(place, result, site)) => {
-                self.end(place, &overrun::no_room_for("result"), Purpose::Record, site);
+                self.proposals.end(
+                    &mut self.table,
+                    place,
+                    &overrun::no_room_for("result"),
+                    Purpose::Record,
+                    site,
+                );
             }
             JobEvent::Completed(result) => self.complete(place, expected, result, site),
             JobEvent::Suspended(parts) => return self.suspend(place, parts, site),
             JobEvent::Failed(end, kept) => {
                 let has_input = ready!(site.machine.task_record(&job.id, INPUT)).is_some();
-                let headers = &input_headers(&self.queues[key].capability, kept.headers().len());
+                let headers = &input_headers(&self.table[key].capability, kept.headers().len());
                 let payload = &kept.whole;
                 let end = &without_headers(end, &[MESSAGE_ID]);
                 let mut stored =
                     Vec::from_iter((!has_input).then_some(Message { subject: INPUT, headers, payload }));
                 stored.push(Message { subject: FINAL, headers: end, payload: b"" });
-                self.propose(key, TaskRecords { stored, ..expected }, Purpose::Outcome, site);
+                self.proposals.propose(
+                    &mut self.table,
+                    key,
+                    TaskRecords { stored, ..expected },
+                    Purpose::Outcome,
+                    site,
+                );
             }
         }
         Poll::Ready(())
@@ -141,32 +165,38 @@ impl Ledger {
         (attempt, worker, time): (u64, &str, u64),
         site: &mut Site<'_, '_>,
     ) -> Poll<()> {
-        self.queues[place.queue].set_running(place.position, true);
+        self.table[place.queue].set_running(place.position, true);
         if !ready!(overrun::may_run(id, site)) {
             if ready!(overrun::may_fail(id, site)) {
-                self.end(place, &overrun::no_room_for("next run"), Purpose::Record, site);
+                self.proposals.end(
+                    &mut self.table,
+                    place,
+                    &overrun::no_room_for("next run"),
+                    Purpose::Record,
+                    site,
+                );
             }
             return Poll::Ready(());
         }
         let headers = &Block::new(0)
-            .text(CAPABILITY, &self.queues[place.queue].capability)
+            .text(CAPABILITY, &self.table[place.queue].capability)
             .number(ATTEMPT, attempt)
             .text(WORKER, worker)
-            .number_above(STEP, self.task(place).step.into(), 1)
+            .number_above(STEP, self.table.task(place).step.into(), 1)
             .number_above(STARTED, time, 0)
             .finish();
         let stored = vec![Message { subject: RUNS, headers, payload: b"" }];
         let records = TaskRecords { id, submitted: place.position, stored, ..TaskRecords::default() };
-        self.propose(place.queue, records, Purpose::Record, site);
+        self.proposals.propose(&mut self.table, place.queue, records, Purpose::Record, site);
         Poll::Ready(())
     }
 
     fn fails_by_result(&self, place: Place, result: &Parts, site: &Site<'_, '_>) -> Poll<bool> {
-        let task = self.task(place);
+        let task = self.table.task(place);
         // A parent keeps a copy of the result. The input is freed twice, because the job goes too.
         let copies = if task.parent().is_some() { 2 } else { 1 };
         let freed: &[&str] =
-            if self.queues[place.queue].keeps_inputs() { &[INPUT] } else { &[INPUT, INPUT, CHECKPOINT] };
+            if self.table[place.queue].keeps_inputs() { &[INPUT] } else { &[INPUT, INPUT, CHECKPOINT] };
         overrun::fails(&task.id, copies * result.bytes(), freed, site)
     }
 
@@ -176,34 +206,32 @@ impl Ledger {
         {
             let end =
                 failure("rejected", "the result cannot be stored: message size exceeds maximum allowed");
-            return self.end(place, &end, Purpose::Record, site);
+            return self.proposals.end(&mut self.table, place, &end, Purpose::Record, site);
         }
-        let winner = Run::of_result(result.headers(), self.task(place).ticket);
+        let winner = Run::of_result(result.headers(), self.table.task(place).ticket);
         let headers =
             &Block::new(result.headers().len()).copy(result.headers(), is_passed_on).run(winner).finish();
         let stored = vec![Message { subject: FINAL, headers, payload: result.payload() }];
-        let removed = match self.task(place).has_step_record {
-            _ if self.queues[place.queue].keeps_inputs() => Vec::new(),
+        let removed = match self.table.task(place).has_step_record {
+            _ if self.table[place.queue].keeps_inputs() => Vec::new(),
             true => vec![INPUT, CHECKPOINT, SIGNALS],
             false => vec![INPUT],
         };
-        self.propose(place.queue, TaskRecords { stored, removed, ..expected }, Purpose::Outcome, site);
-    }
-
-    /// Proposes a final record without a result.
-    pub(super) fn end(&mut self, place: Place, headers: &[u8], purpose: Purpose, site: &mut Site<'_, '_>) {
-        let id = &self.queues[place.queue].tasks[&place.position].id.clone();
-        let stored = vec![Message { subject: FINAL, headers, payload: b"" }];
-        let records = TaskRecords { id, submitted: place.position, stored, ..TaskRecords::default() };
-        self.propose(place.queue, records, purpose, site);
+        self.proposals.propose(
+            &mut self.table,
+            place.queue,
+            TaskRecords { stored, removed, ..expected },
+            Purpose::Outcome,
+            site,
+        );
     }
 
     /// Cancels the tasks of these jobs. An open range includes the tasks that have no job yet.
     fn cancel_jobs(&mut self, key: usize, jobs: &Range<u64>, site: &mut Site<'_, '_>) -> Poll<()> {
         let headers = cancellation();
-        while self.queues[key].proposed < PROPOSED_MAX && !site.conditions.is_behind_disk {
+        while self.table[key].proposed < PROPOSED_MAX && !site.conditions.is_behind_disk {
             ready!(site.turn.budget.take(2));
-            let queue = &mut self.queues[key];
+            let queue = &mut self.table[key];
             let link = queue.link.as_mut().expect("the report is of a session");
             let Some((&position, task)) = queue.tasks.range(link.next_canceled..).next() else {
                 link.next_canceled = 0;
@@ -212,7 +240,13 @@ impl Ledger {
             };
             link.next_canceled = position + 1;
             if queue.job_of(task).map_or(jobs.end == u64::MAX, |job| jobs.contains(&job)) {
-                self.end(Place { queue: key, position }, &headers, Purpose::Record, site);
+                self.proposals.end(
+                    &mut self.table,
+                    Place { queue: key, position },
+                    &headers,
+                    Purpose::Record,
+                    site,
+                );
             }
         }
         Poll::Pending

@@ -4,7 +4,8 @@
 use std::task::{Poll, ready};
 
 use super::queue::Reviving;
-use super::state::{Ledger, Place};
+use super::state::Ledger;
+use super::task::Place;
 use crate::base::task_protocol::{CHILD_LINKS, FINAL, ID, INPUT, STATE, is_capability};
 use crate::base::task_relay::header_text;
 use crate::base::time::SECOND;
@@ -15,28 +16,14 @@ use crate::stream::tasks::status::submission_of;
 use crate::stream::tasks::step::{Revival, Step};
 
 impl Ledger {
-    pub(super) fn is_reviving(&self, place: Place) -> bool {
-        self.queues[place.queue].reviving.contains_key(&place.position)
-    }
-
-    /// Moves on from a child that cannot be retried. Its parent gets the end that it has.
-    pub(super) fn skip_child(&mut self, parent: &str, number: u64) {
-        if let Some(place) = self.places.get(parent)
-            && let Some(progress) = self.queues[place.queue].reviving.get_mut(&place.position)
-            && progress.links + 1 == number
-        {
-            *progress = Reviving { links: number, repeat_at: 0 };
-        }
-    }
-
     /// Requests the next retry, or ends the revival. The start of that child brings the next review, and a
     /// timer does if the retry is refused.
     pub(super) fn revive_children(&mut self, place: Place, unix: u64, site: &mut Site<'_, '_>) -> Poll<()> {
         let now = site.turn.clock.now;
-        let id = &self.task(place).id.clone();
+        let id = &self.table.task(place).id.clone();
         let step = ready!(Step::of(id, site));
         let Some(mut step) = self.intact(place, step, site) else { return Poll::Ready(()) };
-        let queue = &mut self.queues[place.queue];
+        let queue = &mut self.table[place.queue];
         let progress = queue.reviving.entry(place.position).or_default();
         while let Some(revival) = &step.revival
             && let Some(link) = ready!(site.machine.series_record(id, CHILD_LINKS, progress.links + 1))
@@ -56,9 +43,9 @@ impl Ledger {
             *progress = Reviving { links: progress.links + 1, repeat_at: 0 };
             ready!(site.turn.budget.take(16));
         }
-        if !self.locked.contains_key(id) {
+        if !self.proposals.locks(id) {
             step.revival = None;
-            self.propose_step(place, &step, &[], None, site);
+            self.proposals.propose_step(&mut self.table, place, &step, &[], None, site);
         }
         Poll::Ready(())
     }

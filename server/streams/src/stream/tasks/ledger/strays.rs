@@ -7,7 +7,8 @@
 
 use std::task::{Poll, ready};
 
-use super::state::{Ledger, Purpose};
+use super::proposals::Purpose;
+use super::state::Ledger;
 use crate::base::task_protocol::{FINAL, SUBMITTED};
 use crate::base::task_relay::{JobEvent, JobName, Order};
 use crate::machine::command::{Message, TaskRecords};
@@ -29,7 +30,7 @@ impl Ledger {
         if self.losses.contains(submitted) {
             return Poll::Pending;
         }
-        let queue = &self.queues[key];
+        let queue = &self.table[key];
         let provenance = queue.link.as_ref().map(|link| &link.provenance);
         let provenance = provenance.filter(|it| it.sequence == job.sequence).cloned().unwrap_or_default();
         let is_of_this_era = job.ticket >> TICKET_BITS == site.machine.task_era();
@@ -52,13 +53,14 @@ impl Ledger {
         let end = (!is_adopted).then(|| failure(LOST_REASON, &Damage::LATER_RECORDS.to_string()));
         stored.extend(end.as_deref().map(|headers| Message { subject: FINAL, headers, payload: b"" }));
         let records = TaskRecords { id: &job.id, submitted, stored, ..TaskRecords::default() };
-        self.propose(key, records, Purpose::Adopt(job.clone(), queue.epoch), site);
+        let purpose = Purpose::Adopt(job.clone(), queue.epoch);
+        self.proposals.propose(&mut self.table, key, records, purpose, site);
         progress
     }
 
     /// The log names no id, because the task may have been erased.
     fn drop_stray(&mut self, key: usize, job: &JobName, is_arrival: bool, site: &mut Site<'_, '_>) {
-        let queue = &mut self.queues[key];
+        let queue = &mut self.table[key];
         queue.order(Order::Drop { sequence: job.sequence, has_outcome: false });
         queue.counts.stray_jobs += u64::from(is_arrival);
         if queue.link.as_mut().is_some_and(|link| !std::mem::replace(&mut link.has_strays, true)) {

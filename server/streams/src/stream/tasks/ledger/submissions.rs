@@ -1,7 +1,9 @@
 //! Accepts or refuses a new task, or a new generation of one.
 
+use super::proposals::Purpose;
 use super::queue::Queue;
-use super::state::{Ledger, Place, Purpose};
+use super::state::Ledger;
+use super::task::Place;
 use crate::base::codes;
 use crate::base::error::{Error, SEALED, refuse};
 use crate::base::task_protocol::{
@@ -58,10 +60,10 @@ impl Ledger {
             Ok(times) => times,
             Err(refusal) => return self.refuse(&request, &refusal, site),
         };
-        let key = self.wake_queue(&request.capability);
-        let queue = &self.queues[key];
+        let key = self.table.wake_queue(&request.capability);
+        let queue = &self.table[key];
         let Some(limits) = &queue.limits else {
-            return self.queues[key].held.push_back((site.turn.clock.now + HELD_NANOS, request));
+            return self.table[key].held.push_back((site.turn.clock.now + HELD_NANOS, request));
         };
         if request.series.is_some_and(|series| queue.has_task_of(series)) {
             return self.refuse(&request, &Refusal::new(422, "its last task is unfinished"), site);
@@ -79,7 +81,7 @@ impl Ledger {
         {
             return self.refuse(&request, &refusal, site);
         }
-        let lifetime = default_lifetime(queue.is_key_held(submission.key), site);
+        let lifetime = default_lifetime(queue.keys.is_held(submission.key), site);
         let deadline = times.deadline.unwrap_or(times.begin.saturating_add(lifetime));
         let input = input_record(&request.capability, &submission.job_headers(id, deadline, block), payload);
         let room = check_room(queue, limits, input.payload().len() as u64, site)
@@ -126,11 +128,18 @@ impl Ledger {
                 record: Message { subject: &submission.parent, headers, payload: b"" },
             }),
         };
-        let tenant = self.queues[key].tenants.add(&submission.tenant, &mut self.task_bytes);
+        let tenant = self.table.change_tenants(key, |tenants, bytes| tenants.add(&submission.tenant, bytes));
         if request.only_awaited {
-            self.retried_children.insert(site.log.proposed + 1, submission.parent.clone());
+            self.table.await_retry(site.log.proposed + 1, submission.parent.clone());
         }
-        self.propose_from(Some(&input.whole), key, records, Purpose::Start(request, tenant), site);
+        self.proposals.propose_from(
+            &mut self.table,
+            Some(&input.whole),
+            key,
+            records,
+            Purpose::Start(request, tenant),
+            site,
+        );
     }
 
     /// `block` has the headers for the job.
@@ -152,7 +161,7 @@ impl Ledger {
         }
         submission.tenant = match start.parent {
             _ if !request.tenant.is_empty() => request.tenant.clone(),
-            Some(parent) => self.queues[parent.queue].tenants.name(self.task(parent).tenant).into(),
+            Some(parent) => self.table[parent.queue].tenants.name(self.table.task(parent).tenant).into(),
             None => header_text(block, TENANT).filter(|name| is_token(name)).unwrap_or_default().into(),
         };
         Submission {

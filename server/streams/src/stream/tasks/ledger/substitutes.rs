@@ -40,7 +40,7 @@ impl Ledger {
         let id = if whole.len() <= TOKEN_BYTES_MAX { whole } else { suffix };
         site.turn.budget.charge(16);
         // The other task may have expired since an earlier request got the substitute.
-        if self.locked.contains_key(&id) || ready!(site.machine.task_record(&id, SUBMITTED)).is_some() {
+        if self.proposals.locks(&id) || ready!(site.machine.task_record(&id, SUBMITTED)).is_some() {
             return Poll::Ready(Some(id));
         }
         let holder = ready!(submission_of(&request.id, site.machine));

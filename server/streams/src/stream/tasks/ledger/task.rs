@@ -7,6 +7,14 @@ use crate::base::scheduler::earliest;
 use crate::stream::tasks::records::Submission;
 use crate::stream::tasks::step::Step;
 
+/// Where an unfinished task is in the table.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Place {
+    pub queue: usize,
+    /// The sequence of its record `submitted`.
+    pub position: u64,
+}
+
 /// A task's entries in both maps and among the timers, without a long id.
 const TASK_BYTES: usize = 232;
 /// [`Ties`], with an entry among the children or the holders or followers of keys.

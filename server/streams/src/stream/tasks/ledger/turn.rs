@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::task::{Poll, ready};
 
+use super::deadlocks::WaitGraph;
+use super::deletion::Tasks;
 use super::state::Ledger;
 use crate::base::scheduler::earliest;
 use crate::base::time::SECOND;
@@ -31,20 +33,20 @@ impl Ledger {
         if let Some(can_continue) = site.run(2 * STEPS, |site| self.follow(site)) {
             return Some(due(can_continue));
         }
-        for key in self.stalled.drain(..) {
-            self.scheduler.wake(key);
-        }
-        let losses = site.run(STEPS, |site| self.check_losses(site));
-        let orphans = site.run(STEPS, |site| self.find_orphans(site));
+        self.table.wake_stalled();
+        let losses = site.run(STEPS, |site| self.losses.repeat((&mut self.table, &mut self.proposals), site));
+        let orphans = site.run(STEPS, |site| self.table.find_orphans(&mut site.turn.budget));
         let questions = site.run(STEPS, |site| {
-            ready!(self.answer_questions(site));
-            self.tell_ages(site)
+            ready!(self.views.tell(&mut self.table, &mut self.waits, site));
+            self.ages.tell(site)
         });
         let requests = site.run(STEPS, |site| self.serve_requests(site));
-        let deletions = self.serve_deletions(site);
+        let Ledger { table, proposals, tombstones, summary, losses: lost, .. } = self;
+        let deletions =
+            self.deletions.serve(&mut Tasks { table, proposals, tombstones, summary, losses: lost }, site);
         let queued = self.requests.len();
         // A session would give jobs to the tasks of a resumed deletion that has not found them yet.
-        let has_sessions = !self.deletions.items.iter().any(|it| it.precedes_sessions(now));
+        let has_sessions = !self.deletions.precede_sessions(now);
         let queues = if has_sessions { site.run(2 * STEPS, |site| self.serve_queues(site)) } else { None };
         let readings = site.run(STEPS, |site| self.serve_readings(|ledger| &mut ledger.readings, site));
         let history = site.run(STEPS, |site| self.summary.read_history(site));
@@ -59,10 +61,10 @@ impl Ledger {
             (self.requests.len() > queued).then_some(0),
             self.waits.first().map(|(due, _)| due).filter(|_| waits.is_none()),
             self.losses.due().filter(|_| losses.is_none()),
-            self.scheduler.due().filter(|_| has_sessions),
+            self.table.scheduler().due().filter(|_| has_sessions),
             deletions,
-            self.send_explained(site),
-            self.eraser.work(site),
+            self.explanations.send(&self.table, site),
+            self.deletions.erase(site),
             self.tombstones.expire(site),
         ])
     }
@@ -76,8 +78,11 @@ impl Ledger {
         let now = site.turn.clock.now;
         while let Some((_, first)) = self.waits.first().filter(|&(due, _)| due <= now) {
             ready!(site.turn.budget.take(8));
-            let state =
-                if first.until <= now { Some(ready!(self.state_of(&first.id, site.machine))) } else { None };
+            let state = if first.until <= now {
+                Some(ready!(self.table.state_of(&first.id, site.machine)))
+            } else {
+                None
+            };
             let (position, wait) = self.waits.pop_first().expect("there is a first");
             let to = wait.reply.within(&site.machine.birth.account);
             match (state, &wait.viewer) {
@@ -97,14 +102,18 @@ impl Ledger {
     ) -> Poll<()> {
         while readings(self).front().is_some_and(|reading| site.log.has_applied(reading.after_command)) {
             let mut reading = readings(self).pop_front().expect("there is a first");
+            let graph = WaitGraph::new(&self.table, &self.waits);
             let Poll::Ready(answer) =
-                reading.advance(&|id, budget| self.blocked(id, budget), &self.summary, site)
+                reading.advance(&|id, budget| graph.blocked(id, budget), &self.summary, site)
             else {
                 readings(self).push_front(reading);
                 return Poll::Pending;
             };
             match answer {
-                Ok(page) => self.explain(reading.request, page, site),
+                Ok(page) => {
+                    self.request_bytes -= reading.request.bytes();
+                    self.explanations.explain(reading.request, page, &mut self.table, site);
+                }
                 Err(refusal) => self.refuse(&reading.request, &refusal, site),
             }
             ready!(site.turn.budget.take(16));

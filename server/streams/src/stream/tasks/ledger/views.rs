@@ -1,9 +1,17 @@
 //! Tells the leader of the stored output which tasks exist, which job may write, and when a task has ended.
 //! Until a write creates the stream of output, the ledger also serves the viewers.
+//!
+//! An answer may need many reads, so each question waits here with its answer so far. Ends are collected, so
+//! that one message names those of a whole turn.
 
+use std::collections::VecDeque;
 use std::task::{Poll, ready};
 
-use super::state::{Ledger, Place, Question};
+use compact_str::CompactString;
+
+use super::table::Table;
+use super::task::Place;
+use crate::base::node::NodeId;
 use crate::base::task_protocol::{CURRENT_STEP, FINAL, OUTPUT, SUBMITTED};
 use crate::base::task_relay::{Body, TaskView, ToldTask};
 use crate::base::task_run::Run;
@@ -14,7 +22,7 @@ use crate::stream::tasks::records::{State, Submission};
 use crate::stream::tasks::session::post;
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::tasks::status::submission_of;
-use crate::stream::tasks::waits::Awaited;
+use crate::stream::tasks::waits::{Awaited, Waits};
 use crate::stream::waiters::Waiter;
 
 /// Further questions are dropped, like any message between leaders may be.
@@ -22,21 +30,41 @@ const QUESTIONS_MAX: usize = 1024;
 /// The ids in one message about ended tasks.
 const ENDED_MAX: usize = 1024;
 
-impl Ledger {
-    pub(super) fn on_question(&mut self, question: Question) {
+/// A question of the leader of the stored output, and its answer so far.
+#[derive(Debug)]
+struct Question {
+    session: u64,
+    via: Option<NodeId>,
+    ids: Vec<CompactString>,
+    views: Vec<ToldTask>,
+}
+
+#[derive(Debug, Default)]
+pub struct Views {
+    questions: VecDeque<Question>,
+    /// The watched tasks that have ended in this turn.
+    ended: Vec<CompactString>,
+}
+
+impl Views {
+    pub fn ask(&mut self, session: u64, via: Option<NodeId>, ids: Vec<CompactString>) {
         if self.questions.len() < QUESTIONS_MAX {
-            self.questions.push_back(question);
+            self.questions.push_back(Question { session, via, ids, views: Vec::new() });
         }
     }
 
-    pub(super) fn answer_questions(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
+    pub fn on_end(&mut self, id: CompactString) {
+        self.ended.push(id);
+    }
+
+    pub fn tell(&mut self, table: &mut Table, waits: &mut Waits, site: &mut Site<'_, '_>) -> Poll<()> {
         while !self.ended.is_empty() {
             let ids = self.ended.split_off(self.ended.len().saturating_sub(ENDED_MAX));
             post("", 0, None, Body::Ended(ids), site.turn);
         }
         while let Some(question) = self.questions.front() {
             if let Some(id) = question.ids.get(question.views.len()).cloned() {
-                let view = ready!(self.view_of(&id, site));
+                let view = ready!(view_of(&id, table, waits, site));
                 let winner = ready!(winner_of(&id, site));
                 // Only `Body::Mark` has no session.
                 if self.questions[0].session == 0 && view.as_ref().is_some_and(|view| !view.has_output) {
@@ -52,34 +80,37 @@ impl Ledger {
         }
         Poll::Ready(())
     }
+}
 
-    /// Sends an empty page to the viewers that wait here for a task, so that they ask again.
-    pub(super) fn release_viewers(&mut self, place: Place, site: &mut Site<'_, '_>) -> Poll<()> {
-        while let Some(wait) = self.waits.pop_awaiting(place.position, Awaited::Output) {
-            let page = Page::without_stream(*wait.viewer.expect("a viewer has a cursor"), false);
-            page.send(wait.reply.within(&site.machine.birth.account), None, site.turn);
-            ready!(site.turn.budget.take(8));
-        }
-        Poll::Ready(())
+/// Sends an empty page to the viewers that wait here for a task, so that they ask again.
+pub fn release_viewers(waits: &mut Waits, place: Place, site: &mut Site<'_, '_>) -> Poll<()> {
+    while let Some(wait) = waits.pop_awaiting(place.position, Awaited::Output) {
+        let page = Page::without_stream(*wait.viewer.expect("a viewer has a cursor"), false);
+        page.send(wait.reply.within(&site.machine.birth.account), None, site.turn);
+        ready!(site.turn.budget.take(8));
     }
+    Poll::Ready(())
+}
 
-    fn view_of(&mut self, id: &str, site: &mut Site<'_, '_>) -> Poll<Option<TaskView>> {
-        if let Some(&place) = self.places.get(id) {
-            ready!(self.release_viewers(place, site));
-        }
-        let Submission { capability, origin, generation, .. } = ready!(submission_of(id, site.machine));
-        let has_output = ready!(site.machine.task_record(id, OUTPUT)).is_some();
-        let view = TaskView { capability, origin, generation, step: 0, ticket: 0, end: None, has_output };
-        if let Some(task) =
-            self.places.get(id).and_then(|place| self.queues[place.queue].tasks.get_mut(&place.position))
-        {
-            task.is_watched = true;
-            return Poll::Ready(Some(TaskView { step: task.step.into(), ticket: task.ticket, ..view }));
-        }
-        let Some(end) = ready!(site.machine.task_record(id, FINAL)) else { return Poll::Ready(None) };
-        let (block, _) = ready!(read_end(&mut site.machine.messages, end));
-        Poll::Ready(Some(TaskView { end: Some(State::of_end(block).name().into()), ..view }))
+fn view_of(
+    id: &str,
+    table: &mut Table,
+    waits: &mut Waits,
+    site: &mut Site<'_, '_>,
+) -> Poll<Option<TaskView>> {
+    if let Some(place) = table.find(id) {
+        ready!(release_viewers(waits, place, site));
     }
+    let Submission { capability, origin, generation, .. } = ready!(submission_of(id, site.machine));
+    let has_output = ready!(site.machine.task_record(id, OUTPUT)).is_some();
+    let view = TaskView { capability, origin, generation, step: 0, ticket: 0, end: None, has_output };
+    if let Some(task) = table.find(id).and_then(|place| table[place.queue].tasks.get_mut(&place.position)) {
+        task.is_watched = true;
+        return Poll::Ready(Some(TaskView { step: task.step.into(), ticket: task.ticket, ..view }));
+    }
+    let Some(end) = ready!(site.machine.task_record(id, FINAL)) else { return Poll::Ready(None) };
+    let (block, _) = ready!(read_end(&mut site.machine.messages, end));
+    Poll::Ready(Some(TaskView { end: Some(State::of_end(block).name().into()), ..view }))
 }
 
 /// The last run that the records name as having ended a step.

@@ -6,7 +6,7 @@ use std::task::{Poll, ready};
 use compact_str::CompactString;
 
 use super::selection::Named;
-use super::state::{Deletion, Stage};
+use super::state::{Deletion, Stage, Tasks};
 use crate::base::task_protocol::{
     CHECKPOINT, CHILD_LINKS, CLAIMED, CURRENT_STEP, ERRORS, FINAL, ID, INPUT, LETTER_STREAM, OUTPUT,
     OUTPUT_STREAM, QUEUES, RUNS, SCHEDULE_STREAM, SIGNALS, SUBMITTED, TENANT, decode, is_capability,
@@ -18,7 +18,7 @@ use crate::machine::command::{ChildLink, Command, Message, TaskRecords};
 use crate::machine::task_records::LINKS_PORTION;
 use crate::stream::tasks::damage::read_end;
 use crate::stream::tasks::erasures::release;
-use crate::stream::tasks::ledger::state::Ledger;
+use crate::stream::tasks::ledger::table::Table;
 use crate::stream::tasks::records::{State, deleted_link_headers};
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::session::{detour, post};
@@ -155,49 +155,47 @@ impl Deletion {
         }
         Poll::Ready(())
     }
-}
 
-impl Ledger {
-    pub(super) fn remove_batch(&mut self, deletion: &mut Deletion, site: &mut Site<'_, '_>) -> Poll<()> {
-        if site.conditions.lacks_log_space() || site.turn.clock.now < deletion.repeat_at {
-            STORE_IS_FULL.clone_into(&mut deletion.obstacle);
+    pub(super) fn remove_batch(&mut self, tasks: &mut Tasks<'_>, site: &mut Site<'_, '_>) -> Poll<()> {
+        if site.conditions.lacks_log_space() || site.turn.clock.now < self.repeat_at {
+            STORE_IS_FULL.clone_into(&mut self.obstacle);
             return Poll::Pending;
         }
-        while let Stage::Removing(index) = deletion.stage
-            && let Some(task) = deletion.batch.get(index)
+        while let Stage::Removing(index) = self.stage
+            && let Some(task) = self.batch.get(index)
         {
             let id = &task.name.id;
-            if self.locked.contains_key(id) {
+            if tasks.proposals.locks(id) {
                 return Poll::Pending;
             }
             let records = ready!(records_of(id, site));
             if records != task.records {
                 // A retry has come first. Otherwise the task is gone, and its id may be another's.
                 let is_retried = ready!(submission_of(id, site.machine)).origin == task.name.origin;
-                let task = deletion.batch.remove(index);
-                deletion.links.clear();
-                deletion.roots.extend(is_retried.then_some(task.name.id));
+                let task = self.batch.remove(index);
+                self.links.clear();
+                self.roots.extend(is_retried.then_some(task.name.id));
                 continue;
             }
             let mut headers = Vec::new();
             if let Some((parent, number)) = &task.link {
-                if ready!(self.may_submit_again(parent, *number, site)) {
+                if ready!(may_submit_again(tasks.table, parent, *number, site)) {
                     let [id, parent] = [id, parent].map(|id| decode(id.as_bytes()));
-                    deletion.obstacle = format!("the running step of {parent:?} could submit {id:?} again");
+                    self.obstacle = format!("the running step of {parent:?} could submit {id:?} again");
                     return Poll::Pending;
                 }
                 let (end, _) = ready!(read_end(&mut site.machine.messages, task.records.1));
                 headers = deleted_link_headers(&task.name.capability, State::of_end(end));
             }
             if task.children > LINKS_PORTION as u64 {
-                ready!(deletion.release_links(index, site));
+                ready!(self.release_links(index, site));
                 continue;
             }
-            let Request { tenant, capability, .. } = &*deletion.request;
+            let Request { tenant, capability, .. } = &*self.request;
             if !tenant.is_empty() {
-                self.tombstones.add_name((TENANT, tenant, capability), site);
-            } else if deletion.selection.get(id).is_some() {
-                self.tombstones.add_name((ID, id, capability), site);
+                tasks.tombstones.add_name((TENANT, tenant, capability), site);
+            } else if self.selection.get(id).is_some() {
+                tasks.tombstones.add_name((ID, id, capability), site);
             }
             let link = task.link.as_ref().map(|(subject, number)| ChildLink {
                 number: *number,
@@ -207,21 +205,21 @@ impl Ledger {
             let removal =
                 TaskRecords { id, submitted, end, removed: KINDS.into(), link, ..Default::default() };
             let waiter = Waiter::Tasks { number: 0, is_new: false };
-            deletion.command = site.log.propose(site.turn.clock.unix, &Command::TaskRecords(removal), waiter);
+            self.command = site.log.propose(site.turn.clock.unix, &Command::TaskRecords(removal), waiter);
             site.log.require_sync();
-            deletion.stage = Stage::Removing(index + 1);
+            self.stage = Stage::Removing(index + 1);
             ready!(site.turn.budget.take(32));
         }
         Poll::Ready(())
     }
+}
 
-    /// Whether a parent may still be in the step that has submitted the child of this link. Another attempt
-    /// at that step would find the id free, and run the child a second time.
-    fn may_submit_again(&self, parent: &str, number: u64, site: &mut Site<'_, '_>) -> Poll<bool> {
-        let task = self.places.get(parent).map(|&place| self.task(place));
-        if task.is_none_or(|task| task.is_waiting()) {
-            return Poll::Ready(false);
-        }
-        has_left_step_of(parent, number, site).map(|has_left| !has_left)
+/// Whether a parent may still be in the step that has submitted the child of this link. Another attempt
+/// at that step would find the id free, and run the child a second time.
+fn may_submit_again(table: &Table, parent: &str, number: u64, site: &mut Site<'_, '_>) -> Poll<bool> {
+    let task = table.find(parent).map(|place| table.task(place));
+    if task.is_none_or(|task| task.is_waiting()) {
+        return Poll::Ready(false);
     }
+    has_left_step_of(parent, number, site).map(|has_left| !has_left)
 }

@@ -11,12 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::batch::STORE_IS_FULL;
 use super::state::Deletion;
-use crate::base::task_protocol::{Denied, decode};
+use crate::base::task_protocol::Denied;
 use crate::base::time::SECOND;
 use crate::machine::command::Position;
-use crate::stream::tasks::answers::Refusal;
-use crate::stream::tasks::ledger::state::Ledger;
-use crate::stream::tasks::records::{Ancestor, Submission};
+use crate::stream::tasks::records::Ancestor;
 use crate::stream::tasks::request::{Request, Verb};
 use crate::stream::tasks::site::Site;
 
@@ -127,32 +125,15 @@ impl Deletion {
     }
 }
 
-impl Ledger {
-    /// Takes over the deletions and the erasure of earlier leaders.
-    pub(in super::super) fn resume_deletions(&mut self, site: &mut Site<'_, '_>) {
-        let later = site.machine.counters.positions.range::<str, _>((Included(PREFIX), Unbounded));
-        for (name, position) in later.take_while(|(name, _)| name.starts_with(PREFIX)) {
-            site.turn.budget.charge_bytes(16 * name.len());
-            self.deletions.items.extend(resume(name, position.sequence, site.turn.clock.now));
-        }
-        self.eraser.resume(site.machine);
-    }
-
-    /// Refuses the retry of a covered task, whose new submission would escape its deletion.
-    pub(in super::super) fn check_not_covered(
-        &self,
-        id: &str,
-        position: u64,
-        submission: &Submission,
-    ) -> Result<(), Refusal> {
-        let Submission { tenant, capability, .. } = submission;
-        let covers =
-            |it: &Deletion| it.covers((id, position), tenant, capability) || it.covers_descendant(submission);
-        if self.deletions.items.iter().any(covers) {
-            return Err(Refusal::new(412, format!("task {:?} is being deleted", decode(id.as_bytes()))));
-        }
-        Ok(())
-    }
+/// The deletions that earlier leaders have marked.
+pub(super) fn marked(site: &mut Site<'_, '_>) -> Vec<Deletion> {
+    let later = site.machine.counters.positions.range::<str, _>((Included(PREFIX), Unbounded));
+    let marks = later.take_while(|(name, _)| name.starts_with(PREFIX));
+    let resumed = marks.filter_map(|(name, position)| {
+        site.turn.budget.charge_bytes(16 * name.len());
+        resume(name, position.sequence, site.turn.clock.now)
+    });
+    resumed.collect()
 }
 
 #[cfg(test)]

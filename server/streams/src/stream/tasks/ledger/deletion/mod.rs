@@ -11,11 +11,14 @@
 
 mod batch;
 mod dooming;
-pub(super) mod eraser;
+mod eraser;
 mod links;
 mod marks;
 mod requests;
-pub mod selection;
+mod selection;
 mod stages;
-pub(super) mod state;
+mod state;
 mod walk;
+
+pub(super) use requests::Deletions;
+pub(super) use state::Tasks;

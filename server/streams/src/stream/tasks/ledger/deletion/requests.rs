@@ -1,19 +1,29 @@
 //! Takes and answers the requests `delete`, and gives each deletion its turns.
+//!
+//! A deletion outlasts its requests and its leader, and several run at once. `Deletions` owns them all, so
+//! the rest of the ledger can only ask whether one covers a task.
 
 use std::task::Poll;
 
 use compact_str::CompactString;
 use serde_json::json;
 
-use super::state::{Deletion, Stage, late_copy};
+use super::eraser::Eraser;
+use super::marks::marked;
+use super::state::{Deletion, Stage, Tasks, late_copy};
 use crate::base::error::TOO_MANY_REQUESTS;
+use crate::base::node::NodeId;
 use crate::base::task_protocol::{CANCEL, DELETION, ID, QUEUES, STREAM, TENANT, decode};
 use crate::base::time::SECOND;
 use crate::stream::tasks::answers::{Refusal, send_json};
 use crate::stream::tasks::erasures::is_protected;
-use crate::stream::tasks::ledger::state::Ledger;
+use crate::stream::tasks::ledger::table::Table;
+use crate::stream::tasks::ledger::task::Place;
+use crate::stream::tasks::records::Submission;
 use crate::stream::tasks::request::{Listed, Request};
+use crate::stream::tasks::rounds::Rounds;
 use crate::stream::tasks::site::Site;
+use crate::stream::tasks::tombstones::Tombstones;
 
 const DELETIONS_MAX: usize = 128;
 /// A client gets a cursor after this long, well before its request times out.
@@ -41,48 +51,74 @@ pub(super) fn identity_of(request: &Request) -> Option<String> {
     Some(format!("{} {id} {tenant} {listed:?}", (*deletion)?))
 }
 
-impl Ledger {
+#[derive(Debug, Default)]
+pub struct Deletions {
+    running: Rounds<Deletion>,
+    /// The deletions that earlier leaders have marked are among those.
+    has_resumed: bool,
+    eraser: Eraser,
+}
+
+impl Deletions {
+    /// Takes over the deletions and the erasure of earlier leaders, at the first call.
+    pub fn resume(&mut self, site: &mut Site<'_, '_>) {
+        if !std::mem::replace(&mut self.has_resumed, true) {
+            self.running.items.extend(marked(site));
+            self.eraser.resume(site.machine);
+        }
+    }
+
     /// Continues the deletion that the cursor or the identity names, or starts one.
-    pub(in super::super) fn delete(&mut self, request: Box<Request>, site: &mut Site<'_, '_>) {
+    pub fn take(
+        &mut self,
+        request: Box<Request>,
+        table: &Table,
+        tombstones: &mut Tombstones,
+        site: &mut Site<'_, '_>,
+    ) {
         let now = site.turn.clock.now;
         let is_continued = |it: &&mut Deletion| {
             Some(it.cursor) == request.cursor.or(request.deletion) && is_same_selection(&it.request, &request)
         };
-        if let Some(deletion) = self.deletions.items.iter_mut().find(is_continued) {
-            self.request_bytes -= request.bytes();
+        if let Some(deletion) = self.running.items.iter_mut().find(is_continued) {
             deletion.request = request;
             deletion.answer_at = Some(now + ANSWER_NANOS);
             return;
         }
         let is_made = identity_of(&request)
-            .is_some_and(|identity| self.tombstones.has((DELETION, &identity, &request.capability), site));
+            .is_some_and(|identity| tombstones.has((DELETION, &identity, &request.capability), site));
         let checked =
-            TOO_MANY_REQUESTS.when(self.deletions.items.len() >= DELETIONS_MAX).map_err(Refusal::from);
-        if let Err(refusal) =
-            checked.and_then(|()| if is_made { Ok(()) } else { self.check_deletion(&request, site) })
+            TOO_MANY_REQUESTS.when(self.running.items.len() >= DELETIONS_MAX).map_err(Refusal::from);
+        if let Err(refusal) = checked
+            .and_then(|()| if is_made { Ok(()) } else { self.check(&request, table, tombstones, site) })
         {
-            return self.refuse(&request, &refusal, site);
+            return refusal.send(request.reply.within(&site.machine.birth.account), site.turn);
         }
-        self.request_bytes -= request.bytes();
         let cursor = request.deletion.unwrap_or_else(|| site.turn.random() >> 12 | 1);
         let mut deletion = Deletion::new(request, cursor, now);
         deletion.answer_at = Some(now + ANSWER_NANOS);
         if is_made {
             // Only its erasure may be left.
             deletion.stage = deletion.close(Ok(()), site);
-            return self.deletions.items.push_back(deletion);
+            return self.running.items.push_back(deletion);
         }
         if deletion.is_of_tenant() {
-            self.tombstones.add_name((TENANT, &deletion.request.tenant, &deletion.request.capability), site);
+            tombstones.add_name((TENANT, &deletion.request.tenant, &deletion.request.capability), site);
         } else {
-            deletion.may_be_late = self.may_be_late(&deletion.request, site);
+            deletion.may_be_late = self.may_be_late(&deletion.request, tombstones, site);
         }
-        self.deletions.items.iter_mut().for_each(|earlier| deletion.take_over(earlier, now));
-        self.deletions.items.push_back(deletion);
+        self.running.items.iter_mut().for_each(|earlier| deletion.take_over(earlier, now));
+        self.running.items.push_back(deletion);
     }
 
-    fn check_deletion(&self, request: &Request, site: &mut Site<'_, '_>) -> Result<(), Refusal> {
-        if !request.tenant.is_empty() && self.may_be_late(request, site) {
+    fn check(
+        &self,
+        request: &Request,
+        table: &Table,
+        tombstones: &Tombstones,
+        site: &mut Site<'_, '_>,
+    ) -> Result<(), Refusal> {
+        if !request.tenant.is_empty() && self.may_be_late(request, tombstones, site) {
             return Err(late_copy());
         }
         if is_protected(site) {
@@ -95,8 +131,8 @@ impl Ledger {
                 "this user may not delete all tasks, so it must name a capability",
             ));
         }
-        site.turn.budget.charge(self.queues.len());
-        let queues = self.queues.iter().filter(|(_, queue)| request.reaches(&queue.capability));
+        site.turn.budget.charge(table.queues().len());
+        let queues = table.queues().iter().filter(|(_, queue)| request.reaches(&queue.capability));
         match queues.map(|(_, queue)| queue.tenants.count(&request.tenant)).sum::<u64>() {
             count if count == 0 || request.cancels => Ok(()),
             count => {
@@ -108,24 +144,22 @@ impl Ledger {
     }
 
     /// Whether a deletion may be the copy of one that has ended, and so would remove later tasks.
-    fn may_be_late(&self, request: &Request, site: &mut Site<'_, '_>) -> bool {
+    fn may_be_late(&self, request: &Request, tombstones: &Tombstones, site: &mut Site<'_, '_>) -> bool {
         let ids = request.listed.iter().flat_map(Listed::keys).chain([&request.id]).map(|id| (ID, id));
         let names = ids.chain([(TENANT, &request.tenant)]);
         let names = Vec::from_iter(names.map(|(header, name)| (header, name.as_str(), &*request.capability)));
         site.turn.budget.charge(4 * names.len());
         // A running deletion keeps renewing its tombstone, and its client cannot have gone on yet.
         let is_running = |it: &Deletion| it.covered.is_some() && has_same_tasks(&it.request, request);
-        !self.deletions.items.iter().any(is_running)
-            && self.tombstones.may_precede(request.sent, &names, site)
+        !self.running.items.iter().any(is_running) && tombstones.may_precede(request.sent, &names, site)
     }
 
     /// Returns when the next turn is due.
-    pub(in super::super) fn serve_deletions(&mut self, site: &mut Site<'_, '_>) -> Option<u64> {
-        self.deletions.items.front()?;
-        let mut deletions = std::mem::take(&mut self.deletions);
-        let due = deletions.serve(site, |deletion, site| {
+    pub fn serve(&mut self, tasks: &mut Tasks<'_>, site: &mut Site<'_, '_>) -> Option<u64> {
+        self.running.items.front()?;
+        self.running.serve(site, |deletion, site| {
             let now = site.turn.clock.now;
-            if self.advance_deletion(deletion, site).is_pending() && deletion.obstacle.is_empty() {
+            if deletion.advance(tasks, &mut self.eraser, site).is_pending() && deletion.obstacle.is_empty() {
                 deletion.unhindered_at = now;
             }
             let is_closed = matches!(deletion.stage, Stage::Closing(_) | Stage::Erasing(_) | Stage::Ended(_));
@@ -137,25 +171,70 @@ impl Ledger {
                 deletion.stage = deletion.close(Err(Refusal::new(503, obstacle.clone())), site);
             }
             if deletion.answer(site) { Poll::Pending } else { Poll::Ready(()) }
-        });
-        self.deletions = deletions;
-        due
+        })
     }
 
     /// The engine has named the queues that a deletion's question is for.
-    pub(in super::super) fn on_listed_queues(&mut self, question: u64, names: Vec<CompactString>) {
+    pub fn on_listed_queues(&mut self, question: u64, names: Vec<CompactString>) {
         let is_asking = |it: &&mut Deletion| it.question == question && it.streams == [QUEUES];
-        if let Some(deletion) = self.deletions.items.iter_mut().find(is_asking) {
+        if let Some(deletion) = self.running.items.iter_mut().find(is_asking) {
             (deletion.streams, deletion.attempts, deletion.repeat_at) = (names, 0, 0);
         }
     }
 
     /// A stream has nothing left of a deletion's batch.
-    pub(in super::super) fn on_erased(&mut self, question: u64, stream: &str) {
-        if let Some(deletion) = self.deletions.items.iter_mut().find(|deletion| deletion.question == question)
-        {
+    pub fn on_erased(&mut self, question: u64, stream: &str) {
+        if let Some(deletion) = self.running.items.iter_mut().find(|deletion| deletion.question == question) {
             deletion.streams.retain(|name| name != stream);
         }
+    }
+
+    pub fn on_scrubbed(&mut self, token: u64, node: NodeId) {
+        self.eraser.on_scrubbed(token, node);
+    }
+
+    /// Gives the eraser its turn, and returns when the next is due.
+    pub fn erase(&mut self, site: &mut Site<'_, '_>) -> Option<u64> {
+        self.eraser.work(site)
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.running.items.iter().map(Deletion::bytes).sum()
+    }
+
+    /// The requests that are not answered yet.
+    pub fn requests(&self) -> impl Iterator<Item = &Request> {
+        self.running.items.iter().filter(|it| it.answer_at.is_some()).map(|it| &*it.request)
+    }
+
+    /// See [`Deletion::precedes_sessions`].
+    pub fn precede_sessions(&self, now: u64) -> bool {
+        self.running.items.iter().any(|it| it.precedes_sessions(now))
+    }
+
+    /// Whether an unfinished task is doomed, or is about to be.
+    pub fn covers(&self, place: Place, table: &Table) -> bool {
+        let (queue, task) = (&table[place.queue], table.task(place));
+        let covers = |deletion: &Deletion| {
+            deletion.request.cancels
+                && deletion.covers(
+                    (&task.id, place.position),
+                    queue.tenants.name(task.tenant),
+                    &queue.capability,
+                )
+        };
+        table.is_doomed(place) || self.running.items.iter().any(covers)
+    }
+
+    /// Refuses the retry of a covered task, whose new submission would escape its deletion.
+    pub fn check_not_covered(&self, id: &str, position: u64, submission: &Submission) -> Result<(), Refusal> {
+        let Submission { tenant, capability, .. } = submission;
+        let covers =
+            |it: &Deletion| it.covers((id, position), tenant, capability) || it.covers_descendant(submission);
+        if self.running.items.iter().any(covers) {
+            return Err(Refusal::new(412, format!("task {:?} is being deleted", decode(id.as_bytes()))));
+        }
+        Ok(())
     }
 }
 

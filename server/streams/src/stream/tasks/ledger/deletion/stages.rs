@@ -6,11 +6,10 @@ use compact_str::CompactString;
 
 use super::eraser::Eraser;
 use super::requests::identity_of;
-use super::state::{Deletion, Stage, late_copy};
+use super::state::{Deletion, Stage, Tasks, late_copy};
 use crate::base::task_protocol::{CHILD_LINKS, DELETION, FINAL, ID, SCHEDULE_STREAM, SUBMITTED};
 use crate::base::time::SECOND;
 use crate::stream::tasks::answers::Refusal;
-use crate::stream::tasks::ledger::state::Ledger;
 use crate::stream::tasks::records::Ancestor;
 use crate::stream::tasks::schedules::firings::key_for;
 use crate::stream::tasks::site::Site;
@@ -25,79 +24,84 @@ fn has_records(id: &str, site: &Site<'_, '_>) -> Poll<bool> {
     Poll::Ready(has_submission || ready!(site.machine.task_record(id, FINAL)).is_some())
 }
 
-impl Ledger {
+impl Deletion {
     /// Is ready once the deletion has ended.
-    pub(super) fn advance_deletion(&mut self, deletion: &mut Deletion, site: &mut Site<'_, '_>) -> Poll<()> {
-        deletion.obstacle.clear();
-        while !matches!(deletion.stage, Stage::Ended(_)) {
-            let next = match deletion.stage {
+    pub(super) fn advance(
+        &mut self,
+        tasks: &mut Tasks<'_>,
+        eraser: &mut Eraser,
+        site: &mut Site<'_, '_>,
+    ) -> Poll<()> {
+        self.obstacle.clear();
+        while !matches!(self.stage, Stage::Ended(_)) {
+            let next = match self.stage {
                 Stage::Opening | Stage::Searching | Stage::Checking | Stage::Unscheduling => {
-                    self.prepare(deletion, site)
+                    self.prepare(tasks, site)
                 }
                 Stage::Settling
                 | Stage::Marking
                 | Stage::Dooming(..)
                 | Stage::Withholding(_)
-                | Stage::Canceling => self.stop_tasks(deletion, site).map(Ok),
-                _ => self.remove_tasks(deletion, site),
+                | Stage::Canceling => self.stop_tasks(tasks, site).map(Ok),
+                _ => self.remove_tasks(tasks, eraser, site),
             };
-            deletion.stage = ready!(next).unwrap_or_else(|refusal| deletion.close(Err(refusal), site));
+            self.stage = ready!(next).unwrap_or_else(|refusal| self.close(Err(refusal), site));
         }
         Poll::Ready(())
     }
 
     /// The stages that change no task.
-    fn prepare(&mut self, deletion: &mut Deletion, site: &mut Site<'_, '_>) -> Next {
-        Poll::Ready(Ok(match deletion.stage {
-            Stage::Opening if deletion.is_of_tenant() => {
-                (deletion.has_many, deletion.has_links_left, deletion.has_remains) = (true, true, true);
-                deletion.unschedule(site)
+    fn prepare(&mut self, tasks: &mut Tasks<'_>, site: &mut Site<'_, '_>) -> Next {
+        Poll::Ready(Ok(match self.stage {
+            Stage::Opening if self.is_of_tenant() => {
+                (self.has_many, self.has_links_left, self.has_remains) = (true, true, true);
+                self.unschedule(site)
             }
             Stage::Opening => {
-                while let Some(id) = deletion.roots.last().cloned() {
+                while let Some(id) = self.roots.last().cloned() {
                     // A list must not overtake a submission that is in the log.
-                    if self.locked.contains_key(&id) {
+                    if tasks.proposals.locks(&id) {
                         return Poll::Pending;
                     }
-                    if deletion.may_be_late && ready!(has_records(&id, site)) {
+                    if self.may_be_late && ready!(has_records(&id, site)) {
                         return Poll::Ready(Err(late_copy()));
                     }
-                    deletion.root.clone_from(&id);
-                    match ready!(self.open_named(&id, deletion, site)) {
-                        Ok(()) => _ = deletion.roots.pop(),
-                        Err(refusal) => deletion.spare_root(refusal)?,
+                    self.root.clone_from(&id);
+                    match ready!(self.open_named(&id, tasks, site)) {
+                        Ok(()) => _ = self.roots.pop(),
+                        Err(refusal) => self.spare_root(refusal)?,
                     }
                     ready!(site.turn.budget.take(32));
                 }
-                deletion.has_many |= deletion.selection.iter().len() > 1 || !deletion.gaps.is_empty();
-                deletion.has_remains = deletion.has_absent;
-                deletion.rewind();
-                if deletion.has_absent { Stage::Searching } else { Stage::Checking }
+                self.has_many |= self.selection.iter().len() > 1 || !self.gaps.is_empty();
+                self.has_remains = self.has_absent;
+                self.rewind();
+                if self.has_absent { Stage::Searching } else { Stage::Checking }
             }
             Stage::Searching => {
-                while let Some((id, _)) = ready!(deletion.find_link(site)) {
-                    deletion.has_links_left = true;
-                    deletion.search_below(&id);
-                    deletion.next_record += 1;
+                while let Some((id, _)) = ready!(self.find_link(site)) {
+                    self.has_links_left = true;
+                    self.search_below(&id);
+                    self.next_record += 1;
                     ready!(site.turn.budget.take(2));
                 }
-                deletion.rewind();
+                self.rewind();
                 Stage::Checking
             }
             Stage::Checking => {
-                if !deletion.request.cancels {
-                    ready!(self.walk(deletion, site))?;
+                if !self.request.cancels {
+                    ready!(self.walk(tasks, site))?;
                 }
-                deletion.unschedule(site)
+                self.unschedule(site)
             }
             _ => {
-                ready!(deletion.await_streams(site));
-                if deletion.has_many {
-                    deletion.covered = Some(u64::MAX);
-                    deletion.command = site.log.proposed;
+                ready!(self.await_streams(site));
+                if self.has_many {
+                    self.covered = Some(u64::MAX);
+                    self.command = site.log.proposed;
                     Stage::Settling
                 } else {
-                    deletion.begin_dooming()
+                    self.begin_dooming()
                 }
             }
         }))
@@ -106,123 +110,123 @@ impl Ledger {
     fn open_named(
         &mut self,
         id: &CompactString,
-        deletion: &mut Deletion,
+        tasks: &mut Tasks<'_>,
         site: &mut Site<'_, '_>,
     ) -> Poll<Result<(), Refusal>> {
         let exists = ready!(has_records(id, site));
         let has_children = ready!(site.machine.series_record(id, CHILD_LINKS, 1)).is_some();
-        let root = ready!(self.check_root(id, deletion, site))?;
-        self.tombstones.add_name((ID, id, &deletion.request.capability), site);
-        let named = deletion.selection.get_mut(id).expect("the task is named");
+        let root = ready!(self.check_root(id, tasks, site))?;
+        tasks.tombstones.add_name((ID, id, &self.request.capability), site);
+        let named = self.selection.get_mut(id).expect("the task is named");
         named.origin = root.as_ref().map_or(0, |(submission, _)| submission.origin);
         named.is_absent = !exists;
-        deletion.has_absent |= named.is_absent;
-        deletion.has_many |= root.is_some() && has_children;
-        deletion.has_links_left |= root.is_some() && deletion.request.erases;
+        self.has_absent |= named.is_absent;
+        self.has_many |= root.is_some() && has_children;
+        self.has_links_left |= root.is_some() && self.request.erases;
         // Without a link, nothing says that a user with fewer rights may delete the task's descendants.
-        if deletion.request.erases && deletion.request.reaches("") {
-            deletion.search_below(id);
+        if self.request.erases && self.request.reaches("") {
+            self.search_below(id);
         }
         Poll::Ready(Ok(()))
     }
 
     /// The stages from the mark to the cancellations.
-    fn stop_tasks(&mut self, deletion: &mut Deletion, site: &mut Site<'_, '_>) -> Poll<Stage> {
+    fn stop_tasks(&mut self, tasks: &mut Tasks<'_>, site: &mut Site<'_, '_>) -> Poll<Stage> {
         let now = site.turn.clock.now;
-        Poll::Ready(match deletion.stage {
-            Stage::Settling | Stage::Marking if !site.log.has_applied(deletion.command) => {
+        Poll::Ready(match self.stage {
+            Stage::Settling | Stage::Marking if !site.log.has_applied(self.command) => {
                 return Poll::Pending;
             }
             Stage::Settling => {
-                deletion.propose_mark(site);
+                self.propose_mark(site);
                 site.log.require_sync();
                 Stage::Marking
             }
-            Stage::Marking => deletion.begin_dooming(),
+            Stage::Marking => self.begin_dooming(),
             Stage::Dooming(..) => {
-                if deletion.is_of_tenant() {
-                    ready!(self.doom_tenant(deletion, site));
+                if self.is_of_tenant() {
+                    ready!(self.doom_tenant(tasks, site));
                 } else {
                     // The next walk meets a refusal again, after the tasks that are doomed by then have
                     // ended.
-                    ready!(self.walk(deletion, site)).ok();
+                    ready!(self.walk(tasks, site)).ok();
                 }
                 Stage::Withholding(now + WITHHOLDING_NANOS)
             }
-            Stage::Withholding(until) if now < until && !self.have_queues_withheld(deletion, site) => {
+            Stage::Withholding(until) if now < until && !self.have_queues_withheld(tasks, site) => {
                 return Poll::Pending;
             }
             Stage::Withholding(_) => Stage::Canceling,
             _ => {
-                ready!(self.cancel_doomed(deletion, site));
-                deletion.rewind();
+                ready!(self.cancel_doomed(tasks, site));
+                self.rewind();
                 Stage::Collecting
             }
         })
     }
 
-    fn remove_tasks(&mut self, deletion: &mut Deletion, site: &mut Site<'_, '_>) -> Next {
-        Poll::Ready(Ok(match deletion.stage {
+    fn remove_tasks(&mut self, tasks: &mut Tasks<'_>, eraser: &mut Eraser, site: &mut Site<'_, '_>) -> Next {
+        Poll::Ready(Ok(match self.stage {
             Stage::Collecting => {
-                ready!(self.walk(deletion, site))?;
-                self.after_walk(deletion, site)
+                ready!(self.walk(tasks, site))?;
+                self.after_walk(site)
             }
             Stage::Rechecking => {
-                while let Some(id) = deletion.roots.last() {
+                while let Some(id) = self.roots.last() {
                     let exists = ready!(has_records(id, site));
-                    if let Some(named) = deletion.selection.get_mut(id) {
+                    if let Some(named) = self.selection.get_mut(id) {
                         named.is_absent &= !exists;
                     }
-                    deletion.roots.pop();
+                    self.roots.pop();
                     ready!(site.turn.budget.take(8));
                 }
-                deletion.ask_queues(site);
+                self.ask_queues(site);
                 Stage::ClearingQueues
             }
             Stage::ClearingQueues => {
-                ready!(deletion.await_streams(site));
-                deletion.ask_others(site);
+                ready!(self.await_streams(site));
+                self.ask_others(site);
                 Stage::ClearingOthers
             }
             Stage::ClearingOthers => {
-                ready!(deletion.await_streams(site));
-                if deletion.batch.is_empty() { self.after_walk(deletion, site) } else { Stage::Removing(0) }
+                ready!(self.await_streams(site));
+                if self.batch.is_empty() { self.after_walk(site) } else { Stage::Removing(0) }
             }
             Stage::Removing(_) => {
-                ready!(self.remove_batch(deletion, site));
+                ready!(self.remove_batch(tasks, site));
                 Stage::Counting(0)
             }
             Stage::Counting(_) => {
-                ready!(deletion.count_removed(site));
-                if deletion.batch.is_empty() { Stage::Collecting } else { Stage::Removing(0) }
+                ready!(self.count_removed(site));
+                if self.batch.is_empty() { Stage::Collecting } else { Stage::Removing(0) }
             }
             Stage::Unlinking => {
-                ready!(deletion.forget_links(site));
-                self.after_walk(deletion, site)
+                ready!(self.forget_links(site));
+                self.after_walk(site)
             }
-            Stage::Reviewing(index) => match deletion.selection.refused_id(index) {
+            Stage::Reviewing(index) => match self.selection.refused_id(index) {
                 Some(id) => {
                     let exists = ready!(has_records(id, site));
                     if !exists {
-                        deletion.selection.withdraw_refusal(index);
+                        self.selection.withdraw_refusal(index);
                     }
-                    deletion.stage = Stage::Reviewing(index + usize::from(exists));
+                    self.stage = Stage::Reviewing(index + usize::from(exists));
                     ready!(site.turn.budget.take(8));
                     Stage::Reviewing(index + usize::from(exists))
                 }
-                None => self.conclude(deletion, site),
+                None => self.conclude(tasks, site),
             },
             Stage::Closing(ref outcome) => {
                 let outcome = outcome.clone();
-                ready!(deletion.remove_marks(site));
+                ready!(self.remove_marks(site));
                 match outcome {
-                    Ok(()) if deletion.request.erases => Stage::Erasing(self.eraser.request()),
+                    Ok(()) if self.request.erases => Stage::Erasing(eraser.request()),
                     outcome => Stage::Ended(outcome.map(|()| Vec::new())),
                 }
             }
             Stage::Erasing(scrub) => {
-                let Some(unreachable) = self.eraser.outcome(scrub) else {
-                    deletion.obstacle = self.eraser.obstacle(site);
+                let Some(unreachable) = eraser.outcome(scrub) else {
+                    self.obstacle = eraser.obstacle(site);
                     return Poll::Pending;
                 };
                 Stage::Ended(Ok(unreachable))
@@ -231,37 +235,35 @@ impl Ledger {
         }))
     }
 
-    fn after_walk(&mut self, deletion: &mut Deletion, site: &mut Site<'_, '_>) -> Stage {
-        if deletion.batch.is_empty() && std::mem::take(&mut deletion.has_links_left) {
-            deletion.next_record = 0;
+    fn after_walk(&mut self, site: &mut Site<'_, '_>) -> Stage {
+        if self.batch.is_empty() && std::mem::take(&mut self.has_links_left) {
+            self.next_record = 0;
             Stage::Unlinking
-        } else if !deletion.batch.is_empty() {
-            deletion.ask_queues(site);
+        } else if !self.batch.is_empty() {
+            self.ask_queues(site);
             Stage::ClearingQueues
-        } else if std::mem::take(&mut deletion.has_remains) {
-            deletion.rewind();
+        } else if std::mem::take(&mut self.has_remains) {
+            self.rewind();
             Stage::Rechecking
         } else {
             Stage::Reviewing(0)
         }
     }
 
-    fn conclude(&mut self, deletion: &mut Deletion, site: &mut Site<'_, '_>) -> Stage {
+    fn conclude(&mut self, tasks: &mut Tasks<'_>, site: &mut Site<'_, '_>) -> Stage {
         // A new leader finds either the mark or the eraser's bookmark.
-        if deletion.request.erases {
+        if self.request.erases {
             Eraser::announce(site);
         }
         // A repeat must find the refusals again, because no answer is stored.
-        if let Some(identity) = identity_of(&deletion.request)
-            && deletion.selection.refused_id(0).is_none()
+        if let Some(identity) = identity_of(&self.request)
+            && self.selection.refused_id(0).is_none()
         {
-            self.tombstones.add_name((DELETION, &identity, &deletion.request.capability), site);
+            tasks.tombstones.add_name((DELETION, &identity, &self.request.capability), site);
         }
-        deletion.close(Ok(()), site)
+        self.close(Ok(()), site)
     }
-}
 
-impl Deletion {
     /// Looks for the descendants of a named task that has no records, whichever task has had its id.
     fn search_below(&mut self, id: &str) {
         if self.selection.get(id).is_some_and(|named| named.is_absent) {

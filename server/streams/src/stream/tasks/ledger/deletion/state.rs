@@ -8,14 +8,28 @@ use super::selection::Selection;
 use crate::base::task_relay::ErasedTask;
 use crate::base::time::SECOND;
 use crate::stream::tasks::answers::Refusal;
+use crate::stream::tasks::ledger::losses::Losses;
+use crate::stream::tasks::ledger::proposals::Proposals;
+use crate::stream::tasks::ledger::table::Table;
 use crate::stream::tasks::records::{Ancestor, Submission};
 use crate::stream::tasks::request::Request;
+use crate::stream::tasks::summary::state::TaskSummary;
+use crate::stream::tasks::tombstones::Tombstones;
 
 /// With names of the greatest length.
 const TASK_BYTES: usize = 384;
 const ENTRY_BYTES: usize = 48;
 /// All of an account's queues wait for a resumed deletion, but no longer than this.
 const RESUMING_NANOS: u64 = 2 * SECOND;
+
+/// The parts of the ledger that a deletion uses during its turn.
+pub struct Tasks<'a> {
+    pub table: &'a mut Table,
+    pub proposals: &'a mut Proposals,
+    pub tombstones: &'a mut Tombstones,
+    pub summary: &'a mut TaskSummary,
+    pub losses: &'a Losses,
+}
 
 /// An ended task that is to be deleted.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@ use std::task::{Poll, ready};
 use compact_str::CompactString;
 
 use super::batch::{STORE_IS_FULL, has_left_step_of};
-use super::state::{Deletion, Found, Stage};
+use super::state::{Deletion, Found, Stage, Tasks};
 use crate::base::filter::Filter;
 use crate::base::task_protocol::{
     CANCEL, CHILD_LINKS, FINAL, ID, INPUT, SUBMISSION_PATTERN, SUBMITTED, TENANT, decode, split_record,
@@ -14,7 +14,8 @@ use crate::base::task_relay::{ErasedTask, header_text};
 use crate::base::time::SECOND;
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::damage::read_end;
-use crate::stream::tasks::ledger::state::{Ledger, Purpose};
+use crate::stream::tasks::ledger::families::is_parent_replaced;
+use crate::stream::tasks::ledger::proposals::Purpose;
 use crate::stream::tasks::records::{Ancestor, NAMED_ANCESTORS_MAX, State, Submission, cancellation, job_in};
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::{Site, read, read_in_order};
@@ -65,18 +66,18 @@ fn is_spared(id: &str, request: &Request, site: &mut Site<'_, '_>) -> Poll<bool>
     Poll::Ready(!request.tenant.is_empty() && (tenant != request.tenant || !request.reaches(&capability)))
 }
 
-impl Ledger {
+impl Deletion {
     /// Continues until the batch is full, or no task is left. While surveying, it collects none.
     pub(super) fn walk(
         &mut self,
-        deletion: &mut Deletion,
+        tasks: &mut Tasks<'_>,
         site: &mut Site<'_, '_>,
     ) -> Poll<Result<(), Refusal>> {
-        while deletion.batch.len() < BATCH_MAX {
-            match ready!(self.walk_on(deletion, site)) {
+        while self.batch.len() < BATCH_MAX {
+            match ready!(self.walk_on(tasks, site)) {
                 Ok(true) => {}
                 Ok(false) => break,
-                Err(refusal) => deletion.spare_root(refusal)?,
+                Err(refusal) => self.spare_root(refusal)?,
             }
             ready!(site.turn.budget.take(16));
         }
@@ -84,39 +85,39 @@ impl Ledger {
     }
 
     /// Takes one step. Returns false if the walk is over, or must wait for the removal of its batch.
-    fn walk_on(&mut self, deletion: &mut Deletion, site: &mut Site<'_, '_>) -> Poll<Result<bool, Refusal>> {
-        if !deletion.path.is_empty() {
-            return self.follow_link(deletion, site).map_ok(|()| true);
+    fn walk_on(&mut self, tasks: &mut Tasks<'_>, site: &mut Site<'_, '_>) -> Poll<Result<bool, Refusal>> {
+        if !self.path.is_empty() {
+            return self.follow_link(tasks, site).map_ok(|()| true);
         }
-        let Some(id) = deletion.roots.last().cloned() else {
-            let searches = deletion.is_of_tenant() || !deletion.gaps.is_empty();
-            if searches && !deletion.request.lacks_memory {
-                self.summary.want_history();
+        let Some(id) = self.roots.last().cloned() else {
+            let searches = self.is_of_tenant() || !self.gaps.is_empty();
+            if searches && !self.request.lacks_memory {
+                tasks.summary.want_history();
             }
-            return if searches { deletion.find_root(&self.summary, site) } else { Poll::Ready(Ok(false)) };
+            return if searches { self.find_root(tasks.summary, site) } else { Poll::Ready(Ok(false)) };
         };
         // The batch makes the chain shorter.
-        if deletion.is_too_deep && !deletion.batch.is_empty() && !deletion.is_of_tenant() {
+        if self.is_too_deep && !self.batch.is_empty() && !self.is_of_tenant() {
             return Poll::Ready(Ok(false));
         }
-        deletion.root.clone_from(&id);
-        deletion.gaps_of_root.clear();
-        let root = ready!(self.enter_root(&id, deletion, site))?;
-        deletion.roots.pop();
-        deletion.path.extend(root);
+        self.root.clone_from(&id);
+        self.gaps_of_root.clear();
+        let root = ready!(self.enter_root(&id, tasks, site))?;
+        self.roots.pop();
+        self.path.extend(root);
         Poll::Ready(Ok(true))
     }
 
     fn enter_root(
         &mut self,
         id: &CompactString,
-        deletion: &mut Deletion,
+        tasks: &mut Tasks<'_>,
         site: &mut Site<'_, '_>,
     ) -> Poll<Result<Option<Found>, Refusal>> {
-        let Some((submission, link)) = ready!(self.check_root(id, deletion, site))? else {
+        let Some((submission, link)) = ready!(self.check_root(id, tasks, site))? else {
             return Poll::Ready(Ok(None));
         };
-        let root = ready!(self.enter(id, submission, deletion, site))?;
+        let root = ready!(self.enter(id, submission, tasks, site))?;
         Poll::Ready(Ok(root.map(|root| Found { link, ..root })))
     }
 
@@ -125,12 +126,12 @@ impl Ledger {
     pub(super) fn check_root(
         &self,
         id: &CompactString,
-        deletion: &Deletion,
+        tasks: &Tasks<'_>,
         site: &mut Site<'_, '_>,
     ) -> Poll<Result<Option<Root>, Refusal>> {
         let submission = ready!(owner_of(id, site));
-        let request = &deletion.request;
-        let named = deletion.selection.get(id);
+        let request = &self.request;
+        let named = self.selection.get(id);
         let is_named = named.is_some();
         // The id has been used since the deletion began.
         if named.is_some_and(|named| named.is_absent) {
@@ -138,8 +139,8 @@ impl Ledger {
         }
         // A resumed deletion may have removed its task already, and the id be another's.
         if is_named
-            && deletion.covered.is_some()
-            && ready!(site.machine.task_record(id, SUBMITTED)) > deletion.covered
+            && self.covered.is_some()
+            && ready!(site.machine.task_record(id, SUBMITTED)) > self.covered
         {
             return Poll::Ready(Ok(None));
         }
@@ -156,8 +157,9 @@ impl Ledger {
             return Poll::Ready(Err(Refusal::new(412, text)));
         }
         let link = (submission.parent.clone(), submission.child);
-        let has_parent = link.1 > 0 && !ready!(self.is_parent_replaced(id, (&link.0, link.1), site));
-        if has_parent && !request.cancels && self.places.contains_key(&link.0) {
+        let has_parent =
+            link.1 > 0 && !ready!(is_parent_replaced(tasks.proposals, id, (&link.0, link.1), site));
+        if has_parent && !request.cancels && tasks.table.has(&link.0) {
             return Poll::Ready(Err(unfinished("the parent", &link.0)));
         }
         if has_parent
@@ -173,16 +175,16 @@ impl Ledger {
     }
 
     /// Enters the next child of the last task on the path, or moves that task to the batch.
-    fn follow_link(&mut self, deletion: &mut Deletion, site: &mut Site<'_, '_>) -> Poll<Result<(), Refusal>> {
-        let last = deletion.path.last().expect("the path has a task");
+    fn follow_link(&mut self, tasks: &mut Tasks<'_>, site: &mut Site<'_, '_>) -> Poll<Result<(), Refusal>> {
+        let last = self.path.last().expect("the path has a task");
         let (parent, number) = (last.name.id.clone(), last.children + 1);
         let origin = last.name.origin.max(1);
         let Some(sequence) = ready!(site.machine.series_record(&parent, CHILD_LINKS, number)) else {
-            let task = deletion.path.pop().expect("the path has a task");
-            site.turn.budget.charge(deletion.batch.len() / 32);
-            let is_known = deletion.batch.iter().any(|known| known.records == task.records);
-            if !is_known && !deletion.is_surveying() {
-                deletion.batch.push(task);
+            let task = self.path.pop().expect("the path has a task");
+            site.turn.budget.charge(self.batch.len() / 32);
+            let is_known = self.batch.iter().any(|known| known.records == task.records);
+            if !is_known && !self.is_surveying() {
+                self.batch.push(task);
             }
             return Poll::Ready(Ok(()));
         };
@@ -192,28 +194,28 @@ impl Ledger {
             let submission = ready!(submission_of(&id, site.machine));
             // The child may have expired, and its id gone to another task.
             if (&submission.parent, submission.child) == (&parent, number) {
-                child = ready!(self.enter(&id, submission, deletion, site))?;
-            } else if deletion.is_surveying() {
+                child = ready!(self.enter(&id, submission, tasks, site))?;
+            } else if self.is_surveying() {
                 // A distant descendant names only its nearest ancestors and the first of its family.
-                let Found { name: first, family, .. } = &deletion.path[0];
+                let Found { name: first, family, .. } = &self.path[0];
                 if let Some(family) = *family {
-                    let earliest = deletion.families.entry(family).or_insert(first.origin);
+                    let earliest = self.families.entry(family).or_insert(first.origin);
                     *earliest = first.origin.min(*earliest);
                 }
                 for gap in [Ancestor::new(&parent, origin), Ancestor::new(&first.id, first.origin.max(1))] {
-                    deletion.gaps_of_root.extend(deletion.gaps.insert(gap).then_some(gap));
+                    self.gaps_of_root.extend(self.gaps.insert(gap).then_some(gap));
                 }
             }
         }
-        deletion.path.last_mut().expect("the path has a task").children = number;
-        deletion.path.extend(child);
-        if deletion.path.len() > PATH_MAX {
+        self.path.last_mut().expect("the path has a task").children = number;
+        self.path.extend(child);
+        if self.path.len() > PATH_MAX {
             // A check removes nothing, so it would come just as deep again.
-            if !deletion.is_surveying() {
-                deletion.roots.push(deletion.path[0].name.id.clone());
-                deletion.is_too_deep = true;
+            if !self.is_surveying() {
+                self.roots.push(self.path[0].name.id.clone());
+                self.is_too_deep = true;
             }
-            deletion.path.drain(..PATH_MAX / 2);
+            self.path.drain(..PATH_MAX / 2);
         }
         Poll::Ready(Ok(()))
     }
@@ -223,53 +225,51 @@ impl Ledger {
         &mut self,
         id: &CompactString,
         submission: Submission,
-        deletion: &mut Deletion,
+        tasks: &mut Tasks<'_>,
         site: &mut Site<'_, '_>,
     ) -> Poll<Result<Option<Found>, Refusal>> {
-        let request = &deletion.request;
+        let request = &self.request;
         let family = submission.family();
         let Submission { capability, origin, tenant, .. } = submission;
         if !request.tenant.is_empty() && tenant != request.tenant {
             return Poll::Ready(Ok(None));
         }
         if !capability.is_empty() && capability != request.capability && request.denied.covers(&capability) {
-            if matches!(deletion.stage, Stage::Dooming(..)) {
+            if matches!(self.stage, Stage::Dooming(..)) {
                 return Poll::Ready(Ok(None));
             }
             let text = format!("this user may not delete the task's descendants of capability {capability}");
             return Poll::Ready(Err(Refusal::new(403, text)));
         }
-        let place = self.places.get(id).copied();
-        if let Some(place) = place.filter(|_| matches!(deletion.stage, Stage::Dooming(..))) {
-            self.doom(place, deletion);
-        } else if self.locked.contains_key(id) {
+        let place = tasks.table.find(id);
+        if let Some(place) = place.filter(|_| matches!(self.stage, Stage::Dooming(..))) {
+            self.doom(place, tasks);
+        } else if tasks.proposals.locks(id) {
             return Poll::Pending;
         } else if let Some(place) = place {
             if !request.cancels {
                 return Poll::Ready(Err(unfinished("task", id)));
             }
             if site.conditions.lacks_log_space() {
-                STORE_IS_FULL.clone_into(&mut deletion.obstacle);
-            } else if site.log.has_applied(deletion.command) && deletion.repeat_at <= site.turn.clock.now {
-                self.end(place, &cancellation(), Purpose::Record, site);
-                deletion.command = site.log.proposed;
-                deletion.repeat_at = site.turn.clock.now + SECOND;
+                STORE_IS_FULL.clone_into(&mut self.obstacle);
+            } else if site.log.has_applied(self.command) && self.repeat_at <= site.turn.clock.now {
+                tasks.proposals.end(tasks.table, place, &cancellation(), Purpose::Record, site);
+                self.command = site.log.proposed;
+                self.repeat_at = site.turn.clock.now + SECOND;
             }
             return Poll::Pending;
         }
         let submitted = ready!(site.machine.task_record(id, SUBMITTED)).unwrap_or(0);
         let end = ready!(site.machine.task_record(id, FINAL)).unwrap_or(0);
-        if self.losses.contains(submitted) && end == 0 {
+        if tasks.losses.contains(submitted) && end == 0 {
             return Poll::Pending;
         }
-        deletion.repeat_at = 0;
+        self.repeat_at = 0;
         let name = ErasedTask { id: id.clone(), capability, origin };
         let task = Found { name, records: (submitted, end), link: None, children: 0, family };
         Poll::Ready(Ok((task.records != (0, 0)).then_some(task)))
     }
-}
 
-impl Deletion {
     /// Examines the next submission that may be selected. Returns false after the last that the mark covers.
     /// Without a mark, a retry stores its submission anew, so the search cannot miss it either.
     fn find_root(&mut self, summary: &TaskSummary, site: &mut Site<'_, '_>) -> Poll<Result<bool, Refusal>> {
