@@ -12,6 +12,7 @@ use crate::message::origin::Requester;
 use crate::message::result_address::is_result_subject;
 use crate::message::retained::TaskId;
 use crate::message::{Payload, Publication, SanitizedMessage};
+use crate::router::subjects::SubjectId;
 use ringbolt_protocol::ack::is_result;
 use ringbolt_protocol::command::{Flags, Publish, SubjectRef};
 use ringbolt_protocol::headers::result_subjects;
@@ -73,12 +74,21 @@ impl Sender {
 
     /// Whether the groups and servers that receive a message may need to know its publisher.
     #[inline]
-    pub fn may_need_origin(&self, publish: &Publish<'_>, has_echo: bool, bus: &Bus) -> bool {
+    pub fn may_need_origin(
+        &self,
+        publish: &Publish<'_>,
+        subject: SubjectId,
+        has_echo: bool,
+        bus: &mut Bus,
+    ) -> bool {
         let has_links = || bus.sinks.links.is_enabled;
         if publish.reply.is_some() && self.principal.rights.is_some() {
-            return has_links() || bus.sinks.ack_groups.are_known() || self.may_need_task_mark(publish, bus);
+            return has_links()
+                || bus.sinks.ack_groups.are_known()
+                || self.may_need_task_mark(publish, subject, bus);
         }
-        !has_echo && has_links() && bus.sinks.ack_groups.are_known() || self.may_need_task_mark(publish, bus)
+        !has_echo && has_links() && bus.sinks.ack_groups.are_known()
+            || self.may_need_task_mark(publish, subject, bus)
     }
 
     /// Who may receive a server's answer on this reply subject.

@@ -11,6 +11,7 @@ use crate::bus::tracing::recording::Rewritten;
 use crate::cluster::link::Link;
 use crate::event::turn::Turn;
 use crate::message::Publication;
+use crate::router::subjects::SubjectId;
 use ringbolt_protocol::command::{Publish, SubjectRef};
 use ringbolt_protocol::headers;
 use ringbolt_streams::task_protocol::{
@@ -21,13 +22,14 @@ use ringbolt_streams::task_protocol::{
 const CLAIMED_BYTES_MAX: usize = 2 << 10;
 
 impl Sender {
-    /// Whether a message without task headers may need a mark, as a `list` does.
+    /// Whether a message without task headers may need a mark, as a `list` does. An import may turn any
+    /// exported subject into such a request.
     #[inline]
-    pub fn may_need_task_mark(&self, publish: &Publish<'_>, bus: &Bus) -> bool {
+    pub fn may_need_task_mark(&self, publish: &Publish<'_>, subject: SubjectId, bus: &mut Bus) -> bool {
         self.principal.rights.as_ref().is_some_and(|rights| {
             rights.hides_tasks
                 && matches!(publish.subject, SubjectRef::Literal([b'$', ..]) | SubjectRef::Interned(_))
-                || !rights.permissions.publish.deny.is_empty() && bus.accounts.imports.involves(self.account)
+                || !rights.permissions.publish.deny.is_empty() && bus.accounts.exports(self.account, subject)
         })
     }
 

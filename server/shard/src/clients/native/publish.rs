@@ -61,7 +61,7 @@ impl NativeClient {
             Err(refusal) => return self.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn),
         };
         let publication = self.publication(subject, publish, backing, bus);
-        let taken = if !reads_headers && !self.sender.may_need_origin(publish, true, bus) {
+        let taken = if !reads_headers && !self.sender.may_need_origin(publish, subject, true, bus) {
             bus.publish(&publication, turn)
         } else {
             publish_with_headers(self, &publication, publish, bus, turn)
@@ -605,7 +605,7 @@ fn publish_with_headers(
     }
     let marked = client.sender.with_task_mark(&publication, bus, turn);
     let publication = marked.as_ref().map_or(publication, |copy| copy.of(&publication));
-    let may_need_origin = client.sender.may_need_origin(publish, true, bus);
+    let may_need_origin = client.sender.may_need_origin(publish, publication.subject, true, bus);
     let copy = may_need_origin.then(|| client.sender.with_origin(&publication, true, bus, turn)).flatten();
     let publication = copy.as_ref().map_or(publication, |copy| copy.of(&publication));
     if !bus.observes(&publication) && !header_options.is_for_mqtt_store {

@@ -252,7 +252,7 @@ impl NatsClient {
             backing,
             ..self.publication(subject, bus)
         };
-        let may_need_origin = self.sender.may_need_origin(publish, self.options.echo, bus);
+        let may_need_origin = self.sender.may_need_origin(publish, subject, self.options.echo, bus);
         if !reads_headers && !may_need_origin {
             bus.publish(&publication, turn)
         } else {
