@@ -15,7 +15,7 @@ use crate::streams::host::ShardHost;
 use ringbolt_protocol::headers;
 use ringbolt_streams::own_api::{Answer, Call, ConsumerInfo};
 use ringbolt_streams::task_protocol::{
-    Denied, JOBS, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, TRIAL, is_capability,
+    Denied, JOBS, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, TRIAL, is_capability, queue_stream,
 };
 use ringbolt_streams::{Host, Incident, Incoming, Outgoing, Response, Streams};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -243,7 +243,9 @@ impl TaskIntake {
         let Some(sender) = host.clients.get(join.client).map(Client::sender) else { return };
         let capability = &join.pattern[JOBS.len()..];
         let key = (sender.account, capability.to_owned());
-        let exists = has_streams(host.bus.accounts.name(sender.account), capability, streams);
+        let account = host.bus.accounts.name(sender.account);
+        let exists = has_streams(account, capability, streams);
+        let is_queue = exists && streams.stores(account, &queue_stream(capability), &join.pattern);
         let verdict = if !sender.may_work_on(capability, host.turn) {
             Err(format!("a deny rule keeps this user from tasks: allow it to subscribe to {}", join.pattern))
         } else if exists && streams.lacks_metadata_leader() {
@@ -251,6 +253,10 @@ impl TaskIntake {
             Ok(())
         } else if let Err(failure) = self.prepare(&key, true, host) {
             if exists { Ok(()) } else { Err(failure.description) }
+        } else if is_queue && streams.node_id().is_some() {
+            // The setup's requests may be lost with a leader. A worker that waited for their repeat could not
+            // claim its jobs before the next leader gives them to another.
+            Ok(())
         } else {
             return self.queues.get_mut(&key).expect("the queue is being set up").joins.push(join);
         };

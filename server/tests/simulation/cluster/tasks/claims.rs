@@ -92,6 +92,19 @@ fn jobs_run_once_through_a_restart_of_each_node() {
 }
 
 #[test]
+fn a_claim_does_not_wait_for_the_leader_of_the_records() {
+    for world in World::each(2) {
+        let fleet = &mut Fleet::new(world, 3);
+        let mut worker = Claimant::start(fleet);
+        let [ledger, queue] = fleet.separate_leaders();
+        fleet.pass(2 * SECOND);
+        fleet.site.stall(ledger, 3 * SECOND);
+        (worker.host, worker.socket) = (queue, join(fleet, queue));
+        worker.claim_for(fleet, 2);
+    }
+}
+
+#[test]
 fn a_late_claim_takes_no_job_from_its_next_run() {
     for world in World::each(2) {
         let fleet = &mut Fleet::new(world, 3);
