@@ -126,8 +126,9 @@ fn imports_apply_once_across_a_gateway() {
 #[test]
 fn a_queue_group_is_served_in_its_cluster_and_then_by_the_nearest() {
     for mut world in World::each(3) {
+        // A measured round trip takes one to five delays here, because reads of a socket are merged.
         world.delays.insert(3, 40_000_000);
-        world.delays.insert(4, 10_000_000);
+        world.delays.insert(4, 4_000_000);
         for host in [0, 1] {
             world.start(host, &with_gateways(member(host, "own", &[0]), (host, "own"), &[("far", 3)]));
         }

@@ -231,9 +231,10 @@ fn an_ordered_consumer_from_another_cluster_gets_its_first_deliveries() {
         for host in WEST {
             // The nodes of the stream learn of the subscription at different times.
             world.delays = WEST.map(|other| (other, if other == host { 0 } else { 20 * MILLISECOND })).into();
+            // With these delays, reading from a client can take a simulated minute. No heartbeat may be due.
             let config = json!({
                 "deliver_subject": format!("to.{host}"), "ack_policy": "none", "mem_storage": true,
-                "flow_control": true, "idle_heartbeat": 60 * SECOND,
+                "flow_control": true, "idle_heartbeat": 86_400 * SECOND,
             });
             let body = json!({ "stream_name": "ORDERS", "config": config }).to_string();
             let create = publish("$JS.API.CONSUMER.CREATE.ORDERS nobody", "", &body);

@@ -330,7 +330,10 @@ fn a_configured_region_gets_its_copies_after_days_and_a_discovered_one_those_unt
         expect_retained(world, EAST, "from/6/+", "1 2 3");
         assert!(world.logged("gets no copies until it returns") > 0);
         send(world, EAST, Message::new("from/4/4", "4", 1).retained());
-        expect_retained(world, NORTH, "from/4/+", "1 4");
+        // A shard that writes for the first time finds the outbox, and fills it for another day.
+        for day in ["1", "4"] {
+            expect_retained(world, NORTH, &format!("from/4/{day}"), day);
+        }
     }
 }
 

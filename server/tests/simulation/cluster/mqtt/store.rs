@@ -3,6 +3,7 @@
 use super::device::{Device, Site, VERSIONS, v5};
 use crate::simulation::cluster::streams::leader_of;
 use crate::simulation::cluster::world::{MILLISECOND, SECOND, World};
+use ringbolt_server::sim::cluster::DiskFault;
 use ringbolt_server::sim::mqtt_client::{Heard, Login, Message};
 use ringbolt_shard::metrics::Counter;
 use ringbolt_streams::{AccountLimits, Sizes};
@@ -287,6 +288,13 @@ fn subscribe_at_once(world: &mut World, count: usize) -> usize {
     }
     world.run(2 * SECOND);
     let flushes = world.count(0, Counter::StreamFlushes);
+    // The simulated disk is about as fast as the requests arrive, so few would meet a running sync.
+    world.break_disk(0, DiskFault::Stalled);
+    for _ in 0..5 {
+        devices.iter_mut().for_each(|device| device.exchange(world));
+        world.run(10 * MILLISECOND);
+    }
+    world.mend_disk(0);
     world.until("all answers", |world| {
         devices.iter_mut().for_each(|device| device.exchange(world));
         world.run(10 * MILLISECOND);

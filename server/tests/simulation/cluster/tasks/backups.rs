@@ -226,7 +226,7 @@ fn no_task_or_schedule_is_reported_missing_while_a_restore_replaces_it() {
             assert_eq!(fleet.verb("get", "unknown", &[], "").task_status(), 404);
         }
         // A deletion by hand is final.
-        fleet.order("STREAM.DELETE.TASKS");
+        assert_eq!(fleet.api("STREAM.DELETE.TASKS", &json!({}))["success"], true);
         let began = fleet.now();
         assert_eq!(fleet.verb("get", "t", &[], "").task_status(), 404);
         assert!(fleet.now() - began < SECOND);

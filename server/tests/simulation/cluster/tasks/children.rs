@@ -274,6 +274,7 @@ fn a_parent_with_a_reused_id_neither_joins_nor_cancels_the_children_of_the_earli
     for mut fleet in Fleet::each_with_worker(4) {
         reuse_parent_id(&mut fleet);
         fleet.verb("retry", "ended", &[], "");
+        fleet.eventually("the child's start", |fleet| fleet.get("new")["state"] == "working");
         assert_eq!(fleet.joined("t"), ["new working"]);
         fleet.end_step("t", &[CHILDREN], "");
         fleet.verb("cancel", "t", &[], "");
