@@ -6,6 +6,9 @@ use ringbolt_shard::cluster::{Endpoint, Url};
 const INVALID: &str = "invalid URL: write [SCHEME://][USER:PASSWORD@]HOST:PORT, with an IPv6 host in \
                        brackets and a comma in a password as %2C";
 
+const VARIABLE: &str = "a host or a port cannot contain '$'. In nats.conf, quotes keep a variable as text: \
+                        put the whole value in one variable, and write $NAME without quotes";
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LinkUrl {
     /// In lower case; empty if none was given.
@@ -30,7 +33,7 @@ impl LinkUrl {
             Endpoint::parse(&if has_port { address.to_owned() } else { format!("{address}:{default_port}") })
                 .filter(|endpoint| address.starts_with('[') || !endpoint.host.contains(':'))
                 .filter(|_| path.bytes().all(|byte| byte.is_ascii_graphic()))
-                .ok_or_else(|| INVALID.to_owned())?;
+                .ok_or(if address.contains('$') { VARIABLE } else { INVALID })?;
         let (url, path) = (Url { endpoint, user, password }, path.trim_end_matches('/').to_owned());
         Ok(LinkUrl { scheme: scheme.to_ascii_lowercase(), url, path })
     }
