@@ -1,7 +1,8 @@
-//! `ringbolt-server streams backup` and `streams restore`, against a running server.
+//! `ringbolt-server streams backup` and `streams restore`, which need a running server, and the offline check
+//! of a backup.
 
 use super::backup_connection::Connection;
-use super::backup_key::KeySource;
+use super::backup_key::{KeySource, unlock_offline};
 use super::file_argument::{self, input_name, is_standard};
 use super::words::{complain, say};
 use crate::config::Config;
@@ -10,6 +11,7 @@ use crate::io::files::{named, sync_folder_of};
 use clap::{ArgAction, ArgMatches, Command, arg, value_parser};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use ringbolt_protocol::text;
+use ringbolt_streams::Keys;
 use ringbolt_streams::backup::{
     self, FileKey, Listed, Observer, Reader, RestoreOptions, Section, Selection, Writer,
 };
@@ -160,7 +162,7 @@ impl Backup {
                 "written, but a volume is damaged, so messages may be missing: see the log",
             ));
         }
-        if sections.iter().any(|section| section.unreadable > 0 || section.lost > 0) {
+        if sections.iter().any(lacks_messages) {
             return Err(format!("{} was written, but lacks the messages reported above", name.display()));
         }
         Ok(())
@@ -220,21 +222,44 @@ fn restore(
     keys: &KeySource,
     config: &Config,
 ) -> Result<Vec<Section>, String> {
-    let file = file_argument::open_seekable(path);
-    let path = input_name(path);
-    let file = file.map_err(named(path))?;
-    let metadata = file.metadata().map_err(named(path))?;
-    let read_at =
-        |into: &mut [u8], offset| file.read_exact_at(into, offset).map_err(|error| error.to_string());
-    let (mut reader, mut progress) = (
-        Reader::new(metadata.len(), Box::new(read_at)).map_err(named(path))?,
-        Progress::new("checking", "bytes"),
-    );
-    keys.unlock(&mut reader, config).map_err(named(path))?;
-    let all = backup::verify(&mut reader, move |bytes| progress.progress("the file", bytes, metadata.len()));
-    let (all, mut server) = (all.map_err(named(path))?, Connection::open(config, RESTORE_PATH)?);
+    let file = file_argument::open_seekable(path).map_err(named(input_name(path)))?;
+    let (mut reader, all) =
+        verify(&file, |reader| keys.unlock(reader, config)).map_err(named(input_name(path)))?;
+    let mut server = Connection::open(config, RESTORE_PATH)?;
     let mut progress = Progress::new("restoring", "messages");
     backup::restore(&mut server, (&mut reader, &all), selection, options, &mut progress)
+}
+
+/// Checks a backup as a restore does first. `demands_key` refuses one that is not encrypted.
+pub fn check(path: &Path, keys: Option<&Keys>, demands_key: bool) -> Result<String, String> {
+    let name = input_name(path);
+    let file = file_argument::open_seekable(path).map_err(named(name))?;
+    let (_, sections) =
+        verify(&file, |reader| unlock_offline(reader, keys, demands_key)).map_err(named(name))?;
+    report(&sections, print);
+    if sections.iter().any(lacks_messages) {
+        return Err(format!("{} can be restored, but lacks the messages reported above", name.display()));
+    }
+    Ok(format!("{} is a complete backup; streams: {}\n", name.display(), sections.len()))
+}
+
+fn lacks_messages(section: &Section) -> bool {
+    section.unreadable > 0 || section.lost > 0
+}
+
+/// Reads the whole file.
+fn verify(
+    file: &File,
+    unlock: impl FnOnce(&mut Reader<'_>) -> Result<(), String>,
+) -> Result<(Reader<'_>, Vec<Section>), String> {
+    let length = file.metadata().map_err(|error| error.to_string())?.len();
+    let read_at =
+        |into: &mut [u8], offset| file.read_exact_at(into, offset).map_err(|error| error.to_string());
+    let mut reader = Reader::new(length, Box::new(read_at))?;
+    unlock(&mut reader)?;
+    let mut progress = Progress::new("checking", "bytes");
+    let sections = backup::verify(&mut reader, move |bytes| progress.progress("the file", bytes, length))?;
+    Ok((reader, sections))
 }
 
 /// A bar on a terminal, and otherwise lines.

@@ -12,6 +12,8 @@ use ringbolt_streams::Keys;
 use ringbolt_streams::backup::{FileKey, Reader, Salt};
 use std::path::PathBuf;
 
+const ADVICE: &str = "give the key that it was written with as --key-file";
+
 /// Where the key of a backup comes from.
 pub struct KeySource {
     /// The key of `--key-file`.
@@ -44,28 +46,38 @@ impl KeySource {
 
     /// Prepares a file for reading. Fails if it is encrypted and no key fits.
     pub fn unlock(&self, reader: &mut Reader<'_>, config: &Config) -> Result<(), String> {
-        const ADVICE: &str = "give the key that it was written with as --key-file";
-        let Some(salt) = reader.salt() else {
-            // Whoever can replace the file could otherwise pass their own for one that the key vouches for.
-            let refusal = "the backup is not encrypted: omit --key-file";
-            return if self.given.is_some() { Err(refusal.to_owned()) } else { Ok(()) };
+        let Some(salt) = reader.salt().filter(|_| self.given.is_none()) else {
+            return unlock_offline(reader, self.given.as_ref(), self.given.is_some());
         };
         seal()?;
-        let keys = match &self.given {
-            Some(keys) => FileKey::derive(keys, salt),
-            // The check of a large file takes longer than the server keeps an idle connection.
-            None => FileKey::fetch(&mut Connection::open(config, RESTORE_PATH)?, salt)
-                .map_err(|why| format!("{why}: {ADVICE}"))?,
-        };
-        Err(match self.given {
-            _ if reader.unlock(&keys) => return Ok(()),
-            Some(_) => "the backup is encrypted with another key than that of --key-file".to_owned(),
-            None if keys.is_empty() => {
-                format!("the backup is encrypted, and the server has no key: {ADVICE}")
+        // The check of a large file takes longer than the server keeps an idle connection.
+        let keys = FileKey::fetch(&mut Connection::open(config, RESTORE_PATH)?, salt)
+            .map_err(|why| format!("{why}: {ADVICE}"))?;
+        match reader.unlock(&keys) {
+            true => Ok(()),
+            false if keys.is_empty() => {
+                Err(format!("the backup is encrypted, and the server has no key: {ADVICE}"))
             }
-            None => format!("the backup is encrypted with another key than the server's: {ADVICE}"),
-        })
+            false => Err(format!("the backup is encrypted with another key than the server's: {ADVICE}")),
+        }
     }
+}
+
+/// Prepares a file for reading without a server. `demands_key` refuses one that is not encrypted, because
+/// whoever can replace the file could otherwise pass their own for one that the key vouches for.
+pub fn unlock_offline(reader: &mut Reader<'_>, keys: Option<&Keys>, demands_key: bool) -> Result<(), String> {
+    let Some(salt) = reader.salt() else {
+        return if demands_key {
+            Err("the backup is not encrypted: omit --key-file".to_owned())
+        } else {
+            Ok(())
+        };
+    };
+    let keys = keys.ok_or_else(|| format!("the backup is encrypted: {ADVICE}"))?;
+    seal()?;
+    let fits = reader.unlock(&FileKey::derive(keys, salt));
+    fits.then_some(())
+        .ok_or_else(|| "the backup is encrypted with another key than that of --key-file".to_owned())
 }
 
 fn seal() -> Result<(), String> {

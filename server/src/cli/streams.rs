@@ -1,12 +1,18 @@
 //! `ringbolt-server streams`: offline checks and repair of stream storage, and a disk benchmark.
 
+use super::backup;
+use super::file_argument::is_standard;
 use super::words::say;
 use crate::config::key_in_file;
 use crate::io::files::named;
 use crate::io::storage::{Directory, locate, measure, recover_all};
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, arg, value_parser};
 use ringbolt_streams::{Keys, Mode};
 use std::path::{Path, PathBuf};
+
+const CHECKED: &str =
+    "The streams_directory or store_dir, a backup file, or - for a backup on standard input";
 
 pub fn command() -> Command {
     let action = |name: &'static str, about: &'static str| {
@@ -14,16 +20,18 @@ pub fn command() -> Command {
         Command::new(name).about(about).arg(directory.value_parser(value_parser!(PathBuf)))
     };
     let keys = [
-        arg!(--"key-file" <FILE> "Key of an encrypted store; RINGBOLT_STREAMS_KEY works too")
+        arg!(--"key-file" <FILE> "Key of an encrypted store or backup; RINGBOLT_STREAMS_KEY works too")
             .env("RINGBOLT_STREAMS_KEY_FILE"),
         arg!(--"previous-key-file" <FILE> "Old key, if a rotation was interrupted"),
     ];
     Command::new("streams")
         .about("Back up, restore, check or repair streams, or measure their disk")
-        .after_help("Stop the server before check or repair, and copy its directory before repair.")
+        .after_help("Stop the server before you check or repair its store, and copy that before repair.")
         .subcommand_required(true)
         .subcommands([
-            action("check", "Verify all files without changing them; exit with 1 on any problem").args(&keys),
+            action("check", "Verify a store or a backup without changing it; exit with 1 on any problem")
+                .mut_arg("DIR", |path| path.value_name("PATH").help(CHECKED))
+                .args(&keys),
             action("repair", "Discard unreadable data so that damaged volumes accept writes again")
                 .args(&keys),
             action("measure", "Time fdatasync and RWF_DSYNC writes, with idle and with busy cores"),
@@ -33,6 +41,13 @@ pub fn command() -> Command {
 pub fn main(matches: &ArgMatches) -> Result<String, String> {
     let (action, matches) = matches.subcommand().expect("clap requires it");
     let given = matches.get_one::<PathBuf>("DIR").expect("clap requires it");
+    if is_standard(given) || given.metadata().is_ok_and(|found| !found.is_dir()) {
+        if action != "check" {
+            return Err(named(given)("not a directory: name the server's streams_directory"));
+        }
+        let demands_key = matches.value_source("key-file") == Some(ValueSource::CommandLine);
+        return backup::check(given, keys(matches)?.as_ref(), demands_key);
+    }
     let below = given.join("jetstream");
     let path = &locate(if below.is_dir() { &below } else { given });
     match action {

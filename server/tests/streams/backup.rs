@@ -6,7 +6,7 @@ use super::released_fleet::{MQTT_FLAGS, assert_sessions_resume, assert_tasks_res
 use super::wire::{Nats, Store, ours};
 use crate::harness::http;
 use crate::harness::mqtt::Mqtt;
-use crate::harness::server::Server;
+use crate::harness::server::{Server, scratch};
 use crate::replication::support::{Cluster, RINGBOLT, await_replicas};
 use ringbolt_server::sim::mqtt_client::Message;
 use serde_json::json;
@@ -170,6 +170,49 @@ fn a_backup_in_format_2_is_restored_whole_with_its_key() {
     assert_run(&server, directory, "restore all --key-file key", 0, "restored all");
     assert_recorded_answers(&server, directory);
     assert_work_resumes(&mut Nats::connect(&server, "shop"), "A");
+}
+
+#[test]
+fn a_backup_is_checked_without_a_server() {
+    let (directory, fixtures) = (scratch(), Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures"));
+    let [plain, secret] =
+        ["format-1.backup", "format-2.backup"].map(|name| fs::read(fixtures.join(name)).expect("a fixture"));
+    let mut flipped = plain.clone();
+    flipped[plain.len() / 2] ^= 1;
+    let cut = &plain[..plain.len() - 16];
+    for (name, bytes) in [
+        ("plain", &*plain),
+        ("secret", &secret),
+        ("flipped", &flipped),
+        ("cut", cut),
+        ("key", b"first"),
+        ("other", b"second"),
+    ] {
+        fs::write(directory.path().join(name), bytes).expect("a writable directory");
+    }
+    let streams = |arguments: &str| {
+        let mut command = command_in(directory.path());
+        command.arg("streams").args(arguments.split(' '));
+        command
+    };
+    for (arguments, code, words) in [
+        ("check plain", 0, "plain is a complete backup; streams: "),
+        ("check plain", 0, "/ORDERS_A: messages"),
+        ("check flipped", 1, "damaged"),
+        ("check cut", 1, "truncated"),
+        ("check key", 1, "backup"),
+        ("check plain --key-file key", 1, "not encrypted"),
+        ("check secret", 1, "encrypted: give the key that it was written with as --key-file"),
+        ("check secret --key-file other", 1, "another key"),
+        ("check secret --key-file key", 0, "complete backup"),
+        ("check secret --key-file other --previous-key-file key", 0, "complete backup"),
+        ("repair plain", 1, "not a directory"),
+        ("measure plain", 1, "not a directory"),
+    ] {
+        assert_outcome(&mut streams(arguments), code, words);
+    }
+    assert_outcome(streams("check -").stdin(pipe_with(&plain)), 0, "standard input is a complete backup");
+    assert_outcome(streams("check secret").env("RINGBOLT_STREAMS_KEY", "first"), 0, "complete backup");
 }
 
 /// A placed stream with a replicated consumer and a mirror, a bucket, and a durable group with one job.
