@@ -29,7 +29,7 @@ use ringbolt_commands::manual;
 use start::{Read, check_host, checked, config_errors, run, secured, sentence};
 use std::path::Path;
 use std::process::ExitCode;
-use words::{EXIT_CONFIG, complain, printed, say, told};
+use words::{EXIT_CONFIG, complain, printed, remark, say, told, warn};
 
 pub use command::command;
 
@@ -86,8 +86,8 @@ pub fn main() -> ExitCode {
     match matches.subcommand_name() {
         Some("print-config") => ExitCode::SUCCESS,
         Some("check-config") => {
-            rule_warnings::of_unknown_verbs(&config.access).iter().for_each(complain);
-            rule_warnings::of_withdrawn_requests(&config.access).for_each(complain);
+            rule_warnings::of_unknown_verbs(&config.access).iter().for_each(warn);
+            rule_warnings::of_withdrawn_requests(&config.access).for_each(warn);
             say(&format!("the configuration is valid\n{}", limited(&sources, &config)))
         }
         Some("check-host") => check_host(&config, true),
@@ -124,7 +124,7 @@ fn run_tool(name: &str, matches: &ArgMatches) -> Option<ExitCode> {
     };
     for key in SETTINGS.iter().map(|setting| setting.key).chain(["config"]) {
         if matches.value_source(key) == Some(ValueSource::CommandLine) {
-            complain(format_args!("warning: --{} has no effect on `{name}`", key.replace('_', "-")));
+            warn(format_args!("warning: --{} has no effect on `{name}`", key.replace('_', "-")));
         }
     }
     Some(tool(matches))
@@ -163,9 +163,9 @@ fn file_to_check(matches: &ArgMatches) -> Option<&'static str> {
     // A file in a closed directory may exist, and then fails the check.
     let is_installed = Path::new(PACKAGE_FILE).try_exists().unwrap_or(true);
     match (has_flags, is_installed) {
-        (false, true) => complain(format_args!("checking {PACKAGE_FILE}")),
-        (false, false) => complain("checking the defaults and the environment: name a file with --config"),
-        (true, true) => complain(format_args!("checking the flags, and not {PACKAGE_FILE}")),
+        (false, true) => remark(format_args!("checking {PACKAGE_FILE}")),
+        (false, false) => remark("checking the defaults and the environment: name a file with --config"),
+        (true, true) => remark(format_args!("checking the flags, and not {PACKAGE_FILE}")),
         (true, false) => {}
     }
     (is_installed && !has_flags).then_some(PACKAGE_FILE)
@@ -180,7 +180,7 @@ fn sources(matches: &ArgMatches, default_file: Option<&str>) -> (Sources, Vec<Co
         errors.extend(sources.add_file(Path::new(path)).err().into_iter().flatten());
     }
     match sources.add_environment(std::env::vars_os()) {
-        Ok(unknown) => unknown.iter().for_each(|unknown| complain(unknown.to_string())),
+        Ok(unknown) => unknown.iter().for_each(|unknown| warn(unknown.to_string())),
         Err(wrong) => errors.extend(wrong),
     }
     for setting in SETTINGS {

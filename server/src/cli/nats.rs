@@ -1,7 +1,7 @@
 //! `ringbolt-server nats`: what spawns nats-server can spawn this.
 
 use super::start::{Read, checked, config_errors, hide_link_secrets, run, secured, sentence};
-use super::words::{EXIT_CONFIG, EXIT_HOST, complain, say};
+use super::words::{EXIT_CONFIG, EXIT_HOST, complain, say, warn};
 use crate::config::nats::flags::{self, Action, Flags};
 use crate::config::nats::{self as nats_config, ThisProcess};
 use crate::config::{Origin, text};
@@ -45,11 +45,11 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
     if flags.action == Action::Test && !warnings.is_empty() {
         return config_errors(&warnings);
     }
-    warnings.iter().for_each(|warning| complain(warning.to_string()));
+    warnings.iter().for_each(|warning| warn(warning.to_string()));
     if flags.action == Action::Test {
         // A running server logs these.
-        config.links.warnings.iter().for_each(complain);
-        super::rule_warnings::of_withdrawn_requests(&config.access).for_each(complain);
+        config.links.warnings.iter().for_each(warn);
+        super::rule_warnings::of_withdrawn_requests(&config.access).for_each(warn);
         let file = flags.config.as_deref().map_or("the flags".to_owned(), |path| path.display().to_string());
         let digest = &config.file.digest;
         let digest = if digest.is_empty() { "" } else { &format!(" ({digest})") };
@@ -77,9 +77,7 @@ fn hide_secrets(flags: &Flags) {
     if !values.is_empty() {
         let seen =
             if secrets::hide_arguments(&values).is_ok() { "while the server starts" } else { "with ps" };
-        complain(format_args!(
-            "-pass, -auth: other users can read the secret {seen}: use a configuration file"
-        ));
+        warn(format_args!("-pass, -auth: other users can read the secret {seen}: use a configuration file"));
     }
 }
 

@@ -1,6 +1,6 @@
 //! From settings to a running server, whichever words they were given in.
 
-use super::words::{EXIT_CONFIG, EXIT_HOST, complain, say};
+use super::words::{EXIT_CONFIG, EXIT_HOST, complain, say, warn};
 use crate::capture::Payloads;
 use crate::config::nats::read_access_file;
 use crate::config::settings::{SETTINGS, Setting};
@@ -135,7 +135,7 @@ pub(super) fn hide_link_secrets(sources: &Sources) {
     let given: Vec<&str> =
         values.filter(|value| arguments.iter().any(|word| word.ends_with(value))).chain(urls).collect();
     if !given.is_empty() && crate::io::secrets::hide_arguments(&given).is_err() {
-        complain("other users can read the secrets on the command line with ps: use a configuration file");
+        warn("other users can read the secrets on the command line with ps: use a configuration file");
     }
 }
 

@@ -1,11 +1,13 @@
 //! Exit statuses, and output that is escaped and tolerates a closed pipe.
 
+use crate::io::log::Journal;
 use ringbolt_protocol::text;
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Write, stderr, stdout};
 use std::process::ExitCode;
 use std::sync::mpsc;
 use std::time::Duration;
+use tracing::Level;
 
 /// The host cannot run the server, or the server failed.
 pub(super) const EXIT_HOST: u8 = 1;
@@ -38,9 +40,26 @@ pub(super) fn printed(result: io::Result<()>, status: ExitCode) -> ExitCode {
     }
 }
 
-/// Writes a line to standard error. Gives up if that blocks, so that the program can still exit.
+/// Writes an error to standard error.
 pub(super) fn complain(message: impl Display) {
-    let line = text::lines(format!("ringbolt-server: {message}\n"));
+    report(Level::ERROR, message);
+}
+
+/// Like [`complain`], for what does not stop the command.
+pub(super) fn warn(message: impl Display) {
+    report(Level::WARN, message);
+}
+
+/// Like [`complain`], for what needs no action.
+pub(super) fn remark(message: impl Display) {
+    report(Level::INFO, message);
+}
+
+/// Gives up if the write blocks, so that the program can still exit.
+fn report(level: Level, message: impl Display) {
+    let prefix = Journal::at_standard_error().map_or("", |journal| journal.prefix(level));
+    let lines = text::lines(format!("ringbolt-server: {message}\n"));
+    let line: String = lines.split_inclusive('\n').flat_map(|line| [prefix, line]).collect();
     let (written, end) = mpsc::channel();
     let write = move || {
         let _ = stderr().write_all(line.as_bytes());

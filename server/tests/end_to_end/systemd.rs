@@ -1,10 +1,11 @@
-//! Readiness and watchdog messages, received on a mock of systemd's socket.
+//! Readiness and watchdog messages, received on a mock of systemd's socket, and log levels for its journal.
 
 use ringbolt_testkit::server_program;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::net::TcpStream;
 use std::os::linux::net::SocketAddrExt;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
@@ -147,4 +148,42 @@ fn missing_socket_is_logged_once_and_the_server_runs() {
     service.signal(Signal::TERM);
     assert_eq!(service.wait(), Some(0));
     assert_eq!(service.read("log").matches("NOTIFY_SOCKET").count(), 1);
+}
+
+/// What a server has written by its end, if `JOURNAL_STREAM` names this file. Its standard error is `log`.
+fn journal(file: &str, environment: &[(&str, &str)], starts: bool) -> String {
+    let mut service = Service::new();
+    let stream = File::create(service.directory.path().join(file)).and_then(|file| file.metadata());
+    let stream = stream.map(|file| format!("{}:{}", file.dev(), file.ino())).expect("a file");
+    service.start(&[&[("JOURNAL_STREAM", &*stream), ("RINGBOLT_SHARDS", "1")], environment].concat());
+    if starts {
+        assert_eq!(service.next(EXTEND), "READY=1");
+        service.signal(Signal::TERM);
+    }
+    service.wait();
+    service.read("log") + &service.read("own")
+}
+
+#[test]
+fn lines_for_the_journal_start_with_their_level() {
+    let has = |log: &str, level: &str, words: &str| {
+        log.lines().any(|line| line.starts_with(level) && line.contains(words))
+    };
+    // The unknown variable is reported before the log is set up, and the route through the log.
+    let warnings = [
+        ("RINGBOLT_SHARD", "1"),
+        ("RINGBOLT_CLUSTER", "127.0.0.1:0"),
+        ("RINGBOLT_CLUSTER_ROUTES", "nats://:1"),
+        ("RINGBOLT_CLUSTER_STREAMS", "local"),
+    ];
+    for format in ["text", "json", "nats"] {
+        let log = journal("log", &[&warnings[..], &[("RINGBOLT_LOG_FORMAT", format)]].concat(), true);
+        assert!(has(&log, "<4>", "RINGBOLT_SHARD") && has(&log, "<4>", "has no host"), "{log}");
+        assert!(has(&log, "<6>", "stopped") && log.lines().all(|line| line.starts_with('<')), "{log}");
+    }
+    let log = journal("log", &[("RINGBOLT_WAIT", "never")], false);
+    assert!(has(&log, "<3>ringbolt-server: ", "never"), "{log}");
+    for log in [journal("other", &warnings, true), journal("log", &[("RINGBOLT_LOG_FILE", "own")], true)] {
+        assert!(has(&log, "", "stopped") && !has(&log, "<", ""), "{log}");
+    }
 }

@@ -1,8 +1,10 @@
 //! Log setup, and the line format of nats-server.
 
+mod journal;
 mod limiter;
 mod queue;
 
+pub use journal::Journal;
 pub use limiter::LogLimiter;
 
 use crate::config::{Config, LogFormat};
@@ -14,7 +16,7 @@ use std::io::{self, Write};
 use std::sync::OnceLock;
 use std::time::Duration;
 use tracing::field::{Field, Visit};
-use tracing::{Event, Level, Subscriber};
+use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
@@ -36,7 +38,8 @@ pub fn set_up(config: &Config) -> io::Result<()> {
     let _ = QUEUE.set(Queue::start(output, REPORTS)?);
     report_panics();
     let builder = tracing_subscriber::fmt().with_env_filter(filter(&config.log)).with_target(false);
-    let line = Line { is_json: matches!(config.log_format, LogFormat::Json) };
+    let journal = Journal::at_standard_error().filter(|_| config.log_file.is_none());
+    let line = Line { is_json: matches!(config.log_format, LogFormat::Json), journal, level: Level::INFO };
     let builder = builder.with_writer(line).with_ansi(false).with_ansi_sanitization(false);
     match config.log_format {
         LogFormat::Text => {
@@ -129,6 +132,8 @@ fn report_panics() {
 #[derive(Clone, Copy, Debug)]
 struct Line {
     is_json: bool,
+    journal: Option<Journal>,
+    level: Level,
 }
 
 impl Write for Line {
@@ -139,6 +144,7 @@ impl Write for Line {
                 Ok(document) if self.is_json => text::json(document).into_owned(),
                 _ => text::line(event),
             };
+            line.insert_str(0, self.journal.map_or("", |journal| journal.prefix(self.level)));
             line.push('\n');
             queue.push(line.as_bytes());
         }
@@ -155,6 +161,10 @@ impl<'a> MakeWriter<'a> for Line {
 
     fn make_writer(&'a self) -> Line {
         *self
+    }
+
+    fn make_writer_for(&'a self, metadata: &Metadata<'_>) -> Line {
+        Line { level: *metadata.level(), ..*self }
     }
 }
 
