@@ -1,6 +1,7 @@
 //! Routes, gateways and leaf nodes between real processes, ringbolt and nats-server alike.
 
 mod bad_peers;
+mod certificates;
 mod compression;
 mod credentials;
 mod domains;
@@ -18,6 +19,6 @@ mod settings;
 mod shared_streams;
 mod sourcing_consumers;
 mod supercluster;
-mod support;
+pub mod support;
 mod topology;
 mod transports;

@@ -13,6 +13,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use socket2::{Domain, Socket, Type};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::ops::Range;
 
 pub const HELLO: &str = "CONNECT {\"verbose\":false}\r\nPING\r\n";
 pub const UPGRADE: &str = "GET / HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
@@ -111,6 +112,14 @@ impl Authority {
 
     pub fn issue(&self, file: &str, name: &str) {
         self.certify(file, name, &KeyPair::generate().expect("a key"));
+    }
+
+    /// The certificate is valid from the start of the first year to the start of the last.
+    pub fn issue_for_years(&self, file: &str, name: &str, years: Range<i32>) {
+        let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
+        [params.not_before, params.not_after] =
+            [years.start, years.end].map(|year| date_time_ymd(year, 1, 1));
+        self.sign(file, &params, &KeyPair::generate().expect("a key"));
     }
 
     pub fn certify(&self, file: &str, name: &str, key: &KeyPair) {

@@ -1,10 +1,11 @@
 //! Certificates and their lists change while the server runs.
 
 use super::peers::{Authority, HELLO, UPGRADE, ask, drop_in, from, is_served, server};
+use crate::clustering::support::private_host;
 use crate::harness::server::{Server, await_some};
 use rcgen::{
-    BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
-    PKCS_RSA_SHA256,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
+    PKCS_RSA_SHA256, date_time_ymd,
 };
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::cipher_suite::{
@@ -14,6 +15,7 @@ use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::version::TLS12;
 use rustls::{ClientConfig, ClientConnection, NamedGroup, StreamOwned};
 use std::io::Write;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 #[test]
 fn new_files_are_noticed_and_wrong_ones_change_nothing() {
@@ -31,6 +33,64 @@ fn new_files_are_noticed_and_wrong_ones_change_nothing() {
     authority.issue("localhost", "renamed");
     await_some("the new certificate", || is_served(&mut connect("renamed")).then_some(()));
     assert!(is_served(&mut first));
+}
+
+#[test]
+fn files_that_are_out_of_date_do_not_replace_valid_ones() {
+    let (root, ended) =
+        (Authority::new(), |it: &mut CertificateParams| it.not_after = date_time_ymd(2001, 1, 1));
+    let (below, old_root) = (Authority::under(Some(&root), ended), Authority::under(None, ended));
+    root.issue_for_years("expired", "localhost", 2000..2001);
+    root.issue_for_years("early", "localhost", 3000..3001);
+    for (file, text, words) in [
+        ("localhost", root.read("expired"), "expired on 2001-01-01"),
+        ("localhost", root.read("early"), "is not valid before 3000-01-01"),
+        ("localhost", below.read("localhost") + &below.read("ca"), "CN=below\" expired on 2001-01-01"),
+        ("ca", old_root.read("ca"), "CN=ca\" expired on 2001-01-01"),
+    ] {
+        let (valid, log) = (root.read(file), root.path("log"));
+        root.write("log", "");
+        let flags = format!("{} --tls-verify yes --tls-watch 20ms --log info --log-file {log}", root.flags());
+        let server = Server::start(&flags.split(' ').collect::<Vec<_>>());
+        root.write(file, &text);
+        await_some(words, || root.read("log").find(words));
+        server.signal("HUP");
+        await_some("a refused reload", || root.read("log").find("Failed to reload server configuration"));
+        assert!(is_served(&mut root.secure(from(1, &server.nats), "ann", "localhost")), "{words}");
+        root.write(file, &valid);
+    }
+}
+
+#[test]
+fn the_log_and_the_metric_cover_intermediates_and_authorities() {
+    type Change = fn(&mut CertificateParams);
+    let (none, soon): (Change, Change) =
+        (|_| {}, |it| it.not_after = (SystemTime::now() + Duration::from_secs(84 * 3600)).into());
+    let unrelated = Authority::under(None, |it| {
+        it.distinguished_name.push(DnType::CommonName, "unrelated");
+        it.not_after = date_time_ymd(2001, 1, 1);
+    });
+    for (of_root, of_below, words) in
+        [(none, soon, "CN=below\" expires in 3 days"), (soon, none, "CN=ca\" expires in 3 days")]
+    {
+        let root = Authority::under(None, of_root);
+        let below = Authority::under(Some(&root), of_below);
+        root.write("localhost", &(below.read("localhost") + &below.read("ca")));
+        root.write("ca", &(root.read("ca") + &unrelated.read("ca")));
+        let [own, ca, log] = ["localhost", "ca", "log"].map(|file| root.path(file));
+        let tls = format!("tls {{ cert_file: {own:?}, key_file: {own:?}, ca_file: {ca:?} }}");
+        let remote = format!("{{ url: \"tls://{}:7422\", {tls} }}", private_host(201));
+        root.write("remote", &format!("leafnodes {{ remotes: [{remote}] }}"));
+        for (flags, listener) in [(root.flags(), "nats"), (format!("-c {}", root.path("remote")), "leaf")] {
+            root.write("log", "");
+            let server = drop_in(&format!("{flags} -l {log}"));
+            await_some(words, || root.read("log").find(words));
+            let end = server
+                .metric(&format!("ringbolt_tls_certificate_not_after_seconds{{listener=\"{listener}\""));
+            let days = (end - UNIX_EPOCH.elapsed().expect("a clock").as_secs_f64()) / 86_400.0;
+            assert!((3.0..4.0).contains(&days), "{listener}: {words}: {days}");
+        }
+    }
 }
 
 #[test]
@@ -175,7 +235,7 @@ fn an_authority_is_held_to_what_it_says_of_itself() {
         (|it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)), none, [true, false]),
         (signs_nothing, none, [false; 2]),
         (|it| it.is_ca = IsCa::ExplicitNoCa, none, [false; 2]),
-        (|it| it.not_after = rcgen::date_time_ymd(2020, 1, 1), none, [false; 2]),
+        (|it| it.not_after = date_time_ymd(2020, 1, 1), none, [false; 2]),
         (|it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth], none, [false; 2]),
     ];
     for (row, (of_root, of_below, [first, second])) in rows.into_iter().enumerate() {

@@ -33,7 +33,7 @@ pub struct TlsInfo {
     pub certificates: Vec<PeerCertificate>,
     /// The leaf certificate, for an auth callout.
     pub certificate_der: Option<Vec<u8>>,
-    /// Candidate user names. Set only if the listener asks for certificates.
+    /// The names in the peer's certificate. An accepted connection has them only if its listener asks.
     pub names: Option<CertificateNames>,
 }
 

@@ -105,7 +105,8 @@ impl Channels {
                 (channel.is_busy, self.dials) = (true, self.dials + 1);
                 let login = urls[channel.failures as usize % urls.len()].clone();
                 let (ticket, endpoint) = (FIRST_TICKET + self.dials, login.endpoint.clone());
-                let dial = Dial { ticket, target: DialTarget::Route, endpoint, is_discovered: true };
+                let (target, certified_name) = (DialTarget::Route, channel.address.certified_name.clone());
+                let dial = Dial { ticket, target, endpoint, is_discovered: true, certified_name };
                 attempts.push(Attempt {
                     dial,
                     login,

@@ -433,6 +433,7 @@ impl Coordinator {
             let Some(node) = peer.node else { return };
             let address = nodes.addresses.entry(node).or_default();
             address.name.clone_from(&peer.name);
+            address.certified_name.clone_from(&peer.certified_name);
             address.urls.extend(url.filter(|url| !address.urls.contains(url)));
         };
         for target in self.dialler.targets.values().filter(|target| matches!(target.kind, Kind::Route(_))) {

@@ -34,6 +34,8 @@ pub struct Target {
     pub peer: Option<String>,
     /// That server was this one.
     pub is_own: bool,
+    /// The name in the certificate of a discovered peer.
+    certified_name: Option<String>,
     /// An attempt is under way, or a leaf link or a gateway is up.
     pub is_busy: bool,
     pub due: Nanos,
@@ -120,8 +122,14 @@ impl Dialler {
             Kind::Route(Url { endpoint: known, .. }) | Kind::Discovered(known, _) => *known == endpoint,
             Kind::Leaf(_) | Kind::Gateway { .. } => false,
         };
-        if self.targets.len() < DISCOVERED_MAX && !self.targets.values().any(is_known) {
-            self.add(Kind::Discovered(endpoint, peer.gossip)).peer = Some(peer.id);
+        if let Some(known) = self.targets.values_mut().find(|target| is_known(target)) {
+            // DNS and nats-server name no certificate, and an address may pass to another node.
+            if known.is_discovered() && peer.certified_name.is_some() {
+                known.certified_name = peer.certified_name;
+            }
+        } else if self.targets.len() < DISCOVERED_MAX {
+            let target = self.add(Kind::Discovered(endpoint, peer.gossip));
+            (target.peer, target.certified_name) = (Some(peer.id), peer.certified_name);
         }
     }
 
@@ -132,6 +140,7 @@ impl Dialler {
             kind,
             peer: None,
             is_own: false,
+            certified_name: None,
             is_busy: false,
             due: Nanos(0),
             failures: 0,
@@ -250,7 +259,8 @@ impl Target {
             }
         };
         self.is_busy = true;
-        let dial = Dial { ticket, target, endpoint: self.url.endpoint.clone(), is_discovered };
+        let (endpoint, certified_name) = (self.url.endpoint.clone(), self.certified_name.clone());
+        let dial = Dial { ticket, target, endpoint, is_discovered, certified_name };
         let cluster = self.cluster().map(str::to_owned);
         Attempt { dial, login: self.url.clone(), gossip, remote: leaf, channel: None, cluster }
     }

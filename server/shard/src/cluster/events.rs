@@ -51,6 +51,8 @@ pub struct Dial {
     pub endpoint: Endpoint,
     /// A peer announced the endpoint. It is not in the settings.
     pub is_discovered: bool,
+    /// The host name in the certificate with which the node at this address has opened a route.
+    pub certified_name: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

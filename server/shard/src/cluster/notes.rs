@@ -148,6 +148,9 @@ pub struct Peer {
     pub name: String,
     /// Its route listener.
     pub endpoint: Option<Endpoint>,
+    /// A host name in the certificate that it has shown on a route. Its endpoint is usually an IP address,
+    /// which that certificate lacks.
+    pub certified_name: Option<String>,
     pub is_ringbolt: bool,
     /// Set if its streams are clustered.
     pub node: Option<NodeId>,
@@ -223,6 +226,7 @@ pub struct NodeAddress {
     pub name: String,
     /// The configured URLs that have led to the node, then the address that it advertises.
     pub urls: Vec<Url>,
+    pub certified_name: Option<String>,
 }
 
 /// From a link's shard to the coordinator.

@@ -23,7 +23,7 @@ pub struct SecurityMetrics {
 impl Collector for SecurityMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
         let open = self.open.each_ref().map(|open| Some(open.load(Ordering::Relaxed).into()));
-        let ends = Listener::ALL.map(|listener| Some(self.acceptors.tls_config(listener)?.not_after_seconds));
+        let ends = Listener::ALL.map(|listener| self.acceptors.not_after_seconds(listener));
         for (name, help, values) in [
             ("listener_open", "1 if the listener accepts unauthenticated clients from other hosts", open),
             ("tls_certificate_not_after_seconds", "Earliest certificate expiry as a Unix timestamp", ends),

@@ -295,6 +295,9 @@ impl AdminState {
             "starting"
         } else if liveness.unresponsive(Instant::now()).is_some() {
             "stalled"
+        } else if self.is_clustered() && self.sum().get(Counter::ClusterNodes) == 0 {
+            // Only members get the metadata. They keep it, so a lost majority leaves them ready.
+            "joining"
         } else if awaits_replicas && !self.has_awaited_replicas() {
             "catching up"
         } else {

@@ -153,10 +153,11 @@ fn start_links(
     if !config.links.is_enabled {
         return Ok(None);
     }
-    shards.commands.set_links(bound.links(config));
+    acceptors.connectors().configure(&config.links);
+    shards.commands.set_links(bound.links(config, acceptors));
     let coordinator = shards.clone();
     let found = move |endpoint| coordinator.query(0, ShardQuery::Link(LinkEvent::Discovered(endpoint)));
-    discovery::start(&Arc::new(bound.links(config)), found)
+    discovery::start(&Arc::new(bound.links(config, acceptors)), found)
         .map_err(|error| failed("cannot start the discovery threads", &error))?;
     let report = move |shard, ticket, result| shards.query(shard, ShardQuery::Dialled { ticket, result });
     Dialler::start(acceptors.clone(), report)

@@ -133,6 +133,8 @@ impl Supervisor<'_> {
         let wants_shutdown =
             |pending: &[i32]| pending.iter().any(|signal| [SIGTERM, SIGINT, SIGUSR2].contains(signal));
         let reloaded = (self.reload)().and_then(|mut reloaded| {
+            let renewal = self.admin.acceptors().check_renewal(&reloaded.renewal, &reloaded.config.links);
+            renewal.map_err(|error| error.to_string())?;
             let mut before = self.access.borrow().clone();
             before.take_over_secrets(&reloaded.changed.access, |before, now| {
                 pending.extend(signals.pending());
@@ -177,7 +179,8 @@ impl Supervisor<'_> {
         apply_security(&reloaded.config, self.config, self.admin);
         self.admin.acceptors().reload(reloaded.renewal);
         if self.config.links.is_enabled {
-            self.commands.set_links(self.admin.info.bound.links(&reloaded.config));
+            self.admin.acceptors().connectors().configure(&reloaded.config.links);
+            self.commands.set_links(self.admin.info.bound.links(&reloaded.config, self.admin.acceptors()));
         }
         reloaded.config.links.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         self.commands.change(reloaded.changed);

@@ -5,7 +5,7 @@
 use super::layer::{Layer, Next, Unpacked};
 use super::layer_stack::stacked;
 use super::sockets;
-use super::tls::{Connector, DialledTls, TlsAcceptors};
+use super::tls::{DialledTls, TlsAcceptors};
 use super::websocket::dialled::DialledWebSocket;
 use crate::config::{DialOptions, HandshakeFirst, LeafKey, LeafSigner, LinkUrl, Links, Listener};
 use base64::Engine;
@@ -60,7 +60,7 @@ pub fn connect(dial: &Dial, links: &Links, acceptors: &TlsAcceptors) -> DialResu
         uses_tls = negotiate_tls(&received.plain, uses_tls)?;
     }
     if uses_tls {
-        let connector = Connector::load(options).map_err(|error| error.to_string())?;
+        let connector = acceptors.connectors().load(options).map_err(|error| error.to_string())?;
         let has_own_tls = listener == Listener::Leaf
             || listener == Listener::Gateway
                 && links.gateways.as_ref().is_some_and(|all| all.tls != options.tls);
@@ -102,12 +102,14 @@ fn negotiate_tls(line: &[u8], is_required: bool) -> Result<bool, String> {
     Ok(is_required || hub_requires)
 }
 
-/// Peers announce IP addresses, which certificates rarely list. For those, a configured name is accepted too.
+/// Peers announce IP addresses, which certificates rarely list. For those, a configured name is accepted too,
+/// and so is the name with which the node has logged in, unless only configured hosts may be nodes.
 fn certificate_hosts(dial: &Dial, options: &DialOptions) -> Vec<String> {
     let is_name = |host: &&String| host.parse::<IpAddr>().is_err();
+    let certified = dial.certified_name.iter().filter(|_| options.tls.known_hosts.is_empty());
     let configured = options.urls.iter().map(|link| &link.url.endpoint.host).filter(is_name);
     let own = &dial.endpoint.host;
-    configured.filter(|_| !is_name(&own)).chain([own]).cloned().collect()
+    certified.chain(configured).filter(|_| !is_name(&own)).chain([own]).cloned().collect()
 }
 
 struct Socket {

@@ -11,11 +11,14 @@ pub struct Hosts {
     own: Option<String>,
 }
 
+pub(super) fn host_name() -> Option<String> {
+    let own = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    Some(own.trim().to_owned()).filter(|name| !name.is_empty() && name != "(none)")
+}
+
 impl Hosts {
     pub fn new(configured: &[String]) -> Hosts {
-        let own = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let own = Some(own.trim().to_owned()).filter(|name| !name.is_empty() && name != "(none)");
-        Hosts { names: configured.to_vec(), own }
+        Hosts { names: configured.to_vec(), own: host_name() }
     }
 
     /// The first configured name that is not a pattern.

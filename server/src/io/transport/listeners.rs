@@ -3,6 +3,7 @@
 use super::connection::{ConnectionKind, ListenerSpec};
 use super::connection_limiter::ConnectionLimiter;
 use super::layer_stack::stack;
+use super::own_name::OwnName;
 use super::sockets;
 use super::tls::TlsAcceptors;
 use super::websocket;
@@ -52,7 +53,7 @@ pub struct Bound {
 
 impl Bound {
     /// Completes the link settings with the addresses that this server announces.
-    pub fn links(&self, config: &Config) -> Links {
+    pub fn links(&self, config: &Config, acceptors: &TlsAcceptors) -> Links {
         let mut links = Links {
             cluster: self.cluster,
             leaf: self.leaf,
@@ -61,17 +62,21 @@ impl Bound {
         };
         let advertised =
             |text: Option<&String>| Some(crate::config::LinkUrl::parse(text?, 0).ok()?.url.endpoint);
-        let urls = |listener, text, bound: Option<SocketAddr>| {
+        let own_name = OwnName::new(config, acceptors);
+        let endpoints = |listener, advertised: Option<Endpoint>, bound: SocketAddr| {
+            let tls = acceptors.tls_config(listener).filter(|_| advertised.is_none());
             // A certificate may have only the name, so a client that reconnects must not get the address.
-            let named = |bound: SocketAddr| {
-                let host = config.listener_names.get(&listener).filter(|_| !bound.ip().is_unspecified())?;
-                Some(Endpoint { host: host.clone(), port: bound.port() })
-            };
-            bound
-                .into_iter()
-                .flat_map(|bound| announced(advertised(text).or_else(|| named(bound)), bound))
-                .map(|url| url.to_string())
-                .collect()
+            let name = config.listener_names.get(&listener).filter(|_| !bound.ip().is_unspecified());
+            let named = name.map(|host| Endpoint { host: host.clone(), port: bound.port() });
+            let all = announced(advertised.or(named), bound);
+            match tls.filter(|tls| !tls.settings.is_optional() || !tls.host_names().is_empty()) {
+                Some(tls) => own_name.verifiable(all, &tls.host_names(), |host| tls.covers(host)),
+                None => all,
+            }
+        };
+        let urls = |listener, text, bound: Option<SocketAddr>| {
+            let all = bound.into_iter().flat_map(|bound| endpoints(listener, advertised(text), bound));
+            all.map(|url| url.to_string()).collect()
         };
         if let Some((routes, bound)) = links.settings.routes.as_mut().zip(self.cluster) {
             routes.listen = endpoint(bound);
@@ -83,9 +88,12 @@ impl Bound {
         }
         let leaf = links.settings.leaf_listener.as_mut().map(|own| &mut own.advertise).zip(self.leaf);
         let gateway = links.settings.gateways.as_mut().map(|own| &mut own.advertise).zip(self.gateway);
-        for (advertise, bound) in leaf.into_iter().chain(gateway) {
+        for (listener, own) in [(Listener::Leaf, leaf), (Listener::Gateway, gateway)] {
+            let Some((advertise, bound)) = own else { continue };
             let own = Some(advertise.clone()).filter(|own| !own.host.is_empty());
-            *advertise = announced(own, bound).swap_remove(0);
+            // The protocols require an address.
+            let first = endpoints(listener, own, bound).into_iter().next();
+            *advertise = first.unwrap_or_else(|| announced(None, bound).swap_remove(0));
         }
         links
     }

@@ -9,6 +9,7 @@ pub mod hosts;
 pub mod layer;
 pub mod layer_stack;
 pub mod listeners;
+mod own_name;
 pub mod shm;
 pub mod sockets;
 pub mod tls;

@@ -138,7 +138,8 @@ impl LinkClient {
         }
         agree_on_name(&info.cluster, info.cluster_dynamic, bus, turn)?;
         if info.server_id != self.info.server_id {
-            bus.tell_coordinator(Report::Discovered(peer_of(&info, &[])), turn);
+            let certified_name = Some(info.host.clone()).filter(|host| is_node_name(host));
+            bus.tell_coordinator(Report::Discovered(Peer { certified_name, ..peer_of(&info, &[]) }), turn);
         } else if info.route_acc_add_reqid.is_empty() {
             if info.export != self.info.export {
                 // The peer has ignored the interest that it was not allowed to serve.
@@ -163,6 +164,9 @@ impl LinkClient {
             bound.filter(|own| seen.is_none_or(|seen| seen.is_loopback() && own.is_loopback())).or(seen);
         peer.endpoint =
             peer.endpoint.or(host.map(|host| Endpoint { host: host.to_string(), port: self.info.port }));
+        let mut names =
+            self.sender.secured.iter().flat_map(|tls| &tls.names).flat_map(|all| &all.alternatives);
+        peer.certified_name = names.find(|name| is_node_name(name)).cloned();
         let report = match place {
             Some(place) => Report::Accepted { link, place, peer },
             None => Report::Dialled { link, ticket: self.ticket().expect("this server dialled"), peer },
@@ -224,14 +228,15 @@ impl LinkClient {
         bus.sinks.delivery.resume(self.sender.id, turn);
     }
 
-    /// Announces a third server, which the peer then dials.
+    /// Announces a third server, which the peer then dials at `ip`. For ringbolt, `host` is the name that
+    /// the server's certificate has.
     pub fn gossip(&self, peer: Peer, account: &str, bus: &mut Bus, turn: &mut Turn<'_>) {
         let Some(endpoint) = peer.endpoint else { return };
         let info = Info {
             server_id: peer.id,
             server_name: peer.name,
             ip: route_url(&endpoint),
-            host: endpoint.host,
+            host: peer.certified_name.filter(|_| !self.info.ringbolt.is_empty()).unwrap_or(endpoint.host),
             port: endpoint.port,
             auth_required: peer.requires_auth,
             route_pool_size: peer.pool_size.into(),
@@ -247,6 +252,15 @@ fn route_url(endpoint: &Endpoint) -> String {
     format!("nats-route://{endpoint}/")
 }
 
+/// Whether this is a host name that can tell nodes apart.
+fn is_node_name(name: &str) -> bool {
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+    (1..=255).contains(&name.len())
+        && name.bytes().all(is_valid)
+        && name.parse::<core::net::IpAddr>().is_err()
+        && !name.eq_ignore_ascii_case("localhost")
+}
+
 fn peer_of(info: &Info, gateway_urls: &[Endpoint]) -> Peer {
     let valid = |urls: &[String]| {
         urls.iter().filter(|url| Endpoint::parse(url).is_some()).take(URLS_MAX).cloned().collect()
@@ -255,6 +269,7 @@ fn peer_of(info: &Info, gateway_urls: &[Endpoint]) -> Peer {
         id: info.server_id.clone(),
         name: info.server_name.clone(),
         endpoint: Endpoint::parse(&info.ip),
+        certified_name: None,
         is_ringbolt: !info.ringbolt.is_empty(),
         node: info.stream_node.map(NodeId),
         has_jetstream: info.jetstream && info.ringbolt.is_empty(),

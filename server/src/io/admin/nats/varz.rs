@@ -130,7 +130,7 @@ impl Tls {
                 tls_cert_not_after: None,
             };
         };
-        let not_after = UNIX_EPOCH + Duration::from_secs(tls_config.not_after_seconds.max(0) as u64);
+        let not_after = UNIX_EPOCH + Duration::from_secs(tls_config.not_after_seconds().max(0) as u64);
         Tls {
             tls_required: !tls_config.settings.is_optional(),
             tls_verify: tls_config.settings.clients != ClientCertificates::Unasked,

@@ -2,8 +2,9 @@
 
 use super::acceptor::TlsAcceptor;
 use super::config::{TlsConfig, stamps};
+use super::connectors::Connectors;
 use super::layer::TlsLayer;
-use crate::config::{ConfigError, Listener, TlsSettings};
+use crate::config::{ConfigError, Links, Listener, TlsSettings};
 use crate::io::transport::layer::LayerFactory;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,6 +23,7 @@ pub struct TlsAcceptors(Arc<Shared>);
 #[derive(Default, Debug)]
 struct Shared {
     listeners: BTreeMap<Listener, Arc<TlsAcceptor>>,
+    connectors: Connectors,
     /// Serialises reloads, so that the file watcher cannot restore settings that a reload has replaced.
     reloading: Mutex<()>,
     reloads: AtomicU64,
@@ -58,6 +60,17 @@ impl TlsAcceptors {
         Some(self.0.listeners.get(&listener)?.tls_config())
     }
 
+    /// The configs of dialled links, whose files are watched with those of the listeners.
+    pub(crate) fn connectors(&self) -> &Connectors {
+        &self.0.connectors
+    }
+
+    /// When the first certificate expires that a listener, or a dialled link of its kind, depends on.
+    pub fn not_after_seconds(&self, listener: Listener) -> Option<i64> {
+        let own = self.tls_config(listener).and_then(|tls_config| tls_config.lifetimes.not_after());
+        own.into_iter().chain(self.0.connectors.not_after(listener)).min()
+    }
+
     /// The layer factory of a listener, if it uses TLS.
     pub fn wrap(&self, listener: Listener) -> Option<LayerFactory> {
         let acceptor = Arc::clone(self.0.listeners.get(&listener)?);
@@ -89,6 +102,12 @@ impl TlsAcceptors {
         }
     }
 
+    /// Fails if a reload would replace a valid certificate with one that is out of date.
+    pub fn check_renewal(&self, loaded: &LoadedTls, links: &Links) -> Result<(), ConfigError> {
+        self.check_successors(loaded)?;
+        self.0.connectors.check_renewal(links)
+    }
+
     pub fn reload(&self, loaded: LoadedTls) {
         let alone = self.0.reloading.lock().unwrap_or_else(PoisonError::into_inner);
         self.activate(loaded);
@@ -99,11 +118,13 @@ impl TlsAcceptors {
 
     /// Starts a thread that reloads the configs when their files change.
     pub fn watch(&self, every: Option<Duration>) -> io::Result<()> {
-        let Some(every) = every.filter(|_| !self.0.listeners.is_empty()) else { return Ok(()) };
+        let has_files = !self.0.listeners.is_empty() || !self.0.connectors.is_empty();
+        let Some(every) = every.filter(|_| has_files) else { return Ok(()) };
         let acceptors = self.clone();
         let watch = move || loop {
             thread::sleep(every);
             acceptors.reload_if_changed();
+            acceptors.0.failures.fetch_add(u64::from(!acceptors.0.connectors.refresh()), Ordering::Relaxed);
         };
         thread::Builder::new().name("tls-watch".to_owned()).spawn(watch).map(drop)
     }
@@ -114,18 +135,24 @@ impl TlsAcceptors {
         if all().all(|(_, tls_config)| tls_config.stamps == stamps(&tls_config.settings)) {
             return;
         }
-        match LoadedTls::load(
-            &all().map(|(listener, tls_config)| (listener, tls_config.settings.clone())).collect(),
-        ) {
+        let settings = all().map(|(listener, tls_config)| (listener, tls_config.settings.clone())).collect();
+        let loaded = LoadedTls::load(&settings).map_err(|(_, error)| error);
+        match loaded.and_then(|loaded| self.check_successors(&loaded).map(|()| loaded)) {
             Ok(loaded) => {
                 self.activate(loaded);
                 tracing::info!("Reloaded: TLS files");
             }
-            Err((_, error)) => {
+            Err(error) => {
                 self.0.failures.fetch_add(1, Ordering::Relaxed);
                 tracing::error!("Failed to reload TLS files, keeping the previous ones: {error}");
             }
         }
+    }
+
+    fn check_successors(&self, loaded: &LoadedTls) -> Result<(), ConfigError> {
+        let mut both =
+            loaded.0.iter().filter_map(|(&listener, next)| Some((self.tls_config(listener)?, next)));
+        both.try_for_each(|(active, next)| active.lifetimes.check_successor(&next.lifetimes))
     }
 
     fn activate(&self, loaded: LoadedTls) {

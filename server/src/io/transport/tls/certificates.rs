@@ -98,6 +98,12 @@ pub fn names(certificate: &CertificateDer<'_>) -> CertificateNames {
     }
 }
 
+/// The DNS names that a certificate is for.
+pub fn host_names(certificate: &CertificateDer<'_>) -> Vec<String> {
+    let parsed = webpki::EndEntityCert::try_from(certificate);
+    parsed.map(|parsed| parsed.valid_dns_names().map(str::to_owned).collect()).unwrap_or_default()
+}
+
 /// Why a certificate is not that of a node, if it is not. `others` are the names of other roles.
 pub fn lack_as_node(certificate: &CertificateDer<'_>, others: &[String]) -> Option<String> {
     if let Some(name) = names(certificate).alternatives.iter().find(|name| others.contains(name)) {
@@ -126,7 +132,7 @@ fn subject_of(name: &X509Name<'_>) -> Option<Subject> {
 }
 
 /// Formats a name as Go does.
-fn text_of(name: &X509Name<'_>) -> String {
+pub fn text_of(name: &X509Name<'_>) -> String {
     let mut sets = Vec::new();
     for set in name.iter_rdn() {
         let attributes = set.iter().map(|attribute| {

@@ -3,6 +3,7 @@
 use super::certificates::{self, Fingerprint};
 use super::client_verifier::ClientVerifier;
 use super::explain::certificate_problem;
+use super::lifetimes::Lifetimes;
 use super::pem::{self, Kind};
 use crate::config::{ClientCertificates, ConfigError, TlsSettings, TlsVersion};
 use ringbolt_shard::{Tls, TlsAuth};
@@ -23,10 +24,6 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
-
-/// A certificate that expires within this time causes a warning.
-const EXPIRY_WARNING_SECONDS: i64 = 14 * 24 * 3600;
 
 /// The preference order of nats-server, which overrides the client's.
 const CIPHER_SUITES: [CipherSuite; 9] = [
@@ -51,14 +48,15 @@ const CURVES: [(&str, NamedGroup); 5] = [
 ];
 
 /// A file's inode, length and change time, which reveal a write or replacement.
-type Stamp = Option<(u64, u64, i64, i64)>;
+pub(super) type Stamp = Option<(u64, u64, i64, i64)>;
 
 #[derive(Debug)]
 pub struct TlsConfig {
     pub(super) config: Arc<ServerConfig>,
     pub settings: TlsSettings,
-    /// The earliest certificate expiry, in Unix seconds.
-    pub not_after_seconds: i64,
+    /// The certificate for clients that ask for no name.
+    first: Option<CertificateDer<'static>>,
+    pub(super) lifetimes: Lifetimes,
     pub(super) warnings: Vec<String>,
     /// Taken before the files were read.
     pub(super) stamps: Vec<Stamp>,
@@ -70,7 +68,7 @@ impl TlsConfig {
     pub fn load(settings: &TlsSettings) -> Result<TlsConfig, ConfigError> {
         let (stamps, mut warnings, mut revoked) = (stamps(settings), Vec::new(), BTreeSet::new());
         let provider = Arc::new(provider(settings, &mut warnings)?);
-        let mut keys = Vec::new();
+        let (mut keys, mut lifetimes) = (Vec::new(), Lifetimes::new());
         for (certificate, key) in &settings.certificates {
             let certified = certified_key(certificate, key, &provider)?;
             // The first certificate is the one with which this node dials the others.
@@ -80,11 +78,17 @@ impl TlsConfig {
                 let message = format!("other nodes would refuse this certificate, because {lack}: {cure}");
                 return Err(in_file("tls_cert_file", certificate)(message));
             }
-            warn(&certified, certificate, key, &mut warnings);
+            warn_of_key(&certified, key, &mut warnings);
+            lifetimes.add_chain(certificate, &certified.cert);
             keys.push(Arc::new(certified));
         }
         warn_of_unused_blocks(settings, &mut warnings);
-        let not_after_seconds = keys.iter().filter_map(|key| not_after(key)).min().unwrap_or_default();
+        if let Some(path) = &settings.ca_file {
+            // A listener that verifies no client does not need the file, but its clients need that CA.
+            lifetimes.add_trusted(path, &certificates("tls_ca_file", path).unwrap_or_default());
+        }
+        warnings.extend(lifetimes.warnings());
+        let first = keys.first().and_then(|key| key.cert.first().cloned());
         let verifier = match settings.clients {
             ClientCertificates::Unasked => WebPkiClientVerifier::no_client_auth(),
             _ => verifier(settings, &provider, &mut revoked)?,
@@ -107,7 +111,22 @@ impl TlsConfig {
             ));
         }
         let (config, settings) = (Arc::new(config), settings.clone());
-        Ok(TlsConfig { config, settings, not_after_seconds, warnings, stamps, revoked })
+        Ok(TlsConfig { config, settings, first, lifetimes, warnings, stamps, revoked })
+    }
+
+    /// The earliest expiry of the listener's own certificates, in Unix seconds.
+    pub fn not_after_seconds(&self) -> i64 {
+        self.lifetimes.own_not_after().unwrap_or_default()
+    }
+
+    /// Whether the first certificate is valid for this name or address.
+    pub fn covers(&self, host: &str) -> bool {
+        self.first.as_ref().is_some_and(|first| is_for_host(first, host))
+    }
+
+    /// The DNS names in the first certificate.
+    pub fn host_names(&self) -> Vec<String> {
+        self.first.as_ref().map(certificates::host_names).unwrap_or_default()
     }
 
     /// What the listener requires of clients.
@@ -149,25 +168,13 @@ pub(super) fn stamps(settings: &TlsSettings) -> Vec<Stamp> {
     settings.files().map(|path| path.metadata().ok().map(stamp)).collect()
 }
 
-fn not_after(key: &CertifiedKey) -> Option<i64> {
-    certificates::not_after(key.end_entity_cert().ok()?)
-}
-
-fn warn(certified: &CertifiedKey, certificate: &Path, key: &Path, warnings: &mut Vec<String>) {
-    let mut add = |path: &Path, text: &str| warnings.push(format!("{}: {text}", path.display()));
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs() as i64);
-    match not_after(certified).map(|end| end - now) {
-        Some(..0) => add(certificate, "the certificate has expired: clients will refuse it"),
-        Some(left @ ..EXPIRY_WARNING_SECONDS) => {
-            add(certificate, &format!("the certificate expires in {} days", left / (24 * 3600)));
-        }
-        _ => {}
-    }
+fn warn_of_key(certified: &CertifiedKey, key: &Path, warnings: &mut Vec<String>) {
+    let mut add = |text: &str| warnings.push(format!("{}: {text}", key.display()));
     if certified.key.algorithm() == SignatureAlgorithm::RSA {
-        add(key, "handshakes with an RSA key take three times as long as with ECDSA P-256");
+        add("handshakes with an RSA key take three times as long as with ECDSA P-256");
     }
     if key.metadata().is_ok_and(|file| file.mode() & 0o004 != 0) {
-        add(key, "the key is world-readable: run chmod o-r");
+        add("the key is world-readable: run chmod o-r");
     }
 }
 

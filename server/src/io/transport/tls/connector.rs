@@ -1,7 +1,8 @@
 //! The TLS config of a dialled route or leaf connection.
 
 use super::certificates::{self, fingerprint};
-use super::config::{self, in_file, invalid, is_for_host};
+use super::config::{self, Stamp, in_file, invalid, is_for_host};
+use super::lifetimes::Lifetimes;
 use super::pem::{self, Kind};
 use crate::config::{ConfigError, DialOptions};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -15,11 +16,13 @@ use rustls::{
 };
 use std::sync::Arc;
 
-/// It is loaded for each dial, so renewed files need no reload.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Connector {
     config: ClientConfig,
     verifier: ServerVerifier,
+    pub(super) lifetimes: Lifetimes,
+    /// Taken before the files were read.
+    pub(super) stamps: Vec<Stamp>,
 }
 
 #[derive(Clone, Debug)]
@@ -37,11 +40,13 @@ struct ServerVerifier {
 
 impl Connector {
     pub fn load(DialOptions { tls, is_insecure, .. }: &DialOptions) -> Result<Connector, ConfigError> {
+        let (stamps, mut lifetimes) = (config::stamps(tls), Lifetimes::new());
         let provider = Arc::new(config::provider(tls, &mut Vec::new())?);
         let trusted = match &tls.ca_file {
             Some(path) => config::certificates("ca_file", path)?,
             None => rustls_native_certs::load_native_certs().certs,
         };
+        tls.ca_file.iter().for_each(|path| lifetimes.add_trusted(path, &trusted));
         let is_intact = |list: &CertificateRevocationListDer<'_>| certificates::revoked(list).is_some();
         let lists = tls
             .crl_file
@@ -65,7 +70,9 @@ impl Connector {
             hosts: Vec::new(),
             algorithms: provider.signature_verification_algorithms,
         };
-        let own = tls.certificates.first().map(|(chain, key)| config::certified_key(chain, key, &provider));
+        let own = tls.certificates.first().map(|(chain, key)| {
+            config::certified_key(chain, key, &provider).inspect(|own| lifetimes.add_chain(chain, &own.cert))
+        });
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(config::versions(tls))
             .map_err(|error| invalid("cipher_suites", error.to_string()))?
@@ -76,7 +83,7 @@ impl Connector {
             None => builder.with_no_client_auth(),
         };
         config.resumption = Resumption::disabled();
-        Ok(Connector { config, verifier })
+        Ok(Connector { config, verifier, lifetimes, stamps })
     }
 
     /// Starts a handshake with a server that must be one of `hosts`. The first is sent as SNI.

@@ -61,6 +61,7 @@ impl DialledTls {
             version: if is_old { "1.2" } else { "1.3" }.to_owned(),
             cipher_suite: suite.unwrap_or_default().replacen("TLS13_", "TLS_", 1),
             certificates: chain.iter().filter_map(certificates::describe).collect(),
+            names: chain.first().map(certificates::names),
             ..TlsInfo::default()
         }
     }

@@ -6,10 +6,12 @@ mod certificates;
 mod client_verifier;
 mod config;
 mod connector;
+mod connectors;
 mod dialled_layer;
 mod engine;
 mod explain;
 mod layer;
+mod lifetimes;
 mod outbound;
 mod pem;
 #[cfg(test)]
