@@ -19,8 +19,8 @@ use ringbolt_shard::{
 };
 use ringbolt_streams::sim::{Dice, Disk, Fault};
 use ringbolt_streams::{
-    ClusterSettings, Done, Files, Mode, MqttQueueOwner, Operation, Recovered, Settings, Sizes, Streams,
-    TaskReport,
+    ClusterSettings, Done, Files, LeaderReports, Mode, MqttQueueOwner, Operation, Recovered, Settings, Sizes,
+    Streams, TaskReport,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -471,19 +471,27 @@ impl Network {
         bodies
     }
 
-    /// The first page of each shard's figures of tasks.
+    /// The pages of all shards' figures of the streams that they lead.
+    pub fn leader_reports(&self, host: Host) -> Vec<LeaderReports> {
+        let mut pages = Vec::new();
+        for shard in &self.servers[self.running[&host]].shards {
+            let mut next = Some(Default::default());
+            while let Some(from) = next {
+                let page;
+                (page, next) = shard.report_led(&from, self.now);
+                pages.push(page);
+            }
+        }
+        pages
+    }
+
     pub fn task_reports(&self, host: Host) -> Vec<TaskReport> {
-        self.servers[self.running[&host]]
-            .shards
-            .iter()
-            .flat_map(|shard| shard.report_led(None).0.tasks)
-            .collect()
+        self.leader_reports(host).into_iter().flat_map(|page| page.tasks).collect()
     }
 
     /// The longest queue of each account whose MQTT queues are nearly full.
     pub fn long_mqtt_queues(&self, host: Host) -> Vec<(MqttQueueOwner, u64)> {
-        let shards = &self.servers[self.running[&host]].shards;
-        shards.iter().flat_map(|shard| shard.report_led(None).0.mqtt_queues).collect()
+        self.leader_reports(host).into_iter().flat_map(|page| page.mqtt_queues).collect()
     }
 
     pub fn links(&self, host: Host) -> Vec<LinkReport> {

@@ -75,8 +75,10 @@ pub use context::host::{
 #[doc(hidden)]
 pub use engine::{ConsumerReport, GroupReport, ReplicaCursor, ReplicaPage, ReplicaQuery, ReplicaReport};
 #[doc(hidden)]
-pub use engine::{LeaderReports, Refusal, StreamFigures, TaskReport, Unresolved, WantedNodes};
+pub use engine::{LagReport, LeaderReports, SizeReport, StreamFigures, TaskReport};
 pub use engine::{REPLICAS_HEADER, RequestQueue, Streams};
+#[doc(hidden)]
+pub use engine::{Refusal, Unresolved, WantedNodes};
 pub use shard_message::Listing;
 pub use store::encryption::{Cipher, Keys};
 pub use store::recovery::{Mode, Recovered, recover};

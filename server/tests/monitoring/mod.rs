@@ -3,6 +3,7 @@
 mod diagnostics;
 mod prometheus;
 mod queues;
+mod streams;
 mod task_board;
 mod task_causes;
 mod task_tiles;

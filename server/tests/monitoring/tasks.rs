@@ -1,5 +1,6 @@
 //! Tasks in the admin API: who may use them, their routes and their metrics.
 
+use super::streams::{await_line, series};
 use crate::harness::http::{self, Response};
 use crate::harness::nats::Nats;
 use crate::harness::raw_nats::Message;
@@ -247,4 +248,22 @@ fn every_node_shows_output_and_a_repeated_retry_changes_nothing() {
     assert_eq!(retry(2), json!({ "changed": 0, "unchanged": 1, "refused": refused }));
     assert_eq!(changed("/cancel?key=2:ocr:a"), 0);
     assert_eq!(changed("/cancel?key=3:ocr:a"), 1);
+}
+
+#[test]
+fn a_capability_with_a_task_takes_the_series_of_an_idle_one() {
+    let server = start("--streams-sync os", "");
+    let mut client = Nats::connect(&server, "");
+    for verb in ["submit", "cancel"] {
+        for number in 0..200 {
+            send(&mut client, &format!("{verb}.idle{number}"), &[&format!("Task-Id: {number}")], b"");
+        }
+    }
+    await_some("200 idle capabilities", || {
+        let jobs = series(&server, "task_startable_jobs");
+        (jobs.len() == 200 && jobs.iter().all(|line| line.ends_with(" 0"))).then_some(())
+    });
+    send(&mut client, "submit.late", &[], b"");
+    await_line(&server, r#"task_startable_jobs{account="$G",capability="late"} 1"#);
+    assert_eq!(series(&server, r#"task_startable_jobs{account="$G""#).len(), 200);
 }

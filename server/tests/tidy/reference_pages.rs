@@ -187,7 +187,7 @@ fn scrape() -> String {
     scrape
 }
 
-/// Some metrics exist only while a queue is stuck or nearly full, or there are tasks.
+/// Some metrics exist only while a queue is stuck or nearly full, or there are tasks or streams.
 fn stuck_queue() -> QueueMonitor {
     let monitor = QueueMonitor::default();
     for seconds in [0, 60] {
@@ -196,6 +196,10 @@ fn stuck_queue() -> QueueMonitor {
         census.add(QueueReport { account, name: "w".into(), is_durable: false, figures }, |_| "$G".into());
         census.tasks.push(ringbolt_streams::TaskReport::default());
         census.mqtt_queues.push((ringbolt_streams::MqttQueueOwner::default(), 600));
+        let (messages_max, bytes_max) = (Some(1), Some(1));
+        census.streams.push(ringbolt_streams::SizeReport { messages_max, bytes_max, ..Default::default() });
+        census.consumers.push(ringbolt_streams::LagReport::default());
+        census.stored_bytes_max = [Some(1); 2];
         monitor.record(census, Instant::now() + Duration::from_secs(seconds));
     }
     monitor

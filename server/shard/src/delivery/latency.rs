@@ -25,6 +25,8 @@ struct Probe {
 #[derive(Debug)]
 pub struct Latency {
     pub histograms: [LatencyHistogram; LANES],
+    /// The time until streams answer a publish: those with one replica, and those with several.
+    pub publishes: [LatencyHistogram; 2],
     samplers: [Sampler; LANES],
     probes: Vec<Probe>,
 }
@@ -32,7 +34,12 @@ pub struct Latency {
 impl Latency {
     pub fn new(seed: HashSeed) -> Latency {
         let samplers = Lane::ALL.map(|_| Sampler::new(seed));
-        Latency { histograms: Default::default(), samplers, probes: Vec::with_capacity(PROBES_MAX) }
+        Latency {
+            histograms: Default::default(),
+            publishes: Default::default(),
+            samplers,
+            probes: Vec::with_capacity(PROBES_MAX),
+        }
     }
 
     /// Counts queued messages. If this returns true, the caller must call [`Latency::follow`].

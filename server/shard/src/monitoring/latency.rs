@@ -4,6 +4,15 @@ use crate::base::ids::Nanos;
 
 pub const LATENCY_BUCKETS: usize = 20;
 
+const BOUNDS_NANOS: [u64; LATENCY_BUCKETS - 1] = {
+    let (mut bounds, mut bucket) = ([0; LATENCY_BUCKETS - 1], 0);
+    while bucket < bounds.len() {
+        bounds[bucket] = [1000, 2500, 5000][bucket % 3] * 10u64.pow(bucket as u32 / 3);
+        bucket += 1;
+    }
+    bounds
+};
+
 /// A time within half an hour of the present, to about a microsecond. The default is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ShortTime(u32);
@@ -34,15 +43,14 @@ pub struct LatencyHistogram {
 impl LatencyHistogram {
     /// Records a sample that stands for `weight` messages.
     pub fn observe(&mut self, nanos: u64, weight: u64) {
-        let is_below = |&bucket: &usize| Self::bound_nanos(bucket).is_some_and(|bound| bound < nanos);
-        self.counts[(0..LATENCY_BUCKETS).take_while(is_below).count()] += weight;
+        self.counts[BOUNDS_NANOS.partition_point(|&bound| bound < nanos)] += weight;
         self.sum_nanos += u128::from(nanos) * u128::from(weight);
         self.samples += 1;
     }
 
     /// The upper bound of a bucket. The last has none.
     pub fn bound_nanos(bucket: usize) -> Option<u64> {
-        (bucket + 1 < LATENCY_BUCKETS).then(|| [1000, 2500, 5000][bucket % 3] * 10u64.pow(bucket as u32 / 3))
+        BOUNDS_NANOS.get(bucket).copied()
     }
 }
 

@@ -23,7 +23,7 @@ use crate::monitoring::connections::{
 };
 use crate::monitoring::latency::LatencyHistogram;
 use crate::monitoring::queues::QueueReport;
-use ringbolt_streams::{Clock, LeaderReports, StreamId};
+use ringbolt_streams::{Clock, LeaderReports, ReplicaCursor, StreamId};
 
 /// Where the next page of [`Shard::report_queues`] starts.
 #[derive(Debug)]
@@ -45,6 +45,12 @@ impl Default for QueueCursor {
 impl Shard {
     pub fn latency(&self) -> &[LatencyHistogram; LANES] {
         &self.state.bus.sinks.delivery.latency.histograms
+    }
+
+    /// The time until streams answer a publish: those with one replica, and those with several.
+    #[doc(hidden)]
+    pub fn publish_latency(&self) -> &[LatencyHistogram; 2] {
+        &self.state.bus.sinks.delivery.latency.publishes
     }
 
     /// The estimated publishes by subject, since the I/O layer last took them.
@@ -84,8 +90,7 @@ impl Shard {
                 (reports, next.map(QueuePlace::Memory).or(durable))
             }
             QueuePlace::Durable(after) => {
-                let unix = self.state.bus.sinks.delivery.system_epoch_nanos() + now.0;
-                let clock = Clock { now: now.0, unix };
+                let clock = self.stream_clock(now);
                 let page = self.state.streams.as_ref().map(|own| own.streams.group_reports(after, clock));
                 let (reports, last) = page.unwrap_or_default();
                 let next = last.map(|last| QueuePlace::Durable(Some(last)));
@@ -95,11 +100,15 @@ impl Shard {
         (reports, next.map(QueueCursor))
     }
 
-    /// A page of the figures of the tasks and MQTT sessions that are led here, and the cursor for the next
-    /// page.
+    /// A page of the figures of the streams that are led here, and the cursor for the next page.
     #[doc(hidden)]
-    pub fn report_led(&self, after: Option<StreamId>) -> (LeaderReports, Option<StreamId>) {
-        self.state.streams.as_ref().map(|own| own.streams.leader_reports(after)).unwrap_or_default()
+    pub fn report_led(&self, from: &ReplicaCursor, now: Nanos) -> (LeaderReports, Option<ReplicaCursor>) {
+        let clock = self.stream_clock(now);
+        self.state.streams.as_ref().map(|own| own.streams.leader_reports(from, clock)).unwrap_or_default()
+    }
+
+    pub(super) fn stream_clock(&self, now: Nanos) -> Clock {
+        Clock { now: now.0, unix: self.state.bus.sinks.delivery.system_epoch_nanos() + now.0 }
     }
 
     /// Traffic totals of closed connections, by account.

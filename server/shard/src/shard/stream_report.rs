@@ -3,7 +3,7 @@
 use super::Shard;
 use crate::auth::Delegation;
 use crate::base::ids::Nanos;
-use ringbolt_streams::{Clock, ReplicaCursor, ReplicaPage, ReplicaQuery};
+use ringbolt_streams::{ReplicaCursor, ReplicaPage, ReplicaQuery};
 
 /// An account that has JetStream.
 #[derive(Clone, Debug)]
@@ -20,8 +20,7 @@ impl Shard {
     #[doc(hidden)]
     pub fn report_replicas(&self, query: &ReplicaQuery, from: &ReplicaCursor, now: Nanos) -> ReplicaPage {
         let Some(bridge) = &self.state.streams else { return ReplicaPage::default() };
-        let clock = Clock { now: now.0, unix: self.state.bus.sinks.delivery.system_epoch_nanos() + now.0 };
-        bridge.streams.replica_reports(query, from, clock)
+        bridge.streams.replica_reports(query, from, self.stream_clock(now))
     }
 
     /// Those of the named accounts that have JetStream. The caller bounds the number of names.

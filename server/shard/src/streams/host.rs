@@ -747,6 +747,10 @@ impl Host for ShardHost<'_, '_> {
         self.turn.counters.add(Counter::DropsMqttQueue, count);
     }
 
+    fn time_publishes(&mut self, is_replicated: bool, nanos: u64, count: u64) {
+        self.bus.sinks.delivery.latency.publishes[usize::from(is_replicated)].observe(nanos, count);
+    }
+
     fn pauses_publishers(&self) -> bool {
         true
     }

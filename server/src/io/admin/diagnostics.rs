@@ -34,9 +34,11 @@ pub(super) fn page(state: &AdminState, path: &str, query: &Query<'_>) -> Respons
 
 fn shards(window: Window<'_>) -> Value {
     let shard = |(number, own)| shard(number, own, window.work_nanos());
+    let [unreplicated, replicated] = window.publishes().each_ref().map(percentiles);
     json!({
         "window_seconds": window.seconds,
         "latency": percentiles(&window.latency(0..LANES)),
+        "publishes": { "unreplicated": unreplicated, "replicated": replicated },
         "on_packet_cpu": window.on_packet_cpu(),
         "shards": window.shards().enumerate().map(shard).collect::<Value>(),
     })

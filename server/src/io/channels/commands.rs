@@ -13,7 +13,7 @@ use ringbolt_shard::monitoring::closed_connections::ClosedTotals;
 use ringbolt_shard::monitoring::connections::{AgentCursor, AgentPage, ConnectionReport, PatternReport};
 use ringbolt_shard::monitoring::queues::QueueReport;
 use ringbolt_shard::{ConnectionId, DeadLettersDone, ShardId};
-use ringbolt_streams::{LeaderReports, ReplicaCursor, ReplicaPage, ReplicaQuery, StreamId};
+use ringbolt_streams::{LeaderReports, ReplicaCursor, ReplicaPage, ReplicaQuery};
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::ops::RangeInclusive;
@@ -105,10 +105,10 @@ pub enum ShardQuery {
         from: QueueCursor,
         answer: Sender<(Vec<QueueReport>, Option<QueueCursor>)>,
     },
-    /// A page of the figures of tasks and MQTT sessions, and the cursor of the next page.
+    /// A page of the figures that only the leaders of streams have, and the cursor of the next page.
     Led {
-        after: Option<StreamId>,
-        answer: Sender<(LeaderReports, Option<StreamId>)>,
+        from: ReplicaCursor,
+        answer: Sender<(LeaderReports, Option<ReplicaCursor>)>,
     },
     /// The result of a dial that the shard asked for.
     Dialled {

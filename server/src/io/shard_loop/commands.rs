@@ -94,8 +94,8 @@ impl<P: Platform> ShardLoop<P> {
                 ShardQuery::Queues { from, answer } => {
                     let _ = answer.send(self.shard.report_queues(from, now));
                 }
-                ShardQuery::Led { after, answer } => {
-                    let _ = answer.send(self.shard.report_led(after));
+                ShardQuery::Led { from, answer } => {
+                    let _ = answer.send(self.shard.report_led(&from, now));
                 }
                 ShardQuery::Dialled { ticket, result } => self.dialled(now, ticket, result)?,
                 ShardQuery::Link(event) => self.handle(now, Event::Link(&event))?,

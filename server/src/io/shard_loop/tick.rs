@@ -75,6 +75,7 @@ impl<P: Platform> ShardLoop<P> {
         let limits = self.shard.limits();
         report.profile = Profile {
             latency: *self.shard.latency(),
+            publishes: *self.shard.publish_latency(),
             times: self.stopwatch.times,
             load: self.usage.load,
             memory_bytes_max: limits.memory_bytes_max as u64,

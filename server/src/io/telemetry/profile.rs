@@ -61,6 +61,8 @@ pub struct LoopTimes {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Profile {
     pub latency: [LatencyHistogram; LANES],
+    /// To streams with one replica, and with several.
+    pub publishes: [LatencyHistogram; 2],
     pub times: LoopTimes,
     /// The work of the last few ticks, in thousandths of a core.
     pub load: u32,
@@ -82,8 +84,13 @@ pub fn seconds(nanos: u64) -> f64 {
 }
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, shards: &[Profile]) -> fmt::Result {
-    encode_latency(encoder, shards)?;
     let mut families = Families { encoder, shards };
+    let help = "Time from reading a message until the kernel has taken its delivery, estimated from samples";
+    let lanes = LANE_NAMES.map(|lane| ("lane", lane));
+    families.add_latency("delivery_latency_seconds", help, (lanes, "normal"), |shard| &shard.latency)?;
+    let help = "Time from a publish reaching its stream's leader until it is acknowledged";
+    let kinds = ["false", "true"].map(|kind| ("replicated", kind));
+    families.add_latency("stream_publish_seconds", help, (kinds, "false"), |shard| &shard.publishes)?;
     let time = |nanos| ConstCounter::new(seconds(nanos));
     let states = ["busy", "spin", "sleep"].map(|state| Some(("state", state)));
     let help = "Time that the event loop was busy, spinning or asleep";
@@ -135,24 +142,30 @@ impl Families<'_, '_> {
         }
         Ok(())
     }
-}
 
-fn encode_latency(encoder: &mut DescriptorEncoder<'_>, shards: &[Profile]) -> fmt::Result {
-    let help = "Time from reading a message until the kernel has taken its delivery, estimated from samples";
-    let mut metric =
-        encoder.encode_descriptor("delivery_latency_seconds", help, None, MetricType::Histogram)?;
-    let bound = |bucket| LatencyHistogram::bound_nanos(bucket).map_or(f64::INFINITY, seconds);
-    for (shard, profile) in shards.iter().enumerate() {
-        let shard = shard.to_string();
-        for (lane, histogram) in LANE_NAMES.into_iter().zip(&profile.latency) {
-            // Most servers use one lane, and each histogram has 22 series.
-            if histogram.samples > 0 || lane == "normal" {
-                let buckets: Vec<_> = (0..).map(bound).zip(histogram.counts).collect();
-                let (sum, count) = (histogram.sum_nanos as f64 / 1e9, histogram.counts.iter().sum());
-                let labels = [("shard", shard.as_str()), ("lane", lane)];
-                metric.encode_family(&labels)?.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)?;
+    /// Each histogram has 22 series, so an empty one is left out unless its label has the `usual` value.
+    fn add_latency<const N: usize>(
+        &mut self,
+        name: &str,
+        help: &str,
+        (labels, usual): ([(&str, &str); N], &str),
+        histograms: fn(&Profile) -> &[LatencyHistogram; N],
+    ) -> fmt::Result {
+        let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        let bound = |bucket| LatencyHistogram::bound_nanos(bucket).map_or(f64::INFINITY, seconds);
+        for (shard, profile) in self.shards.iter().enumerate() {
+            let shard = shard.to_string();
+            for (label, histogram) in labels.into_iter().zip(histograms(profile)) {
+                if histogram.samples > 0 || label.1 == usual {
+                    let buckets: Vec<_> = (0..).map(bound).zip(histogram.counts).collect();
+                    let (sum, count) = (histogram.sum_nanos as f64 / 1e9, histogram.counts.iter().sum());
+                    let labels = [("shard", shard.as_str()), label];
+                    metric
+                        .encode_family(&labels)?
+                        .encode_histogram::<NoLabelSet>(sum, count, &buckets, None)?;
+                }
             }
         }
+        Ok(())
     }
-    Ok(())
 }

@@ -50,6 +50,11 @@ impl Backlog {
         self.next.max(self.last_per_subject_end)
     }
 
+    /// A sequence at or before the first message of a counted backlog, if it has any. Needs no search.
+    pub fn start(&self) -> Option<u64> {
+        self.last_per_subject.at_least(0).or((self.tally.count > 0).then(|| self.all_from()))
+    }
+
     /// Whether the search for the last message of each subject is still running.
     pub fn is_listing(&self) -> bool {
         self.listing.is_some()

@@ -482,6 +482,8 @@ impl Consumer {
         self.times.sent = now;
         if before.is_none() {
             self.times.replayed = Some(Replayed { delivered_at: now, timestamp: message.time });
+        } else {
+            self.redeliveries += 1;
         }
         if self.config.ack_policy == AckPolicy::None {
             self.progress.floor = self.progress.delivered;

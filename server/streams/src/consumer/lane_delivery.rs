@@ -267,6 +267,7 @@ impl Consumer {
             Next::Timer(now + self.config.wait(deliveries).max(MILLISECOND)),
         );
         self.lanes_mut().unsent.remove(sequence);
+        self.redeliveries += u64::from(deliveries > 1);
         self.progress.delivered.consumer_seq += 1;
         self.times.delivered = turn.clock.unix;
         self.times.active = Some(now);

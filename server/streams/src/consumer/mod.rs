@@ -15,6 +15,7 @@ pub mod job_acks;
 mod job_failures;
 pub mod job_headers;
 mod key_order;
+pub mod lag;
 mod lane_assignment;
 mod lane_delivery;
 pub mod lanes;

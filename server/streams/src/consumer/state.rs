@@ -78,6 +78,8 @@ pub struct Consumer {
     pub(super) is_rewound: bool,
     /// The messages that this node has dropped from a session's queue, and has yet to report in its log.
     pub unlogged_drops: u64,
+    /// The repeated deliveries that this process has made.
+    pub(super) redeliveries: u64,
     /// The deliver subject has a subscriber.
     pub is_bound: bool,
     /// An ordered consumer delivers through its creator's node, so that its info cannot overtake its
@@ -168,6 +170,7 @@ impl Consumer {
             is_held: false,
             is_rewound: false,
             unlogged_drops: 0,
+            redeliveries: 0,
             is_bound: false,
             relay: None,
             has_progress_changed: false,
@@ -401,14 +404,7 @@ impl Consumer {
             pair
         };
         let exhausted = progress.exhausted.count() - self.parked();
-        let is_undelivered = |&sequence: &u64| {
-            progress
-                .pending
-                .get(&sequence)
-                .is_some_and(|pending| pending.deliveries == 1 && pending.death.is_none())
-        };
-        let unsent =
-            self.lanes.as_ref().map_or(0, |lanes| lanes.unsent.iter().filter(is_undelivered).count());
+        let (undelivered, unacknowledged) = self.open_counts();
         let pause = self.config.pause_remaining(unix);
         let redelivered = if self.config.max_deliver == 1 { 0 } else { progress.redelivered + exhausted };
         let info = json!({
@@ -416,9 +412,8 @@ impl Consumer {
             "config": if is_single { self.config.shown() } else { self.config.to_json() },
             "delivered": with_time(json!(progress.delivered), self.times.delivered),
             "ack_floor": with_time(json!(self.ack_floor()), self.times.acknowledged),
-            "num_ack_pending": progress.pending.len() - unsent, "num_redelivered": redelivered,
-            "num_waiting": self.pulls.count(),
-            "num_pending": self.backlog.count() + self.parked() + unsent as u64,
+            "num_ack_pending": unacknowledged, "num_redelivered": redelivered,
+            "num_waiting": self.pulls.count(), "num_pending": undelivered,
             "paused": pause > 0, "pause_remaining": pause, "priority_groups": self.priority_info(),
             "task_pauses": self.describe_pauses(unix), "push_bound": self.is_bound, "ts": Time(unix),
         });

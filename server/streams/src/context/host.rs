@@ -241,6 +241,10 @@ pub trait Host {
     #[doc(hidden)]
     fn count_mqtt_drops(&mut self, _count: u64) {}
 
+    /// Notes that `count` publishes were answered together, `nanos` after the first had reached its stream.
+    #[doc(hidden)]
+    fn time_publishes(&mut self, _is_replicated: bool, _nanos: u64, _count: u64) {}
+
     /// The minimum share of each priority in a durable group, in thousandths, highest priority first.
     fn lane_shares(&self) -> [u16; 5] {
         [0; 5]

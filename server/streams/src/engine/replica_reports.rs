@@ -20,9 +20,9 @@ const CONFIG_BYTES_PER_COST: usize = 64;
 /// Where a page of reports starts.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaCursor {
-    stream: StreamId,
+    pub(super) stream: StreamId,
     /// The last reported consumer, if the previous page ended within the stream.
-    consumer: Option<String>,
+    pub(super) consumer: Option<String>,
 }
 
 /// One stream or replica.
@@ -107,7 +107,7 @@ impl Streams {
     }
 }
 
-fn is_reported(stream: &Stream) -> bool {
+pub(super) fn is_reported(stream: &Stream) -> bool {
     let is_discarded = stream.cluster.as_ref().is_some_and(|cluster| cluster.is_discarded);
     stream.key.number != METADATA && !stream.machine.is_deleted && !is_discarded
 }

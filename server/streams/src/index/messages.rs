@@ -233,6 +233,17 @@ impl Messages {
         }
     }
 
+    /// The sequence and time of [`Messages::at_least`] or, if that needs a page from disk, of the first
+    /// message of that page. This neither loads a page nor keeps one in the cache.
+    pub fn peek_at_least(&self, sequence: u64) -> Option<(u64, u64)> {
+        let (_, chunk) = self.chunks.at_least(sequence)?;
+        let Some(resident) = &chunk.resident else { return Some(chunk.summary.first) };
+        match chunk.summary.live_from(resident.page.rank(sequence.max(chunk.summary.first_sequence()))) {
+            Some(row) => Some(resident.page.entry(row)).map(|entry| (entry.sequence, entry.time)),
+            None => self.chunks.at_least(chunk.summary.end).map(|(_, next)| next.summary.first),
+        }
+    }
+
     /// The message whose TTL ends first, if it has ended at `time`. The `deadline` function may postpone an
     /// entry's deadline, but must never return an earlier one than it did before.
     pub fn expired(

@@ -30,6 +30,24 @@ pub enum Need {
     Sync,
 }
 
+/// The publishes that wait for one entry. They are timed together, so that a message pays only for its count.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Publishes {
+    pub count: u64,
+    /// The Unix time at which the first was proposed. The entry may be older, if it was deferred.
+    pub since: u64,
+}
+
+impl Publishes {
+    #[inline(always)]
+    fn add(&mut self, time: u64) {
+        if self.count == 0 {
+            self.since = time;
+        }
+        self.count += 1;
+    }
+}
+
 /// One entry of the log.
 #[derive(Debug, Default)]
 pub struct Batch {
@@ -38,6 +56,7 @@ pub struct Batch {
     pub commands: Commands,
     /// Empty if the entry was not proposed on this node.
     pub waiters: Waiters,
+    publishes: Publishes,
     /// The highest need among the commands.
     pub need: Need,
     /// The entry adds messages, so it may not use the space that the write-ahead log reserves for deletions.
@@ -461,7 +480,7 @@ impl Log {
     /// Like [`Log::propose`] for a `Command::Publish` and its publisher, without an allocation.
     #[inline]
     pub fn propose_publish(&mut self, time: u64, message: Message<'_>, client: Client, reply: &str) {
-        self.add_publish(client, reply, |commands| {
+        self.add_publish(time, client, reply, |commands| {
             let encoded = commands.end();
             let before = encoded.len();
             command::write_publish(time, message, encoded);
@@ -479,7 +498,7 @@ impl Log {
         reply: &str,
     ) {
         let spare_bytes = shared_buffer::counted_bytes(whole.len()) - message.payload.len();
-        self.add_publish(client, reply, |commands| {
+        self.add_publish(time, client, reply, |commands| {
             let before = commands.length();
             commands.push_shared(time, message, whole);
             commands.length() - before
@@ -499,12 +518,18 @@ impl Log {
         batch.commands.push_shared_command(time, &mut command, whole);
         batch.spare_bytes += spare_bytes;
         self.spare_bytes += spare_bytes;
-        self.count_added(self.proposed, before, &command, waiter);
+        self.count_added(self.proposed, time, before, &command, waiter);
     }
 
     /// `write` appends the command, and returns the memory that it takes.
     #[inline(always)]
-    fn add_publish(&mut self, client: Client, reply: &str, write: impl FnOnce(&mut Commands) -> usize) {
+    fn add_publish(
+        &mut self,
+        time: u64,
+        client: Client,
+        reply: &str,
+        write: impl FnOnce(&mut Commands) -> usize,
+    ) {
         self.proposed += 1;
         self.open_entry();
         let batch = self.batches.back_mut().expect("one is open");
@@ -512,6 +537,7 @@ impl Log {
         batch.need = batch.need.max(Need::Policy);
         batch.lacks_totals |= self.needs_totals;
         batch.has_messages = true;
+        batch.publishes.add(time);
         batch.waiters.push_publisher(self.proposed, client, reply);
         batch.bytes += bytes;
         self.bytes += bytes;
@@ -581,11 +607,11 @@ impl Log {
         let batch = self.batches.back_mut().expect("one is open");
         let before = batch.commands.length();
         frame::append(&(time, command), batch.commands.end());
-        self.count_added(number, before, command, waiter);
+        self.count_added(number, time, before, command, waiter);
     }
 
     /// `before` is the length of the open entry without this command.
-    fn count_added(&mut self, number: u64, before: usize, command: &Command<'_>, waiter: Waiter) {
+    fn count_added(&mut self, number: u64, time: u64, before: usize, command: &Command<'_>, waiter: Waiter) {
         let batch = self.batches.back_mut().expect("one is open");
         let bytes = batch.commands.length() - before + waiter.bytes();
         batch.need = batch.need.max(match command {
@@ -602,6 +628,9 @@ impl Log {
             batch.is_complete |= matches!(waiter, Waiter::Caller(_));
         }
         batch.has_messages |= waiter.adds_message() || is_for_task(command);
+        if waiter.is_publisher() {
+            batch.publishes.add(time);
+        }
         batch.waiters.push(number, waiter);
         batch.bytes += bytes;
         self.bytes += bytes;
@@ -691,7 +720,7 @@ impl Log {
     }
 
     /// Removes the first entry, after all its commands were applied.
-    pub fn finish(&mut self) {
+    pub fn finish(&mut self) -> Publishes {
         assert!(self.is_durable(self.applied + 1), "only written and committed entries are applied");
         let batch = self.batches.pop_front().expect("an entry was being applied");
         self.bytes -= batch.bytes;
@@ -711,6 +740,7 @@ impl Log {
                 }
             }
         }
+        batch.publishes
     }
 
     /// Drops the closed entries that are not known to be written, and with `all` the written ones too. They

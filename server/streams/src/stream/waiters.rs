@@ -73,14 +73,16 @@ impl Waiter {
     }
 
     pub fn adds_message(&self) -> bool {
+        self.is_publisher() || matches!(self, Waiter::Copier(_) | Waiter::Importer(_) | Waiter::Scheduler)
+    }
+
+    /// Whether a client waits for its message or its task to be stored.
+    pub fn is_publisher(&self) -> bool {
         matches!(
             self,
             Waiter::Publisher(_)
-                | Waiter::Copier(_)
-                | Waiter::Importer(_)
                 | Waiter::Committer(_)
                 | Waiter::Appender { .. }
-                | Waiter::Scheduler
                 | Waiter::Tasks { is_new: true, .. }
         )
     }

@@ -5,6 +5,7 @@ use std::task::{Poll, ready};
 
 use super::commands::{Commands, SharedPublish};
 use super::conditions::Conditions;
+use super::log::Publishes;
 use super::queued_call::Step;
 use super::reads::describe;
 use super::replica::clustered::DecidedRecord;
@@ -16,6 +17,7 @@ use crate::base::error::Error;
 use crate::base::headers::put;
 use crate::base::scheduler::earliest;
 use crate::base::task_protocol::EVENT_PATTERN;
+use crate::base::time::SECOND;
 use crate::consumer::delivery::StopReason;
 use crate::context::content::Content;
 use crate::context::host::{Incident, PubAcks};
@@ -29,6 +31,8 @@ use crate::machine::state::Derived;
 const SHARE_STEPS: i64 = 4096;
 /// How many streams may republish one message. Republish rules can form a cycle.
 const REPUBLISHED_MAX: usize = 4;
+/// Limits what a step of the wall clock adds to the measured time of publishes.
+const PUBLISH_NANOS_MAX: u64 = 60 * SECOND;
 
 impl Stream {
     /// Runs one turn. Returns when the stream needs the next one, in monotonic nanoseconds; 0 means at once.
@@ -174,7 +178,11 @@ impl Stream {
             return Poll::Pending;
         }
         self.machine.counters.index += 1;
-        self.log.finish();
+        let Publishes { count, since } = self.log.finish();
+        if count > 0 {
+            let nanos = turn.clock.unix.saturating_sub(since).min(PUBLISH_NANOS_MAX);
+            turn.host.time_publishes(self.machine.config.num_replicas > 1, nanos, count);
+        }
         if self.is_on_disk() && !self.log.is_replicated() {
             self.witnesses.push((self.machine.counters.index, self.machine.counters.last));
         }

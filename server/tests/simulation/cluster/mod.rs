@@ -12,6 +12,7 @@ mod guards;
 mod hand_over;
 mod interest;
 mod job_results;
+mod lag;
 mod layouts;
 mod machine_faults;
 mod mappings;

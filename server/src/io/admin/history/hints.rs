@@ -23,6 +23,9 @@ const SETTLED_SECONDS: f64 = 5.0;
 const STALLED_MILLIS_MAX: u64 = 250;
 const P99_SECONDS_MAX: f64 = 0.005;
 const SAMPLES_MIN: u64 = 100;
+const PUBLISH_P90_MILLIS_MAX: f64 = 100.0;
+/// A client that waits half a second for each acknowledgement gives few samples.
+const PUBLISH_SAMPLES_MIN: u64 = 10;
 const FLUSH_MILLIS_MAX: u64 = 50;
 const OUTBOX_BYTES_MAX: u64 = 1 << 20;
 const BACKLOG_MIN: u64 = 1000;
@@ -203,6 +206,14 @@ pub const RULES: &[Rule] = &[
         advice: "Compare the shards and lanes in /shards.",
         runbook: "docs/operating/troubleshooting.md#latency-is-high",
         check: latency,
+    },
+    Rule {
+        id: "slow_publishes",
+        severity: Severity::Warning,
+        kind: Kind::Bottleneck,
+        advice: "Check the disks, and for replicated streams the network between the nodes.",
+        runbook: "docs/operating/troubleshooting.md#publishes-are-slow",
+        check: slow_publishes,
     },
     Rule {
         id: "slow_disk",
@@ -408,6 +419,18 @@ fn latency(facts: &Facts<'_>) -> Option<String> {
     let p99 =
         latency.quantile(0.99).filter(|&p99| p99 > P99_SECONDS_MAX && latency.samples >= SAMPLES_MIN)?;
     Some(format!("1% of deliveries spend {:.0} ms or more in the server.", p99 * 1000.0))
+}
+
+fn slow_publishes(facts: &Facts<'_>) -> Option<String> {
+    let kinds = facts.minute.publishes().into_iter().zip(["unreplicated", "replicated"]);
+    let measured = kinds.filter(|(times, _)| times.samples >= PUBLISH_SAMPLES_MIN);
+    let p90s = measured.filter_map(|(times, kind)| Some((times.quantile(0.9)? * 1000.0, kind)));
+    let (millis, kind) = p90s.max_by(|a, b| a.0.total_cmp(&b.0))?;
+    (millis > PUBLISH_P90_MILLIS_MAX).then(|| {
+        format!(
+            "10% of publishes to {kind} streams wait about {millis:.0} ms or more for their acknowledgement."
+        )
+    })
 }
 
 fn slow_disk(facts: &Facts<'_>) -> Option<String> {

@@ -88,6 +88,17 @@ fn times_give_hints_above_their_thresholds() {
 }
 
 #[test]
+fn slow_replication_gives_a_hint_beside_many_quick_publishes() {
+    let load = |millis| {
+        ids(|shard, _| {
+            shard.profile.publishes[0].observe(MS, 1_000_000);
+            shard.profile.publishes[1].observe(millis * MS, 1);
+        })
+    };
+    assert_eq!((load(100), load(101)), (vec![], vec!["slow_publishes"]));
+}
+
+#[test]
 fn capacity_follows_the_busiest_shard() {
     let load = |millis: u64| {
         move |shard: &mut ShardSnapshot, _| {

@@ -81,11 +81,20 @@ impl<'a> Window<'a> {
     }
 
     pub fn latency(self, lanes: Range<usize>) -> Distribution {
+        self.distribution(|profile| &profile.latency[lanes.clone()])
+    }
+
+    /// The time until a publish is acknowledged, for streams with one replica and with several.
+    pub fn publishes(self) -> [Distribution; 2] {
+        [0, 1].map(|kind| self.distribution(|profile| &profile.publishes[kind..=kind]))
+    }
+
+    fn distribution(self, parts: impl Fn(&Profile) -> &[LatencyHistogram]) -> Distribution {
         let growth = |value: &dyn Fn(&LatencyHistogram) -> u64| {
-            self.growth(|shard| shard.profile.latency[lanes.clone()].iter().map(value).sum())
+            self.growth(|shard| parts(&shard.profile).iter().map(value).sum())
         };
-        let buckets = buckets(LatencyHistogram::bound_nanos, |bucket| growth(&|lane| lane.counts[bucket]));
-        Distribution { samples: growth(&|lane| lane.samples), buckets }
+        let buckets = buckets(LatencyHistogram::bound_nanos, |bucket| growth(&|part| part.counts[bucket]));
+        Distribution { samples: growth(&|part| part.samples), buckets }
     }
 
     pub fn turns(self) -> Distribution {

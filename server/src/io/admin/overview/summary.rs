@@ -56,6 +56,7 @@ pub fn summary(state: &AdminState, stuck: Option<usize>, viewer: Viewer) -> Resu
         _ => false,
     };
     let tab = |one: &Layout| json!({ "name": one.name, "title": one.title, "alert": has_alert(one.name) });
+    let is_slow = has_hint("id", "latency") || has_hint("id", "slow_publishes");
     let tasks = task_summary(state, viewer);
     let mut tables = TABLES;
     if tasks["exist"] == true {
@@ -65,7 +66,7 @@ pub fn summary(state: &AdminState, stuck: Option<usize>, viewer: Viewer) -> Resu
         "server": state.info.server_name, "version": env!("CARGO_PKG_VERSION"),
         "uptime": Seconds.format(&state.running_since.elapsed().as_secs().into()),
         "status": states.iter().find(|(applies, _)| *applies).map_or("healthy", |found| found.1),
-        "figures": figures(&load, has_hint("id", "latency"), sum.get(Counter::EmergencyLevel) > 0),
+        "figures": figures(&load, is_slow, sum.get(Counter::EmergencyLevel) > 0),
         "busy": items(&load["shards"]).map(|shard| shard["busy"].as_f64().unwrap_or(0.0)).collect::<Value>(),
         "hints": hints, "tables": tables.map(tab), "tasks": tasks,
     });
@@ -119,6 +120,15 @@ fn total(load: &Value, key: &str) -> f64 {
     items(&load["shards"]).filter_map(|shard| shard[key].as_f64()).fold(0.0, |sum, more| sum + more)
 }
 
+/// The title and the percentiles of what clients wait for longest. Quick deliveries alone would hide a slow
+/// disk or slow replication.
+fn slowest(load: &Value) -> (&'static str, &Value) {
+    let publishes = ["unreplicated", "replicated"].map(|kind| ("Publish p99", &load["publishes"][kind]));
+    publishes.into_iter().fold(("Delivery p99", &load["latency"]), |slowest, next| {
+        if next.1["p99"].as_f64() > slowest.1["p99"].as_f64() { next } else { slowest }
+    })
+}
+
 fn figures(load: &Value, is_slow: bool, lacks_memory: bool) -> [Value; 6] {
     let figure = |key: &str, title: &str, unit: Unit, value: &Value, detail: String, alert: bool| {
         let text = unit.format(value);
@@ -127,7 +137,7 @@ fn figures(load: &Value, is_slow: bool, lacks_memory: bool) -> [Value; 6] {
     let sum =
         |key, title, unit, detail, alert| figure(key, title, unit, &total(load, key).into(), detail, alert);
     let text = |unit: Unit, key| unit.format(&total(load, key).into());
-    let (latency, has_drops) = (&load["latency"], total(load, "drops_per_second") > 0.0);
+    let ((title, latency), has_drops) = (slowest(load), total(load, "drops_per_second") > 0.0);
     let median = format!("p50 {}", Latency.format(&latency["p50"]));
     [
         sum("messages_in_per_second", "Msgs in/s", Count, text(Bytes, "bytes_in_per_second") + "/s", false),
@@ -138,7 +148,7 @@ fn figures(load: &Value, is_slow: bool, lacks_memory: bool) -> [Value; 6] {
             text(Bytes, "bytes_out_per_second") + "/s",
             false,
         ),
-        figure("latency_p99_seconds", "Latency p99", Latency, &latency["p99"], median, is_slow),
+        figure("latency_p99_seconds", title, Latency, &latency["p99"], median, is_slow),
         sum("drops_per_second", "Drops/s", Count, text(Count, "publishers_paused") + " paused", has_drops),
         sum("connections", "Clients", Count, text(Count, "subscriptions") + " subs", false),
         sum("memory_bytes", "Memory", Bytes, format!("of {}", text(Bytes, "memory_bytes_max")), lacks_memory),

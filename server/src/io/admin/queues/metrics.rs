@@ -1,7 +1,7 @@
 //! The metrics of queues. Clients name the groups, so only a bounded number have their own series.
 
 use super::monitor::QueueMonitor;
-use super::survey::{Queue, suffix};
+use super::survey::{Queue, label};
 use crate::io::telemetry::profile::seconds;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -40,9 +40,7 @@ const METRICS: [(&str, &str, Samples); 6] = [
 
 /// The account, queue and storage labels.
 fn labels(Queue { id, .. }: &Queue) -> [String; 3] {
-    let shown = text::line(&id.name);
-    let name = if shown == id.name { shown } else { shown + &suffix(&id.name) };
-    [text::line(&id.account), name, id.storage().to_owned()]
+    [text::line(&id.account), label(&id.name), id.storage().to_owned()]
 }
 
 impl Collector for QueueMonitor {
@@ -76,6 +74,7 @@ impl Collector for QueueMonitor {
             let labels = labels.map(|(name, value)| (name, text::line(value)));
             ConstGauge::new(*permille as f64 / 1000.0).encode(metric.encode_family(&labels)?)?;
         }
-        self.tasks().encode(&mut encoder)
+        self.tasks().encode(&mut encoder)?;
+        self.streams().encode(&mut encoder)
     }
 }

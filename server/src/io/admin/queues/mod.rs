@@ -1,9 +1,11 @@
-//! The ack groups of the whole server. A task surveys the shards about once per second, and the table, the
-//! hint and the metrics all show its latest result.
+//! The ack groups, tasks, streams and consumers of the whole server. A task surveys the shards about once per
+//! second, and the table, the hint and the metrics all show its latest result. So no scrape reaches a shard.
 
 mod leaders;
 mod metrics;
 mod monitor;
+mod selection;
+mod stream_metrics;
 mod survey;
 mod surveyor;
 mod task_metrics;

@@ -1,5 +1,6 @@
 //! Holds the latest survey for its readers.
 
+use super::stream_metrics::StreamMetrics;
 use super::survey::{Census, Survey, Surveys};
 use super::task_metrics::TaskMetrics;
 use super::task_watch::TaskWatch;
@@ -16,6 +17,7 @@ pub struct QueueMonitor {
     /// The groups that other nodes lead, as of the last request for them.
     of_others: Mutex<Option<Arc<Survey>>>,
     tasks: Mutex<TaskMetrics>,
+    streams: Mutex<StreamMetrics>,
     watch: Mutex<TaskWatch>,
     /// A request waits for the next survey.
     pub(super) is_wanted: AtomicBool,
@@ -30,6 +32,7 @@ pub struct QueueMonitor {
 impl QueueMonitor {
     /// Completes a survey of all shards.
     pub fn record(&self, mut census: Census, started: Instant) {
+        self.streams().record(&census, started);
         let reports = std::mem::take(&mut census.tasks);
         census.stopped_schedules = reports.iter().map(|report| report.counts.stopped_schedules).sum();
         let mqtt_queues = std::mem::take(&mut census.mqtt_queues);
@@ -76,6 +79,10 @@ impl QueueMonitor {
 
     pub(super) fn tasks(&self) -> MutexGuard<'_, TaskMetrics> {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn streams(&self) -> MutexGuard<'_, StreamMetrics> {
+        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn slot(&self) -> MutexGuard<'_, Option<Arc<Survey>>> {

@@ -1,9 +1,10 @@
 //! Sums the shards' reports by group, and decides which groups are stuck.
 
+use super::selection::{Candidate, Selection};
+use ringbolt_protocol::text;
 use ringbolt_shard::monitoring::queues::{QueueAccount, QueueFigures, QueueReport};
-use ringbolt_streams::{MqttQueueOwner, TaskReport};
+use ringbolt_streams::{LagReport, MqttQueueOwner, SizeReport, TaskReport};
 use sha2::{Digest, Sha256};
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -89,6 +90,12 @@ impl Queue {
         }
     }
 
+    fn candidate(&self) -> Candidate<'_, QueueId, 3> {
+        let (stuck, depth) =
+            (self.stuck().map_or(0, |_| self.stalled.as_millis() as u64), self.figures.depth());
+        Candidate { key: &self.id, is_busy: depth > 0, measures: [stuck, depth, self.figures.oldest_nanos] }
+    }
+
     /// Whether jobs still wait and nothing has moved. Gaining the first member or losing the last is a new
     /// situation, which gets its own time. A paused or limited queue is not expected to move.
     fn is_still_stalled(&self, now: &QueueFigures) -> bool {
@@ -108,6 +115,10 @@ pub struct Census {
     pub mqtt_queues: Vec<(MqttQueueOwner, u64)>,
     queues: BTreeMap<QueueId, QueueFigures>,
     pub tasks: Vec<TaskReport>,
+    pub streams: Vec<SizeReport>,
+    pub consumers: Vec<LagReport>,
+    /// The server's limits on memory streams and on file streams.
+    pub stored_bytes_max: [Option<u64>; 2],
     pub(super) stopped_schedules: u64,
 }
 
@@ -122,8 +133,14 @@ impl Census {
     }
 }
 
+/// A client's name as the value of a label.
+pub fn label(name: &str) -> String {
+    let shown = text::line(name);
+    if shown == name { shown } else { shown + &suffix(name) }
+}
+
 /// Tells apart names that are shown alike.
-pub fn suffix(name: &str) -> String {
+fn suffix(name: &str) -> String {
     let digest = Sha256::digest(name);
     format!("#{:08x}", u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]]))
 }
@@ -139,8 +156,7 @@ pub struct Survey {
     /// The tasks that have failed in the minute before, on any node.
     pub failed_tasks: u64,
     pub stopped_schedules: u64,
-    /// Indexes of the queues that are stuck longest, deepest and oldest, in turn.
-    featured: Vec<usize>,
+    featured: Selection<QueueId>,
 }
 
 impl Survey {
@@ -155,20 +171,23 @@ impl Survey {
         let queues: Vec<Queue> = queues.collect();
         let stuck_count = queues.iter().filter(|queue| queue.stuck().is_some()).count();
         let stopped_schedules = census.stopped_schedules;
+        let (first, candidates) = (Selection::default(), Vec::from_iter(queues.iter().map(Queue::candidate)));
+        let featured =
+            before.map_or(&first, |before| &before.featured).next(FEATURED_MAX, &candidates, started);
         Survey {
             started,
             stuck_count,
             failed_tasks: 0,
             mqtt_queues: Vec::new(),
             stopped_schedules,
-            featured: feature(&queues),
+            featured,
             queues,
         }
     }
 
     /// Up to [`FEATURED_MAX`] queues, which include those that most need attention.
     pub fn featured(&self) -> impl Iterator<Item = &Queue> {
-        self.featured.iter().map(|&index| &self.queues[index])
+        self.queues.iter().filter(|queue| self.featured.has(&queue.id))
     }
 
     pub fn has(&self, id: &QueueId) -> bool {
@@ -197,32 +216,4 @@ impl Surveys {
     pub fn stopped_schedules(&self) -> u64 {
         self.own.iter().chain(&self.others).map(|survey| survey.stopped_schedules).max().unwrap_or(0)
     }
-}
-
-fn feature(queues: &[Queue]) -> Vec<usize> {
-    let measures: [fn(&Queue) -> u64; 3] = [
-        |queue| queue.stuck().map_or(0, |_| queue.stalled.as_millis() as u64),
-        |queue| queue.figures.depth(),
-        |queue| queue.figures.oldest_nanos,
-    ];
-    let rankings = measures.map(|measure| {
-        let mut ranking: Vec<_> = queues.iter().map(|queue| Reverse(measure(queue))).zip(0_usize..).collect();
-        if ranking.len() > FEATURED_MAX {
-            ranking.select_nth_unstable(FEATURED_MAX);
-            ranking.truncate(FEATURED_MAX);
-        }
-        ranking.sort_unstable();
-        ranking
-    });
-    let in_turn =
-        (0..FEATURED_MAX).flat_map(|rank| rankings.iter().filter_map(move |ranking| ranking.get(rank)));
-    // Queues with nothing to show only fill the places that are left.
-    let (notable, others): (Vec<_>, Vec<_>) = in_turn.copied().partition(|(Reverse(value), _)| *value > 0);
-    let mut featured = Vec::new();
-    for (_, index) in notable.into_iter().chain(others) {
-        if featured.len() < FEATURED_MAX && !featured.contains(&index) {
-            featured.push(index);
-        }
-    }
-    featured
 }

@@ -106,18 +106,17 @@ async fn take_census(state: &AdminState) -> Option<Census> {
                 census.add(report, |number| settings.account(number).unwrap_or_default().to_owned());
             }
         }
-        let mut after = None;
-        loop {
-            let (reports, last) =
-                query_shard(state, shard, |answer| ShardQuery::Led { after, answer }).await?;
+        let mut next = Some(Default::default());
+        while let Some(from) = next {
+            let reports;
+            (reports, next) = query_shard(state, shard, |answer| ShardQuery::Led { from, answer }).await?;
             census.tasks.extend(reports.tasks);
             census.mqtt_queues.extend(reports.mqtt_queues);
-            after = last;
-            if after.is_none() {
-                break;
-            }
+            census.streams.extend(reports.streams);
+            census.consumers.extend(reports.consumers);
         }
     }
+    census.stored_bytes_max = state.info.streams.as_ref().map_or([None; 2], |own| own.rules.stored_bytes_max);
     Some(census)
 }
 

@@ -1,8 +1,8 @@
 //! The metrics of tasks. A leader counts from 0, so the changes between its reports are added up here.
 //!
-//! A counter is of use only if its series lasts. So the first capabilities keep theirs, and any beyond the
-//! limit share one.
+//! The capabilities that are not [selected](super::selection) share one series, so that sums stay complete.
 
+use super::selection::{Candidate, Selection};
 use super::survey::Survey;
 use crate::io::telemetry::profile::seconds;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet};
@@ -92,8 +92,33 @@ struct Series {
     reported_at: Option<Instant>,
 }
 
+impl Series {
+    /// Includes what one survey has found for a capability.
+    fn add(&mut self, found: &Series) {
+        add(&mut self.counters, found.counters);
+        add(&mut self.gauges, found.gauges);
+        add(&mut self.by_cause, found.by_cause);
+        add(&mut self.waits, found.waits);
+        self.queue.add(&found.queue);
+    }
+
+    /// For what one survey has found, whose counters are the increases since the survey before.
+    fn candidate<'a>(&self, key: &'a Key) -> Candidate<'a, Key, 4> {
+        let ([unfinished, .., stopped], tasks) = (self.gauges, &self.queue.tasks);
+        let open = unfinished.max(self.queue.depth());
+        let is_busy =
+            open + stopped > 0 || self.counters != Counts::default() || self.waits != Waits::default();
+        Candidate {
+            key,
+            is_busy,
+            measures: [tasks.oldest_startable_nanos, open, tasks.oldest_running_nanos, stopped],
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct TaskMetrics {
+    selection: Selection<Key>,
     series: BTreeMap<Key, Series>,
     /// What the previous survey has reported.
     counts: BTreeMap<Key, Counts>,
@@ -102,38 +127,22 @@ pub struct TaskMetrics {
 
 impl TaskMetrics {
     pub fn record(&mut self, reports: Vec<TaskReport>, survey: &Survey) {
-        let now = survey.started;
+        let (now, found) = (survey.started, self.find_changes(reports, survey));
+        let (others, absent) = ((OTHERS.to_owned(), OTHERS.to_owned()), Series::default());
+        let lingering = self.series.keys().filter(|key| **key != others && !found.contains_key(key));
+        let all = found.iter().chain(lingering.map(|key| (key, &absent)));
+        let candidates = Vec::from_iter(all.map(|(key, series)| series.candidate(key)));
+        self.selection = self.selection.next(SERIES_MAX, &candidates, now);
+        self.series.retain(|key, _| *key == others || self.selection.has(key));
         for series in self.series.values_mut() {
-            series.gauges.fill(0);
-            series.by_cause.fill(0);
-            series.queue = QueueFigures::default();
+            let Series { counters, waits, reported_at, .. } = *series;
+            *series = Series { counters, waits, reported_at, ..Series::default() };
         }
-        let earlier = std::mem::take(&mut self.counts);
-        for report in reports {
-            let key = (report.account.clone(), report.capability.clone());
-            let series = self.series_of(key.clone(), now);
-            add(&mut series.gauges, GAUGES.map(|(.., value)| value(&report)));
-            add(&mut series.by_cause, CAUSES.map(|(_, value)| value(&report)));
-            add(self.counts.entry(key).or_default(), COUNTERS.map(|(.., value)| value(&report)));
-        }
-        // The leader of the schedules gives a second report, whose counts of 0 are no restart.
-        for (key, counts) in self.counts.clone() {
-            let before = earlier.get(&key);
-            add_increase(&mut self.series_of(key, now).counters, before, &counts);
-        }
-        let earlier = std::mem::take(&mut self.waits);
-        for queue in survey.queues.iter().filter(|queue| queue.id.is_durable) {
-            let capability = queue.id.name.strip_prefix("task-").map(|name| name.replace('~', "."));
-            if let Some(capability) = capability.filter(|name| is_capability(name)) {
-                let key = (queue.id.account.clone(), capability);
-                let mut waits = Waits::default();
-                waits[0] = queue.figures.start_wait_micros;
-                waits[1..].copy_from_slice(&queue.figures.start_waits);
-                self.waits.insert(key.clone(), waits);
-                let series = self.series_of(key.clone(), now);
-                add_increase(&mut series.waits, earlier.get(&key), &waits);
-                series.queue.add(&queue.figures);
-            }
+        for (key, found) in found {
+            let key = if self.selection.has(&key) { key } else { others.clone() };
+            let series = self.series.entry(key).or_default();
+            series.add(&found);
+            series.reported_at = Some(now);
         }
         self.series.retain(|_, series| series.reported_at.is_some_and(|time| now - time <= ABSENCE_MAX));
     }
@@ -189,25 +198,47 @@ impl TaskMetrics {
         Ok(())
     }
 
-    fn series_of(&mut self, key: Key, now: Instant) -> &mut Series {
-        let has_own = self.series.len() < SERIES_MAX || self.series.contains_key(&key);
-        let key = if has_own { key } else { (OTHERS.to_owned(), OTHERS.to_owned()) };
-        let series = self.series.entry(key).or_default();
-        series.reported_at = Some(now);
-        series
+    /// The gauges of each reported capability, and the increases of its counters since the previous survey.
+    fn find_changes(&mut self, reports: Vec<TaskReport>, survey: &Survey) -> BTreeMap<Key, Series> {
+        let mut found = BTreeMap::<Key, Series>::new();
+        let earlier = std::mem::take(&mut self.counts);
+        for report in reports {
+            let key = (report.account.clone(), report.capability.clone());
+            let series = found.entry(key.clone()).or_default();
+            add(&mut series.gauges, GAUGES.map(|(.., value)| value(&report)));
+            add(&mut series.by_cause, CAUSES.map(|(_, value)| value(&report)));
+            add(self.counts.entry(key).or_default(), COUNTERS.map(|(.., value)| value(&report)));
+        }
+        // The leader of the schedules gives a second report, whose counts of 0 are no restart.
+        for (key, series) in &mut found {
+            series.counters = increase(earlier.get(key), &self.counts[key]);
+        }
+        let earlier = std::mem::take(&mut self.waits);
+        for queue in survey.queues.iter().filter(|queue| queue.id.is_durable) {
+            let capability = queue.id.name.strip_prefix("task-").map(|name| name.replace('~', "."));
+            if let Some(capability) = capability.filter(|name| is_capability(name)) {
+                let key = (queue.id.account.clone(), capability);
+                let mut waits = Waits::default();
+                waits[0] = queue.figures.start_wait_micros;
+                waits[1..].copy_from_slice(&queue.figures.start_waits);
+                let series = found.entry(key.clone()).or_default();
+                series.waits = increase(earlier.get(&key), &waits);
+                series.queue = queue.figures;
+                self.waits.insert(key, waits);
+            }
+        }
+        found
     }
 }
 
 fn add<const N: usize>(totals: &mut [u64; N], more: [u64; N]) {
     for (total, value) in totals.iter_mut().zip(more) {
-        *total += value;
+        *total = total.wrapping_add(value);
     }
 }
 
 /// If any count has fallen, all have started again from 0.
-fn add_increase<const N: usize>(totals: &mut [u64; N], before: Option<&[u64; N]>, now: &[u64; N]) {
+fn increase<const N: usize>(before: Option<&[u64; N]>, now: &[u64; N]) -> [u64; N] {
     let before = before.filter(|before| before.iter().zip(now).all(|(old, new)| old <= new));
-    for (index, total) in totals.iter_mut().enumerate() {
-        *total = total.wrapping_add(now[index] - before.map_or(0, |before| before[index]));
-    }
+    std::array::from_fn(|index| now[index] - before.map_or(0, |before| before[index]))
 }

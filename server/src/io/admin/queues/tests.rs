@@ -3,10 +3,12 @@
 use super::survey::{Cause, FEATURED_MAX};
 use super::{Census, QueueMonitor};
 use crate::io::admin::history::{History, hints};
+use prometheus_client::collector::Collector;
 use prometheus_client::registry::Registry;
 use ringbolt_shard::monitoring::queues::{QueueAccount, QueueFigures, QueueReport};
-use ringbolt_streams::TaskReport;
+use ringbolt_streams::{LagReport, TaskReport};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const SECOND: u64 = 1_000_000_000;
@@ -38,7 +40,7 @@ fn verdict(seconds: u64, figures: impl Fn(u64) -> QueueFigures) -> Option<Cause>
     watch(0..=seconds, |now| vec![("w".into(), figures(now))]).latest().unwrap().queues[0].stuck()
 }
 
-fn scrape(monitor: QueueMonitor) -> String {
+fn scrape(monitor: impl Collector) -> String {
     let (mut registry, mut text) = (Registry::default(), String::new());
     registry.register_collector(Box::new(monitor));
     prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
@@ -163,7 +165,7 @@ fn task_counters_keep_rising_when_the_leadership_comes_and_goes() {
 }
 
 #[test]
-fn capabilities_beyond_the_limit_share_a_series_until_others_are_gone() {
+fn capabilities_beyond_the_limit_share_a_series_until_others_are_idle() {
     let text = scrape_tasks(&[(0..1200, 1), (0..1200, 3)]);
     assert_eq!(text.matches("\ntasks_failed_total{").count(), 201);
     assert!(text.contains("tasks_failed_total{account=\"*\",capability=\"*\"} 3000\n"), "{text}");
@@ -188,4 +190,39 @@ fn the_report_of_stopped_schedules_leaves_the_counters_alone_and_gives_a_hint() 
     let text = scrape(monitor);
     assert!(text.contains("tasks_failed_total{account=\"A\",capability=\"c\"} 5\n"), "{text}");
     assert!(text.contains("task_schedules_stopped{account=\"A\",capability=\"c\"} 63"), "{text}");
+}
+
+/// The numbers of the consumers that have series after each survey. `lag` gets the survey and the number.
+fn chosen_consumers(surveys: u64, lag: impl Fn(u64, u64) -> u64) -> Vec<BTreeSet<u64>> {
+    let (monitor, start) = (Arc::new(QueueMonitor::default()), Instant::now());
+    let survey = |now| {
+        let mut census = Census::default();
+        for number in 0..1000 {
+            let mut report = LagReport::default();
+            (report.names[2], report.lag.undelivered) = (number.to_string().into(), lag(now, number));
+            census.consumers.push(report);
+        }
+        monitor.record(census, start + Duration::from_secs(now));
+        let text = scrape(Arc::clone(&monitor));
+        let lines = text.lines().filter(|line| line.starts_with("consumer_pending_messages{"));
+        lines.map(|line| line.rsplit('"').nth(1).unwrap().parse().unwrap()).collect()
+    };
+    (0..surveys).map(survey).collect()
+}
+
+#[test]
+fn a_lagging_consumer_takes_the_series_of_the_one_that_is_idle_longest() {
+    let busy = |now, number| match now {
+        0 => number < 200,
+        1 => number < 200 && number != 7,
+        _ => number == 999,
+    };
+    let chosen = chosen_consumers(3, |now, number| busy(now, number).into());
+    assert_eq!(chosen[2], (0..200).filter(|&number| number != 7).chain([999]).collect());
+}
+
+#[test]
+fn busy_consumers_keep_their_series_except_for_the_places_of_those_furthest_behind() {
+    let chosen = chosen_consumers(2, |now, number| if now == 0 { 1000 - number } else { 1 + number });
+    assert_eq!(chosen, [(0..200).collect(), (33..200).chain(967..1000).collect()]);
 }
