@@ -1,4 +1,4 @@
-# Each alert sees two instances, one on each side of its threshold, and must fire only for "bad".
+# Each alert sees series on both sides of each threshold, and must fire only for those beyond it.
 rule_files: [alerts.yml]
 evaluation_interval: 5m
 tests:
@@ -25,28 +25,28 @@ tests:
   - interval: 30s
     input_series:
       - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="good",le="0.001"}', values: '0+951x80'}
-      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="bad",le="0.001"}', values: '0+949x80'}
-      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="good",le="0.01"}', values: '0+1000x80'}
-      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="bad",le="0.01"}', values: '0+1000x80'}
-      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="good",le="+Inf"}', values: '0+1000x80'}
-      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="bad",le="+Inf"}', values: '0+1000x80'}
-    promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="RingboltLatencyP95",alertstate="firing"})
-        eval_time: 40m
-        exp_samples: [{labels: '{instance="bad"}', value: 1}]
-
-  - interval: 30s
-    input_series:
       - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="good",le="0.005"}', values: '0+991x80'}
-      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="bad",le="0.005"}', values: '0+989x80'}
       - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="good",le="0.01"}', values: '0+1000x80'}
-      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="bad",le="0.01"}', values: '0+1000x80'}
       - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="good",le="+Inf"}', values: '0+1000x80'}
-      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="bad",le="+Inf"}', values: '0+1000x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="p95",le="0.001"}', values: '0+949x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="p95",le="0.005"}', values: '0+991x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="p95",le="0.01"}', values: '0+1000x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="p95",le="+Inf"}', values: '0+1000x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="p99",le="0.001"}', values: '0+951x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="p99",le="0.005"}', values: '0+989x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="p99",le="0.01"}', values: '0+1000x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="p99",le="+Inf"}', values: '0+1000x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="both",le="0.001"}', values: '0+949x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="both",le="0.005"}', values: '0+989x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="both",le="0.01"}', values: '0+1000x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="both",le="+Inf"}', values: '0+1000x80'}
     promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="RingboltLatencyP99",alertstate="firing"})
+      - expr: count by (instance, severity) (ALERTS{alertname="RingboltLatency",alertstate="firing"})
         eval_time: 40m
-        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+        exp_samples:
+          - {labels: '{instance="p95",severity="warning"}', value: 1}
+          - {labels: '{instance="p99",severity="critical"}', value: 1}
+          - {labels: '{instance="both",severity="critical"}', value: 1}
 
   - interval: 30s
     input_series:
@@ -75,44 +75,36 @@ tests:
         eval_time: 40m
         exp_samples: [{labels: '{instance="bad"}', value: 1}]
 
+  # The name of an instance is its drops in 10,000 messages.
   - interval: 30s
     input_series:
-      - {series: 'ringbolt_messages_dropped_total{instance="good"}', values: '0+9x80'}
-      - {series: 'ringbolt_messages_dropped_total{instance="bad"}', values: '0+11x80'}
-      - {series: 'ringbolt_messages_in_total{instance="good"}', values: '0+10000x80'}
-      - {series: 'ringbolt_messages_in_total{instance="bad"}', values: '0+10000x80'}
-      - {series: 'ringbolt_messages_out_total{instance="good"}', values: '0+0x80'}
-      - {series: 'ringbolt_messages_out_total{instance="bad"}', values: '0+0x80'}
+      - {series: 'ringbolt_messages_dropped_total{instance="9"}', values: '0+9x80'}
+      - {series: 'ringbolt_messages_in_total{instance="9"}', values: '0+10000x80'}
+      - {series: 'ringbolt_messages_out_total{instance="9"}', values: '0+0x80'}
+      - {series: 'ringbolt_messages_dropped_total{instance="11"}', values: '0+11x80'}
+      - {series: 'ringbolt_messages_in_total{instance="11"}', values: '0+10000x80'}
+      - {series: 'ringbolt_messages_out_total{instance="11"}', values: '0+0x80'}
+      - {series: 'ringbolt_messages_dropped_total{instance="99"}', values: '0+99x80'}
+      - {series: 'ringbolt_messages_in_total{instance="99"}', values: '0+100x80'}
+      - {series: 'ringbolt_messages_out_total{instance="99"}', values: '0+10000x80'}
+      - {series: 'ringbolt_messages_dropped_total{instance="101"}', values: '0+101x80'}
+      - {series: 'ringbolt_messages_in_total{instance="101"}', values: '0+100x80'}
+      - {series: 'ringbolt_messages_out_total{instance="101"}', values: '0+10000x80'}
+      - {series: 'ringbolt_messages_dropped_total{instance="499"}', values: '0+499x80'}
+      - {series: 'ringbolt_messages_in_total{instance="499"}', values: '0+10000x80'}
+      - {series: 'ringbolt_messages_out_total{instance="499"}', values: '0+0x80'}
+      - {series: 'ringbolt_messages_dropped_total{instance="501"}', values: '0+501x80'}
+      - {series: 'ringbolt_messages_in_total{instance="501"}', values: '0+10000x80'}
+      - {series: 'ringbolt_messages_out_total{instance="501"}', values: '0+0x80'}
     promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="RingboltDrops",alertstate="firing"})
+      - expr: count by (instance, severity) (ALERTS{alertname="RingboltDrops",alertstate="firing"})
         eval_time: 40m
-        exp_samples: [{labels: '{instance="bad"}', value: 1}]
-
-  - interval: 30s
-    input_series:
-      - {series: 'ringbolt_messages_dropped_total{instance="good"}', values: '0+99x80'}
-      - {series: 'ringbolt_messages_dropped_total{instance="bad"}', values: '0+101x80'}
-      - {series: 'ringbolt_messages_in_total{instance="good"}', values: '0+100x80'}
-      - {series: 'ringbolt_messages_in_total{instance="bad"}', values: '0+100x80'}
-      - {series: 'ringbolt_messages_out_total{instance="good"}', values: '0+10000x80'}
-      - {series: 'ringbolt_messages_out_total{instance="bad"}', values: '0+10000x80'}
-    promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="RingboltDropsHigh",alertstate="firing"})
-        eval_time: 40m
-        exp_samples: [{labels: '{instance="bad"}', value: 1}]
-
-  - interval: 30s
-    input_series:
-      - {series: 'ringbolt_messages_dropped_total{instance="good"}', values: '0+499x80'}
-      - {series: 'ringbolt_messages_dropped_total{instance="bad"}', values: '0+501x80'}
-      - {series: 'ringbolt_messages_in_total{instance="good"}', values: '0+10000x80'}
-      - {series: 'ringbolt_messages_in_total{instance="bad"}', values: '0+10000x80'}
-      - {series: 'ringbolt_messages_out_total{instance="good"}', values: '0+0x80'}
-      - {series: 'ringbolt_messages_out_total{instance="bad"}', values: '0+0x80'}
-    promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="RingboltDropsCritical",alertstate="firing"})
-        eval_time: 40m
-        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+        exp_samples:
+          - {labels: '{instance="11",severity="info"}', value: 1}
+          - {labels: '{instance="99",severity="info"}', value: 1}
+          - {labels: '{instance="101",severity="warning"}', value: 1}
+          - {labels: '{instance="499",severity="warning"}', value: 1}
+          - {labels: '{instance="501",severity="critical"}', value: 1}
 
   - interval: 30s
     input_series:
@@ -277,6 +269,76 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="RingboltConnectionsLimited",alertstate="firing"})
         eval_time: 40m
         exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_consumer_pending_messages{consumer="few"}', values: '1000+0x80'}
+      - {series: 'ringbolt_consumer_oldest_unacknowledged_seconds{consumer="few"}', values: '61+0x80'}
+      - {series: 'ringbolt_consumer_paused{consumer="few"}', values: '0+0x80'}
+      - {series: 'ringbolt_consumer_pending_messages{consumer="fast"}', values: '1001+0x80'}
+      - {series: 'ringbolt_consumer_oldest_unacknowledged_seconds{consumer="fast"}', values: '60+0x80'}
+      - {series: 'ringbolt_consumer_paused{consumer="fast"}', values: '0+0x80'}
+      - {series: 'ringbolt_consumer_pending_messages{consumer="paused"}', values: '1001+0x80'}
+      - {series: 'ringbolt_consumer_oldest_unacknowledged_seconds{consumer="paused"}', values: '61+0x80'}
+      - {series: 'ringbolt_consumer_paused{consumer="paused"}', values: '1+0x80'}
+      - {series: 'ringbolt_consumer_pending_messages{consumer="bad"}', values: '1001+0x80'}
+      - {series: 'ringbolt_consumer_oldest_unacknowledged_seconds{consumer="bad"}', values: '61+0x80'}
+      - {series: 'ringbolt_consumer_paused{consumer="bad"}', values: '0+0x80'}
+      - {series: 'ringbolt_consumer_pending_messages{consumer="moved",instance="old"}', values: '1001+0x77 stale'}
+      - {series: 'ringbolt_consumer_oldest_unacknowledged_seconds{consumer="moved",instance="old"}', values: '61+0x77 stale'}
+      - {series: 'ringbolt_consumer_pending_messages{consumer="moved",instance="new"}', values: '_x78 1001+0x2'}
+      - {series: 'ringbolt_consumer_oldest_unacknowledged_seconds{consumer="moved",instance="new"}', values: '_x78 61+0x2'}
+    promql_expr_test:
+      - expr: count by (consumer) (ALERTS{alertname="RingboltConsumerBehind",alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{consumer="bad"}', value: 1}
+          - {labels: '{consumer="moved"}', value: 1}
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_stream_publish_seconds_bucket{instance="good",le="0.1"}', values: '0+901x80'}
+      - {series: 'ringbolt_stream_publish_seconds_bucket{instance="good",le="0.25"}', values: '0+1000x80'}
+      - {series: 'ringbolt_stream_publish_seconds_bucket{instance="good",le="+Inf"}', values: '0+1000x80'}
+      - {series: 'ringbolt_stream_publish_seconds_bucket{instance="bad",le="0.1"}', values: '0+899x80'}
+      - {series: 'ringbolt_stream_publish_seconds_bucket{instance="bad",le="0.25"}', values: '0+1000x80'}
+      - {series: 'ringbolt_stream_publish_seconds_bucket{instance="bad",le="+Inf"}', values: '0+1000x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltPublishesSlow",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_stream_bytes{instance="good",shard="0",reason="file"}', values: '40+0x80'}
+      - {series: 'ringbolt_stream_bytes{instance="good",shard="1",reason="file"}', values: '39+0x80'}
+      - {series: 'ringbolt_stream_bytes{instance="good",shard="0",reason="memory"}', values: '40+0x80'}
+      - {series: 'ringbolt_store_limit_bytes{instance="good",reason="file"}', values: '100+0x80'}
+      - {series: 'ringbolt_stream_bytes{instance="bad",shard="0",reason="file"}', values: '40+0x80'}
+      - {series: 'ringbolt_stream_bytes{instance="bad",shard="1",reason="file"}', values: '41+0x80'}
+      - {series: 'ringbolt_stream_bytes{instance="bad",shard="0",reason="memory"}', values: '40+0x80'}
+      - {series: 'ringbolt_store_limit_bytes{instance="bad",reason="file"}', values: '100+0x80'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RingboltStoreNearlyFull",alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+
+  - interval: 30s
+    input_series:
+      - {series: 'ringbolt_stream_stored_bytes{stream="good"}', values: '79+0x80'}
+      - {series: 'ringbolt_stream_limit_bytes{stream="good",discard="new"}', values: '100+0x80'}
+      - {series: 'ringbolt_stream_stored_bytes{stream="ring"}', values: '100+0x80'}
+      - {series: 'ringbolt_stream_limit_bytes{stream="ring",discard="old"}', values: '100+0x80'}
+      - {series: 'ringbolt_stream_stored_bytes{stream="bytes"}', values: '81+0x80'}
+      - {series: 'ringbolt_stream_limit_bytes{stream="bytes",discard="new"}', values: '100+0x80'}
+      - {series: 'ringbolt_stream_stored_messages{stream="messages"}', values: '81+0x80'}
+      - {series: 'ringbolt_stream_limit_messages{stream="messages",discard="new"}', values: '100+0x80'}
+    promql_expr_test:
+      - expr: count by (stream) (ALERTS{alertname="RingboltStreamNearlyFull",alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{stream="bytes"}', value: 1}
+          - {labels: '{stream="messages"}', value: 1}
 
   - interval: 30s
     input_series:

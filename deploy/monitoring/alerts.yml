@@ -17,6 +17,18 @@ groups:
           sum by (job, instance) (ringbolt_memory_bytes)
           / sum by (job, instance) (ringbolt_memory_limit_bytes)
 
+      - record: instance_lane:ringbolt_delivery_latency_seconds:p95_rate2m
+        expr: |
+          histogram_quantile(0.95, sum by (job, instance, lane, le) (
+            rate(ringbolt_delivery_latency_seconds_bucket{lane!~"low|background"}[2m])
+          ))
+
+      - record: instance_lane:ringbolt_delivery_latency_seconds:p99_rate2m
+        expr: |
+          histogram_quantile(0.99, sum by (job, instance, lane, le) (
+            rate(ringbolt_delivery_latency_seconds_bucket{lane!~"low|background"}[2m])
+          ))
+
       - alert: RingboltDown
         expr: up == 0 and on (job, instance) last_over_time(ringbolt_build_info[1d])
         for: 1m
@@ -33,26 +45,21 @@ groups:
           summary: "{{ $labels.instance }} has a shard that makes no progress"
           runbook: docs/operating/troubleshooting.md#a-shard-stalls
 
-      - alert: RingboltLatencyP95
+      # The worse of two limits that has been exceeded for 30 s. A `for` would start again with each change
+      # of severity, and never end while the latency is near the higher limit.
+      - alert: RingboltLatency
         expr: |
-          histogram_quantile(0.95, sum by (job, instance, lane, le) (
-            rate(ringbolt_delivery_latency_seconds_bucket{lane!~"low|background"}[2m])
-          )) > 0.001
-        for: 30s
-        labels: {severity: warning}
+          label_replace(
+            min_over_time(instance_lane:ringbolt_delivery_latency_seconds:p99_rate2m[35s]) > 0.005,
+            "severity", "critical", "", ""
+          ) or ignoring (severity) label_replace(
+            min_over_time(instance_lane:ringbolt_delivery_latency_seconds:p95_rate2m[35s]) > 0.001,
+            "severity", "warning", "", ""
+          )
         annotations:
-          summary: "{{ $labels.instance }} has a p95 latency above 1 ms in lane {{ $labels.lane }}"
-          runbook: docs/operating/troubleshooting.md#latency-is-high
-
-      - alert: RingboltLatencyP99
-        expr: |
-          histogram_quantile(0.99, sum by (job, instance, lane, le) (
-            rate(ringbolt_delivery_latency_seconds_bucket{lane!~"low|background"}[2m])
-          )) > 0.005
-        for: 30s
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} has a p99 latency above 5 ms in lane {{ $labels.lane }}"
+          summary: >-
+            {{ $labels.instance }} has a {{ if eq $labels.severity "critical" }}p99{{ else }}p95{{ end }}
+            latency of {{ $value | humanizeDuration }} in lane {{ $labels.lane }}
           runbook: docs/operating/troubleshooting.md#latency-is-high
 
       - alert: RingboltShardBusy
@@ -78,28 +85,13 @@ groups:
           summary: "{{ $labels.instance }} stalled for over 1 s in 5 minutes ({{ $labels.cause }})"
           runbook: docs/operating/troubleshooting.md#a-shard-stalls
 
+      # The highest of three limits that has been exceeded for 2 minutes.
       - alert: RingboltDrops
-        expr: instance:ringbolt_messages_dropped:ratio_rate5m > 0.001
-        for: 2m
-        labels: {severity: info}
+        expr: min_over_time(instance:ringbolt_messages_dropped:ratio_rate5m[2m5s]) > 0.001
+        labels:
+          severity: "{{ if gt $value 0.05 }}critical{{ else if gt $value 0.01 }}warning{{ else }}info{{ end }}"
         annotations:
-          summary: "{{ $labels.instance }} drops over 0.1% of its messages"
-          runbook: docs/operating/troubleshooting.md#messages-are-missing
-
-      - alert: RingboltDropsHigh
-        expr: instance:ringbolt_messages_dropped:ratio_rate5m > 0.01
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} drops over 1% of its messages"
-          runbook: docs/operating/troubleshooting.md#messages-are-missing
-
-      - alert: RingboltDropsCritical
-        expr: instance:ringbolt_messages_dropped:ratio_rate5m > 0.05
-        for: 2m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }} drops over 5% of its messages"
+          summary: "{{ $labels.instance }} drops {{ $value | humanizePercentage }} of its messages"
           runbook: docs/operating/troubleshooting.md#messages-are-missing
 
       - alert: RingboltSlowConsumer
@@ -287,6 +279,62 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejects connections by rate or address"
           runbook: docs/operating/troubleshooting.md#clients-cannot-connect-or-are-disconnected
+
+      # A fast consumer is often 1000 messages behind, but not a minute. The series move with the leader.
+      - alert: RingboltConsumerBehind
+        expr: |
+          max without (instance) (
+            ringbolt_consumer_pending_messages > 1000
+              and ringbolt_consumer_oldest_unacknowledged_seconds > 60
+              unless ringbolt_consumer_paused == 1
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Consumer {{ $labels.consumer | printf "%q" }} of stream {{ $labels.stream | printf "%q" }} in
+            account {{ $labels.account }} is {{ $value | printf "%.0f" }} messages behind
+          runbook: docs/operating/troubleshooting.md#a-consumer-is-behind
+
+      - alert: RingboltPublishesSlow
+        expr: |
+          histogram_quantile(0.9, sum by (job, instance, replicated, le) (
+            rate(ringbolt_stream_publish_seconds_bucket[2m])
+          )) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} takes over 100 ms to acknowledge 10% of the publishes to its
+            {{ if eq $labels.replicated "false" }}un{{ end }}replicated streams
+          runbook: docs/operating/troubleshooting.md#publishes-are-slow
+
+      - alert: RingboltStoreNearlyFull
+        expr: sum without (shard) (ringbolt_stream_bytes) / ringbolt_store_limit_bytes > 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit for
+            {{ $labels.reason }} streams
+          runbook: docs/operating/troubleshooting.md#a-store-or-a-stream-fills-up
+
+      # A stream that removes old messages is meant to be at its limit. DEAD_LETTERS has its own alert.
+      - alert: RingboltStreamNearlyFull
+        expr: |
+          max without (instance) (
+            ringbolt_stream_stored_bytes{stream!="DEAD_LETTERS"}
+              / ignoring (discard) ringbolt_stream_limit_bytes{discard="new"} > 0.8
+            or ringbolt_stream_stored_messages{stream!="DEAD_LETTERS"}
+              / ignoring (discard) ringbolt_stream_limit_messages{discard="new"} > 0.8
+          )
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Stream {{ $labels.stream | printf "%q" }} in account {{ $labels.account }} is at
+            {{ $value | humanizePercentage }} of a limit, at which it refuses messages
+          runbook: docs/operating/troubleshooting.md#a-store-or-a-stream-fills-up
 
       - alert: RingboltDiskFull
         expr: sum by (job, instance) (ringbolt_stream_volumes_full) > 0

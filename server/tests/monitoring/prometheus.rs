@@ -1,5 +1,6 @@
 //! Checks `/metrics` and the files in `deploy/monitoring` with promtool and Prometheus.
 
+use super::streams::{create_consumer, create_stream, fill, publish_slowly};
 use super::tasks::{send, start};
 use super::waiting_tasks::{CAUSES, Scene};
 use crate::harness::http;
@@ -8,7 +9,7 @@ use crate::harness::server::{Running, Server, await_some, scratch};
 use crate::replication::support::{Cluster, await_replicas};
 use ringbolt_needs::needs;
 use ringbolt_testkit::tool;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::Path;
@@ -113,13 +114,13 @@ impl Prometheus {
         Prometheus { _process: process, address }
     }
 
-    /// The firing alerts that name a capability or a queue, each with that name.
-    fn alerts(&self) -> BTreeSet<String> {
+    /// The firing alerts that have one of these labels, each with its value.
+    fn alerts(&self, labels: &[&str]) -> BTreeSet<String> {
         let response = http::get(&self.address, "/api/v1/alerts").json();
         let alerts = response["data"]["alerts"].as_array().expect("alerts").iter();
         let describe = |alert: &Value| {
             let label = |name: &str| alert["labels"][name].as_str();
-            Some(format!("{} {}", label("alertname")?, label("capability").or(label("queue"))?))
+            Some(format!("{} {}", label("alertname")?, labels.iter().find_map(|name| label(name))?))
         };
         alerts.filter(|alert| alert["state"] == "firing").filter_map(describe).collect()
     }
@@ -157,11 +158,9 @@ fn every_dashboard_query_returns_data_from_a_loaded_cluster() {
     let targets = [0, 1, 2].map(|node| &cluster.node(node).admin);
     let prometheus = Prometheus::start(&program, folder.path(), &targets, &read("alerts.yml"));
     let mut clients = [0, 1, 2].map(|node| Nats::connect(cluster.node(node), ""));
-    await_some("the stream", || {
-        let config = r#"{"name":"ORDERS","subjects":["orders"],"num_replicas":3}"#;
-        clients[0].try_api("STREAM.CREATE.ORDERS", config).filter(|reply| reply["error"].is_null())
-    });
-    await_replicas(&mut clients[0], "ORDERS", 3);
+    create_stream(&mut clients[0], "orders", json!({ "num_replicas": 3 }));
+    create_consumer(&mut clients[0], "orders", "c");
+    await_replicas(&mut clients[0], "orders", 3);
     clients.iter_mut().for_each(|client| client.subscribe("orders"));
     clients[0].subscribe("jobs workers;ack");
     clients[0].subscribe("$TASK.job.ocr task-ocr;ack;durable;task;slots=1000");
@@ -230,7 +229,7 @@ fn tasks_that_need_a_person_fire_alerts_and_expected_waiting_fires_none() {
     for alert in &expected {
         await_some(alert, || {
             scenes.iter_mut().for_each(Scene::work);
-            fired.extend(prometheus.alerts());
+            fired.extend(prometheus.alerts(&["capability", "queue"]));
             fired.contains(alert).then_some(())
         });
     }
@@ -241,4 +240,38 @@ fn tasks_that_need_a_person_fire_alerts_and_expected_waiting_fires_none() {
         let query = recipe.lines().next().expect("a line").replace("summarize", capability);
         assert_eq!(prometheus.query(&query), [slots], "{capability}");
     }
+}
+
+#[needs(prometheus)]
+#[test]
+fn a_lagging_consumer_a_filling_store_and_slow_replication_each_fire_an_alert() {
+    let program = tool("prometheus");
+    let (cluster, folder) = (Cluster::start(3, "ringbolt { streams_file_bytes_max: 1000000 }"), scratch());
+    let mut rules = read("alerts.yml").replace("_seconds > 60", "_seconds > 1");
+    rules = rules.replace("for: 5m", "for: 1s").replace("for: 1m", "for: 1s");
+    let targets = [0, 1, 2].map(|node| &cluster.node(node).admin);
+    let prometheus = Prometheus::start(&program, folder.path(), &targets, &rules);
+    let mut client = Nats::connect(cluster.node(0), "");
+    for name in ["lagging", "slow"] {
+        create_stream(&mut client, name, json!({ "num_replicas": 3, "storage": "memory" }));
+        create_consumer(&mut client, name, name);
+    }
+    create_stream(&mut client, "large", json!({ "max_bytes": 900_000, "discard": "new" }));
+    // A loaded test machine rightly fires the alerts on latency and CPUs, which have none of these labels.
+    let alerts = || {
+        let mut alerts = prometheus.alerts(&["consumer", "stream", "reason"]);
+        alerts.retain(|alert| !alert.starts_with("RingboltNodeUnhealthy"));
+        alerts
+    };
+    await_some("both consumers", || (prometheus.query("ringbolt_consumer_paused").len() == 2).then_some(()));
+    assert_eq!(alerts(), BTreeSet::new());
+    await_some("slow publishes", || {
+        publish_slowly(&cluster, &mut client, "slow");
+        prometheus.alerts(&["replicated"]).contains("RingboltPublishesSlow true").then_some(())
+    });
+    fill(&mut client, "lagging", 4321);
+    client.request("large", &"x".repeat(850_000));
+    let expected =
+        ["RingboltConsumerBehind lagging", "RingboltStoreNearlyFull file", "RingboltStreamNearlyFull large"];
+    await_some("the alerts", || alerts().iter().eq(expected).then_some(()));
 }
