@@ -36,6 +36,8 @@ tests:
       - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="p99",le="0.005"}', values: '0+989x80'}
       - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="p99",le="0.01"}', values: '0+1000x80'}
       - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="p99",le="+Inf"}', values: '0+1000x80'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="just started",le="0.01"}', values: '_x77 0+1000x3'}
+      - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="just started",le="+Inf"}', values: '_x77 0+1000x3'}
       - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="both",le="0.001"}', values: '0+949x80'}
       - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="both",le="0.005"}', values: '0+989x80'}
       - {series: 'ringbolt_delivery_latency_seconds_bucket{instance="both",le="0.01"}', values: '0+1000x80'}
@@ -93,6 +95,9 @@ tests:
       - {series: 'ringbolt_messages_dropped_total{instance="499"}', values: '0+499x80'}
       - {series: 'ringbolt_messages_in_total{instance="499"}', values: '0+10000x80'}
       - {series: 'ringbolt_messages_out_total{instance="499"}', values: '0+0x80'}
+      - {series: 'ringbolt_messages_dropped_total{instance="just started"}', values: '_x77 0+501x3'}
+      - {series: 'ringbolt_messages_in_total{instance="just started"}', values: '_x77 0+10000x3'}
+      - {series: 'ringbolt_messages_out_total{instance="just started"}', values: '_x77 0+0x3'}
       - {series: 'ringbolt_messages_dropped_total{instance="501"}', values: '0+501x80'}
       - {series: 'ringbolt_messages_in_total{instance="501"}', values: '0+10000x80'}
       - {series: 'ringbolt_messages_out_total{instance="501"}', values: '0+0x80'}

@@ -50,10 +50,12 @@ groups:
       - alert: RingboltLatency
         expr: |
           label_replace(
-            min_over_time(instance_lane:ringbolt_delivery_latency_seconds:p99_rate2m[35s]) > 0.005,
+            min_over_time(instance_lane:ringbolt_delivery_latency_seconds:p99_rate2m[35s]) > 0.005
+              and instance_lane:ringbolt_delivery_latency_seconds:p99_rate2m offset 30s > 0.005,
             "severity", "critical", "", ""
           ) or ignoring (severity) label_replace(
-            min_over_time(instance_lane:ringbolt_delivery_latency_seconds:p95_rate2m[35s]) > 0.001,
+            min_over_time(instance_lane:ringbolt_delivery_latency_seconds:p95_rate2m[35s]) > 0.001
+              and instance_lane:ringbolt_delivery_latency_seconds:p95_rate2m offset 30s > 0.001,
             "severity", "warning", "", ""
           )
         annotations:
@@ -87,7 +89,9 @@ groups:
 
       # The highest of three limits that has been exceeded for 2 minutes.
       - alert: RingboltDrops
-        expr: min_over_time(instance:ringbolt_messages_dropped:ratio_rate5m[2m5s]) > 0.001
+        expr: |
+          min_over_time(instance:ringbolt_messages_dropped:ratio_rate5m[2m5s]) > 0.001
+            and instance:ringbolt_messages_dropped:ratio_rate5m offset 2m > 0.001
         labels:
           severity: "{{ if gt $value 0.05 }}critical{{ else if gt $value 0.01 }}warning{{ else }}info{{ end }}"
         annotations:

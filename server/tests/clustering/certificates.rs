@@ -139,6 +139,17 @@ fn clients_leaf_nodes_and_gateways_get_the_name_in_the_certificate() {
     assert_eq!(http::get(&new.admin, "/varz").json()["gateway"]["advertise"], "bus-4.invalid:7222");
 }
 
+/// Native clients have no setting of their own, and verify an address under the name that they were given.
+#[test]
+fn native_clients_keep_the_address_if_the_name_is_overridden() {
+    let hosts = Hosts::new(220);
+    hosts.authority.issue("bus-4", "bus-4.invalid");
+    let node = hosts.start(4, &[4], "--nats-advertise public.invalid:4222");
+    let mut route = hosts.authority.secure(from(1, &hosts.route(4)), "bus-1", "bus-4.invalid");
+    let announced = ask(&mut route, "", "\r\n");
+    assert!(announced.contains(&node.native), "{announced}");
+}
+
 #[test]
 fn links_are_dialled_with_the_valid_certificate_after_an_expired_one_has_replaced_it() {
     let (authority, host) = (Authority::new(), private_host(200));

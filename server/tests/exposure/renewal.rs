@@ -75,7 +75,7 @@ fn the_log_and_the_metric_cover_intermediates_and_authorities() {
     {
         let root = Authority::under(None, of_root);
         let below = Authority::under(Some(&root), of_below);
-        root.write("localhost", &(below.read("localhost") + &below.read("ca")));
+        root.write("localhost", &(below.read("localhost") + &below.read("ca") + &unrelated.read("ca")));
         root.write("ca", &(root.read("ca") + &unrelated.read("ca")));
         let [own, ca, log] = ["localhost", "ca", "log"].map(|file| root.path(file));
         let tls = format!("tls {{ cert_file: {own:?}, key_file: {own:?}, ca_file: {ca:?} }}");

@@ -64,7 +64,11 @@ impl Bound {
             |text: Option<&String>| Some(crate::config::LinkUrl::parse(text?, 0).ok()?.url.endpoint);
         let own_name = OwnName::new(config, acceptors);
         let endpoints = |listener, advertised: Option<Endpoint>, bound: SocketAddr| {
-            let tls = acceptors.tls_config(listener).filter(|_| advertised.is_none());
+            // The native listener has no such setting, and the same clients may be unable to resolve the
+            // name.
+            let is_overridden =
+                advertised.is_some() || listener == Listener::Native && config.nats_advertise.is_some();
+            let tls = acceptors.tls_config(listener).filter(|_| !is_overridden);
             // A certificate may have only the name, so a client that reconnects must not get the address.
             let name = config.listener_names.get(&listener).filter(|_| !bound.ip().is_unspecified());
             let named = name.map(|host| Endpoint { host: host.clone(), port: bound.port() });

@@ -15,11 +15,14 @@ use crate::streams::host::ShardHost;
 use ringbolt_protocol::headers;
 use ringbolt_streams::own_api::{Answer, Call, ConsumerInfo};
 use ringbolt_streams::task_protocol::{
-    Denied, JOBS, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, TRIAL, is_capability, queue_stream,
+    Denied, JOBS, OUTPUT_PATTERN, SCHEDULE_PATTERN, STREAM, TRIAL, is_capability,
 };
 use ringbolt_streams::{Host, Incident, Incoming, Outgoing, Response, Streams};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+/// A worker waits so long for the setup of a queue that exists. The setup's requests may be lost with a
+/// leader, and the worker must claim its jobs before the next leader gives them to another.
+const JOIN_PATIENCE_NANOS: u64 = 500_000_000;
 /// Limit on the queues of one account that are set up at a time.
 const SETUPS_MAX: usize = 1024;
 /// Held requests may take this fraction of the shard's memory.
@@ -74,6 +77,8 @@ struct PendingQueue {
 pub struct TaskIntake {
     queues: BTreeMap<QueueKey, PendingQueue>,
     timers: BTreeSet<(Nanos, QueueKey)>,
+    /// When the workers that wait for each of these queues join in any case, earliest first.
+    admissions: VecDeque<(Nanos, QueueKey)>,
     actions: VecDeque<Action>,
     /// The memory of the requests in `queues`.
     bytes: usize,
@@ -86,7 +91,8 @@ fn overloaded() -> Failure {
 impl TaskIntake {
     #[inline]
     pub fn due(&self) -> Option<Nanos> {
-        if self.actions.is_empty() { self.timers.first().map(|(at, _)| *at) } else { Some(Nanos(0)) }
+        let timers = self.timers.first().into_iter().chain(self.admissions.front());
+        if self.actions.is_empty() { timers.map(|(at, _)| *at).min() } else { Some(Nanos(0)) }
     }
 
     /// Returns false if the request is for the engine now. Otherwise it is held or has been answered.
@@ -243,9 +249,7 @@ impl TaskIntake {
         let Some(sender) = host.clients.get(join.client).map(Client::sender) else { return };
         let capability = &join.pattern[JOBS.len()..];
         let key = (sender.account, capability.to_owned());
-        let account = host.bus.accounts.name(sender.account);
-        let exists = has_streams(account, capability, streams);
-        let is_queue = exists && streams.stores(account, &queue_stream(capability), &join.pattern);
+        let exists = has_streams(host.bus.accounts.name(sender.account), capability, streams);
         let verdict = if !sender.may_work_on(capability, host.turn) {
             Err(format!("a deny rule keeps this user from tasks: allow it to subscribe to {}", join.pattern))
         } else if exists && streams.lacks_metadata_leader() {
@@ -253,12 +257,12 @@ impl TaskIntake {
             Ok(())
         } else if let Err(failure) = self.prepare(&key, true, host) {
             if exists { Ok(()) } else { Err(failure.description) }
-        } else if is_queue && streams.node_id().is_some() {
-            // The setup's requests may be lost with a leader. A worker that waited for their repeat could not
-            // claim its jobs before the next leader gives them to another.
-            Ok(())
         } else {
-            return self.queues.get_mut(&key).expect("the queue is being set up").joins.push(join);
+            self.queues.get_mut(&key).expect("the queue is being set up").joins.push(join);
+            if exists && streams.node_id().is_some() {
+                self.admissions.push_back((Nanos(host.turn.now.0 + JOIN_PATIENCE_NANOS), key));
+            }
+            return;
         };
         self.actions.push_back(Action::Join(Box::new(join), verdict));
     }
@@ -323,6 +327,11 @@ impl TaskIntake {
             if let Some(pause_nanos) = self.advance(&key, streams, host) {
                 self.timers.insert((Nanos(host.turn.now.0 + pause_nanos), key));
             }
+        } else if self.admissions.front().is_some_and(|(at, _)| *at <= host.turn.now) {
+            let (_, key) = self.admissions.pop_front().expect("there is a first");
+            host.turn.charge(MEMBER_STEPS);
+            let joins = self.queues.get_mut(&key).into_iter().flat_map(|queue| queue.joins.drain(..));
+            self.actions.extend(joins.map(|join| Action::Join(join.into(), Ok(()))));
         } else {
             return false;
         }

@@ -324,8 +324,10 @@ pub fn marked_creation(request: &Incoming<'_>, host: &mut ShardHost<'_, '_>) -> 
     read_creation(payload).filter(holds_records)?;
     // The request stays as it is otherwise, so that the engine can refuse its unknown members.
     let mut config: serde_json::Value = serde_json::from_slice(payload).ok()?;
-    config["metadata"][SCOPE_KEY] = "cluster".into();
-    Some(config.to_string())
+    (config["metadata"].is_null() || config["metadata"].is_object()).then(|| {
+        config["metadata"][SCOPE_KEY] = "cluster".into();
+        config.to_string()
+    })
 }
 
 /// Whether a stream with this configuration can hold the records of tasks.

@@ -226,3 +226,19 @@ fn busy_consumers_keep_their_series_except_for_the_places_of_those_furthest_behi
     let chosen = chosen_consumers(2, |now, number| if now == 0 { 1000 - number } else { 1 + number });
     assert_eq!(chosen, [(0..200).collect(), (33..200).chain(967..1000).collect()]);
 }
+
+#[test]
+fn the_series_of_streams_and_consumers_end_when_a_survey_fails() {
+    let monitor = Arc::new(QueueMonitor::default());
+    let mut census = Census::default();
+    census.consumers.push(LagReport::default());
+    census.streams.push(Default::default());
+    monitor.record(census, Instant::now());
+    let has_series = || {
+        let text = scrape(Arc::clone(&monitor));
+        ["\nconsumer_pending_messages{", "\nstream_stored_bytes{"].map(|name| text.contains(name))
+    };
+    assert_eq!(has_series(), [true; 2]);
+    monitor.forget();
+    assert_eq!(has_series(), [false; 2]);
+}

@@ -55,13 +55,17 @@ impl Lifetimes {
     }
 
     /// The earliest expiry of anything that is needed. A CA that had already expired counts only if it has
-    /// signed an own chain, or if there is no other.
+    /// signed an own chain, or if there is no other. Such a part of a chain counts only if it has signed the
+    /// first certificate, because a client may reach a valid root before the rest.
     pub fn not_after(&self) -> Option<i64> {
+        let is_issuer = |one: &Lifetime| self.own.iter().any(|own| own.is_first && own.issuer == one.subject);
+        let own =
+            self.own.iter().filter(|one| one.is_first || one.not_after >= self.read_at || is_issuer(one));
         let has_valid = self.trusted.iter().any(|ca| ca.fault(self.read_at).is_none());
         let is_needed = |ca: &&Lifetime| {
-            ca.not_after >= self.read_at || !has_valid || self.own.iter().any(|own| own.issuer == ca.subject)
+            ca.not_after >= self.read_at || !has_valid || own.clone().any(|own| own.issuer == ca.subject)
         };
-        self.own.iter().chain(self.latest_trusted().filter(is_needed)).map(|one| one.not_after).min()
+        own.clone().chain(self.latest_trusted().filter(is_needed)).map(|one| one.not_after).min()
     }
 
     pub fn warnings(&self) -> impl Iterator<Item = String> {

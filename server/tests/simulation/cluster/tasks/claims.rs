@@ -3,6 +3,7 @@
 use super::fleet::{Fleet, MINUTE, QUEUE};
 use crate::simulation::cluster::world::{Message, SECOND, World, publish};
 use ringbolt_server::sim::cluster::{Host, Socket};
+use serde_json::json;
 
 /// A worker that outlives its connections, and whose handlers run until the test ends them.
 struct Claimant {
@@ -101,6 +102,24 @@ fn a_claim_does_not_wait_for_the_leader_of_the_records() {
         fleet.site.stall(ledger, 3 * SECOND);
         (worker.host, worker.socket) = (queue, join(fleet, queue));
         worker.claim_for(fleet, 2);
+    }
+}
+
+#[test]
+fn a_worker_learns_that_an_existing_queue_cannot_be_used() {
+    for world in World::each(2) {
+        let fleet = &mut Fleet::new(world, 3);
+        fleet.configure(&["Task-Attempts: 1"]);
+        fleet.api(&format!("CONSUMER.DELETE.{QUEUE}.members"), &json!({}));
+        let config = json!({ "durable_name": "members", "ack_policy": "explicit" });
+        fleet.api(
+            &format!("CONSUMER.CREATE.{QUEUE}.members"),
+            &json!({ "stream_name": QUEUE, "config": config }),
+        );
+        let socket = join(fleet, 0);
+        fleet.site.run(SECOND);
+        let heard = fleet.site.text(socket);
+        assert!(heard.contains("belongs to a group with another pattern"), "{heard}");
     }
 }
 
