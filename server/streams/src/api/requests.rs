@@ -2,7 +2,7 @@
 
 use super::backup::FINISH_KIND;
 use super::consumer_control::Control;
-use super::restore::{self, ABORT_KIND, BEGIN_KIND};
+use super::restore::{self, ABORT_KIND, BEGIN_KIND, RESUME_KIND};
 use super::subjects::{Verb, first};
 use crate::base::codes;
 use crate::base::error::{
@@ -224,7 +224,7 @@ impl Call {
     /// Publishes the advisory for a create, an update or a delete.
     pub fn advise_change(&self, turn: &mut Turn<'_>) {
         let (event, action) = match self.verb {
-            _ if self.kind.starts_with(ABORT_KIND) => return,
+            _ if self.kind.starts_with(ABORT_KIND) || self.kind == RESUME_KIND => return,
             _ if self.kind == BEGIN_KIND => {
                 let fields = || json!({ "stream": self.stream, "client": { "acc": self.account } });
                 let subject = format_args!("STREAM.RESTORE_CREATE.{}", self.stream);

@@ -1,6 +1,10 @@
 //! Implements `STREAM.RESTORE` as ordinary changes of the catalogue. A create request creates the stream with
 //! a marker in its metadata. The stream later submits the update that removes the marker, or its own deletion
 //! if the restore fails.
+//!
+//! A *staged* restore takes any number of transfers, and survives their failures. Each begins with the same
+//! request, which is then an update that sets a new marker. The stream stays closed in between, so that only
+//! the transfers assign sequences, and so that the right to restore is the only one that can.
 
 use crate::base::error::{BAD_REQUEST, Error, Result, refuse};
 use crate::base::settings::Settings;
@@ -12,6 +16,8 @@ use serde_json::{Value, json};
 
 /// The kind of the call that creates the marked stream.
 pub const BEGIN_KIND: &str = "stream_restore";
+/// The kind of the update that begins another transfer of a staged restore.
+pub const RESUME_KIND: &str = "stream_resume";
 /// The kind of the update that removes the marker.
 pub const FINISH_KIND: &str = "stream_restored";
 /// The kind of the deletion, followed by the reason. The client receives the error only after the stream has
@@ -32,6 +38,29 @@ const DEFERRED: [&str; 5] =
 struct Request {
     config: StreamConfig,
     state: Value,
+    staged: Option<Staged>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Step {
+    /// Creates the stream, and takes a snapshot.
+    Begin,
+    /// Takes a snapshot of what has changed. Its consumers replace those of the stream.
+    Resume,
+    /// Takes only the empty chunk, and opens the stream.
+    Finish,
+}
+
+/// The member `staged` of a request. The server only keeps `origin` and `verified` for the client.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Staged {
+    pub step: Step,
+    /// Identifies the stream that is copied.
+    pub origin: u64,
+    /// The sequence up to which the client has compared the copy.
+    pub verified: u64,
 }
 
 /// The value of [`RESTORING_KEY`] during a `STREAM.RESTORE`.
@@ -45,6 +74,11 @@ pub struct Marker {
     pub positions: Positions,
     /// The requested values of the [`DEFERRED`] settings.
     deferred: [Value; DEFERRED.len()],
+    #[serde(default)]
+    pub staged: Option<Staged>,
+    /// Deferred too, because each transfer's update expires messages, and a marker would take a sequence.
+    #[serde(default)]
+    delete_marker_ttl: Option<i64>,
 }
 
 impl Marker {
@@ -62,26 +96,36 @@ impl Marker {
         for (name, value) in DEFERRED.iter().zip(&self.deferred) {
             config[name] = value.clone();
         }
+        if let Some(ttl) = self.delete_marker_ttl {
+            config["subject_delete_marker_ttl"] = ttl.into();
+        }
         config
     }
 }
 
-/// Turns the body of a restore request into that of a create request.
-pub fn marked_config(body: &[u8], stream: &str, id: String, settings: &Settings) -> Result<Vec<u8>> {
+/// Turns the body of a restore request into that of a create or an update. Also returns the request's step.
+pub fn marked_config(
+    body: &[u8],
+    stream: &str,
+    id: String,
+    settings: &Settings,
+) -> Result<(Vec<u8>, Option<Step>)> {
     BAD_REQUEST.when(json::is_empty(body))?;
-    let Request { mut config, state } = json::parse(body, settings.strict)?;
+    let Request { mut config, state, staged } = json::parse(body, settings.strict)?;
     if config.name.is_empty() {
         config.name = stream.to_owned();
     }
     config.normalise(settings)?;
+    let delete_marker_ttl = staged.map(|_| std::mem::take(&mut config.subject_delete_marker_ttl));
     let mut config = config.to_json();
     let sequences = ["first_seq", "last_seq"].map(|name| state[name].as_u64().unwrap_or(0));
     let positions = Option::<Positions>::deserialize(&state["positions"])
         .map_err(|reason| Error::new(codes::BAD_REQUEST, format!("invalid positions: {reason}")))?
         .unwrap_or_default();
-    let marker = Marker { id, sequences, positions, deferred: DEFERRED.map(|name| config[name].take()) };
+    let deferred = DEFERRED.map(|name| config[name].take());
+    let marker = Marker { id, sequences, positions, deferred, staged, delete_marker_ttl };
     config["metadata"][RESTORING_KEY] = json!(marker).to_string().into();
-    Ok(config.to_string().into_bytes())
+    Ok((config.to_string().into_bytes(), staged.map(|staged| staged.step)))
 }
 
 /// Prevents a restore from changing another stream with the same name. `existing` is `None` if no stream has
@@ -105,7 +149,7 @@ pub fn response(kind: &str, result: Result<Value>) -> (&str, Result<Value>) {
         json!({ "deliver_subject": format!("{CHUNKS}{}.{id}", config.name) })
     };
     match kind {
-        BEGIN_KIND => (kind, result.map(subject)),
+        BEGIN_KIND | RESUME_KIND => (BEGIN_KIND, result.map(subject)),
         FINISH_KIND => ("stream_create", result),
         _ if kind.starts_with(ABORT_KIND) => {
             ("stream_create", Err(Error::new(codes::RESTORE_FAILED, kind.to_owned())))

@@ -93,7 +93,7 @@ impl Decoder {
         let result = match result {
             Ok(()) => Ok(true),
             Err(Stop::Invalid(why)) => Err(why),
-            Err(Stop::Short) if !is_complete => Ok(false),
+            Err(Stop::Short) if !is_complete => Ok(self.records.save_positions()),
             Err(Stop::Short) if matches!(self.stage, Stage::Ended) && self.input.rest().is_empty() => {
                 Ok(self.records.finish())
             }

@@ -44,7 +44,7 @@ impl Reader {
                 require(name == STATE.as_bytes(), "the stream's state is missing")?;
                 let state: State = json(payload, "the stream's state")?;
                 self.consumers_left = Some(state.consumer_count);
-                records.begin(state);
+                records.begin(state)?;
             }
             Some(left @ 1..) => {
                 require(name.starts_with(CONSUMERS.as_bytes()) && sequence == 0, "a consumer is missing")?;

@@ -20,6 +20,9 @@ use ringbolt_protocol::headers;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
+/// The removals of one transfer, which must fit into a batch of records.
+const REMOVED_MAX: usize = 16 << 10;
+
 /// The part of a stream's state that cannot be derived from its messages.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
@@ -29,6 +32,8 @@ pub struct State {
     pub last_ts: Time,
     pub consumer_count: u64,
     pub ringbolt: Option<Lineage>,
+    /// The messages that a staged restore has imported earlier, and that its origin has removed since.
+    pub removed: Vec<u64>,
 }
 
 /// Lets mirrors and sources recognise a restored origin, and continue exactly. nats-server ignores it.
@@ -56,7 +61,11 @@ pub struct Records {
     consumer_bytes: usize,
     /// The sequences of the imported messages. A consumer must not wait for acknowledgements of any others.
     pub(super) present: Sequences,
-    /// The [`Record::State`] has been appended.
+    /// If the restore is staged, the last sequence of its earlier transfers.
+    base: Option<u64>,
+    /// A message has moved the position of a source since the last [`Record::State`].
+    has_moved: bool,
+    /// The last [`Record::State`] has been appended.
     is_state_written: bool,
     /// The [`Record::Consumer`] of the first queued consumer has been appended.
     is_definition_written: bool,
@@ -77,10 +86,35 @@ impl Records {
             consumers: VecDeque::new(),
             consumer_bytes: 0,
             present: Sequences::default(),
+            base: None,
+            has_moved: false,
             is_state_written: false,
             is_definition_written: false,
             out: Vec::new(),
         }
+    }
+
+    /// Continues a staged restore, whose stream has these counters.
+    pub fn stage(&mut self, counters: &Counters) {
+        self.base = Some(counters.last);
+        self.counters = Counters { lost: Vec::new(), ..counters.clone() };
+        self.counters.positions.remove(SCHEDULES);
+        // A stream that was open in between has met its origins, but the snapshot is further.
+        for origin in self.config.origins() {
+            if let Some(position) = self.counters.positions.get_mut(&origin.key()) {
+                *position = Position { sequence: position.sequence, ..Position::default() };
+            }
+        }
+    }
+
+    /// Lets the positions of sources outlast a transfer of a staged restore that gets no further input.
+    /// Returns whether it has appended a record.
+    pub(super) fn save_positions(&mut self) -> bool {
+        let is_due = self.base.is_some() && std::mem::take(&mut self.has_moved);
+        if is_due {
+            self.append_counters();
+        }
+        is_due
     }
 
     /// The approximate memory used.
@@ -89,7 +123,14 @@ impl Records {
     }
 
     /// Sets the stream's state from the snapshot, and restores its lineage if ringbolt wrote the snapshot.
-    pub(super) fn begin(&mut self, mut state: State) {
+    pub(super) fn begin(&mut self, mut state: State) -> Parsed<()> {
+        if self.base.is_some_and(|base| base > 0) {
+            require(state.removed.len() <= REMOVED_MAX, "a transfer removes over 16384 messages")?;
+            frame::append(&Record::Trim(state.first_seq), &mut self.out);
+            for sequence in std::mem::take(&mut state.removed) {
+                frame::append(&Record::Remove(sequence), &mut self.out);
+            }
+        }
         if let Some(Lineage { created, mut positions }) = state.ringbolt.take() {
             let birth = Birth { created, ..self.birth.clone() };
             frame::append(&Record::Begin { name: &self.config.name, birth }, &mut self.out);
@@ -105,10 +146,16 @@ impl Records {
             self.counters.positions.append(&mut positions);
         }
         self.state = state;
+        Ok(())
     }
 
     pub(super) fn add_consumer(&mut self, name: &str, mut saved: Saved) -> Parsed<()> {
         require(crate::config::shared::is_name(name), "a consumer's name is invalid")?;
+        let mut open = saved.state.pending.keys().chain(saved.state.redelivered.keys());
+        require(
+            self.base.is_none_or(|base| open.all(|&sequence| sequence > base)),
+            "a consumer awaits a message of an earlier transfer",
+        )?;
         saved.config.insert("name".to_owned(), name.into());
         self.consumer_bytes += 8 * serde_json::json!(saved.config).to_string().len()
             + 48 * (saved.state.pending.len() + saved.state.redelivered.len());
@@ -144,6 +191,7 @@ impl Records {
             && let Some((key, origin_sequence)) = self.source_of(headers)
         {
             self.set_source_sequence(key, origin_sequence);
+            self.has_moved = true;
         }
         Ok(())
     }
@@ -253,6 +301,10 @@ impl Records {
             let fired_to = Position { created: sequence.saturating_add(1), sequence, time };
             self.counters.positions.entry(SCHEDULES.to_owned()).or_insert(fired_to);
         }
+        self.append_counters();
+    }
+
+    fn append_counters(&mut self) {
         let counters = self.counters.clone();
         let messages = self.present.count();
         frame::append(&Record::State { config: "", counters, messages, ids: usize::MAX }, &mut self.out);
@@ -269,7 +321,7 @@ mod tests {
         let positions = names.iter().map(|&name| (name.to_owned(), Position::default())).collect();
         let birth = Birth { account: "A".to_owned(), created: 1, seed: 1 };
         let mut records = Records::new(StreamConfig::default(), birth, State::default(), 2);
-        records.begin(State { ringbolt: Some(Lineage { created: 1, positions }), ..State::default() });
+        records.begin(State { ringbolt: Some(Lineage { created: 1, positions }), ..State::default() }).ok();
         assert!(records.counters.positions.keys().eq(&names[1..4]));
     }
 }

@@ -13,7 +13,7 @@ pub struct Features(u64);
 
 impl Features {
     /// The name of each bit, from the lowest.
-    const NAMES: [&str; 16] = [
+    const NAMES: [&str; 17] = [
         "clocks",
         "current_replicas",
         "local_zone",
@@ -30,8 +30,10 @@ impl Features {
         "task_erasure",
         "task_waits",
         "clock_jumps",
+        "staged_restores",
     ];
     pub const CLOCK_JUMPS: Features = Features(1 << 15);
+    pub const STAGED_RESTORES: Features = Features(1 << 16);
     pub const ALL: Features = Features((1 << Features::NAMES.len()) - 1);
 
     pub fn has(self, feature: Features) -> bool {

@@ -11,6 +11,7 @@ use crate::api::subjects::{RequestKind, Target, Verb};
 use crate::api::{restore, unserved};
 use crate::base::codes;
 use crate::base::error::{Error, NOT_ENABLED};
+use crate::base::features::Features;
 use crate::base::headers::put;
 use crate::cluster::wire::Request;
 use crate::context::content::{Content, Status};
@@ -25,11 +26,23 @@ const CREDIT_BYTES: usize = 16 << 10;
 /// The maximum that a message adds to the log beyond its own bytes.
 pub(super) const MESSAGE_OVERHEAD_BYTES: usize = 80;
 
-/// Turns the first request of a restore into a create request.
+/// Turns the request that begins a transfer of a restore into a create or an update.
 fn prepare(call: &mut Call, turn: &mut Turn<'_>) -> Result<(), Error> {
-    if call.kind == restore::BEGIN_KIND {
-        call.payload =
-            restore::marked_config(&call.payload, &call.stream, turn.random_name(22), &turn.common.settings)?;
+    if call.kind != restore::BEGIN_KIND {
+        return Ok(());
+    }
+    let (config, step) =
+        restore::marked_config(&call.payload, &call.stream, turn.random_name(22), &turn.common.settings)?;
+    call.payload = config;
+    let network = &turn.common.network;
+    // A leader of an earlier version would delete the stream between two transfers.
+    Error::new(codes::RESTORE_FAILED, "a staged restore needs a formed cluster whose nodes are all upgraded")
+        .when(
+            step.is_some() && network.is_enabled && !network.view.features.has(Features::STAGED_RESTORES),
+        )?;
+    if step.is_some_and(|step| step != restore::Step::Begin) {
+        call.verb = Verb::Update;
+        call.kind = restore::RESUME_KIND.to_owned();
     }
     Ok(())
 }

@@ -29,9 +29,13 @@ impl Engine {
             stream.end_transfers(turn);
             return None;
         }
-        let Some(session) = stream.restore_session(turn) else { return stream.serve_snapshots(turn) };
+        let Some(session) = stream.restore_session(false, turn) else { return stream.serve_snapshots(turn) };
         if is_backlogged {
             return Some(turn.clock.now + 2 * MILLISECOND);
+        }
+        if session.unprepared.is_some() {
+            self.change(id, |stream| stream.prepare_transfer(turn));
+            return Some(turn.clock.now + MILLISECOND);
         }
         if turn.common.is_out_of_memory {
             session.fail("insufficient memory");
@@ -39,7 +43,7 @@ impl Engine {
         let Some(records) = turn.share(SHARE_STEPS, |turn| session.decode(turn)) else {
             let session = stream.restore.as_mut()?;
             session.conclude(&stream.machine, stream.log.has_applied(stream.log.proposed), turn);
-            return Some(session.deadline);
+            return Some(if session.is_over(&stream.machine.config) { 0 } else { session.deadline });
         };
         if !records.is_empty()
             && let Err(error) =

@@ -37,6 +37,9 @@ pub(super) const ERASURES: &str = " erasures";
 /// The bookmark that stands in for [`Handover::examined`] in a restored work queue, whose copiers have new
 /// ids. Its sequence is the lowest of theirs.
 pub const EXAMINED: &str = " examined";
+/// The bookmark of a finished staged restore: its `origin` as `created`, the stream's last sequence at that
+/// moment, and its `verified` as `time`.
+pub const STAGED: &str = " staged";
 
 /// The persistent state that cannot be derived from the stored messages.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -320,6 +323,11 @@ impl Machine {
     pub fn lost(&self) -> u64 {
         self.messages.unreadable.count()
             + self.counters.lost.iter().map(|range| range.end - range.start).sum::<u64>()
+    }
+
+    /// The bookmark [`STAGED`], unless the stream has stored a message since.
+    pub fn untouched_copy(&self) -> Option<Position> {
+        self.counters.positions.get(STAGED).copied().filter(|mark| mark.sequence == self.counters.last)
     }
 
     /// The `state` object of the stream's info.

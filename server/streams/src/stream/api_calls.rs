@@ -15,13 +15,14 @@ use super::state::Stream;
 use super::waiters::Waiter;
 use crate::api::backup::FINISH_KIND;
 use crate::api::requests::{Call, Removal, Request};
+use crate::api::restore::RESUME_KIND;
 use crate::api::subjects::Verb;
 use crate::base::error::{
     DISK_FULL, NO_CONSUMER, NO_LEADER, NO_STREAM, READ_ONLY, RESTORING, Result, SEALED, SERVER_FULL, refuse,
 };
 use crate::base::group_protocol::GROUP_CONSUMER;
 use crate::base::{codes, json};
-use crate::config::stream::{Retention, StreamConfig};
+use crate::config::stream::{RESTORING_KEY, Retention, StreamConfig};
 use crate::context::turn::Turn;
 use crate::machine::command::{Command, Outcome};
 use crate::shard_message::{Listing, ShardMessage};
@@ -133,6 +134,10 @@ impl Stream {
         NO_STREAM.when(self.machine.is_deleted)?;
         if call.kind == FINISH_KIND && call.verb == Verb::Update {
             NO_STREAM.when(!self.machine.is_restoring)?;
+        } else if call.kind == RESUME_KIND && call.verb == Verb::Update {
+            self.check_resumable()?;
+        } else if matches!(request, Request::Get(_)) {
+            RESTORING.when(self.machine.is_restoring && !self.is_staged())?;
         } else if !matches!(request, Request::Info(_) | Request::Consumers(_) | Request::Delete) {
             RESTORING.when(self.machine.is_restoring && self.machine.counters.index > 0)?;
         }
@@ -214,7 +219,10 @@ impl Stream {
         conditions: Conditions,
         turn: &mut Turn<'_>,
     ) -> Result<()> {
+        let is_resumed = self.first_call().kind == RESUME_KIND;
+        let marker = is_resumed.then(|| config.metadata.remove_entry(RESTORING_KEY)).flatten();
         config.check_update(&self.machine.config)?;
+        config.metadata.extend(marker);
         if !turn.common.takes_task_writes {
             config.check_task_role(&self.machine.config, self.machine.messages.bytes)?;
         }

@@ -317,6 +317,10 @@ impl Stream {
             "created": Time(self.machine.birth.created), "state": self.machine.state(),
             "ts": Time(turn.clock.unix),
         });
+        // Not in `state`, which clients pass from a snapshot to nats-server's strict restore.
+        if let Some(mark) = self.machine.untouched_copy() {
+            info["staged"] = json!({ "origin": mark.created, "verified": mark.time });
+        }
         match self.copies.info(config.mirror.is_some(), turn.clock.now) {
             origins if origins.is_empty() => {}
             mut origins if config.mirror.is_some() => info["mirror"] = origins.remove(0),

@@ -54,7 +54,10 @@ impl Stream {
         let can_call_more =
             self.run_resumable(|stream| turn.share(SHARE_STEPS, |turn| stream.serve_calls(conditions, turn)));
         if self.machine.is_restoring && !self.machine.is_deleted {
-            return (can_apply_more || can_call_more || self.has_ready_work()).then_some(0);
+            // The client of a staged restore compares its messages.
+            let reads_due = turn.share(SHARE_STEPS, |turn| self.reads.serve(&mut self.machine, turn));
+            let has_ready_work = can_apply_more || can_call_more || self.has_ready_work();
+            return earliest([has_ready_work.then_some(0), reads_due]);
         }
         let fetches_due =
             turn.share(SHARE_STEPS, |turn| self.copies.serve(&mut self.machine, &mut self.releases, turn));

@@ -103,7 +103,14 @@ impl Engine {
                     stream.clustered().early_calls.push(EarlyCall { call: *call, revision, deadline });
                 });
             }
-            Request::Fetch(fetch) => _ = self.update_and_wake(id, |stream| stream.copies.admit(*fetch, turn)),
+            Request::Fetch(fetch) => {
+                self.update_and_wake(id, |stream| {
+                    if stream.machine.is_restoring {
+                        stream.copies.drop_repeated(&fetch);
+                    }
+                    stream.copies.admit(*fetch, turn);
+                });
+            }
             Request::Fetched(ticket, fetched) => self.on_fetched(id, ticket, fetched, turn),
             Request::Relay(relay) => self.on_relay(id, *relay, turn),
             Request::Prepared { .. } | Request::Adopt(..) => {}

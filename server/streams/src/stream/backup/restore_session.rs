@@ -2,11 +2,14 @@
 
 use crate::api::backup::FINISH_KIND;
 use crate::api::requests::Call;
-use crate::api::restore::{ABORT_KIND, Marker};
+use crate::api::restore::{ABORT_KIND, Marker, Staged, Step};
 use crate::api::subjects::Verb;
 use crate::archive::decoder::Decoder;
 use crate::archive::records::{Records, State};
+use crate::base::codes;
+use crate::base::error::Error;
 use crate::base::time::{SECOND, Time};
+use crate::config::stream::StreamConfig;
 use crate::context::input::Input;
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
@@ -37,6 +40,10 @@ pub struct RestoreSession {
     began: Time,
     /// When the restore counts as stalled, in monotonic nanoseconds.
     pub deadline: u64,
+    /// Set until the stream has logged what must precede this transfer of a staged restore.
+    pub unprepared: Option<Staged>,
+    /// That transfer has been answered.
+    is_answered: bool,
 }
 
 impl RestoreSession {
@@ -46,8 +53,14 @@ impl RestoreSession {
         let state = State { first_seq, last_seq, ..State::default() };
         let mut records = Records::new(machine.config.clone(), machine.birth.clone(), state, turn.clock.unix);
         records.supplied.clone_from(&marker.positions);
-        let decoder = (machine.counters.last == 0).then(|| Decoder::new(records));
+        let is_resumed = marker.staged.is_some_and(|staged| staged.step != Step::Begin);
+        if marker.staged.is_some() {
+            records.stage(&machine.counters);
+        }
+        let decoder = (machine.counters.last == 0 || is_resumed).then(|| Decoder::new(records));
         Some(Box::new(RestoreSession {
+            unprepared: marker.staged.filter(|_| is_resumed),
+            is_answered: false,
             marker,
             decoder: decoder.ok_or_else(|| "a restart or a change of leader interrupted it".to_owned()),
             unanswered: Vec::new(),
@@ -62,6 +75,15 @@ impl RestoreSession {
 
     pub fn bytes(&self) -> usize {
         self.decoder.as_ref().map_or(0, Decoder::bytes)
+    }
+
+    /// Whether this transfer of a staged restore has ended, or a later one has begun.
+    pub fn is_over(&self, config: &StreamConfig) -> bool {
+        self.is_answered || config.restore_marker().is_none_or(|marker| !marker.contains(&self.marker.id))
+    }
+
+    fn step(&self) -> Option<Step> {
+        self.marker.staged.map(|staged| staged.step)
     }
 
     /// Marks the restore as failed. The first reason is kept.
@@ -80,6 +102,9 @@ impl RestoreSession {
         if self.unanswered_bytes > UNANSWERED_BYTES_MAX {
             self.fail("too many chunks were sent without waiting for their answers");
         }
+        if self.step() == Some(Step::Finish) && !input.payload.is_empty() {
+            self.fail("the step that finishes it takes no data");
+        }
         match &mut self.decoder {
             _ if input.payload.is_empty() => self.last = Some(input.reply()),
             Ok(decoder) => {
@@ -95,7 +120,8 @@ impl RestoreSession {
     /// Returns the next records to import, which may be empty if the budget is spent. Returns `None` if all
     /// input is used or the restore has failed or ended.
     pub fn decode(&mut self, turn: &mut Turn<'_>) -> Option<Vec<u8>> {
-        let decoder = self.decoder.as_mut().ok().filter(|_| self.ended.is_none())?;
+        let takes_data = self.ended.is_none() && self.step() != Some(Step::Finish);
+        let decoder = self.decoder.as_mut().ok().filter(|_| takes_data)?;
         // A step may add two records, and each must begin within the batch size.
         while decoder.records.out.len() < BATCH_BYTES / 2 {
             match decoder.step(self.last.is_some(), &mut turn.budget) {
@@ -130,6 +156,9 @@ impl RestoreSession {
             return;
         }
         self.deadline = turn.clock.now + IDLE_TIMEOUT_NANOS;
+        if self.step().is_some_and(|step| step != Step::Finish || self.decoder.is_err()) {
+            return self.end_transfer(account, turn);
+        }
         let (verb, kind, payload) = match &self.decoder {
             Ok(_) => (
                 Verb::Update,
@@ -163,5 +192,25 @@ impl RestoreSession {
             payload,
         };
         ShardMessage::Submit(call).send(0, turn);
+    }
+
+    /// Lets the client of a staged restore begin its next transfer at once, instead of after a timeout.
+    pub fn abandon(mut self, account: &str, turn: &mut Turn<'_>) {
+        if self.step().is_some() && self.ended.is_none() {
+            self.fail("the stream was deleted or has another leader");
+            self.end_transfer(account, turn);
+        }
+    }
+
+    /// Answers the open chunks of a transfer that leaves the stream staged, with all that it has imported.
+    fn end_transfer(&mut self, account: &str, turn: &mut Turn<'_>) {
+        self.is_answered = true;
+        let result = match &self.decoder {
+            Ok(_) => Ok(json!({ "success": true })),
+            Err(reason) => Err(Error::new(codes::RESTORE_FAILED, format!("{ABORT_KIND}{reason}"))),
+        };
+        for reply in self.unanswered.drain(..).chain(self.last.take().or(self.ended.take())) {
+            turn.answer(reply.within(account), "stream_create", result.clone());
+        }
     }
 }

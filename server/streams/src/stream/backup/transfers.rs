@@ -3,7 +3,7 @@
 use super::restore_session::RestoreSession;
 use super::snapshot_session::SnapshotSession;
 use crate::api::requests::Snapshot;
-use crate::api::restore::CHUNKS;
+use crate::api::restore::{CHUNKS, Marker, Step};
 use crate::api::subjects::first;
 use crate::base::error::{Result, refuse};
 use crate::base::scheduler::earliest;
@@ -11,11 +11,16 @@ use crate::base::{codes, filter};
 use crate::context::content::Status;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
+use crate::machine::command::{Command, Position};
+use crate::machine::state::STAGED;
 use crate::stream::state::Stream;
+use crate::stream::waiters::Waiter;
 use serde_json::json;
 
 const SNAPSHOTS_MAX: usize = 4;
 const SHARE_STEPS: i64 = 4096;
+/// The consumers that a staged restore removes in one turn.
+const DISMISSED_MAX: usize = 64;
 
 impl Stream {
     pub fn begin_snapshot(&mut self, request: Snapshot, turn: &mut Turn<'_>) -> Result<()> {
@@ -51,7 +56,9 @@ impl Stream {
 
     /// Call this when the stream is deleted, or this node stops serving it.
     pub fn end_transfers(&mut self, turn: &mut Turn<'_>) {
-        self.restore = None;
+        if let Some(session) = self.restore.take() {
+            session.abandon(self.account(), turn);
+        }
         for session in std::mem::take(&mut self.snapshots) {
             session.end(
                 Some(Status::new(500, "the stream was deleted or has another leader")),
@@ -61,15 +68,50 @@ impl Stream {
         }
     }
 
-    /// The restore session, which is created on first use. `None` unless this node serves a stream that
-    /// `STREAM.RESTORE` is restoring.
-    pub fn restore_session(&mut self, turn: &Turn<'_>) -> Option<&mut RestoreSession> {
+    /// Whether a staged restore has begun and is not finished.
+    pub fn is_staged(&self) -> bool {
+        Marker::of(&self.machine.config).is_some_and(|marker| marker.staged.is_some())
+    }
+
+    /// A transfer can remove messages and replace consumers, so it is refused for a stream that is in use.
+    pub fn check_resumable(&self) -> Result<()> {
+        let has_role = self.is_for_tasks || self.holds_dead_letters || self.machine.traits.has_sessions;
+        let may_close = !self.machine.is_restoring && !has_role && self.machine.untouched_copy().is_some();
+        refuse! {
+            !may_close && !self.is_staged() => codes::RESTORE_FAILED,
+                "cannot resume: the stream is not from a staged restore, or has been used since";
+        }
+        Ok(())
+    }
+
+    /// The restore session, which is created on first use, or by a chunk if the restore is staged. `None`
+    /// unless this node serves a stream that `STREAM.RESTORE` is restoring.
+    pub fn restore_session(&mut self, has_chunk: bool, turn: &Turn<'_>) -> Option<&mut RestoreSession> {
+        self.restore.take_if(|session| session.is_over(&self.machine.config));
         if !self.machine.is_restoring || self.machine.is_deleted || !self.is_serving() {
             self.restore = None;
-        } else if self.restore.is_none() {
+        } else if self.restore.is_none() && (has_chunk || !self.is_staged()) {
             self.restore = RestoreSession::new(&self.machine, turn);
         }
         self.restore.as_deref_mut()
+    }
+
+    /// Logs what must precede a transfer of a staged restore. Call this until the session is prepared.
+    pub fn prepare_transfer(&mut self, turn: &Turn<'_>) {
+        let Stream { machine, log, restore: Some(session), .. } = self else { return };
+        let Some(staged) = session.unprepared.filter(|_| log.has_applied(log.proposed)) else { return };
+        if staged.step == Step::Finish {
+            let mark =
+                Position { created: staged.origin, sequence: machine.counters.last, time: staged.verified };
+            let command = Command::Bookmarks(vec![(STAGED.to_owned(), Some(mark))]);
+            log.propose(turn.clock.unix, &command, Waiter::Nobody);
+        } else if !machine.consumers.all.is_empty() {
+            for name in machine.consumers.names.keys().take(DISMISSED_MAX) {
+                log.propose(turn.clock.unix, &Command::Dismiss(name), Waiter::Nobody);
+            }
+            return;
+        }
+        session.unprepared = None;
     }
 
     /// Handles a chunk of a restore, or the acknowledgement of a snapshot's chunk.
@@ -79,7 +121,7 @@ impl Stream {
             for session in &mut self.snapshots {
                 session.acknowledge(id);
             }
-        } else if let Some(session) = self.restore_session(turn) {
+        } else if let Some(session) = self.restore_session(true, turn) {
             session.on_chunk(rest, input, turn);
         }
     }

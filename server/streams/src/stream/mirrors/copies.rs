@@ -236,8 +236,11 @@ impl Copies {
         }
     }
 
-    /// Replaces the copiers if the configured mirror or sources have changed.
+    /// Replaces the copiers if the configured mirror or sources have changed. A restore has none.
     pub fn configure(&mut self, config: &StreamConfig) {
+        if config.is_restoring() {
+            return self.closings.extend(self.copiers.drain(..).filter_map(|old| old.session?.close(false)));
+        }
         let copier = |source: &Source| Copier {
             key: source.key(),
             transforms: source
@@ -398,6 +401,12 @@ impl Copies {
             has_start: false,
         });
         self.unserved += 1;
+    }
+
+    /// Drops the fetches that this one repeats. A staged restore may leave them unanswered for days.
+    pub fn drop_repeated(&mut self, fetch: &Fetch) {
+        self.incoming.retain(|old| (old.fetch.target, &old.fetch.source) != (fetch.target, &fetch.source));
+        self.unserved = self.incoming.len();
     }
 
     /// A read from disk has completed.

@@ -30,7 +30,10 @@ fn nodes_advertise_their_version_and_all_released_features() {
         task_waits";
     let status = status(&mut Cluster::formed(0, 3), 0);
     assert_eq!(status["nodes"][2]["version"], env!("CARGO_PKG_VERSION"));
-    assert_eq!(status["features"], json!(Vec::from_iter(RELEASED.split(' ').chain(["clock_jumps"]))));
+    assert_eq!(
+        status["features"],
+        json!(Vec::from_iter(RELEASED.split(' ').chain(["clock_jumps", "staged_restores"])))
+    );
 }
 
 /// For some time, changes the frames that reach a node before it takes them.
