@@ -123,13 +123,13 @@ async def drain(client: Client) -> None:
     await await_messages(client, 0, "DRAINED")
 
 
-def migrate(status: int, words: str, *arguments: str) -> set[str]:
-    """Return the streams that were copied."""
+def migrate(status: int, words: str, *arguments: str) -> dict[str, int]:
+    """Return the streams that were copied, with the number of messages that have moved."""
     done = subprocess.run(
         [COMMAND, "migrate", "--json", *arguments], capture_output=True, text=True, check=False
     )
     assert done.returncode == status and words in done.stderr, done.stderr
-    return {row["stream"] for row in map(json.loads, done.stdout.splitlines()) if row["copied"]}
+    return {row["stream"]: row["moved"] for row in map(json.loads, done.stdout.splitlines()) if row["copied"]}
 
 
 async def use(client: Client, unacknowledged: str) -> None:
@@ -167,19 +167,19 @@ async def scenario(address: str) -> None:
     migrate(1, "missing", address, TARGET, "--verify-only", "--user", "app", "--password", "p@ss")
 
     # An interrupted run leaves complete streams and an unfinished one.
-    assert migrate(0, "", *both, "--stream", "JOBS") == {"JOBS"}
+    assert migrate(0, "", *both, "--stream", "JOBS") == {"JOBS": 18}
     await api(target, "STREAM.RESTORE.ORDERS", config={"name": "ORDERS"})
-    assert migrate(0, "Streams verified: 16", *both) == names - {"JOBS"}
+    assert migrate(0, "Streams verified: 16", *both).keys() == names - {"JOBS"}
 
     await source.jetstream(timeout=PATIENCE).publish("orders.0", b"late")
     await await_messages(source, 21, "Z_MIRROR", "Z_SOURCE")
-    migrate(1, "message 1020 is only on the source", *both, "--stream", "ORDERS", "--quick")
-    assert migrate(0, "", *both, "--replace") == {"ORDERS", "Z_MIRROR", "Z_SOURCE"}
+    migrate(1, "message 1020 is only on the source", *both, "--stream", "ORDERS", "--quick", "--verify-only")
+    assert migrate(0, "", *both) == {"ORDERS": 1, "Z_MIRROR": 1, "Z_SOURCE": 1}
     for name in names:
         assert await contents(source, name) == await contents(target, name), name
 
     await use(target, unacknowledged)
-    migrate(1, "of consumer worker", *both, "--stream", "CACHE")
+    migrate(1, "consumer worker may have been used on the target", *both, "--stream", "CACHE")
     migrate(1, "messages of its own", *both, "--stream", "ORDERS", "--replace")
     await source.jetstream(timeout=PATIENCE).publish("orders.1", b"other")
     migrate(1, "1021 differs in its timestamp, payload", *both, "--stream", "ORDERS", "--replace")

@@ -1,5 +1,4 @@
-//! `ringbolt migrate` from real nats-servers. `migrating.py` and `migrating_cluster.py` have the
-//! scenarios.
+//! `ringbolt migrate` from real nats-servers. The files `migrating*.py` have the scenarios.
 
 use crate::support::{PROGRAM, isolated};
 use ringbolt_needs::needs;
@@ -12,6 +11,46 @@ fn migrate_from(source: Command, script: &str) {
     python.arg(format!("{}/tests/{script}", env!("CARGO_MANIFEST_DIR"))).arg(source.get_program());
     let output = python.args([PROGRAM, &target.nats]).current_dir(&target.directory).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// Runs a scenario that starts its own servers.
+fn run_scenario(source: Command, name: &str) {
+    let directory = tempfile::tempdir().unwrap();
+    let mut python = python();
+    python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/migrating_in_steps.py")).arg(source.get_program());
+    python.arg(server_program()).args([PROGRAM, name]).current_dir(&directory);
+    let output = python.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[needs(nats_server, python)]
+#[test]
+fn each_run_moves_only_what_has_changed() {
+    run_scenario(nats_server(), "changes");
+}
+
+#[needs(nats_server_2_10, python)]
+#[test]
+fn nats_server_2_10_is_followed_too() {
+    run_scenario(nats_server_2_10(), "changes");
+}
+
+#[needs(nats_server, python)]
+#[test]
+fn histories_are_never_mixed() {
+    run_scenario(nats_server(), "refusals");
+}
+
+#[needs(nats_server, python)]
+#[test]
+fn each_side_has_its_own_tls() {
+    run_scenario(nats_server(), "tls");
+}
+
+#[needs(nats_server, python)]
+#[test]
+fn cluster_moves_under_load_and_after_a_killed_run() {
+    run_scenario(nats_server(), "load");
 }
 
 #[needs(nats_server, python)]

@@ -143,7 +143,7 @@ async def redeliveries_need_consent(source: Client, target: Client) -> None:
     )
     await assert_backlog(target, "ORDERS", "worker", [2, 3, 4, 5])
     # The flag accepts no other difference.
-    assert "of consumer worker" in migrate(1, "ORDERS", "--redeliver")[0]
+    assert "consumer worker may have been used" in migrate(1, "ORDERS", "--redeliver")[0]
 
 
 async def finished_work_needs_no_consent(source: Client) -> None:
@@ -153,8 +153,8 @@ async def finished_work_needs_no_consent(source: Client) -> None:
     assert "will deliver 1 message again" in migrate(1, "JOBS")[0]
     await unacknowledged.ack_sync(PATIENCE)
     await await_info(source, "STREAM.INFO.JOBS", "messages", 1)
-    assert "--replace" in migrate(1, "JOBS")[0]
-    assert migrate(0, "JOBS", "--replace")[1]["redelivered"] == 0
+    _, row = migrate(0, "JOBS")
+    assert (row["redelivered"], row["moved"]) == (0, 0), row
 
 
 async def superseded_values_stay_skipped(source: Client, target: Client) -> None:

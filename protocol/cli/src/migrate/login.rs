@@ -9,14 +9,37 @@ use percent_encoding::percent_decode_str;
 use ringbolt_cli::secret_files::{inline, token};
 use ringbolt_client::Credentials;
 use ringbolt_protocol::text_file::{self, Invalid};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Replaces the default of `--timeout`, because deleting or completing a large stream takes longer.
 const REPLY_TIME: Duration = Duration::from_secs(60);
 
-/// Credentials in `url` or `own_creds` replace those of the flags.
-pub fn options(flags: &ArgMatches, url: &ServerAddr, own_creds: Option<&Path>) -> Result<ConnectOptions> {
+/// The flags that replace a connection flag for one server.
+#[derive(Default, clap::Args)]
+pub struct Own {
+    /// Credentials file or NKey seed file for the source
+    #[arg(long, value_name = "FILE")]
+    source_creds: Option<PathBuf>,
+    /// Use TLS for the source and trust these CA certificates, instead of --ca
+    #[arg(long, value_name = "FILE")]
+    source_ca: Option<PathBuf>,
+    /// Use TLS for the source and present this client certificate, instead of --cert
+    #[arg(long, value_name = "FILE", requires = "source_key")]
+    source_cert: Option<PathBuf>,
+    /// Private key of --source-cert
+    #[arg(long, value_name = "FILE", requires = "source_cert")]
+    source_key: Option<PathBuf>,
+}
+
+/// Credentials in `url` or `own` replace those of the flags. If the server `may_be_plain`, the shared flags
+/// of TLS apply only if it asks for TLS.
+pub fn options(
+    flags: &ArgMatches,
+    url: &ServerAddr,
+    own: &Own,
+    may_be_plain: bool,
+) -> Result<ConnectOptions> {
     let (text, path) =
         (|id| flags.get_one::<String>(id).cloned(), |id| flags.get_one::<PathBuf>(id).cloned());
     let is_given = |id| flags.value_source(id) == Some(ValueSource::CommandLine);
@@ -29,7 +52,7 @@ pub fn options(flags: &ArgMatches, url: &ServerAddr, own_creds: Option<&Path>) -
         .connection_timeout(timeout)
         .request_timeout(Some(if is_given("timeout") { timeout } else { REPLY_TIME }));
     let decode = |part| Some(percent_decode_str(part).decode_utf8_lossy().into_owned());
-    let own_creds = own_creds.map(PathBuf::from);
+    let own_creds = own.source_creds.clone();
     let (login, creds) = match (url.username(), url.password()) {
         (Some(user), Some(password)) => ((decode(user), decode(password), None), own_creds),
         (Some(token), None) => ((None, None, decode(token)), own_creds),
@@ -46,15 +69,18 @@ pub fn options(flags: &ArgMatches, url: &ServerAddr, own_creds: Option<&Path>) -
         (None, None, Some(token)) => options.token(token),
         _ => return Err(Status::Usage.because("give either --user with --password, or --token")),
     };
-    options = match (path("cert"), path("cert_key")) {
+    let has_own_tls = own.source_ca.is_some() || own.source_cert.is_some();
+    let has_tls = has_own_tls || path("ca").is_some() || path("cert").is_some();
+    options = options.require_tls(has_own_tls || has_tls && !may_be_plain);
+    options = match (own.source_cert.clone().or(path("cert")), own.source_key.clone().or(path("cert_key"))) {
         (None, None) => options,
-        (Some(cert), Some(key)) => options.require_tls(true).add_client_certificate(cert, key),
+        (Some(cert), Some(key)) => options.add_client_certificate(cert, key),
         _ => return Err(Status::Usage.because("give both --cert and --key")),
     };
-    if let Some(file) = path("ca") {
-        options = options.require_tls(true).add_root_certificates(file);
+    if let Some(file) = own.source_ca.clone().or(path("ca")) {
+        options = options.add_root_certificates(file);
     }
-    if url.tls_required() || path("ca").is_some() || path("cert").is_some() {
+    if url.tls_required() || has_tls {
         // async-nats takes addresses from the greeting before TLS, and would send the login to them.
         options = options.ignore_discovered_servers();
     }

@@ -1,22 +1,30 @@
-//! `ringbolt migrate`: copies streams from nats-server and verifies them. It only reads from the source, and
-//! keeps no state of its own: a stream that the target already has is verified instead of copied.
+//! `ringbolt migrate`: copies streams from nats-server and verifies them.
+//!
+//! It only reads from the source, and keeps no state of its own. The target remembers how far each copy has
+//! got, so any run continues any earlier one, also from another host. A run first decides on all streams,
+//! then fills the copies while they are closed, and only then opens them: an open mirror or sourcing stream
+//! would copy from its origin by itself.
 
 mod archive;
-mod copy;
+mod existing;
 mod login;
 mod positions;
 mod progress;
 mod redelivery;
 mod server;
+mod staged;
+mod transfer;
 mod verify;
 
-use crate::failure::{Result, Status};
+use crate::failure::{Failure, Result, Status};
 use crate::output::Output;
 use async_nats::ServerAddr;
+use existing::{Mark, check_unused, discard, is_unfinished};
 use serde_json::{Value, json};
 use server::{Server, number};
+use staged::{Counts, Staged};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use transfer::{Transfer, restore_request};
 use verify::{Compared, Stop, Verified, copier_of, verify};
 
 #[derive(clap::Args)]
@@ -28,42 +36,72 @@ pub struct Migrate {
     /// Only this stream (KV_NAME for a bucket, OBJ_NAME for an object store); may be repeated
     #[arg(long, value_name = "NAME")]
     stream: Vec<String>,
+    /// Copy what has changed while the source is in use, and keep the copies closed for a later run
+    #[arg(long, conflicts_with_all = ["redeliver", "verify_only"])]
+    catch_up: bool,
+    /// Copy the other way: SOURCE is ringbolt, and TARGET is nats-server 2.15 or later
+    #[arg(long, conflicts_with_all = ["catch_up", "replace"])]
+    back: bool,
     /// Give the copies this many replicas, and no placement
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=5))]
     replicas: Option<u8>,
-    /// Delete a target stream that differs and copy it again, unless it has newer messages
+    /// Delete a copy that cannot catch up and copy it again, unless it has newer messages
     #[arg(long)]
     replace: bool,
     /// Accept that consumers deliver messages again if the source exports only their ack floors
     #[arg(long)]
     redeliver: bool,
-    /// Compare without copying
+    /// Compare everything without copying
     #[arg(long, conflicts_with_all = ["replace", "replicas"])]
     verify_only: bool,
     /// Compare only counts, consumers and the last message of each stream
     #[arg(long)]
     quick: bool,
-    /// Credentials file or NKey seed file for the source
-    #[arg(long, value_name = "FILE")]
-    source_creds: Option<PathBuf>,
+    #[command(flatten)]
+    source_login: login::Own,
 }
+
+/// What a run does with a stream.
+enum Plan<'a> {
+    /// The copy is open. Its messages were compared up to `verified`.
+    Open {
+        counts: Counts,
+        verified: u64,
+        is_new: bool,
+    },
+    Fill(Box<Staged<'a>>),
+}
+
+/// A stream's row in the output, or why it has none.
+type Outcome<'a> = (&'a str, Compared<Value>);
 
 impl Migrate {
     pub fn run(&self, flags: &clap::ArgMatches, out: Output) -> Result {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.map_err(|error| Status::Failed.because(error))?.block_on(async {
-            let connect = async |role, url: &str, creds| {
+            let connect = async |role, [url, other]: [&str; 2], own: &login::Own| {
+                let may_be_plain = url.starts_with("nats://") && other.starts_with("tls://");
                 let url: ServerAddr =
                     url.parse().map_err(|error| Status::Usage.because(error).about(role))?;
-                Server::connect(role, &url, login::options(flags, &url, creds)?, out).await
+                Server::connect(role, &url, login::options(flags, &url, own, may_be_plain)?, out).await
             };
-            let source = connect("source", &self.source, self.source_creds.as_deref()).await?;
-            let target = connect("target", &self.target, None).await?;
+            let source = connect("source", [&self.source, &self.target], &self.source_login).await?;
+            let target = connect("target", [&self.target, &self.source], &login::Own::default()).await?;
             let [from, to] = [&source, &target].map(|server| server.client.server_info());
-            if target.is_nats_server() || from.server_id == to.server_id {
-                return Err(
-                    Status::Usage.because("the target must be a ringbolt server other than the source")
-                );
+            if self.back {
+                let is_recent = target.client.is_server_compatible(2, 15, 0);
+                if source.is_nats_server() || !target.is_nats_server() || !is_recent {
+                    return Err(
+                        Status::Usage.because("--back copies from ringbolt to nats-server 2.15 or later")
+                    );
+                }
+            } else if target.is_nats_server() || from.server_id == to.server_id {
+                let why = "the target must be a ringbolt server other than the source, except with --back";
+                return Err(Status::Usage.because(why));
+            }
+            // Only a snapshot has all that ringbolt keeps for tasks and tenants.
+            if self.catch_up && !source.is_nats_server() {
+                return Err(Status::Usage.because("--catch-up needs a nats-server as the source"));
             }
             self.migrate(&[source, target], out).await
         })
@@ -71,78 +109,235 @@ impl Migrate {
 
     async fn migrate(&self, servers: &[Server; 2], out: Output) -> Result {
         let names = copiers_first(&self.selected(&servers[0]).await?);
-        let (mut done, mut missing, mut failed) = (Vec::new(), Vec::new(), Vec::new());
-        let mut report = |name: &str, stop| {
-            let failure = match stop {
-                Stop::Failed(failure) if failure.status == Status::Timeout => return Err(failure.about(name)),
-                Stop::Failed(failure) => failure,
-                Stop::Differs(how) => {
-                    Status::Failed.because(format!("{how} (stop all clients, then use --replace)"))
+        let mut failed = self.drop_abandoned(servers, &names, out).await?;
+        let mut outcomes = self.pass(servers, names.iter().map(String::as_str).collect(), out).await?;
+        let mut again = Vec::new();
+        for (name, outcome) in &mut outcomes {
+            if let (Err(Stop::Differs(how)), true) = (&*outcome, self.replace) {
+                out.note(format!("{name}: {how}"));
+                match discard(servers, name).await {
+                    Ok(()) => again.push(*name),
+                    Err(failure) => *outcome = Err(failure.into()),
                 }
+            }
+        }
+        outcomes.retain(|(name, _)| !again.contains(name));
+        outcomes.extend(self.pass(servers, again, out).await?);
+        let mut rows = Vec::new();
+        for (name, outcome) in outcomes {
+            let failure = match outcome {
+                Ok(row) => {
+                    rows.push(row);
+                    continue;
+                }
+                Err(Stop::Failed(failure)) => failure,
+                Err(Stop::Differs(how)) if self.back => Status::Failed
+                    .because(format!("{how} (stop all clients, and delete the target's stream)")),
+                Err(Stop::Differs(how)) => Status::Failed
+                    .because(format!("{how} (stop all clients and run again; if it stays, use --replace)")),
             };
             out.failure(&failure.about(name));
             failed.push(name.to_owned());
-            Ok(())
+        }
+        let (columns, missed, summary) = if self.catch_up {
+            let behind = redelivery::count_text(rows.iter().map(|row| number(&row["behind"])).sum());
+            let summary = format!("Behind by {behind}. A run without --catch-up opens the streams.");
+            (&["/behind"][..], "not caught up", summary)
+        } else {
+            failed.extend(self.selected(&servers[0]).await?.into_keys().filter(|name| !names.contains(name)));
+            let summary = format!("Streams verified: {}", rows.len());
+            (&["/consumers", "/copied", "/redelivered"][..], "not verified", summary)
         };
-        // All outdated copies go first, so that a new mirror never meets an old origin.
-        for name in &names {
-            match self.keep_or_delete(servers, name, out).await {
-                Ok(Some(verified)) => done.push((name, (false, verified))),
-                Ok(None) => missing.push(name),
-                Err(stop) => report(name, stop)?,
-            }
-        }
-        for (place, &name) in (1..).zip(&missing) {
-            out.note(format!("{name}: copying stream {place} of {}", missing.len()));
-            match self.copy_and_verify(servers, name, out).await {
-                Ok(verified) => done.push((name, (true, verified))),
-                Err(stop) => report(name, stop)?,
-            }
-        }
-        let mut rows = Vec::new();
-        // A client may have used a stream while the later ones were copied.
-        for (name, (copied, Verified { messages, consumers, last, .. })) in done {
-            if !self.verify_only {
-                drop_sourcing_consumers(&servers[1], name).await?;
-            }
-            let verified = verify(servers, name, last, out).await;
-            match verified.and_then(|verified| self.accept_redeliveries(name, &verified, out)) {
-                Ok(redelivered) => rows.push(json!({
-                    "stream": name, "compared": messages, "consumers": consumers, "copied": copied,
-                    "redelivered": redelivered,
-                })),
-                Err(stop) => report(name, stop)?,
-            }
-        }
-        failed.extend(self.selected(&servers[0]).await?.into_keys().filter(|name| !names.contains(name)));
-        out.table(&["/stream", "/compared", "/consumers", "/copied", "/redelivered"], &rows)?;
+        out.table(&[&["/stream", "/moved", "/bytes", "/compared"], columns].concat(), &rows)?;
         if !failed.is_empty() {
-            return Err(Status::Failed.because(format!("not verified: {}", failed.join(", "))));
+            return Err(Status::Failed.because(format!("{missed}: {}", failed.join(", "))));
         }
-        out.note(format!("Streams verified: {}", rows.len()));
+        out.note(summary);
         Ok(())
     }
 
+    /// Takes these streams through each stage together. Only a timeout ends it early.
+    async fn pass<'a>(
+        &self,
+        servers: &'a [Server; 2],
+        names: Vec<&'a str>,
+        out: Output,
+    ) -> Result<Vec<Outcome<'a>>> {
+        let mut plans = Vec::new();
+        for &name in &names {
+            plans.push(unless_timed_out(name, self.plan(servers, name, out).await)?);
+        }
+        for (place, (name, plan)) in (1..).zip(names.iter().zip(&mut plans)) {
+            let Ok(Plan::Fill(copy)) = plan else { continue };
+            out.note(format!("{name}: copying stream {place} of {}", names.len()));
+            if let Err(stop) = unless_timed_out(name, copy.update(!self.catch_up, !self.quick).await)? {
+                *plan = Err(stop);
+            }
+        }
+        for (name, plan) in names.iter().zip(&mut plans).filter(|_| !self.catch_up) {
+            let Ok(Plan::Fill(copy)) = plan else { continue };
+            if let Err(stop) = unless_timed_out(name, copy.finish().await.map_err(Stop::from))? {
+                *plan = Err(stop);
+            }
+        }
+        let mut outcomes = Vec::new();
+        for (name, plan) in names.into_iter().zip(plans) {
+            let row = async { self.conclude(servers, name, plan?, out).await }.await;
+            outcomes.push((name, unless_timed_out(name, row)?));
+        }
+        Ok(outcomes)
+    }
+
+    /// Verifies, closes or deletes what an earlier run has copied.
+    async fn plan<'a>(&self, servers: &'a [Server; 2], name: &'a str, out: Output) -> Compared<Plan<'a>> {
+        let [source, target] = servers;
+        let (stream, copy) = tokio::try_join!(source.info(name), target.info(name))?;
+        if stream.is_null() {
+            return Err(source.failure("the stream was deleted").into());
+        }
+        let staged = |copy| Box::new(Staged::new(servers, name, [stream.clone(), copy], self.replicas, out));
+        let is_finished = !copy.is_null() && !is_unfinished(&copy);
+        let mark = Mark::of(&copy).filter(|_| source.is_nats_server());
+        let mut obstacle = None;
+        if is_finished {
+            out.note(format!("{name}: verifying the existing copy"));
+            let verified = mark.filter(|_| !self.verify_only).map_or(0, |mark| mark.verified);
+            match verify(servers, name, self.start(verified), out).await {
+                Err(Stop::Differs(how)) if !self.verify_only && !self.back => obstacle = Some(how),
+                other => {
+                    let Verified { messages, last, .. } = other?;
+                    let counts = Counts { compared: messages, ..Counts::default() };
+                    return Ok(Plan::Open { counts, verified: last, is_new: false });
+                }
+            }
+        } else if self.verify_only {
+            let behind = redelivery::count_text(behind(&stream, &copy));
+            return Err(target
+                .failure(format!("the stream is missing or unfinished, {behind} behind"))
+                .into());
+        } else if self.back {
+            out.note(format!("{name}: copying"));
+            let request = |stream: &Value| restore_request(stream, self.replicas);
+            let state = Transfer::of_snapshot(servers, name, request, out).await?;
+            return Ok(Plan::Open { counts: Counts::of(&state), verified: 0, is_new: true });
+        }
+        if let Some(mark) = mark {
+            let checked = async {
+                mark.check_history(servers, name, [&stream, &copy]).await?;
+                if is_finished { check_unused(servers, name, [&stream, &copy]).await } else { Ok(()) }
+            };
+            match checked.await {
+                Ok(()) => {
+                    let staged = staged(copy);
+                    staged.close(is_finished).await?;
+                    return Ok(Plan::Fill(staged));
+                }
+                Err(Stop::Differs(how)) => obstacle = Some(how),
+                Err(stop) => return Err(stop),
+            }
+        }
+        match obstacle {
+            Some(how) if self.replace => out.note(format!("{name}: {how}")),
+            Some(how) => {
+                let why =
+                    format!("{how}, and the copy cannot catch up: --replace deletes it and starts over");
+                return Err(Status::Failed.because(why).into());
+            }
+            None => {}
+        }
+        if !copy.is_null() {
+            discard(servers, name).await?;
+        }
+        Ok(Plan::Fill(staged(Value::Null)))
+    }
+
+    /// Measures how far a copy is behind, or verifies it: a client may have used the stream meanwhile.
+    async fn conclude(
+        &self,
+        servers: &[Server; 2],
+        name: &str,
+        plan: Plan<'_>,
+        out: Output,
+    ) -> Compared<Value> {
+        let [source, target] = servers;
+        let (Counts { moved, bytes, compared }, verified, copied) = match plan {
+            Plan::Open { counts, verified, is_new } => (counts, verified, is_new),
+            Plan::Fill(copy) => (copy.counts(), copy.verified(), true),
+        };
+        let mut row =
+            json!({ "stream": name, "moved": moved, "bytes": bytes, "compared": compared, "copied": copied });
+        if self.catch_up {
+            row["behind"] = behind(&source.info(name).await?, &target.info(name).await?).into();
+            return Ok(row);
+        }
+        if !self.verify_only && !self.back {
+            drop_sourcing_consumers(target, name).await?;
+        }
+        let verified = verify(servers, name, self.start(verified), out).await?;
+        row["compared"] = compared.max(verified.messages).into();
+        row["consumers"] = verified.consumers.into();
+        row["redelivered"] = self.accept_redeliveries(source, name, &verified, out).await?.into();
+        Ok(row)
+    }
+
     /// Reports the messages that consumers will deliver again, and returns their number if it is accepted.
-    fn accept_redeliveries(&self, name: &str, verified: &Verified, out: Output) -> Compared<u64> {
+    async fn accept_redeliveries(
+        &self,
+        source: &Server,
+        name: &str,
+        verified: &Verified,
+        out: Output,
+    ) -> Compared<u64> {
         for redelivery in &verified.redeliveries {
             out.note(format!("{name}: {redelivery}"));
         }
         let total = verified.redeliveries.iter().map(|redelivery| redelivery.messages).sum();
-        if total > 0 && !self.redeliver {
-            let why = format!(
-                "{} will be delivered again, because the source exports only ack floors: accept that with \
-                 --redeliver, or let the workers finish on the source before you copy the stream again",
-                redelivery::count_text(total)
-            );
-            return Err(Status::Failed.because(why).into());
+        if total == 0 || self.redeliver {
+            return Ok(total);
         }
-        Ok(total)
+        let (stream, consumers) = tokio::try_join!(source.info(name), source.consumers(name))?;
+        let why = format!(
+            "{} will be delivered again, because the source exports only ack floors: accept that with \
+             --redeliver, or let the workers finish on the source",
+            redelivery::count_text(total)
+        );
+        // A new copy would get the exact acks from a snapshot.
+        if !redelivery::loses_acks(source, &stream, consumers.values()) {
+            return Err(Stop::Differs(why));
+        }
+        Err(Status::Failed.because(format!("{why} and run again")).into())
     }
 
-    /// The first sequence to compare.
-    fn start(&self) -> u64 {
-        if self.quick { u64::MAX } else { 1 }
+    /// The first sequence to compare, if all up to `verified` have been.
+    fn start(&self, verified: u64) -> Option<u64> {
+        (!self.quick).then_some(verified + 1)
+    }
+
+    /// Deals with the unfinished copies of streams that the source has deleted. Returns those that stay. They
+    /// might be from another source, so only `--replace` deletes them.
+    async fn drop_abandoned(
+        &self,
+        servers: &[Server; 2],
+        names: &[String],
+        out: Output,
+    ) -> Result<Vec<String>> {
+        let copies = if self.stream.is_empty() { servers[1].stream_names().await? } else { Vec::new() };
+        let mut kept = Vec::new();
+        for name in copies.into_iter().filter(|name| !names.contains(name)) {
+            let copy = servers[1].info(&name).await.map_err(|failure| failure.about(&name))?;
+            if !is_unfinished(&copy) || Mark::of(&copy).is_none() {
+                continue;
+            }
+            let why = "the source no longer has this stream";
+            if self.replace {
+                out.note(format!("{name}: {why}"));
+                discard(servers, &name).await?;
+            } else {
+                out.failure(&Status::Failed.because(format!("{name}: {why}: --replace deletes the copy")));
+                kept.push(name);
+            }
+        }
+        Ok(kept)
     }
 
     async fn selected(&self, source: &Server) -> Result<BTreeMap<String, Value>> {
@@ -161,62 +356,21 @@ impl Migrate {
         }
         Ok(streams)
     }
+}
 
-    /// Verifies what an earlier run has copied. Returns `None` if the stream is to be copied.
-    async fn keep_or_delete(
-        &self,
-        servers: &[Server; 2],
-        name: &str,
-        out: Output,
-    ) -> Compared<Option<Verified>> {
-        let [_, target] = servers;
-        let existing = target.info(name).await?;
-        let is_unfinished = !existing["config"]["metadata"]["_ringbolt.restoring"].is_null();
-        if !existing.is_null() && !is_unfinished {
-            out.note(format!("{name}: verifying the existing copy"));
-            match verify(servers, name, self.start(), out).await {
-                Err(Stop::Differs(how)) if self.replace => out.note(format!("{name}: {how}")),
-                other => return other.map(Some),
-            }
-            if has_own_messages(servers, name).await? {
-                return Err(target
-                    .failure("it has messages of its own: delete the stream to discard them")
-                    .into());
-            }
-        } else if self.verify_only {
-            return Err(target.failure("the stream is missing or unfinished").into());
-        }
-        if !existing.is_null() {
-            target.api(&format!("STREAM.DELETE.{name}"), json!({})).await?;
-        }
-        Ok(None)
-    }
-
-    async fn copy_and_verify(&self, servers: &[Server; 2], name: &str, out: Output) -> Compared<Verified> {
-        let [source, _] = servers;
-        let mut info = source.info(name).await?;
-        info["positions"] = positions::read(source, name, &info).await?;
-        if archive::is_needed(source, &info, source.consumers(name).await?.values()) {
-            archive::copy(servers, name, &info, self.replicas, out).await?;
-        } else {
-            copy::copy(servers, name, info["positions"].take(), self.replicas, out).await?;
-        }
-        verify(servers, name, self.start(), out).await
+/// After a timeout, the other streams would only time out too.
+fn unless_timed_out<T>(name: &str, result: Compared<T>) -> Result<Compared<T>> {
+    match result {
+        Err(Stop::Failed(failure @ Failure { status: Status::Timeout, .. })) => Err(failure.about(name)),
+        other => Ok(other),
     }
 }
 
-/// Whether the target's last message cannot have come from the source.
-async fn has_own_messages([source, target]: &[Server; 2], name: &str) -> Result<bool> {
-    let request = json!({ "last_by_subj": ">" });
-    let Some(last) = target.get(name, request).await? else { return Ok(false) };
-    let copied_at = target.info(name).await?["created"].as_str().and_then(|text| text.parse().ok());
-    Ok(match source.next(name, last.seq).await? {
-        Some(original) if original.seq == last.seq => original != last,
-        // The source may have used this sequence too, for a message that it has removed since.
-        _ if copied_at < Some(last.time) => true,
-        Some(later) => later.time < last.time,
-        None => number(&source.info(name).await?["state"]["last_seq"]) < last.seq,
-    })
+/// The sequences that a stream has assigned since it was copied.
+fn behind(stream: &Value, copy: &Value) -> u64 {
+    let (stream, copy) = (&stream["state"], &copy["state"]);
+    let reached = number(&copy["last_seq"]).max(number(&stream["first_seq"]).saturating_sub(1));
+    number(&stream["last_seq"]).saturating_sub(reached)
 }
 
 fn local_origins(info: &Value) -> impl Iterator<Item = &str> {

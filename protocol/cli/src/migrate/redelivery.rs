@@ -14,7 +14,7 @@ pub struct Redelivery {
     unacknowledged: u64,
 }
 
-/// Whether a copy of this stream has only the ack floor of a consumer with unacknowledged messages.
+/// Whether even a first copy has only the ack floor of a consumer with unacknowledged messages.
 pub fn loses_acks<'a>(
     source: &Server,
     stream: &Value,
@@ -31,7 +31,7 @@ pub fn loses_acks<'a>(
 
 /// Whether a consumer has no position although its deliver policy may skip messages. nats-server 2.10 saves
 /// none for the policy `last` before the first delivery.
-pub fn lacks_start(consumer: &Value) -> bool {
+fn lacks_start(consumer: &Value) -> bool {
     let policy = consumer["config"]["deliver_policy"].as_str().unwrap_or_default();
     ["last", "new", "by_start_time"].contains(&policy) && consumer["delivered"]["stream_seq"] == 0
 }

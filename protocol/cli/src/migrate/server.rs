@@ -4,13 +4,20 @@ use crate::failure::{Failure, Result, Status};
 use crate::locate::probe;
 use crate::output::Output;
 use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event, RequestErrorKind, ServerAddr};
+use futures_util::future::try_join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::time::{Duration, Instant};
 
 const NO_STREAM: u64 = 10059;
 const NO_MESSAGE: u64 = 10037;
+const NO_LEADER: [u64; 2] = [10008, 10118];
+const ELECTION_TIME: Duration = Duration::from_secs(20);
+const IN_FLIGHT_MAX: usize = 32;
+/// Well below the 64 MiB at which nats-server drops a client.
+const IN_FLIGHT_BYTES: usize = 32 << 20;
 
 pub struct Server {
     pub client: Client,
@@ -98,7 +105,20 @@ impl Server {
     }
 
     async fn call(&self, subject: &str, body: Value, absent: Option<u64>) -> Result<Value> {
-        self.parse(&self.request(&format!("$JS.API.{subject}"), body.to_string().into()).await?, absent)
+        let began = Instant::now();
+        loop {
+            let reply = self.request(&format!("$JS.API.{subject}"), body.to_string().into()).await?;
+            let result = self.parse(&reply, absent);
+            let lacks_leader = match &result {
+                Ok(list) => list["missing"].get(0).is_some(),
+                Err(_) => serde_json::from_slice::<Value>(&reply)
+                    .is_ok_and(|reply| NO_LEADER.contains(&number(&reply["error"]["err_code"]))),
+            };
+            if !lacks_leader || began.elapsed() > ELECTION_TIME {
+                return result;
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
     }
 
     pub async fn api(&self, subject: &str, body: Value) -> Result<Value> {
@@ -115,6 +135,29 @@ impl Server {
         self.get(stream, json!({ "seq": sequence, "next_by_subj": ">" })).await
     }
 
+    /// How many messages may be requested at once.
+    pub fn in_flight_max(&self) -> usize {
+        (IN_FLIGHT_BYTES / self.client.server_info().max_payload.max(1)).clamp(1, IN_FLIGHT_MAX)
+    }
+
+    /// The next messages from sequence `start` on, at most `count`. Empty only if there is none.
+    pub async fn following(&self, stream: &str, start: u64, count: u64) -> Result<Vec<Stored>> {
+        // Only the last request may skip a gap, so that no message arrives twice.
+        let last = start + count - 1;
+        let exact = try_join_all((start..last).map(|sequence| self.get(stream, json!({ "seq": sequence }))));
+        let (exact, next) = tokio::try_join!(exact, self.next(stream, last))?;
+        Ok(exact.into_iter().chain([next]).flatten().collect())
+    }
+
+    /// The sequences that are missing between the first and the last message, in order.
+    pub async fn gaps(&self, stream: &str) -> Result<Vec<u64>> {
+        let info = self.api(&format!("STREAM.INFO.{stream}"), json!({ "deleted_details": true })).await?;
+        let mut gaps: Vec<u64> =
+            info["state"]["deleted"].as_array().into_iter().flatten().map(number).collect();
+        gaps.sort_unstable();
+        Ok(gaps)
+    }
+
     pub async fn get(&self, stream: &str, request: Value) -> Result<Option<Stored>> {
         let reply = self.call(&format!("STREAM.MSG.GET.{stream}"), request, Some(NO_MESSAGE)).await?;
         Deserialize::deserialize(&reply["message"]).map_err(|error| self.failure(error))
@@ -122,6 +165,10 @@ impl Server {
 
     pub async fn streams(&self) -> Result<BTreeMap<String, Value>> {
         self.list("STREAM.LIST", "streams", "/config/name").await
+    }
+
+    pub async fn stream_names(&self) -> Result<Vec<String>> {
+        Ok(self.list("STREAM.NAMES", "streams", "").await?.into_keys().collect())
     }
 
     pub async fn consumers(&self, stream: &str) -> Result<BTreeMap<String, Value>> {
@@ -147,6 +194,11 @@ impl Server {
             }
         }
     }
+}
+
+/// Whether a stream removes messages by their age.
+pub fn expires(stream: &Value) -> bool {
+    number(&stream["config"]["max_age"]) > 0 || stream["config"]["allow_msg_ttl"] == true
 }
 
 pub fn is_durable(consumer: &Value) -> bool {

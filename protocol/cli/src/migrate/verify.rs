@@ -2,20 +2,17 @@
 
 use super::positions::{copied_to, items, status};
 use super::progress::Progress;
-use super::redelivery::{Redelivery, lacks_start, loses_acks};
-use super::server::{Server, Stored, is_durable, number};
+use super::redelivery::Redelivery;
+use super::server::{Server, Stored, expires, is_durable, number};
 use crate::failure::Failure;
 use crate::output::Output;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::Value;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-const IN_FLIGHT_MAX: usize = 32;
-/// Well below the 64 MiB at which nats-server drops a client.
-const IN_FLIGHT_BYTES: usize = 32 << 20;
 /// The sequences are split into at most this many ranges, which are compared concurrently.
 const RANGES_MAX: u64 = 4096;
 /// The servers do not remove an expired message at the same moment.
@@ -52,6 +49,10 @@ struct Comparison<'a> {
     progress: Progress,
     /// Differing messages that a server wrote by itself.
     generated: Cell<u64>,
+    /// The source's messages, which decide how a range is split.
+    count: u64,
+    /// If set, collects the messages that only the target has, which are then no difference.
+    removed: Option<RefCell<Vec<u64>>>,
 }
 
 /// The mirror or sourcing stream for which nats-server has created a consumer.
@@ -60,40 +61,41 @@ pub fn copier_of(consumer: &Value) -> Option<&str> {
     metadata["_nats.src.stream"].as_str().or(metadata["_nats.mirror.stream"].as_str())
 }
 
-/// Compares the state, the consumers, and the messages from sequence `start` or the last one on.
-pub async fn verify(servers: &[Server; 2], name: &str, start: u64, out: Output) -> Compared<Verified> {
+/// Compares the settings that decide which messages a stream has.
+pub fn same_settings(theirs: &Value, ours: &Value) -> Compared {
+    let settings = ["name", "subjects", "retention", "storage", "max_age", "max_msgs", "max_bytes", "sealed"];
+    settings.iter().try_for_each(|key| same(key, &theirs["config"][key], &ours["config"][key]))
+}
+
+/// Compares the state, the consumers, the last message, and the messages from sequence `start` on. Earlier
+/// ones were equal when they were compared, and cannot change, so it is enough to count them.
+pub async fn verify(
+    servers: &[Server; 2],
+    name: &str,
+    start: Option<u64>,
+    out: Output,
+) -> Compared<Verified> {
     let [source, target] = servers;
-    let (theirs, ours) = tokio::try_join!(source.info(name), started(target, name))?;
-    if theirs.is_null() {
+    let (stream, copy) = tokio::try_join!(source.info(name), started(target, name))?;
+    if stream.is_null() {
         return Err(source.failure("the stream was deleted").into());
     }
-    let settings = ["name", "subjects", "retention", "storage", "max_age", "max_msgs", "max_bytes", "sealed"];
-    settings.iter().try_for_each(|key| same(key, &theirs["config"][key], &ours["config"][key]))?;
-    same_positions(source, &theirs, &ours).await?;
-    let comparison = Comparison {
-        servers,
-        name,
-        expires: number(&theirs["config"]["max_age"]) > 0 || theirs["config"]["allow_msg_ttl"] == true,
-        progress: Progress::new(
-            out,
-            format!("{name}: verified"),
-            format!("of {} messages", theirs["state"]["messages"]),
-        ),
-        generated: Cell::new(0),
-        copied_at: ours["created"].as_str().and_then(|text| text.parse().ok()).unwrap_or_default(),
+    same_settings(&stream, &copy)?;
+    same_positions(source, &stream, &copy).await?;
+    let comparison = Comparison::new(servers, name, [&stream, &copy], out);
+    let (theirs, ours) = (&stream["state"], &copy["state"]);
+    let both = |key: &str| {
+        let [theirs, ours] = [theirs, ours].map(|state| number(&state[key]));
+        (theirs.min(ours), theirs.max(ours))
     };
-    let stream = &theirs;
-    let (theirs, ours) = (&theirs["state"], &ours["state"]);
-    let last = number(&theirs["last_seq"]).min(number(&ours["last_seq"]));
-    let first = number(&theirs["first_seq"]).min(number(&ours["first_seq"])).max(start.min(last)).max(1);
-    let end = number(&theirs["last_seq"]).max(number(&ours["last_seq"])) + 1;
-    let step = (end.saturating_sub(first) / number(&theirs["messages"]).clamp(1, RANGES_MAX)).max(16);
-    let in_flight =
-        (IN_FLIGHT_BYTES / source.client.server_info().max_payload.max(1)).clamp(1, IN_FLIGHT_MAX);
-    stream::iter((first..end).step_by(step as usize))
-        .map(Ok)
-        .try_for_each_concurrent(in_flight, |at| comparison.messages(at..end.min(at + step)))
-        .await?;
+    let ((first, later_first), (last, later_last)) = (both("first_seq"), both("last_seq"));
+    // The counts of a stream that expires messages move, so its front and its gaps are checked instead.
+    let has_other_gaps = comparison.expires && number(&theirs["num_deleted"]) != number(&ours["num_deleted"]);
+    let from = start.map_or(last, |start| if has_other_gaps { 1 } else { start.min(last) }).max(first).max(1);
+    if comparison.expires && start.is_some() {
+        comparison.range(first.max(1)..later_first.min(from)).await?;
+    }
+    comparison.range(from..later_last + 1).await?;
     let is_moving = comparison.expires || comparison.generated.get() > 0;
     match comparison.generated.get() {
         0 => same("the last sequence", &theirs["last_seq"], &ours["last_seq"])?,
@@ -102,8 +104,24 @@ pub async fn verify(servers: &[Server; 2], name: &str, start: u64, out: Output) 
     if !is_moving {
         same("the message count", &theirs["messages"], &ours["messages"])?;
     }
-    let (consumers, redeliveries) = comparison.consumers(stream).await?;
+    let (consumers, redeliveries) = comparison.consumers().await?;
     Ok(Verified { messages: comparison.progress.done.get(), consumers, last, redeliveries })
+}
+
+/// Compares some messages of an unfinished copy. Returns the number of equal ones, and the sequences of those
+/// that the source has removed. `infos` are the stream's on both servers.
+pub async fn compare(
+    servers: &[Server; 2],
+    name: &str,
+    infos: [&Value; 2],
+    range: Range<u64>,
+    out: Output,
+) -> Compared<(u64, Vec<u64>)> {
+    let mut comparison = Comparison::new(servers, name, infos, out);
+    comparison.removed = Some(RefCell::default());
+    comparison.progress = Progress::new(out, format!("{name}: verified"), format!("from {} on", range.start));
+    comparison.range(range).await?;
+    Ok((comparison.progress.done.get(), comparison.removed.unwrap_or_default().into_inner()))
 }
 
 /// A stream's info, which shows its positions only once it has asked its origins.
@@ -156,7 +174,30 @@ fn is_generated(message: &Stored, since: jiff::Timestamp) -> bool {
     lines.any(|line| line.starts_with(b"Nats-Scheduler:") || line.starts_with(b"Nats-Marker-Reason:"))
 }
 
-impl Comparison<'_> {
+impl<'a> Comparison<'a> {
+    fn new(servers: &'a [Server; 2], name: &'a str, [theirs, ours]: [&Value; 2], out: Output) -> Self {
+        let count = number(&theirs["state"]["messages"]);
+        Comparison {
+            servers,
+            name,
+            expires: expires(theirs),
+            progress: Progress::new(out, format!("{name}: verified"), format!("of {count} messages")),
+            generated: Cell::new(0),
+            copied_at: ours["created"].as_str().and_then(|text| text.parse().ok()).unwrap_or_default(),
+            count,
+            removed: None,
+        }
+    }
+
+    async fn range(&self, Range { start, end }: Range<u64>) -> Compared {
+        let step = (end.saturating_sub(start) / self.count.clamp(1, RANGES_MAX)).max(16);
+        let in_flight = self.servers[0].in_flight_max();
+        stream::iter((start..end).step_by(step as usize))
+            .map(Ok)
+            .try_for_each_concurrent(in_flight, |at| self.messages(at..end.min(at + step)))
+            .await
+    }
+
     async fn messages(&self, mut range: Range<u64>) -> Compared {
         let [source, target] = self.servers;
         while !range.is_empty() {
@@ -167,6 +208,9 @@ impl Comparison<'_> {
             let Some(sequence) = lowest.filter(|&sequence| sequence < range.end) else { break };
             match found.map(|message| message.filter(|message| message.seq == sequence)) {
                 [theirs, ours] if theirs == ours => self.progress.add(1),
+                [None, _] if self.removed.is_some() => {
+                    self.removed.iter().for_each(|removed| removed.borrow_mut().push(sequence));
+                }
                 pair if pair.iter().flatten().all(|message| is_generated(message, self.copied_at)) => {
                     self.generated.set(self.generated.get() + 1);
                 }
@@ -199,21 +243,17 @@ impl Comparison<'_> {
         Err(Stop::Differs(format!("message {sequence} is only on the {}", holder.role)))
     }
 
-    /// Returns the number of compared consumers, and those that will deliver messages again. `stream` is the
-    /// source's info.
-    async fn consumers(&self, stream: &Value) -> Compared<(usize, Vec<Redelivery>)> {
+    /// Returns the number of compared consumers, and those that will deliver messages again.
+    async fn consumers(&self) -> Compared<(usize, Vec<Redelivery>)> {
         let [source, target] = self.servers;
         let (mut all, copies) = tokio::try_join!(source.consumers(self.name), target.consumers(self.name))?;
-        let may_redeliver = loses_acks(source, stream, all.values());
         let mut redeliveries = Vec::new();
         all.retain(|_, consumer| is_durable(consumer) && copier_of(consumer).is_none());
         for (name, theirs) in &all {
             let ours = copies
                 .get(name)
                 .ok_or_else(|| Stop::Differs(format!("consumer {name} is only on the source")))?;
-            if (may_redeliver || lacks_start(theirs))
-                && let Some(redelivery) = Redelivery::between(theirs, ours)
-            {
+            if let Some(redelivery) = Redelivery::between(theirs, ours) {
                 redeliveries.extend((redelivery.messages > 0).then_some(redelivery));
                 continue;
             }

@@ -1,0 +1,107 @@
+//! Decides whether a stream that the target already has may be continued, or deleted.
+//!
+//! Appending to another history would mix two streams, and replacing consumers that have worked on the target
+//! would undo their acknowledgements. So a copy is continued only if both servers show that neither is so.
+
+use super::server::{Server, expires, is_durable, number};
+use super::verify::{Compared, Stop, copier_of, same_settings};
+use crate::failure::Result;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+/// What the target remembers of a staged restore, until it stores a message of its own.
+#[derive(Clone, Copy, Deserialize)]
+pub struct Mark {
+    origin: u64,
+    /// The sequence up to which the messages were compared.
+    pub verified: u64,
+}
+
+fn restore_marker(copy: &Value) -> Option<&str> {
+    copy["config"]["metadata"]["_ringbolt.restoring"].as_str()
+}
+
+pub fn is_unfinished(copy: &Value) -> bool {
+    restore_marker(copy).is_some()
+}
+
+impl Mark {
+    pub fn of(copy: &Value) -> Option<Mark> {
+        let marker = restore_marker(copy).map(|text| serde_json::from_str(text).unwrap_or(Value::Null));
+        let mark = Mark::deserialize(&marker.as_ref().unwrap_or(copy)["staged"]);
+        mark.ok().filter(|mark| mark.origin > 0)
+    }
+
+    /// When the source has created a stream, in Unix nanoseconds.
+    pub fn origin_of(stream: &Value) -> u64 {
+        let created: Option<jiff::Timestamp> = stream["created"].as_str().and_then(|text| text.parse().ok());
+        created.map_or(0, |time| time.as_nanosecond() as u64).max(1)
+    }
+
+    /// Checks that the copy is an earlier state of the stream. `infos` are the stream's on both servers.
+    pub async fn check_history(self, servers: &[Server; 2], name: &str, infos: [&Value; 2]) -> Compared {
+        let ([source, target], [stream, copy]) = (servers, infos);
+        let last = number(&copy["state"]["last_seq"]);
+        let mut is_same = self.origin == Mark::origin_of(stream);
+        // A common message is the better proof: a memory stream may start over and keep its time of creation.
+        if let Some(ours) = target.get(name, json!({ "last_by_subj": ">" })).await?
+            && let Some(theirs) = source.get(name, json!({ "seq": ours.seq })).await?
+        {
+            is_same = theirs == ours;
+        }
+        if let Some(theirs) = source.next(name, 1).await?.filter(|first| first.seq <= last) {
+            let ours = target.get(name, json!({ "seq": theirs.seq })).await?;
+            is_same &= ours.map_or(expires(stream), |ours| ours == theirs);
+        }
+        if is_same && last <= number(&stream["state"]["last_seq"]) {
+            return Ok(());
+        }
+        Err(Stop::Differs("the source's stream is not the one that was copied".to_owned()))
+    }
+}
+
+/// Checks that no client has changed a finished copy's settings or used its consumers.
+pub async fn check_unused(servers: &[Server; 2], name: &str, [stream, copy]: [&Value; 2]) -> Compared {
+    let [source, target] = servers;
+    same_settings(stream, copy)?;
+    if copy["config"]["sealed"] == true {
+        return Err(Stop::Differs("the copy is sealed".to_owned()));
+    }
+    let (originals, copies) = tokio::try_join!(source.consumers(name), target.consumers(name))?;
+    for (name, ours) in copies.iter().filter(|(_, own)| is_durable(own) && copier_of(own).is_none()) {
+        let Some(theirs) = originals.get(name) else {
+            return Err(Stop::Differs(format!("consumer {name} is only on the target")));
+        };
+        let done = if theirs["num_ack_pending"] == 0 { "delivered" } else { "ack_floor" };
+        let is_behind = ours["delivered"]["consumer_seq"] == 0
+            || number(&ours["delivered"]["stream_seq"]) <= number(&theirs[done]["stream_seq"]);
+        let is_level = ours["delivered"]["consumer_seq"] == theirs["delivered"]["consumer_seq"]
+            && number(&ours["num_ack_pending"]) >= number(&theirs["num_ack_pending"]);
+        if number(&ours["num_waiting"]) > 0 || ours["push_bound"] == true || !is_behind && !is_level {
+            return Err(Stop::Differs(format!("consumer {name} may have been used on the target")));
+        }
+    }
+    Ok(())
+}
+
+/// Deletes a copy, unless it is finished and its last message cannot have come from the source.
+pub async fn discard(servers: &[Server; 2], name: &str) -> Result {
+    let [_, target] = servers;
+    let copy = target.info(name).await?;
+    if !is_unfinished(&copy) && Mark::of(&copy).is_none() && has_own_messages(servers, name, &copy).await? {
+        return Err(target.failure("it has messages of its own: delete the stream to discard them"));
+    }
+    target.api(&format!("STREAM.DELETE.{name}"), json!({})).await.map(drop)
+}
+
+async fn has_own_messages([source, target]: &[Server; 2], name: &str, copy: &Value) -> Result<bool> {
+    let Some(last) = target.get(name, json!({ "last_by_subj": ">" })).await? else { return Ok(false) };
+    let copied_at = copy["created"].as_str().and_then(|text| text.parse().ok());
+    Ok(match source.next(name, last.seq).await? {
+        Some(original) if original.seq == last.seq => original != last,
+        // The source may have used this sequence too, for a message that it has removed since.
+        _ if copied_at < Some(last.time) => true,
+        Some(later) => later.time < last.time,
+        None => number(&source.info(name).await?["state"]["last_seq"]) < last.seq,
+    })
+}

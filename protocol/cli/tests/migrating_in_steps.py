@@ -1,0 +1,423 @@
+"""Migrates in several runs, between servers that it starts in the current directory.
+
+Usage: migrating_in_steps.py NATS_SERVER RINGBOLT_SERVER RINGBOLT changes|refusals|tls|load [MEGABYTES]
+"""
+
+import asyncio
+import contextlib
+import itertools
+import json
+import os
+import random
+import subprocess
+import sys
+import time
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import nats
+from nats.aio.client import Client
+
+NATS_SERVER, SERVER, COMMAND, SCENARIO, *SIZE = sys.argv[1:]
+RINGBOLT = [SERVER, "nats", "--shards", "1"]
+PATIENCE = 120
+# No other test process uses this loopback address.
+HOST = f"127.{os.getpid() >> 8 & 255}.{os.getpid() & 255}.252"
+SOURCE, TARGET = f"{HOST}:4222", f"{HOST}:4322"
+STACK = contextlib.ExitStack()
+
+
+def start(program: list[str], port: int, *flags: str, host: str = HOST) -> subprocess.Popen[bytes]:
+    command = [*program, "-a", host, "-p", str(port), "-js", "-sd", f"store{port}", *flags]
+    with Path(f"{port}.log").open("ab") as log:
+        process = STACK.enter_context(subprocess.Popen(command, stderr=log))
+    STACK.callback(process.kill)
+    return process
+
+
+async def connect(address: str) -> Client:
+    async def ignore(_: Exception) -> None:
+        pass
+
+    return await nats.connect(address, error_cb=ignore, reconnect_time_wait=0.1, max_reconnect_attempts=1200)
+
+
+async def call(client: Client, subject: str, **body: object) -> Any:
+    return json.loads((await client.request(f"$JS.API.{subject}", json.dumps(body).encode(), PATIENCE)).data)
+
+
+async def api(client: Client, subject: str, **body: object) -> Any:
+    """Repeat the call until the servers are ready for it."""
+    reply = None
+    deadline = time.monotonic() + PATIENCE
+    while time.monotonic() < deadline:
+        with contextlib.suppress(nats.errors.TimeoutError, nats.errors.NoRespondersError):
+            reply = await client.request(f"$JS.API.{subject}", json.dumps(body).encode(), 5)
+            if "error" not in json.loads(reply.data):
+                return json.loads(reply.data)
+        await asyncio.sleep(0.1)
+    raise AssertionError((subject, reply))
+
+
+async def create(client: Client, name: str, **config: object) -> None:
+    await api(client, f"STREAM.CREATE.{name}", name=name, **config)
+
+
+async def define(client: Client, stream: str, name: str) -> None:
+    config = {"durable_name": name, "ack_policy": "explicit", "ack_wait": 3600 * 10**9}
+    await api(client, f"CONSUMER.CREATE.{stream}.{name}", stream_name=stream, config=config)
+
+
+async def state(client: Client, stream: str) -> Any:
+    return (await api(client, f"STREAM.INFO.{stream}"))["state"]
+
+
+async def await_state(client: Client, stream: str, key: str, value: int) -> None:
+    async with asyncio.timeout(PATIENCE):
+        while (await state(client, stream))[key] != value:
+            await asyncio.sleep(0.02)
+
+
+async def publish(client: Client, *subjects: str) -> None:
+    for subject in subjects:
+        await client.jetstream(timeout=PATIENCE).publish(subject, subject.encode())
+
+
+async def take(client: Client, stream: str, count: int, name: str = "worker") -> list[int]:
+    subscription = await client.jetstream(timeout=PATIENCE).pull_subscribe_bind(name, stream)
+    messages = [(await subscription.fetch(1, PATIENCE))[0] for _ in range(count)]
+    for message in messages:
+        await message.ack_sync(PATIENCE)
+    return [message.metadata.sequence.stream for message in messages]
+
+
+async def contents(client: Client, stream: str) -> list[Any]:
+    messages = [{"seq": 0}]
+    while True:
+        reply = await call(client, f"STREAM.MSG.GET.{stream}", seq=messages[-1]["seq"] + 1, next_by_subj=">")
+        if "error" in reply:
+            assert reply["error"]["err_code"] == 10037, reply
+            return messages
+        messages.append(reply["message"])
+
+
+async def migrate(*flags: str, status: int = 0, words: str = "", urls: tuple[str, ...] = ()) -> Any:
+    """Return the rows by stream."""
+    command = [COMMAND, "migrate", "--json", "--timeout=60s", *(urls or (SOURCE, TARGET)), *flags]
+    done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, check=False)
+    assert done.returncode == status and words in done.stderr, (flags, done.stderr)
+    return {row["stream"]: row for row in map(json.loads, done.stdout.splitlines())}
+
+
+def column(rows: Any, name: str) -> dict[str, int]:
+    return {stream: row[name] for stream, row in rows.items() if row[name]}
+
+
+async def changes() -> None:
+    start([NATS_SERVER], 4222)
+    server = start(RINGBOLT, 4322)
+    source, target = await connect(SOURCE), await connect(TARGET)
+    await create(source, "LOG", subjects=["log.*"], max_age=3600 * 10**9)
+    await create(source, "JOBS", subjects=["jobs"], retention="workqueue")
+    await create(source, "SPARSE", subjects=["sparse.*"], max_msgs_per_subject=1)
+    await create(source, "COPY", sources=[{"name": "LOG"}])
+    await create(source, "MIRROR", mirror={"name": "LOG"})
+    await create(source, "GONE")
+    for stream, name in [("LOG", "worker"), ("LOG", "retired"), ("JOBS", "worker")]:
+        await define(source, stream, name)
+    bucket = await source.jetstream(timeout=PATIENCE).create_key_value(bucket="keys", history=2)
+    for key in ["kept", "changed", "deleted", "purged"]:
+        await bucket.put(key, b"1")
+    await publish(source, *["log.a", "log.b"] * 20, *["jobs"] * 5, "sparse.kept", "sparse.hot")
+    for name in ["COPY", "MIRROR"]:
+        await await_state(source, name, "last_seq", 40)
+    await take(source, "LOG", 2)
+    moved = {"LOG": 40, "COPY": 40, "MIRROR": 40, "JOBS": 5, "SPARSE": 2, "KV_keys": 4}
+    rows = await migrate("--catch-up", words="Behind by 0 messages")
+    assert column(rows, "moved") == column(rows, "compared") == moved, rows
+    assert b"being restored" in (await target.request("log.a", b"", PATIENCE)).data
+    assert not column(await migrate("--catch-up"), "moved")
+
+    server.kill()
+    server.wait()
+    start(RINGBOLT, 4322)
+    await publish(source, "log.a", "jobs", "jobs", *["sparse.hot"] * 600)
+    for name in ["COPY", "MIRROR"]:
+        await await_state(source, name, "last_seq", 41)
+    await migrate("--verify-only", "--stream", "JOBS", status=1, words="2 messages behind")
+    await api(source, "STREAM.MSG.DELETE.LOG", seq=21)
+    await api(source, "STREAM.PURGE.LOG", filter="log.b")
+    await api(source, "STREAM.PURGE.LOG", seq=4)
+    await api(source, "STREAM.PURGE.COPY")
+    await api(source, "CONSUMER.DELETE.LOG.retired")
+    await define(source, "LOG", "hired")
+    assert await take(source, "LOG", 1) == [5]
+    await take(source, "JOBS", 3)
+    await await_state(source, "JOBS", "messages", 4)
+    for value in [b"2", b"3"]:
+        await bucket.put("changed", value)
+    await bucket.delete("deleted")
+    await bucket.purge("purged")
+    await api(source, "STREAM.DELETE.GONE")
+    await api(source, "STREAM.UPDATE.JOBS", name="JOBS", subjects=["jobs", "chores"], retention="workqueue")
+    await api(target, "INFO")
+    rows = await migrate("--catch-up", status=1, words="GONE: the source no longer has this stream")
+    assert column(rows, "moved") == {"LOG": 1, "MIRROR": 1, "JOBS": 2, "SPARSE": 1, "KV_keys": 4}, rows
+    rows = await migrate("--replace", words="Streams verified: 6")
+    assert not column(rows, "moved") and rows["LOG"]["compared"] == rows["MIRROR"]["compared"] == 1, rows
+
+    # A finished copy is continued too.
+    await publish(source, "log.c")
+    for name in ["COPY", "MIRROR"]:
+        await await_state(source, name, "last_seq", 42)
+    await api(source, "STREAM.MSG.DELETE.LOG", seq=9)
+    assert await take(source, "LOG", 1) == [7]
+    assert column(await migrate(), "moved") == {"LOG": 1, "COPY": 1, "MIRROR": 1}
+    assert (await migrate("--verify-only"))["MIRROR"]["compared"] == 42
+    assert sorted((await api(target, "STREAM.NAMES"))["streams"]) == sorted(moved)
+    for name in moved:
+        assert await contents(source, name) == await contents(target, name), name
+    assert sorted((await api(target, "CONSUMER.NAMES.LOG"))["consumers"]) == ["hired", "worker"]
+    assert [await take(target, "LOG", 1, name) for name in ["worker", "hired"]] == [[11], [5]]
+    await publish(target, "chores", "log.d")
+    assert await take(target, "JOBS", 5) == [4, 5, 6, 7, 8]
+    for name in ["COPY", "MIRROR"]:
+        await await_state(target, name, "last_seq", 43)
+        assert (await contents(target, name))[-1]["subject"] == "log.d"
+    # An application may create its stream again with the same settings.
+    log = {"name": "LOG", "subjects": ["log.*"], "max_age": 3600 * 10**9}
+    assert "error" not in await call(target, "STREAM.CREATE.LOG", **log)
+
+    start([NATS_SERVER], 4422)
+    empty, urls = await connect(f"{HOST}:4422"), (TARGET, f"{HOST}:4422")
+    if empty.connected_server_version.minor < 15:
+        await migrate("--back", urls=urls, status=2, words="2.15 or later")
+        return
+    await migrate("--back", "--stream=LOG", urls=(TARGET, SOURCE), status=1, words="delete the target's")
+    await migrate("--back", urls=urls, words="Streams verified: 6")
+    assert await take(empty, "LOG", 1) == [13]
+    await publish(empty, "log.e")
+    for name in ["LOG", "COPY", "MIRROR"]:
+        await await_state(empty, name, "last_seq", 44)
+        assert (await contents(empty, name))[:-1] == await contents(target, name)
+
+
+async def refusals() -> None:
+    start([NATS_SERVER], 4222)
+    start(RINGBOLT, 4322)
+    source, target = await connect(SOURCE), await connect(TARGET)
+    for name in ["AGAIN", "WRITTEN", "WORKED", "TRIMMED", "FOREIGN"]:
+        await create(source, name, retention="workqueue")
+        await define(source, name, "worker")
+        await publish(source, name, name)
+
+    # The new stream has more messages, and none at a sequence of the copy.
+    await migrate("--catch-up", "--stream", "AGAIN")
+    await api(source, "STREAM.DELETE.AGAIN")
+    await create(source, "AGAIN")
+    await publish(source, *["AGAIN"] * 3)
+    await api(source, "STREAM.PURGE.AGAIN", keep=1)
+    await migrate("--stream", "AGAIN", status=1, words="not the one that was copied")
+    await migrate("--stream", "AGAIN", "--replace")
+
+    await create(target, "FOREIGN", retention="workqueue")
+    await publish(target, "FOREIGN")
+    await migrate("--catch-up", status=1, words="not caught up: FOREIGN")
+    await migrate("--replace", status=1, words="FOREIGN: target: it has messages of its own")
+    await publish(target, "WRITTEN")
+    await take(target, "WORKED", 1)
+    await api(target, "STREAM.MSG.DELETE.TRIMMED", seq=2)
+    await publish(source, "WRITTEN", "WRITTEN", "WORKED", "TRIMMED")
+    await await_state(target, "WORKED", "messages", 1)
+    for name in ["WRITTEN", "WORKED"]:
+        before = await contents(target, name)
+        await migrate("--stream", name, status=1, words="cannot catch up")
+        assert await contents(target, name) == before
+    await migrate("--stream", "TRIMMED", status=1, words="message count is 3 on the source and 2")
+    await migrate("--stream", "TRIMMED", "--replace")
+    assert await contents(source, "TRIMMED") == await contents(target, "TRIMMED")
+
+    # The server itself lets no restore into a stream that is in use.
+    for name in ["WRITTEN", "FOREIGN"]:
+        config = {"name": name, "retention": "workqueue"}
+        staged = {"step": "resume", "origin": 1, "verified": 0}
+        reply = await call(target, f"STREAM.RESTORE.{name}", config=config, staged=staged)
+        assert "cannot resume" in reply["error"]["description"], reply
+        await publish(target, name)
+
+    # A failed transfer keeps what earlier ones have stored.
+    config = {"name": "AGAIN"}
+    chunks = (await api(target, "STREAM.RESTORE.AGAIN", config=config, staged=staged))["deliver_subject"]
+    await target.request(chunks, b"this is not a snapshot", PATIENCE)
+    assert b"restore failed" in (await target.request(chunks, b"", PATIENCE)).data
+    assert not column(await migrate("--stream", "AGAIN"), "moved")
+
+    # Only a snapshot says which of the delivered messages are acknowledged.
+    await define(source, "AGAIN", "worker")
+    await publish(source, "AGAIN")
+    await (await source.jetstream().pull_subscribe_bind("worker", "AGAIN")).fetch(1, PATIENCE)
+    await take(source, "AGAIN", 1)
+    await migrate("--stream", "AGAIN", status=1, words="2 messages will be delivered again")
+    assert (await migrate("--stream", "AGAIN", "--replace"))["AGAIN"]["redelivered"] == 0
+
+
+async def tls() -> None:
+    def secure(name: str) -> list[str]:
+        subprocess.run([SERVER, "dev-certs", name], check=True, capture_output=True)
+        files = f'cert_file: "{name}/server.pem", key_file: "{name}/server-key.pem", ca_file: "{name}/ca.pem"'
+        Path(f"{name}.conf").write_text(f"tls {{ {files}, verify: true, timeout: 60 }}")
+        return ["-c", f"{name}.conf", "--ports_file_dir", name]
+
+    def client(name: str, prefix: str = "--") -> list[str]:
+        files = {"ca": "ca.pem", "cert": "client.pem", "key": "client-key.pem"}
+        return [f"{prefix}{flag}={name}/{file}" for flag, file in files.items()]
+
+    async def address(name: str) -> str:
+        async with asyncio.timeout(PATIENCE):
+            while True:
+                with contextlib.suppress(StopIteration, ValueError):
+                    return str(json.loads(next(Path(name).glob("*.ports")).read_text())["nats"][0])
+                await asyncio.sleep(0.05)
+
+    # The certificates are for 127.0.0.1, so the system chooses these ports.
+    start([NATS_SERVER], 4222)
+    start([NATS_SERVER], -1, *secure("old"), "-sd", "store-old", host="127.0.0.1")
+    start(RINGBOLT, -1, *secure("new"), host="127.0.0.1")
+    await create(await connect(SOURCE), "S")
+    old, new = [(await address(name)).replace("nats://", "tls://") for name in ["old", "new"]]
+    assert "S" in await migrate(*client("new"), urls=(f"nats://{SOURCE}", new))
+    # Only the two schemes together allow a plain connection.
+    for urls in [(SOURCE, new), (f"nats://{SOURCE}", new.replace("tls://", "nats://"))]:
+        await migrate(*client("new"), urls=urls, status=3, words="source")
+    await migrate(*client("new"), urls=(old, new), status=3, words="source")
+    await migrate(*client("new"), *client("old", "--source-"), urls=(old, new), status=5, words="no streams")
+
+
+class Load:
+    """Publishers and workers, which remember what the servers have confirmed."""
+
+    def __init__(self) -> None:
+        self.is_running = False
+        self.published: dict[str, set[bytes]] = {"ORDERS": set(), "JOBS": set()}
+        self.worked: dict[str, Counter[bytes]] = {"ORDERS": Counter(), "JOBS": Counter()}
+        self.values: dict[str, bytes] = {}
+        self.objects: dict[str, bytes] = {}
+
+    async def write(self, client: Client, numbers: Iterator[int]) -> None:
+        streams = client.jetstream(timeout=PATIENCE)
+        bucket, store = await streams.key_value("keys"), await streams.object_store("files")
+        while self.is_running:
+            number = next(numbers)
+            text = str(number).encode()
+            for stream, published in self.published.items():
+                await streams.publish(stream, text)
+                published.add(text)
+            key = f"key{number * number % 53}"
+            self.values[key] = b"" if number % 7 == 0 else text
+            await (bucket.put(key, text) if self.values[key] else bucket.delete(key))
+            if number % 10 == 0:
+                self.objects[f"file{number % 30}"] = text * 10_000
+                await store.put(f"file{number % 30}", text * 10_000)
+            await asyncio.sleep(0.05)
+
+    async def work(self, client: Client, stream: str, is_draining: bool = False) -> None:
+        """Stop between two messages, as the guide asks. Until it drains, it leaves a backlog."""
+        subscription = await client.jetstream(timeout=PATIENCE).pull_subscribe_bind("worker", stream)
+        while self.is_running or is_draining:
+            if len(self.published[stream]) - self.worked[stream].total() > (0 if is_draining else 5):
+                [message] = await subscription.fetch(1, PATIENCE)
+                await message.ack_sync(PATIENCE)
+                self.worked[stream][message.data] += 1
+            elif is_draining:
+                return
+            else:
+                await asyncio.sleep(0.05)
+
+    async def check(self, client: Client) -> None:
+        for stream, published in self.published.items():
+            assert self.worked[stream].total() < len(published)
+            await self.work(client, stream, is_draining=True)
+            assert self.worked[stream] == Counter(published), stream
+            info = await api(client, f"CONSUMER.INFO.{stream}.worker")
+            assert info["num_pending"] == info["num_ack_pending"] == 0, info
+        streams = client.jetstream(timeout=PATIENCE)
+        bucket, store = await streams.key_value("keys"), await streams.object_store("files")
+        assert set(await bucket.keys()) == {key for key, value in self.values.items() if value}
+        for key, value in self.values.items():
+            assert not value or (await bucket.get(key)).value == value
+        for name, data in self.objects.items():
+            assert (await store.get(name)).data == data
+
+
+async def start_cluster(program: list[str], port: int) -> Client:
+    routes = [f"nats://{HOST}:{port + 2000 + node}" for node in range(3)]
+    for node, route in enumerate(routes):
+        flags = ["--cluster_name", "test", "--cluster", route, "--routes", ",".join(routes)]
+        start(program, port + node, "-n", f"n{node}", *flags)
+    client = await connect(f"{HOST}:{port}")
+    await create(client, "PROBE", num_replicas=3)
+    await api(client, "STREAM.DELETE.PROBE")
+    return client
+
+
+async def kill_a_run(target: Client) -> int:
+    """Return the sequence that the copy of BULK has reached."""
+    run = await asyncio.create_subprocess_exec(COMMAND, "migrate", SOURCE, TARGET, "--catch-up")
+    try:
+        while (await state(target, "BULK"))["messages"] == 0:
+            assert not run.returncode
+            await asyncio.sleep(0.02)
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            run.kill()
+        await run.wait()
+    return int((await state(target, "BULK"))["last_seq"])
+
+
+async def load() -> None:
+    source, target = await asyncio.gather(start_cluster([NATS_SERVER], 4222), start_cluster(RINGBOLT, 4322))
+    streams, clients = source.jetstream(timeout=PATIENCE), Load()
+    for name, retention in [("BULK", "limits"), ("ORDERS", "limits"), ("JOBS", "workqueue")]:
+        await create(source, name, num_replicas=3, retention=retention)
+        await define(source, name, "worker")
+    await streams.create_key_value(bucket="keys", history=2, replicas=3)
+    await streams.create_object_store("files", replicas=3)
+    count = int(SIZE[0] if SIZE else 1) * 20
+    for _ in range(count // 20):
+        await asyncio.gather(*(streams.publish("BULK", random.randbytes(50_000)) for _ in range(20)))
+    clients.is_running = True
+    workers = (clients.work(source, stream) for stream in clients.worked)
+    running = asyncio.gather(clients.write(source, itertools.count()), *workers)
+
+    reached = await kill_a_run(target)
+    began = time.monotonic()
+    first = await migrate("--catch-up", words="Behind by")
+    print(f"killed at {reached}; the next run took {time.monotonic() - began:.1f} s: {first}")
+    assert first["BULK"]["moved"] <= count - reached, first
+    await api(source, "STREAM.LEADER.STEPDOWN.BULK")
+    await api(source, "STREAM.MSG.GET.BULK", seq=1)
+    print(await migrate("--catch-up"))
+    wanted = len(clients.published["JOBS"]) + 20
+    while len(clients.published["JOBS"]) < wanted and not running.done():
+        await asyncio.sleep(0.05)
+    clients.is_running = False
+    await running
+    await streams.publish("BULK", b"late")
+    backlog = clients.published["JOBS"] - clients.worked["JOBS"].keys()
+    await await_state(source, "JOBS", "messages", len(backlog))
+
+    began = time.monotonic()
+    last = await migrate(words="Streams verified: 5")
+    print(f"the last run took {time.monotonic() - began:.1f} s: {last}")
+    assert last["BULK"]["moved"] == last["BULK"]["compared"] == 1 and last["JOBS"]["moved"] > 0, last
+    assert not column(last, "redelivered")
+    assert (await api(target, "STREAM.INFO.BULK"))["config"]["num_replicas"] == 3
+    await clients.check(target)
+    print({stream: len(published) for stream, published in clients.published.items()})
+    assert (await migrate("--verify-only", "--stream=BULK"))["BULK"]["compared"] == count + 1
+
+
+with STACK:
+    asyncio.run({"changes": changes, "refusals": refusals, "tls": tls, "load": load}[SCENARIO]())
