@@ -396,8 +396,9 @@ async def load() -> None:
     first = await migrate("--catch-up", words="Behind by")
     print(f"killed at {reached}; the next run took {time.monotonic() - began:.1f} s: {first}")
     assert first["BULK"]["moved"] <= count - reached, first
-    await api(source, "STREAM.LEADER.STEPDOWN.BULK")
-    await api(source, "STREAM.MSG.GET.BULK", seq=1)
+    for client in [source, target]:
+        await api(client, "STREAM.LEADER.STEPDOWN.BULK")
+        await api(client, "STREAM.MSG.GET.BULK", seq=1)
     print(await migrate("--catch-up"))
     wanted = len(clients.published["JOBS"]) + 20
     while len(clients.published["JOBS"]) < wanted and not running.done():

@@ -136,7 +136,7 @@ impl Stream {
             NO_STREAM.when(!self.machine.is_restoring)?;
         } else if call.kind == RESUME_KIND && call.verb == Verb::Update {
             self.check_resumable()?;
-        } else if matches!(request, Request::Get(_)) {
+        } else if matches!(request, Request::Get(_) | Request::StepDown(_)) {
             RESTORING.when(self.machine.is_restoring && !self.is_staged())?;
         } else if !matches!(request, Request::Info(_) | Request::Consumers(_) | Request::Delete) {
             RESTORING.when(self.machine.is_restoring && self.machine.counters.index > 0)?;
