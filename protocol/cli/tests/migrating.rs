@@ -43,6 +43,22 @@ fn histories_are_never_mixed() {
 
 #[needs(nats_server, python)]
 #[test]
+fn open_copy_is_changed_only_if_nobody_has_used_it() {
+    for scenario in ["switched", "verification"] {
+        run_scenario(nats_server(), scenario);
+    }
+}
+
+#[needs(nats_server, python)]
+#[test]
+fn closed_copy_follows_a_full_store_expiry_and_new_limits() {
+    for scenario in ["full_store", "expiry", "new_limit", "stale_chunk"] {
+        run_scenario(nats_server(), scenario);
+    }
+}
+
+#[needs(nats_server, python)]
+#[test]
 fn each_side_has_its_own_tls() {
     run_scenario(nats_server(), "tls");
 }

@@ -1,6 +1,6 @@
 """Migrates in several runs, between servers that it starts in the current directory.
 
-Usage: migrating_in_steps.py NATS_SERVER RINGBOLT_SERVER RINGBOLT changes|refusals|tls|load [MEGABYTES]
+Usage: migrating_in_steps.py NATS_SERVER RINGBOLT_SERVER RINGBOLT SCENARIO [MEGABYTES]
 """
 
 import asyncio
@@ -247,20 +247,117 @@ async def refusals() -> None:
         assert "cannot resume" in reply["error"]["description"], reply
         await publish(target, name)
 
-    # A failed transfer keeps what earlier ones have stored.
+    # The right to restore is not enough to change a finished copy.
     config = {"name": "AGAIN"}
+    assert "cannot resume" in str(await call(target, "STREAM.RESTORE.AGAIN", config=config, staged=staged))
+    await api(target, "STREAM.UPDATE.AGAIN", name="AGAIN", metadata={"ringbolt.resumable": "true"})
+
+    # A failed transfer keeps what earlier ones have stored.
     chunks = (await api(target, "STREAM.RESTORE.AGAIN", config=config, staged=staged))["deliver_subject"]
     await target.request(chunks, b"this is not a snapshot", PATIENCE)
     assert b"restore failed" in (await target.request(chunks, b"", PATIENCE)).data
+    await define(source, "AGAIN", "worker")
     assert not column(await migrate("--stream", "AGAIN"), "moved")
 
     # Only a snapshot says which of the delivered messages are acknowledged.
-    await define(source, "AGAIN", "worker")
     await publish(source, "AGAIN")
     await (await source.jetstream().pull_subscribe_bind("worker", "AGAIN")).fetch(1, PATIENCE)
     await take(source, "AGAIN", 1)
     await migrate("--stream", "AGAIN", status=1, words="2 messages will be delivered again")
     assert (await migrate("--stream", "AGAIN", "--replace"))["AGAIN"]["redelivered"] == 0
+
+
+async def start_both(*flags: str) -> tuple[Client, Client]:
+    start([NATS_SERVER], 4222)
+    start(RINGBOLT, 4322, *flags)
+    return await connect(SOURCE), await connect(TARGET)
+
+
+async def switched() -> None:
+    """A run after the switch leaves the copy open and unchanged."""
+    source, target = await start_both()
+    names = ["LATE", "RETIRED", "WATCHED", "EDITED"]
+    for name in names:
+        await create(source, name)
+        await define(source, name, "worker")
+        await publish(source, name)
+    await migrate()
+    await publish(source, *names)
+    await take(target, "RETIRED", 1)
+    await api(target, "CONSUMER.DELETE.RETIRED.worker")
+    await target.jetstream(timeout=PATIENCE).subscribe("WATCHED", ordered_consumer=True)
+    await api(target, "STREAM.UPDATE.EDITED", name="EDITED", max_msgs_per_subject=7)
+    await migrate("--catch-up", "--stream=LATE", status=1, words="is open")
+    for name in names[1:]:
+        await migrate("--stream", name, status=1, words="cannot catch up")
+    assert [(await state(target, name))["last_seq"] for name in names] == [1] * 4
+    await publish(target, *names)
+
+
+async def verification() -> None:
+    """Equal messages are not enough."""
+    source, _ = await start_both()
+    for name in ["DROPPED", "FILTERED", "LIMITED"]:
+        await create(source, name)
+        await define(source, name, "worker")
+    await migrate()
+    await api(source, "CONSUMER.DELETE.DROPPED.worker")
+    config = {"durable_name": "worker", "ack_policy": "explicit", "ack_wait": 10**9}
+    await api(source, "CONSUMER.CREATE.FILTERED.worker", stream_name="FILTERED", config=config)
+    await api(source, "STREAM.UPDATE.LIMITED", name="LIMITED", max_msgs_per_subject=7)
+    await migrate(status=1, words="not verified: DROPPED, FILTERED, LIMITED")
+    await migrate("--replace", words="Streams verified: 3")
+
+
+async def full_store() -> None:
+    """The copy has room for the source's messages only once it has lost the same ones."""
+    Path("small.conf").write_text("jetstream { max_file_store: 1MB }")
+    source, target = await start_both("-c", "small.conf")
+    await create(source, "BIG")
+    for _ in range(3):
+        await api(source, "STREAM.PURGE.BIG")
+        for _ in range(10):
+            await source.jetstream(timeout=PATIENCE).publish("BIG", bytes(100_000))
+        await migrate("--catch-up")
+    assert await contents(source, "BIG") == await contents(target, "BIG")
+
+
+async def expiry() -> None:
+    """The messages that expire during a run hide no deletion."""
+    source, target = await start_both()
+    await create(source, "AGED", max_age=60 * 10**9)
+    began = time.monotonic()
+    while time.monotonic() < began + 4:
+        await publish(source, "AGED")
+        await asyncio.sleep(0.002)
+    await migrate("--catch-up")
+    deleted = (await state(source, "AGED"))["last_seq"] - 1
+    await api(source, "STREAM.MSG.DELETE.AGED", seq=deleted)
+    await api(source, "STREAM.UPDATE.AGED", name="AGED", max_age=int((time.monotonic() - began) * 10**9))
+    await migrate("--catch-up")
+    assert "error" in await call(target, "STREAM.MSG.GET.AGED", seq=deleted)
+
+
+async def new_limit() -> None:
+    """The copy's earlier consumers block no limit that the source's present ones obey."""
+    source, _ = await start_both()
+    await create(source, "S")
+    await define(source, "S", "worker")
+    await migrate("--catch-up")
+    await api(source, "CONSUMER.DELETE.S.worker")
+    await api(source, "STREAM.UPDATE.S", name="S", consumer_limits={"max_ack_pending": 5})
+    await migrate()
+
+
+async def stale_chunk() -> None:
+    source, target = await start_both()
+    await create(source, "S")
+    await define(source, "S", "worker")
+    await migrate("--catch-up")
+    await target.publish("$JS.SNAPSHOT.RESTORE.S.earlier", b"late")
+    for _ in range(20):
+        assert (await state(target, "S"))["consumer_count"] == 1
+        await asyncio.sleep(0.01)
 
 
 async def tls() -> None:
@@ -421,4 +518,4 @@ async def load() -> None:
 
 
 with STACK:
-    asyncio.run({"changes": changes, "refusals": refusals, "tls": tls, "load": load}[SCENARIO]())
+    asyncio.run(globals()[SCENARIO]())

@@ -4,7 +4,7 @@
 //! would undo their acknowledgements. So a copy is continued only if both servers show that neither is so.
 
 use super::server::{Server, expires, is_durable, number};
-use super::verify::{Compared, Stop, copier_of, same_settings};
+use super::verify::{Compared, Stop, copier_of, same_consumers, same_settings};
 use crate::failure::Result;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -25,6 +25,12 @@ pub fn is_unfinished(copy: &Value) -> bool {
     restore_marker(copy).is_some()
 }
 
+/// Whether the copy is unfinished, and was meant to survive its run.
+pub fn is_staged(copy: &Value) -> bool {
+    let marker = restore_marker(copy).and_then(|text| serde_json::from_str::<Value>(text).ok());
+    marker.is_some_and(|marker| marker["staged"].is_object())
+}
+
 impl Mark {
     pub fn of(copy: &Value) -> Option<Mark> {
         let marker = restore_marker(copy).map(|text| serde_json::from_str(text).unwrap_or(Value::Null));
@@ -38,11 +44,15 @@ impl Mark {
         created.map_or(0, |time| time.as_nanosecond() as u64).max(1)
     }
 
+    pub fn is_of(self, stream: &Value) -> bool {
+        self.origin == Mark::origin_of(stream)
+    }
+
     /// Checks that the copy is an earlier state of the stream. `infos` are the stream's on both servers.
     pub async fn check_history(self, servers: &[Server; 2], name: &str, infos: [&Value; 2]) -> Compared {
         let ([source, target], [stream, copy]) = (servers, infos);
         let last = number(&copy["state"]["last_seq"]);
-        let mut is_same = self.origin == Mark::origin_of(stream);
+        let mut is_same = self.is_of(stream);
         // A common message is the better proof: a memory stream may start over and keep its time of creation.
         if let Some(ours) = target.get(name, json!({ "last_by_subj": ">" })).await?
             && let Some(theirs) = source.get(name, json!({ "seq": ours.seq })).await?
@@ -60,7 +70,8 @@ impl Mark {
     }
 }
 
-/// Checks that no client has changed a finished copy's settings or used its consumers.
+/// Checks that no client has changed a finished copy's settings or used its consumers. Nothing tells on which
+/// server a setting has changed or a consumer has come or gone, so any such difference counts.
 pub async fn check_unused(servers: &[Server; 2], name: &str, [stream, copy]: [&Value; 2]) -> Compared {
     let [source, target] = servers;
     same_settings(stream, copy)?;
@@ -68,17 +79,20 @@ pub async fn check_unused(servers: &[Server; 2], name: &str, [stream, copy]: [&V
         return Err(Stop::Differs("the copy is sealed".to_owned()));
     }
     let (originals, copies) = tokio::try_join!(source.consumers(name), target.consumers(name))?;
-    for (name, ours) in copies.iter().filter(|(_, own)| is_durable(own) && copier_of(own).is_none()) {
-        let Some(theirs) = originals.get(name) else {
-            return Err(Stop::Differs(format!("consumer {name} is only on the target")));
-        };
+    same_consumers(&originals, &copies)?;
+    for (name, ours) in copies.iter().filter(|(_, own)| copier_of(own).is_none()) {
+        let used = || Err(Stop::Differs(format!("consumer {name} may have been used on the target")));
+        if number(&ours["num_waiting"]) > 0 || ours["push_bound"] == true {
+            return used();
+        }
+        let Some(theirs) = originals.get(name).filter(|_| is_durable(ours)) else { continue };
         let done = if theirs["num_ack_pending"] == 0 { "delivered" } else { "ack_floor" };
         let is_behind = ours["delivered"]["consumer_seq"] == 0
             || number(&ours["delivered"]["stream_seq"]) <= number(&theirs[done]["stream_seq"]);
         let is_level = ours["delivered"]["consumer_seq"] == theirs["delivered"]["consumer_seq"]
             && number(&ours["num_ack_pending"]) >= number(&theirs["num_ack_pending"]);
-        if number(&ours["num_waiting"]) > 0 || ours["push_bound"] == true || !is_behind && !is_level {
-            return Err(Stop::Differs(format!("consumer {name} may have been used on the target")));
+        if !is_behind && !is_level {
+            return used();
         }
     }
     Ok(())

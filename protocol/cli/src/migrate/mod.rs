@@ -19,7 +19,7 @@ mod verify;
 use crate::failure::{Failure, Result, Status};
 use crate::output::Output;
 use async_nats::ServerAddr;
-use existing::{Mark, check_unused, discard, is_unfinished};
+use existing::{Mark, check_unused, discard, is_staged, is_unfinished};
 use serde_json::{Value, json};
 use server::{Server, number};
 use staged::{Counts, Staged};
@@ -227,6 +227,11 @@ impl Migrate {
                 if is_finished { check_unused(servers, name, [&stream, &copy]).await } else { Ok(()) }
             };
             match checked.await {
+                // Clients may have moved to it, and this run would leave it closed.
+                Ok(()) if is_finished && self.catch_up => {
+                    let why = "the copy is open, and only a run without --catch-up continues it";
+                    return Err(target.failure(why).into());
+                }
                 Ok(()) => {
                     let staged = staged(copy);
                     staged.close(is_finished).await?;
@@ -235,6 +240,8 @@ impl Migrate {
                 Err(Stop::Differs(how)) => obstacle = Some(how),
                 Err(stop) => return Err(stop),
             }
+        } else if is_staged(&copy) && !Mark::of(&copy).is_some_and(|mark| mark.is_of(&stream)) {
+            obstacle = Some("the unfinished copy is not one of this stream".to_owned());
         }
         match obstacle {
             Some(how) if self.replace => out.note(format!("{name}: {how}")),

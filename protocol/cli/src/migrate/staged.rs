@@ -8,7 +8,7 @@
 use super::archive::{self, Archive};
 use super::existing::Mark;
 use super::positions;
-use super::server::{Server, is_durable, number};
+use super::server::{Server, expires, is_durable, number};
 use super::transfer::{Transfer, restore_request};
 use super::verify::{Compared, Stop, compare};
 use crate::failure::Result;
@@ -52,6 +52,8 @@ pub struct Staged<'a> {
     replicas: Option<u8>,
     /// The sequence up to which the messages were compared.
     verified: u64,
+    /// The consumers that the copy had after this run's last transfer.
+    consumer_count: u64,
     counts: Counts,
     out: Output,
 }
@@ -67,12 +69,27 @@ impl<'a> Staged<'a> {
     ) -> Self {
         let verified = Mark::of(&existing).map_or(0, |mark| mark.verified);
         let verified = verified.min(number(&existing["state"]["last_seq"]));
-        Staged { servers, name, info, existing, replicas, verified, counts: Counts::default(), out }
+        Staged {
+            servers,
+            name,
+            info,
+            existing,
+            replicas,
+            verified,
+            consumer_count: 0,
+            counts: Counts::default(),
+            out,
+        }
     }
 
     /// Closes a finished copy again, and ends a transfer that an earlier run has left.
     pub async fn close(&self, was_finished: bool) -> Result {
         let [_, target] = self.servers;
+        if was_finished {
+            let mut config = self.existing["config"].clone();
+            config["metadata"]["ringbolt.resumable"] = "true".into();
+            target.api(&format!("STREAM.UPDATE.{}", self.name), config).await?;
+        }
         self.begin("resume", Value::Null).await?;
         let last = &self.existing["state"]["last_seq"];
         if !was_finished || target.info(self.name).await?["state"]["last_seq"] == *last {
@@ -125,6 +142,9 @@ impl<'a> Staged<'a> {
             (self.counts, self.info["state"]) = (Counts::of(&state), state);
         } else if is_new {
             self.begin("begin", Value::Null).await?;
+        } else {
+            // This comes first, because the target may have no room for the new messages beside the old.
+            self.follow_listed_removals().await?;
         }
         let copy = target.info(self.name).await?;
         if Mark::of(&copy).is_none() {
@@ -144,15 +164,21 @@ impl<'a> Staged<'a> {
             copied = self.append_portion(copied + 1).await?;
         }
         if !is_whole {
-            self.follow_removals(is_last).await?;
+            self.search_for_removals(is_last).await?;
             let archive = Archive::new(self.info["state"].clone(), &consumers);
             self.begin("resume", positions).await?.end(&archive.end()).await?;
         }
+        self.consumer_count = number(&target.info(self.name).await?["state"]["consumer_count"]);
         Ok(())
     }
 
     /// Opens the copy for clients.
     pub async fn finish(&self) -> Result {
+        // A transfer begins without consumers, and an interest stream that opened so would drop its messages.
+        let [_, target] = self.servers;
+        if number(&target.info(self.name).await?["state"]["consumer_count"]) < self.consumer_count {
+            return Err(target.failure("the copy has lost consumers: another run may be filling it"));
+        }
         self.begin("finish", Value::Null).await?.end(&[]).await
     }
 
@@ -230,30 +256,40 @@ impl<'a> Staged<'a> {
         Ok((end, removed))
     }
 
-    /// Removes the messages that the source has removed between its first and its last.
-    async fn follow_removals(&mut self, is_last: bool) -> Compared {
+    /// Whether the source's list of gaps costs less than reading its messages.
+    fn lists_gaps(&self) -> bool {
+        self.state("num_deleted") <= GAPS_MAX.min(GAPS_PER_MESSAGE_MAX * self.state("messages"))
+    }
+
+    /// Removes what the source has removed from its front, and what it lists as its gaps.
+    async fn follow_listed_removals(&self) -> Result {
         let [source, target] = self.servers;
-        let (gaps, messages) = (self.state("num_deleted"), self.state("messages"));
-        if gaps == 0 {
+        self.begin("resume", Value::Null).await?.end(&self.archive(&[]).end()).await?;
+        if self.state("num_deleted") == 0 || !self.lists_gaps() {
             return Ok(());
         }
-        self.begin("resume", Value::Null).await?.end(&self.archive(&[]).end()).await?;
-        let mut copy = target.info(self.name).await?;
-        let has_surplus = |copy: &Value| number(&copy["state"]["messages"]) > messages;
-        if has_surplus(&copy) && gaps <= GAPS_MAX.min(GAPS_PER_MESSAGE_MAX * messages) {
-            // The target refuses a long list, and ignores the removal of a message that it lacks.
-            let known = target.gaps(self.name).await.unwrap_or_default();
-            let held = number(&copy["state"]["first_seq"])..=number(&copy["state"]["last_seq"]);
-            let mut removed = source.gaps(self.name).await?;
-            removed.retain(|sequence| held.contains(sequence) && known.binary_search(sequence).is_err());
-            self.remove(&removed).await?;
-            if !is_last {
-                return Ok(());
-            }
-            copy = target.info(self.name).await?;
+        // The target refuses a long list, and ignores the removal of a message that it lacks.
+        let known = target.gaps(self.name).await.unwrap_or_default();
+        let copy = &target.info(self.name).await?["state"];
+        let held = number(&copy["first_seq"])..=number(&copy["last_seq"]);
+        let mut removed = source.gaps(self.name).await?;
+        removed.retain(|sequence| held.contains(sequence) && known.binary_search(sequence).is_err());
+        self.remove(&removed).await
+    }
+
+    /// Compares all messages if the copy may still have one that the source has removed.
+    async fn search_for_removals(&mut self, is_last: bool) -> Compared {
+        let gaps = self.state("num_deleted");
+        if gaps == 0 || self.lists_gaps() && !is_last {
+            return Ok(());
         }
+        let copy = self.servers[1].info(self.name).await?;
+        // Expiry lowers the copy's count during the run, and would hide as many deletions.
+        let may_hide =
+            expires(&self.info) && !self.lists_gaps() && number(&copy["state"]["num_deleted"]) < gaps;
+        let has_surplus = may_hide || number(&copy["state"]["messages"]) > self.state("messages");
         let (mut done, mut removed) = (0, Vec::new());
-        while has_surplus(&copy) && done < self.state("last_seq") {
+        while has_surplus && done < self.state("last_seq") {
             self.remove(&removed).await?;
             (done, removed) = self.compare_portion(&copy, done, self.state("last_seq")).await?;
         }

@@ -8,8 +8,9 @@ use crate::failure::Failure;
 use crate::output::Output;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,34 @@ const RANGES_MAX: u64 = 4096;
 const EXPIRY_SKEW: Duration = Duration::from_secs(3);
 const SOURCES_START: Duration = Duration::from_secs(2);
 const CLOCK_SKEW_SECONDS: i64 = 60;
+const STREAM_SETTINGS: [&str; 16] = [
+    "name",
+    "subjects",
+    "retention",
+    "storage",
+    "max_age",
+    "max_msgs",
+    "max_bytes",
+    "sealed",
+    "max_msgs_per_subject",
+    "max_msg_size",
+    "discard",
+    "deny_delete",
+    "deny_purge",
+    "allow_rollup_hdrs",
+    "republish",
+    "subject_transform",
+];
+const CONSUMER_SETTINGS: [&str; 8] = [
+    "filter_subject",
+    "filter_subjects",
+    "ack_policy",
+    "ack_wait",
+    "max_deliver",
+    "backoff",
+    "deliver_subject",
+    "deliver_group",
+];
 
 pub enum Stop {
     Differs(String),
@@ -63,8 +92,36 @@ pub fn copier_of(consumer: &Value) -> Option<&str> {
 
 /// Compares the settings that decide which messages a stream has.
 pub fn same_settings(theirs: &Value, ours: &Value) -> Compared {
-    let settings = ["name", "subjects", "retention", "storage", "max_age", "max_msgs", "max_bytes", "sealed"];
-    settings.iter().try_for_each(|key| same(key, &theirs["config"][key], &ours["config"][key]))
+    let (theirs, ours) = (&theirs["config"], &ours["config"]);
+    let origins = |config: &Value| Value::from_iter(items(&config["sources"]).map(|own| own["name"].clone()));
+    same("the list of sources", &origins(theirs), &origins(ours))?;
+    STREAM_SETTINGS.iter().try_for_each(|key| same(key, &setting(&theirs[key]), &setting(&ours[key])))
+}
+
+/// Checks that both streams have the same durable consumers, which deliver by the same rules.
+pub fn same_consumers(theirs: &BTreeMap<String, Value>, ours: &BTreeMap<String, Value>) -> Compared {
+    for (own, other, role) in [(theirs, ours, "source"), (ours, theirs, "target")] {
+        if let Some((name, _)) = durables(own).find(|(name, _)| !other.contains_key(*name)) {
+            return Err(Stop::Differs(format!("consumer {name} is only on the {role}")));
+        }
+    }
+    for (name, consumer) in durables(theirs) {
+        for key in CONSUMER_SETTINGS {
+            let [theirs, ours] = [consumer, &ours[name]].map(|info| setting(&info["config"][key]));
+            same(&format!("{key} of consumer {name}"), &theirs, &ours)?;
+        }
+    }
+    Ok(())
+}
+
+fn durables(consumers: &BTreeMap<String, Value>) -> impl Iterator<Item = (&String, &Value)> {
+    consumers.iter().filter(|(_, consumer)| is_durable(consumer) && copier_of(consumer).is_none())
+}
+
+/// Servers differ in which unset values they omit, and in writing 0 or -1 for no limit.
+fn setting(value: &Value) -> Value {
+    let is_unset = [json!(false), json!(0), json!(-1), json!(""), json!([])].contains(value);
+    if is_unset { Value::Null } else { value.clone() }
 }
 
 /// Compares the state, the consumers, the last message, and the messages from sequence `start` on. Earlier
@@ -246,13 +303,11 @@ impl<'a> Comparison<'a> {
     /// Returns the number of compared consumers, and those that will deliver messages again.
     async fn consumers(&self) -> Compared<(usize, Vec<Redelivery>)> {
         let [source, target] = self.servers;
-        let (mut all, copies) = tokio::try_join!(source.consumers(self.name), target.consumers(self.name))?;
+        let (all, copies) = tokio::try_join!(source.consumers(self.name), target.consumers(self.name))?;
         let mut redeliveries = Vec::new();
-        all.retain(|_, consumer| is_durable(consumer) && copier_of(consumer).is_none());
-        for (name, theirs) in &all {
-            let ours = copies
-                .get(name)
-                .ok_or_else(|| Stop::Differs(format!("consumer {name} is only on the source")))?;
+        same_consumers(&all, &copies)?;
+        for (name, theirs) in durables(&all) {
+            let ours = &copies[name];
             if let Some(redelivery) = Redelivery::between(theirs, ours) {
                 redeliveries.extend((redelivery.messages > 0).then_some(redelivery));
                 continue;
@@ -270,6 +325,6 @@ impl<'a> Comparison<'a> {
                 check("/num_ack_pending")?;
             }
         }
-        Ok((all.len(), redeliveries))
+        Ok((durables(&all).count(), redeliveries))
     }
 }

@@ -18,6 +18,8 @@ use serde_json::{Value, json};
 pub const BEGIN_KIND: &str = "stream_restore";
 /// The kind of the update that begins another transfer of a staged restore.
 pub const RESUME_KIND: &str = "stream_resume";
+/// The metadata key with which a client lets the next transfer close a finished stream again.
+pub const RESUMABLE_KEY: &str = "ringbolt.resumable";
 /// The kind of the update that removes the marker.
 pub const FINISH_KIND: &str = "stream_restored";
 /// The kind of the deletion, followed by the reason. The client receives the error only after the stream has
@@ -155,5 +157,23 @@ pub fn response(kind: &str, result: Result<Value>) -> (&str, Result<Value>) {
             ("stream_create", Err(Error::new(codes::RESTORE_FAILED, kind.to_owned())))
         }
         _ => (kind, result),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_marker_of_a_staged_restore_that_version_0_7_0_stores_stays_readable() {
+        let stored = concat!(
+            r#"{"id":"a","sequences":[1,9],"positions":{},"deferred":[null,null,true,null,null],"#,
+            r#""staged":{"step":"resume","origin":7,"verified":8},"delete_marker_ttl":5}"#,
+        );
+        let mut config = StreamConfig::default();
+        config.metadata.insert(RESTORING_KEY.to_owned(), stored.to_owned());
+        let marker = Marker::of(&config).expect("it is readable");
+        let Staged { step, origin, verified } = marker.staged.expect("it is staged");
+        assert_eq!((step, origin, verified, marker.delete_marker_ttl), (Step::Resume, 7, 8, Some(5)));
     }
 }

@@ -238,7 +238,11 @@ impl Stream {
                 || exceeds(consumer.max_ack_pending, limits.max_ack_pending)
         });
         let over = over.map(|consumer| consumer.name.as_str()).take(16).collect::<Vec<&str>>().join(", ");
-        refuse! { !over.is_empty() => codes::UPDATE_FAILED, "change to limits violates consumers: {over}"; }
+        // The transfer replaces the consumers.
+        refuse! {
+            !over.is_empty() && !is_resumed
+                => codes::UPDATE_FAILED, "change to limits violates consumers: {over}";
+        }
         SERVER_FULL
             .when(turn.common.is_out_of_memory && text.len() > self.machine.config_text.len() + 256)?;
         READ_ONLY.when(self.is_read_only)?;

@@ -54,6 +54,8 @@ impl Stream {
         let can_call_more =
             self.run_resumable(|stream| turn.share(SHARE_STEPS, |turn| stream.serve_calls(conditions, turn)));
         if self.machine.is_restoring && !self.machine.is_deleted {
+            // A backup may have begun before a staged restore closed the stream again.
+            self.end_export(turn);
             // The client of a staged restore compares its messages.
             let reads_due = turn.share(SHARE_STEPS, |turn| self.reads.serve(&mut self.machine, turn));
             let has_ready_work = can_apply_more || can_call_more || self.has_ready_work();

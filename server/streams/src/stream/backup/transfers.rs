@@ -3,7 +3,7 @@
 use super::restore_session::RestoreSession;
 use super::snapshot_session::SnapshotSession;
 use crate::api::requests::Snapshot;
-use crate::api::restore::{CHUNKS, Marker, Step};
+use crate::api::restore::{CHUNKS, Marker, RESUMABLE_KEY, Step};
 use crate::api::subjects::first;
 use crate::base::error::{Result, refuse};
 use crate::base::scheduler::earliest;
@@ -74,12 +74,17 @@ impl Stream {
     }
 
     /// A transfer can remove messages and replace consumers, so it is refused for a stream that is in use.
+    /// A finished one also needs [`RESUMABLE_KEY`], so that only a user who may update it can close it again.
     pub fn check_resumable(&self) -> Result<()> {
         let has_role = self.is_for_tasks || self.holds_dead_letters || self.machine.traits.has_sessions;
-        let may_close = !self.machine.is_restoring && !has_role && self.machine.untouched_copy().is_some();
+        let may_close = !self.machine.is_restoring
+            && !has_role
+            && self.machine.untouched_copy().is_some()
+            && self.machine.config.metadata.contains_key(RESUMABLE_KEY);
         refuse! {
             !may_close && !self.is_staged() => codes::RESTORE_FAILED,
-                "cannot resume: the stream is not from a staged restore, or has been used since";
+                "cannot resume: the stream is not from a staged restore, has been used since, or lacks the \
+                 metadata {RESUMABLE_KEY}";
         }
         Ok(())
     }
@@ -121,7 +126,12 @@ impl Stream {
             for session in &mut self.snapshots {
                 session.acknowledge(id);
             }
-        } else if let Some(session) = self.restore_session(true, turn) {
+            return;
+        }
+        // The session of a staged restore begins by removing the consumers, which a late chunk must not do.
+        let is_first = self.restore.as_ref().is_none_or(|session| session.is_over(&self.machine.config))
+            && Marker::of(&self.machine.config).is_some_and(|marker| marker.id == rest);
+        if let Some(session) = self.restore_session(is_first, turn) {
             session.on_chunk(rest, input, turn);
         }
     }
