@@ -2,16 +2,15 @@
 
 use crate::compare::{Comparison, Gate, Group, compare, page};
 use crate::dialect::Dialect;
+use crate::launcher::{Program, Reached};
 use crate::progress::Reporter;
 use crate::result::RunResult;
-use crate::server_process::Door;
 use crate::trial::Trial;
 use crate::tuning::{Preview, Reservation, Tuning};
 use crate::words::{redact, say, tell};
 use crate::{interrupts, output};
 use ringbolt_protocol::text;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -31,24 +30,10 @@ pub struct Plan {
 #[derive(Clone, PartialEq, Debug)]
 pub struct Variant {
     pub label: String,
-    pub server: Server,
+    /// The server to start, and its dialect. Without one, that at the trial's address runs.
+    pub server: Option<(Dialect, Program)>,
     /// What is applied to the server's host around the run.
     pub tuning: Option<Tuning>,
-}
-
-#[derive(Clone, PartialEq, Debug)]
-pub enum Server {
-    /// The one at the trial's address.
-    Running,
-    Ringbolt {
-        dialect: Dialect,
-        flags: Vec<String>,
-    },
-    Command {
-        dialect: Dialect,
-        address: SocketAddr,
-        line: String,
-    },
 }
 
 impl Variant {
@@ -63,13 +48,12 @@ impl Variant {
         let Some((dialect, address)) = head.split_once('@') else {
             let named = Dialect::named(head);
             let (dialect, flags) = named.map_or((default, text), |dialect| (dialect, line));
-            let flags: Vec<String> = flags.split_whitespace().map(str::to_owned).collect();
             let label = if text.is_empty() {
                 "ringbolt".to_owned()
             } else {
                 redact([format!("ringbolt {text}")]).concat()
             };
-            return Ok(Variant { label, server: Server::Ringbolt { dialect, flags }, tuning: None });
+            return Ok(Variant { label, server: Some((dialect, Program::ringbolt(flags))), tuning: None });
         };
         let known = Dialect::named(dialect).ok_or_else(|| {
             format!(
@@ -77,12 +61,12 @@ impl Variant {
             )
         })?;
         let address = address.parse().map_err(|_| format!("'{address}' is not an address: write IP:PORT"))?;
-        let program =
-            line.split_whitespace().next().ok_or("the variant needs a server command after its address")?;
-        let name = Path::new(program).file_name().map_or(program.into(), |name| name.to_string_lossy());
-        let label = name.into_owned();
-        let server = Server::Command { dialect: known, address, line: line.to_owned() };
-        Ok(Variant { label, server, tuning: None })
+        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        if words.is_empty() {
+            return Err("the variant needs a server command after its address".to_owned());
+        }
+        let program = Program::Command { words, address };
+        Ok(Variant { label: program.name().to_owned(), server: Some((known, program)), tuning: None })
     }
 }
 
@@ -215,23 +199,22 @@ fn tuned(host: &Reservation, run: impl FnOnce() -> Result<RunResult, String>) ->
 /// One run on the host as it is. A server that it starts has stopped when it returns.
 pub(crate) fn once(trial: &Trial, variant: &Variant, reporter: &mut Reporter) -> Result<RunResult, String> {
     let mut trial = trial.clone();
-    let (_server, address, pid) = match &variant.server {
-        Server::Running => {
-            (None, trial.server.address.clone().ok_or("--address is missing")?, trial.server.pid)
+    let servers = match &variant.server {
+        None => {
+            let address = trial.server.address.clone().ok_or("--address is missing")?;
+            Reached::new(Vec::new(), address, trial.server.pid)
         }
-        Server::Ringbolt { dialect, flags } => {
-            (trial.workload.dialect, trial.server.pid) = (*dialect, None);
-            trial.start(flags, Door::of(*dialect, trial.server.unix && *dialect == Dialect::Native)?)?
-        }
-        Server::Command { dialect, address, line } => {
-            (trial.workload.dialect, trial.server.pid) = (*dialect, None);
-            trial.start_command(line.split_whitespace().map(str::to_owned).collect(), *address)?
+        Some((dialect, program)) => {
+            trial.workload.dialect = *dialect;
+            (trial.server.program, trial.server.pid) = (program.clone(), None);
+            // A side that has no Unix socket uses TCP.
+            trial.server.unix &= *dialect == Dialect::Native && matches!(program, Program::Ringbolt { .. });
+            trial.reach()?
         }
     };
-    // As with --unix, a side that has no Unix socket uses TCP.
-    trial.workload.transport.shm &= matches!(address, ringbolt_ring::Address::Unix(_));
+    trial.workload.transport.shm &= matches!(servers.address(), ringbolt_ring::Address::Unix(_));
     trial.workload.name = variant.label.clone();
-    trial.search_or_measure(&address, pid, reporter)
+    trial.search_or_measure(&servers, reporter)
 }
 
 /// Compares the groups and prints the result. `skipped` holds the rows of the profile that were not applied.
@@ -284,13 +267,12 @@ mod tests {
     #[test]
     fn a_variant_is_flags_or_a_command_behind_its_dialect() {
         let flags = Variant::parse("--wait latency").expect("flags");
-        let words = || vec!["--wait".to_owned(), "latency".to_owned()];
-        assert_eq!(flags.server, Server::Ringbolt { dialect: Dialect::Native, flags: words() });
+        assert_eq!(flags.server, Some((Dialect::Native, Program::ringbolt("--wait latency"))));
         let nats = Variant::parse("nats --wait latency").expect("a dialect and flags");
-        assert_eq!(nats.server, Server::Ringbolt { dialect: Dialect::Nats, flags: words() });
+        assert_eq!(nats.server, Some((Dialect::Nats, Program::ringbolt("--wait latency"))));
         let nats = Variant::parse("nats@127.0.0.1:4333 /opt/nats-server -p 4333").expect("a command");
         assert_eq!(nats.label, "nats-server");
-        assert!(matches!(nats.server, Server::Command { dialect: Dialect::Nats, .. }));
+        assert!(matches!(nats.server, Some((Dialect::Nats, Program::Command { .. }))));
         for bad in ["amqp@127.0.0.1:1 x", "nats@nowhere x", "nats@127.0.0.1:1"] {
             assert!(Variant::parse(bad).is_err(), "{bad}");
         }

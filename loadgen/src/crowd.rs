@@ -4,10 +4,10 @@
 
 use crate::dialect::{Dialect, Incoming};
 use crate::host::ProcessUsage;
-use crate::interrupts;
+use crate::launcher::{Reached, ServerPlan};
 use crate::transport::{Transport, Wire};
-use crate::trial::ServerPlan;
 use crate::words::say;
+use crate::{interrupts, local_server};
 use ringbolt_ring::{
     Address, BufferRingConfig, Chunk, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait,
 };
@@ -62,8 +62,8 @@ struct Crowd<'p> {
 }
 
 pub fn run(plan: &Plan) -> Result<ExitCode, String> {
-    let (_server, address, pid) = plan.server.reach(plan.dialect, &plan.transport)?;
-    let Address::Inet(address) = address else {
+    let server = reach(plan)?;
+    let (&Address::Inet(address), pid) = (server.address(), server.pid()) else {
         return Err("--address: crowd requires a TCP address".to_owned());
     };
     // The crowd is not pinned, so it avoids the server if it has a choice.
@@ -101,6 +101,17 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
         [admitted, closed] == if plan.trickle.is_some() { [0, plan.clients] } else { [plan.clients, 0] };
     say(if passes { "PASS\n" } else { "FAIL\n" });
     Ok(if passes { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Starts the server on this host, or waits for the one at the address.
+fn reach(Plan { server, dialect, transport, .. }: &Plan) -> Result<Reached, String> {
+    if let Some(address) = &server.address {
+        let pids = local_server::attach(std::slice::from_ref(address), server.pid.as_slice())?;
+        return Ok(Reached::new(Vec::new(), address.clone(), pids.first().copied()));
+    }
+    let started = server.launch(*dialect, transport)?.start()?;
+    let (address, pid) = (started.address().clone(), server.pid.or(Some(started.pid())));
+    Ok(Reached::new(vec![started], address, pid))
 }
 
 /// Returns how many there are.

@@ -5,7 +5,9 @@
 
 use crate::dialect::Dialect;
 use crate::dialect::nats::operation;
+use crate::engine::await_interest;
 use crate::interrupts;
+use crate::launcher::ServerProcess;
 use crate::transport::{Transport, Wire};
 use crate::workload::Workload;
 use ringbolt_protocol::nats::client::ServerOp;
@@ -65,9 +67,10 @@ pub fn shard_of(client_id: u64, shards: usize) -> usize {
     (client_id.wrapping_sub(1) % shards as u64) as usize
 }
 
-impl From<SocketAddr> for Endpoint {
+impl From<&ServerProcess> for Endpoint {
     /// For a server that the generator has started without TLS.
-    fn from(address: SocketAddr) -> Endpoint {
+    fn from(server: &ServerProcess) -> Endpoint {
+        let Address::Inet(address) = *server.address() else { unreachable!("it was started for TCP") };
         Endpoint { address, transport: Transport::default(), prefix: "rb".to_owned(), patience: PATIENCE }
     }
 }
@@ -97,10 +100,16 @@ impl Endpoint {
     pub fn within(&self, patience: Duration) -> Endpoint {
         Endpoint { patience, ..self.clone() }
     }
+}
 
-    pub fn transport(&self) -> &Transport {
-        &self.transport
+/// Waits until the nodes are connected and know each other's subscriptions, by probes below `name`.
+pub fn await_cluster(nodes: &[Endpoint], name: &str) -> Result<(), String> {
+    if nodes.len() == 1 {
+        return Ok(());
     }
+    let addresses: Vec<Address> = nodes.iter().map(|node| node.address.into()).collect();
+    let nodes_with_transports = addresses.iter().zip(nodes.iter().map(|node| &node.transport));
+    await_interest(Dialect::Nats, &format!("{}.{name}", nodes[0].prefix), nodes_with_transports)
 }
 
 /// Tries the nodes in turn, from `first`, and returns the one on which `attempt` has succeeded.

@@ -2,6 +2,7 @@
 
 use crate::workload::{LANES, Ramp, WorkTime};
 use ringbolt_protocol::command::Priority;
+use ringbolt_ring::Address;
 use std::time::Duration;
 
 pub fn parse_lane(text: &str) -> Result<Priority, String> {
@@ -99,6 +100,14 @@ pub fn parse_time(text: &str) -> Result<Duration, String> {
         _ => return Err(wrong()),
     };
     Duration::try_from_secs_f64(seconds).map_err(|_| wrong())
+}
+
+/// Reads an address as it is displayed.
+pub(crate) fn parse_address(text: &str) -> Result<Address, String> {
+    match text.strip_prefix("unix:") {
+        Some(path) => Ok(Address::Unix(path.into())),
+        None => text.parse().map(Address::Inet).map_err(|error| format!("{text}: {error}")),
+    }
 }
 
 #[cfg(test)]

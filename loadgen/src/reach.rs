@@ -1,22 +1,24 @@
 //! Starts or finds the server of a trial, on this host or behind `--server-via`.
 
 use crate::host::Order;
+use crate::launcher::{Launch, Program, Reached, ServerProcess};
 use crate::parse::parse_cores;
-use crate::server_plan::Reached;
-use crate::server_process::{Door, Launch, ServerProcess};
-use crate::trial::Trial;
+use crate::trial::{Job, Trial};
 use crate::words::tell;
+use crate::workload::Node;
 use crate::{cores, local_server};
 use ringbolt_ring::Address;
-use std::net::SocketAddr;
 
 impl Trial {
-    /// Starts the server, or finds the processes of the running nodes and moves the driver off their cores.
+    /// Starts the servers, or finds the processes of the running nodes and moves the driver off their cores.
     pub(crate) fn reach(&mut self) -> Result<Reached, String> {
-        let Some(address) = self.server.address.clone() else {
-            return self
-                .start(&self.server.flags.clone(), Door::of(self.workload.dialect, self.server.unix)?);
-        };
+        match self.server.address.clone() {
+            Some(address) => self.attach(address),
+            None => self.start(),
+        }
+    }
+
+    fn attach(&mut self, address: Address) -> Result<Reached, String> {
         let others = self.workload.other_nodes.iter().map(|node| node.address.clone());
         let addresses: Vec<Address> = [address.clone()].into_iter().chain(others).collect();
         let given = self.pids(self.server.pid);
@@ -42,42 +44,47 @@ impl Trial {
         if self.has_default_cores {
             self.workload.driver_cores = self.spare_cores(1);
         }
-        Ok((None, address, self.server.pid))
+        Ok(Reached::new(Vec::new(), address, self.server.pid))
     }
 
-    /// Starts ringbolt-server with these flags, on the server's host.
-    pub(crate) fn start(&mut self, flags: &[String], door: Door) -> Result<Reached, String> {
-        let (remote, transport) = (&self.workload.remote, &self.workload.transport);
-        let server = match remote.link()? {
-            Some(link) => {
-                let ip = remote.via.as_ref().and_then(|via| via.ip).map_or_else(|| link.server_ip(), Ok)?;
-                let launch = Launch { ip, ..self.server.launch(flags, door, transport)? };
-                ServerProcess::through(link, &launch)?
+    fn start(&mut self) -> Result<Reached, String> {
+        let launches = self.server.launches(self.workload.dialect, &self.workload.transport)?;
+        let started: Vec<ServerProcess> =
+            launches.into_iter().map(|launch| self.start_node(launch)).collect::<Result<_, _>>()?;
+        let (first, transport) = (&started[0], &self.workload.transport);
+        let node = |server: &ServerProcess| Node {
+            address: server.address().clone(),
+            transport: transport.clone(),
+            pid: Some(server.pid()),
+        };
+        self.workload.other_nodes = started[1..].iter().map(node).collect();
+        self.workload.admin = first.admin();
+        if self.starts_server_here()
+            && let Job::Tasks(plan) = &mut self.job
+        {
+            plan.servers = Some(self.server.describe());
+            // A load that watches its servers asks for more than the documented user may.
+            if transport.is_plain() && transport.credentials.is_none() {
+                plan.stores = started.iter().filter_map(|server| Some(server.store()?.to_owned())).collect();
             }
-            None => self.server.start(flags, door, transport)?,
-        };
-        self.adopt(server)
+        }
+        let (address, pids) = (first.address().clone(), self.pids(self.server.pid.or(Some(first.pid()))));
+        let pid = self.measure_processes(&address, pids)?.first().copied();
+        Ok(Reached::new(started, address, pid))
     }
 
-    /// Starts any server by its command line, on the server's host.
-    pub(crate) fn start_command(
-        &mut self,
-        words: Vec<String>,
-        address: SocketAddr,
-    ) -> Result<Reached, String> {
-        let cores = self.server.cores.clone();
-        let server = match self.workload.remote.link()? {
-            Some(link) => ServerProcess::through(link, &Order::Command { words, cores, address })?,
-            None => ServerProcess::command(&words, &cores, address)?,
+    fn start_node(&self, launch: Launch) -> Result<ServerProcess, String> {
+        let remote = &self.workload.remote;
+        let Some(link) = remote.link()? else { return launch.start() };
+        let ip = match remote.via.as_ref().and_then(|via| via.ip) {
+            Some(ip) => ip,
+            // A command line says itself where its server listens.
+            None if matches!(self.server.program, Program::Command { .. }) => {
+                return ServerProcess::start_through(link, launch);
+            }
+            None => link.server_ip()?,
         };
-        self.adopt(server)
-    }
-
-    fn adopt(&mut self, server: ServerProcess) -> Result<Reached, String> {
-        self.workload.admin = server.admin();
-        let address = server.address.clone();
-        let pids = self.measure_processes(&address, vec![self.server.pid.unwrap_or(server.pid())])?;
-        Ok((Some(server), address, pids.first().copied()))
+        ServerProcess::start_through(link, launch.on_ip(ip))
     }
 
     /// Makes these the processes that a run measures. Returns them if they belong to this host.

@@ -121,11 +121,12 @@ fn trial(plan: &Plan, shards: usize) -> Trial {
     let cores: Vec<String> = plan.server_cores.iter().take(shards).map(usize::to_string).collect();
     trial.server.cores = cores.join(",");
     if shards > cores.len() {
-        trial.server.flags.extend([format!("--shards={shards}"), "--oversubscribe=yes".to_owned()]);
+        trial.server.program.prefer("--shards", &shards.to_string());
+        trial.server.program.prefer("--oversubscribe", "yes");
     }
     // A shard that spins would keep the others on its core from running.
-    if plan.is_oversubscribed() && !trial.server.flags.iter().any(|flag| flag.starts_with("--wait")) {
-        trial.server.flags.push("--wait=efficient".to_owned());
+    if plan.is_oversubscribed() {
+        trial.server.program.prefer("--wait", "efficient");
     }
     trial
 }

@@ -71,12 +71,12 @@ fn measure(plan: &Plan, steps: &mut Vec<Step>, runs: &mut Vec<RunResult>) -> Res
     let (mut trial, mut reporter) = (plan.trial.clone(), Reporter::new(plan.quiet));
     check(&trial.workload)?;
     let poisson = matches!(trial.workload.pacing, Pacing::Open { poisson: true, .. });
-    let (_server, address, pid) = trial.reach()?;
+    let servers = trial.reach()?;
     for &rate in &plan.rates {
         trial.workload.pacing = Pacing::Open { rate: Ramp::constant(rate), poisson };
         trial.workload.name = format!("{} at {} msg/s", plan.trial.workload.name, grouped(rate));
         reporter.say(&trial.workload.name);
-        let run = match trial.measure_at(&address, pid, &mut reporter) {
+        let run = match trial.measure_at(&servers, &mut reporter) {
             Err(error) if error.starts_with(engine::TOO_SLOW) => {
                 say(format_args!("{}: failed: {error}\n", trial.workload.name));
                 None

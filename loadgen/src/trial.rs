@@ -2,16 +2,13 @@
 
 use crate::check::{DURATION_MAX, check};
 use crate::judge::{check_targets, judge};
+use crate::launcher::{Reached, ServerPlan};
 use crate::progress::Reporter;
 use crate::result::RunResult;
-use crate::server_process::ServerProcess;
 use crate::targets::Target;
 use crate::workload::{Node, Workload};
 use crate::{cores, engine, find_max, streams, tasks};
-use ringbolt_ring::Address;
 use std::time::Duration;
-
-pub use crate::server_plan::{Reached, ServerPlan};
 
 /// Reads a trial from the flags of a run, as one string.
 pub type Read = fn(&str) -> Result<Trial, String>;
@@ -65,18 +62,17 @@ impl Trial {
     pub fn measure(&self, reporter: &mut Reporter) -> Result<RunResult, String> {
         self.check()?;
         let mut trial = self.clone();
-        let (_server, address, pid) = trial.reach()?;
-        trial.search_or_measure(&address, pid, reporter)
+        let servers = trial.reach()?;
+        trial.search_or_measure(&servers, reporter)
     }
 
     pub(crate) fn search_or_measure(
         &self,
-        address: &Address,
-        pid: Option<u32>,
+        servers: &Reached,
         reporter: &mut Reporter,
     ) -> Result<RunResult, String> {
         if !self.find_max {
-            return self.measure_at(address, pid, reporter);
+            return self.measure_at(servers, reporter);
         }
         let mut trial = self.clone();
         self.slo.ok_or("--find-max requires a latency limit, such as --slo 1ms")?;
@@ -84,27 +80,10 @@ impl Trial {
         trial.targets.clear();
         let mut best = find_max::search(&self.workload, reporter, |pacing, reporter| {
             trial.workload.pacing = pacing;
-            trial.measure_at(address, pid, reporter)
+            trial.measure_at(servers, reporter)
         })?;
         check_targets(&mut best, &self.targets);
         Ok(best)
-    }
-
-    /// Against servers that the caller has started on this host.
-    pub(crate) fn measure_on(
-        &self,
-        servers: &[ServerProcess],
-        reporter: &mut Reporter,
-    ) -> Result<RunResult, String> {
-        let (mut trial, first) = (self.clone(), &servers[0]);
-        let node = |server: &ServerProcess| Node {
-            address: server.address.clone(),
-            transport: self.workload.transport.clone(),
-            pid: Some(server.pid()),
-        };
-        trial.workload.other_nodes = servers[1..].iter().map(node).collect();
-        (trial.workload.admin, trial.workload.remote.address) = (first.admin(), Some(first.address.clone()));
-        trial.search_or_measure(&first.address, Some(first.pid()), reporter)
     }
 
     /// Whether the generator starts the server on its own host, and so knows its disk.
@@ -113,13 +92,9 @@ impl Trial {
     }
 
     /// Against a server that runs.
-    pub fn measure_at(
-        &self,
-        address: &Address,
-        pid: Option<u32>,
-        reporter: &mut Reporter,
-    ) -> Result<RunResult, String> {
+    pub fn measure_at(&self, servers: &Reached, reporter: &mut Reporter) -> Result<RunResult, String> {
         self.check()?;
+        let (address, pid) = (servers.address(), servers.pid());
         let workload = &Workload { prefix: engine::own_prefix(&self.workload), ..self.workload.clone() };
         let (is_shared, mut strangers) = (self.server.address.is_some(), None);
         let sharing = cores::sharing(&self.pids(pid), &workload.driver_cores);

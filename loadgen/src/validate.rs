@@ -1,6 +1,7 @@
 //! Runs the built-in workloads and checks their performance targets.
 
 use crate::dialect::Dialect;
+use crate::launcher::Program;
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::targets::Target;
@@ -21,9 +22,9 @@ pub struct Plan {
     pub dialect: Dialect,
     pub transport: Transport,
     pub prefix: String,
-    /// As in [`crate::trial::ServerPlan`].
+    /// As in [`crate::launcher::ServerPlan`].
     pub address: Option<Address>,
-    pub server_flags: Vec<String>,
+    pub program: Program,
     pub server_pid: Option<u32>,
     /// Where each row's files are written.
     pub out: Option<PathBuf>,
@@ -118,7 +119,7 @@ impl Row {
             trial.workload.duration = plan.duration;
         }
         trial.server.address = plan.address.clone();
-        trial.server.flags = plan.server_flags.clone();
+        trial.server.program = plan.program.clone();
         trial.server.pid = plan.server_pid;
         Ok(trial)
     }

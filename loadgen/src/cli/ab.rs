@@ -2,7 +2,7 @@
 
 use super::compare::GateArgs;
 use super::run::RunArgs;
-use crate::ab::{self, Server, Variant};
+use crate::ab::{self, Variant};
 use crate::parse::parse_cores;
 use crate::tuning::Tuning;
 use crate::words::tell;
@@ -80,7 +80,7 @@ impl AbArgs {
             if !self.a.is_empty() || !self.b.is_empty() {
                 return Err("--a and --b start their own servers: remove them, or --address".to_owned());
             }
-            variants.iter_mut().for_each(|variant| variant.server = Server::Running);
+            variants.iter_mut().for_each(|variant| variant.server = None);
         }
         let cores = self.run.server_cores.as_deref().map(parse_cores).transpose()?;
         if let Some(tuning) = self.tuning.tuning(cores.unwrap_or_default()) {

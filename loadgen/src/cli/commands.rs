@@ -104,7 +104,7 @@ pub struct LimitArgs {
 
 impl DemoArgs {
     pub fn plan(&self) -> Result<demo::Plan, String> {
-        let (.., tasks) = TasksArgs::parse_from(demo::TASK_ARGUMENTS).read()?;
+        let tasks = TasksArgs::parse_from(demo::TASK_ARGUMENTS).trial()?;
         Ok(demo::Plan { rounds: self.rounds, duration: self.duration, out: self.out.clone(), tasks })
     }
 }

@@ -1,11 +1,11 @@
 //! The flags of `crowd`.
 
-use super::run::{resolve, words};
+use super::run::resolve;
 use super::transport::TransportArgs;
 use crate::crowd::Plan;
 use crate::dialect::Dialect;
+use crate::launcher::{Program, ServerPlan};
 use crate::parse::parse_time;
-use crate::trial::ServerPlan;
 use clap::{Args, value_parser};
 use std::time::Duration;
 
@@ -46,14 +46,12 @@ impl CrowdArgs {
         if dialect == Dialect::MqttSessions {
             return Err("crowd does not support --dialect mqtt-sessions: use mqtt-qos1".to_owned());
         }
+        let program = Program::ringbolt(self.server_flags.as_deref().unwrap_or_default());
         Ok(Plan {
             server: ServerPlan {
-                store: None,
                 address: self.address.as_deref().map(|text| resolve(text, dialect)).transpose()?,
                 pid: self.server_pid,
-                unix: false,
-                flags: self.server_flags.as_deref().map(words).unwrap_or_default(),
-                cores: crate::cores::allowed()[0].to_string(),
+                ..ServerPlan::new(program, crate::cores::allowed()[0].to_string())
             },
             dialect,
             transport: self.transport.transport(self.address.as_deref())?,

@@ -72,7 +72,7 @@ impl PhasesArgs {
             if first.workload.dialect != stored.workload.dialect {
                 return Err(format!("{} requires dialect = \"nats\" for all phases", stored.workload.name));
             }
-            first.server.store.clone_from(&stored.server.store);
+            first.server.storage.clone_from(&stored.server.storage);
         }
         let server = first.reach()?;
         for mut loads in phases {
@@ -91,7 +91,7 @@ impl PhasesArgs {
                 trial.workload.transport = first.workload.transport.clone();
                 (trial.workload.remote, trial.workload.admin) =
                     (first.workload.remote.clone(), first.workload.admin);
-                runs.push(trial.measure_at(&server.1, server.2, &mut reporter).map_err(named)?);
+                runs.push(trial.measure_at(&server, &mut reporter).map_err(named)?);
                 continue;
             }
             for (load, mut run) in

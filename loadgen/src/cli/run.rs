@@ -4,10 +4,11 @@ use super::delivery::DeliveryArgs;
 use super::remote::RemoteArgs;
 use super::transport::TransportArgs;
 use crate::dialect::Dialect;
+use crate::launcher::{Program, ServerPlan, Storage};
 use crate::parse::{parse_cores, parse_pace, parse_prefix, parse_ramp, parse_share, parse_time};
 use crate::targets::Target;
 use crate::transport::Transport;
-use crate::trial::{Job, ServerPlan, Trial};
+use crate::trial::{Job, Trial};
 use crate::workload::{Kind, Node, Pacing, Ramp, Sizes, Workload};
 use crate::{cores, production, streams, tasks};
 use clap::builder::PossibleValue;
@@ -275,7 +276,7 @@ impl RunArgs {
         args.name.get_or_insert(name);
         args.transport.speak_nats();
         let mut trial = args.trial_of(job)?;
-        trial.server.store = Some(None);
+        trial.server.storage = Storage::Temporary;
         Ok(trial)
     }
 
@@ -321,9 +322,7 @@ impl RunArgs {
                     .transpose()?,
                 pid: self.server_pid.first().copied(),
                 unix: self.unix || self.shm,
-                flags: words(&self.server_flags),
-                cores: server_cores,
-                store: None,
+                ..ServerPlan::new(Program::ringbolt(&self.server_flags), server_cores)
             },
             workload: self.workload(driver_cores)?,
             targets: self.target.clone(),
@@ -441,10 +440,6 @@ pub fn resolve(text: &str, dialect: Dialect) -> Result<Address, String> {
     found
         .map(Address::from)
         .ok_or_else(|| format!("'{text}' is not an address: write HOST:PORT or unix:PATH"))
-}
-
-pub fn words(text: &str) -> Vec<String> {
-    text.split_whitespace().map(str::to_owned).collect()
 }
 
 #[cfg(test)]

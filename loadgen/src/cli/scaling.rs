@@ -58,8 +58,7 @@ impl ScalingArgs {
         let given = |list: &Option<String>| list.as_deref().map(parse_cores).transpose();
         let (server, drivers) = (given(&self.run.server_cores)?, given(&self.run.driver_cores)?);
         let mut trial = self.run.trial()?;
-        let is_own = |flag: &&String| flag.split('=').next().is_some_and(|name| OWN_FLAGS.contains(&name));
-        if let Some(flag) = trial.server.flags.iter().find(is_own) {
+        if let Some(flag) = OWN_FLAGS.into_iter().find_map(|flag| trial.server.program.given(flag)) {
             return Err(format!("`scaling` sets {flag} itself: use --server-cores or --oversubscribe"));
         }
         // A thread without a pair of connections would only spin.

@@ -1,14 +1,14 @@
 //! The flags of `streams`, `streams-scale` and `streams-capacity`.
 
 use super::conclusion::conclude;
-use super::run::words;
 use super::shared::{LOCAL_OPTIONS, RESULT_OPTIONS, SharedArgs};
 use crate::cores;
 use crate::host::SyncTime;
+use crate::launcher::{Program, ServerPlan, Storage};
 use crate::link::Shard;
 use crate::parse::{parse_count, parse_time};
 use crate::progress::Reporter;
-use crate::streams::{self, Batching, Consumer, Crashes, Get, Kind, Plan, Program, Site, capacity, scale};
+use crate::streams::{self, Batching, Consumer, Crashes, Get, Kind, Plan, Site, capacity, scale};
 use crate::trial::{Job, Trial};
 use crate::words::say;
 use crate::workload::Sizes;
@@ -186,38 +186,24 @@ struct CommonArgs {
 }
 
 /// From `streams` and its flags, as one string.
-pub fn read_streams(flags: &str) -> Result<(Trial, Site), String> {
+pub fn read_streams(flags: &str) -> Result<Trial, String> {
     let args = StreamsArgs::try_parse_from(flags.split_whitespace()).map_err(|error| error.to_string())?;
-    Ok((args.trial()?, args.common.site()))
+    args.trial()
 }
 
 impl StreamsArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
-        let (trial, site) = (self.trial()?, self.common.site());
-        if trial.starts_server_here() || self.common.directory.is_some() {
-            say(format_args!("{}\n", SyncTime::measure(&site.directory)?));
+        let trial = self.trial()?;
+        let is_here = trial.starts_server_here() || self.common.directory.is_some();
+        if let Some(directory) = trial.server.storage.parent().filter(|_| is_here) {
+            say(format_args!("{}\n", SyncTime::measure(&directory)?));
         }
         if let Some(after) = self.crash_after {
-            return streams::crash(
-                &self.plan()?,
-                &trial.workload,
-                &site,
-                Crashes { after, rounds: self.rounds },
-            );
+            let crashes = Crashes { after, rounds: self.rounds };
+            return streams::crash(&self.plan()?, &trial.workload, &self.common.site(), crashes);
         }
         let run = self.shared.run(self.address.as_deref(), 1)?;
-        let reporter = &mut Reporter::new(run.quiet);
-        let result = if self.needs_site() {
-            trial.measure_on(std::slice::from_ref(&site.start()?.process), reporter)?
-        } else {
-            trial.measure(reporter)?
-        };
-        conclude(&result, run.out.as_deref())
-    }
-
-    /// Whether the server is more than the ringbolt-server that every run can start.
-    fn needs_site(&self) -> bool {
-        self.checkpoints || self.common.nats_server.is_some()
+        conclude(&trial.measure(&mut Reporter::new(run.quiet))?, run.out.as_deref())
     }
 
     fn trial(&self) -> Result<Trial, String> {
@@ -226,10 +212,13 @@ impl StreamsArgs {
         (run.payload, run.warm_up) = (Sizes::Fixed(common.payload as usize), self.warm_up);
         (run.duration, run.server_cores) = (common.duration, common.server_cores.clone());
         run.driver_cores = common.driver_core.map(|core| core.to_string());
-        run.server_flags = common.server_flags.clone().unwrap_or_default();
         run.name.get_or_insert(plan.name.clone());
         let mut trial = run.trial()?.with_pids(&self.server_pid);
-        (trial.job, trial.server.store) = (Job::Streams(plan), Some(common.directory.clone()));
+        (trial.server.program, trial.server.storage) = (common.program(), common.storage());
+        if self.checkpoints {
+            trial.server.program.prefer("--admin", "127.0.0.1:0");
+        }
+        trial.job = Job::Streams(plan);
         Ok(trial)
     }
 
@@ -238,7 +227,7 @@ impl StreamsArgs {
         let (allowed, with): (&[&str], _) = match self.kind() {
             _ if self.crash_after.is_some() => (&[], "--crash-after"),
             Kind::Checkpoints => (&RESULT_OPTIONS, "--checkpoints"),
-            _ if self.needs_site() => (&LOCAL_OPTIONS, "--nats-server"),
+            _ if self.common.nats_server.is_some() => (&LOCAL_OPTIONS, "--nats-server"),
             _ => return Ok(()),
         };
         self.shared
@@ -356,17 +345,19 @@ impl CommonArgs {
     fn site(&self) -> Site {
         let (server_cores, drivers) =
             cores::divide(self.server_cores.as_deref(), self.driver_core.map(|core| vec![core]));
-        Site {
-            program: match self.nats_server.clone() {
-                Some(path) => Program::Nats { path, sync_always: self.nats_sync_always },
-                None => {
-                    Program::Ringbolt { flags: self.server_flags.as_deref().map(words).unwrap_or_default() }
-                }
-            },
-            directory: self.directory.clone().unwrap_or_else(std::env::temp_dir),
-            server_cores,
-            driver_core: drivers[0],
+        let server = ServerPlan { storage: self.storage(), ..ServerPlan::new(self.program(), server_cores) };
+        Site::new(server, drivers[0])
+    }
+
+    fn program(&self) -> Program {
+        match self.nats_server.clone() {
+            Some(path) => Program::Nats { path, syncs_always: self.nats_sync_always },
+            None => Program::ringbolt(self.server_flags.as_deref().unwrap_or_default()),
         }
+    }
+
+    fn storage(&self) -> Storage {
+        Storage::at(self.directory.clone())
     }
 }
 
@@ -392,7 +383,7 @@ mod tests {
             "replay --message-ids",
         ] {
             let error = read_streams(&format!("streams {flags}")).expect_err(flags);
-            assert!(error.starts_with(&words(flags)[1]), "{error}");
+            assert_eq!(error.split(' ').next(), flags.split(' ').nth(1), "{error}");
         }
     }
 }

@@ -1,15 +1,14 @@
 //! The flags of `tasks`.
 
 use super::conclusion::conclude;
-use super::run::words;
 use super::shared::{LOCAL_OPTIONS, SharedArgs};
 use super::task_mix::MixArgs;
 use crate::cores;
 use crate::host::SyncTime;
+use crate::launcher::{Program, Storage};
 use crate::parse::{parse_cores, parse_share, parse_time};
 use crate::progress::Reporter;
-use crate::streams::{Program, Site};
-use crate::tasks::{self, AgentLoad, Plan, Queue, Servers};
+use crate::tasks::{self, AgentLoad, Plan, Queue};
 use crate::trial::{Job, Trial};
 use crate::words::say;
 use crate::workload::{Pacing, Ramp, Sizes};
@@ -155,27 +154,17 @@ pub struct TasksArgs {
 
 impl TasksArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
-        let (plan, site, mut trial) = self.read()?;
-        if plan.is_stored() && trial.starts_server_here() {
-            say(format_args!("{}\n", SyncTime::measure(&site.directory)?));
+        let trial = self.trial()?;
+        if let Some(directory) = trial.server.storage.parent().filter(|_| trial.starts_server_here()) {
+            say(format_args!("{}\n", SyncTime::measure(&directory)?));
         }
         let run = self.shared.run(self.addresses().as_deref(), 1)?;
-        let reporter = &mut Reporter::new(run.quiet);
-        // Only the servers that are started here have a disk and processes that the load can watch.
-        let is_watched = plan.agents.is_some() && self.shared.other_than(&LOCAL_OPTIONS).is_none();
-        let result = if self.needs_own_servers() || is_watched && self.address.is_empty() {
-            let servers = Servers::start(&plan, &site)?;
-            let (description, stores) = (Some(servers.description.clone()), Some(servers.folder().into()));
-            trial.job = Job::Tasks(Plan { servers: description, stores, ..plan });
-            trial.measure_on(servers.processes(), reporter)?
-        } else {
-            trial.measure(reporter)?
-        };
-        conclude(&result, run.out.as_deref())
+        conclude(&trial.measure(&mut Reporter::new(run.quiet))?, run.out.as_deref())
     }
 
-    pub fn read(&self) -> Result<(Plan, Site, Trial), String> {
-        let (mut plan, site) = (self.plan()?, self.site()?);
+    pub fn trial(&self) -> Result<Trial, String> {
+        let plan = self.plan()?;
+        let (mut node_cores, driver_core) = self.cores()?;
         let window = match plan.agents {
             Some(AgentLoad::Output { tasks, .. }) => tasks as u64,
             Some(AgentLoad::Viewing) => 1,
@@ -188,10 +177,9 @@ impl TasksArgs {
         (run.warm_up, run.duration) = (self.warm_up, self.duration);
         run.count = self.tasks.filter(|_| self.workload == Workload::Calls).map(u64::from);
         run.name.get_or_insert(plan.name.clone());
-        let cores: Vec<&str> = site.server_cores.split(',').take(plan.shards).collect();
-        run.server_cores = self.address.is_empty().then(|| cores.join(","));
+        run.server_cores = Some(node_cores.remove(0)).filter(|_| self.address.is_empty());
         run.driver_cores =
-            (self.address.is_empty() || self.driver_core.is_some()).then(|| site.driver_core.to_string());
+            (self.address.is_empty() || self.driver_core.is_some()).then(|| driver_core.to_string());
         let mut trial = run.trial()?.with_pids(&self.server_pid);
         if self.workload == Workload::Waiting && !self.shared.is_open_loop() {
             let rate = Ramp::constant(self.load.unwrap_or(0.8) * plan.capacity());
@@ -212,15 +200,12 @@ impl TasksArgs {
                 Pacing::Closed { .. } => SUSPENDING_TIME,
             };
         }
-        if trial.starts_server_here() {
-            plan.servers = Some(format!("ringbolt-server on cores {}", cores.join(",")));
+        (trial.server.program, trial.server.other_cores) = (self.program(), node_cores);
+        if plan.is_stored() {
+            trial.server.storage = Storage::at(self.directory.clone());
         }
-        if let Program::Ringbolt { flags } = &site.program {
-            trial.server.flags.clone_from(flags);
-        }
-        trial.server.store = plan.is_stored().then(|| self.directory.clone());
-        trial.job = Job::Tasks(plan.clone());
-        Ok((plan, site, trial))
+        trial.job = Job::Tasks(plan);
+        Ok(trial)
     }
 
     fn addresses(&self) -> Option<String> {
@@ -262,7 +247,7 @@ impl TasksArgs {
             replicas: self.replicas,
             agents,
             servers: None,
-            stores: None,
+            stores: Vec::new(),
         };
         if let Some(flag) = self.shared.other_than(&LOCAL_OPTIONS).filter(|_| self.needs_own_servers()) {
             return Err(format!("--{flag} cannot be combined with --nodes or --nats-server: use --address"));
@@ -380,7 +365,8 @@ impl TasksArgs {
         mistakes.into_iter().find_map(|(is_made, mistake)| is_made.then_some(mistake))
     }
 
-    fn site(&self) -> Result<Site, String> {
+    /// The cores of each started node, and that of the driver.
+    fn cores(&self) -> Result<(Vec<String>, usize), String> {
         let (_, drivers) =
             cores::divide(self.server_cores.as_deref(), self.driver_core.map(|core| vec![core]));
         let (driver_core, shards) = (drivers[0], usize::from(self.shards));
@@ -395,22 +381,19 @@ impl TasksArgs {
         if server_cores.len() < shards {
             return Err(format!("--shards {shards} needs as many server cores, not {}", server_cores.len()));
         }
-        Ok(Site {
-            program: match self.nats_server.clone() {
-                Some(path) => Program::Nats { path, sync_always: self.nats_sync_always },
-                None => {
-                    let mut flags = self.server_flags.as_deref().map(words).unwrap_or_default();
-                    // A spinning shard would delay whatever shares its core, and count as CPU time.
-                    if !flags.iter().any(|flag| flag.split('=').next() == Some("--wait")) {
-                        flags.push("--wait=efficient".to_owned());
-                    }
-                    Program::Ringbolt { flags }
-                }
-            },
-            directory: self.directory.clone().unwrap_or_else(std::env::temp_dir),
-            server_cores: server_cores.iter().map(usize::to_string).collect::<Vec<_>>().join(","),
-            driver_core,
-        })
+        let mut in_turn = server_cores.iter().map(usize::to_string).cycle();
+        let of_node = |_| Vec::from_iter(in_turn.by_ref().take(shards)).join(",");
+        Ok(((0..self.nodes).map(of_node).collect(), driver_core))
+    }
+
+    fn program(&self) -> Program {
+        let mut program = match self.nats_server.clone() {
+            Some(path) => Program::Nats { path, syncs_always: self.nats_sync_always },
+            None => Program::ringbolt(self.server_flags.as_deref().unwrap_or_default()),
+        };
+        // A spinning shard would delay whatever shares its core, and count as CPU time.
+        program.prefer("--wait", "efficient");
+        program
     }
 }
 
@@ -433,10 +416,8 @@ mod tests {
     use super::*;
 
     fn plan(flags: &str) -> Result<Plan, String> {
-        TasksArgs::try_parse_from(words(&format!("tasks {flags}")))
-            .expect(flags)
-            .read()
-            .map(|(plan, ..)| plan)
+        let args = TasksArgs::try_parse_from(format!("tasks {flags}").split(' ')).expect(flags);
+        args.trial().and_then(|_| args.plan())
     }
 
     #[test]
@@ -489,7 +470,7 @@ mod tests {
             "waiting --server-pid 1",
         ] {
             let error = plan(flags).expect_err(flags);
-            assert!(error.starts_with(&words(flags)[1]), "{flags}: {error}");
+            assert!(error.starts_with(flags.split(' ').nth(1).expect("a flag")), "{flags}: {error}");
         }
     }
 }

@@ -1,7 +1,8 @@
 //! The flags of `validate`.
 
-use super::run::{resolve, words};
+use super::run::resolve;
 use super::transport::TransportArgs;
+use crate::launcher::Program;
 use crate::parse::{parse_prefix, parse_time};
 use crate::validate;
 use std::path::PathBuf;
@@ -48,7 +49,7 @@ impl ValidateArgs {
             transport: self.transport.transport(self.address.as_deref())?,
             prefix: self.prefix.clone(),
             address: self.address.as_deref().map(|text| resolve(text, dialect)).transpose()?,
-            server_flags: words(&self.server_flags),
+            program: Program::ringbolt(&self.server_flags),
             server_pid: self.server_pid,
             out: self.out.clone(),
             quiet: self.quiet,

@@ -12,6 +12,7 @@ use crate::ab::{self, Variant};
 use crate::builds::Builds;
 use crate::compare::Group;
 use crate::interrupts;
+use crate::launcher::Storage;
 use crate::progress::Reporter;
 use crate::trial::{Read, Trial};
 use crate::words::say;
@@ -76,7 +77,7 @@ fn task_plan(plan: &Plan) -> Trial {
     tasks.workload.duration = plan.duration.min(overview::DURATION_MAX);
     tasks.workload.warm_up = plan.duration.min(overview::WARM_UP_MAX);
     // The temporary directory may be in memory, where a sync takes no time.
-    tasks.server.store = Some(Some(plan.out.clone()));
+    tasks.server.storage = Storage::Below(plan.out.clone());
     tasks
 }
 

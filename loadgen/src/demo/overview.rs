@@ -3,10 +3,11 @@
 use super::chart::{Chart, Series};
 use crate::ab::{self, Variant};
 use crate::compare::Group;
+use crate::dialect::Dialect;
 use crate::histogram::new_histogram;
+use crate::launcher::Program;
 use crate::progress::Reporter;
 use crate::result::decode;
-use crate::server_process::free_address;
 use crate::trial::Read;
 use crate::words::say;
 use crate::{interrupts, programs};
@@ -39,11 +40,10 @@ pub(super) const THROUGHPUT: Topic = Topic {
 /// The servers to measure, ringbolt first.
 pub(super) fn servers() -> Result<Vec<Variant>, String> {
     let mut servers = vec![Variant { label: "ringbolt".to_owned(), ..Variant::parse("nats")? }];
-    if programs::on_path("nats-server").is_some() {
+    if let Some(path) = programs::on_path("nats-server") {
         say("Measuring ringbolt and nats-server over the NATS protocol, each on one core.\n");
-        let address = free_address()?;
-        let (host, port) = (address.ip(), address.port());
-        servers.push(Variant::parse(&format!("nats@{address} nats-server -a {host} -p {port}"))?);
+        let server = Some((Dialect::Nats, Program::Nats { path, syncs_always: false }));
+        servers.push(Variant { label: "nats-server".to_owned(), server, tuning: None });
     } else {
         say("Measuring ringbolt on one core. Put nats-server on the PATH to compare the two.\n");
     }

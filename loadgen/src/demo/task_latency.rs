@@ -21,7 +21,7 @@ const NO_FIGURES: &str =
 pub(super) fn show(trial: &Trial, report: &mut Report<'_>) -> Result<bool, String> {
     let run = trial.measure(&mut Reporter::new(true))?;
     crate::interrupts::check()?;
-    let directory = trial.server.store.clone().flatten().unwrap_or_default();
+    let directory = trial.server.storage.parent().unwrap_or_default();
     let outcome = run.verdict.reasons.first().map_or(PASSED.to_owned(), |fault| format!("FAIL: {fault}"));
     let written = if Builds::of_command().note().is_some() {
         say(format_args!("\n{TITLE}\n  {outcome}\n  {NO_FIGURES}\n"));

@@ -2,9 +2,10 @@
 
 use super::worker::{GO, Job, READY};
 use crate::interrupts;
+use crate::launcher::Reached;
 use crate::progress::Reporter;
 use crate::result::RunResult;
-use crate::trial::{Reached, Trial};
+use crate::trial::Trial;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
@@ -72,7 +73,7 @@ impl Drop for Worker {
 /// Runs all members at the same time. Returns their results without checking any target.
 pub fn measure(
     members: &[Member],
-    (started, address, pid): &Reached,
+    servers: &Reached,
     io: &str,
     reporter: &Reporter,
 ) -> Result<Vec<RunResult>, String> {
@@ -82,7 +83,7 @@ pub fn measure(
         let job = Job {
             arguments: member.arguments.clone(),
             prefix: workload.prefix.clone(),
-            server: started.as_ref().map(|_| (address.to_string(), *pid)),
+            server: servers.is_started().then(|| (servers.address().to_string(), servers.pid())),
             cores: member.launcher.is_none().then(|| workload.driver_cores.clone()),
         };
         let mut worker = Worker::start(number, member, io)?;

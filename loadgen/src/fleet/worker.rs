@@ -1,8 +1,8 @@
 //! One process of a fleet.
 
 use crate::interrupts;
+use crate::parse::parse_address;
 use crate::progress::Reporter;
-use crate::server_process::parse_address;
 use crate::trial::Trial;
 use crate::words::say;
 use serde::{Deserialize, Serialize};

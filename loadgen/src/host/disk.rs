@@ -3,6 +3,7 @@
 use std::fmt;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -54,4 +55,15 @@ impl fmt::Display for SyncTime {
             self.median_micros
         )
     }
+}
+
+/// The space that the files below a directory take. A file that is removed meanwhile counts nothing.
+pub(crate) fn allocated_bytes(directory: &Path) -> u64 {
+    const BLOCK_BYTES: u64 = 512;
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let bytes = entries.map(|entry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => allocated_bytes(&entry.path()),
+        metadata => metadata.map_or(0, |metadata| metadata.blocks() * BLOCK_BYTES),
+    });
+    bytes.sum()
 }

@@ -6,7 +6,8 @@
 use super::channel::{Channel, SILENCE_MAX};
 use super::order::{GREETING, Order, Place, VERSION};
 use super::{Fingerprint, ProcessUsage, shard_cpu_seconds};
-use crate::server_process::{Launch, ServerProcess, find_ringbolt, parse_address};
+use crate::launcher::ServerProcess;
+use crate::parse::parse_address;
 use crate::transport::Transport;
 use crate::tuning::{Reservation, TunerOrder, Tuning};
 use crate::{cores, interrupts, local_server, metrics};
@@ -22,8 +23,6 @@ use std::process::ExitCode;
 enum Request {
     Host(Order),
     Tuner(TunerOrder),
-    /// Answered like `Order::Command`.
-    Start(Launch),
 }
 
 /// The servers are dropped first, because the tuner cannot free huge pages that they use.
@@ -51,7 +50,6 @@ impl Helper {
     fn answer(&mut self, request: Request) -> Result<Value, String> {
         Ok(match request {
             Request::Host(order) => self.apply(order)?,
-            Request::Start(launch) => self.keep(launch.start(&find_ringbolt()?)?),
             Request::Tuner(TunerOrder::Reserve(tuning, text)) => self.reserve(tuning, text)?,
             Request::Tuner(TunerOrder::Switch(is_on)) => {
                 json!(self.tuner.as_ref().ok_or("no tuner is running")?.switch(is_on)?)
@@ -66,9 +64,7 @@ impl Helper {
     fn apply(&mut self, order: Order) -> Result<Value, String> {
         Ok(match order {
             Order::Place => json!(Place::here()),
-            Order::Command { words, cores, address } => {
-                self.keep(ServerProcess::command(&words, &cores, address)?)
-            }
+            Order::Start(launch) => self.keep(launch.start()?),
             Order::Stop { pid, at_once } => json!(self.servers.remove(&pid).is_some_and(|mut server| {
                 if at_once {
                     server.kill();
@@ -92,7 +88,7 @@ impl Helper {
     }
 
     fn keep(&mut self, server: ServerProcess) -> Value {
-        let answer = json!((server.pid(), server.address.to_string(), server.admin()));
+        let answer = json!((server.pid(), server.address().to_string(), server.admin()));
         self.servers.insert(server.pid(), server);
         answer
     }

@@ -11,6 +11,7 @@ mod processes;
 mod usage;
 
 pub use disk::SyncTime;
+pub(crate) use disk::allocated_bytes;
 pub use fingerprint::Fingerprint;
 pub(crate) use helper::serve;
 pub(crate) use link::Link;

@@ -1,5 +1,6 @@
 //! What the generator asks of its helper on the server's host.
 
+use crate::launcher::Launch;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -12,11 +13,7 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub enum Order {
     Place,
     /// Answered with the process, its address and its admin listener.
-    Command {
-        words: Vec<String>,
-        cores: String,
-        address: SocketAddr,
-    },
+    Start(Box<Launch>),
     Stop {
         pid: u32,
         at_once: bool,

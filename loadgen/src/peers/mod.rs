@@ -24,10 +24,9 @@ use figures::{Entry, Peers, RowResult, Spread};
 use rows::Row;
 use std::io::Write;
 use std::process::ExitCode;
-use streams::ReadStreams;
 use systems::System;
 
-pub fn run(plan: &Plan, read: Read, read_streams: ReadStreams) -> Result<ExitCode, String> {
+pub fn run(plan: &Plan, read: Read, read_streams: Read) -> Result<ExitCode, String> {
     let rows: Vec<[&str; 3]> = if plan.streams {
         STREAM_ROWS.iter().map(|row| [row.name, row.about, row.flags]).collect()
     } else {
@@ -128,13 +127,13 @@ struct Run {
 fn once(trial: &Trial, system: &System) -> Result<Run, String> {
     let mut trial = trial.clone();
     trial.workload.transport = system.transport(&trial.workload.transport);
-    let folder = tempfile::tempdir().map_err(|error| format!("no temporary directory: {error}"))?;
-    let server = system.start(&trial.server.cores, folder.path(), &trial.workload.transport)?;
-    crate::cores::warn_of_sharing(&[server.pid()], &trial.workload.driver_cores);
-    let resident_bytes_at_start = ProcessUsage::read(server.pid()).ok().map(|usage| usage.resident_bytes);
-    trial.workload.name = system.label();
+    (trial.workload.name, trial.server.program) = (system.label(), system.program());
     (trial.workload.dialect, trial.workload.batch) = (system.dialect(), system.batch());
-    let result = trial.measure_at(&server.address, Some(server.pid()), &mut Reporter::new(true))?;
+    let server = trial.reach()?;
+    crate::cores::warn_of_sharing(server.pid().as_slice(), &trial.workload.driver_cores);
+    let at_start = server.pid().and_then(|pid| ProcessUsage::read(pid).ok());
+    let resident_bytes_at_start = at_start.map(|usage| usage.resident_bytes);
+    let result = trial.measure_at(&server, &mut Reporter::new(true))?;
     Ok(Run { result, resident_bytes_at_start })
 }
 

@@ -7,9 +7,10 @@ use super::rows::Figure;
 use super::stream_rows::{Aim, StreamRow};
 use crate::host::SyncTime;
 use crate::interrupts;
+use crate::launcher::{Program, Storage};
 use crate::progress::Reporter;
-use crate::streams::{Bound, Kind, Program, Site};
-use crate::trial::{Job, Trial};
+use crate::streams::{Bound, Kind};
+use crate::trial::{Job, Read};
 use std::time::Duration;
 
 /// The generator's API calls give the server short turns for two seconds.
@@ -19,23 +20,23 @@ const ALWAYS: &str = "nats-server, always";
 const BALANCED: &str = "ringbolt, always, balanced";
 const SPINNING: &str = "ringbolt, always, latency";
 
-/// Reads a run from its flags, as one string.
-pub type ReadStreams = fn(&str) -> Result<(Trial, Site), String>;
-
-pub fn measure(plan: &Plan, read: ReadStreams, row: &StreamRow) -> Result<RowResult, String> {
-    let (mut trial, mut site) = read(row.flags)?;
+pub fn measure(plan: &Plan, read: Read, row: &StreamRow) -> Result<RowResult, String> {
+    let mut trial = read(row.flags)?;
     (trial.workload.warm_up, trial.workload.duration) = (plan.warm_up.max(WARM_UP_MIN), plan.duration);
     trial.workload.driver_cores = vec![plan.driver_cores[0]];
-    site.directory = plan.directory.clone().unwrap_or(site.directory);
-    (site.server_cores, site.driver_core) = (plan.server_cores.clone(), plan.driver_cores[0]);
-    let disk = SyncTime::measure(&site.directory)?;
+    let directory = plan.directory.clone().unwrap_or_else(std::env::temp_dir);
+    let disk = SyncTime::measure(&directory)?;
+    (trial.server.cores, trial.server.storage) = (plan.server_cores.clone(), Storage::Below(directory));
     // Such a run is long, and is compared with itself.
     let alone = matches!(&trial.job, Job::Streams(job) if job.kind == Kind::Checkpoints);
     let selected = plan.select(systems(plan, row, alone), |(label, _)| label.to_string())?;
     let (labels, programs): (Vec<_>, Vec<_>) = selected.into_iter().unzip();
     let results = plan.interleave(row.name, if alone { 1 } else { plan.rounds }, &labels, |place| {
-        site.program = programs[place].clone();
-        let run = trial.measure_on(std::slice::from_ref(&site.start()?.process), &mut Reporter::new(true))?;
+        trial.server.program = programs[place].clone();
+        let mut trial = trial.clone();
+        let server = trial.reach()?;
+        crate::cores::warn_of_sharing(server.pid().as_slice(), &trial.workload.driver_cores);
+        let run = trial.measure_at(&server, &mut Reporter::new(true))?;
         if run.verdict.pass { Ok(run) } else { Err(run.verdict.reasons.join("; ")) }
     });
     let entries: Vec<Entry> = labels
@@ -53,12 +54,11 @@ pub fn measure(plan: &Plan, read: ReadStreams, row: &StreamRow) -> Result<RowRes
 }
 
 fn systems(plan: &Plan, row: &StreamRow, alone: bool) -> Vec<(&'static str, Program)> {
-    let ringbolt = |wait| Program::Ringbolt {
-        flags: ["--streams-sync", "always", "--wait", wait].map(str::to_owned).into(),
-    };
+    let ringbolt =
+        |wait| Program::ringbolt(&format!("--streams-sync always --wait {wait} --admin 127.0.0.1:0"));
     let mut systems = Vec::new();
     if let Some(path) = plan.programs.nats_server.as_ref().filter(|_| !alone) {
-        let nats = |sync_always| Program::Nats { path: path.clone(), sync_always };
+        let nats = |syncs_always| Program::Nats { path: path.clone(), syncs_always };
         systems.push((LAZY, nats(false)));
         systems
             .extend(row.aims.iter().any(|aim| matches!(aim, Aim::Always(_))).then(|| (ALWAYS, nats(true))));

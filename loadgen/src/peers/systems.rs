@@ -1,11 +1,10 @@
-//! The systems: how each is started on a free port, and what it can take part in.
+//! The systems: which program each is, and what it can take part in.
 
 use super::rows::{Row, Waits};
 use crate::dialect::Dialect;
-use crate::production;
-use crate::server_process::{Door, ServerProcess, find_ringbolt, free_address, with_file, words};
+use crate::launcher::Program;
 use crate::transport::Transport;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Messages a frame, where batches are compared.
 const BATCH: u32 = 256;
@@ -118,58 +117,16 @@ impl System {
         }
     }
 
-    /// Starts it on `cores`. Bounds of peers are lifted where they would drop messages.
-    pub fn start(&self, cores: &str, folder: &Path, transport: &Transport) -> Result<ServerProcess, String> {
-        let address = free_address()?;
-        let port = address.port().to_string();
-        let words: Vec<String> = match self {
+    pub fn program(&self) -> Program {
+        match self {
             System::Ringbolt { wait, .. } | System::Plain { wait } => {
-                let door = Door::of(self.dialect(), false)?;
-                let flags = ["--wait".to_owned(), (*wait).to_owned()];
-                return ServerProcess::ringbolt(&find_ringbolt()?, cores, &flags, door, transport);
+                Program::ringbolt(&format!("--wait {wait}"))
             }
-            System::Batches(_) => {
-                let native = System::Ringbolt { dialect: Dialect::Native, wait: "balanced" };
-                return native.start(cores, folder, transport);
-            }
-            System::Nats(program) if transport.is_plain() => {
-                words(program, &["-a", "127.0.0.1", "-p", &port])
-            }
-            System::Nats(program) => {
-                let made = transport.tls.as_ref().and_then(|tls| tls.certificate.as_ref());
-                let tls = made.map_or("no_tls: true".to_owned(), |made| {
-                    format!("tls {{ cert_file: {0:?}, key_file: {0:?} }}", made.path)
-                });
-                let mut text = format!("listen: \"{address}\"\n{tls}\n");
-                if transport.websocket {
-                    text = format!("listen: \"127.0.0.1:-1\"\nwebsocket {{\n{text}}}\n");
-                }
-                if transport.production {
-                    text += production::CONFIG;
-                }
-                with_file(program, &folder.join("nats.conf"), &text)?
-            }
-            System::Redis(program) => {
-                let quiet = ["--bind", "127.0.0.1", "--port", &port, "--save", "", "--appendonly", "no"];
-                let unbounded = ["--client-output-buffer-limit", "pubsub 0 0 0"];
-                words(program, &[&quiet[..], &unbounded].concat())
-            }
-            System::Mosquitto(program) => {
-                let text = format!(
-                    "listener {port} 127.0.0.1\nallow_anonymous true\nmax_queued_messages 0\n\
-                     max_inflight_messages 0\nset_tcp_nodelay true\nlog_dest none\n"
-                );
-                with_file(program, &folder.join("mosquitto.conf"), &text)?
-            }
-            System::Limit { spin } => {
-                let own =
-                    std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
-                let listen = address.to_string();
-                let mut words = words(&own, &["limit", "--listen", &listen]);
-                words.extend(spin.then(|| "--spin".to_owned()));
-                words
-            }
-        };
-        ServerProcess::command(&words, cores, address)
+            System::Batches(_) => Program::ringbolt("--wait balanced"),
+            System::Nats(path) => Program::Nats { path: path.clone(), syncs_always: false },
+            System::Redis(path) => Program::Redis(path.clone()),
+            System::Mosquitto(path) => Program::Mosquitto(path.clone()),
+            System::Limit { spin } => Program::Relay { spins: *spin },
+        }
     }
 }

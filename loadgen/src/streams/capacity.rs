@@ -7,16 +7,15 @@ use super::consume::read_back;
 use super::get::Getter;
 use super::plan::Get;
 use super::publish::{Publisher, fill};
-use super::server::{Program, Site, nats_command};
+use super::site::Site;
 use super::store::{Keys, Store};
-use crate::host::{ProcessUsage, SyncTime};
-use crate::server_process::{ServerProcess, find_ringbolt, free_address, words};
+use crate::host::ProcessUsage;
+use crate::launcher::ServerProcess;
+use crate::link::Endpoint;
 use crate::words::say;
-use std::net::SocketAddr;
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
-use tempfile::TempDir;
+use tempfile::NamedTempFile;
 
 const PUBLISH_WINDOW: u64 = 4000;
 const GET_WINDOW: u64 = 64;
@@ -37,26 +36,20 @@ pub struct Plan {
 
 struct Run<'r> {
     plan: &'r Plan,
-    command: Vec<String>,
-    address: SocketAddr,
     stream: Store,
     bucket: Store,
 }
 
 pub fn run(plan: &Plan) -> Result<ExitCode, String> {
-    say(format_args!("{}\n", SyncTime::measure(&plan.site.directory)?));
-    let folder = TempDir::with_prefix_in("ringbolt-streams-", &plan.site.directory)
-        .map_err(|error| format!("--directory: {error}"))?;
+    plan.site.say_sync_time()?;
     let cgroup = Cgroup::create(u64::from(plan.memory_mebibytes) << 20)?;
-    let (address, log) = (free_address()?, folder.path().join("log"));
+    let log = NamedTempFile::new().map_err(|error| format!("cannot make a file for the log: {error}"))?;
     let run = Run {
         plan,
-        command: cgroup.command(&log, server_command(&plan.site, folder.path(), address)?),
-        address,
         stream: Store::new(0, Keys::None, plan.payload_bytes).with_direct_gets(),
         bucket: Store::new(1, Keys::Cycle(plan.keys), plan.payload_bytes),
     };
-    let outcome = run.measure();
+    let outcome = plan.site.start_in(cgroup.wrapper(log.path())).and_then(|server| run.measure(server));
     crate::interrupts::check()?;
     let fault = match (outcome, cgroup.oom_kills()) {
         (Ok(()), 0) => {
@@ -70,39 +63,23 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     Ok(ExitCode::FAILURE)
 }
 
-fn server_command(site: &Site, folder: &Path, address: SocketAddr) -> Result<Vec<String>, String> {
-    match &site.program {
-        Program::Nats { path, sync_always } => nats_command(path, *sync_always, folder, address, ""),
-        Program::Ringbolt { flags } => {
-            let (store, address) = (folder.join("store").display().to_string(), address.to_string());
-            let own = [
-                ["--streams-directory", &store],
-                ["--cores", &site.server_cores],
-                ["--nats", &address],
-                ["--native", "127.0.0.1:0"],
-                ["--admin", "127.0.0.1:0"],
-            ];
-            Ok([words(&find_ringbolt()?, own.as_flattened()), flags.clone()].concat())
-        }
-    }
-}
-
 impl Run<'_> {
-    fn measure(&self) -> Result<(), String> {
+    fn measure(&self, mut server: ServerProcess) -> Result<(), String> {
         let Plan { messages, keys, duration, .. } = *self.plan;
-        let mut server = self.start()?;
-        let growth = self.drive(|client| self.fill_stream(client, server.pid()))?;
+        let growth = self.drive(&server, |client| self.fill_stream(client, server.pid()))?;
         if keys > 0 {
-            self.drive(|client| self.bucket.create(client).and_then(|()| fill(client, &self.bucket, keys)))?;
+            self.drive(&server, |client| {
+                self.bucket.create(client).and_then(|()| fill(client, &self.bucket, keys))
+            })?;
             figure("resident MiB with the bucket", resident_mebibytes(server.pid())?);
         }
         server.kill();
-        server = self.restart("start after kill -9, s")?;
+        self.restart(&mut server, "start after kill -9, s")?;
         if !server.stop() {
             return Err("the server did not shut down cleanly".to_owned());
         }
-        server = self.restart("start after a clean stop, s")?;
-        self.drive(|client| {
+        self.restart(&mut server, "start after a clean stop, s")?;
+        self.drive(&server, |client| {
             let replay = client.timed(|client| read_back(client, &self.stream, 1..=messages))?;
             figure("replayed messages per second", replay.rate);
             read_back(client, &self.bucket, 1..=keys)?;
@@ -136,29 +113,21 @@ impl Run<'_> {
         Ok(peaks[9] - peaks[0])
     }
 
-    fn start(&self) -> Result<ServerProcess, String> {
-        ServerProcess::command(&self.command, &self.plan.site.server_cores, self.address)
-            .inspect(|server| self.plan.site.warn_of_sharing(&[server.pid()]))
-    }
-
     /// Starts the server and reports the time until it shows the whole stream.
-    fn restart(&self, label: &str) -> Result<ServerProcess, String> {
-        // The kernel closes the listener of a killed server a moment after the process has ended.
+    fn restart(&self, server: &mut ServerProcess, label: &str) -> Result<(), String> {
         let began = Instant::now();
-        while std::net::TcpStream::connect(self.address).is_ok() && began.elapsed() < crate::link::PATIENCE {
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        let server = self.start()?;
-        self.drive(|client| self.stream.expect_last(client, self.plan.messages))?;
+        server.restart()?;
+        self.drive(server, |client| self.stream.expect_last(client, self.plan.messages))?;
         figure(label, began.elapsed().as_secs_f64());
-        Ok(server)
+        Ok(())
     }
 
     fn drive<T: Send>(
         &self,
+        server: &ServerProcess,
         work: impl FnOnce(&mut Client) -> Result<T, String> + Send,
     ) -> Result<T, String> {
-        self.plan.site.drive(|| work(&mut Client::connect(&self.address.into())?))
+        self.plan.site.drive(|| work(&mut Client::connect(&Endpoint::from(server))?))
     }
 }
 

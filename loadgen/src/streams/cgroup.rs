@@ -40,12 +40,10 @@ impl Cgroup {
         Ok(group)
     }
 
-    /// Wraps a command so that it starts inside the group and appends its errors to `log`.
-    pub fn command(&self, log: &Path, words: Vec<String>) -> Vec<String> {
+    /// The words that start a command inside the group, and append its errors to `log`.
+    pub fn wrapper(&self, log: &Path) -> Vec<String> {
         let script = r#"exec 2>>"$1" && shift && echo $$ >"$0/cgroup.procs" && exec "$@""#;
-        let shell =
-            ["sh", "-c", script, &self.0.to_string_lossy(), &log.to_string_lossy()].map(str::to_owned);
-        shell.into_iter().chain(words).collect()
+        ["sh", "-c", script, &self.0.to_string_lossy(), &log.to_string_lossy()].map(str::to_owned).into()
     }
 
     pub fn oom_kills(&self) -> u64 {

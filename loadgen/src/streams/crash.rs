@@ -6,10 +6,11 @@ use super::consume::{Puller, numbers, read_back};
 use super::measure::stores;
 use super::plan::{Crashes, Plan};
 use super::publish::Publisher;
-use super::server::{Server, Site};
+use super::site::Site;
 use super::store::Store;
 use crate::dialect::nats::Delivery;
-use crate::link::PATIENCE;
+use crate::launcher::ServerProcess;
+use crate::link::{Endpoint, PATIENCE};
 use crate::words::say;
 use crate::workload::{Pacing, Workload};
 use serde_json::json;
@@ -66,7 +67,7 @@ fn rounds(
     stores: &[Store],
     sizes: (u64, u64),
     crashes: Crashes,
-    mut server: Server<'_>,
+    mut server: ServerProcess,
 ) -> Result<(), String> {
     let mut ledgers: Vec<Ledger> = stores.iter().map(|_| Ledger::default()).collect();
     let began = Instant::now();
@@ -81,9 +82,12 @@ fn rounds(
     if let Ok(checkpoints @ 1..) = rounds {
         say(format_args!("  at least {checkpoints} checkpoints between the crashes\n"));
     }
-    rounds
-        .and_then(|_| conclude(&ledgers, crashes.rounds, began.elapsed()))
-        .map_err(|fault| format!("{fault}; the store is kept in {}", server.keep().display()))
+    rounds.and_then(|_| conclude(&ledgers, crashes.rounds, began.elapsed())).map_err(|fault| {
+        match server.keep_store() {
+            Some(store) => format!("{fault}; the store is kept in {}", store.display()),
+            None => fault,
+        }
+    })
 }
 
 fn conclude(ledgers: &[Ledger], rounds: u32, took: Duration) -> Result<(), String> {
@@ -104,13 +108,13 @@ fn conclude(ledgers: &[Ledger], rounds: u32, took: Duration) -> Result<(), Strin
 /// Returns the number of checkpoints seen.
 fn live(
     (window, batch): (u64, u64),
-    server: &mut Server<'_>,
+    server: &mut ServerProcess,
     stores: &[Store],
     ledgers: &mut [Ledger],
     round: u32,
     load: Option<Duration>,
 ) -> Result<u64, String> {
-    let mut control = Client::connect(&server.node())?;
+    let mut control = Client::connect(&Endpoint::from(&*server))?;
     for (store, ledger) in stores.iter().zip(&mut *ledgers) {
         if round == 0 {
             store.create(&mut control)?;
@@ -122,7 +126,7 @@ fn live(
         ledger.recover(store.last(&mut control)?).map_err(|fault| format!("{}: {fault}", store.name))?;
         read_back(&mut control, store, first..=ledger.read)?;
     }
-    let mut client = Client::connect(&server.node())?;
+    let mut client = Client::connect(&Endpoint::from(&*server))?;
     let pullers =
         stores.iter().map(|store| Puller::new(&mut client.session, store, CONSUMER, window)).collect();
     let publisher =
@@ -137,9 +141,9 @@ fn live(
         client.press(&mut traffic, Duration::from_millis(10))?;
     }
     // Reading metrics interrupts the load, so it must not directly precede the crash.
-    let checkpoints = server.process.admin().and_then(|admin| checkpoints::completed(admin).ok());
+    let checkpoints = server.admin().and_then(|admin| checkpoints::completed(admin).ok());
     client.press(&mut traffic, load / 4)?;
-    server.process.kill();
+    server.kill();
     // What it said before it died counts.
     while !client.closed {
         client.turn(&mut traffic).or_else(|fault| if client.closed { Ok(()) } else { Err(fault) })?;

@@ -14,7 +14,7 @@ mod measure;
 mod plan;
 mod publish;
 pub mod scale;
-mod server;
+mod site;
 mod store;
 
 pub use bound::Bound;
@@ -22,5 +22,4 @@ pub(crate) use client::{Client, token, unexpected};
 pub(crate) use crash::crash;
 pub(crate) use measure::measure;
 pub use plan::{Batching, Consumer, Crashes, Get, Kind, Plan};
-pub(crate) use server::nats_command;
-pub use server::{Program, Site};
+pub use site::Site;

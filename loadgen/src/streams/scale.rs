@@ -6,10 +6,12 @@ use super::consume::read_back;
 use super::get::Getter;
 use super::plan::Get;
 use super::publish::{Publisher, fill};
-use super::server::{Server, Site};
+use super::site::Site;
 use super::store::{Keys, Store};
 use crate::compare::median;
-use crate::host::{ProcessUsage, SyncTime};
+use crate::host::ProcessUsage;
+use crate::launcher::ServerProcess;
+use crate::link::Endpoint;
 use crate::output::summary;
 use crate::words::say;
 use serde_json::json;
@@ -34,10 +36,10 @@ pub struct Plan {
 }
 
 /// Says its figures, and returns whether all met their targets.
-type Part = fn(&Plan, &mut Server<'_>) -> Result<bool, String>;
+type Part = fn(&Plan, &mut ServerProcess) -> Result<bool, String>;
 
 pub fn run(plan: &Plan) -> Result<ExitCode, String> {
-    say(format_args!("{}\n", SyncTime::measure(&plan.site.directory)?));
+    plan.site.say_sync_time()?;
     let parts: [(u64, Part); 3] = [(plan.keys, keys), (plan.streams.into(), idle), (plan.deletes, deletes)];
     let mut met = true;
     for (_, part) in parts.into_iter().filter(|(count, _)| *count > 0) {
@@ -48,7 +50,7 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     Ok(if met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn keys(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
+fn keys(plan: &Plan, server: &mut ServerProcess) -> Result<bool, String> {
     say(format_args!("{} keys with values of {} bytes\n", plan.keys, plan.payload_bytes));
     let few = Store::new(0, Keys::Cycle(FEW_KEYS), plan.payload_bytes);
     let many = Store::new(1, Keys::Cycle(plan.keys), plan.payload_bytes);
@@ -57,7 +59,7 @@ fn keys(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
     let a_key = |bytes: u64| bytes.saturating_sub(few_bytes) as f64 / plan.keys as f64;
     let mut met = at_most("get p50, relative to 1 000 keys", many_p50 / few_p50, 1.5);
     met &= at_most("resident bytes per key", a_key(many_bytes), 130.0);
-    if !server.process.stop() {
+    if !server.stop() {
         return Err("the server did not shut down cleanly".to_owned());
     }
     met &= at_most("start after a clean stop, s", restart(server, &many, plan.keys)?, 1.0);
@@ -68,17 +70,17 @@ fn keys(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
     // Every key anew, so that the crash leaves something to recover.
     let mut publisher = Publisher::new([(&many, plan.keys)], FEW_KEYS, 1);
     publisher.last = 2 * plan.keys;
-    Client::connect(&server.node())?.finish(&mut publisher)?;
-    server.process.kill();
+    Client::connect(&Endpoint::from(&*server))?.finish(&mut publisher)?;
+    server.kill();
     met &= at_most("start after kill -9, s", restart(server, &many, publisher.last)?, 3.0);
-    read_back(&mut Client::connect(&server.node())?, &many, plan.keys + 1..=publisher.last)?;
+    read_back(&mut Client::connect(&Endpoint::from(&*server))?, &many, plan.keys + 1..=publisher.last)?;
     Ok(met)
 }
 
 /// The median time of a get, and the server's resident bytes afterwards.
-fn fill_and_get(plan: &Plan, server: &Server<'_>, store: &Store, keys: u64) -> Result<(f64, u64), String> {
+fn fill_and_get(plan: &Plan, server: &ServerProcess, store: &Store, keys: u64) -> Result<(f64, u64), String> {
     let measured = plan.site.drive(|| {
-        let mut client = Client::connect(&server.node())?;
+        let mut client = Client::connect(&Endpoint::from(server))?;
         store.create(&mut client)?;
         fill(&mut client, store, keys)?;
         let mut getter = Getter::new(store, Get::Key, keys, 1, 1);
@@ -90,17 +92,17 @@ fn fill_and_get(plan: &Plan, server: &Server<'_>, store: &Store, keys: u64) -> R
 }
 
 /// Seconds until the server tells of the whole store.
-fn restart(server: &mut Server<'_>, store: &Store, last: u64) -> Result<f64, String> {
+fn restart(server: &mut ServerProcess, store: &Store, last: u64) -> Result<f64, String> {
     let began = Instant::now();
     server.restart()?;
-    let mut client = Client::connect(&server.node())?;
+    let mut client = Client::connect(&Endpoint::from(&*server))?;
     store.expect_last(&mut client, last)?;
     Ok(began.elapsed().as_secs_f64())
 }
 
-fn idle(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
+fn idle(plan: &Plan, server: &mut ServerProcess) -> Result<bool, String> {
     say(format_args!("{} streams with {CONSUMERS_A_STREAM} consumers each\n", plan.streams));
-    let mut client = Client::connect(&server.node())?;
+    let mut client = Client::connect(&Endpoint::from(&*server))?;
     for store in (0..plan.streams).map(|place| Store::new(place, Keys::None, plan.payload_bytes)) {
         store.create(&mut client)?;
         fill(&mut client, &store, 1)?;
@@ -119,12 +121,12 @@ fn idle(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
     Ok(at_most("idle, % of a core", 100.0 * cores, 1.0))
 }
 
-fn deletes(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
+fn deletes(plan: &Plan, server: &mut ServerProcess) -> Result<bool, String> {
     let store = Store::new(0, Keys::Sparse(KEPT_EVERY), plan.payload_bytes);
     let last = plan.deletes.div_ceil(KEPT_EVERY - 1) * KEPT_EVERY + 2;
     say(format_args!("{} interior deletes between {} messages\n", last - store.kept(last), store.kept(last)));
     let millis: Vec<f64> = plan.site.drive(|| {
-        let mut client = Client::connect(&server.node())?;
+        let mut client = Client::connect(&Endpoint::from(&*server))?;
         store.create(&mut client)?;
         fill(&mut client, &store, last)?;
         let info = |_| Ok(1e3 * client.timed(|client| store.expect_last(client, last))?.seconds);
@@ -134,8 +136,8 @@ fn deletes(plan: &Plan, server: &mut Server<'_>) -> Result<bool, String> {
     Ok(at_most("stream info, median, ms", median(&millis).expect("it was asked"), 5.0))
 }
 
-fn usage(server: &Server<'_>) -> Result<ProcessUsage, String> {
-    ProcessUsage::read(server.process.pid()).map_err(|error| format!("the server's process: {error}"))
+fn usage(server: &ServerProcess) -> Result<ProcessUsage, String> {
+    ProcessUsage::read(server.pid()).map_err(|error| format!("the server's process: {error}"))
 }
 
 fn at_most(what: &str, figure: f64, most: f64) -> bool {

@@ -7,17 +7,15 @@ mod load;
 mod plan;
 mod queue;
 mod report;
-mod servers;
 
 pub use crate::link::shard_of;
 pub(crate) use agents::SUSPENDING_MAX;
 pub use plan::{AgentLoad, Kind, Mix, Plan, Queue};
 pub(crate) use report::write;
-pub(crate) use servers::Servers;
 
 use crate::engine::{self, Leftovers, Meter, Outcome, Stage, Tenants};
 use crate::judge::judge_load;
-use crate::link::Endpoint;
+use crate::link::{Endpoint, await_cluster};
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::workload::{Pacing, Workload};
@@ -27,7 +25,6 @@ use queue::{Names, Streams};
 use report::Report;
 use ringbolt_ring::Address;
 use serde_json::json;
-use servers::await_cluster;
 use std::time::Duration;
 
 /// An error means that the run could not start. Later faults are in the result.

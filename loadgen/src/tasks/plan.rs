@@ -31,7 +31,7 @@ pub struct Plan {
     /// The servers that the generator has started on this host, in words.
     pub servers: Option<String>,
     /// Where those keep their files, if the load may watch that.
-    pub stores: Option<PathBuf>,
+    pub stores: Vec<PathBuf>,
 }
 
 #[derive(Clone, Debug)]
@@ -110,7 +110,7 @@ impl Plan {
             replicas: 1,
             agents: None,
             servers: None,
-            stores: None,
+            stores: Vec::new(),
         }
     }
 

@@ -1,8 +1,10 @@
 //! A server on the generator's host: its process, its cores, its start, and its other clients.
 
 use crate::liar::{self, Fault};
-use crate::support::{WHATEVER_RATE, brief_run, command, loadgen, server_program};
-use ringbolt_loadgen::server_process::{Door, ServerProcess};
+use crate::support::{
+    WHATEVER_RATE, brief_run, command, launch, loadgen, server_program, start_on_unix_socket,
+};
+use ringbolt_loadgen::dialect::Dialect;
 use ringbolt_needs::needs;
 use ringbolt_testkit::Server;
 use socket2::{Domain, Socket, Type};
@@ -17,10 +19,6 @@ const BRIEF: &str = "-d 50ms --warm-up 0s";
 
 fn cores() -> Vec<usize> {
     core_affinity::get_core_ids().expect("an affinity").iter().map(|core| core.id).collect()
-}
-
-fn start(core: usize, door: Door) -> ServerProcess {
-    ServerProcess::ringbolt(server_program(), &core.to_string(), &[], door, &Default::default()).unwrap()
 }
 
 /// Everything that a command printed. It may fail by its rate, but it must run.
@@ -41,8 +39,8 @@ fn reserved_port() -> (Socket, String) {
 
 #[test]
 fn the_cpu_time_of_a_running_server_is_measured_without_its_pid() {
-    let (server, unix) = (Server::start(&[]), start(cores()[0], Door::NativeUnix));
-    for address in [&server.native, &unix.address.to_string()] {
+    let (server, unix) = (Server::start(&[]), start_on_unix_socket(&cores()[0].to_string()));
+    for address in [&server.native, &unix.address().to_string()] {
         let (run, finished) = brief_run(&["--address", address]);
         assert!(run.usage.server.is_some(), "{address}: {}", finished.stderr);
     }
@@ -89,8 +87,8 @@ fn commands_run_on_the_only_allowed_core_and_warn_that_it_is_shared() {
 #[test]
 fn the_driver_avoids_the_core_of_the_server_unless_it_is_told_otherwise() {
     let [_, last] = *cores().last_chunk().expect("two cores");
-    let server = start(last, Door::Nats);
-    let address = format!("--address={}", server.address);
+    let server = launch(&last.to_string(), "", Dialect::Nats, &Default::default()).start().unwrap();
+    let address = format!("--address={}", server.address());
     for flag in [&address, &format!("--server-cores={last}")] {
         let (run, finished) = brief_run(&["--dialect=nats", flag]);
         assert!(run.workload.driver_cores != [last] && !finished.stdout.contains(SHARING), "{flag}");

@@ -1,7 +1,6 @@
 //! Runs over shared memory, against the server and the baseline relay.
 
-use crate::support::{await_true, brief_run, command, loadgen, server_program};
-use ringbolt_loadgen::server_process::{Door, ServerProcess};
+use crate::support::{await_true, brief_run, command, loadgen, start_on_unix_socket};
 use rustix::process::{Pid, Signal, kill_process};
 use std::process::{Child, Stdio};
 
@@ -28,20 +27,19 @@ fn assert_passes(flags: &str) {
 
 #[test]
 fn a_stopped_or_killed_generator_disturbs_no_other_and_leaves_no_mapping() {
-    let server =
-        ServerProcess::ringbolt(server_program(), "0", &[], Door::NativeUnix, &Default::default()).unwrap();
+    let server = start_on_unix_socket("0");
     let mappings = || {
         std::fs::read_to_string(format!("/proc/{}/maps", server.pid()))
             .unwrap()
             .matches("memfd:ringbolt-shm")
             .count()
     };
-    let bulk = format!("--address {} -p 2 -s 2 --payload 16..70000 --window 32", server.address);
+    let bulk = format!("--address {} -p 2 -s 2 --payload 16..70000 --window 32", server.address());
     let victim = Background::start(&format!("{bulk} --shm --closed --quiet --prefix victim --duration 2m"));
     await_true("connections", || mappings() == 8);
     assert_passes(&bulk);
     kill_process(Pid::from_child(&victim.0), Signal::STOP).unwrap();
-    assert_passes(&format!("--address {} --workload request", server.address));
+    assert_passes(&format!("--address {} --workload request", server.address()));
     drop(victim);
     await_true("release", || mappings() == 0);
 }

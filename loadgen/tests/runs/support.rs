@@ -1,6 +1,9 @@
 //! The generator as a process, and what it wrote.
 
+use ringbolt_loadgen::dialect::Dialect;
+use ringbolt_loadgen::launcher::{Launch, Program, ServerProcess};
 use ringbolt_loadgen::result::RunResult;
+use ringbolt_loadgen::transport::Transport;
 use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStderr, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -153,4 +156,16 @@ impl Secrets {
 
 pub fn words(text: &str) -> Vec<&str> {
     text.split_whitespace().collect()
+}
+
+/// How the generator itself would start the server under test.
+pub fn launch(cores: &str, flags: &str, dialect: Dialect, transport: &Transport) -> Launch {
+    let flags = flags.split_whitespace().map(str::to_owned).collect();
+    let program = Program::Ringbolt { path: Some(server_program().into()), flags };
+    Launch::new(program, cores, dialect, transport).expect("ringbolt has the dialect")
+}
+
+pub fn start_on_unix_socket(cores: &str) -> ServerProcess {
+    let launch = launch(cores, "", Dialect::Native, &Transport::default());
+    launch.on_unix_socket().and_then(|launch| launch.start()).expect("the server starts")
 }

@@ -1,7 +1,8 @@
 //! `tasks` against real servers: each kind of queue and layout, and the faults that it must find.
 
-use crate::support::{Finished, loadgen, server_program};
-use ringbolt_loadgen::server_process::{Door, ServerProcess};
+use crate::support::{Finished, launch, loadgen};
+use ringbolt_loadgen::dialect::Dialect;
+use ringbolt_loadgen::launcher::ServerProcess;
 use ringbolt_loadgen::tasks::shard_of;
 use ringbolt_loadgen::transport::Transport;
 use ringbolt_needs::needs;
@@ -51,10 +52,9 @@ fn cores(count: usize) -> String {
 }
 
 fn start(cores: &str, flags: &str) -> (ServerProcess, SocketAddr) {
-    let flags: Vec<String> = flags.split(' ').map(str::to_owned).collect();
-    let server = ServerProcess::ringbolt(server_program(), cores, &flags, Door::Nats, &Transport::default());
-    let server = server.expect("the server starts");
-    let Address::Inet(address) = server.address else { panic!("it listens on TCP") };
+    let server =
+        launch(cores, flags, Dialect::Nats, &Transport::default()).start().expect("the server starts");
+    let Address::Inet(address) = *server.address() else { panic!("it listens on TCP") };
     (server, address)
 }
 

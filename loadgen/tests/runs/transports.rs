@@ -1,7 +1,7 @@
 //! TLS and WebSocket, and crowds that come by them.
 
-use crate::support::{brief_run, counted_run, loadgen, server_program};
-use ringbolt_loadgen::server_process::{Door, ServerProcess};
+use crate::support::{brief_run, counted_run, launch, loadgen};
+use ringbolt_loadgen::dialect::Dialect;
 use ringbolt_loadgen::transport::{Tls, Transport};
 
 const TRANSPORTS: [(&[&str], &str); 5] = [
@@ -87,9 +87,8 @@ fn a_server_is_known_by_the_name_that_was_dialled() {
     let tls = Tls::for_own_server().expect("a certificate");
     let own = tls.certificate.as_ref().expect("it has one").path.display().to_string();
     let transport = Transport { tls: Some(tls), ..Transport::default() };
-    let flags = ["--nats-advertise=localhost:1".to_owned()];
     let server =
-        ServerProcess::ringbolt(server_program(), "0", &flags, Door::Nats, &transport).expect("it runs");
-    let finished = loadgen(&["--dialect", "nats", "--ca", &own, "--address", &server.address.to_string()]);
+        launch("0", "--nats-advertise=localhost:1", Dialect::Nats, &transport).start().expect("it runs");
+    let finished = loadgen(&["--dialect", "nats", "--ca", &own, "--address", &server.address().to_string()]);
     assert!(finished.stderr.contains("not valid for name \"127.0.0.1\""), "{}", finished.stderr);
 }

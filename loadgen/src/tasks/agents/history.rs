@@ -1,9 +1,9 @@
 //! The servers' memory and disk over the time of a run, and whether they have levelled.
 
 use super::rig::{Figures, Scene};
+use crate::host::allocated_bytes;
 use crate::interrupts;
 use crate::streams::Client;
-use crate::tasks::servers::allocated_bytes;
 use crate::words::say;
 use serde::Serialize;
 use serde_json::Value;
@@ -72,7 +72,7 @@ impl History {
         mut load: impl FnMut(Duration) -> Result<(), String>,
     ) -> Result<(), String> {
         let ((running, stop), time) = (mpsc::channel(), servers.workload.duration);
-        if servers.plan.stores.is_none() {
+        if servers.plan.stores.is_empty() {
             return load(time);
         }
         std::thread::scope(|scope| {
@@ -169,7 +169,7 @@ impl Sample {
             input_bytes,
             cpu_seconds: usage.cpu_seconds,
             resident_bytes: usage.resident_bytes,
-            disk_bytes: servers.plan.stores.as_deref().map_or(0, allocated_bytes),
+            disk_bytes: servers.plan.stores.iter().map(|store| allocated_bytes(store)).sum(),
             stored_bytes: account["storage"].as_u64().ok_or("the account's info has no storage")?,
         })
     }

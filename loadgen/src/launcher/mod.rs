@@ -1,0 +1,15 @@
+//! Starts the servers that the generator measures, and stops them whatever happens.
+//!
+//! Every command starts its servers here, so they all get the same pinning, ports, directories and clean-up.
+//! A [`ServerPlan`] says what a run needs. It gives one [`Launch`] for each node, which can be sent to another
+//! host, and which starts a [`ServerProcess`].
+
+mod launch;
+mod plan;
+mod process;
+mod program;
+
+pub use launch::{Launch, Storage};
+pub use plan::{Reached, ServerPlan};
+pub use process::ServerProcess;
+pub use program::Program;

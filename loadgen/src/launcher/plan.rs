@@ -1,0 +1,101 @@
+//! The servers of a run: those that the generator starts, or one that runs at an address.
+
+use super::launch::{Launch, Storage, free_address};
+use super::process::ServerProcess;
+use super::program::Program;
+use crate::dialect::Dialect;
+use crate::transport::Transport;
+use ringbolt_ring::Address;
+use std::net::SocketAddr;
+
+#[derive(Clone, Debug)]
+pub struct ServerPlan {
+    /// Of a server that runs. Without one, the fields from `program` on say what is started.
+    pub address: Option<Address>,
+    /// The process whose CPU time and memory count; by default the one started or found at the address.
+    pub pid: Option<u32>,
+    pub program: Program,
+    /// Drive it over a Unix socket.
+    pub unix: bool,
+    pub cores: String,
+    /// The cores of each further node, with which it forms a cluster.
+    pub other_cores: Vec<String>,
+    pub storage: Storage,
+}
+
+/// Servers that are ready for a run. It owns those that were started for it, and stops them when dropped.
+#[derive(Debug)]
+pub struct Reached {
+    started: Vec<ServerProcess>,
+    address: Address,
+    pid: Option<u32>,
+}
+
+impl ServerPlan {
+    /// One started server without streams.
+    pub fn new(program: Program, cores: String) -> ServerPlan {
+        let (other_cores, storage) = (Vec::new(), Storage::None);
+        ServerPlan { address: None, pid: None, program, unix: false, cores, other_cores, storage }
+    }
+
+    /// How the first node starts, if it has no others.
+    pub(crate) fn launch(&self, dialect: Dialect, transport: &Transport) -> Result<Launch, String> {
+        self.launch_on(&self.cores, dialect, transport)
+    }
+
+    /// How each node starts.
+    pub(crate) fn launches(&self, dialect: Dialect, transport: &Transport) -> Result<Vec<Launch>, String> {
+        if self.other_cores.is_empty() {
+            return Ok(vec![self.launch(dialect, transport)?]);
+        }
+        let routes: Vec<SocketAddr> = self.node_cores().map(|_| free_address()).collect::<Result<_, _>>()?;
+        let launch = |(node, cores)| {
+            self.launch_on(cores, dialect, transport).map(|launch| launch.in_cluster(node, routes.clone()))
+        };
+        self.node_cores().enumerate().map(launch).collect()
+    }
+
+    /// What is started where, for a report.
+    pub(crate) fn describe(&self) -> String {
+        format!("{} on cores {}", self.program.name(), Vec::from_iter(self.node_cores()).join(" / "))
+    }
+
+    fn node_cores(&self) -> impl Iterator<Item = &str> {
+        [&self.cores].into_iter().chain(&self.other_cores).map(String::as_str)
+    }
+
+    fn launch_on(&self, cores: &str, dialect: Dialect, transport: &Transport) -> Result<Launch, String> {
+        let launch = Launch::new(self.program.clone(), cores, dialect, transport)?;
+        let launch = if self.unix { launch.on_unix_socket()? } else { launch };
+        Ok(launch.with_storage(self.storage.clone()))
+    }
+}
+
+impl Reached {
+    pub(crate) fn new(started: Vec<ServerProcess>, address: Address, pid: Option<u32>) -> Reached {
+        Reached { started, address, pid }
+    }
+
+    /// Of the first node.
+    pub fn address(&self) -> &Address {
+        &self.address
+    }
+
+    /// Of the first node, if that is a process of this host.
+    pub fn pid(&self) -> Option<u32> {
+        self.pid
+    }
+
+    pub fn is_started(&self) -> bool {
+        !self.started.is_empty()
+    }
+}
+
+impl Drop for Reached {
+    fn drop(&mut self) {
+        // The data is discarded, so nodes that hand their work to each other would only take time.
+        if self.started.len() > 1 {
+            self.started.iter_mut().for_each(ServerProcess::kill);
+        }
+    }
+}
