@@ -4,10 +4,10 @@
 
 use crate::dialect::{Dialect, Incoming};
 use crate::host::ProcessUsage;
-use crate::launcher::{Reached, ServerPlan};
-use crate::transport::{Transport, Wire};
+use crate::interrupts;
+use crate::transport::Wire;
+use crate::trial::Trial;
 use crate::words::say;
-use crate::{interrupts, local_server};
 use ringbolt_ring::{
     Address, BufferRingConfig, Chunk, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait,
 };
@@ -24,9 +24,8 @@ const IN_A_ROW: u32 = 64;
 const SLEEP_MAX: Duration = Duration::from_millis(10);
 
 pub struct Plan {
-    pub server: ServerPlan,
-    pub dialect: Dialect,
-    pub transport: Transport,
+    /// The server, and how a client reaches it.
+    pub trial: Trial,
     pub clients: u32,
     pub at_once: u32,
     pub hold: Duration,
@@ -62,7 +61,7 @@ struct Crowd<'p> {
 }
 
 pub fn run(plan: &Plan) -> Result<ExitCode, String> {
-    let server = reach(plan)?;
+    let server = plan.trial.clone().reach()?;
     let (&Address::Inet(address), pid) = (server.address(), server.pid()) else {
         return Err("--address: crowd requires a TCP address".to_owned());
     };
@@ -83,7 +82,7 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
         Crowd { plan, address, ring, clients, settled: 0, settled_at: began, first_fault: None, plain };
     let failed = |error| format!("{address}: {error}");
     crowd.gather(Duration::ZERO).map_err(failed)?;
-    let (scheme, took) = (plan.transport.scheme(), crowd.settled_at - began);
+    let (scheme, took) = (plan.trial.workload.transport.scheme(), crowd.settled_at - began);
     say(format_args!("{} clients of {scheme}{address} in {took:.2?}\n", plan.clients));
     crowd.gather(plan.hold).map_err(failed)?;
     let admitted = say_times("admitted", crowd.clients.iter().filter_map(|client| client.admitted).collect());
@@ -101,17 +100,6 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
         [admitted, closed] == if plan.trickle.is_some() { [0, plan.clients] } else { [plan.clients, 0] };
     say(if passes { "PASS\n" } else { "FAIL\n" });
     Ok(if passes { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-/// Starts the server on this host, or waits for the one at the address.
-fn reach(Plan { server, dialect, transport, .. }: &Plan) -> Result<Reached, String> {
-    if let Some(address) = &server.address {
-        let pids = local_server::attach(std::slice::from_ref(address), server.pid.as_slice())?;
-        return Ok(Reached::new(Vec::new(), address.clone(), pids.first().copied()));
-    }
-    let started = server.launch(*dialect, transport)?.start()?;
-    let (address, pid) = (started.address().clone(), server.pid.or(Some(started.pid())));
-    Ok(Reached::new(vec![started], address, pid))
 }
 
 /// Returns how many there are.
@@ -132,7 +120,7 @@ impl Crowd<'_> {
         loop {
             let time = if self.settled == plan.clients { hold } else { plan.patience };
             // The first client logs in alone, so that a wrong password is tried once.
-            let is_unproven = plan.transport.credentials.is_some()
+            let is_unproven = plan.trial.workload.transport.credentials.is_some()
                 && plan.trickle.is_none()
                 && self.clients.first().is_none_or(|first| first.admitted.is_none());
             let is_refused = is_unproven && self.settled > 0;
@@ -166,11 +154,12 @@ impl Crowd<'_> {
             let own = Ipv4Addr::new(127, 0, 0, 2 + (number / CLIENTS_AN_ADDRESS) as u8);
             socket.bind(&SocketAddr::from((own, 0)).into())?;
         }
-        let (dialect, mut said) = (self.plan.dialect, Vec::new());
-        self.plan.transport.greet(dialect, &mut said);
+        let (dialect, mut said) = (self.plan.trial.workload.dialect, Vec::new());
+        self.plan.trial.workload.transport.greet(dialect, &mut said);
         dialect.subscribe(1, &format!("crowd.{number}"), None, &mut said);
         dialect.barrier(&mut said);
-        let (wire, packed, heard) = (self.plan.transport.wire(dialect), Vec::new(), Vec::new());
+        let (wire, packed, heard) =
+            (self.plan.trial.workload.transport.wire(dialect), Vec::new(), Vec::new());
         let began = Instant::now();
         self.clients.push(Client {
             began,
@@ -200,7 +189,11 @@ impl Crowd<'_> {
             }
             Completion::Received { slot, outcome: ReceiveOutcome::Data { mut buffer, armed } } => {
                 let received = self.ring.bytes_mut(&mut buffer);
-                let heard = self.clients[slot.0 as usize].hear(self.plan.dialect, received, &mut self.plain);
+                let heard = self.clients[slot.0 as usize].hear(
+                    self.plan.trial.workload.dialect,
+                    received,
+                    &mut self.plain,
+                );
                 self.ring.recycle(buffer);
                 if !armed {
                     self.ring.receive(slot)?;
@@ -211,7 +204,7 @@ impl Crowd<'_> {
                 return self.ring.receive(slot).map(|()| None);
             }
             Completion::Received { slot, .. } if self.plan.trickle.is_none() && self.settled == 0 => {
-                (slot, Err(self.plan.transport.closed_unanswered()))
+                (slot, Err(self.plan.trial.workload.transport.closed_unanswered()))
             }
             Completion::Received { slot, .. } => (slot, Err("closed without an error message".to_owned())),
             _ => return Ok(None),

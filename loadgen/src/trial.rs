@@ -6,7 +6,7 @@ use crate::launcher::{Reached, ServerPlan};
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::targets::Target;
-use crate::workload::{Node, Workload};
+use crate::workload::Workload;
 use crate::{cores, engine, find_max, streams, tasks};
 use std::time::Duration;
 
@@ -36,15 +36,10 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// Measures these processes together, however many addresses the run has.
-    pub(crate) fn with_pids(mut self, pids: &[u32]) -> Trial {
-        let (Some(address), [first, others @ ..]) = (&self.server.address, pids) else { return self };
-        let (nodes, transport) = (&mut self.workload.other_nodes, &self.workload.transport);
-        let same_node = || Node { address: address.clone(), transport: transport.clone(), pid: None };
-        nodes.resize_with(nodes.len().max(others.len()), same_node);
-        nodes.iter_mut().zip(others).for_each(|(node, &pid)| node.pid = Some(pid));
-        self.server.pid = Some(*first);
-        self
+    /// A single run without targets, whose drivers stay on their cores.
+    pub(crate) fn new(job: Job, server: ServerPlan, workload: Workload) -> Trial {
+        let (targets, slo) = (Vec::new(), None);
+        Trial { job, server, workload, targets, slo, find_max: false, has_default_cores: false }
     }
 
     fn check(&self) -> Result<(), String> {

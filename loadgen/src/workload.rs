@@ -178,6 +178,13 @@ pub struct Members {
     pub keys: u32,
 }
 
+impl Default for Members {
+    fn default() -> Members {
+        let work = WorkTime::default();
+        Members { group: GROUP.to_owned(), work, nak_share: 0.0, silent_share: 0.0, keys: 0 }
+    }
+}
+
 impl Members {
     pub fn takes_time(&self) -> bool {
         !self.work.most.is_zero()
@@ -275,10 +282,42 @@ pub const LANES: [(&str, Priority); 5] = [
     ("background", Priority::Background),
 ];
 
+/// The first token of all subjects, unless `--prefix` names others.
+pub const PREFIX: &str = "rb";
+
 /// The queue group of the queue workload and of responders.
 pub const GROUP: &str = "workers";
 
 impl Workload {
+    /// One publisher and one subscriber in a closed loop, without a duration. A command fills in the rest.
+    pub(crate) fn new(name: String, dialect: Dialect, transport: Transport) -> Workload {
+        Workload {
+            name,
+            prefix: PREFIX.to_owned(),
+            kind: Kind::PubSub,
+            dialect,
+            transport,
+            other_nodes: Vec::new(),
+            admin: None,
+            remote: Default::default(),
+            publishers: 1,
+            subscribers: 1,
+            stalled: 0,
+            subjects: 1,
+            wildcard_share: 0.0,
+            payload: Sizes::Fixed(128),
+            pacing: Pacing::Closed { window: 1 },
+            batch: 1,
+            lanes: Vec::new(),
+            members: Members::default(),
+            may_shed: false,
+            warm_up: Duration::ZERO,
+            duration: Duration::ZERO,
+            count: None,
+            driver_cores: Vec::new(),
+        }
+    }
+
     pub fn connections(&self) -> u32 {
         if self.has_receivers() { self.publishers + self.subscribers } else { self.publishers }
     }
@@ -412,37 +451,8 @@ mod tests {
     use super::*;
 
     fn workload(publishers: u32, subscribers: u32, subjects: u32) -> Workload {
-        Workload {
-            name: "t".into(),
-            prefix: "rb".into(),
-            kind: Kind::PubSub,
-            dialect: Dialect::Native,
-            transport: Transport::default(),
-            other_nodes: Vec::new(),
-            admin: None,
-            remote: Default::default(),
-            publishers,
-            subscribers,
-            stalled: 0,
-            subjects,
-            wildcard_share: 0.0,
-            payload: Sizes::Fixed(16),
-            pacing: Pacing::Closed { window: 1 },
-            batch: 1,
-            lanes: Vec::new(),
-            members: Members {
-                group: GROUP.to_owned(),
-                work: WorkTime::default(),
-                nak_share: 0.0,
-                silent_share: 0.0,
-                keys: 0,
-            },
-            may_shed: false,
-            warm_up: Duration::ZERO,
-            duration: Duration::ZERO,
-            count: None,
-            driver_cores: vec![0],
-        }
+        let pair = Workload::new("t".into(), Dialect::Native, Transport::default());
+        Workload { publishers, subscribers, subjects, ..pair }
     }
 
     #[test]

@@ -95,7 +95,7 @@ impl AbArgs {
         let overridden = [
             ("--server-pid", !is_running && !self.run.server_pid.is_empty()),
             ("--server-flags", !self.run.server_flags.is_empty()),
-            ("--name", self.run.name.is_some()),
+            ("--name", self.run.name.is_given()),
         ];
         for (flag, _) in overridden.into_iter().filter(|(_, is_given)| *is_given) {
             tell(format_args!("ringbolt-loadgen: warning: {flag} has no effect on `ab`: use --a and --b"));
@@ -105,8 +105,8 @@ impl AbArgs {
             trial,
             rounds: self.rounds,
             gate: self.gate.gate(),
-            out: self.run.out.clone(),
-            quiet: self.run.quiet,
+            out: self.run.output.out.clone(),
+            quiet: self.run.output.quiet,
         })
     }
 }

@@ -1,11 +1,13 @@
 //! The flags of `crowd`.
 
-use super::run::resolve;
+use super::shared::resolve;
 use super::transport::TransportArgs;
 use crate::crowd::Plan;
 use crate::dialect::Dialect;
 use crate::launcher::{Program, ServerPlan};
 use crate::parse::parse_time;
+use crate::trial::{Job, Trial};
+use crate::workload::Workload;
 use clap::{Args, value_parser};
 use std::time::Duration;
 
@@ -47,14 +49,14 @@ impl CrowdArgs {
             return Err("crowd does not support --dialect mqtt-sessions: use mqtt-qos1".to_owned());
         }
         let program = Program::ringbolt(self.server_flags.as_deref().unwrap_or_default());
+        let server = ServerPlan {
+            address: self.address.as_deref().map(|text| resolve(text, dialect)).transpose()?,
+            pid: self.server_pid,
+            ..ServerPlan::new(program, crate::cores::allowed()[0].to_string())
+        };
+        let transport = self.transport.transport(self.address.as_deref())?;
         Ok(Plan {
-            server: ServerPlan {
-                address: self.address.as_deref().map(|text| resolve(text, dialect)).transpose()?,
-                pid: self.server_pid,
-                ..ServerPlan::new(program, crate::cores::allowed()[0].to_string())
-            },
-            dialect,
-            transport: self.transport.transport(self.address.as_deref())?,
+            trial: Trial::new(Job::Messages, server, Workload::new("crowd".to_owned(), dialect, transport)),
             clients: self.clients,
             at_once: if self.trickle.is_some() { self.clients } else { self.at_once },
             hold: if self.trickle.is_some() { Duration::ZERO } else { self.hold },

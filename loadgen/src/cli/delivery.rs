@@ -33,6 +33,10 @@ pub struct DeliveryArgs {
 }
 
 impl DeliveryArgs {
+    pub fn is_given(&self) -> bool {
+        !self.lanes.is_empty() || self.members() != Members::default()
+    }
+
     pub fn members(&self) -> Members {
         Members {
             group: self.group.clone(),

@@ -58,12 +58,12 @@ impl FleetArgs {
         }
         let server = trial.reach()?;
         let members = self.members(&trial);
-        let mut runs = fleet::measure(&members, &server, io, &Reporter::new(args.quiet))?;
+        let mut runs = fleet::measure(&members, &server, io, &Reporter::new(args.output.quiet))?;
         let mut all = fleet::merge(&runs).map_err(|error| error.to_string())?;
         trial.check_targets(&mut all);
         (1..).zip(&mut runs).for_each(|(number, run)| run.name = format!("generator {number}"));
         say(format_args!("{}{}", output::series::table(&runs), output::table(&all)));
-        if let Some(directory) = &args.out {
+        if let Some(directory) = &args.output.out {
             output::write_all(directory, &all)
                 .and_then(|()| output::series::write(directory, "Generators", "", &runs))
                 .map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;

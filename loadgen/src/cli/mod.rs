@@ -219,14 +219,19 @@ pub fn main() -> ExitCode {
     status(if interrupted { ExitCode::from(interrupts::EXIT_INTERRUPTED) } else { ended })
 }
 
+/// The first flag, or mistake, of which its condition holds.
+fn first_of(rows: impl IntoIterator<Item = (&'static str, bool)>) -> Option<&'static str> {
+    rows.into_iter().find_map(|(text, holds)| holds.then_some(text))
+}
+
 fn print(text: &str) -> ExitCode {
     say(text);
     ExitCode::SUCCESS
 }
 
 fn one_run(args: &RunArgs) -> Result<ExitCode, String> {
-    let run = args.trial()?.measure(&mut Reporter::new(args.quiet))?;
-    conclusion::conclude(&run, args.out.as_deref())
+    let run = args.trial()?.measure(&mut Reporter::new(args.output.quiet))?;
+    conclusion::conclude(&run, args.output.out.as_deref())
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The flags that reach a server's host and its admin listener. Every kind of run has them.
 
+use super::first_of;
 use crate::files::read_file;
 use crate::metrics::AdminAccess;
 use crate::remote::Via;
@@ -34,6 +35,11 @@ pub struct RemoteArgs {
 }
 
 impl RemoteArgs {
+    /// The other options come only with one of these.
+    pub fn first_given(&self) -> Option<&'static str> {
+        first_of([("server-via", self.server_via.is_some()), ("admin", self.admin.is_some())])
+    }
+
     /// Completes a trial that the other flags describe.
     pub fn apply(&self, mut trial: Trial) -> Result<Trial, String> {
         if let Some(prefix) = &self.server_via {

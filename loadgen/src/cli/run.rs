@@ -1,21 +1,20 @@
 //! The flags of one run, and the trial they describe.
 
 use super::delivery::DeliveryArgs;
+use super::first_of;
 use super::remote::RemoteArgs;
+use super::shared::{
+    NameArg, OutputArgs, PrefixArg, ScheduleArgs, Servers, SharedArgs, TargetArgs, addresses,
+};
 use super::transport::TransportArgs;
 use crate::dialect::Dialect;
-use crate::launcher::{Program, ServerPlan, Storage};
-use crate::parse::{parse_cores, parse_pace, parse_prefix, parse_ramp, parse_share, parse_time};
-use crate::targets::Target;
-use crate::transport::Transport;
+use crate::launcher::{Program, Storage};
+use crate::parse::{parse_cores, parse_share, parse_time};
 use crate::trial::{Job, Trial};
-use crate::workload::{Kind, Node, Pacing, Ramp, Sizes, Workload};
-use crate::{cores, production, streams, tasks};
+use crate::workload::{Kind, Pacing, Sizes, Workload};
+use crate::{production, streams, tasks};
 use clap::builder::PossibleValue;
 use clap::{Args, CommandFactory, Parser, ValueEnum};
-use ringbolt_ring::Address;
-use std::net::ToSocketAddrs;
-use std::path::PathBuf;
 use std::time::Duration;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -38,14 +37,8 @@ pub enum KindName {
     TaskCalls,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Arrival {
-    /// Evenly spaced.
-    Constant,
-    /// Independent arrivals.
-    Poisson,
-}
-
+/// The default number of publishers, and of subscribers.
+const CLIENTS: u32 = 8;
 /// Connections, messages per second and payload bytes of each preset.
 const PRESETS: [(u32, f64, usize); 3] =
     [(1_000, 10_000.0, 1024), (5_000, 50_000.0, 512), (10_000, 100_000.0, 256)];
@@ -98,14 +91,13 @@ pub struct RunArgs {
     #[arg(long, value_name = "N", requires = "address", help_heading = "Workload")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=5))]
     pub replicas: Option<u8>,
-    /// Name of the run in reports
-    #[arg(long, value_name = "TEXT", help_heading = "Workload")]
-    pub name: Option<String>,
+    #[command(flatten)]
+    pub name: NameArg,
     /// Number of publishers, requesters or reconnecting clients
-    #[arg(short, long, value_name = "N", default_value_t = 8, help_heading = "Workload")]
+    #[arg(short, long, value_name = "N", default_value_t = CLIENTS, help_heading = "Workload")]
     pub publishers: u32,
     /// Number of subscribers, responders or queue group members
-    #[arg(short, long, value_name = "N", default_value_t = 8, help_heading = "Workload")]
+    #[arg(short, long, value_name = "N", default_value_t = CLIENTS, help_heading = "Workload")]
     pub subscribers: u32,
     /// Number of subscribers that never read (pubsub and fanout only)
     #[arg(long, value_name = "N", default_value_t = 0, help_heading = "Workload")]
@@ -113,15 +105,8 @@ pub struct RunArgs {
     /// Number of subjects, assigned round-robin [default: one per publisher]
     #[arg(short = 'k', long, value_name = "N", help_heading = "Workload")]
     pub subjects: Option<u32>,
-    /// First tokens of all subjects, such as team.bench; each run adds a random token below them
-    #[arg(
-        long,
-        value_name = "SUBJECT",
-        value_parser = parse_prefix,
-        default_value = "rb",
-        help_heading = "Workload"
-    )]
-    pub prefix: String,
+    #[command(flatten)]
+    prefix: PrefixArg,
     /// Fraction of subscribers that use a wildcard, from 0 to 1
     #[arg(
         long,
@@ -140,33 +125,10 @@ pub struct RunArgs {
     #[arg(long, value_parser = PRESETS.map(preset_value), help_heading = "Workload")]
     pub preset: Option<String>,
 
-    /// Messages per second, sent on schedule however fast the server responds (open loop)
-    #[arg(
-        short,
-        long,
-        value_name = "RATE",
-        value_parser = parse_pace,
-        // A generator on a 2 GHz core is idle most of the time at this rate. A rate that followed the host's
-        // speed would change with its tuning, and two runs could not be compared.
-        default_value = "10k",
-        conflicts_with = "closed",
-        help_heading = "Pacing"
-    )]
-    pub rate: f64,
-    /// Change the rate over time instead of using --rate: FROM..TO:TIME, such as 0..100k:30s
-    #[arg(
-        long,
-        value_name = "RAMP",
-        value_parser = parse_ramp,
-        conflicts_with = "closed",
-        help_heading = "Pacing"
-    )]
-    pub ramp: Option<Ramp>,
-    /// Distribution of send times
-    #[arg(long, value_enum, default_value = "constant", conflicts_with = "closed", help_heading = "Pacing")]
-    pub arrival: Arrival,
+    #[command(flatten)]
+    pub schedule: ScheduleArgs,
     /// Send a new message whenever an earlier one completes (closed loop)
-    #[arg(long, help_heading = "Pacing")]
+    #[arg(long, conflicts_with_all = ["rate", "ramp", "arrival", "find_max"], help_heading = "Pacing")]
     pub closed: bool,
     /// Messages in flight per publisher with --closed
     #[arg(
@@ -209,24 +171,10 @@ pub struct RunArgs {
     #[arg(long, value_name = "LIST", help_heading = "Run")]
     pub driver_cores: Option<String>,
 
-    /// Find the highest rate whose p99 response time stays under --slo
-    #[arg(long, conflicts_with_all = ["closed", "ramp"], help_heading = "Targets")]
-    pub find_max: bool,
-    /// Limit for the p99 response time; without --find-max the run fails above it
-    #[arg(long, value_name = "TIME", value_parser = parse_time, help_heading = "Targets")]
-    pub slo: Option<Duration>,
-    /// Targets the run must meet, such as p99<250us, max<5ms, rate>1M, cpu<2us, cores<0.6, growth<10MiB
-    /// (server memory per 100,000 messages), moved<0.01 (fraction of messages whose key moved to another
-    /// group member)
-    #[arg(long, value_name = "LIST", value_delimiter = ',', help_heading = "Targets")]
-    pub target: Vec<Target>,
-
-    /// Write run.json, run.hlog, run.hgrm and report.html to this directory
-    #[arg(short, long, value_name = "DIR", help_heading = "Output")]
-    pub out: Option<PathBuf>,
-    /// Print only the final table
-    #[arg(short, long, help_heading = "Output")]
-    pub quiet: bool,
+    #[command(flatten)]
+    pub targets: TargetArgs,
+    #[command(flatten)]
+    pub output: OutputArgs,
 }
 
 /// Flags of a run and nothing else.
@@ -257,6 +205,10 @@ pub fn parse(arguments: &[String]) -> Result<RunArgs, String> {
 
 impl RunArgs {
     pub fn trial(&self) -> Result<Trial, String> {
+        let addresses = addresses(self.address.as_deref());
+        if ![0, addresses.len().max(1)].contains(&self.server_pid.len()) {
+            return Err("--server-pid must list one process per --address".to_owned());
+        }
         let job = match self.workload {
             KindName::StreamPublish => {
                 let subjects = self.subjects.unwrap_or(1).into();
@@ -265,27 +217,58 @@ impl RunArgs {
             _ if self.replicas.is_some() => {
                 return Err("--replicas requires --workload stream-publish".to_owned());
             }
-            KindName::TaskCalls => Job::Tasks(tasks::Plan::calls(self.addresses().count().max(1))),
-            _ => return self.trial_of(Job::Messages),
+            KindName::TaskCalls => Job::Tasks(tasks::Plan::calls(addresses.len().max(1))),
+            _ => Job::Messages,
         };
-        let name = self.workload.to_possible_value().expect("no workload is hidden").get_name().to_owned();
-        if let Some(flag) = self.option_of_messages()? {
-            return Err(format!("{flag} does not apply to --workload {name}"));
+        let is_stored = !matches!(job, Job::Messages);
+        let kind = self.workload.to_possible_value().expect("no workload is hidden");
+        if let Some(flag) = self.option_of_messages(addresses.len()).filter(|_| is_stored) {
+            return Err(format!("{flag} does not apply to --workload {}", kind.get_name()));
         }
-        let mut args = RunArgs { publishers: 1, subscribers: 1, subjects: None, ..self.clone() };
-        args.name.get_or_insert(name);
-        args.transport.speak_nats();
-        let mut trial = args.trial_of(job)?;
-        trial.server.storage = Storage::Temporary;
+        let protocol = self.transport.protocol();
+        let servers = Servers {
+            addresses,
+            pids: &self.server_pid,
+            protocol: if is_stored { protocol.with_nats() } else { protocol },
+            program: Program::ringbolt(&self.server_flags),
+            is_unix: self.unix || self.shm,
+            storage: if is_stored { Storage::Temporary } else { Storage::None },
+            cores: self.server_cores.as_deref(),
+            driver_cores: self.driver_cores.as_deref().map(parse_cores).transpose()?,
+        };
+        let name = self.preset.as_deref().unwrap_or(kind.get_name());
+        let mut trial = self.shared().trial(job, name, servers)?;
+        let workload = &mut trial.workload;
+        (workload.warm_up, workload.duration, workload.count) = (self.warm_up, self.duration, self.count);
+        workload.payload = self.payload.clone();
+        if self.closed {
+            workload.pacing = Pacing::Closed { window: self.window };
+        }
+        if !is_stored {
+            self.describe_messages(workload);
+        }
         Ok(trial)
     }
 
+    /// The help lists these options among the others, so they are not declared as one group.
+    fn shared(&self) -> SharedArgs {
+        SharedArgs {
+            security: self.transport.security().clone(),
+            remote: self.remote.clone(),
+            name: self.name.clone(),
+            prefix: self.prefix.clone(),
+            schedule: self.schedule.clone(),
+            targets: self.targets.clone(),
+            output: self.output.clone(),
+        }
+    }
+
     /// The first given option that only messages have. Streams and tasks use one thread, and NATS.
-    fn option_of_messages(&self) -> Result<Option<&'static str>, String> {
-        let (default, is_stream) = (parse(&[])?, self.workload == KindName::StreamPublish);
-        let options = [
-            ("--publishers", self.publishers != default.publishers),
-            ("--subscribers", self.subscribers != default.subscribers),
+    fn option_of_messages(&self, addresses: usize) -> Option<&'static str> {
+        let is_stream = self.workload == KindName::StreamPublish;
+        first_of([
+            ("--publishers", self.publishers != CLIENTS),
+            ("--subscribers", self.subscribers != CLIENTS),
             ("--stalled", self.stalled > 0),
             ("--subjects", self.subjects.is_some() && !is_stream || self.subjects == Some(0)),
             ("--wildcard-share", self.wildcard_share > 0.0),
@@ -293,7 +276,7 @@ impl RunArgs {
             ("--preset", self.preset.is_some()),
             ("--batch", self.batch > 1),
             ("--count", self.count.is_some() && is_stream),
-            ("--address with several nodes", self.addresses().count() > 1 && is_stream),
+            ("--address with several nodes", addresses > 1 && is_stream),
             ("--unix or --shm", self.unix || self.shm),
             ("--production", self.production),
             ("--dialect", !matches!(self.transport.dialect(), Dialect::Native | Dialect::Nats)),
@@ -301,43 +284,13 @@ impl RunArgs {
                 "--driver-cores with several cores",
                 self.driver_cores.as_ref().is_some_and(|list| list.contains([',', '-'])),
             ),
-            (
-                "an option of lanes or groups",
-                format!("{:?}", self.delivery) != format!("{:?}", default.delivery),
-            ),
-        ];
-        Ok(options.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag)))
+            ("an option of lanes or groups", self.delivery.is_given()),
+        ])
     }
 
-    fn trial_of(&self, job: Job) -> Result<Trial, String> {
-        let drivers = self.driver_cores.as_deref().map(parse_cores).transpose()?;
-        let (server_cores, driver_cores) = cores::divide(self.server_cores.as_deref(), drivers);
-        self.remote.apply(Trial {
-            job,
-            server: ServerPlan {
-                address: self
-                    .addresses()
-                    .next()
-                    .map(|text| resolve(text, self.transport.dialect()))
-                    .transpose()?,
-                pid: self.server_pid.first().copied(),
-                unix: self.unix || self.shm,
-                ..ServerPlan::new(Program::ringbolt(&self.server_flags), server_cores)
-            },
-            workload: self.workload(driver_cores)?,
-            targets: self.target.clone(),
-            slo: self.slo,
-            find_max: self.find_max,
-            has_default_cores: self.driver_cores.is_none(),
-        })
-    }
-
-    fn workload(&self, driver_cores: Vec<usize>) -> Result<Workload, String> {
-        let mut args = self.clone();
-        if let Some(preset) = &self.preset {
-            args.apply(preset);
-        }
-        let kind = match args.workload {
+    /// Adds what only a workload of messages has.
+    fn describe_messages(&self, workload: &mut Workload) {
+        workload.kind = match self.workload {
             KindName::Pubsub | KindName::StreamPublish | KindName::TaskCalls => Kind::PubSub,
             KindName::Request => Kind::Request,
             KindName::Fanout => Kind::FanOut,
@@ -345,106 +298,34 @@ impl RunArgs {
             KindName::Churn => Kind::Churn,
             KindName::Sink => Kind::Sink,
         };
-        if kind == Kind::FanOut {
-            (args.publishers, args.subjects) = (1, Some(1));
+        (workload.publishers, workload.subscribers) = (self.publishers, self.subscribers);
+        workload.subjects = self.subjects.unwrap_or(self.publishers);
+        if let Some(name) = &self.preset {
+            let preset = PRESETS.into_iter().find(|&preset| preset_value(preset).matches(name, false));
+            let (connections, rate, payload) = preset.expect("clap has checked the name");
+            [workload.publishers, workload.subscribers, workload.subjects] = [connections / 2; 3];
+            workload.payload = Sizes::Fixed(payload);
+            if !self.closed {
+                workload.pacing = self.schedule.open_loop_at(rate);
+            }
         }
-        Ok(Workload {
-            name: args.name.clone().unwrap_or_else(|| kind.name().to_owned()),
-            prefix: args.prefix.clone(),
-            kind,
-            dialect: args.transport.dialect(),
-            transport: args.first_transport()?,
-            other_nodes: args.other_nodes()?,
-            admin: None,
-            remote: Default::default(),
-            publishers: args.publishers,
-            subscribers: args.subscribers,
-            stalled: args.stalled,
-            subjects: args.subjects.unwrap_or(args.publishers),
-            wildcard_share: args.wildcard_share,
-            payload: args.payload.clone(),
-            pacing: args.pacing(),
-            batch: args.batch,
-            lanes: args.delivery.lanes.clone(),
-            members: args.delivery.members(),
-            may_shed: args.delivery.may_shed,
-            warm_up: args.warm_up,
-            duration: args.duration,
-            count: args.count,
-            driver_cores,
-        })
-    }
-
-    fn first_transport(&self) -> Result<Transport, String> {
-        let mut transport = self.transport.transport(self.addresses().next())?;
-        transport.shm = self.shm;
-        transport.production = self.production;
+        if workload.kind == Kind::FanOut {
+            (workload.publishers, workload.subjects) = (1, 1);
+        }
+        (workload.stalled, workload.wildcard_share) = (self.stalled, self.wildcard_share);
+        (workload.lanes, workload.may_shed) = (self.delivery.lanes.clone(), self.delivery.may_shed);
+        (workload.members, workload.batch) = (self.delivery.members(), self.batch);
+        (workload.transport.shm, workload.transport.production) = (self.shm, self.production);
         if self.production {
-            transport.credentials = Some(production::Path::Direct.credentials());
+            workload.transport.credentials = Some(production::Path::Direct.credentials());
         }
-        Ok(transport)
     }
-
-    fn addresses(&self) -> impl Iterator<Item = &str> {
-        // A socket path may contain a comma.
-        let parts_max = |list: &str| if list.starts_with("unix:") { 1 } else { usize::MAX };
-        self.address.iter().flat_map(move |list| list.splitn(parts_max(list), ',')).map(str::trim)
-    }
-
-    fn other_nodes(&self) -> Result<Vec<Node>, String> {
-        if ![0, self.addresses().count().max(1)].contains(&self.server_pid.len()) {
-            return Err("--server-pid must list one process per --address".to_owned());
-        }
-        let node = |(index, text)| {
-            Ok(Node {
-                address: resolve(text, self.transport.dialect())?,
-                transport: self.transport.transport(Some(text))?,
-                pid: self.server_pid.get::<usize>(index).copied(),
-            })
-        };
-        let nodes: Vec<Node> =
-            self.addresses().enumerate().skip(1).map(node).collect::<Result<_, String>>()?;
-        if !nodes.is_empty() && !matches!(self.transport.dialect(), Dialect::Native | Dialect::Nats) {
-            return Err("several addresses require --dialect native or nats".to_owned());
-        }
-        Ok(nodes)
-    }
-
-    fn pacing(&self) -> Pacing {
-        if self.closed {
-            return Pacing::Closed { window: self.window };
-        }
-        let rate = self.ramp.unwrap_or(Ramp::constant(self.rate));
-        Pacing::Open { rate, poisson: self.arrival == Arrival::Poisson }
-    }
-
-    fn apply(&mut self, name: &str) {
-        let preset = PRESETS.into_iter().find(|&preset| preset_value(preset).matches(name, false));
-        let (connections, rate, payload) = preset.expect("clap has checked the name");
-        (self.publishers, self.subscribers) = (connections / 2, connections / 2);
-        self.subjects = Some(connections / 2);
-        self.rate = rate;
-        self.payload = Sizes::Fixed(payload);
-        self.name.get_or_insert(name.to_owned());
-    }
-}
-
-/// The address of a server to drive.
-pub fn resolve(text: &str, dialect: Dialect) -> Result<Address, String> {
-    if let Some(path) = text.strip_prefix("unix:") {
-        return Ok(Address::Unix(path.into()));
-    }
-    let full =
-        if text.contains(':') { text.to_owned() } else { format!("{text}:{}", dialect.default_port()) };
-    let found = full.to_socket_addrs().ok().and_then(|mut addresses| addresses.next());
-    found
-        .map(Address::from)
-        .ok_or_else(|| format!("'{text}' is not an address: write HOST:PORT or unix:PATH"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::workload::Ramp;
 
     #[test]
     fn a_preset_sets_the_load() {

@@ -1,5 +1,6 @@
 //! The options of `ringbolt-loadgen scaling`.
 
+use super::first_of;
 use super::run::RunArgs;
 use crate::cores;
 use crate::parse::parse_cores;
@@ -42,12 +43,12 @@ impl ScalingArgs {
         let unusable = [
             ("--address", run.address.is_some()),
             ("--server-pid", !run.server_pid.is_empty()),
-            ("--name", run.name.is_some()),
+            ("--name", run.name.is_given()),
             ("--closed", run.closed),
-            ("--ramp", run.ramp.is_some()),
-            ("--find-max", run.find_max),
+            ("--ramp", run.schedule.ramp.is_some()),
+            ("--find-max", run.targets.find_max),
         ];
-        if let Some((flag, _)) = unusable.into_iter().find(|(_, is_given)| *is_given) {
+        if let Some(flag) = first_of(unusable) {
             return Err(format!("`scaling` starts its own servers and paces its own runs: remove {flag}"));
         }
         if run.remote.server_via.is_some() && run.server_cores.is_none() {
@@ -86,8 +87,8 @@ impl ScalingArgs {
                 .collect(),
             in_flight: self.in_flight,
             rounds: self.rounds,
-            out: self.run.out.clone(),
-            quiet: self.run.quiet,
+            out: self.run.output.out.clone(),
+            quiet: self.run.output.quiet,
         })
     }
 }

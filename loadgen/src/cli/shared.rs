@@ -1,113 +1,253 @@
-//! The options that `streams` and `tasks` share with a run of messages.
+//! The options that every kind of run has, and the trial that they describe.
 //!
-//! They are defined once, with that run. These commands only collect them, and the run's parser checks them
-//! and makes the trial, so a new way to connect or to judge reaches every kind of run.
+//! A run of messages, `streams` and `tasks` all declare these groups and all make their trial here, so a new
+//! way to connect or to judge reaches each of them. A command then adds what only its own flags say.
 
+use super::first_of;
 use super::remote::RemoteArgs;
-use super::run::{self, RunArgs};
-use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use super::transport::{Protocol, SecurityArgs};
+use crate::cores;
+use crate::dialect::Dialect;
+use crate::launcher::{Program, ServerPlan, Storage};
+use crate::parse::{parse_pace, parse_prefix, parse_ramp, parse_time};
+use crate::targets::Target;
+use crate::trial::{Job, Trial};
+use crate::workload::{Node, PREFIX, Pacing, Ramp, Workload};
+use clap::{Args, ValueEnum};
+use ringbolt_ring::Address;
+use std::net::ToSocketAddrs;
+use std::path::PathBuf;
+use std::time::Duration;
 
-const HEADINGS: [&str; 4] = ["TLS", "Credentials", "Targets", "Output"];
-const OTHERS: [&str; 5] = ["rate", "ramp", "arrival", "prefix", "name"];
-/// Those that concern only the result, and those that do not concern the connection or another host.
-pub const RESULT_OPTIONS: [&str; 6] = ["prefix", "name", "slo", "target", "out", "quiet"];
-pub const LOCAL_OPTIONS: [&str; 10] =
-    ["rate", "ramp", "arrival", "find-max", "prefix", "name", "slo", "target", "out", "quiet"];
-const RATE_HELP: &str =
-    "Operations per second, sent on schedule however fast the server responds (open loop)";
+/// A generator on a 2 GHz core is idle most of the time at this rate. A rate that followed the host's speed
+/// would change with its tuning, and two runs could not be compared.
+const DEFAULT_RATE: (f64, &str) = (10_000.0, "10k");
 
-/// The options that were given, each with its value.
-#[derive(Clone, Debug)]
-pub struct SharedArgs(Vec<(String, Option<String>)>);
+/// As `streams` and `tasks` declare them: without defaults, because a given option changes what these do.
+#[derive(Args, Clone, Debug)]
+#[command(mut_arg("prefix", |flag| flag.default_value(None)))]
+#[command(mut_arg("arrival", |flag| flag.default_value(None).hide_possible_values(true)))]
+#[command(mut_arg("rate", |flag| flag.default_value(None).help(
+    "Operations per second, sent on schedule however fast the server responds (open loop)"
+)))]
+pub struct SharedArgs {
+    #[command(flatten)]
+    pub security: SecurityArgs,
+    #[command(flatten)]
+    pub remote: RemoteArgs,
+    #[command(flatten)]
+    pub name: NameArg,
+    #[command(flatten)]
+    pub prefix: PrefixArg,
+    #[command(flatten)]
+    pub schedule: ScheduleArgs,
+    #[command(flatten)]
+    pub targets: TargetArgs,
+    #[command(flatten)]
+    pub output: OutputArgs,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct NameArg {
+    /// Name of the run in reports
+    #[arg(long, value_name = "TEXT", help_heading = "Workload")]
+    name: Option<String>,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct PrefixArg {
+    /// First tokens of all subjects, such as team.bench; each run adds a random token below them
+    #[arg(long, value_name = "SUBJECT", value_parser = parse_prefix, default_value = PREFIX)]
+    #[arg(help_heading = "Workload")]
+    prefix: Option<String>,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct ScheduleArgs {
+    /// Messages per second, sent on schedule however fast the server responds (open loop)
+    #[arg(short, long, value_name = "RATE", value_parser = parse_pace, default_value = DEFAULT_RATE.1)]
+    #[arg(help_heading = "Pacing")]
+    rate: Option<f64>,
+    /// Change the rate over time instead of using --rate: FROM..TO:TIME, such as 0..100k:30s
+    #[arg(long, value_name = "RAMP", value_parser = parse_ramp, help_heading = "Pacing")]
+    pub ramp: Option<Ramp>,
+    /// Distribution of send times
+    #[arg(long, value_enum, default_value = "constant", help_heading = "Pacing")]
+    pub arrival: Option<Arrival>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum Arrival {
+    /// Evenly spaced.
+    Constant,
+    /// Independent arrivals.
+    Poisson,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct TargetArgs {
+    /// Find the highest rate whose p99 response time stays under --slo
+    #[arg(long, conflicts_with = "ramp", help_heading = "Targets")]
+    pub find_max: bool,
+    /// Limit for the p99 response time; without --find-max the run fails above it
+    #[arg(long, value_name = "TIME", value_parser = parse_time, help_heading = "Targets")]
+    slo: Option<Duration>,
+    /// Targets the run must meet, such as p99<250us, max<5ms, rate>1M, cpu<2us, cores<0.6, growth<10MiB
+    /// (server memory per 100,000 messages), moved<0.01 (fraction of messages whose key moved to another
+    /// group member)
+    #[arg(long, value_name = "LIST", value_delimiter = ',', help_heading = "Targets")]
+    target: Vec<Target>,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct OutputArgs {
+    /// Write run.json, run.hlog, run.hgrm and report.html to this directory
+    #[arg(short, long, value_name = "DIR", help_heading = "Output")]
+    pub out: Option<PathBuf>,
+    /// Print only the final table
+    #[arg(short, long, help_heading = "Output")]
+    pub quiet: bool,
+}
+
+/// What a command's own flags say about the servers, and about the cores.
+pub struct Servers<'a> {
+    /// As they were written. Without any, `program` is started.
+    pub addresses: Vec<&'a str>,
+    /// Measured together, however many addresses the run has.
+    pub pids: &'a [u32],
+    pub protocol: Protocol,
+    pub program: Program,
+    pub is_unix: bool,
+    pub storage: Storage,
+    pub cores: Option<&'a str>,
+    pub driver_cores: Option<Vec<usize>>,
+}
 
 impl SharedArgs {
-    /// The first given option that is not one of `allowed`.
-    pub fn other_than(&self, allowed: &[&str]) -> Option<&str> {
-        self.0.iter().map(|(flag, _)| flag.as_str()).find(|flag| !allowed.contains(flag))
+    /// An open loop of one pair, which has `name` unless `--name` gives another.
+    pub fn trial(&self, job: Job, name: &str, servers: Servers<'_>) -> Result<Trial, String> {
+        let Servers { addresses, pids, protocol, program, is_unix, storage, cores, driver_cores } = servers;
+        let (dialect, first) = (protocol.dialect(), addresses.first().copied());
+        if addresses.len() > 1 && !matches!(dialect, Dialect::Native | Dialect::Nats) {
+            return Err("several addresses require --dialect native or nats".to_owned());
+        }
+        let has_default_cores = driver_cores.is_none();
+        let (cores, driver_cores) = cores::divide(cores, driver_cores);
+        let server = ServerPlan {
+            address: first.map(|text| resolve(text, dialect)).transpose()?,
+            pid: pids.first().copied(),
+            unix: is_unix,
+            storage,
+            ..ServerPlan::new(program, cores)
+        };
+        let node = |place: usize| -> Result<Node, String> {
+            // A process without an address of its own belongs to the first.
+            let text = addresses.get(place).unwrap_or(&addresses[0]);
+            let transport = self.security.transport(protocol, Some(text))?;
+            Ok(Node { address: resolve(text, dialect)?, transport, pid: pids.get(place).copied() })
+        };
+        let nodes = if addresses.is_empty() { 1 } else { addresses.len().max(pids.len()) };
+        let name = self.name.name.as_deref().unwrap_or(name).to_owned();
+        let pair = Workload::new(name, dialect, self.security.transport(protocol, first)?);
+        let workload = Workload {
+            prefix: self.prefix.prefix.as_deref().unwrap_or(PREFIX).to_owned(),
+            other_nodes: (1..nodes).map(node).collect::<Result<_, _>>()?,
+            pacing: self.schedule.open_loop_at(self.schedule.rate.unwrap_or(DEFAULT_RATE.0)),
+            driver_cores,
+            ..pair
+        };
+        self.remote.apply(Trial {
+            targets: self.targets.target.clone(),
+            slo: self.targets.slo,
+            find_max: self.targets.find_max,
+            has_default_cores,
+            ..Trial::new(job, server, workload)
+        })
     }
 
-    pub fn has(&self, flag: &str) -> bool {
-        self.0.iter().any(|(given, _)| given == flag)
+    /// Gives a trial the pacing that its command has without a schedule, unless an option asks for one.
+    pub fn default_pacing(&self, trial: &mut Trial, pacing: Pacing) -> Result<(), String> {
+        if self.is_open_loop() {
+            return Ok(());
+        }
+        if self.schedule.arrival.is_some() {
+            return Err("--arrival requires --rate".to_owned());
+        }
+        trial.workload.pacing = pacing;
+        Ok(())
     }
 
     pub fn is_open_loop(&self) -> bool {
-        ["rate", "ramp", "find-max"].iter().any(|flag| self.has(flag))
+        self.schedule.rate.is_some() || self.schedule.ramp.is_some() || self.targets.find_max
     }
 
-    /// The options of a run over NATS to `address`. Without a schedule, it is a closed loop with `window`.
-    pub fn run(&self, address: Option<&str>, window: u64) -> Result<RunArgs, String> {
-        let word = |(flag, value): &(String, Option<String>)| match value {
-            Some(value) => format!("--{flag}={value}"),
-            None => format!("--{flag}"),
-        };
-        let mut words: Vec<String> = self.0.iter().map(word).collect();
-        words.extend(["--dialect=nats", "--publishers=1", "--subscribers=1"].map(str::to_owned));
-        words.extend(address.map(|address| format!("--address={address}")));
-        if !self.is_open_loop() {
-            if self.has("arrival") {
-                return Err("--arrival requires --rate".to_owned());
-            }
-            words.extend(["--closed".to_owned(), format!("--window={window}")]);
-        }
-        run::parse(&words)
-    }
-}
-
-/// Copies without defaults, value parsers and relations, which name options that these commands lack.
-fn options() -> Vec<Arg> {
-    let remote = RemoteArgs::augment_args(Command::new("remote"));
-    let is_shared = |option: &&Arg| {
-        option.get_help_heading().is_some_and(|heading| HEADINGS.contains(&heading))
-            || OTHERS.contains(&option.get_id().as_str())
-            || remote.get_arguments().any(|other| other.get_id() == option.get_id())
-    };
-    let copy = |option: &Arg| {
-        let help =
-            if option.get_id() == "rate" { Some(RATE_HELP.into()) } else { option.get_help().cloned() };
-        let copy = Arg::new(option.get_id().clone())
-            .long(option.get_long().unwrap_or_default().to_owned())
-            .short(option.get_short())
-            .help(help.unwrap_or_default())
-            .help_heading(option.get_help_heading().unwrap_or_default().to_owned())
-            .action(option.get_action().clone());
-        match option.get_action().takes_values() {
-            true => copy.value_names(option.get_value_names().unwrap_or_default().iter().cloned()),
-            false => copy,
-        }
-    };
-    run::options().get_arguments().filter(is_shared).map(copy).collect()
-}
-
-impl Args for SharedArgs {
-    fn augment_args(command: Command) -> Command {
-        command.args(options())
+    /// The first given option that concerns the connection or another host.
+    pub fn first_of_connection(&self) -> Option<&'static str> {
+        self.security.first_given().or(self.remote.first_given())
     }
 
-    fn augment_args_for_update(command: Command) -> Command {
-        SharedArgs::augment_args(command)
+    pub fn first_of_schedule(&self) -> Option<&'static str> {
+        first_of([
+            ("rate", self.schedule.rate.is_some()),
+            ("ramp", self.schedule.ramp.is_some()),
+            ("arrival", self.schedule.arrival.is_some()),
+            ("find-max", self.targets.find_max),
+        ])
+    }
+
+    /// The first given option that concerns only the result.
+    pub fn first_of_result(&self) -> Option<&'static str> {
+        first_of([
+            ("name", self.name.is_given()),
+            ("prefix", self.prefix.prefix.is_some()),
+            ("slo", self.targets.slo.is_some()),
+            ("target", !self.targets.target.is_empty()),
+            ("out", self.output.out.is_some()),
+            ("quiet", self.output.quiet),
+        ])
     }
 }
 
-impl FromArgMatches for SharedArgs {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<SharedArgs, clap::Error> {
-        let mut given = Vec::new();
-        for option in options() {
-            let (id, flag) = (option.get_id().as_str(), option.get_long().unwrap_or_default());
-            if matches.value_source(id) != Some(ValueSource::CommandLine) {
-                continue;
-            }
-            if option.get_action().takes_values() {
-                let values = matches.get_many::<String>(id).into_iter().flatten();
-                given.extend(values.map(|value| (flag.to_owned(), Some(value.clone()))));
-            } else {
-                given.push((flag.to_owned(), None));
-            }
-        }
-        Ok(SharedArgs(given))
+impl NameArg {
+    pub fn is_given(&self) -> bool {
+        self.name.is_some()
     }
+}
 
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        SharedArgs::from_arg_matches(matches).map(|given| *self = given)
+impl ScheduleArgs {
+    /// `--ramp` replaces the rate.
+    pub fn open_loop_at(&self, rate: f64) -> Pacing {
+        let rate = self.ramp.unwrap_or(Ramp::constant(rate));
+        Pacing::Open { rate, poisson: self.arrival == Some(Arrival::Poisson) }
+    }
+}
+
+/// The parts of a list in `--address`.
+pub fn addresses(list: Option<&str>) -> Vec<&str> {
+    // A socket path may contain a comma.
+    let parts_max = |list: &str| if list.starts_with("unix:") { 1 } else { usize::MAX };
+    list.into_iter().flat_map(|list| list.splitn(parts_max(list), ',')).map(str::trim).collect()
+}
+
+/// The address of a server to drive.
+pub fn resolve(text: &str, dialect: Dialect) -> Result<Address, String> {
+    if let Some(path) = text.strip_prefix("unix:") {
+        return Ok(Address::Unix(path.into()));
+    }
+    let full =
+        if text.contains(':') { text.to_owned() } else { format!("{text}:{}", dialect.default_port()) };
+    let found = full.to_socket_addrs().ok().and_then(|mut addresses| addresses.next());
+    found
+        .map(Address::from)
+        .ok_or_else(|| format!("'{text}' is not an address: write HOST:PORT or unix:PATH"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_rate_is_that_of_the_help() {
+        assert_eq!(parse_pace(DEFAULT_RATE.1), Ok(DEFAULT_RATE.0));
     }
 }

@@ -1,7 +1,8 @@
 //! The flags of `streams`, `streams-scale` and `streams-capacity`.
 
 use super::conclusion::conclude;
-use super::shared::{LOCAL_OPTIONS, RESULT_OPTIONS, SharedArgs};
+use super::shared::{Servers, SharedArgs, addresses};
+use super::transport::Protocol;
 use crate::cores;
 use crate::host::SyncTime;
 use crate::launcher::{Program, ServerPlan, Storage};
@@ -11,7 +12,7 @@ use crate::progress::Reporter;
 use crate::streams::{self, Batching, Consumer, Crashes, Get, Kind, Plan, Site, capacity, scale};
 use crate::trial::{Job, Trial};
 use crate::words::say;
-use crate::workload::Sizes;
+use crate::workload::{Pacing, Sizes};
 use clap::{Args, Parser, ValueEnum, value_parser};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -62,8 +63,8 @@ pub struct StreamsArgs {
     /// Operation to measure
     workload: Workload,
     /// Publishes or gets in flight per stream; 1 is synchronous [default: 1, without --rate]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=1_000_000))]
-    window: Option<u64>,
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=1_000_000))]
+    window: Option<u32>,
     /// Messages per publish batch [default: 1], or per pull or direct get [default: 500]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=1_000_000))]
     batch: Option<u64>,
@@ -202,43 +203,51 @@ impl StreamsArgs {
             let crashes = Crashes { after, rounds: self.rounds };
             return streams::crash(&self.plan()?, &trial.workload, &self.common.site(), crashes);
         }
-        let run = self.shared.run(self.address.as_deref(), 1)?;
-        conclude(&trial.measure(&mut Reporter::new(run.quiet))?, run.out.as_deref())
+        let output = &self.shared.output;
+        conclude(&trial.measure(&mut Reporter::new(output.quiet))?, output.out.as_deref())
     }
 
     fn trial(&self) -> Result<Trial, String> {
         let (plan, common) = (self.plan()?, &self.common);
-        let mut run = self.shared.run(self.address.as_deref(), self.window.unwrap_or(1))?;
-        (run.payload, run.warm_up) = (Sizes::Fixed(common.payload as usize), self.warm_up);
-        (run.duration, run.server_cores) = (common.duration, common.server_cores.clone());
-        run.driver_cores = common.driver_core.map(|core| core.to_string());
-        run.name.get_or_insert(plan.name.clone());
-        let mut trial = run.trial()?.with_pids(&self.server_pid);
-        (trial.server.program, trial.server.storage) = (common.program(), common.storage());
+        let servers = Servers {
+            addresses: addresses(self.address.as_deref()),
+            pids: &self.server_pid,
+            protocol: Protocol::NATS,
+            program: common.program(),
+            is_unix: false,
+            storage: common.storage(),
+            cores: common.server_cores.as_deref(),
+            driver_cores: common.driver_core.map(|core| vec![core]),
+        };
+        let name = plan.name.clone();
+        let mut trial = self.shared.trial(Job::Streams(plan), &name, servers)?;
+        self.shared.default_pacing(&mut trial, Pacing::Closed { window: self.window.unwrap_or(1) })?;
+        trial.workload.payload = Sizes::Fixed(common.payload as usize);
+        (trial.workload.warm_up, trial.workload.duration) = (self.warm_up, common.duration);
         if self.checkpoints {
             trial.server.program.prefer("--admin", "127.0.0.1:0");
         }
-        trial.job = Job::Streams(plan);
         Ok(trial)
     }
 
     /// The shared options that a workload with a method of its own cannot follow.
     fn refuse_shared(&self) -> Result<(), String> {
-        let (allowed, with): (&[&str], _) = match self.kind() {
-            _ if self.crash_after.is_some() => (&[], "--crash-after"),
-            Kind::Checkpoints => (&RESULT_OPTIONS, "--checkpoints"),
-            _ if self.common.nats_server.is_some() => (&LOCAL_OPTIONS, "--nats-server"),
+        let (connection, schedule) = (self.shared.first_of_connection(), self.shared.first_of_schedule());
+        let (refused, with) = match self.kind() {
+            _ if self.crash_after.is_some() => {
+                (connection.or(schedule).or(self.shared.first_of_result()), "--crash-after")
+            }
+            Kind::Checkpoints => (connection.or(schedule), "--checkpoints"),
+            _ if self.common.nats_server.is_some() => (connection, "--nats-server"),
             _ => return Ok(()),
         };
-        self.shared
-            .other_than(allowed)
-            .map_or(Ok(()), |flag| Err(format!("--{flag} cannot be combined with {with}")))
+        refused.map_or(Ok(()), |flag| Err(format!("--{flag} cannot be combined with {with}")))
     }
 
     fn plan(&self) -> Result<Plan, String> {
         self.refuse_shared()?;
         let is_open = self.shared.is_open_loop();
-        let window = self.window.unwrap_or(1);
+        let window = u64::from(self.window.unwrap_or(1));
         let kind = self.kind();
         let reads = matches!(kind, Kind::Consume(_) | Kind::Get(_));
         let batch = self.batch.unwrap_or(if reads { READ_BATCH } else { 1 });

@@ -1,5 +1,6 @@
 //! The flags of the workload `tasks mixed`.
 
+use super::first_of;
 use crate::parse::{parse_share, parse_time};
 use crate::tasks::{Kind, Mix};
 use clap::{Args, value_parser};
@@ -40,14 +41,13 @@ pub struct MixArgs {
 
 impl MixArgs {
     pub fn first_given(&self) -> Option<&'static str> {
-        let flags = [
+        first_of([
             ("capabilities", self.capabilities.is_some()),
             ("tenants", self.tenants.is_some()),
             ("mix", self.mix.is_some()),
             ("max-age", self.max_age.is_some()),
             ("drift", self.drift.is_some()),
-        ];
-        flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag))
+        ])
     }
 
     /// The first given option that needs servers which the run has started on this host.

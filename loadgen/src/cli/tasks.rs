@@ -1,8 +1,10 @@
 //! The flags of `tasks`.
 
 use super::conclusion::conclude;
-use super::shared::{LOCAL_OPTIONS, SharedArgs};
+use super::first_of;
+use super::shared::{Servers, SharedArgs};
 use super::task_mix::MixArgs;
+use super::transport::Protocol;
 use crate::cores;
 use crate::host::SyncTime;
 use crate::launcher::{Program, Storage};
@@ -76,8 +78,8 @@ pub struct TasksArgs {
     seed: Option<u64>,
     /// Unfinished jobs at a time, except for waiting and with --rate; mixed has a --rate of 200
     /// without it [default: 4096]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=65_536))]
-    window: Option<u64>,
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=65_536))]
+    window: Option<u32>,
     /// Jobs that a worker may hold [default: 1 for waiting, otherwise 256]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=65_536))]
     prefetch: Option<u32>,
@@ -158,58 +160,59 @@ impl TasksArgs {
         if let Some(directory) = trial.server.storage.parent().filter(|_| trial.starts_server_here()) {
             say(format_args!("{}\n", SyncTime::measure(&directory)?));
         }
-        let run = self.shared.run(self.addresses().as_deref(), 1)?;
-        conclude(&trial.measure(&mut Reporter::new(run.quiet))?, run.out.as_deref())
+        let output = &self.shared.output;
+        conclude(&trial.measure(&mut Reporter::new(output.quiet))?, output.out.as_deref())
     }
 
     pub fn trial(&self) -> Result<Trial, String> {
         let plan = self.plan()?;
         let (mut node_cores, driver_core) = self.cores()?;
-        let window = match plan.agents {
-            Some(AgentLoad::Output { tasks, .. }) => tasks as u64,
-            Some(AgentLoad::Viewing) => 1,
-            Some(AgentLoad::Suspended { .. }) => tasks::SUSPENDING_MAX as u64,
-            _ => self.window.unwrap_or(4096),
+        let (cores, is_started) = (node_cores.remove(0), self.address.is_empty());
+        let servers = Servers {
+            addresses: self.address.iter().map(|address| address.trim()).collect(),
+            pids: &self.server_pid,
+            protocol: Protocol::NATS,
+            program: self.program(),
+            is_unix: false,
+            storage: if plan.is_stored() { Storage::at(self.directory.clone()) } else { Storage::None },
+            cores: is_started.then_some(&cores),
+            driver_cores: (is_started || self.driver_core.is_some()).then(|| vec![driver_core]),
         };
-        let mut run = self.shared.run(self.addresses().as_deref(), window)?;
+        let mut trial = self.shared.trial(Job::Tasks(plan.clone()), &plan.name, servers)?;
+        trial.server.other_cores = node_cores;
+        self.shared.default_pacing(&mut trial, self.default_pacing(&plan))?;
+        let workload = &mut trial.workload;
         let has_chunks = matches!(self.workload, Workload::Output | Workload::Viewing);
-        run.payload = Sizes::Fixed(self.payload.unwrap_or(if has_chunks { 20 } else { 128 }) as usize);
-        (run.warm_up, run.duration) = (self.warm_up, self.duration);
-        run.count = self.tasks.filter(|_| self.workload == Workload::Calls).map(u64::from);
-        run.name.get_or_insert(plan.name.clone());
-        run.server_cores = Some(node_cores.remove(0)).filter(|_| self.address.is_empty());
-        run.driver_cores =
-            (self.address.is_empty() || self.driver_core.is_some()).then(|| driver_core.to_string());
-        let mut trial = run.trial()?.with_pids(&self.server_pid);
-        if self.workload == Workload::Waiting && !self.shared.is_open_loop() {
-            let rate = Ramp::constant(self.load.unwrap_or(0.8) * plan.capacity());
-            trial.workload.pacing = Pacing::Open { rate, poisson: true };
-        }
-        if self.workload == Workload::Mixed && !self.shared.is_open_loop() && self.window.is_none() {
-            trial.workload.pacing = Pacing::Open { rate: Ramp::constant(MIXED_RATE), poisson: true };
-        }
-        if let Pacing::Open { poisson, .. } = &mut trial.workload.pacing {
+        workload.payload = Sizes::Fixed(self.payload.unwrap_or(if has_chunks { 20 } else { 128 }) as usize);
+        (workload.warm_up, workload.duration) = (self.warm_up, self.duration);
+        workload.count = self.tasks.filter(|_| self.workload == Workload::Calls).map(u64::from);
+        if let Pacing::Open { poisson, .. } = &mut workload.pacing {
             let is_random = matches!(self.workload, Workload::Waiting | Workload::Mixed);
-            *poisson |= is_random && !self.shared.has("arrival");
+            *poisson |= is_random && self.shared.schedule.arrival.is_none();
         }
         if let Some(AgentLoad::Suspended { tasks, .. }) = plan.agents {
             // The second half of the tasks is measured, and their number ends that part.
-            trial.workload.count = Some(tasks.div_ceil(2) as u64);
-            trial.workload.duration = match trial.workload.pacing {
+            workload.count = Some(tasks.div_ceil(2) as u64);
+            workload.duration = match workload.pacing {
                 Pacing::Open { rate, .. } => Duration::from_secs(((tasks + 20) as f64 / rate.end) as u64 + 1),
                 Pacing::Closed { .. } => SUSPENDING_TIME,
             };
         }
-        (trial.server.program, trial.server.other_cores) = (self.program(), node_cores);
-        if plan.is_stored() {
-            trial.server.storage = Storage::at(self.directory.clone());
-        }
-        trial.job = Job::Tasks(plan);
         Ok(trial)
     }
 
-    fn addresses(&self) -> Option<String> {
-        (!self.address.is_empty()).then(|| self.address.join(","))
+    fn default_pacing(&self, plan: &Plan) -> Pacing {
+        let at_random = |rate| Pacing::Open { rate: Ramp::constant(rate), poisson: true };
+        match plan.agents {
+            Some(AgentLoad::Output { tasks, .. }) => Pacing::Closed { window: tasks as u32 },
+            Some(AgentLoad::Viewing) => Pacing::Closed { window: 1 },
+            Some(AgentLoad::Suspended { .. }) => Pacing::Closed { window: tasks::SUSPENDING_MAX as u32 },
+            Some(AgentLoad::Mixed(_)) if self.window.is_none() => at_random(MIXED_RATE),
+            None if self.workload == Workload::Waiting => {
+                at_random(self.load.unwrap_or(0.8) * plan.capacity())
+            }
+            _ => Pacing::Closed { window: self.window.unwrap_or(4096) },
+        }
     }
 
     /// Whether the servers are more than the one ringbolt-server that every run can start.
@@ -249,7 +252,7 @@ impl TasksArgs {
             servers: None,
             stores: Vec::new(),
         };
-        if let Some(flag) = self.shared.other_than(&LOCAL_OPTIONS).filter(|_| self.needs_own_servers()) {
+        if let Some(flag) = self.shared.first_of_connection().filter(|_| self.needs_own_servers()) {
             return Err(format!("--{flag} cannot be combined with --nodes or --nats-server: use --address"));
         }
         self.mistake(&plan, is_agent_load).map_or(Ok(plan), |mistake| Err(mistake.to_owned()))
@@ -277,10 +280,10 @@ impl TasksArgs {
             ("prefetch", self.prefetch.is_some() && !is_mixed),
             ("group-options", self.group_options.is_some()),
             ("nodes", self.nodes > 1 && !is_mixed),
-            ("ramp", self.shared.has("ramp") && self.workload == Workload::Suspended),
-            ("find-max", self.shared.has("find-max") && self.workload == Workload::Suspended),
+            ("ramp", self.shared.schedule.ramp.is_some() && self.workload == Workload::Suspended),
+            ("find-max", self.shared.targets.find_max && self.workload == Workload::Suspended),
         ];
-        let elsewhere = self.address.first().map(|_| "address").or(self.shared.other_than(&LOCAL_OPTIONS));
+        let elsewhere = self.address.first().map(|_| "address").or(self.shared.first_of_connection());
         if let Some((flag, other)) = self.mix.first_local().zip(elsewhere) {
             return Err(format!("--{flag} needs the run's own plain servers, and so excludes --{other}"));
         }
@@ -289,7 +292,7 @@ impl TasksArgs {
         {
             return Err(format!("--tenants must not exceed {SHARED_TENANTS_MAX} with --address"));
         }
-        match others.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag)) {
+        match first_of(others) {
             Some(flag) => Err(format!("--{flag} does not apply to this workload")),
             None => Ok(Some(load)),
         }

@@ -1,8 +1,9 @@
 //! The flags that select the protocol and the transport.
 
+use super::first_of;
 use crate::dialect::Dialect;
 use crate::transport::{Credentials, Tls, Transport};
-use clap::builder::{PossibleValue, PossibleValuesParser};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,7 +12,22 @@ use std::sync::Arc;
 pub struct TransportArgs {
     /// Protocol to use
     #[arg(long, value_parser = dialects(), default_value = "native", help_heading = "Server")]
-    dialect: String,
+    dialect: Protocol,
+    #[command(flatten)]
+    security: SecurityArgs,
+}
+
+/// A value of `--dialect`: the dialect, and what must carry it.
+#[derive(Clone, Copy, Debug)]
+pub struct Protocol {
+    dialect: Dialect,
+    has_websocket: bool,
+    needs_tls: bool,
+}
+
+/// TLS and the login.
+#[derive(Args, Clone, Debug)]
+pub struct SecurityArgs {
     /// Use TLS and trust the system's CAs; certificates are generated for a started server
     #[arg(long, help_heading = "TLS")]
     tls: bool,
@@ -41,7 +57,7 @@ pub struct TransportArgs {
     creds: Option<PathBuf>,
 }
 
-fn dialects() -> PossibleValuesParser {
+fn dialects() -> impl TypedValueParser<Value = Protocol> {
     let carried = [
         ("ws+native", "The native protocol over WebSocket"),
         ("ws+nats", "The NATS protocol over WebSocket"),
@@ -50,24 +66,64 @@ fn dialects() -> PossibleValuesParser {
     ];
     let plain = Dialect::value_variants().iter().filter_map(ValueEnum::to_possible_value);
     PossibleValuesParser::new(plain.chain(carried.map(|(name, help)| PossibleValue::new(name).help(help))))
+        .map(|name| Protocol {
+            dialect: name.rsplit('+').next().and_then(Dialect::named).expect("it is a possible value"),
+            has_websocket: name.contains('+'),
+            needs_tls: name.starts_with("wss+"),
+        })
 }
 
 impl TransportArgs {
-    pub fn dialect(&self) -> Dialect {
-        self.dialect.rsplit('+').next().and_then(Dialect::named).expect("clap has checked it")
+    pub fn protocol(&self) -> Protocol {
+        self.dialect
     }
 
-    /// Selects the NATS protocol, and keeps what carries it.
-    pub fn speak_nats(&mut self) {
-        self.dialect = self.dialect.replace("native", "nats");
+    pub fn dialect(&self) -> Dialect {
+        self.dialect.dialect
+    }
+
+    pub fn security(&self) -> &SecurityArgs {
+        &self.security
+    }
+
+    pub fn transport(&self, address: Option<&str>) -> Result<Transport, String> {
+        self.security.transport(self.dialect, address)
+    }
+}
+
+impl Protocol {
+    pub const NATS: Protocol = Protocol { dialect: Dialect::Nats, has_websocket: false, needs_tls: false };
+
+    pub fn dialect(self) -> Dialect {
+        self.dialect
+    }
+
+    /// The NATS protocol, over what carries this one.
+    pub fn with_nats(self) -> Protocol {
+        Protocol { dialect: Dialect::Nats, ..self }
+    }
+}
+
+impl SecurityArgs {
+    /// `--key` and `--password` come only with another option.
+    pub fn first_given(&self) -> Option<&'static str> {
+        first_of([
+            ("tls", self.tls),
+            ("tls-first", self.tls_first),
+            ("ca", self.ca.is_some()),
+            ("cert", self.cert.is_some()),
+            ("user", self.user.is_some()),
+            ("token", self.token.is_some()),
+            ("creds", self.creds.is_some()),
+        ])
     }
 
     /// `address`: as it was written, unless the server is to be started.
-    pub fn transport(&self, address: Option<&str>) -> Result<Transport, String> {
+    pub fn transport(&self, protocol: Protocol, address: Option<&str>) -> Result<Transport, String> {
         let host = address.unwrap_or("localhost");
         let name = host.rsplit_once(':').map_or(host, |(name, _)| name).trim_matches(['[', ']']);
         let own = self.cert.as_deref().zip(self.key.as_deref());
-        let is_secured = self.tls || own.is_some() || self.tls_first || self.dialect.starts_with("wss+");
+        let is_secured = self.tls || own.is_some() || self.tls_first || protocol.needs_tls;
         let mut tls = match (&self.ca, address) {
             (Some(ca), _) => Some(Tls::new(name, ca, own)?),
             (None, _) if !is_secured => None,
@@ -78,15 +134,15 @@ impl TransportArgs {
         tls.iter_mut().for_each(|tls| tls.first = self.tls_first);
         Ok(Transport {
             tls,
-            websocket: self.dialect.contains('+'),
+            websocket: protocol.has_websocket,
             shm: false,
             production: false,
             host: host.to_owned(),
-            credentials: self.credentials()?,
+            credentials: self.credentials(protocol.dialect)?,
         })
     }
 
-    fn credentials(&self) -> Result<Option<Arc<Credentials>>, String> {
+    fn credentials(&self, dialect: Dialect) -> Result<Option<Arc<Credentials>>, String> {
         let credentials = match (self.user.clone(), self.token.clone(), &self.creds) {
             (Some(user), ..) => {
                 let password = self.password.clone().or_else(|| std::env::var("NATS_PASSWORD").ok());
@@ -96,7 +152,7 @@ impl TransportArgs {
             (.., Some(path)) => Credentials::read(path)?,
             _ => return Ok(None),
         };
-        if !matches!(self.dialect(), Dialect::Native | Dialect::Nats) {
+        if !matches!(dialect, Dialect::Native | Dialect::Nats) {
             return Err("credentials require --dialect native or nats".to_owned());
         }
         Ok(Some(Arc::new(credentials)))

@@ -1,6 +1,6 @@
 //! The flags of `validate`.
 
-use super::run::resolve;
+use super::shared::resolve;
 use super::transport::TransportArgs;
 use crate::launcher::Program;
 use crate::parse::{parse_prefix, parse_time};
