@@ -3,8 +3,10 @@
 use crate::compare::{Comparison, Gate, Group, compare, page};
 use crate::dialect::Dialect;
 use crate::launcher::{Program, Reached};
+use crate::output::Destination;
 use crate::progress::Reporter;
 use crate::result::RunResult;
+use crate::series::{Series, Turn};
 use crate::trial::Trial;
 use crate::tuning::{Preview, Reservation, Tuning};
 use crate::words::{redact, say, tell};
@@ -22,8 +24,7 @@ pub struct Plan {
     pub rounds: u32,
     pub gate: Option<Gate>,
     /// Where every run and the comparison are written.
-    pub out: Option<PathBuf>,
-    pub quiet: bool,
+    pub(crate) destination: Destination,
 }
 
 /// What one side of the comparison runs.
@@ -131,16 +132,11 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
         skipped_notes(&preview.skipped).iter().map(text::line).for_each(tell);
         return Err(without_effect(tuning, &preview));
     }
-    let unwritable = |folder: &Path, error| format!("cannot write to {}: {error}", folder.display());
-    if let Some(folder) = &plan.out {
-        std::fs::create_dir_all(folder).map_err(|error| unwritable(folder, error))?;
-    }
-    let groups = alternate(&trial, &plan.variants, plan.rounds, host, &mut Reporter::new(plan.quiet))?;
+    plan.destination.create()?;
+    let groups = alternate(&trial, &plan.variants, plan.rounds, host, &mut plan.destination.reporter())?;
     let comparisons = conclude(&groups, &preview.skipped);
-    if let Some(folder) = &plan.out {
-        write(&groups, &comparisons, folder).map_err(|error| unwritable(folder, error))?;
-        say(format_args!("\nwritten to {}\n", folder.join("index.html").display()));
-    }
+    plan.destination.write(|folder| write(&groups, &comparisons, folder))?;
+    plan.destination.announce_page();
     match &plan.gate {
         // What was interrupted holds no gate.
         Some(gate) if !interrupts::caught() => gate.judge(&comparisons).map_err(|error| error.to_string()),
@@ -166,27 +162,17 @@ fn alternate(
     host: Option<Reservation>,
     reporter: &mut Reporter,
 ) -> Result<Vec<Group>, String> {
-    let mut groups = variants.clone().map(|variant| Group { label: variant.label, runs: Vec::new() });
-    for round in 0..rounds {
-        let order = if round % 2 == 0 { [0, 1] } else { [1, 0] };
-        for side in order {
-            let variant = &variants[side];
-            reporter.say(&format!("round {} of {rounds}: {}", round + 1, variant.label));
-            let run = match host.as_ref().filter(|_| variant.tuning.is_some()) {
-                Some(host) => tuned(host, || once(trial, variant, reporter)),
-                None => once(trial, variant, reporter),
-            };
-            match run {
-                Ok(run) => groups[side].runs.push(run),
-                Err(_) if interrupts::caught() && !groups[0].runs.is_empty() => {}
-                Err(error) => return Err(error),
-            }
-            if interrupts::caught() {
-                return Ok(groups.into_iter().filter(|group| !group.runs.is_empty()).collect());
-            }
-        }
-    }
-    Ok(groups.into())
+    let labels = variants.iter().map(|variant| variant.label.clone());
+    let mut series = Series::new(labels).in_rounds(rounds).keeping_cut_runs();
+    let ended = series.run(reporter, |side, reporter| {
+        let variant = &variants[side];
+        let run = match host.as_ref().filter(|_| variant.tuning.is_some()) {
+            Some(host) => tuned(host, || once(trial, variant, reporter)),
+            None => once(trial, variant, reporter),
+        };
+        run.map(Turn::Ran)
+    });
+    series.into_groups(ended)
 }
 
 /// A run counts only if the tuner is still there after it, because an ended tuner has restored the host.

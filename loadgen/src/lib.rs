@@ -38,6 +38,7 @@ pub mod remote;
 pub mod result;
 mod scaling;
 pub mod sequence;
+mod series;
 pub mod streams;
 mod sweep;
 pub mod targets;

@@ -3,17 +3,17 @@
 use crate::balance::Balance;
 use crate::builds::Builds;
 use crate::check::check;
+use crate::judge;
 use crate::output::plot::{self, Line};
 use crate::output::series::{self, response};
-use crate::output::{grouped, html, micros};
-use crate::progress::Reporter;
+use crate::output::{Destination, grouped, html, micros};
 use crate::result::RunResult;
+use crate::series::{Series, Turn};
 use crate::trial::Trial;
-use crate::words::say;
+use crate::words::{say, verdict};
 use crate::workload::Pacing;
-use crate::{interrupts, judge};
 use serde::Serialize;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 const HEADINGS: [&str; 8] =
@@ -29,15 +29,7 @@ pub struct Plan {
     pub shard_counts: Vec<usize>,
     pub in_flight: u32,
     pub rounds: u32,
-    pub out: Option<PathBuf>,
-    pub quiet: bool,
-}
-
-/// The rounds of one number of shards.
-#[derive(Default)]
-struct Runs {
-    at_full_rate: Vec<RunResult>,
-    at_fixed_rate: Vec<RunResult>,
+    pub destination: Destination,
 }
 
 /// The median rounds of one number of shards.
@@ -54,18 +46,16 @@ struct Step {
 
 pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     check(&plan.trial.workload)?;
-    let unwritable = |directory: &Path, error: &dyn std::fmt::Display| {
-        format!("cannot write to {}: {error}", directory.display())
-    };
-    if let Some(directory) = &plan.out {
-        std::fs::create_dir_all(directory).map_err(|error| unwritable(directory, &error))?;
-    }
-    let mut all: Vec<Runs> = plan.shard_counts.iter().map(|_| Runs::default()).collect();
-    let ended = measure(plan, &mut all);
+    plan.destination.create()?;
+    let trials: Vec<Trial> = plan.shard_counts.iter().flat_map(|&shards| trials(plan, shards)).collect();
+    let mut series =
+        Series::new(trials.iter().map(|trial| trial.workload.name.clone())).in_rounds(plan.rounds);
+    let reporter = &mut plan.destination.reporter();
+    let ended = series.run(reporter, |place, reporter| trials[place].measure(reporter).map(Turn::Ran));
     let (mut steps, mut shown) = (Vec::new(), Vec::new());
-    for (&shards, runs) in plan.shard_counts.iter().zip(&all) {
-        let full = median(&runs.at_full_rate, |run| run.rates.delivered_per_second);
-        let fixed = median(&runs.at_fixed_rate, |run| response(run, 0.5).unwrap_or(0) as f64);
+    for (&shards, pair) in plan.shard_counts.iter().zip(series.variants().chunks(2)) {
+        let full = median(&pair[0].runs, |run| run.rates.delivered_per_second);
+        let fixed = median(&pair[1].runs, |run| response(run, 0.5).unwrap_or(0) as f64);
         if let Some((full, fixed)) = full.zip(fixed) {
             steps.push(Step::of(shards, plan, full, fixed));
             shown.extend([full.clone(), fixed.clone()]);
@@ -74,49 +64,21 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     if steps.is_empty() {
         return ended.map(|()| ExitCode::FAILURE);
     }
-    let runs = || all.iter().flat_map(|runs| runs.at_full_rate.iter().chain(&runs.at_fixed_rate));
-    let mut notes = notes(plan, &shown, all.iter().map(|runs| runs.at_fixed_rate.len()).max().unwrap_or(0));
+    let runs = || series.variants().iter().flat_map(|variant| &variant.runs);
+    let rounds = series.variants().chunks(2).map(|pair| pair[1].runs.len()).max().unwrap_or(0);
+    let mut notes = notes(plan, &shown, rounds);
     notes.extend(ended.as_ref().err().map(|error| format!("Not all rounds were run: {error}.")));
     let failures = runs().flat_map(|run| run.verdict.reasons.iter().map(move |why| (&run.name, why)));
     notes.extend(failures.map(|(name, why)| format!("A round of {name} failed: {why}.")));
     let builds = Builds::of_all(shown.iter().map(|run| &run.builds));
     say(format_args!("\n{}\n{}\n{}", table(&steps), notes.join("\n"), builds.line("")));
-    if let Some(directory) = &plan.out {
-        write(directory, &steps, &notes, &shown).map_err(|error| unwritable(directory, &error))?;
-        say(format_args!("written to {}\n", directory.join("index.html").display()));
-    }
-    ended.map(|()| if runs().all(|run| run.verdict.pass) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    plan.destination.write(|directory| write(directory, &steps, &notes, &shown))?;
+    plan.destination.announce_page();
+    ended.map(|()| verdict(runs().all(|run| run.verdict.pass)))
 }
 
-/// Every second round goes backwards, so that a drift of the host falls on all steps alike.
-fn measure(plan: &Plan, all: &mut [Runs]) -> Result<(), String> {
-    let mut reporter = Reporter::new(plan.quiet);
-    for round in 0..plan.rounds {
-        let mut order: Vec<_> = plan.shard_counts.iter().zip(&mut *all).collect();
-        if round % 2 == 1 {
-            order.reverse();
-        }
-        for (&shards, runs) in order {
-            let closed = Pacing::Closed { window: plan.in_flight };
-            for (name, pacing, into) in [
-                ("highest rate", closed, &mut runs.at_full_rate),
-                ("latency", plan.trial.workload.pacing, &mut runs.at_fixed_rate),
-            ] {
-                let mut trial = trial(plan, shards);
-                let plural = if shards == 1 { "" } else { "s" };
-                trial.workload.name = format!("{shards} shard{plural}, {name}");
-                trial.workload.pacing = pacing;
-                reporter.say(&format!("round {} of {}: {}", round + 1, plan.rounds, trial.workload.name));
-                let run = trial.measure(&mut reporter)?;
-                interrupts::check()?;
-                into.push(run);
-            }
-        }
-    }
-    Ok(())
-}
-
-fn trial(plan: &Plan, shards: usize) -> Trial {
+/// The run at the highest rate, and that for the latency.
+fn trials(plan: &Plan, shards: usize) -> [Trial; 2] {
     let mut trial = plan.trial.clone();
     let cores: Vec<String> = plan.server_cores.iter().take(shards).map(usize::to_string).collect();
     trial.server.cores = cores.join(",");
@@ -128,7 +90,12 @@ fn trial(plan: &Plan, shards: usize) -> Trial {
     if plan.is_oversubscribed() {
         trial.server.program.prefer("--wait", "efficient");
     }
-    trial
+    let closed = Pacing::Closed { window: plan.in_flight };
+    [("highest rate", closed), ("latency", plan.trial.workload.pacing)].map(|(name, pacing)| {
+        let (mut trial, plural) = (trial.clone(), if shards == 1 { "" } else { "s" });
+        (trial.workload.name, trial.workload.pacing) = (format!("{shards} shard{plural}, {name}"), pacing);
+        trial
+    })
 }
 
 fn median(runs: &[RunResult], figure: impl Fn(&RunResult) -> f64) -> Option<&RunResult> {

@@ -2,17 +2,17 @@
 
 use crate::builds::Builds;
 use crate::check::check;
+use crate::engine;
 use crate::output::plot::{self, Line};
 use crate::output::series::{self, PERCENTILES, response};
-use crate::output::{grouped, html};
-use crate::progress::Reporter;
+use crate::output::{Destination, grouped, html};
 use crate::result::RunResult;
+use crate::series::{Series, Turn, Variant};
 use crate::trial::Trial;
-use crate::words::say;
+use crate::words::{say, verdict};
 use crate::workload::{Pacing, Ramp};
-use crate::{engine, interrupts};
 use serde::Serialize;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 /// The sweep ends after this many runs in a row have failed.
@@ -25,8 +25,7 @@ pub struct Plan {
     pub rates: Vec<f64>,
     /// A p99 of more than this multiple of the lowest is past the knee.
     pub factor: f64,
-    pub out: Option<PathBuf>,
-    pub quiet: bool,
+    pub destination: Destination,
 }
 
 #[derive(Debug, Serialize)]
@@ -44,8 +43,11 @@ fn last_flat(steps: &[Step], factor: f64) -> Option<f64> {
 }
 
 pub fn run(plan: &Plan) -> Result<ExitCode, String> {
-    let (mut steps, mut runs) = (Vec::new(), Vec::new());
-    let ended = measure(plan, &mut steps, &mut runs);
+    let label = |&rate: &f64| format!("{} at {} msg/s", plan.trial.workload.name, grouped(rate));
+    let labels: Vec<String> = plan.rates.iter().map(label).collect();
+    let mut series = Series::new(labels.clone());
+    let ended = measure(plan, &labels, &mut series);
+    let (steps, runs) = (steps(&plan.rates, series.variants()), series.into_runs());
     if runs.is_empty() {
         return ended.and(Err("the server did not keep up with the lowest rates: lower --from".to_owned()));
     }
@@ -57,41 +59,41 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
         (None, None) => "no rate passed: lower --from".to_owned(),
     };
     say(format_args!("{}\n{}{finding}\n", series::table(&runs), series::remarks(&runs)));
-    if let Some(directory) = &plan.out {
-        write(directory, (&finding, knee), &steps, &runs)
-            .map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;
-        say(format_args!("written to {}\n", directory.join("index.html").display()));
-    }
+    plan.destination.write(|directory| write(directory, (&finding, knee), &steps, &runs))?;
+    plan.destination.announce_page();
     // Overload explains a missed rate or a dropped subscriber, but not these.
     let is_wrong = runs.iter().any(|run| run.counts.corrupted + run.counts.reordered > 0);
-    ended.map(|()| if flat.is_none() || is_wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    ended.map(|()| verdict(flat.is_some() && !is_wrong))
 }
 
-fn measure(plan: &Plan, steps: &mut Vec<Step>, runs: &mut Vec<RunResult>) -> Result<(), String> {
-    let (mut trial, mut reporter) = (plan.trial.clone(), Reporter::new(plan.quiet));
+fn measure(plan: &Plan, labels: &[String], series: &mut Series<RunResult>) -> Result<(), String> {
+    let mut trial = plan.trial.clone();
     check(&trial.workload)?;
     let poisson = matches!(trial.workload.pacing, Pacing::Open { poisson: true, .. });
     let servers = trial.reach()?;
-    for &rate in &plan.rates {
-        trial.workload.pacing = Pacing::Open { rate: Ramp::constant(rate), poisson };
-        trial.workload.name = format!("{} at {} msg/s", plan.trial.workload.name, grouped(rate));
-        reporter.say(&trial.workload.name);
-        let run = match trial.measure_at(&servers, &mut reporter) {
+    let is_over = |variants: &[Variant<RunResult>]| {
+        steps(&plan.rates, variants).iter().rev().take_while(|step| !step.pass).count() == FAILURES_MAX
+    };
+    series.run_until(&mut plan.destination.reporter(), is_over, |place, reporter| {
+        trial.workload.pacing = Pacing::Open { rate: Ramp::constant(plan.rates[place]), poisson };
+        trial.workload.name.clone_from(&labels[place]);
+        match trial.measure_at(&servers, reporter) {
             Err(error) if error.starts_with(engine::TOO_SLOW) => {
                 say(format_args!("{}: failed: {error}\n", trial.workload.name));
-                None
+                Ok(Turn::Failed(error))
             }
-            run => Some(run?),
-        };
-        interrupts::check()?;
-        let p99_nanos = run.as_ref().and_then(|run| response(run, 0.99));
-        steps.push(Step { rate, p99_nanos, pass: run.as_ref().is_some_and(|run| run.verdict.pass) });
-        runs.extend(run);
-        if steps.iter().rev().take_while(|step| !step.pass).count() == FAILURES_MAX {
-            break;
+            run => run.map(Turn::Ran),
         }
-    }
-    Ok(())
+    })
+}
+
+/// The rates that have had their turn.
+fn steps(rates: &[f64], variants: &[Variant<RunResult>]) -> Vec<Step> {
+    let step = |(&rate, variant): (&f64, &Variant<RunResult>)| match variant.runs.first() {
+        Some(run) => Some(Step { rate, p99_nanos: response(run, 0.99), pass: run.verdict.pass }),
+        None => variant.failures.first().map(|_| Step { rate, p99_nanos: None, pass: false }),
+    };
+    rates.iter().zip(variants).map_while(step).collect()
 }
 
 fn write(

@@ -1,35 +1,18 @@
 //! Runs the built-in workloads and checks their performance targets.
 
-use crate::dialect::Dialect;
-use crate::launcher::Program;
-use crate::progress::Reporter;
+use crate::output::{self, Destination};
 use crate::result::RunResult;
+use crate::series::{Series, Turn};
 use crate::targets::Target;
-use crate::transport::Transport;
-use crate::trial::{Read, Trial};
-use crate::words::say;
-use crate::{interrupts, output};
-use ringbolt_ring::Address;
-use std::path::PathBuf;
+use crate::trial::Trial;
+use crate::words::{say, verdict};
 use std::process::ExitCode;
-use std::time::Duration;
 
 pub struct Plan {
-    /// Names; empty: all.
-    pub rows: Vec<String>,
-    /// The measured part of each row that does not end with a count.
-    pub duration: Duration,
-    pub dialect: Dialect,
-    pub transport: Transport,
-    pub prefix: String,
-    /// As in [`crate::launcher::ServerPlan`].
-    pub address: Option<Address>,
-    pub program: Program,
-    pub server_pid: Option<u32>,
-    /// Where each row's files are written.
-    pub out: Option<PathBuf>,
-    /// Only what was reached and what was not.
-    pub quiet: bool,
+    /// Each has the name of its row, which is also that of its directory.
+    pub trials: Vec<Trial>,
+    /// If it is quiet, only what was reached and what was not is printed.
+    pub(crate) destination: Destination,
 }
 
 pub struct Row {
@@ -66,62 +49,26 @@ pub const ROWS: &[Row] = &[
     Row { name: "connections-10000", flags: "--preset connections-10000", targets: &["p95<1ms"] },
 ];
 
-pub fn run(plan: &Plan, read: Read) -> Result<ExitCode, String> {
-    let mut all = true;
-    for row in chosen(&plan.rows)? {
-        let run = row.trial(plan, read)?.measure(&mut Reporter::new(plan.quiet))?;
-        all &= run.verdict.pass;
-        if plan.quiet {
+pub fn run(Plan { trials, destination }: &Plan) -> Result<ExitCode, String> {
+    let mut series = Series::new(trials.iter().map(|trial| trial.workload.name.clone())).keeping_cut_runs();
+    series.run(&mut destination.reporter(), |place, reporter| {
+        let run = trials[place].measure(reporter)?;
+        if destination.is_quiet() {
             say(summary(&run) + &run.builds.line("      "));
         } else {
             say(output::table(&run));
         }
-        if let Some(directory) = &plan.out {
-            let directory = directory.join(row.name);
-            output::write_all(&directory, &run)
-                .map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;
-        }
-        // Rows that did not run were not reached.
-        interrupts::check()?;
-    }
-    say(format_args!(
-        "\n{}\n",
-        if all { "PASS  all targets were met" } else { "FAIL  at least one workload failed" }
-    ));
-    Ok(if all { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-fn chosen(names: &[String]) -> Result<Vec<&'static Row>, String> {
-    if names.is_empty() {
-        return Ok(ROWS.iter().collect());
-    }
-    let find = |name: &String| {
-        let known = || ROWS.iter().map(|row| row.name).collect::<Vec<_>>().join(", ");
-        let row = ROWS.iter().find(|row| row.name == name);
-        row.ok_or_else(|| format!("unknown row '{name}': choose from {}", known()))
-    };
-    names.iter().map(find).collect()
+        destination.write(|directory| output::write_all(&directory.join(&run.name), &run))?;
+        Ok(Turn::Ran(run.verdict.pass))
+    })?;
+    let all = series.into_runs().into_iter().all(|has_passed| has_passed);
+    say(if all { "\nPASS  all targets were met\n" } else { "\nFAIL  at least one workload failed\n" });
+    Ok(verdict(all))
 }
 
 impl Row {
     pub fn targets(&self) -> Result<Vec<Target>, String> {
         self.targets.iter().map(|text| text.parse()).collect()
-    }
-
-    fn trial(&self, plan: &Plan, read: Read) -> Result<Trial, String> {
-        let mut trial = read(self.flags).map_err(|error| format!("row {}: {error}", self.name))?;
-        trial.targets = self.targets()?;
-        trial.workload.name = self.name.to_owned();
-        trial.workload.dialect = plan.dialect;
-        trial.workload.transport = plan.transport.clone();
-        trial.workload.prefix = plan.prefix.clone();
-        if trial.workload.count.is_none() {
-            trial.workload.duration = plan.duration;
-        }
-        trial.server.address = plan.address.clone();
-        trial.server.program = plan.program.clone();
-        trial.server.pid = plan.server_pid;
-        Ok(trial)
     }
 }
 
@@ -140,16 +87,4 @@ fn summary(run: &RunResult) -> String {
         text += &format!("      warning: {warning}\n");
     }
     text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rows_are_chosen_by_name() {
-        assert_eq!(chosen(&[]).map(|rows| rows.len()).ok(), Some(ROWS.len()));
-        assert!(chosen(&["latency".to_owned(), "none".to_owned()]).is_err());
-        assert_eq!(chosen(&["connections-5000".to_owned()]).expect("a row")[0].name, "connections-5000");
-    }
 }

@@ -31,6 +31,11 @@ pub fn status(otherwise: ExitCode) -> ExitCode {
     if FAILED.load(Ordering::Relaxed) { ExitCode::from(2) } else { otherwise }
 }
 
+/// The exit status of a command that has run to its end.
+pub fn verdict(has_passed: bool) -> ExitCode {
+    if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
 /// Masks passwords and tokens, also in a word that holds the flags of a server.
 pub fn redact(words: impl IntoIterator<Item = String>) -> Vec<String> {
     const MASK: &str = "[REDACTED]";

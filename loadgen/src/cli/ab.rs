@@ -105,8 +105,7 @@ impl AbArgs {
             trial,
             rounds: self.rounds,
             gate: self.gate.gate(),
-            out: self.run.output.out.clone(),
-            quiet: self.run.output.quiet,
+            destination: self.run.output.destination(),
         })
     }
 }

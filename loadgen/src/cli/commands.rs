@@ -1,6 +1,7 @@
 //! The flags of `demo`, `peers` and `limit`.
 
 use super::tasks::TasksArgs;
+use crate::output::Destination;
 use crate::parse::{parse_cores, parse_time};
 use crate::peers::Programs;
 use crate::{demo, limit, peers};
@@ -130,8 +131,7 @@ impl PeersArgs {
             server_cores,
             driver_cores,
             again: self.again.clone(),
-            out: self.out.clone(),
-            quiet: self.quiet,
+            destination: Destination::new(self.out.clone(), self.quiet),
         })
     }
 }

@@ -4,9 +4,8 @@ use super::run::parse;
 use crate::check::check;
 use crate::fleet::{self, Member};
 use crate::output;
-use crate::progress::Reporter;
 use crate::trial::Trial;
-use crate::words::say;
+use crate::words::{say, verdict};
 use std::process::ExitCode;
 
 #[derive(clap::Args, Debug)]
@@ -57,19 +56,18 @@ impl FleetArgs {
             return Err("--via needs --address, and cannot measure a --server-pid".to_owned());
         }
         let server = trial.reach()?;
-        let members = self.members(&trial);
-        let mut runs = fleet::measure(&members, &server, io, &Reporter::new(args.output.quiet))?;
+        let (members, destination) = (self.members(&trial), args.output.destination());
+        let mut runs = fleet::measure(&members, &server, io, &destination.reporter())?;
         let mut all = fleet::merge(&runs).map_err(|error| error.to_string())?;
         trial.check_targets(&mut all);
         (1..).zip(&mut runs).for_each(|(number, run)| run.name = format!("generator {number}"));
         say(format_args!("{}{}", output::series::table(&runs), output::table(&all)));
-        if let Some(directory) = &args.output.out {
-            output::write_all(directory, &all)
-                .and_then(|()| output::series::write(directory, "Generators", "", &runs))
-                .map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;
-            say(format_args!("written to {}\n", directory.display()));
-        }
-        Ok(if all.verdict.pass { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        destination.write(|directory| {
+            output::write_all(directory, &all)?;
+            output::series::write(directory, "Generators", "", &runs)
+        })?;
+        destination.announce_directory();
+        Ok(verdict(all.verdict.pass))
     }
 
     fn members(&self, trial: &Trial) -> Vec<Member> {

@@ -22,7 +22,6 @@ mod validate;
 mod workload_file;
 
 use crate::builds::Builds;
-use crate::progress::Reporter;
 use crate::words::{heed, say, status, tell};
 use crate::{demo, interrupts, limit, peers};
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -197,10 +196,10 @@ pub fn main() -> ExitCode {
         Some(Sub::StreamsCapacity(args)) => crate::streams::capacity::run(&args.plan()?),
         Some(Sub::StreamsScale(args)) => crate::streams::scale::run(&args.plan()?),
         Some(Sub::Tasks(args)) => args.run(),
-        Some(Sub::Validate(args)) => crate::validate::run(&args.plan()?, read),
+        Some(Sub::Validate(args)) => crate::validate::run(&args.plan()?),
         Some(Sub::Completions { shell }) => Ok(print(&manual::completions(command(), *shell))),
         Some(Sub::Man) => Ok(print(&manual::man_page(command()))),
-        None => one_run(&cli.run),
+        None => conclusion::measure_and_conclude(&cli.run.trial()?, &cli.run.output.destination()),
     });
     // The other commands print runs, and a run carries its own builds.
     let has_plain_figures = match &cli.command {
@@ -227,11 +226,6 @@ fn first_of(rows: impl IntoIterator<Item = (&'static str, bool)>) -> Option<&'st
 fn print(text: &str) -> ExitCode {
     say(text);
     ExitCode::SUCCESS
-}
-
-fn one_run(args: &RunArgs) -> Result<ExitCode, String> {
-    let run = args.trial()?.measure(&mut Reporter::new(args.output.quiet))?;
-    conclusion::conclude(&run, args.output.out.as_deref())
 }
 
 #[cfg(test)]

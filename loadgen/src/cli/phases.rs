@@ -3,12 +3,13 @@
 use super::workload_file;
 use crate::files::read_file;
 use crate::fleet::{self, Member};
-use crate::interrupts;
-use crate::output::series;
+use crate::launcher::Reached;
+use crate::output::{Destination, series};
 use crate::progress::Reporter;
 use crate::result::RunResult;
-use crate::trial::Job;
-use crate::words::say;
+use crate::series::{Series, Turn};
+use crate::trial::{Job, Trial};
+use crate::words::{say, verdict};
 use ringbolt_protocol::text_file::{self, Invalid};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -50,57 +51,63 @@ impl PhasesArgs {
             }
             return Ok(ExitCode::SUCCESS);
         }
-        let mut runs = Vec::new();
-        let ended = self.measure(phases, io, &mut runs);
+        let destination = Destination::new(self.out.clone(), self.quiet);
+        let (first, server) = reach(&phases)?;
+        let label = |loads: &Vec<Member>| {
+            Vec::from_iter(loads.iter().map(|load| load.trial.workload.name.as_str())).join("\n")
+        };
+        let mut series = Series::new(phases.iter().map(label)).keeping_cut_runs();
+        let ended = series.run(&mut destination.reporter(), |place, reporter| {
+            let runs = measure(phases[place].clone(), &first, &server, io, reporter);
+            runs.map(Turn::Ran).map_err(|error| format!("{}: {error}", phases[place][0].trial.workload.name))
+        });
+        drop(server);
+        let runs = series.into_runs().concat();
         if !runs.is_empty() {
             say(format_args!("{}\n{}", series::table(&runs), series::remarks(&runs)));
-            if let Some(directory) = &self.out {
-                series::write(directory, &self.file.display().to_string(), "", &runs)
-                    .map_err(|error| format!("cannot write to {}: {error}", directory.display()))?;
-                say(format_args!("written to {}\n", directory.join("index.html").display()));
-            }
+            let title = self.file.display().to_string();
+            destination.write(|directory| series::write(directory, &title, "", &runs))?;
+            destination.announce_page();
         }
-        ended.map(
-            |()| if runs.iter().all(|run| run.verdict.pass) { ExitCode::SUCCESS } else { ExitCode::FAILURE },
-        )
+        ended.map(|()| verdict(runs.iter().all(|run| run.verdict.pass)))
     }
+}
 
-    fn measure(&self, phases: Vec<Vec<Member>>, io: &str, runs: &mut Vec<RunResult>) -> Result<(), String> {
-        let (mut first, mut reporter) = (phases[0][0].trial.clone(), Reporter::new(self.quiet));
-        let trials = || phases.iter().flatten().map(|load| &load.trial);
-        if let Some(stored) = trials().find(|trial| !matches!(trial.job, Job::Messages)) {
-            if first.workload.dialect != stored.workload.dialect {
-                return Err(format!("{} requires dialect = \"nats\" for all phases", stored.workload.name));
-            }
-            first.server.storage.clone_from(&stored.server.storage);
+/// The server of all phases, and the first load, which has reached it.
+fn reach(phases: &[Vec<Member>]) -> Result<(Trial, Reached), String> {
+    let mut first = phases[0][0].trial.clone();
+    let mut trials = phases.iter().flatten().map(|load| &load.trial);
+    if let Some(stored) = trials.find(|trial| !matches!(trial.job, Job::Messages)) {
+        if first.workload.dialect != stored.workload.dialect {
+            return Err(format!("{} requires dialect = \"nats\" for all phases", stored.workload.name));
         }
-        let server = first.reach()?;
-        for mut loads in phases {
-            interrupts::check()?;
-            for (core, load) in first.spare_cores(loads.len()).into_iter().zip(&mut loads) {
-                load.trial.workload.other_nodes.clone_from(&first.workload.other_nodes);
-                if load.trial.has_default_cores {
-                    load.trial.workload.driver_cores = vec![core];
-                }
-            }
-            loads.iter().for_each(|load| reporter.say(&load.trial.workload.name));
-            let named = |error| format!("{}: {error}", loads[0].trial.workload.name);
-            if let [load] = &loads[..] {
-                let mut trial = load.trial.clone();
-                // A started server has the certificates that were generated for the first phase.
-                trial.workload.transport = first.workload.transport.clone();
-                (trial.workload.remote, trial.workload.admin) =
-                    (first.workload.remote.clone(), first.workload.admin);
-                runs.push(trial.measure_at(&server, &mut reporter).map_err(named)?);
-                continue;
-            }
-            for (load, mut run) in
-                loads.iter().zip(fleet::measure(&loads, &server, io, &reporter).map_err(named)?)
-            {
-                load.trial.check_targets(&mut run);
-                runs.push(run);
-            }
-        }
-        Ok(())
+        first.server.storage.clone_from(&stored.server.storage);
     }
+    let server = first.reach()?;
+    Ok((first, server))
+}
+
+/// Runs the loads of one phase at the same time.
+fn measure(
+    mut loads: Vec<Member>,
+    first: &Trial,
+    server: &Reached,
+    io: &str,
+    reporter: &mut Reporter,
+) -> Result<Vec<RunResult>, String> {
+    for (core, load) in first.spare_cores(loads.len()).into_iter().zip(&mut loads) {
+        load.trial.workload.other_nodes.clone_from(&first.workload.other_nodes);
+        if load.trial.has_default_cores {
+            load.trial.workload.driver_cores = vec![core];
+        }
+    }
+    if let [Member { trial, .. }] = &mut loads[..] {
+        // A started server has the certificates that were generated for the first phase.
+        trial.workload.transport = first.workload.transport.clone();
+        (trial.workload.remote, trial.workload.admin) = (first.workload.remote.clone(), first.workload.admin);
+        return Ok(vec![trial.measure_at(server, reporter)?]);
+    }
+    let mut runs = fleet::measure(&loads, server, io, reporter)?;
+    loads.iter().zip(&mut runs).for_each(|(load, run)| load.trial.check_targets(run));
+    Ok(runs)
 }

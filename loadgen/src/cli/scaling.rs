@@ -87,8 +87,7 @@ impl ScalingArgs {
                 .collect(),
             in_flight: self.in_flight,
             rounds: self.rounds,
-            out: self.run.output.out.clone(),
-            quiet: self.run.output.quiet,
+            destination: self.run.output.destination(),
         })
     }
 }

@@ -9,6 +9,7 @@ use super::transport::{Protocol, SecurityArgs};
 use crate::cores;
 use crate::dialect::Dialect;
 use crate::launcher::{Program, ServerPlan, Storage};
+use crate::output::Destination;
 use crate::parse::{parse_pace, parse_prefix, parse_ramp, parse_time};
 use crate::targets::Target;
 use crate::trial::{Job, Trial};
@@ -103,10 +104,10 @@ pub struct TargetArgs {
 pub struct OutputArgs {
     /// Write run.json, run.hlog, run.hgrm and report.html to this directory
     #[arg(short, long, value_name = "DIR", help_heading = "Output")]
-    pub out: Option<PathBuf>,
+    out: Option<PathBuf>,
     /// Print only the final table
     #[arg(short, long, help_heading = "Output")]
-    pub quiet: bool,
+    quiet: bool,
 }
 
 /// What a command's own flags say about the servers, and about the cores.
@@ -205,6 +206,12 @@ impl SharedArgs {
             ("out", self.output.out.is_some()),
             ("quiet", self.output.quiet),
         ])
+    }
+}
+
+impl OutputArgs {
+    pub fn destination(&self) -> Destination {
+        Destination::new(self.out.clone(), self.quiet)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The flags of `streams`, `streams-scale` and `streams-capacity`.
 
-use super::conclusion::conclude;
+use super::conclusion::measure_and_conclude;
 use super::shared::{Servers, SharedArgs, addresses};
 use super::transport::Protocol;
 use crate::cores;
@@ -8,7 +8,6 @@ use crate::host::SyncTime;
 use crate::launcher::{Program, ServerPlan, Storage};
 use crate::link::Shard;
 use crate::parse::{parse_count, parse_time};
-use crate::progress::Reporter;
 use crate::streams::{self, Batching, Consumer, Crashes, Get, Kind, Plan, Site, capacity, scale};
 use crate::trial::{Job, Trial};
 use crate::words::say;
@@ -203,8 +202,7 @@ impl StreamsArgs {
             let crashes = Crashes { after, rounds: self.rounds };
             return streams::crash(&self.plan()?, &trial.workload, &self.common.site(), crashes);
         }
-        let output = &self.shared.output;
-        conclude(&trial.measure(&mut Reporter::new(output.quiet))?, output.out.as_deref())
+        measure_and_conclude(&trial, &self.shared.output.destination())
     }
 
     fn trial(&self) -> Result<Trial, String> {

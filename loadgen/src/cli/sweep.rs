@@ -46,8 +46,7 @@ impl SweepArgs {
             trial: self.run.trial()?,
             rates: (0..self.steps).map(rate).collect(),
             factor: self.knee_factor,
-            out: self.run.output.out.clone(),
-            quiet: self.run.output.quiet,
+            destination: self.run.output.destination(),
         })
     }
 }

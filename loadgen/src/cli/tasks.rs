@@ -1,6 +1,6 @@
 //! The flags of `tasks`.
 
-use super::conclusion::conclude;
+use super::conclusion::measure_and_conclude;
 use super::first_of;
 use super::shared::{Servers, SharedArgs};
 use super::task_mix::MixArgs;
@@ -9,7 +9,6 @@ use crate::cores;
 use crate::host::SyncTime;
 use crate::launcher::{Program, Storage};
 use crate::parse::{parse_cores, parse_share, parse_time};
-use crate::progress::Reporter;
 use crate::tasks::{self, AgentLoad, Plan, Queue};
 use crate::trial::{Job, Trial};
 use crate::words::say;
@@ -160,8 +159,7 @@ impl TasksArgs {
         if let Some(directory) = trial.server.storage.parent().filter(|_| trial.starts_server_here()) {
             say(format_args!("{}\n", SyncTime::measure(&directory)?));
         }
-        let output = &self.shared.output;
-        conclude(&trial.measure(&mut Reporter::new(output.quiet))?, output.out.as_deref())
+        measure_and_conclude(&trial, &self.shared.output.destination())
     }
 
     pub fn trial(&self) -> Result<Trial, String> {

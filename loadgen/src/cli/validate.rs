@@ -1,9 +1,13 @@
 //! The flags of `validate`.
 
+use super::run::read;
 use super::shared::resolve;
 use super::transport::TransportArgs;
 use crate::launcher::Program;
+use crate::output::Destination;
 use crate::parse::{parse_prefix, parse_time};
+use crate::series::chosen;
+use crate::trial::Trial;
 use crate::validate;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -41,18 +45,24 @@ pub struct ValidateArgs {
 
 impl ValidateArgs {
     pub fn plan(&self) -> Result<validate::Plan, String> {
-        let dialect = self.transport.dialect();
+        let rows = chosen(&self.rows, validate::ROWS, |row| row.name)?;
         Ok(validate::Plan {
-            rows: self.rows.clone(),
-            duration: self.duration,
-            dialect,
-            transport: self.transport.transport(self.address.as_deref())?,
-            prefix: self.prefix.clone(),
-            address: self.address.as_deref().map(|text| resolve(text, dialect)).transpose()?,
-            program: Program::ringbolt(&self.server_flags),
-            server_pid: self.server_pid,
-            out: self.out.clone(),
-            quiet: self.quiet,
+            trials: rows.into_iter().map(|row| self.trial(row)).collect::<Result<_, _>>()?,
+            destination: Destination::new(self.out.clone(), self.quiet),
         })
+    }
+
+    fn trial(&self, row: &validate::Row) -> Result<Trial, String> {
+        let (address, dialect) = (self.address.as_deref(), self.transport.dialect());
+        let mut trial = read(row.flags).map_err(|error| format!("row {}: {error}", row.name))?;
+        trial.targets = row.targets()?;
+        (trial.workload.name, trial.workload.prefix) = (row.name.to_owned(), self.prefix.clone());
+        (trial.workload.dialect, trial.workload.transport) = (dialect, self.transport.transport(address)?);
+        if trial.workload.count.is_none() {
+            trial.workload.duration = self.duration;
+        }
+        trial.server.address = address.map(|text| resolve(text, dialect)).transpose()?;
+        (trial.server.program, trial.server.pid) = (Program::ringbolt(&self.server_flags), self.server_pid);
+        Ok(trial)
     }
 }

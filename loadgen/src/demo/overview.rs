@@ -8,6 +8,7 @@ use crate::histogram::new_histogram;
 use crate::launcher::Program;
 use crate::progress::Reporter;
 use crate::result::decode;
+use crate::series::{self, Turn};
 use crate::trial::Read;
 use crate::words::say;
 use crate::{interrupts, programs};
@@ -63,22 +64,16 @@ impl Topic {
         let mut trial = read(self.flags)?;
         trial.workload.duration = duration.min(DURATION_MAX);
         trial.workload.warm_up = duration.min(WARM_UP_MAX);
-        let mut groups: Vec<Group> =
-            servers.iter().map(|server| Group { label: server.label.clone(), runs: Vec::new() }).collect();
-        for side in [0, 1, 1, 0].into_iter().take(2 * rounds.min(ROUNDS_MAX) as usize) {
-            let Some(server) = servers.get(side) else { continue };
-            match ab::once(&trial, server, reporter) {
-                Ok(run) => groups[side].runs.push(run),
-                Err(_) if interrupts::caught() && !groups[0].runs.is_empty() => {}
-                Err(error) if side == 0 => return Err(error),
-                Err(error) => say(format_args!("Skipping {}: {error}\n", servers.remove(side).label)),
+        let labels = servers.iter().map(|server| server.label.clone());
+        let mut series = series::Series::new(labels).in_rounds(rounds.min(ROUNDS_MAX)).keeping_cut_runs();
+        let ended = series.run(reporter, |side, reporter| match ab::once(&trial, &servers[side], reporter) {
+            Err(error) if side > 0 && !interrupts::caught() => {
+                say(format_args!("Skipping {}: {error}\n", servers.remove(side).label));
+                Ok(Turn::Withdrawn)
             }
-            if interrupts::caught() {
-                break;
-            }
-        }
-        groups.retain(|group| !group.runs.is_empty());
-        Ok(groups)
+            run => run.map(Turn::Ran),
+        });
+        series.into_groups(ended)
     }
 }
 

@@ -1,6 +1,7 @@
 //! What a run leaves behind: a table, JSON, HdrHistogram files, an HTML report.
 
 pub(crate) mod about;
+mod destination;
 mod files;
 pub(crate) mod header;
 pub mod hgrm;
@@ -13,6 +14,7 @@ pub(crate) mod series;
 mod table;
 pub(crate) mod timeline;
 
+pub(crate) use destination::Destination;
 pub use files::write_all;
 pub(crate) use phrases::item;
 pub use phrases::{grouped, workload};

@@ -1,9 +1,12 @@
 //! What is to be compared, and in which order.
 
 use super::systems::Programs;
-use crate::interrupts;
+use crate::host::ProcessUsage;
+use crate::output::Destination;
 use crate::progress::Reporter;
-use std::fmt::Display;
+use crate::result::RunResult;
+use crate::series::{Series, Turn};
+use crate::trial::Trial;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -26,8 +29,12 @@ pub struct Plan {
     pub driver_cores: Vec<usize>,
     /// An earlier comparison to print anew, instead.
     pub again: Option<PathBuf>,
-    pub out: Option<PathBuf>,
-    pub quiet: bool,
+    pub(crate) destination: Destination,
+}
+
+pub(super) struct Run {
+    pub result: RunResult,
+    pub resident_bytes_at_start: Option<u64>,
 }
 
 impl Plan {
@@ -45,29 +52,29 @@ impl Plan {
         Ok(all)
     }
 
-    /// Runs each system once a round, every second round in reverse. Returns its runs, and why others failed.
-    pub(super) fn interleave<R>(
+    /// Runs each trial once a round, on a new server. `judge` decides whether a run counts. A system that
+    /// cannot do the row gets that as a failure, and does not end the runs of the others.
+    pub(super) fn interleave(
         &self,
         row: &str,
         rounds: u32,
-        labels: &[impl Display],
-        mut once: impl FnMut(usize) -> Result<R, String>,
-    ) -> Vec<(Vec<R>, Vec<String>)> {
-        let reporter = Reporter::new(self.quiet);
-        let mut results: Vec<_> = labels.iter().map(|_| (Vec::new(), Vec::new())).collect();
-        for round in 1..=rounds {
-            for turn in 0..labels.len() {
-                let place = if round % 2 == 1 { turn } else { labels.len() - 1 - turn };
-                reporter.say(&format!("{row}, round {round} of {rounds}: {}", labels[place]));
-                match once(place) {
-                    // A run that was cut short has no place beside whole ones.
-                    _ if interrupts::caught() => return results,
-                    Ok(run) => results[place].0.push(run),
-                    // One that cannot do a row is said so, and does not end the others'.
-                    Err(reason) => results[place].1.push(reason),
-                }
-            }
-        }
-        results
+        trials: Vec<(String, Trial)>,
+        judge: fn(Run) -> Turn<Run>,
+    ) -> Series<Run> {
+        let (labels, trials): (Vec<String>, Vec<Trial>) = trials.into_iter().unzip();
+        let mut series = Series::new(labels).in_rounds(rounds).titled(row);
+        let take = |place: usize, _: &mut Reporter| Ok(once(&trials[place]).map_or_else(Turn::Failed, judge));
+        // Only a signal ends it early, and the row says so.
+        let _ = series.run(&mut self.destination.reporter(), take);
+        series
     }
+}
+
+fn once(trial: &Trial) -> Result<Run, String> {
+    let mut trial = trial.clone();
+    let server = trial.reach()?;
+    crate::cores::warn_of_sharing(server.pid().as_slice(), &trial.workload.driver_cores);
+    let at_start = server.pid().and_then(|pid| ProcessUsage::read(pid).ok());
+    let result = trial.measure_at(&server, &mut Reporter::new(true))?;
+    Ok(Run { result, resident_bytes_at_start: at_start.map(|usage| usage.resident_bytes) })
 }

@@ -1,14 +1,14 @@
 //! A row of streams: ringbolt, always synced, beside nats-server by default and always synced.
 
 use super::figures::{Entry, RowResult};
-use super::plan::Plan;
+use super::plan::{Plan, Run};
 use super::report::ratio;
 use super::rows::Figure;
 use super::stream_rows::{Aim, StreamRow};
 use crate::host::SyncTime;
 use crate::interrupts;
 use crate::launcher::{Program, Storage};
-use crate::progress::Reporter;
+use crate::series::{Turn, Variant};
 use crate::streams::{Bound, Kind};
 use crate::trial::{Job, Read};
 use std::time::Duration;
@@ -30,21 +30,23 @@ pub fn measure(plan: &Plan, read: Read, row: &StreamRow) -> Result<RowResult, St
     // Such a run is long, and is compared with itself.
     let alone = matches!(&trial.job, Job::Streams(job) if job.kind == Kind::Checkpoints);
     let selected = plan.select(systems(plan, row, alone), |(label, _)| label.to_string())?;
-    let (labels, programs): (Vec<_>, Vec<_>) = selected.into_iter().unzip();
-    let results = plan.interleave(row.name, if alone { 1 } else { plan.rounds }, &labels, |place| {
-        trial.server.program = programs[place].clone();
+    let with_program = |(label, program): (&str, Program)| {
         let mut trial = trial.clone();
-        let server = trial.reach()?;
-        crate::cores::warn_of_sharing(server.pid().as_slice(), &trial.workload.driver_cores);
-        let run = trial.measure_at(&server, &mut Reporter::new(true))?;
-        if run.verdict.pass { Ok(run) } else { Err(run.verdict.reasons.join("; ")) }
-    });
-    let entries: Vec<Entry> = labels
-        .iter()
-        .zip(&results)
-        .map(|(label, (runs, failed))| Entry::of(label, runs, failed.clone()))
-        .collect();
-    let checkpoints = results[0].0.first().and_then(|run| run.particulars.as_ref()).filter(|_| alone);
+        trial.server.program = program;
+        (label.to_owned(), trial)
+    };
+    let if_passed = |run: Run| match &run.result.verdict {
+        verdict if verdict.pass => Turn::Ran(run),
+        verdict => Turn::Failed(verdict.reasons.join("; ")),
+    };
+    let (rounds, trials) = (if alone { 1 } else { plan.rounds }, selected.into_iter().map(with_program));
+    let series = plan.interleave(row.name, rounds, trials.collect(), if_passed);
+    let entry = |Variant { label, runs, failures, .. }: &Variant<Run>| {
+        Entry::of(label, &Vec::from_iter(runs.iter().map(|run| &run.result)), failures.clone())
+    };
+    let entries: Vec<Entry> = series.variants().iter().map(entry).collect();
+    let first = series.variants()[0].runs.first().filter(|_| alone);
+    let checkpoints = first.and_then(|run| run.result.particulars.as_ref());
     let mut notes = vec![disk.to_string()];
     notes.extend(checkpoints.map(|seen| seen.text.trim().to_owned()));
     let slowdown = checkpoints.and_then(|seen| seen.figures["checkpoint_slowdown"].as_f64());
