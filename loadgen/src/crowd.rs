@@ -5,12 +5,10 @@
 use crate::dialect::{Dialect, Incoming};
 use crate::host::ProcessUsage;
 use crate::interrupts;
-use crate::transport::Wire;
+use crate::link::{Event, Links};
 use crate::trial::Trial;
 use crate::words::say;
-use ringbolt_ring::{
-    Address, BufferRingConfig, Chunk, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait,
-};
+use ringbolt_ring::{Address, BufferRingConfig, RingConfig, Wait};
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -39,25 +37,19 @@ struct Client {
     /// How long after that.
     admitted: Option<Duration>,
     closed: Option<Duration>,
-    wire: Option<Box<Wire>>,
-    /// Of the dialect, and as it goes to the socket.
+    /// Of the dialect, and not packed yet.
     said: Vec<u8>,
-    packed: Vec<u8>,
-    heard: Vec<u8>,
-    /// A connect or a send is under way.
-    busy: bool,
 }
 
 struct Crowd<'p> {
     plan: &'p Plan,
     address: SocketAddr,
-    ring: Ring,
+    links: Links,
     clients: Vec<Client>,
     /// Those that were admitted or closed, and when the last was.
     settled: u32,
     settled_at: Instant,
     first_fault: Option<String>,
-    plain: Vec<u8>,
 }
 
 pub fn run(plan: &Plan) -> Result<ExitCode, String> {
@@ -70,16 +62,15 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
         crate::cores::warn_of_sharing(pid.as_slice(), &[only]);
     }
     let buffers = BufferRingConfig { buffer_bytes: 4096, buffers: 1024, favoured: None, huge_pages: false };
-    let ring =
-        Ring::new(RingConfig { entries: 1024, completion_entries: 65_536, slots: plan.clients, buffers })
+    let links =
+        Links::new(RingConfig { entries: 1024, completion_entries: 65_536, slots: plan.clients, buffers })
             .map_err(|error| {
                 format!("cannot set up I/O for {} clients ({error}): see `ulimit -Hn`", plan.clients)
             })?;
     let usage = || ProcessUsage::read(pid?).ok();
     let (before, began) = (usage(), Instant::now());
-    let (clients, plain) = (Vec::new(), Vec::new());
-    let mut crowd =
-        Crowd { plan, address, ring, clients, settled: 0, settled_at: began, first_fault: None, plain };
+    let clients = Vec::new();
+    let mut crowd = Crowd { plan, address, links, clients, settled: 0, settled_at: began, first_fault: None };
     let failed = |error| format!("{address}: {error}");
     crowd.gather(Duration::ZERO).map_err(failed)?;
     let (scheme, took) = (plan.trial.workload.transport.scheme(), crowd.settled_at - began);
@@ -131,16 +122,17 @@ impl Crowd<'_> {
             let at_once = if is_unproven { 1 } else { plan.at_once };
             let wanted = self.settled.saturating_add(at_once).min(plan.clients).min(opened + IN_A_ROW);
             (opened..wanted).try_for_each(|number| self.open(number))?;
-            self.ring.turn(if wanted > opened { Wait::Poll } else { Wait::Block(Some(SLEEP_MAX)) })?;
+            self.links.turn(if wanted > opened { Wait::Poll } else { Wait::Block(Some(SLEEP_MAX)) })?;
             for _ in 0..IN_A_ROW {
-                let Some(completion) = self.ring.next() else { break };
-                if let Some(slot) = self.complete(completion)?.filter(|_| plan.trickle.is_none()) {
-                    self.send(slot, usize::MAX)?;
+                let Some((index, event)) = self.links.next_event()? else { break };
+                self.note(index, event);
+                if plan.trickle.is_none() {
+                    self.send(index, usize::MAX)?;
                 }
             }
             if plan.trickle.is_some_and(|time| trickled_at.elapsed() >= time) {
                 trickled_at = Instant::now();
-                (0..opened).try_for_each(|number| self.send(Slot(number), 1))?;
+                (0..opened as usize).try_for_each(|index| self.send(index, 1))?;
             }
         }
     }
@@ -158,58 +150,24 @@ impl Crowd<'_> {
         self.plan.trial.workload.transport.greet(dialect, &mut said);
         dialect.subscribe(1, &format!("crowd.{number}"), None, &mut said);
         dialect.barrier(&mut said);
-        let (wire, packed, heard) =
-            (self.plan.trial.workload.transport.wire(dialect), Vec::new(), Vec::new());
-        let began = Instant::now();
-        self.clients.push(Client {
-            began,
-            admitted: None,
-            closed: None,
-            wire,
-            said,
-            packed,
-            heard,
-            busy: true,
-        });
-        self.ring.install(Slot(number), socket.into())?;
-        self.ring.connect(Slot(number), &self.address.into())?;
+        let wire = self.plan.trial.workload.transport.wire(dialect);
+        self.clients.push(Client { began: Instant::now(), admitted: None, closed: None, said });
+        self.links.connect(socket, &self.address.into(), wire)?;
         self.submit()
     }
 
-    /// Returns who may have something to send now.
-    fn complete(&mut self, completion: Completion) -> io::Result<Option<Slot>> {
-        let (slot, heard) = match completion {
-            Completion::Connected { error: Some(error), .. } => return Err(error),
-            Completion::Connected { slot, .. } | Completion::Sent { slot, .. } => {
-                if matches!(completion, Completion::Connected { .. }) {
-                    self.ring.receive(slot)?;
-                }
-                self.clients[slot.0 as usize].busy = false;
-                return Ok(Some(slot));
+    /// Records whether a client is in or out.
+    fn note(&mut self, index: usize, event: Event) {
+        let (workload, client) = (&self.plan.trial.workload, &mut self.clients[index]);
+        let heard = match event {
+            Event::Writable => return,
+            Event::Received => client.hear(workload.dialect, self.links.input(index)),
+            Event::Damaged(fault) => Err(fault),
+            Event::Closed if self.plan.trickle.is_none() && self.settled == 0 => {
+                Err(workload.transport.closed_unanswered())
             }
-            Completion::Received { slot, outcome: ReceiveOutcome::Data { mut buffer, armed } } => {
-                let received = self.ring.bytes_mut(&mut buffer);
-                let heard = self.clients[slot.0 as usize].hear(
-                    self.plan.trial.workload.dialect,
-                    received,
-                    &mut self.plain,
-                );
-                self.ring.recycle(buffer);
-                if !armed {
-                    self.ring.receive(slot)?;
-                }
-                (slot, heard)
-            }
-            Completion::Received { slot, outcome: ReceiveOutcome::BuffersExhausted } => {
-                return self.ring.receive(slot).map(|()| None);
-            }
-            Completion::Received { slot, .. } if self.plan.trickle.is_none() && self.settled == 0 => {
-                (slot, Err(self.plan.trial.workload.transport.closed_unanswered()))
-            }
-            Completion::Received { slot, .. } => (slot, Err("closed without an error message".to_owned())),
-            _ => return Ok(None),
+            Event::Closed => Err("closed without an error message".to_owned()),
         };
-        let client = &mut self.clients[slot.0 as usize];
         if heard != Ok(false) && client.admitted.or(client.closed).is_none() {
             (self.settled, self.settled_at) = (self.settled + 1, Instant::now());
         }
@@ -217,46 +175,35 @@ impl Crowd<'_> {
         client.admitted = client.admitted.or(after.filter(|_| heard == Ok(true)));
         client.closed = client.closed.or(after.filter(|_| heard.is_err()));
         self.first_fault = self.first_fault.take().or(heard.err());
-        Ok(Some(slot))
     }
 
-    fn send(&mut self, slot: Slot, bytes_max: usize) -> io::Result<()> {
-        let client = &mut self.clients[slot.0 as usize];
-        match &mut client.wire {
-            Some(wire) => wire.pack(&mut client.said, &mut client.packed),
-            None => client.packed.append(&mut client.said),
+    fn send(&mut self, index: usize, bytes_max: usize) -> io::Result<()> {
+        let client = &mut self.clients[index];
+        if client.closed.is_none() && self.links.send_part(index, &mut client.said, bytes_max)? {
+            self.submit()?;
         }
-        if client.busy || client.closed.is_some() || client.packed.is_empty() {
-            return Ok(());
-        }
-        client.busy = true;
-        let rest = client.packed.split_off(bytes_max.min(client.packed.len()));
-        self.ring.send(slot, vec![Chunk::Owned(std::mem::replace(&mut client.packed, rest))])?;
-        self.submit()
+        Ok(())
     }
 
     /// At once: no client waits for another, and a server on this core for no long call of the kernel.
     fn submit(&mut self) -> io::Result<()> {
-        self.ring.turn(Wait::Poll).map(drop)
+        self.links.turn(Wait::Poll).map(drop)
     }
 }
 
 impl Client {
     /// Returns whether the server says that it is in.
-    fn hear(&mut self, dialect: Dialect, received: &mut [u8], plain: &mut Vec<u8>) -> Result<bool, String> {
-        self.heard.extend_from_slice(match &mut self.wire {
-            Some(wire) => wire.unpack(received, plain).map(|()| &plain[..])?,
-            None => received,
-        });
+    fn hear(&mut self, dialect: Dialect, input: &mut Vec<u8>) -> Result<bool, String> {
         let mut is_in = false;
-        while let Some((incoming, length)) = dialect.parse(&self.heard)? {
+        while let Some((incoming, length)) = dialect.parse(input)? {
             match incoming {
                 Incoming::InForce => is_in = true,
                 Incoming::Ping => dialect.pong(&mut self.said),
                 Incoming::Refused(words) | Incoming::Closing(words) => return Err(words.to_owned()),
                 _ => {}
             }
-            self.heard = self.heard.split_off(length);
+            // An idle client keeps no buffer.
+            *input = input.split_off(length);
         }
         Ok(is_in)
     }

@@ -1,20 +1,19 @@
-//! One NATS connection on a ring: requests to the API, and loads that are driven through it.
+//! One NATS connection: requests to the API, and loads that are driven through it.
 
 use crate::dialect::Dialect;
-use crate::dialect::nats::{Delivery, operation};
+use crate::dialect::nats::Delivery;
 use crate::engine::Meter;
 use crate::interrupts;
-use crate::link::{Endpoint, Link, PATIENCE, Shard, refusal};
+use crate::link::{Connections, Endpoint, Listener, PATIENCE, Shard};
 use hdrhistogram::Histogram;
 use ringbolt_protocol::decimal;
-use ringbolt_protocol::nats::client::{ServerOp, encode};
-use ringbolt_ring::{BufferRingConfig, Completion, ReceiveOutcome, Ring, RingConfig, Slot, Wait};
+use ringbolt_protocol::nats::client::encode;
 use serde_json::Value;
-use std::error::Error;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-const SOCKET: Slot = Slot(0);
+/// The index of a client's only connection.
+const ONLY: usize = 0;
 const SLEEP_MAX: Duration = Duration::from_millis(5);
 
 /// Subscriptions of every connection: for answers of the API, to publishes, to acks, and to direct gets.
@@ -53,16 +52,19 @@ pub struct Client {
     pub session: Session,
     /// Never sleeps, but gives way: the kernel does part of a sync on whatever core it likes.
     pub spins: bool,
-    /// A signal is an error. Otherwise it only keeps [`Client::run`] from asking for more.
-    pub heeds_signals: bool,
-    pub closed: bool,
     /// The silence after which the server has failed.
     pub patience: Duration,
-    ring: Ring,
     epoch: Instant,
     /// When the server last answered, or owed nothing.
     pub heard_at: u64,
-    link: Link,
+    connections: Connections,
+}
+
+/// Passes the messages of one buffer to a load.
+struct Hearing<'h, L> {
+    load: &'h mut L,
+    session: &'h mut Session,
+    heard_at: &'h mut u64,
 }
 
 pub struct Timed {
@@ -137,11 +139,7 @@ impl Client {
     }
 
     pub fn connect_to_shard(node: &Endpoint, shard: Option<Shard>) -> Result<Client, String> {
-        let buffers =
-            BufferRingConfig { buffer_bytes: 32 << 10, buffers: 32, favoured: None, huge_pages: false };
-        let mut ring = Ring::new(RingConfig { entries: 8, completion_entries: 128, slots: 1, buffers })
-            .map_err(|error| format!("cannot create a ring: {error}"))?;
-        let link = Link::open(node, shard, &mut ring, SOCKET)?;
+        let connections = Connections::open(std::slice::from_ref(node), [(0, shard)].into_iter())?;
         static CLIENTS: AtomicU32 = AtomicU32::new(0);
         let inbox = format!("{}.inbox.{}", node.prefix, CLIENTS.fetch_add(1, Ordering::Relaxed));
         let (reply, meter, out) = (inbox.clone().into_bytes(), Meter::unpaced(), Vec::new());
@@ -152,13 +150,10 @@ impl Client {
         Ok(Client {
             session,
             spins: false,
-            heeds_signals: true,
-            closed: false,
             patience: PATIENCE,
-            ring,
             epoch: Instant::now(),
             heard_at: 0,
-            link,
+            connections,
         })
     }
 
@@ -166,7 +161,16 @@ impl Client {
     pub fn take_over(&mut self, other: Client) {
         let meter = std::mem::replace(&mut self.session.meter, Meter::unpaced());
         self.session = Session { meter, ..other.session };
-        (self.ring, self.link, self.closed) = (other.ring, other.link, false);
+        self.connections = other.connections;
+    }
+
+    /// From now on a signal is no error, and only keeps [`Client::run`] from asking for more.
+    pub fn ignore_signals(&mut self) {
+        self.connections.heed_signals(false);
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.connections.is_lost(ONLY)
     }
 
     /// Asks `$JS.API.<subject>`, while nothing else is under way.
@@ -232,16 +236,11 @@ impl Client {
 
     /// Sends what waits, and hands the load at most one buffer of what came: its window refills early.
     pub fn turn(&mut self, load: &mut impl Load) -> Result<(), String> {
-        if self.heeds_signals {
-            interrupts::check()?;
-        }
         let (before, quiet) = (self.session.now, self.session.out.is_empty());
-        let came = self.exchange().map_err(|error| error.to_string())?;
+        let came = self.exchange();
         let now = self.read_clock();
-        self.session.meter.turn(now, now - before, came || !quiet);
-        if self.closed {
-            return Err("the server closed the connection".to_owned());
-        }
+        self.session.meter.turn(now, now - before, came == Ok(true) || !quiet);
+        let came = came?;
         if load.settled() {
             self.heard_at = now;
         } else if !came && Duration::from_nanos(now - self.heard_at) > self.patience {
@@ -253,7 +252,8 @@ impl Client {
             self.heard_at = since;
             return Err(format!("a request got no response for {:?}", self.patience));
         }
-        if came { self.parse(load) } else { Ok(()) }
+        let mut hearing = Hearing { load, session: &mut self.session, heard_at: &mut self.heard_at };
+        if came { self.connections.parse(ONLY, &mut hearing) } else { Ok(()) }
     }
 
     pub fn read_clock(&mut self) -> u64 {
@@ -261,52 +261,27 @@ impl Client {
         self.session.now
     }
 
-    fn exchange(&mut self) -> Result<bool, Box<dyn Error>> {
-        self.link.send(&mut self.ring, &mut self.session.out)?;
+    /// Returns whether a buffer has come.
+    fn exchange(&mut self) -> Result<bool, String> {
+        self.connections.send(ONLY, &mut self.session.out)?;
         let spins = self.spins || self.session.meter.next_due().is_some();
-        if !self.ring.turn(if spins { Wait::Poll } else { Wait::Block(Some(SLEEP_MAX)) })? {
+        if !self.connections.exchange(if spins { Duration::ZERO } else { SLEEP_MAX })? {
             std::thread::yield_now();
         }
-        while let Some(completion) = self.ring.next() {
-            match completion {
-                Completion::Sent { chunks, .. } => self.link.sent(chunks),
-                Completion::Received { outcome: ReceiveOutcome::Data { buffer, armed }, .. } => {
-                    self.link.received(&mut self.ring, buffer)?;
-                    if !armed {
-                        self.ring.receive(SOCKET)?;
-                    }
-                    return Ok(true);
-                }
-                Completion::Received { outcome: ReceiveOutcome::BuffersExhausted, .. } => {
-                    self.ring.receive(SOCKET)?;
-                }
-                Completion::Received { .. } => self.closed = true,
-                _ => {}
-            }
-        }
-        Ok(false)
+        Ok(self.connections.receive()?.is_some())
     }
+}
 
-    fn parse(&mut self, load: &mut impl Load) -> Result<(), String> {
-        let mut rest = &self.link.input[..];
-        while let Some((op, length)) = operation(rest)? {
-            match op {
-                // Flow control, or a heartbeat.
-                ServerOp::Message(message) if message.status() == Some(100) => {
-                    message.reply.iter().for_each(|reply| self.session.send(reply, None, b""));
-                }
-                ServerOp::Message(message) => {
-                    self.heard_at = self.session.now;
-                    load.hear(&message.try_into()?, &mut self.session)?;
-                }
-                ServerOp::Ping => self.session.out.extend_from_slice(encode::PONG),
-                ServerOp::Error(text) => return Err(refusal(text)),
-                ServerOp::Info(_) | ServerOp::Pong | ServerOp::Ok => {}
-            }
-            rest = &rest[length..];
+impl<L: Load> Listener for Hearing<'_, L> {
+    #[inline]
+    fn hear(&mut self, _: usize, message: &Delivery<'_>, _: &mut Vec<u8>) -> Result<(), String> {
+        // Flow control, or a heartbeat.
+        if message.headers.starts_with(b"NATS/1.0 100") {
+            message.reply.iter().for_each(|reply| self.session.send(reply, None, b""));
+            return Ok(());
         }
-        self.link.input.drain(..self.link.input.len() - rest.len());
-        Ok(())
+        *self.heard_at = self.session.now;
+        self.load.hear(message, self.session)
     }
 }
 

@@ -145,8 +145,8 @@ fn live(
     client.press(&mut traffic, load / 4)?;
     server.kill();
     // What it said before it died counts.
-    while !client.closed {
-        client.turn(&mut traffic).or_else(|fault| if client.closed { Ok(()) } else { Err(fault) })?;
+    while !client.is_closed() {
+        client.turn(&mut traffic).or_else(|fault| if client.is_closed() { Ok(()) } else { Err(fault) })?;
     }
     for (writer, ledger) in traffic.publisher.writers.iter().zip(traffic.ledgers) {
         (ledger.promised, ledger.sent) = (writer.acknowledged, writer.sent());

@@ -40,12 +40,13 @@ pub fn survive<'s, L: Resume<'s>>(
         first_cause.get_or_insert(cause);
         before_outages.extend(load.acknowledged());
         let (since, now) = (client.heard_at, client.read_clock());
-        let has_node = !client.closed && answers(&nodes[node]);
+        let has_node = !client.is_closed() && nodes[node].within(QUESTION_TIME).answers();
         let lost = if has_node { "a stream's leader".to_owned() } else { nodes[node].address.to_string() };
         let outage = client.session.meter.lose(&lost, since, now);
         let resume = |node: &Endpoint| {
             let mut other = Client::connect(node)?;
-            (other.patience, other.heeds_signals) = (QUESTION_TIME, false);
+            other.patience = QUESTION_TIME;
+            other.ignore_signals();
             load.resume(&mut other).map(|gone| (other, gone))
         };
         match fail_over(nodes, node + usize::from(!has_node), resume) {
@@ -72,9 +73,4 @@ pub fn survive<'s, L: Resume<'s>>(
         _ => format!("{vanished} acknowledged messages were gone"),
     };
     Err(format!("the load broke off ({cause}), and {gone}"))
-}
-
-/// Whether the node takes a login, unlike one that has lost its power or its network.
-fn answers(node: &Endpoint) -> bool {
-    Client::connect(&node.within(QUESTION_TIME)).is_ok()
 }

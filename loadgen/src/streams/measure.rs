@@ -184,7 +184,8 @@ impl Run<'_, '_> {
         let (client, pacing) = (&mut self.client, self.workload.pacing);
         client.session.meter =
             self.stage.begin(|time| Meter::new(pacing, batch, 1, client.read_clock(), time));
-        (client.spins, client.heeds_signals) = (true, false);
+        client.spins = true;
+        client.ignore_signals();
         let result = work(client, self.workload.duration);
         client.spins = false;
         self.stage.end(&client.session.meter);

@@ -2,7 +2,6 @@
 //!
 //! The workers have the first connections, and the publishers the rest.
 
-use super::connections::{Connections, Listener};
 use super::ledger::Ledger;
 use super::plan::{Plan, Queue};
 use super::queue::Names;
@@ -11,7 +10,7 @@ use crate::dialect::nats::Delivery;
 use crate::engine::Meter;
 use crate::histogram::new_histogram;
 use crate::interrupts;
-use crate::link::PATIENCE;
+use crate::link::{Connections, Listener, PATIENCE};
 use crate::payload::{Pattern, Stamp};
 use crate::streams::{token, unexpected};
 use crate::workload::{Pacing, Workload};
@@ -239,7 +238,7 @@ impl<'p> Load<'p> {
             let wake = [next_due, next_done, Some(end).filter(|&end| end > now)];
             let sleep = wake.into_iter().flatten().min().unwrap_or(u64::MAX).saturating_sub(self.now());
             connections.turn(Duration::from_nanos(sleep), self)?;
-            if connections.is_drill {
+            if self.is_drill {
                 self.fail_over(connections)?;
             }
             now = self.now();

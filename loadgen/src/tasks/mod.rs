@@ -1,7 +1,6 @@
 //! `ringbolt-loadgen tasks`: jobs for workers on chosen shards and nodes, every job accounted for.
 
 mod agents;
-mod connections;
 mod ledger;
 mod load;
 mod plan;
@@ -15,11 +14,10 @@ pub(crate) use report::write;
 
 use crate::engine::{self, Leftovers, Meter, Outcome, Stage, Tenants};
 use crate::judge::judge_load;
-use crate::link::{Endpoint, await_cluster};
+use crate::link::{Connections, Endpoint, await_cluster};
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::workload::{Pacing, Workload};
-use connections::Connections;
 use load::{Figures, Load};
 use queue::{Names, Streams};
 use report::Report;
@@ -94,7 +92,7 @@ fn drive<'p>(
 ) -> Result<(Meter, (Report<'p>, Option<String>)), String> {
     let names = Names::new(plan, &workload.prefix, is_shared);
     let places = [plan.worker_places(), plan.places()].concat();
-    let opened = Connections::open(nodes, plan.shards, &places)?;
+    let opened = plan.connect(nodes, &places)?;
     await_cluster(nodes, "linked")?;
     let tenants = names.tenant.clone().map(Tenants::One);
     let mut leftovers = Leftovers::new(workload, address, is_shared, names.streams(plan), tenants);
@@ -120,9 +118,9 @@ fn drive<'p>(
     let earlier_jobs = load.published;
     load.figures = Figures::new(plan.workers.len());
     load.last_job = workload.count.map_or(u64::MAX, |jobs| earlier_jobs + jobs);
-    (load.meter, connections.heeds_signals) = (stage.begin(|time| load.meter(time)), false);
-    load.is_drill = Endpoint::differ(nodes);
-    connections.is_drill = load.is_drill;
+    load.meter = stage.begin(|time| load.meter(time));
+    connections.heed_signals(false);
+    load.is_drill = connections.begin_drill();
     let began = std::time::Instant::now();
     let worked = warmed.and_then(|()| work(&mut load, &mut connections, workload.duration));
     let silence = load.silence();

@@ -1,5 +1,6 @@
 //! What a run of `tasks` is to do, and where its connections go.
 
+use crate::link::{Connections, Endpoint, Shard};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -153,6 +154,12 @@ impl Plan {
     /// Every shard of every node. Each has a publisher.
     pub fn places(&self) -> Vec<Place> {
         (0..self.nodes).flat_map(|node| (0..self.shards).map(move |shard| Place { node, shard })).collect()
+    }
+
+    /// One connection to each of `places`, in that order.
+    pub(super) fn connect(&self, nodes: &[Endpoint], places: &[Place]) -> Result<Connections, String> {
+        let shard = |place: &Place| (place.node, Some(Shard { index: place.shard, count: self.shards }));
+        Connections::open(nodes, places.iter().map(shard))
     }
 
     pub fn worker_places(&self) -> Vec<Place> {

@@ -141,7 +141,7 @@ impl<'p> Streams<'p> {
         let (names, mut tries) = (self.names, self.nodes.iter().map(Client::connect));
         let first = tries.next().expect("a run has a node");
         let mut client = first.or_else(|error| tries.find_map(Result::ok).ok_or(error))?;
-        client.heeds_signals = false;
+        client.ignore_signals();
         if has_result_stream(self.plan) {
             await_messages(&mut client, &names.result_stream, jobs)?;
         }

@@ -5,9 +5,8 @@ use crate::dialect::nats::Delivery;
 use crate::engine::{Meter, Stage};
 use crate::host::ProcessUsage;
 use crate::interrupts;
-use crate::link::{Endpoint, PATIENCE, await_cluster};
+use crate::link::{Connections, Endpoint, Listener, PATIENCE, await_cluster};
 use crate::streams::{Client, token, unexpected};
-use crate::tasks::connections::{Connections, Listener};
 use crate::tasks::plan::Plan;
 use crate::tasks::queue::create_queue;
 use crate::workload::{Pacing, Workload};
@@ -150,7 +149,7 @@ impl Books {
 impl<'p, 's> Rig<'p, 's> {
     pub fn open(scene: &'p Scene<'p>, stage: &'p mut Stage<'s>) -> Result<Rig<'p, 's>, String> {
         let places = scene.plan.places().repeat(2);
-        let mut connections = Connections::open(scene.nodes, scene.plan.shards, &places)?;
+        let mut connections = scene.plan.connect(scene.nodes, &places)?;
         for index in 0..places.len() {
             let inbox = format!("{}.own.{index}.>", scene.workload.prefix);
             Dialect::Nats.subscribe(ANSWERS, &inbox, None, connections.out(index));
@@ -190,7 +189,8 @@ impl<'p, 's> Rig<'p, 's> {
         interrupts::check()?;
         let (pacing, books) = (self.scene.workload.pacing, &mut self.books);
         books.meter = self.stage.begin(|time| Meter::new(pacing, 1, 1, books.now(), time));
-        (self.is_measuring, self.connections.heeds_signals) = (true, false);
+        self.is_measuring = true;
+        self.connections.heed_signals(false);
         Ok(())
     }
 
@@ -205,7 +205,8 @@ impl<'p, 's> Rig<'p, 's> {
         self.stop_clock();
         let meter = std::mem::replace(&mut self.books.meter, Meter::unpaced());
         if std::mem::take(&mut self.is_measuring) {
-            (self.measured, self.connections.heeds_signals) = (Some(meter), true);
+            self.measured = Some(meter);
+            self.connections.heed_signals(true);
         }
     }
 
