@@ -8,6 +8,7 @@ mod launch;
 mod plan;
 mod process;
 mod program;
+mod watchdog;
 
 pub use launch::{Launch, Storage};
 pub use plan::{Reached, ServerPlan};

@@ -1,6 +1,7 @@
 //! A server that the generator has started: its process and its directories.
 
 use super::launch::{Launch, Listener, Prepared};
+use super::watchdog::Watchdog;
 use crate::host::{Link, Order};
 use crate::interrupts::{self, Guard};
 use crate::parse::parse_address;
@@ -46,6 +47,8 @@ enum Process {
 #[derive(Debug)]
 struct Local {
     child: Child,
+    /// Until the process has ended, after which another may get its id.
+    watchdog: Option<Watchdog>,
     _guard: Guard,
     _files: TempDir,
 }
@@ -149,12 +152,10 @@ impl Local {
             Vec::from_iter(store.into_iter().chain([&files]).map(|folder| folder.path().to_owned()));
         let _guard = interrupts::guard(move || {
             // Until it has ended it has its ports.
-            if kill_process(pid, Signal::KILL).is_ok() {
-                let _ = waitpid(Some(pid), WaitOptions::empty());
-            }
+            kill_and_collect(pid);
             folders.iter().for_each(|folder| drop(std::fs::remove_dir_all(folder)));
         });
-        Ok((Local { child, _guard, _files: files }, listener))
+        Ok((Local { watchdog: Watchdog::of(&child), child, _guard, _files: files }, listener))
     }
 
     fn await_ready(&mut self, listener: &Listener) -> Result<(Address, Option<SocketAddr>), String> {
@@ -181,6 +182,7 @@ impl Local {
         let started = Instant::now();
         while asked && started.elapsed() < STOP_TIME_MAX {
             if let Ok(Some(_)) = self.child.try_wait() {
+                self.watchdog = None;
                 return true;
             }
             std::thread::sleep(POLL_PAUSE);
@@ -192,12 +194,20 @@ impl Local {
     fn kill(&mut self) {
         // Already gone is as good.
         let _ = (self.child.kill(), self.child.wait());
+        self.watchdog = None;
     }
 }
 
 impl Drop for Local {
     fn drop(&mut self) {
         self.stop();
+    }
+}
+
+/// For a second signal, which ends the program without dropping anything.
+pub(super) fn kill_and_collect(child: Pid) {
+    if kill_process(child, Signal::KILL).is_ok() {
+        let _ = waitpid(Some(child), WaitOptions::empty());
     }
 }
 

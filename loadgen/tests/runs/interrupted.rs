@@ -10,7 +10,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command};
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 const INTERRUPTED: Option<i32> = Some(130);
@@ -202,4 +202,25 @@ fn a_trial_that_ended_just_before_the_signal_counts_and_the_search_is_still_inte
         let best = cut_short(before.map(|rate| trial(rate, true)), Ok(trial(2.0, holds))).expect("a run");
         assert_eq!((best.workload.rate_asked, best.interrupted), (Some(named), true), "{before:?} {holds}");
     }
+}
+
+#[test]
+fn a_server_ends_with_a_generator_that_is_killed() {
+    let mut running = Running::start(&["-d", "2m", "--warm-up", "0s", "-r", "100"]);
+    running.wait_until(has_measured);
+    let servers = running.servers();
+    running.signal(Signal::KILL);
+    // Nobody may collect an orphan, as in a container without an init process.
+    let has_ended = |pid: &String| {
+        !std::fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|text| !text.contains("\tZ ("))
+    };
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while !servers.iter().all(has_ended) && Instant::now() < deadline {
+        sleep(LOOK);
+    }
+    let survivors: Vec<&String> = servers.iter().filter(|pid| !has_ended(pid)).collect();
+    for pid in survivors.iter().filter_map(|pid| Pid::from_raw(pid.parse().ok()?)) {
+        let _ = kill_process(pid, Signal::KILL);
+    }
+    assert!(survivors.is_empty(), "{survivors:?} outlived the generator");
 }
