@@ -2,10 +2,10 @@
 //! handshakes, held an idle crowd, a byte at a time a slow-loris. It sleeps while it waits, so that it can
 //! share a core.
 
+use crate::client::{Event, Links};
 use crate::dialect::{Dialect, Incoming};
 use crate::host::ProcessUsage;
 use crate::interrupts;
-use crate::link::{Event, Links};
 use crate::trial::Trial;
 use crate::words::say;
 use ringbolt_ring::{Address, BufferRingConfig, RingConfig, Wait};

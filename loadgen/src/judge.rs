@@ -109,9 +109,6 @@ pub(crate) fn judge_load(
     if crate::interrupts::caught() && !run.interrupted {
         run.interrupt("interrupted before its last checks".to_owned());
     }
-    for reason in run.verdict.reasons.iter_mut().filter(|reason| reason.ends_with("deliveries were lost")) {
-        *reason += ": the run got no answer for them, although the server may have stored them";
-    }
     run
 }
 
@@ -149,7 +146,9 @@ fn verdict(
     let refusal = outcome.recorder.refusal.as_deref().unwrap_or(words);
     fail(counts.refused > 0, format!("the server refused {} operations: {refusal}", counts.refused));
     fail(counts.disconnects > 0, format!("{} connections were lost: {words}", counts.disconnects));
-    outcome.recorder.outages.iter().for_each(|outage| fail(true, outage.describe(rates.seconds)));
+    for outage in &outcome.recorder.outages {
+        fail(true, outage.describe(rates.seconds, outcome.counts_answers));
+    }
     fail(counts.delivered == 0, "nothing was delivered".to_owned());
     fail(counts.overflow > 0, format!("{} latencies exceed the histogram's range", counts.overflow));
     if let (Pacing::Open { rate, poisson }, None) = (workload.pacing, workload.count) {
@@ -240,7 +239,11 @@ fn warnings(total: &LatencySet, busy: f64) -> Vec<String> {
 /// What is missing that may not be.
 fn losses(workload: &Workload, outcome: &Outcome, counts: &Counts) -> Option<String> {
     if !workload.may_shed {
-        let words = format!("{} of {} deliveries were lost", counts.lost, counts.expected);
+        let what = match outcome.counts_answers {
+            true => "operations got no answer, although the server may have stored them",
+            false => "deliveries were lost",
+        };
+        let words = format!("{} of {} {what}", counts.lost, counts.expected);
         return (counts.lost > 0).then_some(words);
     }
     let lanes = lanes(workload, outcome);

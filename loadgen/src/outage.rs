@@ -29,14 +29,19 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// A sentence for the verdict of a run whose measured part took `run_seconds`.
-    pub fn describe(&self, run_seconds: f64) -> String {
+    /// A sentence for the verdict of a run whose measured part took `run_seconds`. A run that
+    /// `counts_answers` does not know that what it misses is lost.
+    pub fn describe(&self, run_seconds: f64, counts_answers: bool) -> String {
         let Outage { address, start_seconds, seconds, connections, lost } = self;
         let rest =
             if start_seconds + seconds + 1e-6 < run_seconds { "" } else { ", until the end of the run" };
+        let missing = match counts_answers {
+            true => format!("left {lost} operations unanswered"),
+            false => format!("lost {lost} deliveries"),
+        };
         format!(
             "outage of {address} at {start_seconds:.1} s: it lasted {seconds:.3} s{rest}, broke \
-             {connections} connections and lost {lost} deliveries"
+             {connections} connections and {missing}"
         )
     }
 }

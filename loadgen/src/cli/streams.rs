@@ -3,10 +3,10 @@
 use super::conclusion::measure_and_conclude;
 use super::shared::{Servers, SharedArgs, addresses};
 use super::transport::Protocol;
+use crate::client::Shard;
 use crate::cores;
 use crate::host::SyncTime;
 use crate::launcher::{Program, ServerPlan, Storage};
-use crate::link::Shard;
 use crate::parse::{parse_count, parse_time};
 use crate::streams::{self, Batching, Consumer, Crashes, Get, Kind, Plan, Site, capacity, scale};
 use crate::trial::{Job, Trial};

@@ -5,9 +5,9 @@
 //! that finish it.
 
 use super::probe::Probe;
+use crate::client::{DRILL_PATIENCE, PATIENCE, REFUSED};
 use crate::dialect::{Dialect, mqtt};
 use crate::interrupts::{self, Guard};
-use crate::link::{DRILL_PATIENCE, PATIENCE, REFUSED};
 use crate::transport::Transport;
 use crate::words::tell;
 use crate::workload::Workload;

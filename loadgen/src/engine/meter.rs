@@ -80,7 +80,7 @@ pub(crate) fn run_load<T: Send>(
         (outcome, driver.join())
     });
     let (mut meter, value) = result.map_err(|_| "the driver thread panicked")??;
-    let mut outcome = outcome?;
+    let mut outcome = Outcome { counts_answers: true, ..outcome? };
     outcome.recorder = Recorder::new(meter.recorder.window());
     outcome.recorder.merge(meter.settled());
     outcome.recorder.end_at(outcome.window.stop.min(meter.recorder.window().stop));

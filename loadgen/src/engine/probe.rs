@@ -1,7 +1,7 @@
 //! A blocking connection that examines a server before a run, and cleans up after it.
 
+use crate::client::REFUSED;
 use crate::dialect::{Dialect, Incoming, Outgoing, nats};
-use crate::link::REFUSED;
 use crate::transport::{Transport, Wire, cannot_connect, printable};
 use ringbolt_protocol::command::Priority;
 use ringbolt_protocol::nats::client::encode;

@@ -35,6 +35,8 @@ pub struct Outcome {
     pub interrupted: bool,
     /// What the load's own checks and its clean-up have found.
     pub faults: Vec<String>,
+    /// It counts answers to requests. The server may have stored a request whose answer is missing.
+    pub counts_answers: bool,
 }
 
 pub(super) fn window_of(warm_up: Duration, duration: Duration) -> Window {
@@ -109,6 +111,7 @@ pub(super) fn supervise(
     let (own_after, observed) = (own(), observer.end());
     reporter.end();
     Ok(Outcome {
+        counts_answers: false,
         recorder: Recorder::new(Window { start: 0, stop: 1, interval: 1 }),
         window: Window { stop: at, ..window },
         activity,

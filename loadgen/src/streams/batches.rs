@@ -1,8 +1,8 @@
 //! Atomic and fast batch publishing. Every acknowledgement is checked against what was sent.
 
-use super::client::{Client, Load, Session, unexpected};
 use super::plan::Batching;
 use super::store::{Resume, Store};
+use crate::client::{Client, Load, Session, unexpected};
 use crate::dialect::nats::Delivery;
 use ringbolt_protocol::decimal;
 use serde_json::Value;
@@ -54,9 +54,7 @@ impl<'s> BatchPublisher<'s> {
             self.is_ending = true;
             let reply = format!("{}.{}.3.$FI", self.inbox, self.acknowledged + 1);
             client.session.publish(&self.subject, Some(reply.as_bytes()), b"", b"");
-            while self.is_ending {
-                client.turn(&mut self)?;
-            }
+            client.wait_until(&mut self, |publisher| !publisher.is_ending)?;
         }
         self.store.expect_last(client, self.start + self.acknowledged)
     }
@@ -117,7 +115,7 @@ impl<'s> Resume<'s> for BatchPublisher<'s> {
 }
 
 impl Load for BatchPublisher<'_> {
-    fn ask(&mut self, session: &mut Session) {
+    fn ask(&mut self, session: &mut Session) -> Result<(), String> {
         while self.sent_at.len() < self.groups_max
             && let Some(due) = session.take_due(self.size)
         {
@@ -127,6 +125,7 @@ impl Load for BatchPublisher<'_> {
         if self.sent_at.len() >= self.groups_max {
             session.meter.hold(session.now);
         }
+        Ok(())
     }
 
     fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {

@@ -2,16 +2,15 @@
 //! and verifies every message.
 
 use super::cgroup::Cgroup;
-use super::client::Client;
 use super::consume::read_back;
 use super::get::Getter;
 use super::plan::Get;
 use super::publish::{Publisher, fill};
 use super::site::Site;
 use super::store::{Keys, Store};
+use crate::client::{Client, Endpoint};
 use crate::host::ProcessUsage;
 use crate::launcher::ServerProcess;
-use crate::link::Endpoint;
 use crate::words::say;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! Synchronous publishes during ringbolt's checkpoints and outside them, told apart by its metrics.
 
-use super::client::Client;
 use super::publish::Publisher;
+use crate::client::Client;
 use crate::histogram::{new_histogram, quantile};
 use crate::metrics::Metrics;
 use hdrhistogram::Histogram;

@@ -1,13 +1,12 @@
 //! Consumers and watchers: every message once, in order, as it was written.
 
-use super::client::{ACKED, Client, Load, STORED, Session, number, unexpected};
 use super::plan::Consumer;
 use super::publish::Publisher;
 use super::store::{Keys, Resume, Store};
+use crate::client::{ACKED, Client, DRILL_PATIENCE, Load, STORED, Session, number, unexpected};
 use crate::dialect::nats::Delivery;
 use crate::engine::Meter;
 use crate::interrupts;
-use crate::link::DRILL_PATIENCE;
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -190,10 +189,11 @@ impl<'s> Reader<'s> {
 }
 
 impl Load for Reader<'_> {
-    fn ask(&mut self, session: &mut Session) {
+    fn ask(&mut self, session: &mut Session) -> Result<(), String> {
         if let Some(puller) = &mut self.puller {
             puller.ask(session, (self.last + 1).saturating_sub(self.next));
         }
+        Ok(())
     }
 
     fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
@@ -260,12 +260,13 @@ impl<'s> Resume<'s> for Watch<'s> {
 }
 
 impl Load for Watch<'_> {
-    fn ask(&mut self, session: &mut Session) {
+    fn ask(&mut self, session: &mut Session) -> Result<(), String> {
         self.pull(session);
         // No value is overwritten before the watcher has it.
         self.publisher.last = self.reader.next - 1 + self.window;
-        self.publisher.ask(session);
+        self.publisher.ask(session)?;
         self.reader.last = self.publisher.writers[0].sent();
+        Ok(())
     }
 
     fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {

@@ -1,16 +1,15 @@
 //! Rounds of load, `kill -9` and restart on one store: what the server promised must hold afterwards.
 
 use super::checkpoints;
-use super::client::{ACKED, Client, Load, STORED, Session, token, unexpected};
 use super::consume::{Puller, numbers, read_back};
 use super::measure::stores;
 use super::plan::{Crashes, Plan};
 use super::publish::Publisher;
 use super::site::Site;
 use super::store::Store;
+use crate::client::{ACKED, Client, Endpoint, Load, PATIENCE, STORED, Session, token, unexpected};
 use crate::dialect::nats::Delivery;
 use crate::launcher::ServerProcess;
-use crate::link::{Endpoint, PATIENCE};
 use crate::words::say;
 use crate::workload::{Pacing, Workload};
 use serde_json::json;
@@ -145,8 +144,10 @@ fn live(
     client.press(&mut traffic, load / 4)?;
     server.kill();
     // What it said before it died counts.
-    while !client.is_closed() {
-        client.turn(&mut traffic).or_else(|fault| if client.is_closed() { Ok(()) } else { Err(fault) })?;
+    while client.open_node().is_some() {
+        client
+            .turn(&mut traffic)
+            .or_else(|fault| if client.open_node().is_none() { Ok(()) } else { Err(fault) })?;
     }
     for (writer, ledger) in traffic.publisher.writers.iter().zip(traffic.ledgers) {
         (ledger.promised, ledger.sent) = (writer.acknowledged, writer.sent());
@@ -245,9 +246,10 @@ impl Traffic<'_> {
 }
 
 impl Load for Traffic<'_> {
-    fn ask(&mut self, session: &mut Session) {
-        self.publisher.ask(session);
+    fn ask(&mut self, session: &mut Session) -> Result<(), String> {
+        self.publisher.ask(session)?;
         self.pullers.iter_mut().for_each(|puller| puller.ask(session, u64::MAX));
+        Ok(())
     }
 
     fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {

@@ -4,11 +4,10 @@
 //! which drops late answers, and asks each stream where it ends. That also shows the loss that matters most:
 //! a message that was acknowledged and is gone.
 
-use super::client::Client;
 use super::consume::read_one;
 use super::store::{Keys, Resume};
+use crate::client::{Client, DRILL_PATIENCE, Endpoint, REFUSED};
 use crate::interrupts;
-use crate::link::{DRILL_PATIENCE, Endpoint, REFUSED, fail_over};
 use std::time::Duration;
 
 /// A request to a lost leader gets no answer, and waiting for it would lengthen the outage.
@@ -26,12 +25,12 @@ pub fn survive<'s, L: Resume<'s>>(
     if !Endpoint::differ(nodes) {
         return work(client, load, time);
     }
-    let end = client.read_clock().saturating_add(time.as_nanos() as u64);
-    let (mut node, mut first_cause, mut vanished) = (0, None, 0);
+    let end = client.session.read_clock().saturating_add(time.as_nanos() as u64);
+    let (mut first_cause, mut vanished) = (None, 0);
     let mut before_outages = Vec::new();
     let patience = std::mem::replace(&mut client.patience, DRILL_PATIENCE);
     let ended = loop {
-        let left = Duration::from_nanos(end.saturating_sub(client.read_clock()));
+        let left = Duration::from_nanos(end.saturating_sub(client.session.read_clock()));
         let Err(cause) = work(client, load, left) else { break Ok(()) };
         // A refusal would come again.
         if cause.contains(REFUSED) {
@@ -39,25 +38,17 @@ pub fn survive<'s, L: Resume<'s>>(
         }
         first_cause.get_or_insert(cause);
         before_outages.extend(load.acknowledged());
-        let (since, now) = (client.heard_at, client.read_clock());
-        let has_node = !client.is_closed() && nodes[node].within(QUESTION_TIME).answers();
-        let lost = if has_node { "a stream's leader".to_owned() } else { nodes[node].address.to_string() };
-        let outage = client.session.meter.lose(&lost, since, now);
-        let resume = |node: &Endpoint| {
-            let mut other = Client::connect(node)?;
-            other.patience = QUESTION_TIME;
-            other.ignore_signals();
-            load.resume(&mut other).map(|gone| (other, gone))
+        let has_node = client.open_node().is_some_and(|node| node.within(QUESTION_TIME).answers());
+        let resume = |client: &mut Client| {
+            client.patience = QUESTION_TIME;
+            client.subscribe_inbox();
+            load.resume(client)
         };
-        match fail_over(nodes, node + usize::from(!has_node), resume) {
-            Ok((next, (other, gone))) => {
-                (node, vanished) = (next, vanished + gone);
-                client.take_over(other);
-            }
+        match client.move_on(0, client.heard_at(), has_node.then_some("a stream's leader"), resume) {
+            Ok(gone) => vanished += gone,
             Err(error) => break Err(error),
         }
-        let now = client.read_clock();
-        client.session.meter.recover(outage, now);
+        client.patience = DRILL_PATIENCE;
         if left.is_zero() || interrupts::caught() {
             break Ok(());
         }

@@ -1,8 +1,8 @@
 //! Direct gets from a bucket in which each key was written once, or from a plain stream by sequence.
 
-use super::client::{Client, GOT, Load, Session, number, token, unexpected};
 use super::plan::Get;
 use super::store::{Keys, Resume, Store};
+use crate::client::{Client, GOT, Load, Session, number, token, unexpected};
 use crate::dialect::nats::Delivery;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -86,7 +86,7 @@ impl Resume<'_> for Getter<'_> {
 }
 
 impl Load for Getter<'_> {
-    fn ask(&mut self, session: &mut Session) {
+    fn ask(&mut self, session: &mut Session) -> Result<(), String> {
         while let Some(&token) = self.free.last()
             && let Some(due) = session.take_due(self.count)
         {
@@ -112,6 +112,7 @@ impl Load for Getter<'_> {
         if self.free.is_empty() {
             session.meter.hold(session.now);
         }
+        Ok(())
     }
 
     fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {

@@ -2,17 +2,16 @@
 
 use super::batches::BatchPublisher;
 use super::checkpoints::Checkpoints;
-use super::client::{Client, Load};
 use super::consume::{Passes, Reader, Watch};
 use super::drill::survive;
 use super::get::Getter;
 use super::plan::{Consumer, Get, Kind, Plan};
 use super::publish::{Publisher, fill};
 use super::store::{Keys, Resume, Store};
+use crate::client::{Client, Endpoint, Load};
 use crate::engine::{self, Leftovers, Meter, Stage};
 use crate::interrupts;
 use crate::judge::judge_load;
-use crate::link::Endpoint;
 use crate::progress::Reporter;
 use crate::result::{Particulars, RunResult};
 use crate::workload::{Pacing, Workload};
@@ -34,7 +33,7 @@ pub(crate) fn measure(
 ) -> Result<RunResult, String> {
     let (nodes, stores) = (Endpoint::all(workload, address)?, stores(plan, workload));
     let load = |stage: &mut Stage<'_>| {
-        let mut client = Client::connect_to_shard(&nodes[0], plan.shard)?;
+        let mut client = Client::connect_to_shard(&nodes, plan.shard)?;
         let names = stores.iter().map(|store| store.name.clone()).collect();
         let mut leftovers = Leftovers::new(workload, address, is_shared, names, None);
         stores.iter().try_for_each(|store| store.create(&mut client))?;
@@ -169,7 +168,7 @@ impl Run<'_, '_> {
     /// Each request of the load has `batch` messages.
     fn steady<'s>(&mut self, load: &mut (impl Load + Resume<'s>), batch: u64) -> Result<(), String> {
         let (&Workload { pacing, warm_up, .. }, nodes) = (self.workload, self.nodes);
-        self.client.session.meter = Meter::new(pacing, batch, 0, self.client.read_clock(), warm_up);
+        self.client.session.meter = Meter::new(pacing, batch, 0, self.client.session.read_clock(), warm_up);
         self.client.run(load, warm_up)?;
         self.measured(batch, |client, time| survive(client, load, nodes, time, Client::run))
     }
@@ -183,9 +182,9 @@ impl Run<'_, '_> {
         interrupts::check()?;
         let (client, pacing) = (&mut self.client, self.workload.pacing);
         client.session.meter =
-            self.stage.begin(|time| Meter::new(pacing, batch, 1, client.read_clock(), time));
+            self.stage.begin(|time| Meter::new(pacing, batch, 1, client.session.read_clock(), time));
         client.spins = true;
-        client.ignore_signals();
+        client.heed_signals(false);
         let result = work(client, self.workload.duration);
         client.spins = false;
         self.stage.end(&client.session.meter);

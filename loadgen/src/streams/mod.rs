@@ -5,7 +5,6 @@ mod bound;
 pub mod capacity;
 mod cgroup;
 mod checkpoints;
-mod client;
 mod consume;
 mod crash;
 mod drill;
@@ -18,7 +17,6 @@ mod site;
 mod store;
 
 pub use bound::Bound;
-pub(crate) use client::{Client, token, unexpected};
 pub(crate) use crash::crash;
 pub(crate) use measure::measure;
 pub use plan::{Batching, Consumer, Crashes, Get, Kind, Plan};

@@ -1,6 +1,6 @@
 //! What a run over streams is to do.
 
-use crate::link::Shard;
+use crate::client::Shard;
 use std::time::Duration;
 
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! Publishing with a window: each message must be acknowledged in its turn, with its own sequence.
 
-use super::client::{Client, Load, STORED, Session, number, token, unexpected};
 use super::store::{Resume, Store};
+use crate::client::{Client, Load, STORED, Session, number, token, unexpected};
 use crate::dialect::nats::Delivery;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
@@ -115,7 +115,7 @@ impl<'s> Resume<'s> for Publisher<'s> {
 }
 
 impl Load for Publisher<'_> {
-    fn ask(&mut self, session: &mut Session) {
+    fn ask(&mut self, session: &mut Session) -> Result<(), String> {
         let count = self.writers.len();
         // The stores take turns, and one whose window is full is passed over.
         let mut passed = 0;
@@ -124,7 +124,7 @@ impl Load for Publisher<'_> {
             let messages = self.batch.min(self.last.saturating_sub(writer.sent()));
             passed += 1;
             if messages > 0 && writer.sent_at.len() as u64 + self.batch <= self.window {
-                let Some(due) = session.take_due(messages) else { return };
+                let Some(due) = session.take_due(messages) else { return Ok(()) };
                 passed = 0;
                 for sequence in writer.sent() + 1..=writer.sent() + messages {
                     self.subject.clear();
@@ -142,6 +142,7 @@ impl Load for Publisher<'_> {
             self.turn = (self.turn + 1) % count;
         }
         session.meter.hold(session.now);
+        Ok(())
     }
 
     fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {

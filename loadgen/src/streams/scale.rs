@@ -1,17 +1,16 @@
 //! `ringbolt-loadgen streams-scale`: what many keys, many consumers and many deletes cost.
 
 use super::bound::Bound;
-use super::client::Client;
 use super::consume::read_back;
 use super::get::Getter;
 use super::plan::Get;
 use super::publish::{Publisher, fill};
 use super::site::Site;
 use super::store::{Keys, Store};
+use crate::client::{Client, Endpoint};
 use crate::compare::median;
 use crate::host::ProcessUsage;
 use crate::launcher::ServerProcess;
-use crate::link::Endpoint;
 use crate::output::summary;
 use crate::words::say;
 use serde_json::json;

@@ -1,7 +1,7 @@
 //! A stream or bucket with one writer, so that each message follows from its sequence.
 
-use super::client::{Client, number};
 use super::plan::Batching;
+use crate::client::{Client, number};
 use crate::payload::{Pattern, Stamp};
 use ringbolt_protocol::decimal;
 use serde_json::{Value, json};

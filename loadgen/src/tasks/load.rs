@@ -5,21 +5,19 @@
 use super::ledger::Ledger;
 use super::plan::{Plan, Queue};
 use super::queue::Names;
+use crate::client::{Client, Load, PATIENCE, SILENT, Session, token, unexpected};
 use crate::dialect::Dialect;
 use crate::dialect::nats::Delivery;
 use crate::engine::Meter;
 use crate::histogram::new_histogram;
-use crate::interrupts;
-use crate::link::{Connections, Listener, PATIENCE};
 use crate::payload::{Pattern, Stamp};
-use crate::streams::{token, unexpected};
 use crate::workload::{Pacing, Workload};
 use hdrhistogram::Histogram;
 use ringbolt_protocol::nats::client::encode;
 use ringbolt_protocol::tasks::headers::{ID, TENANT};
 use ringbolt_protocol::{decimal, headers};
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Subscriptions: of a worker, and of a publisher.
 const JOBS: u32 = 1;
@@ -34,11 +32,10 @@ const RESULT_PREFIX: &[u8] = b"=";
 const MEMORY_PATIENCE: Duration = Duration::from_secs(5);
 const GIVE_UP_NANOS: u64 = 1_000_000_000;
 
-pub struct Load<'p> {
+pub struct Jobs<'p> {
     plan: &'p Plan,
     workload: &'p Workload,
     names: &'p Names,
-    pub meter: Meter,
     pub figures: Figures,
     /// These count from the start of the warm-up.
     pub published: u64,
@@ -66,8 +63,8 @@ pub struct Load<'p> {
     inboxes: Vec<String>,
     payload_bytes: usize,
     pattern: Pattern,
-    epoch: Instant,
-    active_at: u64,
+    /// When a closed loop stops publishing.
+    ends_at: u64,
     header_block: Vec<u8>,
     result_subject: Vec<u8>,
 }
@@ -103,14 +100,13 @@ impl Figures {
     }
 }
 
-impl<'p> Load<'p> {
-    pub fn new(plan: &'p Plan, workload: &'p Workload, names: &'p Names) -> Load<'p> {
+impl<'p> Jobs<'p> {
+    pub fn new(plan: &'p Plan, workload: &'p Workload, names: &'p Names) -> Jobs<'p> {
         let connections = plan.workers.len() + plan.places().len();
-        Load {
+        Jobs {
             plan,
             workload,
             names,
-            meter: Meter::unpaced(),
             figures: Figures::new(plan.workers.len()),
             published: 0,
             last_job: u64::MAX,
@@ -128,16 +124,16 @@ impl<'p> Load<'p> {
             inboxes: (0..connections).map(|index| format!("{}.own.{index}", workload.prefix)).collect(),
             pattern: Pattern::new(workload.payload.largest()),
             payload_bytes: workload.payload.largest(),
-            epoch: Instant::now(),
-            active_at: 0,
+            ends_at: 0,
             header_block: Vec::new(),
             result_subject: Vec::new(),
         }
     }
 
-    pub fn subscribe(&mut self, connections: &mut Connections) -> Result<(), String> {
-        (0..self.inboxes.len()).for_each(|index| self.subscribe_one(index, connections.out(index)));
-        connections.flush(self)
+    pub fn subscribe(&mut self, client: &mut Client) -> Result<(), String> {
+        (0..self.inboxes.len())
+            .for_each(|index| self.subscribe_one(index, client.session.select(index).out()));
+        client.flush(self)
     }
 
     fn subscribe_one(&self, index: usize, out: &mut Vec<u8>) {
@@ -160,94 +156,38 @@ impl<'p> Load<'p> {
         }
     }
 
-    /// Moves the connections of a lost node. A worker that moves drops its jobs, like one that has crashed.
-    fn fail_over(&mut self, connections: &mut Connections) -> Result<(), String> {
-        let now = self.now();
-        let lose = |(index, node, away): (usize, String, Duration)| {
-            (index, self.meter.lose(&node, now.saturating_sub(away.as_nanos() as u64), now))
-        };
-        for (index, outage) in Vec::from_iter(connections.lost().into_iter().map(lose)) {
-            connections.move_on(index)?;
-            self.subscribe_one(index, connections.out(index));
-            if let Some(jobs) = self.held.get_mut(index) {
-                jobs.clear();
-                (0..self.plan.prefetch).for_each(|_| self.pull(index, connections.out(index)));
-            }
-            self.active_at = self.now();
-            self.meter.recover(outage, self.active_at);
-            (self.gives_up_at, self.finished) = (Some(now), 0);
-        }
-        if self.gives_up_at.is_some_and(|at| at <= now) {
-            // The next jobs may be lost too, until the cluster has its leaders again.
-            self.gives_up_at = (self.finished == 0).then_some(now + GIVE_UP_NANOS);
-            (self.awaited_from, self.finished) = (self.published, 0);
-        }
-        Ok(())
-    }
-
     /// Sends the first requests to a pull consumer. Its node must know the workers' inboxes by now.
-    pub fn begin_pulling(&mut self, connections: &mut Connections) -> Result<(), String> {
+    pub fn begin_pulling(&mut self, client: &mut Client) -> Result<(), String> {
         for worker in 0..self.held.len() {
-            (0..self.plan.prefetch).for_each(|_| self.pull(worker, connections.out(worker)));
+            (0..self.plan.prefetch).for_each(|_| self.pull(worker, client.session.select(worker).out()));
         }
-        connections.flush(self)
+        client.flush(self)
     }
 
     /// The meter of a phase that begins now.
-    pub fn meter(&self, time: Duration) -> Meter {
-        Meter::new(self.workload.pacing, 1, self.plan.seed, self.now(), time)
+    pub fn meter(&self, client: &mut Client, time: Duration) -> Meter {
+        Meter::new(self.workload.pacing, 1, self.plan.seed, client.session.read_clock(), time)
     }
 
     /// Publishes for so long or until a signal comes, then waits until all jobs are finished or nothing
     /// happens any more.
-    pub fn run(&mut self, connections: &mut Connections, time: Duration) -> Result<(), String> {
-        let began = self.now();
-        let mut end = began.saturating_add(time.as_nanos() as u64);
-        let patience = if self.plan.is_stored() { PATIENCE } else { MEMORY_PATIENCE };
-        let mut now = began;
-        self.active_at = began;
-        loop {
-            let next_done = self.finish_work(now, connections);
-            if interrupts::caught() {
-                (end, self.last_job) = (end.min(now), self.published);
-            }
-            let last = match self.workload.pacing {
-                Pacing::Closed { .. } if now >= end => 0,
-                Pacing::Closed { window } => {
-                    self.last_job.min(self.awaited_from + self.finished + u64::from(window))
-                }
-                Pacing::Open { .. } => self.last_job,
-            };
-            while self.published < last
-                && let Some(due) = self.meter.take_due(now, 1)
-            {
-                self.publish(due, connections)?;
-            }
-            self.meter.show_progress(now);
-            let is_settled = next_done.is_none() && self.shortfall().is_none();
-            if is_settled && (now >= end || self.published == self.last_job) {
-                return connections.flush(self);
-            }
-            if is_settled || next_done.is_some() {
-                self.active_at = now;
-            } else if Duration::from_nanos(now.saturating_sub(self.active_at)) > patience {
+    pub fn run(&mut self, client: &mut Client, time: Duration) -> Result<(), String> {
+        client.patience = if self.plan.is_stored() { PATIENCE } else { MEMORY_PATIENCE };
+        self.ends_at = client.session.read_clock().saturating_add(time.as_nanos() as u64);
+        match client.run(self, time) {
+            Ok(()) => client.flush(self),
+            Err(error) if error.starts_with(SILENT) => {
                 self.lost = self.published - self.delivered.distinct;
-                return Ok(());
+                Ok(())
             }
-            let next_due = self.meter.next_due().filter(|_| self.published < self.last_job);
-            let wake = [next_due, next_done, Some(end).filter(|&end| end > now)];
-            let sleep = wake.into_iter().flatten().min().unwrap_or(u64::MAX).saturating_sub(self.now());
-            connections.turn(Duration::from_nanos(sleep), self)?;
-            if self.is_drill {
-                self.fail_over(connections)?;
-            }
-            now = self.now();
+            Err(error) => Err(error),
         }
     }
 
     /// How long the load has waited in vain at its end.
-    pub fn silence(&self) -> Duration {
-        Duration::from_nanos(if self.shortfall().is_some() { self.now() - self.active_at } else { 0 })
+    pub fn silence(&self, client: &mut Client) -> Duration {
+        let nanos = client.session.read_clock() - client.heard_at();
+        Duration::from_nanos(if self.shortfall().is_some() { nanos } else { 0 })
     }
 
     /// The first stage that not all jobs have reached, and how many have not.
@@ -261,23 +201,19 @@ impl<'p> Load<'p> {
         short.map(|(_, stage, count)| (stage, self.published - count))
     }
 
-    fn now(&self) -> u64 {
-        self.epoch.elapsed().as_nanos() as u64
-    }
-
     fn finish(&mut self, job: Stamp) {
         self.finished += u64::from(u64::from(job.sequence) >= self.awaited_from);
     }
 
     /// The publishers take turns.
-    fn publish(&mut self, due: u64, connections: &mut Connections) -> Result<(), String> {
+    fn publish(&mut self, due: u64, session: &mut Session) -> Result<(), String> {
         let sequence = u32::try_from(self.published).map_err(|_| "a run has at most 2^32 jobs")?;
         let publisher = sequence as usize % (self.inboxes.len() - self.held.len());
         let index = self.held.len() + publisher;
         if self.plan.has_results {
             self.address_result(publisher, sequence);
         }
-        let (out, bytes) = (connections.out(index), self.payload_bytes);
+        let (out, bytes) = (session.select(index).out(), self.payload_bytes);
         let reply = match self.plan.queue {
             Queue::Memory => None,
             Queue::Durable | Queue::Pull => Some(self.inboxes[index].as_bytes()),
@@ -325,24 +261,29 @@ impl<'p> Load<'p> {
         (payload.len() == self.payload_bytes && u64::from(stamp.sequence) < self.published).then_some(stamp)
     }
 
-    fn take_job(&mut self, worker: usize, message: &Delivery<'_>, out: &mut Vec<u8>) -> Result<(), String> {
+    fn take_job(
+        &mut self,
+        worker: usize,
+        message: &Delivery<'_>,
+        session: &mut Session,
+    ) -> Result<(), String> {
         let (Some(stamp), Some(ack_subject)) = (self.read(message.payload), message.reply) else {
             return Err(unexpected("a job with a reply subject", message));
         };
-        let (now, prefetch) = (self.active_at, self.plan.prefetch);
+        let (now, prefetch) = (session.now, self.plan.prefetch);
         if self.held[worker].len() >= prefetch as usize {
             return Err(format!("worker {worker} was given more than {prefetch} unacknowledged jobs"));
         }
         let is_first_delivery = self.delivered.enter(stamp.sequence);
         if self.held[worker].is_empty() && is_first_delivery {
-            self.start_job(stamp.intended, now);
+            self.start_job(stamp.intended, session);
         }
         if prefetch == 1 && stamp.intended < self.answered_at[worker] {
             self.figures.trip.saturating_record(now.saturating_sub(self.answered_at[worker]));
         }
         if self.plan.workers[worker].is_zero() {
             self.answered_at[worker] = now;
-            self.answer(worker, stamp, is_first_delivery, ack_subject, out);
+            self.answer(worker, stamp, is_first_delivery, ack_subject, session.out());
         } else {
             let ack_subject = ack_subject.to_vec();
             self.held[worker].push_back(Job { stamp, is_first_delivery, ack_subject, started_at: now });
@@ -351,28 +292,28 @@ impl<'p> Load<'p> {
     }
 
     /// A run without results measures the time until a job starts.
-    fn start_job(&mut self, due: u64, now: u64) {
-        self.figures.waiting.saturating_record(now.saturating_sub(due));
+    fn start_job(&mut self, due: u64, session: &mut Session) {
+        self.figures.waiting.saturating_record(session.now.saturating_sub(due));
         if !self.plan.has_results {
-            self.meter.answered(Some(due), now, 1, self.payload_bytes);
+            session.record(due, 1, self.payload_bytes);
         }
     }
 
     /// Answers the jobs that are done and starts the next. Returns when another will be done.
-    fn finish_work(&mut self, now: u64, connections: &mut Connections) -> Option<u64> {
-        let mut next_done = None;
+    fn finish_work(&mut self, session: &mut Session) -> Option<u64> {
+        let (now, mut next_done) = (session.now, None);
         for (worker, work) in self.plan.workers.iter().enumerate() {
             let done_at = |job: &Job| job.started_at + work.as_nanos() as u64;
             let is_done = self.held[worker].front().is_some_and(|job| done_at(job) <= now);
             if is_done && let Some(job) = self.held[worker].pop_front() {
                 self.figures.workers[worker].busy_nanos += now - job.started_at;
                 self.answered_at[worker] = now;
-                let out = connections.out(worker);
+                let out = session.select(worker).out();
                 self.answer(worker, job.stamp, job.is_first_delivery, &job.ack_subject, out);
                 if let Some(next) = self.held[worker].front_mut() {
                     next.started_at = now;
                     if let Some(due) = next.is_first_delivery.then_some(next.stamp.intended) {
-                        self.start_job(due, now);
+                        self.start_job(due, session);
                     }
                 }
             }
@@ -411,25 +352,43 @@ impl<'p> Load<'p> {
         }
     }
 
-    fn take_result(&mut self, message: &Delivery<'_>) -> Result<(), String> {
+    fn take_result(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
         let stamp = message.payload.strip_prefix(RESULT_PREFIX).and_then(|payload| self.read(payload));
         let stamp = stamp
             .filter(|stamp| token(message.subject) == Some(stamp.sequence.into()))
             .ok_or_else(|| unexpected("the result of the job that the subject names", message))?;
         if self.results.enter(stamp.sequence) {
-            self.meter.answered(Some(stamp.intended), self.active_at, 1, self.payload_bytes);
+            session.record(stamp.intended, 1, self.payload_bytes);
             self.finish(stamp);
         }
         Ok(())
     }
 }
 
-impl Listener for Load<'_> {
-    fn hear(&mut self, index: usize, message: &Delivery<'_>, out: &mut Vec<u8>) -> Result<(), String> {
-        self.active_at = self.now();
+impl Load for Jobs<'_> {
+    fn ask(&mut self, session: &mut Session) -> Result<(), String> {
+        let last = match self.workload.pacing {
+            Pacing::Closed { .. } if session.now >= self.ends_at => 0,
+            Pacing::Closed { window } => {
+                self.last_job.min(self.awaited_from + self.finished + u64::from(window))
+            }
+            Pacing::Open { .. } => self.last_job,
+        };
+        while self.published < last
+            && let Some(due) = session.take_due(1)
+        {
+            self.publish(due, session)?;
+        }
+        Ok(())
+    }
+
+    fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+        // A worker's times are short beside that for a whole buffer.
+        session.read_clock();
+        let index = session.selected();
         let heard = match message.subscription {
-            JOBS if index < self.held.len() => self.take_job(index, message, out),
-            RESULTS => self.take_result(message),
+            JOBS if index < self.held.len() => self.take_job(index, message, session),
+            RESULTS => self.take_result(message, session),
             STORED if message.payload.starts_with(br#"{"stream":"#) && !is_error(message.payload) => {
                 self.confirmed += 1;
                 Ok(())
@@ -443,10 +402,39 @@ impl Listener for Load<'_> {
         match heard {
             Err(fault) if self.is_drill => {
                 self.first_wrong_answer = self.first_wrong_answer.take().or(Some(fault));
-                self.gives_up_at.get_or_insert(self.active_at + GIVE_UP_NANOS);
+                self.gives_up_at.get_or_insert(session.now + GIVE_UP_NANOS);
             }
             heard => heard?,
         }
+        Ok(())
+    }
+
+    fn settled(&self) -> bool {
+        self.shortfall().is_none() && self.held.iter().all(VecDeque::is_empty)
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.published == self.last_job
+    }
+
+    fn tend(&mut self, session: &mut Session) -> Result<Option<u64>, String> {
+        if self.gives_up_at.is_some_and(|at| at <= session.now) {
+            // The next jobs may be lost too, until the cluster has its leaders again.
+            self.gives_up_at = (self.finished == 0).then_some(session.now + GIVE_UP_NANOS);
+            (self.awaited_from, self.finished) = (self.published, 0);
+        }
+        Ok(self.finish_work(session))
+    }
+
+    /// A worker that moves drops its jobs, like one that has crashed.
+    fn rejoin(&mut self, session: &mut Session) -> Result<(), String> {
+        let index = session.selected();
+        self.subscribe_one(index, session.out());
+        if let Some(jobs) = self.held.get_mut(index) {
+            jobs.clear();
+            (0..self.plan.prefetch).for_each(|_| self.pull(index, session.out()));
+        }
+        (self.gives_up_at, self.finished) = (Some(session.now), 0);
         Ok(())
     }
 }

@@ -7,18 +7,18 @@ mod plan;
 mod queue;
 mod report;
 
-pub use crate::link::shard_of;
+pub use crate::client::shard_of;
 pub(crate) use agents::SUSPENDING_MAX;
 pub use plan::{AgentLoad, Kind, Mix, Plan, Queue};
 pub(crate) use report::write;
 
+use crate::client::{Client, Endpoint, await_cluster};
 use crate::engine::{self, Leftovers, Meter, Outcome, Stage, Tenants};
 use crate::judge::judge_load;
-use crate::link::{Connections, Endpoint, await_cluster};
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::workload::{Pacing, Workload};
-use load::{Figures, Load};
+use load::{Figures, Jobs};
 use queue::{Names, Streams};
 use report::Report;
 use ringbolt_ring::Address;
@@ -97,43 +97,44 @@ fn drive<'p>(
     let tenants = names.tenant.clone().map(Tenants::One);
     let mut leftovers = Leftovers::new(workload, address, is_shared, names.streams(plan), tenants);
     // Declared after that, so that no worker is left when the queue is removed.
-    let mut connections = opened;
+    let mut client = opened;
     let streams = plan.is_stored().then(|| Streams::create(plan, &names, nodes, is_shared)).transpose()?;
-    let mut load = Load::new(plan, workload, &names);
-    load.subscribe(&mut connections).map_err(|error| format!("cannot subscribe: {error}"))?;
+    let mut load = Jobs::new(plan, workload, &names);
+    load.subscribe(&mut client).map_err(|error| format!("cannot subscribe: {error}"))?;
     await_cluster(nodes, "subscribed")?;
-    load.begin_pulling(&mut connections)?;
+    load.begin_pulling(&mut client)?;
 
     // From a moment when nothing is under way to the next.
-    let work = |load: &mut Load<'_>, connections: &mut Connections, time: Duration| {
-        load.run(connections, time)?;
+    let work = |load: &mut Jobs<'_>, client: &mut Client, time: Duration| {
+        load.run(client, time)?;
         let published = load.published;
         load.shortfall().map_or(Ok(()), |(stage, count)| Err(format!("{count} of {published} jobs {stage}")))
     };
     let settle = |jobs: u64| streams.as_ref().map_or(Ok(()), |streams| streams.await_settled(jobs));
-    load.meter = load.meter(workload.warm_up);
-    let warmed = work(&mut load, &mut connections, workload.warm_up).and_then(|()| settle(load.published));
+    client.session.meter = load.meter(&mut client, workload.warm_up);
+    let warmed = work(&mut load, &mut client, workload.warm_up).and_then(|()| settle(load.published));
     leftovers.has_unanswered_tasks = plan.queue == Queue::Tasks && load.shortfall().is_some();
     crate::interrupts::check().map_err(|_| "interrupted before anything was measured")?;
     let earlier_jobs = load.published;
     load.figures = Figures::new(plan.workers.len());
     load.last_job = workload.count.map_or(u64::MAX, |jobs| earlier_jobs + jobs);
-    load.meter = stage.begin(|time| load.meter(time));
-    connections.heed_signals(false);
-    load.is_drill = connections.begin_drill();
+    client.session.meter = stage.begin(|time| load.meter(&mut client, time));
+    client.heed_signals(false);
+    load.is_drill = client.begin_drill();
     let began = std::time::Instant::now();
-    let worked = warmed.and_then(|()| work(&mut load, &mut connections, workload.duration));
-    let silence = load.silence();
+    let worked = warmed.and_then(|()| work(&mut load, &mut client, workload.duration));
+    let silence = load.silence(&mut client);
     let seconds = began.elapsed().saturating_sub(silence).as_secs_f64().max(1e-6);
     let is_closed = matches!(workload.pacing, Pacing::Closed { .. });
-    stage.end_before(&load.meter, if is_closed { silence } else { Duration::ZERO });
+    stage.end_before(&client.session.meter, if is_closed { silence } else { Duration::ZERO });
     let outcome = match (worked, load.first_wrong_answer.take()) {
         (Err(fault), Some(answer)) => Err(format!("{fault}; {answer}")),
         (Err(fault), None) | (Ok(()), Some(fault)) => Err(fault),
         (Ok(()), None) => settle(load.published),
     };
 
-    drop(connections);
+    let meter = std::mem::replace(&mut client.session.meter, Meter::unpaced());
+    drop(client);
     leftovers.has_unanswered_tasks = plan.queue == Queue::Tasks && load.shortfall().is_some();
 
     let (jobs, repeated) = (load.published - earlier_jobs, load.delivered.repeated);
@@ -155,5 +156,5 @@ fn drive<'p>(
         },
         figures: load.figures,
     };
-    Ok((load.meter, (report, leftovers.remove())))
+    Ok((meter, (report, leftovers.remove())))
 }

@@ -1,6 +1,6 @@
 //! What a run of `tasks` is to do, and where its connections go.
 
-use crate::link::{Connections, Endpoint, Shard};
+use crate::client::{Client, Endpoint, Shard};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -157,9 +157,9 @@ impl Plan {
     }
 
     /// One connection to each of `places`, in that order.
-    pub(super) fn connect(&self, nodes: &[Endpoint], places: &[Place]) -> Result<Connections, String> {
+    pub(super) fn connect(&self, nodes: &[Endpoint], places: &[Place]) -> Result<Client, String> {
         let shard = |place: &Place| (place.node, Some(Shard { index: place.shard, count: self.shards }));
-        Connections::open(nodes, places.iter().map(shard))
+        Client::open(nodes, &Vec::from_iter(places.iter().map(shard)))
     }
 
     pub fn worker_places(&self) -> Vec<Place> {

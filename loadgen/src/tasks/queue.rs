@@ -1,9 +1,8 @@
 //! The names of a run's queue, and the streams behind it.
 
 use super::plan::{Plan, Queue};
+use crate::client::{Client, Endpoint, PATIENCE, REFUSED};
 use crate::interrupts;
-use crate::link::{Endpoint, PATIENCE, REFUSED};
-use crate::streams::Client;
 use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::subjects::{
     EVENT_PATTERN, OUTPUT_PATTERN, OUTPUT_STREAM, RECORD_PATTERN, STREAM, job_subject,
@@ -141,7 +140,7 @@ impl<'p> Streams<'p> {
         let (names, mut tries) = (self.names, self.nodes.iter().map(Client::connect));
         let first = tries.next().expect("a run has a node");
         let mut client = first.or_else(|error| tries.find_map(Result::ok).ok_or(error))?;
-        client.ignore_signals();
+        client.heed_signals(false);
         if has_result_stream(self.plan) {
             await_messages(&mut client, &names.result_stream, jobs)?;
         }

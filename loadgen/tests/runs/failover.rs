@@ -5,7 +5,10 @@ use crate::support::{Running, Secrets, await_true, words};
 use ringbolt_loadgen::outage::Outage;
 use ringbolt_loadgen::result::RunResult;
 use ringbolt_testkit::Server;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
 struct Cluster {
@@ -138,7 +141,7 @@ fn a_login_that_is_refused_in_an_outage_is_not_repeated() {
     let users = std::fs::read_to_string(&file).expect("it was written");
     std::fs::write(&file, users.replace("change-me", "changed")).expect("writes");
     let flags = format!("--native {} --log-file {log}", cluster.nodes[0].native);
-    await_true("free port", || std::net::TcpStream::connect(&cluster.nodes[0].native).is_err());
+    await_true("free port", || TcpStream::connect(&cluster.nodes[0].native).is_err());
     let _other = Server::start(&words(&format!("{flags} {}", cluster.secrets.server_flags())));
     let failures =
         || std::fs::read_to_string(&log).unwrap_or_default().matches("authentication error").count();
@@ -221,6 +224,55 @@ fn readers_and_batch_publishers_go_on_without_their_node() {
         );
         assert!(!streams(&cluster.nodes[2]).contains("rb-"), "{}", finished.stderr);
     }
+}
+
+/// A port in front of a server. Once `is_armed` is set, it holds back one acknowledgement for `silence` and
+/// then answers with an error instead, like a node whose leader has stalled and lost its office.
+fn stalling_proxy(server: &str, is_armed: Arc<AtomicBool>, silence: Duration) -> String {
+    const REFUSAL: &str = r#"{"error":{"code":503,"err_code":10008,"description":"the leader has changed"}}"#;
+    let (listener, server) = (TcpListener::bind("127.0.0.1:0").expect("a port"), server.to_owned());
+    let address = listener.local_addr().expect("its address").to_string();
+    let relay = move |mut client: TcpStream| {
+        let upstream = TcpStream::connect(&server).expect("the server runs");
+        let [mut from, mut to] = [&client, &upstream].map(|end| end.try_clone().expect("a descriptor"));
+        std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+        let is_armed = Arc::clone(&is_armed);
+        std::thread::spawn(move || -> std::io::Result<()> {
+            let mut lines = BufReader::new(upstream).lines();
+            while let Some(mut line) = lines.next().transpose()? {
+                if line.starts_with("MSG ") {
+                    let mut payload = lines.next().transpose()?.unwrap_or_default();
+                    if payload.starts_with("{\"stream\":") && is_armed.swap(false, Ordering::Relaxed) {
+                        std::thread::sleep(silence);
+                        payload = REFUSAL.to_owned();
+                    }
+                    let (head, _length) = line.rsplit_once(' ').expect("it has a length");
+                    line = format!("{head} {}\r\n{payload}", payload.len());
+                }
+                client.write_all(format!("{line}\r\n").as_bytes())?;
+            }
+            Ok(())
+        });
+    };
+    std::thread::spawn(move || listener.incoming().flatten().for_each(relay));
+    address
+}
+
+#[test]
+fn an_outage_that_ends_in_an_error_begins_at_the_last_acknowledgement() {
+    let (server, is_armed) = (Server::start(&[]), Arc::new(AtomicBool::new(false)));
+    let silence = Duration::from_millis(1400);
+    let proxy = stalling_proxy(&server.nats, Arc::clone(&is_armed), silence);
+    let mut running =
+        Running::start(&format!("streams stream-publish --address {proxy},{} -d 1m", server.nats));
+    running.await_load();
+    is_armed.store(true, Ordering::Relaxed);
+    await_true("stall", || !is_armed.load(Ordering::Relaxed));
+    let run = resume(running);
+    assert!(run.outages[0].seconds >= silence.as_secs_f64(), "{:?}", run.outages);
+    let reasons = run.verdict.reasons.join("\n");
+    assert!(reasons.contains("the leader has changed") && !reasons.contains('{'), "{reasons}");
+    assert!(reasons.contains("1 of") && !reasons.contains("were lost"), "{reasons}");
 }
 
 /// The other requests of an open loop are answered meanwhile.

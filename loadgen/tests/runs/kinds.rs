@@ -180,7 +180,8 @@ fn a_lost_message_is_named_in_every_kind_and_nothing_is_left() {
             scope.spawn(move || {
                 let (run, finished) = saved(&line);
                 assert!(finished.code == Some(1) && run.counts.lost > 0, "{}", finished.stdout);
-                assert!(finished.stdout.contains("were lost"), "{}", finished.stdout);
+                let words = if kind == KINDS[0] { "were lost" } else { "got no answer" };
+                assert!(finished.stdout.contains(words), "{}", finished.stdout);
             });
         }
     });
@@ -217,7 +218,7 @@ fn a_run_that_fills_the_server_removes_its_stream() {
     let server = Server::start(&["--streams-file-bytes-max", "2MiB"]);
     let line = format!("streams stream-publish --address {} --payload 65536 -d 1m --warm-up 0s", server.nats);
     let Finished { code, stdout, stderr } = loadgen(&words(&line));
-    assert!(code == Some(1) && stdout.contains("err_code"), "{stdout}{stderr}");
+    assert!(code == Some(1) && stdout.contains("error 10023: insufficient resources"), "{stdout}{stderr}");
     assert_eq!(streams(&server), []);
 }
 
@@ -369,7 +370,8 @@ fn a_fleet_and_a_sweep_run_streams_and_tasks_and_leave_nothing() {
         let flags = format!("--workload {kind} --address {} -d 1200ms --warm-up 0s", server.nats);
         for command in ["fleet --processes 2 -- --rate 200", "sweep --from 1k --to 1100 --steps 2"] {
             let Finished { code, stdout, stderr } = loadgen(&words(&format!("{command} {flags}")));
-            assert!(matches!(code, Some(0 | 1)) && !stdout.contains("were lost"), "{stdout}{stderr}");
+            let is_whole = !stdout.contains("were lost") && !stdout.contains("got no answer");
+            assert!(matches!(code, Some(0 | 1)) && is_whole, "{stdout}{stderr}");
         }
     }
     assert_nothing_is_left(&server);

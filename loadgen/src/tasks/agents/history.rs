@@ -1,9 +1,9 @@
 //! The servers' memory and disk over the time of a run, and whether they have levelled.
 
 use super::rig::{Figures, Scene};
+use crate::client::Client;
 use crate::host::allocated_bytes;
 use crate::interrupts;
-use crate::streams::Client;
 use crate::words::say;
 use serde::Serialize;
 use serde_json::Value;

@@ -1,10 +1,10 @@
 //! What stored output costs and how soon a viewer has it, beside plain publishes to a stream.
 
-use super::rig::{Figures, JOBS, OVERTIME_NANOS, Paced, Rig, Sender, header, task_of};
+use super::rig::{Figures, JOBS, Rig, Scene, Sender, header, task_of};
+use crate::client::{Client, Load, OVERTIME_NANOS, Session, unexpected};
 use crate::dialect::nats::Delivery;
 use crate::histogram::{new_histogram, quantile};
 use crate::interrupts;
-use crate::streams::{Client, unexpected};
 use crate::workload::Workload;
 use hdrhistogram::Histogram;
 use ringbolt_protocol::headers;
@@ -39,6 +39,7 @@ type Send = fn(&mut Task, Sender<'_>) -> Result<(), String>;
 
 /// Each task has at most one request under way.
 struct Writers<'t> {
+    scene: &'t Scene<'t>,
     tasks: &'t mut [Task],
     idle: VecDeque<usize>,
     send: Send,
@@ -57,16 +58,17 @@ pub fn throughput(rig: &mut Rig<'_, '_>, count: usize, gather: usize) -> Result<
     let &Workload { warm_up, duration, .. } = rig.scene.workload;
     let phases: [(&str, Send, usize); 2] = [("chunks", Task::write, gather), ("publishes", Task::publish, 1)];
     for (name, send, per_request) in phases {
-        let mut writers = Writers { tasks: &mut tasks, idle: (0..count).collect(), send, confirmed: 0 };
+        let mut writers =
+            Writers { scene: rig.scene, tasks: &mut tasks, idle: (0..count).collect(), send, confirmed: 0 };
         rig.begin_phase(warm_up);
-        rig.pace(&mut writers, warm_up).and_then(|()| rig.drain(&mut writers, 0))?;
+        rig.client.run(&mut writers, warm_up)?;
         let (before, began, earlier) = (rig.scene.usage(), Instant::now(), writers.confirmed);
         if name == "chunks" {
             rig.begin_measuring()?;
         } else {
             rig.begin_phase(duration);
         }
-        rig.pace(&mut writers, duration).and_then(|()| rig.drain(&mut writers, 0))?;
+        rig.client.run(&mut writers, duration)?;
         let stored = (per_request * (writers.confirmed - earlier)) as f64;
         figures.push((format!("{name}_per_second"), stored / began.elapsed().as_secs_f64()));
         if let Some((after, before)) = rig.scene.usage().zip(before) {
@@ -116,17 +118,17 @@ impl Viewing {
     fn sample_for(&mut self, rig: &mut Rig<'_, '_>, time: Duration) -> Result<(), String> {
         // At a fixed rate, the schedule has the pauses.
         let pause = if rig.scene.is_open_loop() { Duration::ZERO } else { SAMPLE_PAUSE };
-        let end = rig.books.now().saturating_add(time.as_nanos() as u64);
+        let end = rig.client.session.read_clock().saturating_add(time.as_nanos() as u64);
         loop {
-            let now = rig.books.now();
-            let next_due = rig.books.meter.next_due();
+            let now = rig.client.session.read_clock();
+            let next_due = rig.client.session.meter.next_due();
             rig.idle(next_due.map_or(pause, |due| Duration::from_nanos(due.saturating_sub(now))))?;
-            if let Some(due) = rig.books.meter.take_due(rig.books.now(), 1) {
+            if let Some(due) = rig.client.session.take_due(1) {
                 self.sample(rig, due, pause)?;
             }
-            let now = rig.books.now();
-            rig.books.meter.hold(now);
-            rig.books.meter.show_progress(now);
+            let now = rig.client.session.read_clock();
+            rig.client.session.meter.hold(now);
+            rig.client.session.meter.show_progress(now);
             let is_over = if pause.is_zero() { next_due.is_none() } else { now >= end };
             if is_over || now.saturating_sub(end) >= OVERTIME_NANOS || interrupts::caught() {
                 return Ok(());
@@ -138,13 +140,13 @@ impl Viewing {
         let (Viewing { task, histograms }, written_at) = (self, Instant::now());
         task.write(rig.sender(task.connection))?;
         rig.receive(2, |answer, sender| {
-            if sender.connection == task.connection {
+            if sender.session.selected() == task.connection {
                 return check_uncut(answer).map(|()| true);
             }
             task.view(answer)?;
             if task.viewed == task.written {
                 histograms[0].saturating_record(written_at.elapsed().as_nanos() as u64);
-                sender.books.answered(due, task.chunk_bytes);
+                sender.session.record(due, 1, task.chunk_bytes);
             }
             task.poll(sender);
             Ok(task.viewed == task.written)
@@ -175,7 +177,7 @@ fn start(rig: &mut Rig<'_, '_>, count: usize, gather: usize) -> Result<Vec<Task>
             let id = header(message, ID)?;
             tasks.push(Task {
                 index: tasks.len(),
-                connection: sender.connection,
+                connection: sender.session.selected(),
                 id: id.to_owned(),
                 run: header(message, RUN)?.to_owned(),
                 plain_subject: format!("{plain}.{id}"),
@@ -193,28 +195,28 @@ fn start(rig: &mut Rig<'_, '_>, count: usize, gather: usize) -> Result<Vec<Task>
     Ok(tasks)
 }
 
-impl Paced for Writers<'_> {
-    fn window(&self) -> usize {
-        self.tasks.len()
+impl Load for Writers<'_> {
+    fn ask(&mut self, session: &mut Session) -> Result<(), String> {
+        while let Some(due) = session.take_due_if(!self.idle.is_empty()) {
+            let task = &mut self.tasks[self.idle.pop_front().expect("the window has room")];
+            task.due = due;
+            (self.send)(task, self.scene.sender(session, task.connection))?;
+        }
+        Ok(())
     }
 
-    fn under_way(&self) -> usize {
-        self.tasks.len() - self.idle.len()
-    }
-
-    fn send(&mut self, due: u64, rig: &mut Rig<'_, '_>) -> Result<(), String> {
-        let task = &mut self.tasks[self.idle.pop_front().expect("the window has room")];
-        task.due = due;
-        (self.send)(task, rig.sender(task.connection))
-    }
-
-    fn hear(&mut self, answer: &Delivery<'_>, sender: Sender<'_>) -> Result<(), String> {
+    fn hear(&mut self, answer: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+        self.scene.accept(answer, session)?;
         check_uncut(answer)?;
         let task = self.tasks.get(task_of(answer)?).ok_or_else(|| unexpected("a confirmation", answer))?;
-        sender.books.answered(task.due, task.payload.len());
+        session.record(task.due, 1, task.payload.len());
         self.idle.push_back(task.index);
         self.confirmed += 1;
         Ok(())
+    }
+
+    fn settled(&self) -> bool {
+        self.idle.len() == self.tasks.len()
     }
 }
 

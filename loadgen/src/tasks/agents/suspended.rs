@@ -1,9 +1,9 @@
 //! The memory and the CPU time of a server whose tasks wait for a signal.
 
-use super::rig::{Figures, JOBS, Paced, Rig, Sender, header, task_of};
+use super::rig::{Figures, JOBS, Rig, Scene, header, task_of};
+use crate::client::{Load, Session, unexpected};
 use crate::dialect::nats::Delivery;
 use crate::interrupts;
-use crate::streams::unexpected;
 use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::headers::{DELAY, ID, SIGNAL, STEP, SUSPEND};
 use std::collections::HashMap;
@@ -16,7 +16,8 @@ const SUSPENSION: [(&str, &str); 4] =
     [("Ringbolt-Ack", "result"), (SUSPEND, "true"), (SIGNAL, "signal"), (DELAY, "720h")];
 
 /// A task is under way from its submission until its suspension is confirmed.
-struct Suspender {
+struct Suspender<'s> {
+    scene: &'s Scene<'s>,
     tasks: Range<usize>,
     /// When each task that is under way was due.
     due: HashMap<usize, u64>,
@@ -67,39 +68,36 @@ fn idle_cpu_percent(rig: &mut Rig<'_, '_>, time: Duration) -> Result<Option<f64>
 
 fn suspend(rig: &mut Rig<'_, '_>, tasks: Range<usize>) -> Result<(), String> {
     let payload = vec![b'x'; rig.scene.workload.payload.largest()];
-    let mut suspender = Suspender { tasks, due: HashMap::new(), receipts_owed: 0, payload };
+    let mut suspender = Suspender { scene: rig.scene, tasks, due: HashMap::new(), receipts_owed: 0, payload };
     // A closed loop takes as long as it needs.
     let time =
         if rig.scene.is_open_loop() { rig.scene.workload.duration } else { Duration::from_nanos(u64::MAX) };
-    rig.pace(&mut suspender, time).and_then(|()| rig.drain(&mut suspender, 0))?;
+    rig.client.run(&mut suspender, time)?;
     match suspender.tasks.len() {
         left if left == 0 || interrupts::caught() => Ok(()),
         left => Err(format!("{left} tasks were not submitted in time: lower --rate")),
     }
 }
 
-impl Paced for Suspender {
-    fn window(&self) -> usize {
-        WINDOW
-    }
-
+impl Suspender<'_> {
     fn under_way(&self) -> usize {
         self.due.len().max(self.receipts_owed)
     }
+}
 
-    fn is_exhausted(&self) -> bool {
-        self.tasks.is_empty()
-    }
-
-    fn send(&mut self, due: u64, rig: &mut Rig<'_, '_>) -> Result<(), String> {
-        let task = self.tasks.next().expect("it is not exhausted");
-        rig.caller(task).submit(task, &self.payload);
-        self.due.insert(task, due);
-        self.receipts_owed += 1;
+impl Load for Suspender<'_> {
+    fn ask(&mut self, session: &mut Session) -> Result<(), String> {
+        while let Some(due) = session.take_due_if(self.under_way() < WINDOW && !self.is_exhausted()) {
+            let task = self.tasks.next().expect("it is not exhausted");
+            self.scene.caller(session, task).submit(task, &self.payload);
+            self.due.insert(task, due);
+            self.receipts_owed += 1;
+        }
         Ok(())
     }
 
-    fn hear(&mut self, message: &Delivery<'_>, mut sender: Sender<'_>) -> Result<(), String> {
+    fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+        let mut sender = self.scene.accept(message, session)?;
         if message.subscription == JOBS {
             let task = header(message, ID)?.rsplit('-').next().and_then(|number| number.parse().ok());
             let (task, ack) = task.zip(message.reply).ok_or_else(|| unexpected("a job", message))?;
@@ -108,9 +106,17 @@ impl Paced for Suspender {
             self.receipts_owed = self.receipts_owed.saturating_sub(1);
         } else {
             let due = self.due.remove(&task_of(message)?).ok_or_else(|| unexpected("one answer", message))?;
-            sender.books.answered(due, self.payload.len());
+            session.record(due, 1, self.payload.len());
         }
         Ok(())
+    }
+
+    fn settled(&self) -> bool {
+        self.under_way() == 0
+    }
+
+    fn is_exhausted(&self) -> bool {
+        self.tasks.is_empty()
     }
 }
 

@@ -1,11 +1,11 @@
 //! The callers of the mixed load: they submit, view output, answer questions and check each result.
 
 use super::script::{CHILDREN, CHUNK_BYTES, CHUNKS, Content, Member, Script};
+use crate::client::{Session, unexpected};
 use crate::dialect::nats::Delivery;
 use crate::histogram::new_histogram;
-use crate::streams::unexpected;
 use crate::tasks::agents::history::Progress;
-use crate::tasks::agents::rig::{Books, Sender, header, task_of};
+use crate::tasks::agents::rig::{Sender, header, task_of};
 use crate::tasks::plan::Kind;
 use hdrhistogram::Histogram;
 use ringbolt_protocol::tasks::Verb;
@@ -96,12 +96,12 @@ impl<'s> Callers<'s> {
             Awaited::Output { viewed } => self.view(task, viewed, answer, &mut sender)?,
             Awaited::Question if self.script.kind(task) == Kind::Lasting => {
                 self.lasting.push_back((task.task, header(answer, QUESTION)?.to_owned()));
-                sender.books.meter.answered_untimed(sender.books.now(), 0);
+                sender.session.meter.answered_untimed(sender.session.now, 0);
                 return Ok(());
             }
             Awaited::Question => self.signal(task, header(answer, QUESTION)?, &mut sender),
             Awaited::SignalReceipt => self.wait(task, &mut sender),
-            Awaited::Result => return self.finish(task, call.due, answer, sender.books),
+            Awaited::Result => return self.finish(task, call.due, answer, sender.session),
         };
         self.calls.insert(task.task, Call { awaited, ..call });
         Ok(())
@@ -145,7 +145,7 @@ impl<'s> Callers<'s> {
         task: Member,
         due: Option<u64>,
         answer: &Delivery<'_>,
-        books: &mut Books,
+        session: &mut Session,
     ) -> Result<(), String> {
         self.script.check((task, Content::Result), answer.payload, answer)?;
         let kind = self.script.kind(task);
@@ -153,10 +153,10 @@ impl<'s> Callers<'s> {
         self.progress.add_tasks(if kind == Kind::Children { 1 + u64::from(CHILDREN) } else { 1 });
         match due {
             Some(due) if kind == Kind::Plain => {
-                self.latency.saturating_record(books.now().saturating_sub(due));
-                books.answered(due, answer.payload.len());
+                self.latency.saturating_record(session.now.saturating_sub(due));
+                session.record(due, 1, answer.payload.len());
             }
-            Some(_) => books.meter.answered_untimed(books.now(), answer.payload.len()),
+            Some(_) => session.meter.answered_untimed(session.now, answer.payload.len()),
             None => {}
         }
         Ok(())

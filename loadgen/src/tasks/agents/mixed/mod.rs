@@ -5,11 +5,11 @@ mod script;
 mod workers;
 
 use super::history::{History, Progress};
-use super::rig::{Figures, JOBS, Paced, Rig, Scene, Sender};
+use super::rig::{Figures, JOBS, Rig, Scene};
+use crate::client::{Load, PATIENCE, Session};
 use crate::dialect::nats::Delivery;
 use crate::histogram::quantile;
 use crate::interrupts;
-use crate::link::PATIENCE;
 use crate::tasks::plan::Mix;
 use crate::tasks::queue::{create_queue, set_up_tasks};
 use crate::workload::{Pacing, Workload};
@@ -24,6 +24,7 @@ const TASK_PATIENCE: Duration = PATIENCE.saturating_mul(3);
 const WAKE_WINDOW: usize = 256;
 
 struct Run<'r> {
+    scene: &'r Scene<'r>,
     script: &'r Script<'r>,
     callers: Callers<'r>,
     workers: Workers<'r>,
@@ -46,6 +47,7 @@ pub fn measure(rig: &mut Rig<'_, '_>, mix: &Mix, history: &mut History) -> Resul
     script.capabilities.iter().try_for_each(|capability| create_queue(capability, scene.nodes))?;
     rig.serve(&script.capabilities, scene.plan.prefetch as usize)?;
     let mut run = Run {
+        scene,
         script,
         callers: Callers::new(script, &progress),
         workers: Workers::new(script, &progress),
@@ -53,12 +55,12 @@ pub fn measure(rig: &mut Rig<'_, '_>, mix: &Mix, history: &mut History) -> Resul
         is_settling: false,
     };
     rig.begin_phase(warm_up);
-    rig.pace(&mut run, warm_up).and_then(|()| rig.drain(&mut run, 0))?;
+    rig.client.run(&mut run, warm_up)?;
     run.callers.latency.reset();
     rig.begin_measuring()?;
-    history.record(scene, &progress, |time| rig.pace(&mut run, time))?;
+    history.record(scene, &progress, |time| rig.client.press(&mut run, time))?;
     rig.stop_clock();
-    rig.drain(&mut run, 0)?;
+    rig.client.wait_until(&mut run, Load::settled)?;
     rig.end_phase();
     if interrupts::caught() {
         return Ok(Figures::new());
@@ -87,31 +89,26 @@ impl Run<'_> {
     fn settle(&mut self, rig: &mut Rig<'_, '_>) -> Result<(), String> {
         while !self.callers.lasting.is_empty() {
             self.callers.wake(rig.caller(self.callers.lasting.len()));
-            rig.drain(self, WAKE_WINDOW)?;
+            rig.client.wait_until(self, |run| run.callers.open() <= WAKE_WINDOW)?;
         }
         self.is_settling = true;
-        rig.drain(self, 0)
+        rig.client.wait_until(self, Load::settled)
     }
 }
 
-impl Paced for Run<'_> {
-    fn window(&self) -> usize {
-        self.window
-    }
-
-    fn under_way(&self) -> usize {
-        self.callers.open() + usize::from(self.is_settling && self.workers.oldest().is_some())
-    }
-
-    fn send(&mut self, due: u64, rig: &mut Rig<'_, '_>) -> Result<(), String> {
-        if self.callers.submitted == TASKS_MAX {
-            return Err(format!("a run has at most {TASKS_MAX} tasks"));
+impl Load for Run<'_> {
+    fn ask(&mut self, session: &mut Session) -> Result<(), String> {
+        while let Some(due) = session.take_due_if(self.callers.open() < self.window) {
+            if self.callers.submitted == TASKS_MAX {
+                return Err(format!("a run has at most {TASKS_MAX} tasks"));
+            }
+            self.callers.submit(due, self.scene.caller(session, self.callers.submitted as usize));
         }
-        self.callers.submit(due, rig.caller(self.callers.submitted as usize));
         Ok(())
     }
 
-    fn hear(&mut self, message: &Delivery<'_>, sender: Sender<'_>) -> Result<(), String> {
+    fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+        let sender = self.scene.accept(message, session)?;
         match sender.is_caller() {
             true => self.callers.hear(message, sender),
             false if message.subscription >= JOBS => self.workers.start(message, sender),
@@ -119,7 +116,12 @@ impl Paced for Run<'_> {
         }
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn settled(&self) -> bool {
+        self.callers.open() == 0 && (!self.is_settling || self.workers.oldest().is_none())
+    }
+
+    /// Finds a task that has waited too long, although others are answered.
+    fn tend(&mut self, _: &mut Session) -> Result<Option<u64>, String> {
         let mut oldest = self.callers.oldest().into_iter().chain(self.workers.oldest());
         match oldest.find(|(_, since)| since.elapsed() > TASK_PATIENCE) {
             Some((member, _)) => Err(format!(
@@ -128,7 +130,7 @@ impl Paced for Run<'_> {
                 self.script.id(member),
                 self.callers.open()
             )),
-            None => Ok(()),
+            None => Ok(None),
         }
     }
 }

@@ -1,9 +1,9 @@
 //! What each task of the mixed load is and carries. All of it follows from the task's number, so callers and
 //! workers can check each other.
 
+use crate::client::unexpected;
 use crate::dialect::nats::Delivery;
 use crate::payload::{Pattern, Stamp};
-use crate::streams::unexpected;
 use crate::tasks::plan::{Kind, Mix};
 use twox_hash::XxHash3_64;
 

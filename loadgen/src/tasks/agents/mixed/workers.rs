@@ -1,8 +1,8 @@
 //! The workers of the mixed load: they check each job, and write, spawn or suspend as its script says.
 
 use super::script::{CHILDREN, CHUNK_BYTES, CHUNKS, CHUNKS_PER_WRITE, Content, Member, Script};
+use crate::client::unexpected;
 use crate::dialect::nats::Delivery;
-use crate::streams::unexpected;
 use crate::tasks::agents::history::Progress;
 use crate::tasks::agents::rig::{JOBS, Sender, header, task_of};
 use crate::tasks::ledger::Ledger;

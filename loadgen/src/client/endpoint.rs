@@ -133,18 +133,18 @@ pub fn await_cluster(nodes: &[Endpoint], name: &str) -> Result<(), String> {
     await_interest(Dialect::Nats, &format!("{}.{name}", nodes[0].prefix), nodes_with_transports)
 }
 
-/// Tries the nodes in turn, from `first`, and returns the one on which `attempt` has succeeded.
+/// Tries the places of the nodes in turn, from `first`, until `attempt` succeeds.
 ///
 /// A refusal ends the search, because repeated logins with a wrong password lock out the host.
-pub fn fail_over<T>(
+pub(super) fn fail_over<T>(
     nodes: &[Endpoint],
     first: usize,
-    mut attempt: impl FnMut(&Endpoint) -> Result<T, String>,
-) -> Result<(usize, T), String> {
+    mut attempt: impl FnMut(usize) -> Result<T, String>,
+) -> Result<T, String> {
     let (began, mut node) = (Instant::now(), first % nodes.len());
     loop {
-        match attempt(&nodes[node].within(DRILL_PATIENCE)) {
-            Ok(value) => return Ok((node, value)),
+        match attempt(node) {
+            Ok(value) => return Ok(value),
             Err(error) if error.contains(REFUSED) || interrupts::caught() || began.elapsed() > PATIENCE => {
                 return Err(format!("no node has taken over: {error}"));
             }
