@@ -4,19 +4,15 @@
 //! which no limit on unfinished logins refuses, and a wrong password is tried once.
 
 use super::links::LoggedIn;
+use super::probe::Probe;
 use crate::dialect::Dialect;
-use crate::dialect::nats::operation;
 use crate::engine::await_interest;
 use crate::interrupts;
 use crate::launcher::ServerProcess;
 use crate::transport::Transport;
 use crate::workload::Workload;
-use ringbolt_protocol::nats::client::ServerOp;
 use ringbolt_ring::Address;
-use serde_json::Value;
-use std::error::Error;
-use std::io::{ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
@@ -25,10 +21,6 @@ pub const PATIENCE: Duration = Duration::from_secs(20);
 /// In a failover drill, a node that is silent for so long is lost.
 pub const DRILL_PATIENCE: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// A server that limits the rate of connects closes one without an answer, and admits the next after a pause.
-const CLOSE_PAUSE: Duration = Duration::from_millis(100);
-const CLOSES_MAX: u32 = 3;
-const UNANSWERED: &str = "streams and tasks need a NATS port, such as 4222";
 pub const REFUSED: &str = "the server refused: ";
 /// A server that balances its connections needs at most six. Where the kernel assigns them at random, these
 /// all miss a shard once in 10^13 runs.
@@ -93,33 +85,29 @@ impl Endpoint {
 
     /// Whether the node takes a login, unlike one that has lost its power or its network.
     pub fn answers(&self) -> bool {
-        self.log_in(None).is_ok()
+        self.probe().is_ok()
     }
 
     /// Logs in, again until the connection lands on `shard`.
     pub(super) fn log_in(&self, shard: Option<Shard>) -> Result<LoggedIn, String> {
         let Shard { index, count } = shard.unwrap_or(Shard { index: 0, count: 1 });
-        let open = || -> Result<LoggedIn, Box<dyn Error>> {
-            let (mut attempts, mut closes) = (0, 0);
-            while attempts < ATTEMPTS_PER_SHARD * count {
-                let socket = TcpStream::connect_timeout(&self.address, self.patience)?;
-                socket.set_nodelay(true).and(socket.set_read_timeout(Some(self.patience)))?;
-                let (logged_in, client_id) = match log_in(self, socket) {
-                    Err(error) if error.to_string().starts_with(UNANSWERED) && closes < CLOSES_MAX => {
-                        closes += 1;
-                        std::thread::sleep(CLOSE_PAUSE);
-                        continue;
-                    }
-                    answer => answer?,
-                };
-                attempts += 1;
-                if count == 1 || client_id.map(|id| shard_of(id, count)) == Some(index) {
-                    return Ok(logged_in);
-                }
+        for _ in 0..ATTEMPTS_PER_SHARD * count {
+            let probe = self.probe()?;
+            if count == 1 || probe.client_id().map(|id| shard_of(id, count)) == Some(index) {
+                return Ok(probe.into_logged_in());
             }
-            Err(format!("no connection reached shard {index}").into())
-        };
-        open().map_err(|error| format!("{}: {error}", self.address))
+        }
+        Err(format!("{}: no connection reached shard {index}", self.address))
+    }
+
+    fn probe(&self) -> Result<Probe, String> {
+        let probe =
+            Probe::connect_within(self.patience, Dialect::Nats, &self.address.into(), &self.transport);
+        // That is what the native port does.
+        probe.map_err(|error| match error.ends_with(&self.transport.closed_unanswered()) {
+            true => format!("{error}; streams and tasks need a NATS port, such as 4222"),
+            false => error,
+        })
     }
 }
 
@@ -151,58 +139,6 @@ pub(super) fn fail_over<T>(
             Err(_) => std::thread::sleep(RETRY_PAUSE),
         }
         node = (node + 1) % nodes.len();
-    }
-}
-
-/// Returns the connection's number too, once the server has confirmed the login.
-fn log_in(node: &Endpoint, mut socket: TcpStream) -> Result<(LoggedIn, Option<u64>), Box<dyn Error>> {
-    let Endpoint { transport, patience, .. } = node;
-    let (mut wire, mut input) = (transport.wire(Dialect::Nats), Vec::new());
-    let (mut out, mut plain, mut buffer, mut client_id) = (Vec::new(), Vec::new(), [0; 4096], None);
-    transport.greet(Dialect::Nats, &mut out);
-    Dialect::Nats.barrier(&mut out);
-    loop {
-        let mut packed = Vec::new();
-        match &mut wire {
-            Some(wire) => wire.pack(&mut out, &mut packed),
-            None => packed.append(&mut out),
-        }
-        socket.write_all(&packed)?;
-        match (socket.read(&mut buffer), &mut wire) {
-            (Ok(0), _) => {
-                return Err(format!("{UNANSWERED}; this was {}", transport.closed_unanswered()).into());
-            }
-            (Ok(length), None) => input.extend_from_slice(&buffer[..length]),
-            (Ok(length), Some(wire)) => {
-                wire.unpack(&mut buffer[..length], &mut plain)?;
-                input.extend_from_slice(&plain);
-            }
-            // Closing an io_uring instance interrupts the thread that used it.
-            (Err(error), _) if error.kind() == ErrorKind::Interrupted => {}
-            (Err(error), _) if error.kind() == ErrorKind::WouldBlock => {
-                return Err(format!("no response to the login for {patience:?}").into());
-            }
-            (Err(error), _) => return Err(error.into()),
-        }
-        while let Some((op, length)) = operation(&input)? {
-            let is_confirmed = matches!(op, ServerOp::Pong);
-            match op {
-                ServerOp::Info(info) => {
-                    let info: Value = serde_json::from_slice(info)?;
-                    if info["tls_required"] == true && transport.tls.is_none() {
-                        return Err("the server requires TLS: add --tls, or --ca with its CA".into());
-                    }
-                    client_id = client_id.or(info["client_id"].as_u64());
-                }
-                ServerOp::Ping => Dialect::Nats.pong(&mut out),
-                ServerOp::Error(text) => return Err(refusal(text).into()),
-                _ => {}
-            }
-            input.drain(..length);
-            if is_confirmed {
-                return Ok((LoggedIn { socket: socket.into(), wire, input }, client_id));
-            }
-        }
     }
 }
 

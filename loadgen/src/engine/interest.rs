@@ -3,7 +3,7 @@
 //! A server confirms a subscription before its peers have heard of it, and messages sent in between would
 //! count as lost. Interest travels in order, so a later subscription that works proves the earlier ones.
 
-use super::probe::Probe;
+use crate::client::Probe;
 use crate::dialect::Dialect;
 use crate::transport::Transport;
 use crate::workload::Workload;

@@ -4,8 +4,7 @@
 //! happens on every way out, on new connections. If it fails, so does the run, which then names the commands
 //! that finish it.
 
-use super::probe::Probe;
-use crate::client::{DRILL_PATIENCE, PATIENCE, REFUSED};
+use crate::client::{DRILL_PATIENCE, PATIENCE, Probe, REFUSED};
 use crate::dialect::{Dialect, mqtt};
 use crate::interrupts::{self, Guard};
 use crate::transport::Transport;

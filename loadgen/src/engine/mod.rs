@@ -10,7 +10,6 @@ mod members;
 mod meter;
 mod names;
 mod pacer;
-mod probe;
 pub mod recorder;
 mod roles;
 mod shared;

@@ -5,7 +5,7 @@
 //! over the run's subjects, whose effects would pass for faults of the server.
 
 use super::names::Names;
-use super::probe::Probe;
+use crate::client::Probe;
 use crate::dialect::Dialect;
 use crate::workload::{Kind, Workload};
 use ringbolt_ring::Address;

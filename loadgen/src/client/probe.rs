@@ -1,10 +1,11 @@
-//! A blocking connection that examines a server before a run, and cleans up after it.
+//! A blocking connection that logs in, examines a server before a run, and cleans up after it.
 
-use crate::client::REFUSED;
+use super::endpoint::REFUSED;
+use super::links::LoggedIn;
 use crate::dialect::{Dialect, Incoming, Outgoing, nats};
 use crate::transport::{Transport, Wire, cannot_connect, printable};
 use ringbolt_protocol::command::Priority;
-use ringbolt_protocol::nats::client::encode;
+use ringbolt_protocol::nats::client::{ServerOp, encode};
 use ringbolt_ring::Address;
 use socket2::Socket;
 use std::collections::BTreeSet;
@@ -27,6 +28,8 @@ pub struct Probe {
     out: Vec<u8>,
     unparsed: Vec<u8>,
     has_answer: bool,
+    /// The number that a NATS server has given the connection.
+    client_id: Option<u64>,
     /// The subscription and the payload of each message that has arrived.
     pub heard: BTreeSet<(u32, Vec<u8>)>,
 }
@@ -49,8 +52,17 @@ impl Probe {
             let (mut out, wire) = (Vec::new(), transport.wire(dialect));
             transport.greet(dialect, &mut out);
             let (unparsed, heard) = Default::default();
-            let mut probe =
-                Probe { dialect, patience, stream, wire, out, unparsed, has_answer: false, heard };
+            let mut probe = Probe {
+                dialect,
+                patience,
+                stream,
+                wire,
+                out,
+                unparsed,
+                has_answer: false,
+                client_id: None,
+                heard,
+            };
             let began = std::time::Instant::now();
             match probe.flush() {
                 Ok(()) => return Ok(probe),
@@ -62,6 +74,15 @@ impl Probe {
             crate::interrupts::check()?;
         }
         Err(format!("cannot connect to {address}: {}", transport.closed_unanswered()))
+    }
+
+    pub(super) fn client_id(&self) -> Option<u64> {
+        self.client_id
+    }
+
+    /// Its socket, for a ring.
+    pub(super) fn into_logged_in(self) -> LoggedIn {
+        LoggedIn { socket: self.stream, wire: self.wire, input: self.unparsed }
     }
 
     pub fn subscribe(&mut self, number: u32, subject: &str) {
@@ -138,6 +159,9 @@ impl Probe {
                     Incoming::Ping => self.dialect.pong(&mut self.out),
                     Incoming::Refused(text) => refusal = Some(printable(text)),
                     Incoming::Closing(text) => return Err(format!("{REFUSED}{}", printable(text)).into()),
+                    Incoming::Other if self.dialect == Dialect::Nats => {
+                        self.client_id = self.client_id.or_else(|| client_id_in(&self.unparsed));
+                    }
                     Incoming::Other => {}
                 }
                 self.unparsed.drain(..length);
@@ -145,6 +169,12 @@ impl Probe {
         }
         Ok(refusal)
     }
+}
+
+/// From the `INFO` with which `input` begins.
+fn client_id_in(input: &[u8]) -> Option<u64> {
+    let Ok(Some((ServerOp::Info(info), _))) = nats::operation(input) else { return None };
+    serde_json::from_slice::<serde_json::Value>(info).ok()?["client_id"].as_u64()
 }
 
 fn open(address: &Address, patience: Duration) -> io::Result<Socket> {
