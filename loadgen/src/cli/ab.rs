@@ -3,9 +3,12 @@
 use super::compare::GateArgs;
 use super::run::RunArgs;
 use crate::ab::{self, Variant};
+use crate::launcher::Program;
 use crate::parse::parse_cores;
 use crate::tuning::Tuning;
 use crate::words::tell;
+use std::io::ErrorKind;
+use std::net::UdpSocket;
 
 #[derive(clap::Args, Debug)]
 // Runs differ more from each other than the seconds of one run do, so many short runs show the most.
@@ -84,6 +87,9 @@ impl AbArgs {
         }
         let cores = self.run.server_cores.as_deref().map(parse_cores).transpose()?;
         if let Some(tuning) = self.tuning.tuning(cores.unwrap_or_default()) {
+            if self.run.remote.server_via.is_none() {
+                variants.iter().try_for_each(check_on_this_host)?;
+            }
             variants = ab::with_tuning(variants, tuning);
         }
         if variants[0] == variants[1] {
@@ -107,5 +113,41 @@ impl AbArgs {
             gate: self.gate.gate(),
             destination: self.run.output.destination(),
         })
+    }
+}
+
+/// A command such as `ssh` may start its server elsewhere, where this host's settings do not count.
+fn check_on_this_host(variant: &Variant) -> Result<(), String> {
+    let Some((_, Program::Command { address, .. })) = &variant.server else { return Ok(()) };
+    match UdpSocket::bind((address.ip(), 0)) {
+        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => Err(format!(
+            "the server at {address} is not on this host, so this host is not tuned: reach the server's host \
+             with --server-via 'ssh HOST', and give the command as it runs there"
+        )),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+
+    #[derive(Parser)]
+    struct Alone {
+        #[command(flatten)]
+        ab: AbArgs,
+    }
+
+    #[test]
+    fn this_host_is_not_tuned_for_a_server_on_another() {
+        let error = |flags: &[&str]| Alone::parse_from([&["ab"], flags].concat()).ab.plan().err();
+        let (here, there) =
+            ("--b=nats@127.0.0.1:4333 nats-server", "--b=nats@192.0.2.1:4333 ssh bus nats-server");
+        let refusal = error(&["--profile=latency", there]).expect("a refusal");
+        assert!(refusal.contains("192.0.2.1") && refusal.contains("--server-via"), "{refusal}");
+        assert_eq!(error(&["--profile=latency", here]), None);
+        assert_eq!(error(&["--profile=latency", there, "--server-via=ssh bus"]), None);
+        assert_eq!(error(&[there]), None);
     }
 }
