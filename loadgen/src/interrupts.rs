@@ -1,6 +1,7 @@
 //! SIGINT, SIGTERM and SIGHUP. The first ends the program in order: what was measured is written, servers are
 //! stopped and the host is put back. The second ends it at once, whatever it is doing.
 
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use std::collections::BTreeMap;
@@ -69,6 +70,13 @@ pub fn guard(cleanup: impl FnOnce() + Send + 'static) -> Guard {
 impl Drop for Guard {
     fn drop(&mut self) {
         CLEANUPS.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.0);
+    }
+}
+
+/// For a cleanup: it kills a child process, and waits until that is gone.
+pub(crate) fn kill_and_collect(child: Pid) {
+    if kill_process(child, Signal::KILL).is_ok() {
+        let _ = waitpid(Some(child), WaitOptions::empty());
     }
 }
 

@@ -75,7 +75,7 @@ impl Trial {
 
     fn start_node(&self, launch: Launch) -> Result<ServerProcess, String> {
         let remote = &self.workload.remote;
-        let Some(link) = remote.link()? else { return launch.start() };
+        let Some(link) = remote.link()? else { return ServerProcess::start(&launch) };
         let ip = match remote.via.as_ref().and_then(|via| via.ip) {
             Some(ip) => ip,
             // A command line says itself where its server listens.

@@ -7,6 +7,7 @@ mod conclusion;
 mod crowd;
 mod delivery;
 mod fleet;
+mod given;
 mod io;
 mod phases;
 mod remote;
@@ -216,11 +217,6 @@ pub fn main() -> ExitCode {
     // A signal is the normal way to stop the relay.
     let interrupted = interrupts::caught() && !matches!(cli.command, Some(Sub::Limit(_)));
     status(if interrupted { ExitCode::from(interrupts::EXIT_INTERRUPTED) } else { ended })
-}
-
-/// The first flag, or mistake, of which its condition holds.
-fn first_of(rows: impl IntoIterator<Item = (&'static str, bool)>) -> Option<&'static str> {
-    rows.into_iter().find_map(|(text, holds)| holds.then_some(text))
 }
 
 fn print(text: &str) -> ExitCode {

@@ -1,6 +1,6 @@
 //! The flags that reach a server's host and its admin listener. Every kind of run has them.
 
-use super::first_of;
+use super::given::first_of;
 use crate::files::read_file;
 use crate::metrics::AdminAccess;
 use crate::remote::Via;

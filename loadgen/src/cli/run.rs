@@ -1,7 +1,7 @@
 //! The flags of one run, and the trial they describe.
 
 use super::delivery::DeliveryArgs;
-use super::first_of;
+use super::given::first_of;
 use super::remote::RemoteArgs;
 use super::shared::{
     NameArg, OutputArgs, PrefixArg, ScheduleArgs, Servers, SharedArgs, TargetArgs, addresses,

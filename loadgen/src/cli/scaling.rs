@@ -1,6 +1,6 @@
 //! The options of `ringbolt-loadgen scaling`.
 
-use super::first_of;
+use super::given::first_of;
 use super::run::RunArgs;
 use crate::cores;
 use crate::parse::parse_cores;

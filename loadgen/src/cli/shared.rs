@@ -3,7 +3,7 @@
 //! A run of messages, `streams` and `tasks` all declare these groups and all make their trial here, so a new
 //! way to connect or to judge reaches each of them. A command then adds what only its own flags say.
 
-use super::first_of;
+use super::given::first_of;
 use super::remote::RemoteArgs;
 use super::transport::{Protocol, SecurityArgs};
 use crate::cores;

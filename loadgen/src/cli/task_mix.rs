@@ -1,6 +1,6 @@
 //! The flags of the workload `tasks mixed`.
 
-use super::first_of;
+use super::given::first_of;
 use crate::parse::{parse_share, parse_time};
 use crate::tasks::{Kind, Mix};
 use clap::{Args, value_parser};

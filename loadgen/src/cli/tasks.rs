@@ -1,7 +1,7 @@
 //! The flags of `tasks`.
 
 use super::conclusion::measure_and_conclude;
-use super::first_of;
+use super::given::first_of;
 use super::shared::{Servers, SharedArgs};
 use super::task_mix::MixArgs;
 use super::transport::Protocol;

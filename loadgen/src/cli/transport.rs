@@ -1,6 +1,6 @@
 //! The flags that select the protocol and the transport.
 
-use super::first_of;
+use super::given::first_of;
 use crate::dialect::Dialect;
 use crate::transport::{Credentials, Tls, Transport};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};

@@ -4,7 +4,7 @@
 //! which no limit on unfinished logins refuses, and a wrong password is tried once.
 
 use super::links::LoggedIn;
-use super::probe::Probe;
+use super::probe::{Probe, REFUSED};
 use crate::dialect::Dialect;
 use crate::engine::await_interest;
 use crate::interrupts;
@@ -21,7 +21,6 @@ pub const PATIENCE: Duration = Duration::from_secs(20);
 /// In a failover drill, a node that is silent for so long is lost.
 pub const DRILL_PATIENCE: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-pub const REFUSED: &str = "the server refused: ";
 /// A server that balances its connections needs at most six. Where the kernel assigns them at random, these
 /// all miss a shard once in 10^13 runs.
 const ATTEMPTS_PER_SHARD: usize = 30;

@@ -15,9 +15,9 @@ mod session;
 mod turns;
 
 pub use api::{ACKED, GOT, STORED, number, token, unexpected};
-pub use endpoint::{DRILL_PATIENCE, Endpoint, PATIENCE, REFUSED, Shard, await_cluster, shard_of};
+pub use endpoint::{DRILL_PATIENCE, Endpoint, PATIENCE, Shard, await_cluster, shard_of};
 pub use links::{Event, Links};
 pub use load::Load;
-pub use probe::Probe;
+pub use probe::{Probe, REFUSED};
 pub use session::Session;
 pub use turns::{Client, OVERTIME_NANOS, SILENT};

@@ -1,6 +1,5 @@
 //! A blocking connection that logs in, examines a server before a run, and cleans up after it.
 
-use super::endpoint::REFUSED;
 use super::links::LoggedIn;
 use crate::dialect::{Dialect, Incoming, Outgoing, nats};
 use crate::transport::{Transport, Wire, cannot_connect, printable};
@@ -15,6 +14,8 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+/// What an error contains if the server has refused something, and would do so again.
+pub const REFUSED: &str = "the server refused: ";
 const TIME_MAX: Duration = Duration::from_secs(10);
 /// A server that limits the rate of connects closes one without an answer, and admits the next after a pause.
 const ATTEMPTS_MAX: u32 = 4;

@@ -21,8 +21,8 @@ const LONE_SLEEP_MAX: Duration = Duration::from_millis(5);
 /// Connections with a [`Session`], through which any [`Load`] is driven.
 ///
 /// It owns the waiting: when to sleep, when a silent server has failed, and where a lost connection goes. A
-/// lone connection, as streams have, takes one buffer a turn and spins while it is measured. Several, as tasks
-/// have, sleep until something is due, so that their timers take no CPU time.
+/// lone connection, as streams have, takes one buffer a turn and spins while it is measured. Several, as
+/// tasks have, sleep until something is due, so that their timers take no CPU time.
 pub struct Client {
     pub session: Session,
     /// Never sleeps, but gives way: the kernel does part of a sync on whatever core it likes.

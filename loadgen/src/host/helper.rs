@@ -6,7 +6,7 @@
 use super::channel::{Channel, SILENCE_MAX};
 use super::order::{GREETING, Order, Place, VERSION};
 use super::{Fingerprint, ProcessUsage, shard_cpu_seconds};
-use crate::launcher::ServerProcess;
+use crate::launcher::{Launch, ServerProcess};
 use crate::parse::parse_address;
 use crate::transport::Transport;
 use crate::tuning::{Reservation, TunerOrder, Tuning};
@@ -23,6 +23,8 @@ use std::process::ExitCode;
 enum Request {
     Host(Order),
     Tuner(TunerOrder),
+    /// Answered with the process, its address and its admin listener.
+    Start(Box<Launch>),
 }
 
 /// The servers are dropped first, because the tuner cannot free huge pages that they use.
@@ -50,6 +52,7 @@ impl Helper {
     fn answer(&mut self, request: Request) -> Result<Value, String> {
         Ok(match request {
             Request::Host(order) => self.apply(order)?,
+            Request::Start(launch) => self.keep(ServerProcess::start(&launch)?),
             Request::Tuner(TunerOrder::Reserve(tuning, text)) => self.reserve(tuning, text)?,
             Request::Tuner(TunerOrder::Switch(is_on)) => {
                 json!(self.tuner.as_ref().ok_or("no tuner is running")?.switch(is_on)?)
@@ -64,7 +67,6 @@ impl Helper {
     fn apply(&mut self, order: Order) -> Result<Value, String> {
         Ok(match order {
             Order::Place => json!(Place::here()),
-            Order::Start(launch) => self.keep(launch.start()?),
             Order::Stop { pid, at_once } => json!(self.servers.remove(&pid).is_some_and(|mut server| {
                 if at_once {
                     server.kill();

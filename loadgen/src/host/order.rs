@@ -1,6 +1,5 @@
 //! What the generator asks of its helper on the server's host.
 
-use crate::launcher::Launch;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -12,8 +11,6 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 #[derive(Serialize, Deserialize)]
 pub enum Order {
     Place,
-    /// Answered with the process, its address and its admin listener.
-    Start(Box<Launch>),
     Stop {
         pid: u32,
         at_once: bool,

@@ -1,6 +1,5 @@
 //! How one server is started: the command line and the configuration file of each program.
 
-use super::process::ServerProcess;
 use super::program::Program;
 use crate::dialect::Dialect;
 use crate::parse::parse_cores;
@@ -141,11 +140,6 @@ impl Launch {
 
     pub(super) fn in_cluster(self, node: usize, routes: Vec<SocketAddr>) -> Launch {
         Launch { cluster: Some((node, routes)), ..self }
-    }
-
-    /// Starts the server on this host, and waits until it listens.
-    pub fn start(&self) -> Result<ServerProcess, String> {
-        ServerProcess::start(self)
     }
 
     pub(super) fn storage(&self) -> &Storage {

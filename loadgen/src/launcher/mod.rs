@@ -1,8 +1,8 @@
 //! Starts the servers that the generator measures, and stops them whatever happens.
 //!
 //! Every command starts its servers here, so they all get the same pinning, ports, directories and clean-up.
-//! A [`ServerPlan`] says what a run needs. It gives one [`Launch`] for each node, which can be sent to another
-//! host, and which starts a [`ServerProcess`].
+//! A [`ServerPlan`] says what a run needs. It gives one [`Launch`] for each node, which can be sent to
+//! another host, and which becomes a [`ServerProcess`].
 
 mod launch;
 mod plan;

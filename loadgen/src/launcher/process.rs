@@ -3,10 +3,10 @@
 use super::launch::{Launch, Listener, Prepared};
 use super::watchdog::Watchdog;
 use crate::host::{Link, Order};
-use crate::interrupts::{self, Guard};
+use crate::interrupts::{self, Guard, kill_and_collect};
 use crate::parse::parse_address;
 use ringbolt_ring::Address;
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{CpuSet, sched_setaffinity};
 use std::io;
 use std::net::SocketAddr;
@@ -54,7 +54,8 @@ struct Local {
 }
 
 impl ServerProcess {
-    pub(super) fn start(launch: &Launch) -> Result<ServerProcess, String> {
+    /// Starts the server on this host, and waits until it listens.
+    pub fn start(launch: &Launch) -> Result<ServerProcess, String> {
         let store =
             launch.storage().parent().map(|parent| folder("ringbolt-streams-", &parent)).transpose()?;
         let (mut local, listener) = Local::spawn(launch, store.as_ref())?;
@@ -65,7 +66,7 @@ impl ServerProcess {
     /// Has the helper on another host start the server.
     pub(crate) fn start_through(link: Arc<Link>, launch: Launch) -> Result<ServerProcess, String> {
         interrupts::check()?;
-        let (pid, address, admin): (u32, String, _) = link.ask(&Order::Start(Box::new(launch.clone())))?;
+        let (pid, address, admin): (u32, String, _) = link.ask(&launch)?;
         let address = parse_address(&address)?;
         Ok(ServerProcess { process: Process::There(link, pid), launch, address, admin, store: None })
     }
@@ -201,13 +202,6 @@ impl Local {
 impl Drop for Local {
     fn drop(&mut self) {
         self.stop();
-    }
-}
-
-/// For a second signal, which ends the program without dropping anything.
-pub(super) fn kill_and_collect(child: Pid) {
-    if kill_process(child, Signal::KILL).is_ok() {
-        let _ = waitpid(Some(child), WaitOptions::empty());
     }
 }
 

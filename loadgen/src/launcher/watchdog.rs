@@ -1,7 +1,6 @@
 //! Ends a server whose generator was killed.
 
-use super::process::kill_and_collect;
-use crate::interrupts::{self, Guard};
+use crate::interrupts::{self, Guard, kill_and_collect};
 use rustix::process::Pid;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};

@@ -33,7 +33,7 @@ impl Site {
     /// See [`Launch::wrapped_in`].
     pub(super) fn start_in(&self, wrapper: Vec<String>) -> Result<ServerProcess, String> {
         let launch: Launch = self.server.launch(Dialect::Nats, &Transport::default())?;
-        let server = launch.wrapped_in(wrapper).start()?;
+        let server = ServerProcess::start(&launch.wrapped_in(wrapper))?;
         cores::warn_of_sharing(&[server.pid()], &[self.driver_core]);
         Ok(server)
     }

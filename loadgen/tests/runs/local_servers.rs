@@ -5,6 +5,7 @@ use crate::support::{
     WHATEVER_RATE, brief_run, command, launch, loadgen, server_program, start_on_unix_socket,
 };
 use ringbolt_loadgen::dialect::Dialect;
+use ringbolt_loadgen::launcher::ServerProcess;
 use ringbolt_needs::needs;
 use ringbolt_testkit::Server;
 use socket2::{Domain, Socket, Type};
@@ -87,7 +88,8 @@ fn commands_run_on_the_only_allowed_core_and_warn_that_it_is_shared() {
 #[test]
 fn the_driver_avoids_the_core_of_the_server_unless_it_is_told_otherwise() {
     let [_, last] = *cores().last_chunk().expect("two cores");
-    let server = launch(&last.to_string(), "", Dialect::Nats, &Default::default()).start().unwrap();
+    let server =
+        ServerProcess::start(&launch(&last.to_string(), "", Dialect::Nats, &Default::default())).unwrap();
     let address = format!("--address={}", server.address());
     for flag in [&address, &format!("--server-cores={last}")] {
         let (run, finished) = brief_run(&["--dialect=nats", flag]);

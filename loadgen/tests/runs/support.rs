@@ -167,5 +167,5 @@ pub fn launch(cores: &str, flags: &str, dialect: Dialect, transport: &Transport)
 
 pub fn start_on_unix_socket(cores: &str) -> ServerProcess {
     let launch = launch(cores, "", Dialect::Native, &Transport::default());
-    launch.on_unix_socket().and_then(|launch| launch.start()).expect("the server starts")
+    launch.on_unix_socket().and_then(|launch| ServerProcess::start(&launch)).expect("the server starts")
 }

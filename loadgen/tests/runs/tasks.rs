@@ -52,8 +52,8 @@ fn cores(count: usize) -> String {
 }
 
 fn start(cores: &str, flags: &str) -> (ServerProcess, SocketAddr) {
-    let server =
-        launch(cores, flags, Dialect::Nats, &Transport::default()).start().expect("the server starts");
+    let server = ServerProcess::start(&launch(cores, flags, Dialect::Nats, &Transport::default()))
+        .expect("the server starts");
     let Address::Inet(address) = *server.address() else { panic!("it listens on TCP") };
     (server, address)
 }

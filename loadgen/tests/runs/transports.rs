@@ -2,6 +2,7 @@
 
 use crate::support::{brief_run, counted_run, launch, loadgen};
 use ringbolt_loadgen::dialect::Dialect;
+use ringbolt_loadgen::launcher::ServerProcess;
 use ringbolt_loadgen::transport::{Tls, Transport};
 
 const TRANSPORTS: [(&[&str], &str); 5] = [
@@ -88,7 +89,8 @@ fn a_server_is_known_by_the_name_that_was_dialled() {
     let own = tls.certificate.as_ref().expect("it has one").path.display().to_string();
     let transport = Transport { tls: Some(tls), ..Transport::default() };
     let server =
-        launch("0", "--nats-advertise=localhost:1", Dialect::Nats, &transport).start().expect("it runs");
+        ServerProcess::start(&launch("0", "--nats-advertise=localhost:1", Dialect::Nats, &transport))
+            .expect("it runs");
     let finished = loadgen(&["--dialect", "nats", "--ca", &own, "--address", &server.address().to_string()]);
     assert!(finished.stderr.contains("not valid for name \"127.0.0.1\""), "{}", finished.stderr);
 }
