@@ -2,16 +2,17 @@
 
 use crate::compare::{Comparison, Gate, Group, compare, page};
 use crate::dialect::Dialect;
+use crate::launcher::{Program, Reached};
+use crate::output::Destination;
 use crate::progress::Reporter;
 use crate::result::RunResult;
-use crate::server_process::Door;
+use crate::series::{Series, Turn};
 use crate::trial::Trial;
 use crate::tuning::{Preview, Reservation, Tuning};
 use crate::words::{redact, say, tell};
 use crate::{interrupts, output};
 use ringbolt_protocol::text;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -23,32 +24,17 @@ pub struct Plan {
     pub rounds: u32,
     pub gate: Option<Gate>,
     /// Where every run and the comparison are written.
-    pub out: Option<PathBuf>,
-    pub quiet: bool,
+    pub(crate) destination: Destination,
 }
 
 /// What one side of the comparison runs.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Variant {
     pub label: String,
-    pub server: Server,
+    /// The server to start, and its dialect. Without one, that at the trial's address runs.
+    pub server: Option<(Dialect, Program)>,
     /// What is applied to the server's host around the run.
     pub tuning: Option<Tuning>,
-}
-
-#[derive(Clone, PartialEq, Debug)]
-pub enum Server {
-    /// The one at the trial's address.
-    Running,
-    Ringbolt {
-        dialect: Dialect,
-        flags: Vec<String>,
-    },
-    Command {
-        dialect: Dialect,
-        address: SocketAddr,
-        line: String,
-    },
 }
 
 impl Variant {
@@ -63,13 +49,12 @@ impl Variant {
         let Some((dialect, address)) = head.split_once('@') else {
             let named = Dialect::named(head);
             let (dialect, flags) = named.map_or((default, text), |dialect| (dialect, line));
-            let flags: Vec<String> = flags.split_whitespace().map(str::to_owned).collect();
             let label = if text.is_empty() {
                 "ringbolt".to_owned()
             } else {
                 redact([format!("ringbolt {text}")]).concat()
             };
-            return Ok(Variant { label, server: Server::Ringbolt { dialect, flags }, tuning: None });
+            return Ok(Variant { label, server: Some((dialect, Program::ringbolt(flags))), tuning: None });
         };
         let known = Dialect::named(dialect).ok_or_else(|| {
             format!(
@@ -77,12 +62,12 @@ impl Variant {
             )
         })?;
         let address = address.parse().map_err(|_| format!("'{address}' is not an address: write IP:PORT"))?;
-        let program =
-            line.split_whitespace().next().ok_or("the variant needs a server command after its address")?;
-        let name = Path::new(program).file_name().map_or(program.into(), |name| name.to_string_lossy());
-        let label = name.into_owned();
-        let server = Server::Command { dialect: known, address, line: line.to_owned() };
-        Ok(Variant { label, server, tuning: None })
+        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        if words.is_empty() {
+            return Err("the variant needs a server command after its address".to_owned());
+        }
+        let program = Program::Command { words, address };
+        Ok(Variant { label: program.name().to_owned(), server: Some((known, program)), tuning: None })
     }
 }
 
@@ -147,16 +132,11 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
         skipped_notes(&preview.skipped).iter().map(text::line).for_each(tell);
         return Err(without_effect(tuning, &preview));
     }
-    let unwritable = |folder: &Path, error| format!("cannot write to {}: {error}", folder.display());
-    if let Some(folder) = &plan.out {
-        std::fs::create_dir_all(folder).map_err(|error| unwritable(folder, error))?;
-    }
-    let groups = alternate(&trial, &plan.variants, plan.rounds, host, &mut Reporter::new(plan.quiet))?;
+    plan.destination.create()?;
+    let groups = alternate(&trial, &plan.variants, plan.rounds, host, &mut plan.destination.reporter())?;
     let comparisons = conclude(&groups, &preview.skipped);
-    if let Some(folder) = &plan.out {
-        write(&groups, &comparisons, folder).map_err(|error| unwritable(folder, error))?;
-        say(format_args!("\nwritten to {}\n", folder.join("index.html").display()));
-    }
+    plan.destination.write(|folder| write(&groups, &comparisons, folder))?;
+    plan.destination.announce_page();
     match &plan.gate {
         // What was interrupted holds no gate.
         Some(gate) if !interrupts::caught() => gate.judge(&comparisons).map_err(|error| error.to_string()),
@@ -182,27 +162,17 @@ fn alternate(
     host: Option<Reservation>,
     reporter: &mut Reporter,
 ) -> Result<Vec<Group>, String> {
-    let mut groups = variants.clone().map(|variant| Group { label: variant.label, runs: Vec::new() });
-    for round in 0..rounds {
-        let order = if round % 2 == 0 { [0, 1] } else { [1, 0] };
-        for side in order {
-            let variant = &variants[side];
-            reporter.say(&format!("round {} of {rounds}: {}", round + 1, variant.label));
-            let run = match host.as_ref().filter(|_| variant.tuning.is_some()) {
-                Some(host) => tuned(host, || once(trial, variant, reporter)),
-                None => once(trial, variant, reporter),
-            };
-            match run {
-                Ok(run) => groups[side].runs.push(run),
-                Err(_) if interrupts::caught() && !groups[0].runs.is_empty() => {}
-                Err(error) => return Err(error),
-            }
-            if interrupts::caught() {
-                return Ok(groups.into_iter().filter(|group| !group.runs.is_empty()).collect());
-            }
-        }
-    }
-    Ok(groups.into())
+    let labels = variants.iter().map(|variant| variant.label.clone());
+    let mut series = Series::new(labels).in_rounds(rounds).keeping_cut_runs();
+    let ended = series.run(reporter, |side, reporter| {
+        let variant = &variants[side];
+        let run = match host.as_ref().filter(|_| variant.tuning.is_some()) {
+            Some(host) => tuned(host, || once(trial, variant, reporter)),
+            None => once(trial, variant, reporter),
+        };
+        run.map(Turn::Ran)
+    });
+    series.into_groups(ended)
 }
 
 /// A run counts only if the tuner is still there after it, because an ended tuner has restored the host.
@@ -215,23 +185,22 @@ fn tuned(host: &Reservation, run: impl FnOnce() -> Result<RunResult, String>) ->
 /// One run on the host as it is. A server that it starts has stopped when it returns.
 pub(crate) fn once(trial: &Trial, variant: &Variant, reporter: &mut Reporter) -> Result<RunResult, String> {
     let mut trial = trial.clone();
-    let (_server, address, pid) = match &variant.server {
-        Server::Running => {
-            (None, trial.server.address.clone().ok_or("--address is missing")?, trial.server.pid)
+    let servers = match &variant.server {
+        None => {
+            let address = trial.server.address.clone().ok_or("--address is missing")?;
+            Reached::new(Vec::new(), address, trial.server.pid)
         }
-        Server::Ringbolt { dialect, flags } => {
-            (trial.workload.dialect, trial.server.pid) = (*dialect, None);
-            trial.start(flags, Door::of(*dialect, trial.server.unix && *dialect == Dialect::Native)?)?
-        }
-        Server::Command { dialect, address, line } => {
-            (trial.workload.dialect, trial.server.pid) = (*dialect, None);
-            trial.start_command(line.split_whitespace().map(str::to_owned).collect(), *address)?
+        Some((dialect, program)) => {
+            trial.workload.dialect = *dialect;
+            (trial.server.program, trial.server.pid) = (program.clone(), None);
+            // A side that has no Unix socket uses TCP.
+            trial.server.unix &= *dialect == Dialect::Native && matches!(program, Program::Ringbolt { .. });
+            trial.reach()?
         }
     };
-    // As with --unix, a side that has no Unix socket uses TCP.
-    trial.workload.transport.shm &= matches!(address, ringbolt_ring::Address::Unix(_));
+    trial.workload.transport.shm &= matches!(servers.address(), ringbolt_ring::Address::Unix(_));
     trial.workload.name = variant.label.clone();
-    trial.search_or_measure(&address, pid, reporter)
+    trial.search_or_measure(&servers, reporter)
 }
 
 /// Compares the groups and prints the result. `skipped` holds the rows of the profile that were not applied.
@@ -284,13 +253,12 @@ mod tests {
     #[test]
     fn a_variant_is_flags_or_a_command_behind_its_dialect() {
         let flags = Variant::parse("--wait latency").expect("flags");
-        let words = || vec!["--wait".to_owned(), "latency".to_owned()];
-        assert_eq!(flags.server, Server::Ringbolt { dialect: Dialect::Native, flags: words() });
+        assert_eq!(flags.server, Some((Dialect::Native, Program::ringbolt("--wait latency"))));
         let nats = Variant::parse("nats --wait latency").expect("a dialect and flags");
-        assert_eq!(nats.server, Server::Ringbolt { dialect: Dialect::Nats, flags: words() });
+        assert_eq!(nats.server, Some((Dialect::Nats, Program::ringbolt("--wait latency"))));
         let nats = Variant::parse("nats@127.0.0.1:4333 /opt/nats-server -p 4333").expect("a command");
         assert_eq!(nats.label, "nats-server");
-        assert!(matches!(nats.server, Server::Command { dialect: Dialect::Nats, .. }));
+        assert!(matches!(nats.server, Some((Dialect::Nats, Program::Command { .. }))));
         for bad in ["amqp@127.0.0.1:1 x", "nats@nowhere x", "nats@127.0.0.1:1"] {
             assert!(Variant::parse(bad).is_err(), "{bad}");
         }

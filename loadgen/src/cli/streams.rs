@@ -1,17 +1,17 @@
 //! The flags of `streams`, `streams-scale` and `streams-capacity`.
 
-use super::conclusion::conclude;
-use super::run::words;
-use super::shared::{LOCAL_OPTIONS, RESULT_OPTIONS, SharedArgs};
+use super::conclusion::measure_and_conclude;
+use super::shared::{Servers, SharedArgs, addresses};
+use super::transport::Protocol;
+use crate::client::Shard;
 use crate::cores;
 use crate::host::SyncTime;
-use crate::link::Shard;
+use crate::launcher::{Program, ServerPlan, Storage};
 use crate::parse::{parse_count, parse_time};
-use crate::progress::Reporter;
-use crate::streams::{self, Batching, Consumer, Crashes, Get, Kind, Plan, Program, Site, capacity, scale};
+use crate::streams::{self, Batching, Consumer, Crashes, Get, Kind, Plan, Site, capacity, scale};
 use crate::trial::{Job, Trial};
 use crate::words::say;
-use crate::workload::Sizes;
+use crate::workload::{Pacing, Sizes};
 use clap::{Args, Parser, ValueEnum, value_parser};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -62,8 +62,8 @@ pub struct StreamsArgs {
     /// Operation to measure
     workload: Workload,
     /// Publishes or gets in flight per stream; 1 is synchronous [default: 1, without --rate]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=1_000_000))]
-    window: Option<u64>,
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=1_000_000))]
+    window: Option<u32>,
     /// Messages per publish batch [default: 1], or per pull or direct get [default: 500]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=1_000_000))]
     batch: Option<u64>,
@@ -186,70 +186,66 @@ struct CommonArgs {
 }
 
 /// From `streams` and its flags, as one string.
-pub fn read_streams(flags: &str) -> Result<(Trial, Site), String> {
+pub fn read_streams(flags: &str) -> Result<Trial, String> {
     let args = StreamsArgs::try_parse_from(flags.split_whitespace()).map_err(|error| error.to_string())?;
-    Ok((args.trial()?, args.common.site()))
+    args.trial()
 }
 
 impl StreamsArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
-        let (trial, site) = (self.trial()?, self.common.site());
-        if trial.starts_server_here() || self.common.directory.is_some() {
-            say(format_args!("{}\n", SyncTime::measure(&site.directory)?));
+        let trial = self.trial()?;
+        let is_here = trial.starts_server_here() || self.common.directory.is_some();
+        if let Some(directory) = trial.server.storage.parent().filter(|_| is_here) {
+            say(format_args!("{}\n", SyncTime::measure(&directory)?));
         }
         if let Some(after) = self.crash_after {
-            return streams::crash(
-                &self.plan()?,
-                &trial.workload,
-                &site,
-                Crashes { after, rounds: self.rounds },
-            );
+            let crashes = Crashes { after, rounds: self.rounds };
+            return streams::crash(&self.plan()?, &trial.workload, &self.common.site(), crashes);
         }
-        let run = self.shared.run(self.address.as_deref(), 1)?;
-        let reporter = &mut Reporter::new(run.quiet);
-        let result = if self.needs_site() {
-            trial.measure_on(std::slice::from_ref(&site.start()?.process), reporter)?
-        } else {
-            trial.measure(reporter)?
-        };
-        conclude(&result, run.out.as_deref())
-    }
-
-    /// Whether the server is more than the ringbolt-server that every run can start.
-    fn needs_site(&self) -> bool {
-        self.checkpoints || self.common.nats_server.is_some()
+        measure_and_conclude(&trial, &self.shared.output.destination())
     }
 
     fn trial(&self) -> Result<Trial, String> {
         let (plan, common) = (self.plan()?, &self.common);
-        let mut run = self.shared.run(self.address.as_deref(), self.window.unwrap_or(1))?;
-        (run.payload, run.warm_up) = (Sizes::Fixed(common.payload as usize), self.warm_up);
-        (run.duration, run.server_cores) = (common.duration, common.server_cores.clone());
-        run.driver_cores = common.driver_core.map(|core| core.to_string());
-        run.server_flags = common.server_flags.clone().unwrap_or_default();
-        run.name.get_or_insert(plan.name.clone());
-        let mut trial = run.trial()?.with_pids(&self.server_pid);
-        (trial.job, trial.server.store) = (Job::Streams(plan), Some(common.directory.clone()));
+        let servers = Servers {
+            addresses: addresses(self.address.as_deref()),
+            pids: &self.server_pid,
+            protocol: Protocol::NATS,
+            program: common.program(),
+            is_unix: false,
+            storage: common.storage(),
+            cores: common.server_cores.as_deref(),
+            driver_cores: common.driver_core.map(|core| vec![core]),
+        };
+        let name = plan.name.clone();
+        let mut trial = self.shared.trial(Job::Streams(plan), &name, servers)?;
+        self.shared.default_pacing(&mut trial, Pacing::Closed { window: self.window.unwrap_or(1) })?;
+        trial.workload.payload = Sizes::Fixed(common.payload as usize);
+        (trial.workload.warm_up, trial.workload.duration) = (self.warm_up, common.duration);
+        if self.checkpoints {
+            trial.server.program.prefer("--admin", "127.0.0.1:0");
+        }
         Ok(trial)
     }
 
     /// The shared options that a workload with a method of its own cannot follow.
     fn refuse_shared(&self) -> Result<(), String> {
-        let (allowed, with): (&[&str], _) = match self.kind() {
-            _ if self.crash_after.is_some() => (&[], "--crash-after"),
-            Kind::Checkpoints => (&RESULT_OPTIONS, "--checkpoints"),
-            _ if self.needs_site() => (&LOCAL_OPTIONS, "--nats-server"),
+        let (connection, schedule) = (self.shared.first_of_connection(), self.shared.first_of_schedule());
+        let (refused, with) = match self.kind() {
+            _ if self.crash_after.is_some() => {
+                (connection.or(schedule).or(self.shared.first_of_result()), "--crash-after")
+            }
+            Kind::Checkpoints => (connection.or(schedule), "--checkpoints"),
+            _ if self.common.nats_server.is_some() => (connection, "--nats-server"),
             _ => return Ok(()),
         };
-        self.shared
-            .other_than(allowed)
-            .map_or(Ok(()), |flag| Err(format!("--{flag} cannot be combined with {with}")))
+        refused.map_or(Ok(()), |flag| Err(format!("--{flag} cannot be combined with {with}")))
     }
 
     fn plan(&self) -> Result<Plan, String> {
         self.refuse_shared()?;
         let is_open = self.shared.is_open_loop();
-        let window = self.window.unwrap_or(1);
+        let window = u64::from(self.window.unwrap_or(1));
         let kind = self.kind();
         let reads = matches!(kind, Kind::Consume(_) | Kind::Get(_));
         let batch = self.batch.unwrap_or(if reads { READ_BATCH } else { 1 });
@@ -356,17 +352,19 @@ impl CommonArgs {
     fn site(&self) -> Site {
         let (server_cores, drivers) =
             cores::divide(self.server_cores.as_deref(), self.driver_core.map(|core| vec![core]));
-        Site {
-            program: match self.nats_server.clone() {
-                Some(path) => Program::Nats { path, sync_always: self.nats_sync_always },
-                None => {
-                    Program::Ringbolt { flags: self.server_flags.as_deref().map(words).unwrap_or_default() }
-                }
-            },
-            directory: self.directory.clone().unwrap_or_else(std::env::temp_dir),
-            server_cores,
-            driver_core: drivers[0],
+        let server = ServerPlan { storage: self.storage(), ..ServerPlan::new(self.program(), server_cores) };
+        Site::new(server, drivers[0])
+    }
+
+    fn program(&self) -> Program {
+        match self.nats_server.clone() {
+            Some(path) => Program::Nats { path, syncs_always: self.nats_sync_always },
+            None => Program::ringbolt(self.server_flags.as_deref().unwrap_or_default()),
         }
+    }
+
+    fn storage(&self) -> Storage {
+        Storage::at(self.directory.clone())
     }
 }
 
@@ -392,7 +390,7 @@ mod tests {
             "replay --message-ids",
         ] {
             let error = read_streams(&format!("streams {flags}")).expect_err(flags);
-            assert!(error.starts_with(&words(flags)[1]), "{error}");
+            assert_eq!(error.split(' ').next(), flags.split(' ').nth(1), "{error}");
         }
     }
 }

@@ -46,8 +46,7 @@ impl SweepArgs {
             trial: self.run.trial()?,
             rates: (0..self.steps).map(rate).collect(),
             factor: self.knee_factor,
-            out: self.run.out.clone(),
-            quiet: self.run.quiet,
+            destination: self.run.output.destination(),
         })
     }
 }

@@ -1,15 +1,15 @@
 //! The flags of `tasks`.
 
-use super::conclusion::conclude;
-use super::run::words;
-use super::shared::{LOCAL_OPTIONS, SharedArgs};
+use super::conclusion::measure_and_conclude;
+use super::given::first_of;
+use super::shared::{Servers, SharedArgs};
 use super::task_mix::MixArgs;
+use super::transport::Protocol;
 use crate::cores;
 use crate::host::SyncTime;
+use crate::launcher::{Program, Storage};
 use crate::parse::{parse_cores, parse_share, parse_time};
-use crate::progress::Reporter;
-use crate::streams::{Program, Site};
-use crate::tasks::{self, AgentLoad, Plan, Queue, Servers};
+use crate::tasks::{self, AgentLoad, Plan, Queue};
 use crate::trial::{Job, Trial};
 use crate::words::say;
 use crate::workload::{Pacing, Ramp, Sizes};
@@ -77,8 +77,8 @@ pub struct TasksArgs {
     seed: Option<u64>,
     /// Unfinished jobs at a time, except for waiting and with --rate; mixed has a --rate of 200
     /// without it [default: 4096]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=65_536))]
-    window: Option<u64>,
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=65_536))]
+    window: Option<u32>,
     /// Jobs that a worker may hold [default: 1 for waiting, otherwise 256]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=65_536))]
     prefetch: Option<u32>,
@@ -155,76 +155,62 @@ pub struct TasksArgs {
 
 impl TasksArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
-        let (plan, site, mut trial) = self.read()?;
-        if plan.is_stored() && trial.starts_server_here() {
-            say(format_args!("{}\n", SyncTime::measure(&site.directory)?));
+        let trial = self.trial()?;
+        if let Some(directory) = trial.server.storage.parent().filter(|_| trial.starts_server_here()) {
+            say(format_args!("{}\n", SyncTime::measure(&directory)?));
         }
-        let run = self.shared.run(self.addresses().as_deref(), 1)?;
-        let reporter = &mut Reporter::new(run.quiet);
-        // Only the servers that are started here have a disk and processes that the load can watch.
-        let is_watched = plan.agents.is_some() && self.shared.other_than(&LOCAL_OPTIONS).is_none();
-        let result = if self.needs_own_servers() || is_watched && self.address.is_empty() {
-            let servers = Servers::start(&plan, &site)?;
-            let (description, stores) = (Some(servers.description.clone()), Some(servers.folder().into()));
-            trial.job = Job::Tasks(Plan { servers: description, stores, ..plan });
-            trial.measure_on(servers.processes(), reporter)?
-        } else {
-            trial.measure(reporter)?
-        };
-        conclude(&result, run.out.as_deref())
+        measure_and_conclude(&trial, &self.shared.output.destination())
     }
 
-    pub fn read(&self) -> Result<(Plan, Site, Trial), String> {
-        let (mut plan, site) = (self.plan()?, self.site()?);
-        let window = match plan.agents {
-            Some(AgentLoad::Output { tasks, .. }) => tasks as u64,
-            Some(AgentLoad::Viewing) => 1,
-            Some(AgentLoad::Suspended { .. }) => tasks::SUSPENDING_MAX as u64,
-            _ => self.window.unwrap_or(4096),
+    pub fn trial(&self) -> Result<Trial, String> {
+        let plan = self.plan()?;
+        let (mut node_cores, driver_core) = self.cores()?;
+        let (cores, is_started) = (node_cores.remove(0), self.address.is_empty());
+        let servers = Servers {
+            addresses: self.address.iter().map(|address| address.trim()).collect(),
+            pids: &self.server_pid,
+            protocol: Protocol::NATS,
+            program: self.program(),
+            is_unix: false,
+            storage: if plan.is_stored() { Storage::at(self.directory.clone()) } else { Storage::None },
+            cores: is_started.then_some(&cores),
+            driver_cores: (is_started || self.driver_core.is_some()).then(|| vec![driver_core]),
         };
-        let mut run = self.shared.run(self.addresses().as_deref(), window)?;
+        let mut trial = self.shared.trial(Job::Tasks(plan.clone()), &plan.name, servers)?;
+        trial.server.other_cores = node_cores;
+        self.shared.default_pacing(&mut trial, self.default_pacing(&plan))?;
+        let workload = &mut trial.workload;
         let has_chunks = matches!(self.workload, Workload::Output | Workload::Viewing);
-        run.payload = Sizes::Fixed(self.payload.unwrap_or(if has_chunks { 20 } else { 128 }) as usize);
-        (run.warm_up, run.duration) = (self.warm_up, self.duration);
-        run.count = self.tasks.filter(|_| self.workload == Workload::Calls).map(u64::from);
-        run.name.get_or_insert(plan.name.clone());
-        let cores: Vec<&str> = site.server_cores.split(',').take(plan.shards).collect();
-        run.server_cores = self.address.is_empty().then(|| cores.join(","));
-        run.driver_cores =
-            (self.address.is_empty() || self.driver_core.is_some()).then(|| site.driver_core.to_string());
-        let mut trial = run.trial()?.with_pids(&self.server_pid);
-        if self.workload == Workload::Waiting && !self.shared.is_open_loop() {
-            let rate = Ramp::constant(self.load.unwrap_or(0.8) * plan.capacity());
-            trial.workload.pacing = Pacing::Open { rate, poisson: true };
-        }
-        if self.workload == Workload::Mixed && !self.shared.is_open_loop() && self.window.is_none() {
-            trial.workload.pacing = Pacing::Open { rate: Ramp::constant(MIXED_RATE), poisson: true };
-        }
-        if let Pacing::Open { poisson, .. } = &mut trial.workload.pacing {
+        workload.payload = Sizes::Fixed(self.payload.unwrap_or(if has_chunks { 20 } else { 128 }) as usize);
+        (workload.warm_up, workload.duration) = (self.warm_up, self.duration);
+        workload.count = self.tasks.filter(|_| self.workload == Workload::Calls).map(u64::from);
+        if let Pacing::Open { poisson, .. } = &mut workload.pacing {
             let is_random = matches!(self.workload, Workload::Waiting | Workload::Mixed);
-            *poisson |= is_random && !self.shared.has("arrival");
+            *poisson |= is_random && self.shared.schedule.arrival.is_none();
         }
         if let Some(AgentLoad::Suspended { tasks, .. }) = plan.agents {
             // The second half of the tasks is measured, and their number ends that part.
-            trial.workload.count = Some(tasks.div_ceil(2) as u64);
-            trial.workload.duration = match trial.workload.pacing {
+            workload.count = Some(tasks.div_ceil(2) as u64);
+            workload.duration = match workload.pacing {
                 Pacing::Open { rate, .. } => Duration::from_secs(((tasks + 20) as f64 / rate.end) as u64 + 1),
                 Pacing::Closed { .. } => SUSPENDING_TIME,
             };
         }
-        if trial.starts_server_here() {
-            plan.servers = Some(format!("ringbolt-server on cores {}", cores.join(",")));
-        }
-        if let Program::Ringbolt { flags } = &site.program {
-            trial.server.flags.clone_from(flags);
-        }
-        trial.server.store = plan.is_stored().then(|| self.directory.clone());
-        trial.job = Job::Tasks(plan.clone());
-        Ok((plan, site, trial))
+        Ok(trial)
     }
 
-    fn addresses(&self) -> Option<String> {
-        (!self.address.is_empty()).then(|| self.address.join(","))
+    fn default_pacing(&self, plan: &Plan) -> Pacing {
+        let at_random = |rate| Pacing::Open { rate: Ramp::constant(rate), poisson: true };
+        match plan.agents {
+            Some(AgentLoad::Output { tasks, .. }) => Pacing::Closed { window: tasks as u32 },
+            Some(AgentLoad::Viewing) => Pacing::Closed { window: 1 },
+            Some(AgentLoad::Suspended { .. }) => Pacing::Closed { window: tasks::SUSPENDING_MAX as u32 },
+            Some(AgentLoad::Mixed(_)) if self.window.is_none() => at_random(MIXED_RATE),
+            None if self.workload == Workload::Waiting => {
+                at_random(self.load.unwrap_or(0.8) * plan.capacity())
+            }
+            _ => Pacing::Closed { window: self.window.unwrap_or(4096) },
+        }
     }
 
     /// Whether the servers are more than the one ringbolt-server that every run can start.
@@ -262,9 +248,9 @@ impl TasksArgs {
             replicas: self.replicas,
             agents,
             servers: None,
-            stores: None,
+            stores: Vec::new(),
         };
-        if let Some(flag) = self.shared.other_than(&LOCAL_OPTIONS).filter(|_| self.needs_own_servers()) {
+        if let Some(flag) = self.shared.first_of_connection().filter(|_| self.needs_own_servers()) {
             return Err(format!("--{flag} cannot be combined with --nodes or --nats-server: use --address"));
         }
         self.mistake(&plan, is_agent_load).map_or(Ok(plan), |mistake| Err(mistake.to_owned()))
@@ -292,10 +278,10 @@ impl TasksArgs {
             ("prefetch", self.prefetch.is_some() && !is_mixed),
             ("group-options", self.group_options.is_some()),
             ("nodes", self.nodes > 1 && !is_mixed),
-            ("ramp", self.shared.has("ramp") && self.workload == Workload::Suspended),
-            ("find-max", self.shared.has("find-max") && self.workload == Workload::Suspended),
+            ("ramp", self.shared.schedule.ramp.is_some() && self.workload == Workload::Suspended),
+            ("find-max", self.shared.targets.find_max && self.workload == Workload::Suspended),
         ];
-        let elsewhere = self.address.first().map(|_| "address").or(self.shared.other_than(&LOCAL_OPTIONS));
+        let elsewhere = self.address.first().map(|_| "address").or(self.shared.first_of_connection());
         if let Some((flag, other)) = self.mix.first_local().zip(elsewhere) {
             return Err(format!("--{flag} needs the run's own plain servers, and so excludes --{other}"));
         }
@@ -304,7 +290,7 @@ impl TasksArgs {
         {
             return Err(format!("--tenants must not exceed {SHARED_TENANTS_MAX} with --address"));
         }
-        match others.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag)) {
+        match first_of(others) {
             Some(flag) => Err(format!("--{flag} does not apply to this workload")),
             None => Ok(Some(load)),
         }
@@ -380,7 +366,8 @@ impl TasksArgs {
         mistakes.into_iter().find_map(|(is_made, mistake)| is_made.then_some(mistake))
     }
 
-    fn site(&self) -> Result<Site, String> {
+    /// The cores of each started node, and that of the driver.
+    fn cores(&self) -> Result<(Vec<String>, usize), String> {
         let (_, drivers) =
             cores::divide(self.server_cores.as_deref(), self.driver_core.map(|core| vec![core]));
         let (driver_core, shards) = (drivers[0], usize::from(self.shards));
@@ -395,22 +382,19 @@ impl TasksArgs {
         if server_cores.len() < shards {
             return Err(format!("--shards {shards} needs as many server cores, not {}", server_cores.len()));
         }
-        Ok(Site {
-            program: match self.nats_server.clone() {
-                Some(path) => Program::Nats { path, sync_always: self.nats_sync_always },
-                None => {
-                    let mut flags = self.server_flags.as_deref().map(words).unwrap_or_default();
-                    // A spinning shard would delay whatever shares its core, and count as CPU time.
-                    if !flags.iter().any(|flag| flag.split('=').next() == Some("--wait")) {
-                        flags.push("--wait=efficient".to_owned());
-                    }
-                    Program::Ringbolt { flags }
-                }
-            },
-            directory: self.directory.clone().unwrap_or_else(std::env::temp_dir),
-            server_cores: server_cores.iter().map(usize::to_string).collect::<Vec<_>>().join(","),
-            driver_core,
-        })
+        let mut in_turn = server_cores.iter().map(usize::to_string).cycle();
+        let of_node = |_| Vec::from_iter(in_turn.by_ref().take(shards)).join(",");
+        Ok(((0..self.nodes).map(of_node).collect(), driver_core))
+    }
+
+    fn program(&self) -> Program {
+        let mut program = match self.nats_server.clone() {
+            Some(path) => Program::Nats { path, syncs_always: self.nats_sync_always },
+            None => Program::ringbolt(self.server_flags.as_deref().unwrap_or_default()),
+        };
+        // A spinning shard would delay whatever shares its core, and count as CPU time.
+        program.prefer("--wait", "efficient");
+        program
     }
 }
 
@@ -433,10 +417,8 @@ mod tests {
     use super::*;
 
     fn plan(flags: &str) -> Result<Plan, String> {
-        TasksArgs::try_parse_from(words(&format!("tasks {flags}")))
-            .expect(flags)
-            .read()
-            .map(|(plan, ..)| plan)
+        let args = TasksArgs::try_parse_from(format!("tasks {flags}").split(' ')).expect(flags);
+        args.trial().and_then(|_| args.plan())
     }
 
     #[test]
@@ -489,7 +471,7 @@ mod tests {
             "waiting --server-pid 1",
         ] {
             let error = plan(flags).expect_err(flags);
-            assert!(error.starts_with(&words(flags)[1]), "{flags}: {error}");
+            assert!(error.starts_with(flags.split(' ').nth(1).expect("a flag")), "{flags}: {error}");
         }
     }
 }

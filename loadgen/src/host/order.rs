@@ -11,12 +11,6 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 #[derive(Serialize, Deserialize)]
 pub enum Order {
     Place,
-    /// Answered with the process, its address and its admin listener.
-    Command {
-        words: Vec<String>,
-        cores: String,
-        address: SocketAddr,
-    },
     Stop {
         pid: u32,
         at_once: bool,

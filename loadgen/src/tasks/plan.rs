@@ -1,5 +1,6 @@
 //! What a run of `tasks` is to do, and where its connections go.
 
+use crate::client::{Client, Endpoint, Shard};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ pub struct Plan {
     /// The servers that the generator has started on this host, in words.
     pub servers: Option<String>,
     /// Where those keep their files, if the load may watch that.
-    pub stores: Option<PathBuf>,
+    pub stores: Vec<PathBuf>,
 }
 
 #[derive(Clone, Debug)]
@@ -110,7 +111,7 @@ impl Plan {
             replicas: 1,
             agents: None,
             servers: None,
-            stores: None,
+            stores: Vec::new(),
         }
     }
 
@@ -153,6 +154,12 @@ impl Plan {
     /// Every shard of every node. Each has a publisher.
     pub fn places(&self) -> Vec<Place> {
         (0..self.nodes).flat_map(|node| (0..self.shards).map(move |shard| Place { node, shard })).collect()
+    }
+
+    /// One connection to each of `places`, in that order.
+    pub(super) fn connect(&self, nodes: &[Endpoint], places: &[Place]) -> Result<Client, String> {
+        let shard = |place: &Place| (place.node, Some(Shard { index: place.shard, count: self.shards }));
+        Client::open(nodes, &Vec::from_iter(places.iter().map(shard)))
     }
 
     pub fn worker_places(&self) -> Vec<Place> {
