@@ -57,7 +57,7 @@ impl Ledger {
                 Ok(_) if request.is_trial => self.answer(request, 0, site),
                 Ok(Decision::Start(start)) => self.start(request, start, site),
                 Ok(Decision::Change(change)) => {
-                    change.propose(request, &mut self.table, &mut self.proposals, site)
+                    change.propose(request, &mut self.table, &mut self.proposals, site);
                 }
                 Ok(Decision::Wait(place)) => self.wait(*request, place, site),
                 Ok(Decision::Cancel(place)) => {
