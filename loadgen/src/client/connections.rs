@@ -39,8 +39,11 @@ struct Connection {
 impl Connections {
     /// One connection for each place, which is an index into `nodes` and a shard of that node.
     pub fn open(nodes: &[Endpoint], places: &[(usize, Option<Shard>)]) -> Result<Connections, String> {
-        // By default the kernel may end a sleep 50 µs late. If it refuses this, the send delay shows it.
-        let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
+        // By default the kernel may end a sleep 50 µs late. If it refuses this, the send delay shows it. A
+        // lone connection spins instead, and its thread may start servers, which would inherit the setting.
+        if places.len() > 1 {
+            let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
+        }
         let mut links = new_links(places.len() as u32, nodes.len() > 1)?;
         for &(node, shard) in places {
             let socket = nodes[node].log_in(shard)?;

@@ -157,12 +157,27 @@ impl Client {
         connection: usize,
         since: u64,
         lost: Option<&str>,
+        resume: impl FnMut(&mut Client) -> Result<T, String>,
+    ) -> Result<T, String> {
+        let outage = self.begin_outage(connection, since, lost);
+        self.end_outage(connection, outage, lost.is_none(), resume)
+    }
+
+    fn begin_outage(&mut self, connection: usize, since: u64, lost: Option<&str>) -> usize {
+        let address = self.connections.nodes()[self.connections.node_of(connection)].address.to_string();
+        let now = self.session.read_clock();
+        self.session.meter.lose(lost.unwrap_or(&address), since, now)
+    }
+
+    fn end_outage<T>(
+        &mut self,
+        connection: usize,
+        outage: usize,
+        skips_own_node: bool,
         mut resume: impl FnMut(&mut Client) -> Result<T, String>,
     ) -> Result<T, String> {
         let (nodes, own) = (self.connections.nodes().to_vec(), self.connections.node_of(connection));
-        let (address, now) = (nodes[own].address.to_string(), self.session.read_clock());
-        let outage = self.session.meter.lose(lost.unwrap_or(&address), since, now);
-        let resumed = fail_over(&nodes, own + usize::from(lost.is_none()), |node| {
+        let resumed = fail_over(&nodes, own + usize::from(skips_own_node), |node| {
             self.connections.reconnect(connection, node)?;
             self.session.select(connection).out().clear();
             resume(self)
@@ -230,10 +245,15 @@ impl Client {
             self.session.read_clock();
             self.pass_on(connection, load)?;
         }
+        // All are recorded first, because the first that finds no node ends the run.
+        let mut outages = Vec::new();
         for connection in self.connections.find_lost(self.session.outs()) {
             let away = self.connections.lost_for(connection).unwrap_or_default();
             let since = self.session.read_clock().saturating_sub(away.as_nanos() as u64);
-            self.move_on(connection, since, None, |_| Ok(()))?;
+            outages.push((connection, self.begin_outage(connection, since, None)));
+        }
+        for (connection, outage) in outages {
+            self.end_outage(connection, outage, true, |_| Ok(()))?;
             load.rejoin(&mut self.session)?;
         }
         let now = self.session.read_clock();

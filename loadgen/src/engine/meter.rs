@@ -89,22 +89,22 @@ pub(crate) fn run_load<T: Send>(
 }
 
 impl Stage<'_> {
-    /// Starts the measured part. `meter` is called at that moment.
-    pub fn begin(&mut self, meter: impl FnOnce(Duration) -> Meter) -> Meter {
-        self.has_begun = true;
-        self.shared.prepared.wait();
-        self.shared.prepared.wait();
-        let mut meter = meter(self.workload.duration);
+    /// Starts the measured part at the time that `clock` then tells. The meter is made beforehand, because
+    /// its histograms take long enough to delay the first messages.
+    pub fn begin(&mut self, mut meter: Meter, clock: impl FnOnce() -> u64) -> Meter {
         if !self.workload.other_nodes.is_empty() {
             meter.recorder.timeline = Timeline::new(meter.window().stop);
         }
-        Meter { shared: Some(Arc::clone(&self.shared)), ..meter }
+        self.has_begun = true;
+        self.shared.prepared.wait();
+        self.shared.prepared.wait();
+        Meter { origin: clock(), shared: Some(Arc::clone(&self.shared)), ..meter }
     }
 
     /// Gives a load that has failed before its measured part an empty one, so that the run has a result.
     pub fn skip(&mut self) -> Result<Meter, String> {
         crate::interrupts::check().map_err(|_| "interrupted before anything was measured")?;
-        let meter = self.begin(|_| Meter::unpaced());
+        let meter = self.begin(Meter::unpaced(), || 0);
         self.end(&meter);
         Ok(meter)
     }

@@ -249,7 +249,9 @@ impl Launch {
         }
         command.args(flags);
         let listener = Listener::Announced { ports, name, ip: self.ip, socket };
-        Ok(Prepared { command, pinned_to: Vec::new(), listener })
+        // A wrapper limits the server's resources, and its recovery runs before its shards are pinned.
+        let pinned_to = if self.wrapper.is_empty() { Vec::new() } else { parse_cores(&self.cores)? };
+        Ok(Prepared { command, pinned_to, listener })
     }
 
     /// The name of the listener that is driven.

@@ -150,6 +150,6 @@ impl Load for BatchPublisher<'_> {
     }
 
     fn settled(&self) -> bool {
-        self.sent_at.is_empty()
+        self.sent_at.is_empty() && !self.is_ending
     }
 }

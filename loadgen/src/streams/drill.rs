@@ -7,6 +7,7 @@
 use super::consume::read_one;
 use super::store::{Keys, Resume};
 use crate::client::{Client, DRILL_PATIENCE, Endpoint, REFUSED};
+use crate::engine::Meter;
 use crate::interrupts;
 use std::time::Duration;
 
@@ -42,7 +43,12 @@ pub fn survive<'s, L: Resume<'s>>(
         let resume = |client: &mut Client| {
             client.patience = QUESTION_TIME;
             client.subscribe_inbox();
-            load.resume(client)
+            // The questions sleep, so that they take no core from the election, and are not measured.
+            let meter = std::mem::replace(&mut client.session.meter, Meter::unpaced());
+            let spins = std::mem::take(&mut client.spins);
+            let resumed = load.resume(client);
+            (client.session.meter, client.spins) = (meter, spins);
+            resumed
         };
         match client.move_on(0, client.heard_at(), has_node.then_some("a stream's leader"), resume) {
             Ok(gone) => vanished += gone,

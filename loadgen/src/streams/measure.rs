@@ -181,8 +181,8 @@ impl Run<'_, '_> {
     ) -> Result<T, String> {
         interrupts::check()?;
         let (client, pacing) = (&mut self.client, self.workload.pacing);
-        client.session.meter =
-            self.stage.begin(|time| Meter::new(pacing, batch, 1, client.session.read_clock(), time));
+        let meter = Meter::new(pacing, batch, 1, 0, self.workload.duration);
+        client.session.meter = self.stage.begin(meter, || client.session.read_clock());
         client.spins = true;
         client.heed_signals(false);
         let result = work(client, self.workload.duration);

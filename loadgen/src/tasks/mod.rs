@@ -118,7 +118,8 @@ fn drive<'p>(
     let earlier_jobs = load.published;
     load.figures = Figures::new(plan.workers.len());
     load.last_job = workload.count.map_or(u64::MAX, |jobs| earlier_jobs + jobs);
-    client.session.meter = stage.begin(|time| load.meter(&mut client, time));
+    let meter = load.meter(&mut client, workload.duration);
+    client.session.meter = stage.begin(meter, || client.session.read_clock());
     client.heed_signals(false);
     load.is_drill = client.begin_drill();
     let began = std::time::Instant::now();

@@ -167,7 +167,7 @@ impl Cluster {
     fn store_load(&self, flags: &str) -> Running {
         let addresses = Vec::from_iter(self.nodes.iter().map(|node| node.nats.as_str())).join(",");
         let mut running = Running::start(&format!("{flags} --address {addresses} --replicas 3 -d 1m"));
-        running.await_load();
+        running.await_line(is_delivering);
         running
     }
 }
@@ -327,7 +327,7 @@ fn workers_and_their_publisher_leave_a_node_that_is_killed_or_silent() {
         let flags = "tasks waiting --queue memory --workers 3x1ms --rate 100";
         let addresses = Vec::from_iter(cluster.nodes.iter().map(|node| node.nats.as_str())).join(",");
         let mut running = Running::start(&format!("{flags} --address {addresses} -d 1m"));
-        running.await_load();
+        running.await_line(is_delivering);
         if is_killed {
             cluster.nodes[1].kill();
         } else {

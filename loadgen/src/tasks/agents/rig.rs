@@ -164,7 +164,8 @@ impl<'p, 's> Rig<'p, 's> {
     pub fn begin_measuring(&mut self) -> Result<(), String> {
         interrupts::check()?;
         let (pacing, session) = (self.scene.workload.pacing, &mut self.client.session);
-        session.meter = self.stage.begin(|time| Meter::new(pacing, 1, 1, session.read_clock(), time));
+        let meter = Meter::new(pacing, 1, 1, 0, self.scene.workload.duration);
+        session.meter = self.stage.begin(meter, || session.read_clock());
         self.is_measuring = true;
         self.client.heed_signals(false);
         Ok(())
