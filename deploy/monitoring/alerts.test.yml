@@ -289,6 +289,8 @@ tests:
       - {series: 'ringbolt_consumer_pending_messages{consumer="bad"}', values: '1001+0x80'}
       - {series: 'ringbolt_consumer_oldest_unacknowledged_seconds{consumer="bad"}', values: '61+0x80'}
       - {series: 'ringbolt_consumer_paused{consumer="bad"}', values: '0+0x80'}
+      - {series: 'ringbolt_consumer_pending_messages{consumer="electing"}', values: '1001+0x79 stale'}
+      - {series: 'ringbolt_consumer_oldest_unacknowledged_seconds{consumer="electing"}', values: '61+0x79 stale'}
       - {series: 'ringbolt_consumer_pending_messages{consumer="moved",instance="old"}', values: '1001+0x77 stale'}
       - {series: 'ringbolt_consumer_oldest_unacknowledged_seconds{consumer="moved",instance="old"}', values: '61+0x77 stale'}
       - {series: 'ringbolt_consumer_pending_messages{consumer="moved",instance="new"}', values: '_x78 1001+0x2'}
@@ -298,6 +300,7 @@ tests:
         eval_time: 40m
         exp_samples:
           - {labels: '{consumer="bad"}', value: 1}
+          - {labels: '{consumer="electing"}', value: 1}
           - {labels: '{consumer="moved"}', value: 1}
 
   - interval: 30s

@@ -284,13 +284,14 @@ groups:
           summary: "{{ $labels.instance }} rejects connections by rate or address"
           runbook: docs/operating/troubleshooting.md#clients-cannot-connect-or-are-disconnected
 
-      # A fast consumer is often 1000 messages behind, but not a minute. The series move with the leader.
+      # A fast consumer is often 1000 messages behind, but not a minute. The series move with the leader, and
+      # may be missing for a scrape meanwhile.
       - alert: RingboltConsumerBehind
         expr: |
           max without (instance) (
-            ringbolt_consumer_pending_messages > 1000
-              and ringbolt_consumer_oldest_unacknowledged_seconds > 60
-              unless ringbolt_consumer_paused == 1
+            last_over_time(ringbolt_consumer_pending_messages[1m]) > 1000
+              and last_over_time(ringbolt_consumer_oldest_unacknowledged_seconds[1m]) > 60
+              unless last_over_time(ringbolt_consumer_paused[1m]) == 1
           )
         for: 5m
         labels: {severity: warning}

@@ -44,7 +44,7 @@ fn histories_are_never_mixed() {
 #[needs(nats_server, python)]
 #[test]
 fn open_copy_is_changed_only_if_nobody_has_used_it() {
-    for scenario in ["switched", "verification"] {
+    for scenario in ["switched", "drained", "verification"] {
         run_scenario(nats_server(), scenario);
     }
 }

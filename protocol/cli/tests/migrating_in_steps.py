@@ -224,8 +224,9 @@ async def refusals() -> None:
 
     await create(target, "FOREIGN", retention="workqueue")
     await publish(target, "FOREIGN")
-    await migrate("--catch-up", status=1, words="not caught up: FOREIGN")
-    await migrate("--replace", status=1, words="FOREIGN: target: it has messages of its own")
+    await migrate("--catch-up", status=1, words="clients have written to FOREIGN")
+    await migrate("--replace", "--stream=FOREIGN", status=1, words="FOREIGN: target: it has messages of its own")
+    await migrate("--stream=WRITTEN", "--stream=WORKED", "--stream=TRIMMED")
     await publish(target, "WRITTEN")
     await take(target, "WORKED", 1)
     await api(target, "STREAM.MSG.DELETE.TRIMMED", seq=2)
@@ -292,6 +293,25 @@ async def switched() -> None:
         await migrate("--stream", name, status=1, words="cannot catch up")
     assert [(await state(target, name))["last_seq"] for name in names] == [1] * 4
     await publish(target, *names)
+
+
+async def drained() -> None:
+    """Jobs that were worked after the switch do not return, and neither does a deleted stream."""
+    source, target = await start_both()
+    await create(source, "JOBS", retention="workqueue")
+    await create(source, "DELETED")
+    await define(source, "JOBS", "worker")
+    await publish(source, "JOBS")
+    await migrate()
+    await publish(target, "JOBS")
+    await take(target, "JOBS", 2)
+    await await_state(target, "JOBS", "messages", 0)
+    await api(target, "STREAM.DELETE.DELETED")
+    await migrate("--replace", "--stream=JOBS", status=1, words="messages of its own")
+    for flags in [(), ("--replace",)]:
+        await migrate(*flags, status=1, words="clients have written to JOBS")
+    assert (await api(target, "STREAM.NAMES"))["streams"] == ["JOBS"]
+    assert (await state(target, "JOBS"))["messages"] == 0
 
 
 async def verification() -> None:

@@ -4,7 +4,7 @@
 //! would undo their acknowledgements. So a copy is continued only if both servers show that neither is so.
 
 use super::server::{Server, expires, is_durable, number};
-use super::verify::{Compared, Stop, copier_of, same_consumers, same_settings};
+use super::verify::{Compared, Stop, copier_of, is_generated, same_consumers, same_settings};
 use crate::failure::Result;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -66,7 +66,9 @@ impl Mark {
         if is_same && last <= number(&stream["state"]["last_seq"]) {
             return Ok(());
         }
-        Err(Stop::Differs("the source's stream is not the one that was copied".to_owned()))
+        Err(Stop::Differs(
+            "the source's stream is not the one that was copied, or the copy has lost messages".to_owned(),
+        ))
     }
 }
 
@@ -108,14 +110,42 @@ pub async fn discard(servers: &[Server; 2], name: &str) -> Result {
     target.api(&format!("STREAM.DELETE.{name}"), json!({})).await.map(drop)
 }
 
+/// Refuses a run over all streams once clients write to the target. It would bring back the streams that they
+/// have deleted, and change those that they have only read or trimmed so far.
+pub async fn check_not_switched(servers: &[Server; 2], names: &[String]) -> Result {
+    let [_, target] = servers;
+    for name in names {
+        // The copy of that stream reports the failure.
+        let Ok(copy) = target.info(name).await else { continue };
+        if copy.is_null() || is_unfinished(&copy) || Mark::of(&copy).is_some() {
+            continue;
+        }
+        let last = target.get(name, json!({ "last_by_subj": ">" })).await?;
+        let is_generated = last.is_some_and(|last| is_generated(&last, jiff::Timestamp::UNIX_EPOCH));
+        if !is_generated && has_own_messages(servers, name, &copy).await? {
+            return Err(target.failure(format!(
+                "clients have written to {name}, so nothing is copied: name any missing streams with --stream"
+            )));
+        }
+    }
+    Ok(())
+}
+
 async fn has_own_messages([source, target]: &[Server; 2], name: &str, copy: &Value) -> Result<bool> {
-    let Some(last) = target.get(name, json!({ "last_by_subj": ">" })).await? else { return Ok(false) };
-    let copied_at = copy["created"].as_str().and_then(|text| text.parse().ok());
+    let time = |value: &Value| value.as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());
+    let copied_at = time(&copy["created"]);
+    let (theirs, ours) = (&source.info(name).await?["state"], &copy["state"]);
+    // A work queue may have lost all of its own messages again.
+    if number(&ours["last_seq"]) > number(&theirs["last_seq"]) {
+        return Ok(true);
+    }
+    let Some(last) = target.get(name, json!({ "last_by_subj": ">" })).await? else {
+        return Ok(time(&ours["last_ts"]) > copied_at.max(time(&theirs["last_ts"])));
+    };
     Ok(match source.next(name, last.seq).await? {
         Some(original) if original.seq == last.seq => original != last,
         // The source may have used this sequence too, for a message that it has removed since.
         _ if copied_at < Some(last.time) => true,
-        Some(later) => later.time < last.time,
-        None => number(&source.info(name).await?["state"]["last_seq"]) < last.seq,
+        later => later.is_some_and(|later| later.time < last.time),
     })
 }

@@ -19,7 +19,7 @@ mod verify;
 use crate::failure::{Failure, Result, Status};
 use crate::output::Output;
 use async_nats::ServerAddr;
-use existing::{Mark, check_unused, discard, is_staged, is_unfinished};
+use existing::{Mark, check_not_switched, check_unused, discard, is_staged, is_unfinished};
 use serde_json::{Value, json};
 use server::{Server, number};
 use staged::{Counts, Staged};
@@ -109,6 +109,9 @@ impl Migrate {
 
     async fn migrate(&self, servers: &[Server; 2], out: Output) -> Result {
         let names = copiers_first(&self.selected(&servers[0]).await?);
+        if self.stream.is_empty() && !self.verify_only {
+            check_not_switched(servers, &names).await?;
+        }
         let mut failed = self.drop_abandoned(servers, &names, out).await?;
         let mut outcomes = self.pass(servers, names.iter().map(String::as_str).collect(), out).await?;
         let mut again = Vec::new();
@@ -132,7 +135,7 @@ impl Migrate {
                 }
                 Err(Stop::Failed(failure)) => failure,
                 Err(Stop::Differs(how)) if self.back => Status::Failed
-                    .because(format!("{how} (stop all clients, and delete the target's stream)")),
+                    .because(format!("{how} (if no client has used it, delete the target's stream)")),
                 Err(Stop::Differs(how)) => Status::Failed
                     .because(format!("{how} (stop all clients and run again; if it stays, use --replace)")),
             };
@@ -246,8 +249,10 @@ impl Migrate {
         match obstacle {
             Some(how) if self.replace => out.note(format!("{name}: {how}")),
             Some(how) => {
-                let why =
-                    format!("{how}, and the copy cannot catch up: --replace deletes it and starts over");
+                let why = format!(
+                    "{how}, and the copy cannot catch up: --replace deletes it and starts over, which \
+                     undoes all that clients have done with it"
+                );
                 return Err(Status::Failed.because(why).into());
             }
             None => {}

@@ -222,7 +222,7 @@ fn same(what: &str, source: &Value, target: &Value) -> Compared {
 }
 
 /// Schedules and TTLs keep running on both servers.
-fn is_generated(message: &Stored, since: jiff::Timestamp) -> bool {
+pub fn is_generated(message: &Stored, since: jiff::Timestamp) -> bool {
     if message.time.as_second() + CLOCK_SKEW_SECONDS < since.as_second() {
         return false;
     }

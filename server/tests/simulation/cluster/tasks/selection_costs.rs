@@ -138,6 +138,8 @@ fn verb_costs(fleet: &mut Fleet) -> Costs {
     measure(&mut costs, fleet, "submit", |fleet| succeed(fleet, "submit", &parent, "hold"));
     let job = fleet.running_job(&parent);
     measure(&mut costs, fleet, "a child", |fleet| _ = fleet.add_child(&parent, &child, "echo"));
+    // Otherwise the child's run would count as part of the wait in some rounds, and not in others.
+    fleet.ends(&child, "completed");
     measure(&mut costs, fleet, "wait", |fleet| succeed(fleet, "wait", &child, ""));
     for verb in ["checkpoint", "resume", "children"] {
         measure(&mut costs, fleet, verb, |fleet| {
