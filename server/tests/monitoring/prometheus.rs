@@ -247,7 +247,7 @@ fn tasks_that_need_a_person_fire_alerts_and_expected_waiting_fires_none() {
 fn a_lagging_consumer_a_filling_store_and_slow_replication_each_fire_an_alert() {
     let program = tool("prometheus");
     let (cluster, folder) = (Cluster::start(3, "ringbolt { streams_file_bytes_max: 1000000 }"), scratch());
-    let mut rules = read("alerts.yml").replace("_seconds > 60", "_seconds > 1");
+    let mut rules = read("alerts.yml").replace("_seconds[1m]) > 60", "_seconds[1m]) > 1");
     rules = rules.replace("for: 5m", "for: 1s").replace("for: 1m", "for: 1s");
     let targets = [0, 1, 2].map(|node| &cluster.node(node).admin);
     let prometheus = Prometheus::start(&program, folder.path(), &targets, &rules);
