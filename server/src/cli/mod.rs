@@ -80,12 +80,16 @@ pub fn main() -> ExitCode {
     if let Some(action) = matches.subcommand_matches("nodes").and_then(ArgMatches::subcommand) {
         return told(nodes::main(action, &config));
     }
-    if let Err(errors) = secured(&sources, &config, &config) {
-        return config_errors(&errors);
-    }
+    let tls = match secured(&sources, &config, &config) {
+        Ok(tls) => tls,
+        Err(errors) => return config_errors(&errors),
+    };
     match matches.subcommand_name() {
         Some("print-config") => ExitCode::SUCCESS,
         Some("check-config") => {
+            if let Err(error) = tls.check_dates(&config.links) {
+                return config_errors(&[error]);
+            }
             rule_warnings::of_unknown_verbs(&config.access).iter().for_each(warn);
             rule_warnings::of_withdrawn_requests(&config.access).for_each(warn);
             say(&format!("the configuration is valid\n{}", limited(&sources, &config)))

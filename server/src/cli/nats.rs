@@ -37,10 +37,12 @@ pub(super) fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
     if matches!(sources.get("name"), Some((_, Origin::Default))) {
         config.server_name.clear();
     }
-    let warnings = std::mem::take(&mut options.warnings);
+    let mut warnings = std::mem::take(&mut options.warnings);
     options.complete(&mut config);
-    if let Err(errors) = secured(&sources, &config, &config) {
-        return config_errors(&errors);
+    match secured(&sources, &config, &config) {
+        Ok(tls) if flags.action == Action::Test => warnings.extend(tls.check_dates(&config.links).err()),
+        Ok(_) => {}
+        Err(errors) => return config_errors(&errors),
     }
     if flags.action == Action::Test && !warnings.is_empty() {
         return config_errors(&warnings);

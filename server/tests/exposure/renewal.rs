@@ -7,6 +7,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
     PKCS_RSA_SHA256, date_time_ymd,
 };
+use ringbolt_testkit::server_program;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::cipher_suite::{
     TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
@@ -15,6 +16,7 @@ use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::version::TLS12;
 use rustls::{ClientConfig, ClientConnection, NamedGroup, StreamOwned};
 use std::io::Write;
+use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 #[test]
@@ -58,6 +60,34 @@ fn files_that_are_out_of_date_do_not_replace_valid_ones() {
         await_some("a refused reload", || root.read("log").find("Failed to reload server configuration"));
         assert!(is_served(&mut root.secure(from(1, &server.nats), "ann", "localhost")), "{words}");
         root.write(file, &valid);
+    }
+}
+
+#[test]
+fn a_certificate_that_is_out_of_date_fails_the_checks_and_readiness_until_it_is_renewed() {
+    let root = Authority::new();
+    let own = root.path("localhost");
+    let files = format!("tls {{ cert_file: {own:?}, key_file: {own:?} }}");
+    root.write("listener.conf", &files);
+    root.write("leaf.conf", &format!("leafnodes {{ remotes: [{{ url: \"tls://127.0.0.1:1\", {files} }}] }}"));
+    let checks = [
+        format!("check-config {}", root.flags()),
+        format!("nats -t -c {}", root.path("listener.conf")),
+        format!("nats -t -c {}", root.path("leaf.conf")),
+    ];
+    let run = |check: &str| Command::new(server_program()).args(check.split(' ')).output().expect("it runs");
+    for (years, words) in [(2000..2001, "expired on 2001-01-01"), (3000..3001, "is not valid before 3000")] {
+        root.issue_for_years("localhost", "localhost", years);
+        for output in checks.iter().map(|check| run(check)) {
+            let text = String::from_utf8_lossy(&output.stderr);
+            assert!(!output.status.success() && text.contains(words), "{output:?}");
+        }
+        let server = server(&format!("{} --tls-watch 20ms", root.flags()));
+        let readiness = || crate::harness::http::get(&server.admin, "/readyz").body;
+        assert_eq!(readiness(), "certificate out of date\n");
+        root.issue("localhost", "localhost");
+        await_some("readiness", || (readiness() == "ready\n").then_some(()));
+        assert!(checks.iter().all(|check| run(check).status.success()));
     }
 }
 

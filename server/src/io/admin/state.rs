@@ -291,6 +291,8 @@ impl AdminState {
             "draining"
         } else if self.sum().get(Counter::ClusterUnsupported) > 0 {
             "incompatible"
+        } else if self.info.acceptors.is_out_of_date() {
+            "certificate out of date"
         } else if !self.has_started() {
             "starting"
         } else if liveness.unresponsive(Instant::now()).is_some() {

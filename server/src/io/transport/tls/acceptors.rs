@@ -38,6 +38,13 @@ impl LoadedTls {
         settings.iter().map(load).collect::<Result<_, _>>().map(LoadedTls)
     }
 
+    /// Fails if a listener or a dialled link depends on a certificate that is out of date.
+    pub fn check_dates(&self, links: &Links) -> Result<(), ConfigError> {
+        let mut defects = self.0.values().filter_map(|tls_config| tls_config.lifetimes.defect());
+        let defect = defects.next().or_else(|| Connectors::defect(links));
+        defect.map_or(Ok(()), |message| Err(ConfigError { key: "tls".to_owned(), message }))
+    }
+
     /// Logs each warning once, even if listeners share files.
     fn warn(&self) {
         let warnings: BTreeSet<&String> =
@@ -69,6 +76,12 @@ impl TlsAcceptors {
     pub fn not_after_seconds(&self, listener: Listener) -> Option<i64> {
         let own = self.tls_config(listener).and_then(|tls_config| tls_config.lifetimes.not_after());
         own.into_iter().chain(self.0.connectors.not_after(listener)).min()
+    }
+
+    /// Whether a listener has been out of date since it read its files. An expiry while the server runs does
+    /// not count, because it would take all nodes out of service at once, also for their other listeners.
+    pub fn is_out_of_date(&self) -> bool {
+        self.0.listeners.values().any(|acceptor| acceptor.tls_config().lifetimes.defect().is_some())
     }
 
     /// The layer factory of a listener, if it uses TLS.

@@ -73,6 +73,11 @@ impl Connectors {
         Ok(())
     }
 
+    /// Describes a certificate in the files of these links that is out of date.
+    pub(super) fn defect(links: &Links) -> Option<String> {
+        dials(links).find_map(|(_, options)| Connector::load(options).ok()?.lifetimes.defect())
+    }
+
     /// Reads the files that have changed. Returns whether all are good.
     pub(super) fn refresh(&self) -> bool {
         let all = self.lock().clone();

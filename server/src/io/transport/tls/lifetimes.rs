@@ -1,7 +1,8 @@
 //! When the certificates of one TLS configuration are valid: its own chains, and its CA file.
 //!
-//! A start only warns of a certificate that is out of date, as nats-server does, because there is nothing
-//! better to use and the clock may be wrong. A renewal is refused, but only if it would make things worse.
+//! A server starts with a certificate that is out of date, as nats-server does, because there is nothing
+//! better to use and the clock may be wrong. But it fails the check of its configuration and is not ready, so
+//! that a rolling restart stops at the first node. A renewal is refused only if it would make things worse.
 //! Chains and CA files often carry an expired certificate that nobody needs, and that must neither block
 //! every renewal nor keep an alert firing.
 
@@ -35,10 +36,13 @@ struct Lifetime {
     not_after: i64,
 }
 
+fn unix_seconds() -> i64 {
+    UNIX_EPOCH.elapsed().map_or(0, |now| now.as_secs() as i64)
+}
+
 impl Lifetimes {
     pub fn new() -> Lifetimes {
-        let read_at = UNIX_EPOCH.elapsed().map_or(0, |now| now.as_secs() as i64);
-        Lifetimes { own: Vec::new(), trusted: Vec::new(), read_at }
+        Lifetimes { own: Vec::new(), trusted: Vec::new(), read_at: unix_seconds() }
     }
 
     pub fn add_chain(&mut self, file: &Path, chain: &[CertificateDer<'_>]) {
@@ -54,10 +58,23 @@ impl Lifetimes {
         self.own.iter().filter(|own| own.is_first).map(|own| own.not_after).min()
     }
 
-    /// The earliest expiry of anything that is needed. A CA that had already expired counts only if it has
-    /// signed an own chain, or if there is no other. Such a part of a chain counts only if it has signed the
-    /// first certificate, because a client may reach a valid root before the rest.
+    /// The earliest expiry of anything that is needed.
     pub fn not_after(&self) -> Option<i64> {
+        self.needed().into_iter().map(|one| one.not_after).min()
+    }
+
+    /// Describes a needed certificate that was out of date when it was read, and still is. A CA may be
+    /// trusted before it is valid.
+    pub fn defect(&self) -> Option<String> {
+        let early = self.own.iter().filter(|own| own.is_first && own.not_before > self.read_at);
+        let expired = self.needed().into_iter().filter(|one| one.not_after < self.read_at);
+        expired.chain(early).find_map(|one| Some(one.describe(&one.fault(unix_seconds())?)))
+    }
+
+    /// A CA that had already expired is needed only if it has signed an own chain, or if there is no other.
+    /// Such a part of a chain is needed only if it has signed the first certificate, because a client may
+    /// reach a valid root before the rest.
+    fn needed(&self) -> Vec<&Lifetime> {
         let is_issuer = |one: &Lifetime| self.own.iter().any(|own| own.is_first && own.issuer == one.subject);
         let own =
             self.own.iter().filter(|one| one.is_first || one.not_after >= self.read_at || is_issuer(one));
@@ -65,7 +82,7 @@ impl Lifetimes {
         let is_needed = |ca: &&Lifetime| {
             ca.not_after >= self.read_at || !has_valid || own.clone().any(|own| own.issuer == ca.subject)
         };
-        own.clone().chain(self.latest_trusted().filter(is_needed)).map(|one| one.not_after).min()
+        own.clone().chain(self.latest_trusted().filter(is_needed)).collect()
     }
 
     pub fn warnings(&self) -> impl Iterator<Item = String> {
