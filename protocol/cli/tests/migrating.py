@@ -169,12 +169,14 @@ async def scenario(address: str) -> None:
     # An interrupted run leaves complete streams and an unfinished one.
     assert migrate(0, "", *both, "--stream", "JOBS") == {"JOBS": 18}
     await api(target, "STREAM.RESTORE.ORDERS", config={"name": "ORDERS"})
-    assert migrate(0, "Streams verified: 16", *both).keys() == names - {"JOBS"}
+    assert migrate(1, "clients may have deleted it", *both).keys() == {"ORDERS"}
+    named = [f"--stream={name}" for name in names]
+    assert migrate(0, "Streams verified: 16", *both, *named).keys() == names - {"JOBS", "ORDERS"}
 
     await source.jetstream(timeout=PATIENCE).publish("orders.0", b"late")
     await await_messages(source, 21, "Z_MIRROR", "Z_SOURCE")
     migrate(1, "message 1020 is only on the source", *both, "--stream", "ORDERS", "--quick", "--verify-only")
-    assert migrate(0, "", *both) == {"ORDERS": 1, "Z_MIRROR": 1, "Z_SOURCE": 1}
+    assert migrate(0, "", *both, *named) == {"ORDERS": 1, "Z_MIRROR": 1, "Z_SOURCE": 1}
     for name in names:
         assert await contents(source, name) == await contents(target, name), name
 

@@ -44,9 +44,15 @@ fn histories_are_never_mixed() {
 #[needs(nats_server, python)]
 #[test]
 fn open_copy_is_changed_only_if_nobody_has_used_it() {
-    for scenario in ["switched", "drained", "verification"] {
+    for scenario in ["switched", "drained", "only_read", "verification"] {
         run_scenario(nats_server(), scenario);
     }
+}
+
+#[needs(nats_server, python)]
+#[test]
+fn closed_copies_open_after_the_source_is_lost() {
+    run_scenario(nats_server(), "lost_source");
 }
 
 #[needs(nats_server, python)]

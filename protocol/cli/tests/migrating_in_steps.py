@@ -174,7 +174,9 @@ async def changes() -> None:
         await await_state(source, name, "last_seq", 42)
     await api(source, "STREAM.MSG.DELETE.LOG", seq=9)
     assert await take(source, "LOG", 1) == [7]
-    assert column(await migrate(), "moved") == {"LOG": 1, "COPY": 1, "MIRROR": 1}
+    await migrate(status=1, words="not verified: COPY, MIRROR, LOG")
+    rows = await migrate("--stream=COPY", "--stream=MIRROR", "--stream=LOG")
+    assert column(rows, "moved") == {"LOG": 1, "COPY": 1, "MIRROR": 1}
     assert (await migrate("--verify-only"))["MIRROR"]["compared"] == 42
     assert sorted((await api(target, "STREAM.NAMES"))["streams"]) == sorted(moved)
     for name in moved:
@@ -224,7 +226,7 @@ async def refusals() -> None:
 
     await create(target, "FOREIGN", retention="workqueue")
     await publish(target, "FOREIGN")
-    await migrate("--catch-up", status=1, words="clients have written to FOREIGN")
+    await migrate("--catch-up", status=1, words="clients may have used it")
     await migrate("--replace", "--stream=FOREIGN", status=1, words="FOREIGN: target: it has messages of its own")
     await migrate("--stream=WRITTEN", "--stream=WORKED", "--stream=TRIMMED")
     await publish(target, "WRITTEN")
@@ -236,7 +238,10 @@ async def refusals() -> None:
         before = await contents(target, name)
         await migrate("--stream", name, status=1, words="cannot catch up")
         assert await contents(target, name) == before
-    await migrate("--stream", "TRIMMED", status=1, words="message count is 3 on the source and 2")
+    await migrate("--stream", "TRIMMED", status=1, words="the copy has lost messages")
+    assert (await state(target, "TRIMMED"))["last_seq"] == 2
+    await migrate("--stream", "WORKED", "--replace", status=1, words="consumer worker may have been used")
+    assert (await state(target, "WORKED"))["messages"] == 1
     await migrate("--stream", "TRIMMED", "--replace")
     assert await contents(source, "TRIMMED") == await contents(target, "TRIMMED")
 
@@ -309,9 +314,80 @@ async def drained() -> None:
     await api(target, "STREAM.DELETE.DELETED")
     await migrate("--replace", "--stream=JOBS", status=1, words="messages of its own")
     for flags in [(), ("--replace",)]:
-        await migrate(*flags, status=1, words="clients have written to JOBS")
+        await migrate(*flags, status=1, words="not verified: DELETED, JOBS")
     assert (await api(target, "STREAM.NAMES"))["streams"] == ["JOBS"]
     assert (await state(target, "JOBS"))["messages"] == 0
+
+
+async def only_read() -> None:
+    """A run over all streams undoes nothing, although no client has written since the switch."""
+    source, target = await start_both()
+    names = ["LATE", "READ", "TRIMMED"]
+    for name in [*names, "DELETED"]:
+        await create(source, name)
+        await define(source, name, "worker")
+        await publish(source, name, name)
+    await migrate()
+    await publish(source, "LATE", "TRIMMED")
+    await take(target, "READ", 1)
+    await api(target, "STREAM.PURGE.TRIMMED")
+    await api(target, "STREAM.DELETE.DELETED")
+    for flags in [(), ("--replace",), ("--catch-up",)]:
+        await migrate(*flags, status=1, words="DELETED, LATE, READ, TRIMMED")
+        assert sorted((await api(target, "STREAM.NAMES"))["streams"]) == names
+        assert [(await state(target, name))["last_seq"] for name in names] == [2] * 3
+    assert await take(target, "READ", 1) == [2]
+    assert column(await migrate("--stream=LATE", "--stream=DELETED"), "moved") == {"LATE": 1, "DELETED": 2}
+
+
+async def lost_source() -> None:
+    """The copies open with their settings and consumers, also if the loss has interrupted a run."""
+    old = start([NATS_SERVER], 4222)
+    start(RINGBOLT, 4322)
+    source, target = await connect(SOURCE), await connect(TARGET)
+    await create(source, "LOG", max_msgs_per_subject=9, allow_msg_ttl=True, subject_delete_marker_ttl=10**10)
+    await create(source, "MIRROR", mirror={"name": "LOG"})
+    await create(source, "COPY", sources=[{"name": "LOG"}])
+    for name in ["BULK", "ORPHAN"]:
+        await create(source, name, retention="interest")
+    for name in ["BULK", "ORPHAN", "LOG"]:
+        await define(source, name, "worker")
+        await publish(source, name, name)
+        await take(source, name, 1)
+    await migrate("--catch-up")
+    await migrate("--source-lost", status=1, words="the source still has")
+
+    # The copiers get ahead of their origin.
+    await publish(source, "LOG")
+    for name in ["COPY", "MIRROR"]:
+        await await_state(source, name, "last_seq", 3)
+    await migrate("--catch-up", "--stream=COPY", "--stream=MIRROR")
+    # A transfer that fails on the target leaves no consumers.
+    config, staged = {"name": "ORPHAN", "retention": "interest"}, {"step": "resume", "origin": 1, "verified": 0}
+    chunks = (await api(target, "STREAM.RESTORE.ORPHAN", config=config, staged=staged))["deliver_subject"]
+    for chunk in [b"this is not a snapshot", b""]:
+        await target.request(chunks, chunk, PATIENCE)
+    # The run has moved one portion when the source is lost.
+    for _ in range(80):
+        await source.jetstream(timeout=PATIENCE).publish("BULK", bytes(1_000_000))
+    command = [COMMAND, "migrate", SOURCE, TARGET, "--catch-up", "--quick", "--timeout=10s", "--stream=BULK"]
+    run = await asyncio.create_subprocess_exec(*command, stderr=subprocess.PIPE)
+    await run.stderr.readuntil(b"copied up to sequence")
+    old.kill()
+    await run.communicate()
+    assert run.returncode != 0
+
+    rows = await migrate("--source-lost", words="ORPHAN: it has lost its consumers")
+    assert rows["BULK"]["missing"] == 82 - (await state(target, "BULK"))["last_seq"], rows
+    assert [await take(target, name, 1) for name in ["BULK", "LOG"]] == [[2], [2]]
+    assert (await state(target, "ORPHAN"))["messages"] == 1
+    config = (await api(target, "STREAM.INFO.LOG"))["config"]
+    assert (config["max_msgs_per_subject"], config["subject_delete_marker_ttl"]) == (9, 10**10), config
+    await publish(target, "LOG")
+    for name in ["COPY", "MIRROR"]:
+        await await_state(target, name, "last_seq", 4)
+        assert (await contents(target, name))[-1]["time"] >= (await contents(target, "LOG"))[-1]["time"]
+    await migrate("--source-lost", status=5, words="no closed copies")
 
 
 async def verification() -> None:
@@ -326,7 +402,7 @@ async def verification() -> None:
     await api(source, "CONSUMER.CREATE.FILTERED.worker", stream_name="FILTERED", config=config)
     await api(source, "STREAM.UPDATE.LIMITED", name="LIMITED", max_msgs_per_subject=7)
     await migrate(status=1, words="not verified: DROPPED, FILTERED, LIMITED")
-    await migrate("--replace", words="Streams verified: 3")
+    await migrate("--replace", "--stream=DROPPED", "--stream=FILTERED", "--stream=LIMITED")
 
 
 async def full_store() -> None:

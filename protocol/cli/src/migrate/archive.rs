@@ -56,16 +56,10 @@ impl Archive {
         Ok(parts.iter().map(|part| part.len() as u64).sum())
     }
 
-    /// The blocks that are complete.
-    pub fn take(&mut self) -> Vec<u8> {
-        std::mem::take(self.0.get_mut())
-    }
-
-    /// The rest of the archive.
     pub fn end(mut self) -> Vec<u8> {
         self.append(0, 0, [b""; 3]);
         self.0.flush().expect(IN_MEMORY);
-        self.take()
+        std::mem::take(self.0.get_mut())
     }
 
     fn append(&mut self, time: i64, sequence: u64, [name, headers, payload]: [&[u8]; 3]) {

@@ -4,10 +4,11 @@
 //! would undo their acknowledgements. So a copy is continued only if both servers show that neither is so.
 
 use super::server::{Server, expires, is_durable, number};
-use super::verify::{Compared, Stop, copier_of, is_generated, same_consumers, same_settings};
+use super::verify::{Compared, Stop, copier_of, same_consumers, same_settings};
 use crate::failure::Result;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 /// What the target remembers of a staged restore, until it stores a message of its own.
 #[derive(Clone, Copy, Deserialize)]
@@ -25,15 +26,19 @@ pub fn is_unfinished(copy: &Value) -> bool {
     restore_marker(copy).is_some()
 }
 
+/// What the target keeps of the last request of an unfinished copy, or null.
+pub fn last_request(copy: &Value) -> Value {
+    restore_marker(copy).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+}
+
 /// Whether the copy is unfinished, and was meant to survive its run.
 pub fn is_staged(copy: &Value) -> bool {
-    let marker = restore_marker(copy).and_then(|text| serde_json::from_str::<Value>(text).ok());
-    marker.is_some_and(|marker| marker["staged"].is_object())
+    last_request(copy)["staged"].is_object()
 }
 
 impl Mark {
     pub fn of(copy: &Value) -> Option<Mark> {
-        let marker = restore_marker(copy).map(|text| serde_json::from_str(text).unwrap_or(Value::Null));
+        let marker = is_unfinished(copy).then(|| last_request(copy));
         let mark = Mark::deserialize(&marker.as_ref().unwrap_or(copy)["staged"]);
         mark.ok().filter(|mark| mark.origin > 0)
     }
@@ -63,7 +68,10 @@ impl Mark {
             let ours = target.get(name, json!({ "seq": theirs.seq })).await?;
             is_same &= ours.map_or(expires(stream), |ours| ours == theirs);
         }
-        if is_same && last <= number(&stream["state"]["last_seq"]) {
+        // The source cannot have more messages than the copy and the sequences that it has assigned since.
+        let room = number(&stream["state"]["last_seq"]).checked_sub(last);
+        let lacks = number(&stream["state"]["messages"]).saturating_sub(number(&copy["state"]["messages"]));
+        if is_same && room.is_some_and(|room| lacks <= room || expires(stream)) {
             return Ok(());
         }
         Err(Stop::Differs(
@@ -82,53 +90,51 @@ pub async fn check_unused(servers: &[Server; 2], name: &str, [stream, copy]: [&V
     }
     let (originals, copies) = tokio::try_join!(source.consumers(name), target.consumers(name))?;
     same_consumers(&originals, &copies)?;
-    for (name, ours) in copies.iter().filter(|(_, own)| copier_of(own).is_none()) {
-        let used = || Err(Stop::Differs(format!("consumer {name} may have been used on the target")));
+    use_of_consumers(&originals, &copies).map_or(Ok(()), |how| Err(Stop::Differs(how)))
+}
+
+/// Names a consumer of the copy that has a client, or is further than its original.
+fn use_of_consumers(originals: &BTreeMap<String, Value>, copies: &BTreeMap<String, Value>) -> Option<String> {
+    let is_used = |name: &str, ours: &Value| {
         if number(&ours["num_waiting"]) > 0 || ours["push_bound"] == true {
-            return used();
+            return true;
         }
-        let Some(theirs) = originals.get(name).filter(|_| is_durable(ours)) else { continue };
+        let Some(theirs) = originals.get(name).filter(|_| is_durable(ours)) else { return false };
         let done = if theirs["num_ack_pending"] == 0 { "delivered" } else { "ack_floor" };
         let is_behind = ours["delivered"]["consumer_seq"] == 0
             || number(&ours["delivered"]["stream_seq"]) <= number(&theirs[done]["stream_seq"]);
         let is_level = ours["delivered"]["consumer_seq"] == theirs["delivered"]["consumer_seq"]
             && number(&ours["num_ack_pending"]) >= number(&theirs["num_ack_pending"]);
-        if !is_behind && !is_level {
-            return used();
-        }
-    }
-    Ok(())
+        !is_behind && !is_level
+    };
+    let (name, _) = copies.iter().find(|(name, ours)| copier_of(ours).is_none() && is_used(name, ours))?;
+    Some(format!("consumer {name} may have been used on the target"))
 }
 
-/// Deletes a copy, unless it is finished and its last message cannot have come from the source.
+/// Deletes a copy, unless it is open and has messages or acknowledgements that the source lacks.
 pub async fn discard(servers: &[Server; 2], name: &str) -> Result {
-    let [_, target] = servers;
+    let [source, target] = servers;
     let copy = target.info(name).await?;
-    if !is_unfinished(&copy) && Mark::of(&copy).is_none() && has_own_messages(servers, name, &copy).await? {
-        return Err(target.failure("it has messages of its own: delete the stream to discard them"));
+    if !is_unfinished(&copy) {
+        if Mark::of(&copy).is_none() && has_own_messages(servers, name, &copy).await? {
+            return Err(target.failure("it has messages of its own: delete the stream to discard them"));
+        }
+        let (originals, copies) = tokio::try_join!(source.consumers(name), target.consumers(name))?;
+        if let Some(how) = use_of_consumers(&originals, &copies) {
+            return Err(target.failure(format!("{how}: delete the stream to discard its acknowledgements")));
+        }
     }
     target.api(&format!("STREAM.DELETE.{name}"), json!({})).await.map(drop)
 }
 
-/// Refuses a run over all streams once clients write to the target. It would bring back the streams that they
-/// have deleted, and change those that they have only read or trimmed so far.
-pub async fn check_not_switched(servers: &[Server; 2], names: &[String]) -> Result {
-    let [_, target] = servers;
-    for name in names {
-        // The copy of that stream reports the failure.
-        let Ok(copy) = target.info(name).await else { continue };
-        if copy.is_null() || is_unfinished(&copy) || Mark::of(&copy).is_some() {
-            continue;
-        }
-        let last = target.get(name, json!({ "last_by_subj": ">" })).await?;
-        let is_generated = last.is_some_and(|last| is_generated(&last, jiff::Timestamp::UNIX_EPOCH));
-        if !is_generated && has_own_messages(servers, name, &copy).await? {
-            return Err(target.failure(format!(
-                "clients have written to {name}, so nothing is copied: name any missing streams with --stream"
-            )));
+/// Whether clients can use one of these streams on the target.
+pub async fn has_open_copy(target: &Server, names: &[String]) -> Result<bool> {
+    for name in target.stream_names().await?.iter().filter(|name| names.contains(name)) {
+        if !is_unfinished(&target.info(name).await.map_err(|failure| failure.about(name))?) {
+            return Ok(true);
         }
     }
-    Ok(())
+    Ok(false)
 }
 
 async fn has_own_messages([source, target]: &[Server; 2], name: &str, copy: &Value) -> Result<bool> {

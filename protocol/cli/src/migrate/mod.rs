@@ -4,6 +4,9 @@
 //! got, so any run continues any earlier one, also from another host. A run first decides on all streams,
 //! then fills the copies while they are closed, and only then opens them: an open mirror or sourcing stream
 //! would copy from its origin by itself.
+//!
+//! Nothing on the target shows whether clients have read, trimmed or deleted an open copy. So once a copy is
+//! open, a run changes or creates only the streams that its user names.
 
 mod archive;
 mod existing;
@@ -11,6 +14,7 @@ mod login;
 mod positions;
 mod progress;
 mod redelivery;
+mod salvage;
 mod server;
 mod staged;
 mod transfer;
@@ -19,7 +23,7 @@ mod verify;
 use crate::failure::{Failure, Result, Status};
 use crate::output::Output;
 use async_nats::ServerAddr;
-use existing::{Mark, check_not_switched, check_unused, discard, is_staged, is_unfinished};
+use existing::{Mark, check_unused, discard, has_open_copy, is_staged, is_unfinished};
 use serde_json::{Value, json};
 use server::{Server, number};
 use staged::{Counts, Staged};
@@ -42,10 +46,15 @@ pub struct Migrate {
     /// Copy the other way: SOURCE is ringbolt, and TARGET is nats-server 2.15 or later
     #[arg(long, conflicts_with_all = ["catch_up", "replace"])]
     back: bool,
+    /// Open the closed copies as they are, because the source is gone for good
+    #[arg(long, conflicts_with_all = [
+        "catch_up", "back", "replicas", "replace", "redeliver", "verify_only", "quick",
+    ])]
+    source_lost: bool,
     /// Give the copies this many replicas, and no placement
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=5))]
     replicas: Option<u8>,
-    /// Delete a copy that cannot catch up and copy it again, unless it has newer messages
+    /// Delete a copy that cannot catch up and copy it again, unless clients have used it
     #[arg(long)]
     replace: bool,
     /// Accept that consumers deliver messages again if the source exports only their ack floors
@@ -85,8 +94,13 @@ impl Migrate {
                     url.parse().map_err(|error| Status::Usage.because(error).about(role))?;
                 Server::connect(role, &url, login::options(flags, &url, own, may_be_plain)?, out).await
             };
-            let source = connect("source", [&self.source, &self.target], &self.source_login).await?;
-            let target = connect("target", [&self.target, &self.source], &login::Own::default()).await?;
+            let source = connect("source", [&self.source, &self.target], &self.source_login).await;
+            let own = login::Own::default();
+            let target = connect("target", [&self.target, &self.source], &own);
+            if self.source_lost {
+                return salvage::open_copies(source.ok(), &target.await?, &self.stream, out).await;
+            }
+            let (source, target) = (source?, target.await?);
             let [from, to] = [&source, &target].map(|server| server.client.server_info());
             if self.back {
                 let is_recent = target.client.is_server_compatible(2, 15, 0);
@@ -109,14 +123,13 @@ impl Migrate {
 
     async fn migrate(&self, servers: &[Server; 2], out: Output) -> Result {
         let names = copiers_first(&self.selected(&servers[0]).await?);
-        if self.stream.is_empty() && !self.verify_only {
-            check_not_switched(servers, &names).await?;
-        }
+        let is_switched = self.stream.is_empty() && has_open_copy(&servers[1], &names).await?;
         let mut failed = self.drop_abandoned(servers, &names, out).await?;
-        let mut outcomes = self.pass(servers, names.iter().map(String::as_str).collect(), out).await?;
+        let all = names.iter().map(String::as_str).collect();
+        let mut outcomes = self.pass(servers, all, is_switched, out).await?;
         let mut again = Vec::new();
         for (name, outcome) in &mut outcomes {
-            if let (Err(Stop::Differs(how)), true) = (&*outcome, self.replace) {
+            if let (Err(Stop::Differs(how)), true) = (&*outcome, self.replace && !is_switched) {
                 out.note(format!("{name}: {how}"));
                 match discard(servers, name).await {
                     Ok(()) => again.push(*name),
@@ -125,7 +138,7 @@ impl Migrate {
             }
         }
         outcomes.retain(|(name, _)| !again.contains(name));
-        outcomes.extend(self.pass(servers, again, out).await?);
+        outcomes.extend(self.pass(servers, again, false, out).await?);
         let mut rows = Vec::new();
         for (name, outcome) in outcomes {
             let failure = match outcome {
@@ -136,8 +149,9 @@ impl Migrate {
                 Err(Stop::Failed(failure)) => failure,
                 Err(Stop::Differs(how)) if self.back => Status::Failed
                     .because(format!("{how} (if no client has used it, delete the target's stream)")),
-                Err(Stop::Differs(how)) => Status::Failed
-                    .because(format!("{how} (stop all clients and run again; if it stays, use --replace)")),
+                Err(Stop::Differs(how)) => Status::Failed.because(format!(
+                    "{how} (stop all clients and run again with --stream; if it stays, add --replace)"
+                )),
             };
             out.failure(&failure.about(name));
             failed.push(name.to_owned());
@@ -164,11 +178,12 @@ impl Migrate {
         &self,
         servers: &'a [Server; 2],
         names: Vec<&'a str>,
+        is_switched: bool,
         out: Output,
     ) -> Result<Vec<Outcome<'a>>> {
         let mut plans = Vec::new();
         for &name in &names {
-            plans.push(unless_timed_out(name, self.plan(servers, name, out).await)?);
+            plans.push(unless_timed_out(name, self.plan(servers, name, is_switched, out).await)?);
         }
         for (place, (name, plan)) in (1..).zip(names.iter().zip(&mut plans)) {
             let Ok(Plan::Fill(copy)) = plan else { continue };
@@ -191,8 +206,15 @@ impl Migrate {
         Ok(outcomes)
     }
 
-    /// Verifies, closes or deletes what an earlier run has copied.
-    async fn plan<'a>(&self, servers: &'a [Server; 2], name: &'a str, out: Output) -> Compared<Plan<'a>> {
+    /// Verifies, closes or deletes what an earlier run has copied. With `is_switched`, it leaves open and
+    /// missing copies alone.
+    async fn plan<'a>(
+        &self,
+        servers: &'a [Server; 2],
+        name: &'a str,
+        is_switched: bool,
+        out: Output,
+    ) -> Compared<Plan<'a>> {
         let [source, target] = servers;
         let (stream, copy) = tokio::try_join!(source.info(name), target.info(name))?;
         if stream.is_null() {
@@ -206,7 +228,15 @@ impl Migrate {
             out.note(format!("{name}: verifying the existing copy"));
             let verified = mark.filter(|_| !self.verify_only).map_or(0, |mark| mark.verified);
             match verify(servers, name, self.start(verified), out).await {
-                Err(Stop::Differs(how)) if !self.verify_only && !self.back => obstacle = Some(how),
+                Err(Stop::Differs(how)) if !self.verify_only && !self.back => {
+                    if is_switched {
+                        let why = "clients may have used it: if none has, name it with --stream";
+                        return Err(Status::Failed
+                            .because(format!("{how}. The copy is open, and {why}"))
+                            .into());
+                    }
+                    obstacle = Some(how);
+                }
                 other => {
                     let Verified { messages, last, .. } = other?;
                     let counts = Counts { compared: messages, ..Counts::default() };
@@ -218,6 +248,10 @@ impl Migrate {
             return Err(target
                 .failure(format!("the stream is missing or unfinished, {behind} behind"))
                 .into());
+        } else if is_switched && copy.is_null() {
+            let why =
+                "other copies are open, so clients may have deleted it: to copy it, name it with --stream";
+            return Err(Status::Failed.because(why).into());
         } else if self.back {
             out.note(format!("{name}: copying"));
             let request = |stream: &Value| restore_request(stream, self.replicas);
@@ -249,10 +283,8 @@ impl Migrate {
         match obstacle {
             Some(how) if self.replace => out.note(format!("{name}: {how}")),
             Some(how) => {
-                let why = format!(
-                    "{how}, and the copy cannot catch up: --replace deletes it and starts over, which \
-                     undoes all that clients have done with it"
-                );
+                let why =
+                    format!("{how}, and the copy cannot catch up: --replace deletes it and starts over");
                 return Err(Status::Failed.because(why).into());
             }
             None => {}

@@ -4,6 +4,9 @@
 //! source, which would take the messages of a work queue, and it follows neither removals nor consumers. The
 //! messages move in portions. Each is compared at once, and the target remembers how far that has got, so no
 //! later run reads them again, and a killed one repeats at most a portion.
+//!
+//! A transfer replaces the copy's consumers. So each carries them, and begins only when its messages have
+//! been read: the copy is then fit to open at whatever moment the source is lost.
 
 use super::archive::{self, Archive};
 use super::existing::Mark;
@@ -52,6 +55,8 @@ pub struct Staged<'a> {
     replicas: Option<u8>,
     /// The sequence up to which the messages were compared.
     verified: u64,
+    /// The infos of the source's durable consumers, read before `info`.
+    consumers: BTreeMap<String, Value>,
     /// The consumers that the copy had after this run's last transfer.
     consumer_count: u64,
     counts: Counts,
@@ -76,6 +81,7 @@ impl<'a> Staged<'a> {
             existing,
             replicas,
             verified,
+            consumers: BTreeMap::new(),
             consumer_count: 0,
             counts: Counts::default(),
             out,
@@ -127,15 +133,15 @@ impl<'a> Staged<'a> {
         let [source, target] = self.servers;
         // The positions and the consumers are read first, so that none is ahead of the messages.
         let positions = positions::read(source, self.name, &source.info(self.name).await?).await?;
-        let mut consumers = source.consumers(self.name).await?;
-        consumers.retain(|_, consumer| is_durable(consumer));
+        self.consumers = source.consumers(self.name).await?;
+        self.consumers.retain(|_, consumer| is_durable(consumer));
         let info = source.info(self.name).await?;
         if info["created"] != self.info["created"] {
             return Err(source.failure("the stream was deleted").into());
         }
         self.info = info;
         let is_new = self.existing.is_null();
-        let is_whole = is_new && is_last && !archive::is_needed(source, &self.info, consumers.values());
+        let is_whole = is_new && is_last && !archive::is_needed(source, &self.info, self.consumers.values());
         if is_whole {
             let request = |stream: &Value| self.request(stream, "begin", positions.clone());
             let state = Transfer::of_snapshot(self.servers, self.name, request, self.out).await?;
@@ -165,7 +171,7 @@ impl<'a> Staged<'a> {
         }
         if !is_whole {
             self.search_for_removals(is_last).await?;
-            let archive = Archive::new(self.info["state"].clone(), &consumers);
+            let archive = Archive::new(self.info["state"].clone(), &self.consumers);
             self.begin("resume", positions).await?.end(&archive.end()).await?;
         }
         self.consumer_count = number(&target.info(self.name).await?["state"]["consumer_count"]);
@@ -215,15 +221,14 @@ impl<'a> Staged<'a> {
 
     /// An archive that removes these messages, and all that the source has removed from its front.
     fn archive(&self, removed: &[u64]) -> Archive {
-        Archive::new(json!({ "first_seq": self.state("first_seq"), "removed": removed }), &BTreeMap::new())
+        Archive::new(json!({ "first_seq": self.state("first_seq"), "removed": removed }), &self.consumers)
     }
 
     /// Copies messages from sequence `next` on. Returns the sequence that it has reached.
     async fn append_portion(&mut self, mut next: u64) -> Result<u64> {
         let [source, _] = self.servers;
         let (last, mut moved, mut bytes) = (self.state("last_seq"), 0, 0);
-        let (transfer, mut archive) = (self.begin("resume", Value::Null).await?, self.archive(&[]));
-        let mut wanted = 1;
+        let (mut archive, mut wanted) = (self.archive(&[]), 1);
         while next <= last && moved < PORTION_MESSAGES && bytes < PORTION_BYTES {
             let messages = source.following(self.name, next, wanted.min(last + 1 - next)).await?;
             wanted = (2 * messages.len()).min(source.in_flight_max()) as u64;
@@ -232,9 +237,8 @@ impl<'a> Staged<'a> {
                 bytes += archive.add(message).map_err(|error| source.failure(error))?;
                 moved += 1;
             }
-            transfer.write(&archive.take()).await?;
         }
-        transfer.end(&archive.end()).await?;
+        self.begin("resume", Value::Null).await?.end(&archive.end()).await?;
         self.counts.moved += moved;
         self.counts.bytes += bytes;
         if next <= last {

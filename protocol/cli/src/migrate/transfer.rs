@@ -37,7 +37,7 @@ impl<'a> Transfer<'a> {
         Ok(Transfer { target, subject, progress: Progress::new(out, format!("{name}: copied"), unit) })
     }
 
-    pub async fn write(&self, bytes: &[u8]) -> Result {
+    async fn write(&self, bytes: &[u8]) -> Result {
         for chunk in bytes.chunks(self.target.client.server_info().max_payload.clamp(1, CHUNK_BYTES)) {
             let reply = tokio::time::timeout(CHUNK_TIME, self.target.request(&self.subject, chunk.to_vec()));
             let reply =

@@ -182,7 +182,7 @@ pub async fn compare(
 }
 
 /// A stream's info, which shows its positions only once it has asked its origins.
-async fn started(target: &Server, name: &str) -> Result<Value, Failure> {
+pub async fn started(target: &Server, name: &str) -> Result<Value, Failure> {
     let began = Instant::now();
     let is_new = |own: &Value| own["active"] == -1 && own["seq"].is_null() && own["error"].is_null();
     loop {
@@ -222,7 +222,7 @@ fn same(what: &str, source: &Value, target: &Value) -> Compared {
 }
 
 /// Schedules and TTLs keep running on both servers.
-pub fn is_generated(message: &Stored, since: jiff::Timestamp) -> bool {
+fn is_generated(message: &Stored, since: jiff::Timestamp) -> bool {
     if message.time.as_second() + CLOCK_SKEW_SECONDS < since.as_second() {
         return false;
     }
