@@ -1,4 +1,4 @@
-# A three-node cluster with replicated streams. docs/operating/orchestration.md explains how to apply it.
+# A three-node cluster with replicated streams. docs/operating/containers.md explains how to apply it.
 apiVersion: v1
 kind: ConfigMap
 metadata:

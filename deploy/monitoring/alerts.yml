@@ -213,7 +213,7 @@ groups:
           summary: >-
             The MQTT queues of account {{ $labels.account }} will soon refuse publishers. The longest is
             {{ $labels.queue }}, of client {{ $labels.client | printf "%q" }}
-          runbook: docs/reference/mqtt.md#a-full-queue
+          runbook: docs/guides/mqtt.md#a-full-queue
 
       - alert: RingboltDeadLettersNearlyFull
         expr: sum by (job, instance) (ringbolt_stream_dead_letters_full) > 0
@@ -454,7 +454,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} lost audit events"
-          runbook: docs/operating/audit.md#under-load
+          runbook: docs/operating/security.md#under-load
 
       - alert: RingboltOpenListener
         expr: sum by (job, instance) (ringbolt_listener_open) > 0

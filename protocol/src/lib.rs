@@ -38,5 +38,5 @@ pub mod varint;
 pub mod websocket;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/reference/libraries.md")]
+#[doc = include_str!("../../docs/reference/clients.md")]
 mod manual_examples {}

@@ -1,7 +1,7 @@
 //! The one rule for showing text from clients in terminals, logs, monitoring pages and MCP results.
 //!
 //! Characters that control a terminal, reorder text or cannot be seen are spelled out, as is invalid UTF-8.
-//! Backslashes are left alone, so escaping text again does not change it. `docs/reference/escaping.md` states
+//! Backslashes are left alone, so escaping text again does not change it. `docs/reference/clients.md` states
 //! the rule for users.
 
 use std::borrow::Cow;

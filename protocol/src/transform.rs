@@ -1,5 +1,5 @@
 //! Subject transforms, such as `orders.*` to `orders.{{partition(4,1)}}.{{wildcard(1)}}`. Streams, imports
-//! and account mappings share them. `docs/guides/subject-mapping.md` lists the functions.
+//! and account mappings share them. `docs/guides/messaging.md` lists the functions.
 
 use crate::subject::{Pattern, matches};
 use std::cell::Cell;

@@ -1,4 +1,4 @@
-// The client of ringbolt for browsers: the native protocol over WebSocket. See docs/guides/browser.md.
+// The client of ringbolt for browsers: the native protocol over WebSocket. See docs/guides/typescript.md.
 
 /**
  * @typedef {string | ArrayBuffer | ArrayBufferView} Payload A string is sent as UTF-8.

@@ -124,12 +124,12 @@ impl Drop for Running {
     }
 }
 
-/// A certificate that has signed itself, and the users of `docs/benchmarks/connecting.md`.
+/// A certificate that has signed itself, and the users of `docs/benchmarks/loadgen.md`.
 pub struct Secrets(tempfile::TempDir);
 
 impl Secrets {
     pub fn for_hosts(hosts: &[String]) -> Secrets {
-        let page = include_str!("../../../docs/benchmarks/connecting.md");
+        let page = include_str!("../../../docs/benchmarks/loadgen.md");
         let users = page.split("```conf").nth(1).and_then(|rest| rest.split("```").next());
         let key = rcgen::KeyPair::generate().expect("a key");
         let certificate = rcgen::CertificateParams::new(hosts).and_then(|params| params.self_signed(&key));

@@ -183,9 +183,10 @@ def client(server: Server) -> Iterator[ringbolt.Client]:
         yield client
 
 
-def guide_examples(page: str, language: str, server: Server) -> list[tuple[str, str]]:
+def guide_examples(page: str, language: str, server: Server, after: str = "") -> list[tuple[str, str]]:
     """Returns each program of a guide, pointed at the server, with the output that follows it."""
-    blocks = [block.split("\n", 1) for block in (ROOT / "docs/guides" / page).read_text().split("```")[1::2]]
+    text = (ROOT / "docs/guides" / page).read_text()
+    blocks = [block.split("\n", 1) for block in text[text.index(after) :].split("```")[1::2]]
     programs = [body for kind, body in blocks if kind == language]
     assert programs and all(re.search("127.0.0.1:7700|ringbolt.testing", program) for program in programs)
     programs = [program.replace("127.0.0.1:7700", server.address) for program in programs]

@@ -39,7 +39,7 @@ def test_guide_with_a_worker_that_is_silent_for_longer_than_the_clients_timeout(
     assert distribution("ringbolt").entry_points["ringbolt-a2a"].load() is ringbolt.a2a.main
     description = "--description=Greets you by name"
     with serving(server, description, capability="greet", signals="--allow-signal=name") as agent:
-        [(program, output)] = guide_examples("a2a.md", "python", server)
+        [(program, output)] = guide_examples("agents.md", "python", server, after="\n## A2A\n")
         before, suspend, after = program.partition("return job.suspend(")
         assert suspend
         program = f"{before}await asyncio.sleep(6); {suspend}{after}"

@@ -42,7 +42,9 @@ def test_guide(server: Server) -> None:
 
 def test_options_are_the_same_in_rust_python_and_the_reference() -> None:
     source = (ROOT / "protocol/bindings/src/options.rs").read_text()
-    rows = re.findall(r"(?m)^\| `[^|]*", (ROOT / "docs/reference/binding-options.md").read_text())
+    page = (ROOT / "docs/reference/clients.md").read_text()
+    section = page[page.index("## Connection options") : page.index("## Server version")]
+    rows = re.findall(r"(?m)^\| `[^|]*", section)
     names = set(ringbolt.types.ConnectOptions.__annotations__)
     assert names == set(re.findall(r'"(\w+)" =>', source)) == set(re.findall(r"\w+", "".join(rows)))
 

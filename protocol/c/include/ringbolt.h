@@ -216,7 +216,7 @@ uint64_t ringbolt_last_error_detail(void);
 // Creates options with the defaults.
 ringbolt_options_t *ringbolt_options_new(void);
 
-// Sets an option, such as "request_timeout" to "2s". docs/reference/binding-options.md lists them.
+// Sets an option, such as "request_timeout" to "2s". docs/reference/clients.md lists them.
 ringbolt_status_t ringbolt_options_set(ringbolt_options_t *options, const char *name, const char *value);
 
 void ringbolt_options_free(ringbolt_options_t *options);

@@ -94,7 +94,7 @@ pub extern "C" fn ringbolt_options_new() -> *mut Options {
     guard_value(|| export(Options::default()))
 }
 
-/// Sets an option, such as "request_timeout" to "2s". docs/reference/binding-options.md lists them.
+/// Sets an option, such as "request_timeout" to "2s". docs/reference/clients.md lists them.
 #[unsafe(no_mangle)]
 pub extern "C" fn ringbolt_options_set(options: Option<&mut Options>, name: Text, value: Text) -> Status {
     guard(|| required(options, "options")?.set(name.get("name")?, value.get("value")?))

@@ -8,7 +8,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_ringbolt-mcp");
-const GUIDE: &str = include_str!("../../../docs/guides/mcp.md");
+const GUIDE: &str = include_str!("../../../docs/guides/agents.md");
 
 fn in_package(command: &mut Command) -> &mut Command {
     command.current_dir(env!("CARGO_MANIFEST_DIR"))

@@ -32,5 +32,5 @@ pub use error::Error;
 pub use message::{BATCH_MESSAGES_MAX, Coordination, Heartbeat, Message, Status, Task, TaskResult};
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/guides/typed-messages.md")]
+#[doc = include_str!("../../../docs/guides/rust.md")]
 mod manual_examples {}

@@ -42,7 +42,7 @@ class Readable(Protocol):
 
 
 class ConnectOptions(TypedDict, total=False):
-    """See docs/reference/binding-options.md. None selects the default."""
+    """See docs/reference/clients.md. None selects the default."""
 
     name: str | None
     user: str | None
@@ -101,7 +101,7 @@ class _Codec(Protocol):
 
 
 class TransferOptions(TypedDict, total=False):
-    """See docs/guides/typed-messages.md. Where the limits of the two ends differ, the lower one applies."""
+    """See docs/guides/rust.md. Where the limits of the two ends differ, the lower one applies."""
 
     codec: _Codec
     bytes_max: int

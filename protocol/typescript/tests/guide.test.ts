@@ -5,11 +5,11 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { examplesOf } from "./support/examples.js";
 import { Program, setting } from "./support/processes.js";
 import { Server, start } from "./support/servers.js";
-import { eventually, test } from "./support/waiting.js";
+import { test } from "./support/waiting.js";
 
 test("examples are well typed, print their output and exit", async (t) => {
   const server = await Server.start(t);
-  const pages = ["docs/guides/typescript.md", "protocol/typescript/README.md", "docs/guides/browser.md"];
+  const pages = ["docs/guides/typescript.md", "protocol/typescript/README.md"];
   const examples = pages.flatMap((page) => examplesOf(page, server.nats));
   const vector = readFileSync(
     `${setting("RINGBOLT_CHECKOUT")}/protocol/messages/tests/fixtures/v1.json`,
@@ -27,10 +27,6 @@ test("examples are well typed, print their output and exit", async (t) => {
     // The browser's example runs in runtimes.ts.
     if (source.includes("wsconnect")) continue;
     const program = new Program(t, process.execPath, [`example-${index}.js`]);
-    if (source.includes("SIGINT")) {
-      await eventually(() => program.stdout || program.hasEnded);
-      program.child.kill("SIGINT");
-    }
     assert.equal(await program.output(), output, source);
     assert.equal(program.stderr, "", source);
   }

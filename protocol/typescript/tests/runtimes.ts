@@ -24,12 +24,9 @@ interface Page {
 test("the guide runs in Bun", async (t) => {
   const server = await Server.start(t);
   for (const { source, output } of examplesOf("docs/guides/typescript.md", server.nats)) {
+    if (source.includes("wsconnect")) continue;
     writeFileSync("in-bun.ts", source);
     const program = new Program(t, "bun", ["--no-install", "in-bun.ts"]);
-    if (source.includes("SIGINT")) {
-      await eventually(() => program.stdout || program.hasEnded);
-      program.child.kill("SIGINT");
-    }
     assert.equal(await program.output(), output, source);
   }
 });
@@ -73,7 +70,8 @@ test("a page in Chromium submits a task and gets its result", async (t) => {
   const address = await freeAddress();
   const { bus } = await start(t, flagsFor(address));
   await bus.tasks.work("shout", (job) => job.string().toUpperCase());
-  const { source, output } = examplesOf("docs/guides/browser.md", address)[0] ?? assert.fail();
+  const examples = examplesOf("docs/guides/typescript.md", address);
+  const { source, output } = examples.find(({ source }) => source.includes("wsconnect")) ?? assert.fail();
   const printed = await openPage(t, source);
   await eventually(() => printed.length);
   assert.deepEqual(printed, [output.trim()]);

@@ -1,5 +1,5 @@
 //! The audit log without its I/O: events, the coalescing of floods, the hash chain and its verification. See
-//! `docs/operating/audit.md`.
+//! `docs/operating/security.md`.
 
 mod chain;
 mod coalesce;

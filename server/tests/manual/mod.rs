@@ -33,40 +33,32 @@ macro_rules! pages {
 
 pages! {
     quick_start_keeps_a_task_through_a_crash: "docs/quick-start.md",
-    first_messages_guide_keeps_a_stream_through_a_crash: "docs/guides/first-messages.md",
     command_line_guide_reads_streams_and_buckets: "docs/guides/command-line.md",
     shared_memory_guide_publishes_over_shared_memory: "docs/guides/shared-memory.md",
     messaging_guide_prioritises_expires_and_gathers: "docs/guides/messaging.md",
-    work_queue_guide_replays_a_durable_dead_letter: "docs/guides/work-queues.md",
+    work_queue_guide_replays_a_durable_dead_letter: "docs/reference/groups.md",
     tasks_guide_runs_a_script_and_a_nats_worker: "docs/guides/tasks.md",
-    long_tasks_guide_streams_suspends_and_limits: "docs/guides/long-tasks.md",
     streams_guide_stores_messages_keys_and_objects: "docs/guides/streams.md",
-    mapping_guide_partitions_orders: "docs/guides/subject-mapping.md",
-    tracing_page_traces_a_message: "docs/operating/tracing.md",
     registry_page_finds_and_calls_by_capability: "docs/reference/registry.md",
     migration_guide_starts_from_a_nats_conf: "docs/guides/migrating-from-nats.md",
     clustering_guide_runs_a_local_cluster: "docs/guides/clustering.md",
     mqtt_guide_keeps_a_session_and_calls_a_service: "docs/guides/mqtt.md"
         needs mosquitto_pub and mosquitto_sub,
-    regions_guide_uses_a_remote_stream: "docs/guides/regions.md",
-    replication_guide_survives_the_loss_of_a_leader: "docs/guides/replication.md",
     cluster_runbook_lists_nodes_and_streams: "docs/operating/cluster.md",
-    browser_guide_downloads_the_client: "docs/guides/browser.md",
+    browser_guide_downloads_the_client: "docs/guides/typescript.md",
     deploy_page_starts_from_a_settings_file: "docs/operating/deploy.md",
     security_page_enables_tls_and_users: "docs/operating/security.md",
     authentication_page_issues_credentials: "docs/operating/authentication.md",
-    audit_page_verifies_a_log: "docs/operating/audit.md",
-    data_at_rest_page_rotates_a_key: "docs/operating/data-at-rest.md",
     storage_page_restores_a_backup: "docs/operating/storage.md",
     monitoring_page_scrapes_and_reloads: "docs/operating/monitoring.md",
-    diagnostics_page_reports_a_stall: "docs/operating/diagnostics.md",
-    live_views_page_prints_a_table: "docs/operating/live-views.md",
     troubleshooting_page_finds_a_slow_consumer: "docs/operating/troubleshooting.md",
 }
 
 #[test]
 fn first_pages_exempt_only_builds_and_installs() {
-    let text = ["README.md", "docs/quick-start.md", "docs/guides/first-messages.md"].map(read).concat();
+    let messaging = read("docs/guides/messaging.md");
+    let (first_messages, _) = messaging.split_once("## Priorities").expect("the end of the introduction");
+    let text = ["README.md", "docs/quick-start.md"].map(read).concat() + first_messages;
     let allowed =
         ["cargo install --locked --path", "cargo test", "cargo demo", "python3 -m venv", "pip install"];
     for block in blocks(&text).iter().filter(|block| !["sh", "python", "text"].contains(&block.language)) {

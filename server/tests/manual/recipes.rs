@@ -40,14 +40,10 @@ fn recipes_stream_suspend_and_resume() {
 
 #[test]
 #[ignore = "run by `.ci/long recipes`"]
-fn product_recipes_upgrade_store_stream_and_share_a_limit() {
-    follow(&read("docs/guides/product-recipes.md"));
-}
-
-#[test]
-#[ignore = "run by `.ci/long recipes`"]
 fn swarm_guide_ranks_calls_avoids_an_agent_and_returns_to_a_worker() {
-    follow(&(installation() + &read("docs/guides/agents.md")));
+    let guide = read("docs/guides/agents.md");
+    let (swarm, _) = guide.split_once("\n## MCP\n").expect("the end of the swarm");
+    follow(&(installation() + swarm));
 }
 
 #[test]
@@ -61,7 +57,7 @@ fn agent_system_goes_to_production_on_three_nodes() {
 #[ignore = "run by `.ci/long recipes`"]
 fn swarm_gets_right_answers_despite_a_broken_agent_and_a_killed_node() {
     let (production, faults) = (read("docs/production.md"), read("server/tests/manual/swarm_faults.py"));
-    let (cluster, _) = production.split_once("## Connect the workers").expect("the page's first client");
+    let (cluster, _) = production.split_once("## Lose a node").expect("the end of the cluster's setup");
     let programs = production_programs(&production);
     follow(&format!("{programs}{cluster}```python\n# faults.py\n{faults}```\n{SWARM_FAULTS}"));
 }
@@ -83,7 +79,7 @@ fn production_programs(production: &str) -> String {
     let typescript_swarm = typescript.replace("worker.nk", "swarm.nk");
 
     let guides = ["docs/guides/agent-system.md", "docs/guides/agents.md"].map(read).concat();
-    let recipes = read("docs/guides/product-recipes.md");
+    let recipes = read("docs/guides/recipes.md");
     let recipe = blocks(&recipes).into_iter().find(|block| block.file_name() == Some("contexts.py"));
     let mut page = installation() + &fenced(&recipe.expect("the recipe"), Some(contexts));
     for block in blocks(&guides) {

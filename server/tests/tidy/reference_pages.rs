@@ -149,7 +149,7 @@ fn every_metric_named_in_the_manual_exists() {
     let known: Vec<&str> = metric_names(&scrape).collect();
     let mut checked = 0;
     // The functions of the C library have the same prefix as metrics.
-    let is_about_c = |path: &PathBuf| path.ends_with("c.md") || path.ends_with("binding-options.md");
+    let is_about_c = |path: &PathBuf| path.ends_with("c.md");
     for path in pages(Path::new(DOCS)).into_iter().filter(|path| !is_about_c(path)) {
         for name in metric_names(&fs::read_to_string(&path).expect("a text file")) {
             let is_prefix = name.is_empty() || name.ends_with('_');

@@ -36,7 +36,7 @@ fn guide_quotes_the_examples() {
     ]
     .map(compact);
     let blocks: Vec<&str> =
-        include_str!("../../../../docs/guides/rust.md").split("```rust").skip(1).collect();
+        include_str!("../../../../docs/guides/rust.md").split("```rs\n").skip(1).collect();
     assert!(!blocks.is_empty());
     for part in blocks.iter().flat_map(|block| block.split("```").next().unwrap().split("\n\n")) {
         assert!(sources.iter().any(|source| source.contains(&compact(part))), "{part}");

@@ -116,7 +116,7 @@ pub const RULES: &[Rule] = &[
         severity: Severity::Warning,
         kind: Kind::Fault,
         advice: "See the gateways with `ringbolt top nodes`, and the streams in the log.",
-        runbook: "docs/guides/regions.md#streams",
+        runbook: "docs/guides/clustering.md#streams-in-several-regions",
         check: remote_streams,
     },
     Rule {

@@ -170,6 +170,6 @@ fn every_hint_is_documented_and_links_to_a_runbook_section() {
     for rule in RULES {
         let (path, anchor) = rule.runbook.split_once('#').expect("an anchor");
         assert!(read(path).to_lowercase().replace(' ', "-").contains(&format!("#-{anchor}\n")), "{anchor}");
-        assert!(read("docs/operating/diagnostics.md").contains(&format!("`{}`", rule.id)), "{}", rule.id);
+        assert!(read("docs/operating/troubleshooting.md").contains(&format!("`{}`", rule.id)), "{}", rule.id);
     }
 }
