@@ -349,7 +349,7 @@ impl Migrate {
         if !redelivery::loses_acks(source, &stream, consumers.values()) {
             return Err(Stop::Differs(why));
         }
-        Err(Status::Failed.because(format!("{why} and run again")).into())
+        Err(Status::Failed.because(format!("{why} and run again with --stream")).into())
     }
 
     /// The first sequence to compare, if all up to `verified` have been.

@@ -97,7 +97,6 @@ async fn open(target: &Server, name: &str, copy: &Value, taken: u64, out: Output
     begin("finish").await?.end(&[]).await?;
     drop_sourcing_consumers(target, name).await?;
     let missing = number(&kept["sequences"][1]).max(taken).saturating_sub(last);
-    Ok(
-        json!({ "stream": name, "messages": state["messages"], "consumers": consumers.len(), "missing": missing }),
-    )
+    let (messages, consumers) = (&state["messages"], consumers.len());
+    Ok(json!({ "stream": name, "messages": messages, "consumers": consumers, "missing": missing }))
 }
