@@ -131,6 +131,37 @@ class Server:
             return all(statuses)
 
 
+class Listener:
+    """A plain NATS client. On a server without streams, it can answer the requests about tasks."""
+
+    def __init__(self, server: Server, subject: str) -> None:
+        host, port = server.nats.split(":")
+        with socket.create_connection((host, int(port)), 60) as connection:
+            self._file = connection.makefile("rwb")
+        self._send(f'CONNECT {{"headers": true, "verbose": false}}\r\nSUB {subject} 1\r\nPING\r\n')
+        self._until(b"PONG")
+
+    def next(self) -> tuple[str, str, dict[str, str], bytes]:
+        """Returns the subject, the reply subject, the headers and the payload of the next request."""
+        _, subject, *_, reply, header_bytes, total = self._until(b"HMSG").decode().split()
+        block, payload = self._file.read(int(header_bytes)), self._file.read(int(total) - int(header_bytes))
+        headers = dict(line.split(": ", 1) for line in block.decode().splitlines() if "Task-" in line)
+        return subject, reply, headers, payload
+
+    def answer(self, reply: str, head: str, text: str) -> None:
+        self._send(f"HPUB {reply} {len(head)} {len(head + text)}\r\n{head}{text}\r\n")
+
+    def close(self) -> None:
+        self._file.close()
+
+    def _send(self, text: str) -> None:
+        self._file.write(text.encode())
+        self._file.flush()
+
+    def _until(self, start: bytes) -> bytes:
+        return next(line for line in self._file if line.startswith(start))
+
+
 @contextmanager
 def temporary_server() -> Iterator[Server]:
     # pytest's own directories can be too long for a socket's path.

@@ -5,23 +5,31 @@ both flavors. With the blocking client they never suspend, and `finish` runs the
 """
 
 import asyncio
+import dataclasses
 import inspect
+import json
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from signal import SIGCONT, SIGSTOP
 from typing import Any
 
 import pytest
 import ringbolt
-from conftest import Server
+from conftest import Listener, Server
 from ringbolt import OutputStart, Question, TaskStatus, aio
 from ringbolt.testing import FakeTask
 
 CAPABILITY = "scenario"
 WAIT_SECONDS = 60
+KINDS = {
+    ringbolt.InvalidError: "invalid",
+    ringbolt.TimedOutError: "timeout",
+    ringbolt.StaleAnswerError: "stale",
+    ringbolt.NotFoundError: "not_found",
+}
 
 
 async def get(value: Any) -> Any:
@@ -51,19 +59,67 @@ def operation(player: object, op: str, **members: object) -> Callable[[], Corout
     return lambda: method(**members)
 
 
-def check_end(
-    status: TaskStatus,
-    state: str,
-    result: str | None = None,
-    reason: str | None = None,
-    error: str | None = None,
-    causes: list[str] | None = None,
-) -> None:
-    assert status.state == state, status
-    assert result is None or status.result == result.encode(), status
-    assert reason is None or status.reason == reason, status
-    assert error is None or error in status.error, status
-    assert causes is None or [failure.cause for failure in status.errors] == causes, status
+def plain(value: Any) -> Any:
+    """An answer of the client as JSON."""
+    if dataclasses.is_dataclass(value):
+        value = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    match value:
+        case dict():
+            return {name: plain(member) for name, member in value.items()}
+        case list() | tuple():
+            return list(map(plain, value))
+        case float():
+            is_time = value > 1e9
+            return round((value - time.time()) / 3600 if is_time else value * 1000)
+        case bytes():
+            return value.decode()
+        case Exception():
+            return str(value)
+    return value
+
+
+def fits(found: Any, pattern: Any) -> bool:
+    if isinstance(pattern, list):
+        return isinstance(found, list) and len(found) == len(pattern) and all(map(fits, found, pattern))
+    if isinstance(pattern, dict) and isinstance(found, list | dict):
+        members = found if isinstance(found, dict) else {str(index): own for index, own in enumerate(found)}
+        members = {**members, "length": len(found)}
+        return all(name in members and fits(members[name], own) for name, own in pattern.items())
+    if isinstance(pattern, str) and pattern.startswith("~"):
+        return isinstance(found, str) and pattern[1:] in found
+    return found == pattern
+
+
+def answer_script(hub: Listener, script: list[dict]) -> None:
+    """Checks the requests after its last answer, so that a wrong one leaves no caller waiting."""
+    seen = []
+    for step in script:
+        assert step.keys() <= {"expect", "status", "body"}, step
+        subject, reply, headers, payload = hub.next()
+        id = headers.get("Task-Id")
+        request = {"subject": subject, "body": json.loads(payload) if payload[:1] == b"[" else None, "id": id}
+        request |= {"same_id": bool(id and seen and seen[-1]["id"] == id), "erase": headers.get("Task-Erase")}
+        request |= {"cursor": headers.get("Task-Cursor"), "id_prefix": headers.get("Nats-Task-Id-Prefix")}
+        seen.append(request)
+        status = f" {step['status']} Scripted" if "status" in step else ""
+        hub.answer(reply, f"NATS/1.0{status}\r\nTask-State: completed\r\n\r\n", json.dumps(step["body"]))
+    assert fits(seen, [step["expect"] for step in script]), seen
+
+
+def submission(task: str | None = None, input: str | None = None, **members: Any) -> dict[str, Any]:
+    """The arguments of `submit`, `call` and `schedule`."""
+    for member, name in ("deadline", "deadline"), ("delay", "delay"), ("timeout", "attempt_timeout"):
+        if member in members:
+            members[name] = seconds(members.pop(member))
+    return {"capability": CAPABILITY, "data": input or task or "", **members} | ({"id": task} if task else {})
+
+
+def check_end(status: TaskStatus, **end: Any) -> None:
+    found = plain(status) | {"causes": [failure.cause for failure in status.errors]}
+    assert fits(found, end | ({"error": f"~{end['error']}"} if "error" in end else {})), (end, status)
+    if status.deleted:
+        assert status.result is None, status
+        pytest.raises(ringbolt.NotFoundError, status.json)
 
 
 class Stage:
@@ -142,9 +198,18 @@ class Handler(Player):
     async def op_checkpoint(self, text: str = "", bytes: int = 0) -> None:
         await get(self.job.checkpoint(text or "x" * bytes))
 
-    async def op_spawn(self, input: str, name: str | None = None, id: str | None = None) -> None:
-        child = await get(self.job.spawn(CAPABILITY, input, name=name))
-        assert id in (None, child.id), child.id
+    async def op_spawn(
+        self,
+        input: str,
+        name: str | None = None,
+        id: str | None = None,
+        existed: bool | None = None,
+        capability: str = CAPABILITY,
+        count: int = 1,
+    ) -> None:
+        for _ in range(count):
+            child = await get(self.job.spawn(capability, input, name=name))
+            assert id in (None, child.id) and existed in (None, child.existed), (child.id, child.existed)
 
     async def op_children(self, ends: list[dict]) -> None:
         children = await get(self.job.children())
@@ -196,28 +261,46 @@ class Caller(Player):
 
     def __init__(self, stage: Stage) -> None:
         super().__init__(stage)
-        self.questions: dict[str, Question] = {}
+        self.questions: dict[str, Question | str | None] = {}
 
     async def perform(self, steps: list[dict]) -> None:
-        for step in [operation(self, **step) for step in steps]:
-            await step()
+        for step in steps:
+            await self._play(**step)
+
+    async def _play(self, fails: str | None = None, **step: Any) -> None:
+        patterns = {name: step.pop(name) for name in ("expect", "until") if name in step}
+        perform, deadline = operation(self, **step), time.monotonic() + WAIT_SECONDS
+        if fails:
+            kind, _, part = fails.partition(": ")
+            with pytest.raises(ringbolt.Error) as raised:
+                await perform()
+            error = raised.value
+            assert (KINDS.get(type(error)) or str(error.code)) == kind and part in str(error), (step, error)
+            assert kind != "stale" or error.code == 412
+            return
+        found = plain(await perform())
+        while "until" in patterns and not fits(found, patterns["until"]) and time.monotonic() < deadline:
+            await self.stage.sleep(0.01)
+            found = plain(await perform())
+        assert all(fits(found, pattern) for pattern in patterns.values()), (step, patterns, found)
 
     async def find(self, id: str) -> Any:
         raise NotImplementedError
 
-    async def next_question(self, id: str) -> Question | None:
+    async def next_question(self, id: str, timeout: float) -> Question | None:
         raise NotImplementedError
 
     async def op_question(
-        self, task: str, name: str, signal: str, step: int, note: str | None = None
+        self, task: str, name: str = "", timeout: int = WAIT_SECONDS * 1000, **expected: Any
     ) -> None:
-        self.questions[name] = question = await self.next_question(task)
-        assert question and (question.signal, question.step, question.note) == (signal, step, note), question
+        self.questions[name] = question = await self.next_question(task, seconds(timeout))
+        assert plain(question) == ({"token": question.token, "note": None, **expected} if expected else None)
 
-    async def op_answer(self, task: str, question: str, text: str, stale: bool = False) -> None:
-        found = await self.find(task)
-        with pytest.raises(ringbolt.StaleAnswerError) if stale else nullcontext():
-            await get(found.answer(self.questions[question], text))
+    async def op_answer(self, task: str, question: str, text: str, **options: str) -> TaskStatus:
+        return await get((await self.find(task)).answer(self.questions[question], text, **options))
+
+    async def op_signal(self, task: str, name: str, text: str, **options: str) -> TaskStatus:
+        return await get((await self.find(task)).signal(name, text, **options))
 
 
 class RealCaller(Caller):
@@ -225,6 +308,7 @@ class RealCaller(Caller):
         super().__init__(stage)
         self.server = server
         self.worker: aio.Worker | None = None
+        self.submitted: dict[str, aio.Task] = {}
 
     async def perform(self, steps: list[dict]) -> None:
         connect = aio.connect if self.stage.is_async else ringbolt.connect
@@ -242,8 +326,8 @@ class RealCaller(Caller):
     async def find(self, id: str) -> aio.Task:
         return await get(self.tasks.get(id))
 
-    async def next_question(self, id: str) -> Question | None:
-        return await get((await self.find(id)).question(WAIT_SECONDS))
+    async def next_question(self, id: str, timeout: float) -> Question | None:
+        return await get((await self.find(id)).question(timeout))
 
     async def op_work(self, attempts: int = 5, concurrency: int = 1, lease: int | None = None) -> None:
         options = {"attempts": attempts, "concurrency": concurrency, "wait": seconds(lease), "backoff": 0.01}
@@ -253,16 +337,14 @@ class RealCaller(Caller):
         await get(self.worker.close(seconds(timeout)))
         self.worker = None
 
-    async def op_submit(
-        self,
-        task: str,
-        key: str | None = None,
-        tenant: str | None = None,
-        deadline: int | None = None,
-        timeout: int | None = None,
-    ) -> None:
-        times = {"deadline": seconds(deadline), "attempt_timeout": seconds(timeout)}
-        await get(self.tasks.submit(CAPABILITY, task, id=task, key=key, tenant=tenant, **times))
+    async def op_submit(self, count: int = 1, **members: Any) -> dict:
+        for _ in range(count):
+            task = await get(self.tasks.submit(**submission(**members)))
+            self.submitted[task.id] = task
+        return {"existed": task.existed, "existing_state": task.existing_state}
+
+    async def op_call(self, **members: Any) -> bytes:
+        return await get(self.tasks.call(**submission(**members)))
 
     async def op_ends(self, task: str, **end: Any) -> None:
         found = await self.find(task)
@@ -270,26 +352,53 @@ class RealCaller(Caller):
             await get(found.result(WAIT_SECONDS))
         check_end(await get(found.status()), **end)
 
-    async def op_signal(
-        self, task: str, name: str, text: str, id: str | None = None, refused: bool = False
-    ) -> None:
-        try:
-            await get((await self.find(task)).signal(name, text, id=id))
-        except ringbolt.ApiError as error:
-            assert refused and error.code == 412 and "`answer`" in str(error), error
-        else:
-            assert not refused, "the signal was taken"
+    async def op_status(self, task: str) -> TaskStatus:
+        return await get((await self.find(task)).status())
 
-    async def op_cancel(self, task: str) -> None:
-        await get((await self.find(task)).cancel())
+    async def op_cancel(self, task: str) -> TaskStatus:
+        return await get((await self.find(task)).cancel())
 
-    async def op_retry(self, task: str) -> None:
-        await get((await self.find(task)).retry())
+    async def op_retry(self, task: str) -> TaskStatus:
+        return await get((await self.find(task)).retry())
 
-    async def op_delete(self, task: str, count: int) -> None:
-        assert await get((await self.find(task)).delete(cancel=True, timeout=WAIT_SECONDS)) == count
-        with pytest.raises(ringbolt.NotFoundError):
-            await self.find(task)
+    async def op_inspect(self, task: str) -> object:
+        return await get((await self.find(task)).inspect())
+
+    async def op_list(self, name: str | None = None, **selection: Any) -> list[TaskStatus]:
+        listed = await get(self.tasks.list_tasks(**selection))
+        if name:
+            self.questions[name] = listed[0].waiting.question
+        return listed
+
+    async def op_retry_all(self, **selection: str) -> object:
+        return await get(self.tasks.retry_all(**selection))
+
+    async def op_cancel_all(self, **selection: str) -> object:
+        return await get(self.tasks.cancel_all(**selection))
+
+    async def op_delete_all(self, **options: Any) -> object:
+        return await get(self.tasks.delete_all(**options))
+
+    async def op_delete(self, task: str, **options: bool) -> dict:
+        # A deleted task cannot be found again.
+        deleted = await get((self.submitted.get(task) or await self.find(task)).delete(**options))
+        return {"deleted": deleted, "unreachable": deleted.unreachable}
+
+    async def op_delete_tenant(self, **options: Any) -> dict:
+        deleted = await get(self.tasks.delete_tenant(**options))
+        return {"deleted": deleted, "unreachable": deleted.unreachable}
+
+    async def op_configure(self, pause: int | None = None, **limits: Any) -> object:
+        return await get(self.tasks.configure(CAPABILITY, pause=seconds(pause), **limits))
+
+    async def op_schedule(self, **members: Any) -> object:
+        return await get(self.tasks.schedule(**submission(**members)))
+
+    async def op_unschedule(self, name: str) -> bool:
+        return await get(self.tasks.unschedule(CAPABILITY, name))
+
+    async def op_schedules(self, capability: str | None = None) -> object:
+        return await get(self.tasks.schedules(capability))
 
     async def op_output(self, task: str, runs: list[dict], text: str) -> None:
         output = (await self.find(task)).output(timeout=WAIT_SECONDS)
@@ -300,20 +409,6 @@ class RealCaller(Caller):
             else:
                 seen[-1]["chunks"].append(event.text)
         assert seen == runs, seen
-
-    async def op_paused(self, task: str, scope: str, tenant: str | None = None) -> None:
-        async def read() -> tuple[ringbolt.types.Pause, ...]:
-            pauses = (await get(self.tasks.configure(CAPABILITY))).pauses
-            # A pause takes effect before the server has read which task has asked for it.
-            return pauses if all(pause.task for pause in pauses) else ()
-
-        pauses = await self.stage.until(read, "a pause")
-        assert [(pause.task, pause.scope, pause.tenant) for pause in pauses] == [(task, scope, tenant)], (
-            pauses
-        )
-
-    async def op_unpause(self) -> None:
-        await get(self.tasks.configure(CAPABILITY, pause=0))
 
     async def op_kill(self) -> None:
         self.server.kill()
@@ -335,7 +430,7 @@ class FakeCaller(Caller):
     async def find(self, id: str) -> FakeTask:
         return self.tasks[id]
 
-    async def next_question(self, id: str) -> Question | None:
+    async def next_question(self, id: str, timeout: float) -> Question | None:
         await self._advance(self.tasks[id], stops_to_ask=True)
         return self.tasks[id].question()
 
@@ -349,9 +444,6 @@ class FakeCaller(Caller):
     async def op_ends(self, task: str, **end: Any) -> None:
         await self._advance(self.tasks[task], stops_to_ask=False)
         check_end(self.tasks[task].status(), **end)
-
-    async def op_signal(self, task: str, name: str, text: str) -> None:
-        self.tasks[task].signal(name, text)
 
     async def op_output(self, task: str, runs: list[dict], text: str) -> None:
         found = self.tasks[task]

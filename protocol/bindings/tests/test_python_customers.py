@@ -1,4 +1,4 @@
-"""Answers, inspection, deletion and the other rules that a product with customers needs."""
+"""The arguments of deletions and answers, and handlers that are closed, interrupted or of the wrong kind."""
 
 import asyncio
 import threading
@@ -6,100 +6,18 @@ from contextlib import suppress
 
 import pytest
 import ringbolt
-from conftest import Server, wait_until
+from conftest import Server
 from ringbolt import Client, Job, aio
-from ringbolt.types import Blocked, TakenSignal
 
 pytestmark = pytest.mark.both_wheels
 
 
-def ask_once(job: Job) -> object:
-    return job.received.data if job.received else job.suspend({"draft": 1}, signal="a vote", note="Größe?")
-
-
-def ids(client: Client) -> list[str]:
-    return sorted(task.id for task in client.tasks.list_tasks(100))
-
-
-def test_list_of_asking_tasks_is_enough_to_answer(client: Client) -> None:
-    late = client.tasks.submit("work", delay=3600)
-    with client.tasks.work("work", ask_once):
-        task = client.tasks.submit("work")
-        question = task.question(60)
-        [listed] = client.tasks.list_tasks(state="asking")
-        assert (listed.id, listed.waiting.question, listed.waiting.note) == (
-            task.id,
-            question.token,
-            "Größe?",
-        )
-        task.answer(listed.waiting.question, {"ok": True}, id="click")
-        assert task.result_json(60) == {"ok": True}
-    assert task.answer(question, {"ok": True}, id="click").state == "completed"
-    with pytest.raises(ringbolt.StaleAnswerError) as refusal:
-        task.answer(question)
-    assert refusal.value.code == 412 and task.question() is None
-    with pytest.raises(ringbolt.TimedOutError):
-        late.question(0.05)
-
-
-@pytest.mark.parametrize("keep", [False, True])
-def test_inspection_outlasts_completion_only_if_kept(client: Client, keep: bool) -> None:
-    assert client.tasks.configure("work", keep=keep).keep == keep
-    with client.tasks.work("work", ask_once):
-        task = client.tasks.submit(
-            "work", [7], key="k 1", headers={"Authorization": "secret", "Region": "eu"}
-        )
-        question = task.question(60)
-        waiting = task.inspect()
-        task.answer(question, "yes")
-        task.result(60)
-    assert (waiting.input_json(), waiting.key, waiting.checkpoint_json()) == ([7], "k 1", {"draft": 1})
-    assert waiting.headers == {"Authorization": "***", "Region": "eu"}
-    assert waiting.status.waiting.question == question.token
-    ended = client.tasks.get(task.id).inspect()
-    kept = (b"[7]", (TakenSignal("a vote", 1, 2, b"yes"),)) if keep else (None, ())
-    assert (ended.status.state, ended.input, ended.taken) == ("completed", *kept)
-
-
-def test_status_names_the_holder_of_a_key(client: Client) -> None:
-    with client.tasks.work("work", ask_once):
-        client.tasks.submit("work", id="first", key="k 1").question(60)
-        second = client.tasks.submit("work", key="k 1")
-        wait_until(lambda: second.status().blocked)
-        assert second.status().blocked == Blocked("k 1", "first", False)
-
-
-def test_unfinished_family_is_deleted_only_with_cancel(client: Client) -> None:
-    def handle(job: Job) -> object:
-        job.spawn("part")
-        return job.suspend(signal="never")
-
-    with client.tasks.work("work", handle):
-        task = client.tasks.submit("work", id="a")
-        task.question(60)
-    with pytest.raises(ringbolt.ApiError) as refusal:
-        task.delete()
-    assert refusal.value.code == 412 and len(ids(client)) == 2
-    assert [task.delete(cancel=True), task.delete(), ids(client)] == [2, 0, []]
-    assert not client.tasks.submit("work", id="a").existed
-
-
-def test_parent_sees_only_the_state_of_a_deleted_child(client: Client) -> None:
-    def handle(job: Job) -> object:
-        if job.step == 1:
-            job.spawn("part", name="only").result(60)
-            return job.suspend(signal="go")
-        [child] = job.children()
-        with pytest.raises(ringbolt.NotFoundError):
-            child.json()
-        return [child.deleted, child.id, child.state, child.result]
-
-    with client.tasks.work("work", handle, attempts=1), client.tasks.work("part", lambda _: "secret"):
-        task = client.tasks.submit("work", id="a")
-        question = task.question(60)
-        assert client.tasks.get("a-1-only").delete(cancel=True) == 1
-        task.answer(question)
-        assert task.result_json(60) == [True, "", "completed", None]
+def test_inspection_decodes_json_and_has_the_token(client: Client) -> None:
+    with client.tasks.work("work", lambda job: job.suspend({"draft": 1}, signal="vote")):
+        task = client.tasks.submit("work", [7])
+        question, seen = task.question(60), task.inspect()
+    assert (seen.input_json(), seen.checkpoint_json()) == ([7], {"draft": 1})
+    assert seen.status.waiting.question == question.token
 
 
 def test_deletion_names_what_it_waits_for(client: Client) -> None:
@@ -118,46 +36,7 @@ def test_deletion_names_what_it_waits_for(client: Client) -> None:
         finally:
             go.set()
         task.delete(cancel=True)
-    assert ids(client) == []
-
-
-def test_selection_leaves_the_schedules_that_go_with_their_tenant(client: Client) -> None:
-    tasks = client.tasks
-    for id, capability, tenant in ["awx", "bwx", "cvx", "dwy"]:
-        tasks.submit(capability, id=id, tenant=f"{tenant} inc")
-    tasks.schedule("w", name="yearly", cron="0 0 1 1 *", tenant="x inc")
-    tasks.get("a").cancel()
-    changes = tasks.delete_all(tenant="x inc", capability="w")
-    assert (changes.changed, list(changes.refused), len(tasks.schedules())) == (["a"], ["b"], 1)
-    assert tasks.delete_tenant("x inc", capability="w", cancel=True) == 1
-    assert (ids(client), tasks.schedules()) == (["c", "d"], [])
-    assert tasks.delete_tenant("x inc", cancel=True) == 1
-    assert tasks.delete_all(state="submitted", cancel=True).changed == ["d"]
-
-
-def test_selection_skips_a_child_whose_parent_has_moved_on(client: Client) -> None:
-    def pay(job: Job) -> object:
-        if job.data == b"card":
-            raise ringbolt.RejectTask("HTTP 502")
-        if job.woken:
-            return "paid by bank"
-        job.spawn("pay", "card", name="card")
-        return job.suspend(children=True)
-
-    with client.tasks.work("pay", pay):
-        client.tasks.call("pay", id="order")
-        with pytest.raises(ringbolt.TaskFailedError):
-            client.tasks.call("pay", "card", id="alone")
-    changes = client.tasks.retry_all(error="HTTP 502")
-    assert (changes.changed, list(changes.skipped), changes.refused) == (["alone"], ["order-1-card"], {})
-    assert "parent" in changes.skipped["order-1-card"]
-    assert client.tasks.get("order-1-card", capability="pay").retry().generation == 2
-
-
-def test_schedule_shows_that_it_skips_overlaps(client: Client) -> None:
-    skipping = client.tasks.schedule("work", name="a", cron="@daily", overlap="skip")
-    plain = client.tasks.schedule("work", name="b", cron="@daily")
-    assert (skipping.overlap, plain.overlap) == ("skip", "allow")
+    assert client.tasks.list_tasks() == []
 
 
 def test_bad_arguments_delete_and_answer_nothing(client: Client) -> None:
@@ -166,19 +45,16 @@ def test_bad_arguments_delete_and_answer_nothing(client: Client) -> None:
     for call, error in [
         (lambda: task.delete(cancel="false"), "cancel"),
         (lambda: task.delete(cancel=True, timeout=-1), "timeout"),
-        (lambda: tasks.delete_all(cancel=True), "select"),
         (lambda: tasks.delete_all(cancel=True, tenant=None), "select"),
         (lambda: tasks.delete_all(cancel=True, capability="work", tenant=None), "tenant"),
-        (lambda: tasks.delete_all(cancel=True, capability="work", tenant=""), "tenant"),
         (lambda: tasks.delete_all(cancel=True, capability="work", parent=""), "empty"),
         (lambda: tasks.delete_all(cancel=True, capability="work", error=""), "empty"),
         (lambda: tasks.delete_all(cancel=True, capability="work", state=""), "(?i)state"),
-        (lambda: tasks.delete_all(cancel=True, state="submitted", capability=""), "capability"),
+        (lambda: tasks.delete_all(cancel=True, capability="work", id_prefix=None), "id_prefix"),
+        (lambda: tasks.delete_tenant("x", erase="no"), "erase"),
         (lambda: tasks.get("", capability="work"), "empty"),
         (lambda: tasks.submit("work", key=""), "empty"),
-        (lambda: tasks.delete_tenant("", cancel=True), "tenant"),
         (lambda: tasks.delete_tenant(None, cancel=True), "str"),
-        (lambda: tasks.delete_tenant("x", capability=""), "capability"),
         (lambda: task.answer(None), "question"),
         (lambda: task.answer(""), "question"),
         (lambda: tasks.configure("work", keep="no"), "keep"),

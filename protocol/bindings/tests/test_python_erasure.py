@@ -1,145 +1,24 @@
-"""Erasure, prefixes of ids, and what an outcome says about its run and its cause."""
+"""The count that a deletion returns, and what an outcome says about its run and its cause."""
 
 import asyncio
 import json
 import pickle
-import socket
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import closing, suppress
 
 import pytest
 import ringbolt
-from conftest import Server, wait_until
+from conftest import Listener, Server, wait_until
 from ringbolt import Client, Job, RejectTask, RetryTask, TaskFailedError, aio
 from ringbolt.testing import FakeTask
+from ringbolt.types import Deleted
 
 pytestmark = pytest.mark.both_wheels
 
-# A page of a server that ignores the prefix.
-PAGE = {"tasks": [{"id": id, "capability": "work", "state": "failed"} for id in ("a:2", "other", "a:1")]}
-ERASED = {"deleted": 1, "unreachable": ["n2"]}
 
-
-class Listener:
-    """A plain NATS client. On a server without streams, it can answer the requests about tasks."""
-
-    def __init__(self, server: Server, subject: str) -> None:
-        host, port = server.nats.split(":")
-        with socket.create_connection((host, int(port)), 60) as connection:
-            self._file = connection.makefile("rwb")
-        self._send(f'CONNECT {{"headers": true, "verbose": false}}\r\nSUB {subject} 1\r\nPING\r\n')
-        self._until(b"PONG")
-
-    def next(self, body: object = None, head: str = "") -> dict[str, str]:
-        """Returns the headers of the next message, and answers it if there is a body."""
-        *_, reply, header_bytes, total = self._until(b"HMSG").decode().split()
-        block = self._file.read(int(total))[: int(header_bytes)].decode()
-        if body is not None:
-            head, text = f"NATS/1.0{head}\r\n\r\n", json.dumps(body)
-            self._send(f"HPUB {reply} {len(head)} {len(head + text)}\r\n{head}{text}\r\n")
-        return dict(line.split(": ", 1) for line in block.splitlines() if "Task-" in line)
-
-    def refuse(self, status: int, description: str) -> dict[str, str]:
-        return self.next({"error": {"code": status, "description": description}}, f" {status} Scripted")
-
-    def close(self) -> None:
-        self._file.close()
-
-    def _send(self, text: str) -> None:
-        self._file.write(text.encode())
-        self._file.flush()
-
-    def _until(self, start: bytes) -> bytes:
-        return next(line for line in self._file if line.startswith(start))
-
-
-@contextmanager
-def scripted(server: Server) -> Iterator[tuple[ringbolt.Tasks, Listener, ThreadPoolExecutor]]:
-    server.start(streams="")
-    with (
-        ThreadPoolExecutor() as pool,
-        ringbolt.connect(server.address) as client,
-        closing(Listener(server, "$TASKAPI.>")) as hub,
-    ):
-        yield client.tasks, hub, pool
-
-
-def test_one_person_of_a_tenant_is_found_and_erased(client: Client) -> None:
-    tasks = client.tasks
-    submitted = [tasks.submit("work", id=id, tenant="t") for id in ("å b:1", "å b:2", "å bo:1", "x å b:1")]
-    assert [task.id for task in tasks.list_tasks(id_prefix="å b:")] == ["å b:1", "å b:2"]
-    for prefix in ("", None):
-        with pytest.raises(ringbolt.InvalidError):
-            tasks.delete_all(tenant="t", id_prefix=prefix, cancel=True)
-    with pytest.raises((TypeError, ringbolt.InvalidError), match="erase"):
-        tasks.delete_tenant("t", erase="no")
-    assert len(tasks.delete_all(id_prefix="å b:", erase=True).refused) == 2
-    for count in (2, 0):
-        changes = tasks.delete_all(id_prefix="å b:", cancel=True, erase=True)
-        assert (len(changes.changed), changes.unreachable) == (count, [])
-    assert submitted[2].delete(cancel=True, erase=True) == 1
-    deleted = tasks.delete_tenant("t", cancel=True, erase=True)
-    assert (json.dumps(deleted), f"{deleted}", deleted.unreachable) == ("1", "1", [])
-
-
-@pytest.mark.parametrize("case", ["deleted", "refused", "empty"])
-def test_selection_is_erased_once(unstarted: Server, case: str) -> None:
-    with scripted(unstarted) as (tasks, hub, pool):
-        call = pool.submit(tasks.delete_all, id_prefix="a:", erase=True)
-        assert hub.next({} if case == "empty" else PAGE)["Nats-Task-Id-Prefix"] == "a%3A"
-        refused = [{"id": "a:1", "code": 412, "description": "unfinished"}] * (case == "refused")
-        assert hub.next({**ERASED, "refused": refused})["Task-Erase"] == "true"
-        changes = call.result(60)
-        assert (list(changes.refused), changes.unreachable) == (["a:1"] * (case == "refused"), ["n2"])
-        tenant = pool.submit(tasks.delete_tenant, "t", erase=True)
-        hub.next(ERASED)
-        assert pickle.loads(pickle.dumps(tenant.result(60))).unreachable == ["n2"]
-
-
-def test_selection_fails_if_the_server_refuses_to_erase(unstarted: Server) -> None:
-    with scripted(unstarted) as (tasks, hub, pool):
-        selection = pool.submit(tasks.delete_all, tenant="t", erase=True)
-        hub.next(PAGE)
-        assert hub.refuse(501, "cannot erase")["Task-Erase"] == "true"
-        with pytest.raises(ringbolt.ApiError, match=r"cannot erase \(status 501\)"):
-            selection.result(60)
-
-
-def test_selection_that_exceeds_one_list_is_deleted_whole(unstarted: Server) -> None:
-    unstarted.start("--payload-bytes-max=4KiB")
-    with ringbolt.connect(unstarted.address) as client:
-        for _ in range(40):
-            client.tasks.submit("a")
-        assert len(client.tasks.delete_all(capability="a", cancel=True).changed) == 40
-        assert client.tasks.list_tasks() == []
-
-
-def test_selection_that_would_split_a_waiting_family_is_refused(unstarted: Server) -> None:
-    def order(job: Job) -> object:
-        for _ in range(16):
-            job.spawn("part")
-        return job.suspend(children=True)
-
-    unstarted.start("--payload-bytes-max=4KiB")
-    with ringbolt.connect(unstarted.address) as client, client.tasks.work("order", order):
-        client.tasks.submit("order", id="a", tenant="t")
-        wait_until(lambda: client.tasks.list_tasks(state="suspended"))
-        with pytest.raises(ringbolt.InvalidError, match=r"17 unfinished .* 16 .* cancel the selection first"):
-            client.tasks.delete_all(tenant="t", cancel=True)
-        assert len(client.tasks.list_tasks(state="submitted", capability="part")) == 16
-        client.tasks.cancel_all(tenant="t")
-        assert len(client.tasks.delete_all(tenant="t", cancel=True).changed) == 17
-        assert client.tasks.list_tasks() == []
-
-
-def test_submission_is_repeated_under_its_id_after_status_503(unstarted: Server) -> None:
-    with scripted(unstarted) as (tasks, hub, pool):
-        for send in tasks.submit, tasks.call:
-            call = pool.submit(send, "work")
-            first = hub.refuse(503, "the submission may be older than a deletion")
-            assert hub.next("", "\r\nTask-State: completed")["Task-Id"] == first["Task-Id"]
-            call.result(60)
+def test_count_of_a_deletion_passes_for_a_number() -> None:
+    deleted = pickle.loads(pickle.dumps(Deleted(1, ["n2"])))
+    assert (json.dumps(deleted), f"{deleted}", deleted.unreachable) == ("1", "1", ["n2"])
 
 
 def pay_by_bank(children: list[ringbolt.TaskStatus]) -> None:
@@ -245,6 +124,6 @@ def test_every_outcome_names_its_run_and_a_long_list_of_causes_is_the_last_wait(
         client.tasks.call("work")
         task = client.tasks.submit("work", "whole")
         wait_until(lambda: task.status().errors)
-        seen = [outcomes.next() for _ in range(33)]
+        seen = [outcomes.next()[2] for _ in range(33)]
     assert all(headers["Nats-Task-Run"] for headers in seen)
     assert [headers.get("Nats-Task-Cause") for headers in seen] == [None] * 32 + ["*"]

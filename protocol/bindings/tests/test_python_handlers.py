@@ -163,21 +163,3 @@ def test_json_of_another_language_returns_unchanged(client: Client) -> None:
     text = r'{"cut":"é\\\ud83d","id":18446744073709551617}'
     with client.tasks.work("echo", lambda job: job.json()):
         assert client.tasks.call("echo", text).decode() == text
-
-
-def test_id_with_another_input_is_refused(client: Client) -> None:
-    with client.tasks.work("a", lambda job: job.data):
-        client.tasks.call("a", {"amount": 1}, id="order-1")
-        for send in client.tasks.submit, client.tasks.call:
-            with pytest.raises(ringbolt.ApiError, match="another input") as refusal:
-                send("a", {"amount": 2}, id="order-1")
-            assert refusal.value.code == 409
-        assert client.tasks.call_json("a", {"amount": 1}, id="order-1") == {"amount": 1}
-
-
-def test_named_child_keeps_its_first_input_in_a_worker_and_in_a_fake(client: Client) -> None:
-    def handle(job: ringbolt.Job) -> list[bool]:
-        return [job.spawn("b", data, name="child").existed for data in ("first", "second")]
-
-    with client.tasks.work("a", handle):
-        assert client.tasks.call_json("a") == FakeTask().run(handle).json() == [False, True]

@@ -1,15 +1,18 @@
-"""The rules of a worker in protocol/scenarios, against a server and with the fake job."""
+"""The rules of workers and callers in protocol/scenarios, against a server and with the fake job."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
-from conftest import ROOT, Server
-from scenario import FakeCaller, RealCaller, Stage
+from conftest import ROOT, Listener, Server
+from scenario import FakeCaller, RealCaller, Stage, answer_script
 
 pytestmark = [pytest.mark.both_wheels, pytest.mark.parametrize("flavor", ["aio", "blocking"])]
 
 SCENARIOS = {
-    path.stem: json.loads(path.read_text()) for path in sorted(ROOT.glob("protocol/scenarios/*.json"))
+    path.stem: {"flags": [], "script": [], "handler": {}} | json.loads(path.read_text())
+    for path in sorted(ROOT.glob("protocol/scenarios/*.json"))
 }
 WITHOUT_SERVER = [name for name, scenario in SCENARIOS.items() if scenario["needs"] == "nothing"]
 # pytest would skip a test that has no parameters.
@@ -17,12 +20,16 @@ assert WITHOUT_SERVER
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_worker(server: Server, name: str, flavor: str) -> None:
+def test_client(unstarted: Server, name: str, flavor: str) -> None:
     scenario = SCENARIOS[name]
-    assert scenario.keys() == {"rule", "needs", "handler", "caller"}
+    assert scenario.keys() == {"rule", "needs", "flags", "script", "handler", "caller"}
     assert scenario["needs"] in ("nothing", "server", "fault")
+    unstarted.start(*scenario["flags"], streams="" if scenario["script"] else "data")
     stage = Stage(scenario["handler"], flavor)
-    stage.play(RealCaller(stage, server).perform(scenario["caller"]))
+    with closing(Listener(unstarted, "$TASKAPI.>")) as hub, ThreadPoolExecutor() as pool:
+        script = pool.submit(answer_script, hub, scenario["script"])
+        stage.play(RealCaller(stage, unstarted).perform(scenario["caller"]))
+        script.result()
 
 
 @pytest.mark.parametrize("name", WITHOUT_SERVER)

@@ -15,7 +15,6 @@ import pytest
 import ringbolt
 from conftest import Server, stream_info, wait_until
 from ringbolt import Client, Job, OutputChunk, OutputStart, aio
-from ringbolt.types import TenantLimits
 
 pytestmark = pytest.mark.both_wheels
 
@@ -194,16 +193,6 @@ def test_child_inherits_the_tenant_and_the_trace(client: Client) -> None:
     assert task.status().children == len(client.tasks.list_tasks(parent="p")) == 1
 
 
-def test_equal_children_around_a_checkpoint_need_names(client: Client) -> None:
-    def handle(job: Job) -> None:
-        for done in range(job.state_json() or 0, 2):
-            job.spawn("part", "same")
-            job.checkpoint(done + 1)
-
-    with client.tasks.work("work", handle), pytest.raises(ringbolt.TaskFailedError, match="child a name"):
-        client.tasks.call("work")
-
-
 def test_concurrent_spawns_keep_their_order_through_a_restart(server: Server) -> None:
     async def handle(job: aio.Job) -> object:
         if job.parent:
@@ -297,41 +286,20 @@ def test_rate_limited_for_over_a_day_is_the_longest_pause() -> None:
         ringbolt.RateLimited(float("nan"))
 
 
-def test_limits_are_set_kept_and_removed(client: Client) -> None:
-    with pytest.raises(ringbolt.NotFoundError):
-        client.tasks.configure("work")
-    client.tasks.configure("work", rate="100/1m", concurrency=4, tenant_rate="5/1s", tenant_concurrency=2)
-    settings = client.tasks.configure("work", tenant="small", tenant_tasks=1)
-    assert (settings.rate, settings.concurrency, settings.wait) == ("100/1m", 4, 30)
-    assert (settings.tenant, settings.tenants["small"].tasks) == (TenantLimits("5/1s", 2, None), 1)
-    assert client.tasks.configure("work", tenant="small") == settings
-    client.tasks.submit("work", tenant="small")
-    with pytest.raises(ringbolt.ApiError, match="tenant"):
-        client.tasks.submit("work", tenant="small")
-    assert client.tasks.configure("work", rate=0).rate is None
-
-
-def test_selected_tasks_are_canceled_and_retried(client: Client) -> None:
+def test_datetime_is_a_start_and_a_selector(client: Client) -> None:
     start = datetime.now(UTC) + timedelta(days=30)
-    late = client.tasks.submit("work", id="a", tenant="x", start=start)
-    client.tasks.submit("work", id="b", tenant="y", delay=3600)
-    client.tasks.submit("work", id="c", tenant="y")
+    late = client.tasks.submit("work", start=start)
     assert late.status().waiting.until == pytest.approx(start.timestamp(), abs=1)
-    assert client.tasks.cancel_all(state="delayed", tenant="y").changed == ["b"]
+    late.cancel()
     assert client.tasks.retry_all(state="canceled", since=start).changed == []
-    assert client.tasks.retry_all(state="canceled", capability="work").changed == ["b"]
 
 
-def test_schedule_submits_tasks_until_it_is_removed(client: Client) -> None:
-    jobs = []
-    daily = client.tasks.schedule("idle", name="daily", cron="0 9 * * *", time_zone="Europe/Oslo")
-    assert daily.time_zone == "Europe/Oslo" and daily.next > time.time()
-    with client.tasks.work("work", lambda job: jobs.append((job.json(), job.tenant))):
-        client.tasks.schedule("work", [1], name="tick", cron="@every 1s", tenant="x")
-        wait_until(lambda: jobs)
-    assert jobs[0] == ([1], "x")
-    assert [client.tasks.unschedule("work", "tick") for _ in range(2)] == [True, False]
-    assert client.tasks.schedules() == [daily]
+def test_schedule_takes_json_and_a_rate_the_number_0(client: Client) -> None:
+    inputs = []
+    with client.tasks.work("work", lambda job: inputs.append(job.json())):
+        client.tasks.schedule("work", [1], name="tick", cron="@every 1s")
+        wait_until(lambda: inputs)
+    assert (inputs[0], client.tasks.configure("work", rate=0).rate) == ([1], None)
 
 
 def test_bad_arguments_are_named(client: Client) -> None:
@@ -370,12 +338,6 @@ def test_duration_beyond_the_servers_limit_is_an_error(client: Client, seconds: 
             with pytest.raises(ringbolt.InvalidError, match=f"^{name} must"):
                 call(**{name: seconds})
     assert [task.id for task in tasks.list_tasks()] == [endless.id]
-
-
-def test_id_of_a_child_does_not_depend_on_the_spelling_of_its_json(client: Client) -> None:
-    with client.tasks.work("work", lambda job: job.spawn("part", {"b": 1.0, "a": [1e-7, "é"]}).id):
-        # The tests of the TypeScript package expect the same id.
-        assert client.tasks.call("work", id="t") == b"t-1-9255b73377eed63c-1"
 
 
 def test_character_that_is_split_between_chunks_arrives_whole(client: Client) -> None:

@@ -1,21 +1,17 @@
-// Plays the scenarios that all workers share against a server.
+// Plays the scenarios that all workers and callers share against a server.
 
 import assert from "node:assert/strict";
-import {
-  type Pause,
-  type Question,
-  RingboltError,
-  StaleAnswer,
-  type Task,
-  type Tasks,
-  type Worker,
-} from "ringbolt";
+import { headers as natsHeaders, type NatsConnection } from "@nats-io/transport-node";
+import type { BulkOutcome, Question, Task, Tasks, Worker } from "ringbolt";
+import { RingboltError, StaleAnswer } from "ringbolt";
+import { check, fits, plain } from "./support/patterns.js";
 import {
   CAPABILITY,
   checkEnd,
   type Operation,
   type OutputRun,
   readScenarios,
+  type Scenario,
   Script,
 } from "./support/scenarios.js";
 import { type Server, start } from "./support/servers.js";
@@ -23,9 +19,31 @@ import { eventually, test } from "./support/waiting.js";
 
 const PATIENCE = { timeout: 60_000 };
 
+/** The options of a call: the members of its operation, except those that the runner reads itself. */
+function optionsOf(operation: Operation, ...except: string[]): object {
+  const own = ["op", "expect", "until", "fails", "task", "input", "count", ...except];
+  const camel = (name: string): string => name.replace(/_./g, (part) => part.slice(1).toUpperCase());
+  const members = Object.entries<unknown>({ ...operation }).filter(([name]) => !own.includes(name));
+  const renamed = members.map(([name, value]) => [camel(name.replace(/^timeout/, "attempt_$&")), value]);
+  return { ...(Object.fromEntries(renamed) as object), ...PATIENCE };
+}
+
+/** The word for an error in the member `fails`. */
+function kindOf(error: RingboltError): string {
+  if (error instanceof StaleAnswer && error.status === 412) return "stale";
+  return error.code === (error.status === 501 ? "unsupported" : "api") ? String(error.status) : error.code;
+}
+
+/** This client has one list for the tasks that others report as `skipped` and as `refused`. */
+function changes({ skipped, reasons, ...outcome }: BulkOutcome, name: string): object {
+  assert.deepEqual(new Set(skipped), new Set(Object.keys(reasons)));
+  return { skipped: {}, refused: {}, ...outcome, [name]: reasons };
+}
+
 class Caller {
   worker: Worker | undefined;
-  readonly #questions = new Map<string, Question>();
+  readonly #questions = new Map<string, Question | string | undefined>();
+  readonly #submitted = new Map<string, Task>();
 
   constructor(
     readonly server: Server,
@@ -33,9 +51,26 @@ class Caller {
     readonly script: Script,
   ) {}
 
-  async perform(operation: Operation): Promise<unknown> {
+  async play(operation: Operation): Promise<void> {
+    const { expect, until, fails } = operation;
+    if (fails !== undefined) {
+      const [kind, part = ""] = fails.split(": ");
+      const error = await this.#perform(operation).catch((thrown: unknown) => thrown);
+      assert.ok(error instanceof RingboltError, `found ${String(error)}`);
+      check([kindOf(error), error.message], [kind, `~${part}`]);
+      return;
+    }
+    let found: unknown;
+    await eventually(async () => {
+      found = await this.#perform(operation);
+      return until === undefined || fits(plain(found), until);
+    });
+    if (expect !== undefined) check(plain(found), expect);
+  }
+
+  async #perform(operation: Operation): Promise<unknown> {
     const { server, tasks } = this;
-    const { task: id, key, tenant, deadline, timeout, attempts, concurrency, lease } = operation;
+    const { timeout, attempts, concurrency, lease } = operation;
     switch (operation.op) {
       case "work": {
         const options = { attempts, concurrency, wait: lease, backoff: { min: 10, max: 10 }, ...PATIENCE };
@@ -47,19 +82,6 @@ class Caller {
           assert.ok(error instanceof RingboltError && error.code === "timeout");
         });
         return this.worker?.wait(PATIENCE);
-      case "submit":
-        return tasks.submit(CAPABILITY, id, {
-          id,
-          key,
-          tenant,
-          deadline,
-          attemptTimeout: timeout,
-          ...PATIENCE,
-        });
-      case "paused":
-        return this.#checkPause(operation);
-      case "unpause":
-        return tasks.configure(CAPABILITY, { pause: 0, ...PATIENCE });
       case "kill":
         return server.kill();
       case "start":
@@ -70,12 +92,61 @@ class Caller {
         return setTimeout(() => child.kill("SIGCONT"), operation.time);
       }
       default:
+        return this.#ask(operation);
+    }
+  }
+
+  async #ask(operation: Operation): Promise<unknown> {
+    const { tasks } = this;
+    const { task: id, name, capability = CAPABILITY, count = 1 } = operation;
+    const { task = "", input = task } = operation as Partial<Operation>;
+    const [options, submission] = [optionsOf(operation), optionsOf(operation, "capability")];
+    switch (operation.op) {
+      case "submit": {
+        for (let index = 1; index < count; index++) await tasks.submit(capability, input, submission);
+        const own = await tasks.submit(capability, input, { id, ...submission });
+        this.#submitted.set(id, own);
+        return { existed: own.existed, existingState: own.existed ? own.state : undefined };
+      }
+      case "call":
+        return tasks.call(capability, input, { id, ...submission });
+      case "list": {
+        const listed = await tasks.list(optionsOf(operation, "name"));
+        this.#questions.set(name, listed[0]?.waiting?.question);
+        return listed;
+      }
+      case "retry_all":
+        return changes(await tasks.retryAll(options), "skipped");
+      case "cancel_all":
+        return changes(await tasks.cancelAll(options), "refused");
+      case "delete_all":
+        return changes(await tasks.deleteAll(options), "refused");
+      case "delete": {
+        // A deleted task cannot be found again.
+        const deleted = await (this.#submitted.get(id) ?? (await tasks.get(id, PATIENCE))).delete(options);
+        return "erase" in options ? deleted : { deleted };
+      }
+      case "delete_tenant": {
+        const deleted = await tasks.deleteTenant(operation.tenant, optionsOf(operation, "tenant"));
+        return "erase" in options ? deleted : { deleted };
+      }
+      case "configure":
+        return tasks.configure(CAPABILITY, options);
+      case "schedule": {
+        const schedule = await tasks.schedule(capability, input, { name, cron: "", ...submission });
+        return { overlap: "allow", ...schedule };
+      }
+      case "unschedule":
+        return tasks.unschedule(CAPABILITY, name, PATIENCE);
+      case "schedules":
+        return (await tasks.schedules(options)).map((schedule) => ({ overlap: "allow", ...schedule }));
+      default:
         return this.#performOn(await tasks.get(id, PATIENCE), operation);
     }
   }
 
   async #performOn(task: Task, operation: Operation): Promise<unknown> {
-    const { name, text } = operation;
+    const { name, text, id } = operation;
     switch (operation.op) {
       case "ends": {
         const status = await task.wait(PATIENCE);
@@ -84,41 +155,33 @@ class Caller {
         return;
       }
       case "question": {
-        const question = (await task.question(PATIENCE)) ?? assert.fail("the task has ended");
-        const { signal, step, note } = operation;
-        assert.deepEqual(question, { token: question.token, signal, step, note });
+        const { signal, step, note, timeout = PATIENCE.timeout } = operation;
+        const question = await task.question({ timeout });
+        assert.deepEqual(question, signal && { token: question?.token, signal, step, note });
         return this.#questions.set(name, question);
       }
-      case "answer": {
-        const answer = task.answer(this.#questions.get(operation.question) ?? assert.fail(), text, PATIENCE);
-        return operation.stale ? assert.rejects(answer, StaleAnswer) : answer;
-      }
-      case "signal": {
-        const signal = task.signal(name, text, { id: operation.id, ...PATIENCE });
-        return operation.refused ? assert.rejects(signal, { status: 412, message: /`answer`/ }) : signal;
+      case "answer":
+        return task.answer(this.#questions.get(operation.question) ?? assert.fail(), text, {
+          id,
+          ...PATIENCE,
+        });
+      case "signal":
+        return task.signal(name, text, { id, ...PATIENCE });
+      case "status":
+        return task.status(PATIENCE);
+      case "inspect": {
+        const inspection = await task.inspect(PATIENCE);
+        return { ...inspection, status: inspection };
       }
       case "cancel":
         return task.cancel(PATIENCE);
       case "retry":
         return task.retry(PATIENCE);
-      case "delete":
-        assert.equal(await task.delete({ cancel: true, ...PATIENCE }), operation.count);
-        return assert.rejects(task.status(PATIENCE), { code: "not_found" });
       case "output":
         return checkOutput(task, operation);
       default:
         return assert.fail(`unknown operation ${operation.op}`);
     }
-  }
-
-  async #checkPause({ task, scope, tenant }: Operation): Promise<void> {
-    const read = async (): Promise<Pause[]> => {
-      const { pauses } = await this.tasks.configure(CAPABILITY, PATIENCE);
-      return pauses;
-    };
-    await eventually(async () => (await read())[0]?.task);
-    const pauses = (await read()).map((pause) => [pause.task, pause.scope, pause.tenant]);
-    assert.deepEqual(pauses, [[task, scope, tenant]]);
   }
 }
 
@@ -140,14 +203,36 @@ async function checkOutput(task: Task, expected: Operation): Promise<void> {
   assert.deepEqual([runs, steps.flat().join("")], [expected.runs, expected.text]);
 }
 
+/** Answers the requests about tasks, on a server that has no streams and so leaves them to subscribers. */
+function answer(nc: NatsConnection, script: NonNullable<Scenario["script"]>): object[] {
+  const seen: Record<string, unknown>[] = [];
+  nc.subscribe("$TASKAPI.>", {
+    callback: (_, request) => {
+      const { status, body } = script[seen.length] ?? {};
+      const names = ["Task-Id", "Task-Erase", "Task-Cursor", "Nats-Task-Id-Prefix"];
+      const [id, erase, cursor, id_prefix] = names.map((name) => request.headers?.values(name)[0]);
+      const same_id = id !== undefined && id === seen.at(-1)?.id;
+      const list: unknown = request.string().startsWith("[") ? request.json() : undefined;
+      seen.push({ subject: request.subject, body: list, id, same_id, erase, cursor, id_prefix });
+      const headers = status ? natsHeaders(status, "Scripted") : natsHeaders();
+      headers.set("Task-State", "completed");
+      request.respond(JSON.stringify(body), { headers });
+    },
+  });
+  return seen;
+}
+
 for (const [file, scenario] of readScenarios()) {
   test(`${file}: ${scenario.rule}`, async (t) => {
-    const { server, bus } = await start(t);
+    const { flags = [], script: steps } = scenario;
+    const { server, nc, bus } = await start(t, steps ? flags : ["--streams-directory=data", ...flags]);
+    const requests = steps && answer(nc, steps);
     const script = new Script(scenario);
     const caller = new Caller(server, bus.tasks, script);
     await script.play(
-      (operation) => caller.perform(operation),
+      (operation) => caller.play(operation),
       () => caller.worker?.close(PATIENCE),
     );
+    check(requests, steps?.map(({ expect }) => expect) ?? null);
   });
 }

@@ -1,7 +1,7 @@
 // Handlers as programs write them: with wrapped exceptions, odd ones, and any value.
 
 import assert from "node:assert/strict";
-import { Decline, jsonCodec, RateLimited, Reject, Retry, ringbolt, type TaskHandler } from "ringbolt";
+import { Decline, jsonCodec, RateLimited, Reject, Retry, ringbolt } from "ringbolt";
 import { define, fakeJob } from "ringbolt/testing";
 import { start } from "./support/servers.js";
 import { test } from "./support/waiting.js";
@@ -80,27 +80,4 @@ test("JSON of another language returns unchanged", async (t) => {
   }
   const result = await bus.tasks.call("echo", integers);
   assert.deepEqual(result.json(), [2n ** 53n + 1n, 1n - 2n ** 64n, 10n ** 30n, 1e20]);
-});
-
-test("an id with another input is refused, also after its deadline", async (t) => {
-  const { bus } = await start(t);
-  await bus.tasks.work("a", (job) => job.data);
-  await bus.tasks.call("a", "first", { id: "order-1" });
-  for (const late of [{}, { deadline: new Date(Date.now() - 1000), delay: 100 }]) {
-    const options = { id: "order-1", ...late };
-    await assert.rejects(bus.tasks.submit("a", "second", options), { status: 409 });
-    await assert.rejects(bus.tasks.call("a", "second", options), { status: 409 });
-    assert.equal((await bus.tasks.call("a", "first", options)).string(), "first");
-  }
-});
-
-test("a named child keeps its first input, in a worker and in a fake job", async (t) => {
-  const { bus } = await start(t);
-  const handle: TaskHandler = async (job) => {
-    await job.spawn("b", "first", { name: "child" });
-    return String((await job.spawn("b", "second", { name: "child" })).existed);
-  };
-  await bus.tasks.work("a", handle);
-  assert.equal((await bus.tasks.call("a")).string(), "true");
-  assert.equal((await fakeJob("a", handle).run()).result?.string(), "true");
 });

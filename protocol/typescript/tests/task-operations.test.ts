@@ -21,15 +21,17 @@ test("each operation is one request, and waiting sends nothing more", async (t) 
   assert.equal(nc.stats().outMsgs, 7);
 });
 
-test("a submitter learns that its id existed, also after the deadline", async (t) => {
-  const { bus } = await start(t);
-  const first = await bus.tasks.submit("echo", "one", { id: "a" });
-  assert.deepEqual([first.existed, first.state], [false, "submitted"]);
-  await bus.tasks.work("echo", (job) => job.data);
-  for (const deadline of [undefined, new Date(0)]) {
-    assert.equal((await bus.tasks.call("echo", "one", { id: "a", deadline })).string(), "one");
-    const again = await bus.tasks.submit("echo", "one", { id: "a", deadline });
+test("an id is compared with its task also if the deadline is a date in the past", async (t) => {
+  const { tasks } = (await start(t)).bus;
+  assert.equal((await tasks.submit("echo", "one", { id: "a" })).state, "submitted");
+  await tasks.work("echo", (job) => job.data);
+  for (const delay of [undefined, 100]) {
+    const late = { id: "a", deadline: new Date(0), delay };
+    assert.equal((await tasks.call("echo", "one", late)).string(), "one");
+    const again = await tasks.submit("echo", "one", late);
     assert.deepEqual([again.existed, again.state], [true, "completed"]);
+    await assert.rejects(tasks.submit("echo", "two", late), { status: 409 });
+    await assert.rejects(tasks.call("echo", "two", late), { status: 409 });
   }
 });
 

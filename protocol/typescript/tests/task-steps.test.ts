@@ -155,22 +155,6 @@ test("canceling a parent stops its child, which can then store nothing", async (
   gate.open();
 });
 
-test("canceling a family wakes no parent, and retrying it counts every member", async (t) => {
-  const { tasks } = (await start(t)).bus;
-  let wakes = 0;
-  await tasks.work("parent", async (job) => {
-    if (job.woken) return String(++wakes);
-    if (job.parent) await Promise.all(Array.from({ length: 130 }, () => job.spawn("leaf")));
-    else await job.spawn("parent");
-    return job.suspend("", { children: true });
-  });
-  await tasks.submit("parent", "", { id: "root", tenant: "t" });
-  await eventually(async () => (await tasks.list({ state: "suspended" })).length === 2);
-  const { changed } = await tasks.cancelAll({ tenant: "t" });
-  assert.deepEqual([changed.length, changed[0], wakes], [132, "root", 0]);
-  assert.equal((await tasks.retryAll({ state: "canceled" })).changed.length, 132);
-});
-
 test("concurrent spawns are sent together, and keep their order", async (t) => {
   const { bus, nc, server } = await start(t);
   // The first child of a capability waits for its queue, and the next would overtake it.
@@ -189,7 +173,7 @@ test("concurrent spawns are sent together, and keep their order", async (t) => {
   assert.deepEqual([listed.length, listed], [300, spawned]);
 });
 
-test("equal children around a checkpoint need names", async (t) => {
+test("a checkpoint covers the spawns that are in flight with it", async (t) => {
   const { tasks } = (await start(t)).bus;
   await tasks.work("parent", async (job) => {
     for (const input of ["same", "other"]) {
@@ -200,11 +184,4 @@ test("equal children around a checkpoint need names", async (t) => {
   });
   await assert.rejects(tasks.call("parent"), { reason: "rejected", error: /give this child a name/ });
   assert.equal((await tasks.list({ capability: "part" })).length, 5);
-});
-
-test("a child's id does not depend on the spelling of its JSON", async (t) => {
-  const { bus } = await start(t);
-  await bus.tasks.work("work", async (job) => (await job.spawn("part", '{"a": [1e-7, "é"], "b": 1}')).id);
-  // The tests of the Python package expect the same id.
-  assert.equal((await bus.tasks.call("work", "", { id: "t" })).string(), "t-1-9255b73377eed63c-1");
 });

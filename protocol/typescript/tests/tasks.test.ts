@@ -54,7 +54,6 @@ test("an id runs once, until its records are gone", async (t) => {
   const run = async (): Promise<string> =>
     (await (await bus.tasks.submit("count", "", { id: "a" })).result()).string();
   assert.deepEqual([await run(), await run()], ["1", "1"]);
-  await assert.rejects(bus.tasks.submit("other", "", { id: "a" }), { status: 409 });
   await worker.close();
   await bus.request("$JS.API.STREAM.DELETE.TASKS");
   await assert.rejects(bus.tasks.get("a"), { code: "not_found" });

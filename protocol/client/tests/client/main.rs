@@ -18,7 +18,6 @@ mod simulation;
 mod storage;
 mod support;
 mod task_causes;
-mod task_customers;
 mod task_erasure;
 mod task_erasure_files;
 mod task_faults;

@@ -1,32 +1,20 @@
-//! Limits, delays and schedules, and changes to many tasks at once.
+//! The types of limits and schedules, and the selections that TypeScript lacks.
 
 use crate::support::*;
 use crate::tasks::*;
-use ringbolt_client::tasks::{Failure, Filter, Limits, Rate, RateLimited, Recurrence, State, TaskOptions};
+use ringbolt_client::tasks::{Failure, Filter, Limits, Rate, RateLimited, Recurrence, TaskOptions};
 use ringbolt_client::*;
 use std::time::{Duration, SystemTime};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 #[test]
-fn limits_are_set_kept_and_removed() {
-    let (_server, _client, tasks) = bus();
-    let rate: Rate = "100/1m".parse().unwrap();
-    tasks.configure("work", &Limits::new().rate(rate).concurrency(3).tenant_concurrency(2)).done();
-    let settings = tasks.configure("work", &Limits::new().tenant("a b").tenant_tasks(1)).done();
-    assert_eq!((settings.rate, settings.concurrency, settings.timeout), (Some(rate), Some(3), None));
-    assert_eq!((settings.tenant.concurrency, settings.tenants["a b"].tasks), (Some(2), Some(1)));
-    assert_eq!(tasks.configure("work", &Limits::new().tenant("a b")).done(), settings);
-    let options = TaskOptions::new().tenant("a b");
-    tasks.submit_with("work", "", &options).done();
-    assert!(tasks.submit_with("work", "", &options).error().to_string().contains("tenant"));
-    let settings = tasks.configure("work", &Limits::new().rate(Rate::default()).concurrency(0)).done();
-    assert_eq!((settings.rate, settings.concurrency), (None, None));
-    assert!(matches!(
-        tasks.configure("work", &Limits::new().tenant("a").rate(rate)).error(),
-        Error::Invalid(_)
-    ));
+fn bad_rate_schedule_and_token_are_refused() {
     assert!(["", "5", "5/0s", "-1/1s"].iter().all(|text| text.parse::<Rate>().is_err()));
+    let (_server, _client, tasks) = bus();
+    let (daily, delayed) = (Recurrence::new("a", "@daily"), TaskOptions::new().delay(HOUR));
+    assert!(matches!(tasks.schedule("work", &daily, "", &delayed).error(), Error::Invalid(_)));
+    assert!(matches!(submit(&tasks, "a").answer("", "yes").error(), Error::Invalid(_)));
 }
 
 #[test]
@@ -43,21 +31,6 @@ fn endless_deadline_of_a_retry_and_endless_pause_are_the_longest() {
 }
 
 #[test]
-fn schedule_submits_tasks_until_it_is_removed() {
-    let (server, _client, tasks) = bus();
-    let (_, worker) = worker(&server, slots(1));
-    assert_eq!(tasks.schedules(None).done(), []);
-    let recurrence = Recurrence::new("a b", "* * * * * *").time_zone("UTC");
-    assert!(tasks.schedule("work", &recurrence, "in", &TaskOptions::new().tenant("t")).done().next.is_some());
-    let job = take(&worker);
-    assert_eq!((&job.data()[..], job.tenant()), (&b"in"[..], Some("t")));
-    assert_eq!(tasks.schedules(Some("work")).done()[0].name, "a b");
-    assert_eq!([(); 2].map(|()| tasks.unschedule("work", "a b").done()), [true, false]);
-    let delayed = TaskOptions::new().delay(HOUR);
-    assert!(matches!(tasks.schedule("work", &recurrence, "", &delayed).error(), Error::Invalid(_)));
-}
-
-#[test]
 fn only_the_selected_tasks_are_retried_or_canceled() {
     let (server, _client, tasks) = bus();
     let (_, worker) = worker(&server, slots(1));
@@ -68,10 +41,8 @@ fn only_the_selected_tasks_are_retried_or_canceled() {
     let later = SystemTime::now() + HOUR;
     tasks.submit_with("work", "", &TaskOptions::new().id("later").tenant("t").start(later)).done();
     assert_eq!(tasks.list_with(9, &Filter::new().label("delayed").unwrap()).done()[0].id, "later");
-    for filter in [Filter::new(), Filter::new().error(""), Filter::new().state(State::Completed)] {
-        assert!(matches!(tasks.retry_all(&filter).error(), Error::Invalid(_)));
-        assert!(matches!(tasks.cancel_all(&filter).error(), Error::Invalid(_)));
-    }
+    assert!(matches!(tasks.retry_all(&Filter::new().error("")).error(), Error::Invalid(_)));
+    assert!(matches!(tasks.cancel_all(&Filter::new().error("")).error(), Error::Invalid(_)));
     assert_eq!(tasks.retryable(&Filter::new().since(later)).done(), []);
     let quota = Filter::new().error("quota");
     let listed = tasks.retryable(&quota).done();

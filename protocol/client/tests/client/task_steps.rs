@@ -73,6 +73,13 @@ fn number_that_json_lacks_is_refused_at_any_depth() {
 }
 
 #[test]
+fn inspection_has_an_input_that_is_no_text() {
+    let (_server, _client, tasks) = bus();
+    let task = tasks.submit_with("work", b"\xff", &TaskOptions::new()).done();
+    assert_eq!(task.inspect().done().input.as_deref(), Some(&b"\xff"[..]));
+}
+
+#[test]
 fn invalid_suspension_is_refused() {
     let (server, _client, tasks) = bus();
     let (_, worker) = worker(&server, slots(1));
@@ -171,43 +178,6 @@ fn repeated_attempt_finds_its_children_and_a_cancellation_reaches_them() {
     parent.cancel().done();
     child.canceled().wait_timeout(PATIENCE).unwrap();
     assert_eq!(first[2].result().error(), Error::TaskCanceled);
-}
-
-#[test]
-fn canceling_a_family_wakes_no_parent_and_retrying_it_counts_every_member() {
-    let (server, _client, tasks) = bus();
-    let (_, worker) = worker(&server, slots(1));
-    tasks.submit_with("work", "", &TaskOptions::new().id("a").tenant("t")).done();
-    for (capability, count) in [("work", 1), ("part", 128)] {
-        let job = take(&worker);
-        for _ in 0..count {
-            job.spawn(capability, "", &TaskOptions::new()).done();
-        }
-        job.end_step("", &Wake::new().children()).done();
-    }
-    let family = Filter::new().tenant("t");
-    let canceled = tasks.cancel_all(&family).done().changed;
-    assert_eq!((canceled.len(), canceled[0].as_str()), (130, "a"));
-    assert!(canceled.is_sorted_by_key(|id| id.matches('-').count()), "{canceled:?}");
-    assert_eq!(tasks.retry_all(&family.state(State::Canceled)).done().changed.len(), 130);
-}
-
-#[test]
-fn equal_children_around_a_checkpoint_need_names() {
-    let (server, _client, tasks) = bus();
-    let (_, worker) = worker(&server, slots(1));
-    let task = submit(&tasks, "a");
-    let job = take(&worker);
-    let options = TaskOptions::new();
-    for input in ["same", "other"] {
-        for _ in 0..2 {
-            assert!(!job.spawn("part", input, &options).done().existed());
-        }
-        job.checkpoint(input).done();
-    }
-    assert!(!job.spawn_named("third", "part", "same", &options).done().existed());
-    assert!(matches!(job.spawn("part", "same", &options).error(), Error::Invalid(_)));
-    assert!(task.result().error().to_string().contains("(rejected): give this child a name"));
 }
 
 #[test]

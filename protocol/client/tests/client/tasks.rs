@@ -88,12 +88,9 @@ fn same_id_is_the_same_task() {
     let (server, client, tasks) = bus();
     std::thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(|| submit(&client.tasks(), "a")))));
     eventually(|| queued(&client) == 1);
-    assert!(matches!(tasks.submit("other", "", &with_id("a")).error(), Error::Api { code: 409, .. }));
     let (_, worker) = worker(&server, slots(1));
     take(&worker).complete("").done();
-    assert!(matches!(tasks.submit("work", "new input", &with_id("a")).error(), Error::Api { code: 409, .. }));
-    let finished = submit(&tasks, "a");
-    assert_eq!((finished.existing_state(), finished.result().done()), (Some(State::Completed), "".into()));
+    assert!(submit(&tasks, "a").existed());
     eventually(|| queued(&client) == 0);
 
     // The queue still remembers the id when the records are gone.

@@ -18,32 +18,29 @@ export interface Operation {
   text: string;
   question: string;
   time: number;
-  count: number;
   step: number;
-  scope: string;
   state: string;
+  tenant: string;
   ends: End[];
   runs: OutputRun[];
   attempts?: number;
   bytes?: number;
-  causes?: string[];
+  capability?: string;
   children?: boolean;
   concurrency?: number;
-  deadline?: number;
+  count?: number;
   delay?: number;
   error?: string;
+  existed?: boolean;
+  expect?: unknown;
+  fails?: string;
   id?: string;
-  key?: string;
   lease?: number;
   note?: string;
-  reason?: string;
-  result?: string;
   signal?: string;
-  stale?: boolean;
-  refused?: boolean;
-  tenant?: string;
   tenant_only?: boolean;
   timeout?: number;
+  until?: unknown;
 }
 
 export interface End {
@@ -52,6 +49,9 @@ export interface End {
   reason?: string | undefined;
   error?: string | undefined;
   causes?: string[];
+  capability?: string | undefined;
+  deleted?: boolean;
+  id?: string;
 }
 
 export interface OutputRun {
@@ -64,14 +64,18 @@ export interface OutputRun {
 export interface Scenario {
   rule: string;
   needs: "nothing" | "server" | "fault";
-  handler: Record<string, { do: Operation[] }[]>;
+  flags?: string[];
+  script?: { expect: unknown; status?: number; body: unknown }[];
+  handler?: Record<string, { do: Operation[] }[]>;
   caller: Operation[];
 }
 
+const SUBMISSION = "capability input key tenant deadline timeout headers";
+const FILTER = "state capability tenant parent id_prefix";
 const MEMBERS: Record<string, string> = {
   write: "text",
   checkpoint: "text bytes",
-  spawn: "input name id",
+  spawn: "input name id existed capability count",
   children: "ends",
   sleep: "time",
   mark: "name",
@@ -83,16 +87,27 @@ const MEMBERS: Record<string, string> = {
   suspend: "text bytes signal children timeout note",
   work: "attempts concurrency lease",
   close: "timeout",
-  submit: "task key tenant deadline timeout",
+  submit: `${SUBMISSION} task delay count`,
+  call: `${SUBMISSION} task delay`,
   ends: "task state result reason error causes",
-  question: "task name signal step note",
-  answer: "task question text stale",
-  signal: "task name text id refused",
+  question: "task name signal step note timeout",
+  answer: "task question text id",
+  signal: "task name text id",
   cancel: "task",
   retry: "task",
-  delete: "task count",
+  status: "task",
+  inspect: "task",
+  list: `${FILTER} limit name`,
+  retry_all: FILTER,
+  cancel_all: FILTER,
+  delete_all: `${FILTER} cancel erase`,
+  delete: "task cancel erase",
+  delete_tenant: "tenant capability cancel erase",
+  configure: "rate concurrency pause keep tenant tenant_rate tenant_concurrency tenant_tasks",
+  schedule: `${SUBMISSION} name cron time_zone overlap`,
+  unschedule: "name",
+  schedules: "capability",
   output: "task runs text",
-  paused: "task scope tenant",
   freeze: "time",
 };
 
@@ -106,20 +121,21 @@ export function readScenarios(): [string, Scenario][] {
   assert.ok(files.length > 0);
   return files.map((file) => {
     const scenario = JSON.parse(readFileSync(join(directory, file), "utf8")) as Scenario;
-    checkMembers(scenario, "rule needs handler caller");
+    checkMembers(scenario, "rule needs flags script handler caller");
     assert.match(scenario.needs, /^(nothing|server|fault)$/);
-    const runs = Object.values(scenario.handler).flat();
-    for (const operation of [...scenario.caller, ...runs.flatMap((run) => run.do)]) {
-      checkMembers(operation, `op ${MEMBERS[operation.op] ?? ""}`);
-    }
+    for (const step of scenario.script ?? []) checkMembers(step, "expect status body");
+    for (const own of scenario.caller) checkMembers(own, `op expect until fails ${MEMBERS[own.op] ?? ""}`);
+    const runs = Object.values(scenario.handler ?? {}).flat();
+    for (const own of runs.flatMap((run) => run.do)) checkMembers(own, `op ${MEMBERS[own.op] ?? ""}`);
     return [file, scenario];
   });
 }
 
 export function checkEnd(actual: End, expected: End): void {
-  for (const name of ["state", "result", "reason", "causes"] as const) {
+  for (const name of ["state", "result", "reason", "causes", "capability", "deleted", "id"] as const) {
     if (expected[name] !== undefined) assert.deepEqual(actual[name], expected[name], JSON.stringify(actual));
   }
+  if (expected.deleted) assert.equal(actual.result, undefined);
   if (expected.error !== undefined) assert.ok(actual.error?.includes(expected.error), actual.error);
 }
 
@@ -129,14 +145,14 @@ function textOf({ text, bytes }: Operation): string {
 
 /** The handler of a scenario, and the marks that it shares with the caller. */
 export class Script {
-  readonly #left: Scenario["handler"];
+  readonly #left: NonNullable<Scenario["handler"]>;
   readonly #marks = new Set<string>();
   #onFailure: (error: unknown) => void = () => undefined;
   /** Rejects at the handler's first unmet expectation, which the worker would take for a failed attempt. */
   readonly #failed = new Promise<never>((_, reject) => (this.#onFailure = reject));
 
   constructor(readonly scenario: Scenario) {
-    this.#left = structuredClone(scenario.handler);
+    this.#left = structuredClone(scenario.handler ?? {});
   }
 
   readonly handle = async (job: Job): Promise<string | Suspension> => {
@@ -181,8 +197,11 @@ export class Script {
       case "sleep":
         return sleep(operation.time);
       case "spawn": {
-        const { id } = await job.spawn(CAPABILITY, operation.input, { name: operation.name });
-        assert.equal(id, operation.id ?? id);
+        const { capability = CAPABILITY, input, name, count = 1 } = operation;
+        for (let index = 0; index < count; index++) {
+          const { id, existed } = await job.spawn(capability, input, { name });
+          assert.deepEqual([id, existed], [operation.id ?? id, operation.existed ?? existed]);
+        }
         return;
       }
       case "children": {

@@ -1,7 +1,12 @@
-//! The files of `protocol/scenarios`, as its README describes them. Durations are milliseconds.
+//! The files of `protocol/scenarios`, as its README describes them, and their patterns.
 
 use serde::Deserialize;
-use std::collections::BTreeMap;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+pub type Object = Map<String, Value>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -9,173 +14,75 @@ pub struct Scenario {
     pub rule: String,
     #[expect(dead_code, reason = "a runner with a server plays every file")]
     needs: String,
-    pub handler: BTreeMap<String, Vec<Run>>,
-    pub caller: Vec<CallerOperation>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Run {
-    pub step: u64,
-    pub attempt: u64,
-    pub state: Option<String>,
-    pub woken: Option<String>,
-    pub signal: Option<String>,
-    pub data: Option<String>,
-    #[serde(rename = "do")]
-    pub operations: Vec<HandlerOperation>,
-}
-
-#[derive(Deserialize)]
-#[serde(tag = "op", rename_all = "lowercase", deny_unknown_fields)]
-pub enum HandlerOperation {
-    Write {
-        text: String,
-    },
-    Checkpoint {
-        text: Option<String>,
-        bytes: Option<usize>,
-    },
-    Spawn {
-        input: String,
-        name: Option<String>,
-        id: Option<String>,
-    },
-    Children {
-        ends: Vec<End>,
-    },
-    Sleep {
-        time: u64,
-    },
-    Mark {
-        name: String,
-    },
-    Await {
-        name: String,
-    },
-    Return {
-        text: Option<String>,
-        bytes: Option<usize>,
-    },
-    Fail {
-        error: String,
-        delay: Option<u64>,
-    },
-    Reject {
-        error: String,
-    },
-    Pause {
-        time: u64,
-        #[serde(default)]
-        tenant_only: bool,
-    },
-    Suspend {
-        text: Option<String>,
-        bytes: Option<usize>,
-        signal: Option<String>,
-        #[serde(default)]
-        children: bool,
-        timeout: Option<u64>,
-        note: Option<String>,
-    },
-    Decline {},
-    Hang {},
-}
-
-#[derive(Deserialize, Debug)]
-#[serde(tag = "op", rename_all = "lowercase", deny_unknown_fields)]
-pub enum CallerOperation {
-    Work {
-        attempts: Option<u32>,
-        concurrency: Option<usize>,
-        lease: Option<u64>,
-    },
-    Close {
-        timeout: u64,
-    },
-    Submit {
-        task: String,
-        key: Option<String>,
-        tenant: Option<String>,
-        deadline: Option<u64>,
-        timeout: Option<u64>,
-    },
-    Ends(End),
-    Question {
-        task: String,
-        name: String,
-        signal: String,
-        step: u64,
-        note: Option<String>,
-    },
-    Answer {
-        task: String,
-        question: String,
-        text: String,
-        #[serde(default)]
-        stale: bool,
-    },
-    Signal {
-        task: String,
-        name: String,
-        text: String,
-        id: Option<String>,
-        #[serde(default)]
-        refused: bool,
-    },
-    Cancel {
-        task: String,
-    },
-    Retry {
-        task: String,
-    },
-    Delete {
-        task: String,
-        count: u64,
-    },
-    Output {
-        task: String,
-        runs: Vec<OutputRun>,
-        #[expect(dead_code, reason = "it follows from the runs")]
-        text: String,
-    },
-    Paused {
-        task: String,
-        scope: String,
-        tenant: Option<String>,
-    },
-    Unpause {},
-    Mark {
-        name: String,
-    },
-    Await {
-        name: String,
-    },
-    Kill {},
-    Start {},
-    Freeze {
-        time: u64,
-    },
-}
-
-#[derive(Deserialize, Debug)]
-#[serde(deny_unknown_fields)]
-pub struct End {
-    /// The end of a child has none.
     #[serde(default)]
-    pub task: String,
-    pub state: String,
-    pub result: Option<String>,
-    pub reason: Option<String>,
-    pub error: Option<String>,
-    pub causes: Option<Vec<String>>,
+    pub flags: Vec<String>,
+    #[serde(default)]
+    pub script: Vec<Object>,
+    #[serde(default)]
+    pub handler: BTreeMap<String, VecDeque<Object>>,
+    pub caller: Vec<Object>,
 }
 
-#[derive(Deserialize, PartialEq, Debug)]
-#[serde(deny_unknown_fields)]
-pub struct OutputRun {
-    pub step: u64,
-    pub attempt: u64,
-    pub kept: u64,
-    pub chunks: Vec<String>,
+/// The members of an operation that the runner has not read yet. One that it never reads is unknown, and
+/// fails the scenario.
+pub struct Members(Object);
+
+impl Members {
+    pub fn new(object: Object) -> Members {
+        Members(object)
+    }
+
+    /// An absent member is `None`, or a failure if `T` is not optional.
+    pub fn take<T: DeserializeOwned>(&mut self, name: &str) -> T {
+        let value = self.0.remove(name).unwrap_or_default();
+        serde_json::from_value(value).unwrap_or_else(|error| panic!("member {name}: {error}"))
+    }
+
+    pub fn text(&mut self, name: &str) -> String {
+        self.take(name)
+    }
+
+    pub fn optional(&mut self, name: &str) -> Option<String> {
+        self.take(name)
+    }
+
+    pub fn flag(&mut self, name: &str) -> bool {
+        self.take::<Option<bool>>(name).unwrap_or(false)
+    }
+
+    pub fn time(&mut self, name: &str) -> Option<Duration> {
+        self.take::<Option<u64>>(name).map(Duration::from_millis)
+    }
+
+    pub fn rest(&mut self) -> Object {
+        std::mem::take(&mut self.0)
+    }
+}
+
+impl Drop for Members {
+    fn drop(&mut self) {
+        assert!(self.0.is_empty() || std::thread::panicking(), "unknown members: {:?}", self.0);
+    }
+}
+
+pub fn fits(found: &Value, pattern: &Value) -> bool {
+    let member_fits = |name: &str, pattern: &Value| match found {
+        Value::Array(list) if name == "length" => *pattern == list.len(),
+        Value::Object(object) if name == "length" => *pattern == object.len(),
+        Value::Array(list) => list.get(name.parse::<usize>().unwrap()).is_some_and(|own| fits(own, pattern)),
+        _ => found.get(name).is_some_and(|own| fits(own, pattern)),
+    };
+    match (found, pattern) {
+        (_, Value::Object(members)) => members.iter().all(|(name, pattern)| member_fits(name, pattern)),
+        (Value::Array(list), Value::Array(patterns)) => {
+            list.len() == patterns.len() && list.iter().zip(patterns).all(|(own, pattern)| fits(own, pattern))
+        }
+        (Value::String(text), Value::String(part)) if part.starts_with('~') => text.contains(&part[1..]),
+        _ => found == pattern,
+    }
+}
+
+#[track_caller]
+pub fn check(found: &Value, pattern: &Value) {
+    assert!(fits(found, pattern), "expected {pattern}, found {found}");
 }

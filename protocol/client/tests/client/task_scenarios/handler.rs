@@ -1,15 +1,17 @@
 //! Plays the runs of a scenario's handler. An unmet expectation panics, which no worker takes for a failure.
 
-use super::format::{End, HandlerOperation, Run};
-use super::{CAPABILITY, millis};
-use ringbolt_client::tasks::{Failure, Job, RateLimited, Status, TaskOptions, Wake};
+use super::CAPABILITY;
+use super::answers::{check_end, text};
+use super::format::{Members, Object};
+use ringbolt_client::tasks::{Failure, Job, RateLimited, TaskOptions, Wake};
 use ringbolt_client::{Bytes, Client};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Mutex;
+use std::time::Duration;
 
 pub struct Handler {
     /// The runs that have not been played, by input.
-    pub runs: Mutex<BTreeMap<String, VecDeque<Run>>>,
+    pub runs: Mutex<BTreeMap<String, VecDeque<Object>>>,
     marks: Mutex<BTreeSet<String>>,
 }
 
@@ -23,8 +25,7 @@ impl Drop for MarkOnDrop<'_> {
 }
 
 impl Handler {
-    pub fn new(runs: BTreeMap<String, Vec<Run>>) -> Handler {
-        let runs = runs.into_iter().map(|(input, runs)| (input, runs.into())).collect();
+    pub fn new(runs: BTreeMap<String, VecDeque<Object>>) -> Handler {
         Handler { runs: Mutex::new(runs), marks: Mutex::default() }
     }
 
@@ -37,94 +38,86 @@ impl Handler {
     }
 
     pub async fn handle(&self, job: Job, client: &Client) -> Result<Bytes, Failure> {
-        let input = text_of(job.data());
-        let run = self.runs.lock().unwrap().get_mut(&input).and_then(VecDeque::pop_front);
-        let run = run.unwrap_or_else(|| panic!("no run is left for {job:?}"));
-        assert_eq!((job.step(), job.attempt()), (run.step, run.attempt), "{job:?}");
-        assert_eq!(job.state().map(text_of), run.state, "{job:?}");
-        assert_eq!(job.woken().map(|woken| woken.to_string()), run.woken, "{job:?}");
-        let signal = job.received().map(|signal| (signal.name.clone(), text_of(&signal.data)));
-        assert_eq!(signal.unzip(), (run.signal, run.data), "{job:?}");
-        for operation in run.operations {
-            if let Some(result) = self.perform(operation, &job, client).await? {
+        let run = self.runs.lock().unwrap().get_mut(&text(job.data())).and_then(VecDeque::pop_front);
+        let mut run = Members::new(run.unwrap_or_else(|| panic!("no run is left for {job:?}")));
+        assert_eq!((job.step(), job.attempt()), (run.take("step"), run.take("attempt")), "{job:?}");
+        assert_eq!(job.state().map(text), run.optional("state"), "{job:?}");
+        assert_eq!(job.woken().map(|woken| woken.to_string()), run.optional("woken"), "{job:?}");
+        let signal = job.received().map(|signal| (signal.name.clone(), text(&signal.data)));
+        assert_eq!(signal.unzip(), (run.take("signal"), run.take("data")), "{job:?}");
+        for operation in run.take::<Vec<Object>>("do") {
+            if let Some(result) = self.perform(&mut Members::new(operation), &job, client).await? {
                 return Ok(result);
             }
         }
         panic!("the run of {job:?} has no outcome");
     }
 
-    async fn perform(
-        &self,
-        operation: HandlerOperation,
-        job: &Job,
-        client: &Client,
-    ) -> Result<Option<Bytes>, Failure> {
-        match operation {
-            HandlerOperation::Write { text } => job.write(text).await?,
-            HandlerOperation::Checkpoint { text, bytes } => job.checkpoint(content(text, bytes)).await?,
-            HandlerOperation::Spawn { input, name, id } => {
-                let child = match name {
-                    Some(name) => job.spawn_named(&name, CAPABILITY, input, &TaskOptions::new()).await?,
-                    None => job.spawn(CAPABILITY, input, &TaskOptions::new()).await?,
-                };
-                assert!(id.is_none_or(|id| id == child.id()), "{}", child.id());
-            }
-            HandlerOperation::Children { ends } => {
+    async fn perform(&self, op: &mut Members, job: &Job, client: &Client) -> Result<Option<Bytes>, Failure> {
+        match &*op.text("op") {
+            "write" => job.write(op.text("text")).await?,
+            "checkpoint" => job.checkpoint(content(op)).await?,
+            "spawn" => spawn(op, job).await?,
+            "children" => {
+                let ends: Vec<Object> = op.take("ends");
                 let children = job.children().await?;
                 assert_eq!(children.len(), ends.len(), "{children:?}");
-                children.iter().zip(&ends).for_each(|(child, end)| check_end(child, end));
+                children.iter().zip(ends).for_each(|(child, end)| check_end(child, end));
             }
-            HandlerOperation::Sleep { time } => client.sleep(millis(time)).await,
-            HandlerOperation::Mark { name } => self.mark(&name),
-            HandlerOperation::Await { name } => {
+            "sleep" => client.sleep(op.time("time").unwrap()).await,
+            "mark" => self.mark(&op.text("name")),
+            "await" => {
+                let name = op.text("name");
                 while !self.has_mark(&name) {
-                    client.sleep(millis(5)).await;
+                    client.sleep(Duration::from_millis(5)).await;
                 }
             }
-            HandlerOperation::Return { text, bytes } => return Ok(Some(content(text, bytes))),
-            HandlerOperation::Fail { error, delay: None } => return Err(std::io::Error::other(error).into()),
-            HandlerOperation::Fail { error, delay: Some(delay) } => {
-                return Err(Failure::retry(error).after(millis(delay)));
+            "return" => return Ok(Some(content(op))),
+            "fail" => match op.time("delay") {
+                Some(delay) => return Err(Failure::retry(op.text("error")).after(delay)),
+                None => return Err(std::io::Error::other(op.text("error")).into()),
+            },
+            "reject" => return Err(Failure::reject(op.text("error"))),
+            "decline" => return Err(Failure::decline()),
+            "pause" => {
+                let limited = RateLimited(op.time("time").unwrap());
+                return Err(if op.flag("tenant_only") { limited.tenant_only() } else { limited.into() });
             }
-            HandlerOperation::Reject { error } => return Err(Failure::reject(error)),
-            HandlerOperation::Decline {} => return Err(Failure::decline()),
-            HandlerOperation::Pause { time, tenant_only } => {
-                let limited = RateLimited(millis(time));
-                return Err(if tenant_only { limited.tenant_only() } else { limited.into() });
-            }
-            HandlerOperation::Suspend { text, bytes, signal, children, timeout, note } => {
+            "suspend" => {
                 let mut wake = Wake::new();
-                wake.signal = signal;
-                wake.children = children;
-                wake.timeout = timeout.map(millis);
-                wake.note = note;
-                return job.suspend(content(text, bytes), &wake);
+                wake.signal = op.take("signal");
+                wake.children = op.flag("children");
+                wake.timeout = op.time("timeout");
+                wake.note = op.take("note");
+                return job.suspend(content(op), &wake);
             }
-            HandlerOperation::Hang {} => {
+            "hang" => {
                 let _stopped = MarkOnDrop(self, "stopped");
                 self.mark("hanging");
                 std::future::pending::<()>().await;
             }
+            other => panic!("unknown operation {other}"),
         }
         Ok(None)
     }
 }
 
-pub fn check_end(status: &Status, end: &End) {
-    let causes = Vec::from_iter(status.errors.iter().map(|error| error.cause.clone()));
-    let is_met = status.state.to_string() == end.state
-        && (end.result.is_none()
-            || status.result.as_ref().map(text_of).or(Some(String::new())) == end.result)
-        && (end.reason.is_none() || status.reason == end.reason)
-        && end.error.as_ref().is_none_or(|part| status.error.as_ref().is_some_and(|all| all.contains(part)))
-        && end.causes.as_ref().is_none_or(|expected| *expected == causes);
-    assert!(is_met, "expected {end:?}, found {status:?}");
+async fn spawn(op: &mut Members, job: &Job) -> Result<(), Failure> {
+    let (input, name, id) = (op.text("input"), op.optional("name"), op.optional("id"));
+    let capability = op.optional("capability").unwrap_or(CAPABILITY.into());
+    let existed: Option<bool> = op.take("existed");
+    for _ in 0..op.take::<Option<u32>>("count").unwrap_or(1) {
+        let child = match &name {
+            Some(name) => job.spawn_named(name, &capability, &input, &TaskOptions::new()).await?,
+            None => job.spawn(&capability, &input, &TaskOptions::new()).await?,
+        };
+        assert!(id.as_ref().is_none_or(|id| id == child.id()), "{}", child.id());
+        assert_ne!(existed, Some(!child.existed()), "{}", child.id());
+    }
+    Ok(())
 }
 
-fn content(text: Option<String>, bytes: Option<usize>) -> Bytes {
-    text.xor(bytes.map(|count| "x".repeat(count))).expect("either text or bytes").into()
-}
-
-fn text_of(bytes: &Bytes) -> String {
-    String::from_utf8(bytes.to_vec()).unwrap()
+fn content(op: &mut Members) -> Bytes {
+    let filler = op.take::<Option<usize>>("bytes").map(|count| "x".repeat(count));
+    op.optional("text").xor(filler).expect("either text or bytes").into()
 }
