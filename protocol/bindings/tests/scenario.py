@@ -125,7 +125,7 @@ def check_end(status: TaskStatus, **end: Any) -> None:
 class Stage:
     """What the caller and the handlers of a scenario share."""
 
-    def __init__(self, runs: dict[str, list[dict]], flavor: str) -> None:
+    def __init__(self, runs: dict[str, list[list[dict]]], flavor: str) -> None:
         self.is_async = flavor == "aio"
         self.handler = self._handle if self.is_async else lambda job: finish(self._handle(job))
         self.marks: set[str] = set()
@@ -155,10 +155,10 @@ class Stage:
         try:
             runs = self._runs.get(job.data.decode())
             assert runs, f"no run is left for {job.data}"
-            run = dict(runs.popleft())
-            handler = Handler(self, job)
-            *steps, last = [operation(handler, **step) for step in run.pop("do")]
-            assert handler.seen() == run, f"the handler has seen {handler.seen()} instead of {run}"
+            run = runs.popleft()
+            if run[0]["op"] != "job":
+                run = [{"op": "job"}, *run]
+            *steps, last = [operation(Handler(self, job), **step) for step in run]
             for step in steps:
                 await step()
             return await last()
@@ -183,14 +183,15 @@ class Handler(Player):
         super().__init__(stage)
         self.job = job
 
-    def seen(self) -> dict[str, object]:
+    async def op_job(self, **expected: object) -> None:
         job = self.job
         facts = {"step": job.step, "attempt": job.attempt, "woken": job.woken}
         if job.state is not None:
             facts["state"] = job.state.decode()
         if job.received:
             facts |= {"signal": job.received.name, "data": job.received.data.decode()}
-        return {name: value for name, value in facts.items() if value is not None}
+        seen = {name: value for name, value in facts.items() if value is not None}
+        assert seen == {"step": 1, "attempt": 1, **expected}, f"the handler has seen {seen}, not {expected}"
 
     async def op_write(self, text: str) -> None:
         await get(self.job.write(text))

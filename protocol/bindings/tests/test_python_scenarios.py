@@ -41,12 +41,12 @@ def test_fake_job(name: str, flavor: str) -> None:
 @pytest.mark.parametrize(
     ("run", "error"),
     [
-        ({"step": 1, "attempt": 1, "do": [{"op": "dance"}]}, "no operation dance"),
-        ({"step": 1, "attempt": 1, "do": [{"op": "return", "colour": "red"}]}, "colour"),
-        ({"step": 1, "attempt": 1, "state": "one", "do": [{"op": "return"}]}, "has seen"),
+        ([{"op": "dance"}], "no operation dance"),
+        ([{"op": "return", "colour": "red"}], "colour"),
+        ([{"op": "job", "state": "one"}, {"op": "return"}], "has seen"),
     ],
 )
-def test_runner_reports_what_it_cannot_play(run: dict, error: str, flavor: str) -> None:
+def test_runner_reports_what_it_cannot_play(run: list, error: str, flavor: str) -> None:
     stage = Stage({"a": [run]}, flavor)
     caller = [{"op": "submit", "task": "a"}, {"op": "ends", "task": "a", "state": "failed"}]
     with pytest.raises(AssertionError, match=error):

@@ -66,13 +66,14 @@ export interface Scenario {
   needs: "nothing" | "server" | "fault";
   flags?: string[];
   script?: { expect: unknown; status?: number; body: unknown }[];
-  handler?: Record<string, { do: Operation[] }[]>;
+  handler?: Record<string, Operation[][]>;
   caller: Operation[];
 }
 
 const SUBMISSION = "capability input key tenant deadline timeout headers";
 const FILTER = "state capability tenant parent id_prefix";
 const MEMBERS: Record<string, string> = {
+  job: "step attempt state woken signal data",
   write: "text",
   checkpoint: "text bytes",
   spawn: "input name id existed capability count",
@@ -125,8 +126,8 @@ export function readScenarios(): [string, Scenario][] {
     assert.match(scenario.needs, /^(nothing|server|fault)$/);
     for (const step of scenario.script ?? []) checkMembers(step, "expect status body");
     for (const own of scenario.caller) checkMembers(own, `op expect until fails ${MEMBERS[own.op] ?? ""}`);
-    const runs = Object.values(scenario.handler ?? {}).flat();
-    for (const own of runs.flatMap((run) => run.do)) checkMembers(own, `op ${MEMBERS[own.op] ?? ""}`);
+    const operations = Object.values(scenario.handler ?? {}).flat(2);
+    for (const own of operations) checkMembers(own, `op ${MEMBERS[own.op] ?? ""}`);
     return [file, scenario];
   });
 }
@@ -157,10 +158,15 @@ export class Script {
 
   readonly handle = async (job: Job): Promise<string | Suspension> => {
     try {
-      const { do: operations, ...expected } =
-        this.#left[job.string()]?.shift() ?? assert.fail(`no run is left for ${job.string()}`);
+      const operations = this.#left[job.string()]?.shift() ?? assert.fail(`no run for ${job.string()}`);
+      const expected = {
+        op: "job",
+        step: 1,
+        attempt: 1,
+        ...(operations[0]?.op === "job" ? operations.shift() : {}),
+      };
       const { step, attempt, state, woken, received } = job;
-      const seen = { step, attempt, state: state?.string(), woken };
+      const seen = { op: "job", step, attempt, state: state?.string(), woken };
       const signal = { signal: received?.name, data: received?.data.string() };
       assert.deepEqual(JSON.parse(JSON.stringify({ ...seen, ...signal })), expected);
       for (const operation of operations.slice(0, -1)) await this.#perform(job, operation);

@@ -19,7 +19,7 @@ pub struct Scenario {
     #[serde(default)]
     pub script: Vec<Object>,
     #[serde(default)]
-    pub handler: BTreeMap<String, VecDeque<Object>>,
+    pub handler: BTreeMap<String, VecDeque<Vec<Object>>>,
     pub caller: Vec<Object>,
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 pub struct Handler {
     /// The runs that have not been played, by input.
-    pub runs: Mutex<BTreeMap<String, VecDeque<Object>>>,
+    pub runs: Mutex<BTreeMap<String, VecDeque<Vec<Object>>>>,
     marks: Mutex<BTreeSet<String>>,
 }
 
@@ -25,7 +25,7 @@ impl Drop for MarkOnDrop<'_> {
 }
 
 impl Handler {
-    pub fn new(runs: BTreeMap<String, VecDeque<Object>>) -> Handler {
+    pub fn new(runs: BTreeMap<String, VecDeque<Vec<Object>>>) -> Handler {
         Handler { runs: Mutex::new(runs), marks: Mutex::default() }
     }
 
@@ -39,13 +39,9 @@ impl Handler {
 
     pub async fn handle(&self, job: Job, client: &Client) -> Result<Bytes, Failure> {
         let run = self.runs.lock().unwrap().get_mut(&text(job.data())).and_then(VecDeque::pop_front);
-        let mut run = Members::new(run.unwrap_or_else(|| panic!("no run is left for {job:?}")));
-        assert_eq!((job.step(), job.attempt()), (run.take("step"), run.take("attempt")), "{job:?}");
-        assert_eq!(job.state().map(text), run.optional("state"), "{job:?}");
-        assert_eq!(job.woken().map(|woken| woken.to_string()), run.optional("woken"), "{job:?}");
-        let signal = job.received().map(|signal| (signal.name.clone(), text(&signal.data)));
-        assert_eq!(signal.unzip(), (run.take("signal"), run.take("data")), "{job:?}");
-        for operation in run.take::<Vec<Object>>("do") {
+        let mut run = run.unwrap_or_else(|| panic!("no run is left for {job:?}")).into_iter().peekable();
+        check_job(&job, &mut Members::new(run.next_if(|first| first["op"] == "job").unwrap_or_default()));
+        for operation in run {
             if let Some(result) = self.perform(&mut Members::new(operation), &job, client).await? {
                 return Ok(result);
             }
@@ -100,6 +96,16 @@ impl Handler {
         }
         Ok(None)
     }
+}
+
+fn check_job(job: &Job, expected: &mut Members) {
+    expected.optional("op");
+    let numbers = ["step", "attempt"].map(|name| expected.take::<Option<u64>>(name).unwrap_or(1));
+    assert_eq!([job.step(), job.attempt()], numbers, "{job:?}");
+    assert_eq!(job.state().map(text), expected.optional("state"), "{job:?}");
+    assert_eq!(job.woken().map(|woken| woken.to_string()), expected.optional("woken"), "{job:?}");
+    let signal = job.received().map(|signal| (signal.name.clone(), text(&signal.data)));
+    assert_eq!(signal.unzip(), (expected.take("signal"), expected.take("data")), "{job:?}");
 }
 
 async fn spawn(op: &mut Members, job: &Job) -> Result<(), Failure> {
