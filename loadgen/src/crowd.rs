@@ -2,24 +2,15 @@
 //! handshakes, held an idle crowd, a byte at a time a slow-loris. It sleeps while it waits, so that it can
 //! share a core.
 
-use crate::client::{Event, Links};
-use crate::dialect::{Dialect, Incoming};
+use crate::client::{Change, Client, Endpoint, Layout, Life, Load, Place, Session};
+use crate::dialect::Message;
 use crate::host::ProcessUsage;
 use crate::interrupts;
 use crate::trial::Trial;
 use crate::words::say;
-use ringbolt_ring::{Address, BufferRingConfig, RingConfig, Wait};
-use socket2::{Domain, Socket, Type};
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use ringbolt_ring::Address;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
-
-/// On loopback so many come from one address: it has some 28 000 ports, and the last are slow to find.
-const CLIENTS_AN_ADDRESS: u32 = 5_000;
-/// Sockets that are made, and completions that are taken, in turn.
-const IN_A_ROW: u32 = 64;
-const SLEEP_MAX: Duration = Duration::from_millis(10);
+use std::time::Duration;
 
 pub struct Plan {
     /// The server, and how a client reaches it.
@@ -32,23 +23,18 @@ pub struct Plan {
     pub patience: Duration,
 }
 
-struct Client {
-    began: Instant,
-    /// How long after that.
-    admitted: Option<Duration>,
-    closed: Option<Duration>,
-    /// Of the dialect, and not packed yet.
-    said: Vec<u8>,
-}
-
+/// Notes when each client is in or out.
 struct Crowd<'p> {
     plan: &'p Plan,
-    address: SocketAddr,
-    links: Links,
-    clients: Vec<Client>,
+    /// By client: how long after its connect it was admitted, and closed.
+    admitted: Vec<Option<Duration>>,
+    closed: Vec<Option<Duration>>,
     /// Those that were admitted or closed, and when the last was.
     settled: u32,
-    settled_at: Instant,
+    settled_at: u64,
+    /// How long it goes on once all are.
+    hold: Duration,
+    is_over: bool,
     first_fault: Option<String>,
 }
 
@@ -61,23 +47,31 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     if let [only] = crate::cores::allowed()[..] {
         crate::cores::warn_of_sharing(pid.as_slice(), &[only]);
     }
-    let buffers = BufferRingConfig { buffer_bytes: 4096, buffers: 1024, favoured: None, huge_pages: false };
-    let links =
-        Links::new(RingConfig { entries: 1024, completion_entries: 65_536, slots: plan.clients, buffers })
-            .map_err(|error| {
-                format!("cannot set up I/O for {} clients ({error}): see `ulimit -Hn`", plan.clients)
-            })?;
+    let (count, nodes) = (plan.clients as usize, Endpoint::all(&plan.trial.workload, server.address()));
+    let life = Life::Crowd { at_once: plan.at_once as usize, trickle: plan.trickle };
+    let mut client = Client::new(Layout { nodes, places: vec![Place::default(); count], life, drivers: 1 })?;
+    client.heeds_signals = false;
+    (0..count)
+        .for_each(|number| client.session.select(number).subscribe(1, &format!("crowd.{number}"), None));
     let usage = || ProcessUsage::read(pid?).ok();
-    let (before, began) = (usage(), Instant::now());
-    let clients = Vec::new();
-    let mut crowd = Crowd { plan, address, links, clients, settled: 0, settled_at: began, first_fault: None };
-    let failed = |error| format!("{address}: {error}");
-    crowd.gather(Duration::ZERO).map_err(failed)?;
-    let (scheme, took) = (plan.trial.workload.transport.scheme(), crowd.settled_at - began);
+    let (before, began) = (usage(), client.session.read_clock());
+    let mut crowd = Crowd {
+        plan,
+        admitted: vec![None; count],
+        closed: vec![None; count],
+        settled: 0,
+        settled_at: began,
+        hold: Duration::ZERO,
+        is_over: false,
+        first_fault: None,
+    };
+    client.finish(&mut crowd)?;
+    let (scheme, took) =
+        (plan.trial.workload.transport.scheme(), Duration::from_nanos(crowd.settled_at - began));
     say(format_args!("{} clients of {scheme}{address} in {took:.2?}\n", plan.clients));
-    crowd.gather(plan.hold).map_err(failed)?;
-    let admitted = say_times("admitted", crowd.clients.iter().filter_map(|client| client.admitted).collect());
-    let closed = say_times("closed", crowd.clients.iter().filter_map(|client| client.closed).collect());
+    (crowd.hold, crowd.is_over) = (plan.hold, crowd.settled < plan.clients);
+    client.finish(&mut crowd)?;
+    let (admitted, closed) = (say_times("admitted", &crowd.admitted), say_times("closed", &crowd.closed));
     crowd.first_fault.iter().for_each(|fault| say(format_args!("  first error: {fault}\n")));
     if let Some((before, after)) = before.zip(usage()) {
         let micros = 1e6 * (after.cpu_seconds - before.cpu_seconds) / f64::from(plan.clients);
@@ -94,7 +88,8 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
 }
 
 /// Returns how many there are.
-fn say_times(what: &str, mut times: Vec<Duration>) -> u32 {
+fn say_times(what: &str, times: &[Option<Duration>]) -> u32 {
+    let mut times = Vec::from_iter(times.iter().flatten());
     times.sort_unstable();
     let spread = times.last().map(|longest| {
         let [p50, p99] = [50, 99].map(|percent| times[times.len() * percent / 100]);
@@ -104,107 +99,40 @@ fn say_times(what: &str, mut times: Vec<Duration>) -> u32 {
     times.len() as u32
 }
 
-impl Crowd<'_> {
-    /// Until all have been in or out for `hold`, or patience ends.
-    fn gather(&mut self, hold: Duration) -> io::Result<()> {
-        let (plan, mut trickled_at) = (self.plan, Instant::now());
-        loop {
-            let time = if self.settled == plan.clients { hold } else { plan.patience };
-            // The first client logs in alone, so that a wrong password is tried once.
-            let is_unproven = plan.trial.workload.transport.credentials.is_some()
-                && plan.trickle.is_none()
-                && self.clients.first().is_none_or(|first| first.admitted.is_none());
-            let is_refused = is_unproven && self.settled > 0;
-            if self.settled_at.elapsed() >= time || is_refused || interrupts::caught() {
-                return Ok(());
-            }
-            let opened = self.clients.len() as u32;
-            let at_once = if is_unproven { 1 } else { plan.at_once };
-            let wanted = self.settled.saturating_add(at_once).min(plan.clients).min(opened + IN_A_ROW);
-            (opened..wanted).try_for_each(|number| self.open(number))?;
-            self.links.turn(if wanted > opened { Wait::Poll } else { Wait::Block(Some(SLEEP_MAX)) })?;
-            for _ in 0..IN_A_ROW {
-                let Some((index, event)) = self.links.next_event()? else { break };
-                self.note(index, event);
-                if plan.trickle.is_none() {
-                    self.send(index, usize::MAX)?;
-                }
-            }
-            if plan.trickle.is_some_and(|time| trickled_at.elapsed() >= time) {
-                trickled_at = Instant::now();
-                (0..opened as usize).try_for_each(|index| self.send(index, 1))?;
-            }
-        }
-    }
-
-    fn open(&mut self, number: u32) -> io::Result<()> {
-        let socket = Socket::new(Domain::for_address(self.address), Type::STREAM, None)?;
-        socket.set_tcp_nodelay(true)?;
-        // Closing resets: the next crowd finds no ports in TIME_WAIT.
-        socket.set_linger(Some(Duration::ZERO))?;
-        if self.address.is_ipv4() && self.address.ip().is_loopback() {
-            let own = Ipv4Addr::new(127, 0, 0, 2 + (number / CLIENTS_AN_ADDRESS) as u8);
-            socket.bind(&SocketAddr::from((own, 0)).into())?;
-        }
-        let (dialect, mut said) = (self.plan.trial.workload.dialect, Vec::new());
-        self.plan.trial.workload.transport.greet(dialect, &mut said);
-        dialect.subscribe(1, &format!("crowd.{number}"), None, &mut said);
-        dialect.barrier(&mut said);
-        let wire = self.plan.trial.workload.transport.wire(dialect);
-        self.clients.push(Client { began: Instant::now(), admitted: None, closed: None, said });
-        self.links.connect(socket, &self.address.into(), wire)?;
-        self.submit()
-    }
-
-    /// Records whether a client is in or out.
-    fn note(&mut self, index: usize, event: Event) {
-        let (workload, client) = (&self.plan.trial.workload, &mut self.clients[index]);
-        let heard = match event {
-            Event::Writable => return,
-            Event::Received => client.hear(workload.dialect, self.links.input(index)),
-            Event::Damaged(fault) => Err(fault),
-            Event::Closed if self.plan.trickle.is_none() && self.settled == 0 => {
-                Err(workload.transport.closed_unanswered())
-            }
-            Event::Closed => Err("closed without an error message".to_owned()),
-        };
-        if heard != Ok(false) && client.admitted.or(client.closed).is_none() {
-            (self.settled, self.settled_at) = (self.settled + 1, Instant::now());
-        }
-        let after = Some(client.began.elapsed());
-        client.admitted = client.admitted.or(after.filter(|_| heard == Ok(true)));
-        client.closed = client.closed.or(after.filter(|_| heard.is_err()));
-        self.first_fault = self.first_fault.take().or(heard.err());
-    }
-
-    fn send(&mut self, index: usize, bytes_max: usize) -> io::Result<()> {
-        let client = &mut self.clients[index];
-        if client.closed.is_none() && self.links.send_part(index, &mut client.said, bytes_max)? {
-            self.submit()?;
-        }
+impl Load for Crowd<'_> {
+    /// What others publish is of no concern.
+    fn hear(&mut self, _: &Message<'_>, _: &mut Session) -> Result<(), String> {
         Ok(())
     }
 
-    /// At once: no client waits for another, and a server on this core for no long call of the kernel.
-    fn submit(&mut self) -> io::Result<()> {
-        self.links.turn(Wait::Poll).map(drop)
-    }
-}
-
-impl Client {
-    /// Returns whether the server says that it is in.
-    fn hear(&mut self, dialect: Dialect, input: &mut Vec<u8>) -> Result<bool, String> {
-        let mut is_in = false;
-        while let Some((incoming, length)) = dialect.parse(input)? {
-            match incoming {
-                Incoming::InForce => is_in = true,
-                Incoming::Ping => dialect.pong(&mut self.said),
-                Incoming::Refused(words) | Incoming::Closing(words) => return Err(words.to_owned()),
-                _ => {}
+    fn notice(&mut self, change: Change<'_>, session: &mut Session) {
+        let index = session.selected();
+        let is_first_news = self.admitted[index].or(self.closed[index]).is_none();
+        match change {
+            Change::Admitted { after } => self.admitted[index] = Some(Duration::from_nanos(after)),
+            Change::Lost { after, reason } => {
+                self.closed[index] = Some(Duration::from_nanos(after));
+                self.first_fault.get_or_insert_with(|| reason.to_owned());
             }
-            // An idle client keeps no buffer.
-            *input = input.split_off(length);
+            _ => return,
         }
-        Ok(is_in)
+        if is_first_news {
+            (self.settled, self.settled_at) = (self.settled + 1, session.now);
+        }
+    }
+
+    fn settled(&self) -> bool {
+        self.is_over
+    }
+
+    fn tend(&mut self, session: &mut Session) -> Result<Option<u64>, String> {
+        let Plan { trial, clients, trickle, patience, .. } = self.plan;
+        let time = if self.settled == *clients { self.hold } else { *patience };
+        let ends_at = self.settled_at.saturating_add(time.as_nanos() as u64);
+        // The first client logs in alone, and a wrong password is not tried again.
+        let has_login = trial.workload.transport.credentials.is_some() && trickle.is_none();
+        let is_refused = has_login && self.settled > 0 && self.admitted[0].is_none();
+        self.is_over = session.now >= ends_at || is_refused || interrupts::caught();
+        Ok(Some(ends_at))
     }
 }

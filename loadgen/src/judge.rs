@@ -96,9 +96,11 @@ pub(crate) fn judge_load(
     workload: &Workload,
     address: &Address,
     mut outcome: Outcome,
-    faults: impl IntoIterator<Item = Option<String>>,
+    faults: Vec<String>,
 ) -> RunResult {
-    outcome.faults.extend(faults.into_iter().flatten());
+    outcome.faults.extend(faults);
+    // Several drivers often meet the same.
+    outcome.faults.dedup();
     // A write costs every replica, so the nodes count together.
     let observed = &mut outcome.observed;
     for (before, after) in std::mem::take(&mut observed.other_nodes) {

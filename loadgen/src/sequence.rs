@@ -60,23 +60,27 @@ impl Stream {
     }
 }
 
-/// One publisher's messages on one subject, spread over the members of a queue group: each goes to
-/// exactly one, so only the union has an order to check.
+/// Messages or jobs that are spread over the members of a group: each goes to exactly one, so only the union
+/// can be checked. It has a bit for each sequence.
 #[derive(Clone, Default, Debug)]
 pub struct Spread {
+    pub distinct: u64,
+    pub repeated: u64,
     seen: Vec<u64>,
 }
 
 impl Spread {
+    /// Returns whether this is the first time.
     #[inline]
-    pub fn take(&mut self, sequence: u32, faults: &mut Faults) -> bool {
+    pub fn enter(&mut self, sequence: u32) -> bool {
         let (word, bit) = ((sequence / 64) as usize, 1u64 << (sequence % 64));
         if self.seen.len() <= word {
             self.seen.resize((word + 1).next_power_of_two(), 0);
         }
         let fresh = self.seen[word] & bit == 0;
         self.seen[word] |= bit;
-        faults.duplicated += u64::from(!fresh);
+        self.distinct += u64::from(fresh);
+        self.repeated += u64::from(!fresh);
         fresh
     }
 
@@ -120,12 +124,10 @@ mod tests {
 
     #[test]
     fn a_group_message_delivered_to_two_members_is_a_duplicate() {
-        let mut faults = Faults::default();
         let (mut one, mut two) = (Spread::default(), Spread::default());
-        assert!(one.take(0, &mut faults) && one.take(100, &mut faults) && two.take(1, &mut faults));
-        assert!(!one.take(100, &mut faults));
-        assert!(two.take(0, &mut faults), "another thread's member cannot know");
-        assert_eq!(faults.duplicated, 1);
+        assert_eq!([64, 0, 64, 2, 0].map(|job| one.enter(job)), [true, true, false, true, false]);
+        assert_eq!((one.distinct, one.repeated), (3, 2), "a repeated one does not make up for a lost one");
+        assert!(two.enter(1) && two.enter(0), "another thread's member cannot know");
         assert_eq!(one.merge(&two), 1);
     }
 }

@@ -6,6 +6,7 @@ use crate::launcher::{Reached, ServerPlan};
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::targets::Target;
+use crate::tasks::Tenure;
 use crate::workload::Workload;
 use crate::{cores, engine, find_max, streams, tasks};
 use std::time::Duration;
@@ -67,7 +68,7 @@ impl Trial {
         reporter: &mut Reporter,
     ) -> Result<RunResult, String> {
         if !self.find_max {
-            return self.measure_at(servers, reporter);
+            return self.measure_with(servers, Tenure::OneRun, reporter);
         }
         let mut trial = self.clone();
         self.slo.ok_or("--find-max requires a latency limit, such as --slo 1ms")?;
@@ -86,12 +87,23 @@ impl Trial {
         self.server.address.is_none() && self.workload.remote.via.is_none()
     }
 
-    /// Against a server that runs.
+    /// Against a server that runs, and may serve further runs.
     pub fn measure_at(&self, servers: &Reached, reporter: &mut Reporter) -> Result<RunResult, String> {
+        self.measure_with(servers, Tenure::Series, reporter)
+    }
+
+    /// `own`: the tenure of a server that the generator has started.
+    fn measure_with(
+        &self,
+        servers: &Reached,
+        own: Tenure,
+        reporter: &mut Reporter,
+    ) -> Result<RunResult, String> {
         self.check()?;
         let (address, pid) = (servers.address(), servers.pid());
         let workload = &Workload { prefix: engine::own_prefix(&self.workload), ..self.workload.clone() };
         let (is_shared, mut strangers) = (self.server.address.is_some(), None);
+        let tenure = if is_shared { Tenure::Shared } else { own };
         let sharing = cores::sharing(&self.pids(pid), &workload.driver_cores);
         let mut run = match &self.job {
             Job::Messages => {
@@ -99,7 +111,7 @@ impl Trial {
                 judge(workload, address, &engine::run(workload, address, pid, reporter)?, &[])
             }
             Job::Streams(plan) => streams::measure(plan, workload, is_shared, address, pid, reporter)?,
-            Job::Tasks(plan) => tasks::measure(plan, workload, is_shared, address, pid, reporter)?,
+            Job::Tasks(plan) => tasks::measure(plan, workload, tenure, address, pid, reporter)?,
         };
         run.verdict.warnings.splice(..0, strangers.into_iter().chain(sharing));
         self.check_targets(&mut run);

@@ -1,4 +1,4 @@
-//! What is run: roles, subjects, sizes, pacing; and the plan of connections that follows.
+//! What is run: subjects, sizes and pacing, and which connection has which subjects.
 
 use crate::dialect::Dialect;
 use crate::transport::Transport;
@@ -246,33 +246,6 @@ pub struct Workload {
     pub driver_cores: Vec<usize>,
 }
 
-/// What one connection does.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Role {
-    Publisher {
-        number: u16,
-        subjects: Vec<u32>,
-    },
-    Subscriber {
-        subjects: Vec<u32>,
-        wildcard: bool,
-        /// A member of the queue group.
-        member: bool,
-        /// It subscribes, and never reads what it gets.
-        stalled: bool,
-    },
-    Requester {
-        number: u16,
-        subject: u32,
-    },
-    Responder {
-        subjects: Vec<u32>,
-    },
-    Churner {
-        number: u16,
-    },
-}
-
 /// Lanes by importance.
 pub const LANES: [(&str, Priority); 5] = [
     ("critical", Priority::Critical),
@@ -319,18 +292,13 @@ impl Workload {
     }
 
     pub fn connections(&self) -> u32 {
-        if self.has_receivers() { self.publishers + self.subscribers } else { self.publishers }
+        self.publishers + if matches!(self.kind, Kind::Churn | Kind::Sink) { 0 } else { self.subscribers }
     }
 
-    /// All servers of the run, starting with the one at `first`.
-    pub fn nodes<'w>(&'w self, first: &'w Address) -> impl Iterator<Item = (&'w Address, &'w Transport)> {
-        let others = self.other_nodes.iter().map(|node| (&node.address, &node.transport));
-        [(first, &self.transport)].into_iter().chain(others)
-    }
-
-    /// Whether there are connections that only receive.
-    fn has_receivers(&self) -> bool {
-        !matches!(self.kind, Kind::Churn | Kind::Sink)
+    /// A driver's part of an amount. The parts differ by at most one, and add up to the whole.
+    pub fn share_of(&self, amount: u64, driver: usize) -> u64 {
+        let drivers = self.driver_cores.len() as u64;
+        amount / drivers + u64::from((driver as u64) < amount % drivers)
     }
 
     /// The subject of a number. Redis and MQTT messages are told apart by its last token but one.
@@ -356,57 +324,24 @@ impl Workload {
         }
     }
 
-    /// Roles of all connections. A publisher and the subscriber of its subject stand side by side, so
-    /// that dealing them out in turn keeps drivers even.
-    pub fn plan(&self) -> Vec<Role> {
-        let mut roles = Vec::new();
-        let rounds = self.publishers.max(self.subscribers);
-        for index in 0..rounds {
-            if index < self.subscribers && self.has_receivers() {
-                roles.push(self.receiver(index));
-            }
-            if index < self.publishers {
-                roles.push(self.sender(index));
-            }
-        }
-        roles
-    }
-
-    /// The node of each role of the plan, as an index into `other_nodes`, or `None` for the first server.
-    /// Senders take the nodes in turn. Receivers start one node later, so that messages cross a link.
-    pub fn placement(&self, plan: &[Role]) -> Vec<Option<usize>> {
-        let mut next = [0, 1];
-        let place = |role: &Role| {
-            let next =
-                &mut next[usize::from(matches!(role, Role::Subscriber { .. } | Role::Responder { .. }))];
-            (std::mem::replace(next, *next + 1) % (1 + self.other_nodes.len())).checked_sub(1)
-        };
-        plan.iter().map(place).collect()
-    }
-
-    fn sender(&self, index: u32) -> Role {
-        let number = index as u16;
+    pub fn subjects_of_sender(&self, number: u32) -> Vec<u32> {
         match self.kind {
-            Kind::Request => Role::Requester { number, subject: index % self.subjects },
-            Kind::Churn => Role::Churner { number },
-            _ => Role::Publisher { number, subjects: dealt(index, self.publishers, self.subjects) },
+            Kind::Request => vec![number % self.subjects],
+            Kind::Churn => vec![number],
+            _ => dealt(number, self.publishers, self.subjects),
         }
     }
 
-    fn receiver(&self, index: u32) -> Role {
-        let wildcard = f64::from(index) < (self.wildcard_share * f64::from(self.subscribers)).round();
-        let subjects = dealt(index, self.subscribers, self.subjects);
+    pub fn subjects_of_receiver(&self, number: u32) -> Vec<u32> {
         match self.kind {
-            Kind::Request => Role::Responder { subjects },
-            Kind::Queue => {
-                let subjects = (0..self.subjects).collect();
-                Role::Subscriber { subjects, wildcard, member: true, stalled: false }
-            }
-            _ => {
-                let stalled = index >= self.subscribers - self.stalled;
-                Role::Subscriber { subjects, wildcard, member: false, stalled }
-            }
+            Kind::Queue => (0..self.subjects).collect(),
+            _ => dealt(number, self.subscribers, self.subjects),
         }
+    }
+
+    /// Whether a subscriber never reads what it gets.
+    pub fn is_stalled(&self, number: u32) -> bool {
+        number >= self.subscribers - self.stalled
     }
 
     /// Deliveries a message on each subject causes.
@@ -461,15 +396,12 @@ mod tests {
             let workload = workload(publishers, subscribers, subjects);
             let mut received = vec![0; subjects as usize];
             let mut published = vec![Vec::new(); subjects as usize];
-            for role in workload.plan() {
-                match role {
-                    Role::Subscriber { subjects, .. } => {
-                        subjects.iter().for_each(|&subject| received[subject as usize] += 1);
-                    }
-                    Role::Publisher { number, subjects } => {
-                        subjects.iter().for_each(|&subject| published[subject as usize].push(number));
-                    }
-                    other => panic!("{other:?}"),
+            for subject in (0..subscribers).flat_map(|number| workload.subjects_of_receiver(number)) {
+                received[subject as usize] += 1;
+            }
+            for number in 0..publishers {
+                for subject in workload.subjects_of_sender(number) {
+                    published[subject as usize].push(number as u16);
                 }
             }
             assert_eq!(received, workload.receivers());

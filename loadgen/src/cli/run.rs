@@ -280,10 +280,6 @@ impl RunArgs {
             ("--unix or --shm", self.unix || self.shm),
             ("--production", self.production),
             ("--dialect", !matches!(self.transport.dialect(), Dialect::Native | Dialect::Nats)),
-            (
-                "--driver-cores with several cores",
-                self.driver_cores.as_ref().is_some_and(|list| list.contains([',', '-'])),
-            ),
             ("an option of lanes or groups", self.delivery.is_given()),
         ])
     }

@@ -8,11 +8,13 @@ use super::remote::RemoteArgs;
 use super::transport::{Protocol, SecurityArgs};
 use crate::cores;
 use crate::dialect::Dialect;
+use crate::host::SyncTime;
 use crate::launcher::{Program, ServerPlan, Storage};
 use crate::output::Destination;
-use crate::parse::{parse_pace, parse_prefix, parse_ramp, parse_time};
+use crate::parse::{parse_cores, parse_pace, parse_prefix, parse_ramp, parse_time};
 use crate::targets::Target;
 use crate::trial::{Job, Trial};
+use crate::words::say;
 use crate::workload::{Node, PREFIX, Pacing, Ramp, Workload};
 use clap::{Args, ValueEnum};
 use ringbolt_ring::Address;
@@ -108,6 +110,26 @@ pub struct OutputArgs {
     /// Print only the final table
     #[arg(short, long, help_heading = "Output")]
     quiet: bool,
+}
+
+/// The server that the commands of streams and tasks start, and their cores.
+#[derive(Args, Debug)]
+pub struct StoreArgs {
+    /// Cores for the generator, each with streams or a queue of its own [default: the last free core]
+    #[arg(long, value_name = "LIST", visible_alias = "driver-core")]
+    driver_cores: Option<String>,
+    /// Directory for stream storage and the disk measurement [default: the temporary directory]
+    #[arg(long, value_name = "DIR", help_heading = "Server")]
+    pub directory: Option<PathBuf>,
+    /// Flags for ringbolt-server, as one string
+    #[arg(long, value_name = "FLAGS", allow_hyphen_values = true, help_heading = "Server")]
+    server_flags: Option<String>,
+    /// Start this nats-server instead
+    #[arg(long, value_name = "PATH", conflicts_with = "server_flags", help_heading = "Server")]
+    pub nats_server: Option<PathBuf>,
+    /// Run nats-server with `sync_interval: always`
+    #[arg(long, requires = "nats_server", help_heading = "Server")]
+    nats_sync_always: bool,
 }
 
 /// What a command's own flags say about the servers, and about the cores.
@@ -206,6 +228,41 @@ impl SharedArgs {
             ("out", self.output.out.is_some()),
             ("quiet", self.output.quiet),
         ])
+    }
+}
+
+impl StoreArgs {
+    pub fn driver_cores(&self) -> Result<Option<Vec<usize>>, String> {
+        self.driver_cores.as_deref().map(parse_cores).transpose()
+    }
+
+    pub fn program(&self) -> Program {
+        match self.nats_server.clone() {
+            Some(path) => Program::Nats { path, syncs_always: self.nats_sync_always },
+            None => Program::ringbolt(self.server_flags.as_deref().unwrap_or_default()),
+        }
+    }
+
+    pub fn servers<'a>(&self, addresses: Vec<&'a str>, pids: &'a [u32]) -> Result<Servers<'a>, String> {
+        Ok(Servers {
+            addresses,
+            pids,
+            protocol: Protocol::NATS,
+            program: self.program(),
+            is_unix: false,
+            storage: Storage::at(self.directory.clone()),
+            cores: None,
+            driver_cores: self.driver_cores()?,
+        })
+    }
+
+    /// Prints how long the server's disk needs for a sync, if that is on this host.
+    pub fn say_sync_time(&self, trial: &Trial) -> Result<(), String> {
+        let is_here = trial.starts_server_here() || self.directory.is_some();
+        if let Some(directory) = trial.server.storage.parent().filter(|_| is_here) {
+            say(format_args!("{}\n", SyncTime::measure(&directory)?));
+        }
+        Ok(())
     }
 }
 

@@ -1,19 +1,15 @@
 //! The flags of `streams`, `streams-scale` and `streams-capacity`.
 
 use super::conclusion::measure_and_conclude;
-use super::shared::{Servers, SharedArgs, addresses};
-use super::transport::Protocol;
+use super::shared::{Servers, SharedArgs, StoreArgs, addresses};
 use crate::client::Shard;
 use crate::cores;
-use crate::host::SyncTime;
-use crate::launcher::{Program, ServerPlan, Storage};
+use crate::launcher::{ServerPlan, Storage};
 use crate::parse::{parse_count, parse_time};
 use crate::streams::{self, Batching, Consumer, Crashes, Get, Kind, Plan, Site, capacity, scale};
 use crate::trial::{Job, Trial};
-use crate::words::say;
 use crate::workload::{Pacing, Sizes};
 use clap::{Args, Parser, ValueEnum, value_parser};
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -67,7 +63,7 @@ pub struct StreamsArgs {
     /// Messages per publish batch [default: 1], or per pull or direct get [default: 500]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=1_000_000))]
     batch: Option<u64>,
-    /// Number of streams or buckets to write to
+    /// Number of streams or buckets to write to; each of --driver-cores has at least one
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u16).range(1..))]
     streams: u16,
     /// Messages to store before reading the stream
@@ -165,24 +161,11 @@ struct CommonArgs {
     /// Measurement time
     #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "3s")]
     duration: Duration,
-    /// Core for the generator [default: the last free core]
-    #[arg(long, value_name = "N")]
-    driver_core: Option<usize>,
-    /// Directory for stream storage and the disk measurement [default: the temporary directory]
-    #[arg(long, value_name = "DIR", help_heading = "Server")]
-    directory: Option<PathBuf>,
     /// Cores for the started server [default: the first free core]
     #[arg(long, value_name = "LIST", help_heading = "Server")]
     server_cores: Option<String>,
-    /// Flags for ringbolt-server, as one string
-    #[arg(long, value_name = "FLAGS", allow_hyphen_values = true, help_heading = "Server")]
-    server_flags: Option<String>,
-    /// Start this nats-server instead
-    #[arg(long, value_name = "PATH", conflicts_with = "server_flags", help_heading = "Server")]
-    nats_server: Option<PathBuf>,
-    /// Run nats-server with `sync_interval: always`
-    #[arg(long, requires = "nats_server", help_heading = "Server")]
-    nats_sync_always: bool,
+    #[command(flatten)]
+    store: StoreArgs,
 }
 
 /// From `streams` and its flags, as one string.
@@ -194,35 +177,27 @@ pub fn read_streams(flags: &str) -> Result<Trial, String> {
 impl StreamsArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
         let trial = self.trial()?;
-        let is_here = trial.starts_server_here() || self.common.directory.is_some();
-        if let Some(directory) = trial.server.storage.parent().filter(|_| is_here) {
-            say(format_args!("{}\n", SyncTime::measure(&directory)?));
-        }
+        self.common.store.say_sync_time(&trial)?;
         if let Some(after) = self.crash_after {
             let crashes = Crashes { after, rounds: self.rounds };
-            return streams::crash(&self.plan()?, &trial.workload, &self.common.site(), crashes);
+            return streams::crash(&self.plan()?, &trial.workload, &self.common.site()?, crashes);
         }
         measure_and_conclude(&trial, &self.shared.output.destination())
     }
 
     fn trial(&self) -> Result<Trial, String> {
         let (plan, common) = (self.plan()?, &self.common);
-        let servers = Servers {
-            addresses: addresses(self.address.as_deref()),
-            pids: &self.server_pid,
-            protocol: Protocol::NATS,
-            program: common.program(),
-            is_unix: false,
-            storage: common.storage(),
-            cores: common.server_cores.as_deref(),
-            driver_cores: common.driver_core.map(|core| vec![core]),
-        };
+        let servers = common.store.servers(addresses(self.address.as_deref()), &self.server_pid)?;
+        let servers = Servers { cores: common.server_cores.as_deref(), ..servers };
         let name = plan.name.clone();
         let mut trial = self.shared.trial(Job::Streams(plan), &name, servers)?;
         self.shared.default_pacing(&mut trial, Pacing::Closed { window: self.window.unwrap_or(1) })?;
         trial.workload.payload = Sizes::Fixed(common.payload as usize);
         (trial.workload.warm_up, trial.workload.duration) = (self.warm_up, common.duration);
         if self.checkpoints {
+            if trial.workload.driver_cores.len() > 1 {
+                return Err("--driver-cores must be one core with --checkpoints".to_owned());
+            }
             trial.server.program.prefer("--admin", "127.0.0.1:0");
         }
         Ok(trial)
@@ -236,7 +211,7 @@ impl StreamsArgs {
                 (connection.or(schedule).or(self.shared.first_of_result()), "--crash-after")
             }
             Kind::Checkpoints => (connection.or(schedule), "--checkpoints"),
-            _ if self.common.nats_server.is_some() => (connection, "--nats-server"),
+            _ if self.common.store.nats_server.is_some() => (connection, "--nats-server"),
             _ => return Ok(()),
         };
         refused.map_or(Ok(()), |flag| Err(format!("--{flag} cannot be combined with {with}")))
@@ -333,7 +308,7 @@ impl ScaleArgs {
     pub fn plan(&self) -> Result<scale::Plan, String> {
         let ScaleArgs { keys, streams, deletes, ref common } = *self;
         let (payload_bytes, duration) = (common.payload as usize, common.duration);
-        Ok(scale::Plan { site: common.site(), keys, streams, deletes, payload_bytes, duration })
+        Ok(scale::Plan { site: common.site()?, keys, streams, deletes, payload_bytes, duration })
     }
 }
 
@@ -344,27 +319,21 @@ impl CapacityArgs {
             return Err(format!("--messages must be 1 to {}", u32::MAX));
         }
         let (payload_bytes, duration) = (common.payload as usize, common.duration);
-        Ok(capacity::Plan { site: common.site(), memory_mebibytes, messages, keys, payload_bytes, duration })
+        Ok(capacity::Plan { site: common.site()?, memory_mebibytes, messages, keys, payload_bytes, duration })
     }
 }
 
 impl CommonArgs {
-    fn site(&self) -> Site {
-        let (server_cores, drivers) =
-            cores::divide(self.server_cores.as_deref(), self.driver_core.map(|core| vec![core]));
-        let server = ServerPlan { storage: self.storage(), ..ServerPlan::new(self.program(), server_cores) };
-        Site::new(server, drivers[0])
-    }
-
-    fn program(&self) -> Program {
-        match self.nats_server.clone() {
-            Some(path) => Program::Nats { path, syncs_always: self.nats_sync_always },
-            None => Program::ringbolt(self.server_flags.as_deref().unwrap_or_default()),
-        }
-    }
-
-    fn storage(&self) -> Storage {
-        Storage::at(self.directory.clone())
+    fn site(&self) -> Result<Site, String> {
+        let (server_cores, drivers) = cores::divide(self.server_cores.as_deref(), self.store.driver_cores()?);
+        let [driver_core] = drivers[..] else {
+            return Err("--driver-cores must be one core in a run that restarts its server".to_owned());
+        };
+        let storage = Storage::at(self.store.directory.clone());
+        Ok(Site::new(
+            ServerPlan { storage, ..ServerPlan::new(self.store.program(), server_cores) },
+            driver_core,
+        ))
     }
 }
 

@@ -2,19 +2,15 @@
 
 use super::conclusion::measure_and_conclude;
 use super::given::first_of;
-use super::shared::{Servers, SharedArgs};
+use super::shared::{SharedArgs, StoreArgs};
 use super::task_mix::MixArgs;
-use super::transport::Protocol;
 use crate::cores;
-use crate::host::SyncTime;
-use crate::launcher::{Program, Storage};
+use crate::launcher::Storage;
 use crate::parse::{parse_cores, parse_share, parse_time};
 use crate::tasks::{self, AgentLoad, Plan, Queue};
 use crate::trial::{Job, Trial};
-use crate::words::say;
 use crate::workload::{Pacing, Ramp, Sizes};
 use clap::{Parser, ValueEnum, value_parser};
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -59,6 +55,9 @@ enum QueueName {
 }
 
 #[derive(Parser, Debug)]
+#[command(mut_arg("server_flags", |flag| flag.help(
+    "Flags for ringbolt-server, as one string; it runs with --wait efficient unless they say otherwise"
+)))]
 pub struct TasksArgs {
     /// Load to apply
     workload: Workload,
@@ -66,7 +65,7 @@ pub struct TasksArgs {
     /// results; pull with --nats-server]
     #[arg(long)]
     queue: Option<QueueName>,
-    /// Time per job of each worker [default: 1ms,3x100ms for waiting, otherwise 8x0s]
+    /// Time per job of each worker, on each of --driver-cores [default: 1ms,3x100ms for waiting, otherwise 8x0s]
     #[arg(long, value_name = "[Nx]TIME,...")]
     workers: Option<String>,
     /// Share of the workers' capacity that arrives, for waiting [default: 0.8]
@@ -108,9 +107,8 @@ pub struct TasksArgs {
     /// Leave the tasks of calls and their queue on the server at --address
     #[arg(long, requires = "address")]
     keep: bool,
-    /// Core for the generator [default: the last free core]
-    #[arg(long, value_name = "N")]
-    driver_core: Option<usize>,
+    #[command(flatten)]
+    store: StoreArgs,
     #[command(flatten)]
     mix: MixArgs,
     #[command(flatten)]
@@ -131,18 +129,6 @@ pub struct TasksArgs {
     /// a node needs more]
     #[arg(long, value_name = "LIST", help_heading = "Server")]
     server_cores: Option<String>,
-    /// Flags for ringbolt-server, as one string; it runs with --wait efficient unless they say otherwise
-    #[arg(long, value_name = "FLAGS", allow_hyphen_values = true, help_heading = "Server")]
-    server_flags: Option<String>,
-    /// Directory for stream storage and the disk measurement [default: the temporary directory]
-    #[arg(long, value_name = "DIR", help_heading = "Server")]
-    directory: Option<PathBuf>,
-    /// Start this nats-server instead
-    #[arg(long, value_name = "PATH", conflicts_with = "server_flags", help_heading = "Server")]
-    nats_server: Option<PathBuf>,
-    /// Run nats-server with `sync_interval: always`
-    #[arg(long, requires = "nats_server", help_heading = "Server")]
-    nats_sync_always: bool,
     /// Running server, or nodes of one cluster [default: start them]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', help_heading = "Server")]
     #[arg(conflicts_with_all = ["shards", "nodes", "server_cores", "server_flags", "directory"])]
@@ -156,29 +142,27 @@ pub struct TasksArgs {
 impl TasksArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
         let trial = self.trial()?;
-        if let Some(directory) = trial.server.storage.parent().filter(|_| trial.starts_server_here()) {
-            say(format_args!("{}\n", SyncTime::measure(&directory)?));
-        }
+        self.store.say_sync_time(&trial)?;
         measure_and_conclude(&trial, &self.shared.output.destination())
     }
 
     pub fn trial(&self) -> Result<Trial, String> {
         let plan = self.plan()?;
-        let (mut node_cores, driver_core) = self.cores()?;
-        let (cores, is_started) = (node_cores.remove(0), self.address.is_empty());
-        let servers = Servers {
-            addresses: self.address.iter().map(|address| address.trim()).collect(),
-            pids: &self.server_pid,
-            protocol: Protocol::NATS,
-            program: self.program(),
-            is_unix: false,
-            storage: if plan.is_stored() { Storage::at(self.directory.clone()) } else { Storage::None },
-            cores: is_started.then_some(&cores),
-            driver_cores: (is_started || self.driver_core.is_some()).then(|| vec![driver_core]),
-        };
+        let addresses = self.address.iter().map(|address| address.trim()).collect();
+        let mut servers = self.store.servers(addresses, &self.server_pid)?;
+        let (mut node_cores, drivers) = self.cores()?;
+        let cores = node_cores.remove(0);
+        if self.address.is_empty() {
+            (servers.cores, servers.driver_cores) = (Some(cores.as_str()), Some(drivers.clone()));
+        }
+        if !plan.is_stored() {
+            servers.storage = Storage::None;
+        }
+        // A spinning shard would delay whatever shares its core, and count as CPU time.
+        servers.program.prefer("--wait", "efficient");
         let mut trial = self.shared.trial(Job::Tasks(plan.clone()), &plan.name, servers)?;
         trial.server.other_cores = node_cores;
-        self.shared.default_pacing(&mut trial, self.default_pacing(&plan))?;
+        self.shared.default_pacing(&mut trial, self.default_pacing(&plan, drivers.len()))?;
         let workload = &mut trial.workload;
         let has_chunks = matches!(self.workload, Workload::Output | Workload::Viewing);
         workload.payload = Sizes::Fixed(self.payload.unwrap_or(if has_chunks { 20 } else { 128 }) as usize);
@@ -199,7 +183,7 @@ impl TasksArgs {
         Ok(trial)
     }
 
-    fn default_pacing(&self, plan: &Plan) -> Pacing {
+    fn default_pacing(&self, plan: &Plan, drivers: usize) -> Pacing {
         let at_random = |rate| Pacing::Open { rate: Ramp::constant(rate), poisson: true };
         match plan.agents {
             Some(AgentLoad::Output { tasks, .. }) => Pacing::Closed { window: tasks as u32 },
@@ -207,7 +191,7 @@ impl TasksArgs {
             Some(AgentLoad::Suspended { .. }) => Pacing::Closed { window: tasks::SUSPENDING_MAX as u32 },
             Some(AgentLoad::Mixed(_)) if self.window.is_none() => at_random(MIXED_RATE),
             None if self.workload == Workload::Waiting => {
-                at_random(self.load.unwrap_or(0.8) * plan.capacity())
+                at_random(self.load.unwrap_or(0.8) * plan.capacity() * drivers as f64)
             }
             _ => Pacing::Closed { window: self.window.unwrap_or(4096) },
         }
@@ -215,7 +199,7 @@ impl TasksArgs {
 
     /// Whether the servers are more than the one ringbolt-server that every run can start.
     fn needs_own_servers(&self) -> bool {
-        self.nodes > 1 || self.nats_server.is_some()
+        self.nodes > 1 || self.store.nats_server.is_some()
     }
 
     fn plan(&self) -> Result<Plan, String> {
@@ -234,7 +218,7 @@ impl TasksArgs {
                 Some(QueueName::Durable) => Queue::Durable,
                 Some(QueueName::Pull) => Queue::Pull,
                 None if self.workload == Workload::Calls || is_agent_load => Queue::Tasks,
-                None if self.nats_server.is_some() => Queue::Pull,
+                None if self.store.nats_server.is_some() => Queue::Pull,
                 None if has_results => Queue::Durable,
                 None => Queue::Memory,
             },
@@ -334,7 +318,7 @@ impl TasksArgs {
                 "--workers leaves a shard or node without a worker: add workers, or use fewer of those",
             ),
             (
-                self.nats_server.is_some() && (queue != Queue::Pull || plan.has_results),
+                self.store.nats_server.is_some() && (queue != Queue::Pull || plan.has_results),
                 "--nats-server has no ack groups: use --queue pull with the workload waiting or saturated",
             ),
             (is_calls && self.queue.is_some(), "--queue does not apply to the workload calls"),
@@ -356,7 +340,10 @@ impl TasksArgs {
                 "--group-options takes options without spaces, such as 'balance=latency;breaker=off'",
             ),
             (self.replicas > 1 && !plan.is_stored(), "--replicas requires --queue durable or pull"),
-            (self.directory.is_some() && !plan.is_stored(), "--directory requires --queue durable or pull"),
+            (
+                self.store.directory.is_some() && !plan.is_stored(),
+                "--directory requires --queue durable or pull",
+            ),
             (
                 self.address.is_empty() && self.replicas > self.nodes,
                 "--replicas must not exceed the number of --nodes",
@@ -366,17 +353,16 @@ impl TasksArgs {
         mistakes.into_iter().find_map(|(is_made, mistake)| is_made.then_some(mistake))
     }
 
-    /// The cores of each started node, and that of the driver.
-    fn cores(&self) -> Result<(Vec<String>, usize), String> {
-        let (_, drivers) =
-            cores::divide(self.server_cores.as_deref(), self.driver_core.map(|core| vec![core]));
-        let (driver_core, shards) = (drivers[0], usize::from(self.shards));
+    /// The cores of each started node, and those of the drivers.
+    fn cores(&self) -> Result<(Vec<String>, Vec<usize>), String> {
+        let (_, drivers) = cores::divide(self.server_cores.as_deref(), self.store.driver_cores()?);
+        let shards = usize::from(self.shards);
         let server_cores = match &self.server_cores {
             Some(list) => parse_cores(list)?,
             None => {
-                let available = cores::allowed();
-                let keeps_driver_apart = available.len() > shards;
-                available.into_iter().filter(|&core| core != driver_core || !keeps_driver_apart).collect()
+                let apart =
+                    Vec::from_iter(cores::allowed().into_iter().filter(|core| !drivers.contains(core)));
+                if apart.len() >= shards { apart } else { cores::allowed() }
             }
         };
         if server_cores.len() < shards {
@@ -384,17 +370,7 @@ impl TasksArgs {
         }
         let mut in_turn = server_cores.iter().map(usize::to_string).cycle();
         let of_node = |_| Vec::from_iter(in_turn.by_ref().take(shards)).join(",");
-        Ok(((0..self.nodes).map(of_node).collect(), driver_core))
-    }
-
-    fn program(&self) -> Program {
-        let mut program = match self.nats_server.clone() {
-            Some(path) => Program::Nats { path, syncs_always: self.nats_sync_always },
-            None => Program::ringbolt(self.server_flags.as_deref().unwrap_or_default()),
-        };
-        // A spinning shard would delay whatever shares its core, and count as CPU time.
-        program.prefer("--wait", "efficient");
-        program
+        Ok(((0..self.nodes).map(of_node).collect(), drivers))
     }
 }
 

@@ -1,23 +1,26 @@
-//! The client of streams, tasks and crowds.
+//! The one driver of all workloads: messages, streams, tasks, crowds, and the requests around a run.
 //!
-//! A workload of streams or tasks is a [`Load`]. A [`Client`] drives it: that has the one loop, which sends
-//! what is due, passes on what comes, gives up a silent server and moves lost connections. Below it,
-//! `Connections` speaks NATS over [`Links`], which owns the ring and knows no protocol. Each connection
-//! logs in as a [`Probe`] before it joins the ring.
+//! A workload is a [`Load`]. A [`Client`] drives it: that has the one loop, which sends what is due and
+//! passes on what comes. Below it, `Connections` logs in, parses and fails over, and `Links` owns the ring
+//! and knows no protocol. A load sees neither of them, but only a [`Session`].
 
+mod answers;
 mod api;
 mod connections;
 mod endpoint;
+mod layout;
 mod links;
 mod load;
-mod probe;
+mod parser;
+mod queue;
 mod session;
+mod silence;
 mod turns;
 
-pub use api::{ACKED, GOT, STORED, number, token, unexpected};
-pub use endpoint::{DRILL_PATIENCE, Endpoint, PATIENCE, Shard, await_cluster, shard_of};
-pub use links::{Event, Links};
-pub use load::Load;
-pub use probe::{Probe, REFUSED};
-pub use session::Session;
-pub use turns::{Client, OVERTIME_NANOS, SILENT};
+pub use answers::{NO_RESPONDERS, REFUSED, number, token, unexpected};
+pub use api::{ACKED, GOT, STORED, await_cluster};
+pub use endpoint::{DRILL_PATIENCE, Endpoint, PATIENCE, Shard, shard_of};
+pub use layout::{Layout, Life, Place};
+pub use load::{Change, Listener, Load};
+pub use session::{Session, Waiting};
+pub use turns::{Client, SILENT};

@@ -1,40 +1,41 @@
-//! The loop that drives a load: it asks, waits, passes on what came, and moves lost connections.
+//! The loop that drives a load: it asks, waits, and passes on what came.
 
+use super::answers::REFUSED;
 use super::connections::Connections;
-use super::endpoint::{Endpoint, PATIENCE, Shard, fail_over};
+use super::endpoint::{Endpoint, PATIENCE};
+use super::layout::Layout;
 use super::load::Load;
-use super::session::Session;
+use super::session::{Session, Waiting};
 use crate::engine::Meter;
 use crate::interrupts;
 use hdrhistogram::Histogram;
+use ringbolt_ring::Wait;
 use std::time::{Duration, Instant};
 
 /// For the requests that were due while the server stalled at the end of a phase.
-pub const OVERTIME_NANOS: u64 = 1_000_000_000;
+const OVERTIME_NANOS: u64 = 1_000_000_000;
 /// What the error begins with if a server that owes something sends nothing.
 pub const SILENT: &str = "no response for";
-/// The longest sleep, after which signals are noticed.
-const SLEEP_MAX: Duration = Duration::from_millis(50);
-/// The same for a lone connection, whose patience may be short.
-const LONE_SLEEP_MAX: Duration = Duration::from_millis(5);
+/// The longest sleep, after which signals and silent nodes are noticed.
+const SLEEP_MAX: Duration = Duration::from_millis(10);
+/// A server that hangs must not hold back the results.
+const HANG_UP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Connections with a [`Session`], through which any [`Load`] is driven.
 ///
-/// It owns the waiting: when to sleep, when a silent server has failed, and where a lost connection goes. A
-/// lone connection, as streams have, takes one buffer a turn and spins while it is measured. Several, as
-/// tasks have, sleep until something is due, so that their timers take no CPU time.
+/// It owns the waiting: when to sleep, when a phase is over, and when a silent server has failed. It stays on
+/// the thread that has made it, as its ring does.
 pub struct Client {
     pub session: Session,
-    /// Never sleeps, but gives way: the kernel does part of a sync on whatever core it likes.
-    pub spins: bool,
     /// The silence after which the server has failed.
     pub patience: Duration,
+    /// Whether a signal is an error. Otherwise it only keeps [`Client::press`] from asking for more.
+    pub heeds_signals: bool,
     connections: Connections,
-    /// When the server last answered, or owed nothing.
-    heard_at: u64,
     /// What the load's [`Load::tend`] has returned last.
     tends_at: Option<u64>,
-    heeds_signals: bool,
+    /// When the last turn had the ring's answer, how long after the one before, and whether it found work.
+    last_turn: (u64, u64, bool),
 }
 
 pub struct Timed {
@@ -45,27 +46,41 @@ pub struct Timed {
 }
 
 impl Client {
-    /// One connection for each place, which is an index into `nodes` and a shard of that node.
-    pub fn open(nodes: &[Endpoint], places: &[(usize, Option<Shard>)]) -> Result<Client, String> {
+    /// Its connections are made in its first turns. See [`Client::log_in`].
+    pub fn new(layout: Layout) -> Result<Client, String> {
+        let mut session = Session::new(layout.places.len(), &layout.nodes[0]);
         Ok(Client {
-            connections: Connections::open(nodes, places)?,
-            session: Session::new(places.len(), &nodes[0].prefix),
-            spins: false,
+            connections: Connections::new(layout, &mut session)?,
+            session,
             patience: PATIENCE,
-            heard_at: 0,
-            tends_at: None,
             heeds_signals: true,
+            tends_at: None,
+            last_turn: (0, 0, true),
         })
     }
 
-    /// Whether a signal is an error. Otherwise it only keeps [`Client::press`] from asking for more.
-    pub fn heed_signals(&mut self, heeds: bool) {
-        self.heeds_signals = heeds;
+    /// Waits until the servers have admitted all connections, for as long as they admit one in time.
+    pub fn log_in(&mut self, load: &mut impl Load) -> Result<(), String> {
+        let began = self.session.read_clock();
+        while let (missing @ 1.., admitted_at) = self.connections.missing() {
+            if let Some(refusal) = &self.connections.login_refusal {
+                return Err(refusal.clone());
+            }
+            if Duration::from_nanos(self.session.now - admitted_at.max(began)) > self.patience {
+                let (address, time) = (&self.connections.node_of(0).address, self.patience);
+                return Err(format!(
+                    "cannot connect to {address}: {missing} logins got no answer in {time:?}"
+                ));
+            }
+            self.exchange(load, u64::MAX)?;
+        }
+        self.session.heard_at = self.session.now;
+        Ok(())
     }
 
-    /// From now on, a connection that is lost moves to another node. Returns whether there is one.
-    pub fn begin_drill(&mut self) -> bool {
-        self.connections.begin_drill()
+    /// Whether the load goes on without a lost connection, which then moves to another node if there is one.
+    pub fn tolerate_losses(&mut self, tolerates: bool) {
+        self.connections.tolerate(tolerates);
     }
 
     /// Asks for so long, at least once, and awaits what is owed then.
@@ -76,10 +91,10 @@ impl Client {
 
     /// Asks until the load wants no more and has everything.
     pub fn finish(&mut self, load: &mut impl Load) -> Result<(), String> {
-        self.heard_at = self.session.read_clock();
+        self.session.heard_at = self.session.read_clock();
         load.ask(&mut self.session)?;
         while !load.settled() {
-            self.turn(load)?;
+            self.turn(load, u64::MAX)?;
             load.ask(&mut self.session)?;
         }
         Ok(())
@@ -88,8 +103,8 @@ impl Client {
     /// Asks for so long, at least once; less after a signal. What was due in time is asked for even if it is
     /// late, or a stall at the end would hide itself.
     pub fn press(&mut self, load: &mut impl Load, time: Duration) -> Result<(), String> {
-        self.heard_at = self.session.read_clock();
-        let end = self.heard_at.saturating_add(time.as_nanos() as u64);
+        self.session.heard_at = self.session.read_clock();
+        let end = self.session.now.saturating_add(time.as_nanos() as u64);
         loop {
             load.ask(&mut self.session)?;
             let (now, next_due) = (self.session.now, self.session.meter.next_due());
@@ -99,14 +114,14 @@ impl Client {
             }
             // What is overdue waits for room in the window, which only an answer makes.
             let next_due = next_due.filter(|&due| due > now);
-            self.turn_until(load, next_due.unwrap_or(if now < end { end } else { end + OVERTIME_NANOS }))?;
+            self.turn(load, next_due.unwrap_or(if now < end { end } else { end + OVERTIME_NANOS }))?;
         }
     }
 
     /// Asks for nothing more, and passes on what comes until the condition holds.
     pub fn wait_until<L: Load>(&mut self, load: &mut L, holds: impl Fn(&L) -> bool) -> Result<(), String> {
         while !holds(load) {
-            self.turn(load)?;
+            self.turn(load, u64::MAX)?;
         }
         Ok(())
     }
@@ -115,163 +130,148 @@ impl Client {
     pub fn idle(&mut self, load: &mut impl Load, time: Duration) -> Result<(), String> {
         let end = self.session.read_clock().saturating_add(time.as_nanos() as u64);
         while self.session.now < end {
-            self.turn_until(load, end)?;
+            self.turn(load, end)?;
         }
         Ok(())
     }
 
     /// The same until the servers have handled everything that was sent.
     pub fn flush(&mut self, load: &mut impl Load) -> Result<(), String> {
-        self.connections.ping_all(self.session.outs());
-        self.heard_at = self.session.read_clock();
+        for index in 0..self.session.lines.len() {
+            if self.session.is_ready(index) {
+                self.session.select(index).barrier(0, 0);
+            }
+        }
         let began = Instant::now();
-        while self.connections.awaits_pongs() {
+        self.session.heard_at = self.session.read_clock();
+        while self.session.lines.iter().any(|line| !line.barriers.is_empty()) {
             if began.elapsed() > PATIENCE {
                 return Err(format!("no response to a PING for {PATIENCE:?}"));
             }
-            self.turn(load)?;
+            self.turn(load, u64::MAX)?;
         }
         Ok(())
     }
 
     /// Measures a closed loop that is no run of its own.
     pub fn timed(&mut self, work: impl FnOnce(&mut Client) -> Result<(), String>) -> Result<Timed, String> {
-        (self.session.meter, self.spins) = (Meter::unpaced(), true);
         let began = Instant::now();
-        work(self)?;
-        self.spins = false;
-        let (seconds, recorder) = (began.elapsed().as_secs_f64(), self.session.meter.settled());
-        Ok(Timed { seconds, rate: recorder.delivered as f64 / seconds, latency: recorder.total().response })
+        let (worked, meter) = self.aside(Waiting::Yielding, work);
+        let (seconds, recorder) = (began.elapsed().as_secs_f64(), meter.into_recorder());
+        worked.map(|()| Timed {
+            seconds,
+            rate: recorder.delivered as f64 / seconds,
+            latency: recorder.total().response,
+        })
     }
 
-    /// Sends what waits, and passes on what came.
-    pub fn turn(&mut self, load: &mut impl Load) -> Result<(), String> {
-        self.turn_until(load, u64::MAX)
+    /// Does something that the client's own meter must not count. Returns the meter that has.
+    pub fn aside<T>(&mut self, waiting: Waiting, work: impl FnOnce(&mut Client) -> T) -> (T, Meter) {
+        let meter = std::mem::replace(&mut self.session.meter, Meter::unpaced());
+        let waiting = std::mem::replace(&mut self.session.waiting, waiting);
+        let value = work(self);
+        self.session.waiting = waiting;
+        (value, std::mem::replace(&mut self.session.meter, meter))
     }
 
-    /// Moves a connection to the first node that answers and on which `resume` succeeds. The time from
-    /// `since` until then is an outage. If the connection's own node is well, `lost` says what was lost
-    /// instead, and that node is tried first.
+    /// Fails over a lone connection whose load has failed, until `resume` succeeds on its new socket. The
+    /// outage begins at the last right answer. If the connection's own node is well, `lost` says what was
+    /// lost instead.
     pub fn move_on<T>(
         &mut self,
-        connection: usize,
-        since: u64,
         lost: Option<&str>,
-        resume: impl FnMut(&mut Client) -> Result<T, String>,
-    ) -> Result<T, String> {
-        let outage = self.begin_outage(connection, since, lost);
-        self.end_outage(connection, outage, lost.is_none(), resume)
-    }
-
-    fn begin_outage(&mut self, connection: usize, since: u64, lost: Option<&str>) -> usize {
-        let address = self.connections.nodes()[self.connections.node_of(connection)].address.to_string();
-        let now = self.session.read_clock();
-        self.session.meter.lose(lost.unwrap_or(&address), since, now)
-    }
-
-    fn end_outage<T>(
-        &mut self,
-        connection: usize,
-        outage: usize,
-        skips_own_node: bool,
         mut resume: impl FnMut(&mut Client) -> Result<T, String>,
     ) -> Result<T, String> {
-        let (nodes, own) = (self.connections.nodes().to_vec(), self.connections.node_of(connection));
-        let resumed = fail_over(&nodes, own + usize::from(skips_own_node), |node| {
-            self.connections.reconnect(connection, node)?;
-            self.session.select(connection).out().clear();
-            resume(self)
-        })?;
-        self.heard_at = self.session.read_clock();
-        self.session.meter.recover(outage, self.heard_at);
-        Ok(resumed)
-    }
-
-    /// When the server last answered as it should, or owed nothing.
-    pub fn heard_at(&self) -> u64 {
-        self.heard_at
+        let (began, since) = (Instant::now(), self.session.heard_at);
+        self.connections.awaits_resumption = true;
+        loop {
+            self.session.read_clock();
+            self.connections.fail_over(0, since, lost, &mut self.session)?;
+            self.patience = PATIENCE.saturating_sub(began.elapsed());
+            self.connections.tolerate(true);
+            // The questions sleep, so that they take no core from the election.
+            let (resumed, _) = self.aside(Waiting::Sleeping, |client| {
+                let logged_in = client.log_in(&mut ());
+                client.connections.tolerate(false);
+                logged_in.and_then(|()| resume(client))
+            });
+            match resumed {
+                Ok(value) => {
+                    self.connections.recover(0, &mut self.session);
+                    return Ok(value);
+                }
+                Err(error)
+                    if error.contains(REFUSED) || interrupts::caught() || began.elapsed() > PATIENCE =>
+                {
+                    return Err(format!("no node has taken over: {error}"));
+                }
+                Err(_) => std::thread::sleep(SLEEP_MAX),
+            }
+        }
     }
 
     /// The node of the first connection, unless that has closed it.
     pub fn open_node(&self) -> Option<&Endpoint> {
-        let node = &self.connections.nodes()[self.connections.node_of(0)];
-        self.connections.lost_for(0).is_none().then_some(node)
+        self.session.is_ready(0).then(|| self.connections.node_of(0))
     }
 
-    /// One turn, whose sleep ends at `wake` at the latest.
-    fn turn_until(&mut self, load: &mut impl Load, wake: u64) -> Result<(), String> {
-        if self.heeds_signals {
-            interrupts::check()?;
+    /// Ends the connections, and waits until the server has ended them too.
+    ///
+    /// Dropping the ring is not enough: some kernels close its sockets a second later. Until the server sees
+    /// that, they remain members of their queue group and take messages from the next run.
+    pub fn hang_up(mut self) {
+        let (mut open, began) = (self.connections.stop_writing().unwrap_or(0), Instant::now());
+        while open > 0 && began.elapsed() < HANG_UP_TIME_MAX {
+            open =
+                open.saturating_sub(self.connections.discard(Wait::Block(Some(SLEEP_MAX))).unwrap_or(open));
         }
-        let came =
-            if self.session.outs().len() == 1 { self.take_one(load)? } else { self.take_all(load, wake)? };
-        self.tends_at = load.tend(&mut self.session)?;
-        let now = self.session.now;
-        if load.settled() || self.tends_at.is_some() {
-            self.heard_at = now;
-        } else if !came && Duration::from_nanos(now - self.heard_at) > self.patience {
+    }
+
+    /// One turn, after which a server that owes something may have been silent for too long.
+    #[inline]
+    fn turn(&mut self, load: &mut impl Load, wake: u64) -> Result<(), String> {
+        let came = self.exchange(load, wake)?;
+        let Session { now, heard_at, .. } = &mut self.session;
+        if self.tends_at.is_some() || load.settled() {
+            *heard_at = *now;
+        } else if !came && Duration::from_nanos(*now - *heard_at) > self.patience {
             return Err(format!("{SILENT} {:?}", self.patience));
         }
         match load.waits_since() {
-            Some(since) if Duration::from_nanos(now - since) > self.patience => {
-                self.heard_at = since;
+            Some(since) if Duration::from_nanos(*now - since) > self.patience => {
+                *heard_at = since;
                 Err(format!("a request got no response for {:?}", self.patience))
             }
             _ => Ok(()),
         }
     }
 
-    /// Hands the load at most one buffer, so that its window refills early. Returns whether one came.
-    fn take_one(&mut self, load: &mut impl Load) -> Result<bool, String> {
-        let (before, is_quiet) = (self.session.now, self.session.out().is_empty());
-        let spins = self.spins || self.session.meter.next_due().is_some();
-        let sleep = if spins { Duration::ZERO } else { LONE_SLEEP_MAX };
-        if !self.connections.exchange(self.session.outs(), sleep)? {
-            std::thread::yield_now();
-        }
-        let (received, now) = (self.connections.receive(), self.session.read_clock());
-        self.session.meter.turn(now, now - before, matches!(received, Ok(Some(_))) || !is_quiet);
-        let Some(connection) = received? else { return Ok(false) };
-        self.pass_on(connection, load).map(|()| true)
-    }
-
-    /// Hands the load all that came, and moves lost connections. Returns whether anything came.
-    fn take_all(&mut self, load: &mut impl Load, wake: u64) -> Result<bool, String> {
-        let nanos = wake.min(self.tends_at.unwrap_or(u64::MAX)).saturating_sub(self.session.read_clock());
-        self.connections.exchange(self.session.outs(), Duration::from_nanos(nanos).min(SLEEP_MAX))?;
-        let mut came = false;
-        while let Some(connection) = self.connections.receive()? {
-            came = true;
-            self.session.read_clock();
-            self.pass_on(connection, load)?;
-        }
-        // All are recorded first, because the first that finds no node ends the run.
-        let mut outages = Vec::new();
-        for connection in self.connections.find_lost(self.session.outs()) {
-            let away = self.connections.lost_for(connection).unwrap_or_default();
-            let since = self.session.read_clock().saturating_sub(away.as_nanos() as u64);
-            outages.push((connection, self.begin_outage(connection, since, None)));
-        }
-        for (connection, outage) in outages {
-            self.end_outage(connection, outage, true, |_| Ok(()))?;
-            load.rejoin(&mut self.session)?;
-        }
-        let now = self.session.read_clock();
-        self.session.meter.show_progress(now);
-        Ok(came)
-    }
-
+    /// Sends what waits, sleeps until `wake` at the latest, and passes on what came. Returns whether any did.
     #[inline]
-    fn pass_on(&mut self, connection: usize, load: &mut impl Load) -> Result<(), String> {
-        let Client { connections, session, heard_at, .. } = self;
-        connections.parse(connection, session, |message, session| {
-            // Flow control, or a heartbeat.
-            if message.headers.starts_with(b"NATS/1.0 100") {
-                message.reply.iter().for_each(|reply| session.send(reply, None, b""));
-                return Ok(());
-            }
-            // A wrong answer ends no silence: an outage begins at the last right one.
-            load.hear(message, session).map(|()| *heard_at = session.now)
-        })
+    fn exchange(&mut self, load: &mut impl Load, wake: u64) -> Result<bool, String> {
+        if self.heeds_signals {
+            interrupts::check()?;
+        }
+        let (session, (looked_at, nanos, worked)) = (&mut self.session, self.last_turn);
+        session.meter.turn(looked_at, nanos, worked | std::mem::take(&mut session.has_written));
+        let (waiting, wake) = (session.waiting, wake.min(self.tends_at.unwrap_or(u64::MAX)));
+        let sleep = if waiting == Waiting::Sleeping { wake.saturating_sub(session.read_clock()) } else { 0 };
+        let wait = match sleep {
+            0 => Wait::Poll,
+            nanos => Wait::Block(Some(Duration::from_nanos(nanos).min(SLEEP_MAX))),
+        };
+        let has_events = self.connections.exchange(wait, session, load)?;
+        match waiting {
+            Waiting::Spinning if !has_events => std::hint::spin_loop(),
+            Waiting::Yielding if !has_events => std::thread::yield_now(),
+            _ => {}
+        }
+        let now = session.read_clock();
+        let came = self.connections.receive(session, load)?;
+        // A sleep of its own choice is no gap, and nor is the time before a phase.
+        let is_watched = waiting != Waiting::Sleeping && looked_at > session.meter.origin;
+        self.last_turn = (now, if is_watched { now - looked_at } else { 0 }, has_events || came);
+        self.tends_at = load.tend(session)?;
+        Ok(came)
     }
 }

@@ -24,12 +24,15 @@ pub enum Incoming<'a> {
     Other,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Message<'a> {
+    /// Only the NATS dialect gives it, and the headers.
+    pub subject: &'a [u8],
     /// Which of the connection's subscriptions it is for.
     pub subscription: u32,
     pub reply: Option<&'a [u8]>,
     pub correlation_id: u64,
+    pub headers: &'a [u8],
     pub payload: &'a [u8],
 }
 
@@ -48,6 +51,24 @@ pub struct Outgoing<'a> {
     pub priority: Priority,
     /// Of the header `Key`, for groups that keep a key's messages together.
     pub key: Option<u32>,
+}
+
+impl Outgoing<'_> {
+    /// A plain message without a payload.
+    #[inline]
+    pub fn to(subject: &str) -> Outgoing<'_> {
+        Outgoing {
+            number: 0,
+            subject,
+            reply: None,
+            correlation_id: 0,
+            sequence: 0,
+            timestamp_nanos: 0,
+            payload_bytes: 0,
+            priority: Priority::Normal,
+            key: None,
+        }
+    }
 }
 
 /// The outcome of reading the start of a buffer: nothing whole yet, or something and its length.

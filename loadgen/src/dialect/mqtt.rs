@@ -110,7 +110,7 @@ fn message(body: &[u8], has_qos_1: bool) -> Result<Incoming<'_>, String> {
     let (length, rest) = body.split_first_chunk::<2>().ok_or_else(wrong)?;
     let (topic, payload) = rest.split_at_checked(u16::from_be_bytes(*length).into()).ok_or_else(wrong)?;
     let subject = number_of(topic, b'/').ok_or_else(wrong)?;
-    let message = Message { subscription: subject + 1, reply: None, correlation_id: 0, payload };
+    let message = Message { subscription: subject + 1, payload, ..Message::default() };
     if !has_qos_1 {
         return Ok(Incoming::Message(message));
     }

@@ -84,6 +84,7 @@ fn incoming<'a>(frame: &Frame<'a>) -> Incoming<'a> {
             reply: deliver.reply,
             correlation_id: deliver.correlation_id,
             payload: &deliver.payload[deliver.header_bytes as usize..],
+            ..Message::default()
         }),
         Frame::DeliverBatch(batch) => Incoming::Batch(batch.subscription_id, batch.messages),
         Frame::Control(Control::Pong(_)) => Incoming::InForce,

@@ -11,27 +11,6 @@ use std::sync::LazyLock;
 /// The errors after which a server keeps the connection open.
 const REFUSALS: [&str; 4] = ["Permissions Violation", "Subject'", "Group", "maximum subscriptions"];
 
-/// A message for one of the generator's numbered subscriptions.
-#[derive(Clone, Copy, Debug)]
-pub struct Delivery<'a> {
-    pub subject: &'a [u8],
-    pub subscription: u32,
-    pub reply: Option<&'a [u8]>,
-    pub headers: &'a [u8],
-    pub payload: &'a [u8],
-}
-
-impl<'a> TryFrom<client::Message<'a>> for Delivery<'a> {
-    type Error = &'static str;
-
-    #[inline]
-    fn try_from(message: client::Message<'a>) -> Result<Delivery<'a>, &'static str> {
-        let client::Message { subject, sid, reply, headers, payload } = message;
-        let subscription = number(sid).ok_or("received a message for an unknown subscription")? as u32;
-        Ok(Delivery { subject, subscription, reply, headers, payload })
-    }
-}
-
 pub(super) fn greet(out: &mut Vec<u8>) {
     // Encoded once, because the churn workload connects in a loop.
     static CONNECT: LazyLock<Vec<u8>> = LazyLock::new(|| {
@@ -78,10 +57,9 @@ fn header_of(priority: Priority) -> &'static [u8] {
 pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
     let Some((op, consumed)) = operation(input)? else { return Ok(None) };
     let incoming = match op {
-        ServerOp::Message(message) if message.status() == Some(503) => Incoming::Refused("503 no responders"),
-        ServerOp::Message(message) => {
-            let Delivery { subscription, reply, payload, .. } = message.try_into()?;
-            Incoming::Message(Message { subscription, reply, correlation_id: 0, payload })
+        ServerOp::Message(client::Message { subject, sid, reply, headers, payload }) => {
+            let subscription = number(sid).ok_or("received a message for an unknown subscription")? as u32;
+            Incoming::Message(Message { subject, subscription, reply, correlation_id: 0, headers, payload })
         }
         ServerOp::Ping => Incoming::Ping,
         ServerOp::Pong => Incoming::InForce,
@@ -95,10 +73,15 @@ pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
     Ok(Some((incoming, consumed)))
 }
 
+/// The `INFO` with which `input` begins.
+pub(crate) fn info(input: &[u8]) -> Option<serde_json::Value> {
+    let Ok(Some((ServerOp::Info(info), _))) = operation(input) else { return None };
+    Some(serde_json::from_slice(info).unwrap_or_default())
+}
+
 /// An error if `input` begins with an `INFO` that does not fit the client's choice of TLS.
 pub(crate) fn check_tls(input: &[u8], uses_tls: bool) -> Result<(), String> {
-    let Ok(Some((ServerOp::Info(info), _))) = operation(input) else { return Ok(()) };
-    let info: serde_json::Value = serde_json::from_slice(info).unwrap_or_default();
+    let Some(info) = info(input) else { return Ok(()) };
     match (uses_tls, info["tls_required"] == true, info["tls_available"] == true) {
         (false, true, _) => Err(wrong_port::TLS_PORT.to_owned()),
         (true, false, false) => Err("the server does not offer TLS: leave out --tls and --ca".to_owned()),

@@ -55,6 +55,6 @@ pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
     }
     let Some(payload) = rest.get(..length) else { return Ok(None) };
     // A responder answers on the channel it gives: any name will do.
-    let message = Message { subscription: subject + 1, reply: Some(b"-"), correlation_id: 0, payload };
+    let message = Message { subscription: subject + 1, reply: Some(b"-"), payload, ..Message::default() };
     Ok(Some((Incoming::Message(message), HEAD_BYTES + length)))
 }

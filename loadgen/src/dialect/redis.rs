@@ -78,7 +78,7 @@ fn message<'a>(channel: &'a [u8], payload: &'a [u8]) -> Result<Incoming<'a>, Str
     let subject = number_of(channel, b'.')
         .ok_or_else(|| format!("unknown channel {:?}", String::from_utf8_lossy(channel)))?;
     let subscription = subject + 1;
-    Ok(Incoming::Message(Message { subscription, reply: None, correlation_id: 0, payload }))
+    Ok(Incoming::Message(Message { subscription, payload, ..Message::default() }))
 }
 
 fn line(input: &[u8]) -> Option<(&[u8], usize)> {

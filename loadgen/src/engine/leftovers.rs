@@ -4,27 +4,22 @@
 //! happens on every way out, on new connections. If it fails, so does the run, which then names the commands
 //! that finish it.
 
-use crate::client::{DRILL_PATIENCE, PATIENCE, Probe, REFUSED};
+use crate::client::{Client, DRILL_PATIENCE, Endpoint, NO_RESPONDERS, PATIENCE, REFUSED};
 use crate::dialect::{Dialect, mqtt};
 use crate::interrupts::{self, Guard};
-use crate::transport::Transport;
 use crate::words::tell;
-use crate::workload::Workload;
 use ringbolt_protocol::tasks::{Verb, headers};
 use ringbolt_ring::Address;
 use serde_json::Value;
-use std::error::Error;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 const STREAM_NOT_FOUND: u64 = 10_059;
 /// More take so long that the user should know why the command has not ended.
 const QUIET_REMOVALS_MAX: usize = 50;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-const POLL_PAUSE: Duration = Duration::from_micros(200);
 /// For a stalled node that holds requests of the run.
 const STALL_PATIENCE: Duration = Duration::from_secs(60);
 /// The server answers a deletion within 2 s.
@@ -43,8 +38,7 @@ pub enum Tenants {
 
 /// Create it before the things that it lists. If nobody calls [`Leftovers::remove`], dropping it does.
 pub struct Leftovers<'w> {
-    workload: &'w Workload,
-    address: &'w Address,
+    nodes: &'w [Endpoint],
     made: Made,
     /// A submission that has no answer can create its queue again after the removal.
     pub has_unanswered_tasks: bool,
@@ -59,24 +53,17 @@ struct Made {
     tenants: Option<Tenants>,
 }
 
-/// A connection for requests, one at a time.
-struct Asker {
-    probe: Probe,
-    inbox: String,
-}
-
 impl<'w> Leftovers<'w> {
     pub fn new(
-        workload: &'w Workload,
-        address: &'w Address,
+        nodes: &'w [Endpoint],
         is_shared: bool,
         streams: Vec<String>,
         tenants: Option<Tenants>,
     ) -> Leftovers<'w> {
         let made = Made { streams, tenants };
-        let (same, place) = (made.clone(), address.clone());
+        let (same, place) = (made.clone(), nodes[0].address.clone());
         let second_signal = is_shared.then(|| interrupts::guard(move || same.print_commands(&place)));
-        Leftovers { workload, address, made, has_unanswered_tasks: false, is_removed: false, second_signal }
+        Leftovers { nodes, made, has_unanswered_tasks: false, is_removed: false, second_signal }
     }
 
     /// Call it after the run's connections have ended. Returns a reason to fail the run.
@@ -95,12 +82,13 @@ impl<'w> Leftovers<'w> {
         };
         let error = sessions.and(stored).err().filter(|_| self.second_signal.is_some())?;
         tell(format_args!("ringbolt-loadgen: cannot clean up: {error}"));
-        self.made.print_commands(self.address);
+        self.made.print_commands(&self.nodes[0].address);
         Some(format!("the run could not clean up: {error}"))
     }
 
     fn delete_sessions(&self) -> io::Result<()> {
-        let (Address::Inet(address), Dialect::MqttSessions) = (self.address, self.workload.dialect) else {
+        let Endpoint { address: Address::Inet(address), dialect: Dialect::MqttSessions, .. } = &self.nodes[0]
+        else {
             return Ok(());
         };
         mqtt::session_deletions().try_for_each(|packets| {
@@ -115,7 +103,7 @@ impl<'w> Leftovers<'w> {
     /// waits for such a node, and then deletes until a pass finds no queue.
     fn delete_behind_late_requests(&mut self) -> Result<(), String> {
         let (all, began) = (self.made.clone(), Instant::now());
-        let returned = self.workload.nodes(self.address).try_for_each(|node| self.await_node(node, began));
+        let returned = self.nodes.iter().try_for_each(|node| self.await_node(node, began));
         let began = Instant::now();
         while self.delete_stored()? && began.elapsed() < PATIENCE {
             std::thread::sleep(LATE_REQUESTS_TIME);
@@ -124,10 +112,10 @@ impl<'w> Leftovers<'w> {
         returned.inspect_err(|_| self.made = all)
     }
 
-    fn await_node(&self, node: (&Address, &Transport), began: Instant) -> Result<(), String> {
-        let address = node.0;
+    fn await_node(&self, node: &Endpoint, began: Instant) -> Result<(), String> {
+        let address = &node.address;
         for attempt in 0.. {
-            match Asker::connect(self.workload, node).err().filter(|_| !has_ended(address)) {
+            match Client::probe(node, DRILL_PATIENCE).err().filter(|_| !has_ended(address)) {
                 None => break,
                 Some(error) if error.contains(REFUSED) || began.elapsed() > STALL_PATIENCE => {
                     return Err(format!("{address} may store unanswered jobs when it returns ({error})"));
@@ -144,18 +132,18 @@ impl<'w> Leftovers<'w> {
 
     /// Returns whether a stream existed.
     fn delete_stored(&mut self) -> Result<bool, String> {
-        let (workload, address, Made { streams, tenants }) = (self.workload, self.address, &mut self.made);
+        let (nodes, Made { streams, tenants }) = (self.nodes, &mut self.made);
         let mut tasks = Ok(());
         if let Some(listed) = tenants {
             let mut requests = listed.deletions();
-            tasks = insist(workload, address, &mut requests, |asker, (subject, tenant)| {
-                asker.delete_tasks(subject, tenant)
+            tasks = insist(nodes, &mut requests, |client, (subject, tenant)| {
+                delete_tasks(client, subject, tenant)
             });
             tenants.take_if(|_| tasks.is_ok());
         }
         let mut existed = false;
-        let removed = insist(workload, address, streams, |asker, stream| {
-            asker.delete_stream(stream).map(|found| existed |= found)
+        let removed = insist(nodes, streams, |client, stream| {
+            delete_stream(client, stream).map(|found| existed |= found)
         });
         tasks.and(removed).map(|()| existed)
     }
@@ -178,32 +166,29 @@ fn has_ended(address: &Address) -> bool {
 
 /// Removes the items through each node in turn, as long as one of them runs and none refuses.
 fn insist<T>(
-    workload: &Workload,
-    address: &Address,
+    nodes: &[Endpoint],
     items: &mut Vec<T>,
-    mut remove: impl FnMut(&mut Asker, &T) -> Result<(), Box<dyn Error>>,
+    mut remove: impl FnMut(&mut Client, &T) -> Result<(), String>,
 ) -> Result<(), String> {
-    let nodes = Vec::from_iter(workload.nodes(address));
     let (mut progress_at, mut ended) = (Instant::now(), 0);
-    for &node in nodes.iter().cycle() {
+    for node in nodes.iter().cycle() {
         if items.is_empty() {
             break;
         }
-        let removed = Asker::connect(workload, node).and_then(|mut asker| {
+        let removed = Client::probe(node, DRILL_PATIENCE).and_then(|mut client| {
+            client.patience = ANSWER_TIME;
             while let Some(item) = items.last() {
-                if let Err(error) = remove(&mut asker, item) {
-                    // A stream without a leader must not keep the others.
-                    items.rotate_right(1);
-                    return Err(error.to_string());
-                }
+                // A stream without a leader must not keep the others.
+                remove(&mut client, item).inspect_err(|_| items.rotate_right(1))?;
                 items.pop();
                 progress_at = Instant::now();
             }
             Ok(())
         });
         if let Err(error) = removed {
-            ended = if has_ended(node.0) { ended + 1 } else { 0 };
-            if error.contains(REFUSED) || ended == nodes.len() || progress_at.elapsed() > PATIENCE {
+            ended = if has_ended(&node.address) { ended + 1 } else { 0 };
+            let is_refused = error.contains(REFUSED) || error.contains(NO_RESPONDERS);
+            if is_refused || ended == nodes.len() || progress_at.elapsed() > PATIENCE {
                 return Err(error);
             }
             std::thread::sleep(RETRY_PAUSE);
@@ -212,60 +197,31 @@ fn insist<T>(
     Ok(())
 }
 
-impl Asker {
-    fn connect(workload: &Workload, (address, transport): (&Address, &Transport)) -> Result<Asker, String> {
-        let mut probe = Probe::connect_within(DRILL_PATIENCE, workload.dialect, address, transport)?;
-        // With an inbox of its own, a late reply to another connection cannot pass for this one's.
-        static ASKERS: AtomicU32 = AtomicU32::new(u32::MAX);
-        let inbox = workload.inbox(ASKERS.fetch_sub(1, Ordering::Relaxed));
-        probe.subscribe(1, &inbox);
-        Ok(Asker { probe, inbox })
-    }
+/// Returns whether it existed.
+fn delete_stream(client: &mut Client, stream: &str) -> Result<bool, String> {
+    let is_gone = |answer: &Value| {
+        answer.is_object() && answer.get("error").is_none_or(|error| error["err_code"] == STREAM_NOT_FOUND)
+    };
+    let answer = client.ask(&format!("$JS.API.STREAM.DELETE.{stream}"), "", &Value::Null, is_gone);
+    answer.map(|answer| answer.get("error").is_none()).map_err(|error| format!("{stream}: {error}"))
+}
 
-    /// Returns whether it existed.
-    fn delete_stream(&mut self, stream: &str) -> Result<bool, Box<dyn Error>> {
-        self.probe.publish(&format!("$JS.API.STREAM.DELETE.{stream}"), Some(&self.inbox), &[]);
-        match self.answer()?.get("error") {
-            None => Ok(true),
-            Some(error) if error["err_code"] == STREAM_NOT_FOUND => Ok(false),
-            Some(error) => Err(format!("{stream}: {error}").into()),
+/// Deletes in portions. Each answer has a cursor until the last.
+fn delete_tasks(client: &mut Client, subject: &str, tenant: &str) -> Result<(), String> {
+    let selector = format!("NATS/1.0\r\n{}: {tenant}\r\n{}: true\r\n", headers::TENANT, headers::CANCEL);
+    let (mut cursor, mut progress_at) = (String::new(), Instant::now());
+    loop {
+        let answer = client.request(subject, &format!("{selector}{cursor}\r\n"), &Value::Null);
+        let answer = answer.map_err(|error| format!("tenant {tenant}: {error}"))?;
+        match answer.get("waiting").filter(|cause| !cause.is_null() && **cause != false) {
+            Some(cause) if progress_at.elapsed() > PATIENCE => {
+                return Err(format!("the deletion of the tenant {tenant} is held up: {cause}"));
+            }
+            Some(_) => {}
+            None => progress_at = Instant::now(),
         }
-    }
-
-    /// Deletes in portions. Each answer has a cursor until the last.
-    fn delete_tasks(&mut self, subject: &str, tenant: &str) -> Result<(), Box<dyn Error>> {
-        let selector = format!("NATS/1.0\r\n{}: {tenant}\r\n{}: true\r\n", headers::TENANT, headers::CANCEL);
-        let (mut cursor, mut progress_at) = (String::new(), Instant::now());
-        loop {
-            self.probe.publish_headers(subject, &self.inbox, &format!("{selector}{cursor}\r\n"));
-            let answer = self.answer()?;
-            match answer.get("waiting").filter(|cause| !cause.is_null() && **cause != false) {
-                Some(cause) if progress_at.elapsed() > PATIENCE => {
-                    return Err(format!("the deletion of the tenant {tenant} is held up: {cause}").into());
-                }
-                Some(_) => {}
-                None => progress_at = Instant::now(),
-            }
-            match (answer.get("error"), answer["cursor"].as_str()) {
-                (Some(error), _) => return Err(format!("tenant {tenant}: {error}").into()),
-                (None, Some(next)) => cursor = format!("{}: {next}\r\n", headers::CURSOR),
-                (None, None) => return Ok(()),
-            }
-        }
-    }
-
-    fn answer(&mut self) -> Result<Value, Box<dyn Error>> {
-        let began = Instant::now();
-        while began.elapsed() < ANSWER_TIME {
-            if let Some(refusal) = self.probe.exchange()? {
-                return Err(format!("{REFUSED}{refusal}").into());
-            }
-            if let Some((_, answer)) = self.probe.heard.pop_first() {
-                return serde_json::from_slice(&answer).map_err(|_| "nobody serves the request".into());
-            }
-            std::thread::sleep(POLL_PAUSE);
-        }
-        Err("the server does not answer".into())
+        let Some(next) = answer["cursor"].as_str() else { return Ok(()) };
+        cursor = format!("{}: {next}\r\n", headers::CURSOR);
     }
 }
 

@@ -7,7 +7,11 @@ use crate::outage::{Outage, Timeline};
 use crate::sequence::Faults;
 use hdrhistogram::Histogram;
 use ringbolt_protocol::command::Priority;
+use std::time::Duration;
 
+/// A run's intervals: a second, or more so that there are never more than this many.
+const INTERVALS_MAX: u64 = 200;
+const SECOND_NANOS: u64 = 1_000_000_000;
 /// A turn without work that took longer than this was interrupted by the machine.
 pub const GAP_NANOS_MIN: u64 = 5_000;
 /// A turn that found work, after one that found none, was if it took this long: the kernel hands over
@@ -23,6 +27,12 @@ pub struct Window {
 }
 
 impl Window {
+    pub(super) fn of(warm_up: Duration, duration: Duration) -> Window {
+        let (start, length) = (warm_up.as_nanos() as u64, (duration.as_nanos() as u64).max(1));
+        let interval = SECOND_NANOS.max(length.div_ceil(INTERVALS_MAX).next_multiple_of(SECOND_NANOS));
+        Window { start, stop: start + length, interval }
+    }
+
     pub fn contains(&self, nanos: u64) -> bool {
         (self.start..self.stop).contains(&nanos)
     }
@@ -98,6 +108,7 @@ pub struct Recorder {
 struct Run {
     intended: u64,
     lateness: u64,
+    received: u64,
     count: u64,
 }
 
@@ -154,18 +165,18 @@ impl Recorder {
     /// times, and is recorded at once by [`Recorder::settle`].
     #[inline]
     pub fn latency(&mut self, intended: u64, lateness: u64, received: u64) {
-        if self.run.intended == intended && self.run.lateness == lateness {
+        if self.run.intended == intended && self.run.lateness == lateness && self.run.received == received {
             self.run.count += 1;
             return;
         }
-        self.settle(received);
-        self.run = Run { intended, lateness, count: 1 };
+        self.settle();
+        self.run = Run { intended, lateness, received, count: 1 };
     }
 
-    /// Records what `latency` took. To be called before the time of receipt changes.
+    /// Records what `latency` took.
     #[inline]
-    pub fn settle(&mut self, received: u64) {
-        let Run { intended, lateness, count } = std::mem::take(&mut self.run);
+    pub fn settle(&mut self) {
+        let Run { intended, lateness, received, count } = std::mem::take(&mut self.run);
         if count == 0 || !self.window.contains(intended) {
             return;
         }
@@ -185,10 +196,10 @@ impl Recorder {
     }
 
     #[inline]
-    pub fn sent(&mut self, now: u64, deliveries: u64) {
-        self.sent += 1;
+    pub fn sent(&mut self, now: u64, messages: u64, deliveries: u64) {
+        self.sent += messages;
         self.expected += deliveries;
-        self.sent_measured += u64::from(self.window.contains(now));
+        self.sent_measured += if self.window.contains(now) { messages } else { 0 };
     }
 
     /// Takes how long the last turn took, and whether this one found work.
@@ -233,7 +244,7 @@ impl Recorder {
 
     /// Ends the measured part sooner. What was received since then belongs to the last interval.
     pub fn end_at(&mut self, stop: u64) {
-        self.window.stop = stop;
+        self.window.stop = stop.clamp(self.window.start + 1, self.window.stop);
         let later = self.slices.split_off(self.window.intervals());
         if let Some(last) = self.slices.last_mut() {
             later.iter().for_each(|slice| last.merge(slice));

@@ -4,7 +4,7 @@
 //! does that. Every kind of run goes through here, which gives all of them the same intervals and facts.
 
 use super::recorder::{Recorder, Window};
-use super::shared::Shared;
+use super::shared::{ABORTED, Shared};
 use crate::host::{Activity, ProcessUsage};
 use crate::interrupts;
 use crate::observer::{Observed, Observer};
@@ -13,12 +13,9 @@ use crate::workload::Workload;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// A run's intervals: a second, or more so that there are never more than this many.
-const INTERVALS_MAX: u64 = 200;
 const LOOK_FOR_SIGNALS: Duration = Duration::from_millis(50);
 /// The metrics are read this long before the measured part, so that their cost is not the messages'.
 const SCRAPE_NANOS: u64 = 200_000_000;
-const SECOND_NANOS: u64 = 1_000_000_000;
 
 /// Everything measured by one run, before it is judged.
 #[derive(Debug)]
@@ -39,19 +36,12 @@ pub struct Outcome {
     pub counts_answers: bool,
 }
 
-pub(super) fn window_of(warm_up: Duration, duration: Duration) -> Window {
-    let start = warm_up.as_nanos() as u64;
-    let length = (duration.as_nanos() as u64).max(1);
-    let interval = SECOND_NANOS.max(length.div_ceil(INTERVALS_MAX).next_multiple_of(SECOND_NANOS));
-    Window { start, stop: start + length, interval }
-}
-
-/// Starts the clock and releases the drivers, then watches until the end. A driver can end the measured part
-/// sooner. With `awaits_driver`, only the driver ends it.
+/// Starts the clock and releases the drivers, then watches until the end. The drivers can end the measured part
+/// sooner. With `awaits_drivers`, only they end it.
 pub(super) fn supervise(
     workload: &Workload,
     shared: &Shared,
-    (window, awaits_driver): (Window, bool),
+    (window, awaits_drivers): (Window, bool),
     mut observer: Observer<'_>,
     reporter: &mut Reporter,
 ) -> Result<Outcome, String> {
@@ -62,7 +52,7 @@ pub(super) fn supervise(
     }
     shared.prepared.wait();
     if shared.stop.load(Ordering::Relaxed) {
-        return Err("the run was aborted".to_owned());
+        return Err(ABORTED.to_owned());
     }
     // Returns when it is: sooner if a signal came, or a driver has ended the measured part.
     let until = |nanos: u64| -> u64 {
@@ -97,22 +87,21 @@ pub(super) fn supervise(
         activity.push(after.since(&before));
         before = after;
         reporter.interval(&shared.drivers, (at - window.start) as f64 / 1e9);
-        let sent: u64 = shared.drivers.iter().map(|driver| driver.sent.load(Ordering::Relaxed)).sum();
-        let counted = workload.count.is_some_and(|count| sent >= count);
+        let counted = workload.count.is_some_and(|count| shared.sum(|driver| &driver.sent) >= count);
         if shared.stop.load(Ordering::Relaxed) || counted || at < next {
             break;
         }
     }
-    while awaits_driver && shared.ends_at.load(Ordering::Relaxed) == u64::MAX {
+    while awaits_drivers && shared.ends_at.load(Ordering::Relaxed) == u64::MAX {
         std::thread::sleep(Duration::from_millis(1));
     }
-    at = if awaits_driver { shared.ends_at.load(Ordering::Relaxed) } else { at };
+    at = if awaits_drivers { shared.ends_at.load(Ordering::Relaxed) } else { at };
     shared.ends_at.store(at, Ordering::Relaxed);
     let (own_after, observed) = (own(), observer.end());
     reporter.end();
     Ok(Outcome {
         counts_answers: false,
-        recorder: Recorder::new(Window { start: 0, stop: 1, interval: 1 }),
+        recorder: Recorder::new(window),
         window: Window { stop: at, ..window },
         activity,
         observed,

@@ -3,7 +3,7 @@
 use super::plan::Batching;
 use super::store::{Resume, Store};
 use crate::client::{Client, Load, Session, unexpected};
-use crate::dialect::nats::Delivery;
+use crate::dialect::Message;
 use ringbolt_protocol::decimal;
 use serde_json::Value;
 use std::collections::VecDeque;
@@ -116,19 +116,14 @@ impl<'s> Resume<'s> for BatchPublisher<'s> {
 
 impl Load for BatchPublisher<'_> {
     fn ask(&mut self, session: &mut Session) -> Result<(), String> {
-        while self.sent_at.len() < self.groups_max
-            && let Some(due) = session.take_due(self.size)
-        {
+        while let Some(due) = session.take_due_if(self.sent_at.len() < self.groups_max, self.size) {
             self.send_group(self.acknowledged + self.size * self.sent_at.len() as u64, session);
             self.sent_at.push_back(due);
-        }
-        if self.sent_at.len() >= self.groups_max {
-            session.meter.hold(session.now);
         }
         Ok(())
     }
 
-    fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+    fn hear(&mut self, message: &Message<'_>, session: &mut Session) -> Result<(), String> {
         let wrong = || unexpected("the acknowledgement of a batch", message);
         let answer: Value = serde_json::from_slice(message.payload).map_err(|_| wrong())?;
         // Only the flow acknowledgements of a fast batch count within the batch.

@@ -6,10 +6,9 @@ use super::consume::read_back;
 use super::get::Getter;
 use super::plan::Get;
 use super::publish::{Publisher, fill};
-use super::site::Site;
+use super::site::{Site, usage};
 use super::store::{Keys, Store};
-use crate::client::{Client, Endpoint};
-use crate::host::ProcessUsage;
+use crate::client::Client;
 use crate::launcher::ServerProcess;
 use crate::words::say;
 use std::process::ExitCode;
@@ -64,21 +63,21 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
 
 impl Run<'_> {
     fn measure(&self, mut server: ServerProcess) -> Result<(), String> {
-        let Plan { messages, keys, duration, .. } = *self.plan;
-        let growth = self.drive(&server, |client| self.fill_stream(client, server.pid()))?;
+        let Plan { ref site, messages, keys, duration, .. } = *self.plan;
+        let growth = site.drive(&server, |client| self.fill_stream(client, server.pid()))?;
         if keys > 0 {
-            self.drive(&server, |client| {
+            site.drive(&server, |client| {
                 self.bucket.create(client).and_then(|()| fill(client, &self.bucket, keys))
             })?;
             figure("resident MiB with the bucket", resident_mebibytes(server.pid())?);
         }
         server.kill();
-        self.restart(&mut server, "start after kill -9, s")?;
+        figure("start after kill -9, s", site.restart(&mut server, &self.stream, messages)?);
         if !server.stop() {
             return Err("the server did not shut down cleanly".to_owned());
         }
-        self.restart(&mut server, "start after a clean stop, s")?;
-        self.drive(&server, |client| {
+        figure("start after a clean stop, s", site.restart(&mut server, &self.stream, messages)?);
+        site.drive(&server, |client| {
             let replay = client.timed(|client| read_back(client, &self.stream, 1..=messages))?;
             figure("replayed messages per second", replay.rate);
             read_back(client, &self.bucket, 1..=keys)?;
@@ -111,28 +110,10 @@ impl Run<'_> {
         figure("resident MiB at all messages", peaks[9]);
         Ok(peaks[9] - peaks[0])
     }
-
-    /// Starts the server and reports the time until it shows the whole stream.
-    fn restart(&self, server: &mut ServerProcess, label: &str) -> Result<(), String> {
-        let began = Instant::now();
-        server.restart()?;
-        self.drive(server, |client| self.stream.expect_last(client, self.plan.messages))?;
-        figure(label, began.elapsed().as_secs_f64());
-        Ok(())
-    }
-
-    fn drive<T: Send>(
-        &self,
-        server: &ServerProcess,
-        work: impl FnOnce(&mut Client) -> Result<T, String> + Send,
-    ) -> Result<T, String> {
-        self.plan.site.drive(|| work(&mut Client::connect(&Endpoint::from(server))?))
-    }
 }
 
 fn resident_mebibytes(pid: u32) -> Result<f64, String> {
-    let usage = ProcessUsage::read(pid).map_err(|error| format!("the server's process: {error}"))?;
-    Ok(usage.resident_bytes as f64 / f64::from(1 << 20))
+    Ok(usage(pid)?.resident_bytes as f64 / f64::from(1 << 20))
 }
 
 /// `benches/measure` reads these lines.

@@ -3,9 +3,8 @@
 use super::plan::Consumer;
 use super::publish::Publisher;
 use super::store::{Keys, Resume, Store};
-use crate::client::{ACKED, Client, DRILL_PATIENCE, Load, STORED, Session, number, unexpected};
-use crate::dialect::nats::Delivery;
-use crate::engine::Meter;
+use crate::client::{ACKED, Client, DRILL_PATIENCE, Load, STORED, Session, Waiting, number, unexpected};
+use crate::dialect::Message;
 use crate::interrupts;
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
@@ -66,10 +65,10 @@ pub fn read_back(client: &mut Client, store: &Store, range: RangeInclusive<u64>)
 
 /// Checks one message. Its consumer stays until the stream is deleted.
 pub fn read_one(client: &mut Client, store: &Store, sequence: u64) -> Result<(), String> {
-    let meter = std::mem::replace(&mut client.session.meter, Meter::unpaced());
-    let reader = Reader::create(client, store, Consumer::PullWithoutAck, sequence..=sequence, 1);
-    let read = reader.and_then(|mut reader| client.finish(&mut reader));
-    client.session.meter = meter;
+    let (read, _) = client.aside(Waiting::Sleeping, |client| {
+        let mut reader = Reader::create(client, store, Consumer::PullWithoutAck, sequence..=sequence, 1)?;
+        client.finish(&mut reader)
+    });
     read.map_err(|error| format!("an acknowledged message could not be read back: {error}"))
 }
 
@@ -165,7 +164,7 @@ impl<'s> Reader<'s> {
 
     fn acknowledge(
         &mut self,
-        message: &Delivery<'_>,
+        message: &Message<'_>,
         session: &mut Session,
         wants_answer: bool,
     ) -> Result<(), String> {
@@ -179,7 +178,7 @@ impl<'s> Reader<'s> {
     }
 
     /// Returns when it was published.
-    fn take(&mut self, message: &Delivery<'_>) -> Result<u64, String> {
+    fn take(&mut self, message: &Message<'_>) -> Result<u64, String> {
         let sequence = self.next;
         self.next += 1;
         let in_turn = message.reply.and_then(numbers) == Some([1, sequence, self.next - self.first]);
@@ -196,7 +195,7 @@ impl Load for Reader<'_> {
         Ok(())
     }
 
-    fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+    fn hear(&mut self, message: &Message<'_>, session: &mut Session) -> Result<(), String> {
         if message.subscription == ACKED && message.headers.is_empty() {
             self.awaits_answer = false;
             return Ok(());
@@ -269,7 +268,7 @@ impl Load for Watch<'_> {
         Ok(())
     }
 
-    fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+    fn hear(&mut self, message: &Message<'_>, session: &mut Session) -> Result<(), String> {
         if message.subscription == STORED {
             return self.publisher.acknowledge(message).map(drop);
         }

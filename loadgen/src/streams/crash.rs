@@ -2,13 +2,12 @@
 
 use super::checkpoints;
 use super::consume::{Puller, numbers, read_back};
-use super::measure::stores;
 use super::plan::{Crashes, Plan};
 use super::publish::Publisher;
 use super::site::Site;
 use super::store::Store;
 use crate::client::{ACKED, Client, Endpoint, Load, PATIENCE, STORED, Session, token, unexpected};
-use crate::dialect::nats::Delivery;
+use crate::dialect::Message;
 use crate::launcher::ServerProcess;
 use crate::words::say;
 use crate::workload::{Pacing, Workload};
@@ -56,7 +55,7 @@ pub fn crash(plan: &Plan, workload: &Workload, site: &Site, crashes: Crashes) ->
     let Pacing::Closed { window } = workload.pacing else {
         return Err("--crash-after cannot be combined with --rate".to_owned());
     };
-    let outcome = rounds(&stores(plan, workload), (window.into(), plan.batch), crashes, site.start()?);
+    let outcome = rounds(&Store::all(plan, workload), (window.into(), plan.batch), crashes, site.start()?);
     crate::interrupts::check()?;
     say(outcome.as_ref().map_or_else(|fault| format!("FAIL: {fault}\n"), |()| "PASS\n".to_owned()));
     Ok(if outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -144,10 +143,9 @@ fn live(
     client.press(&mut traffic, load / 4)?;
     server.kill();
     // What it said before it died counts.
-    while client.open_node().is_some() {
-        client
-            .turn(&mut traffic)
-            .or_else(|fault| if client.open_node().is_none() { Ok(()) } else { Err(fault) })?;
+    let ended = client.wait_until(&mut traffic, |_| false);
+    if client.open_node().is_some() {
+        ended?;
     }
     for (writer, ledger) in traffic.publisher.writers.iter().zip(traffic.ledgers) {
         (ledger.promised, ledger.sent) = (writer.acknowledged, writer.sent());
@@ -227,7 +225,7 @@ impl Traffic<'_> {
     }
 
     /// A delivery, or the answer to an ack; none if it is neither.
-    fn consume(&mut self, message: &Delivery<'_>, session: &mut Session) -> Option<()> {
+    fn consume(&mut self, message: &Message<'_>, session: &mut Session) -> Option<()> {
         let count = self.ledgers.len() as u64;
         if message.subscription == ACKED {
             let token = token(message.subject).filter(|_| message.headers.is_empty())?;
@@ -252,7 +250,7 @@ impl Load for Traffic<'_> {
         Ok(())
     }
 
-    fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+    fn hear(&mut self, message: &Message<'_>, session: &mut Session) -> Result<(), String> {
         if message.subscription == STORED {
             return self.publisher.hear(message, session);
         }

@@ -7,7 +7,6 @@
 use super::consume::read_one;
 use super::store::{Keys, Resume};
 use crate::client::{Client, DRILL_PATIENCE, Endpoint, REFUSED};
-use crate::engine::Meter;
 use crate::interrupts;
 use std::time::Duration;
 
@@ -33,24 +32,20 @@ pub fn survive<'s, L: Resume<'s>>(
     let ended = loop {
         let left = Duration::from_nanos(end.saturating_sub(client.session.read_clock()));
         let Err(cause) = work(client, load, left) else { break Ok(()) };
-        // A refusal would come again.
-        if cause.contains(REFUSED) {
+        // A refusal would come again, and so would the wrong answer of a server that has never given a right one.
+        let is_always_wrong = client.session.meter.recorder.delivered == 0 && cause.starts_with("expected ");
+        if cause.contains(REFUSED) || is_always_wrong {
             break Err(cause);
         }
         first_cause.get_or_insert(cause);
         before_outages.extend(load.acknowledged());
-        let has_node = client.open_node().is_some_and(|node| node.within(QUESTION_TIME).answers());
+        let has_node = client.open_node().is_some_and(|node| Client::probe(node, QUESTION_TIME).is_ok());
         let resume = |client: &mut Client| {
             client.patience = QUESTION_TIME;
             client.subscribe_inbox();
-            // The questions sleep, so that they take no core from the election, and are not measured.
-            let meter = std::mem::replace(&mut client.session.meter, Meter::unpaced());
-            let spins = std::mem::take(&mut client.spins);
-            let resumed = load.resume(client);
-            (client.session.meter, client.spins) = (meter, spins);
-            resumed
+            load.resume(client)
         };
-        match client.move_on(0, client.heard_at(), has_node.then_some("a stream's leader"), resume) {
+        match client.move_on(has_node.then_some("a stream's leader"), resume) {
             Ok(gone) => vanished += gone,
             Err(error) => break Err(error),
         }

@@ -3,7 +3,7 @@
 use super::plan::Get;
 use super::store::{Keys, Resume, Store};
 use crate::client::{Client, GOT, Load, Session, number, token, unexpected};
-use crate::dialect::nats::Delivery;
+use crate::dialect::Message;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -51,7 +51,7 @@ impl<'s> Getter<'s> {
     }
 
     /// None if it is not what was due.
-    fn take(&mut self, message: &Delivery<'_>, session: &mut Session) -> Option<()> {
+    fn take(&mut self, message: &Message<'_>, session: &mut Session) -> Option<()> {
         let token = token(message.subject)?;
         let request = self.requests.get_mut(token as usize)?;
         let (asked_at, due) = request.as_mut()?;
@@ -87,10 +87,8 @@ impl Resume<'_> for Getter<'_> {
 
 impl Load for Getter<'_> {
     fn ask(&mut self, session: &mut Session) -> Result<(), String> {
-        while let Some(&token) = self.free.last()
-            && let Some(due) = session.take_due(self.count)
-        {
-            self.free.pop();
+        while let Some(due) = session.take_due_if(!self.free.is_empty(), self.count) {
+            let token = self.free.pop().expect("the window has room");
             self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
             let first = 1 + (((self.random >> 32) * (self.keys - self.count + 1)) >> 32);
             self.subject.truncate(self.api.len());
@@ -109,13 +107,10 @@ impl Load for Getter<'_> {
             self.sent_at[token as usize] = session.now;
             self.sent.push_back((token, session.now));
         }
-        if self.free.is_empty() {
-            session.meter.hold(session.now);
-        }
         Ok(())
     }
 
-    fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+    fn hear(&mut self, message: &Message<'_>, session: &mut Session) -> Result<(), String> {
         self.take(message, session).ok_or_else(|| unexpected("the value that was asked for", message))
     }
 

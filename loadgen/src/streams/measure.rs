@@ -1,4 +1,6 @@
 //! One measured run of streams: it creates them, warms up, measures, checks what they hold and removes them.
+//!
+//! Each driver has a connection and streams of its own, because a stream's checks need a single writer.
 
 use super::batches::BatchPublisher;
 use super::checkpoints::Checkpoints;
@@ -7,10 +9,9 @@ use super::drill::survive;
 use super::get::Getter;
 use super::plan::{Consumer, Get, Kind, Plan};
 use super::publish::{Publisher, fill};
-use super::store::{Keys, Resume, Store};
-use crate::client::{Client, Endpoint, Load};
-use crate::engine::{self, Leftovers, Meter, Stage};
-use crate::interrupts;
+use super::store::{Resume, Store};
+use crate::client::{Client, Endpoint, Load, Waiting};
+use crate::engine::{Leftovers, Stage, run_drivers};
 use crate::judge::judge_load;
 use crate::progress::Reporter;
 use crate::result::{Particulars, RunResult};
@@ -31,23 +32,27 @@ pub(crate) fn measure(
     pid: Option<u32>,
     reporter: &mut Reporter,
 ) -> Result<RunResult, String> {
-    let (nodes, stores) = (Endpoint::all(workload, address)?, stores(plan, workload));
-    let load = |stage: &mut Stage<'_>| {
+    let drivers = workload.driver_cores.len();
+    let plan = &Plan { streams: plan.streams.max(drivers as u16), ..plan.clone() };
+    let (nodes, all) = (Endpoint::all(workload, address), Store::all(plan, workload));
+    let drive = |stage: &mut Stage<'_>| {
+        let stores = &all[stage.number * all.len() / drivers..(stage.number + 1) * all.len() / drivers];
         let mut client = Client::connect_to_shard(&nodes, plan.shard)?;
         let names = stores.iter().map(|store| store.name.clone()).collect();
-        let mut leftovers = Leftovers::new(workload, address, is_shared, names, None);
+        let mut leftovers = Leftovers::new(&nodes, is_shared, names, None);
         stores.iter().try_for_each(|store| store.create(&mut client))?;
         if let Some(node) = &plan.leader {
             stores.iter().try_for_each(|store| store.move_leader(&mut client, node))?;
         }
-        let mut run = Run { plan, workload, nodes: &nodes, stage, client, meter: None, checkpoints: None };
-        let fault = run.workload(&stores).err();
-        let meter = run.meter.take().map_or_else(|| run.stage.skip(), Ok)?;
-        let checkpoints = run.checkpoints.take();
+        let share = stores.len() as f64 / all.len() as f64;
+        let mut run = Run { plan, workload, nodes: &nodes, stage, share, client, checkpoints: None };
+        let (fault, checkpoints) = (run.workload(stores).err(), run.checkpoints.take());
         drop(run);
-        Ok((meter, ([fault, leftovers.remove()], checkpoints)))
+        Ok(([fault, leftovers.remove()], checkpoints))
     };
-    let (outcome, (faults, checkpoints)) = engine::run_load(workload, pid, reporter, load)?;
+    let (outcome, mut found) = run_drivers(workload, true, pid, reporter, drive)?;
+    let checkpoints = found[0].1.take();
+    let faults = found.into_iter().flat_map(|(faults, _)| faults).flatten().collect();
     let batch = match plan.kind {
         Kind::Consume(_) | Kind::Get(Get::Key) => 1,
         Kind::Get(Get::MultiLast) => plan.keys.unwrap_or(1),
@@ -55,7 +60,8 @@ pub(crate) fn measure(
     };
     let workload = &Workload { batch: batch as u32, ..workload.clone() };
     let mut run = judge_load(&plan.name, workload, address, outcome, faults);
-    (run.workload.connections, run.workload.subscribers) = (1, 0);
+    (run.workload.connections, run.workload.publishers) = (drivers as u32, drivers as u32);
+    run.workload.subscribers = 0;
     if run.usage.server.is_some() && usize::from(plan.replicas) > nodes.len() {
         let warning =
             "the server's CPU time and memory omit replicas: list all nodes in --address or --server-pid";
@@ -74,27 +80,14 @@ pub(crate) fn measure(
     Ok(run)
 }
 
-pub(super) fn stores(plan: &Plan, workload: &Workload) -> Vec<Store> {
-    let keys = plan.keys.map_or(Keys::None, Keys::Cycle);
-    let batching = if let Kind::Batches(batching) = plan.kind { Some(batching) } else { None };
-    let store = |place| {
-        Store::below(&workload.prefix, place, keys, workload.payload.largest())
-            .with_replicas(plan.replicas)
-            .with_batching(batching)
-            .with_subjects(plan.subjects)
-            .with_ids(plan.has_ids)
-    };
-    (0..plan.streams).map(store).collect()
-}
-
 struct Run<'r, 'w> {
     plan: &'r Plan,
     workload: &'r Workload,
     nodes: &'r [Endpoint],
     stage: &'r mut Stage<'w>,
+    /// Of the whole rate.
+    share: f64,
     client: Client,
-    /// Of the measured part, once that has ended.
-    meter: Option<Meter>,
     checkpoints: Option<Checkpoints>,
 }
 
@@ -129,7 +122,7 @@ impl Run<'_, '_> {
                 let (mut passes, nodes) =
                     (Passes { store, consumer, stored, batch, reader: None }, self.nodes);
                 let work = |client: &mut Client, passes: &mut Passes<'_>, time| passes.run(client, time);
-                self.measured(1, |client, time| survive(client, &mut passes, nodes, time, work))
+                self.measured(|client, time| survive(client, &mut passes, nodes, time, work))
             }
             Kind::Watch => {
                 let mut reader = Reader::create(&mut self.client, store, Consumer::Ordered, 1..=stored, 0)?;
@@ -157,7 +150,7 @@ impl Run<'_, '_> {
             self.client.run(&mut publisher, self.workload.warm_up)?;
             let measure =
                 |client: &mut Client, time| Checkpoints::measure(client, &mut publisher, admin, time);
-            self.checkpoints = Some(self.measured(batch, measure)?);
+            self.checkpoints = Some(self.measured(measure)?);
         } else {
             self.steady(&mut publisher, batch)?;
         }
@@ -167,28 +160,22 @@ impl Run<'_, '_> {
 
     /// Each request of the load has `batch` messages.
     fn steady<'s>(&mut self, load: &mut (impl Load + Resume<'s>), batch: u64) -> Result<(), String> {
-        let (&Workload { pacing, warm_up, .. }, nodes) = (self.workload, self.nodes);
-        self.client.session.meter = Meter::new(pacing, batch, 0, self.client.session.read_clock(), warm_up);
+        let (warm_up, nodes) = (self.workload.warm_up, self.nodes);
+        self.stage.share = self.share / batch as f64;
+        self.stage.rehearse(&mut self.client, warm_up);
         self.client.run(load, warm_up)?;
-        self.measured(batch, |client, time| survive(client, load, nodes, time, Client::run))
+        self.measured(|client, time| survive(client, load, nodes, time, Client::run))
     }
 
-    /// From now on a signal only ends the load, so that the run keeps its result and checks its streams.
     fn measured<T>(
         &mut self,
-        batch: u64,
         work: impl FnOnce(&mut Client, Duration) -> Result<T, String>,
     ) -> Result<T, String> {
-        interrupts::check()?;
-        let (client, pacing) = (&mut self.client, self.workload.pacing);
-        let meter = Meter::new(pacing, batch, 1, 0, self.workload.duration);
-        client.session.meter = self.stage.begin(meter, || client.session.read_clock());
-        client.spins = true;
-        client.heed_signals(false);
-        let result = work(client, self.workload.duration);
-        client.spins = false;
-        self.stage.end(&client.session.meter);
-        self.meter = Some(std::mem::replace(&mut client.session.meter, Meter::unpaced()));
+        self.stage.begin(&mut self.client)?;
+        self.client.session.waiting = Waiting::Yielding;
+        let result = work(&mut self.client, self.workload.duration);
+        self.client.session.waiting = Waiting::Sleeping;
+        self.stage.end(&mut self.client);
         result
     }
 }

@@ -2,7 +2,7 @@
 
 use super::store::{Resume, Store};
 use crate::client::{Client, Load, STORED, Session, number, token, unexpected};
-use crate::dialect::nats::Delivery;
+use crate::dialect::Message;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 
@@ -71,7 +71,7 @@ impl<'s> Publisher<'s> {
     }
 
     /// Takes an acknowledgement, and returns when its message was due.
-    pub fn acknowledge(&mut self, message: &Delivery<'_>) -> Result<u64, String> {
+    pub fn acknowledge(&mut self, message: &Message<'_>) -> Result<u64, String> {
         let stray = || unexpected("the acknowledgement of a publish", message);
         let (token, count) = (token(message.subject).ok_or_else(stray)?, self.writers.len() as u64);
         let writer = &mut self.writers[(token % count) as usize];
@@ -145,7 +145,7 @@ impl Load for Publisher<'_> {
         Ok(())
     }
 
-    fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+    fn hear(&mut self, message: &Message<'_>, session: &mut Session) -> Result<(), String> {
         self.acknowledge(message)
             .map(|sent_at| session.record(sent_at, 1, self.writers[0].store.payload_bytes))
     }
@@ -167,13 +167,8 @@ mod tests {
             let mut publisher = Publisher::new([(&store, 4)], 2, 1);
             publisher.writers[0].sent_at.extend([0, 0]);
             let text = format!("{{\"stream\":\"{}\",{fields}}}", store.name);
-            let message = Delivery {
-                subject,
-                subscription: STORED,
-                reply: None,
-                headers: b"",
-                payload: text.as_bytes(),
-            };
+            let message =
+                Message { subject, subscription: STORED, payload: text.as_bytes(), ..Message::default() };
             publisher.acknowledge(&message).is_ok()
         };
         assert!(counts(b"i.5", r#""seq":5"#));

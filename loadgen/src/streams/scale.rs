@@ -5,11 +5,10 @@ use super::consume::read_back;
 use super::get::Getter;
 use super::plan::Get;
 use super::publish::{Publisher, fill};
-use super::site::Site;
+use super::site::{Site, usage};
 use super::store::{Keys, Store};
 use crate::client::{Client, Endpoint};
 use crate::compare::median;
-use crate::host::ProcessUsage;
 use crate::launcher::ServerProcess;
 use crate::output::summary;
 use crate::words::say;
@@ -61,42 +60,32 @@ fn keys(plan: &Plan, server: &mut ServerProcess) -> Result<bool, String> {
     if !server.stop() {
         return Err("the server did not shut down cleanly".to_owned());
     }
-    met &= at_most("start after a clean stop, s", restart(server, &many, plan.keys)?, 1.0);
+    met &= at_most("start after a clean stop, s", plan.site.restart(server, &many, plan.keys)?, 1.0);
     say(format_args!(
         "  resident bytes per key after the restart: {:.2}\n",
-        a_key(usage(server)?.resident_bytes)
+        a_key(usage(server.pid())?.resident_bytes)
     ));
     // Every key anew, so that the crash leaves something to recover.
     let mut publisher = Publisher::new([(&many, plan.keys)], FEW_KEYS, 1);
     publisher.last = 2 * plan.keys;
-    Client::connect(&Endpoint::from(&*server))?.finish(&mut publisher)?;
+    plan.site.drive(server, |client| client.finish(&mut publisher))?;
     server.kill();
-    met &= at_most("start after kill -9, s", restart(server, &many, publisher.last)?, 3.0);
-    read_back(&mut Client::connect(&Endpoint::from(&*server))?, &many, plan.keys + 1..=publisher.last)?;
+    met &= at_most("start after kill -9, s", plan.site.restart(server, &many, publisher.last)?, 3.0);
+    plan.site.drive(server, |client| read_back(client, &many, plan.keys + 1..=publisher.last))?;
     Ok(met)
 }
 
 /// The median time of a get, and the server's resident bytes afterwards.
 fn fill_and_get(plan: &Plan, server: &ServerProcess, store: &Store, keys: u64) -> Result<(f64, u64), String> {
-    let measured = plan.site.drive(|| {
-        let mut client = Client::connect(&Endpoint::from(server))?;
-        store.create(&mut client)?;
-        fill(&mut client, store, keys)?;
+    let measured = plan.site.drive(server, |client| {
+        store.create(client)?;
+        fill(client, store, keys)?;
         let mut getter = Getter::new(store, Get::Key, keys, 1, 1);
         client.run(&mut getter, plan.duration)?;
         client.timed(|client| client.run(&mut getter, plan.duration))
     })?;
     say(format_args!("  get among {keys} keys: {}\n", summary(&measured.latency)));
-    Ok((measured.latency.value_at_quantile(0.5) as f64, usage(server)?.resident_bytes))
-}
-
-/// Seconds until the server tells of the whole store.
-fn restart(server: &mut ServerProcess, store: &Store, last: u64) -> Result<f64, String> {
-    let began = Instant::now();
-    server.restart()?;
-    let mut client = Client::connect(&Endpoint::from(&*server))?;
-    store.expect_last(&mut client, last)?;
-    Ok(began.elapsed().as_secs_f64())
+    Ok((measured.latency.value_at_quantile(0.5) as f64, usage(server.pid())?.resident_bytes))
 }
 
 fn idle(plan: &Plan, server: &mut ServerProcess) -> Result<bool, String> {
@@ -114,9 +103,9 @@ fn idle(plan: &Plan, server: &mut ServerProcess) -> Result<bool, String> {
         }
     }
     std::thread::sleep(plan.duration);
-    let (before, began) = (usage(server)?, Instant::now());
+    let (before, began) = (usage(server.pid())?, Instant::now());
     std::thread::sleep(plan.duration);
-    let cores = usage(server)?.since(&before).cpu_seconds / began.elapsed().as_secs_f64();
+    let cores = usage(server.pid())?.since(&before).cpu_seconds / began.elapsed().as_secs_f64();
     Ok(at_most("idle, % of a core", 100.0 * cores, 1.0))
 }
 
@@ -124,19 +113,14 @@ fn deletes(plan: &Plan, server: &mut ServerProcess) -> Result<bool, String> {
     let store = Store::new(0, Keys::Sparse(KEPT_EVERY), plan.payload_bytes);
     let last = plan.deletes.div_ceil(KEPT_EVERY - 1) * KEPT_EVERY + 2;
     say(format_args!("{} interior deletes between {} messages\n", last - store.kept(last), store.kept(last)));
-    let millis: Vec<f64> = plan.site.drive(|| {
-        let mut client = Client::connect(&Endpoint::from(&*server))?;
-        store.create(&mut client)?;
-        fill(&mut client, &store, last)?;
+    let millis: Vec<f64> = plan.site.drive(server, |client| {
+        store.create(client)?;
+        fill(client, &store, last)?;
         let info = |_| Ok(1e3 * client.timed(|client| store.expect_last(client, last))?.seconds);
         (0..INFO_REQUESTS).map(info).collect()
     })?;
     say(format_args!("  the first stream info, ms: {:.2}\n", millis[0]));
     Ok(at_most("stream info, median, ms", median(&millis).expect("it was asked"), 5.0))
-}
-
-fn usage(server: &ServerProcess) -> Result<ProcessUsage, String> {
-    ProcessUsage::read(server.pid()).map_err(|error| format!("the server's process: {error}"))
 }
 
 fn at_most(what: &str, figure: f64, most: f64) -> bool {

@@ -1,11 +1,14 @@
 //! Where `streams-scale` and `streams-capacity` measure: a server that they restart, and a core to drive it.
 
+use super::store::Store;
+use crate::client::{Client, Endpoint};
 use crate::cores;
 use crate::dialect::Dialect;
-use crate::host::SyncTime;
+use crate::host::{ProcessUsage, SyncTime};
 use crate::launcher::{Launch, ServerPlan, ServerProcess};
 use crate::transport::Transport;
 use crate::words::say;
+use std::time::Instant;
 
 pub struct Site {
     server: ServerPlan,
@@ -38,17 +41,35 @@ impl Site {
         Ok(server)
     }
 
-    /// On the driver's core, and on a thread of its own: servers would inherit the pinning of this one.
+    /// With a new connection on the driver's core, and on a thread of its own: servers would inherit the pinning of this one.
     pub(super) fn drive<T: Send>(
         &self,
-        work: impl FnOnce() -> Result<T, String> + Send,
+        server: &ServerProcess,
+        work: impl FnOnce(&mut Client) -> Result<T, String> + Send,
     ) -> Result<T, String> {
+        let node = Endpoint::from(server);
         let pinned = || {
             if !core_affinity::set_for_current(core_affinity::CoreId { id: self.driver_core }) {
                 return Err(format!("cannot pin to core {}", self.driver_core));
             }
-            work()
+            work(&mut Client::connect(&node)?)
         };
         std::thread::scope(|scope| scope.spawn(pinned).join()).map_err(|_| "the driver panicked")?
     }
+
+    /// Starts the server again, and returns the seconds until it tells of the whole store.
+    pub(super) fn restart(
+        &self,
+        server: &mut ServerProcess,
+        store: &Store,
+        last: u64,
+    ) -> Result<f64, String> {
+        let began = Instant::now();
+        server.restart()?;
+        self.drive(server, |client| store.expect_last(client, last).map(|()| began.elapsed().as_secs_f64()))
+    }
+}
+
+pub(super) fn usage(pid: u32) -> Result<ProcessUsage, String> {
+    ProcessUsage::read(pid).map_err(|error| format!("the server's process: {error}"))
 }

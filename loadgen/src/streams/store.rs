@@ -1,8 +1,9 @@
 //! A stream or bucket with one writer, so that each message follows from its sequence.
 
-use super::plan::Batching;
+use super::plan::{Batching, Kind, Plan};
 use crate::client::{Client, number};
 use crate::payload::{Pattern, Stamp};
+use crate::workload::Workload;
 use ringbolt_protocol::decimal;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -57,7 +58,7 @@ impl Store {
     }
 
     /// Its name is its subjects' prefix, with dashes for dots.
-    pub fn below(prefix: &str, place: u16, keys: Keys, payload_bytes: usize) -> Store {
+    fn below(prefix: &str, place: u16, keys: Keys, payload_bytes: usize) -> Store {
         let own = format!("{}-{place}", prefix.replace('.', "-"));
         let (name, prefix) = match keys {
             Keys::None => (own.clone(), format!("{prefix}.{place}.")),
@@ -82,20 +83,15 @@ impl Store {
         Store { allows_direct: true, ..self }
     }
 
-    pub fn with_subjects(self, subjects: u64) -> Store {
-        Store { subjects, ..self }
-    }
-
-    pub fn with_ids(self, has_ids: bool) -> Store {
-        Store { has_ids, ..self }
-    }
-
-    pub fn with_batching(self, batching: Option<Batching>) -> Store {
-        Store { batching, ..self }
-    }
-
-    pub fn with_replicas(self, replicas: u8) -> Store {
-        Store { replicas, ..self }
+    /// Those of a run.
+    pub fn all(plan: &Plan, workload: &Workload) -> Vec<Store> {
+        let &Plan { replicas, subjects, has_ids, .. } = plan;
+        let batching = if let Kind::Batches(batching) = plan.kind { Some(batching) } else { None };
+        let (keys, payload_bytes) = (plan.keys.map_or(Keys::None, Keys::Cycle), workload.payload.largest());
+        let plain = |place| Store::below(&workload.prefix, place, keys, payload_bytes);
+        (0..plan.streams)
+            .map(|place| Store { replicas, batching, subjects, has_ids, ..plain(place) })
+            .collect()
     }
 
     pub fn move_leader(&self, client: &mut Client, node: &str) -> Result<(), String> {

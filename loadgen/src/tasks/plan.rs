@@ -1,6 +1,6 @@
 //! What a run of `tasks` is to do, and where its connections go.
 
-use crate::client::{Client, Endpoint, Shard};
+use crate::workload::{Pacing, Workload};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub struct Plan {
     pub group_options: Option<String>,
     /// Whether workers answer with a result, which a stream stores.
     pub has_results: bool,
-    /// The time that each worker needs for a job.
+    /// The time that each worker of a driver needs for a job.
     pub workers: Vec<Duration>,
     pub nodes: usize,
     /// Of each node. It is 1 where the generator cannot tell shards apart.
@@ -86,6 +86,16 @@ pub enum Queue {
     Tasks,
 }
 
+/// How long the server of a run lives, which decides what the run has to remove.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Tenure {
+    OneRun,
+    /// The generator has started it for a search or a sweep.
+    Series,
+    /// It has other users, and outlasts the command.
+    Shared,
+}
+
 /// A shard of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Place {
@@ -116,7 +126,7 @@ impl Plan {
     }
 
     /// What tells two runs of one workload apart, besides their schedule and payload.
-    pub(super) fn options(&self, is_shared: bool) -> String {
+    pub(super) fn options(&self, is_shared: bool, drivers: usize) -> String {
         let Plan { queue, prefetch, workers, replicas, .. } = self;
         let more = self.group_options.as_ref().map(|options| format!(", {options}")).unwrap_or_default();
         // A running server has chosen the replicas of its tasks.
@@ -139,7 +149,23 @@ impl Plan {
                 )
             }
         };
-        format!("{load}, {replicas} replicas{more}")
+        let each = if drivers > 1 { format!(", {drivers} drivers") } else { String::new() };
+        format!("{load}, {replicas} replicas{more}{each}")
+    }
+
+    /// Each driver needs a share of the load.
+    pub(super) fn check_drivers(&self, workload: &Workload) -> Result<(), String> {
+        let window = if let Pacing::Closed { window } = workload.pacing { window.into() } else { u64::MAX };
+        let most = match self.agents {
+            // The one has a single task, and the other measures the whole server between its phases.
+            Some(AgentLoad::Viewing | AgentLoad::Suspended { .. }) => 1,
+            Some(AgentLoad::Output { tasks, .. }) => tasks as u64,
+            _ => window.min(workload.count.unwrap_or(u64::MAX)),
+        };
+        match workload.driver_cores.len() as u64 {
+            drivers if drivers <= most => Ok(()),
+            drivers => Err(format!("--driver-cores: this load can be shared by {most}, not by {drivers}")),
+        }
     }
 
     /// Jobs per second if no worker ever waited.
@@ -154,12 +180,6 @@ impl Plan {
     /// Every shard of every node. Each has a publisher.
     pub fn places(&self) -> Vec<Place> {
         (0..self.nodes).flat_map(|node| (0..self.shards).map(move |shard| Place { node, shard })).collect()
-    }
-
-    /// One connection to each of `places`, in that order.
-    pub(super) fn connect(&self, nodes: &[Endpoint], places: &[Place]) -> Result<Client, String> {
-        let shard = |place: &Place| (place.node, Some(Shard { index: place.shard, count: self.shards }));
-        Client::open(nodes, &Vec::from_iter(places.iter().map(shard)))
     }
 
     pub fn worker_places(&self) -> Vec<Place> {

@@ -1,6 +1,7 @@
 //! The names of a run's queue, and the streams behind it.
 
 use super::plan::{Plan, Queue};
+use super::rig::Scene;
 use crate::client::{Client, Endpoint, PATIENCE, REFUSED};
 use crate::interrupts;
 use ringbolt_protocol::tasks::Verb;
@@ -29,7 +30,6 @@ pub struct Names {
     pub pull: String,
     /// The publisher's number and the job's follow.
     pub results: String,
-    /// Given to tasks that are deleted after the run, since one request deletes all of a tenant.
     pub tenant: Option<String>,
     job_stream: String,
     result_stream: String,
@@ -43,9 +43,9 @@ pub struct Streams<'p> {
 }
 
 impl Names {
-    /// `prefix` is the run's own. `is_shared`: the server has other users, and outlasts the run.
-    pub fn new(plan: &Plan, prefix: &str, is_shared: bool) -> Names {
-        let (is_tasks, own) = (plan.queue == Queue::Tasks, prefix.replace('.', "-"));
+    pub fn new(scene: &Scene<'_>) -> Names {
+        let (plan, prefix, own) = (scene.plan, &scene.workload.prefix, scene.own.clone());
+        let is_tasks = plan.queue == Queue::Tasks;
         let limit = match plan.queue {
             Queue::Tasks => "slots",
             _ if plan.uses_inflight => "inflight",
@@ -73,7 +73,7 @@ impl Names {
             group,
             pull: format!("$JS.API.CONSUMER.MSG.NEXT.{job_stream}.{CONSUMER}"),
             results: format!("{prefix}.results"),
-            tenant: (is_tasks && is_shared && !plan.keeps_tasks).then(|| own.clone()),
+            tenant: scene.tenant().filter(|_| is_tasks).map(str::to_owned),
             job_stream,
             result_stream: format!("RESULTS_{own}"),
             own,
@@ -137,10 +137,9 @@ impl<'p> Streams<'p> {
 
     /// Waits until the results of so many jobs are stored, and the queue has removed the jobs.
     pub fn await_settled(&self, jobs: u64) -> Result<(), String> {
-        let (names, mut tries) = (self.names, self.nodes.iter().map(Client::connect));
+        let (names, mut tries) = (self.names, self.nodes.iter().map(|node| Client::probe(node, PATIENCE)));
         let first = tries.next().expect("a run has a node");
         let mut client = first.or_else(|error| tries.find_map(Result::ok).ok_or(error))?;
-        client.heed_signals(false);
         if has_result_stream(self.plan) {
             await_messages(&mut client, &names.result_stream, jobs)?;
         }

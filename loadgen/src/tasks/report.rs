@@ -1,6 +1,6 @@
 //! The figures that only a run of jobs has, as text and as files.
 
-use super::load::Figures;
+use super::jobs::Figures;
 use super::plan::{Place, Plan};
 use crate::histogram::{new_histogram, quantile};
 use crate::output::{grouped, hgrm, summary};
@@ -8,6 +8,7 @@ use crate::result::{Particulars, RunResult, decode, encode};
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 use std::path::Path;
+use std::time::Duration;
 use std::{fmt, io};
 
 pub struct Report<'p> {
@@ -24,8 +25,8 @@ pub struct Report<'p> {
     pub repeated: u64,
     pub repeated_results: u64,
     pub stored_results: Option<u64>,
-    /// Why the run failed.
-    pub fault: Option<String>,
+    /// Of the load and of its clean-up.
+    pub faults: Vec<String>,
 }
 
 /// Writes `tasks.json` for a run of tasks, and `waiting.hgrm` if it has measured that.
@@ -43,6 +44,29 @@ pub fn write(directory: &Path, run: &RunResult) -> io::Result<()> {
 }
 
 impl Report<'_> {
+    /// With the report of the next driver.
+    pub fn merge(mut self, other: Self) -> Self {
+        self.figures.waiting += other.figures.waiting;
+        self.figures.trip += other.figures.trip;
+        self.figures.workers.extend(other.figures.workers);
+        self.faults.extend(other.faults);
+        Report {
+            jobs: self.jobs + other.jobs,
+            seconds: self.seconds.max(other.seconds),
+            lost: self.lost + other.lost,
+            repeated: self.repeated + other.repeated,
+            repeated_results: self.repeated_results + other.repeated_results,
+            stored_results: self.stored_results.zip(other.stored_results).map(|(one, other)| one + other),
+            ..self
+        }
+    }
+
+    /// The workers of all drivers, each with its time for a job.
+    fn places(&self) -> impl Iterator<Item = (usize, (Place, Duration))> {
+        let of_driver = self.plan.worker_places().into_iter().zip(self.plan.workers.iter().copied());
+        of_driver.cycle().take(self.figures.workers.len()).enumerate()
+    }
+
     pub fn particulars(&self, run: &RunResult) -> Particulars {
         let waiting = Some(encode(&self.figures.waiting));
         Particulars { text: self.to_string(), figures: self.json(run), waiting }
@@ -57,14 +81,14 @@ impl Report<'_> {
                 .map(|nanos| nanos.map(|nanos| nanos as f64 / 1e3));
             json!({ "samples": histogram.len(), "p50_micros": p50, "p99_micros": p99, "max_micros": max })
         };
-        let worker = |(index, place): (usize, Place)| {
+        let worker = |(index, (place, work)): (usize, (Place, Duration))| {
             json!({
-                "work_micros": self.plan.workers[index].as_secs_f64() * 1e6,
+                "work_micros": work.as_secs_f64() * 1e6,
                 "node": place.node, "shard": self.shard(place),
                 "jobs": self.figures.workers[index].jobs, "utilisation": self.utilisation(index),
             })
         };
-        let workers: Vec<Value> = self.plan.worker_places().into_iter().enumerate().map(worker).collect();
+        let workers: Vec<Value> = self.places().map(worker).collect();
         json!({
             "group": self.group,
             "jobs": self.jobs, "seconds": self.seconds, "rate_per_second": self.jobs as f64 / self.seconds,
@@ -89,8 +113,7 @@ impl Report<'_> {
 
     fn workers(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(out, "\n  worker        work  node  shard        jobs  utilisation")?;
-        for (index, place) in self.plan.worker_places().into_iter().enumerate() {
-            let (work, node) = (self.plan.workers[index], place.node);
+        for (index, (place @ Place { node, .. }, work)) in self.places() {
             let shard = self.shard(place).map_or("?".to_owned(), |shard| shard.to_string());
             let jobs = grouped(self.figures.workers[index].jobs as f64);
             let share = format!("{:.1} %", 100.0 * self.utilisation(index));

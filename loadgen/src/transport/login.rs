@@ -7,9 +7,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use nkeys::KeyPair;
 use ringbolt_protocol::native::control::{Control, Hello, Proof, encode_control};
 use ringbolt_protocol::native::decode::{Decoded, Frame, decode_frame};
-use ringbolt_protocol::nats::client::ServerOp;
 use ringbolt_protocol::text_file::{self, Invalid};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -90,8 +89,7 @@ impl Login {
                 encode_control(&Control::Proof(proof), &mut self.out);
             }
         } else {
-            let Ok(Some((ServerOp::Info(info), _))) = nats::operation(&self.received) else { return };
-            let info: Value = serde_json::from_slice(info).unwrap_or_default();
+            let Some(info) = nats::info(&self.received) else { return };
             let (nkey, sig) = self.credentials.sign(info["nonce"].as_str().unwrap_or_default().as_bytes());
             let options = json!({
                 "verbose": false, "pedantic": false, "headers": true, "no_responders": true,

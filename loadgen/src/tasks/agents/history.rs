@@ -1,9 +1,10 @@
 //! The servers' memory and disk over the time of a run, and whether they have levelled.
 
-use super::rig::{Figures, Scene};
+use super::requests::Figures;
 use crate::client::Client;
 use crate::host::allocated_bytes;
 use crate::interrupts;
+use crate::tasks::rig::Scene;
 use crate::words::say;
 use serde::Serialize;
 use serde_json::Value;
@@ -64,7 +65,7 @@ impl Progress {
 
 impl History {
     /// Applies `load` for the run's duration. If the generator has started the servers on this host, another
-    /// thread takes and prints samples meanwhile.
+    /// thread of the first driver takes and prints samples meanwhile.
     pub fn record(
         &mut self,
         servers: &Scene<'_>,
@@ -72,7 +73,7 @@ impl History {
         mut load: impl FnMut(Duration) -> Result<(), String>,
     ) -> Result<(), String> {
         let ((running, stop), time) = (mpsc::channel(), servers.workload.duration);
-        if servers.plan.stores.is_empty() {
+        if servers.plan.stores.is_empty() || servers.driver > 0 {
             return load(time);
         }
         std::thread::scope(|scope| {
@@ -113,7 +114,7 @@ impl History {
 
     /// Describes the first amount whose mean has changed by more than this share.
     pub fn drift_above(&self, most: f64) -> Option<String> {
-        interrupts::check().ok()?;
+        interrupts::check().ok().filter(|()| !self.samples.is_empty())?;
         let (name, amount) = AMOUNTS.into_iter().find(|&(_, amount)| self.drift(amount).abs() > most)?;
         let percent = 100.0 * self.drift(amount);
         Some(format!("the {name} bytes changed by {percent:+.1} % from the middle third to the last"))

@@ -1,70 +1,97 @@
 //! The workloads of long-running tasks: stored output, a live viewer, suspended tasks, and a mix of all.
 //!
 //! Each has one measured part, which gives the result that every run has. Its other phases, such as a plain
-//! stream for comparison, give the named figures of `tasks.json`.
+//! stream for comparison, give the named figures of `tasks.json`. A drill that has met an outage omits those.
 
 mod history;
 mod mixed;
 mod output;
-mod rig;
+mod requests;
 mod suspended;
 
-pub(super) use rig::Scene;
+pub(super) use history::Progress;
 pub(crate) use suspended::WINDOW as SUSPENDING_MAX;
 
 use super::plan::AgentLoad;
-use crate::engine::{Leftovers, Meter, Stage, Tenants};
+use super::rig::{Rig, Scene};
+use crate::engine::{Leftovers, Outcome, Stage, Tenants};
 use crate::result::Particulars;
 use history::History;
-use rig::Rig;
+use requests::{Figures, Requests};
 use ringbolt_protocol::tasks::subjects::group_of;
-use ringbolt_ring::Address;
 use serde_json::json;
 
-/// The faults of the load and of its clean-up, and its figures.
-type Report = ([Option<String>; 2], Particulars);
+/// Of one driver.
+pub(super) struct Report {
+    /// Of the load and of its clean-up.
+    pub faults: Vec<String>,
+    figures: Figures,
+    /// Only the first driver watches the servers.
+    history: History,
+}
 
 pub(super) fn drive(
     scene: &Scene<'_>,
     load: &AgentLoad,
-    address: &Address,
+    progress: &Progress,
     stage: &mut Stage<'_>,
-) -> Result<(Meter, Report), String> {
+) -> Result<Report, String> {
     let (own, mut history) = (scene.own.clone(), History::default());
     let (capabilities, tenants) = match load {
-        AgentLoad::Mixed(mix) => {
-            (mixed::capabilities(scene, mix), Tenants::Numbered(own, mix.tenants.max(1)))
-        }
-        _ => (vec![own.clone()], Tenants::One(own)),
+        // On its own servers, the mixed load lets old tasks expire.
+        AgentLoad::Mixed(mix) => (
+            mixed::capabilities(scene, mix),
+            scene.is_shared().then(|| Tenants::Numbered(own, mix.tenants.max(1))),
+        ),
+        _ => (vec![own.clone()], scene.tenant().map(|_| Tenants::One(own))),
     };
     let queues = capabilities.iter().map(|capability| format!("GROUP_{}", group_of(capability)));
-    let plain = matches!(load, AgentLoad::Output { .. } | AgentLoad::Viewing).then(|| scene.plain_stream());
-    let mut rig = Rig::open(scene, stage)?;
-    let mut leftovers = scene
-        .is_shared
-        .then(|| Leftovers::new(scene.workload, address, true, queues.chain(plain).collect(), Some(tenants)));
+    let plain =
+        matches!(load, AgentLoad::Output { .. } | AgentLoad::Viewing).then(|| output::plain_stream(scene));
+    let mut rig = Rig::open(scene, &scene.plan.places(), stage)?;
+    let requests = &Requests::new(scene, &mut rig.client.session);
+    let mut leftovers = tenants.map(|some| {
+        Leftovers::new(scene.nodes, scene.is_shared(), queues.chain(plain).collect(), Some(some))
+    });
     let outcome = match *load {
-        AgentLoad::Output { tasks, gather } => output::throughput(&mut rig, tasks, gather),
-        AgentLoad::Viewing => output::latency(&mut rig),
-        AgentLoad::Suspended { tasks, idle } => suspended::measure(&mut rig, tasks, idle),
-        AgentLoad::Mixed(ref mix) => mixed::measure(&mut rig, mix, &mut history),
+        AgentLoad::Output { tasks, gather } => output::throughput(&mut rig, requests, tasks, gather),
+        AgentLoad::Viewing => output::latency(&mut rig, requests),
+        AgentLoad::Suspended { tasks, idle } => suspended::measure(&mut rig, requests, tasks, idle),
+        AgentLoad::Mixed(ref mix) => mixed::measure(&mut rig, requests, mix, (progress, &mut history)),
     };
-    leftovers.iter_mut().for_each(|leftovers| leftovers.has_unanswered_tasks = outcome.is_err());
-    let meter = rig.close()?;
+    let is_troubled = rig.client.session.is_troubled;
+    let outcome = rig.close(outcome);
+    leftovers
+        .iter_mut()
+        .for_each(|leftovers| leftovers.has_unanswered_tasks = outcome.is_err() || is_troubled);
     let fault = match (&outcome, load) {
         (Err(fault), _) => Some(fault.clone()),
         (Ok(_), AgentLoad::Mixed(mix)) => mix.drift_max.and_then(|most| history.drift_above(most)),
         (Ok(_), _) => None,
     };
-    let (mut text, mut figures) = (String::new(), json!({}));
-    if !history.samples.is_empty() {
-        figures["history"] = json!(history.samples);
+    let faults = fault.into_iter().chain(leftovers.as_mut().and_then(Leftovers::remove)).collect();
+    Ok(Report { faults, figures: outcome.unwrap_or_default(), history })
+}
+
+pub(super) fn particulars(load: &AgentLoad, reports: &[Report], outcome: &Outcome) -> Particulars {
+    let mut sums = Figures::new();
+    for (name, value) in reports.iter().flat_map(|report| &report.figures) {
+        match sums.iter_mut().find(|(known, _)| known == name) {
+            Some((_, sum)) => *sum += value,
+            None => sums.push((name.clone(), *value)),
+        }
     }
-    for (name, value) in outcome.iter().flatten() {
+    if matches!(load, AgentLoad::Mixed(_)) && !sums.is_empty() {
+        sums.extend(mixed::latencies(&outcome.recorder.total().response));
+    }
+    let (mut text, mut figures) = (String::new(), json!({}));
+    if !reports[0].history.samples.is_empty() {
+        figures["history"] = json!(reports[0].history.samples);
+    }
+    for (name, value) in sums {
         let decimals = if value.fract() == 0.0 || value.abs() >= 100.0 { 0 } else { 2 };
         text += &format!("  {:<44}{value:>12.decimals$}\n", name.replace('_', " "));
         figures[name] = json!(value);
     }
-    let left = leftovers.as_mut().and_then(Leftovers::remove);
-    Ok((meter, ([fault, left], Particulars { text, figures, waiting: None })))
+    Particulars { text, figures, waiting: None }
 }

@@ -1,10 +1,10 @@
 //! What stored output costs and how soon a viewer has it, beside plain publishes to a stream.
 
-use super::rig::{Figures, JOBS, Rig, Scene, Sender, header, task_of};
-use crate::client::{Client, Load, OVERTIME_NANOS, Session, unexpected};
-use crate::dialect::nats::Delivery;
+use super::requests::{Figures, JOBS, Requests, accept, header, receive, task_of};
+use crate::client::{Client, Load, Session, unexpected};
+use crate::dialect::Message;
 use crate::histogram::{new_histogram, quantile};
-use crate::interrupts;
+use crate::tasks::rig::{Rig, Scene};
 use crate::workload::Workload;
 use hdrhistogram::Histogram;
 use ringbolt_protocol::headers;
@@ -12,79 +12,101 @@ use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::headers::{CHUNK, CURSOR, CUT, ID, LENGTHS, RUN, WAIT};
 use serde_json::json;
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// Before each sample, so that the server is idle and has the viewer's request.
-const SAMPLE_PAUSE: Duration = Duration::from_millis(1);
+const SAMPLE_PAUSE_NANOS: u64 = 1_000_000;
 
 /// A running task, with its writer and its viewer.
-struct Task {
+struct Task<'r> {
+    requests: &'r Requests<'r>,
     index: usize,
-    connection: usize,
     id: String,
+    /// The worker that has its job, and the run of that.
+    connection: usize,
     run: String,
     plain_subject: String,
     chunk_bytes: usize,
     /// Of one write.
     payload: Vec<u8>,
     lengths: String,
-    /// Of the request that is under way.
-    due: u64,
+    /// When the request that is under way was due, and when it was sent.
+    pending: Option<(u64, u64)>,
+    /// Chunks that were confirmed, those of earlier runs among them, and those that the viewer has.
     written: usize,
+    before_run: usize,
     viewed: usize,
     cursor: String,
 }
 
-type Send = fn(&mut Task, Sender<'_>) -> Result<(), String>;
-
 /// Each task has at most one request under way.
-struct Writers<'t> {
-    scene: &'t Scene<'t>,
-    tasks: &'t mut [Task],
+struct Writers<'t, 'r> {
+    tasks: &'t mut [Task<'r>],
     idle: VecDeque<usize>,
-    send: Send,
+    is_plain: bool,
     confirmed: usize,
 }
 
 /// One task and its viewer, which is on the next shard. A sample is a write, and then a plain publish.
-struct Viewing {
-    task: Task,
+struct Viewing<'r> {
+    task: Task<'r>,
+    step: Step,
+    /// When the step began, and when the sample was due.
+    since: u64,
+    due: u64,
+    pause: u64,
     /// From a write to the viewer, and from a publish to its ack.
     histograms: [Histogram<u64>; 2],
 }
 
-pub fn throughput(rig: &mut Rig<'_, '_>, count: usize, gather: usize) -> Result<Figures, String> {
-    let (mut tasks, mut figures) = (start(rig, count, gather)?, Figures::new());
-    let &Workload { warm_up, duration, .. } = rig.scene.workload;
-    let phases: [(&str, Send, usize); 2] = [("chunks", Task::write, gather), ("publishes", Task::publish, 1)];
-    for (name, send, per_request) in phases {
-        let mut writers =
-            Writers { scene: rig.scene, tasks: &mut tasks, idle: (0..count).collect(), send, confirmed: 0 };
-        rig.begin_phase(warm_up);
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Idle,
+    /// Until the write is confirmed, and the viewer has so many chunks.
+    Writing(usize),
+    Written,
+    Publishing,
+}
+
+pub fn plain_stream(scene: &Scene<'_>) -> String {
+    format!("PLAIN_{}", scene.own)
+}
+
+pub fn throughput(
+    rig: &mut Rig<'_, '_>,
+    requests: &Requests<'_>,
+    all_tasks: usize,
+    gather: usize,
+) -> Result<Figures, String> {
+    let Workload { warm_up, duration, .. } = rig.scene.workload;
+    let count = rig.scene.workload.share_of(all_tasks as u64, rig.scene.driver) as usize;
+    let (mut tasks, mut figures) = (start(rig, requests, count, gather)?, Figures::new());
+    for (name, is_plain, per_request) in [("chunks", false, gather), ("publishes", true, 1)] {
+        let mut writers = Writers { tasks: &mut tasks, idle: (0..count).collect(), is_plain, confirmed: 0 };
+        rig.rehearse(warm_up);
         rig.client.run(&mut writers, warm_up)?;
-        let (before, began, earlier) = (rig.scene.usage(), Instant::now(), writers.confirmed);
-        if name == "chunks" {
-            rig.begin_measuring()?;
+        if is_plain {
+            rig.rehearse(duration);
         } else {
-            rig.begin_phase(duration);
+            rig.begin_measuring()?;
         }
+        let (before, began, earlier) = (rig.scene.usage(), Instant::now(), writers.confirmed);
         rig.client.run(&mut writers, duration)?;
         let stored = (per_request * (writers.confirmed - earlier)) as f64;
         figures.push((format!("{name}_per_second"), stored / began.elapsed().as_secs_f64()));
-        if let Some((after, before)) = rig.scene.usage().zip(before) {
-            figures
-                .push((format!("{name}_per_server_cpu_second"), stored / after.since(&before).cpu_seconds));
-        }
-        rig.end_phase();
-        if interrupts::caught() {
+        let cpu_seconds =
+            rig.scene.usage().zip(before).map(|(after, before)| after.since(&before).cpu_seconds);
+        figures
+            .extend(cpu_seconds.map(|seconds| (format!("{name}_per_server_cpu_second"), stored / seconds)));
+        if !rig.end_phase() {
             return Ok(figures);
         }
     }
     let began = Instant::now();
     for task in &mut tasks {
         while task.viewed < task.written {
-            task.poll(rig.caller(task.index));
-            rig.receive(1, |answer, _| task.view(answer).map(|()| true))?;
+            task.poll(requests.caller(task.index, &mut rig.client.session));
+            receive(&mut rig.client, 1, |answer, _| task.view(answer).map(|()| true))?;
         }
     }
     let viewed = tasks.iter().map(|task| task.viewed).sum::<usize>() as f64;
@@ -93,99 +115,60 @@ pub fn throughput(rig: &mut Rig<'_, '_>, count: usize, gather: usize) -> Result<
     Ok(figures)
 }
 
-pub fn latency(rig: &mut Rig<'_, '_>) -> Result<Figures, String> {
-    let &Workload { warm_up, duration, .. } = rig.scene.workload;
-    let task = start(rig, 1, 1)?.remove(0);
-    task.poll(rig.caller(task.connection + 1));
-    let mut viewing = Viewing { task, histograms: [new_histogram(), new_histogram()] };
-    rig.begin_phase(warm_up);
-    viewing.sample_for(rig, warm_up)?;
+pub fn latency(rig: &mut Rig<'_, '_>, requests: &Requests<'_>) -> Result<Figures, String> {
+    let Workload { warm_up, duration, .. } = rig.scene.workload;
+    let task = start(rig, requests, 1, 1)?.remove(0);
+    task.poll(requests.caller(task.connection + 1, &mut rig.client.session));
+    // At a fixed rate, the schedule has the pauses.
+    let pause = if rig.scene.is_open_loop() { 0 } else { SAMPLE_PAUSE_NANOS };
+    let histograms = [new_histogram(), new_histogram()];
+    let mut viewing = Viewing { task, step: Step::Idle, since: 0, due: 0, pause, histograms };
+    rig.rehearse(warm_up);
+    rig.client.run(&mut viewing, warm_up)?;
     viewing.histograms.fill_with(new_histogram);
     rig.begin_measuring()?;
-    viewing.sample_for(rig, duration)?;
+    rig.client.run(&mut viewing, duration)?;
     let mut figures = vec![("samples".to_owned(), viewing.histograms[0].len() as f64)];
     for (label, share) in [("p50", 0.5), ("p99", 0.99)] {
         for (name, histogram) in ["write_to_viewer", "publish_to_ack"].into_iter().zip(&viewing.histograms) {
-            if let Some(nanos) = quantile(histogram, share) {
-                figures.push((format!("{name}_{label}_micros"), nanos as f64 / 1e3));
-            }
+            let nanos = quantile(histogram, share);
+            figures.extend(nanos.map(|nanos| (format!("{name}_{label}_micros"), nanos as f64 / 1e3)));
         }
     }
     Ok(figures)
 }
 
-impl Viewing {
-    fn sample_for(&mut self, rig: &mut Rig<'_, '_>, time: Duration) -> Result<(), String> {
-        // At a fixed rate, the schedule has the pauses.
-        let pause = if rig.scene.is_open_loop() { Duration::ZERO } else { SAMPLE_PAUSE };
-        let end = rig.client.session.read_clock().saturating_add(time.as_nanos() as u64);
-        loop {
-            let now = rig.client.session.read_clock();
-            let next_due = rig.client.session.meter.next_due();
-            rig.idle(next_due.map_or(pause, |due| Duration::from_nanos(due.saturating_sub(now))))?;
-            if let Some(due) = rig.client.session.take_due(1) {
-                self.sample(rig, due, pause)?;
-            }
-            let now = rig.client.session.read_clock();
-            rig.client.session.meter.hold(now);
-            rig.client.session.meter.show_progress(now);
-            let is_over = if pause.is_zero() { next_due.is_none() } else { now >= end };
-            if is_over || now.saturating_sub(end) >= OVERTIME_NANOS || interrupts::caught() {
-                return Ok(());
-            }
-        }
-    }
-
-    fn sample(&mut self, rig: &mut Rig<'_, '_>, due: u64, pause: Duration) -> Result<(), String> {
-        let (Viewing { task, histograms }, written_at) = (self, Instant::now());
-        task.write(rig.sender(task.connection))?;
-        rig.receive(2, |answer, sender| {
-            if sender.session.selected() == task.connection {
-                return check_uncut(answer).map(|()| true);
-            }
-            task.view(answer)?;
-            if task.viewed == task.written {
-                histograms[0].saturating_record(written_at.elapsed().as_nanos() as u64);
-                sender.session.record(due, 1, task.chunk_bytes);
-            }
-            task.poll(sender);
-            Ok(task.viewed == task.written)
-        })?;
-        rig.idle(pause)?;
-        let published_at = Instant::now();
-        task.publish(rig.sender(task.connection))?;
-        rig.receive(1, |_, _| Ok(true))?;
-        histograms[1].saturating_record(published_at.elapsed().as_nanos() as u64);
-        Ok(())
-    }
-}
-
 /// Creates the plain stream, and returns once the workers have so many jobs.
-fn start(rig: &mut Rig<'_, '_>, count: usize, gather: usize) -> Result<Vec<Task>, String> {
-    let (name, plain) = (rig.scene.plain_stream(), format!("{}.plain", rig.scene.workload.prefix));
+fn start<'r>(
+    rig: &mut Rig<'_, '_>,
+    requests: &'r Requests<'r>,
+    count: usize,
+    gather: usize,
+) -> Result<Vec<Task<'r>>, String> {
+    let (name, plain) = (plain_stream(rig.scene), format!("{}.plain", rig.scene.workload.prefix));
     let config = json!({ "name": name, "subjects": [format!("{plain}.*")], "storage": "file" });
     Client::connect(&rig.scene.nodes[0])?.api(&format!("STREAM.CREATE.{name}"), &config)?;
-    rig.join(count)?;
-    for number in 0..count {
-        rig.caller(number).submit(number, b"");
-    }
+    requests.join(&mut rig.client, count)?;
+    (0..count).for_each(|number| requests.submit(number, b"", &mut rig.client.session));
     let chunk_bytes = rig.scene.workload.payload.largest();
     let lengths = if gather > 1 { vec![chunk_bytes.to_string(); gather].join(",") } else { String::new() };
     let mut tasks = Vec::new();
-    rig.receive(2 * count, |message, sender| {
+    receive(&mut rig.client, 2 * count, |message, session| {
         if message.subscription == JOBS {
             let id = header(message, ID)?;
             tasks.push(Task {
+                requests,
                 index: tasks.len(),
-                connection: sender.session.selected(),
                 id: id.to_owned(),
+                connection: session.selected(),
                 run: header(message, RUN)?.to_owned(),
                 plain_subject: format!("{plain}.{id}"),
                 chunk_bytes,
                 payload: vec![b'x'; chunk_bytes * gather],
                 lengths: lengths.clone(),
-                due: 0,
+                pending: None,
                 written: 0,
+                before_run: 0,
                 viewed: 0,
                 cursor: String::new(),
             });
@@ -195,21 +178,23 @@ fn start(rig: &mut Rig<'_, '_>, count: usize, gather: usize) -> Result<Vec<Task>
     Ok(tasks)
 }
 
-impl Load for Writers<'_> {
+impl Load for Writers<'_, '_> {
     fn ask(&mut self, session: &mut Session) -> Result<(), String> {
-        while let Some(due) = session.take_due_if(!self.idle.is_empty()) {
+        while let Some(due) = session.take_due_if(!self.idle.is_empty(), 1) {
             let task = &mut self.tasks[self.idle.pop_front().expect("the window has room")];
-            task.due = due;
-            (self.send)(task, self.scene.sender(session, task.connection))?;
+            task.send(self.is_plain, due, session)?;
         }
         Ok(())
     }
 
-    fn hear(&mut self, answer: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
-        self.scene.accept(answer, session)?;
-        check_uncut(answer)?;
-        let task = self.tasks.get(task_of(answer)?).ok_or_else(|| unexpected("a confirmation", answer))?;
-        session.record(task.due, 1, task.payload.len());
+    fn hear(&mut self, answer: &Message<'_>, session: &mut Session) -> Result<(), String> {
+        accept(answer, session)?;
+        if answer.subscription == JOBS && session.is_troubled {
+            return self.tasks.iter_mut().try_for_each(|task| task.run_again(answer, session));
+        }
+        let task =
+            self.tasks.get_mut(task_of(answer)?).ok_or_else(|| unexpected("a confirmation", answer))?;
+        session.record(task.confirm(self.is_plain, answer)?, 1, task.payload.len());
         self.idle.push_back(task.index);
         self.confirmed += 1;
         Ok(())
@@ -218,9 +203,85 @@ impl Load for Writers<'_> {
     fn settled(&self) -> bool {
         self.idle.len() == self.tasks.len()
     }
+
+    fn tend(&mut self, session: &mut Session) -> Result<Option<u64>, String> {
+        for task in self.tasks.iter_mut().take_while(|_| session.is_troubled) {
+            self.idle.extend(task.pending.take_if(|(_, sent)| session.gives_up(*sent)).map(|_| task.index));
+        }
+        Ok(None)
+    }
 }
 
-fn check_uncut(answer: &Delivery<'_>) -> Result<(), String> {
+impl Viewing<'_> {
+    fn go_to(&mut self, step: Step, session: &mut Session) {
+        (self.step, self.since) = (step, session.read_clock());
+    }
+}
+
+impl Load for Viewing<'_> {
+    fn ask(&mut self, session: &mut Session) -> Result<(), String> {
+        let is_ready = self.step == Step::Idle && session.now >= self.since + self.pause;
+        let Some(due) = session.take_due_if(is_ready, 1) else { return Ok(()) };
+        self.due = due;
+        self.go_to(Step::Writing(self.task.written + 1), session);
+        self.task.send(false, due, session)
+    }
+
+    fn hear(&mut self, answer: &Message<'_>, session: &mut Session) -> Result<(), String> {
+        accept(answer, session)?;
+        let (task, nanos) = (&mut self.task, session.now - self.since);
+        if answer.subscription == JOBS && session.is_troubled {
+            return task.run_again(answer, session);
+        }
+        if task.requests.is_caller(session) {
+            let before = task.viewed;
+            task.view(answer)?;
+            if task.viewed > before && self.step == Step::Writing(task.viewed) {
+                self.histograms[0].saturating_record(nanos);
+                session.record(self.due, 1, task.chunk_bytes);
+            }
+            task.poll(session);
+        } else {
+            task.confirm(self.step == Step::Publishing, answer)?;
+        }
+        match self.step {
+            Step::Writing(chunks) if task.viewed >= chunks && task.written >= chunks => {
+                self.go_to(Step::Written, session);
+            }
+            Step::Publishing if task.pending.is_none() => {
+                self.histograms[1].saturating_record(nanos);
+                self.go_to(Step::Idle, session);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn settled(&self) -> bool {
+        self.step == Step::Idle
+    }
+
+    fn tend(&mut self, session: &mut Session) -> Result<Option<u64>, String> {
+        match self.step {
+            Step::Written if session.now < self.since + self.pause => {}
+            // The plain stream has one replica, which an outage may have taken.
+            Step::Written if session.is_troubled => self.go_to(Step::Idle, session),
+            Step::Written => {
+                self.go_to(Step::Publishing, session);
+                self.task.send(true, self.due, session)?;
+            }
+            Step::Writing(_) | Step::Publishing if session.gives_up(self.since) => {
+                self.go_to(Step::Idle, session);
+                self.task.poll(self.task.requests.caller(self.task.connection + 1, session));
+            }
+            _ => {}
+        }
+        let pauses = matches!(self.step, Step::Idle | Step::Written);
+        Ok(Some(self.since + self.pause).filter(|&end| pauses && end >= session.now))
+    }
+}
+
+fn check_uncut(answer: &Message<'_>) -> Result<(), String> {
     match headers::find(answer.headers, CUT) {
         Some(reason) => Err(format!("output was cut ({}): lower --duration", reason.escape_ascii())),
         None => Ok(()),
@@ -232,39 +293,58 @@ fn stamp(task: usize, chunk: usize) -> [u8; 16] {
     (((task as u128) << 64) | chunk as u128).to_be_bytes()
 }
 
-impl Task {
-    fn write(&mut self, mut sender: Sender<'_>) -> Result<(), String> {
-        sender.take_room(self.payload.len() + self.lengths.len())?;
-        let first = self.written.to_string();
-        for chunk in self.payload.chunks_mut(self.chunk_bytes) {
-            let stamp = stamp(self.index, self.written);
-            chunk[..stamp.len()].copy_from_slice(&stamp);
-            self.written += 1;
+impl Task<'_> {
+    /// Writes the chunks behind the confirmed ones, or publishes as many bytes.
+    fn send(&mut self, is_plain: bool, due: u64, session: &mut Session) -> Result<(), String> {
+        self.pending = Some((due, session.select(self.connection).now));
+        if is_plain {
+            self.requests.send(&self.plain_subject, self.index, &[], &self.payload, session);
+            return Ok(());
         }
+        self.requests.take_room(self.payload.len() + self.lengths.len())?;
+        for (number, chunk) in (self.written..).zip(self.payload.chunks_mut(self.chunk_bytes)) {
+            chunk[..16].copy_from_slice(&stamp(self.index, number));
+        }
+        let first = (self.written - self.before_run).to_string();
         let fields = [(ID, self.id.as_str()), (RUN, &self.run), (CHUNK, &first), (LENGTHS, &self.lengths)];
-        sender.ask(Verb::Write, self.index, &fields, &self.payload);
+        self.requests.ask(Verb::Write, self.index, &fields, &self.payload, session);
         Ok(())
     }
 
-    fn publish(&mut self, mut sender: Sender<'_>) -> Result<(), String> {
-        sender.request(&self.plain_subject, self.index, &[], &self.payload);
-        Ok(())
-    }
-
-    fn view(&mut self, answer: &Delivery<'_>) -> Result<(), String> {
+    /// Returns when the request was due.
+    fn confirm(&mut self, is_plain: bool, answer: &Message<'_>) -> Result<u64, String> {
         check_uncut(answer)?;
+        let (due, _) = self.pending.take().ok_or_else(|| unexpected("no second answer", answer))?;
+        self.written += if is_plain { 0 } else { self.payload.len() / self.chunk_bytes };
+        Ok(due)
+    }
+
+    /// Takes a job if it is its own, which the server delivers again when the worker is lost.
+    fn run_again(&mut self, job: &Message<'_>, session: &Session) -> Result<(), String> {
+        if header(job, ID)? == self.id {
+            // The viewer may have a chunk whose confirmation was lost.
+            self.written = self.written.max(self.viewed);
+            (self.connection, self.run) = (session.selected(), header(job, RUN)?.to_owned());
+            (self.before_run, self.viewed) = (self.written, self.written);
+        }
+        Ok(())
+    }
+
+    fn view(&mut self, answer: &Message<'_>) -> Result<(), String> {
+        check_uncut(answer)?;
+        // A drill goes on behind chunks that are wrong.
+        header(answer, CURSOR)?.clone_into(&mut self.cursor);
         for chunk in answer.payload.chunks(self.chunk_bytes) {
             if chunk.len() < self.chunk_bytes || !chunk.starts_with(&stamp(self.index, self.viewed)) {
                 return Err(unexpected(&format!("chunk {} of task {}", self.viewed, self.id), answer));
             }
             self.viewed += 1;
         }
-        header(answer, CURSOR)?.clone_into(&mut self.cursor);
         Ok(())
     }
 
-    fn poll(&self, mut sender: Sender<'_>) {
+    fn poll(&self, session: &mut Session) {
         let fields = [(ID, self.id.as_str()), (CURSOR, &self.cursor), (WAIT, "60s")];
-        sender.ask(Verb::Output, self.index, &fields, b"");
+        self.requests.ask(Verb::Output, self.index, &fields, b"", session);
     }
 }

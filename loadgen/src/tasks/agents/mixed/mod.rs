@@ -5,15 +5,16 @@ mod script;
 mod workers;
 
 use super::history::{History, Progress};
-use super::rig::{Figures, JOBS, Rig, Scene};
+use super::requests::{Figures, JOBS, Requests, accept};
 use crate::client::{Load, PATIENCE, Session};
-use crate::dialect::nats::Delivery;
+use crate::dialect::Message;
 use crate::histogram::quantile;
-use crate::interrupts;
 use crate::tasks::plan::Mix;
 use crate::tasks::queue::{create_queue, set_up_tasks};
+use crate::tasks::rig::{Rig, Scene};
 use crate::workload::{Pacing, Workload};
 use callers::Callers;
+use hdrhistogram::Histogram;
 use script::Script;
 use std::time::Duration;
 use workers::{TASKS_MAX, Workers};
@@ -24,7 +25,7 @@ const TASK_PATIENCE: Duration = PATIENCE.saturating_mul(3);
 const WAKE_WINDOW: usize = 256;
 
 struct Run<'r> {
-    scene: &'r Scene<'r>,
+    requests: &'r Requests<'r>,
     script: &'r Script<'r>,
     callers: Callers<'r>,
     workers: Workers<'r>,
@@ -34,35 +35,38 @@ struct Run<'r> {
 }
 
 pub fn capabilities(scene: &Scene<'_>, mix: &Mix) -> Vec<String> {
-    Script::new(mix, &scene.own, scene.is_shared).capabilities
+    Script::new(mix, &scene.own, scene.is_shared()).capabilities
 }
 
-pub fn measure(rig: &mut Rig<'_, '_>, mix: &Mix, history: &mut History) -> Result<Figures, String> {
-    let (scene, progress) = (rig.scene, Progress::default());
+pub fn measure(
+    rig: &mut Rig<'_, '_>,
+    requests: &Requests<'_>,
+    mix: &Mix,
+    (progress, history): (&Progress, &mut History),
+) -> Result<Figures, String> {
+    let scene = rig.scene;
     let (script, &Workload { warm_up, duration, pacing, .. }) =
-        (&Script::new(mix, &scene.own, scene.is_shared), scene.workload);
-    if !scene.is_shared {
+        (&Script::new(mix, &scene.own, scene.is_shared()), &scene.workload);
+    if !scene.is_shared() {
         set_up_tasks(scene.plan, mix.max_age, scene.nodes)?;
     }
     script.capabilities.iter().try_for_each(|capability| create_queue(capability, scene.nodes))?;
-    rig.serve(&script.capabilities, scene.plan.prefetch as usize)?;
+    requests.serve(&mut rig.client, &script.capabilities, scene.plan.prefetch as usize)?;
     let mut run = Run {
-        scene,
+        requests,
         script,
-        callers: Callers::new(script, &progress),
-        workers: Workers::new(script, &progress),
+        callers: Callers::new(script, requests, progress),
+        workers: Workers::new(script, requests, progress),
         window: if let Pacing::Closed { window } = pacing { window as usize } else { usize::MAX },
         is_settling: false,
     };
-    rig.begin_phase(warm_up);
+    rig.rehearse(warm_up);
     rig.client.run(&mut run, warm_up)?;
-    run.callers.latency.reset();
     rig.begin_measuring()?;
-    history.record(scene, &progress, |time| rig.client.press(&mut run, time))?;
-    rig.stop_clock();
+    history.record(scene, progress, |time| rig.client.press(&mut run, time))?;
+    rig.stop_clock(Duration::ZERO);
     rig.client.wait_until(&mut run, Load::settled)?;
-    rig.end_phase();
-    if interrupts::caught() {
+    if !rig.end_phase() {
         return Ok(Figures::new());
     }
     run.settle(rig)?;
@@ -71,24 +75,28 @@ pub fn measure(rig: &mut Rig<'_, '_>, mix: &Mix, history: &mut History) -> Resul
     }
 
     let mut figures = history.figures();
-    for (label, share) in [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)] {
-        let nanos = quantile(&run.callers.latency, share);
-        figures.extend(nanos.map(|nanos| (format!("plain_call_{label}_micros"), nanos as f64 / 1e3)));
-    }
-    if !run.callers.latency.is_empty() {
-        figures.push(("plain_call_max_micros".to_owned(), run.callers.latency.max() as f64 / 1e3));
-    }
     for (kind, &count) in &run.callers.finished {
         figures.push((format!("checked_{kind:?}").to_lowercase(), count as f64));
     }
     Ok(figures)
 }
 
+/// Only the plain tasks are timed, from when they were due to their result.
+pub fn latencies(plain: &Histogram<u64>) -> Figures {
+    let longest = ("max", Some(plain.max()).filter(|_| !plain.is_empty()));
+    let nanos =
+        [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)].map(|(label, share)| (label, quantile(plain, share)));
+    let figure = |(label, nanos): (&str, Option<u64>)| {
+        Some((format!("plain_call_{label}_micros"), nanos? as f64 / 1e3))
+    };
+    nanos.into_iter().chain([longest]).filter_map(figure).collect()
+}
+
 impl Run<'_> {
     /// Wakes the tasks that have stayed suspended, and waits for every result and confirmation.
     fn settle(&mut self, rig: &mut Rig<'_, '_>) -> Result<(), String> {
         while !self.callers.lasting.is_empty() {
-            self.callers.wake(rig.caller(self.callers.lasting.len()));
+            self.callers.wake(self.requests.caller(self.callers.lasting.len(), &mut rig.client.session));
             rig.client.wait_until(self, |run| run.callers.open() <= WAKE_WINDOW)?;
         }
         self.is_settling = true;
@@ -98,21 +106,21 @@ impl Run<'_> {
 
 impl Load for Run<'_> {
     fn ask(&mut self, session: &mut Session) -> Result<(), String> {
-        while let Some(due) = session.take_due_if(self.callers.open() < self.window) {
+        while let Some(due) = session.take_due_if(self.callers.open() < self.window, 1) {
             if self.callers.submitted == TASKS_MAX {
                 return Err(format!("a run has at most {TASKS_MAX} tasks"));
             }
-            self.callers.submit(due, self.scene.caller(session, self.callers.submitted as usize));
+            self.callers.submit(due, self.requests.caller(self.callers.submitted as usize, session));
         }
         Ok(())
     }
 
-    fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
-        let sender = self.scene.accept(message, session)?;
-        match sender.is_caller() {
-            true => self.callers.hear(message, sender),
-            false if message.subscription >= JOBS => self.workers.start(message, sender),
-            false => self.workers.hear(message, sender),
+    fn hear(&mut self, message: &Message<'_>, session: &mut Session) -> Result<(), String> {
+        accept(message, session)?;
+        match self.requests.is_caller(session) {
+            true => self.callers.hear(message, session),
+            false if message.subscription >= JOBS => self.workers.start(message, session),
+            false => self.workers.hear(message, session),
         }
     }
 
@@ -121,9 +129,11 @@ impl Load for Run<'_> {
     }
 
     /// Finds a task that has waited too long, although others are answered.
-    fn tend(&mut self, _: &mut Session) -> Result<Option<u64>, String> {
+    fn tend(&mut self, session: &mut Session) -> Result<Option<u64>, String> {
+        self.callers.give_up(session);
+        self.workers.give_up(session);
         let mut oldest = self.callers.oldest().into_iter().chain(self.workers.oldest());
-        match oldest.find(|(_, since)| since.elapsed() > TASK_PATIENCE) {
+        match oldest.find(|&(_, since)| Duration::from_nanos(session.now - since) > TASK_PATIENCE) {
             Some((member, _)) => Err(format!(
                 "task {} is unfinished after {TASK_PATIENCE:?}, with {} in all: it is lost, or the rate is \
                  too high",

@@ -2,7 +2,7 @@
 //! workers can check each other.
 
 use crate::client::unexpected;
-use crate::dialect::nats::Delivery;
+use crate::dialect::Message;
 use crate::payload::{Pattern, Stamp};
 use crate::tasks::plan::{Kind, Mix};
 use twox_hash::XxHash3_64;
@@ -130,7 +130,7 @@ impl<'p> Script<'p> {
         &self,
         (member, content): (Member, Content),
         found: &[u8],
-        message: &Delivery<'_>,
+        message: &Message<'_>,
     ) -> Result<(), String> {
         match found == self.bytes(member, content) {
             true => Ok(()),
@@ -183,7 +183,7 @@ mod tests {
     fn the_content_of_another_task_or_place_is_a_fault() {
         let mix = mix();
         let (script, task) = (Script::new(&mix, "rb", false), Member::top(7));
-        let message = Delivery { subject: b"a", subscription: 1, reply: None, headers: b"", payload: b"" };
+        let message = Message::default();
         let is_result = |bytes: Vec<u8>| script.check((task, Content::Result), &bytes, &message).is_ok();
         assert!(is_result(script.bytes(task, Content::Result)));
         assert!(!is_result(script.bytes(task, Content::State)));

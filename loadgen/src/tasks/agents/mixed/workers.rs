@@ -1,17 +1,16 @@
 //! The workers of the mixed load: they check each job, and write, spawn or suspend as its script says.
 
 use super::script::{CHILDREN, CHUNK_BYTES, CHUNKS, CHUNKS_PER_WRITE, Content, Member, Script};
-use crate::client::unexpected;
-use crate::dialect::nats::Delivery;
+use crate::client::{Session, unexpected};
+use crate::dialect::Message;
+use crate::sequence::Spread;
 use crate::tasks::agents::history::Progress;
-use crate::tasks::agents::rig::{JOBS, Sender, header, task_of};
-use crate::tasks::ledger::Ledger;
+use crate::tasks::agents::requests::{JOBS, Requests, header, task_of};
 use crate::tasks::plan::Kind;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ringbolt_protocol::tasks::{Verb, headers as names};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 /// Numbers for the jobs of one caller's task: its first step, its children, and its second step.
 const JOBS_PER_TASK: u32 = CHILDREN as u32 + 2;
@@ -21,15 +20,16 @@ const TIMER: &str = "1s";
 
 pub struct Workers<'s> {
     script: &'s Script<'s>,
+    requests: &'s Requests<'s>,
     progress: &'s Progress,
     held: BTreeMap<u32, (Job, Awaited)>,
-    delivered: Ledger,
+    delivered: Spread,
 }
 
 struct Job {
     number: u32,
     member: Member,
-    since: Instant,
+    since: u64,
     ack_subject: String,
     run: String,
 }
@@ -44,15 +44,22 @@ enum Awaited {
 }
 
 impl<'s> Workers<'s> {
-    pub fn new(script: &'s Script<'s>, progress: &'s Progress) -> Workers<'s> {
-        Workers { script, progress, held: BTreeMap::new(), delivered: Ledger::default() }
+    pub fn new(script: &'s Script<'s>, requests: &'s Requests<'s>, progress: &'s Progress) -> Workers<'s> {
+        Workers { script, requests, progress, held: BTreeMap::new(), delivered: Spread::default() }
     }
 
-    pub fn oldest(&self) -> Option<(Member, Instant)> {
+    pub fn oldest(&self) -> Option<(Member, u64)> {
         self.held.first_key_value().map(|(_, (job, _))| (job.member, job.since))
     }
 
-    pub fn start(&mut self, message: &Delivery<'_>, mut sender: Sender<'_>) -> Result<(), String> {
+    /// Forgets the jobs that an outage may have lost. The server delivers them again.
+    pub fn give_up(&mut self, session: &Session) {
+        while self.oldest().is_some_and(|(_, since)| session.gives_up(since)) {
+            self.held.pop_first();
+        }
+    }
+
+    pub fn start(&mut self, message: &Message<'_>, session: &mut Session) -> Result<(), String> {
         let member = self.script.parse(header(message, names::ID)?).filter(|member| member.task < TASKS_MAX);
         let (Some(member), Some(ack_subject)) = (member, message.reply) else {
             return Err(unexpected("a job of this run", message));
@@ -71,43 +78,41 @@ impl<'s> Workers<'s> {
         let job = Job {
             number: member.task * JOBS_PER_TASK + place,
             member,
-            since: Instant::now(),
+            since: session.now,
             ack_subject: String::from_utf8_lossy(ack_subject).into_owned(),
             run: header(message, names::RUN)?.to_owned(),
         };
-        if !self.delivered.enter(job.number) {
+        if !self.delivered.enter(job.number) && !session.is_troubled {
             return Err(format!("a job of task {} was delivered again", self.script.id(member)));
         }
-        let sender = &mut sender;
         let awaited = match self.script.kind(member) {
             _ if is_woken => {
-                self.ask(&job, Verb::Resume, &[], b"", sender);
+                self.ask(&job, Verb::Resume, &[], b"", session);
                 Awaited::Resume
             }
-            Kind::Plain => self.complete(&job, "", sender),
-            Kind::Output => self.write(&job, 0, sender)?,
-            Kind::Children => self.spawn(&job, sender),
-            Kind::Signal | Kind::Lasting => self.suspend(&job, (names::SIGNAL, "approval"), sender),
-            Kind::Timer => self.suspend(&job, (names::DELAY, TIMER), sender),
+            Kind::Plain => self.complete(&job, "", session),
+            Kind::Output => self.write(&job, 0, session)?,
+            Kind::Children => self.spawn(&job, session),
+            Kind::Signal | Kind::Lasting => self.suspend(&job, (names::SIGNAL, "approval"), session),
+            Kind::Timer => self.suspend(&job, (names::DELAY, TIMER), session),
         };
         self.progress.add_input(if is_woken { 0 } else { message.payload.len() as u64 });
         self.held.insert(job.number, (job, awaited));
         Ok(())
     }
 
-    pub fn hear(&mut self, answer: &Delivery<'_>, mut sender: Sender<'_>) -> Result<(), String> {
+    pub fn hear(&mut self, answer: &Message<'_>, session: &mut Session) -> Result<(), String> {
         let held = self.held.remove(&(task_of(answer)? as u32));
         let (job, awaited) = held.ok_or_else(|| unexpected("no second answer", answer))?;
-        let sender = &mut sender;
         let awaited = match awaited {
-            Awaited::Write { written: CHUNKS } => self.complete(&job, &job.run, sender),
-            Awaited::Write { written } => self.write(&job, written, sender)?,
-            Awaited::Spawns { left: 1 } => self.suspend(&job, (names::CHILDREN, "true"), sender),
+            Awaited::Write { written: CHUNKS } => self.complete(&job, &job.run, session),
+            Awaited::Write { written } => self.write(&job, written, session)?,
+            Awaited::Spawns { left: 1 } => self.suspend(&job, (names::CHILDREN, "true"), session),
             Awaited::Spawns { left } => Awaited::Spawns { left: left - 1 },
-            Awaited::Resume => self.resume(&job, answer, sender)?,
+            Awaited::Resume => self.resume(&job, answer, session)?,
             Awaited::Children => {
                 self.check_children(job.member, answer)?;
-                self.complete(&job, "", sender)
+                self.complete(&job, "", session)
             }
             Awaited::Confirmation => return Ok(()),
         };
@@ -115,17 +120,17 @@ impl<'s> Workers<'s> {
         Ok(())
     }
 
-    fn write(&self, job: &Job, first: u16, sender: &mut Sender<'_>) -> Result<Awaited, String> {
-        sender.take_room(CHUNK_BYTES * usize::from(CHUNKS_PER_WRITE))?;
+    fn write(&self, job: &Job, first: u16, session: &mut Session) -> Result<Awaited, String> {
+        self.requests.take_room(CHUNK_BYTES * usize::from(CHUNKS_PER_WRITE))?;
         let written = first + CHUNKS_PER_WRITE;
         let chunks = (first..written).flat_map(|chunk| self.script.bytes(job.member, Content::Chunk(chunk)));
         let lengths = vec![CHUNK_BYTES.to_string(); CHUNKS_PER_WRITE.into()].join(",");
         let fields = [(names::CHUNK, &*first.to_string()), (names::LENGTHS, &lengths)];
-        self.ask(job, Verb::Write, &fields, &Vec::from_iter(chunks), sender);
+        self.ask(job, Verb::Write, &fields, &Vec::from_iter(chunks), session);
         Ok(Awaited::Write { written })
     }
 
-    fn spawn(&self, job: &Job, sender: &mut Sender<'_>) -> Awaited {
+    fn spawn(&self, job: &Job, session: &mut Session) -> Awaited {
         for child in job.member.children() {
             let fields = [
                 (names::ID, &*self.script.id(child)),
@@ -134,19 +139,25 @@ impl<'s> Workers<'s> {
                 (names::PARENT_RUN, &job.run),
             ];
             let subject = Verb::Submit.subject(self.script.capability(child));
-            sender.request(&subject, job.number as usize, &fields, &self.script.bytes(child, Content::Input));
+            self.requests.send(
+                &subject,
+                job.number as usize,
+                &fields,
+                &self.script.bytes(child, Content::Input),
+                session,
+            );
         }
         Awaited::Spawns { left: CHILDREN }
     }
 
-    fn suspend(&self, job: &Job, condition: (&str, &str), sender: &mut Sender<'_>) -> Awaited {
+    fn suspend(&self, job: &Job, condition: (&str, &str), session: &mut Session) -> Awaited {
         let fields = [RESULT, (names::SUSPEND, "true"), condition];
         let state = self.script.bytes(job.member, Content::State);
-        sender.request(&job.ack_subject, job.number as usize, &fields, &state);
+        self.requests.send(&job.ack_subject, job.number as usize, &fields, &state, session);
         Awaited::Confirmation
     }
 
-    fn resume(&self, job: &Job, answer: &Delivery<'_>, sender: &mut Sender<'_>) -> Result<Awaited, String> {
+    fn resume(&self, job: &Job, answer: &Message<'_>, session: &mut Session) -> Result<Awaited, String> {
         let step: Value = serde_json::from_slice(answer.payload).unwrap_or_default();
         self.script.check((job.member, Content::State), &decoded(&step["state"]), answer)?;
         match (self.script.kind(job.member), step["woken"].as_str()) {
@@ -159,7 +170,7 @@ impl<'s> Workers<'s> {
                 )?;
             }
             (Kind::Children, Some("children")) => {
-                self.ask(job, Verb::Children, &[], b"", sender);
+                self.ask(job, Verb::Children, &[], b"", session);
                 return Ok(Awaited::Children);
             }
             _ => {
@@ -169,11 +180,11 @@ impl<'s> Workers<'s> {
                 ));
             }
         }
-        Ok(self.complete(job, "", sender))
+        Ok(self.complete(job, "", session))
     }
 
     /// The children were submitted at once, and so may be listed in any order.
-    fn check_children(&self, parent: Member, answer: &Delivery<'_>) -> Result<(), String> {
+    fn check_children(&self, parent: Member, answer: &Message<'_>) -> Result<(), String> {
         let page: Value = serde_json::from_slice(answer.payload).unwrap_or_default();
         let listed = page["tasks"].as_array().filter(|listed| listed.len() == usize::from(CHILDREN));
         parent.children().try_for_each(|child| {
@@ -184,17 +195,23 @@ impl<'s> Workers<'s> {
     }
 
     /// `run` is that of the job's output, or empty.
-    fn complete(&self, job: &Job, run: &str, sender: &mut Sender<'_>) -> Awaited {
+    fn complete(&self, job: &Job, run: &str, session: &mut Session) -> Awaited {
         let result = self.script.bytes(job.member, Content::Result);
-        sender.request(&job.ack_subject, job.number as usize, &[RESULT, (names::RUN, run)], &result);
+        self.requests.send(
+            &job.ack_subject,
+            job.number as usize,
+            &[RESULT, (names::RUN, run)],
+            &result,
+            session,
+        );
         Awaited::Confirmation
     }
 
-    fn ask(&self, job: &Job, verb: Verb, more: &[(&str, &str)], payload: &[u8], sender: &mut Sender<'_>) {
+    fn ask(&self, job: &Job, verb: Verb, more: &[(&str, &str)], payload: &[u8], session: &mut Session) {
         let id = self.script.id(job.member);
         let fields = [&[(names::ID, id.as_str()), (names::RUN, &job.run)], more].concat();
         let subject = verb.subject(self.script.capability(job.member));
-        sender.request(&subject, job.number as usize, &fields, payload);
+        self.requests.send(&subject, job.number as usize, &fields, payload, session);
     }
 }
 

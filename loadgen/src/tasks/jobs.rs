@@ -2,15 +2,13 @@
 //!
 //! The workers have the first connections, and the publishers the rest.
 
-use super::ledger::Ledger;
 use super::plan::{Plan, Queue};
 use super::queue::Names;
-use crate::client::{Client, Load, PATIENCE, SILENT, Session, token, unexpected};
-use crate::dialect::Dialect;
-use crate::dialect::nats::Delivery;
-use crate::engine::Meter;
+use crate::client::{Change, Client, Load, PATIENCE, SILENT, Session, token, unexpected};
+use crate::dialect::Message;
 use crate::histogram::new_histogram;
 use crate::payload::{Pattern, Stamp};
+use crate::sequence::Spread;
 use crate::workload::{Pacing, Workload};
 use hdrhistogram::Histogram;
 use ringbolt_protocol::nats::client::encode;
@@ -41,13 +39,10 @@ pub struct Jobs<'p> {
     pub published: u64,
     /// The load ends early once it has published so many.
     pub last_job: u64,
-    pub delivered: Ledger,
-    pub results: Ledger,
+    pub delivered: Spread,
+    pub results: Spread,
     /// Jobs that had reached no worker when the run gave up waiting.
     pub lost: u64,
-    /// In a drill, the load goes on after a wrong answer, such as that of a queue without a leader.
-    pub is_drill: bool,
-    pub first_wrong_answer: Option<String>,
     /// A closed loop no longer waits for the jobs before this one, because an outage may have lost them.
     awaited_from: u64,
     /// Of the jobs from that one on.
@@ -110,11 +105,9 @@ impl<'p> Jobs<'p> {
             figures: Figures::new(plan.workers.len()),
             published: 0,
             last_job: u64::MAX,
-            delivered: Ledger::default(),
-            results: Ledger::default(),
+            delivered: Spread::default(),
+            results: Spread::default(),
             lost: 0,
-            is_drill: false,
-            first_wrong_answer: None,
             awaited_from: 0,
             finished: 0,
             gives_up_at: None,
@@ -131,63 +124,49 @@ impl<'p> Jobs<'p> {
     }
 
     pub fn subscribe(&mut self, client: &mut Client) -> Result<(), String> {
-        (0..self.inboxes.len())
-            .for_each(|index| self.subscribe_one(index, client.session.select(index).out()));
-        client.flush(self)
-    }
-
-    fn subscribe_one(&self, index: usize, out: &mut Vec<u8>) {
-        let inbox = &self.inboxes[index];
-        match (index.checked_sub(self.held.len()), &self.names.group) {
-            (None, Some(group)) => {
-                Dialect::Nats.subscribe(JOBS, &self.names.jobs, Some(group), out);
+        let (jobs, group) = (&self.names.jobs, self.names.group.as_deref());
+        for (index, inbox) in self.inboxes.iter().enumerate() {
+            let session = client.session.select(index);
+            let Some(publisher) = index.checked_sub(self.held.len()) else {
+                session.subscribe(JOBS, if group.is_some() { jobs } else { inbox }, group);
                 if self.plan.queue == Queue::Tasks {
-                    Dialect::Nats.subscribe(SETTLED, inbox, None, out);
+                    session.subscribe(SETTLED, inbox, None);
                 }
-            }
-            (None, None) => Dialect::Nats.subscribe(JOBS, inbox, None, out),
-            (Some(publisher), _) => {
-                Dialect::Nats.subscribe(STORED, inbox, None, out);
-                if self.plan.has_results {
-                    let pattern = format!("{}.{publisher}.*", self.names.results);
-                    Dialect::Nats.subscribe(RESULTS, &pattern, None, out);
-                }
+                continue;
+            };
+            session.subscribe(STORED, inbox, None);
+            if self.plan.has_results {
+                session.subscribe(RESULTS, &format!("{}.{publisher}.*", self.names.results), None);
             }
         }
+        client.flush(self)
     }
 
     /// Sends the first requests to a pull consumer. Its node must know the workers' inboxes by now.
     pub fn begin_pulling(&mut self, client: &mut Client) -> Result<(), String> {
         for worker in 0..self.held.len() {
-            (0..self.plan.prefetch).for_each(|_| self.pull(worker, client.session.select(worker).out()));
+            (0..self.plan.prefetch).for_each(|_| self.pull(client.session.select(worker)));
         }
         client.flush(self)
     }
 
-    /// The meter of a phase that begins now.
-    pub fn meter(&self, client: &mut Client, time: Duration) -> Meter {
-        Meter::new(self.workload.pacing, 1, self.plan.seed, client.session.read_clock(), time)
-    }
-
     /// Publishes for so long or until a signal comes, then waits until all jobs are finished or nothing
-    /// happens any more.
+    /// happens any more. It is a fault if they are not.
     pub fn run(&mut self, client: &mut Client, time: Duration) -> Result<(), String> {
         client.patience = if self.plan.is_stored() { PATIENCE } else { MEMORY_PATIENCE };
         self.ends_at = client.session.read_clock().saturating_add(time.as_nanos() as u64);
         match client.run(self, time) {
-            Ok(()) => client.flush(self),
-            Err(error) if error.starts_with(SILENT) => {
-                self.lost = self.published - self.delivered.distinct;
-                Ok(())
-            }
-            Err(error) => Err(error),
+            Ok(()) => client.flush(self)?,
+            Err(error) if error.starts_with(SILENT) => self.lost = self.published - self.delivered.distinct,
+            Err(error) => return Err(error),
         }
+        self.shortfall()
+            .map_or(Ok(()), |(stage, count)| Err(format!("{count} of {} jobs {stage}", self.published)))
     }
 
     /// How long the load has waited in vain at its end.
-    pub fn silence(&self, client: &mut Client) -> Duration {
-        let nanos = client.session.read_clock() - client.heard_at();
-        Duration::from_nanos(if self.shortfall().is_some() { nanos } else { 0 })
+    pub fn silence(&self, session: &mut Session) -> Duration {
+        Duration::from_nanos(self.shortfall().map_or(0, |_| session.read_clock() - session.heard_at))
     }
 
     /// The first stage that not all jobs have reached, and how many have not.
@@ -205,13 +184,10 @@ impl<'p> Jobs<'p> {
         self.finished += u64::from(u64::from(job.sequence) >= self.awaited_from);
     }
 
-    /// The publishers take turns.
-    fn publish(&mut self, due: u64, session: &mut Session) -> Result<(), String> {
+    fn publish(&mut self, index: usize, due: u64, session: &mut Session) -> Result<(), String> {
         let sequence = u32::try_from(self.published).map_err(|_| "a run has at most 2^32 jobs")?;
-        let publisher = sequence as usize % (self.inboxes.len() - self.held.len());
-        let index = self.held.len() + publisher;
         if self.plan.has_results {
-            self.address_result(publisher, sequence);
+            self.address_result(index - self.held.len(), sequence);
         }
         let (out, bytes) = (session.select(index).out(), self.payload_bytes);
         let reply = match self.plan.queue {
@@ -264,7 +240,7 @@ impl<'p> Jobs<'p> {
     fn take_job(
         &mut self,
         worker: usize,
-        message: &Delivery<'_>,
+        message: &Message<'_>,
         session: &mut Session,
     ) -> Result<(), String> {
         let (Some(stamp), Some(ack_subject)) = (self.read(message.payload), message.reply) else {
@@ -282,8 +258,7 @@ impl<'p> Jobs<'p> {
             self.figures.trip.saturating_record(now.saturating_sub(self.answered_at[worker]));
         }
         if self.plan.workers[worker].is_zero() {
-            self.answered_at[worker] = now;
-            self.answer(worker, stamp, is_first_delivery, ack_subject, session.out());
+            self.answer(stamp, is_first_delivery, ack_subject, session);
         } else {
             let ack_subject = ack_subject.to_vec();
             self.held[worker].push_back(Job { stamp, is_first_delivery, ack_subject, started_at: now });
@@ -307,9 +282,7 @@ impl<'p> Jobs<'p> {
             let is_done = self.held[worker].front().is_some_and(|job| done_at(job) <= now);
             if is_done && let Some(job) = self.held[worker].pop_front() {
                 self.figures.workers[worker].busy_nanos += now - job.started_at;
-                self.answered_at[worker] = now;
-                let out = session.select(worker).out();
-                self.answer(worker, job.stamp, job.is_first_delivery, &job.ack_subject, out);
+                self.answer(job.stamp, job.is_first_delivery, &job.ack_subject, session.select(worker));
                 if let Some(next) = self.held[worker].front_mut() {
                     next.started_at = now;
                     if let Some(due) = next.is_first_delivery.then_some(next.stamp.intended) {
@@ -322,19 +295,21 @@ impl<'p> Jobs<'p> {
         next_done
     }
 
-    fn answer(&mut self, worker: usize, stamp: Stamp, is_first: bool, subject: &[u8], out: &mut Vec<u8>) {
+    fn answer(&mut self, stamp: Stamp, is_first: bool, subject: &[u8], session: &mut Session) {
+        let worker = session.selected();
+        self.answered_at[worker] = session.now;
         if self.plan.has_results {
-            let bytes = self.payload_bytes;
+            let (out, bytes) = (session.out(), self.payload_bytes);
             let reply = (self.plan.queue == Queue::Tasks).then(|| self.inboxes[worker].as_bytes());
             let block = if reply.is_some() { RESULT_HEADERS } else { b"" };
             encode::publish_head_unchecked(out, subject, reply, block, RESULT_PREFIX.len() + bytes);
             out.extend_from_slice(RESULT_PREFIX);
             stamp.write(0, bytes, &self.pattern, out);
+            out.extend_from_slice(encode::CRLF);
         } else {
-            encode::publish_head_unchecked(out, subject, None, b"", 0);
+            session.publish(subject, None, b"", b"");
         }
-        out.extend_from_slice(encode::CRLF);
-        self.pull(worker, out);
+        self.pull(session);
         self.figures.workers[worker].jobs += 1;
         if is_first && !self.plan.has_results {
             self.finish(stamp);
@@ -342,17 +317,14 @@ impl<'p> Jobs<'p> {
     }
 
     /// Asks for one job, if the queue is a pull consumer.
-    fn pull(&self, worker: usize, out: &mut Vec<u8>) {
-        const REQUEST: &[u8] = br#"{"batch":1}"#;
+    fn pull(&self, session: &mut Session) {
         if self.names.group.is_none() {
-            let inbox = Some(self.inboxes[worker].as_bytes());
-            encode::publish_head_unchecked(out, self.names.pull.as_bytes(), inbox, b"", REQUEST.len());
-            out.extend_from_slice(REQUEST);
-            out.extend_from_slice(encode::CRLF);
+            let inbox = Some(self.inboxes[session.selected()].as_bytes());
+            session.publish(self.names.pull.as_bytes(), inbox, b"", br#"{"batch":1}"#);
         }
     }
 
-    fn take_result(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+    fn take_result(&mut self, message: &Message<'_>, session: &mut Session) -> Result<(), String> {
         let stamp = message.payload.strip_prefix(RESULT_PREFIX).and_then(|payload| self.read(payload));
         let stamp = stamp
             .filter(|stamp| token(message.subject) == Some(stamp.sequence.into()))
@@ -374,19 +346,22 @@ impl Load for Jobs<'_> {
             }
             Pacing::Open { .. } => self.last_job,
         };
+        // The publishers take turns.
+        let (workers, publishers) = (self.held.len(), self.inboxes.len() - self.held.len());
         while self.published < last
+            && let Some(index) = session.next_ready(workers, publishers, self.published as usize)
             && let Some(due) = session.take_due(1)
         {
-            self.publish(due, session)?;
+            self.publish(index, due, session)?;
         }
         Ok(())
     }
 
-    fn hear(&mut self, message: &Delivery<'_>, session: &mut Session) -> Result<(), String> {
+    fn hear(&mut self, message: &Message<'_>, session: &mut Session) -> Result<(), String> {
         // A worker's times are short beside that for a whole buffer.
         session.read_clock();
         let index = session.selected();
-        let heard = match message.subscription {
+        match message.subscription {
             JOBS if index < self.held.len() => self.take_job(index, message, session),
             RESULTS => self.take_result(message, session),
             STORED if message.payload.starts_with(br#"{"stream":"#) && !is_error(message.payload) => {
@@ -398,15 +373,21 @@ impl Load for Jobs<'_> {
                 Ok(())
             }
             _ => Err(unexpected("the confirmation of a stored job", message)),
-        };
-        match heard {
-            Err(fault) if self.is_drill => {
-                self.first_wrong_answer = self.first_wrong_answer.take().or(Some(fault));
-                self.gives_up_at.get_or_insert(session.now + GIVE_UP_NANOS);
-            }
-            heard => heard?,
         }
-        Ok(())
+    }
+
+    fn notice(&mut self, change: Change<'_>, session: &mut Session) {
+        let jobs = self.held.get_mut(session.selected());
+        match change {
+            Change::WrongAnswer => self.gives_up_at = self.gives_up_at.or(Some(session.now + GIVE_UP_NANOS)),
+            // A worker that moves drops its jobs, like one that has crashed.
+            Change::Lost { .. } => jobs.into_iter().for_each(VecDeque::clear),
+            Change::Admitted { .. } => {
+                (0..jobs.map_or(0, |_| self.plan.prefetch)).for_each(|_| self.pull(session));
+                (self.gives_up_at, self.finished) = (Some(session.now), 0);
+            }
+            Change::Connected | Change::Confirmed { .. } => {}
+        }
     }
 
     fn settled(&self) -> bool {
@@ -424,18 +405,6 @@ impl Load for Jobs<'_> {
             (self.awaited_from, self.finished) = (self.published, 0);
         }
         Ok(self.finish_work(session))
-    }
-
-    /// A worker that moves drops its jobs, like one that has crashed.
-    fn rejoin(&mut self, session: &mut Session) -> Result<(), String> {
-        let index = session.selected();
-        self.subscribe_one(index, session.out());
-        if let Some(jobs) = self.held.get_mut(index) {
-            jobs.clear();
-            (0..self.plan.prefetch).for_each(|_| self.pull(index, session.out()));
-        }
-        (self.gives_up_at, self.finished) = (Some(session.now), 0);
-        Ok(())
     }
 }
 

@@ -1,0 +1,174 @@
+//! Requests of the task protocol, on a worker's and a caller's connection to each shard.
+
+use crate::client::{Client, Listener, Session, await_cluster, token, unexpected};
+use crate::dialect::Message;
+use crate::tasks::queue::create_queue;
+use crate::tasks::rig::Scene;
+use ringbolt_protocol::headers;
+use ringbolt_protocol::nats::client::encode;
+use ringbolt_protocol::tasks::Verb;
+use ringbolt_protocol::tasks::headers::{ACK_WAIT, ID, TENANT};
+use ringbolt_protocol::tasks::subjects::{OUTPUT_STREAM, group_of, job_subject};
+use serde_json::Value;
+use std::cell::Cell;
+
+/// The stream of output needs less than this for a write, beside its chunks.
+const WRITE_OVERHEAD_BYTES: u64 = 256;
+const ANSWERS: u32 = 1;
+/// That of the first capability. The others follow.
+pub const JOBS: u32 = 2;
+
+/// What a workload has measured, with the names in `tasks.json`. Those of several drivers are added up.
+pub type Figures = Vec<(String, f64)>;
+
+/// Writes a driver's requests, each on the selected connection of a session.
+///
+/// It gives each a reply subject of its own, and keeps the run's output within its room on the server.
+pub struct Requests<'s> {
+    scene: &'s Scene<'s>,
+    /// As many as callers: one for each shard of each node.
+    workers: usize,
+    count: Cell<u64>,
+    /// The bytes of output that the driver may still write.
+    output_room: Cell<u64>,
+}
+
+impl<'s> Requests<'s> {
+    /// Subscribes to the answers.
+    pub fn new(scene: &'s Scene<'s>, session: &mut Session) -> Requests<'s> {
+        let workers = scene.plan.places().len();
+        for index in 0..2 * workers {
+            session.select(index).subscribe(
+                ANSWERS,
+                &format!("{}.own.{index}.>", scene.workload.prefix),
+                None,
+            );
+        }
+        let room = output_room(scene) / scene.workload.driver_cores.len() as u64;
+        Requests { scene, workers, count: Cell::new(0), output_room: Cell::new(room) }
+    }
+
+    /// Starts the workers of the default capability, which share so many slots.
+    pub fn join(&self, client: &mut Client, slots: usize) -> Result<(), String> {
+        create_queue(&self.scene.own, self.scene.nodes)?;
+        // With this lease, a worker needs no heartbeats.
+        self.ask(Verb::Configure, 0, &[(ACK_WAIT, "24h")], b"", client.session.select(0));
+        receive(client, 1, |_, _| Ok(true))?;
+        self.serve(client, std::slice::from_ref(&self.scene.own), slots.div_ceil(self.workers))
+    }
+
+    /// Gives each worker so many slots for each capability.
+    pub fn serve(&self, client: &mut Client, capabilities: &[String], slots: usize) -> Result<(), String> {
+        for (subscription, capability) in (JOBS..).zip(capabilities) {
+            let group = format!("{};ack;durable;task;slots={slots}", group_of(capability));
+            for index in 0..self.workers {
+                client.session.select(index).subscribe(subscription, &job_subject(capability), Some(&group));
+            }
+        }
+        client.flush(&mut ())?;
+        await_cluster(self.scene.nodes)
+    }
+
+    /// Selects a caller. Successive numbers take the shards in turn, but pass over a lost connection.
+    pub fn caller<'a>(&self, number: usize, session: &'a mut Session) -> &'a mut Session {
+        session.select(session.next_ready(self.workers, self.workers, number).unwrap_or(self.workers))
+    }
+
+    pub fn is_caller(&self, session: &Session) -> bool {
+        session.selected() >= self.workers
+    }
+
+    /// With the default prefix, it is as long as the random ids of the clients.
+    pub fn id_of(&self, task: usize) -> String {
+        format!("{}-{task:010}", self.scene.own)
+    }
+
+    /// [`task_of`] finds `task` in the answer. Empty fields are left out.
+    pub fn send(
+        &self,
+        subject: &str,
+        task: usize,
+        fields: &[(&str, &str)],
+        payload: &[u8],
+        session: &mut Session,
+    ) {
+        self.count.set(self.count.get() + 1);
+        let (prefix, number) = (&self.scene.workload.prefix, self.count.get());
+        let reply = format!("{prefix}.own.{}.{number}.{task}", session.selected());
+        let mut block = Vec::new();
+        if !fields.is_empty() {
+            block.reserve(256);
+            block.extend_from_slice(b"NATS/1.0\r\n");
+            for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
+                headers::put(name, value.as_bytes(), &mut block);
+            }
+            block.extend_from_slice(encode::CRLF);
+        }
+        session.publish(subject.as_bytes(), Some(reply.as_bytes()), &block, payload);
+    }
+
+    /// A request to the default capability.
+    pub fn ask(
+        &self,
+        verb: Verb,
+        task: usize,
+        fields: &[(&str, &str)],
+        payload: &[u8],
+        session: &mut Session,
+    ) {
+        self.send(&verb.subject(&self.scene.own), task, fields, payload, session);
+    }
+
+    pub fn submit(&self, task: usize, input: &[u8], session: &mut Session) {
+        let fields = [(ID, &*self.id_of(task)), (TENANT, self.scene.tenant().unwrap_or_default())];
+        self.ask(Verb::Submit, task, &fields, input, self.caller(task, session));
+    }
+
+    /// Call this before each write of output.
+    pub fn take_room(&self, bytes: usize) -> Result<(), String> {
+        let left = self.output_room.get().checked_sub(bytes as u64 + WRITE_OVERHEAD_BYTES);
+        left.map(|left| self.output_room.set(left)).ok_or_else(|| {
+            format!(
+                "more output could displace that of others in {OUTPUT_STREAM}: lower --rate or --duration"
+            )
+        })
+    }
+}
+
+/// A full stream of output drops the oldest of any task, so a run leaves half of its free room to others.
+fn output_room(scene: &Scene<'_>) -> u64 {
+    let ask = || Client::connect(&scene.nodes[0])?.api(&format!("STREAM.INFO.{OUTPUT_STREAM}"), &Value::Null);
+    let free = scene.is_shared().then(ask).and_then(Result::ok).and_then(|info| {
+        Some(info["config"]["max_bytes"].as_u64()?.saturating_sub(info["state"]["bytes"].as_u64()?))
+    });
+    free.map_or(u64::MAX, |bytes| bytes / 2)
+}
+
+/// Passes on messages until `handle` has returned true `count` times.
+pub fn receive(
+    client: &mut Client,
+    count: usize,
+    mut handle: impl FnMut(&Message<'_>, &mut Session) -> Result<bool, String>,
+) -> Result<(), String> {
+    client.finish(&mut Listener::new(count, |message, session| {
+        accept(message, session).and_then(|()| handle(message, session))
+    }))
+}
+
+/// An error status is a fault. It reads the clock, because a request is short beside a whole buffer.
+pub fn accept(message: &Message<'_>, session: &mut Session) -> Result<(), String> {
+    session.read_clock();
+    match message.headers.starts_with(b"NATS/1.0 ") || message.payload.starts_with(b"{\"error\"") {
+        true => Err(unexpected("a successful response", message)),
+        false => Ok(()),
+    }
+}
+
+pub fn task_of(answer: &Message<'_>) -> Result<usize, String> {
+    token(answer.subject).map(|task| task as usize).ok_or_else(|| unexpected("a response", answer))
+}
+
+pub fn header<'a>(message: &Message<'a>, name: &str) -> Result<&'a str, String> {
+    let value = headers::find(message.headers, name).and_then(|value| str::from_utf8(value).ok());
+    value.ok_or_else(|| unexpected(&format!("the header {name}"), message))
+}
