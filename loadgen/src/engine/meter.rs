@@ -112,7 +112,8 @@ impl Meter {
     }
 
     /// Counts the answer to a request whose latency is not the server's, such as that of a timer.
-    pub fn answered_untimed(&mut self, now: u64, bytes: usize) {
+    pub fn answered_untimed(&mut self, due: u64, now: u64, bytes: usize) {
+        self.recorder.timeline.count(self.within(due), -1);
         self.lateness.pop_front();
         self.answered(None, now, 1, bytes);
     }

@@ -1,6 +1,7 @@
 //! What a run over streams is to do.
 
 use crate::client::Shard;
+use clap::ValueEnum;
 use std::time::Duration;
 
 #[derive(Clone, Debug)]
@@ -76,15 +77,16 @@ pub enum Batching {
     Fast,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Consumer {
     Pull,
+    #[value(name = "pull-no-ack")]
     PullWithoutAck,
     Push,
     Ordered,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Get {
     Key,
     Batch,

@@ -1,6 +1,7 @@
 //! What a run of `tasks` is to do, and where its connections go.
 
 use crate::workload::{Pacing, Workload};
+use clap::ValueEnum;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -77,12 +78,13 @@ pub enum Kind {
     Lasting,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Queue {
     Memory,
     Durable,
     Pull,
     /// The queue of a capability, whose jobs are submitted with `call`.
+    #[value(skip)]
     Tasks,
 }
 

@@ -1,14 +1,14 @@
 //! A cluster that loses nodes under load.
 
 use crate::connecting::streams;
-use crate::support::{Running, Secrets, await_true, words};
+use crate::support::{Running, Secrets, await_true, short_run, words};
 use ringbolt_loadgen::outage::Outage;
 use ringbolt_loadgen::result::RunResult;
 use ringbolt_testkit::Server;
 use std::io::{BufRead, BufReader, Write};
-use std::net::{TcpListener, TcpStream};
-use std::sync::Arc;
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 struct Cluster {
@@ -190,7 +190,7 @@ fn resume(mut running: Running) -> RunResult {
 
 #[test]
 fn a_stream_publisher_goes_on_without_its_node_or_its_leader() {
-    for (lost, pacing) in [(0, "--rate 200"), (1, "--window 4")] {
+    for (lost, pacing) in [(0, "--rate 200"), (1, "--window 4 --driver-cores 0,0")] {
         let mut cluster = Cluster::start(false);
         let running = cluster.store_load(&format!("streams stream-publish --leader n{lost} {pacing}"));
         cluster.nodes[lost].kill();
@@ -337,4 +337,77 @@ fn workers_and_their_publisher_leave_a_node_that_is_killed_or_silent() {
         assert_eq!((&run.outages[0].address, run.outages[0].connections), (&cluster.nodes[1].nats, 2));
         assert!(is_killed || run.counts.lost > 50, "{:?}", run.counts);
     }
+}
+
+#[test]
+fn long_running_tasks_go_on_without_a_node() {
+    for load in [
+        "mixed --capabilities 2 --rate 50",
+        "output --tasks 6 --rate 100",
+        "viewing --rate 50",
+        "suspended --tasks 6000 --rate 500",
+    ] {
+        let mut cluster = Cluster::start(false);
+        let addresses = Vec::from_iter(cluster.nodes.iter().map(|node| node.nats.as_str())).join(",");
+        let time = if load.starts_with("suspended") { "1ms" } else { "1m" };
+        let mut running = Running::start(&format!("tasks {load} --address {addresses} -d {time}"));
+        running.await_load();
+        cluster.nodes[0].kill();
+        running.await_line(|line| line.contains("connections lost"));
+        (0..2).for_each(|_| running.await_line(is_delivering));
+        // It may have the only replica of the plain stream.
+        cluster.nodes[0].restart();
+        let (run, finished) = running.interrupt();
+        let outages = Vec::from_iter(run.outages.iter().map(|one| (one.address.as_str(), one.connections)));
+        assert_eq!(outages, [(cluster.nodes[0].nats.as_str(), 2)], "{load}: {}", finished.stdout);
+        assert!(run.outages[0].lost <= run.counts.lost, "{load}: {}", finished.stdout);
+        assert!(!streams(&cluster.nodes[2]).contains("rb-"), "{load}: {}", finished.stderr);
+    }
+}
+
+/// A port in front of a server, and the sockets of its clients. Without a server, it closes them unanswered.
+fn front(server: Option<String>) -> (String, Arc<Mutex<Vec<TcpStream>>>) {
+    let (listener, clients) =
+        (TcpListener::bind("127.0.0.1:0").expect("a port"), Arc::new(Mutex::new(vec![])));
+    let (address, kept) = (listener.local_addr().expect("its address").to_string(), Arc::clone(&clients));
+    let relay = move |client: TcpStream| {
+        kept.lock().expect("no panic").push(client.try_clone().expect("a descriptor"));
+        let Some(server) = &server else { return drop(client.shutdown(Shutdown::Both)) };
+        let upstream = TcpStream::connect(server).expect("the server runs");
+        for ends in [[&client, &upstream], [&upstream, &client]] {
+            let [mut from, mut to] = ends.map(|end| end.try_clone().expect("a descriptor"));
+            std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+        }
+    };
+    std::thread::spawn(move || listener.incoming().flatten().for_each(relay));
+    (address, clients)
+}
+
+#[test]
+fn a_node_that_resets_a_login_is_passed_over_at_once() {
+    let server = Server::start(&[]);
+    let ((first, clients), (second, attempts)) = (front(Some(server.nats.clone())), front(None));
+    let mut running = Running::start(&format!(
+        "streams stream-publish --rate 100 --address {first},{second},{} -d 1m",
+        server.nats
+    ));
+    running.await_load();
+    attempts.lock().expect("no panic").clear();
+    clients.lock().expect("no panic").iter().for_each(|client| drop(client.shutdown(Shutdown::Both)));
+    (0..2).for_each(|_| running.await_line(is_delivering));
+    assert_eq!(attempts.lock().expect("no panic").len(), 1);
+    assert_eq!(running.interrupt().0.outages.len(), 1);
+}
+
+#[test]
+fn a_request_that_is_always_refused_is_no_outage() {
+    let server = Server::start(&[]);
+    let addresses = format!("{},{}", server.nats, front(Some(server.nats.clone())).0);
+    let flags = format!("streams batch-atomic --batch 2000 --rate 10k --warm-up 0s --address {addresses}");
+    let (run, finished) = short_run(&words(&flags));
+    assert!(
+        run.outages.is_empty() && run.verdict.reasons[0].contains("got the error"),
+        "{}",
+        finished.stdout
+    );
 }

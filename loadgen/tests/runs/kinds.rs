@@ -378,6 +378,41 @@ fn a_fleet_and_a_sweep_run_streams_and_tasks_and_leave_nothing() {
 }
 
 #[test]
+fn a_step_of_a_sweep_leaves_no_tasks_on_the_server_that_it_has_started() {
+    let store = tempfile::tempdir().expect("a directory");
+    let directory = format!("--streams-directory={}", store.path().display());
+    let line = "sweep --workload task-calls --from 100 --to 110 --steps 2 -d 300ms --warm-up 0s";
+    let Finished { stdout, stderr, .. } = loadgen(&words(&format!("{line} --server-flags={directory}")));
+    let left = streams(&Server::start(&[&directory]));
+    assert!(left.contains(&("TASKS".to_owned(), 0)), "{left:?}\n{stdout}{stderr}");
+}
+
+#[test]
+fn streams_and_tasks_share_their_load_among_the_cores() {
+    let server = Server::start(&[]);
+    let cores = format!("--driver-cores 0,0 --warm-up 0s --address {}", server.nats);
+    for (kind, connections) in [
+        ("--workload stream-publish", 2),
+        ("streams stream-publish --streams 3", 2),
+        ("streams kv-get --keys 10", 2),
+        ("tasks calls --workers 0s", 4),
+        ("tasks output --tasks 5", 4),
+        ("tasks mixed --capabilities 2 --tenants 2 --arrival constant", 4),
+    ] {
+        let (run, finished) = saved(&format!("{kind} {cores} --rate 120 -d 500ms"));
+        let seen = (run.counts.sent, run.counts.delivered, run.workload.connections);
+        assert_eq!(seen, (60, 60, connections), "{kind}: {}", finished.stdout);
+    }
+    let (run, finished) = saved(&format!("tasks calls --workers 0s --tasks 301 --window 9 -d 1h {cores}"));
+    assert!(run.verdict.pass && finished.stdout.contains("all 301 results"), "{}", finished.stdout);
+    assert_nothing_is_left(&server);
+    for kind in ["tasks viewing", "tasks calls --window 1", "streams kv-put --checkpoints", "streams-scale"] {
+        let Finished { code, stderr, .. } = loadgen(&words(&format!("{kind} --driver-cores 0,0")));
+        assert!(code == Some(2) && stderr.contains("--driver-cores"), "{kind}: {stderr}");
+    }
+}
+
+#[test]
 fn a_pull_consumer_gets_the_messages_that_are_stored_after_the_schedule() {
     let server = Server::start(&[]);
     let address = proxy(&server, |number| {

@@ -99,7 +99,7 @@ impl<'s> Callers<'s> {
             Awaited::Output { viewed } => self.view(task, viewed, answer, session)?,
             Awaited::Question if self.script.kind(task) == Kind::Lasting => {
                 self.lasting.push_back((task.task, header(answer, QUESTION)?.to_owned()));
-                session.meter.answered_untimed(session.now, 0);
+                call.due.into_iter().for_each(|due| session.meter.answered_untimed(due, session.now, 0));
                 return Ok(());
             }
             Awaited::Question => self.signal(task, header(answer, QUESTION)?, session),
@@ -156,7 +156,7 @@ impl<'s> Callers<'s> {
         self.progress.add_tasks(if kind == Kind::Children { 1 + u64::from(CHILDREN) } else { 1 });
         match due {
             Some(due) if kind == Kind::Plain => session.record(due, 1, answer.payload.len()),
-            Some(_) => session.meter.answered_untimed(session.now, answer.payload.len()),
+            Some(due) => session.meter.answered_untimed(due, session.now, answer.payload.len()),
             None => {}
         }
         Ok(())
