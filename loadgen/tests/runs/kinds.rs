@@ -32,7 +32,11 @@ fn saved(line: &str) -> (RunResult, Finished) {
 
 /// Each stream's number of messages.
 fn streams(server: &Server) -> Vec<(String, u64)> {
-    let admin = local_admin::connect(server.admin.parse().expect("an address")).expect("it listens");
+    streams_at(&server.admin)
+}
+
+fn streams_at(admin: &str) -> Vec<(String, u64)> {
+    let admin = local_admin::connect(admin.parse().expect("an address")).expect("it listens");
     let page = local_admin::exchange(admin, "GET", "/jsz?streams=true", Duration::from_secs(30));
     let page = page.expect("an answer");
     let page: Value = serde_json::from_slice(local_admin::split(&page).expect("a body").1).expect("JSON");
@@ -379,12 +383,18 @@ fn a_fleet_and_a_sweep_run_streams_and_tasks_and_leave_nothing() {
 
 #[test]
 fn a_step_of_a_sweep_leaves_no_tasks_on_the_server_that_it_has_started() {
-    let store = tempfile::tempdir().expect("a directory");
-    let directory = format!("--streams-directory={}", store.path().display());
-    let line = "sweep --workload task-calls --from 100 --to 110 --steps 2 -d 300ms --warm-up 0s";
-    let Finished { stdout, stderr, .. } = loadgen(&words(&format!("{line} --server-flags={directory}")));
-    let left = streams(&Server::start(&[&directory]));
-    assert!(left.contains(&("TASKS".to_owned(), 0)), "{left:?}\n{stdout}{stderr}");
+    let admin = TcpListener::bind("127.0.0.1:0").and_then(|port| port.local_addr()).expect("a port");
+    let line = "sweep --workload task-calls --from 1k --to 1100 --steps 3 -d 1200ms --warm-up 0s";
+    let sweep = Running::start(&words(&format!("{line} --server-flags=--admin={admin}")));
+    await_true("server", || TcpStream::connect(admin).is_ok());
+    let records = || {
+        let all = streams_at(&admin.to_string());
+        all.into_iter().find(|(name, _)| name == "TASKS").map_or(0, |(_, count)| count)
+    };
+    await_true("first step", || records() > 1000);
+    await_true("deletion", || records() < 1000);
+    sweep.signal(Signal::INT);
+    sweep.end();
 }
 
 #[test]

@@ -207,10 +207,6 @@ impl Load for Messages<'_> {
             }
             Pacing::Open { .. } => self.senders.send_due(session),
         }
-        // The supervisor has ended the measured part sooner, and no message that was due before is late.
-        if self.shared.ends_at.load(Ordering::Relaxed) < session.meter.recorder.window().stop {
-            self.senders.budget = self.senders.connecting;
-        }
         Ok(())
     }
 
@@ -271,6 +267,11 @@ impl Load for Messages<'_> {
         let (shared, now) = (self.shared, session.now);
         if shared.stop.load(Ordering::Relaxed) {
             return Err(ABORTED.to_owned());
+        }
+        let ends_at = shared.ends_at.load(Ordering::Relaxed);
+        if ends_at < session.meter.recorder.window().stop {
+            session.meter.recorder.end_at(ends_at);
+            self.senders.budget = self.senders.connecting;
         }
         self.tell();
         self.work.finish(self.senders.epoch_nanos, session);

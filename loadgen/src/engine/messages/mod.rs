@@ -22,7 +22,6 @@ use load::Messages;
 use ringbolt_ring::Address;
 use scene::Scene;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The longest wait for one more connection before the run.
@@ -95,9 +94,6 @@ fn measure(
     let left = client.session.meter.recorder.window().stop.saturating_sub(stage.shared.now());
     client.press(load, Duration::from_nanos(left))?;
     stage.stop_clock(interrupts::caught().then_some(Duration::ZERO));
-    let end =
-        if interrupts::caught() { stage.shared.now() } else { stage.shared.ends_at.load(Ordering::Relaxed) };
-    client.session.meter.recorder.end_at(end);
     load.drain = Some(Drain::default());
     client.wait_until(load, Load::settled)?;
     stage.end(client);
