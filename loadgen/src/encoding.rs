@@ -42,6 +42,10 @@ fn checked(text: &str) -> Result<Histogram<u64>, String> {
     }
     // The crate rejects an index offset, but the counts are encoded in their logical order whatever it is.
     header[8..12].fill(0);
+    // hdr-histogram-js writes its ratio of 1 as an integer, which the crate rejects.
+    if header[32..] == 1_u64.to_be_bytes() {
+        header[32..].copy_from_slice(&1_f64.to_be_bytes());
+    }
     let histogram: Histogram<u64> = Deserializer::new()
         .deserialize(&mut bytes.as_slice())
         .map_err(|error| format!("the histogram cannot be read: {error}"))?;

@@ -3,7 +3,7 @@
 use crate::engine;
 use crate::histogram::quantile;
 use crate::interrupts;
-use crate::judge::BUSY_SHARE_MAX;
+use crate::judge::{BUSY_SHARE_MAX, OVERLOADED, PATH_OVERLOADED};
 use crate::output::{grouped, micros};
 use crate::progress::Reporter;
 use crate::result::{RunResult, TargetSeen, decode};
@@ -135,12 +135,16 @@ fn limit_of(run: &RunResult) -> &'static str {
     let is_saturated = run.usage.generator_busy_share > BUSY_SHARE_MAX;
     let missed_slo = run.verdict.targets.iter().any(|target| !target.pass);
     let is_slow = missed_slo && p99(&run.latency.service) > p99(&run.latency.lateness);
-    let is_behind = run.verdict.reasons.iter().any(|reason| reason.starts_with(crate::judge::OVERLOADED));
+    let has_reason = |start| run.verdict.reasons.iter().any(|reason| reason.starts_with(start));
     let is_server = is_slow
-        || is_behind
+        || has_reason(OVERLOADED)
         || faults.iter().any(|&count| count > 0)
         || run.workload.kind == Kind::Churn.name();
-    if is_server && !is_saturated { "the server" } else { "the generator" }
+    match is_saturated {
+        false if has_reason(PATH_OVERLOADED) => "the network or the disk",
+        false if is_server => "the server",
+        _ => "the generator",
+    }
 }
 
 fn step_line(rate: f64, run: &Result<RunResult, String>) -> String {

@@ -55,6 +55,18 @@ pub fn check() -> Result<(), String> {
     if caught() { Err("interrupted".to_owned()) } else { Ok(()) }
 }
 
+/// Returns whether the condition ended in time. A signal ends the wait with an error.
+pub(crate) fn wait_while(deadline: Instant, mut condition: impl FnMut() -> bool) -> Result<bool, String> {
+    while condition() {
+        if Instant::now() > deadline {
+            return Ok(false);
+        }
+        check()?;
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    Ok(true)
+}
+
 /// Something that must not outlast the program. Whoever ends it in order drops this.
 #[derive(Debug)]
 pub struct Guard(u64);

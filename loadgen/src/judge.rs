@@ -174,6 +174,9 @@ fn verdict(
 }
 
 pub(crate) const OVERLOADED: &str = "the server was overloaded";
+pub(crate) const PATH_OVERLOADED: &str = "the network or the disk was overloaded";
+/// A server that falls behind with less than this share of a core is waiting, and not working.
+const WAITING_CORES_MAX: f64 = 0.1;
 
 /// A backlog that has grown during the measured part, although every message arrived in the end: its seconds,
 /// and a description.
@@ -202,14 +205,23 @@ fn backlog(
         true => format!("delivered {delivered:.0} of {offered:.0} msg/s, and "),
         false => String::new(),
     };
+    let cores =
+        outcome.observed.server.map(|(before, after)| after.since(&before).cpu_seconds / rates.seconds);
+    let cause = match cores.filter(|&cores| cores < WAITING_CORES_MAX) {
+        Some(cores) => format!("{PATH_OVERLOADED}: the server used only {cores:.2} cores, but it"),
+        None => format!("{OVERLOADED}: it"),
+    };
     (has_grown && is_overload && !workload.may_shed)
-        .then(|| (seconds, format!("{OVERLOADED}: it {kept}fell {seconds:.1} s behind")))
+        .then(|| (seconds, format!("{cause} {kept}fell {seconds:.1} s behind")))
 }
 
 fn warnings(total: &LatencySet, busy: f64) -> Vec<String> {
     let mut warnings = Vec::new();
-    let (lateness, response) = (quantile(&total.lateness, 0.999), quantile(&total.response, 0.999));
-    if let (Some(lateness), Some(response)) = (lateness, response)
+    // A short run has too few samples for a p99.9.
+    let at =
+        |(name, share)| Some((name, quantile(&total.lateness, share)?, quantile(&total.response, share)?));
+    if let Some((name, lateness, response)) =
+        [("p99.9", 0.999), ("p99", 0.99), ("p90", 0.9)].into_iter().find_map(at)
         && lateness as f64 > LATENESS_SHARE_MAX * response as f64
     {
         let cause = if busy < RELAXED_SHARE_MAX {
@@ -218,7 +230,7 @@ fn warnings(total: &LatencySet, busy: f64) -> Vec<String> {
             "the generator was the bottleneck in the tail"
         };
         warnings.push(format!(
-            "{cause}: at p99.9 it sent {:.1} µs late, and the response time was {:.1} µs",
+            "{cause}: at {name} it sent {:.1} µs late, and the response time was {:.1} µs",
             lateness as f64 / 1e3,
             response as f64 / 1e3
         ));

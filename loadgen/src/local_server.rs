@@ -1,7 +1,7 @@
 //! A server at `--address` that runs on this host: waits until it listens, and finds its process.
 
 use crate::host::{Process, listeners, route_source};
-use crate::interrupts;
+use crate::interrupts::wait_while;
 use crate::words::tell;
 use ringbolt_ring::Address;
 use std::io::ErrorKind;
@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 /// Enough for a server that the previous shell command started, and bearable after a typing mistake.
 const START_TIME_MAX: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(20);
 /// Any other listener may be a proxy, whose CPU time must not pass for the server's.
 const SERVERS: [&str; 5] = ["ringbolt-server", "nats-server", "redis-server", "valkey-server", "mosquitto"];
 /// The baseline relay, as Linux shortens its name.
@@ -44,18 +43,6 @@ pub fn attach(addresses: &[Address], given: &[u32]) -> Result<Vec<u32>, String> 
     let is_starting = |&pid: &u32| Process::read(pid).is_some_and(|process| process.is_starting());
     wait_while(deadline, || pids.iter().any(is_starting))?;
     Ok(pids)
-}
-
-/// Returns whether the condition ended in time.
-fn wait_while(deadline: Instant, condition: impl Fn() -> bool) -> Result<bool, String> {
-    while condition() {
-        if Instant::now() > deadline {
-            return Ok(false);
-        }
-        interrupts::check()?;
-        std::thread::sleep(PAUSE);
-    }
-    Ok(true)
 }
 
 pub fn is_local(address: &Address) -> bool {

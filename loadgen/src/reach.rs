@@ -48,6 +48,9 @@ impl Trial {
     }
 
     fn start(&mut self) -> Result<Reached, String> {
+        if self.workload.remote.via.is_some() {
+            self.server.require_login(self.workload.dialect, &mut self.workload.transport);
+        }
         let launches = self.server.launches(self.workload.dialect, &self.workload.transport)?;
         let started: Vec<ServerProcess> =
             launches.into_iter().map(|launch| self.start_node(launch)).collect::<Result<_, _>>()?;

@@ -9,13 +9,28 @@ use std::sync::atomic::{AtomicBool, Ordering};
 static FAILED: AtomicBool = AtomicBool::new(false);
 
 pub fn say(text: impl Display) {
-    let mut output = stdout().lock();
-    heed(write!(output, "{text}").and_then(|()| output.flush()));
+    heed(print(stdout().lock(), &text.to_string()));
 }
 
 /// A line beside the results. Who does not hear it gets the results all the same.
 pub fn tell(text: impl Display) {
-    let _ = writeln!(io::stderr(), "{text}");
+    let _ = print(io::stderr().lock(), &format!("{text}\n"));
+}
+
+/// Waits for a full pipe also if it does not block. ssh makes the pipes that it inherits so.
+fn print(mut output: impl Write, text: &str) -> io::Result<()> {
+    let mut rest = text.as_bytes();
+    loop {
+        let step = if rest.is_empty() { output.flush().map(|()| 0) } else { output.write(rest) };
+        match step {
+            Ok(0) => return Ok(()),
+            Ok(length) => rest = &rest[length..],
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
+                std::thread::sleep(std::time::Duration::from_millis(10));
+            }
+            Err(error) => return Err(error),
+        }
+    }
 }
 
 /// Looks at what became of something that was printed.

@@ -23,7 +23,7 @@ pub struct FleetArgs {
     worker: bool,
     /// Start, tune and measure servers for the generator on standard input; --server-via passes this
     #[arg(long, hide = true, group = "generators")]
-    #[arg(conflicts_with_all = ["processes", "via", "worker", "run"])]
+    #[arg(conflicts_with_all = ["processes", "via", "worker"])]
     server_host: bool,
     /// Options of a run. Each process applies the whole load
     #[arg(last = true, value_name = "RUN OPTIONS")]
@@ -44,7 +44,7 @@ pub fn check_member(trial: &Trial) -> Result<(), String> {
 impl FleetArgs {
     pub fn run(&self, io: &str) -> Result<ExitCode, String> {
         if self.server_host {
-            return crate::host::serve();
+            return crate::host::serve(&self.run);
         }
         if self.worker {
             return fleet::serve(|arguments| parse(arguments)?.trial());

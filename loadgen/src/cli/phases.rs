@@ -97,6 +97,7 @@ fn measure(
 ) -> Result<Vec<RunResult>, String> {
     for (core, load) in first.spare_cores(loads.len()).into_iter().zip(&mut loads) {
         load.trial.workload.other_nodes.clone_from(&first.workload.other_nodes);
+        load.trial.server.token.clone_from(&first.server.token);
         if load.trial.has_default_cores {
             load.trial.workload.driver_cores = vec![core];
         }

@@ -17,8 +17,8 @@ pub struct RemoteArgs {
     /// measured there, by the ringbolt-loadgen of that host
     #[arg(long, value_name = "PREFIX", help_heading = "Server")]
     pub server_via: Option<String>,
-    /// Address on which a server that --server-via starts accepts the generator, without a login [default:
-    /// the address that ssh has reached, or else the nearest one]
+    /// Address on which a server that --server-via starts accepts the generator [default: the
+    /// address that ssh has reached, or else the nearest one]
     #[arg(long, value_name = "IP", help_heading = "Server")]
     #[arg(requires = "server_via", conflicts_with = "address")]
     pub server_ip: Option<IpAddr>,

@@ -31,6 +31,9 @@ pub struct Comparison {
     pub server_differences: Differences,
     /// Why no gate can pass these runs, whatever their figures are.
     pub disqualifications: Vec<String>,
+    /// The disqualifications are a few missed rates, so repeated runs may pass.
+    #[serde(skip)]
+    pub(super) was_only_late: bool,
     /// Each server ran on the host of its generator.
     #[serde(skip)]
     is_local: bool,
@@ -75,20 +78,17 @@ fn pair(metrics: &[Metric], before: &Side, after: &Side) -> Comparison {
     let rows = Row::all(metrics, [before, after]);
     let runs = before.first_run().zip(after.first_run());
     let mismatches = mismatches(before, after);
-    let mut warnings =
-        Vec::from_iter(mismatches.iter().map(|(what, how)| format!("the {what} differ: {how}")));
-    let mut disqualifications = Vec::from_iter([after, before].into_iter().filter_map(Side::faults));
-    disqualifications.extend(other_workload(before, after).map(|how| format!("the workloads differ: {how}")));
+    let mut warnings = Vec::from_iter(mismatches.iter().map(|(what, how)| format!("{what}: {how}")));
+    let mut disqualifications =
+        Vec::from_iter(other_workload(before, after).map(|how| format!("the workloads differ: {how}")));
     if before.rounds.len().min(after.rounds.len()) < 2 {
         disqualifications.push("each side needs at least two runs".to_owned());
     }
+    let was_only_late = disqualifications.is_empty() && before.was_only_late() && after.was_only_late();
+    disqualifications.splice(..0, [after, before].into_iter().filter_map(Side::faults));
     warnings.extend(doubts(before, after));
     Comparison {
-        verdict: Verdict::of(
-            &rows,
-            [before, after],
-            &Vec::from_iter(mismatches.iter().map(|(what, _)| *what)),
-        ),
+        verdict: Verdict::of(&rows, [before, after], mismatches.into_iter().map(|(what, _)| what)),
         builds: Builds::of_all(before.builds().chain(after.builds())),
         before: before.label.clone(),
         after: after.label.clone(),
@@ -98,6 +98,7 @@ fn pair(metrics: &[Metric], before: &Side, after: &Side) -> Comparison {
         host_differences: runs.map(|(one, other)| one.host.differences(&other.host)).unwrap_or_default(),
         server_differences: runs.map(|(one, other)| server_differences(one, other)).unwrap_or_default(),
         disqualifications,
+        was_only_late,
         is_local: runs.is_some_and(|(one, other)| about::is_local(one) && about::is_local(other)),
     }
 }
@@ -138,15 +139,28 @@ fn doubts(before: &Side, after: &Side) -> Vec<String> {
 }
 
 /// What differs although it should not, and how.
-fn mismatches(before: &Side, after: &Side) -> Vec<(&'static str, String)> {
+fn mismatches(before: &Side, after: &Side) -> Vec<(String, String)> {
+    const ALONE: &str = "that alone can change the figures";
     let mut mismatches = Vec::new();
     let builds = || before.builds().chain(after.builds());
     let differing = builds().find_map(|one| Some((one, builds().find(|other| one.differ(other))?)));
     if let Some((one, other)) = differing {
-        mismatches.push(("builds", format!("{one} → {other}; that alone can change the figures")));
+        mismatches.push(("the builds differ".to_owned(), format!("{one} → {other}; {ALONE}")));
     }
-    mismatches.extend(other_workload(before, after).map(|how| ("workloads", how)));
+    if let [Some(one), Some(other)] = [before, after].map(|side| side.first_run().map(transport))
+        && one != other
+    {
+        mismatches.push((format!("the transports differ: {one} → {other}"), ALONE.to_owned()));
+    }
+    mismatches.extend(other_workload(before, after).map(|how| ("the workloads differ".to_owned(), how)));
     mismatches
+}
+
+fn transport(run: &RunResult) -> &'static str {
+    let schemes =
+        [("tls:", "TLS"), ("ws:", "WebSocket"), ("wss:", "WebSocket in TLS"), ("shm+", "shared memory")];
+    let known = schemes.into_iter().find(|(scheme, _)| run.workload.address.starts_with(scheme));
+    known.map_or("plain", |(_, name)| name)
 }
 
 /// How the first run of another workload differs, on either side.

@@ -42,9 +42,11 @@ impl Gate {
                     "--gate: unknown metric '{metric}' for these runs: use one of {known}"
                 )));
             };
-            let (status, reason) = match &comparison.disqualifications[..] {
-                [] => self.judge_row(row),
-                reasons => (Status::Failed, reasons.join("; ")),
+            let (status, reason) = match (self.judge_row(row), comparison.disqualifications.join("; ")) {
+                (judged, faults) if faults.is_empty() => judged,
+                (_, faults) if !comparison.was_only_late => (Status::Failed, faults),
+                (regression @ (Status::Failed, _), _) => regression,
+                (_, faults) => (Status::Inconclusive, format!("{faults}; repeat the comparison")),
             };
             let word = match status {
                 Status::Passed => "passed",

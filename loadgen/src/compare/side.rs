@@ -119,8 +119,20 @@ impl Side {
         };
         let interrupted = if self.rounds.len() == 1 { "was interrupted" } else { "were interrupted" };
         fault("lost or mishandled messages", |header| header.mishandled > 0)
+            .or_else(|| {
+                fault("missed the rate", |header| header.missed_rate).filter(|_| self.was_only_late())
+            })
             .or_else(|| fault("failed", |header| header.failed && !header.interrupted))
             .or_else(|| fault(interrupted, |header| header.interrupted))
+    }
+
+    /// Whether its faults, if any, are missed rates in at most half of its runs. A pause of the generator's
+    /// host causes those, and says nothing about the server.
+    pub fn was_only_late(&self) -> bool {
+        let headers = self.rounds.iter().map(|round| &round.header);
+        let faulty = Vec::from_iter(headers.filter(|header| header.failed || header.mishandled > 0));
+        let is_late = |header: &&Header| header.missed_rate && header.mishandled == 0;
+        faulty.iter().all(is_late) && 2 * faulty.len() <= self.rounds.len()
     }
 
     /// The failures and warnings of its runs. Of those that differ only in their figures, the first is shown.

@@ -29,7 +29,7 @@ struct Figure<'r> {
 
 impl Verdict {
     /// `mismatches` names what makes the sides hard to compare.
-    pub(super) fn of(rows: &[Row], sides: [&Side; 2], mismatches: &[&str]) -> Verdict {
+    pub(super) fn of(rows: &[Row], sides: [&Side; 2], mismatches: impl Iterator<Item = String>) -> Verdict {
         let mut figures =
             Vec::from_iter(rows.iter().filter_map(|row| Some(Figure { row, typical: row.typical? })));
         let is_search = sides.iter().flat_map(|side| &side.rounds).all(|round| round.header.is_search());
@@ -50,7 +50,7 @@ impl Verdict {
         };
         let mut clauses = further_findings(&figures, finding);
         clauses.extend(faults);
-        clauses.extend(mismatches.iter().map(|what| format!("the {what} differ")));
+        clauses.extend(mismatches);
         let is_single = sides.iter().any(|side| side.compared().len() == 1);
         if let Some(lead) = lead.filter(|lead| is_single && lead.row.outcome == Outcome::NotSeen) {
             let rise = lead.typical.difference.threshold();

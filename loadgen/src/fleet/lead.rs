@@ -84,6 +84,7 @@ pub fn measure(
             arguments: member.arguments.clone(),
             prefix: workload.prefix.clone(),
             server: servers.is_started().then(|| (servers.address().to_string(), servers.pid())),
+            token: member.trial.server.token.clone(),
             cores: member.launcher.is_none().then(|| workload.driver_cores.clone()),
         };
         let mut worker = Worker::start(number, member, io)?;

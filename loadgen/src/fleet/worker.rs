@@ -3,12 +3,13 @@
 use crate::interrupts;
 use crate::parse::parse_address;
 use crate::progress::Reporter;
+use crate::transport::Credentials;
 use crate::trial::Trial;
 use crate::words::say;
 use serde::{Deserialize, Serialize};
 use std::io::{BufRead, stdin};
 use std::process::ExitCode;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 pub const READY: &str = "ready";
 pub const GO: &str = "go";
@@ -22,6 +23,8 @@ pub struct Job {
     pub prefix: String,
     /// The address and process of a server that the lead has started.
     pub server: Option<(String, Option<u32>)>,
+    /// The token that the lead has given that server.
+    pub token: Option<String>,
     pub cores: Option<Vec<usize>>,
 }
 
@@ -37,6 +40,10 @@ pub fn serve(parse: fn(&[String]) -> Result<Trial, String>) -> Result<ExitCode, 
     if let Some((address, pid)) = job.server {
         trial.server.pid = pid;
         trial.server.address = Some(parse_address(&address)?);
+    }
+    if let Some(token) = job.token {
+        trial.workload.transport.credentials =
+            Some(Arc::new(Credentials { token, ..Credentials::default() }));
     }
     std::thread::spawn(|| {
         for _ in stdin().lock().lines().map_while(Result::ok).take_while(|line| line == GO) {

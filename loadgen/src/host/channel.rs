@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 const HEARTBEAT: Duration = Duration::from_secs(2);
 pub const SILENCE_MAX: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
+/// The last line. A terminal, as that of `ssh -tt`, does not pass on that its input was closed.
+const END: &str = "end";
 
 #[derive(Debug)]
 pub struct Channel {
@@ -38,7 +40,8 @@ impl Channel {
         std::thread::spawn(move || {
             for line in BufReader::new(input).split(b'\n').map_while(Result::ok) {
                 *clock.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
-                if !line.is_empty() && received.send(String::from_utf8_lossy(&line).into_owned()).is_err() {
+                let line = String::from_utf8_lossy(line.trim_ascii_end()).into_owned();
+                if line == END || !line.is_empty() && received.send(line).is_err() {
                     return;
                 }
             }
@@ -64,6 +67,7 @@ impl Channel {
 
     /// Closes the output, and waits until the other end has done the same.
     pub fn close(&mut self) {
+        self.send(END.to_owned());
         self.out = None;
         while self.receive(SILENCE_MAX, || false).is_some() {}
     }

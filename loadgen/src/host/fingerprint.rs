@@ -1,5 +1,6 @@
 //! What of a host explains a latency: kernel, processor, power, memory, network settings, limits.
 
+use crate::parse::parse_cores;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -90,6 +91,8 @@ const FILES: &[(&str, &str)] = &[
     ("cpu.no_turbo", "/sys/devices/system/cpu/intel_pstate/no_turbo"),
     ("cpu.boost", "/sys/devices/system/cpu/cpufreq/boost"),
     ("cpu.idle_driver", "/sys/devices/system/cpu/cpuidle/current_driver"),
+    ("cpu.guest_halt_poll_ns", "/sys/module/haltpoll/parameters/guest_halt_poll_ns"),
+    ("kernel.workqueue_cpus", "/sys/devices/virtual/workqueue/cpumask"),
     ("cpu.clocksource", "/sys/devices/system/clocksource/clocksource0/current_clocksource"),
     ("memory.nodes", "/sys/devices/system/node/online"),
     ("memory.transparent_huge_pages", "/sys/kernel/mm/transparent_hugepage/enabled"),
@@ -160,6 +163,7 @@ impl Fingerprint {
         add("cpu.mitigations", Some(mitigations()));
         add("interrupts.by_cpu", Some(interrupts_by_cpu()));
         add("cpu.idle_states", Some(idle_states()));
+        add("cpu.pm_qos_resume_latency_us", Some(resume_latencies()));
         add("tuning.journal", Some(tuning()));
         Fingerprint { facts }
     }
@@ -248,6 +252,13 @@ fn idle_states() -> String {
         })
         .collect::<Vec<_>>()
         .join(" ")
+}
+
+/// The longest wake-up that each processor allows. A profile may set it for some of them.
+fn resume_latencies() -> String {
+    let present = read("/sys/devices/system/cpu/present").and_then(|list| parse_cores(&list).ok());
+    let limit = |cpu| read(&format!("/sys/devices/system/cpu/cpu{cpu}/power/pm_qos_resume_latency_us"));
+    Vec::from_iter(present.into_iter().flatten().filter_map(limit)).join(" ")
 }
 
 /// Whether ringbolt-tune has applied something and not reverted it.

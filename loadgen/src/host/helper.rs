@@ -15,7 +15,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
-use std::process::ExitCode;
+use std::io::IsTerminal;
+use std::net::IpAddr;
+use std::process::{Command, ExitCode};
 
 /// Any line from the generator.
 #[derive(Deserialize)]
@@ -33,14 +35,23 @@ struct Helper {
     servers: BTreeMap<u32, ServerProcess>,
     tuner: Option<Reservation>,
     profile: Option<tempfile::TempDir>,
+    login_address: Option<IpAddr>,
 }
 
-pub fn serve() -> Result<ExitCode, String> {
-    // Behind a prefix such as `ip netns exec`, a signal to the generator's group would reach the helper.
-    let _ = rustix::process::setpgid(None, None);
+/// `login` has the words of `SSH_CONNECTION`, if ssh has started the helper.
+pub fn serve(login: &[String]) -> Result<ExitCode, String> {
+    if std::io::stdin().is_terminal() {
+        // The terminal of `ssh -tt` would echo the requests, and cut the long ones.
+        let set = Command::new("stty").args(["raw", "-echo"]).status();
+        set.map_err(|error| format!("cannot run stty ({error}): remove -t from --server-via"))?;
+    } else {
+        // Behind a prefix such as `ip netns exec`, a signal to the generator's group would reach the helper.
+        let _ = rustix::process::setpgid(None, None);
+    }
     let channel = Channel::new(std::io::stdin(), std::io::stdout());
     channel.send(format!("{GREETING}{VERSION}"));
-    let mut helper = Helper::default();
+    let login_address = login.join(" ").split(' ').nth(2).and_then(|ip| ip.parse().ok());
+    let mut helper = Helper { login_address, ..Helper::default() };
     while let Some(line) = channel.receive(SILENCE_MAX, interrupts::caught) {
         let order = serde_json::from_str(&line).map_err(|error| format!("invalid request: {error}"));
         channel.send(json!(order.and_then(|order| helper.answer(order))).to_string());
@@ -66,7 +77,7 @@ impl Helper {
 
     fn apply(&mut self, order: Order) -> Result<Value, String> {
         Ok(match order {
-            Order::Place => json!(Place::here()),
+            Order::Place => json!(Place::here(self.login_address)),
             Order::Stop { pid, at_once } => json!(self.servers.remove(&pid).is_some_and(|mut server| {
                 if at_once {
                     server.kill();

@@ -43,14 +43,14 @@ pub struct Place {
 }
 
 impl Place {
-    pub fn here() -> Place {
+    pub fn here(login_address: Option<IpAddr>) -> Place {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
         let boot = read("/proc/sys/kernel/random/boot_id");
         let [network, processes] = ["net", "pid"]
             .map(|kind| format!("{boot}{:?}", fs::read_link(format!("/proc/self/ns/{kind}")).ok()));
-        let is_usable = |ip: &IpAddr| !ip.is_loopback() && UdpSocket::bind((*ip, 0)).is_ok();
-        let login = std::env::var("SSH_CONNECTION").unwrap_or_default();
-        let login_address = login.split(' ').nth(2).and_then(|ip| ip.parse().ok()).filter(is_usable);
+        let is_own = |ip: &IpAddr| UdpSocket::bind((*ip, 0)).is_ok();
+        let is_usable = |ip: &IpAddr| !ip.is_loopback() && is_own(ip);
+        let login_address = login_address.filter(is_own);
         // The table has a line for each address, and below it a line with its kind.
         let routes = read("/proc/net/fib_trie");
         let own =

@@ -31,6 +31,8 @@ pub struct Launch {
     is_unix: bool,
     /// Of the listener that is driven. The others stay on loopback.
     ip: IpAddr,
+    /// ringbolt-server admits only the clients that present it.
+    token: Option<String>,
     websocket: bool,
     production: bool,
     /// The certificate with its key, and whether the handshake comes first.
@@ -99,6 +101,7 @@ impl Launch {
             dialect,
             is_unix: false,
             ip: [127, 0, 0, 1].into(),
+            token: None,
             websocket: transport.websocket,
             production: transport.production,
             tls: tls
@@ -132,6 +135,10 @@ impl Launch {
     /// The server is started by this command, which must replace itself with the words that follow.
     pub(crate) fn wrapped_in(self, wrapper: Vec<String>) -> Launch {
         Launch { wrapper, ..self }
+    }
+
+    pub(super) fn with_token(self, token: Option<String>) -> Launch {
+        Launch { token, ..self }
     }
 
     pub(super) fn with_storage(self, storage: Storage) -> Launch {
@@ -220,8 +227,13 @@ impl Launch {
             command.args(["nats", "-c"]).arg(write_file(files, production::CONFIG)?);
             // In this mode `--log` names a file, and every start would warn of the plain passwords.
             command.env("RINGBOLT_LOG", "error");
-        } else if !self.ip.is_loopback() {
+        } else if !self.ip.is_loopback() || self.token.is_some() {
+            // The links of a cluster and the admin listener stay on loopback, and need no login there.
             command.env("RINGBOLT_OPEN", "yes");
+        }
+        if let Some(token) = &self.token {
+            let users = write_file(files, &format!("authorization {{ token: {token:?} }}\n"))?;
+            command.env("RINGBOLT_ACCESS_FILE", users).env("RINGBOLT_AUTH_PLAINTEXT", "yes");
         }
         command.args(["--cores", &self.cores]);
         for (setting, value) in self.ringbolt_defaults(name) {

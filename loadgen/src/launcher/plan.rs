@@ -4,9 +4,10 @@ use super::launch::{Launch, Storage, free_address};
 use super::process::ServerProcess;
 use super::program::Program;
 use crate::dialect::Dialect;
-use crate::transport::Transport;
+use crate::transport::{Credentials, Transport};
 use ringbolt_ring::Address;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 #[derive(Clone, Debug)]
 pub struct ServerPlan {
@@ -21,6 +22,8 @@ pub struct ServerPlan {
     /// The cores of each further node, with which it forms a cluster.
     pub other_cores: Vec<String>,
     pub storage: Storage,
+    /// What [`ServerPlan::require_login`] has chosen.
+    pub token: Option<String>,
 }
 
 /// Servers that are ready for a run. It owns those that were started for it, and stops them when dropped.
@@ -35,7 +38,27 @@ impl ServerPlan {
     /// One started server without streams.
     pub fn new(program: Program, cores: String) -> ServerPlan {
         let (other_cores, storage) = (Vec::new(), Storage::None);
-        ServerPlan { address: None, pid: None, program, unix: false, cores, other_cores, storage }
+        ServerPlan {
+            address: None,
+            pid: None,
+            program,
+            unix: false,
+            cores,
+            other_cores,
+            storage,
+            token: None,
+        }
+    }
+
+    /// Gives ringbolt-server and `transport` a new random token, unless the run has its own login. The
+    /// generator cannot log in over MQTT.
+    pub(crate) fn require_login(&mut self, dialect: Dialect, transport: &mut Transport) {
+        let has_users = transport.credentials.is_some() || self.program.given("--access-file").is_some();
+        let can_log_in = matches!(dialect, Dialect::Native | Dialect::Nats);
+        if matches!(self.program, Program::Ringbolt { .. }) && can_log_in && !has_users {
+            let token = self.token.insert(nkeys::KeyPair::new_user().public_key()).clone();
+            transport.credentials = Some(Arc::new(Credentials { token, ..Credentials::default() }));
+        }
     }
 
     /// How the first node starts, if it has no others.
@@ -67,7 +90,7 @@ impl ServerPlan {
     fn launch_on(&self, cores: &str, dialect: Dialect, transport: &Transport) -> Result<Launch, String> {
         let launch = Launch::new(self.program.clone(), cores, dialect, transport)?;
         let launch = if self.unix { launch.on_unix_socket()? } else { launch };
-        Ok(launch.with_storage(self.storage.clone()))
+        Ok(launch.with_storage(self.storage.clone()).with_token(self.token.clone()))
     }
 }
 

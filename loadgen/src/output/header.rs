@@ -11,6 +11,7 @@ const START_PREFIX: &str = "#[StartTime:";
 const WORKLOAD_PREFIX: &str = "#[Workload:";
 const INTERRUPTED_PREFIX: &str = "#[Interrupted:";
 const FAILED_PREFIX: &str = "#[Failed:";
+const MISSED_RATE: &str = "it only missed its rate";
 const MISHANDLED_PREFIX: &str = "#[Mishandled:";
 /// Runs of one workload may differ in these members of its summary.
 const CIRCUMSTANCES: [&str; 5] = ["address", "dialect", "driver_cores", "seconds", "warm_up_seconds"];
@@ -27,6 +28,8 @@ pub struct Header {
     pub interrupted: bool,
     /// An interrupted run has also failed.
     pub failed: bool,
+    /// It has failed only because the generator sent less than was asked.
+    pub missed_rate: bool,
     /// Deliveries that were lost, reordered, corrupted or duplicated.
     pub mishandled: u64,
 }
@@ -47,12 +50,14 @@ impl Header {
         let has_retries = run.members.is_some_and(|members| members.refused > 0 || members.unanswered > 0);
         let duplicated = if has_retries { 0 } else { run.counts.duplicated };
         let faults = [run.counts.lost, run.counts.reordered, run.counts.corrupted, duplicated];
+        let is_missed_rate = |reason: &String| reason.contains("instead of the requested");
         Header {
             builds: run.builds.clone(),
             started_unix_millis: Some(run.started_unix_millis),
             workload,
             interrupted: run.interrupted,
             failed: !run.verdict.pass,
+            missed_rate: matches!(&run.verdict.reasons[..], [only] if is_missed_rate(only)),
             mishandled: faults.into_iter().fold(0, u64::saturating_add),
         }
     }
@@ -83,7 +88,8 @@ impl Header {
             text += &format!("{INTERRUPTED_PREFIX} shorter than requested]\n");
         }
         if self.failed {
-            text += &format!("{FAILED_PREFIX} run.json has the reasons]\n");
+            let reason = if self.missed_rate { MISSED_RATE } else { "run.json has the reasons" };
+            text += &format!("{FAILED_PREFIX} {reason}]\n");
         }
         if self.mishandled > 0 {
             text += &format!("{MISHANDLED_PREFIX} {} deliveries]\n", self.mishandled);
@@ -97,6 +103,7 @@ impl Header {
         self.builds.read_comment(line);
         self.interrupted |= line.starts_with(INTERRUPTED_PREFIX);
         self.failed |= self.interrupted || line.starts_with(FAILED_PREFIX);
+        self.missed_rate |= line.starts_with(FAILED_PREFIX) && line.contains(MISSED_RATE);
         if let Some(rest) = line.strip_prefix(MISHANDLED_PREFIX) {
             self.mishandled = self.mishandled.saturating_add(number(rest).map_or(1, |count| count as u64));
         }

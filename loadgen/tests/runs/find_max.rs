@@ -59,9 +59,16 @@ fn the_result_says_who_set_the_limit() {
         Ok(run)
     };
     let backlog: Fault = |_| Err(format!("{TOO_SLOW}: the cause"));
-    for (who, faults) in [("the generator", [saturated, late, unsent]), ("the server", [lossy, backlog, Ok])]
-    {
-        for fault in faults {
+    let slow_link: Fault = |mut run| {
+        run.verdict.reasons = vec!["the network or the disk was overloaded: the cause".to_owned()];
+        Ok(run)
+    };
+    for (who, faults) in [
+        ("the generator", &[saturated, late, unsent][..]),
+        ("the server", &[lossy, backlog, Ok]),
+        ("the network or the disk", &[slow_link]),
+    ] {
+        for &fault in faults {
             let found = ringbolt_loadgen::output::table(&search(4e3, |rate| rate < 9e3, fault).unwrap());
             for text in [found, search(4e3, |_| false, fault).expect_err("no rate holds")] {
                 assert!(text.contains(&format!("{who} set the limit")), "{text}");

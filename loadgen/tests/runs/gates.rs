@@ -233,3 +233,34 @@ fn offered_rate_has_no_interval_unless_a_search_found_it() {
     let text = assert_gate(&runs, "run.json", "--gate rate", 1, &["\nThroughput is worse"]);
     assert!(!text.contains("workloads differ"), "{text}");
 }
+
+#[test]
+fn a_run_that_only_missed_its_rate_makes_the_gate_inconclusive() {
+    let late = |after, names: &'static [&str]| {
+        sides([100; 3], [after; 3], move |name, run| {
+            if names.contains(&name) {
+                run.verdict.pass = false;
+                run.verdict.reasons = vec!["sent 197 msg/s instead of the requested 200".to_owned()];
+            }
+        })
+    };
+    let (equal, slower, always) = (late(100, &["a1"]), late(200, &["a1"]), late(100, &["b0", "b1", "b2"]));
+    for file in FORMATS {
+        assert_gate(&equal, file, "--gate p99", 3, &["p99 is inconclusive", "1 of 3 runs of 'old' missed"]);
+        assert_gate(&slower, file, "--gate p99", 1, &["p99 failed: it is worse"]);
+        assert_gate(&always, file, "--gate p99", 1, &["p99 failed"]);
+    }
+}
+
+#[test]
+fn the_verdict_names_tls_if_only_one_side_has_it() {
+    let runs = sides([100; 3], [100; 3], |name, run| {
+        if name.starts_with('b') {
+            run.workload.address.insert_str(0, "tls://");
+            run.usage.server.as_mut().expect("usage").cpu_nanos_per_message *= 1.5;
+        }
+    });
+    let text = assert_gate(&runs, "run.json", "--gate p99", 0, &["the transports differ: plain → TLS"]);
+    let sentence = text.trim_start().lines().next().expect("a sentence");
+    assert!(sentence.contains("CPU per message rose") && sentence.contains("plain → TLS"), "{text}");
+}

@@ -361,3 +361,14 @@ fn tables_of_other_libraries_and_tools_are_read() {
     runs.write("uncounted", format!("{HEADER}\n1.5 0.5 0 2.0\n4.0 1.0 0 +Inf\n"));
     runs.assert_refused("a uncounted --unit ms", "the table has no counts");
 }
+
+/// Version 3.0.1 wrote this. Its header has the integer 1 where the format has a floating-point ratio.
+#[test]
+fn log_of_hdr_histogram_js_is_read() {
+    let runs = Runs::new();
+    let interval = "0.000,1.000,4.000,HISTFAAAACh4nJNpmSzMwMDAzsDAwMjAwMDMAAGMEIr/P4y/XfwC/1NxJgBZhwUN";
+    runs.write("js.hlog", format!("#[Histogram log format version 1.3]\n{interval}\n"));
+    let (_, rows) = runs.rows("a js.hlog --unit us");
+    assert_near(&rows, "p50", "after", 1500.0, 0.001);
+    assert_near(&rows, "max", "after", 4001.0, 0.001);
+}

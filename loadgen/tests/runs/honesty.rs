@@ -86,3 +86,10 @@ fn durations_below_a_second_are_not_rounded_to_zero() {
     let stdout = loadgen(&["-r", "500", "-d", "300ms", "--warm-up", "100ms", "--quiet"]).stdout;
     assert!(stdout.contains("after 0.1 s warm-up") && !stdout.contains("; 0 s after"), "{stdout}");
 }
+
+#[test]
+fn a_short_run_that_sends_late_warns_of_it() {
+    // All messages are due at once, and are too few for a p99.9.
+    let (run, _) = counted_run(5000, &["-r", "900M", "-p", "1", "-s", "1"]);
+    assert!(run.verdict.warnings.iter().any(|text| text.contains("at p99 it sent")), "{:?}", run.verdict);
+}

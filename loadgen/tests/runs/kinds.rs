@@ -121,6 +121,26 @@ fn a_server_at_half_the_offered_rate_fails_every_kind() {
     }
 }
 
+#[test]
+fn a_slow_link_is_not_taken_for_an_overloaded_server() {
+    let server = Server::start(&[]);
+    let address = proxy(&server, |_| {
+        thread::sleep(Duration::from_millis(2));
+        true
+    });
+    let search = "--find-max --slo 1m -r 1k --warm-up 0s -d 1500ms";
+    // It stands in for the server's process, whose CPU time depends on the host.
+    let idle = std::process::Command::new("sleep").arg("600").spawn().expect("it runs");
+    let idle = ringbolt_testkit::launch::Running(idle);
+    let line = format!("{} --address {address} --server-pid {} {search}", KINDS[0], idle.0.id());
+    let stderr = loadgen(&words(&line)).stderr;
+    assert!(
+        stderr.contains("the network or the disk was overloaded: the server used only 0.00 cores"),
+        "{stderr}"
+    );
+    assert!(!stderr.contains("the server was overloaded"), "{stderr}");
+}
+
 /// The latency limit would allow a backlog of a minute.
 #[test]
 fn the_highest_rate_is_not_above_what_the_server_delivers() {

@@ -3,6 +3,7 @@
 use crate::comparing::template;
 use crate::histogram_files::Runs;
 use ringbolt_loadgen::histogram::LatencySet;
+use ringbolt_loadgen::host::Fingerprint;
 use ringbolt_loadgen::observer::ServerFacts;
 use ringbolt_loadgen::outage::Outage;
 use ringbolt_loadgen::output::table;
@@ -102,4 +103,16 @@ fn page_of_a_long_run_stays_small_and_names_its_stall() {
     assert_shows(&page, &parts);
     assert_shows(&page, &["100k"]);
     assert!(page.len() < 300_000, "{} bytes", page.len());
+}
+
+#[test]
+fn a_run_records_the_resume_latency_of_every_core() {
+    let cores = std::fs::read_dir("/sys/devices/system/cpu").expect("/sys is mounted").flatten();
+    let files = cores.map(|core| core.path().join("power/pm_qos_resume_latency_us"));
+    let values = Vec::from_iter(files.filter_map(|file| std::fs::read_to_string(file).ok()));
+    let facts = Fingerprint::gather().facts;
+    let recorded = facts.get("cpu.pm_qos_resume_latency_us").map_or(0, |all| all.split(' ').count());
+    assert_eq!(recorded, values.len());
+    let halt_poll = std::fs::read_to_string("/sys/module/haltpoll/parameters/guest_halt_poll_ns").ok();
+    assert_eq!(facts.get("cpu.guest_halt_poll_ns").map(String::as_str), halt_poll.as_deref().map(str::trim));
 }

@@ -1,6 +1,7 @@
 //! Every command that prints: into a full disk, and to a reader that has seen enough. `limit` prints nothing.
 
 use crate::support::{WHATEVER_RATE, command, loadgen};
+use std::io::{Read, Write};
 use std::process::{Command, Stdio};
 
 const SHORT: [&str; 4] = ["-d", "50ms", "--warm-up", "0s"];
@@ -68,4 +69,19 @@ fn commands_that_judge_a_rate_print_likewise() {
         // The full disk shows that these slow commands print the same way as the others.
         print(arguments, &[0, 1], ringbolt_testkit::is_long());
     }
+}
+
+/// ssh makes its standard error non-blocking, and after `2>&1` that is the generator's output too.
+#[test]
+fn a_full_pipe_that_does_not_block_loses_nothing() {
+    let (mut reader, mut writer) = std::io::pipe().expect("a pipe");
+    rustix::io::ioctl_fionbio(&writer, true).expect("a pipe has that mode");
+    let filling: usize = std::iter::from_fn(|| writer.write(&[0; 512]).ok()).sum();
+    let mut child = command().args(["peers", "--list"]).stdout(writer).spawn().expect("it runs");
+    // A generator that does not wait for the reader has failed by then.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    let mut printed = String::new();
+    reader.read_to_string(&mut printed).expect("text");
+    assert!(child.wait().expect("it ends").success());
+    assert_eq!(printed[filling..], loadgen(&["peers", "--list"]).stdout);
 }

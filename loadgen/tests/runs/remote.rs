@@ -1,9 +1,11 @@
 //! A server on another host. Scripts stand in for ssh here, and `tests/two-hosts` has the real one.
 
 use crate::fake_host::FakeHost;
-use crate::support::{WHATEVER_RATE, command, server_program};
+use crate::support::{WHATEVER_RATE, await_true, command, server_program};
 use ringbolt_loadgen::result::RunResult;
+use ringbolt_needs::needs;
 use ringbolt_testkit::Server;
+use ringbolt_testkit::launch::Running;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Output};
@@ -225,4 +227,88 @@ fn the_admin_token_is_sent_and_its_refusal_is_named() {
     let text = hosts.run(&mut hosts.command(&format!("{arguments} --server-via ./ssh")), Some(0));
     assert!(text.contains("check --admin-token-file"), "{text}");
     assert!(heads.recv().expect("a request").contains(&"Authorization: Bearer secret".to_owned()));
+}
+
+/// Like sudo, this prefix clears `SSH_CONNECTION` and runs only the programs that its rules name.
+#[test]
+fn behind_sudo_the_server_listens_where_ssh_has_reached_its_host() {
+    let hosts = Hosts::new("");
+    hosts.server.script("sudo", r#"case $1 in *ringbolt-loadgen) unset SSH_CONNECTION; exec "$@" ;; esac"#);
+    let mut command = hosts.command("--dialect nats");
+    command.args(["--server-via", "env SSH_CONNECTION='127.0.0.1 50000 127.0.0.7 22' ./ssh ./sudo"]);
+    hosts.run(&mut command, Some(0));
+    assert!(hosts.result("out").workload.address.starts_with("127.0.0.7:"));
+}
+
+#[test]
+fn the_helper_is_taken_from_the_path_if_the_servers_host_has_it_elsewhere() {
+    let hosts = Hosts::new("");
+    let own = command().get_program().display().to_string();
+    hosts.server.script("sudo", &format!(r#"[ "$1" = ringbolt-loadgen ] && shift && exec '{own}' "$@""#));
+    hosts.run(hosts.command("--dialect nats").args(["--server-via", "./ssh ./sudo"]), Some(0));
+}
+
+#[test]
+fn a_started_server_admits_only_its_generator() {
+    let hosts = Hosts::new("");
+    // Once the server listens, a second generator tries it without a login.
+    let stranger = format!(
+        r#"'{}' --dialect nats --address "$(grep -o '"nats": *"[^"]*' tmp/*/ports | cut -d'"' -f4)" {SHORT}"#,
+        command().get_program().display()
+    );
+    let wait = "until grep -qs nats tmp/*/ports; do sleep 0.01; done";
+    let server =
+        format!("({wait}; {stranger} >refusal 2>&1) &\nexec '{}' \"$@\"", server_program().display());
+    hosts.server.script("server", &server);
+    let mut generator = command();
+    generator.args("--server-via ./ssh -r 100 -d 1m".split(' ')).current_dir(hosts.generator.path());
+    let mut generator = Running(generator.spawn().expect("it runs"));
+    await_true("answer", || hosts.lines("refusal").iter().any(|line| !line.is_empty()));
+    generator.0.kill().expect("it still runs");
+    let refusal = hosts.lines("refusal").concat();
+    assert!(refusal.to_lowercase().contains("authorization violation"), "{refusal}");
+    await_true("clean-up", || {
+        fs::read_dir(hosts.server.path().join("tmp")).is_ok_and(|all| all.count() == 0)
+    });
+}
+
+#[test]
+fn every_kind_of_run_logs_in_to_a_started_server() {
+    let hosts = Hosts::new("");
+    for kind in
+        ["--workload=stream-publish", "--workload=task-calls", "fleet --processes 1 -- --dialect=nats"]
+    {
+        let mut generator = command();
+        generator.args(format!("{kind} --server-via ./ssh --closed -d 300ms --warm-up 0s").split(' '));
+        hosts.run(generator.current_dir(hosts.generator.path()), Some(0));
+    }
+}
+
+/// Runs its arguments on a terminal, which echoes input and mixes both outputs, as `ssh -tt` does.
+const WITH_TERMINAL: &str = "import pty, sys; pty.spawn(sys.argv[1:])";
+
+#[needs(python)]
+#[test]
+fn a_prefix_may_give_the_helper_a_terminal() {
+    let hosts = Hosts::new("echo 'a warning of the server' >&2");
+    let python = ringbolt_testkit::python().get_program().display().to_string();
+    hosts.generator.script("tt", &format!("exec '{python}' -c '{WITH_TERMINAL}' ./ssh \"$@\""));
+    // A terminal that edits lines would cut the request that carries this flag.
+    let flags = format!("--server-flags=--log=warn{}", ",unused=warn".repeat(400));
+    let text = hosts.run(hosts.command("--server-via ./tt").arg(flags), Some(0));
+    assert!(text.contains("a warning of the server"), "{text}");
+}
+
+#[needs(python)]
+#[test]
+fn an_interrupted_password_prompt_leaves_the_terminal_as_it_was() {
+    let hosts = Hosts::new("");
+    hosts.generator.script("prompt", "stty -echo </dev/tty; kill -INT $PPID; exec sleep 60");
+    let generator = format!("'{}' --server-via ./prompt", command().get_program().display());
+    let session = format!("stty -g >before; {generator}; echo $? >status; stty -g >after");
+    let mut terminal = ringbolt_testkit::python();
+    terminal.args(["-c", WITH_TERMINAL, "sh", "-c", &session]).current_dir(hosts.generator.path());
+    let output = terminal.output().expect("Python runs");
+    let read = |name| fs::read_to_string(hosts.generator.path().join(name)).expect(name);
+    assert_eq!((read("status").trim(), read("after")), ("130", read("before")), "{output:?}");
 }
