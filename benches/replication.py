@@ -14,6 +14,7 @@ from contextlib import closing
 from pathlib import Path
 
 from cluster import NAMES, Cluster, until
+from shards import latency_in
 
 # The samples of each row of the table.
 Figures = dict[str, list[float]]
@@ -57,11 +58,13 @@ def publishing(cluster: Cluster, options: argparse.Namespace) -> Iterator[tuple[
             "messages per second": r"delivered +([\d\s]+) msg/s",
             "CPU per message on all nodes, ns": r"server +(\d+) ns",
         }
-        single = {f"{at} latency, µs": rf"\n +{at} +([\d.]+)" for at in ("p50", "p99")}
-        for label, pattern in (bulk if window > 1 else single).items():
-            # A run with few samples has no p99.
-            if match := re.search(pattern, run.stdout):
-                yield f"{title}: {label}", float(re.sub(r"[^\d.]", "", match[1]))
+        figures = {f"{at} latency, µs": latency_in(run.stdout, f"\n  {at}") for at in ("p50", "p99")}
+        if window > 1:
+            found = {label: re.search(pattern, run.stdout) for label, pattern in bulk.items()}
+            figures = {label: float("".join(match[1].split())) if match else None for label, match in found.items()}
+        for label, figure in figures.items():
+            if figure is not None:
+                yield f"{title}: {label}", figure
             elif not label.startswith("p99"):
                 raise ValueError(f"{title}: the output lacks the {label}")
 

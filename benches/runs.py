@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from cluster import Cluster, node, until
-from shards import CORES, connect, exchange, listed
+from shards import CORES, connect, exchange, latency_in, listed
 from shards import Server as Process
 
 # By their names in peers.json.
@@ -69,10 +69,10 @@ def read_report(report: str) -> Figures:
     patterns = {
         RATE: r"(?:delivered +|s, )([\d\s]+) (?:msg/s|per second)",
         CPU: r"server +([\d\s]+) ns",
-        P50: r"p50 +([\d.]+)",
     }
     found = {name: re.search(pattern, report) for name, pattern in patterns.items()}
-    return {name: float("".join(match[1].split())) for name, match in found.items() if match}
+    figures = {name: float("".join(match[1].split())) for name, match in found.items() if match}
+    return figures if (p50 := latency_in(report, "p50")) is None else figures | {P50: p50}
 
 
 @dataclass(frozen=True)

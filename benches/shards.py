@@ -50,6 +50,12 @@ class Server:
         return int(Path(f"/proc/{self.pid}/statm").read_text().split()[1]) * resource.getpagesize()
 
 
+def latency_in(report: str, percentile: str) -> float | None:
+    """Microseconds, from the load generator's table. A run with few samples has no p99."""
+    match = re.search(rf"{percentile} +([\d.]+)( ms)?", report)
+    return float(match[1]) * (1000 if match[2] else 1) if match else None
+
+
 def listed(cores: Sequence[int]) -> str:
     return ",".join(map(str, cores))
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster import Client, node, until
-from shards import CORES
+from shards import CORES, latency_in
 
 LIMIT_BYTES = 64 << 20
 WARM_UP_SECONDS = 5
@@ -64,7 +64,7 @@ def measure(server: str, load: str, options: argparse.Namespace, folder: Path) -
         "bytes written per byte": (last[1] - first[1]) / (last[0] - first[0]) / options.payload,
         "server CPU, µs per message": run["usage"]["server"]["cpu_nanos_per_message"] / 1000,
         "MB/s": run["rates"]["delivered_bytes_per_second"] / 1e6,
-    } | {f"{name}, µs": float(value) for name, value in re.findall(r"\n  (p50|p99) +([\d.]+)", report)}
+    } | {f"{at}, µs": micros for at in ("p50", "p99") if (micros := latency_in(report, f"\n  {at}"))}
 
 
 def main() -> None:

@@ -1,11 +1,13 @@
 //! Which builds made a figure. The demo build compiles quickly and runs slowly, so its figures are marked.
 //!
 //! A server of that build says so in its greeting. The parsers report each greeting to this module, so no
-//! command needs a connection of its own to ask.
+//! command needs a connection of its own to ask for a server's build, name or version.
 
+use ringbolt_protocol::text;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The build of this program.
 pub const OWN: &str = if ringbolt_commands::IS_DEMO_BUILD { DEMO } else { RELEASE };
@@ -19,6 +21,8 @@ const COMMENT_PREFIX: &str = "#[Builds: ";
 /// Indices into [`SERVER_BUILDS`].
 static SERVERS_OF_RUN: AtomicU8 = AtomicU8::new(0);
 static SERVERS_OF_COMMAND: AtomicU8 = AtomicU8::new(0);
+/// The name and the version of the server that has greeted first.
+static FIRST_GREETING: Mutex<Option<(String, String)>> = Mutex::new(None);
 
 /// Both are `unknown` in the files of 0.4.0 and earlier, and in those of other tools.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,7 +117,12 @@ pub(crate) fn begin_run() {
     SERVERS_OF_RUN.store(0, Ordering::Relaxed);
 }
 
-/// Takes the JSON of a NATS `INFO`. It is only searched, because the churn workload connects in a loop.
+/// A run clears it before it connects to its first node.
+pub(crate) fn first_greeting() -> MutexGuard<'static, Option<(String, String)>> {
+    FIRST_GREETING.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Takes the JSON of a NATS `INFO`. Only the first is parsed, because the churn workload connects in a loop.
 #[cold]
 pub(crate) fn record_info(info: &[u8]) {
     const MEMBER: &[u8] = br#""ringbolt":""#;
@@ -121,11 +130,23 @@ pub(crate) fn record_info(info: &[u8]) {
     if let Some(version) = rest.and_then(|rest| rest.split(|&byte| byte == b'"').next()) {
         record_version(version);
     }
+    let parsed = || {
+        let info: serde_json::Value = serde_json::from_slice(info).ok()?;
+        let field = |name: &str| info[name].as_str().map(text::line);
+        field("server_name").zip(field("ringbolt").or_else(|| field("version")))
+    };
+    let mut first = first_greeting();
+    *first = first.take().or_else(parsed);
 }
 
-/// Takes the version in a greeting of ringbolt.
+/// Takes a greeting in the native protocol.
 #[cold]
-pub(crate) fn record_version(version: &[u8]) {
+pub(crate) fn record_welcome(name: &str, version: &str) {
+    record_version(version.as_bytes());
+    first_greeting().get_or_insert_with(|| (text::line(name), text::line(version)));
+}
+
+fn record_version(version: &[u8]) {
     let is_demo = version.ends_with(b"+demo");
     for servers in [&SERVERS_OF_RUN, &SERVERS_OF_COMMAND] {
         servers.fetch_max(1 + u8::from(is_demo), Ordering::Relaxed);

@@ -4,9 +4,9 @@ use crate::engine;
 use crate::histogram::quantile;
 use crate::interrupts;
 use crate::judge::{BUSY_SHARE_MAX, OVERLOADED, PATH_OVERLOADED};
-use crate::output::{grouped, micros};
+use crate::output::{grouped, time};
 use crate::progress::Reporter;
-use crate::result::{RunResult, TargetSeen, decode};
+use crate::result::{HIGHEST_RATE, RunResult, TargetSeen, decode};
 use crate::workload::{Kind, Pacing, Ramp, Workload};
 
 /// The search ends when the bounds are this close.
@@ -87,7 +87,7 @@ pub fn search_with(
     });
     let (rate, mut best) = held.pop().ok_or_else(|| format!("no rate held: {limit}"))?;
     let seen = format!("{} msg/s; {limit}", grouped(rate));
-    best.verdict.targets.push(TargetSeen { asked: "the highest rate".to_owned(), seen, pass: true });
+    best.verdict.targets.push(TargetSeen { asked: HIGHEST_RATE.to_owned(), seen, pass: true });
     if !is_confirmed {
         best.verdict.warnings.push(format!("the rate was not confirmed within {TRIALS_MAX} runs"));
     }
@@ -148,8 +148,7 @@ fn limit_of(run: &RunResult) -> &'static str {
 }
 
 fn step_line(rate: f64, run: &Result<RunResult, String>) -> String {
-    let nanos = run.as_ref().ok().and_then(|run| p99(&run.latency.response));
-    let time = nanos.map_or("-".to_owned(), |nanos| format!("{} µs", micros(nanos)));
+    let time = run.as_ref().ok().and_then(|run| run.response(0.99)).map_or("-".to_owned(), time);
     let outcome = match run {
         Ok(run) if run.verdict.pass => "holds".to_owned(),
         Ok(run) => format!("fails: {}", run.verdict.reasons.join("; ")),

@@ -1,6 +1,5 @@
 //! The load generator: thread-per-core on io_uring, open-loop, every delivery checked.
 
-pub mod ab;
 pub mod balance;
 pub mod builds;
 pub mod check;
@@ -9,7 +8,6 @@ mod client;
 pub mod compare;
 mod cores;
 pub mod crowd;
-pub mod demo;
 pub mod dialect;
 mod encoding;
 pub mod engine;
@@ -22,31 +20,25 @@ pub mod interrupts;
 pub mod judge;
 pub mod launcher;
 pub mod limit;
-mod local_server;
 mod metrics;
 pub mod observer;
 pub mod outage;
 pub mod output;
 pub mod parse;
 pub mod payload;
-pub mod peers;
 mod production;
-mod programs;
 pub mod progress;
 mod reach;
 pub mod remote;
 pub mod result;
-mod scaling;
 pub mod sequence;
 mod series;
 pub mod streams;
-mod sweep;
 pub mod targets;
 #[doc(hidden)]
 pub mod tasks;
 pub mod transport;
 pub mod trial;
-pub mod tuning;
-pub mod validate;
+mod tuning;
 mod words;
 pub mod workload;

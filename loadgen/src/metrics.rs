@@ -4,13 +4,10 @@ use crate::dialect::Dialect;
 use crate::host::{Link, Order};
 use crate::transport::{Transport, Wire};
 use ringbolt_commands::local_admin;
-use ringbolt_ring::Address;
-use socket2::Socket;
 use std::error::Error;
 use std::fmt;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -77,7 +74,7 @@ impl AdminAccess {
 
 /// Sends an HTTP request, and returns all that comes back. Root and the server's user need no token.
 pub fn exchange(address: SocketAddr, transport: &Transport, request: &str) -> Result<String, String> {
-    let page = converse(&address.into(), transport.wire(Dialect::Raw), request.into(), PATIENCE, |_| false);
+    let page = converse(address, transport.wire(Dialect::Raw), request.into());
     let mut page = page.map_err(|error| error.to_string())?;
     if let Some((401, _)) = local_admin::split(&page)
         && !request.contains("\r\nAuthorization:")
@@ -88,24 +85,16 @@ pub fn exchange(address: SocketAddr, transport: &Transport, request: &str) -> Re
     Ok(String::from_utf8_lossy(&page).into_owned())
 }
 
-/// Sends `out` on a new connection, and reads until the answer `is_done` or the server closes.
-pub fn converse(
-    address: &Address,
+/// Sends `out` on a new connection, and reads until the server closes.
+fn converse(
+    address: SocketAddr,
     mut wire: Option<Box<Wire>>,
     mut out: Vec<u8>,
-    patience: Duration,
-    is_done: impl Fn(&[u8]) -> bool,
 ) -> Result<Vec<u8>, Box<dyn Error>> {
-    let mut socket: Socket = match address {
-        Address::Inet(address) => TcpStream::connect_timeout(address, patience)?.into(),
-        Address::Unix(path) => UnixStream::connect(path)?.into(),
-    };
-    socket.set_read_timeout(Some(patience))?;
+    let mut socket = TcpStream::connect_timeout(&address, PATIENCE)?;
+    socket.set_read_timeout(Some(PATIENCE))?;
     let (began, mut buffer, mut plain, mut answer) = (Instant::now(), [0; 16384], Vec::new(), Vec::new());
-    while !is_done(&answer) {
-        if answer.len() > PAGE_BYTES_MAX || began.elapsed() > 2 * patience {
-            return Err("the answer does not end".into());
-        }
+    while answer.len() <= PAGE_BYTES_MAX && began.elapsed() <= 2 * PATIENCE {
         let mut packed = Vec::new();
         match &mut wire {
             Some(wire) => wire.pack(&mut out, &mut packed),
@@ -113,7 +102,7 @@ pub fn converse(
         }
         socket.write_all(&packed)?;
         let received = match socket.read(&mut buffer) {
-            Ok(0) => break,
+            Ok(0) => return Ok(answer),
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             length => &mut buffer[..length?],
         };
@@ -122,5 +111,5 @@ pub fn converse(
             None => received,
         });
     }
-    Ok(answer)
+    Err("the answer does not end".into())
 }

@@ -4,22 +4,13 @@
 //! stands in where the process is unknown.
 
 use crate::balance::{Balance, Reading};
-use crate::dialect::{Dialect, native, nats};
+use crate::builds::first_greeting;
 use crate::host::{Fingerprint, Order, ProcessUsage};
-use crate::local_server;
-use crate::metrics;
+use crate::launcher;
 use crate::workload::Workload;
-use ringbolt_protocol::native::control::Control;
-use ringbolt_protocol::native::decode::{Decoded, Frame, decode_frame};
-use ringbolt_protocol::nats::client::ServerOp;
-use ringbolt_protocol::text;
-use ringbolt_ring::Address;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::time::{Duration, Instant};
-
-/// A server that has stalled must not hold up the end of the run.
-const GREETING_TIME_MAX: Duration = Duration::from_secs(2);
+use std::time::Instant;
 
 /// What a run records of the server that it has measured.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -121,49 +112,13 @@ impl<'w> Observer<'w> {
         let address = remote.address.as_ref()?;
         // Without a known process, a local address may be a tunnel.
         let has_process = self.before.first().is_some_and(Option::is_some);
-        let is_local = remote.via.is_none() && has_process && local_server::is_local(address);
+        let is_local = remote.via.is_none() && has_process && launcher::is_local(address);
         let host = match remote.link() {
             Ok(Some(link)) => link.ask(&Order::Fingerprint(remote.pids.first().copied())).ok(),
             _ if is_local || !is_admin_right => None,
             _ => self.varz().map(|varz| Fingerprint::of_varz(&varz)),
         };
-        let (name, version) = greeting(self.workload, address).unzip();
+        let (name, version) = first_greeting().clone().unzip();
         Some(ServerFacts { name, version, is_local, host })
     }
-}
-
-/// The name and the version with which a server greets. It is asked after the run, whose login was accepted.
-fn greeting(workload: &Workload, address: &Address) -> Option<(String, String)> {
-    let (dialect, transport) = (workload.dialect, &workload.transport);
-    if !matches!(dialect, Dialect::Native | Dialect::Nats) {
-        return None;
-    }
-    let mut hello = Vec::new();
-    transport.greet(dialect, &mut hello);
-    // A NATS server sends INFO first, and would log a client that leaves before its handshake and login.
-    dialect.barrier(&mut hello);
-    let is_done = |bytes: &[u8]| match dialect {
-        Dialect::Native => welcome(bytes).is_some(),
-        _ => memchr::memmem::find(bytes, b"PONG\r\n").is_some(),
-    };
-    let bytes =
-        metrics::converse(address, transport.wire(dialect), hello, GREETING_TIME_MAX, is_done).ok()?;
-    if dialect == Dialect::Native { welcome(&bytes) } else { info(&bytes) }
-}
-
-fn welcome(mut bytes: &[u8]) -> Option<(String, String)> {
-    while let Ok(Decoded::Frame { frame, consumed }) = decode_frame(bytes, &native::LIMITS) {
-        if let Frame::Control(Control::Welcome(welcome)) = frame {
-            return Some((text::line(welcome.server_name), text::line(welcome.server_version)));
-        }
-        bytes = &bytes[consumed..];
-    }
-    None
-}
-
-fn info(bytes: &[u8]) -> Option<(String, String)> {
-    let (ServerOp::Info(info), _) = nats::operation(bytes).ok()?? else { return None };
-    let info: Value = serde_json::from_slice(info).ok()?;
-    let field = |name: &str| info[name].as_str().map(text::line);
-    Some((field("server_name")?, field("ringbolt").or_else(|| field("version"))?))
 }

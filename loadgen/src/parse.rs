@@ -88,18 +88,8 @@ pub fn parse_ramp(text: &str) -> Result<Ramp, String> {
 }
 
 pub fn parse_time(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("'{text}' is not a time: write 250us, 500ms, 10s, 2m or 1h");
-    let place = text.find(|letter: char| letter.is_ascii_alphabetic() || letter == 'µ').ok_or_else(wrong)?;
-    let number: f64 = text[..place].parse().map_err(|_| wrong())?;
-    let seconds = match &text[place..] {
-        "us" | "µs" => number / 1e6,
-        "ms" => number / 1e3,
-        "s" => number,
-        "m" | "min" => number * 60.0,
-        "h" => number * 3600.0,
-        _ => return Err(wrong()),
-    };
-    Duration::try_from_secs_f64(seconds).map_err(|_| wrong())
+    humantime::parse_duration(text)
+        .map_err(|_| format!("'{text}' is not a time: write 250us, 500ms, 10s, 2m or 1h"))
 }
 
 /// Reads an address as it is displayed.

@@ -5,6 +5,7 @@
 
 use crate::engine::recorder::Recorder;
 use crate::histogram::quantile;
+use crate::output::{grouped, time};
 use crate::words::tell;
 use crate::workload::Workload;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -136,13 +137,14 @@ impl Reporter {
         } else {
             let sent_rate = (sent - sent_before) as f64 / span;
             let delivered_rate = (delivered - delivered_before) as f64 / span;
-            format!("{} sent/s  {} delivered/s  ", short(sent_rate), short(delivered_rate))
+            format!("{} sent/s  {} delivered/s  ", grouped(sent_rate), grouped(delivered_rate))
         };
         let losses = match sum(|driver| driver.disconnects.load(Ordering::Relaxed)) {
             0 => String::new(),
             count => format!("  {count} connections lost so far"),
         };
-        let text = format!("{rates}p50 {}  p99 {}{losses}", micros(p50), micros(p99));
+        let [p50, p99] = [p50, p99].map(|nanos| if nanos == 0 { "-".to_owned() } else { time(nanos) });
+        let text = format!("{rates}p50 {p50}  p99 {p99}{losses}");
         match &self.bar {
             Some(bar) => {
                 bar.set_position((seconds * 1000.0) as u64);
@@ -159,16 +161,4 @@ impl Reporter {
             bar.finish_and_clear();
         }
     }
-}
-
-fn short(rate: f64) -> String {
-    match rate {
-        rate if rate >= 1e6 => format!("{:.2} M", rate / 1e6),
-        rate if rate >= 1e3 => format!("{:.1} k", rate / 1e3),
-        rate => format!("{rate:.0}"),
-    }
-}
-
-fn micros(nanos: u64) -> String {
-    if nanos == 0 { "-".to_owned() } else { format!("{:.1} µs", nanos as f64 / 1e3) }
 }

@@ -1,12 +1,12 @@
 //! Starts or finds the server of a trial, on this host or behind `--server-via`.
 
+use crate::cores;
 use crate::host::Order;
-use crate::launcher::{Launch, Program, Reached, ServerProcess};
+use crate::launcher::{self, Launch, Program, Reached, ServerProcess};
 use crate::parse::parse_cores;
 use crate::trial::{Job, Trial};
 use crate::words::tell;
 use crate::workload::Node;
-use crate::{cores, local_server};
 use ringbolt_ring::Address;
 
 impl Trial {
@@ -34,7 +34,7 @@ impl Trial {
                 }
                 pids
             }
-            None => local_server::attach(&addresses, &given)?,
+            None => launcher::attach(&addresses, &given)?,
         };
         let mut pids = self.measure_processes(&address, pids)?.into_iter();
         self.server.pid = pids.next();

@@ -4,7 +4,7 @@ use crate::balance::Balance;
 use crate::builds::Builds;
 use crate::dialect::Dialect;
 use crate::files::read_file;
-use crate::histogram::LatencySet;
+use crate::histogram::{LatencySet, quantile};
 use crate::observer::ServerFacts;
 use crate::outage::Outage;
 use ringbolt_protocol::text_file::{self, Invalid};
@@ -16,6 +16,8 @@ pub use crate::encoding::{decode, encode};
 
 /// Version of the JSON layout; readers refuse later ones.
 pub const SCHEMA_VERSION: u32 = 1;
+/// The target that `--find-max` adds to its result.
+pub(crate) const HIGHEST_RATE: &str = "the highest rate";
 
 /// One run, as written to `run.json`. Times are nanoseconds unless the name says otherwise.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -241,7 +243,23 @@ impl Histograms {
     }
 }
 
+impl Verdict {
+    pub fn word(&self) -> &'static str {
+        if self.pass { "PASS" } else { "FAIL" }
+    }
+}
+
 impl RunResult {
+    /// A response time in nanoseconds, if the run has enough samples for it.
+    pub fn response(&self, share: f64) -> Option<u64> {
+        quantile(&decode(&self.latency.response).ok()?, share)
+    }
+
+    /// What `--find-max` has found, if this is its result.
+    pub fn highest_rate(&self) -> Option<&str> {
+        Some(&self.verdict.targets.iter().find(|target| target.asked == HIGHEST_RATE)?.seen)
+    }
+
     /// Marks what was measured until a signal came.
     pub fn interrupt(&mut self, reason: String) {
         self.interrupted = true;

@@ -8,6 +8,7 @@ use crate::compare::Group;
 use crate::interrupts;
 use crate::progress::Reporter;
 use crate::result::RunResult;
+use crate::trial::Trial;
 
 /// Owns the results of its variants, so that they outlast the error or the signal that ends it. `R` is what
 /// one turn of a variant gives.
@@ -15,8 +16,6 @@ pub struct Series<R> {
     variants: Vec<Variant<R>>,
     /// Without rounds, each variant has one turn.
     rounds: Option<u32>,
-    /// Stands before each announcement.
-    title: String,
     keeps_cut_runs: bool,
 }
 
@@ -41,16 +40,17 @@ impl<R> Series<R> {
     pub fn new(labels: impl IntoIterator<Item = String>) -> Series<R> {
         let variant = |label| Variant { label, runs: Vec::new(), failures: Vec::new(), is_withdrawn: false };
         let variants = labels.into_iter().map(variant).collect();
-        Series { variants, rounds: None, title: String::new(), keeps_cut_runs: false }
+        Series { variants, rounds: None, keeps_cut_runs: false }
+    }
+
+    /// Each trial is a variant, whose label is the name of its workload.
+    pub fn of(trials: &[Trial]) -> Series<R> {
+        Series::new(trials.iter().map(|trial| trial.workload.name.clone()))
     }
 
     /// Every second round goes backwards (ABBA), so that a slow drift of the host falls on all alike.
     pub fn in_rounds(self, rounds: u32) -> Series<R> {
         Series { rounds: Some(rounds), ..self }
-    }
-
-    pub fn titled(self, title: &str) -> Series<R> {
-        Series { title: format!("{title}, "), ..self }
     }
 
     /// A run that a signal has cut short counts. Otherwise it has no place beside whole ones.
@@ -80,7 +80,7 @@ impl<R> Series<R> {
                 continue;
             }
             let of_round = self.rounds.map(|rounds| format!("round {} of {rounds}: ", round + 1));
-            reporter.say(&format!("{}{}{}", self.title, of_round.unwrap_or_default(), variant.label));
+            reporter.say(&format!("{}{}", of_round.unwrap_or_default(), variant.label));
             let turn = take(place, reporter)?;
             if !self.keeps_cut_runs {
                 interrupts::check()?;

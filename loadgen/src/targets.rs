@@ -1,7 +1,7 @@
 //! Figures a run has to reach, and whether it did.
 
 use crate::histogram::quantile;
-use crate::output::micros;
+use crate::output::time;
 use crate::parse::{parse_rate, parse_time};
 use crate::result::{RunResult, TargetSeen};
 use std::fmt;
@@ -76,7 +76,7 @@ impl Target {
 impl Metric {
     fn text(self, value: f64) -> String {
         match self {
-            Metric::Response(_) | Metric::ResponseMost => format!("{} µs", micros(value as u64)),
+            Metric::Response(_) | Metric::ResponseMost => time(value as u64),
             Metric::Rate => format!("{} msg/s", crate::output::grouped(value)),
             Metric::Cpu => format!("{value:.0} ns"),
             Metric::Cores => format!("{value:.2}"),
@@ -161,8 +161,8 @@ mod tests {
     fn a_target_is_read_and_said_in_words() {
         let said = |text: &str| text.parse::<Target>().map(|target| target.to_string());
         assert_eq!(said("p99<250us"), Ok("response p99 at most 250.0 µs".to_owned()));
-        assert_eq!(said("p99.9 < 1ms"), Ok("response p99.9 at most 1000.0 µs".to_owned()));
-        assert_eq!(said("max<5ms"), Ok("longest response at most 5000.0 µs".to_owned()));
+        assert_eq!(said("p99.9 < 1ms"), Ok("response p99.9 at most 1.00 ms".to_owned()));
+        assert_eq!(said("max<5ms"), Ok("longest response at most 5.00 ms".to_owned()));
         assert_eq!(said("rate>1M"), Ok("delivered at least 1 000 000 msg/s".to_owned()));
         assert_eq!(said("cpu<900ns"), Ok("server CPU per message at most 900 ns".to_owned()));
         assert_eq!(said("cpu<2us"), Ok("server CPU per message at most 2000 ns".to_owned()));

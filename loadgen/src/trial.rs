@@ -1,17 +1,15 @@
 //! One run: which server is driven, with what workload, and what it must hold.
 
 use crate::check::{DURATION_MAX, check};
+use crate::dialect::Dialect;
 use crate::judge::{check_targets, judge};
-use crate::launcher::{Reached, ServerPlan};
+use crate::launcher::{Program, Reached, ServerPlan};
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::targets::Target;
 use crate::workload::Workload;
-use crate::{cores, engine, find_max, streams, tasks};
+use crate::{builds, cores, engine, find_max, streams, tasks};
 use std::time::Duration;
-
-/// Reads a trial from the flags of a run, as one string.
-pub type Read = fn(&str) -> Result<Trial, String>;
 
 /// What a run sends. The workload has what all kinds share: the connections, the schedule and the times.
 #[derive(Clone, Debug)]
@@ -40,6 +38,19 @@ impl Trial {
     pub(crate) fn new(job: Job, server: ServerPlan, workload: Workload) -> Trial {
         let (targets, slo) = (Vec::new(), None);
         Trial { job, server, workload, targets, slo, find_max: false, has_default_cores: false }
+    }
+
+    /// The same load under another name, on this program if the trial starts its server.
+    pub(crate) fn on(&self, name: &str, program: Program, dialect: Dialect) -> Trial {
+        let mut trial = self.clone();
+        if trial.server.address.is_none() {
+            // A program that has no Unix socket uses TCP.
+            trial.server.unix &= dialect == Dialect::Native && matches!(program, Program::Ringbolt { .. });
+            trial.workload.transport.shm &= trial.server.unix;
+            (trial.server.program, trial.server.pid, trial.workload.dialect) = (program, None, dialect);
+        }
+        name.clone_into(&mut trial.workload.name);
+        trial
     }
 
     fn check(&self) -> Result<(), String> {
@@ -89,6 +100,7 @@ impl Trial {
     /// Against a server that runs.
     pub fn measure_at(&self, servers: &Reached, reporter: &mut Reporter) -> Result<RunResult, String> {
         self.check()?;
+        *builds::first_greeting() = None;
         let (address, pid) = (servers.address(), servers.pid());
         let workload = &Workload { prefix: engine::own_prefix(&self.workload), ..self.workload.clone() };
         let (is_shared, mut strangers) = (self.server.address.is_some(), None);

@@ -20,7 +20,7 @@ const EXIT_NEEDS_ROOT: i32 = 77;
 
 /// The tuner: `RINGBOLT_TUNE` (empty for none), else beside this program, else on the `PATH`, else in the
 /// checkout that contains the current directory.
-pub fn find() -> Result<PathBuf, String> {
+fn find() -> Result<PathBuf, String> {
     let in_checkout = || {
         let here = std::env::current_dir().ok()?;
         here.ancestors().map(|folder| folder.join("sysctl/ringbolt-tune")).find(|path| path.exists())
@@ -28,7 +28,7 @@ pub fn find() -> Result<PathBuf, String> {
     match std::env::var_os("RINGBOLT_TUNE") {
         Some(path) if path.is_empty() => Err("an empty RINGBOLT_TUNE disables tuning".to_owned()),
         Some(path) => Ok(path.into()),
-        None => crate::programs::installed("ringbolt-tune")
+        None => crate::launcher::installed("ringbolt-tune")
             .or_else(in_checkout)
             .ok_or_else(|| "ringbolt-tune is not on the PATH: install it, or set RINGBOLT_TUNE".to_owned()),
     }
@@ -63,12 +63,6 @@ pub(crate) enum TunerOrder {
     Release,
 }
 
-impl Tuning {
-    pub fn of_profile(profile: &str) -> Tuning {
-        Tuning { profile: Some(profile.to_owned()), ..Tuning::default() }
-    }
-}
-
 impl fmt::Display for Tuning {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let profile = self.profile.iter().map(|profile| format!("profile {profile}"));
@@ -76,12 +70,6 @@ impl fmt::Display for Tuning {
         write!(out, "{}", parts.join(" and "))?;
         self.options.iter().try_for_each(|word| write!(out, " {word}"))
     }
-}
-
-/// Previews a profile without applying it. Fails if this process could not apply it now.
-pub fn check(script: &Path, profile: &str, server_cores: &[usize]) -> Result<Preview, String> {
-    let tuning = Tuning { cores: server_cores.to_vec(), ..Tuning::of_profile(profile) };
-    Ok(Tuner::start(Request { script: script.to_owned(), tuning })?.preview.clone())
 }
 
 /// While it exists, no other tuner can change the host, so all runs without the tuning see the same host.
@@ -111,8 +99,8 @@ impl Reservation {
             let preview = link.ask(&TunerOrder::Reserve(tuning.clone(), text))?;
             return Ok(Reservation { place: Place::There(link), preview });
         }
-        let tuner = Tuner::start(Request { script: find()?, tuning: tuning.clone() })?;
-        let (preview, tuner) = (tuner.preview.clone(), Arc::new(Mutex::new(tuner)));
+        let (tuner, preview) = Tuner::start(tuning.clone())?;
+        let tuner = Arc::new(Mutex::new(tuner));
         let at_once = Arc::clone(&tuner);
         let _guard = interrupts::guard(move || lock(&at_once).close());
         Ok(Reservation { place: Place::Here { tuner, _guard }, preview })
@@ -137,61 +125,42 @@ impl Drop for Reservation {
     }
 }
 
-#[derive(Debug)]
-struct Request {
-    script: PathBuf,
-    tuning: Tuning,
-}
-
-impl Request {
-    fn command(&self) -> Command {
-        let Tuning { profile, nic, cores, options } = &self.tuning;
-        let mut command = Command::new(&self.script);
-        // In a process group of its own, it survives a signal to this group and can restore the host.
-        command.arg("try").args(profile).args(nic.iter().flat_map(|nic| ["--nic", nic])).process_group(0);
-        if !cores.is_empty() {
-            let cores = Vec::from_iter(BTreeSet::from_iter(cores).into_iter().map(usize::to_string));
-            command.args(["--cores", &cores.join(",")]);
-        }
-        command.args(options);
-        command
+fn command(script: &Path, Tuning { profile, nic, cores, options }: &Tuning) -> Command {
+    let mut command = Command::new(script);
+    // In a process group of its own, it survives a signal to this group and can restore the host.
+    command.arg("try").args(profile).args(nic.iter().flat_map(|nic| ["--nic", nic])).process_group(0);
+    if !cores.is_empty() {
+        let cores = Vec::from_iter(BTreeSet::from_iter(cores).into_iter().map(usize::to_string));
+        command.args(["--cores", &cores.join(",")]);
     }
-
-    /// Starts the tuner with both of its outputs on one pipe.
-    fn spawn(&self) -> io::Result<(Child, PipeReader)> {
-        let (reader, writer) = io::pipe()?;
-        let child =
-            self.command().stdin(Stdio::piped()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
-        Ok((child, reader))
-    }
+    command.args(options);
+    command
 }
 
 /// A running `ringbolt-tune try`.
 #[derive(Debug)]
 struct Tuner {
-    request: Request,
+    script: PathBuf,
+    tuning: Tuning,
     child: Child,
     output: BufReader<PipeReader>,
-    preview: Preview,
     /// The rows that the kernel refused last time. They are reported once, not in every round.
     refused: Vec<String>,
 }
 
 impl Tuner {
-    fn start(request: Request) -> Result<Tuner, String> {
-        let (child, output) =
-            request.spawn().map_err(|error| format!("cannot run {}: {error}", request.script.display()))?;
-        let output = BufReader::new(output);
-        let mut tuner = Tuner { request, child, output, preview: Preview::default(), refused: Vec::new() };
+    fn start(tuning: Tuning) -> Result<(Tuner, Preview), String> {
+        let script = find()?;
+        let started = io::pipe().and_then(|(reader, writer)| {
+            let mut command = command(&script, &tuning);
+            Ok((command.stdin(Stdio::piped()).stdout(writer.try_clone()?).stderr(writer).spawn()?, reader))
+        });
+        let (child, output) = started.map_err(|error| format!("cannot run {}: {error}", script.display()))?;
+        let mut tuner = Tuner { script, tuning, child, output: BufReader::new(output), refused: Vec::new() };
         let answer = tuner.answer("ready")?;
-        let notes = Vec::from_iter(answer.lines.iter().filter_map(|line| line.trim().strip_prefix("note ")));
-        // Every plan has a note. A tuner that does not know --nic ignores it.
-        if tuner.request.tuning.nic.is_some() && notes.is_empty() {
-            return Err(format!("{} is too old to try an IRQ plan", tuner.request.script.display()));
-        }
-        notes.iter().for_each(|note| tell(format_args!("ringbolt-tune: {}", note.trim())));
-        tuner.preview = Preview { changes: answer.count, skipped: answer.rows(&["skip"]) };
-        Ok(tuner)
+        let notes = answer.lines.iter().filter_map(|line| line.trim().strip_prefix("note "));
+        notes.for_each(|note| tell(format_args!("ringbolt-tune: {}", note.trim())));
+        Ok((tuner, Preview { changes: answer.count, skipped: answer.rows(&["skip"]) }))
     }
 
     fn switch_on(&mut self) -> Result<(), String> {
@@ -202,7 +171,7 @@ impl Tuner {
             self.refused = refused;
         }
         if answer.count == 0 {
-            return Err(format!("the {} changes nothing on this host", self.request.tuning));
+            return Err(format!("the {} changes nothing on this host", self.tuning));
         }
         Ok(())
     }
@@ -231,13 +200,9 @@ impl Tuner {
     /// Explains why the tuner has ended, from its exit code and what it `said` last.
     fn failure(&mut self, said: &str) -> String {
         self.close();
-        let script = self.request.script.display();
+        let script = self.script.display();
         match self.child.wait().ok().and_then(|status| status.code()) {
             Some(EXIT_NEEDS_ROOT) => "changing kernel settings needs root".to_owned(),
-            _ if said.contains("unknown command try") => format!(
-                "{script} is too old to restore the host exactly: install the ringbolt-tune of this release, \
-                 or set RINGBOLT_TUNE"
-            ),
             _ if said.is_empty() => format!("{script} ended unexpectedly"),
             _ => format!("ringbolt-tune failed: {}", said.trim().trim_start_matches("ringbolt-tune: ")),
         }
@@ -251,7 +216,9 @@ impl Tuner {
         (&mut self.output).lines().map_while(Result::ok).for_each(tell);
         let was_killed = self.child.wait().is_ok_and(|status| status.code().is_none());
         // A new tuner first restores what a killed one left, and ends at once because it has no input.
-        if was_killed && !self.request.command().output().is_ok_and(|output| output.status.success()) {
+        if was_killed
+            && !command(&self.script, &self.tuning).output().is_ok_and(|output| output.status.success())
+        {
             tell("ringbolt-tune was killed, and the host may still be tuned: see `ringbolt-tune show`");
         }
     }

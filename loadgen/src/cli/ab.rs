@@ -1,14 +1,15 @@
-//! The flags of `ab`.
+//! `ringbolt-loadgen ab`: two variants of a server or of its host, in alternating rounds.
 
 use super::compare::GateArgs;
+use super::pairs::{self, Pairs};
 use super::run::RunArgs;
-use crate::ab::{self, Variant};
-use crate::launcher::Program;
+use crate::interrupts;
+use crate::launcher::{Program, is_local};
 use crate::parse::parse_cores;
+use crate::trial::Trial;
 use crate::tuning::Tuning;
 use crate::words::tell;
-use std::io::ErrorKind;
-use std::net::UdpSocket;
+use std::process::ExitCode;
 
 #[derive(clap::Args, Debug)]
 // Runs differ more from each other than the seconds of one run do, so many short runs show the most.
@@ -74,26 +75,46 @@ impl TuningArgs {
 }
 
 impl AbArgs {
-    pub fn plan(&self) -> Result<ab::Plan, String> {
+    pub fn run(&self) -> Result<ExitCode, String> {
+        let (trial, tuning) = self.plan()?;
+        let mut pairs = Pairs::new(trial, [&self.a, &self.b])?;
+        if let Some(tuning) = tuning {
+            pairs.tune(tuning)?;
+        }
+        let destination = self.run.output.destination();
+        destination.create()?;
+        let (groups, comparisons) = pairs.compare(self.rounds, &mut destination.reporter())?;
+        destination.write(|folder| pairs::write(&folder.join("index.html"), &groups, &comparisons))?;
+        destination.announce("index.html");
+        // What was interrupted holds no gate.
+        let gate = self.gate.gate().filter(|_| !interrupts::caught());
+        gate.map_or(Ok(ExitCode::SUCCESS), |gate| gate.judge(&comparisons))
+    }
+
+    /// Checks the flags before any host is reached.
+    fn plan(&self) -> Result<(Trial, Option<Tuning>), String> {
         let trial = self.run.trial()?;
         let is_running = trial.server.address.is_some();
-        let parse = |text| Variant::parse_for(text, trial.workload.dialect);
-        let mut variants = [parse(&self.a)?, parse(&self.b)?];
-        if is_running {
-            if !self.a.is_empty() || !self.b.is_empty() {
-                return Err("--a and --b start their own servers: remove them, or --address".to_owned());
-            }
-            variants.iter_mut().for_each(|variant| variant.server = None);
+        if is_running && !(self.a.is_empty() && self.b.is_empty()) {
+            return Err("--a and --b start their own servers: remove them, or --address".to_owned());
         }
         let cores = self.run.server_cores.as_deref().map(parse_cores).transpose()?;
-        if let Some(tuning) = self.tuning.tuning(cores.unwrap_or_default()) {
-            if self.run.remote.server_via.is_none() {
-                variants.iter().try_for_each(check_on_this_host)?;
-            }
-            variants = ab::with_tuning(variants, tuning);
-        }
-        if variants[0] == variants[1] {
+        let tuning = self.tuning.tuning(cores.unwrap_or_default());
+        if tuning.is_none() && self.a == self.b {
             return Err("both variants are the same: set --a, --b, --profile or --nic".to_owned());
+        }
+        for text in [&self.a, &self.b] {
+            // A command such as `ssh` may start its server elsewhere, where this host's settings do not count.
+            if let Program::Command { address, .. } = pairs::variant(&trial, text)?.server.program
+                && tuning.is_some()
+                && self.run.remote.server_via.is_none()
+                && !is_local(&address.into())
+            {
+                return Err(format!(
+                    "the server at {address} is not on this host, so this host is not tuned: reach the \
+                     server's host with --server-via 'ssh HOST', and give the command as it runs there"
+                ));
+            }
         }
         if !trial.workload.other_nodes.is_empty() {
             return Err("`ab` tunes the host of one server: remove the list in --address".to_owned());
@@ -106,25 +127,7 @@ impl AbArgs {
         for (flag, _) in overridden.into_iter().filter(|(_, is_given)| *is_given) {
             tell(format_args!("ringbolt-loadgen: warning: {flag} has no effect on `ab`: use --a and --b"));
         }
-        Ok(ab::Plan {
-            variants,
-            trial,
-            rounds: self.rounds,
-            gate: self.gate.gate(),
-            destination: self.run.output.destination(),
-        })
-    }
-}
-
-/// A command such as `ssh` may start its server elsewhere, where this host's settings do not count.
-fn check_on_this_host(variant: &Variant) -> Result<(), String> {
-    let Some((_, Program::Command { address, .. })) = &variant.server else { return Ok(()) };
-    match UdpSocket::bind((address.ip(), 0)) {
-        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => Err(format!(
-            "the server at {address} is not on this host, so this host is not tuned: reach the server's host \
-             with --server-via 'ssh HOST', and give the command as it runs there"
-        )),
-        _ => Ok(()),
+        Ok((trial, tuning))
     }
 }
 

@@ -15,6 +15,6 @@ pub fn measure_and_conclude(trial: &Trial, destination: &Destination) -> Result<
     destination.write(|directory| {
         output::write_all(directory, run).and_then(|()| crate::tasks::write(directory, run))
     })?;
-    destination.announce_directory();
+    destination.announce("");
     Ok(verdict(run.verdict.pass))
 }

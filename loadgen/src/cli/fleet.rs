@@ -3,9 +3,9 @@
 use super::run::parse;
 use crate::check::check;
 use crate::fleet::{self, Member};
-use crate::output;
+use crate::output::{self, Report};
 use crate::trial::Trial;
-use crate::words::{say, verdict};
+use crate::words::verdict;
 use std::process::ExitCode;
 
 #[derive(clap::Args, Debug)]
@@ -61,12 +61,10 @@ impl FleetArgs {
         let mut all = fleet::merge(&runs).map_err(|error| error.to_string())?;
         trial.check_targets(&mut all);
         (1..).zip(&mut runs).for_each(|(number, run)| run.name = format!("generator {number}"));
-        say(format_args!("{}{}", output::series::table(&runs), output::table(&all)));
-        destination.write(|directory| {
-            output::write_all(directory, &all)?;
-            output::series::write(directory, "Generators", "", &runs)
-        })?;
-        destination.announce_directory();
+        let mut sum = Report::default();
+        sum.print(&output::table(&all));
+        destination.publish("Generators", &sum, &runs)?;
+        destination.write(|directory| output::write_all(directory, &all))?;
         Ok(verdict(all.verdict.pass))
     }
 

@@ -1,14 +1,18 @@
-//! The command line: its flags become plain values here, and nothing below knows of them.
+//! The commands. Each turns its flags into trials, and a series of them into a report. Nothing below knows of
+//! flags.
 
 mod ab;
-mod commands;
 mod compare;
 mod conclusion;
 mod crowd;
 mod delivery;
+mod demo;
 mod fleet;
 mod given;
 mod io;
+mod limit;
+mod pairs;
+mod peers;
 mod phases;
 mod remote;
 mod run;
@@ -23,15 +27,14 @@ mod validate;
 mod workload_file;
 
 use crate::builds::Builds;
+use crate::interrupts;
 use crate::words::{heed, say, status, tell};
-use crate::{demo, interrupts, limit, peers};
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
-use commands::{DemoArgs, LimitArgs, PeersArgs};
 use crowd::CrowdArgs;
 use ringbolt_commands::manual;
-use run::{RunArgs, read};
+use run::RunArgs;
 use std::process::ExitCode;
-use streams::{CapacityArgs, ScaleArgs, StreamsArgs, read_streams};
+use streams::{CapacityArgs, ScaleArgs, StreamsArgs};
 
 const EXIT_NOT_RUN: u8 = 2;
 
@@ -103,13 +106,13 @@ enum Sub {
     /// Generate load from several processes or hosts, and merge the histograms
     Fleet(fleet::FleetArgs),
     /// Show histograms of messages and tasks, then compare host tuning
-    Demo(DemoArgs),
+    Demo(demo::DemoArgs),
     /// Benchmark ringbolt against other servers
     ///
     /// Runs named workloads (rows) against ringbolt, the baseline relay and each server whose path is given.
     /// Every round runs all systems, in reverse order every second round. The report shows the median over
     /// the rounds and half the range.
-    Peers(PeersArgs),
+    Peers(peers::PeersArgs),
     /// Check a server against built-in performance targets
     Validate(validate::ValidateArgs),
     /// Test connection storms, idle clients and slow handshakes
@@ -126,7 +129,7 @@ enum Sub {
     /// a job's scheduled publish time to the start of work. The run fails if a job is lost or repeated.
     Tasks(tasks::TasksArgs),
     /// Run the baseline relay, which only copies bytes
-    Limit(LimitArgs),
+    Limit(limit::LimitArgs),
     /// Print a shell completion script
     Completions {
         /// Shell to generate the script for
@@ -183,21 +186,21 @@ pub fn main() -> ExitCode {
     let does_io = !matches!(cli.command, Some(Sub::Compare(_) | Sub::Completions { .. } | Sub::Man));
     let prepared = interrupts::catch().and_then(|()| if does_io { cli.io.apply() } else { Ok(()) });
     let result = prepared.and_then(|()| match &cli.command {
-        Some(Sub::Compare(args)) => Ok(crate::compare::run(&args.plan())),
-        Some(Sub::Ab(args)) => crate::ab::run(&args.plan()?),
+        Some(Sub::Compare(args)) => args.run(),
+        Some(Sub::Ab(args)) => args.run(),
         Some(Sub::Phases(args)) => args.run(&cli.io.io),
-        Some(Sub::Sweep(args)) => crate::sweep::run(&args.plan()?),
-        Some(Sub::Scaling(args)) => crate::scaling::run(&args.plan()?),
+        Some(Sub::Sweep(args)) => args.run(),
+        Some(Sub::Scaling(args)) => args.run(),
         Some(Sub::Fleet(args)) => args.run(&cli.io.io),
-        Some(Sub::Demo(args)) => demo::run(&args.plan()?, read),
+        Some(Sub::Demo(args)) => args.run(),
         Some(Sub::Crowd(args)) => crate::crowd::run(&args.plan()?),
-        Some(Sub::Limit(args)) => limit::run(&args.plan()?),
-        Some(Sub::Peers(args)) => peers::run(&args.plan()?, read, read_streams),
+        Some(Sub::Limit(args)) => crate::limit::run(&args.plan()?),
+        Some(Sub::Peers(args)) => args.run(),
         Some(Sub::Streams(args)) => args.run(),
         Some(Sub::StreamsCapacity(args)) => crate::streams::capacity::run(&args.plan()?),
         Some(Sub::StreamsScale(args)) => crate::streams::scale::run(&args.plan()?),
         Some(Sub::Tasks(args)) => args.run(),
-        Some(Sub::Validate(args)) => crate::validate::run(&args.plan()?),
+        Some(Sub::Validate(args)) => args.run(),
         Some(Sub::Completions { shell }) => Ok(print(&manual::completions(command(), *shell))),
         Some(Sub::Man) => Ok(print(&manual::man_page(command()))),
         None => conclusion::measure_and_conclude(&cli.run.trial()?, &cli.run.output.destination()),

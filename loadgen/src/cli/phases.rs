@@ -4,7 +4,7 @@ use super::workload_file;
 use crate::files::read_file;
 use crate::fleet::{self, Member};
 use crate::launcher::Reached;
-use crate::output::{Destination, series};
+use crate::output::{Destination, Report};
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::series::{Series, Turn};
@@ -64,10 +64,7 @@ impl PhasesArgs {
         drop(server);
         let runs = series.into_runs().concat();
         if !runs.is_empty() {
-            say(format_args!("{}\n{}", series::table(&runs), series::remarks(&runs)));
-            let title = self.file.display().to_string();
-            destination.write(|directory| series::write(directory, &title, "", &runs))?;
-            destination.announce_page();
+            destination.publish(&self.file.display().to_string(), &Report::default(), &runs)?;
         }
         ended.map(|()| verdict(runs.iter().all(|run| run.verdict.pass)))
     }

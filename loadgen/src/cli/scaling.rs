@@ -1,10 +1,21 @@
-//! The options of `ringbolt-loadgen scaling`.
+//! `ringbolt-loadgen scaling`: the highest rate and the latency of ringbolt-server by its number of cores.
 
 use super::given::first_of;
 use super::run::RunArgs;
-use crate::cores;
+use crate::balance::Balance;
+use crate::builds::Builds;
+use crate::check::check;
+use crate::output::chart::{Chart, Scale};
+use crate::output::{Report, grouped, time, write_json};
 use crate::parse::parse_cores;
-use crate::scaling::Plan;
+use crate::result::RunResult;
+use crate::series::{Series, Turn};
+use crate::trial::Trial;
+use crate::words::verdict;
+use crate::workload::Pacing;
+use crate::{cores, judge};
+use serde::Serialize;
+use std::process::ExitCode;
 
 const SHARDS_MAX: usize = 128;
 /// The flags of the server that each step sets itself.
@@ -37,8 +48,67 @@ pub struct ScalingArgs {
     run: RunArgs,
 }
 
+/// The median rounds of one number of shards.
+#[derive(Debug, Serialize)]
+struct Step {
+    shards: usize,
+    cores: usize,
+    per_second: f64,
+    cpu_nanos_per_message: Option<f64>,
+    shards_used: Option<f64>,
+    p50_nanos: Option<u64>,
+    p99_nanos: Option<u64>,
+}
+
 impl ScalingArgs {
-    pub fn plan(&self) -> Result<Plan, String> {
+    pub fn run(&self) -> Result<ExitCode, String> {
+        let ((trial, cores, most), destination) = (self.plan()?, self.run.output.destination());
+        check(&trial.workload)?;
+        destination.create()?;
+        let counts =
+            Vec::from_iter((0..).map(|power| 1 << power).take_while(|&count| count < most).chain([most]));
+        let trials = Vec::from_iter(counts.iter().flat_map(|&shards| self.trials(&trial, &cores, shards)));
+        let mut series = Series::of(&trials).in_rounds(self.rounds);
+        let reporter = &mut destination.reporter();
+        let ended = series.run(reporter, |place, reporter| trials[place].measure(reporter).map(Turn::Ran));
+        let (mut steps, mut shown) = (Vec::new(), Vec::new());
+        for (&shards, pair) in counts.iter().zip(series.variants().chunks(2)) {
+            let full = median(&pair[0].runs, |run| run.rates.delivered_per_second);
+            let fixed = median(&pair[1].runs, |run| run.response(0.5).unwrap_or(0) as f64);
+            let Some((full, fixed)) = full.zip(fixed) else { continue };
+            steps.push(Step {
+                shards,
+                cores: shards.min(cores.len()),
+                per_second: full.rates.delivered_per_second,
+                cpu_nanos_per_message: full.usage.server.map(|server| server.cpu_nanos_per_message),
+                shards_used: if shards == 1 {
+                    Some(1.0)
+                } else {
+                    full.shards.as_ref().map(Balance::shards_used)
+                },
+                p50_nanos: fixed.response(0.5),
+                p99_nanos: fixed.response(0.99),
+            });
+            shown.extend([full.clone(), fixed.clone()]);
+        }
+        if steps.is_empty() {
+            return ended.map(|()| ExitCode::FAILURE);
+        }
+        let rounds = series.variants().chunks(2).map(|pair| pair[1].runs.len()).max().unwrap_or(0);
+        let (mut notes, runs) = (self.notes(&cores, &shown, rounds), series.into_runs());
+        notes.extend(ended.as_ref().err().map(|error| format!("Not all rounds were run: {error}.")));
+        let failures =
+            runs.iter().flat_map(|run| run.verdict.reasons.iter().map(move |why| (&run.name, why)));
+        notes.extend(failures.map(|(name, why)| format!("A round of {name} failed: {why}.")));
+        let axis = if self.oversubscribe.is_some() { "shards (oversubscribed)" } else { "cores" };
+        destination.publish(&format!("Rate and latency by {axis}"), &report(axis, &steps, &notes), &shown)?;
+        let summary = serde_json::json!({ "steps": steps, "notes": notes, "builds": Builds::of_command() });
+        destination.write(|directory| write_json(&directory.join("scaling.json"), &summary))?;
+        ended.map(|()| verdict(runs.iter().all(|run| run.verdict.pass)))
+    }
+
+    /// The trial that measures latency, the server's cores in their order, and the most shards.
+    fn plan(&self) -> Result<(Trial, Vec<usize>, usize), String> {
         let run = &self.run;
         let unusable = [
             ("--address", run.address.is_some()),
@@ -77,19 +147,105 @@ impl ScalingArgs {
                         --oversubscribe 4"
                 .to_owned());
         }
-        Ok(Plan {
-            trial,
-            server_cores,
-            shard_counts: (0..)
-                .map(|power| 1 << power)
-                .take_while(|&count| count < most)
-                .chain([most])
-                .collect(),
-            in_flight: self.in_flight,
-            rounds: self.rounds,
-            destination: self.run.output.destination(),
+        Ok((trial, server_cores, most))
+    }
+
+    /// The run at the highest rate, and that for the latency.
+    fn trials(&self, trial: &Trial, cores: &[usize], shards: usize) -> [Trial; 2] {
+        let mut trial = trial.clone();
+        trial.server.cores = Vec::from_iter(cores.iter().take(shards).map(usize::to_string)).join(",");
+        if shards > cores.len() {
+            trial.server.program.prefer("--shards", &shards.to_string());
+            trial.server.program.prefer("--oversubscribe", "yes");
+        }
+        // A shard that spins would keep the others on its core from running.
+        if self.oversubscribe.is_some() {
+            trial.server.program.prefer("--wait", "efficient");
+        }
+        let closed = Pacing::Closed { window: self.in_flight };
+        [("highest rate", closed), ("latency", trial.workload.pacing)].map(|(name, pacing)| {
+            let (mut trial, plural) = (trial.clone(), if shards == 1 { "" } else { "s" });
+            (trial.workload.name, trial.workload.pacing) =
+                (format!("{shards} shard{plural}, {name}"), pacing);
+            trial
         })
     }
+
+    /// The method, and what limits the figures. `shown` has the two median runs of each step.
+    fn notes(&self, cores: &[usize], shown: &[RunResult], rounds: usize) -> Vec<String> {
+        let mut notes = Vec::new();
+        if self.oversubscribe.is_some() {
+            notes.push(format!(
+                "These figures do not show scaling: shards were oversubscribed, and the server had {} of the \
+             host's cores.",
+                cores.len()
+            ));
+        }
+        if cores.iter().any(|core| shown[0].workload.driver_cores.contains(core)) {
+            notes.push("The server and the generator share a core, so they delay each other.".to_owned());
+        }
+        for run in shown.iter().step_by(2) {
+            if run.usage.generator_busy_share > judge::BUSY_SHARE_MAX {
+                notes.push(format!(
+                    "{}: the generator limits the result; the server may be faster.",
+                    run.name
+                ));
+            }
+            let limit = run.shards.as_ref().and_then(Balance::limit);
+            notes.extend(limit.map(|limit| format!("{}: {limit}.", run.name)));
+        }
+        let workload = &shown[1].workload;
+        notes.push(format!(
+            "Medians of {rounds} × {} s of {} with {} connections. Rate: {} in flight per publisher. \
+         Latency: at {} msg/s.",
+            workload.seconds,
+            workload.kind,
+            workload.connections,
+            self.in_flight,
+            grouped(workload.rate_asked.unwrap_or(0.0)),
+        ));
+        notes
+    }
+}
+
+fn median(runs: &[RunResult], figure: impl Fn(&RunResult) -> f64) -> Option<&RunResult> {
+    let mut sorted: Vec<(f64, &RunResult)> = runs.iter().map(|run| (figure(run), run)).collect();
+    sorted.sort_by(|a, b| a.0.total_cmp(&b.0));
+    Some(sorted.get(sorted.len() / 2)?.1)
+}
+
+fn report(axis: &str, steps: &[Step], notes: &[String]) -> Report {
+    let headings = ["shards", "cores", "msg/s", "gain", "CPU ns/msg", "shards used", "p50", "p99"];
+    let mut rows = vec![headings.map(str::to_owned).to_vec()];
+    let known = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    rows.extend(steps.iter().map(|step| {
+        vec![
+            step.shards.to_string(),
+            step.cores.to_string(),
+            grouped(step.per_second),
+            format!("{:.2}", step.per_second / steps[0].per_second.max(1.0)),
+            known(step.cpu_nanos_per_message.map(grouped)),
+            known(step.shards_used.map(|used| format!("{used:.1}"))),
+            known(step.p50_nanos.map(time)),
+            known(step.p99_nanos.map(time)),
+        ]
+    }));
+    let mut report = Report::default();
+    report.table("", &rows, &[]);
+    report.remarks("note", notes);
+    let line = |value: &dyn Fn(&Step) -> Option<f64>| {
+        Vec::from_iter(steps.iter().filter_map(|step| Some((step.shards as f64, value(step)?))))
+    };
+    // On these axes, perfect scaling is a straight line.
+    let mut rates = Chart::new("Highest rate", (Scale::Doublings, axis), (Scale::Log, "msg/s"));
+    let per_core = steps[0].per_second / steps[0].cores as f64;
+    rates.add("measured", line(&|step| Some(step.per_second)));
+    rates.add("in proportion to the cores", line(&|step| Some(per_core * step.cores as f64)));
+    let mut latencies = Chart::new("Latency", (Scale::Doublings, axis), (Scale::Latency, ""));
+    latencies.add("p50", line(&|step| Some(step.p50_nanos? as f64 / 1e3)));
+    latencies.add("p99", line(&|step| Some(step.p99_nanos? as f64 / 1e3)));
+    [rates, latencies].iter().for_each(|chart| report.chart(chart, ""));
+    report
 }
 
 /// The CPUs of the server and of the generator. By default no two shards, and no shard and driver, share a

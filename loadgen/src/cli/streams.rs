@@ -373,13 +373,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_row_of_streams_is_a_workload() {
-        for row in crate::peers::STREAM_ROWS {
-            read_streams(row.flags).expect(row.name);
-        }
-    }
-
-    #[test]
     fn a_flag_that_does_not_fit_the_workload_is_named() {
         for flags in [
             "kv-put --batch 2",

@@ -57,10 +57,10 @@ impl Comparison {
 
 /// Compares every later group with the first.
 pub fn compare(groups: &[Group]) -> Vec<Comparison> {
-    compare_sides(&groups.iter().map(Side::of).collect::<Vec<_>>())
+    compare_sides(&Side::of_all(groups))
 }
 
-pub(super) fn compare_sides(sides: &[Side]) -> Vec<Comparison> {
+pub(crate) fn compare_sides(sides: &[Side]) -> Vec<Comparison> {
     let Some((first, later)) = sides.split_first() else { return Vec::new() };
     let has_histogram_files = sides.iter().flat_map(|side| &side.rounds).any(|round| round.run.is_none());
     let is_shown = |metric: &Metric| match metric.name {

@@ -7,7 +7,6 @@ use super::comparison::Comparison;
 use super::row::{Outcome, Row};
 use crate::words::say;
 use ringbolt_protocol::text;
-use std::io;
 use std::process::ExitCode;
 
 /// Without a tolerance, the runs must rule out a regression of this size. No runs can rule out every one.
@@ -33,14 +32,12 @@ enum Status {
 
 impl Gate {
     /// Prints a line for each comparison.
-    pub fn judge(&self, comparisons: &[Comparison]) -> io::Result<ExitCode> {
+    pub fn judge(&self, comparisons: &[Comparison]) -> Result<ExitCode, String> {
         let (metric, mut worst) = (&self.metric, Status::Passed);
         for comparison in comparisons {
             let Some(row) = comparison.row(metric) else {
                 let known = comparison.rows.iter().map(|row| row.metric).collect::<Vec<_>>().join(", ");
-                return Err(io::Error::other(format!(
-                    "--gate: unknown metric '{metric}' for these runs: use one of {known}"
-                )));
+                return Err(format!("--gate: unknown metric '{metric}' for these runs: use one of {known}"));
             };
             let (status, reason) = match (self.judge_row(row), comparison.disqualifications.join("; ")) {
                 (judged, faults) if faults.is_empty() => judged,

@@ -2,7 +2,6 @@
 
 mod comparison;
 mod distribution;
-mod files;
 mod gate;
 pub mod input;
 mod metric;
@@ -13,11 +12,12 @@ mod statistics;
 mod table;
 mod verdict;
 
+pub(crate) use comparison::compare_sides;
 pub use comparison::{Comparison, compare};
 pub use distribution::{Distribution, Reading};
-pub use files::{Plan, run};
 pub use gate::Gate;
 pub use metric::Finding;
-pub use page::{page, summary};
+pub(crate) use page::{page, summary};
+pub(crate) use side::Side;
 pub use side::{Group, Round};
 pub use statistics::median;

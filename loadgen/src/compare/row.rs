@@ -99,6 +99,13 @@ impl Row {
         if plain.iter().any(|row| row.metric == MEAN && row.is_spoilt()) { rows(true) } else { plain }
     }
 
+    /// The unit in which its values are shown, and what they are divided by for it.
+    pub(super) fn shown_unit(&self) -> (&'static str, f64) {
+        let is_long =
+            self.unit == "µs" && [self.before, self.after].iter().any(|micros| *micros >= Some(1e4));
+        if is_long { ("ms", 1e3) } else { (self.unit, 1.0) }
+    }
+
     pub(super) fn is_spoilt(&self) -> bool {
         self.outcome == Outcome::Generator && self.typical.is_some_and(|one| one.factor() >= SPOILT_FACTOR)
     }

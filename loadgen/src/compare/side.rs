@@ -2,8 +2,8 @@
 
 use super::distribution::Distribution;
 use crate::builds::Builds;
+use crate::output::chart::Points;
 use crate::output::header::Header;
-use crate::output::plot::Points;
 use crate::result::{RunResult, decode};
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub struct Round {
     pub(super) send_delay: Distribution,
     pub(super) header: Header,
     /// `None` for a histogram file, which records only latencies.
-    pub(super) run: Option<RunResult>,
+    pub(crate) run: Option<RunResult>,
     /// Each latency metric in each interval of a histogram log, as seconds and microseconds.
     pub(super) timeline: BTreeMap<&'static str, Points>,
     /// What the reader assumed or left out.
@@ -72,7 +72,7 @@ impl Round {
 }
 
 /// A [`Group`] whose rounds may come from histogram files.
-pub(super) struct Side {
+pub(crate) struct Side {
     pub label: String,
     pub rounds: Vec<Round>,
 }
@@ -86,6 +86,10 @@ impl Side {
 
     pub fn of(group: &Group) -> Side {
         Side::new(group.label.clone(), group.runs.iter().cloned().map(Round::of).collect())
+    }
+
+    pub fn of_all(groups: &[Group]) -> Vec<Side> {
+        groups.iter().map(Side::of).collect()
     }
 
     /// The rounds that are compared. Interrupted rounds count only if there are no others.

@@ -1,51 +1,46 @@
-//! A comparison as text, and the cells that its page shares.
+//! The figures of a comparison, for a terminal and for its page.
 
 use super::comparison::Comparison;
 use super::metric::CPU;
 use super::row::{CONFIDENCE, Outcome, Row, WIDE_PERCENT};
 use super::statistics::Difference;
-use ringbolt_protocol::text;
-use std::fmt::Write;
+use crate::output::Report;
 
 impl Comparison {
     /// The verdict, and below it the figures.
     pub fn table(&self) -> String {
-        let mut out = format!("\n{}\n\n{} → {}\n\n", self.verdict.sentence, self.before, self.after);
-        for line in [headings()].into_iter().chain(self.rows.iter().map(cells)) {
-            let [name, before, after, change, interval, least, finding] = line;
-            let _ = writeln!(
-                out,
-                "  {name:<12} {before:>10} {after:>14} {change:>10} {interval:>22} {least:>11}  {finding}"
-            );
-        }
-        for warning in &self.warnings {
-            let _ = writeln!(out, "  warning: {warning}");
-        }
-        for note in &self.notes {
-            let _ = writeln!(out, "  note: {note}");
-        }
-        out += &self.builds.line("  ");
+        self.figures().text()
+    }
+
+    pub(super) fn figures(&self) -> Report {
+        let mut report = Report::default();
+        report.print(&format!("\n{}\n", self.verdict.sentence));
+        report.heading(&format!("{} → {}", self.before, self.after));
+        let interval = format!("{:.0} % interval", 100.0 * CONFIDENCE);
+        let headings = ["metric", "before", "after", "change", &interval, "detectable", "finding"];
+        let rows = [headings.map(str::to_owned).to_vec()].into_iter().chain(self.rows.iter().map(cells));
+        report.table("changes", &Vec::from_iter(rows), &[]);
+        report.caption(
+            "A change is a finding if its interval excludes zero. Runs like these show a detectable change \
+             four times out of five.",
+        );
+        report.remarks("warning", &self.warnings);
+        report.remarks("note", &self.notes);
+        report.print(&self.builds.line("  "));
         for (heading, differences) in self.differences() {
-            let _ = writeln!(out, "\n  {heading}:");
-            for (name, before, after) in differences {
-                let _ = writeln!(out, "    {name}: {}", values(before, after));
-            }
+            // A host may lack a fact.
+            let values = |values: [&String; 2]| {
+                values.map(|one| if one.is_empty() { "none" } else { one }).join(" → ")
+            };
+            report.heading(heading);
+            report.facts(differences.iter().map(|(name, before, after)| (name, values([before, after]))));
         }
-        text::lines(out)
+        report
     }
 }
 
-/// The values of a fact that differs. A host may lack the fact.
-pub(super) fn values(before: &str, after: &str) -> String {
-    [before, after].map(|value| if value.is_empty() { "none" } else { value }).join(" → ")
-}
-
-pub(super) fn headings() -> [String; 7] {
-    let interval = format!("{:.0} % interval", 100.0 * CONFIDENCE);
-    ["metric", "before", "after", "change", &interval, "detectable", "finding"].map(str::to_owned)
-}
-
-pub(super) fn cells(row: &Row) -> [String; 7] {
+fn cells(row: &Row) -> Vec<String> {
+    let (unit, divisor) = row.shown_unit();
     let cell = |is_interpolated: bool, text: Option<String>| {
         text.map_or("-".to_owned(), |text| if is_interpolated { format!("~{text}") } else { text })
     };
@@ -62,10 +57,10 @@ pub(super) fn cells(row: &Row) -> [String; 7] {
         Outcome::NotMeasured if row.metric == CPU => "not measured",
         Outcome::NotMeasured => "too few samples",
     };
-    [
-        format!("{} {}", row.metric, row.unit),
-        cell(row.interpolated[0], row.before.map(figure)),
-        cell(row.interpolated[1], row.after.map(figure)),
+    vec![
+        format!("{} {unit}", row.metric),
+        cell(row.interpolated[0], row.before.map(|value| figure(value / divisor))),
+        cell(row.interpolated[1], row.after.map(|value| figure(value / divisor))),
         cell(row.interpolated.contains(&true), row.change_percent.map(change_words)),
         cell(false, difference.map(interval)),
         cell(false, detectable.map(|percent| format!("±{percent:.1} %"))),

@@ -177,12 +177,13 @@ impl Figure<'_> {
     }
 
     fn values(self) -> String {
-        let [before, after] = [self.typical.before, self.typical.after].map(|value| match value {
-            ..10.0 => format!("{value:.2}"),
-            10.0..100.0 => format!("{value:.1}"),
-            _ => crate::output::grouped(value),
+        let (unit, divisor) = self.row.shown_unit();
+        let [before, after] = [self.typical.before, self.typical.after].map(|value| match value / divisor {
+            value @ ..10.0 => format!("{value:.2}"),
+            value @ 10.0..100.0 => format!("{value:.1}"),
+            value => crate::output::grouped(value),
         });
-        format!("from {before} to {after} {}", self.row.unit)
+        format!("from {before} to {after} {unit}")
     }
 }
 

@@ -91,7 +91,7 @@ fn incoming<'a>(frame: &Frame<'a>) -> Incoming<'a> {
         Frame::Control(Control::Refusal(refusal)) => Incoming::Refused(refusal.message),
         Frame::Control(Control::Close(close)) => Incoming::Closing(close.message),
         Frame::Control(Control::Welcome(welcome)) => {
-            builds::record_version(welcome.server_version.as_bytes());
+            builds::record_welcome(welcome.server_name, welcome.server_version);
             Incoming::Other
         }
         Frame::Control(_) | Frame::Publish(_) | Frame::PublishBatch(_) => Incoming::Other,

@@ -6,11 +6,11 @@
 use super::channel::{Channel, SILENCE_MAX};
 use super::order::{GREETING, Order, Place, VERSION};
 use super::{Fingerprint, ProcessUsage, shard_cpu_seconds};
-use crate::launcher::{Launch, ServerProcess};
+use crate::launcher::{self, Launch, ServerProcess};
 use crate::parse::parse_address;
 use crate::transport::Transport;
 use crate::tuning::{Reservation, TunerOrder, Tuning};
-use crate::{cores, interrupts, local_server, metrics};
+use crate::{cores, interrupts, metrics};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -86,7 +86,7 @@ impl Helper {
             })),
             Order::Attach { addresses, pids } => {
                 let addresses: Result<Vec<_>, _> = addresses.iter().map(|text| parse_address(text)).collect();
-                json!(local_server::attach(&addresses?, &pids)?)
+                json!(launcher::attach(&addresses?, &pids)?)
             }
             Order::Cores(pids) => json!(cores::of_servers(&pids)),
             Order::Usage(pids) => {

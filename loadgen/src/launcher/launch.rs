@@ -1,10 +1,10 @@
 //! How one server is started: the command line and the configuration file of each program.
 
-use super::program::Program;
+use super::program::{Program, find_ringbolt};
 use crate::dialect::Dialect;
 use crate::parse::parse_cores;
+use crate::production;
 use crate::transport::Transport;
-use crate::{production, programs};
 use ringbolt_ring::{Address, Backend};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsStr;
@@ -32,14 +32,14 @@ pub struct Launch {
     /// Of the listener that is driven. The others stay on loopback.
     ip: IpAddr,
     /// ringbolt-server admits only the clients that present it.
-    token: Option<String>,
+    pub(super) token: Option<String>,
     websocket: bool,
     production: bool,
     /// The certificate with its key, and whether the handshake comes first.
     tls: Option<(String, bool)>,
-    storage: Storage,
+    pub(super) storage: Storage,
     /// The server's place in a cluster, and the cluster address of each node.
-    cluster: Option<(usize, Vec<SocketAddr>)>,
+    pub(super) cluster: Option<(usize, Vec<SocketAddr>)>,
     /// The words before the program.
     wrapper: Vec<String>,
 }
@@ -135,22 +135,6 @@ impl Launch {
     /// The server is started by this command, which must replace itself with the words that follow.
     pub(crate) fn wrapped_in(self, wrapper: Vec<String>) -> Launch {
         Launch { wrapper, ..self }
-    }
-
-    pub(super) fn with_token(self, token: Option<String>) -> Launch {
-        Launch { token, ..self }
-    }
-
-    pub(super) fn with_storage(self, storage: Storage) -> Launch {
-        Launch { storage, ..self }
-    }
-
-    pub(super) fn in_cluster(self, node: usize, routes: Vec<SocketAddr>) -> Launch {
-        Launch { cluster: Some((node, routes)), ..self }
-    }
-
-    pub(super) fn storage(&self) -> &Storage {
-        &self.storage
     }
 
     /// Chooses the port, and writes the configuration to `files`. The limits at which a peer would drop
@@ -367,18 +351,6 @@ fn write_file(folder: &Path, text: &str) -> Result<PathBuf, String> {
         Ok(file.keep()?.1)
     });
     written.map_err(|error| format!("cannot write to {}: {error}", folder.display()))
-}
-
-/// `RINGBOLT_SERVER`, else beside this program, else on the `PATH`.
-fn find_ringbolt() -> Result<PathBuf, String> {
-    if let Some(path) = std::env::var_os("RINGBOLT_SERVER") {
-        return Ok(path.into());
-    }
-    programs::installed("ringbolt-server").ok_or_else(|| {
-        "ringbolt-server is neither beside this program nor on the PATH: install it, build it with \
-         `cargo build --release`, or set RINGBOLT_SERVER"
-            .to_owned()
-    })
 }
 
 /// A port nobody listens on now.

@@ -73,7 +73,9 @@ impl ServerPlan {
         }
         let routes: Vec<SocketAddr> = self.node_cores().map(|_| free_address()).collect::<Result<_, _>>()?;
         let launch = |(node, cores)| {
-            self.launch_on(cores, dialect, transport).map(|launch| launch.in_cluster(node, routes.clone()))
+            let mut launch = self.launch_on(cores, dialect, transport)?;
+            launch.cluster = Some((node, routes.clone()));
+            Ok(launch)
         };
         self.node_cores().enumerate().map(launch).collect()
     }
@@ -88,9 +90,9 @@ impl ServerPlan {
     }
 
     fn launch_on(&self, cores: &str, dialect: Dialect, transport: &Transport) -> Result<Launch, String> {
-        let launch = Launch::new(self.program.clone(), cores, dialect, transport)?;
-        let launch = if self.unix { launch.on_unix_socket()? } else { launch };
-        Ok(launch.with_storage(self.storage.clone()).with_token(self.token.clone()))
+        let mut launch = Launch::new(self.program.clone(), cores, dialect, transport)?;
+        (launch.storage, launch.token) = (self.storage.clone(), self.token.clone());
+        if self.unix { launch.on_unix_socket() } else { Ok(launch) }
     }
 }
 

@@ -56,8 +56,7 @@ struct Local {
 impl ServerProcess {
     /// Starts the server on this host, and waits until it listens.
     pub fn start(launch: &Launch) -> Result<ServerProcess, String> {
-        let store =
-            launch.storage().parent().map(|parent| folder("ringbolt-streams-", &parent)).transpose()?;
+        let store = launch.storage.parent().map(|parent| folder("ringbolt-streams-", &parent)).transpose()?;
         let (mut local, listener) = Local::spawn(launch, store.as_ref())?;
         let (address, admin) = local.await_ready(&listener)?;
         Ok(ServerProcess { process: Process::Here(local), launch: launch.clone(), address, admin, store })
@@ -160,20 +159,15 @@ impl Local {
     }
 
     fn await_ready(&mut self, listener: &Listener) -> Result<(Address, Option<SocketAddr>), String> {
-        let started = Instant::now();
-        loop {
-            if let Some(addresses) = listener.find() {
-                return Ok(addresses);
-            }
-            if let Ok(Some(status)) = self.child.try_wait() {
-                return Err(format!("the server exited during startup ({status}): see its output above"));
-            }
-            if started.elapsed() > START_TIME_MAX {
-                return Err(format!("the server did not listen within {START_TIME_MAX:?}"));
-            }
-            interrupts::check()?;
-            std::thread::sleep(POLL_PAUSE);
-        }
+        let (mut found, mut exit) = (None, None);
+        interrupts::wait_while(Instant::now() + START_TIME_MAX, || {
+            (found, exit) = (listener.find(), self.child.try_wait().ok().flatten());
+            found.is_none() && exit.is_none()
+        })?;
+        found.ok_or_else(|| match exit {
+            Some(status) => format!("the server exited during startup ({status}): see its output above"),
+            None => format!("the server did not listen within {START_TIME_MAX:?}"),
+        })
     }
 
     fn stop(&mut self) -> bool {

@@ -1,8 +1,9 @@
-//! The programs that the generator can start as a server.
+//! The programs that the generator can start as a server, and where it finds them.
 
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 
 /// A server's program, with what only that program takes. A [`Launch`](super::Launch) adds what all have.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -62,4 +63,31 @@ impl Program {
             }
         }
     }
+}
+
+/// `RINGBOLT_SERVER`, else beside this program, else on the `PATH`.
+pub(super) fn find_ringbolt() -> Result<PathBuf, String> {
+    if let Some(path) = std::env::var_os("RINGBOLT_SERVER") {
+        return Ok(path.into());
+    }
+    installed("ringbolt-server").ok_or_else(|| {
+        "ringbolt-server is neither beside this program nor on the PATH: install it, build it with \
+         `cargo build --release`, or set RINGBOLT_SERVER"
+            .to_owned()
+    })
+}
+
+/// The program beside this executable, or else on the `PATH`.
+pub fn installed(name: &str) -> Option<PathBuf> {
+    let beside = std::env::current_exe().ok().map(|own| own.with_file_name(name));
+    beside.filter(|path| is_executable(path)).or_else(|| on_path(name))
+}
+
+pub fn on_path(name: &str) -> Option<PathBuf> {
+    let directories = std::env::var_os("PATH")?;
+    std::env::split_paths(&directories).map(|directory| directory.join(name)).find(|path| is_executable(path))
+}
+
+fn is_executable(path: &Path) -> bool {
+    path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }

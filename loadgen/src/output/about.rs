@@ -3,12 +3,10 @@
 //! A result is read by people who did not run it. Each fact names its host, because the `host` of a run is
 //! the generator's, and describes the server only if both ran on one machine.
 
-use super::html::escaped;
 use super::phrases::workload;
+use super::report::Report;
 use crate::host::Fingerprint;
-use crate::outage::Outage;
 use crate::result::RunResult;
-use ringbolt_protocol::text;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// A name and its value.
@@ -20,7 +18,7 @@ const VALUES_MAX: usize = 3;
 /// The end of the year 9999.
 const UNIX_MILLIS_MAX: u64 = 253_402_300_799_000;
 
-pub fn date(unix_millis: u64) -> String {
+fn date(unix_millis: u64) -> String {
     let time = UNIX_EPOCH + Duration::from_millis(unix_millis.min(UNIX_MILLIS_MAX));
     humantime::format_rfc3339_seconds(time).to_string().replace('T', " ").replace('Z', " UTC")
 }
@@ -78,14 +76,6 @@ pub fn hosts(run: &RunResult) -> Vec<Fact> {
     vec![("server's host", summary), ("generator's host", run.host.summary())]
 }
 
-pub fn outage(outage: &Outage) -> String {
-    let Outage { address, start_seconds, seconds, connections, lost } = outage;
-    format!(
-        "{address} at {start_seconds:.1} s for {:.0} ms; {connections} connections moved, {lost} lost",
-        seconds * 1e3
-    )
-}
-
 fn of_run(run: &RunResult) -> Vec<Fact> {
     let place = format!("at {}", run.workload.address);
     let mut facts = vec![
@@ -97,10 +87,11 @@ fn of_run(run: &RunResult) -> Vec<Fact> {
     facts
 }
 
-/// The facts of several runs. A fact in which they differ has a line for each value, with the run's label.
+/// The dates and the other facts of runs. A fact in which they differ has a line for each value, with the run's label.
 pub fn of_runs<'r>(runs: impl IntoIterator<Item = (&'r str, &'r RunResult)>) -> Vec<Fact> {
+    let runs = Vec::from_iter(runs);
+    let mut merged = vec![dates(runs.iter().map(|(_, run)| run.started_unix_millis))];
     let runs = Vec::from_iter(runs.into_iter().map(|(label, run)| (label, of_run(run))));
-    let mut merged: Vec<Fact> = Vec::new();
     for fact @ (name, value) in runs.iter().flat_map(|(_, facts)| facts) {
         if merged.iter().any(|(known, _)| known == name) {
             continue;
@@ -123,30 +114,14 @@ pub fn of_runs<'r>(runs: impl IntoIterator<Item = (&'r str, &'r RunResult)>) -> 
     merged
 }
 
-pub fn text(facts: &[Fact]) -> String {
-    facts.iter().map(|(name, value)| format!("      {name:<17}{}\n", text::line(value))).collect()
-}
-
-pub fn html(facts: &[Fact]) -> String {
-    let item = |(name, value): &Fact| format!("<dt>{name}</dt><dd>{}</dd>\n", escaped(value));
-    format!("<dl class=\"about\">\n{}</dl>\n", facts.iter().map(item).collect::<String>())
-}
-
 /// Every recorded setting of the hosts of a run, folded away.
-pub fn settings(run: &RunResult) -> String {
-    let hosts = if is_local(run) {
-        vec![("the host of the server and the generator", Some(&run.host))]
-    } else {
-        vec![("the server's host", server_host(run)), ("the generator's host", Some(&run.host))]
-    };
-    let mut out = format!("<section><h2>Host settings during the run '{}'</h2>", escaped(&run.name));
-    for (whose, host) in hosts {
-        let Some(host) = host else { continue };
-        out += &format!("<details><summary>Settings of {whose}</summary><table class=\"settings\">\n");
-        for (name, value) in &host.facts {
-            out += &format!("<tr><th>{}</th><td>{}</td></tr>\n", escaped(name), escaped(value));
-        }
-        out += "</table></details>";
+pub fn add_settings(page: &mut Report, run: &RunResult) {
+    page.heading(&format!("Host settings during the run '{}'", run.name));
+    let own = if is_local(run) { "the host of the server and the generator" } else { "the generator's host" };
+    let other = server_host(run).filter(|_| !is_local(run)).map(|host| ("the server's host", host));
+    for (whose, host) in other.into_iter().chain([(own, &run.host)]) {
+        let mut settings = Report::default();
+        settings.facts(&host.facts);
+        page.folded(&format!("Settings of {whose}"), &settings);
     }
-    out + "</section>\n"
 }

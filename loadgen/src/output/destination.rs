@@ -1,9 +1,18 @@
 //! Where a command's results go.
 
+use super::about;
+use super::files::write_all;
+use super::phrases::{grouped, time};
+use super::report::Report;
+use crate::builds::Builds;
 use crate::progress::Reporter;
+use crate::result::RunResult;
 use crate::words::say;
 use std::fmt::Display;
+use std::fs;
 use std::path::{Path, PathBuf};
+
+pub const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
 
 /// `--out` and `--quiet`. Every command writes through it, so all word a failure and a success alike, and
 /// none has to ask whether it has a directory.
@@ -18,17 +27,13 @@ impl Destination {
         Destination { directory, is_quiet }
     }
 
-    pub fn is_quiet(&self) -> bool {
-        self.is_quiet
-    }
-
     pub fn reporter(&self) -> Reporter {
         Reporter::new(self.is_quiet)
     }
 
     /// Finds a directory that cannot be made before a long series and not after it.
     pub fn create(&self) -> Result<(), String> {
-        self.write(|directory| std::fs::create_dir_all(directory))
+        self.write(|directory| fs::create_dir_all(directory))
     }
 
     /// Calls `write` if there is a directory.
@@ -37,16 +42,46 @@ impl Destination {
         write(directory).map_err(|error| format!("cannot write to {}: {error}", directory.display()))
     }
 
-    pub fn announce_directory(&self) {
+    /// Names what the reader should open: a page, or with an empty name the directory.
+    pub fn announce(&self, name: &str) {
         if let Some(directory) = &self.directory {
-            say(format_args!("written to {}\n", directory.display()));
+            say(format_args!("written to {}\n", directory.join(name).components().as_path().display()));
         }
     }
 
-    /// For a series, whose report is one page.
-    pub fn announce_page(&self) {
-        if let Some(directory) = &self.directory {
-            say(format_args!("written to {}\n", directory.join("index.html").display()));
+    /// The one report of runs side by side, such as phases or the steps of a sweep. It prints their table and
+    /// the command's `findings`, and writes `index.html` and a numbered directory for each run.
+    pub fn publish(&self, title: &str, findings: &Report, runs: &[RunResult]) -> Result<(), String> {
+        let headings = ["", "sent/s", "delivered/s", "p50", "p99", "p99.9", "verdict"];
+        let mut rows = vec![headings.map(str::to_owned).to_vec()];
+        for run in runs {
+            let [sent, delivered] = [run.rates.sent_per_second, run.rates.delivered_per_second].map(grouped);
+            let [p50, p99, p999] =
+                PERCENTILES.map(|(_, share)| run.response(share).map_or("-".to_owned(), time));
+            rows.push(vec![run.name.clone(), sent, delivered, p50, p99, p999, run.verdict.word().to_owned()]);
         }
+        let (mut table, builds) = (Report::default(), Builds::of_all(runs.iter().map(|run| &run.builds)));
+        table.table(
+            "series",
+            &rows,
+            &Vec::from_iter((1..=runs.len()).map(|run| format!("{run}/report.html"))),
+        );
+        for run in runs {
+            table.remarks("failed", run.verdict.reasons.iter().map(|text| format!("{}: {text}", run.name)));
+            table.remarks("warning", run.verdict.warnings.iter().map(|text| format!("{}: {text}", run.name)));
+        }
+        say(table.text() + &builds.line("  ") + &findings.text());
+        self.write(|directory| {
+            (1..)
+                .zip(runs)
+                .try_for_each(|(number, run)| write_all(&directory.join(format!("{number}")), run))?;
+            let mut page = Report::default();
+            page.facts(about::of_runs(runs.iter().map(|run| (run.name.as_str(), run))));
+            page.append(findings);
+            page.append(&table);
+            fs::write(directory.join("index.html"), page.page(title, &builds))
+        })?;
+        self.announce("index.html");
+        Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! The files of one run.
 
 use super::header::Header;
-use super::{hgrm, hlog, report};
+use super::{hgrm, hlog, run};
 use crate::result::RunResult;
 use std::io;
 use std::path::Path;
@@ -13,5 +13,9 @@ pub fn write_all(directory: &Path, run: &RunResult) -> io::Result<()> {
     std::fs::write(directory.join("run.hlog"), hlog::render(run)?)?;
     let table = hgrm::render(&run.latency.decode()?.response) + &Header::of(run).comments();
     std::fs::write(directory.join("run.hgrm"), table)?;
-    std::fs::write(directory.join("report.html"), report::page(run)?)
+    std::fs::write(directory.join("report.html"), run::page(run)?)
+}
+
+pub(crate) fn write_json(path: &Path, value: &impl serde::Serialize) -> io::Result<()> {
+    std::fs::write(path, serde_json::to_string_pretty(value)? + "\n")
 }

@@ -15,8 +15,6 @@ const MISSED_RATE: &str = "it only missed its rate";
 const MISHANDLED_PREFIX: &str = "#[Mishandled:";
 /// Runs of one workload may differ in these members of its summary.
 const CIRCUMSTANCES: [&str; 5] = ["address", "dialect", "driver_cores", "seconds", "warm_up_seconds"];
-/// The target that `--find-max` adds to its result.
-const SEARCH_TARGET: &str = "the highest rate";
 const SEARCH_PACING: &str = "search";
 
 /// Files of other tools and of earlier versions lack some or all of it.
@@ -42,7 +40,7 @@ impl Header {
         };
         workload.retain(|name, _| !CIRCUMSTANCES.contains(&name.as_str()));
         // The rate of a search is its result.
-        if run.verdict.targets.iter().any(|target| target.asked == SEARCH_TARGET) {
+        if run.highest_rate().is_some() {
             workload.remove("rate_asked");
             workload.insert("pacing".to_owned(), SEARCH_PACING.into());
         }

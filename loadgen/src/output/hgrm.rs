@@ -31,7 +31,7 @@ pub fn render(histogram: &Histogram<u64>) -> String {
          #[Max     = {max:12.3}, Total count    = {total:12}]\n\
          #[Buckets = {:12}, SubBuckets     = {:12}]\n\
          {UNIT_PREFIX} microseconds]\n",
-        bucket_count(histogram),
+        histogram.buckets(),
         2048
     );
     out
@@ -50,15 +50,4 @@ fn rows(histogram: &Histogram<u64>) -> Vec<(f64, u64)> {
     }
     rows.sort_by(|one, other| one.0.total_cmp(&other.0));
     rows
-}
-
-/// Buckets of 2048 sub-buckets that cover the histogram's range.
-fn bucket_count(histogram: &Histogram<u64>) -> u32 {
-    let mut covered = 2048u64;
-    let mut buckets = 1;
-    while covered <= histogram.high() {
-        covered <<= 1;
-        buckets += 1;
-    }
-    buckets
 }

@@ -1,21 +1,22 @@
 //! What a run leaves behind: a table, JSON, HdrHistogram files, an HTML report.
 
 pub(crate) mod about;
+pub(crate) mod chart;
 mod destination;
 mod files;
 pub(crate) mod header;
 pub mod hgrm;
 pub mod hlog;
-pub mod html;
 mod phrases;
-pub mod plot;
 mod report;
-pub(crate) mod series;
-mod table;
+mod run;
 pub(crate) mod timeline;
 
-pub(crate) use destination::Destination;
+pub(crate) use destination::{Destination, PERCENTILES};
 pub use files::write_all;
-pub(crate) use phrases::item;
-pub use phrases::{grouped, workload};
-pub use table::{micros, summary, table};
+pub(crate) use files::write_json;
+pub use phrases::{grouped, summary, time, workload};
+pub(crate) use phrases::{item, percentile};
+pub(crate) use report::{Report, bar};
+pub(crate) use run::remarks;
+pub use run::table;

@@ -1,6 +1,8 @@
 //! Words for a run and its counts, which tables and pages share.
 
+use crate::histogram::quantile;
 use crate::result::RunResult;
+use hdrhistogram::Histogram;
 
 /// Thousands apart: 1 234 567.
 pub fn grouped(number: f64) -> String {
@@ -13,6 +15,29 @@ pub fn grouped(number: f64) -> String {
         text.push(digit);
     }
     text
+}
+
+/// A latency with its unit.
+pub fn time(nanos: u64) -> String {
+    let (value, unit) =
+        if nanos < 1_000_000 { (nanos as f64 / 1e3, "µs") } else { (nanos as f64 / 1e6, "ms") };
+    let decimals = if nanos >= 100_000_000 { 0 } else { 1 + usize::from(value < 10.0) };
+    format!("{value:.decimals$} {unit}")
+}
+
+/// A dash where the samples cannot support it.
+pub fn percentile(histogram: &Histogram<u64>, share: f64) -> String {
+    quantile(histogram, share).map_or("-".to_owned(), time)
+}
+
+/// A histogram in a line.
+pub fn summary(histogram: &Histogram<u64>) -> String {
+    let [p50, p99] = [0.5, 0.99].map(|share| percentile(histogram, share));
+    format!(
+        "p50 {p50}, p99 {p99}, max {} ({} samples)",
+        time(histogram.max()),
+        grouped(histogram.len() as f64)
+    )
 }
 
 /// What the rates of a run count.
@@ -40,4 +65,13 @@ pub fn workload(run: &RunResult) -> String {
         (run.rates.seconds * 1e3).round() / 1e3,
         workload.warm_up_seconds
     )
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn thousands_stand_apart() {
+        assert_eq!(super::grouped(1_234_567.4), "1 234 567");
+        assert_eq!(super::grouped(12.0), "12");
+    }
 }

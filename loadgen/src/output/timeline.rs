@@ -1,12 +1,13 @@
 //! The intervals of a run as lines over time. A stall of 200 ms hardly moves the median or the throughput of
 //! its second, so the lines include the maximum, and the send delay that tells whose stall it was.
 
-use super::html;
+use super::chart::{Chart, Points, Scale};
 use super::phrases::item;
-use super::plot::{self, Line, Points};
+use super::report::Report;
 use crate::histogram::quantile;
 use crate::result::{Interval, RunResult, decode};
-use std::io;
+
+const SECONDS: (Scale, &str) = (Scale::Seconds, "seconds");
 
 /// Latencies are in microseconds. An interval without deliveries has none.
 #[derive(Default)]
@@ -20,10 +21,10 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    pub fn of(run: &RunResult) -> io::Result<Timeline> {
+    pub fn of(run: &RunResult) -> Timeline {
         let mut timeline = Timeline::default();
         for interval in run.intervals.iter().filter(|interval| interval.seconds > 0.0) {
-            let response = decode(&interval.latency.response)?;
+            let Ok(response) = decode(&interval.latency.response) else { continue };
             let point = |nanos: u64| (middle(interval), nanos as f64 / 1e3);
             timeline.rate.push((middle(interval), response.len() as f64 / interval.seconds));
             if response.is_empty() {
@@ -38,7 +39,7 @@ impl Timeline {
         if timeline.max.is_empty() {
             timeline.rate.clear();
         }
-        Ok(timeline)
+        timeline
     }
 }
 
@@ -46,27 +47,36 @@ fn middle(interval: &Interval) -> f64 {
     interval.start_seconds + interval.seconds / 2.0
 }
 
-/// The sections on latency and throughput. The outages of `run` are shaded.
-pub fn sections(latency: Vec<Line>, rate: Vec<Line>, run: Option<&RunResult>) -> io::Result<String> {
-    let outages = run.iter().flat_map(|run| &run.outages);
-    let outages = Vec::from_iter(outages.map(|one| one.start_seconds..one.start_seconds + one.seconds));
+/// The charts of latency and throughput. The outages of `run` are shaded.
+pub fn add_charts<N: Into<String>>(
+    page: &mut Report,
+    latencies: impl IntoIterator<Item = (N, Points)>,
+    rates: impl IntoIterator<Item = (N, Points)>,
+    run: Option<&RunResult>,
+) {
     let unit = format!("delivered, {}/s", run.map_or("msg", item));
-    let mut body = html::plot("Latency over time", latency, |lines| plot::over_time(lines, "µs", &outages))?;
-    body += &html::plot("Throughput over time", rate, |lines| plot::rate_over_time(lines, &unit, &outages))?;
-    if !outages.is_empty() {
-        body += "<p class=\"note\">Each shaded band is an outage.</p>\n";
+    for (title, axis, lines) in [
+        ("Latency over time", (Scale::Latency, ""), Vec::from_iter(latencies)),
+        ("Throughput over time", (Scale::Linear, &unit), Vec::from_iter(rates)),
+    ] {
+        let (mut chart, outages) =
+            (Chart::new(title, SECONDS, axis), run.iter().flat_map(|run| &run.outages));
+        chart.shaded = outages.map(|one| one.start_seconds..one.start_seconds + one.seconds).collect();
+        lines.into_iter().for_each(|(name, points)| chart.add(name, points));
+        page.chart(&chart, if chart.shaded.is_empty() { "" } else { "Each shaded band is an outage." });
     }
-    Ok(body)
 }
 
-/// The section on what else the generator's host did. Each run comes with the prefix of its lines' names.
-pub fn noise(runs: &[(String, &RunResult)]) -> io::Result<String> {
-    let mut lines = Vec::new();
+/// The chart of what else the generator's host did. Each run comes with the prefix of its lines' names.
+pub fn add_noise(page: &mut Report, runs: &[(String, &RunResult)]) {
+    let mut chart = Chart::new("Noise on the generator's host", SECONDS, (Scale::Log, "per interval"));
     for (prefix, run) in runs {
         let mut track = |name: &str, value: fn(&Interval) -> f64| {
             if run.intervals.iter().any(|interval| value(interval) > 0.0) {
-                let points = run.intervals.iter().map(|one| (middle(one), value(one).max(0.1))).collect();
-                lines.push(Line { name: format!("{prefix}{name}"), points });
+                chart.add(
+                    format!("{prefix}{name}"),
+                    run.intervals.iter().map(|one| (middle(one), value(one))),
+                );
             }
         };
         track("longest gap, µs", |interval| interval.gap_nanos_max as f64 / 1e3);
@@ -75,11 +85,7 @@ pub fn noise(runs: &[(String, &RunResult)]) -> io::Result<String> {
             track("interrupts", |interval| interval.interrupts as f64);
         }
     }
-    let title = "Noise on the generator's host";
-    let mut body = html::plot(title, lines, |lines| plot::over_time(lines, "per interval", &[]))?;
-    if !body.is_empty() {
-        body += "<p class=\"note\">A gap is a pause of more than 5 µs in the generator's polling loop, \
-                 caused by the host. Gaps on the server's cores are not shown.</p>\n";
-    }
-    Ok(body)
+    let caption = "A gap is a pause of more than 5 µs in the generator's polling loop, caused by the host. \
+                   Gaps on the server's cores are not shown.";
+    page.chart(&chart, caption);
 }

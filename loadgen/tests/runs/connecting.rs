@@ -196,7 +196,7 @@ fn the_live_line_shows_each_second_once() {
     for (line, interval) in lines.iter().zip(&run.intervals).take(3) {
         let response = interval.latency.decode().expect("histograms").response;
         let p50 = ringbolt_loadgen::histogram::quantile(&response, 0.5);
-        let shown = p50.map_or("-".to_owned(), |nanos| format!("{:.1}", nanos as f64 / 1e3));
+        let shown = p50.map_or("-".to_owned(), ringbolt_loadgen::output::time);
         assert!(line.contains(&format!("p50 {shown} ")), "{shown}: {}", finished.stderr);
     }
 }

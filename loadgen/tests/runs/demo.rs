@@ -50,7 +50,7 @@ fn demo_shows_histograms_beside_nats_server_before_the_tuning_comparison() {
         let run = RunResult::load(&report.join("throughput").join(side).join("run.json")).expect("a run");
         let rate = grouped(run.rates.delivered_per_second);
         assert!(
-            text.contains(&rate) && page.contains(&format!("{name}</span><b>{rate} msg/s")),
+            text.contains(&rate) && page.contains(&format!("{name}</th><td>{rate} msg/s")),
             "{rate}: {text}"
         );
         assert!(report.join(side).join("run.json").exists(), "the tuning runs are saved");

@@ -7,7 +7,8 @@ use ringbolt_loadgen::host::Fingerprint;
 use ringbolt_loadgen::observer::ServerFacts;
 use ringbolt_loadgen::outage::Outage;
 use ringbolt_loadgen::output::table;
-use ringbolt_loadgen::result::{Histograms, Interval, RunResult};
+use ringbolt_loadgen::result::{Histograms, Interval, RunResult, TargetSeen};
+use ringbolt_loadgen::targets::Target;
 
 const DATE: &str = "2027-01-03 02:47:24 UTC";
 const COMMAND: &str = "ringbolt-loadgen -d 2s --warm-up 200ms";
@@ -101,8 +102,34 @@ fn page_of_a_long_run_stays_small_and_names_its_stall() {
     let parts =
         ["PASS:", "took 200 ms, between 1234 and 1235 s", "Latency over time", "Throughput over time"];
     assert_shows(&page, &parts);
-    assert_shows(&page, &["100k"]);
+    assert_shows(&page, &["100 ms"]);
+    assert!(!plain(&page).contains("100k"), "the axis of latencies has their units");
     assert!(page.len() < 300_000, "{} bytes", page.len());
+}
+
+#[test]
+fn long_latencies_are_shown_in_milliseconds() {
+    let (mut run, mut set) = (template(), LatencySet::default());
+    set.record(0, 0, 1_097_000_000, 1000);
+    run.latency = Histograms::of(&set);
+    let runs = Runs::empty();
+    runs.add("a", &run);
+    for text in [table(&run), runs.read("a/report.html")] {
+        assert_shows(&text, &["p99 1098 ms 1098 ms"]);
+    }
+    assert_shows(&runs.compare("a a").stdout, &["p99 ms 1097.9 1097.9"]);
+    assert_eq!("p99<100ms".parse::<Target>().expect("a target").to_string(), "response p99 at most 100 ms");
+}
+
+#[test]
+fn the_result_of_a_search_is_the_headline() {
+    let mut run = template();
+    let (asked, seen) = ("the highest rate".to_owned(), "24 000 msg/s; the server set the limit".to_owned());
+    run.verdict.targets.push(TargetSeen { asked, seen, pass: true });
+    let runs = Runs::empty();
+    runs.add("a", &run);
+    assert_shows(&runs.read("a/report.html"), &["PASS: the highest rate is 24 000 msg/s"]);
+    assert!(table(&run).trim_start().lines().next().is_some_and(|line| line.contains("24 000 msg/s")));
 }
 
 #[test]

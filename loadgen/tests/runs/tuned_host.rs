@@ -2,7 +2,6 @@
 
 use crate::fake_host::FakeHost;
 use crate::support::{command, server_program};
-use ringbolt_loadgen::tuning::{self, Preview};
 use std::process::{Command, Output};
 
 const AB: &str = "ab --profile latency --rounds 2 -r 1k -d 100ms --warm-up 100ms";
@@ -117,27 +116,21 @@ fn the_host_is_restored_when_the_tuner_is_killed() {
 }
 
 #[test]
-fn an_older_tuner_is_named_and_changes_nothing() {
+fn a_tuner_that_refuses_is_quoted_and_changes_nothing() {
     let host = host_with_its_own_profile();
     let refusal = "echo 'ringbolt-tune: unknown command try: see ringbolt-tune --help' >&2; exit 2";
     let older = host.script("older", &format!("[ $1 = try ] || exec ./tuner \"$@\"\n{refusal}"));
     let output = run_and_expect_no_trace(&host, generator(&host, AB, "").env("RINGBOLT_TUNE", older));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("older is too old"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("failed: unknown command try"), "{output:?}");
 }
 
 #[test]
-fn a_check_names_skipped_rows_and_counts_changes_for_the_cores_of_the_server() {
+fn the_tuner_plans_for_the_cores_of_the_server() {
     let host = host_with_its_own_profile();
-    host.put("sys/devices/system/cpu/online", "0-1\n");
-    host.put("sys/devices/system/cpu/present", "0-1\n");
-    host.put("sys/devices/virtual/workqueue/cpumask", "3\n");
-    let before = host.state();
-    let check = |profile, cores: &[usize]| tuning::check(&host.tuner(), profile, cores).expect("a preview");
-    assert_eq!((check("latency", &[]).changes, check("latency", &[1]).changes), (2, 3));
-    let misspelt = host.put("mine.conf", "-vm.swapiness = 1\n");
-    let skipped = vec!["vm.swapiness: not on this host".to_owned()];
-    assert_eq!(check(misspelt.to_str().expect("UTF-8"), &[]), Preview { changes: 0, skipped });
-    assert_eq!(host.state(), before);
+    let tuner = host.script("spy", "echo \"$*\" >>seen\nexec ./tuner \"$@\"");
+    let mut generator = generator(&host, &format!("{AB} --server-cores 0"), "");
+    run_and_expect_no_trace(&host, generator.env("RINGBOLT_TUNE", tuner));
+    assert_eq!(seen(&host), ["try latency --cores 0"]);
 }
 
 #[test]

@@ -65,7 +65,7 @@ fn members_that_work_and_acknowledge_get_everything_by_lanes() {
         assert_eq!(names.join(","), FIVE_LANES);
         assert!(run.lanes.iter().all(|lane| lane.delivered > 0 && lane.delivered == lane.expected));
         assert_eq!(run.lanes.iter().map(|lane| lane.delivered).sum::<u64>(), run.counts.delivered);
-        assert!(finished.stdout.contains("lane, µs"), "{}", finished.stdout);
+        assert!(finished.stdout.contains("\n  lane "), "{}", finished.stdout);
     }
 }
 
@@ -139,7 +139,10 @@ fn validation_says_of_every_target_whether_it_was_reached() {
         finished.stdout
     );
     assert_eq!(finished.code, Some(i32::from(missed > 0)), "{}\n{}", finished.stdout, finished.stderr);
-    assert!(reached + missed >= 5, "two rows, a target each, and the end: {}", finished.stdout);
+    assert_eq!(reached + missed, 3, "two rows and the end: {}", finished.stdout);
+    for target in ["memory growth per 100 000 messages at most", "whose key moved at most"] {
+        assert!(finished.stdout.contains(target), "{}", finished.stdout);
+    }
     assert_eq!(loadgen(&["validate", "--rows", "none"]).code, Some(2));
 }
 

@@ -1,9 +1,9 @@
 //! What a comparison of peers found, as it is written to peers.json.
 
-use crate::histogram::{new_histogram, quantile};
+use super::rows::Figure;
+use crate::histogram::new_histogram;
 use crate::result::{RunResult, decode, encode};
 use serde::{Deserialize, Serialize};
-use std::borrow::Borrow;
 
 /// A figure over rounds.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -66,13 +66,13 @@ pub struct Peers {
 }
 
 impl Entry {
-    pub fn of(system: &str, runs: &[impl Borrow<RunResult>], failed: Vec<String>) -> Entry {
-        let over =
-            |measure: &dyn Fn(&RunResult) -> Option<f64>| Spread::over(runs, |run| measure(run.borrow()));
-        let latency = |run: &RunResult| decode(&run.latency.response).ok();
-        let response = |share: f64| over(&|run| Some(quantile(&latency(run)?, share)? as f64 / 1e3));
-        let all =
-            runs.iter().filter_map(|run| latency(run.borrow())).fold(new_histogram(), |all, one| all + &one);
+    /// Each run comes with the server's resident bytes at its start. `failures` are those of turns without a run.
+    pub fn of(system: &str, runs: &[(RunResult, Option<u64>)], failures: &[String]) -> Entry {
+        let over = |measure: &dyn Fn(&RunResult) -> Option<f64>| Spread::over(runs, |(run, _)| measure(run));
+        let response = |share: f64| over(&|run| Some(run.response(share)? as f64 / 1e3));
+        let latencies = runs.iter().filter_map(|(run, _)| decode(&run.latency.response).ok());
+        let failed =
+            runs.iter().filter(|(run, _)| !run.verdict.pass).map(|(run, _)| run.verdict.reasons.join("; "));
         Entry {
             system: system.to_owned(),
             rate_per_second: over(&|run| Some(run.rates.delivered_per_second)),
@@ -82,19 +82,29 @@ impl Entry {
             p99_micros: response(0.99),
             p999_micros: response(0.999),
             resident_bytes: over(&|run| Some(run.usage.server?.resident_bytes as f64)),
-            bytes_per_connection: None,
+            bytes_per_connection: Spread::over(runs, |(run, at_start)| {
+                let grown = run.usage.server?.resident_bytes as f64 - (*at_start)? as f64;
+                Some(grown / f64::from(run.workload.connections))
+            }),
             generator_busy: over(&|run| Some(run.usage.generator_busy_share)),
-            failed,
-            response: encode(&all),
+            failed: failed.chain(failures.iter().cloned()).collect(),
+            response: encode(&latencies.fold(new_histogram(), |all, one| all + &one)),
         }
+    }
+
+    /// How many times as good as `other` it is, by the figure that counts.
+    pub fn ratio(&self, figure: Figure, other: &Entry) -> Option<f64> {
+        let cost = |entry: &Entry| match figure {
+            Figure::Cpu => Some(entry.cpu_nanos_per_message?.median),
+            Figure::P50 => Some(entry.p50_micros?.median),
+            Figure::Rate => Some(1.0 / entry.rate_per_second?.median),
+            Figure::Memory => Some(entry.bytes_per_connection?.median),
+        };
+        Some(cost(other)? / cost(self)?).filter(|ratio| ratio.is_finite())
     }
 }
 
 impl Spread {
-    pub fn scaled(self, factor: f64) -> Spread {
-        Spread { median: self.median * factor, least: self.least * factor, most: self.most * factor }
-    }
-
     /// None unless every run has the figure.
     pub fn over<R>(runs: &[R], figure: impl Fn(&R) -> Option<f64>) -> Option<Spread> {
         let mut values = runs.iter().map(figure).collect::<Option<Vec<f64>>>()?;
