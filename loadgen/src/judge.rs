@@ -229,10 +229,9 @@ fn warnings(total: &LatencySet, busy: f64) -> Vec<String> {
         } else {
             "the generator was the bottleneck in the tail"
         };
+        let [lateness, response] = [lateness, response].map(crate::output::time);
         warnings.push(format!(
-            "{cause}: at {name} it sent {:.1} µs late, and the response time was {:.1} µs",
-            lateness as f64 / 1e3,
-            response as f64 / 1e3
+            "{cause}: at {name} it sent {lateness} late, and the response time was {response}"
         ));
     }
     if busy > BUSY_SHARE_MAX {

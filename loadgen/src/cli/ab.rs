@@ -104,7 +104,7 @@ impl AbArgs {
             return Err("both variants are the same: set --a, --b, --profile or --nic".to_owned());
         }
         for text in [&self.a, &self.b] {
-            // A command such as `ssh` may start its server elsewhere, where this host's settings do not count.
+            // A command such as `ssh` may start its server on a host whose settings are not this one's.
             if let Program::Command { address, .. } = pairs::variant(&trial, text)?.server.program
                 && tuning.is_some()
                 && self.run.remote.server_via.is_none()

@@ -1,4 +1,4 @@
-//! `ringbolt-loadgen compare`, which loads the files of each side, and the flags of the gate, which `ab` shares.
+//! `ringbolt-loadgen compare` loads the files of each side. `ab` shares the flags of its gate.
 
 use crate::compare::input::{self, Options, Unit};
 use crate::compare::{self, Side, compare_sides};

@@ -63,7 +63,7 @@ impl Pairs {
     /// Tunes the server's host for the second side. Returns how many of its settings that changes.
     pub fn tune(&mut self, mut tuning: Tuning) -> Result<usize, String> {
         let (trial, remote) = (&self.sides[1], &self.sides[1].workload.remote);
-        // Even a local address may lead through a tunnel, so only the process shows which host is the server's.
+        // Even a local address may lead through a tunnel, so only the process shows the server's host.
         if let (Some(address), []) = (&trial.server.address, &remote.pids[..]) {
             return Err(match remote.via {
                 Some(_) => format!(
@@ -72,7 +72,8 @@ impl Pairs {
                 ),
                 None => format!(
                     "the server at {address} was not found on this host, so this host is not tuned: reach \
-                     the server's host with --server-via 'ssh HOST', or name a local process with --server-pid"
+                     the server's host with --server-via 'ssh HOST', or name a local process with \
+                     --server-pid"
                 ),
             });
         }

@@ -154,7 +154,8 @@ impl Side {
                     .push(if round.header.interrupted { " failed: interrupted" } else { " failed" }.into());
             }
         }
-        let kind = |problem: &str| problem.replace(|letter: char| !letter.is_alphabetic(), "");
+        let kind =
+            |problem: &str| problem.replace("µs", "ms").replace(|letter: char| !letter.is_alphabetic(), "");
         problems.sort_by_cached_key(|problem| kind(problem));
         let line = |alike: &[String]| {
             format!("{} of {} runs of {}{}", alike.len(), rounds.len(), self.label, alike[0])

@@ -87,7 +87,8 @@ fn of_run(run: &RunResult) -> Vec<Fact> {
     facts
 }
 
-/// The dates and the other facts of runs. A fact in which they differ has a line for each value, with the run's label.
+/// The dates and the other facts of runs. A fact in which they differ has a line for each value, with the
+/// run's label.
 pub fn of_runs<'r>(runs: impl IntoIterator<Item = (&'r str, &'r RunResult)>) -> Vec<Fact> {
     let runs = Vec::from_iter(runs);
     let mut merged = vec![dates(runs.iter().map(|(_, run)| run.started_unix_millis))];

@@ -249,6 +249,21 @@ fn the_helper_is_taken_from_the_path_if_the_servers_host_has_it_elsewhere() {
 }
 
 #[test]
+fn the_helper_is_found_at_a_path_with_a_space_and_a_quote() {
+    let hosts = Hosts::new("");
+    let bin =
+        tempfile::TempDir::with_prefix_in("it's here", env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let program = bin.path().join("ringbolt-loadgen");
+    fs::hard_link(command().get_program(), &program).expect("a link");
+    for prefix in ["./ssh", "./exec"] {
+        let mut generator = Command::new(&program);
+        generator.args(SHORT.split(' ')).args(WHATEVER_RATE).args(["--server-via", prefix]);
+        let text = hosts.run(generator.current_dir(hosts.generator.path()), Some(0));
+        assert!(!text.contains("PATH"), "{text}");
+    }
+}
+
+#[test]
 fn a_started_server_admits_only_its_generator() {
     let hosts = Hosts::new("");
     // Once the server listens, a second generator tries it without a login.

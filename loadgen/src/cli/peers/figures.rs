@@ -66,7 +66,7 @@ pub struct Peers {
 }
 
 impl Entry {
-    /// Each run comes with the server's resident bytes at its start. `failures` are those of turns without a run.
+    /// Each run comes with the server's resident bytes at its start. `failures` gave no run.
     pub fn of(system: &str, runs: &[(RunResult, Option<u64>)], failures: &[String]) -> Entry {
         let over = |measure: &dyn Fn(&RunResult) -> Option<f64>| Spread::over(runs, |(run, _)| measure(run));
         let response = |share: f64| over(&|run| Some(run.response(share)? as f64 / 1e3));
