@@ -2,8 +2,8 @@
 
 use super::distribution::Distribution;
 use crate::builds::Builds;
+use crate::output::chart::Points;
 use crate::output::header::Header;
-use crate::output::plot::Points;
 use crate::result::{RunResult, decode};
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub struct Round {
     pub(super) send_delay: Distribution,
     pub(super) header: Header,
     /// `None` for a histogram file, which records only latencies.
-    pub(super) run: Option<RunResult>,
+    pub(crate) run: Option<RunResult>,
     /// Each latency metric in each interval of a histogram log, as seconds and microseconds.
     pub(super) timeline: BTreeMap<&'static str, Points>,
     /// What the reader assumed or left out.
@@ -72,7 +72,7 @@ impl Round {
 }
 
 /// A [`Group`] whose rounds may come from histogram files.
-pub(super) struct Side {
+pub(crate) struct Side {
     pub label: String,
     pub rounds: Vec<Round>,
 }
@@ -86,6 +86,10 @@ impl Side {
 
     pub fn of(group: &Group) -> Side {
         Side::new(group.label.clone(), group.runs.iter().cloned().map(Round::of).collect())
+    }
+
+    pub fn of_all(groups: &[Group]) -> Vec<Side> {
+        groups.iter().map(Side::of).collect()
     }
 
     /// The rounds that are compared. Interrupted rounds count only if there are no others.
@@ -119,8 +123,20 @@ impl Side {
         };
         let interrupted = if self.rounds.len() == 1 { "was interrupted" } else { "were interrupted" };
         fault("lost or mishandled messages", |header| header.mishandled > 0)
+            .or_else(|| {
+                fault("missed the rate", |header| header.missed_rate).filter(|_| self.was_only_late())
+            })
             .or_else(|| fault("failed", |header| header.failed && !header.interrupted))
             .or_else(|| fault(interrupted, |header| header.interrupted))
+    }
+
+    /// Whether its faults, if any, are missed rates in at most half of its runs. A pause of the generator's
+    /// host causes those, and says nothing about the server.
+    pub fn was_only_late(&self) -> bool {
+        let headers = self.rounds.iter().map(|round| &round.header);
+        let faulty = Vec::from_iter(headers.filter(|header| header.failed || header.mishandled > 0));
+        let is_late = |header: &&Header| header.missed_rate && header.mishandled == 0;
+        faulty.iter().all(is_late) && 2 * faulty.len() <= self.rounds.len()
     }
 
     /// The failures and warnings of its runs. Of those that differ only in their figures, the first is shown.
@@ -138,7 +154,8 @@ impl Side {
                     .push(if round.header.interrupted { " failed: interrupted" } else { " failed" }.into());
             }
         }
-        let kind = |problem: &str| problem.replace(|letter: char| !letter.is_alphabetic(), "");
+        let kind =
+            |problem: &str| problem.replace("µs", "ms").replace(|letter: char| !letter.is_alphabetic(), "");
         problems.sort_by_cached_key(|problem| kind(problem));
         let line = |alike: &[String]| {
             format!("{} of {} runs of {}{}", alike.len(), rounds.len(), self.label, alike[0])
