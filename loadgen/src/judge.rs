@@ -40,17 +40,10 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets:
     let total = recorder.total();
     let seconds = (outcome.window.stop - outcome.window.start) as f64 / 1e9;
     let counts = Counts {
-        sent: recorder.sent,
-        expected: recorder.expected,
-        delivered: recorder.delivered,
-        lost: recorder.expected.saturating_sub(recorder.delivered),
-        duplicated: recorder.faults.duplicated,
-        reordered: recorder.faults.reordered,
-        corrupted: recorder.faults.corrupted,
-        refused: recorder.refused,
-        disconnects: recorder.disconnects,
+        lost: recorder.counts.expected.saturating_sub(recorder.counts.delivered),
         overflow: total.overflow,
         negative: total.negative,
+        ..recorder.counts
     };
     let rates = Rates {
         sent_per_second: recorder.sent_measured as f64 / seconds,
@@ -189,9 +182,10 @@ fn backlog(
     rates: &Rates,
 ) -> Option<(f64, String)> {
     let (recorder, Pacing::Open { poisson, .. }) = (&outcome.recorder, workload.pacing) else { return None };
-    let due = recorder.sent_measured as f64 * recorder.expected as f64 / recorder.sent.max(1) as f64;
+    let due =
+        recorder.sent_measured as f64 * recorder.counts.expected as f64 / recorder.counts.sent.max(1) as f64;
     let service = |share| total.service.value_at_quantile(share) as f64 / 1e9;
-    let seconds = match workload.count.is_some_and(|count| recorder.sent >= count) {
+    let seconds = match workload.count.is_some_and(|count| recorder.counts.sent >= count) {
         // The server has caught up after the last message, so only the latencies show the backlog.
         true => service(0.99) - service(0.01),
         false => rates.seconds * (1.0 - recorder.delivered_measured as f64 / due.max(1.0)),

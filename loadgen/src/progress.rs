@@ -34,10 +34,10 @@ pub struct Progress {
 impl Progress {
     /// A driver calls this every millisecond or so, also while it is idle.
     pub fn tell(&self, recorder: &Recorder) {
-        self.sent.store(recorder.sent, Ordering::Relaxed);
-        self.expected.store(recorder.expected, Ordering::Relaxed);
-        self.delivered.store(recorder.delivered, Ordering::Relaxed);
-        self.disconnects.store(recorder.disconnects, Ordering::Relaxed);
+        self.sent.store(recorder.counts.sent, Ordering::Relaxed);
+        self.expected.store(recorder.counts.expected, Ordering::Relaxed);
+        self.delivered.store(recorder.counts.delivered, Ordering::Relaxed);
+        self.disconnects.store(recorder.counts.disconnects, Ordering::Relaxed);
         self.answer(recorder, self.asked.load(Ordering::Relaxed));
     }
 

@@ -104,7 +104,7 @@ pub struct WorkloadSummary {
 }
 
 /// Messages, over the whole run including warm-up.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Counts {
     pub sent: u64,
     /// Deliveries that `sent` should have caused.
@@ -221,6 +221,23 @@ pub struct ServerUsage {
     pub cpu_nanos_per_message: f64,
     pub resident_bytes: u64,
     pub resident_bytes_growth: i64,
+}
+
+impl Counts {
+    /// Adds those of another driver or generator.
+    pub(crate) fn add(&mut self, other: &Counts) {
+        self.sent += other.sent;
+        self.expected += other.expected;
+        self.delivered += other.delivered;
+        self.lost += other.lost;
+        self.duplicated += other.duplicated;
+        self.reordered += other.reordered;
+        self.corrupted += other.corrupted;
+        self.refused += other.refused;
+        self.disconnects += other.disconnects;
+        self.overflow += other.overflow;
+        self.negative += other.negative;
+    }
 }
 
 impl Histograms {

@@ -1,25 +1,10 @@
 //! Whether every message came, once, and in order.
 
+use crate::result::Counts;
 use std::collections::HashSet;
 
 /// Gaps remembered of one stream, to tell a late message from a duplicate.
 const MISSING_MAX: usize = 100_000;
-
-/// What is wrong with what was received.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Faults {
-    pub duplicated: u64,
-    pub reordered: u64,
-    pub corrupted: u64,
-}
-
-impl Faults {
-    pub fn add(&mut self, other: Faults) {
-        self.duplicated += other.duplicated;
-        self.reordered += other.reordered;
-        self.corrupted += other.corrupted;
-    }
-}
 
 /// One publisher's messages on one subject, as one subscription sees them.
 #[derive(Clone, Default, Debug)]
@@ -33,7 +18,7 @@ pub struct Stream {
 impl Stream {
     /// Takes the next message; returns whether it counts as delivered.
     #[inline]
-    pub fn take(&mut self, sequence: u32, faults: &mut Faults) -> bool {
+    pub fn take(&mut self, sequence: u32, faults: &mut Counts) -> bool {
         if sequence == self.next {
             self.next += 1;
             return true;
@@ -42,7 +27,7 @@ impl Stream {
     }
 
     #[cold]
-    fn take_odd(&mut self, sequence: u32, faults: &mut Faults) -> bool {
+    fn take_odd(&mut self, sequence: u32, faults: &mut Counts) -> bool {
         let missing = self.missing.get_or_insert_default();
         if sequence > self.next {
             let room = MISSING_MAX.saturating_sub(missing.len());
@@ -102,8 +87,8 @@ impl Spread {
 mod tests {
     use super::*;
 
-    fn faults_of(sequence: &[u32]) -> (u64, Faults) {
-        let (mut stream, mut faults, mut delivered) = (Stream::default(), Faults::default(), 0);
+    fn faults_of(sequence: &[u32]) -> (u64, Counts) {
+        let (mut stream, mut faults, mut delivered) = (Stream::default(), Counts::default(), 0);
         for &number in sequence {
             delivered += u64::from(stream.take(number, &mut faults));
         }
@@ -112,13 +97,13 @@ mod tests {
 
     #[test]
     fn loss_duplicates_and_reordering_are_told_apart() {
-        assert_eq!(faults_of(&[0, 1, 2, 3]), (4, Faults::default()));
-        assert_eq!(faults_of(&[0, 1, 3]), (3, Faults::default()), "one never came: 3 of 4 delivered");
-        assert_eq!(faults_of(&[0, 1, 1, 2]), (3, Faults { duplicated: 1, ..Faults::default() }));
-        assert_eq!(faults_of(&[0, 2, 1, 3]), (4, Faults { reordered: 1, ..Faults::default() }));
+        assert_eq!(faults_of(&[0, 1, 2, 3]), (4, Counts::default()));
+        assert_eq!(faults_of(&[0, 1, 3]), (3, Counts::default()), "one never came: 3 of 4 delivered");
+        assert_eq!(faults_of(&[0, 1, 1, 2]), (3, Counts { duplicated: 1, ..Counts::default() }));
+        assert_eq!(faults_of(&[0, 2, 1, 3]), (4, Counts { reordered: 1, ..Counts::default() }));
         assert_eq!(
             faults_of(&[0, 2, 1, 1]),
-            (3, Faults { reordered: 1, duplicated: 1, ..Faults::default() })
+            (3, Counts { reordered: 1, duplicated: 1, ..Counts::default() })
         );
     }
 

@@ -38,6 +38,21 @@ enum Workload {
     KvWatch,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum ConsumerName {
+    Pull,
+    PullNoAck,
+    Push,
+    Ordered,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum GetName {
+    Key,
+    Batch,
+    MultiLast,
+}
+
 #[derive(Parser, Debug)]
 pub struct StreamsArgs {
     /// Operation to measure
@@ -65,10 +80,10 @@ pub struct StreamsArgs {
     message_ids: bool,
     /// Consumer type for stream-consume [default: pull]
     #[arg(long)]
-    consumer: Option<Consumer>,
+    consumer: Option<ConsumerName>,
     /// Request type for kv-get: one key, a --batch of sequences, or all latest values [default: key]
     #[arg(long)]
-    get: Option<Get>,
+    get: Option<GetName>,
     /// Warm-up time before the measurement
     #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "500ms")]
     warm_up: Duration,
@@ -274,8 +289,17 @@ impl StreamsArgs {
             Workload::BatchFast => Kind::Batches(Batching::Fast),
             Workload::Replay => Kind::Consume(Consumer::Ordered),
             Workload::KvWatch => Kind::Watch,
-            Workload::StreamConsume => Kind::Consume(self.consumer.unwrap_or(Consumer::Pull)),
-            Workload::KvGet => Kind::Get(self.get.unwrap_or(Get::Key)),
+            Workload::StreamConsume => Kind::Consume(match self.consumer {
+                None | Some(ConsumerName::Pull) => Consumer::Pull,
+                Some(ConsumerName::PullNoAck) => Consumer::PullWithoutAck,
+                Some(ConsumerName::Push) => Consumer::Push,
+                Some(ConsumerName::Ordered) => Consumer::Ordered,
+            }),
+            Workload::KvGet => Kind::Get(match self.get {
+                None | Some(GetName::Key) => Get::Key,
+                Some(GetName::Batch) => Get::Batch,
+                Some(GetName::MultiLast) => Get::MultiLast,
+            }),
         }
     }
 }

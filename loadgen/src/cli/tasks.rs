@@ -47,6 +47,13 @@ enum Workload {
     Mixed,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum QueueName {
+    Memory,
+    Durable,
+    Pull,
+}
+
 #[derive(Parser, Debug)]
 #[command(mut_arg("server_flags", |flag| flag.help(
     "Flags for ringbolt-server, as one string; it runs with --wait efficient unless they say otherwise"
@@ -57,8 +64,9 @@ pub struct TasksArgs {
     /// An in-memory or durable ack group, or a pull consumer with batch 1 [default: memory; durable for
     /// results; pull with --nats-server]
     #[arg(long)]
-    queue: Option<Queue>,
-    /// Time per job of each worker, on each of --driver-cores [default: 1ms,3x100ms for waiting, otherwise 8x0s]
+    queue: Option<QueueName>,
+    /// Time per job of each worker, on each of --driver-cores [default: 1ms,3x100ms for waiting, otherwise
+    /// 8x0s]
     #[arg(long, value_name = "[Nx]TIME,...")]
     workers: Option<String>,
     /// Share of the workers' capacity that arrives, for waiting [default: 0.8]
@@ -207,7 +215,9 @@ impl TasksArgs {
             seed: self.seed.unwrap_or(0),
             keeps_tasks: self.keep,
             queue: match self.queue {
-                Some(queue) => queue,
+                Some(QueueName::Memory) => Queue::Memory,
+                Some(QueueName::Durable) => Queue::Durable,
+                Some(QueueName::Pull) => Queue::Pull,
                 None if self.workload == Workload::Calls || is_agent_load => Queue::Tasks,
                 None if self.store.nats_server.is_some() => Queue::Pull,
                 None if has_results => Queue::Durable,

@@ -406,7 +406,7 @@ impl Connections {
         let reason = reason.strip_prefix(REFUSED).unwrap_or(reason);
         if outage.is_none() {
             session.is_troubled = true;
-            session.meter.recorder.disconnects += 1;
+            session.meter.recorder.counts.disconnects += 1;
             session.meter.recorder.last_words.get_or_insert_with(|| reason.to_owned());
         }
         load.notice(Change::Lost { after: session.now - opened_at, reason }, session.select(index));

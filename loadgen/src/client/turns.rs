@@ -160,7 +160,7 @@ impl Client {
         let (seconds, recorder) = (began.elapsed().as_secs_f64(), meter.into_recorder());
         worked.map(|()| Timed {
             seconds,
-            rate: recorder.delivered as f64 / seconds,
+            rate: recorder.counts.delivered as f64 / seconds,
             latency: recorder.total().response,
         })
     }

@@ -107,7 +107,7 @@ impl<'w> Stage<'w> {
         // By default the kernel may end a sleep 50 µs late. If it refuses this, the send delay shows it.
         let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
         let value = drive(&mut self)?;
-        // A workload that has failed before its measured part gets an empty one, so that the run has a result.
+        // A load that has failed before its measured part gets an empty one, so that the run has a result.
         if !self.has_begun {
             let meter = self.start()?;
             self.close(meter);

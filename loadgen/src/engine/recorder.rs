@@ -4,7 +4,7 @@
 use super::members::MemberRecord;
 use crate::histogram::{LatencySet, new_histogram};
 use crate::outage::{Outage, Timeline};
-use crate::sequence::Faults;
+use crate::result::Counts;
 use hdrhistogram::Histogram;
 use ringbolt_protocol::command::Priority;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub const GAP_NANOS_MIN: u64 = 5_000;
 const GAP_BEFORE_WORK_NANOS_MIN: u64 = 200_000;
 
 /// The measured part, in nanoseconds since the run's epoch.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Default, Debug)]
 pub struct Window {
     pub start: u64,
     pub stop: u64,
@@ -71,20 +71,15 @@ pub struct LaneRecord {
 /// Numbers of priorities: their lanes.
 const LANES: usize = 5;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct Recorder {
     window: Window,
     /// By the priority's number.
     pub lanes: Vec<LaneRecord>,
     pub members: MemberRecord,
     pub slices: Vec<Slice>,
-    pub faults: Faults,
-    /// Over the whole run.
-    pub sent: u64,
-    pub expected: u64,
-    pub delivered: u64,
-    pub refused: u64,
-    pub disconnects: u64,
+    /// Over the whole run. What is lost is known only when all drivers have been merged.
+    pub counts: Counts,
     /// Within the measured part, by the time of sending and of receipt.
     pub sent_measured: u64,
     pub delivered_measured: u64,
@@ -119,26 +114,8 @@ impl Recorder {
         Recorder {
             window,
             lanes: vec![lane; LANES],
-            members: MemberRecord::default(),
             slices: vec![slice; window.intervals()],
-            faults: Faults::default(),
-            sent: 0,
-            expected: 0,
-            delivered: 0,
-            refused: 0,
-            disconnects: 0,
-            sent_measured: 0,
-            delivered_measured: 0,
-            delivered_bytes_measured: 0,
-            last_words: None,
-            refusal: None,
-            timeline: Timeline::default(),
-            outages: Vec::new(),
-            watched_nanos: 0,
-            idle_nanos: 0,
-            was_idle: false,
-            busy_share_max: 0.0,
-            run: Run::default(),
+            ..Recorder::default()
         }
     }
 
@@ -188,7 +165,7 @@ impl Recorder {
 
     #[inline]
     pub fn received(&mut self, now: u64, messages: u64, bytes: u64) {
-        self.delivered += messages;
+        self.counts.delivered += messages;
         if self.window.contains(now) {
             self.delivered_measured += messages;
             self.delivered_bytes_measured += bytes;
@@ -197,8 +174,8 @@ impl Recorder {
 
     #[inline]
     pub fn sent(&mut self, now: u64, messages: u64, deliveries: u64) {
-        self.sent += messages;
-        self.expected += deliveries;
+        self.counts.sent += messages;
+        self.counts.expected += deliveries;
         self.sent_measured += if self.window.contains(now) { messages } else { 0 };
     }
 
@@ -269,12 +246,7 @@ impl Recorder {
             into.merge(from);
         }
         self.busy_share_max = self.busy_share_max.max(other.busy_share());
-        self.faults.add(other.faults);
-        self.sent += other.sent;
-        self.expected += other.expected;
-        self.delivered += other.delivered;
-        self.refused += other.refused;
-        self.disconnects += other.disconnects;
+        self.counts.add(&other.counts);
         self.sent_measured += other.sent_measured;
         self.delivered_measured += other.delivered_measured;
         self.delivered_bytes_measured += other.delivered_bytes_measured;

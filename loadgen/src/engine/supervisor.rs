@@ -36,8 +36,8 @@ pub struct Outcome {
     pub counts_answers: bool,
 }
 
-/// Starts the clock and releases the drivers, then watches until the end. The drivers can end the measured part
-/// sooner. With `awaits_drivers`, only they end it.
+/// Starts the clock and releases the drivers, then watches until the end. The drivers can end the measured
+/// part sooner. With `awaits_drivers`, only they end it.
 pub(super) fn supervise(
     workload: &Workload,
     shared: &Shared,

@@ -30,8 +30,7 @@ pub fn merge(runs: &[RunResult]) -> io::Result<RunResult> {
 fn add_run(all: &mut RunResult, run: &RunResult) -> io::Result<()> {
     all.outages.extend(run.outages.iter().cloned());
     add!(all.workload, run.workload, connections publishers subscribers subjects);
-    add!(all.counts, run.counts, sent expected delivered lost duplicated reordered corrupted);
-    add!(all.counts, run.counts, refused disconnects overflow negative);
+    all.counts.add(&run.counts);
     add!(all.rates, run.rates, sent_per_second delivered_per_second delivered_bytes_per_second);
     add!(all.usage, run.usage, generator_cpu_seconds);
     all.usage.generator_busy_share = all.usage.generator_busy_share.max(run.usage.generator_busy_share);

@@ -32,8 +32,9 @@ pub fn survive<'s, L: Resume<'s>>(
     let ended = loop {
         let left = Duration::from_nanos(end.saturating_sub(client.session.read_clock()));
         let Err(cause) = work(client, load, left) else { break Ok(()) };
-        // A refusal would come again, and so would the wrong answer of a server that has never given a right one.
-        let is_always_wrong = client.session.meter.recorder.delivered == 0 && cause.starts_with("expected ");
+        // A refusal would come again, and so would a wrong answer if there has never been a right one.
+        let is_always_wrong =
+            client.session.meter.recorder.counts.delivered == 0 && cause.starts_with("expected ");
         if cause.contains(REFUSED) || is_always_wrong {
             break Err(cause);
         }

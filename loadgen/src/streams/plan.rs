@@ -1,7 +1,6 @@
 //! What a run over streams is to do.
 
 use crate::client::Shard;
-use clap::ValueEnum;
 use std::time::Duration;
 
 #[derive(Clone, Debug)]
@@ -77,16 +76,15 @@ pub enum Batching {
     Fast,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Consumer {
     Pull,
-    #[value(name = "pull-no-ack")]
     PullWithoutAck,
     Push,
     Ordered,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Get {
     Key,
     Batch,

@@ -41,7 +41,8 @@ impl Site {
         Ok(server)
     }
 
-    /// With a new connection on the driver's core, and on a thread of its own: servers would inherit the pinning of this one.
+    /// With a new connection on the driver's core, and on a thread of its own: servers would inherit the
+    /// pinning of this one.
     pub(super) fn drive<T: Send>(
         &self,
         server: &ServerProcess,

@@ -1,7 +1,6 @@
 //! What a run of `tasks` is to do, and where its connections go.
 
 use crate::workload::{Pacing, Workload};
-use clap::ValueEnum;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -78,13 +77,12 @@ pub enum Kind {
     Lasting,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Queue {
     Memory,
     Durable,
     Pull,
     /// The queue of a capability, whose jobs are submitted with `call`.
-    #[value(skip)]
     Tasks,
 }
 

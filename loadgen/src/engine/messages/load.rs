@@ -131,7 +131,7 @@ impl<'s> Messages<'s> {
             Role::Subscriber(_) | Role::Member => message.subscription.wrapping_sub(1),
         };
         let stamp = Stamp::read(message.payload, subject, &self.scene.pattern)?;
-        let (rank, faults) = (workload.rank(stamp.publisher) as usize, &mut session.meter.recorder.faults);
+        let (rank, faults) = (workload.rank(stamp.publisher) as usize, &mut session.meter.recorder.counts);
         let is_fresh = match (role, workload.kind) {
             (Role::Subscriber(streams), _) => {
                 let own = if streams.len() == self.ranks { 0 } else { subject as usize / self.stride };
@@ -217,7 +217,7 @@ impl Load for Messages<'_> {
             None if message.headers.starts_with(NO_RESPONDERS.as_bytes()) => {
                 self.refused("503 no responders", session)?;
             }
-            None => session.meter.recorder.faults.corrupted += 1,
+            None => session.meter.recorder.counts.corrupted += 1,
         }
         Ok(())
     }
@@ -236,7 +236,7 @@ impl Load for Messages<'_> {
         if !has_begun {
             return Err(format!("the server refused the run: {words}"));
         }
-        session.meter.recorder.refused += 1;
+        session.meter.recorder.counts.refused += 1;
         session.meter.recorder.refusal.get_or_insert(words);
         Ok(())
     }

@@ -48,8 +48,8 @@ pub fn run(
     let mut all = spreads.pop().unwrap_or_default();
     for other in spreads {
         let twice: u64 = all.iter_mut().zip(&other).map(|(into, from)| into.merge(from)).sum();
-        outcome.recorder.faults.duplicated += twice;
-        outcome.recorder.delivered -= twice;
+        outcome.recorder.counts.duplicated += twice;
+        outcome.recorder.counts.delivered -= twice;
     }
     outcome.faults.extend(leftovers.remove());
     Ok(outcome)

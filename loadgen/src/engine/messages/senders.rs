@@ -103,7 +103,7 @@ impl<'s> Senders<'s> {
         }
     }
 
-    /// Fills the window of each sender. That is counted once a turn: what comes meanwhile opens it in the next.
+    /// Fills the window of each sender. What comes meanwhile opens it in the next turn.
     #[inline]
     pub fn fill_windows(&mut self, window: u64, session: &mut Session) {
         let (Scene { workload, receivers, delivered_of, .. }, now) = (self.scene, session.run_time());
