@@ -109,7 +109,7 @@ impl Link {
             lines
                 .inspect(|line| {
                     if !is_answer(line) {
-                        tell(line)
+                        tell(line);
                     }
                 })
                 .find(is_answer)
