@@ -1,7 +1,7 @@
 //! A cluster that loses nodes under load.
 
 use crate::connecting::streams;
-use crate::support::{Running, Secrets, await_true, short_run, words};
+use crate::support::{Running, Secrets, await_true, words};
 use ringbolt_loadgen::outage::Outage;
 use ringbolt_loadgen::result::RunResult;
 use ringbolt_testkit::Server;
@@ -403,8 +403,8 @@ fn a_node_that_resets_a_login_is_passed_over_at_once() {
 fn a_request_that_is_always_refused_is_no_outage() {
     let server = Server::start(&[]);
     let addresses = format!("{},{}", server.nats, front(Some(server.nats.clone())).0);
-    let flags = format!("streams batch-atomic --batch 2000 --rate 10k --warm-up 0s --address {addresses}");
-    let (run, finished) = short_run(&words(&flags));
+    let flags = format!("streams batch-atomic --batch 2000 --rate 10k -d 1s --address {addresses}");
+    let (run, finished) = Running::start(&flags).finish();
     assert!(
         run.outages.is_empty() && run.verdict.reasons[0].contains("got the error"),
         "{}",

@@ -404,9 +404,9 @@ fn a_fleet_and_a_sweep_run_streams_and_tasks_and_leave_nothing() {
 #[test]
 fn a_step_of_a_sweep_leaves_no_tasks_on_the_server_that_it_has_started() {
     let admin = TcpListener::bind("127.0.0.1:0").and_then(|port| port.local_addr()).expect("a port");
-    let line = "sweep --workload task-calls --from 1k --to 1100 --steps 3 -d 1200ms --warm-up 0s";
-    let sweep = Running::start(&words(&format!("{line} --server-flags=--admin={admin}")));
-    await_true("server", || TcpStream::connect(admin).is_ok());
+    let line = "sweep --workload task-calls --from 1k --to 1100 --steps 3 -d 2s --warm-up 0s";
+    let mut sweep = Running::start(&words(&format!("{line} --server-flags=--admin={admin}")));
+    sweep.wait_until(|sweep| sweep.said("stderr").contains(" p50 "));
     let records = || {
         let all = streams_at(&admin.to_string());
         all.into_iter().find(|(name, _)| name == "TASKS").map_or(0, |(_, count)| count)
