@@ -40,17 +40,10 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets:
     let total = recorder.total();
     let seconds = (outcome.window.stop - outcome.window.start) as f64 / 1e9;
     let counts = Counts {
-        sent: recorder.sent,
-        expected: recorder.expected,
-        delivered: recorder.delivered,
-        lost: recorder.expected.saturating_sub(recorder.delivered),
-        duplicated: recorder.faults.duplicated,
-        reordered: recorder.faults.reordered,
-        corrupted: recorder.faults.corrupted,
-        refused: recorder.refused,
-        disconnects: recorder.disconnects,
+        lost: recorder.counts.expected.saturating_sub(recorder.counts.delivered),
         overflow: total.overflow,
         negative: total.negative,
+        ..recorder.counts
     };
     let rates = Rates {
         sent_per_second: recorder.sent_measured as f64 / seconds,
@@ -96,9 +89,11 @@ pub(crate) fn judge_load(
     workload: &Workload,
     address: &Address,
     mut outcome: Outcome,
-    faults: impl IntoIterator<Item = Option<String>>,
+    faults: Vec<String>,
 ) -> RunResult {
-    outcome.faults.extend(faults.into_iter().flatten());
+    outcome.faults.extend(faults);
+    // Several drivers often meet the same.
+    outcome.faults.dedup();
     // A write costs every replica, so the nodes count together.
     let observed = &mut outcome.observed;
     for (before, after) in std::mem::take(&mut observed.other_nodes) {
@@ -174,6 +169,9 @@ fn verdict(
 }
 
 pub(crate) const OVERLOADED: &str = "the server was overloaded";
+pub(crate) const PATH_OVERLOADED: &str = "the network or the disk was overloaded";
+/// A server that falls behind with less than this share of a core is waiting, and not working.
+const WAITING_CORES_MAX: f64 = 0.1;
 
 /// A backlog that has grown during the measured part, although every message arrived in the end: its seconds,
 /// and a description.
@@ -184,9 +182,10 @@ fn backlog(
     rates: &Rates,
 ) -> Option<(f64, String)> {
     let (recorder, Pacing::Open { poisson, .. }) = (&outcome.recorder, workload.pacing) else { return None };
-    let due = recorder.sent_measured as f64 * recorder.expected as f64 / recorder.sent.max(1) as f64;
+    let due =
+        recorder.sent_measured as f64 * recorder.counts.expected as f64 / recorder.counts.sent.max(1) as f64;
     let service = |share| total.service.value_at_quantile(share) as f64 / 1e9;
-    let seconds = match workload.count.is_some_and(|count| recorder.sent >= count) {
+    let seconds = match workload.count.is_some_and(|count| recorder.counts.sent >= count) {
         // The server has caught up after the last message, so only the latencies show the backlog.
         true => service(0.99) - service(0.01),
         false => rates.seconds * (1.0 - recorder.delivered_measured as f64 / due.max(1.0)),
@@ -202,14 +201,23 @@ fn backlog(
         true => format!("delivered {delivered:.0} of {offered:.0} msg/s, and "),
         false => String::new(),
     };
+    let cores =
+        outcome.observed.server.map(|(before, after)| after.since(&before).cpu_seconds / rates.seconds);
+    let cause = match cores.filter(|&cores| cores < WAITING_CORES_MAX) {
+        Some(cores) => format!("{PATH_OVERLOADED}: the server used only {cores:.2} cores, but it"),
+        None => format!("{OVERLOADED}: it"),
+    };
     (has_grown && is_overload && !workload.may_shed)
-        .then(|| (seconds, format!("{OVERLOADED}: it {kept}fell {seconds:.1} s behind")))
+        .then(|| (seconds, format!("{cause} {kept}fell {seconds:.1} s behind")))
 }
 
 fn warnings(total: &LatencySet, busy: f64) -> Vec<String> {
     let mut warnings = Vec::new();
-    let (lateness, response) = (quantile(&total.lateness, 0.999), quantile(&total.response, 0.999));
-    if let (Some(lateness), Some(response)) = (lateness, response)
+    // A short run has too few samples for a p99.9.
+    let at =
+        |(name, share)| Some((name, quantile(&total.lateness, share)?, quantile(&total.response, share)?));
+    if let Some((name, lateness, response)) =
+        [("p99.9", 0.999), ("p99", 0.99), ("p90", 0.9)].into_iter().find_map(at)
         && lateness as f64 > LATENESS_SHARE_MAX * response as f64
     {
         let cause = if busy < RELAXED_SHARE_MAX {
@@ -217,10 +225,9 @@ fn warnings(total: &LatencySet, busy: f64) -> Vec<String> {
         } else {
             "the generator was the bottleneck in the tail"
         };
+        let [lateness, response] = [lateness, response].map(crate::output::time);
         warnings.push(format!(
-            "{cause}: at p99.9 it sent {:.1} µs late, and the response time was {:.1} µs",
-            lateness as f64 / 1e3,
-            response as f64 / 1e3
+            "{cause}: at {name} it sent {lateness} late, and the response time was {response}"
         ));
     }
     if busy > BUSY_SHARE_MAX {

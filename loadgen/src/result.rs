@@ -4,7 +4,7 @@ use crate::balance::Balance;
 use crate::builds::Builds;
 use crate::dialect::Dialect;
 use crate::files::read_file;
-use crate::histogram::LatencySet;
+use crate::histogram::{LatencySet, quantile};
 use crate::observer::ServerFacts;
 use crate::outage::Outage;
 use ringbolt_protocol::text_file::{self, Invalid};
@@ -16,6 +16,8 @@ pub use crate::encoding::{decode, encode};
 
 /// Version of the JSON layout; readers refuse later ones.
 pub const SCHEMA_VERSION: u32 = 1;
+/// The target that `--find-max` adds to its result.
+pub(crate) const HIGHEST_RATE: &str = "the highest rate";
 
 /// One run, as written to `run.json`. Times are nanoseconds unless the name says otherwise.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -102,7 +104,7 @@ pub struct WorkloadSummary {
 }
 
 /// Messages, over the whole run including warm-up.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Counts {
     pub sent: u64,
     /// Deliveries that `sent` should have caused.
@@ -221,6 +223,23 @@ pub struct ServerUsage {
     pub resident_bytes_growth: i64,
 }
 
+impl Counts {
+    /// Adds those of another driver or generator.
+    pub(crate) fn add(&mut self, other: &Counts) {
+        self.sent += other.sent;
+        self.expected += other.expected;
+        self.delivered += other.delivered;
+        self.lost += other.lost;
+        self.duplicated += other.duplicated;
+        self.reordered += other.reordered;
+        self.corrupted += other.corrupted;
+        self.refused += other.refused;
+        self.disconnects += other.disconnects;
+        self.overflow += other.overflow;
+        self.negative += other.negative;
+    }
+}
+
 impl Histograms {
     pub fn of(set: &LatencySet) -> Histograms {
         Histograms {
@@ -241,7 +260,23 @@ impl Histograms {
     }
 }
 
+impl Verdict {
+    pub fn word(&self) -> &'static str {
+        if self.pass { "PASS" } else { "FAIL" }
+    }
+}
+
 impl RunResult {
+    /// A response time in nanoseconds, if the run has enough samples for it.
+    pub fn response(&self, share: f64) -> Option<u64> {
+        quantile(&decode(&self.latency.response).ok()?, share)
+    }
+
+    /// What `--find-max` has found, if this is its result.
+    pub fn highest_rate(&self) -> Option<&str> {
+        Some(&self.verdict.targets.iter().find(|target| target.asked == HIGHEST_RATE)?.seen)
+    }
+
     /// Marks what was measured until a signal came.
     pub fn interrupt(&mut self, reason: String) {
         self.interrupted = true;

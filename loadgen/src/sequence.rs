@@ -1,25 +1,10 @@
 //! Whether every message came, once, and in order.
 
+use crate::result::Counts;
 use std::collections::HashSet;
 
 /// Gaps remembered of one stream, to tell a late message from a duplicate.
 const MISSING_MAX: usize = 100_000;
-
-/// What is wrong with what was received.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Faults {
-    pub duplicated: u64,
-    pub reordered: u64,
-    pub corrupted: u64,
-}
-
-impl Faults {
-    pub fn add(&mut self, other: Faults) {
-        self.duplicated += other.duplicated;
-        self.reordered += other.reordered;
-        self.corrupted += other.corrupted;
-    }
-}
 
 /// One publisher's messages on one subject, as one subscription sees them.
 #[derive(Clone, Default, Debug)]
@@ -33,7 +18,7 @@ pub struct Stream {
 impl Stream {
     /// Takes the next message; returns whether it counts as delivered.
     #[inline]
-    pub fn take(&mut self, sequence: u32, faults: &mut Faults) -> bool {
+    pub fn take(&mut self, sequence: u32, faults: &mut Counts) -> bool {
         if sequence == self.next {
             self.next += 1;
             return true;
@@ -42,7 +27,7 @@ impl Stream {
     }
 
     #[cold]
-    fn take_odd(&mut self, sequence: u32, faults: &mut Faults) -> bool {
+    fn take_odd(&mut self, sequence: u32, faults: &mut Counts) -> bool {
         let missing = self.missing.get_or_insert_default();
         if sequence > self.next {
             let room = MISSING_MAX.saturating_sub(missing.len());
@@ -60,23 +45,27 @@ impl Stream {
     }
 }
 
-/// One publisher's messages on one subject, spread over the members of a queue group: each goes to
-/// exactly one, so only the union has an order to check.
+/// Messages or jobs that are spread over the members of a group: each goes to exactly one, so only the union
+/// can be checked. It has a bit for each sequence.
 #[derive(Clone, Default, Debug)]
 pub struct Spread {
+    pub distinct: u64,
+    pub repeated: u64,
     seen: Vec<u64>,
 }
 
 impl Spread {
+    /// Returns whether this is the first time.
     #[inline]
-    pub fn take(&mut self, sequence: u32, faults: &mut Faults) -> bool {
+    pub fn enter(&mut self, sequence: u32) -> bool {
         let (word, bit) = ((sequence / 64) as usize, 1u64 << (sequence % 64));
         if self.seen.len() <= word {
             self.seen.resize((word + 1).next_power_of_two(), 0);
         }
         let fresh = self.seen[word] & bit == 0;
         self.seen[word] |= bit;
-        faults.duplicated += u64::from(!fresh);
+        self.distinct += u64::from(fresh);
+        self.repeated += u64::from(!fresh);
         fresh
     }
 
@@ -98,8 +87,8 @@ impl Spread {
 mod tests {
     use super::*;
 
-    fn faults_of(sequence: &[u32]) -> (u64, Faults) {
-        let (mut stream, mut faults, mut delivered) = (Stream::default(), Faults::default(), 0);
+    fn faults_of(sequence: &[u32]) -> (u64, Counts) {
+        let (mut stream, mut faults, mut delivered) = (Stream::default(), Counts::default(), 0);
         for &number in sequence {
             delivered += u64::from(stream.take(number, &mut faults));
         }
@@ -108,24 +97,22 @@ mod tests {
 
     #[test]
     fn loss_duplicates_and_reordering_are_told_apart() {
-        assert_eq!(faults_of(&[0, 1, 2, 3]), (4, Faults::default()));
-        assert_eq!(faults_of(&[0, 1, 3]), (3, Faults::default()), "one never came: 3 of 4 delivered");
-        assert_eq!(faults_of(&[0, 1, 1, 2]), (3, Faults { duplicated: 1, ..Faults::default() }));
-        assert_eq!(faults_of(&[0, 2, 1, 3]), (4, Faults { reordered: 1, ..Faults::default() }));
+        assert_eq!(faults_of(&[0, 1, 2, 3]), (4, Counts::default()));
+        assert_eq!(faults_of(&[0, 1, 3]), (3, Counts::default()), "one never came: 3 of 4 delivered");
+        assert_eq!(faults_of(&[0, 1, 1, 2]), (3, Counts { duplicated: 1, ..Counts::default() }));
+        assert_eq!(faults_of(&[0, 2, 1, 3]), (4, Counts { reordered: 1, ..Counts::default() }));
         assert_eq!(
             faults_of(&[0, 2, 1, 1]),
-            (3, Faults { reordered: 1, duplicated: 1, ..Faults::default() })
+            (3, Counts { reordered: 1, duplicated: 1, ..Counts::default() })
         );
     }
 
     #[test]
     fn a_group_message_delivered_to_two_members_is_a_duplicate() {
-        let mut faults = Faults::default();
         let (mut one, mut two) = (Spread::default(), Spread::default());
-        assert!(one.take(0, &mut faults) && one.take(100, &mut faults) && two.take(1, &mut faults));
-        assert!(!one.take(100, &mut faults));
-        assert!(two.take(0, &mut faults), "another thread's member cannot know");
-        assert_eq!(faults.duplicated, 1);
+        assert_eq!([64, 0, 64, 2, 0].map(|job| one.enter(job)), [true, true, false, true, false]);
+        assert_eq!((one.distinct, one.repeated), (3, 2), "a repeated one does not make up for a lost one");
+        assert!(two.enter(1) && two.enter(0), "another thread's member cannot know");
         assert_eq!(one.merge(&two), 1);
     }
 }

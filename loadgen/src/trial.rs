@@ -1,17 +1,16 @@
 //! One run: which server is driven, with what workload, and what it must hold.
 
 use crate::check::{DURATION_MAX, check};
+use crate::dialect::Dialect;
 use crate::judge::{check_targets, judge};
-use crate::launcher::{Reached, ServerPlan};
+use crate::launcher::{Program, Reached, ServerPlan};
 use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::targets::Target;
+use crate::tasks::Tenure;
 use crate::workload::Workload;
-use crate::{cores, engine, find_max, streams, tasks};
+use crate::{builds, cores, engine, find_max, streams, tasks};
 use std::time::Duration;
-
-/// Reads a trial from the flags of a run, as one string.
-pub type Read = fn(&str) -> Result<Trial, String>;
 
 /// What a run sends. The workload has what all kinds share: the connections, the schedule and the times.
 #[derive(Clone, Debug)]
@@ -42,6 +41,19 @@ impl Trial {
         Trial { job, server, workload, targets, slo, find_max: false, has_default_cores: false }
     }
 
+    /// The same load under another name, on this program if the trial starts its server.
+    pub(crate) fn on(&self, name: &str, program: Program, dialect: Dialect) -> Trial {
+        let mut trial = self.clone();
+        if trial.server.address.is_none() {
+            // A program that has no Unix socket uses TCP.
+            trial.server.unix &= dialect == Dialect::Native && matches!(program, Program::Ringbolt { .. });
+            trial.workload.transport.shm &= trial.server.unix;
+            (trial.server.program, trial.server.pid, trial.workload.dialect) = (program, None, dialect);
+        }
+        name.clone_into(&mut trial.workload.name);
+        trial
+    }
+
     fn check(&self) -> Result<(), String> {
         match self.job {
             Job::Messages => check(&self.workload),
@@ -67,7 +79,7 @@ impl Trial {
         reporter: &mut Reporter,
     ) -> Result<RunResult, String> {
         if !self.find_max {
-            return self.measure_at(servers, reporter);
+            return self.measure_with(servers, Tenure::OneRun, reporter);
         }
         let mut trial = self.clone();
         self.slo.ok_or("--find-max requires a latency limit, such as --slo 1ms")?;
@@ -86,12 +98,24 @@ impl Trial {
         self.server.address.is_none() && self.workload.remote.via.is_none()
     }
 
-    /// Against a server that runs.
+    /// Against a server that runs, and may serve further runs.
     pub fn measure_at(&self, servers: &Reached, reporter: &mut Reporter) -> Result<RunResult, String> {
+        self.measure_with(servers, Tenure::Series, reporter)
+    }
+
+    /// `own`: the tenure of a server that the generator has started.
+    fn measure_with(
+        &self,
+        servers: &Reached,
+        own: Tenure,
+        reporter: &mut Reporter,
+    ) -> Result<RunResult, String> {
         self.check()?;
+        *builds::first_greeting() = None;
         let (address, pid) = (servers.address(), servers.pid());
         let workload = &Workload { prefix: engine::own_prefix(&self.workload), ..self.workload.clone() };
         let (is_shared, mut strangers) = (self.server.address.is_some(), None);
+        let tenure = if is_shared { Tenure::Shared } else { own };
         let sharing = cores::sharing(&self.pids(pid), &workload.driver_cores);
         let mut run = match &self.job {
             Job::Messages => {
@@ -99,7 +123,7 @@ impl Trial {
                 judge(workload, address, &engine::run(workload, address, pid, reporter)?, &[])
             }
             Job::Streams(plan) => streams::measure(plan, workload, is_shared, address, pid, reporter)?,
-            Job::Tasks(plan) => tasks::measure(plan, workload, is_shared, address, pid, reporter)?,
+            Job::Tasks(plan) => tasks::measure(plan, workload, tenure, address, pid, reporter)?,
         };
         run.verdict.warnings.splice(..0, strangers.into_iter().chain(sharing));
         self.check_targets(&mut run);

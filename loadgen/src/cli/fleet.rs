@@ -3,9 +3,9 @@
 use super::run::parse;
 use crate::check::check;
 use crate::fleet::{self, Member};
-use crate::output;
+use crate::output::{self, Report};
 use crate::trial::Trial;
-use crate::words::{say, verdict};
+use crate::words::verdict;
 use std::process::ExitCode;
 
 #[derive(clap::Args, Debug)]
@@ -23,7 +23,7 @@ pub struct FleetArgs {
     worker: bool,
     /// Start, tune and measure servers for the generator on standard input; --server-via passes this
     #[arg(long, hide = true, group = "generators")]
-    #[arg(conflicts_with_all = ["processes", "via", "worker", "run"])]
+    #[arg(conflicts_with_all = ["processes", "via", "worker"])]
     server_host: bool,
     /// Options of a run. Each process applies the whole load
     #[arg(last = true, value_name = "RUN OPTIONS")]
@@ -44,7 +44,7 @@ pub fn check_member(trial: &Trial) -> Result<(), String> {
 impl FleetArgs {
     pub fn run(&self, io: &str) -> Result<ExitCode, String> {
         if self.server_host {
-            return crate::host::serve();
+            return crate::host::serve(&self.run);
         }
         if self.worker {
             return fleet::serve(|arguments| parse(arguments)?.trial());
@@ -61,12 +61,10 @@ impl FleetArgs {
         let mut all = fleet::merge(&runs).map_err(|error| error.to_string())?;
         trial.check_targets(&mut all);
         (1..).zip(&mut runs).for_each(|(number, run)| run.name = format!("generator {number}"));
-        say(format_args!("{}{}", output::series::table(&runs), output::table(&all)));
-        destination.write(|directory| {
-            output::write_all(directory, &all)?;
-            output::series::write(directory, "Generators", "", &runs)
-        })?;
-        destination.announce_directory();
+        let mut sum = Report::default();
+        sum.print(&output::table(&all));
+        destination.publish("Generators", &sum, &runs)?;
+        destination.write(|directory| output::write_all(directory, &all))?;
         Ok(verdict(all.verdict.pass))
     }
 

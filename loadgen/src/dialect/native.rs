@@ -84,6 +84,7 @@ fn incoming<'a>(frame: &Frame<'a>) -> Incoming<'a> {
             reply: deliver.reply,
             correlation_id: deliver.correlation_id,
             payload: &deliver.payload[deliver.header_bytes as usize..],
+            ..Message::default()
         }),
         Frame::DeliverBatch(batch) => Incoming::Batch(batch.subscription_id, batch.messages),
         Frame::Control(Control::Pong(_)) => Incoming::InForce,
@@ -91,7 +92,7 @@ fn incoming<'a>(frame: &Frame<'a>) -> Incoming<'a> {
         Frame::Control(Control::Refusal(refusal)) => Incoming::Refused(refusal.message),
         Frame::Control(Control::Close(close)) => Incoming::Closing(close.message),
         Frame::Control(Control::Welcome(welcome)) => {
-            builds::record_version(welcome.server_version.as_bytes());
+            builds::record_welcome(welcome.server_name, welcome.server_version);
             Incoming::Other
         }
         Frame::Control(_) | Frame::Publish(_) | Frame::PublishBatch(_) => Incoming::Other,

@@ -4,10 +4,14 @@
 use super::members::MemberRecord;
 use crate::histogram::{LatencySet, new_histogram};
 use crate::outage::{Outage, Timeline};
-use crate::sequence::Faults;
+use crate::result::Counts;
 use hdrhistogram::Histogram;
 use ringbolt_protocol::command::Priority;
+use std::time::Duration;
 
+/// A run's intervals: a second, or more so that there are never more than this many.
+const INTERVALS_MAX: u64 = 200;
+const SECOND_NANOS: u64 = 1_000_000_000;
 /// A turn without work that took longer than this was interrupted by the machine.
 pub const GAP_NANOS_MIN: u64 = 5_000;
 /// A turn that found work, after one that found none, was if it took this long: the kernel hands over
@@ -15,7 +19,7 @@ pub const GAP_NANOS_MIN: u64 = 5_000;
 const GAP_BEFORE_WORK_NANOS_MIN: u64 = 200_000;
 
 /// The measured part, in nanoseconds since the run's epoch.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Default, Debug)]
 pub struct Window {
     pub start: u64,
     pub stop: u64,
@@ -23,6 +27,12 @@ pub struct Window {
 }
 
 impl Window {
+    pub(super) fn of(warm_up: Duration, duration: Duration) -> Window {
+        let (start, length) = (warm_up.as_nanos() as u64, (duration.as_nanos() as u64).max(1));
+        let interval = SECOND_NANOS.max(length.div_ceil(INTERVALS_MAX).next_multiple_of(SECOND_NANOS));
+        Window { start, stop: start + length, interval }
+    }
+
     pub fn contains(&self, nanos: u64) -> bool {
         (self.start..self.stop).contains(&nanos)
     }
@@ -61,20 +71,15 @@ pub struct LaneRecord {
 /// Numbers of priorities: their lanes.
 const LANES: usize = 5;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct Recorder {
     window: Window,
     /// By the priority's number.
     pub lanes: Vec<LaneRecord>,
     pub members: MemberRecord,
     pub slices: Vec<Slice>,
-    pub faults: Faults,
-    /// Over the whole run.
-    pub sent: u64,
-    pub expected: u64,
-    pub delivered: u64,
-    pub refused: u64,
-    pub disconnects: u64,
+    /// Over the whole run. What is lost is known only when all drivers have been merged.
+    pub counts: Counts,
     /// Within the measured part, by the time of sending and of receipt.
     pub sent_measured: u64,
     pub delivered_measured: u64,
@@ -98,6 +103,7 @@ pub struct Recorder {
 struct Run {
     intended: u64,
     lateness: u64,
+    received: u64,
     count: u64,
 }
 
@@ -108,26 +114,8 @@ impl Recorder {
         Recorder {
             window,
             lanes: vec![lane; LANES],
-            members: MemberRecord::default(),
             slices: vec![slice; window.intervals()],
-            faults: Faults::default(),
-            sent: 0,
-            expected: 0,
-            delivered: 0,
-            refused: 0,
-            disconnects: 0,
-            sent_measured: 0,
-            delivered_measured: 0,
-            delivered_bytes_measured: 0,
-            last_words: None,
-            refusal: None,
-            timeline: Timeline::default(),
-            outages: Vec::new(),
-            watched_nanos: 0,
-            idle_nanos: 0,
-            was_idle: false,
-            busy_share_max: 0.0,
-            run: Run::default(),
+            ..Recorder::default()
         }
     }
 
@@ -154,18 +142,18 @@ impl Recorder {
     /// times, and is recorded at once by [`Recorder::settle`].
     #[inline]
     pub fn latency(&mut self, intended: u64, lateness: u64, received: u64) {
-        if self.run.intended == intended && self.run.lateness == lateness {
+        if self.run.intended == intended && self.run.lateness == lateness && self.run.received == received {
             self.run.count += 1;
             return;
         }
-        self.settle(received);
-        self.run = Run { intended, lateness, count: 1 };
+        self.settle();
+        self.run = Run { intended, lateness, received, count: 1 };
     }
 
-    /// Records what `latency` took. To be called before the time of receipt changes.
+    /// Records what `latency` took.
     #[inline]
-    pub fn settle(&mut self, received: u64) {
-        let Run { intended, lateness, count } = std::mem::take(&mut self.run);
+    pub fn settle(&mut self) {
+        let Run { intended, lateness, received, count } = std::mem::take(&mut self.run);
         if count == 0 || !self.window.contains(intended) {
             return;
         }
@@ -177,7 +165,7 @@ impl Recorder {
 
     #[inline]
     pub fn received(&mut self, now: u64, messages: u64, bytes: u64) {
-        self.delivered += messages;
+        self.counts.delivered += messages;
         if self.window.contains(now) {
             self.delivered_measured += messages;
             self.delivered_bytes_measured += bytes;
@@ -185,10 +173,10 @@ impl Recorder {
     }
 
     #[inline]
-    pub fn sent(&mut self, now: u64, deliveries: u64) {
-        self.sent += 1;
-        self.expected += deliveries;
-        self.sent_measured += u64::from(self.window.contains(now));
+    pub fn sent(&mut self, now: u64, messages: u64, deliveries: u64) {
+        self.counts.sent += messages;
+        self.counts.expected += deliveries;
+        self.sent_measured += if self.window.contains(now) { messages } else { 0 };
     }
 
     /// Takes how long the last turn took, and whether this one found work.
@@ -233,7 +221,7 @@ impl Recorder {
 
     /// Ends the measured part sooner. What was received since then belongs to the last interval.
     pub fn end_at(&mut self, stop: u64) {
-        self.window.stop = stop;
+        self.window.stop = stop.clamp(self.window.start + 1, self.window.stop);
         let later = self.slices.split_off(self.window.intervals());
         if let Some(last) = self.slices.last_mut() {
             later.iter().for_each(|slice| last.merge(slice));
@@ -258,12 +246,7 @@ impl Recorder {
             into.merge(from);
         }
         self.busy_share_max = self.busy_share_max.max(other.busy_share());
-        self.faults.add(other.faults);
-        self.sent += other.sent;
-        self.expected += other.expected;
-        self.delivered += other.delivered;
-        self.refused += other.refused;
-        self.disconnects += other.disconnects;
+        self.counts.add(&other.counts);
         self.sent_measured += other.sent_measured;
         self.delivered_measured += other.delivered_measured;
         self.delivered_bytes_measured += other.delivered_bytes_measured;

@@ -1,10 +1,10 @@
 //! How one server is started: the command line and the configuration file of each program.
 
-use super::program::Program;
+use super::program::{Program, find_ringbolt};
 use crate::dialect::Dialect;
 use crate::parse::parse_cores;
+use crate::production;
 use crate::transport::Transport;
-use crate::{production, programs};
 use ringbolt_ring::{Address, Backend};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsStr;
@@ -31,13 +31,15 @@ pub struct Launch {
     is_unix: bool,
     /// Of the listener that is driven. The others stay on loopback.
     ip: IpAddr,
+    /// ringbolt-server admits only the clients that present it.
+    pub(super) token: Option<String>,
     websocket: bool,
     production: bool,
     /// The certificate with its key, and whether the handshake comes first.
     tls: Option<(String, bool)>,
-    storage: Storage,
+    pub(super) storage: Storage,
     /// The server's place in a cluster, and the cluster address of each node.
-    cluster: Option<(usize, Vec<SocketAddr>)>,
+    pub(super) cluster: Option<(usize, Vec<SocketAddr>)>,
     /// The words before the program.
     wrapper: Vec<String>,
 }
@@ -99,6 +101,7 @@ impl Launch {
             dialect,
             is_unix: false,
             ip: [127, 0, 0, 1].into(),
+            token: None,
             websocket: transport.websocket,
             production: transport.production,
             tls: tls
@@ -132,18 +135,6 @@ impl Launch {
     /// The server is started by this command, which must replace itself with the words that follow.
     pub(crate) fn wrapped_in(self, wrapper: Vec<String>) -> Launch {
         Launch { wrapper, ..self }
-    }
-
-    pub(super) fn with_storage(self, storage: Storage) -> Launch {
-        Launch { storage, ..self }
-    }
-
-    pub(super) fn in_cluster(self, node: usize, routes: Vec<SocketAddr>) -> Launch {
-        Launch { cluster: Some((node, routes)), ..self }
-    }
-
-    pub(super) fn storage(&self) -> &Storage {
-        &self.storage
     }
 
     /// Chooses the port, and writes the configuration to `files`. The limits at which a peer would drop
@@ -220,8 +211,13 @@ impl Launch {
             command.args(["nats", "-c"]).arg(write_file(files, production::CONFIG)?);
             // In this mode `--log` names a file, and every start would warn of the plain passwords.
             command.env("RINGBOLT_LOG", "error");
-        } else if !self.ip.is_loopback() {
+        } else if !self.ip.is_loopback() || self.token.is_some() {
+            // The links of a cluster and the admin listener stay on loopback, and need no login there.
             command.env("RINGBOLT_OPEN", "yes");
+        }
+        if let Some(token) = &self.token {
+            let users = write_file(files, &format!("authorization {{ token: {token:?} }}\n"))?;
+            command.env("RINGBOLT_ACCESS_FILE", users).env("RINGBOLT_AUTH_PLAINTEXT", "yes");
         }
         command.args(["--cores", &self.cores]);
         for (setting, value) in self.ringbolt_defaults(name) {
@@ -355,18 +351,6 @@ fn write_file(folder: &Path, text: &str) -> Result<PathBuf, String> {
         Ok(file.keep()?.1)
     });
     written.map_err(|error| format!("cannot write to {}: {error}", folder.display()))
-}
-
-/// `RINGBOLT_SERVER`, else beside this program, else on the `PATH`.
-fn find_ringbolt() -> Result<PathBuf, String> {
-    if let Some(path) = std::env::var_os("RINGBOLT_SERVER") {
-        return Ok(path.into());
-    }
-    programs::installed("ringbolt-server").ok_or_else(|| {
-        "ringbolt-server is neither beside this program nor on the PATH: install it, build it with \
-         `cargo build --release`, or set RINGBOLT_SERVER"
-            .to_owned()
-    })
 }
 
 /// A port nobody listens on now.

@@ -32,7 +32,11 @@ fn saved(line: &str) -> (RunResult, Finished) {
 
 /// Each stream's number of messages.
 fn streams(server: &Server) -> Vec<(String, u64)> {
-    let admin = local_admin::connect(server.admin.parse().expect("an address")).expect("it listens");
+    streams_at(&server.admin)
+}
+
+fn streams_at(admin: &str) -> Vec<(String, u64)> {
+    let admin = local_admin::connect(admin.parse().expect("an address")).expect("it listens");
     let page = local_admin::exchange(admin, "GET", "/jsz?streams=true", Duration::from_secs(30));
     let page = page.expect("an answer");
     let page: Value = serde_json::from_slice(local_admin::split(&page).expect("a body").1).expect("JSON");
@@ -119,6 +123,26 @@ fn a_server_at_half_the_offered_rate_fails_every_kind() {
             finished.stdout
         );
     }
+}
+
+#[test]
+fn a_slow_link_is_not_taken_for_an_overloaded_server() {
+    let server = Server::start(&[]);
+    let address = proxy(&server, |_| {
+        thread::sleep(Duration::from_millis(2));
+        true
+    });
+    let search = "--find-max --slo 1m -r 1k --warm-up 0s -d 1500ms";
+    // It stands in for the server's process, whose CPU time depends on the host.
+    let idle = std::process::Command::new("sleep").arg("600").spawn().expect("it runs");
+    let idle = ringbolt_testkit::launch::Running(idle);
+    let line = format!("{} --address {address} --server-pid {} {search}", KINDS[0], idle.0.id());
+    let stderr = loadgen(&words(&line)).stderr;
+    assert!(
+        stderr.contains("the network or the disk was overloaded: the server used only 0.00 cores"),
+        "{stderr}"
+    );
+    assert!(!stderr.contains("the server was overloaded"), "{stderr}");
 }
 
 /// The latency limit would allow a backlog of a minute.
@@ -375,6 +399,47 @@ fn a_fleet_and_a_sweep_run_streams_and_tasks_and_leave_nothing() {
         }
     }
     assert_nothing_is_left(&server);
+}
+
+#[test]
+fn a_step_of_a_sweep_leaves_no_tasks_on_the_server_that_it_has_started() {
+    let admin = TcpListener::bind("127.0.0.1:0").and_then(|port| port.local_addr()).expect("a port");
+    let line = "sweep --workload task-calls --from 1k --to 1100 --steps 3 -d 2s --warm-up 0s";
+    let mut sweep = Running::start(&words(&format!("{line} --server-flags=--admin={admin}")));
+    sweep.wait_until(|sweep| sweep.said("stderr").contains(" p50 "));
+    let records = || {
+        let all = streams_at(&admin.to_string());
+        all.into_iter().find(|(name, _)| name == "TASKS").map_or(0, |(_, count)| count)
+    };
+    await_true("first step", || records() > 1000);
+    await_true("deletion", || records() < 1000);
+    sweep.signal(Signal::INT);
+    sweep.end();
+}
+
+#[test]
+fn streams_and_tasks_share_their_load_among_the_cores() {
+    let server = Server::start(&[]);
+    let cores = format!("--driver-cores 0,0 --warm-up 0s --address {}", server.nats);
+    for (kind, connections) in [
+        ("--workload stream-publish", 2),
+        ("streams stream-publish --streams 3", 2),
+        ("streams kv-get --keys 10", 2),
+        ("tasks calls --workers 0s", 4),
+        ("tasks output --tasks 5", 4),
+        ("tasks mixed --capabilities 2 --tenants 2 --arrival constant", 4),
+    ] {
+        let (run, finished) = saved(&format!("{kind} {cores} --rate 120 -d 500ms"));
+        let seen = (run.counts.sent, run.counts.delivered, run.workload.connections);
+        assert_eq!(seen, (60, 60, connections), "{kind}: {}", finished.stdout);
+    }
+    let (run, finished) = saved(&format!("tasks calls --workers 0s --tasks 301 --window 9 -d 1h {cores}"));
+    assert!(run.verdict.pass && finished.stdout.contains("all 301 results"), "{}", finished.stdout);
+    assert_nothing_is_left(&server);
+    for kind in ["tasks viewing", "tasks calls --window 1", "streams kv-put --checkpoints", "streams-scale"] {
+        let Finished { code, stderr, .. } = loadgen(&words(&format!("{kind} --driver-cores 0,0")));
+        assert!(code == Some(2) && stderr.contains("--driver-cores"), "{kind}: {stderr}");
+    }
 }
 
 #[test]
