@@ -3,7 +3,6 @@
 use super::consumers::Saved;
 use super::input::{Parsed, Stop, require};
 use crate::base::frame;
-use crate::base::task_protocol::SUFFIX_SECRET;
 use crate::base::time::Time;
 use crate::config::positions::Positions;
 use crate::config::stream::StreamConfig;
@@ -11,11 +10,11 @@ use crate::consumer::progress::Update;
 use crate::consumer::state::Definition;
 use crate::index::duplicates::Duplicates;
 use crate::index::sequences::Sequences;
-use crate::machine::command::{Birth, Message, Position};
+use crate::machine::bookmarks::{FIRED_TO, SUFFIX_SECRET, TENANT_LIMITS, TENANT_TOTALS};
+use crate::machine::command::{Birth, FiredTo, Message, Position};
+use crate::machine::flags_and_ttl;
 use crate::machine::snapshot::{ITEMS_MAX, NUMBER_MAX, Record};
 use crate::machine::state::Counters;
-use crate::machine::tenant_limits::is_bookmark_of_limits;
-use crate::machine::{SCHEDULES, flags_and_ttl};
 use ringbolt_protocol::headers;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -98,7 +97,7 @@ impl Records {
     pub fn stage(&mut self, counters: &Counters) {
         self.base = Some(counters.last);
         self.counters = Counters { lost: Vec::new(), ..counters.clone() };
-        self.counters.positions.remove(SCHEDULES);
+        FIRED_TO.remove(&mut self.counters.positions);
         // A stream that was open in between has met its origins, but the snapshot is further.
         for origin in self.config.origins() {
             if let Some(position) = self.counters.positions.get_mut(&origin.key()) {
@@ -138,11 +137,11 @@ impl Records {
             let keys = self.config.origins().map(|origin| origin.key());
             self.counters.positions = keys.filter_map(|key| positions.remove_entry(&key)).collect();
             if self.config.allow_msg_schedules {
-                self.counters
-                    .positions
-                    .insert(SCHEDULES.to_owned(), positions.remove(SCHEDULES).unwrap_or_default());
+                FIRED_TO.set(&mut self.counters.positions, FIRED_TO.get(&positions).unwrap_or_default());
             }
-            positions.retain(|name, _| is_bookmark_of_limits(name) || name == SUFFIX_SECRET);
+            positions.retain(|name, _| {
+                TENANT_LIMITS.owns(name) || name == TENANT_TOTALS.name() || name == SUFFIX_SECRET.name()
+            });
             self.counters.positions.append(&mut positions);
         }
         self.state = state;
@@ -295,11 +294,11 @@ impl Records {
         {
             self.set_source_sequence(mirror.key(), self.counters.last);
         }
-        if self.config.allow_msg_schedules {
+        if self.config.allow_msg_schedules && FIRED_TO.get(&self.counters.positions).is_none() {
             // nats-server does not save how far schedules have fired, but each firing stored a message.
             let Counters { last: sequence, last_time: time, .. } = self.counters;
-            let fired_to = Position { created: sequence.saturating_add(1), sequence, time };
-            self.counters.positions.entry(SCHEDULES.to_owned()).or_insert(fired_to);
+            let fired_to = FiredTo { end: sequence.saturating_add(1), sequence, time };
+            FIRED_TO.set(&mut self.counters.positions, fired_to);
         }
         self.append_counters();
     }
@@ -317,7 +316,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_restores_only_the_bookmarks_of_tenants_and_suffixes() {
-        let names = [" clock", " limits", " limits acme 5/1m", SUFFIX_SECRET, "origin"];
+        let names = [" clock", " limits", " limits acme 5/1m", " suffix secret", "origin"];
         let positions = names.iter().map(|&name| (name.to_owned(), Position::default())).collect();
         let birth = Birth { account: "A".to_owned(), created: 1, seed: 1 };
         let mut records = Records::new(StreamConfig::default(), birth, State::default(), 2);

@@ -37,8 +37,6 @@ pub const SERIES: &str = "Task-Series";
 /// In the plan of a schedule: a day must match both day fields. The plans of earlier releases lack this
 /// header, and so keep their times.
 pub const BOTH_DAYS: &str = "Task-Both-Days";
-/// The bookmark that keeps the secret behind the suffixes of taken ids. A restored stream has another seed.
-pub const SUFFIX_SECRET: &str = " suffix secret";
 /// Marks the copy of a task's end that goes to subscribers. A leaf link may carry it to another stream
 /// `TASKS`, whose task with this id is a different one.
 pub const STORED: &str = "Task-Stored";
@@ -52,8 +50,6 @@ pub const AGE: &str = "Nats-Task-Age";
 pub const TRIAL: &str = "Nats-Task-Trial";
 /// In a failure, the hashes of the ids that the worker has named in [`CAUSE`].
 pub const CAUSES: &str = "Task-Causes";
-/// With this bookmark, the leader of the stream of output applies `max_age`, and the replicas do not.
-pub const OWN_EXPIRY: &str = " own expiry";
 
 /// How much output one run and one task may store.
 #[derive(Clone, Copy, Debug)]

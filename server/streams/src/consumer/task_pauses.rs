@@ -21,29 +21,17 @@ pub(super) const INVALID_PAUSE: &str =
 /// Beyond so many paused tenants, a handler pauses the whole queue.
 const TENANTS_MAX: usize = 16_384;
 const PAUSE_BYTES: usize = 1024;
-/// The JSON of a [`Cause`] follows.
-pub const BOOKMARK_PREFIX: &str = " pause ";
 
 /// A tenant, or `None` for the whole queue.
 pub type Scope = Option<Tenant>;
 
 /// Who has asked for a pause, and why. This type is stored. Names are percent-encoded, and may be empty.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct Cause {
     pub scope: Scope,
     pub tenant: CompactString,
     pub task: CompactString,
     pub error: String,
-}
-
-impl Cause {
-    fn bookmark(&self) -> String {
-        format!("{BOOKMARK_PREFIX}{}", serde_json::to_string(self).expect("a cause is plain data"))
-    }
-
-    pub fn of_bookmark(name: &str) -> Option<Cause> {
-        serde_json::from_str(name.strip_prefix(BOOKMARK_PREFIX)?).ok()
-    }
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +42,7 @@ pub struct Pauses {
     /// The pauses whose job is not read yet, which names the task and the tenant, and that job's sequence.
     pub unnamed: BTreeMap<Scope, u64>,
     /// The bookmarks to set or to remove.
-    pub unsaved: BTreeMap<String, Option<u64>>,
+    pub unsaved: BTreeMap<Cause, Option<u64>>,
     /// The feed has proposed changes that are not applied yet.
     pub is_saving: bool,
 }
@@ -104,7 +92,7 @@ impl Pauses {
     /// Starts or replaces a pause.
     pub fn set(&mut self, cause: Cause, until: u64) {
         self.remove(cause.scope);
-        self.unsaved.insert(cause.bookmark(), Some(until));
+        self.unsaved.insert(cause.clone(), Some(until));
         self.timers.insert((until, cause.scope));
         self.all.insert(cause.scope, (cause, until));
     }
@@ -122,20 +110,7 @@ impl Pauses {
         self.unnamed.remove(&scope);
         if let Some((cause, until)) = self.all.remove(&scope) {
             self.timers.remove(&(until, scope));
-            self.unsaved.insert(cause.bookmark(), None);
+            self.unsaved.insert(cause, None);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_bookmark_that_version_0_5_0_stores_stays_readable() {
-        let name = r#" pause {"scope":7,"tenant":"acme","task":"t%201","error":"HTTP 429"}"#;
-        let cause = Cause::of_bookmark(name).expect("it is readable");
-        assert_eq!((cause.scope, &*cause.task), (Some(7), "t%201"));
-        assert_eq!(cause.bookmark(), name);
     }
 }

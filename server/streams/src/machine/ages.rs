@@ -7,7 +7,7 @@
 //!
 //! All times are Unix times in nanoseconds.
 
-use super::command::Position;
+use super::bookmarks::{DOUBT, Doubt, SHIFTED, SHIFTED_AT, Shift};
 use super::state::Machine;
 use crate::base::jumps::Jumps;
 use crate::base::time::SECOND;
@@ -16,24 +16,6 @@ use crate::index::page::Entry;
 /// Timestamps keep increasing if the clock steps back by less than this. After a larger step, they follow the
 /// clock.
 pub const CLOCK_STEP_MAX: u64 = 60 * SECOND;
-/// The bookmark of a [`Doubt`]. Its sequence is 0 once the doubt has ended.
-const DOUBT: &str = " clock";
-/// The bookmark of the shifted messages. `created` is their first sequence, `sequence` their last, and `time`
-/// the shift in nanoseconds.
-const SHIFT: &str = " clock shift";
-/// The bookmark whose time is that of the latest shift.
-const SHIFTED_AT: &str = " clock shifted at";
-
-/// A period in which the clock may be behind.
-#[derive(Clone, Copy, Debug)]
-pub struct Doubt {
-    /// The time at which the period began.
-    pub since: u64,
-    /// The stream's next sequence at that time.
-    pub first_sequence: u64,
-    /// The time that the clock had reached before it stepped back, or 0 if that is unknown.
-    pub reached: u64,
-}
 
 /// The exceptions to ageing by timestamps.
 #[derive(Clone, Copy, Debug)]
@@ -41,8 +23,7 @@ pub struct Ages {
     /// The messages up to this sequence age from `stepped_at` at the latest.
     stepped_sequence: u64,
     stepped_at: u64,
-    /// See [`SHIFT`].
-    shift: Position,
+    shift: Shift,
     /// The time of the latest shift, which no shifted timestamp exceeds.
     shifted_at: u64,
     jumps: Jumps,
@@ -50,7 +31,7 @@ pub struct Ages {
 
 impl Ages {
     fn is_shifted(&self, sequence: u64) -> bool {
-        (self.shift.created..=self.shift.sequence).contains(&sequence)
+        (self.shift.first..=self.shift.last).contains(&sequence)
     }
 
     pub fn without_jumps(self) -> Ages {
@@ -63,7 +44,7 @@ impl Ages {
         if !self.is_shifted(sequence) {
             return time;
         }
-        time.saturating_add(self.shift.time).min(self.shifted_at).max(time)
+        time.saturating_add(self.shift.nanos).min(self.shifted_at).max(time)
     }
 
     /// The time from which a message with this timestamp ages.
@@ -94,9 +75,9 @@ impl Ages {
 
 impl Machine {
     pub fn ages(&self) -> Ages {
-        let bookmark = |name| self.counters.positions.get(name).copied().unwrap_or_default();
         let (stepped_sequence, stepped_at) = self.counters.stepped;
-        let (shift, shifted_at) = (bookmark(SHIFT), bookmark(SHIFTED_AT).time);
+        let shift = SHIFTED.get(&self.counters.positions).unwrap_or_default();
+        let shifted_at = SHIFTED_AT.get(&self.counters.positions).unwrap_or(0);
         let jumps = self.jumps.as_deref().map(Jumps::applied).unwrap_or_default();
         Ages { stepped_sequence, stepped_at, shift, shifted_at, jumps }
     }
@@ -123,8 +104,7 @@ impl Machine {
 
     /// The current period of doubt, if there is one.
     pub fn doubt(&self) -> Option<Doubt> {
-        let &Position { created, sequence, time } = self.counters.positions.get(DOUBT)?;
-        (sequence > 0).then_some(Doubt { since: created, first_sequence: sequence, reached: time })
+        DOUBT.get(&self.counters.positions).filter(|doubt| doubt.first_sequence > 0)
     }
 
     /// Whether a message may age from a step back instead of from its timestamp.
@@ -135,7 +115,7 @@ impl Machine {
 
     /// Whether the stream has ever applied a `Command::Clock`.
     pub fn has_logged_clock(&self) -> bool {
-        self.counters.positions.contains_key(DOUBT)
+        DOUBT.get(&self.counters.positions).is_some()
     }
 
     /// Applies `Command::Clock`.
@@ -144,31 +124,28 @@ impl Machine {
         let doubt = self.doubt();
         if let Some(first) = doubt.map(|doubt| doubt.first_sequence).filter(|&first| first <= last) {
             let nanos = time.saturating_sub(self.time_at_age(last, self.counters.last_time, 0));
-            self.shift(Position { created: first, sequence: last, time: nanos }, time);
+            self.shift(Shift { first, last, nanos }, time);
         }
         self.counters.stepped = (last, time);
-        let bookmark = match (reached, doubt) {
-            (None, _) => Position::default(),
-            (Some(reached), None) => Position { created: time, sequence: last + 1, time: reached },
-            (Some(reached), Some(doubt)) => {
-                Position { created: doubt.since.min(time), sequence: doubt.first_sequence, time: reached }
-            }
+        let doubt = match (reached, doubt) {
+            (None, _) => Doubt::default(),
+            (Some(reached), None) => Doubt { since: time, first_sequence: last + 1, reached },
+            (Some(reached), Some(doubt)) => Doubt { since: doubt.since.min(time), reached, ..doubt },
         };
-        self.counters.positions.insert(DOUBT.to_owned(), bookmark);
+        DOUBT.set(&mut self.counters.positions, doubt);
     }
 
     /// Records a shift. One range covers all shifted messages; merging ranges can only delay their expiry.
-    fn shift(&mut self, mut new: Position, time: u64) {
+    fn shift(&mut self, mut new: Shift, time: u64) {
         let Ages { shift: old, shifted_at, .. } = self.ages();
-        let latest = Position { time: shifted_at.max(time), ..Position::default() };
-        self.counters.positions.insert(SHIFTED_AT.to_owned(), latest);
-        if old.sequence >= new.created {
-            new.time = new.time.saturating_add(old.time);
-            new.created = new.created.min(old.created);
-        } else if old.sequence >= self.first() {
-            new.time = new.time.max(old.time);
-            new.created = old.created;
+        SHIFTED_AT.set(&mut self.counters.positions, shifted_at.max(time));
+        if old.last >= new.first {
+            new.nanos = new.nanos.saturating_add(old.nanos);
+            new.first = new.first.min(old.first);
+        } else if old.last >= self.first() {
+            new.nanos = new.nanos.max(old.nanos);
+            new.first = old.first;
         }
-        self.counters.positions.insert(SHIFT.to_owned(), new);
+        SHIFTED.set(&mut self.counters.positions, new);
     }
 }

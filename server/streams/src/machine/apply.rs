@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::task::{Poll, ready};
 
-use super::command::{Command, Outcome, Position, Purge};
-use super::state::{Cleanup, Counters, ERASURES, Machine};
+use super::bookmarks::{Change, ERASURES, EXPIRY_END, Erasures, is_bookmark};
+use super::command::{Command, Outcome, Purge};
+use super::state::{Cleanup, Counters, Machine};
 use crate::base::budget::Budget;
 use crate::base::error::Error;
 use crate::base::filter::Filter;
@@ -70,7 +71,7 @@ impl Machine {
             Command::ExpirePortion => self.cleanup = Some(self.begin_expiry_in_portions(time)),
             Command::ForgetChild(link, headers) => ready!(self.forget_child(time, link, headers, budget)),
             Command::EraseRemoved(token) => self.erase_with_token(token, budget),
-            Command::LimitExpiry(end) => self.limit_expiry(end),
+            Command::LimitExpiry(end) => EXPIRY_END.set(&mut self.counters.positions, end),
             Command::Clock { reached } => self.apply_clock(time, reached),
             Command::ClockJump { first, nanos } => self.apply_jump(time, first, nanos),
             Command::Create(..) => {}
@@ -119,7 +120,7 @@ impl Machine {
         Poll::Ready(Outcome::Done)
     }
 
-    fn set_bookmarks(&mut self, changes: &[(String, Option<Position>)], budget: &mut Budget) {
+    fn set_bookmarks(&mut self, changes: &[Change], budget: &mut Budget) {
         budget.charge(4 * changes.len());
         for (name, position) in changes {
             match position {
@@ -189,7 +190,8 @@ impl Machine {
         if entry.is_some() {
             self.messages.erase(sequence);
             if self.replication.base.is_some() {
-                self.counters.positions.entry(ERASURES.to_owned()).or_default().sequence += 1;
+                let before = ERASURES.get(&self.counters.positions).unwrap_or_default();
+                ERASURES.set(&mut self.counters.positions, Erasures { count: before.count + 1, ..before });
             }
             if sequence == self.counters.last {
                 self.erase_last_id();
@@ -199,7 +201,8 @@ impl Machine {
     }
 
     fn erase_with_token(&mut self, token: u64, budget: &mut Budget) {
-        self.counters.positions.entry(ERASURES.to_owned()).or_default().created = token;
+        let before = ERASURES.get(&self.counters.positions).unwrap_or_default();
+        ERASURES.set(&mut self.counters.positions, Erasures { token, ..before });
         self.erase_removed(budget);
     }
 
@@ -214,7 +217,7 @@ impl Machine {
 
     /// Whether the last `Command::EraseRemoved` has had this token.
     pub fn has_erased(&self, token: u64) -> bool {
-        self.counters.positions.get(ERASURES).is_some_and(|erasures| erasures.created == token)
+        ERASURES.get(&self.counters.positions).is_some_and(|erasures| erasures.token == token)
     }
 
     fn remove_one(&mut self, sequence: u64, entry: Option<Entry>, budget: &mut Budget) -> Outcome {
@@ -260,7 +263,7 @@ impl Machine {
             self.begin_expiry(time)
         });
         let origins: BTreeSet<String> = config.origins().map(Source::key).collect();
-        self.counters.positions.retain(|origin, _| origin.starts_with(' ') || origins.contains(origin));
+        self.counters.positions.retain(|name, _| is_bookmark(name) || origins.contains(name));
         self.messages.set_subject_limit(config.max_msgs_per_subject);
         let was_restoring = std::mem::replace(&mut self.is_restoring, config.is_restoring());
         self.config = config;

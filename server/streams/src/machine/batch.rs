@@ -1,6 +1,7 @@
 //! Applies atomic batches, and the messages of fast batches that stop at their first failure.
 
-use super::command::{Message, Outcome, Position};
+use super::bookmarks::STOPPED_BATCHES;
+use super::command::{Message, Outcome};
 use super::publish::HeaderOptions;
 use super::state::{BatchProgress, Machine};
 use crate::base::budget::Budget;
@@ -10,11 +11,8 @@ use crate::base::mqtt_protocol;
 use crate::base::time::SECOND;
 use crate::config::stream::Discard;
 use ringbolt_protocol::headers;
-use std::ops::Bound;
 use std::task::{Poll, ready};
 
-/// The prefix of the bookmarks of fast batches that have stopped at a refused message.
-const STOPPED: &str = " batch ";
 /// A leader that crashes cannot remove the bookmarks of its stopped batches. They are dropped at this age.
 const STOPPED_NANOS: u64 = 3600 * SECOND;
 
@@ -154,10 +152,8 @@ impl Machine {
         if matches!(outcome, Outcome::Refused(_)) {
             let positions = &mut self.counters.positions;
             budget.charge(positions.len());
-            positions.retain(|key, bookmark| {
-                !key.starts_with(STOPPED) || time.saturating_sub(bookmark.time) < STOPPED_NANOS
-            });
-            positions.insert(format!("{STOPPED}{batch}"), Position { time, ..Position::default() });
+            STOPPED_BATCHES.update(positions, |at| (time.saturating_sub(at) < STOPPED_NANOS).then_some(at));
+            STOPPED_BATCHES.of(&batch).set(positions, time);
         }
         Poll::Ready(outcome)
     }
@@ -166,13 +162,11 @@ impl Machine {
     pub fn has_stopped(&self, batch: u64) -> bool {
         let positions = &self.counters.positions;
         // Avoid formatting the key in the common case that no batch has stopped.
-        let first = positions.range::<str, _>((Bound::Included(STOPPED), Bound::Unbounded)).next();
-        first.is_some_and(|(key, _)| key.starts_with(STOPPED))
-            && positions.contains_key(&format!("{STOPPED}{batch}"))
+        STOPPED_BATCHES.next(positions, None).is_some() && STOPPED_BATCHES.of(&batch).get(positions).is_some()
     }
 
     pub(super) fn forget_batch(&mut self, batch: u64) {
-        self.counters.positions.remove(&format!("{STOPPED}{batch}"));
+        STOPPED_BATCHES.of(&batch).remove(&mut self.counters.positions);
     }
 }
 

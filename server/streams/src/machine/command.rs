@@ -49,13 +49,22 @@ pub struct Birth {
 /// A stream that copies this one, and the key of that source in its configuration.
 pub type CopierId = (StreamId, String);
 
-/// Identifies a message of another stream. Bookmarks reuse these fields with meanings of their own.
+/// Identifies a message of another stream. [Bookmarks](super::bookmarks) are stored in the same form.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Position {
     /// The Unix time at which that stream was created.
     pub created: u64,
     pub sequence: u64,
     /// The message's timestamp.
+    pub time: u64,
+}
+
+/// How far the schedules have fired. Schedules fire in the order of their due times and sequences. Those with
+/// a sequence below `end` have fired up to this `time` and `sequence`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct FiredTo {
+    pub end: u64,
+    pub sequence: u64,
     pub time: u64,
 }
 
@@ -120,7 +129,7 @@ pub enum Command<'a> {
     /// Stores the output of the schedule with this sequence.
     Fire {
         schedule: u64,
-        fired_to: Position,
+        fired_to: FiredTo,
         message: Message<'a>,
     },
     /// Removes a message, and has each replica overwrite its bytes.

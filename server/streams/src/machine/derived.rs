@@ -1,6 +1,7 @@
 //! Stores the messages that a stream generates itself: counter totals and the output of schedules.
 
-use super::command::{Message, Outcome, Position};
+use super::bookmarks::FIRED_TO;
+use super::command::{FiredTo, Message, Outcome};
 use super::publish::HeaderOptions;
 use super::schedule_headers;
 use super::state::{BatchProgress, Cleanup, Derived, Machine};
@@ -11,9 +12,6 @@ use crate::base::error::{Result, TOO_MANY_REQUESTS, refuse};
 use crate::base::filter::Filter;
 use crate::index::page::IS_SCHEDULE;
 use std::task::{Poll, ready};
-
-/// The key of [`Machine::fired_to`] among the positions.
-pub const SCHEDULES: &str = " schedules";
 
 impl Machine {
     /// Like [`Machine::accept`], for a message that the stream cannot republish from its command.
@@ -126,10 +124,8 @@ impl Machine {
         Outcome::Counted(self.counters.last, total.value.as_str().into())
     }
 
-    /// How far the schedules have fired. Schedules fire in the order of their due times and sequences. The
-    /// schedules with a sequence below `created` have fired up to this `time` and `sequence`.
-    pub fn fired_to(&self) -> Position {
-        self.counters.positions.get(SCHEDULES).copied().unwrap_or_default()
+    pub fn fired_to(&self) -> FiredTo {
+        FIRED_TO.get(&self.counters.positions).unwrap_or_default()
     }
 
     /// Whether the message exists and is the last of its subject. A schedule is active only while this holds.
@@ -143,7 +139,7 @@ impl Machine {
         &mut self,
         time: u64,
         schedule: u64,
-        fired_to: Position,
+        fired_to: FiredTo,
         message: Message<'_>,
         budget: &mut Budget,
     ) -> Poll<()> {
@@ -151,7 +147,7 @@ impl Machine {
             let previous = ready!(self.previous_for_republish(message.subject, budget));
             self.accept_derived(self.stamp(time), previous, message, budget);
         }
-        self.counters.positions.insert(SCHEDULES.to_owned(), fired_to);
+        FIRED_TO.set(&mut self.counters.positions, fired_to);
         Poll::Ready(())
     }
 

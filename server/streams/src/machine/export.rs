@@ -4,9 +4,10 @@
 //! up, the stream pauses between two log entries while the counters and consumers are exported. The snapshot
 //! shows the stream at that moment.
 
+use super::bookmarks::EXAMINED;
 use super::command::Message;
 use super::snapshot::{ITEMS_MAX, Record};
-use super::state::{Counters, EXAMINED, Machine, Removals};
+use super::state::{Counters, Machine, Removals};
 use crate::base::budget::Budget;
 use crate::base::frame::append;
 use crate::consumer::progress::{Progress, Standing, Update};
@@ -158,8 +159,7 @@ impl Exporter {
             let mut counters = Counters { index: 0, ..machine.counters.clone() };
             if let Some(&sequence) = machine.handover.examined.values().min().filter(|_| !self.is_for_replica)
             {
-                counters.positions.entry(EXAMINED.to_owned()).or_default().sequence =
-                    sequence.min(machine.end());
+                EXAMINED.set(&mut counters.positions, sequence.min(machine.end()));
             }
             let messages = machine.messages.count;
             let ids = machine.duplicates.count;

@@ -1,22 +1,12 @@
 //! Stores the [jumps of the clock](crate::base::jumps) as bookmarks, so that checkpoints, catch-up and
 //! backups carry them without a change of their formats. [`Machine::jumps`] is derived from those.
 
-use super::command::Position;
+use super::bookmarks::{JUMPS, PAUSES, Shift};
 use super::state::Machine;
 use crate::base::group_protocol::GROUP_CONSUMER;
 use crate::base::jumps::{JUMPS_MAX, Jump, Jumps};
 use crate::base::time::Time;
 use crate::consumer::state::{Consumer, Definition};
-use crate::consumer::task_pauses;
-use std::ops::Bound::{Excluded, Unbounded};
-
-/// The time after the jump follows, with 20 digits. `created` is the first sequence, `sequence` the last, and
-/// `time` the length of the jump.
-const BOOKMARK_PREFIX: &str = " clock jump ";
-
-fn bookmark(jump: Jump) -> String {
-    format!("{BOOKMARK_PREFIX}{:020}", jump.to)
-}
 
 impl Machine {
     /// See [`Jumps::since`].
@@ -38,7 +28,7 @@ impl Machine {
             if self.stored_jumps().count() >= JUMPS_MAX
                 && let Some(least) = self.stored_jumps().min_by_key(|it| (it.last >= self.first(), it.nanos))
             {
-                self.counters.positions.remove(&bookmark(least));
+                JUMPS.of(&least.to).remove(&mut self.counters.positions);
             }
             self.store_jump(Jump { first, last: self.counters.last, nanos: nanos.unsigned_abs(), to: time });
             self.counters.stepped = (self.counters.last, time);
@@ -50,11 +40,7 @@ impl Machine {
     /// Moves the stored ends of a queue's pauses. Each replica does that itself, because a jump often costs
     /// the leader its role before it could log them again.
     fn move_pauses(&mut self, time: u64, nanos: i64) {
-        let later =
-            self.counters.positions.range_mut::<str, _>((Excluded(task_pauses::BOOKMARK_PREFIX), Unbounded));
-        for (_, pause) in later.take_while(|(name, _)| name.starts_with(task_pauses::BOOKMARK_PREFIX)) {
-            pause.time = pause.time.saturating_add_signed(nanos);
-        }
+        PAUSES.update(&mut self.counters.positions, |until| Some(until.saturating_add_signed(nanos)));
         let Some(key) = self.consumers.find(GROUP_CONSUMER) else { return };
         let Consumer { definition, config, is_logged, .. } = &*self.consumers.all[key];
         let remaining = config.pause_remaining(time.saturating_add_signed(-nanos));
@@ -71,7 +57,7 @@ impl Machine {
         for jump in Vec::from_iter(self.stored_jumps().filter(|jump| jump.to > time)).into_iter().rev() {
             let undone = nanos.min(jump.nanos);
             nanos -= undone;
-            self.counters.positions.remove(&bookmark(jump));
+            JUMPS.of(&jump.to).remove(&mut self.counters.positions);
             if undone < jump.nanos {
                 self.store_jump(Jump {
                     nanos: jump.nanos - undone,
@@ -83,16 +69,12 @@ impl Machine {
         }
     }
 
-    fn store_jump(&mut self, jump: Jump) {
-        let position = Position { created: jump.first, sequence: jump.last, time: jump.nanos };
-        self.counters.positions.insert(bookmark(jump), position);
+    fn store_jump(&mut self, Jump { first, last, nanos, to }: Jump) {
+        JUMPS.of(&to).set(&mut self.counters.positions, Shift { first, last, nanos });
     }
 
     fn stored_jumps(&self) -> impl Iterator<Item = Jump> {
-        let bookmarks = self.counters.positions.range::<str, _>((Excluded(BOOKMARK_PREFIX), Unbounded));
-        bookmarks.map_while(|(name, at)| {
-            let to = name.strip_prefix(BOOKMARK_PREFIX)?.parse().ok()?;
-            Some(Jump { first: at.created, last: at.sequence, nanos: at.time, to })
-        })
+        let entries = JUMPS.iter(&self.counters.positions);
+        entries.map(|(_, to, Shift { first, last, nanos })| Jump { first, last, nanos, to })
     }
 }

@@ -7,6 +7,7 @@
 pub mod ages;
 mod apply;
 mod batch;
+pub mod bookmarks;
 pub mod command;
 pub mod cron;
 mod derived;
@@ -23,7 +24,6 @@ pub mod state;
 pub mod supported;
 pub mod tenant_limits;
 
-pub use derived::SCHEDULES;
 pub use publish::{HeaderOptions, Validation, flags_and_ttl};
 mod jumps;
 pub mod task_eras;

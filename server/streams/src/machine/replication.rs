@@ -1,8 +1,9 @@
 //! Applies cluster commands: changes of placement and membership, and the catch-up of an existing replica.
 
+use super::bookmarks::ERASURES;
 use super::command::{ClusterCommand, Command};
 use super::snapshot::{Record, invalid};
-use super::state::{ERASURES, Handover, Machine};
+use super::state::{Handover, Machine};
 use crate::base::budget::Budget;
 use crate::base::error::Result;
 use std::task::{Poll, ready};
@@ -70,7 +71,7 @@ impl Machine {
                 let differs = self.counters.lost.is_empty() && self.messages.count != *messages;
                 invalid("the copy differs").when(differs || !Command::Configure(config).is_well_formed())?;
                 // The leader does not remember which of the removed messages were erased.
-                if counters.positions.get(ERASURES) != self.counters.positions.get(ERASURES) {
+                if ERASURES.get(&counters.positions) != ERASURES.get(&self.counters.positions) {
                     self.messages.erase_all_removed(budget);
                 }
                 self.configure(config, 0, &mut Budget::unbounded());

@@ -2,12 +2,12 @@
 
 use std::task::{Poll, ready};
 
-use super::command::{Outcome, Position};
+use super::bookmarks::{EXPIRY_END, OWN_EXPIRY};
+use super::command::Outcome;
 use super::state::{Cleanup, Derived, Machine};
 use super::task_records::LINKS_PORTION;
 use crate::base::budget::Budget;
 use crate::base::scheduler::earliest;
-use crate::base::task_protocol::OWN_EXPIRY;
 use crate::base::time::{SECOND, duration_text};
 use crate::config::stream::Discard;
 use crate::index::messages::NewMessage;
@@ -16,8 +16,6 @@ use crate::index::page::{Entry, IS_AGELESS, IS_MARKER};
 /// Message ids outside the duplicate window only use memory, so their removal waits this long and handles
 /// many at once.
 const IDS_GRACE_NANOS: u64 = 10 * SECOND;
-/// The bookmark with the sequence of a `Command::LimitExpiry`, until that has had its effect.
-const EXPIRY_END: &str = " expiry end";
 
 impl Machine {
     /// Finishes the removals that the current command has started, and enforces the stream's limits.
@@ -144,7 +142,7 @@ impl Machine {
 
     /// Whether the leader removes old messages itself, as that of the output of tasks does.
     pub fn has_own_expiry(&self) -> bool {
-        self.counters.positions.contains_key(OWN_EXPIRY) && self.config.holds_task_output()
+        OWN_EXPIRY.get(&self.counters.positions).is_some() && self.config.holds_task_output()
     }
 
     fn applies_max_age(&self) -> bool {
@@ -202,11 +200,6 @@ impl Machine {
         (self.time_at_age(sequence, stored_at, max_age) <= time).then_some(end)
     }
 
-    pub(super) fn limit_expiry(&mut self, end: u64) {
-        let bookmark = Position { sequence: end, ..Position::default() };
-        self.counters.positions.insert(EXPIRY_END.to_owned(), bookmark);
-    }
-
     pub(super) fn begin_expiry(&mut self, time: u64) -> Cleanup {
         Cleanup::Expire { time, end: self.take_expiry_end(), portion: None }
     }
@@ -216,7 +209,7 @@ impl Machine {
     }
 
     fn take_expiry_end(&mut self) -> u64 {
-        self.counters.positions.remove(EXPIRY_END).map_or(u64::MAX, |end| end.sequence)
+        EXPIRY_END.remove(&mut self.counters.positions).unwrap_or(u64::MAX)
     }
 
     fn expire(&mut self, time: u64, end: u64, portion: &mut Option<usize>, budget: &mut Budget) -> Poll<()> {

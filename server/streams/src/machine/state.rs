@@ -7,6 +7,7 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::bookmarks::{STAGED, Staged};
 use super::command::{Birth, CopierId, Outcome, Position};
 use super::removed_records::RemovedRecords;
 use crate::base::budget::Budget;
@@ -31,15 +32,6 @@ use crate::index::tally::Tally;
 const LOST_SHOWN_MAX: usize = 1024;
 /// An entry of [`Counters::positions`], with a name of the usual length.
 const BOOKMARK_BYTES: usize = 160;
-/// The bookmark whose sequence counts the secure erases of a replicated stream. `created` has the token of
-/// the last `Command::EraseRemoved`.
-pub(super) const ERASURES: &str = " erasures";
-/// The bookmark that stands in for [`Handover::examined`] in a restored work queue, whose copiers have new
-/// ids. Its sequence is the lowest of theirs.
-pub const EXAMINED: &str = " examined";
-/// The bookmark of a finished staged restore: its `origin` as `created`, the stream's last sequence at that
-/// moment, and its `verified` as `time`.
-pub const STAGED: &str = " staged";
 
 /// The persistent state that cannot be derived from the stored messages.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -55,7 +47,7 @@ pub struct Counters {
     /// The last sequence before the clock stepped, and the time after the step. See [`super::ages`].
     pub stepped: (u64, u64),
     /// The last message copied from each origin of a mirror or source. Keys that begin with a space are
-    /// *bookmarks*, in which the stream keeps other state of its own.
+    /// [bookmarks](super::bookmarks), in which the stream keeps other state of its own.
     pub positions: BTreeMap<String, Position>,
     /// Sequences whose entries or index could not be recovered.
     pub lost: Vec<Range<u64>>,
@@ -326,8 +318,8 @@ impl Machine {
     }
 
     /// The bookmark [`STAGED`], unless the stream has stored a message since.
-    pub fn untouched_copy(&self) -> Option<Position> {
-        self.counters.positions.get(STAGED).copied().filter(|mark| mark.sequence == self.counters.last)
+    pub fn untouched_copy(&self) -> Option<Staged> {
+        STAGED.get(&self.counters.positions).filter(|mark| mark.last == self.counters.last)
     }
 
     /// The `state` object of the stream's info.

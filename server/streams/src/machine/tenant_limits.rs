@@ -1,27 +1,14 @@
 //! Keeps the limits of tenants among the bookmarks of a queue.
-//!
-//! The bookmark ` limits TENANT RATE` has the concurrency in `created`, and the number of tasks in `time`.
 
-use std::ops::Bound::{Included, Unbounded};
 use std::task::{Poll, ready};
 
-use super::command::Position;
+use compact_str::CompactString;
+
+use super::bookmarks::{TENANT_LIMITS, TENANT_TOTALS, TenantCounts, TenantTotals};
 use super::state::Machine;
 use crate::base::budget::Budget;
 use crate::base::group_protocol::GROUP_CONSUMER;
 use crate::config::task_limits::OwnLimits;
-
-/// This bookmark has the number of tenants in `created`, and their [`stored_bytes`] in `time`.
-const TOTALS: &str = " limits";
-const PREFIX: &str = " limits ";
-
-fn bookmark_of(tenant: &str, limits: &OwnLimits) -> String {
-    [PREFIX, tenant, " ", &limits.rate].concat()
-}
-
-pub fn is_bookmark_of_limits(name: &str) -> bool {
-    name.starts_with(TOTALS)
-}
 
 /// About what a tenant's bookmark takes in a checkpoint or a backup.
 pub fn stored_bytes(tenant: &str, limits: &OwnLimits) -> u64 {
@@ -29,53 +16,49 @@ pub fn stored_bytes(tenant: &str, limits: &OwnLimits) -> u64 {
 }
 
 impl Machine {
-    /// The number of tenants that have a bookmark, and their [`stored_bytes`].
-    pub fn tenant_totals(&self) -> (u64, u64) {
-        self.counters.positions.get(TOTALS).map_or((0, 0), |totals| (totals.created, totals.time))
+    pub fn tenant_totals(&self) -> TenantTotals {
+        TENANT_TOTALS.get(&self.counters.positions).unwrap_or_default()
     }
 
     /// The tenants from this encoded name on, in order.
-    pub fn tenant_limits_from(&self, first: &str) -> impl Iterator<Item = (&str, OwnLimits)> + use<'_> {
-        let start = [PREFIX, first].concat();
-        let bookmarks = self.counters.positions.range::<str, _>((Included(&*start), Unbounded));
-        bookmarks.map_while(|(name, position)| {
-            let (tenant, rate) = name.strip_prefix(PREFIX)?.split_once(' ')?;
-            Some((
-                tenant,
-                OwnLimits { rate: rate.into(), concurrency: position.created, tasks: position.time },
-            ))
+    pub fn tenant_limits_from(
+        &self,
+        first: &str,
+    ) -> impl Iterator<Item = (CompactString, OwnLimits)> + use<'_> {
+        let entries = TENANT_LIMITS.iter_from(&self.counters.positions, &(first.into(), "".into()));
+        entries.map(|(_, (tenant, rate), TenantCounts { concurrency, tasks })| {
+            (tenant, OwnLimits { rate, concurrency, tasks })
         })
     }
 
     pub fn tenant_limits(&self, tenant: &str) -> OwnLimits {
-        let own = self.tenant_limits_from(tenant).next().filter(|&(name, _)| name == tenant);
+        let own = self.tenant_limits_from(tenant).next().filter(|(name, _)| name == tenant);
         own.map(|(_, limits)| limits).unwrap_or_default()
     }
 
     pub(super) fn set_tenant_limits(&mut self, tenant: &str, limits: &OwnLimits, budget: &mut Budget) {
         budget.charge(32);
         let before = self.tenant_limits(tenant);
-        let (count, bytes) = self.tenant_totals();
+        let TenantTotals { count, bytes } = self.tenant_totals();
         // A backup may have any totals.
-        let totals = Position {
-            created: count
+        let totals = TenantTotals {
+            count: count
                 .saturating_add((!limits.is_empty()).into())
                 .saturating_sub((!before.is_empty()).into()),
-            sequence: 0,
-            time: bytes
+            bytes: bytes
                 .saturating_add(stored_bytes(tenant, limits))
                 .saturating_sub(stored_bytes(tenant, &before)),
         };
         let bookmarks = &mut self.counters.positions;
-        bookmarks.remove(&bookmark_of(tenant, &before));
+        TENANT_LIMITS.of(&(tenant.into(), before.rate)).remove(bookmarks);
         if !limits.is_empty() {
-            let position = Position { created: limits.concurrency, sequence: 0, time: limits.tasks };
-            bookmarks.insert(bookmark_of(tenant, limits), position);
+            let counts = TenantCounts { concurrency: limits.concurrency, tasks: limits.tasks };
+            TENANT_LIMITS.of(&(tenant.into(), limits.rate.clone())).set(bookmarks, counts);
         }
-        if totals.created > 0 {
-            bookmarks.insert(TOTALS.to_owned(), totals);
+        if totals.count > 0 {
+            TENANT_TOTALS.set(bookmarks, totals);
         } else {
-            bookmarks.remove(TOTALS);
+            TENANT_TOTALS.remove(bookmarks);
         }
         if let Some(key) = self.consumers.find(GROUP_CONSUMER) {
             self.consumers.change(key, |consumer| consumer.on_tenant_limits(tenant, limits, budget));
@@ -86,10 +69,9 @@ impl Machine {
     /// The limits end with the queue's consumer, like those in its metadata.
     pub(super) fn remove_tenant_limits(&mut self, budget: &mut Budget) -> Poll<()> {
         let bookmarks = &mut self.counters.positions;
-        while let Some((name, _)) = bookmarks.range::<str, _>((Included(TOTALS), Unbounded)).next()
-            && is_bookmark_of_limits(name)
-        {
-            bookmarks.remove(&name.clone());
+        TENANT_TOTALS.remove(bookmarks);
+        while let Some((bookmark, ..)) = TENANT_LIMITS.next(bookmarks, None) {
+            bookmark.remove(bookmarks);
             ready!(budget.take(4));
         }
         Poll::Ready(())
@@ -100,7 +82,7 @@ impl Machine {
 mod tests {
     use super::*;
     use crate::base::frame;
-    use crate::machine::command::{self, Birth, Command};
+    use crate::machine::command::{self, Birth, Command, Position};
 
     fn queue() -> Machine {
         let birth = Birth { account: "A".to_owned(), created: 1, seed: 1 };
@@ -139,7 +121,8 @@ mod tests {
         }
         apply(&mut machine, &Command::TenantLimits("a", OwnLimits::default()));
         assert_eq!(names.map(|name| machine.tenant_limits(name).tasks), [0, 2, 3, 4]);
-        assert_eq!((machine.tenant_totals(), machine.counters.positions.len()), ((3, 119), 4));
+        assert_eq!(machine.tenant_totals(), TenantTotals { count: 3, bytes: 119 });
+        assert_eq!(machine.counters.positions.len(), 4);
         apply(&mut machine, &Command::Dismiss(GROUP_CONSUMER));
         assert!(machine.counters.positions.is_empty());
     }

@@ -7,7 +7,8 @@ use crate::base::jumps::Jump;
 use crate::base::time::SECOND;
 use crate::base::wall_clock::{CLOCK_TOLERANCE, RETURN_NANOS_MAX, Step};
 use crate::context::turn::Turn;
-use crate::machine::ages::{CLOCK_STEP_MAX, Doubt};
+use crate::machine::ages::CLOCK_STEP_MAX;
+use crate::machine::bookmarks::Doubt;
 use crate::machine::command::Command;
 
 /// A step of all clocks moves leaderships, so a node still logs it if it takes over within this time.

@@ -319,7 +319,7 @@ impl Stream {
         });
         // Not in `state`, which clients pass from a snapshot to nats-server's strict restore.
         if let Some(mark) = self.machine.untouched_copy() {
-            info["staged"] = json!({ "origin": mark.created, "verified": mark.time });
+            info["staged"] = json!({ "origin": mark.origin, "verified": mark.verified });
         }
         match self.copies.info(config.mirror.is_some(), turn.clock.now) {
             origins if origins.is_empty() => {}

@@ -14,6 +14,7 @@ use crate::base::group_protocol::{QueuePatch, SHOWN_TENANTS, STORED_TENANTS};
 use crate::base::json::without_empty;
 use crate::config::task_limits::{OwnLimits, patched_tenant};
 use crate::context::turn::Turn;
+use crate::machine::bookmarks::TenantTotals;
 use crate::machine::tenant_limits::stored_bytes;
 
 /// The first tenants stay in the metadata, which every answer shows. Each change rewrites all of that.
@@ -70,7 +71,7 @@ impl Stream {
         if limits == before {
             return Ok(None);
         }
-        let (count, bytes) = self.machine.tenant_totals();
+        let TenantTotals { count, bytes } = self.machine.tenant_totals();
         let added = stored_bytes(&tenant, &limits).saturating_sub(stored_bytes(&tenant, &before));
         refuse! {
             added > 0 && bytes.saturating_add(added) > STORED_BYTES_MAX => codes::CONSUMER_INVALID,
@@ -84,7 +85,7 @@ impl Stream {
 
     /// Adds to the info of the queue's consumer, which answers the first call.
     pub(super) fn add_tenant_limits(&self, info: &mut Value, turn: &mut Turn<'_>) {
-        let (count @ 1.., _) = self.machine.tenant_totals() else { return };
+        let count @ 1.. = self.machine.tenant_totals().count else { return };
         info[STORED_TENANTS] = count.into();
         let Some(wanted) = &self.calls[0].shown_tenant else { return };
         let bytes_max = SHOWN_BYTES_MAX.min(turn.host.payload_bytes_max() / 4) as u64;
@@ -94,8 +95,8 @@ impl Stream {
             if bytes > bytes_max || !wanted.is_empty() && tenant != wanted.as_str() {
                 break;
             }
-            bytes += stored_bytes(tenant, &limits);
-            shown.insert(tenant.to_owned(), without_empty(json!(limits), ""));
+            bytes += stored_bytes(&tenant, &limits);
+            shown.insert(tenant.into(), without_empty(json!(limits), ""));
         }
         turn.budget.charge(32 * shown.len());
         info[SHOWN_TENANTS] = shown.into();

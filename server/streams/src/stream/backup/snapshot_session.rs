@@ -14,9 +14,9 @@ use crate::context::host::{Outgoing, Reach};
 use crate::context::reply::Destination;
 use crate::context::turn::Turn;
 use crate::index::messages::ReadError;
+use crate::machine::bookmarks::TOMBSTONES;
 use crate::machine::state::Machine;
 use crate::stream::log::Log;
-use crate::stream::tasks::tombstones;
 use serde_json::json;
 use std::task::{Poll, ready};
 
@@ -226,7 +226,7 @@ impl SnapshotSession {
         let out = self.plain.tail();
         let mut positions = machine.counters.positions.clone();
         // With the secret of the suffixes, a tombstone would confirm a guess of what was deleted.
-        positions.retain(|name, _| !name.starts_with(tombstones::PREFIX));
+        positions.retain(|name, _| !TOMBSTONES.owns(name));
         let lineage = Lineage { created: machine.birth.created, positions };
         state["consumer_count"] = count.into();
         state["ringbolt"] = json!(lineage);

@@ -11,8 +11,8 @@ use crate::base::{codes, filter};
 use crate::context::content::Status;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
-use crate::machine::command::{Command, Position};
-use crate::machine::state::STAGED;
+use crate::machine::bookmarks::{STAGED, Staged};
+use crate::machine::command::Command;
 use crate::stream::state::Stream;
 use crate::stream::waiters::Waiter;
 use serde_json::json;
@@ -107,8 +107,8 @@ impl Stream {
         let Some(staged) = session.unprepared.filter(|_| log.has_applied(log.proposed)) else { return };
         if staged.step == Step::Finish {
             let mark =
-                Position { created: staged.origin, sequence: machine.counters.last, time: staged.verified };
-            let command = Command::Bookmarks(vec![(STAGED.to_owned(), Some(mark))]);
+                Staged { origin: staged.origin, verified: staged.verified, last: machine.counters.last };
+            let command = Command::Bookmarks(vec![STAGED.change(Some(mark))]);
             log.propose(turn.clock.unix, &command, Waiter::Nobody);
         } else if !machine.consumers.all.is_empty() {
             for name in machine.consumers.names.keys().take(DISMISSED_MAX) {

@@ -18,8 +18,9 @@ use crate::context::host::StreamId;
 use crate::context::input::Input;
 use crate::context::turn::Turn;
 use crate::index::messages::ReadError;
+use crate::machine::bookmarks::EXAMINED;
 use crate::machine::command::{Command, Message, Position};
-use crate::machine::state::{EXAMINED, Machine};
+use crate::machine::state::Machine;
 use crate::shard_message::{Copied, Fetch, Fetched, ShardMessage};
 use crate::stream::interest_retention::Releases;
 use crate::stream::log::Log;
@@ -498,9 +499,9 @@ impl IncomingFetch {
             )));
         }
         let is_start = !is_same || has_diverged;
-        if let Some(bookmark) = machine.counters.positions.get(EXAMINED).filter(|_| !is_start) {
+        if let Some(examined) = EXAMINED.get(&machine.counters.positions).filter(|_| !is_start) {
             let since = ready!(machine.messages.since(self.fetch.since)).unwrap_or(machine.end());
-            releases.resume_restored(&id, bookmark.sequence.max(self.fetch.from).max(since));
+            releases.resume_restored(&id, examined.max(self.fetch.from).max(since));
         }
         self.fetch.from = if is_start {
             let since = if has_diverged { time.saturating_add(1) } else { self.fetch.since };

@@ -10,6 +10,7 @@ use crate::context::host::Incoming;
 use crate::context::input::Input;
 use crate::context::reply::Reply;
 use crate::context::turn::Turn;
+use crate::machine::bookmarks::{Bookmark, REPLAYS};
 use crate::machine::command::{Command, Message, Position};
 use crate::machine::snapshot::NUMBER_MAX;
 use crate::stream::state::Stream;
@@ -37,12 +38,12 @@ impl Input<'_> {
     }
 }
 
-/// The key of a dead letter's bookmark, and its value once the dead letter is replayed.
-fn bookmark(reply: &str) -> Option<(String, Position)> {
+/// A dead letter's bookmark, and its value once the dead letter is replayed.
+fn bookmark(reply: &str) -> Option<(Bookmark<Position>, Position)> {
     let mut tokens = reply.strip_suffix(SUFFIX)?.rsplit('.');
     let time = tokens.next()?.parse().ok()?;
     let sequence = tokens.next()?.parse().ok().filter(|&sequence| sequence < NUMBER_MAX)?;
-    Some((format!(" replayed {}", sequence % BOOKMARKS), Position { created: 0, sequence, time }))
+    Some((REPLAYS.of(&(sequence % BOOKMARKS)), Position { created: 0, sequence, time }))
 }
 
 impl Stream {
@@ -65,10 +66,10 @@ impl Stream {
     /// message as a replay.
     #[cold]
     pub fn replay(&mut self, message: Message<'_>, input: &Input<'_>, turn: &mut Turn<'_>) -> bool {
-        let Some((key, at)) = bookmark(input.reply).filter(|_| turn.is_internal(input.client)) else {
+        let Some((bookmark, at)) = bookmark(input.reply).filter(|_| turn.is_internal(input.client)) else {
             return false;
         };
-        let after = self.machine.counters.positions.get(&key).copied().unwrap_or_default();
+        let after = bookmark.get(&self.machine.counters.positions).unwrap_or_default();
         if after == at {
             self.confirm_replay(&input.reply(), turn);
         } else if let Poll::Ready(Err(error)) = self.machine.precheck(turn.clock.unix, message)
@@ -77,7 +78,7 @@ impl Stream {
         {
             self.confirm(&input.reply(), 0, &Err(error), turn);
         } else {
-            let command = Command::Copy { origin: &key, after, at, message };
+            let command = Command::Copy { origin: bookmark.name(), after, at, message };
             self.log.propose(turn.clock.unix, &command, Waiter::Publisher(input.reply()));
         }
         true
@@ -87,8 +88,8 @@ impl Stream {
     /// the bookmark.
     #[cold]
     pub fn confirm_replay(&self, reply: &Reply, turn: &mut Turn<'_>) {
-        let Some((key, at)) = bookmark(&reply.subject) else { return };
-        let is_duplicate = self.machine.counters.positions.get(&key) == Some(&at);
+        let Some((bookmark, at)) = bookmark(&reply.subject) else { return };
+        let is_duplicate = bookmark.get(&self.machine.counters.positions) == Some(at);
         self.confirm(reply, 0, &if is_duplicate { Ok(Some(0)) } else { Err(TOO_MANY_REQUESTS) }, turn);
     }
 }

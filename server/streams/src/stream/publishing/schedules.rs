@@ -10,7 +10,7 @@ use crate::index::messages::{Messages, ReadError, Stored};
 use crate::index::page::{Entry, HAS_HEADERS};
 use crate::index::search::SubjectCursor;
 use crate::machine::ages::Ages;
-use crate::machine::command::{Command, Message, Position};
+use crate::machine::command::{Command, FiredTo, Message};
 use crate::machine::schedule_headers::Schedule;
 use crate::stream::conditions::Conditions;
 use crate::stream::state::Stream;
@@ -73,7 +73,7 @@ impl Timetable {
         let due =
             message.and_then(|message| Schedule::stored(message.parts().0, local)).and_then(|schedule| {
                 turn.budget.charge(schedule.steps());
-                let Position { created: end, sequence, time } = self.fired_to;
+                let FiredTo { end, sequence, time } = self.fired_to;
                 let fired = if entry.sequence < end {
                     time.saturating_sub((entry.sequence > sequence).into())
                 } else {
@@ -120,7 +120,7 @@ impl Stream {
         // After a smaller step back, schedules wait for the clock instead of repeating their times. They
         // also wait in a dispute, where the time may be that of a single slow clock.
         let is_agreed = !turn.is_time_vague();
-        let has_stepped_back = |fired_to: Position| is_agreed && fired_to.time > unix + RETURN_NANOS_MAX;
+        let has_stepped_back = |fired_to: FiredTo| is_agreed && fired_to.time > unix + RETURN_NANOS_MAX;
         if matches!(table.scan, Scan::New) || has_stepped_back(table.fired_to) {
             *table = Timetable { scan: Scan::After(self.log.proposed), ..Timetable::default() };
         }
@@ -171,7 +171,7 @@ impl Stream {
             // The last due schedule also covers the times that were missed while no leader ran.
             let reached = if table.first_due(unix).is_some() { timer } else { (unix, table.scanned) };
             let (time, sequence) = reached.max((table.fired_to.time, table.fired_to.sequence));
-            let fired_to = Position { created: table.scanned, sequence, time };
+            let fired_to = FiredTo { end: table.scanned, sequence, time };
             table.fired_to = fired_to;
             let mapped = self.transform.as_ref().and_then(|transform| transform.apply(target));
             let message = Message { subject: mapped.as_deref().unwrap_or(target), headers, payload };

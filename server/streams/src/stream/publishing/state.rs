@@ -4,7 +4,7 @@
 use crate::base::counter::Totals;
 use crate::context::reply::Reply;
 use crate::index::search::SubjectCursor;
-use crate::machine::command::Position;
+use crate::machine::command::FiredTo;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -112,8 +112,8 @@ pub struct Timetable {
     pub timers: BTreeMap<(u64, u64), u32>,
     /// The reverse of `timers`.
     pub by_subject: BTreeMap<u32, (u64, u64)>,
-    /// How far schedules have fired, including proposed commands. See `Machine::fired_to`.
-    pub fired_to: Position,
+    /// How far schedules have fired, including proposed commands.
+    pub fired_to: FiredTo,
 }
 
 /// The progress of rebuilding a timetable.

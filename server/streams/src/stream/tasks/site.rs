@@ -8,7 +8,8 @@ use crate::base::shared_buffer;
 use crate::context::turn::Turn;
 use crate::index::messages::{Messages, ReadError, Stored};
 use crate::index::page::Entry;
-use crate::machine::command::{Command, Message, Position};
+use crate::machine::bookmarks::Change;
+use crate::machine::command::{Command, Message};
 use crate::machine::state::Machine;
 use crate::stream::conditions::Conditions;
 use crate::stream::log::Log;
@@ -42,7 +43,7 @@ impl Site<'_, '_> {
     }
 
     /// Proposes changes of bookmarks, and returns the number of that proposal.
-    pub fn set_bookmarks(&mut self, changes: Vec<(String, Option<Position>)>) -> u64 {
+    pub fn set_bookmarks(&mut self, changes: Vec<Change>) -> u64 {
         self.turn.budget.charge(8 * changes.len());
         let waiter = Waiter::Tasks { number: 0, is_new: false };
         self.log.propose(self.turn.clock.unix, &Command::Bookmarks(changes), waiter)

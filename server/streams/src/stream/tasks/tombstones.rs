@@ -12,20 +12,18 @@
 //! the leader of each queue, for the tenants whose limits a late request would bring back.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Unbounded};
 use std::task::{Poll, ready};
 
 use twox_hash::XxHash3_64;
 
 use crate::base::task_protocol::{ID, TENANT};
 use crate::base::time::SECOND;
-use crate::machine::command::Position;
+use crate::machine::bookmarks::{Bookmark, Change, TOMBSTONES};
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::records::Submission;
 use crate::stream::tasks::request::{Request, Sent};
 use crate::stream::tasks::site::Site;
 
-pub const PREFIX: &str = " deleted ";
 /// A submission that may be older than this is refused in any case.
 const KEPT_NANOS: u64 = 3600 * SECOND;
 const TOMBSTONES_MAX: usize = 4096;
@@ -46,8 +44,8 @@ pub struct Tombstones {
     /// The time of each hash, and the same pairs with the time first.
     times: BTreeMap<u64, u64>,
     order: BTreeSet<(u64, u64)>,
-    /// The name after which [`Tombstones::load`] continues.
-    last_loaded: String,
+    /// The bookmark after which [`Tombstones::load`] continues.
+    last_loaded: Option<Bookmark<()>>,
     /// The time at which that has ended.
     loaded_at: Option<u64>,
 }
@@ -56,10 +54,6 @@ pub struct Tombstones {
 fn hash(header: &str, value: &str, capability: &str, site: &Site<'_, '_>) -> u64 {
     XxHash3_64::oneshot_with_seed(site.machine.birth.seed, [header, value, capability].join(" ").as_bytes())
         | 1
-}
-
-fn change(hash: u64, is_kept: bool) -> (String, Option<Position>) {
-    (format!("{PREFIX}{hash:016x}"), is_kept.then(Position::default))
 }
 
 impl Tombstones {
@@ -74,10 +68,10 @@ impl Tombstones {
         self.order.insert((time, hash));
     }
 
-    fn remove(&mut self, (time, hash): (u64, u64)) -> (String, Option<Position>) {
+    fn remove(&mut self, (time, hash): (u64, u64)) -> Change {
         self.order.remove(&(time, hash));
         self.times.remove(&hash);
-        change(hash, false)
+        TOMBSTONES.of(&hash).change(None)
     }
 
     pub fn is_loaded(&self) -> bool {
@@ -87,13 +81,9 @@ impl Tombstones {
     /// Takes over the tombstones of earlier leaders.
     pub fn load(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
         while !self.is_loaded() {
-            let later = (Excluded(PREFIX.max(&self.last_loaded)), Unbounded);
-            let name = site.machine.counters.positions.range::<str, _>(later).next().map(|(name, _)| name);
-            match name
-                .and_then(|name| Some((name, u64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok()?)))
-            {
-                Some((name, hash)) => {
-                    self.last_loaded.clone_from(name);
+            match TOMBSTONES.next(&site.machine.counters.positions, self.last_loaded.as_ref()) {
+                Some((bookmark, hash, ())) => {
+                    self.last_loaded = Some(bookmark);
                     self.set(hash, site.turn.clock.now);
                     ready!(site.turn.budget.take(4));
                 }
@@ -106,15 +96,16 @@ impl Tombstones {
     /// Call this before removing what has this value in this header, in one capability or in all.
     pub fn add_name(&mut self, (header, value, capability): Name<'_>, site: &mut Site<'_, '_>) {
         let hash = hash(header, value, capability, site);
-        let is_stored = site.machine.counters.positions.contains_key(&change(hash, true).0);
-        let mut changes =
-            Vec::from_iter((!is_stored || !self.times.contains_key(&hash)).then(|| change(hash, true)));
+        let bookmark = TOMBSTONES.of(&hash);
+        let is_new =
+            bookmark.get(&site.machine.counters.positions).is_none() || !self.times.contains_key(&hash);
+        let mut changes = Vec::from_iter(is_new.then(|| bookmark.change(Some(()))));
         self.set(hash, site.turn.clock.now);
         if self.times.len() > TOMBSTONES_MAX
             && let Some(&oldest @ (time, _)) =
                 self.order.iter().find(|&&(_, other)| other != ANY && other != hash)
         {
-            changes.extend([self.remove(oldest), change(ANY, true)]);
+            changes.extend([self.remove(oldest), TOMBSTONES.of(&ANY).change(Some(()))]);
             self.set(ANY, time);
         }
         if !changes.is_empty() {

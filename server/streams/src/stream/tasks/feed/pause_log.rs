@@ -1,20 +1,18 @@
-//! Names, logs and ends the pauses that handlers have requested. Their bookmarks have the end in `time`.
+//! Names, logs and ends the pauses that handlers have requested.
 
-use std::ops::Bound::{Excluded, Unbounded};
 use std::task::{Poll, ready};
 
 use crate::base::time::SECOND;
-use crate::consumer::task_pauses::{BOOKMARK_PREFIX, Cause, Pauses};
-use crate::machine::command::{Command, Position};
+use crate::consumer::task_pauses::{Cause, Pauses};
+use crate::machine::bookmarks::PAUSES;
 use crate::machine::state::Machine;
 use crate::stream::tasks::site::{Site, read};
-use crate::stream::waiters::Waiter;
 
 const STEPS: i64 = 4096;
 const SAVED_MAX: usize = 128;
 
 /// A pause's cause, and its end unless it is removed.
-type Change = (String, Option<u64>);
+type Change = (Cause, Option<u64>);
 
 #[derive(Debug, Default)]
 pub struct PauseLog {
@@ -40,17 +38,13 @@ impl PauseLog {
         if std::mem::replace(&mut self.is_loaded, true) {
             return;
         }
-        let bookmarks =
-            site.machine.counters.positions.range::<str, _>((Excluded(BOOKMARK_PREFIX), Unbounded));
         // A new leader may have proposed a jump of the clock, which has not moved the bookmarks yet.
         let jump = site.machine.jumps.as_ref().map_or(0, |jumps| jumps.proposed_since(u64::MAX));
-        let found =
-            bookmarks.map_while(|(name, at)| Some((Cause::of_bookmark(name)?, at.time.saturating_add(jump))));
-        let found = Vec::from_iter(found);
+        let found = Vec::from_iter(PAUSES.iter(&site.machine.counters.positions));
         site.turn.budget.charge(16 * found.len());
         change(site.machine, consumer, |pauses| {
-            for (cause, until) in found {
-                pauses.set(cause, until);
+            for (_, cause, until) in found {
+                pauses.set(cause, until.saturating_add(jump));
             }
         });
     }
@@ -90,14 +84,14 @@ impl PauseLog {
     }
 
     fn save(&mut self, consumer: usize, site: &mut Site<'_, '_>) -> Poll<()> {
-        let stored = |machine: &Machine, name: &str| machine.counters.positions.get(name).map(|at| at.time);
+        let stored = |machine: &Machine, cause: &Cause| PAUSES.of(cause).get(&machine.counters.positions);
         if let Some((_, mut changes)) = self.command.take_if(|(number, _)| site.log.has_applied(*number)) {
             // A full disk may have refused them.
-            changes.retain(|(name, until)| stored(site.machine, name) != *until);
+            changes.retain(|(cause, until)| stored(site.machine, cause) != *until);
             change(site.machine, consumer, |pauses| {
                 pauses.is_saving = false;
-                for (name, until) in changes {
-                    pauses.unsaved.entry(name).or_insert(until);
+                for (cause, until) in changes {
+                    pauses.unsaved.entry(cause).or_insert(until);
                 }
             });
         }
@@ -109,13 +103,10 @@ impl PauseLog {
                 std::iter::from_fn(|| pauses.unsaved.pop_first()).take(SAVED_MAX).collect()
             });
             site.turn.budget.charge(8 * changes.len());
-            changes.retain(|(name, until)| stored(site.machine, name) != *until);
+            changes.retain(|(cause, until)| stored(site.machine, cause) != *until);
             if !changes.is_empty() {
-                let position = |time| Position { time, ..Position::default() };
-                let bookmarks = changes.iter().map(|(name, until)| (name.clone(), until.map(position)));
-                let command = Command::Bookmarks(bookmarks.collect());
-                let waiter = Waiter::Tasks { number: 0, is_new: false };
-                self.command = Some((site.log.propose(site.turn.clock.unix, &command, waiter), changes));
+                let bookmarks = changes.iter().map(|(cause, until)| PAUSES.of(cause).change(*until));
+                self.command = Some((site.set_bookmarks(bookmarks.collect()), changes));
                 change(site.machine, consumer, |pauses| pauses.is_saving = true);
             }
             ready!(site.turn.budget.take(8));

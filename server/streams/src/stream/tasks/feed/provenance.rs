@@ -4,8 +4,8 @@
 use super::reporter::Reporter;
 use crate::base::task_protocol::{TENANT, is_token};
 use crate::base::task_relay::{JobName, Order, Provenance, Report, header_text};
+use crate::machine::bookmarks::RESTORED;
 use crate::machine::command::Command;
-use crate::machine::task_eras::RESTORED;
 use crate::stream::tasks::erasures::release;
 use crate::stream::tasks::session::Session;
 use crate::stream::tasks::site::Site;
@@ -48,7 +48,7 @@ impl Source {
 pub fn forget_restore(dropped: &[u64], site: &mut Site<'_, '_>) {
     if site.machine.restored_until().is_some() {
         dropped.chunks(RELEASED_MAX).for_each(|portion| _ = release(portion.to_vec(), site));
-        let command = Command::Bookmarks(vec![(RESTORED.to_owned(), None)]);
+        let command = Command::Bookmarks(vec![RESTORED.change(None)]);
         site.log.propose(site.turn.clock.unix, &command, Waiter::Nobody);
     }
 }

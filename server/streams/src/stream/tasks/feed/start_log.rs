@@ -1,36 +1,23 @@
 //! Keeps the starts that count against a queue's rate limits among the bookmarks of its stream, where the
 //! next leader and a backup find them.
 
-use std::ops::Bound::{Excluded, Unbounded};
 use std::task::{Poll, ready};
 
 use crate::base::time::MILLISECOND;
 use crate::base::wall_clock::{CLOCK_TOLERANCE, EPOCH_NOISE};
-use crate::consumer::start_windows::{BucketId, StartWindows, Starts};
-use crate::machine::command::{Command, Position};
+use crate::consumer::start_windows::{StartWindows, Starts};
+use crate::machine::bookmarks::{Bookmark, STARTS, SavedStarts};
 use crate::machine::state::Machine;
 use crate::stream::tasks::site::Site;
-use crate::stream::waiters::Waiter;
 
-/// Such a bookmark has a number of starts in `created`, and the Unix time of the last in `time`.
-const PREFIX: &str = " starts ";
 const STEPS: i64 = 4096;
 /// Changes that no start waits for are logged within this time.
 const LAZY_NANOS: u64 = 50 * MILLISECOND;
 
-fn bookmark_of((owner, number): BucketId) -> String {
-    format!("{PREFIX}{owner:x} {number:016x}")
-}
-
-fn parse_bookmark(name: &str) -> Option<BucketId> {
-    let (owner, number) = name.strip_prefix(PREFIX)?.split_once(' ')?;
-    u64::from_str_radix(owner, 16).ok().zip(u64::from_str_radix(number, 16).ok())
-}
-
 #[derive(Debug, Default)]
 pub struct StartLog {
     /// The last bookmark that was loaded.
-    loaded: Option<String>,
+    loaded: Option<Bookmark<SavedStarts>>,
     /// The Unix time at which the monotonic clock was zero, as the saved times assume.
     epoch: Option<i64>,
     /// The proposal number of the command that is not decided.
@@ -80,17 +67,12 @@ impl StartLog {
         if clock.now < save_at && !windows.has_unsaved_reservations() {
             return Some(save_at);
         }
-        let position = |Starts { count, last }| Position {
-            created: count,
-            sequence: 0,
-            time: last.saturating_add(epoch).max(0) as u64,
-        };
-        let changes: Vec<_> = change(site.machine, consumer, |windows| {
-            windows.take_changes().map(|(id, starts)| (bookmark_of(id), starts.map(position))).collect()
+        let saved =
+            |Starts { count, last }| SavedStarts { count, last_at: last.saturating_add(epoch).max(0) as u64 };
+        let changes = change(site.machine, consumer, |windows| {
+            windows.take_changes().map(|(id, starts)| STARTS.of(&id).change(starts.map(saved))).collect()
         });
-        site.turn.budget.charge(4 * changes.len());
-        let waiter = Waiter::Tasks { number: 0, is_new: false };
-        self.command = Some(site.log.propose(clock.unix, &Command::Bookmarks(changes), waiter));
+        self.command = Some(site.set_bookmarks(changes));
         self.save_at = None;
         None
     }
@@ -100,31 +82,24 @@ impl StartLog {
         // The clocks of two leaders may differ from the majority's in opposite directions.
         let skew = if site.turn.common.network.is_enabled { 2 * CLOCK_TOLERANCE } else { EPOCH_NOISE };
         loop {
-            let later = (Excluded(self.loaded.as_deref().unwrap_or(PREFIX)), Unbounded);
-            let next = site.machine.counters.positions.range::<str, _>(later).next();
-            let Some((name, id, position)) =
-                next.and_then(|(name, &at)| Some((name, parse_bookmark(name)?, at)))
-            else {
+            let next = STARTS.next(&site.machine.counters.positions, self.loaded.as_ref());
+            let Some((bookmark, id, SavedStarts { count, last_at })) = next else {
                 change(site.machine, consumer, |windows| windows.is_loaded = true);
                 return Poll::Ready(());
             };
             if site.turn.common.wall_clock.is_unknown() {
                 return Poll::Ready(());
             }
-            self.loaded = Some(name.clone());
+            self.loaded = Some(bookmark);
             // A step of all clocks moves the leadership, so the last leader may not have saved the new times.
-            let earlier = site
-                .turn
-                .common
-                .wall_clock
-                .earlier_epoch_of(position.time)
-                .filter(|&earlier| earlier < epoch);
-            if earlier.is_some() || position.time > site.turn.clock.unix + skew {
+            let earlier =
+                site.turn.common.wall_clock.earlier_epoch_of(last_at).filter(|&earlier| earlier < epoch);
+            if earlier.is_some() || last_at > site.turn.clock.unix + skew {
                 change(site.machine, consumer, StartWindows::review);
             }
             let last =
-                (position.time as i64).saturating_sub(earlier.unwrap_or(epoch)).saturating_add_unsigned(skew);
-            let starts = Starts { count: position.created.min(u32::MAX.into()), last: last.min(now as i64) };
+                (last_at as i64).saturating_sub(earlier.unwrap_or(epoch)).saturating_add_unsigned(skew);
+            let starts = Starts { count: count.min(u32::MAX.into()), last: last.min(now as i64) };
             change(site.machine, consumer, |windows| windows.load(id, starts, now));
             ready!(site.turn.budget.take(8));
         }

@@ -5,7 +5,6 @@ use std::task::{Poll, ready};
 use compact_str::CompactString;
 
 use super::deadlocks::WaitGraph;
-use super::keys::Mark;
 use super::proposals::{Proposal, Purpose};
 use super::state::Ledger;
 use super::task::{Place, Task};
@@ -16,6 +15,7 @@ use crate::base::task_protocol::{
 use crate::base::task_relay::Order;
 use crate::base::time::SECOND;
 use crate::index::page::Entry;
+use crate::machine::bookmarks::HELD_KEYS;
 use crate::machine::command::Outcome;
 use crate::stream::tasks::answers::{send_awaited, send_end, send_repeat};
 use crate::stream::tasks::damage::{read_end, read_record_in_order};
@@ -56,13 +56,16 @@ impl Ledger {
 
     /// Takes over the marks on keys that earlier leaders have left.
     fn load_marks(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
-        while let Some(mark) = self.last_loaded_mark.take().and_then(|last| Mark::after(&last, site.machine))
+        while !self.has_loaded_marks
+            && let Some((bookmark, (capability, key), last_follower)) =
+                HELD_KEYS.next(&site.machine.counters.positions, self.last_loaded_mark.as_ref())
         {
-            let queue = self.table.wake_queue(mark.capability);
-            self.table[queue].keys.take_over(&mark);
-            self.last_loaded_mark = Some(mark.name.to_owned());
+            let queue = self.table.wake_queue(&capability);
+            self.table[queue].keys.take_over(key, last_follower);
+            self.last_loaded_mark = Some(bookmark);
             ready!(site.turn.budget.take(8));
         }
+        self.has_loaded_marks = true;
         Poll::Ready(())
     }
 

@@ -6,33 +6,10 @@
 //! Keys are hashes, and tasks are named by their position.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Bound::{Excluded, Unbounded};
 use std::task::{Poll, ready};
 
-use crate::machine::command::Position;
-use crate::machine::state::Machine;
+use crate::machine::bookmarks::HELD_KEYS;
 use crate::stream::tasks::site::Site;
-
-/// The capability and the key follow. The tasks up to the bookmark's sequence have waited.
-const MARK_PREFIX: &str = " held key ";
-
-/// A mark that an earlier leader has left.
-pub struct Mark<'a> {
-    pub name: &'a str,
-    pub capability: &'a str,
-    key: u64,
-    last_follower: u64,
-}
-
-impl<'a> Mark<'a> {
-    /// The first mark with a name after this one.
-    pub fn after(name: &str, machine: &'a Machine) -> Option<Mark<'a>> {
-        let later = (Excluded(MARK_PREFIX.max(name)), Unbounded);
-        let (name, position) = machine.counters.positions.range::<str, _>(later).next()?;
-        let (capability, key) = name.strip_prefix(MARK_PREFIX)?.split_once(' ')?;
-        Some(Mark { name, capability, key: key.parse().ok()?, last_follower: position.sequence })
-    }
-}
 
 #[derive(Debug, Default)]
 pub struct Keys {
@@ -104,8 +81,7 @@ impl Keys {
     /// Marks the key that a task holds, if an extension is owed for it.
     pub fn mark(&mut self, capability: &str, holder: u64, site: &mut Site<'_, '_>) {
         if let Some(&key) = self.held.get(&holder).filter(|&&key| self.owes_extensions(key)) {
-            let position = Position { sequence: site.machine.counters.last, ..Position::default() };
-            set_mark(capability, key, Some(position), site);
+            set_mark(capability, key, Some(site.machine.counters.last), site);
             // A full disk makes the holder's end repeat.
             if self.marked.back() != Some(&key) {
                 self.marked.push_back(key);
@@ -126,9 +102,10 @@ impl Keys {
         Poll::Ready(())
     }
 
-    pub fn take_over(&mut self, mark: &Mark<'_>) {
-        self.followed.insert(mark.key, mark.last_follower);
-        self.marked.push_back(mark.key);
+    /// Takes over a mark that an earlier leader has left.
+    pub fn take_over(&mut self, key: u64, last_follower: u64) {
+        self.followed.insert(key, last_follower);
+        self.marked.push_back(key);
     }
 
     /// Whether [`Keys::next_follower`] has work.
@@ -173,6 +150,6 @@ impl Keys {
     }
 }
 
-fn set_mark(capability: &str, key: u64, position: Option<Position>, site: &mut Site<'_, '_>) {
-    site.set_bookmarks(vec![(format!("{MARK_PREFIX}{capability} {key}"), position)]);
+fn set_mark(capability: &str, key: u64, last_follower: Option<u64>, site: &mut Site<'_, '_>) {
+    site.set_bookmarks(vec![HELD_KEYS.of(&(capability.into(), key)).change(last_follower)]);
 }

@@ -13,6 +13,7 @@ use super::table::Table;
 use super::task::Place;
 use super::views::Views;
 use crate::context::turn::Turn;
+use crate::machine::bookmarks::Bookmark;
 use crate::machine::command::Outcome;
 use crate::stream::tasks::answers::send_repeat;
 use crate::stream::tasks::damage::Damage;
@@ -29,8 +30,9 @@ pub struct Ledger {
     pub(super) earlier: Range<u64>,
     /// The next later record to read.
     pub(super) next_record: u64,
-    /// The name after which [`Ledger::load_marks`] continues, until it is done.
-    pub(super) last_loaded_mark: Option<String>,
+    /// The bookmark after which [`Ledger::load_marks`] continues, until it is done.
+    pub(super) last_loaded_mark: Option<Bookmark<u64>>,
+    pub(super) has_loaded_marks: bool,
     pub(super) table: Table,
     pub(super) proposals: Proposals,
     pub(super) losses: Losses,
@@ -54,7 +56,6 @@ impl Ledger {
         Ledger {
             earlier: 0..end,
             next_record: end,
-            last_loaded_mark: Some(String::new()),
             table: Table::new(seed),
             proposals: Proposals::new(seed),
             summary: TaskSummary::new(end, seed),

@@ -9,8 +9,8 @@ use aws_lc_rs::digest::{SHA256, digest};
 use compact_str::{CompactString, format_compact};
 
 use super::state::Ledger;
-use crate::base::task_protocol::{SUBMITTED, SUFFIX_SECRET, TOKEN_BYTES_MAX};
-use crate::machine::command::Position;
+use crate::base::task_protocol::{SUBMITTED, TOKEN_BYTES_MAX};
+use crate::machine::bookmarks::SUFFIX_SECRET;
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::status::submission_of;
@@ -21,9 +21,8 @@ impl Ledger {
         let Some(id) = ready!(self.substitute_for(&self.requests[0], site)) else {
             return Poll::Ready(false);
         };
-        if !site.machine.counters.positions.contains_key(SUFFIX_SECRET) {
-            let position = Position { created: site.machine.birth.seed, ..Position::default() };
-            site.set_bookmarks(vec![(SUFFIX_SECRET.to_owned(), Some(position))]);
+        if SUFFIX_SECRET.get(&site.machine.counters.positions).is_none() {
+            site.set_bookmarks(vec![SUFFIX_SECRET.change(Some(site.machine.birth.seed))]);
         }
         let request = &mut self.requests[0];
         self.request_bytes -= request.bytes();
@@ -34,8 +33,8 @@ impl Ledger {
     }
 
     fn substitute_for(&self, request: &Request, site: &mut Site<'_, '_>) -> Poll<Option<CompactString>> {
-        let stored = site.machine.counters.positions.get(SUFFIX_SECRET);
-        let suffix = suffix_for(request, stored.map_or(site.machine.birth.seed, |secret| secret.created));
+        let stored = SUFFIX_SECRET.get(&site.machine.counters.positions);
+        let suffix = suffix_for(request, stored.unwrap_or(site.machine.birth.seed));
         let whole = format_compact!("{}-{suffix}", request.id);
         let id = if whole.len() <= TOKEN_BYTES_MAX { whole } else { suffix };
         site.turn.budget.charge(16);

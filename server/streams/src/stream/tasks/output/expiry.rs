@@ -6,9 +6,9 @@ use std::task::{Poll, ready};
 
 use compact_str::CompactString;
 
-use crate::base::task_protocol::{OUTPUT_SUBJECTS, OWN_EXPIRY};
+use crate::base::task_protocol::OUTPUT_SUBJECTS;
 use crate::base::time::{MILLISECOND, SECOND};
-use crate::machine::command::Position;
+use crate::machine::bookmarks::OWN_EXPIRY;
 use crate::stream::tasks::age_inquiry::AgeInquiry;
 use crate::stream::tasks::erasures::release;
 use crate::stream::tasks::site::Site;
@@ -102,8 +102,7 @@ impl Expiry {
         let now = site.turn.clock.now;
         // After a refusal, the pause keeps the command from being repeated in each turn.
         if self.pass_at <= now {
-            let change = (OWN_EXPIRY.to_owned(), Some(Position::default()));
-            self.command = site.set_bookmarks(vec![change]);
+            self.command = site.set_bookmarks(vec![OWN_EXPIRY.change(Some(()))]);
             self.pass_at = now + SECOND;
         }
         self.pass_at

@@ -9,12 +9,11 @@ use crate::base::node::NodeId;
 use crate::base::task_relay::Body;
 use crate::base::time::SECOND;
 use crate::context::network::Network;
-use crate::machine::command::Position;
+use crate::machine::bookmarks::ERASING;
 use crate::machine::state::Machine;
 use crate::stream::tasks::session::post;
 use crate::stream::tasks::site::Site;
 
-const ERASING: &str = " erasing";
 const POLL_NANOS: u64 = SECOND / 5;
 /// A node may be unreachable for a moment, as after its own start or this one's.
 const PATIENCE_NANOS: u64 = 5 * SECOND;
@@ -45,13 +44,13 @@ fn is_reachable(node: NodeId, network: &Network) -> bool {
 
 impl Eraser {
     pub fn resume(&mut self, machine: &Machine) {
-        self.is_wanted = machine.counters.positions.contains_key(ERASING);
+        self.is_wanted = ERASING.get(&machine.counters.positions).is_some();
     }
 
     /// Has any later leader start a scrub.
     pub fn announce(site: &mut Site<'_, '_>) {
-        if !site.machine.counters.positions.contains_key(ERASING) {
-            site.set_bookmarks(vec![(ERASING.to_owned(), Some(Position::default()))]);
+        if ERASING.get(&site.machine.counters.positions).is_none() {
+            site.set_bookmarks(vec![ERASING.change(Some(()))]);
         }
     }
 
@@ -117,7 +116,7 @@ impl Eraser {
         }
         if is_over && scrub.nodes.is_empty() {
             self.scrub = None;
-            site.set_bookmarks(vec![(ERASING.to_owned(), None)]);
+            site.set_bookmarks(vec![ERASING.change(None)]);
             return 0;
         }
         if scrub.poll_at <= now {

@@ -7,6 +7,7 @@ use compact_str::CompactString;
 use super::selection::Selection;
 use crate::base::task_relay::ErasedTask;
 use crate::base::time::SECOND;
+use crate::machine::bookmarks::Bookmark;
 use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::ledger::losses::Losses;
 use crate::stream::tasks::ledger::proposals::Proposals;
@@ -102,8 +103,8 @@ pub struct Deletion {
     pub unhindered_at: u64,
     /// The deletion covers the submissions up to this sequence. Their tasks cannot be retried meanwhile.
     pub covered: Option<u64>,
-    /// The names of its bookmark and of those that it has taken over, until they are known to be gone.
-    pub marks: Vec<String>,
+    /// Its bookmark and those that it has taken over, until they are known to be gone.
+    pub marks: Vec<Bookmark<u64>>,
     /// Set if an earlier leader has logged the mark.
     pub resumed_at: Option<u64>,
     pub selection: Selection,
@@ -165,8 +166,8 @@ impl Deletion {
         let tasks = self.roots.len() + self.path.len() + self.batch.len() + self.streams.len();
         let gaps = self.gaps.len() + self.gaps_of_root.len() + self.families.len();
         let entries = self.doomed.len() + gaps + self.links.len();
-        let names =
-            self.request.bytes() + self.selection.bytes() + self.marks.iter().map(String::len).sum::<usize>();
+        let marks = self.marks.iter().map(|mark| mark.name().len()).sum::<usize>();
+        let names = self.request.bytes() + self.selection.bytes() + marks;
         size_of::<Deletion>() + names + tasks * TASK_BYTES + entries * ENTRY_BYTES
     }
 
