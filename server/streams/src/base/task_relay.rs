@@ -108,7 +108,7 @@ impl Erasure {
 }
 
 /// Durations in nanoseconds.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct TaskAges {
     /// How long the records of an ended task are kept, or 0 for no limit.
     pub max_age: u64,

@@ -21,8 +21,9 @@ use self::reporter::Reporter;
 use self::stalls::StallWatch;
 use self::start_log::StartLog;
 use super::erasures::Erasures;
+use super::question::Question;
 use super::request::Sent;
-use super::session::{Session, detour, next_period, next_second, post};
+use super::session::{Session, next_period, next_second, post};
 use super::site::{Site, read, read_in_order};
 use super::tombstones::Tombstones;
 use crate::base::scheduler::earliest;
@@ -62,9 +63,8 @@ pub struct Feed {
     consumer: usize,
     tenure: u64,
     reporter: Option<Reporter>,
-    /// The knocks since the last session.
-    knocks: u64,
-    knock_at: u64,
+    /// The request for a session, which has no number.
+    knocks: Question,
     /// After a refused write, the feed accepts no session until this time.
     paused_until: u64,
     /// This cluster had no stream of records for the last message.
@@ -89,8 +89,7 @@ impl Feed {
             consumer,
             tenure,
             reporter: None,
-            knocks: 0,
-            knock_at: 0,
+            knocks: Question::default(),
             paused_until: 0,
             lacks_ledger: false,
             settled: Vec::new(),
@@ -121,8 +120,7 @@ impl Feed {
     /// Ends the session, so that the ledger compares all jobs again.
     pub fn restart(&mut self) {
         self.reporter = None;
-        self.knocks = 0;
-        self.knock_at = self.paused_until;
+        self.knocks = Question::new(0, self.paused_until);
     }
 
     pub fn on_refused_write(&mut self, now: u64) {
@@ -377,7 +375,7 @@ impl Feed {
             if self.change_jobs(machine, |jobs| jobs.held_until.take()).is_some() {
                 machine.consumers.scheduler.wake(self.consumer);
             }
-        } else if is_silent || self.knocks > 1 {
+        } else if is_silent || self.knocks.attempts() > 1 {
             self.change_jobs(machine, |jobs| jobs.held_until = Some(UNTIL_RECONCILED));
         }
     }
@@ -395,15 +393,13 @@ impl Feed {
 
     /// The first knock tells the ledger that its session is over, even if the queue is empty.
     fn knock(&mut self, is_needed: bool, turn: &mut Turn<'_>) -> Option<u64> {
-        if !is_needed && self.knocks > 0 {
+        if !is_needed && self.knocks.attempts() > 0 {
             return None;
         }
-        if self.knock_at <= turn.clock.now {
-            post(&self.capability, 0, detour(self.knocks, turn), Body::Knock, turn);
-            self.knocks += 1;
-            self.knock_at = next_second(turn.clock.now + SECOND / 2);
+        if self.knocks.attempt(next_second(turn.clock.now + SECOND / 2), turn) {
+            self.knocks.post(&self.capability, Body::Knock, turn);
         }
-        Some(self.knock_at)
+        Some(self.knocks.due())
     }
 
     /// Fills the next batch. Returns whether more can be done at once.

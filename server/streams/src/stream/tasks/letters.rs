@@ -144,7 +144,7 @@ impl Letters {
     pub fn receive(&mut self, Relay { session, via, body, .. }: Relay, now: u64) {
         match body {
             Body::Erase(erasure) => self.erasures.receive((session, via), erasure, now),
-            Body::TellAges(_, ages) => self.inquiry.on_answer(session, ages),
+            Body::TellAges(_, ages) => self.inquiry.on_answer(session, &ages),
             _ => {}
         }
     }

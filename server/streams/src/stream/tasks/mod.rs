@@ -3,7 +3,9 @@
 //! The leader of `TASKS` runs a *ledger*, which answers requests and knows the unfinished tasks. The leader
 //! of each queue runs a *feed*. The two exchange numbered batches in a *session*. Nothing is repeated within
 //! a session: after a gap, a silence or a new leader, the ledger opens another. The feed then lists its jobs,
-//! and the ledger adds the missing ones, drops those of ended tasks, and adopts those without a record.
+//! and the ledger adds the missing ones and drops those of ended tasks. It normally drops a job without a
+//! record too; `ledger/strays.rs` has the exceptions. Outside a session, a leader repeats a [`question`]
+//! until it is answered.
 //!
 //! A delayed or suspended task has no job. Its record `step` says what it waits for, and the ledger adds a
 //! job with a new ticket when that has happened.
@@ -44,6 +46,7 @@ pub mod letters;
 mod list_search;
 mod options;
 pub mod output;
+mod question;
 mod reading;
 mod records;
 pub mod request;

@@ -22,7 +22,8 @@ use crate::machine::command::{Command, Outcome, Purge};
 use crate::machine::state::Machine;
 use crate::stream::tasks::answers::{Refusal, send_repeat};
 use crate::stream::tasks::erasures::Erasures;
-use crate::stream::tasks::session::{detour, next_second, post};
+use crate::stream::tasks::question::Question;
+use crate::stream::tasks::session::{next_second, post};
 use crate::stream::tasks::site::Site;
 use crate::stream::waiters::Waiter;
 
@@ -50,14 +51,11 @@ pub struct Output {
     first_sequence: u64,
     /// The initial [`Channel::result_due`], because the previous leader may have just confirmed a last write.
     result_due: u64,
-    /// The number of the last question. It starts at random, so that no other tenure's answer fits.
-    question: u64,
+    /// Each message has the next number. They start at random, so that no other tenure's answer fits.
+    question: Question,
     /// The ids for this turn's messages to the ledger.
     asked: Vec<CompactString>,
     marked: Vec<CompactString>,
-    /// The way by which the last answer has come, and the time of the first question since.
-    via: Option<NodeId>,
-    unanswered_since: Option<u64>,
     /// The proposal number of the last purge.
     purge: u64,
     erasures: Erasures<erasure::Progress>,
@@ -71,7 +69,8 @@ impl Output {
     /// `end` is the stream's next sequence.
     pub fn new(end: u64, turn: &mut Turn<'_>) -> Output {
         let result_due = if end > 1 { turn.clock.now + RESULT_NANOS } else { 0 };
-        Output { first_sequence: end, result_due, question: turn.random() >> 1, ..Output::default() }
+        let question = Question::new(turn.random() >> 1, 0);
+        Output { first_sequence: end, result_due, question, ..Output::default() }
     }
 
     pub fn bytes(&self) -> usize {
@@ -95,7 +94,7 @@ impl Output {
             }
         })?;
         let key = known.unwrap_or_else(|| self.open(id, now));
-        let question = self.question;
+        let question = self.question.number();
         self.change(key, |channel| {
             channel.active_at = now;
             match request {
@@ -130,10 +129,10 @@ impl Output {
                 }
                 self.erasures.receive((session, via), erasure, turn.clock.now);
             }
-            Body::TellAges(_, ages) if self.orphans.inquiry.awaits(session) => {
-                self.orphans.inquiry.on_answer(session, ages);
+            Body::TellAges(_, ages) => {
+                self.orphans.inquiry.on_answer(session, &ages);
+                self.expiry.inquiry.on_answer(session, &ages);
             }
-            Body::TellAges(_, ages) => self.expiry.inquiry.on_answer(session, ages),
             Body::Ended(ids) => {
                 for id in ids {
                     self.wake(&id, turn, |channel| channel.needs_view = true);
@@ -144,8 +143,7 @@ impl Output {
     }
 
     fn on_answer(&mut self, question: u64, via: Option<NodeId>, tasks: Vec<ToldTask>, turn: &mut Turn<'_>) {
-        self.via = via;
-        self.unanswered_since = None;
+        self.question.on_answer(via);
         for ToldTask { id, view, winner } in tasks {
             self.wake(&id, turn, |channel| channel.on_view(question, view, winner));
         }
@@ -205,7 +203,7 @@ impl Output {
     }
 
     fn open(&mut self, id: &str, now: u64) -> usize {
-        let key = self.channels.insert(Channel::new(id, self.question, next_second(now)));
+        let key = self.channels.insert(Channel::new(id, self.question.number(), next_second(now)));
         self.channels[key].result_due = self.result_due;
         self.bytes += self.channels[key].bytes();
         self.keys.insert(id.into(), key);
@@ -252,7 +250,7 @@ impl Output {
             self.marked.push(channel.id.clone());
         }
         if std::mem::take(&mut channel.needs_view) {
-            channel.asked = self.question + 1;
+            channel.asked = self.question.number() + 1;
             self.asked.push(channel.id.clone());
         }
         let due = match progress {
@@ -287,18 +285,14 @@ impl Output {
     }
 
     fn ask(&mut self, turn: &mut Turn<'_>) {
-        let now = turn.clock.now;
         if !self.marked.is_empty() {
-            post("", 0, self.via, Body::Mark(std::mem::take(&mut self.marked)), turn);
+            post("", 0, self.question.via(), Body::Mark(std::mem::take(&mut self.marked)), turn);
         }
         if !self.asked.is_empty() {
-            // A detour is kept while it works and a node is unreachable.
-            let via = match (now - *self.unanswered_since.get_or_insert(now) + SECOND / 2) / SECOND {
-                0 => self.via.filter(|_| detour(1, turn).is_some()),
-                seconds => detour(seconds, turn),
-            };
-            self.question += 1;
-            post("", self.question, via, Body::Ask(std::mem::take(&mut self.asked)), turn);
+            // New ids do not wait for the next attempt. They take the route of the current one.
+            self.question.attempt(turn.clock.now + SECOND / 2, turn);
+            self.question.count_up();
+            self.question.post("", Body::Ask(std::mem::take(&mut self.asked)), turn);
         }
     }
 

@@ -19,9 +19,9 @@ use crate::machine::task_records::LINKS_PORTION;
 use crate::stream::tasks::damage::read_end;
 use crate::stream::tasks::erasures::release;
 use crate::stream::tasks::ledger::table::Table;
+use crate::stream::tasks::question::Question;
 use crate::stream::tasks::records::{State, deleted_link_headers};
 use crate::stream::tasks::request::Request;
-use crate::stream::tasks::session::{detour, post};
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::status::submission_of;
 use crate::stream::tasks::step::Step;
@@ -61,30 +61,22 @@ impl Deletion {
 
     pub(super) fn ask(&mut self, streams: Vec<CompactString>, site: &mut Site<'_, '_>) {
         self.streams = streams;
-        self.question = site.turn.random() | 1;
-        self.attempts = 0;
+        self.question = Question::random(site.turn);
         self.repeat_at = 0;
     }
 
     /// Repeats the question until each stream has confirmed it.
     pub(super) fn await_streams(&mut self, site: &mut Site<'_, '_>) -> Poll<()> {
-        let now = site.turn.clock.now;
-        let Some(first) = self.streams.first() else {
-            self.repeat_at = 0;
-            return Poll::Ready(());
-        };
-        if self.attempts > 1 {
+        let Some(first) = self.streams.first() else { return Poll::Ready(()) };
+        if self.question.attempts() > 1 {
             let advice = if first.starts_with(QUEUES) { "; a handler may not have stopped yet" } else { "" };
             self.obstacle = format!("stream {first} has not confirmed the deletion{advice}");
         }
-        if self.repeat_at <= now {
+        if self.question.attempt(site.turn.clock.now + SECOND / 2, site.turn) {
             for stream in &self.streams {
-                let body = Body::Erase(Box::new(self.erasure_for(stream)));
                 site.turn.budget.charge(self.batch.len().max(self.selection.iter().len()));
-                post("", self.question, detour(self.attempts, site.turn), body, site.turn);
+                self.question.post("", Body::Erase(Box::new(self.erasure_for(stream))), site.turn);
             }
-            self.attempts += 1;
-            self.repeat_at = now + SECOND / 2;
         }
         Poll::Pending
     }

@@ -11,7 +11,7 @@ use crate::base::time::SECOND;
 use crate::context::network::Network;
 use crate::machine::bookmarks::ERASING;
 use crate::machine::state::Machine;
-use crate::stream::tasks::session::post;
+use crate::stream::tasks::question::Question;
 use crate::stream::tasks::site::Site;
 
 const POLL_NANOS: u64 = SECOND / 5;
@@ -20,11 +20,11 @@ const PATIENCE_NANOS: u64 = 5 * SECOND;
 
 #[derive(Debug)]
 struct Scrub {
-    token: u64,
+    /// Its number is the token of the scrub.
+    question: Question,
     /// The nodes that have not finished.
     nodes: Vec<NodeId>,
     started_at: u64,
-    poll_at: u64,
 }
 
 #[derive(Debug, Default)]
@@ -77,7 +77,7 @@ impl Eraser {
     }
 
     pub fn on_scrubbed(&mut self, token: u64, node: NodeId) {
-        if let Some(scrub) = self.scrub.as_mut().filter(|scrub| scrub.token == token) {
+        if let Some(scrub) = self.scrub.as_mut().filter(|scrub| scrub.question.number() == token) {
             scrub.nodes.retain(|&other| other != node);
         }
     }
@@ -98,7 +98,7 @@ impl Eraser {
         if self.finished == self.started && std::mem::take(&mut self.is_wanted) {
             let others = network.view.nodes.keys().copied().filter(|&node| node != network.node);
             let nodes = others.chain([network.node]).collect();
-            self.scrub = Some(Scrub { token: site.turn.random() | 1, nodes, started_at: now, poll_at: now });
+            self.scrub = Some(Scrub { question: Question::random(site.turn), nodes, started_at: now });
             self.started += 1;
         }
         let network = &site.turn.common.network;
@@ -119,14 +119,13 @@ impl Eraser {
             site.set_bookmarks(vec![ERASING.change(None)]);
             return 0;
         }
-        if scrub.poll_at <= now {
+        if scrub.question.attempt(now + if is_over { SECOND } else { POLL_NANOS }, site.turn) {
             // A full disk may have refused it, or the end of the scrub before has removed it.
             Eraser::announce(site);
-            scrub.poll_at = now + if is_over { SECOND } else { POLL_NANOS };
-            reachable
-                .into_iter()
-                .for_each(|node| post("", scrub.token, None, Body::AskScrub(node), site.turn));
+            for node in reachable {
+                scrub.question.post("", Body::AskScrub(node), site.turn);
+            }
         }
-        scrub.poll_at
+        scrub.question.due()
     }
 }

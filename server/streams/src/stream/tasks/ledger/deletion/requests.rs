@@ -176,15 +176,16 @@ impl Deletions {
 
     /// The engine has named the queues that a deletion's question is for.
     pub fn on_listed_queues(&mut self, question: u64, names: Vec<CompactString>) {
-        let is_asking = |it: &&mut Deletion| it.question == question && it.streams == [QUEUES];
+        let is_asking = |it: &&mut Deletion| it.question.number() == question && it.streams == [QUEUES];
         if let Some(deletion) = self.running.items.iter_mut().find(is_asking) {
-            (deletion.streams, deletion.attempts, deletion.repeat_at) = (names, 0, 0);
+            deletion.streams = names;
+            deletion.question.on_answer(None);
         }
     }
 
     /// A stream has nothing left of a deletion's batch.
     pub fn on_erased(&mut self, question: u64, stream: &str) {
-        if let Some(deletion) = self.running.items.iter_mut().find(|deletion| deletion.question == question) {
+        if let Some(deletion) = self.running.items.iter_mut().find(|it| it.question.number() == question) {
             deletion.streams.retain(|name| name != stream);
         }
     }

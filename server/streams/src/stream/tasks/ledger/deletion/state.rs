@@ -12,6 +12,7 @@ use crate::stream::tasks::answers::Refusal;
 use crate::stream::tasks::ledger::losses::Losses;
 use crate::stream::tasks::ledger::proposals::Proposals;
 use crate::stream::tasks::ledger::table::Table;
+use crate::stream::tasks::question::Question;
 use crate::stream::tasks::records::{Ancestor, Submission};
 use crate::stream::tasks::request::Request;
 use crate::stream::tasks::summary::state::TaskSummary;
@@ -141,11 +142,10 @@ pub struct Deletion {
     /// letters and the output of purged tasks. It comes last, because the tenant's waiting tasks would
     /// otherwise start without their limits.
     pub has_remains: bool,
-    /// The streams that have yet to confirm, the number of the question, and how often it was asked.
+    /// The streams that have yet to confirm the question.
     pub streams: Vec<CompactString>,
-    pub question: u64,
-    pub attempts: u64,
-    /// The proposal number of the last command. No other command or question follows until `repeat_at`.
+    pub question: Question,
+    /// The proposal number of the last command. No other command follows until `repeat_at`.
     pub command: u64,
     pub repeat_at: u64,
 }
