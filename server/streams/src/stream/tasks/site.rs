@@ -42,11 +42,14 @@ impl Site<'_, '_> {
         }
     }
 
-    /// Proposes changes of bookmarks, and returns the number of that proposal.
+    /// Proposes a command whose effect the role will check in the stream, and returns the proposal's number.
+    pub fn log_command(&mut self, command: &Command<'_>) -> u64 {
+        self.log.propose(self.turn.clock.unix, command, Waiter::Tasks { number: 0, is_new: false })
+    }
+
     pub fn set_bookmarks(&mut self, changes: Vec<Change>) -> u64 {
         self.turn.budget.charge(8 * changes.len());
-        let waiter = Waiter::Tasks { number: 0, is_new: false };
-        self.log.propose(self.turn.clock.unix, &Command::Bookmarks(changes), waiter)
+        self.log_command(&Command::Bookmarks(changes))
     }
 
     /// Runs resumable work with a budget of its own. Returns `None` if the work is done, and otherwise

@@ -16,7 +16,6 @@ use crate::machine::command::{Command, Message, TaskRecords};
 use crate::stream::tasks::damage::{Damage, LOST_REASON};
 use crate::stream::tasks::records::failure;
 use crate::stream::tasks::site::Site;
-use crate::stream::waiters::Waiter;
 
 const LOSS_BYTES: usize = 320;
 
@@ -63,8 +62,7 @@ impl Losses {
                 let stored = vec![Message { subject: FINAL, headers, payload: b"" }];
                 let records =
                     TaskRecords { id: &loss.id, submitted: loss.position, stored, ..TaskRecords::default() };
-                let waiter = Waiter::Tasks { number: 0, is_new: false };
-                site.log.propose(site.turn.clock.unix, &Command::TaskRecords(records), waiter);
+                site.log_command(&Command::TaskRecords(records));
             }
             loss.command = site.log.proposed;
         }

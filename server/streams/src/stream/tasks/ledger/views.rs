@@ -23,7 +23,6 @@ use crate::stream::tasks::session::post;
 use crate::stream::tasks::site::{Site, read};
 use crate::stream::tasks::status::submission_of;
 use crate::stream::tasks::waits::{Awaited, Waits};
-use crate::stream::waiters::Waiter;
 
 /// Further questions are dropped, like any message between leaders may be.
 const QUESTIONS_MAX: usize = 1024;
@@ -131,6 +130,6 @@ fn mark_output(id: &str, site: &mut Site<'_, '_>) -> Poll<()> {
     let end = ready!(site.machine.task_record(id, FINAL)).unwrap_or(0);
     let stored = vec![Message { subject: OUTPUT, headers: b"", payload: b"" }];
     let command = Command::TaskRecords(TaskRecords { id, submitted, end, stored, ..TaskRecords::default() });
-    site.log.propose(site.turn.clock.unix, &command, Waiter::Tasks { number: 0, is_new: false });
+    site.log_command(&command);
     Poll::Ready(())
 }

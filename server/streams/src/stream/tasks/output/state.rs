@@ -25,7 +25,6 @@ use crate::stream::tasks::erasures::Erasures;
 use crate::stream::tasks::question::Question;
 use crate::stream::tasks::session::{next_second, post};
 use crate::stream::tasks::site::Site;
-use crate::stream::waiters::Waiter;
 
 const STEPS: i64 = 8192;
 /// How long a channel without requests stays while its task is unfinished, or lacks the record `output`.
@@ -306,8 +305,7 @@ impl Output {
             && !self.proposals.is_empty()
         {
             let purge = Purge { seq: site.machine.first() + messages.count.div_ceil(32), ..Purge::default() };
-            let waiter = Waiter::Tasks { number: 0, is_new: false };
-            self.purge = site.log.propose(site.turn.clock.unix, &Command::Purge(purge), waiter);
+            self.purge = site.log_command(&Command::Purge(purge));
         }
     }
 }

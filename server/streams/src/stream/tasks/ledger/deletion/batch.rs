@@ -25,7 +25,6 @@ use crate::stream::tasks::request::Request;
 use crate::stream::tasks::site::Site;
 use crate::stream::tasks::status::submission_of;
 use crate::stream::tasks::step::Step;
-use crate::stream::waiters::Waiter;
 
 pub(super) const STORE_IS_FULL: &str = "the disk has no room to log the deletion";
 /// With the last two at the end, a backup that ends between these has a task that has ended.
@@ -196,8 +195,7 @@ impl Deletion {
             let (submitted, end) = records;
             let removal =
                 TaskRecords { id, submitted, end, removed: KINDS.into(), link, ..Default::default() };
-            let waiter = Waiter::Tasks { number: 0, is_new: false };
-            self.command = site.log.propose(site.turn.clock.unix, &Command::TaskRecords(removal), waiter);
+            self.command = site.log_command(&Command::TaskRecords(removal));
             site.log.require_sync();
             self.stage = Stage::Removing(index + 1);
             ready!(site.turn.budget.take(32));

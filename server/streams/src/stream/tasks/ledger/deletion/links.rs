@@ -14,7 +14,6 @@ use crate::machine::command::Command;
 use crate::stream::tasks::records::{State, deleted_link_headers};
 use crate::stream::tasks::site::{Site, read_in_order};
 use crate::stream::tasks::status::submission_of;
-use crate::stream::waiters::Waiter;
 
 /// The id of the expired child, and the headers that replace its link.
 type Link = (String, Vec<u8>);
@@ -67,8 +66,7 @@ impl Deletion {
                 STORE_IS_FULL.clone_into(&mut self.obstacle);
                 return Poll::Pending;
             }
-            let command = Command::ForgetChild(self.next_record, headers[..].into());
-            site.log.propose(site.turn.clock.unix, &command, Waiter::Tasks { number: 0, is_new: false });
+            site.log_command(&Command::ForgetChild(self.next_record, headers[..].into()));
             self.next_record += 1;
             ready!(site.turn.budget.take(32));
         }
