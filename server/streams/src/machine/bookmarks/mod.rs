@@ -21,7 +21,10 @@ use crate::consumer::task_pauses::Cause;
 /// Names the fields of a [`Position`] that are used, and the value that they make. The others are 0.
 macro_rules! layout {
     ($($field:ident),* => $($value:tt)+) => {
-        Layout(|$($value)+| Position { $($field,)* ..Position::default() }, |Position { $($field,)* .. }| $($value)+)
+        Layout(
+            |$($value)+| Position { $($field,)* ..Position::default() },
+            |Position { $($field,)* .. }| $($value)+,
+        )
     };
 }
 

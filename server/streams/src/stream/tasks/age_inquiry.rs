@@ -28,11 +28,8 @@ impl AgeInquiry {
         }
         let question = self.question.get_or_insert_with(|| Question::random(site.turn));
         if question.attempt(site.turn.clock.now + SECOND, site.turn) {
-            question.post(
-                "",
-                Body::AskAges(site.machine.config.name.as_str().into(), ids.to_vec()),
-                site.turn,
-            );
+            let body = Body::AskAges(site.machine.config.name.as_str().into(), ids.to_vec());
+            question.post("", body, site.turn);
         }
         None
     }

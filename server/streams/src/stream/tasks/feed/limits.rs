@@ -28,7 +28,7 @@ pub fn read(consumer: usize, site: &mut Site<'_, '_>) -> Poll<()> {
     while let Some(first) = &limiter(site.machine, consumer).unread_from
         && let Some((name, limits)) = { site.machine.tenant_limits_from(first).next() }
     {
-        // No encoded name has a character below this one, so the next tenant is not skipped.
+        // An encoded name has no character below `!`, so this skips no tenant.
         let (tenant, next) = (tenant_of(name.as_bytes()), compact_str::format_compact!("{name}!"));
         change(site.machine, consumer, |limiter| {
             limiter.load(tenant, &limits);
