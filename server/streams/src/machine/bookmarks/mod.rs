@@ -5,6 +5,8 @@
 //! module alone says how a key becomes a name, and which field of a [`Position`] holds which number. Times
 //! are Unix times in nanoseconds.
 
+#![allow(clippy::needless_update, reason = "`layout!` serves values with any number of fields")]
+
 mod table;
 
 use compact_str::CompactString;
