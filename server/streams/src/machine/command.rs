@@ -63,6 +63,7 @@ pub struct Position {
 /// a sequence below `end` have fired up to this `time` and `sequence`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct FiredTo {
+    #[serde(alias = "created")]
     pub end: u64,
     pub sequence: u64,
     pub time: u64,
