@@ -63,6 +63,8 @@ pub struct Imports {
     serving: Vec<bool>,
     /// The source accounts of each importer's links.
     sources: BTreeMap<u16, BTreeSet<u16>>,
+    /// The accounts with a service import that may end in a task request.
+    task_importers: BTreeSet<u16>,
     key: [u64; 4],
     /// Among other servers, the token and dot by which replies find this one.
     server: String,
@@ -84,6 +86,7 @@ impl Imports {
         self.by_account[usize::from(link.from)].push(link.clone());
         self.serving[usize::from(link.to)] |= link.kind == LinkKind::Service;
         self.sources.entry(link.importer()).or_default().insert(link.from);
+        self.task_importers.extend(link.may_reach_tasks().then_some(link.importer()));
     }
 
     /// Replaces an account's imports. Returns the number of links examined.
@@ -93,6 +96,7 @@ impl Imports {
             "the links belong to the importer"
         );
         let mut looked_at = links.len();
+        self.task_importers.remove(&importer);
         for source in self.sources.remove(&importer).unwrap_or_default() {
             let there = &mut self.by_account[usize::from(source)];
             looked_at += there.len();
@@ -171,6 +175,12 @@ impl Imports {
         let place = usize::from(account.0);
         self.by_account.get(place).is_some_and(|links| !links.is_empty())
             || self.serving.get(place).is_some_and(|&serving| serving)
+    }
+
+    /// Whether any account imports task requests. Another account may import that service in turn.
+    #[inline]
+    pub fn has_task_imports(&self) -> bool {
+        !self.task_importers.is_empty()
     }
 
     pub fn of(&self, account: AccountId) -> &[AccountLink] {

@@ -233,6 +233,14 @@ impl Accounts {
         self.imports.involves(account) && self.matches_export(account, subject)
     }
 
+    /// Whether imports may lead a message to the tasks of some account.
+    #[inline]
+    pub fn may_become_task_request(&mut self, account: AccountId, subject: SubjectId) -> bool {
+        self.imports.has_task_imports()
+            && self.exports(account, subject)
+            && self.imports.has_services(account)
+    }
+
     #[inline(never)]
     fn matches_export(&mut self, account: AccountId, subject: SubjectId) -> bool {
         self.namespace(account).match_set(subject).2.is_exported

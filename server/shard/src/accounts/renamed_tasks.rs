@@ -28,7 +28,7 @@ impl Imports {
         for link in self.services_of(account).filter(|_| depth > 0) {
             let Some(subject) = link.map(subject) else { continue };
             let to = AccountId(link.to);
-            let leads_on = to != account && self.services_of(to).next().is_some();
+            let leads_on = to != account && self.has_services(to);
             if !leads_on && !is_task_request(&subject) {
                 continue;
             }
@@ -49,6 +49,11 @@ impl Imports {
         all.allow.iter_mut().for_each(|allow| allow.extend(rules.allow.iter().flatten().cloned()));
         all.deny.extend_from_slice(&rules.deny);
         all
+    }
+
+    /// Whether an account imports any service.
+    pub fn has_services(&self, account: AccountId) -> bool {
+        self.services_of(account).next().is_some()
     }
 
     fn services_of(&self, account: AccountId) -> impl Iterator<Item = &AccountLink> + Clone {

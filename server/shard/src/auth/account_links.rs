@@ -1,6 +1,7 @@
 //! Stream and service imports between accounts.
 
 use ringbolt_protocol::subject::{Pattern, Subject, overlap};
+use ringbolt_protocol::tasks::subjects::REQUEST_PATTERN;
 use ringbolt_protocol::transform::rename;
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +47,12 @@ impl AccountLink {
 
     pub fn importer(&self) -> u16 {
         if self.kind == LinkKind::Stream { self.to } else { self.from }
+    }
+
+    /// Whether a request may arrive as a task request. A mapping function can yield any token.
+    pub(crate) fn may_reach_tasks(&self) -> bool {
+        let image = self.image();
+        self.kind == LinkKind::Service && (image.starts_with("{{") || overlap(&image, REQUEST_PATTERN))
     }
 
     /// The subject pattern in the destination account.

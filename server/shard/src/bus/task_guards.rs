@@ -58,7 +58,8 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) -> Option<Rewritten> {
         let account = request.account;
-        let is_imported = rules.count() > 0 && self.accounts.exports(account, request.subject);
+        let is_imported =
+            rules.count() > 0 && self.accounts.may_become_task_request(account, request.subject);
         let subject = self.accounts.namespace(account).subjects.text(request.subject);
         if !is_imported || is_task_request(subject) {
             return with_denials(rules, subject, request, turn);

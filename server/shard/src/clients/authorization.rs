@@ -6,8 +6,7 @@ use super::rate_limit::{Load, Meter, Metered};
 use super::sender::{Sender, Stage};
 use crate::auth::{GroupName, Method, NO_USER, Permissions, Rules};
 use crate::base::close_reason::CloseReason;
-use crate::base::ids::{AccountId, PublisherId};
-use crate::base::reserved;
+use crate::base::ids::AccountId;
 use crate::base::task_requests::{option_lines, parent_capability, split_request};
 use crate::budget::memory_accounting::MemoryKind;
 use crate::budget::steps::steps_of_rules;
@@ -16,7 +15,7 @@ use crate::control::{Action, ConnectionEvent};
 use crate::delivery::response_permissions::ResponsePermissions;
 use crate::event::follow_up::FollowUp;
 use crate::event::turn::Turn;
-use crate::message::{Publication, SanitizedMessage, TRACE_DISABLED, is_trace_only};
+use crate::message::SanitizedMessage;
 use crate::metrics::Counter;
 use crate::monitoring::incidents::{self, Severity};
 use crate::queue_groups::options::group_name;
@@ -39,14 +38,6 @@ impl Sender {
         let Some(rights) = &self.principal.rights else { return true };
         turn.charge(steps_of_rules(rights.permissions.publish.count(), text.len()));
         std::str::from_utf8(text).is_ok_and(|text| rights.may_publish(text))
-    }
-
-    /// Whether a publish is certain to be refused. Such a publish must not consume a shared rate limit.
-    pub fn is_denied(&self, text: &[u8], turn: &mut Turn<'_>) -> bool {
-        let Some(permissions) = self.principal.permissions() else { return false };
-        permissions.responses.is_none()
-            && !self.may_publish_to(text, turn)
-            && !str::from_utf8(text).is_ok_and(|subject| permissions.may_prepare_queue(subject))
     }
 
     /// Whether a response permission allows the publish. Uses up one response.
@@ -94,54 +85,6 @@ impl Sender {
         permissions.may_work_on(capability)
     }
 
-    /// Handles a publish to a reserved subject, which may be a system request. Returns whether it is allowed.
-    #[cold]
-    #[inline(never)]
-    pub fn publish_special(
-        &self,
-        subject: &[u8],
-        publish: &Publish<'_>,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        let may = !reserved::is_refused(subject);
-        if may && !is_trace_only(publish) && !publish.reply.is_some_and(reserved::refuses_reply) {
-            let payload = &publish.payload[publish.header_bytes as usize..];
-            system_requests::submit(bus, (self.id, self.account), subject, publish.reply, payload, turn);
-        }
-        may
-    }
-
-    /// The subject of a permitted request that the agent registry serves.
-    pub fn registry_subject(
-        &self,
-        text: &[u8],
-        publish: &Publish<'_>,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> Option<SubjectId> {
-        let is_served = bus.registry_serves(self.account, text, turn)
-            && self.may_publish_to(text, turn)
-            && !publish.reply.is_some_and(reserved::refuses_reply);
-        is_served.then(|| bus.accounts.namespace(self.account).subjects.resolve_relaxed(text))?
-    }
-
-    pub fn ask_registry(&self, publication: &Publication<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let may_publish_reply = publication.reply.is_some_and(|reply| self.may_publish_to(reply, turn));
-        bus.ask_registry(publication, may_publish_reply, turn);
-    }
-
-    /// The trace destination of a message, if the client may not publish there.
-    pub fn denied_trace<'p>(
-        &self,
-        publication: &'p Publication<'_>,
-        turn: &mut Turn<'_>,
-    ) -> Option<&'p [u8]> {
-        let destination = publication.trace_header().filter(|&destination| destination != TRACE_DISABLED)?;
-        (reserved::refuses_reports(destination) || !self.may_publish_to(destination, turn))
-            .then_some(destination)
-    }
-
     /// Reports a publish violation in the message's trace and span, if it asks for them.
     #[cold]
     #[inline(never)]
@@ -158,10 +101,8 @@ impl Sender {
         }
         let sanitized = SanitizedMessage::new(publish.payload, publish.header_bytes);
         let options = sanitized.header_options(bus.identity.unix_epoch_nanos);
-        let publisher = PublisherId { shard: bus.sinks.own, connection: self.id };
-        let publication = Publication { publisher, account: self.account, subject, ..Publication::EMPTY };
-        let publication = sanitized.of(&publication, &options);
-        if bus.observes(&publication) && self.denied_trace(&publication, turn).is_none() {
+        let publication = sanitized.of(&self.publication(subject, bus), &options);
+        if bus.observes(&publication) && self.admit_trace(publication.trace_header(), turn).is_ok() {
             let subject = quoted(bus.accounts.namespace(self.account).subjects.text(subject).as_bytes());
             let refusal = format!("Permissions Violation for Publish to {subject}");
             bus.publish_observed(&publication, Some(&refusal), turn);

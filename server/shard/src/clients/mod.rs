@@ -1,6 +1,7 @@
 //! The input side of connections: parsing, authentication and permissions. The output side is `delivery`.
 
 mod account_limits;
+mod admission;
 pub mod authentication;
 mod authorization;
 mod blocks;

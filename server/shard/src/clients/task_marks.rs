@@ -4,7 +4,7 @@
 
 use super::sender::Sender;
 use crate::auth::{Method, User};
-use crate::base::task_requests::GROUP_PREFIX;
+use crate::base::task_requests::{GROUP_PREFIX, is_task_request};
 use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
 use crate::bus::tracing::recording::Rewritten;
@@ -12,7 +12,6 @@ use crate::cluster::link::Link;
 use crate::event::turn::Turn;
 use crate::message::Publication;
 use crate::router::subjects::SubjectId;
-use ringbolt_protocol::command::{Publish, SubjectRef};
 use ringbolt_protocol::headers;
 use ringbolt_streams::task_protocol::{
     AUTHORS, Author, AuthorRight, CAPABILITY, CRON, EVENTS, ID, QUESTION, SIGNAL, SIGNAL_ID, UserKind, Verb,
@@ -22,14 +21,14 @@ use ringbolt_streams::task_protocol::{
 const CLAIMED_BYTES_MAX: usize = 2 << 10;
 
 impl Sender {
-    /// Whether a message without task headers may need a mark, as a `list` does. An import may turn any
-    /// exported subject into such a request.
+    /// Whether a message without task headers may need a mark, as a `list` does, or a subject that an import
+    /// renames to a task request.
     #[inline]
-    pub fn may_need_task_mark(&self, publish: &Publish<'_>, subject: SubjectId, bus: &mut Bus) -> bool {
+    pub fn may_need_task_mark(&self, subject: SubjectId, bus: &mut Bus) -> bool {
         self.principal.rights.as_ref().is_some_and(|rights| {
-            rights.hides_tasks
-                && matches!(publish.subject, SubjectRef::Literal([b'$', ..]) | SubjectRef::Interned(_))
-                || !rights.permissions.publish.deny.is_empty() && bus.accounts.exports(self.account, subject)
+            rights.hides_tasks && is_task_request(bus.accounts.namespace(self.account).subjects.text(subject))
+                || !rights.permissions.publish.deny.is_empty()
+                    && bus.accounts.may_become_task_request(self.account, subject)
         })
     }
 

@@ -244,9 +244,13 @@ impl<'a> SanitizedMessage<'a> {
         }
     }
 
-    /// A message from another server, which may have added such headers.
-    pub fn trusted(whole: &'a [u8], header_bytes: u32) -> SanitizedMessage<'a> {
-        SanitizedMessage { whole: Cow::Borrowed(whole), header_bytes }
+    /// A trusted message keeps such headers, because a server has added them.
+    #[inline]
+    pub fn unless_trusted(is_trusted: bool, whole: &'a [u8], header_bytes: u32) -> SanitizedMessage<'a> {
+        match is_trusted {
+            true => SanitizedMessage { whole: Cow::Borrowed(whole), header_bytes },
+            false => SanitizedMessage::new(whole, header_bytes),
+        }
     }
 
     pub fn header_options(&self, unix_epoch_nanos: u64) -> HeaderOptions<'_> {

@@ -8,7 +8,6 @@ use crate::base::reserved;
 use crate::base::task_requests::{has_crossed_import, is_privileged_request};
 use crate::budget::steps::steps_of_text;
 use crate::bus::{Bus, system_requests};
-use crate::clients::jobs::denied_result;
 use crate::cluster::gateway::ReplyPrefix;
 use crate::cluster::link::{LINE_BYTES_MAX, Link, MQTT_STORE_GROUP, Place, REGISTRY_GROUP, RESERVED_GROUPS};
 use crate::cluster::notes::{FrameStage, MqttFrame};
@@ -128,10 +127,13 @@ impl LinkClient {
             backing,
             ..Publication::EMPTY
         };
+        let is_reserved = |text: &[u8]| matches!(text, [b'$', ..]);
         if head.header_bytes > 0
-            || [head.subject, head.reply, head.queues].iter().any(|text| text.starts_with(b"$"))
+            || is_reserved(head.subject)
+            || is_reserved(head.reply)
+            || is_reserved(head.queues)
             || reply.is_some() && is_private_request(link, head)
-            || link.incoming.has_rules() && bus.accounts.exports(account, subject)
+            || link.incoming.has_rules() && bus.accounts.may_become_task_request(account, subject)
         {
             publish_unusual(self, link, head, publication, bus, turn);
             return 0;
@@ -182,8 +184,9 @@ impl LinkClient {
             self.sender.deny_publish("Subject", head.subject, bus, turn);
             return false;
         }
-        if let Some(subject) = denied_result(head.subject, block, |named| is_permitted(link, named)) {
-            self.sender.deny_publish("Subject", subject, bus, turn);
+        let admitted = self.sender.admit_headers(head.subject, block, turn, |to, _| is_permitted(link, to));
+        if let Err(refusal) = admitted {
+            self.sender.deny_publish("Subject", &refusal.subject, bus, turn);
             return false;
         }
         let is_refused = exceeds_rights(link, head, body);
@@ -382,10 +385,7 @@ fn publish_unusual(
     }
     turn.charge(steps_of_text(head.header_bytes));
     let (whole, header_bytes) = (publication.payload.bytes(), publication.header_bytes);
-    let message = match link.is_trusted {
-        true => SanitizedMessage::trusted(whole, header_bytes),
-        false => SanitizedMessage::new(whole, header_bytes),
-    };
+    let message = SanitizedMessage::unless_trusted(link.is_trusted, whole, header_bytes);
     let (queues, behind) = split_queues(head.queues);
     let source = Source { queues, ..*publication.source() };
     // The publisher's server has found a subscriber, so the message is not unroutable.

@@ -80,10 +80,7 @@ impl LinkClient {
             self.publish_rewritten(Arrival { head, sender, ..arrival }, account, bus, turn);
             return true;
         };
-        let whole = match link.is_trusted {
-            true => SanitizedMessage::trusted(payload, head.header_bytes as u32),
-            false => SanitizedMessage::new(payload, head.header_bytes as u32),
-        };
+        let whole = SanitizedMessage::unless_trusted(link.is_trusted, payload, head.header_bytes as u32);
         let source = Source { reply_prefix, ..Source::LOCAL };
         let options =
             HeaderOptions { source: Some(&source), ..whole.header_options(bus.identity.unix_epoch_nanos) };

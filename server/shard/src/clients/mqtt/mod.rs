@@ -17,7 +17,6 @@ mod queue;
 mod receive;
 mod record;
 mod refusals;
-mod registry;
 mod relay;
 mod retained;
 mod session;

@@ -119,16 +119,7 @@ impl MqttClient {
         match step {
             Step::Publish(message) => {
                 turn.charge(steps_of(message.bytes.len()));
-                let subject = self.look_up(message.subject(), bus, turn);
-                if !self.offer_to_registry(subject, &message, bus, turn) {
-                    self.publish_live(
-                        subject,
-                        message.reply.as_deref(),
-                        (message.whole(), message.header_bytes),
-                        bus,
-                        turn,
-                    );
-                }
+                self.publish_accepted(&message, bus, turn);
                 // During shutdown the subscribers have not got the message, so the client must send it again.
                 if message.id > 0 && !bus.draining {
                     let kind =

@@ -3,19 +3,19 @@
 use super::client::{ALIASES_MAX, MqttClient, Phase, fits_in_write, latest_unix_millis, unix_millis};
 use super::connect::{NO_QOS2, NO_RETAIN};
 use super::state::{Accepted, Step};
-use crate::base::ids::PublisherId;
 use crate::base::reserved;
 use crate::base::task_requests::is_task_request;
 use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
 use crate::bus::mappings::Mapped;
-use crate::clients::jobs::denied_result;
+use crate::clients::admission::{Handling, Refusal};
 use crate::delivery::run::Form;
 use crate::event::turn::Turn;
-use crate::message::{HeaderOptions, Payload, Publication, TRACE_DESTINATION};
+use crate::message::{Payload, Publication, TRACE_DESTINATION};
 use crate::metrics::Counter;
-use crate::registry;
+use crate::registry::api::{self, Operation};
 use crate::router::subjects::SubjectId;
+use ringbolt_protocol::command::{self, Flags, SubjectRef};
 use ringbolt_protocol::headers;
 use ringbolt_protocol::mqtt::decode::{Publish, scan_run};
 use ringbolt_protocol::mqtt::message::write_block;
@@ -99,20 +99,26 @@ impl MqttClient {
             }
         };
         let id = self.look_up(subject, bus, turn);
-        let is_permitted = self.sender.may_publish(id, bus, turn);
-        if reserved::is_special(subject.as_bytes())
-            || !(is_permitted || self.sender.may_respond(subject.as_bytes(), bus, turn))
-        {
-            self.deny("Subject", subject.as_bytes(), publish, bus, turn);
+        let topic = &command::Publish {
+            flags: Flags::default(),
+            timestamp_nanos: 0,
+            correlation_id: 0,
+            subject: SubjectRef::Literal(subject.as_bytes()),
+            reply: None,
+            header_bytes: 0,
+            payload: b"",
+        };
+        if let Err(refusal) = self.sender.admit_subject(id, topic, bus, turn) {
+            self.deny("Subject", &refusal.subject, publish, bus, turn);
             return Ok(false);
         }
         if is_birth(subject) {
             return self.accept_birth(subject, publish, bus, turn).map(|()| false);
         }
         let is_plain = publish.qos == Qos::AtMostOnce && !publish.retain && publish.properties.is_empty();
-        if is_plain && self.pipeline.steps.is_empty() && !subject.starts_with(registry::api::PREFIX) {
-            self.publish_live(id, None, (publish.payload, 0), bus, turn);
-            return Ok(may_run && is_permitted);
+        if is_plain && self.pipeline.steps.is_empty() && !subject.starts_with(api::PREFIX) {
+            self.publish_live((id, Handling::Plain), None, (publish.payload, 0), bus, turn);
+            return Ok(may_run);
         }
         self.accept(subject, publish, bus, turn).map(|()| false)
     }
@@ -167,8 +173,8 @@ impl MqttClient {
             if let Some(mapped) = bus.map_result_subject(self.sender.account, &bytes[subject.len()..], turn) {
                 bytes.splice(subject.len().., mapped);
             }
-            if let Some(denied) = self.denied_header(subject, &bytes[subject.len()..], turn) {
-                self.deny("Subject", denied, publish, bus, turn);
+            if let Err(refusal) = self.admit_headers(subject, &bytes[subject.len()..], turn) {
+                self.deny("Subject", &refusal.subject, publish, bus, turn);
                 return Ok(());
             }
         }
@@ -209,17 +215,11 @@ impl MqttClient {
         Ok(())
     }
 
-    /// A subject in the headers to which the server would publish for a client that may not, or that of a
-    /// task whose parent is denied.
-    fn denied_header<'b>(&self, subject: &'b str, block: &'b [u8], turn: &mut Turn<'_>) -> Option<&'b [u8]> {
-        if self.sender.denies_child(subject.as_bytes(), block, turn) {
-            return Some(subject.as_bytes());
-        }
-        let trace = headers::find(block, TRACE_DESTINATION);
-        let trace = trace.filter(|to| reserved::refuses_reports(to) || !self.sender.may_publish_to(to, turn));
-        trace.or_else(|| {
-            denied_result(subject.as_bytes(), block, |named| self.sender.may_publish_to(named, turn))
-        })
+    /// The trace destination cannot wait for the delivery, because the store may get the message first.
+    fn admit_headers(&self, subject: &str, block: &[u8], turn: &mut Turn<'_>) -> Result<(), Refusal> {
+        let sender = &self.sender;
+        sender.admit_headers(subject.as_bytes(), block, turn, |to, turn| sender.may_publish_to(to, turn))?;
+        sender.admit_trace(headers::find(block, TRACE_DESTINATION), turn)
     }
 
     #[cold]
@@ -249,7 +249,7 @@ impl MqttClient {
     }
 
     #[inline]
-    pub(super) fn look_up(&mut self, subject: &str, bus: &mut Bus, turn: &mut Turn<'_>) -> SubjectId {
+    fn look_up(&mut self, subject: &str, bus: &mut Bus, turn: &mut Turn<'_>) -> SubjectId {
         let subjects = &mut bus.accounts.namespace(self.sender.account).subjects;
         if !subjects.is(self.last_subject, subject.as_bytes()) {
             turn.charge(steps_of_text(subject.len()));
@@ -259,18 +259,24 @@ impl MqttClient {
         self.last_subject
     }
 
-    #[inline]
-    pub(super) fn publication(&self, subject: SubjectId, bus: &Bus) -> Publication<'static> {
-        let publisher = PublisherId { shard: bus.sinks.own, connection: self.sender.id };
-        Publication { publisher, account: self.sender.account, subject, ..Publication::EMPTY }
+    /// Delivers a message that has passed the pipeline, to the registry if that serves it.
+    pub(super) fn publish_accepted(&mut self, message: &Accepted, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let (subject, text) = (self.look_up(message.subject(), bus, turn), message.subject().as_bytes());
+        let reply = message.reply.as_deref().map(str::as_bytes);
+        // No later close would end the agent of a closed connection.
+        let is_late = self.phase == Phase::Closed && Operation::of(text) == Some(Operation::Register);
+        let service = if is_late { None } else { self.sender.service_for(text, reply, bus, turn) };
+        let is_plain = message.header_bytes == 0 && reply.is_none();
+        let handling = service.unwrap_or(if is_plain { Handling::Plain } else { Handling::Headers });
+        self.publish_live((subject, handling), reply, (message.whole(), message.header_bytes), bus, turn);
     }
 
     /// Delivers a message to the current subscribers of all dialects.
     #[inline]
-    pub(super) fn publish_live(
+    fn publish_live(
         &self,
-        subject: SubjectId,
-        reply: Option<&str>,
+        (subject, handling): (SubjectId, Handling),
+        reply: Option<&[u8]>,
         (whole, header_bytes): (&[u8], usize),
         bus: &mut Bus,
         turn: &mut Turn<'_>,
@@ -278,31 +284,16 @@ impl MqttClient {
         if bus.draining {
             return turn.counters.add(Counter::DropsDraining, 1);
         }
-        let (reply, header_bytes) = (reply.map(str::as_bytes), header_bytes as u32);
-        let (foreign, payload) = (bus.sinks.delivery.is_foreign(reply), Payload::Copied(whole));
-        let publication =
-            Publication { reply, foreign, header_bytes, payload, ..self.publication(subject, bus) };
-        if header_bytes == 0 && reply.is_none() {
-            bus.publish(&publication, turn);
-        } else {
-            self.publish_with_headers(&publication, bus, turn);
-        }
-    }
-
-    #[inline(never)]
-    fn publish_with_headers(&self, publication: &Publication<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
-        let options = &HeaderOptions::read(publication.parts().0, bus.identity.unix_epoch_nanos);
-        let (flags, correlation_id) = (options.flags, options.correlation_id);
-        let publication = Publication { flags, correlation_id, header_options: options, ..*publication };
-        let marked = self.sender.with_task_mark(&publication, bus, turn);
-        let publication = marked.as_ref().map_or(publication, |copy| copy.of(&publication));
-        let may_be_private = publication.reply.is_some() && self.sender.principal.rights.is_some();
-        let copy = may_be_private.then(|| self.sender.with_origin(&publication, true, bus, turn)).flatten();
-        let publication = copy.as_ref().map_or(publication, |copy| copy.of(&publication));
-        if bus.observes(&publication) {
-            bus.publish_observed(&publication, None, turn);
-        } else {
-            bus.publish(&publication, turn);
+        let publication = &Publication {
+            reply,
+            foreign: bus.sinks.delivery.is_foreign(reply),
+            header_bytes: header_bytes as u32,
+            payload: Payload::Copied(whole),
+            ..self.sender.publication(subject, bus)
+        };
+        // A refusal means that the user has lost the right to the trace destination while the message waited.
+        if self.sender.deliver(publication, handling, true, bus, turn).is_err() {
+            turn.counters.add(Counter::PermissionViolations, 1);
         }
     }
 
@@ -314,13 +305,14 @@ impl MqttClient {
         if !subjects.is(self.last_subject, bus.mqtt.subject.as_bytes())
             || bus.draining
             || !turn.has_budget()
+            || !self.sender.may_publish(self.last_subject, bus, turn)
             || !bus.may_take_run(self.sender.account, self.last_subject)
         {
             return 0;
         }
         let payload_bytes_max = self.payload_bytes_max(bus).min(bus.limits().shared_payload_bytes_min - 1);
         let input_bytes_max = bus.run_bytes_max();
-        let common = self.publication(self.last_subject, bus);
+        let common = self.sender.publication(self.last_subject, bus);
         self.sender.publish_run(&common, (Form::Payloads, input), bus, turn, |spans| {
             scan_run(input, head, payload_bytes_max, input_bytes_max, spans);
         })

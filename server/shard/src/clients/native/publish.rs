@@ -2,17 +2,16 @@
 
 use super::NativeClient;
 use crate::ack_groups::ack_format::task_of;
-use crate::base::ids::PublisherId;
 use crate::base::reserved;
 use crate::budget::steps::{steps_of, steps_of_text};
 use crate::bus::Bus;
-use crate::bus::mappings::Mappable;
 use crate::bus::runs::SINGLES_AFTER_MISS;
+use crate::clients::admission::{Handling, Publisher, Received, Refusal, Rule, Verdict};
 use crate::clients::runs::may_be_intercepted;
-use crate::clients::sender::Stage;
+use crate::clients::sender::Sender;
 use crate::delivery::run::{Form, Run};
 use crate::event::turn::Turn;
-use crate::message::{HeaderOptions, Payload, Publication, SanitizedMessage, is_trace_only};
+use crate::message::{Payload, Publication};
 use crate::metrics::Counter;
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
@@ -27,122 +26,109 @@ use ringbolt_protocol::native::{notices, scan_run};
 use ringbolt_protocol::subject::Subject;
 use ringbolt_protocol::swar;
 
-const REPLY_DENIED: &str = "this user may not publish to the job's reply subject";
+/// A refusal in the terms of the native protocol.
+type Fault = (RefusalCode, &'static str);
 
-impl NativeClient {
+const RESERVED_REPLY: Fault = (RefusalCode::InvalidSubject, "the reply subject is reserved");
+
+impl Publisher for NativeClient {
     #[inline(always)]
-    pub(super) fn publish(
+    fn sender(&mut self) -> &mut Sender {
+        &mut self.sender
+    }
+
+    #[inline(always)]
+    fn interned(&self, number: u32) -> Option<SubjectId> {
+        self.subject(number)
+    }
+
+    #[inline(always)]
+    fn is_oversized(&self, publish: &Publish<'_>) -> bool {
+        publish.payload.len() > self.advertised.payload_bytes_max as usize
+    }
+
+    #[inline(never)]
+    fn may_be_mapped(&mut self, subject: SubjectRef<'_>, bus: &mut Bus, _: &mut Turn<'_>) -> bool {
+        let namespace = bus.accounts.namespace(self.sender.account);
+        let text = match subject {
+            SubjectRef::Literal(text) => Some(text),
+            SubjectRef::Interned(number) => {
+                self.subject(number).map(|id| namespace.subjects.text(id).as_bytes())
+            }
+        };
+        text.is_some_and(|text| namespace.router.rules().mapped.may_match(text))
+    }
+
+    #[inline(always)]
+    fn resolve(
         &mut self,
-        publish: &Publish<'_>,
-        backing: Option<&Bytes>,
+        (publish, backing): Received<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Option<SubjectId> {
+        match self.validate(publish, publish.payload.len(), bus, turn) {
+            Ok(subject) => return Some(subject),
+            Err((RefusalCode::InvalidSubject, _)) if self.answer_job(publish, backing, bus, turn) => {}
+            Err(fault) => self.refuse_publish(publish, (FrameType::Publish, 1), fault, bus, turn),
+        }
+        None
+    }
+
+    #[inline(always)]
+    fn answer(
+        &mut self,
+        verdict: Verdict,
+        (publish, backing): Received<'_>,
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        let reads_headers = !bus.only_relays_headers(self.sender.account, publish);
-        if !bus.accounts.mappings.is_empty()
-            && (reads_headers || self.may_be_mapped(publish.subject, bus))
-            && self.publish_mapped(publish, backing, bus, turn)
-        {
-            return;
-        }
-        self.sender.count(1, publish.payload.len(), turn);
-        if reads_headers && let Some(subject) = self.sender.denied_result(publish, turn) {
-            let message = "the result subject is not valid, or this user may not publish to it";
-            return self.refuse_subject(subject, message, publish, bus, turn);
-        }
-        if let SubjectRef::Literal(text @ [b'$', ..]) = publish.subject
-            && self.intercept(text, publish, bus, turn)
-        {
-            return;
-        }
-        let subject = match self.validate(publish, (FrameType::Publish, publish.payload.len()), bus, turn) {
-            Ok(subject) => subject,
-            Err((RefusalCode::InvalidSubject, _)) if self.answer_job(publish, backing, bus, turn) => return,
-            Err(refusal) => return self.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn),
-        };
-        let publication = self.publication(subject, publish, backing, bus);
-        let taken = if !reads_headers && !self.sender.may_need_origin(publish, subject, true, bus) {
-            bus.publish(&publication, turn)
-        } else {
-            publish_with_headers(self, &publication, publish, bus, turn)
-        };
-        if !taken && publish.reply.is_some() && !self.sender.is_served(publish, bus) {
-            turn.counters.add(Counter::NoResponders, 1);
-            let refusal = (RefusalCode::NoResponders, "the request's subject has no subscribers");
-            self.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn);
-        }
-    }
-
-    /// Handles a message if one of the account's mappings matches it. Permissions apply to the new subject.
-    #[cold]
-    #[inline(never)]
-    fn publish_mapped(
-        &mut self,
-        publish: &Publish<'_>,
-        backing: Option<&Bytes>,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        let Some(text) = self.mappable_subject(publish.subject, bus) else { return false };
-        bus.with_mapping(
-            self.sender.account,
-            Mappable::new(text.as_bytes(), publish),
-            turn,
-            |mapped, bus, turn| match mapped {
-                Some(mapped) => {
-                    let backing = backing.filter(|_| mapped.has_payload(publish.payload));
-                    self.publish(&mapped.of(publish), backing, bus, turn);
+        let message = match verdict {
+            Verdict::Admitted(subject, handling) => {
+                let publication = &self.publication(subject, publish, backing, bus);
+                match self.sender.deliver(publication, handling, true, bus, turn) {
+                    Ok(false) if publish.reply.is_some() && !self.sender.is_served(publish, bus) => {}
+                    Ok(_) => return,
+                    Err(refusal) => return self.reject(refusal, publish, bus, turn),
                 }
-                None => {
-                    self.sender.count(1, publish.payload.len(), turn);
-                    if publish.reply.is_some() {
-                        let refusal = (RefusalCode::NoResponders, "a subject mapping dropped the request");
-                        self.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn);
-                    }
-                }
-            },
-        )
-    }
-
-    #[inline(never)]
-    fn may_be_mapped(&self, subject: SubjectRef<'_>, bus: &mut Bus) -> bool {
-        match subject {
-            SubjectRef::Literal(text) => bus.accounts.is_mapped(self.sender.account, text),
-            SubjectRef::Interned(number) => self.subject(number).is_some_and(|id| {
-                let namespace = bus.accounts.namespace(self.sender.account);
-                namespace.router.rules().mapped.may_match(namespace.subjects.text(id).as_bytes())
-            }),
-        }
-    }
-
-    /// The text of a subject, if the account has mappings.
-    fn mappable_subject(&self, subject: SubjectRef<'_>, bus: &mut Bus) -> Option<String> {
-        let account = self.sender.account;
-        bus.accounts.mappings.of(account)?;
-        let text = match subject {
-            SubjectRef::Literal(text) => Subject::new(text).ok()?.as_str(),
-            SubjectRef::Interned(number) => {
-                bus.accounts.namespace(account).subjects.text(self.subject(number)?)
+                turn.counters.add(Counter::NoResponders, 1);
+                "the request's subject has no subscribers"
             }
+            Verdict::Dropped if publish.reply.is_some() => "a subject mapping dropped the request",
+            Verdict::Dropped | Verdict::Acknowledged | Verdict::Settled => return,
         };
-        Some(text.to_owned())
+        self.refuse_publish(
+            publish,
+            (FrameType::Publish, 1),
+            (RefusalCode::NoResponders, message),
+            bus,
+            turn,
+        );
     }
 
-    /// The text of a subject that a mapping matches.
     #[cold]
     #[inline(never)]
-    fn mapped_source(&self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> Option<String> {
-        let text = self.mappable_subject(subject, bus)?;
-        let table = bus.accounts.mappings.of(self.sender.account)?;
-        turn.charge(table.steps(&text));
-        table.find(&text).and(Some(text))
+    fn reject(&mut self, refusal: Refusal, publish: &Publish<'_>, bus: &mut Bus, turn: &mut Turn<'_>) {
+        let fault = self.fault_of(&refusal, bus, turn);
+        self.refuse_publish(publish, (FrameType::Publish, 1), fault, bus, turn);
     }
+}
 
-    #[inline]
-    pub(super) fn is_mapped(&self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
-        !bus.accounts.mappings.is_empty()
-            && self.may_be_mapped(subject, bus)
-            && self.mapped_source(subject, bus, turn).is_some()
+impl NativeClient {
+    /// Words a refusal, and counts it if it is a violation of permissions.
+    fn fault_of(&mut self, refusal: &Refusal, bus: &mut Bus, turn: &mut Turn<'_>) -> Fault {
+        let message = match refusal.rule {
+            Rule::ReservedSubject => {
+                return (RefusalCode::InvalidSubject, "the subject is reserved for the server");
+            }
+            Rule::ReservedReply => return RESERVED_REPLY,
+            Rule::Permission => "this user may not publish to this subject",
+            Rule::ResultSubject => "the result subject is not valid, or this user may not publish to it",
+            Rule::Parent => "this user may not work on the parent's capability, or not wait for the child",
+            Rule::JobReply => "this user may not publish to the job's reply subject",
+            Rule::TraceDestination => "this user may not publish to the trace destination",
+        };
+        self.sender.deny_publish("Subject", &refusal.subject, bus, turn);
+        (RefusalCode::NotPermitted, message)
     }
 
     /// The publication for a frame, before its headers are parsed.
@@ -154,46 +140,17 @@ impl NativeClient {
         backing: Option<&'a Bytes>,
         bus: &Bus,
     ) -> Publication<'a> {
-        debug_assert_eq!(self.sender.stage, Stage::Ready, "the client is authenticated");
         Publication {
-            publisher: PublisherId { shard: bus.sinks.own, connection: self.sender.id },
-            account: self.sender.account,
             flags: publish.flags.without_layout_bits(),
             timestamp_nanos: publish.timestamp_nanos,
             correlation_id: publish.correlation_id,
-            subject,
+            // It was validated on arrival, so it is not foreign.
             reply: publish.reply,
-            // The reply subject was validated on arrival.
-            foreign: false,
-            header_options: &HeaderOptions::PLAIN,
             header_bytes: publish.header_bytes,
-            deliveries: 0,
             payload: Payload::Copied(publish.payload),
             backing,
+            ..self.sender.publication(subject, bus)
         }
-    }
-
-    /// Handles the acknowledgements of ack groups, and requests for the registry.
-    #[cold]
-    fn intercept(
-        &mut self,
-        subject: &[u8],
-        publish: &Publish<'_>,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        if is_trace_only(publish) {
-            return false;
-        }
-        // The checks that follow refuse an oversized result.
-        let fits = publish.payload.len() <= self.advertised.payload_bytes_max as usize;
-        if fits && let Some(outcome) = self.sender.acknowledge(subject, publish, bus, turn) {
-            if let Err(reply) = outcome {
-                self.refuse_subject(reply.as_bytes(), REPLY_DENIED, publish, bus, turn);
-            }
-            return true;
-        }
-        subject.starts_with(b"$R") && self.ask_registry(subject, publish, bus, turn)
     }
 
     /// Handles a publish whose reply subject marks a job as answered: a response that also acknowledges the
@@ -216,73 +173,31 @@ impl NativeClient {
             || bus.sinks.delivery.expects_response(self.sender.id, text, turn.now);
         // A long job outlasts its response permission, which still covers the result.
         if !is_permitted && bus.sinks.ack_groups.acknowledgeable(job, self.sender.ack_sender()).is_some() {
-            if let Err(reply) = self.sender.submit_result(job, response, bus, turn) {
-                self.refuse_subject(reply.as_bytes(), REPLY_DENIED, publish, bus, turn);
+            if let Err(refusal) = self.sender.submit_result(job, response, bus, turn) {
+                self.reject(refusal, publish, bus, turn);
             }
             return true;
         }
-        match self.validate(response, (FrameType::Publish, response.payload.len()), bus, turn) {
-            Ok(subject) => {
-                let publication = self.publication(subject, response, backing, bus);
-                publish_with_headers(self, &publication, response, bus, turn);
+        let Some(subject) = self.resolve((response, backing), bus, turn) else { return true };
+        match self.sender.admit_subject(subject, response, bus, turn) {
+            Ok(()) => {
+                self.answer(Verdict::Admitted(subject, Handling::Headers), (response, backing), bus, turn);
                 bus.sinks.acknowledge(self.sender.ack_sender(), job, b"", None, turn);
             }
-            Err(refusal) => self.refuse_publish(publish, (FrameType::Publish, 1), refusal, bus, turn),
+            Err(refusal) => self.reject(refusal, publish, bus, turn),
         }
         true
     }
 
-    /// Refuses a publish because of a subject that it would lead to.
-    #[cold]
-    fn refuse_subject(
-        &mut self,
-        subject: &[u8],
-        message: &str,
-        publish: &Publish<'_>,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) {
-        self.sender.deny_publish("Subject", subject, bus, turn);
-        self.refuse_publish(
-            publish,
-            (FrameType::Publish, 1),
-            (RefusalCode::NotPermitted, message),
-            bus,
-            turn,
-        );
-    }
-
-    #[cold]
-    #[inline(never)]
-    fn ask_registry(
-        &mut self,
-        text: &[u8],
-        publish: &Publish<'_>,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        let is_valid = publish.payload.len() <= self.advertised.payload_bytes_max as usize
-            && publish.reply.into_iter().chain([text]).all(|subject| Subject::new(subject).is_ok());
-        let Some(subject) = self.sender.registry_subject(text, publish, bus, turn).filter(|_| is_valid)
-        else {
-            return false;
-        };
-        let sanitized = SanitizedMessage::new(publish.payload, publish.header_bytes);
-        let options = sanitized.header_options(bus.identity.unix_epoch_nanos);
-        let publication = sanitized.of(&self.publication(subject, publish, None, bus), &options);
-        self.sender.ask_registry(&publication, bus, turn);
-        true
-    }
-
-    /// Validates a publish and returns its subject.
+    /// Checks the size and the syntax of a publish, and returns its subject.
     #[inline(always)]
     fn validate(
         &mut self,
         publish: &Publish<'_>,
-        (kind, payload_bytes): (FrameType, usize),
+        payload_bytes: usize,
         bus: &mut Bus,
         turn: &mut Turn<'_>,
-    ) -> Result<SubjectId, (RefusalCode, &'static str)> {
+    ) -> Result<SubjectId, Fault> {
         if bus.draining {
             turn.counters.add(Counter::DropsDraining, 1);
             return Err((RefusalCode::ShuttingDown, "the server is shutting down"));
@@ -294,70 +209,39 @@ impl NativeClient {
             if Subject::new(reply).is_err() {
                 return Err((RefusalCode::InvalidSubject, "the reply subject is not valid"));
             }
+            // Such a reply may mark a job as answered, which must be known before any permission is used up.
             if reserved::refuses_reply(reply) {
-                return Err((RefusalCode::InvalidSubject, "the reply subject is reserved"));
+                return Err(RESERVED_REPLY);
             }
         }
-        let subject = match publish.subject {
+        match publish.subject {
             SubjectRef::Interned(number) => self
                 .subject(number)
-                .ok_or((RefusalCode::UnknownInternedSubject, "this subject id was not defined by INTERN"))?,
+                .ok_or((RefusalCode::UnknownInternedSubject, "this subject id was not defined by INTERN")),
             SubjectRef::Literal(text) => {
                 let subject = Subject::new(text)
                     .map_err(|_| (RefusalCode::InvalidSubject, "the subject is not valid"))?;
                 turn.charge(steps_of_text(text.len()));
-                let subject = bus.accounts.namespace(self.sender.account).subjects.resolve(subject);
-                if reserved::is_special(text) {
-                    return self.special(subject, text, publish, bus, turn);
-                }
-                subject
+                Ok(bus.accounts.namespace(self.sender.account).subjects.resolve(subject))
             }
-        };
+        }
+    }
+
+    /// Validates a batch whose largest message has so many bytes. Response permissions do not cover batches.
+    #[inline(always)]
+    fn admit_batch(
+        &mut self,
+        about: &Publish<'_>,
+        payload_bytes: usize,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Result<SubjectId, Fault> {
+        let subject = self.validate(about, payload_bytes, bus, turn)?;
         if self.sender.may_publish(subject, bus, turn) {
-            Ok(subject)
-        } else {
-            self.check_response(subject, (publish, kind), bus, turn)
-        }
-    }
-
-    /// Validates a publish to a reserved subject.
-    #[cold]
-    #[inline(never)]
-    fn special(
-        &mut self,
-        subject: SubjectId,
-        text: &[u8],
-        publish: &Publish<'_>,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> Result<SubjectId, (RefusalCode, &'static str)> {
-        if !self.sender.may_publish(subject, bus, turn) {
-            self.check_response(subject, (publish, FrameType::Publish), bus, turn)?;
-        }
-        let refusal = (RefusalCode::InvalidSubject, "the subject is reserved for the server");
-        self.sender.publish_special(text, publish, bus, turn).then_some(subject).ok_or(refusal)
-    }
-
-    /// Validates a publish that only response permissions can allow. They do not cover batches.
-    #[cold]
-    #[inline(never)]
-    fn check_response(
-        &mut self,
-        subject: SubjectId,
-        (publish, kind): (&Publish<'_>, FrameType),
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> Result<SubjectId, (RefusalCode, &'static str)> {
-        let text = bus.accounts.namespace(self.sender.account).subjects.text(subject).to_owned();
-        if kind == FrameType::Publish
-            && (self.sender.may_respond(text.as_bytes(), bus, turn)
-                || self.sender.may_prepare_queue(text.as_bytes(), publish))
-        {
             return Ok(subject);
         }
-        self.sender.trace_denial(subject, publish, bus, turn);
-        self.sender.deny_publish("Subject", text.as_bytes(), bus, turn);
-        Err((RefusalCode::NotPermitted, "this user may not publish to this subject"))
+        let refusal = Refusal { rule: Rule::Permission, subject: self.text_of(about.subject, bus).into() };
+        Err(self.fault_of(&refusal, bus, turn))
     }
 
     #[cold]
@@ -454,7 +338,7 @@ impl NativeClient {
         turn: &mut Turn<'_>,
     ) -> Option<SubjectId> {
         let account = self.sender.account;
-        if !bus.accounts.mappings.is_empty() && self.may_be_mapped(subject, bus) {
+        if !bus.accounts.mappings.is_empty() && self.may_be_mapped(subject, bus, turn) {
             return None;
         }
         let id = match subject {
@@ -464,20 +348,6 @@ impl NativeClient {
             SubjectRef::Literal(text) => bus.accounts.namespace(account).subjects.resolve_relaxed(text)?,
         };
         (self.sender.may_publish(id, bus, turn) && bus.may_take_run(account, id)).then_some(id)
-    }
-
-    /// Whether a publish to this subject will be refused.
-    pub(super) fn is_denied(&self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
-        if self.is_mapped(subject, bus, turn) {
-            return false;
-        }
-        let subjects = &bus.accounts.namespace(self.sender.account).subjects;
-        match subject {
-            SubjectRef::Literal(text) => self.sender.is_denied(text, turn),
-            SubjectRef::Interned(number) => self
-                .subject(number)
-                .is_none_or(|id| self.sender.is_denied(subjects.text(id).as_bytes(), turn)),
-        }
     }
 
     /// Handles a PUBLISH_BATCH. Kept out of line so that its loops have all registers. A batch that is not a
@@ -510,11 +380,11 @@ impl NativeClient {
             let refusal = (RefusalCode::InvalidSubject, message);
             return self.refuse_publish(&about, (FrameType::PublishBatch, messages), refusal, bus, turn);
         }
-        if self.is_mapped(batch.subject, bus, turn) {
+        if !bus.accounts.mappings.is_empty() && self.may_be_mapped(batch.subject, bus, turn) {
             return self.publish_each((batch, done), &about, None, bus, turn);
         }
         let largest = batch.messages.largest_bytes();
-        let subject = match self.validate(&about, (FrameType::PublishBatch, largest), bus, turn) {
+        let subject = match self.admit_batch(&about, largest, bus, turn) {
             Ok(subject) => subject,
             Err(refusal) => {
                 self.sender.count(messages, payload_bytes(), turn);
@@ -566,61 +436,20 @@ impl NativeClient {
                 return;
             }
             let Some(common) = common else {
-                self.publish_mapped(&Publish { payload, ..*about }, None, bus, turn);
+                self.publish((&Publish { payload, ..*about }, None), bus, turn);
                 continue;
             };
             // Other lookups may have reused the subject's id.
-            let Ok(subject) = self.validate(about, (FrameType::PublishBatch, payload.len()), bus, turn)
-            else {
+            let Ok(subject) = self.admit_batch(about, payload.len(), bus, turn) else {
                 return;
             };
             self.sender.count(1, payload.len(), turn);
             turn.charge(steps_of(0));
-            let payload = Payload::Copied(payload);
-            bus.publish(&Publication { subject, payload, ..*common }, turn);
+            let publication = &Publication { subject, payload: Payload::Copied(payload), ..*common };
+            // Only headers can be refused there, and a batch has none.
+            _ = self.sender.deliver(publication, Handling::Plain, true, bus, turn);
         }
     }
-}
-
-/// Removes server-owned headers and publishes the message.
-#[cold]
-fn publish_with_headers(
-    client: &mut NativeClient,
-    publication: &Publication<'_>,
-    publish: &Publish<'_>,
-    bus: &mut Bus,
-    turn: &mut Turn<'_>,
-) -> bool {
-    let sanitized = SanitizedMessage::new(publish.payload, publication.header_bytes);
-    let header_options = sanitized.header_options(bus.identity.unix_epoch_nanos);
-    let publication = sanitized.of(publication, &header_options);
-    if client.sender.principal.rights.is_some() {
-        let subject = bus.accounts.namespace(publication.account).subjects.text(publication.subject);
-        if client.sender.denies_child(subject.as_bytes(), publication.parts().0, turn) {
-            let subject = subject.to_owned();
-            let message = "this user may not work on the parent's capability, or not wait for the child";
-            client.refuse_subject(subject.as_bytes(), message, publish, bus, turn);
-            return true;
-        }
-    }
-    let marked = client.sender.with_task_mark(&publication, bus, turn);
-    let publication = marked.as_ref().map_or(publication, |copy| copy.of(&publication));
-    let may_need_origin = client.sender.may_need_origin(publish, publication.subject, true, bus);
-    let copy = may_need_origin.then(|| client.sender.with_origin(&publication, true, bus, turn)).flatten();
-    let publication = copy.as_ref().map_or(publication, |copy| copy.of(&publication));
-    if !bus.observes(&publication) && !header_options.is_for_mqtt_store {
-        return bus.publish(&publication, turn);
-    }
-    if let Some(destination) = client.sender.denied_trace(&publication, turn) {
-        let message = "this user may not publish to the trace destination";
-        client.refuse_subject(destination, message, publish, bus, turn);
-        return true;
-    }
-    if header_options.is_for_mqtt_store && !header_options.is_trace {
-        client.sender.store_for_mqtt(&publication, bus, turn);
-        return true;
-    }
-    bus.publish_observed(&publication, None, turn)
 }
 
 /// Out of line so that the loop has all registers.

@@ -4,6 +4,7 @@ use super::NativeClient;
 use crate::base::close_reason::CloseReason;
 use crate::budget::steps::{REFUSAL_STEPS, steps_of};
 use crate::bus::Bus;
+use crate::clients::admission::Publisher;
 use crate::clients::blocks::Candidate;
 use crate::clients::rate_limit::{Load, Metered};
 use crate::clients::sender::{Screened, Stage};
@@ -325,7 +326,7 @@ impl NativeClient {
         turn: &mut Turn<'_>,
     ) -> bool {
         match frame {
-            Frame::Publish(publish) => self.publish(publish, backing, bus, turn),
+            Frame::Publish(publish) => self.publish((publish, backing), bus, turn),
             Frame::Control(control) => self.control(control, bus, turn),
             Frame::PublishBatch(batch) => {
                 self.publish_batch(batch, backing, bus, turn);

@@ -1,16 +1,15 @@
-//! `PUB` and `HPUB`: validation, no-responders replies, and runs, which are checked and matched once.
+//! `PUB` and `HPUB`: the answers to verdicts, and runs, which are checked and matched once.
 
 use super::NatsClient;
-use crate::base::ids::PublisherId;
 use crate::base::reserved;
 use crate::budget::steps::steps_of_text;
 use crate::bus::Bus;
-use crate::bus::mappings::Mappable;
+use crate::clients::admission::{Handling, Publisher, Received, Refusal, Rule, Verdict};
 use crate::clients::runs::may_be_intercepted;
-use crate::clients::sender::Stage;
+use crate::clients::sender::Sender;
 use crate::delivery::run::Form;
 use crate::event::turn::Turn;
-use crate::message::{HeaderOptions, Payload, Publication, SanitizedMessage, is_trace_only};
+use crate::message::{Payload, Publication};
 use crate::metrics::Counter;
 use crate::router::subjects::SubjectId;
 use bytes::Bytes;
@@ -23,92 +22,15 @@ use ringbolt_protocol::{headers, swar};
 /// `PUB` and a space.
 const PUBLISH_BYTES: usize = 4;
 
-impl NatsClient {
-    #[inline]
-    pub(super) fn publish(
-        &mut self,
-        publish: &Publish<'_>,
-        backing: Option<&Bytes>,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) {
-        let SubjectRef::Literal(text) = publish.subject else { return };
-        let reads_headers = !bus.only_relays_headers(self.sender.account, publish);
-        if !bus.accounts.mappings.is_empty()
-            && (reads_headers || self.may_be_mapped(text, bus, turn))
-            && self.publish_mapped(publish, backing, bus, turn)
-        {
-            return;
-        }
-        self.sender.count(1, publish.payload.len(), turn);
-        if reads_headers && let Some(subject) = self.sender.denied_result(publish, turn) {
-            return self.refuse_publish_to(subject, bus, turn);
-        }
-        if text.first() == Some(&b'$') && self.intercept(text, publish, bus, turn) {
-            return;
-        }
-        let subject = self.look_up(text, bus, turn);
-        let allowed = match subject {
-            Some(subject) => self.sender.may_publish(subject, bus, turn),
-            None => self.sender.may_publish_to(text, turn),
-        } || self.sender.may_respond(text, bus, turn)
-            || self.sender.may_prepare_queue(text, publish);
-        if self.options.pedantic && !Subject::relaxed(text).is_ok_and(is_literal) {
-            self.error("Invalid Publish Subject", bus, turn);
-        }
-        if !allowed {
-            if let Some(subject) = subject {
-                self.sender.trace_denial(subject, publish, bus, turn);
-            }
-            return self.refuse_publish_to(text, bus, turn);
-        }
-        if reserved::is_special(text) && !self.sender.publish_special(text, publish, bus, turn) {
-            return self.refuse_publish_to(text, bus, turn);
-        }
-        if let Some(reply) = publish.reply.filter(|reply| reserved::refuses_reply(reply)) {
-            return self.refuse_reply_to(reply, bus, turn);
-        }
-        self.answer_ok(bus, turn);
-        if bus.draining {
-            return turn.counters.add(Counter::DropsDraining, 1);
-        }
-        // A subject with an empty token matches nothing, not even `>`.
-        let taken = match subject {
-            Some(subject) => self.publish_to(subject, (publish, reads_headers), backing, bus, turn),
-            None => false,
-        };
-        if !taken && publish.reply.is_some() {
-            self.no_responders(publish, bus, turn);
-        }
-    }
-
-    /// Handles a message if one of the account's mappings matches it. Permissions apply to the new subject.
-    #[cold]
-    #[inline(never)]
-    fn publish_mapped(
-        &mut self,
-        publish: &Publish<'_>,
-        backing: Option<&Bytes>,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        let SubjectRef::Literal(text) = publish.subject else { return false };
-        bus.with_mapping(self.sender.account, Mappable::new(text, publish), turn, |mapped, bus, turn| {
-            if let Some(mapped) = mapped {
-                let backing = backing.filter(|_| mapped.has_payload(publish.payload));
-                self.publish(&mapped.of(publish), backing, bus, turn);
-            } else {
-                self.sender.count(1, publish.payload.len(), turn);
-                self.answer_ok(bus, turn);
-                if publish.reply.is_some() {
-                    self.no_responders(publish, bus, turn);
-                }
-            }
-        })
+impl Publisher for NatsClient {
+    #[inline(always)]
+    fn sender(&mut self) -> &mut Sender {
+        &mut self.sender
     }
 
     #[inline(never)]
-    fn may_be_mapped(&mut self, text: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+    fn may_be_mapped(&mut self, subject: SubjectRef<'_>, bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        let SubjectRef::Literal(text) = subject else { return false };
         // Such a subject becomes the last one only once it has passed.
         if may_be_intercepted(text) {
             return bus.accounts.is_mapped(self.sender.account, text);
@@ -120,16 +42,96 @@ impl NatsClient {
         match_set.is_mapped
     }
 
-    /// Whether a publish to this subject will be refused.
-    pub(super) fn is_denied(&mut self, text: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
-        let is_permitted = self.sender.principal.rights.is_none()
+    #[inline(always)]
+    fn resolve(
+        &mut self,
+        (publish, _): Received<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) -> Option<SubjectId> {
+        let SubjectRef::Literal(text) = publish.subject else { return None };
+        if self.options.pedantic && !Subject::relaxed(text).is_ok_and(is_literal) {
+            self.error("Invalid Publish Subject", bus, turn);
+        }
+        Some(self.look_up(text, bus, turn).unwrap_or(SubjectId::NONE))
+    }
+
+    #[inline(always)]
+    fn answer(
+        &mut self,
+        verdict: Verdict,
+        (publish, backing): Received<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        self.answer_ok(bus, turn);
+        let taken = match verdict {
+            Verdict::Acknowledged | Verdict::Settled => return,
+            Verdict::Admitted(..) if bus.draining => return turn.counters.add(Counter::DropsDraining, 1),
+            // A subject with an empty token matches nothing, not even `>`.
+            Verdict::Dropped | Verdict::Admitted(SubjectId::NONE, _) => false,
+            Verdict::Admitted(subject, handling) => {
+                if matches!(handling, Handling::Registry | Handling::Detour(_)) {
+                    // Further requests must not be taken for a run.
+                    self.last_subject = SubjectId::NONE;
+                }
+                let publication = &Publication {
+                    reply: publish.reply,
+                    foreign: bus.sinks.delivery.is_foreign(publish.reply),
+                    header_bytes: publish.header_bytes,
+                    payload: Payload::Copied(publish.payload),
+                    backing,
+                    ..self.sender.publication(subject, bus)
+                };
+                match self.sender.deliver(publication, handling, self.options.echo, bus, turn) {
+                    Ok(taken) => taken,
+                    Err(refusal) => return self.reject(refusal, publish, bus, turn),
+                }
+            }
+        };
+        if !taken && publish.reply.is_some() {
+            self.no_responders(publish, bus, turn);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn reject(
+        &mut self,
+        Refusal { rule, subject }: Refusal,
+        _: &Publish<'_>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        if rule == Rule::ReservedReply {
+            self.sender.deny_publish("Reply", &subject, bus, turn);
+            let reply = encode::quoted(&subject);
+            self.error(&format!("Permissions Violation for Publish with Reply of {reply}"), bus, turn);
+        } else {
+            self.sender.deny_publish("Subject", &subject, bus, turn);
+            self.send_publish_violation(&subject, bus, turn);
+        }
+    }
+}
+
+impl NatsClient {
+    /// One copy of the admission serves all callers.
+    #[inline(never)]
+    pub(super) fn publish_one(
+        &mut self,
+        publish: &Publish<'_>,
+        backing: Option<&Bytes>,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        self.publish((publish, backing), bus, turn);
+    }
+
+    /// Whether the client's cache of permitted subjects spares the check of `is_denied`.
+    pub(super) fn is_permitted(&mut self, text: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) -> bool {
+        self.sender.principal.rights.is_none()
             || !may_be_intercepted(text)
-                && self
-                    .look_up(text, bus, turn)
-                    .is_some_and(|subject| self.sender.may_publish(subject, bus, turn));
-        !is_permitted
-            && self.sender.is_denied(text, turn)
-            && !bus.accounts.is_mapped(self.sender.account, text)
+                && self.look_up(text, bus, turn).is_some_and(|id| self.sender.may_publish(id, bus, turn))
     }
 
     /// Resolves a subject, if it is valid in NATS.
@@ -149,127 +151,6 @@ impl NatsClient {
     #[inline(always)]
     fn is_last(&self, text: &[u8], bus: &mut Bus) -> bool {
         bus.accounts.namespace(self.sender.account).subjects.is(self.last_subject, text)
-    }
-
-    /// Handles the acknowledgements of ack groups, denied children of tasks, and requests for the registry or
-    /// for the streams of other servers.
-    #[cold]
-    fn intercept(
-        &mut self,
-        subject: &[u8],
-        publish: &Publish<'_>,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        if self.sender.denies_child(subject, &publish.payload[..publish.header_bytes as usize], turn) {
-            self.refuse_publish_to(subject, bus, turn);
-            return true;
-        }
-        if is_trace_only(publish) {
-            return false;
-        }
-        if let Some(outcome) = self.sender.acknowledge(subject, publish, bus, turn) {
-            match outcome {
-                Ok(()) => self.answer_ok(bus, turn),
-                Err(reply) => self.refuse_publish_to(reply.as_bytes(), bus, turn),
-            }
-            return true;
-        }
-        subject.starts_with(b"$R") && self.ask_registry(subject, publish, bus, turn)
-            || bus.sinks.links.is_enabled && self.ask_other_servers(subject, publish, bus, turn)
-    }
-
-    #[cold]
-    #[inline(never)]
-    fn ask_registry(
-        &mut self,
-        text: &[u8],
-        publish: &Publish<'_>,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        let Some(subject) = self.sender.registry_subject(text, publish, bus, turn) else { return false };
-        self.answer_ok(bus, turn);
-        // Further requests must not be taken for a run.
-        self.last_subject = SubjectId::NONE;
-        let sanitized = SanitizedMessage::new(publish.payload, publish.header_bytes);
-        let options = sanitized.header_options(bus.identity.unix_epoch_nanos);
-        let publication = Publication {
-            flags: options.flags,
-            correlation_id: options.correlation_id,
-            reply: publish.reply,
-            foreign: bus.sinks.delivery.is_foreign(publish.reply),
-            ..sanitized.of(&self.publication(subject, bus), &options)
-        };
-        self.sender.ask_registry(&publication, bus, turn);
-        true
-    }
-
-    #[cold]
-    #[inline(never)]
-    fn ask_other_servers(
-        &mut self,
-        subject: &[u8],
-        publish: &Publish<'_>,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        let Some(hop) = bus.jetstream_detour(self.sender.account, subject, publish.reply) else {
-            return false;
-        };
-        if bus.draining
-            || !self.sender.may_publish_to(subject, turn)
-            || publish.reply.is_some_and(reserved::refuses_reply)
-        {
-            return false;
-        }
-        self.answer_ok(bus, turn);
-        self.last_subject = SubjectId::NONE;
-        let sanitized = SanitizedMessage::new(publish.payload, publish.header_bytes);
-        let options =
-            HeaderOptions { requester: self.sender.requester(publish.reply, turn), ..HeaderOptions::PLAIN };
-        let publication = sanitized.of(&self.publication(SubjectId::NONE, bus), &options);
-        if !bus.take_detour(hop, &publication, turn) && publish.reply.is_some() {
-            self.no_responders(publish, bus, turn);
-        }
-        true
-    }
-
-    #[inline]
-    fn publish_to(
-        &mut self,
-        subject: SubjectId,
-        (publish, reads_headers): (&Publish<'_>, bool),
-        backing: Option<&Bytes>,
-        bus: &mut Bus,
-        turn: &mut Turn<'_>,
-    ) -> bool {
-        let publication = Publication {
-            reply: publish.reply,
-            foreign: bus.sinks.delivery.is_foreign(publish.reply),
-            header_bytes: publish.header_bytes,
-            payload: Payload::Copied(publish.payload),
-            backing,
-            ..self.publication(subject, bus)
-        };
-        let may_need_origin = self.sender.may_need_origin(publish, subject, self.options.echo, bus);
-        if !reads_headers && !may_need_origin {
-            bus.publish(&publication, turn)
-        } else {
-            publish_with_headers(self, &publication, (publish.payload, may_need_origin), bus, turn)
-        }
-    }
-
-    /// The fields that all of the client's publishes to a subject share.
-    #[inline]
-    fn publication(&self, subject: SubjectId, bus: &Bus) -> Publication<'static> {
-        debug_assert_eq!(self.sender.stage, Stage::Ready, "the client is authenticated");
-        Publication {
-            publisher: PublisherId { shard: bus.sinks.own, connection: self.sender.id },
-            account: self.sender.account,
-            subject,
-            ..Publication::EMPTY
-        }
     }
 
     /// Sends a 503 status if the client enabled no-responders and subscribes to the reply subject.
@@ -363,7 +244,7 @@ impl NatsClient {
         }
         let payload_bytes_max = bus.limits().shared_payload_bytes_min.saturating_sub(1);
         let input_bytes_max = bus.run_bytes_max();
-        let common = self.publication(subject, bus);
+        let common = self.sender.publication(subject, bus);
         Some(self.sender.publish_run(&common, (Form::Nats, input), bus, turn, |spans| {
             scan_run(input, head, &self.limits, payload_bytes_max, input_bytes_max, spans);
         }))
@@ -377,7 +258,7 @@ impl NatsClient {
         let payload_bytes_max =
             bus.limits().shared_payload_bytes_min.saturating_sub(1).min(self.limits.payload_bytes_max);
         let limits = ParseLimits { payload_bytes_max, ..self.limits };
-        let common = self.publication(SubjectId::NONE, bus);
+        let common = self.sender.publication(SubjectId::NONE, bus);
         self.sender.publish_mixed(common, (Form::MixedNats, input), bus, turn, |rest| {
             usual_publish(rest, &limits).filter(|(publish, bytes)| *bytes == shortest_bytes(publish))
         })
@@ -403,38 +284,6 @@ fn shortest_bytes(publish: &Publish<'_>) -> usize {
     let headers =
         if publish.header_bytes > 0 { "H ".len() + digits(publish.header_bytes as usize) } else { 0 };
     "PUB  \r\n\r\n".len() + subjects + headers + digits(publish.payload.len()) + publish.payload.len()
-}
-
-/// Removes server-owned headers and publishes the message. Flags and correlation id come from the headers.
-#[cold]
-fn publish_with_headers(
-    client: &mut NatsClient,
-    publication: &Publication<'_>,
-    (payload, may_need_origin): (&[u8], bool),
-    bus: &mut Bus,
-    turn: &mut Turn<'_>,
-) -> bool {
-    let sanitized = SanitizedMessage::new(payload, publication.header_bytes);
-    let header_options = sanitized.header_options(bus.identity.unix_epoch_nanos);
-    let (flags, correlation_id) = (header_options.flags, header_options.correlation_id);
-    let publication = Publication { flags, correlation_id, ..sanitized.of(publication, &header_options) };
-    let marked = client.sender.with_task_mark(&publication, bus, turn);
-    let publication = marked.as_ref().map_or(publication, |copy| copy.of(&publication));
-    let with_origin = || client.sender.with_origin(&publication, client.options.echo, bus, turn);
-    let copy = may_need_origin.then(with_origin).flatten();
-    let publication = copy.as_ref().map_or(publication, |copy| copy.of(&publication));
-    if !bus.observes(&publication) && !header_options.is_for_mqtt_store {
-        return bus.publish(&publication, turn);
-    }
-    if let Some(destination) = client.sender.denied_trace(&publication, turn) {
-        client.refuse_publish_to(destination, bus, turn);
-        return true;
-    }
-    if header_options.is_for_mqtt_store && !header_options.is_trace {
-        client.sender.store_for_mqtt(&publication, bus, turn);
-        return true;
-    }
-    bus.publish_observed(&publication, None, turn)
 }
 
 /// Whether no token is a wildcard.

@@ -5,6 +5,7 @@ use super::publish::usual_publish;
 use crate::base::close_reason::CloseReason;
 use crate::budget::steps::{CONNECT_STEPS, steps_of, steps_of_text};
 use crate::bus::Bus;
+use crate::clients::admission::Publisher;
 use crate::clients::rate_limit::{Load, Metered};
 use crate::clients::sender::{Screened, Stage};
 use crate::event::turn::Turn;
@@ -133,7 +134,7 @@ impl NatsClient {
             if let Some((publish @ Publish { subject: SubjectRef::Literal(subject), .. }, consumed)) = &usual
             {
                 turn.charge(steps_of(*consumed) + steps_of_text(publish.header_bytes as usize));
-                self.publish(publish, None, bus, turn);
+                self.publish_one(publish, None, bus, turn);
                 if !bus.sinks.delivery.is_open(self.sender.id) {
                     return Ok(&[]);
                 }
@@ -279,8 +280,8 @@ impl NatsClient {
         };
         let Ok(Parsed::Command { command, consumed }) = parsed else { return Screened::Pass };
         let load = match &command {
-            Command::Publish(Publish { subject: SubjectRef::Literal(text), .. })
-                if self.is_denied(text, bus, turn) =>
+            Command::Publish(Publish { subject: subject @ SubjectRef::Literal(text), .. })
+                if !self.is_permitted(text, bus, turn) && self.is_denied(*subject, bus, turn) =>
             {
                 return Screened::Pass;
             }
@@ -325,7 +326,7 @@ impl NatsClient {
             _ => steps_of(0) + steps_of_text(bytes),
         });
         match *command {
-            Command::Publish(ref publish) => self.publish(publish, backing, bus, turn),
+            Command::Publish(ref publish) => self.publish_one(publish, backing, bus, turn),
             Command::Subscribe { pattern, group, sid } => {
                 self.subscribe(pattern, group, (sid, false), bus, turn);
             }

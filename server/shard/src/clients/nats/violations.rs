@@ -7,22 +7,9 @@ use crate::monitoring::incidents;
 use ringbolt_protocol::nats::encode::quoted;
 
 impl NatsClient {
-    #[cold]
-    pub(super) fn refuse_publish_to(&mut self, subject: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
-        self.sender.deny_publish("Subject", subject, bus, turn);
-        self.send_publish_violation(subject, bus, turn);
-    }
-
     /// This is the only publish error after which client libraries stay connected.
     pub(super) fn send_publish_violation(&mut self, subject: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
         self.error(&format!("Permissions Violation for Publish to {}", quoted(subject)), bus, turn);
-    }
-
-    #[cold]
-    pub(super) fn refuse_reply_to(&mut self, reply: &[u8], bus: &mut Bus, turn: &mut Turn<'_>) {
-        self.sender.deny_publish("Reply", reply, bus, turn);
-        let reply = quoted(reply);
-        self.error(&format!("Permissions Violation for Publish with Reply of {reply}"), bus, turn);
     }
 
     #[cold]
