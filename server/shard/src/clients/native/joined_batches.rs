@@ -1,11 +1,11 @@
 //! Joins consecutive small batches into one run, so that each subscriber is visited once for all of them.
 
 use super::NativeClient;
+use super::publish::about;
 use crate::budget::steps::steps_of;
 use crate::bus::Bus;
 use crate::delivery::run::Form;
 use crate::event::turn::Turn;
-use ringbolt_protocol::command::Publish;
 use ringbolt_protocol::native::batch::PublishBatch;
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::nats::Span;
@@ -28,16 +28,7 @@ impl NativeClient {
             return 0;
         }
         let Some(subject) = self.subject_of_run(first.subject, bus, turn) else { return 0 };
-        let about = Publish {
-            flags: first.flags,
-            timestamp_nanos: first.timestamp_nanos,
-            correlation_id: first.correlation_id,
-            subject: first.subject,
-            reply: None,
-            header_bytes: 0,
-            payload: b"",
-        };
-        let common = self.publication(subject, &about, None, bus);
+        let common = self.publication(subject, &about(first), None, bus);
         let input = &input[..input.len().min(bus.run_bytes_max() / 2)];
         let limits = (&self.limits, self.run_payload_bytes_max(bus));
         let mut scanned = 0;

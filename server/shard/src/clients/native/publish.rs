@@ -360,15 +360,7 @@ impl NativeClient {
         bus: &mut Bus,
         turn: &mut Turn<'_>,
     ) {
-        let about = Publish {
-            flags: batch.flags,
-            timestamp_nanos: batch.timestamp_nanos,
-            correlation_id: batch.correlation_id,
-            subject: batch.subject,
-            reply: None,
-            header_bytes: 0,
-            payload: b"",
-        };
+        let about = about(batch);
         let done = usize::from(std::mem::take(&mut self.batch_done));
         let messages = u64::from(batch.messages.count()) - done as u64;
         let payload_bytes = || batch.messages.payloads().skip(done).map(<[u8]>::len).sum();
@@ -450,6 +442,13 @@ impl NativeClient {
             _ = self.sender.deliver(publication, Handling::Plain, true, bus, turn);
         }
     }
+}
+
+/// What the messages of a batch have in common.
+#[inline]
+pub(super) fn about<'a>(batch: &PublishBatch<'a>) -> Publish<'a> {
+    let PublishBatch { flags, timestamp_nanos, correlation_id, subject, .. } = *batch;
+    Publish { flags, timestamp_nanos, correlation_id, subject, reply: None, header_bytes: 0, payload: b"" }
 }
 
 /// Out of line so that the loop has all registers.
