@@ -9,7 +9,6 @@ use std::time::Duration;
 pub const DURATION_MAX: Duration = Duration::from_secs(86_400);
 
 pub fn check(workload: &Workload) -> Result<(), String> {
-    let fail = |wrong: bool, text: &str| if wrong { Err(text.to_owned()) } else { Ok(()) };
     fail(workload.publishers == 0, "--publishers must be at least 1")?;
     let senders_only = matches!(workload.kind, Kind::Churn | Kind::Sink);
     fail(workload.subscribers == 0 && !senders_only, "--subscribers must be at least 1")?;
@@ -49,9 +48,12 @@ pub fn check(workload: &Workload) -> Result<(), String> {
     fail(introduced, "--subjects must not exceed 4096 per publisher")
 }
 
+fn fail(is_wrong: bool, text: &str) -> Result<(), String> {
+    if is_wrong { Err(text.to_owned()) } else { Ok(()) }
+}
+
 fn check_production(workload: &Workload) -> Result<(), String> {
-    let require =
-        |holds: bool, text: &str| holds.then_some(()).ok_or(format!("--production requires {text}"));
+    let require = |holds: bool, text: &str| fail(!holds, &format!("--production requires {text}"));
     let paths = production::PATHS.len() as u32;
     require(workload.dialect == Dialect::Nats, "--dialect nats")?;
     require(workload.kind == Kind::PubSub, "--workload pubsub")?;
@@ -64,38 +66,32 @@ fn check_production(workload: &Workload) -> Result<(), String> {
 
 /// Not every protocol has what every workload needs.
 fn check_dialect(workload: &Workload) -> Result<(), String> {
-    let plain = matches!(workload.kind, Kind::PubSub | Kind::FanOut | Kind::Sink);
+    let (kind, subjects) = (workload.kind, workload.subjects);
+    let is_broadcast = matches!(kind, Kind::PubSub | Kind::FanOut);
     match workload.dialect {
         Dialect::Native | Dialect::Nats => Ok(()),
-        Dialect::Redis | Dialect::Mqtt if !plain => {
-            Err("the Redis and MQTT dialects support only --workload pubsub, fanout or sink".into())
-        }
-        Dialect::MqttQos1 | Dialect::MqttSessions
-            if !matches!(workload.kind, Kind::PubSub | Kind::FanOut) =>
-        {
-            Err("MQTT with QoS 1 supports only --workload pubsub or fanout".into())
-        }
-        Dialect::MqttSessions if !workload.transport.is_plain() => {
-            Err("--dialect mqtt-sessions does not support TLS".into())
-        }
-        Dialect::Redis | Dialect::Mqtt | Dialect::MqttQos1 | Dialect::MqttSessions => Ok(()),
-        Dialect::Raw if matches!(workload.kind, Kind::Queue | Kind::Sink) => {
-            Err("--dialect raw does not support --workload queue or sink".into())
+        Dialect::Redis | Dialect::Mqtt => fail(
+            !is_broadcast && kind != Kind::Sink,
+            "the Redis and MQTT dialects support only --workload pubsub, fanout or sink",
+        ),
+        Dialect::MqttQos1 | Dialect::MqttSessions => {
+            fail(!is_broadcast, "MQTT with QoS 1 supports only --workload pubsub or fanout")?;
+            let is_secured = workload.dialect == Dialect::MqttSessions && !workload.transport.is_plain();
+            fail(is_secured, "--dialect mqtt-sessions does not support TLS")
         }
         Dialect::Raw => {
-            let own = workload.subjects == workload.publishers && workload.subjects <= workload.subscribers;
-            let own = own || workload.kind == Kind::Churn;
-            if own {
-                Ok(())
-            } else {
-                Err("--dialect raw requires one subject per publisher and a subscriber for each".into())
-            }
+            fail(
+                matches!(kind, Kind::Queue | Kind::Sink),
+                "--dialect raw does not support --workload queue or sink",
+            )?;
+            let has_pairs =
+                kind == Kind::Churn || subjects == workload.publishers && subjects <= workload.subscribers;
+            fail(!has_pairs, "--dialect raw requires one subject per publisher and a subscriber for each")
         }
     }
 }
 
 fn check_delivery(workload: &Workload) -> Result<(), String> {
-    let fail = |wrong: bool, text: &str| if wrong { Err(text.to_owned()) } else { Ok(()) };
     let members = &workload.members;
     let headers = matches!(workload.dialect, Dialect::Native | Dialect::Nats) && workload.batch == 1;
     fail(

@@ -1,5 +1,6 @@
 //! Histograms as text: HdrHistogram's V2 encoding, deflated, in base64.
 
+use crate::histogram::new_histogram;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use flate2::read::ZlibDecoder;
@@ -28,6 +29,13 @@ pub fn encode(histogram: &Histogram<u64>) -> String {
 /// Decodes text from any source, with bounded memory.
 pub fn decode(text: &str) -> io::Result<Histogram<u64>> {
     checked(text).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+/// All samples of several encoded histograms. Percentiles are never averaged.
+pub(crate) fn sum<'t>(texts: impl IntoIterator<Item = &'t String>) -> io::Result<Histogram<u64>> {
+    let mut sum = new_histogram();
+    texts.into_iter().try_for_each(|text| sum.add(decode(text)?).map_err(io::Error::other))?;
+    Ok(sum)
 }
 
 /// The crate's deserializer allocates whatever length the header claims, and skips the checksum. It

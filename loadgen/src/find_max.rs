@@ -5,9 +5,8 @@ use crate::histogram::quantile;
 use crate::interrupts;
 use crate::judge::{BUSY_SHARE_MAX, OVERLOADED, PATH_OVERLOADED};
 use crate::output::{grouped, time};
-use crate::progress::Reporter;
 use crate::result::{HIGHEST_RATE, RunResult, TargetSeen, decode};
-use crate::workload::{Kind, Pacing, Ramp, Workload};
+use crate::workload::Kind;
 
 /// The search ends when the bounds are this close.
 const RESOLUTION: f64 = 0.05;
@@ -26,23 +25,8 @@ struct Failure {
     causes: String,
 }
 
-/// Returns the run at the highest rate.
-pub fn search(
-    workload: &Workload,
-    reporter: &mut Reporter,
-    mut measure: impl FnMut(Pacing, &mut Reporter) -> Result<RunResult, String>,
-) -> Result<RunResult, String> {
-    let Pacing::Open { rate, poisson } = workload.pacing else {
-        return Err("--find-max cannot be combined with --closed".to_owned());
-    };
-    search_with(rate.end.max(1000.0), workload.duration.as_secs_f64(), |rate| {
-        let run = measure(Pacing::Open { rate: Ramp::constant(rate), poisson }, reporter);
-        reporter.say(&step_line(rate, &run));
-        run
-    })
-}
-
 /// Doubles the rate until a run fails, halves the gap, then confirms. `measure` runs a rate for `seconds`.
+/// Returns the run at the highest rate.
 pub fn search_with(
     mut rate: f64,
     seconds: f64,
@@ -66,12 +50,18 @@ pub fn search_with(
         }
         match run {
             Ok(run) if run.verdict.pass => held.push((rate, run)),
-            run => {
-                failed = Some(Failure::of(rate, run)?);
-                // If this rate held before, that was luck.
-                held.retain(|step| step.0 < rate);
+            Ok(run) => {
+                let (limit, causes) = (limit_of(&run), run.verdict.reasons.join("; "));
+                failed = Some(Failure { rate, limit, causes });
             }
+            // A load that the server could not even take is a failed step. Any other error ends the search.
+            Err(causes) if causes.starts_with(engine::TOO_SLOW) => {
+                failed = Some(Failure { rate, limit: "the server", causes });
+            }
+            Err(error) => return Err(error),
         }
+        // If a rate that has failed held before, that was luck.
+        held.retain(|step| failed.as_ref().is_none_or(|failure| step.0 < failure.rate));
         is_confirmed = times_held(&held, rate) > CONFIRMATIONS;
         rate = match (held.last(), &failed) {
             _ if is_confirmed => break,
@@ -107,19 +97,6 @@ pub fn cut_short(holds: Option<RunResult>, last: Result<RunResult, String>) -> R
     Ok(best)
 }
 
-impl Failure {
-    /// A load that the server could not even take is a failed step. Any other error ends the search.
-    fn of(rate: f64, run: Result<RunResult, String>) -> Result<Failure, String> {
-        match run {
-            Ok(run) => Ok(Failure { rate, limit: limit_of(&run), causes: run.verdict.reasons.join("; ") }),
-            Err(causes) if causes.starts_with(engine::TOO_SLOW) => {
-                Ok(Failure { rate, limit: "the server", causes })
-            }
-            Err(error) => Err(error),
-        }
-    }
-}
-
 /// Who made a step fail. An open loop does not wait for the server, so late and unsent messages are the
 /// generator's. Only a churning client must wait for its previous connection.
 fn limit_of(run: &RunResult) -> &'static str {
@@ -147,7 +124,7 @@ fn limit_of(run: &RunResult) -> &'static str {
     }
 }
 
-fn step_line(rate: f64, run: &Result<RunResult, String>) -> String {
+pub(crate) fn step_line(rate: f64, run: &Result<RunResult, String>) -> String {
     let time = run.as_ref().ok().and_then(|run| run.response(0.99)).map_or("-".to_owned(), time);
     let outcome = match run {
         Ok(run) if run.verdict.pass => "holds".to_owned(),

@@ -5,6 +5,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use std::collections::BTreeMap;
+use std::process::{Child, ExitStatus};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -65,6 +66,15 @@ pub(crate) fn wait_while(deadline: Instant, mut condition: impl FnMut() -> bool)
         std::thread::sleep(Duration::from_millis(10));
     }
     Ok(true)
+}
+
+/// The status of a child, if it ends in time. A signal does not end this wait, which is part of cleaning up.
+pub(crate) fn await_exit(child: &mut Child, patience: Duration) -> Option<ExitStatus> {
+    let started = Instant::now();
+    while matches!(child.try_wait(), Ok(None)) && started.elapsed() < patience {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    child.try_wait().ok().flatten()
 }
 
 /// Something that must not outlast the program. Whoever ends it in order drops this.

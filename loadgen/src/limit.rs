@@ -8,6 +8,7 @@ mod streams;
 
 use crate::dialect::raw::{HELLO_BYTES, Hello, IN_FORCE};
 use crate::interrupts;
+use crate::parse::parse_cores;
 use ringbolt_ring::{
     AcceptOutcome, BufferRingConfig, Chunk, Completion, ReceiveOutcome, ReceivedBuffer, Ring, RingConfig,
     Slot, Wait,
@@ -26,25 +27,34 @@ const BACKLOG: i32 = 4096;
 const CHUNKS_A_SEND: usize = 256;
 const LOOK_FOR_SIGNALS: Duration = Duration::from_millis(100);
 
+#[derive(clap::Args, Debug)]
 pub struct Plan {
-    pub listen: SocketAddr,
-    /// A Unix socket for shared memory, which replaces `listen`.
-    pub shm: Option<PathBuf>,
-    /// A directory for the log of the stream floor, which replaces the relay.
-    pub streams: Option<PathBuf>,
-    /// Core to run on; wherever the kernel puts it if there is none.
-    pub core: Option<usize>,
-    /// Never sleep.
-    pub spin: bool,
-    /// Connections it may have.
-    pub connections: u32,
+    /// Address to listen on
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7799")]
+    listen: SocketAddr,
+    /// Relay over shared memory instead, negotiated on a Unix socket at this path
+    #[arg(long, value_name = "PATH", conflicts_with = "listen")]
+    shm: Option<PathBuf>,
+    /// Serve `streams stream-publish` instead: only log each message in this directory, sync and acknowledge
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["shm", "spin", "connections"])]
+    streams: Option<PathBuf>,
+    /// Core to pin the relay to [default: not pinned]
+    #[arg(long, value_name = "N")]
+    core: Option<String>,
+    /// Busy-poll instead of sleeping
+    #[arg(long)]
+    spin: bool,
+    /// Maximum number of connections
+    #[arg(long, value_name = "N", default_value_t = 4096)]
+    connections: u32,
 }
 
 pub fn run(plan: &Plan) -> Result<ExitCode, String> {
-    if let Some(id) = plan.core
-        && !core_affinity::set_for_current(core_affinity::CoreId { id })
-    {
-        return Err(format!("cannot run on core {id}"));
+    if let Some(list) = &plan.core {
+        let [id] = parse_cores(list)?[..] else { return Err("--core takes exactly one core".to_owned()) };
+        if !core_affinity::set_for_current(core_affinity::CoreId { id }) {
+            return Err(format!("cannot run on core {id}"));
+        }
     }
     let result = match (&plan.shm, &plan.streams) {
         (Some(path), _) => shm::run(path, plan.spin, plan.connections as usize),

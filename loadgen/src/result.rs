@@ -18,6 +18,8 @@ pub use crate::encoding::{decode, encode};
 pub const SCHEMA_VERSION: u32 = 1;
 /// The target that `--find-max` adds to its result.
 pub(crate) const HIGHEST_RATE: &str = "the highest rate";
+/// The names of [`Histograms`] in a log and for `--tag`.
+pub(crate) const TAGS: [&str; 3] = ["response", "service", "lateness"];
 
 /// One run, as written to `run.json`. Times are nanoseconds unless the name says otherwise.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -223,20 +225,17 @@ pub struct ServerUsage {
     pub resident_bytes_growth: i64,
 }
 
+/// Adds the named fields of one record to those of another.
+macro_rules! add {
+    ($into:expr, $from:expr, $($field:ident)*) => { $($into.$field += $from.$field;)* };
+}
+pub(crate) use add;
+
 impl Counts {
     /// Adds those of another driver or generator.
     pub(crate) fn add(&mut self, other: &Counts) {
-        self.sent += other.sent;
-        self.expected += other.expected;
-        self.delivered += other.delivered;
-        self.lost += other.lost;
-        self.duplicated += other.duplicated;
-        self.reordered += other.reordered;
-        self.corrupted += other.corrupted;
-        self.refused += other.refused;
-        self.disconnects += other.disconnects;
-        self.overflow += other.overflow;
-        self.negative += other.negative;
+        add!(self, other, sent expected delivered lost duplicated reordered corrupted refused disconnects);
+        add!(self, other, overflow negative);
     }
 }
 
@@ -247,6 +246,11 @@ impl Histograms {
             service: encode(&set.service),
             lateness: encode(&set.lateness),
         }
+    }
+
+    /// In the order of [`TAGS`].
+    pub(crate) fn by_tag(&self) -> [&String; 3] {
+        [&self.response, &self.service, &self.lateness]
     }
 
     pub fn decode(&self) -> io::Result<LatencySet> {
@@ -285,8 +289,7 @@ impl RunResult {
     }
 
     pub fn save(&self, path: &Path) -> io::Result<()> {
-        let text = serde_json::to_string_pretty(self)?;
-        std::fs::write(path, text + "\n")
+        crate::output::write_json(path, self)
     }
 
     pub fn load(path: &Path) -> io::Result<RunResult> {

@@ -4,7 +4,7 @@
 //! they conclude. What happens between their runs is decided here: which is next, what is announced, and
 //! what an error or a signal leaves of the results.
 
-use crate::compare::Group;
+use crate::compare::Side;
 use crate::interrupts;
 use crate::progress::Reporter;
 use crate::result::RunResult;
@@ -110,13 +110,13 @@ impl<R> Series<R> {
 
 impl Series<RunResult> {
     /// The variants that have run, for a comparison. After a signal it compares the runs that there are.
-    pub fn into_groups(self, ended: Result<(), String>) -> Result<Vec<Group>, String> {
+    pub fn into_sides(self, ended: Result<(), String>) -> Result<Vec<Side>, String> {
         let has_baseline = self.variants.first().is_some_and(|first| !first.runs.is_empty());
         if !(interrupts::caught() && has_baseline) {
             ended?;
         }
-        let groups = self.variants.into_iter().map(|Variant { label, runs, .. }| Group { label, runs });
-        Ok(groups.filter(|group| !group.runs.is_empty()).collect())
+        let variants = self.variants.into_iter().filter(|variant| !variant.runs.is_empty());
+        Ok(variants.map(|variant| Side::of(&variant.label, variant.runs)).collect())
     }
 }
 

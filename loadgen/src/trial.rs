@@ -8,7 +8,7 @@ use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::targets::Target;
 use crate::tasks::Tenure;
-use crate::workload::Workload;
+use crate::workload::{Pacing, Ramp, Workload};
 use crate::{builds, cores, engine, find_max, streams, tasks};
 use std::time::Duration;
 
@@ -85,10 +85,16 @@ impl Trial {
         self.slo.ok_or("--find-max requires a latency limit, such as --slo 1ms")?;
         // A target such as rate>1M would fail the low steps, so targets apply only to the result.
         trial.targets.clear();
-        let mut best = find_max::search(&self.workload, reporter, |pacing, reporter| {
-            trial.workload.pacing = pacing;
-            trial.measure_at(servers, reporter)
-        })?;
+        let Pacing::Open { rate, poisson } = self.workload.pacing else {
+            return Err("--find-max cannot be combined with --closed".to_owned());
+        };
+        let mut best =
+            find_max::search_with(rate.end.max(1000.0), self.workload.duration.as_secs_f64(), |rate| {
+                trial.workload.pacing = Pacing::Open { rate: Ramp::constant(rate), poisson };
+                let run = trial.measure_at(servers, reporter);
+                reporter.say(&find_max::step_line(rate, &run));
+                run
+            })?;
         check_targets(&mut best, &self.targets);
         Ok(best)
     }

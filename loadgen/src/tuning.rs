@@ -3,7 +3,7 @@
 //! The tuner restores the host when its standard input closes. The kernel closes that pipe however this
 //! process ends, so not even a crash leaves the host tuned.
 
-use crate::host::Link;
+use crate::host::{Link, Order};
 use crate::interrupts::{self, Guard};
 use crate::words::tell;
 use serde::{Deserialize, Serialize};
@@ -34,33 +34,56 @@ fn find() -> Result<PathBuf, String> {
     }
 }
 
-/// What a profile would do to this host.
-#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Preview {
-    /// The number of values that would change.
+/// What the tuner would do to this host, or has done.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Answer {
+    /// The number of values that change.
     pub changes: usize,
     /// The rows that do not apply here, each as `name: reason`.
     pub skipped: Vec<String>,
 }
 
 /// What is tried: a profile, a plan for the interrupts and queues of a network card, or both.
-#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(clap::Args, Clone, Default, Debug, Serialize, Deserialize)]
 pub struct Tuning {
+    /// Apply this ringbolt-tune profile to the server's host for the second variant
+    #[arg(long, value_name = "PROFILE")]
     pub profile: Option<String>,
+    /// Enable an opt-in row of the profile, or override a row's value; may be repeated
+    #[arg(long, value_name = "KEY[=VALUE]", requires = "profile", help_heading = "Tuning")]
+    pub with: Vec<String>,
+    /// Leave out a row of the profile; may be repeated
+    #[arg(long, value_name = "KEY", requires = "profile", help_heading = "Tuning")]
+    pub without: Vec<String>,
+    /// Apply the IRQ plan for this network card of the server's host for the second variant
+    #[arg(long, value_name = "NAME", help_heading = "Tuning")]
     pub nic: Option<String>,
+    /// Receive packet steering in the IRQ plan [default: auto]
+    #[arg(long, value_parser = ["auto", "on", "off"], requires = "nic", help_heading = "Tuning")]
+    pub rps: Option<String>,
+    /// Interrupt delay of the card in the IRQ plan, in microseconds
+    #[arg(long, value_name = "N", requires = "nic", help_heading = "Tuning")]
+    pub rx_usecs: Option<String>,
+    /// Move other interrupts off the server's cores in the IRQ plan
+    #[arg(long, requires = "nic", help_heading = "Tuning")]
+    pub isolate: bool,
     /// The server's cores, if they are known.
+    #[arg(skip)]
     pub cores: Vec<usize>,
-    /// More words for the tuner, such as `--without` and `thp`.
-    pub options: Vec<String>,
 }
 
-/// What the generator asks of the tuner on another host.
-#[derive(Serialize, Deserialize)]
-pub(crate) enum TunerOrder {
-    /// Comes with the text of the profile, if that is a file on the generator's host.
-    Reserve(Tuning, Option<String>),
-    Switch(bool),
-    Release,
+impl Tuning {
+    pub fn is_given(&self) -> bool {
+        self.profile.is_some() || self.nic.is_some()
+    }
+
+    /// The words for the tuner that adjust the profile and the plan.
+    fn options(&self) -> impl Iterator<Item = &str> {
+        let values = [&self.with[..], &self.without[..], self.rps.as_slice(), self.rx_usecs.as_slice()];
+        let flags = ["--with", "--without", "--rps", "--rx-usecs"].into_iter().zip(values);
+        let words = flags.flat_map(|(flag, values)| values.iter().flat_map(move |value| [flag, value]));
+        words.chain(self.isolate.then_some("--isolate"))
+    }
 }
 
 impl fmt::Display for Tuning {
@@ -68,7 +91,7 @@ impl fmt::Display for Tuning {
         let profile = self.profile.iter().map(|profile| format!("profile {profile}"));
         let parts = Vec::from_iter(profile.chain(self.nic.iter().map(|nic| format!("IRQ plan for {nic}"))));
         write!(out, "{}", parts.join(" and "))?;
-        self.options.iter().try_for_each(|word| write!(out, " {word}"))
+        self.options().try_for_each(|word| write!(out, " {word}"))
     }
 }
 
@@ -76,7 +99,7 @@ impl fmt::Display for Tuning {
 /// Dropping it restores the settings from before; the tuner's journal never changes.
 pub(crate) struct Reservation {
     place: Place,
-    pub preview: Preview,
+    pub preview: Answer,
 }
 
 enum Place {
@@ -96,7 +119,7 @@ impl Reservation {
             let file = tuning.profile.as_ref().filter(|name| name.contains(['/', '.']));
             let text = file.and_then(|path| std::fs::read(path).ok());
             let text = text.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-            let preview = link.ask(&TunerOrder::Reserve(tuning.clone(), text))?;
+            let preview = link.ask(&Order::Reserve(tuning.clone(), text))?;
             return Ok(Reservation { place: Place::There(link), preview });
         }
         let (tuner, preview) = Tuner::start(tuning.clone())?;
@@ -108,7 +131,7 @@ impl Reservation {
 
     pub fn switch(&self, is_on: bool) -> Result<(), String> {
         match &self.place {
-            Place::There(link) => link.ask(&TunerOrder::Switch(is_on)),
+            Place::There(link) => link.ask(&Order::Switch(is_on)),
             Place::Here { tuner, .. } if is_on => lock(tuner).switch_on(),
             Place::Here { tuner, .. } => lock(tuner).order("off").map(drop),
         }
@@ -120,12 +143,12 @@ impl Drop for Reservation {
         match &self.place {
             Place::Here { tuner, .. } => lock(tuner).close(),
             // After a lost connection, the helper restores its host.
-            Place::There(link) => drop(link.ask::<()>(&TunerOrder::Release)),
+            Place::There(link) => drop(link.ask::<()>(&Order::Release)),
         }
     }
 }
 
-fn command(script: &Path, Tuning { profile, nic, cores, options }: &Tuning) -> Command {
+fn command(script: &Path, tuning @ Tuning { profile, nic, cores, .. }: &Tuning) -> Command {
     let mut command = Command::new(script);
     // In a process group of its own, it survives a signal to this group and can restore the host.
     command.arg("try").args(profile).args(nic.iter().flat_map(|nic| ["--nic", nic])).process_group(0);
@@ -133,7 +156,7 @@ fn command(script: &Path, Tuning { profile, nic, cores, options }: &Tuning) -> C
         let cores = Vec::from_iter(BTreeSet::from_iter(cores).into_iter().map(usize::to_string));
         command.args(["--cores", &cores.join(",")]);
     }
-    command.args(options);
+    command.args(tuning.options());
     command
 }
 
@@ -149,7 +172,7 @@ struct Tuner {
 }
 
 impl Tuner {
-    fn start(tuning: Tuning) -> Result<(Tuner, Preview), String> {
+    fn start(tuning: Tuning) -> Result<(Tuner, Answer), String> {
         let script = find()?;
         let started = io::pipe().and_then(|(reader, writer)| {
             let mut command = command(&script, &tuning);
@@ -157,20 +180,17 @@ impl Tuner {
         });
         let (child, output) = started.map_err(|error| format!("cannot run {}: {error}", script.display()))?;
         let mut tuner = Tuner { script, tuning, child, output: BufReader::new(output), refused: Vec::new() };
-        let answer = tuner.answer("ready")?;
-        let notes = answer.lines.iter().filter_map(|line| line.trim().strip_prefix("note "));
-        notes.for_each(|note| tell(format_args!("ringbolt-tune: {}", note.trim())));
-        Ok((tuner, Preview { changes: answer.count, skipped: answer.rows(&["skip"]) }))
+        let preview = tuner.answer("ready", &["skip"])?;
+        Ok((tuner, preview))
     }
 
     fn switch_on(&mut self) -> Result<(), String> {
-        let answer = self.order("on")?;
-        let refused = answer.rows(&["refused", "partial"]);
+        let Answer { changes, skipped: refused } = self.order("on")?;
         if refused != self.refused {
             refused.iter().for_each(|row| tell(format_args!("warning: not applied: {row}")));
             self.refused = refused;
         }
-        if answer.count == 0 {
+        if changes == 0 {
             return Err(format!("the {} changes nothing on this host", self.tuning));
         }
         Ok(())
@@ -180,17 +200,26 @@ impl Tuner {
         let input = self.child.stdin.as_mut().ok_or("ringbolt-tune has ended before the comparison")?;
         // If the tuner has ended, its output says why.
         let _ = writeln!(input, "{word}");
-        self.answer(word)
+        self.answer(word, &["refused", "partial"])
     }
 
-    /// Reads up to the line that begins with `word` and a colon.
-    fn answer(&mut self, word: &str) -> Result<Answer, String> {
-        let (last, mut lines) = (format!("{word}: "), Vec::new());
+    /// Reads up to the line that begins with `word` and a colon. The lines before it are `STATUS NAME TEXT`,
+    /// and those with one of these statuses are the skipped rows.
+    fn answer(&mut self, word: &str, statuses: &[&str]) -> Result<Answer, String> {
+        let (last, mut lines) = (format!("{word}: "), Vec::<String>::new());
+        let row = |line: &String| {
+            let (status, rest) = line.trim().split_once(' ')?;
+            if status == "note" && word == "ready" {
+                tell(format_args!("ringbolt-tune: {}", rest.trim()));
+            }
+            let (name, text) = rest.trim_start().split_once(' ')?;
+            statuses.contains(&status).then(|| format!("{name}: {}", text.trim()))
+        };
         for line in (&mut self.output).split(b'\n').map_while(Result::ok) {
             let line = String::from_utf8_lossy(&line).into_owned();
             if let Some(rest) = line.strip_prefix(&last) {
-                let count = rest.split(' ').next().and_then(|number| number.parse().ok()).unwrap_or(0);
-                return Ok(Answer { count, lines });
+                let changes = rest.split(' ').next().and_then(|number| number.parse().ok()).unwrap_or(0);
+                return Ok(Answer { changes, skipped: lines.iter().filter_map(row).collect() });
             }
             lines.push(line);
         }
@@ -227,23 +256,5 @@ impl Tuner {
 impl Drop for Tuner {
     fn drop(&mut self) {
         self.close();
-    }
-}
-
-/// The number in the last line of an answer, and the lines before it.
-struct Answer {
-    count: usize,
-    lines: Vec<String>,
-}
-
-impl Answer {
-    /// The lines `STATUS NAME TEXT` with one of these statuses, as `NAME: TEXT`.
-    fn rows(&self, statuses: &[&str]) -> Vec<String> {
-        let row = |line: &String| {
-            let (status, rest) = line.trim_start().split_once(' ')?;
-            let (name, text) = rest.trim_start().split_once(' ')?;
-            statuses.contains(&status).then(|| format!("{name}: {}", text.trim()))
-        };
-        self.lines.iter().filter_map(row).collect()
     }
 }

@@ -1,6 +1,7 @@
 //! What is run: subjects, sizes and pacing, and which connection has which subjects.
 
 use crate::dialect::Dialect;
+use crate::parse::{parse_share, parse_work};
 use crate::transport::Transport;
 use ringbolt_protocol::command::Priority;
 use ringbolt_ring::Address;
@@ -165,16 +166,23 @@ impl WorkTime {
 }
 
 /// The members of the queue group, and what they do with what they are given.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(clap::Args, Clone, PartialEq, Debug)]
 pub struct Members {
-    /// Name of the group, with its options.
+    /// Queue group and its options; members acknowledge in a group such as 'workers;ack;inflight=8'
+    #[arg(long, value_name = "NAME", default_value = GROUP)]
     pub group: String,
-    /// Time a member takes for a message, before it answers.
+    /// Processing time per message, such as 8ms or 4ms..12ms; a member handles one message at a time
+    #[arg(long, value_name = "TIME", value_parser = parse_work, default_value = "0s")]
     pub work: WorkTime,
-    /// Of the messages, how many a member refuses by `-NAK`, and how many it never answers.
+    /// Fraction of deliveries answered with -NAK; duplicates are then tolerated
+    #[arg(long = "nak", value_name = "SHARE", value_parser = parse_share, default_value = "0")]
     pub nak_share: f64,
+    /// Fraction of deliveries left unacknowledged; duplicates are then tolerated
+    #[arg(long = "silent", value_name = "SHARE", value_parser = parse_share, default_value = "0")]
     pub silent_share: f64,
-    /// Keys that messages have in turn; 0: none.
+    /// Number of distinct Key header values, for a group such as 'workers;ack;key=Key'; the report counts
+    /// how often a key moves to another member
+    #[arg(long, value_name = "N", default_value_t = 0)]
     pub keys: u32,
 }
 

@@ -1,8 +1,8 @@
 //! `ringbolt-loadgen ab`: two variants of a server or of its host, in alternating rounds.
 
-use super::compare::GateArgs;
 use super::pairs::{self, Pairs};
 use super::run::RunArgs;
+use crate::compare::Gate;
 use crate::interrupts;
 use crate::launcher::{Program, is_local};
 use crate::parse::parse_cores;
@@ -23,55 +23,14 @@ pub struct AbArgs {
     #[arg(long, value_name = "VARIANT", default_value = "", allow_hyphen_values = true)]
     b: String,
     #[command(flatten)]
-    tuning: TuningArgs,
+    tuning: Tuning,
     /// Pairs of runs, which measure for 2s each unless --duration is given
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     #[command(flatten)]
-    gate: GateArgs,
+    gate: Gate,
     #[command(flatten)]
     run: RunArgs,
-}
-
-#[derive(clap::Args, Debug)]
-struct TuningArgs {
-    /// Apply this ringbolt-tune profile to the server's host for the second variant
-    #[arg(long, value_name = "PROFILE")]
-    profile: Option<String>,
-    /// Enable an opt-in row of the profile, or override a row's value; may be repeated
-    #[arg(long, value_name = "KEY[=VALUE]", requires = "profile", help_heading = "Tuning")]
-    with: Vec<String>,
-    /// Leave out a row of the profile; may be repeated
-    #[arg(long, value_name = "KEY", requires = "profile", help_heading = "Tuning")]
-    without: Vec<String>,
-    /// Apply the IRQ plan for this network card of the server's host for the second variant
-    #[arg(long, value_name = "NAME", help_heading = "Tuning")]
-    nic: Option<String>,
-    /// Receive packet steering in the IRQ plan [default: auto]
-    #[arg(long, value_parser = ["auto", "on", "off"], requires = "nic", help_heading = "Tuning")]
-    rps: Option<String>,
-    /// Interrupt delay of the card in the IRQ plan, in microseconds
-    #[arg(long, value_name = "N", requires = "nic", help_heading = "Tuning")]
-    rx_usecs: Option<String>,
-    /// Move other interrupts off the server's cores in the IRQ plan
-    #[arg(long, requires = "nic", help_heading = "Tuning")]
-    isolate: bool,
-}
-
-impl TuningArgs {
-    fn tuning(&self, cores: Vec<usize>) -> Option<Tuning> {
-        let valued = [
-            ("--with", self.with.as_slice()),
-            ("--without", self.without.as_slice()),
-            ("--rps", self.rps.as_slice()),
-            ("--rx-usecs", self.rx_usecs.as_slice()),
-        ];
-        let words =
-            valued.into_iter().flat_map(|(flag, values)| values.iter().flat_map(move |value| [flag, value]));
-        let options = words.chain(self.isolate.then_some("--isolate")).map(str::to_owned).collect();
-        let tuning = Tuning { profile: self.profile.clone(), nic: self.nic.clone(), cores, options };
-        (tuning.profile.is_some() || tuning.nic.is_some()).then_some(tuning)
-    }
 }
 
 impl AbArgs {
@@ -83,12 +42,11 @@ impl AbArgs {
         }
         let destination = self.run.output.destination();
         destination.create()?;
-        let (groups, comparisons) = pairs.compare(self.rounds, &mut destination.reporter())?;
-        destination.write(|folder| pairs::write(&folder.join("index.html"), &groups, &comparisons))?;
+        let (sides, comparisons) = pairs.compare(self.rounds, &mut destination.reporter())?;
+        destination.write(|folder| pairs::write(&folder.join("index.html"), &sides, &comparisons))?;
         destination.announce("index.html");
         // What was interrupted holds no gate.
-        let gate = self.gate.gate().filter(|_| !interrupts::caught());
-        gate.map_or(Ok(ExitCode::SUCCESS), |gate| gate.judge(&comparisons))
+        if interrupts::caught() { Ok(ExitCode::SUCCESS) } else { self.gate.judge(&comparisons) }
     }
 
     /// Checks the flags before any host is reached.
@@ -98,8 +56,8 @@ impl AbArgs {
         if is_running && !(self.a.is_empty() && self.b.is_empty()) {
             return Err("--a and --b start their own servers: remove them, or --address".to_owned());
         }
-        let cores = self.run.server_cores.as_deref().map(parse_cores).transpose()?;
-        let tuning = self.tuning.tuning(cores.unwrap_or_default());
+        let cores = self.run.server_cores.as_deref().map(parse_cores).transpose()?.unwrap_or_default();
+        let tuning = self.tuning.is_given().then(|| Tuning { cores, ..self.tuning.clone() });
         if tuning.is_none() && self.a == self.b {
             return Err("both variants are the same: set --a, --b, --profile or --nic".to_owned());
         }

@@ -1,7 +1,7 @@
-//! `ringbolt-loadgen compare` loads the files of each side. `ab` shares the flags of its gate.
+//! `ringbolt-loadgen compare` loads the files of each side.
 
 use crate::compare::input::{self, Options, Unit};
-use crate::compare::{self, Side, compare_sides};
+use crate::compare::{self, Gate, Side, compare};
 use crate::output::write_json;
 use crate::words::say;
 use ringbolt_protocol::text;
@@ -23,7 +23,7 @@ pub struct CompareArgs {
     #[arg(long, value_name = "TAGS", value_delimiter = ',', value_parser = unless_auto::<String>)]
     tag: Vec<Option<String>>,
     #[command(flatten)]
-    gate: GateArgs,
+    gate: Gate,
     /// Write an HTML report with the comparison and overlaid plots
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
@@ -39,7 +39,7 @@ fn unless_auto<T: FromStr>(text: &str) -> Result<Option<T>, T::Err> {
 impl CompareArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
         let sides = load_sides(self).map_err(text::line)?;
-        let comparisons = compare_sides(&sides);
+        let comparisons = compare(&sides);
         comparisons.iter().for_each(|comparison| say(comparison.table()));
         let failed = |path: &Path, error| format!("cannot write {}: {error}", path.display());
         if let Some(path) = &self.html {
@@ -48,7 +48,7 @@ impl CompareArgs {
         if let Some(path) = &self.json {
             write_json(path, &comparisons).map_err(|error| failed(path, error))?;
         }
-        self.gate.gate().map_or(Ok(ExitCode::SUCCESS), |gate| gate.judge(&comparisons))
+        self.gate.judge(&comparisons)
     }
 }
 
@@ -108,33 +108,4 @@ fn load(argument: &str, options: &Options, units_read: &mut Vec<Unit>) -> Result
         None => files.to_owned(),
     };
     Ok(Side::new(label, rounds))
-}
-
-#[derive(clap::Args, Debug)]
-pub struct GateArgs {
-    /// Exit with 1 if this metric is worse: p50, p90, p99, p99.9, mean, rate, cpu, and with histogram files
-    /// p99.99 or max. Also unless each side has two or more runs, all complete, correct and of one workload
-    #[arg(long, value_name = "METRIC")]
-    gate: Option<String>,
-    /// Regression in percent that --gate tolerates
-    #[arg(long, value_name = "PERCENT", default_value_t = 0.0, requires = "gate", value_parser = tolerance)]
-    fail_over: f64,
-    /// Exit with 0 instead of 3 if the runs neither show nor rule out the regression that --gate looks for
-    #[arg(long, requires = "gate")]
-    pass_inconclusive: bool,
-    /// The default. Of this and --pass-inconclusive, the last one counts
-    #[arg(long, requires = "gate", overrides_with = "pass_inconclusive")]
-    fail_inconclusive: bool,
-}
-
-fn tolerance(text: &str) -> Result<f64, String> {
-    let percent = text.parse().ok().filter(|percent| *percent >= 0.0);
-    percent.ok_or_else(|| "give a percentage of 0 or more, such as 10".to_owned())
-}
-
-impl GateArgs {
-    pub fn gate(&self) -> Option<compare::Gate> {
-        let (percent, passes_inconclusive) = (self.fail_over, self.pass_inconclusive);
-        self.gate.clone().map(|metric| compare::Gate { metric, percent, passes_inconclusive })
-    }
 }

@@ -42,7 +42,7 @@ pub fn check_member(trial: &Trial) -> Result<(), String> {
 }
 
 impl FleetArgs {
-    pub fn run(&self, io: &str) -> Result<ExitCode, String> {
+    pub fn run(&self) -> Result<ExitCode, String> {
         if self.server_host {
             return crate::host::serve(&self.run);
         }
@@ -57,7 +57,7 @@ impl FleetArgs {
         }
         let server = trial.reach()?;
         let (members, destination) = (self.members(&trial), args.output.destination());
-        let mut runs = fleet::measure(&members, &server, io, &destination.reporter())?;
+        let mut runs = fleet::measure(&members, &server, &destination.reporter())?;
         let mut all = fleet::merge(&runs).map_err(|error| error.to_string())?;
         trial.check_targets(&mut all);
         (1..).zip(&mut runs).for_each(|(number, run)| run.name = format!("generator {number}"));

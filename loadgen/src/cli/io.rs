@@ -11,7 +11,7 @@ pub(super) struct IoArgs {
     #[arg(long, global = true, hide_short_help = true, env = "RINGBOLT_IO", value_name = "BACKEND")]
     #[arg(hide_env_values = true)]
     #[arg(default_value = "auto", value_parser = Backend::CHOICES.map(|(name, _)| name))]
-    pub io: String,
+    io: String,
 }
 
 impl IoArgs {

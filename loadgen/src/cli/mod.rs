@@ -1,5 +1,5 @@
-//! The commands. Each turns its flags into trials, and a series of them into a report. Nothing below knows of
-//! flags.
+//! The commands. Each turns its flags into trials, and a series of them into a report. Flags that need no
+//! translation are the fields of the type that uses them.
 
 mod ab;
 mod compare;
@@ -10,7 +10,6 @@ mod demo;
 mod fleet;
 mod given;
 mod io;
-mod limit;
 mod pairs;
 mod peers;
 mod phases;
@@ -129,7 +128,7 @@ enum Sub {
     /// a job's scheduled publish time to the start of work. The run fails if a job is lost or repeated.
     Tasks(tasks::TasksArgs),
     /// Run the baseline relay, which only copies bytes
-    Limit(limit::LimitArgs),
+    Limit(crate::limit::Plan),
     /// Print a shell completion script
     Completions {
         /// Shell to generate the script for
@@ -188,13 +187,13 @@ pub fn main() -> ExitCode {
     let result = prepared.and_then(|()| match &cli.command {
         Some(Sub::Compare(args)) => args.run(),
         Some(Sub::Ab(args)) => args.run(),
-        Some(Sub::Phases(args)) => args.run(&cli.io.io),
+        Some(Sub::Phases(args)) => args.run(),
         Some(Sub::Sweep(args)) => args.run(),
         Some(Sub::Scaling(args)) => args.run(),
-        Some(Sub::Fleet(args)) => args.run(&cli.io.io),
+        Some(Sub::Fleet(args)) => args.run(),
         Some(Sub::Demo(args)) => args.run(),
         Some(Sub::Crowd(args)) => crate::crowd::run(&args.plan()?),
-        Some(Sub::Limit(args)) => crate::limit::run(&args.plan()?),
+        Some(Sub::Limit(plan)) => crate::limit::run(plan),
         Some(Sub::Peers(args)) => args.run(),
         Some(Sub::Streams(args)) => args.run(),
         Some(Sub::StreamsCapacity(args)) => crate::streams::capacity::run(&args.plan()?),

@@ -3,7 +3,7 @@
 //! [`Pairs`] owns the running server's address and the reservation of the server's host, so every run without
 //! the tuning sees the same host, and dropping it restores that host.
 
-use crate::compare::{self, Comparison, Group, Side, compare};
+use crate::compare::{self, Comparison, Side, compare};
 use crate::dialect::Dialect;
 use crate::interrupts;
 use crate::launcher::{Program, Reached};
@@ -101,7 +101,7 @@ impl Pairs {
         self,
         rounds: u32,
         reporter: &mut Reporter,
-    ) -> Result<(Vec<Group>, Vec<Comparison>), String> {
+    ) -> Result<(Vec<Side>, Vec<Comparison>), String> {
         let mut series = Series::of(&self.sides).in_rounds(rounds).keeping_cut_runs();
         let ended = series.run(reporter, |side, reporter| {
             let host = self.tuned_host.as_ref().filter(|_| side == 1);
@@ -114,12 +114,12 @@ impl Pairs {
             // A run counts only if the tuner is still there, because an ended tuner has restored the host.
             switch(false).and(run).map(Turn::Ran)
         });
-        let groups = series.into_groups(ended)?;
+        let sides = series.into_sides(ended)?;
         // A signal came before the second side had run.
-        if let [only] = &groups[..] {
-            only.runs.iter().for_each(|run| say(output::table(run)));
+        if let [only] = &sides[..] {
+            only.all_runs().for_each(|run| say(output::table(run)));
         }
-        let mut comparisons = compare(&groups);
+        let mut comparisons = compare(&sides);
         for comparison in &mut comparisons {
             comparison
                 .notes
@@ -129,7 +129,7 @@ impl Pairs {
             }
             say(comparison.table());
         }
-        Ok((groups, comparisons))
+        Ok((sides, comparisons))
     }
 }
 
@@ -147,14 +147,14 @@ fn skipped_notes(rows: &[String]) -> Vec<String> {
 }
 
 /// Writes every run and the comparison beside their page.
-pub(super) fn write(page: &Path, groups: &[Group], comparisons: &[Comparison]) -> io::Result<()> {
-    for (letter, group) in ('a'..).zip(groups) {
-        for (round, run) in (1..).zip(&group.runs) {
+pub(super) fn write(page: &Path, sides: &[Side], comparisons: &[Comparison]) -> io::Result<()> {
+    for (letter, side) in ('a'..).zip(sides) {
+        for (round, run) in (1..).zip(side.all_runs()) {
             output::write_all(&page.with_file_name(format!("{letter}{round}")), run)?;
         }
     }
     write_json(&page.with_file_name("comparison.json"), &comparisons)?;
-    fs::write(page, compare::page(&Side::of_all(groups), comparisons))
+    fs::write(page, compare::page(sides, comparisons))
 }
 
 #[cfg(test)]

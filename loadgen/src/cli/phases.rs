@@ -36,7 +36,7 @@ pub struct PhasesArgs {
 }
 
 impl PhasesArgs {
-    pub fn run(&self, io: &str) -> Result<ExitCode, String> {
+    pub fn run(&self) -> Result<ExitCode, String> {
         let phases = read_file(&self.file, |bytes| {
             let text = text_file::decode(bytes, Invalid::Refuse)?;
             workload_file::read(&text, self.address.as_deref(), self.server_via.as_deref())
@@ -58,7 +58,7 @@ impl PhasesArgs {
         };
         let mut series = Series::new(phases.iter().map(label)).keeping_cut_runs();
         let ended = series.run(&mut destination.reporter(), |place, reporter| {
-            let runs = measure(phases[place].clone(), &first, &server, io, reporter);
+            let runs = measure(phases[place].clone(), &first, &server, reporter);
             runs.map(Turn::Ran).map_err(|error| format!("{}: {error}", phases[place][0].trial.workload.name))
         });
         drop(server);
@@ -89,7 +89,6 @@ fn measure(
     mut loads: Vec<Member>,
     first: &Trial,
     server: &Reached,
-    io: &str,
     reporter: &mut Reporter,
 ) -> Result<Vec<RunResult>, String> {
     for (core, load) in first.spare_cores(loads.len()).into_iter().zip(&mut loads) {
@@ -105,7 +104,7 @@ fn measure(
         (trial.workload.remote, trial.workload.admin) = (first.workload.remote.clone(), first.workload.admin);
         return Ok(vec![trial.measure_at(server, reporter)?]);
     }
-    let mut runs = fleet::measure(&loads, server, io, reporter)?;
+    let mut runs = fleet::measure(&loads, server, reporter)?;
     loads.iter().zip(&mut runs).for_each(|(load, run)| load.trial.check_targets(run));
     Ok(runs)
 }

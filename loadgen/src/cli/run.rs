@@ -225,7 +225,7 @@ impl RunArgs {
         if let Some(flag) = self.option_of_messages(addresses.len()).filter(|_| is_stored) {
             return Err(format!("{flag} does not apply to --workload {}", kind.get_name()));
         }
-        let protocol = self.transport.protocol();
+        let protocol = self.transport.dialect;
         let servers = Servers {
             addresses,
             pids: &self.server_pid,
@@ -253,7 +253,7 @@ impl RunArgs {
     /// The help lists these options among the others, so they are not declared as one group.
     fn shared(&self) -> SharedArgs {
         SharedArgs {
-            security: self.transport.security().clone(),
+            security: self.transport.security.clone(),
             remote: self.remote.clone(),
             name: self.name.clone(),
             prefix: self.prefix.clone(),
@@ -310,7 +310,7 @@ impl RunArgs {
         }
         (workload.stalled, workload.wildcard_share) = (self.stalled, self.wildcard_share);
         (workload.lanes, workload.may_shed) = (self.delivery.lanes.clone(), self.delivery.may_shed);
-        (workload.members, workload.batch) = (self.delivery.members(), self.batch);
+        (workload.members, workload.batch) = (self.delivery.members.clone(), self.batch);
         (workload.transport.shm, workload.transport.production) = (self.shm, self.production);
         if self.production {
             workload.transport.credentials = Some(production::Path::Direct.credentials());

@@ -5,6 +5,7 @@ use super::run::RunArgs;
 use crate::balance::Balance;
 use crate::builds::Builds;
 use crate::check::check;
+use crate::cores;
 use crate::output::chart::{Chart, Scale};
 use crate::output::{Report, grouped, time, write_json};
 use crate::parse::parse_cores;
@@ -13,7 +14,6 @@ use crate::series::{Series, Turn};
 use crate::trial::Trial;
 use crate::words::verdict;
 use crate::workload::Pacing;
-use crate::{cores, judge};
 use serde::Serialize;
 use std::process::ExitCode;
 
@@ -102,6 +102,10 @@ impl ScalingArgs {
         notes.extend(failures.map(|(name, why)| format!("A round of {name} failed: {why}.")));
         let axis = if self.oversubscribe.is_some() { "shards (oversubscribed)" } else { "cores" };
         destination.publish(&format!("Rate and latency by {axis}"), &report(axis, &steps, &notes), &shown)?;
+        // The table has shown the warnings, such as a shared core, a busy generator or a saturated shard.
+        for run in &shown {
+            notes.extend(run.verdict.warnings.iter().map(|warning| format!("{}: {warning}.", run.name)));
+        }
         let summary = serde_json::json!({ "steps": steps, "notes": notes, "builds": Builds::of_command() });
         destination.write(|directory| write_json(&directory.join("scaling.json"), &summary))?;
         ended.map(|()| verdict(runs.iter().all(|run| run.verdict.pass)))
@@ -171,7 +175,7 @@ impl ScalingArgs {
         })
     }
 
-    /// The method, and what limits the figures. `shown` has the two median runs of each step.
+    /// The method. `shown` has the two median runs of each step.
     fn notes(&self, cores: &[usize], shown: &[RunResult], rounds: usize) -> Vec<String> {
         let mut notes = Vec::new();
         if self.oversubscribe.is_some() {
@@ -180,19 +184,6 @@ impl ScalingArgs {
              host's cores.",
                 cores.len()
             ));
-        }
-        if cores.iter().any(|core| shown[0].workload.driver_cores.contains(core)) {
-            notes.push("The server and the generator share a core, so they delay each other.".to_owned());
-        }
-        for run in shown.iter().step_by(2) {
-            if run.usage.generator_busy_share > judge::BUSY_SHARE_MAX {
-                notes.push(format!(
-                    "{}: the generator limits the result; the server may be faster.",
-                    run.name
-                ));
-            }
-            let limit = run.shards.as_ref().and_then(Balance::limit);
-            notes.extend(limit.map(|limit| format!("{}: {limit}.", run.name)));
         }
         let workload = &shown[1].workload;
         notes.push(format!(

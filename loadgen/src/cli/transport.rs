@@ -12,9 +12,9 @@ use std::sync::Arc;
 pub struct TransportArgs {
     /// Protocol to use
     #[arg(long, value_parser = dialects(), default_value = "native", help_heading = "Server")]
-    dialect: Protocol,
+    pub dialect: Protocol,
     #[command(flatten)]
-    security: SecurityArgs,
+    pub security: SecurityArgs,
 }
 
 /// A value of `--dialect`: the dialect, and what must carry it.
@@ -74,16 +74,8 @@ fn dialects() -> impl TypedValueParser<Value = Protocol> {
 }
 
 impl TransportArgs {
-    pub fn protocol(&self) -> Protocol {
-        self.dialect
-    }
-
     pub fn dialect(&self) -> Dialect {
         self.dialect.dialect
-    }
-
-    pub fn security(&self) -> &SecurityArgs {
-        &self.security
     }
 
     pub fn transport(&self, address: Option<&str>) -> Result<Transport, String> {

@@ -2,7 +2,7 @@
 
 use super::metric::{METRICS, Metric};
 use super::row::Row;
-use super::side::{Group, Side, alternate};
+use super::side::{Side, alternate};
 use super::statistics::TRIMMED_ONE_IN;
 use super::verdict::Verdict;
 use crate::builds::Builds;
@@ -13,7 +13,7 @@ use serde::Serialize;
 /// The name of a fact, and its values before and after.
 type Differences = Vec<(String, String, String)>;
 
-/// A later group against the first.
+/// A later side against the first.
 #[derive(Clone, Debug, Serialize)]
 pub struct Comparison {
     pub before: String,
@@ -55,12 +55,8 @@ impl Comparison {
     }
 }
 
-/// Compares every later group with the first.
-pub fn compare(groups: &[Group]) -> Vec<Comparison> {
-    compare_sides(&Side::of_all(groups))
-}
-
-pub(crate) fn compare_sides(sides: &[Side]) -> Vec<Comparison> {
+/// Compares every later side with the first.
+pub fn compare(sides: &[Side]) -> Vec<Comparison> {
     let Some((first, later)) = sides.split_first() else { return Vec::new() };
     let has_histogram_files = sides.iter().flat_map(|side| &side.rounds).any(|round| round.run.is_none());
     let is_shown = |metric: &Metric| match metric.name {

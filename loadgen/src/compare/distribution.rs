@@ -41,15 +41,12 @@ impl Distribution {
         let mut distribution = Distribution::default();
         for bucket in histogram.iter_recorded() {
             let micros = bucket.value_iterated_to() as f64 * nanos_per_unit / 1e3;
-            distribution.append(micros, bucket.count_at_value());
+            let below = distribution.samples();
+            let [first, last] = [1, bucket.count_at_value()].map(|count| below.saturating_add(count));
+            distribution.steps.push(Step { micros, first, last });
         }
         distribution.mean_micros = Some(histogram.mean() * nanos_per_unit / 1e3);
         distribution
-    }
-
-    fn append(&mut self, micros: f64, count: u64) {
-        let below = self.samples();
-        self.steps.push(Step { micros, first: below.saturating_add(1), last: below.saturating_add(count) });
     }
 
     pub fn samples(&self) -> u64 {

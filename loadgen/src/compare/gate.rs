@@ -13,13 +13,26 @@ use std::process::ExitCode;
 const RULED_OUT_PERCENT: f64 = 20.0;
 const EXIT_INCONCLUSIVE: u8 = 3;
 
-#[derive(Clone, Debug)]
+#[derive(clap::Args, Debug, Default)]
 pub struct Gate {
-    pub metric: String,
-    /// The regression that is tolerated. With 0, every finding of one fails.
-    pub percent: f64,
-    /// An inconclusive gate exits with 0, instead of a status of its own.
-    pub passes_inconclusive: bool,
+    /// Exit with 1 if this metric is worse: p50, p90, p99, p99.9, mean, rate, cpu, and with histogram files
+    /// p99.99 or max. Also unless each side has two or more runs, all complete, correct and of one workload
+    #[arg(long, value_name = "METRIC")]
+    pub gate: Option<String>,
+    /// Regression in percent that --gate tolerates
+    #[arg(long, value_name = "PERCENT", default_value_t = 0.0, requires = "gate", value_parser = tolerance)]
+    pub fail_over: f64,
+    /// Exit with 0 instead of 3 if the runs neither show nor rule out the regression that --gate looks for
+    #[arg(long, requires = "gate")]
+    pub pass_inconclusive: bool,
+    /// The default. Of this and --pass-inconclusive, the last one counts
+    #[arg(long, requires = "gate", overrides_with = "pass_inconclusive")]
+    pub fail_inconclusive: bool,
+}
+
+fn tolerance(text: &str) -> Result<f64, String> {
+    let percent = text.parse().ok().filter(|percent| *percent >= 0.0);
+    percent.ok_or_else(|| "give a percentage of 0 or more, such as 10".to_owned())
 }
 
 /// The highest of several comparisons counts.
@@ -31,9 +44,10 @@ enum Status {
 }
 
 impl Gate {
-    /// Prints a line for each comparison.
+    /// Prints a line for each comparison, if a gate was asked for.
     pub fn judge(&self, comparisons: &[Comparison]) -> Result<ExitCode, String> {
-        let (metric, mut worst) = (&self.metric, Status::Passed);
+        let Some(metric) = &self.gate else { return Ok(ExitCode::SUCCESS) };
+        let mut worst = Status::Passed;
         for comparison in comparisons {
             let Some(row) = comparison.row(metric) else {
                 let known = comparison.rows.iter().map(|row| row.metric).collect::<Vec<_>>().join(", ");
@@ -57,7 +71,7 @@ impl Gate {
         }
         Ok(match worst {
             Status::Failed => ExitCode::FAILURE,
-            Status::Inconclusive if !self.passes_inconclusive => ExitCode::from(EXIT_INCONCLUSIVE),
+            Status::Inconclusive if !self.pass_inconclusive => ExitCode::from(EXIT_INCONCLUSIVE),
             Status::Inconclusive | Status::Passed => ExitCode::SUCCESS,
         })
     }
@@ -72,11 +86,11 @@ impl Gate {
             (_, Some(difference)) => difference,
         };
         let change = difference.percent.abs();
-        if row.outcome == Outcome::Worse && change > self.percent {
-            let reason = format!("it is worse by {change:.1} %, and {} % is tolerated", self.percent);
+        if row.outcome == Outcome::Worse && change > self.fail_over {
+            let reason = format!("it is worse by {change:.1} %, and {} % is tolerated", self.fail_over);
             return (Status::Failed, reason);
         }
-        let limit = if self.percent > 0.0 { self.percent } else { RULED_OUT_PERCENT };
+        let limit = if self.fail_over > 0.0 { self.fail_over } else { RULED_OUT_PERCENT };
         let possible = if row.more_is_better { -difference.low } else { difference.high };
         if possible > limit {
             let reason = format!("these runs cannot rule out a regression above {limit} %");

@@ -12,12 +12,10 @@ mod statistics;
 mod table;
 mod verdict;
 
-pub(crate) use comparison::compare_sides;
 pub use comparison::{Comparison, compare};
 pub use distribution::{Distribution, Reading};
 pub use gate::Gate;
 pub use metric::Finding;
 pub(crate) use page::{page, summary};
-pub(crate) use side::Side;
-pub use side::{Group, Round};
+pub use side::{Round, Side};
 pub use statistics::median;

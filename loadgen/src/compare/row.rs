@@ -5,9 +5,10 @@
 
 use super::metric::{FINDING_PERCENT_MIN, Finding, MEAN, MEDIAN, Metric, RATE};
 use super::side::{Round, Side, alternate};
-use super::statistics::{Change, Difference, Level, logarithms, mean, median, remove_drift};
+use super::statistics::{Change, Difference, Level, logarithms, median, remove_drift};
 use crate::output::item;
 use serde::Serialize;
+use statrs::statistics::Statistics;
 
 /// At 95 %, one in twenty verdicts on an unchanged host would be a finding.
 pub(super) const CONFIDENCE: f64 = 0.98;
@@ -131,7 +132,9 @@ impl Row {
         let typical = typical.map(|typical| Typical { finding: outcome.finding(), ..typical });
         let [before, after] = match typical {
             Some(typical) => [Some(typical.before), Some(typical.after)],
-            None => [one, other].map(|values| mean(&values?)),
+            None => {
+                [one, other].map(|values| Some(values.filter(|values| !values.is_empty())?.geometric_mean()))
+            }
         };
         let change = before.zip(after).map(|(before, after)| (after / before - 1.0) * 100.0);
         let has_rounds = rounds.iter().all(|rounds| rounds.len() > 1);

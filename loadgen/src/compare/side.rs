@@ -10,20 +10,6 @@ use std::collections::BTreeMap;
 /// A run that delivers less than this share of the offered rate has measured a throughput.
 const OFFERED_SHARE_MIN: f64 = 0.95;
 
-/// Rounds of one variant.
-#[derive(Clone, Debug)]
-pub struct Group {
-    pub label: String,
-    pub runs: Vec<RunResult>,
-}
-
-impl Group {
-    /// Why its runs failed, and what they warned of.
-    pub fn problems(&self) -> Vec<String> {
-        Side::of(self).problems()
-    }
-}
-
 /// One run, as far as its source records it.
 #[derive(Clone, Debug, Default)]
 pub struct Round {
@@ -71,8 +57,8 @@ impl Round {
     }
 }
 
-/// A [`Group`] whose rounds may come from histogram files.
-pub(crate) struct Side {
+/// The rounds of one variant.
+pub struct Side {
     pub label: String,
     pub rounds: Vec<Round>,
 }
@@ -84,12 +70,8 @@ impl Side {
         Side { label, rounds }
     }
 
-    pub fn of(group: &Group) -> Side {
-        Side::new(group.label.clone(), group.runs.iter().cloned().map(Round::of).collect())
-    }
-
-    pub fn of_all(groups: &[Group]) -> Vec<Side> {
-        groups.iter().map(Side::of).collect()
+    pub fn of(label: &str, runs: Vec<RunResult>) -> Side {
+        Side::new(label.to_owned(), runs.into_iter().map(Round::of).collect())
     }
 
     /// The rounds that are compared. Interrupted rounds count only if there are no others.
@@ -98,8 +80,13 @@ impl Side {
         if whole.is_empty() { self.rounds.iter().collect() } else { whole }
     }
 
+    /// All rounds that come from run files, also the interrupted ones.
+    pub fn all_runs(&self) -> impl Iterator<Item = &RunResult> {
+        self.rounds.iter().filter_map(|round| round.run.as_ref())
+    }
+
     pub fn first_run(&self) -> Option<&RunResult> {
-        self.rounds.iter().find_map(|round| round.run.as_ref())
+        self.all_runs().next()
     }
 
     /// The compared rounds that come from run files.

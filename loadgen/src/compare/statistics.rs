@@ -6,6 +6,7 @@
 
 use serde::Serialize;
 use statrs::distribution::{ContinuousCDF, StudentsT};
+use statrs::statistics::Statistics;
 
 /// A trimmed mean leaves out one in this many values at each end.
 pub const TRIMMED_ONE_IN: usize = 5;
@@ -53,16 +54,14 @@ impl Level {
     }
 
     fn without_extremes(logarithms: &[f64], at_each_end: usize) -> Level {
-        let average = |values: &[f64]| values.iter().sum::<f64>() / values.len() as f64;
         let mut sorted = logarithms.to_vec();
         sorted.sort_by(f64::total_cmp);
         let kept = &sorted[at_each_end..sorted.len() - at_each_end];
         // The extremes count as the nearest kept value. Without them, the error would be too small.
         let clamped = Vec::from_iter(sorted.iter().map(|value| value.clamp(kept[0], kept[kept.len() - 1])));
-        let centre = average(&clamped);
-        let squares: f64 = clamped.iter().map(|value| (value - centre).powi(2)).sum();
+        let squares = clamped.population_variance() * sorted.len() as f64;
         let count = kept.len() as f64;
-        Level { mean: average(kept), variance: squares / (count - 1.0) / count, freedom: count - 1.0 }
+        Level { mean: kept.mean(), variance: squares / (count - 1.0) / count, freedom: count - 1.0 }
     }
 
     pub fn value(self) -> f64 {
@@ -123,12 +122,6 @@ pub fn remove_drift(sides: &mut [Vec<f64>; 2]) {
     for (round, value) in sides.iter_mut().flat_map(|side| side.iter_mut().enumerate()) {
         *value -= slope * (round as f64 - middle);
     }
-}
-
-/// The geometric mean.
-pub fn mean(values: &[f64]) -> Option<f64> {
-    let logarithms: f64 = values.iter().map(|value| value.ln()).sum();
-    (!values.is_empty()).then(|| (logarithms / values.len() as f64).exp())
 }
 
 pub fn median(values: &[f64]) -> Option<f64> {

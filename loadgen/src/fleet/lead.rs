@@ -1,6 +1,7 @@
 //! Starts the workers of a fleet, releases them together and collects their results.
 
 use super::worker::{GO, Job, READY};
+use crate::host::io_choice;
 use crate::interrupts;
 use crate::launcher::Reached;
 use crate::progress::Reporter;
@@ -26,6 +27,13 @@ pub struct Member {
     pub launcher: Option<String>,
 }
 
+impl Member {
+    /// Those of its drivers, if it runs on this host.
+    fn local_cores(&self) -> Option<Vec<usize>> {
+        self.launcher.is_none().then(|| self.trial.workload.driver_cores.clone())
+    }
+}
+
 struct Worker {
     name: String,
     child: Child,
@@ -33,7 +41,7 @@ struct Worker {
 }
 
 impl Worker {
-    fn start(number: usize, member: &Member, io: &str) -> Result<Worker, String> {
+    fn start(number: usize, member: &Member) -> Result<Worker, String> {
         let name = format!("generator {number} ({})", member.launcher.as_deref().unwrap_or("local"));
         let failed = |error| format!("cannot start {name}: {error}");
         let mut command = Command::new(std::env::current_exe().map_err(failed)?);
@@ -41,7 +49,7 @@ impl Worker {
             command = Command::new("sh");
             command.args(["-c", &format!("exec {launcher} \"$@\""), "sh"]);
         }
-        command.args(["fleet", "--worker", "--io", io]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.args(["fleet", "--worker", "--io", io_choice()]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().map_err(failed)?;
         let output = BufReader::new(child.stdout.take().expect("it is piped"));
         let (sender, lines) = sync_channel(1);
@@ -61,33 +69,24 @@ impl Drop for Worker {
     /// A worker whose input closes ends its run and removes its streams.
     fn drop(&mut self) {
         self.child.stdin = None;
-        let deadline = Instant::now() + PATIENCE_AFTER_SIGNAL;
-        while matches!(self.child.try_wait(), Ok(None)) && Instant::now() < deadline {
-            std::thread::sleep(POLL);
-        }
+        interrupts::await_exit(&mut self.child, PATIENCE_AFTER_SIGNAL);
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
 /// Runs all members at the same time. Returns their results without checking any target.
-pub fn measure(
-    members: &[Member],
-    servers: &Reached,
-    io: &str,
-    reporter: &Reporter,
-) -> Result<Vec<RunResult>, String> {
+pub fn measure(members: &[Member], servers: &Reached, reporter: &Reporter) -> Result<Vec<RunResult>, String> {
     let mut workers = Vec::new();
     for (number, member) in (1..).zip(members) {
-        let workload = &member.trial.workload;
         let job = Job {
             arguments: member.arguments.clone(),
-            prefix: workload.prefix.clone(),
+            prefix: member.trial.workload.prefix.clone(),
             server: servers.is_started().then(|| (servers.address().to_string(), servers.pid())),
             token: member.trial.server.token.clone(),
-            cores: member.launcher.is_none().then(|| workload.driver_cores.clone()),
+            cores: member.local_cores(),
         };
-        let mut worker = Worker::start(number, member, io)?;
+        let mut worker = Worker::start(number, member)?;
         worker.send(&serde_json::to_string(&job).map_err(|error| error.to_string())?);
         workers.push(worker);
     }
@@ -112,17 +111,13 @@ pub fn measure(
 }
 
 fn shares_a_core(members: &[Member], place: usize) -> bool {
-    let own = &members[place];
-    let overlaps = |other: &&Member| {
-        other.launcher.is_none()
-            && other
-                .trial
-                .workload
-                .driver_cores
-                .iter()
-                .any(|core| own.trial.workload.driver_cores.contains(core))
-    };
-    own.launcher.is_none() && members.iter().filter(overlaps).count() > 1
+    let own = members[place].local_cores().unwrap_or_default();
+    members
+        .iter()
+        .filter_map(Member::local_cores)
+        .filter(|other| other.iter().any(|core| own.contains(core)))
+        .count()
+        > 1
 }
 
 /// The next line of every worker.

@@ -1,13 +1,9 @@
 //! Combines simultaneous runs of one workload. Histograms are added; percentiles are never averaged.
 
 use crate::builds::Builds;
-use crate::histogram::new_histogram;
-use crate::result::{Histograms, RunResult, Verdict, decode, encode};
+use crate::encoding::sum;
+use crate::result::{Histograms, RunResult, Verdict, add, encode};
 use std::io;
-
-macro_rules! add {
-    ($into:expr, $from:expr, $($field:ident)*) => { $($into.$field += $from.$field;)* };
-}
 
 /// The host and the server's usage are those that the first run saw.
 pub fn merge(runs: &[RunResult]) -> io::Result<RunResult> {
@@ -61,11 +57,6 @@ fn add_histograms(into: &mut Histograms, from: &Histograms) -> io::Result<()> {
     add_histogram(&mut into.lateness, &from.lateness)
 }
 
-fn add_histogram(into: &mut String, from: &str) -> io::Result<()> {
-    let mut sum = new_histogram();
-    for text in [into.as_str(), from] {
-        sum.add(decode(text)?).map_err(io::Error::other)?;
-    }
-    *into = encode(&sum);
-    Ok(())
+fn add_histogram(into: &mut String, from: &String) -> io::Result<()> {
+    sum([&*into, from]).map(|both| *into = encode(&both))
 }

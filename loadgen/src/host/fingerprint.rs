@@ -1,5 +1,6 @@
 //! What of a host explains a latency: kernel, processor, power, memory, network settings, limits.
 
+use super::processes::{entries, field, read};
 use crate::parse::parse_cores;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -129,42 +130,35 @@ impl Fingerprint {
     /// This host with the limits of a process, by default this one.
     pub(crate) fn of_server(pid: Option<u32>) -> Fingerprint {
         let mut facts = BTreeMap::new();
-        let mut add = |name: &str, value: Option<String>| {
-            if let Some(value) = value.filter(|value| !value.is_empty()) {
-                facts.insert(name.to_owned(), value);
-            }
+        let mut add = |name: &str, value: Option<&str>| {
+            facts.extend(
+                value.filter(|value| !value.is_empty()).map(|value| (name.to_owned(), value.to_owned())),
+            );
         };
         for (name, path) in FILES {
-            add(name, read(path));
+            add(name, read(path).as_deref());
         }
-        add("kernel.boot_parameters", read("/proc/cmdline").map(|line| boot_parameters(&line)));
         for name in SYSCTLS {
-            let path = format!("/proc/sys/{}", name.replace('.', "/"));
-            add(&format!("sysctl.{name}"), read(&path));
+            add(&format!("sysctl.{name}"), read(format!("/proc/sys/{}", name.replace('.', "/"))).as_deref());
         }
-        let cpu = read("/proc/cpuinfo").unwrap_or_default();
+        let [boot, cpu, memory, limits] =
+            ["cmdline", "cpuinfo", "meminfo", &format!("{}/limits", pid.unwrap_or_else(std::process::id))]
+                .map(|file| read(format!("/proc/{file}")).unwrap_or_default());
+        let limit = |name| Vec::from_iter(field(&limits, name).unwrap_or("").split_whitespace()).join(" ");
+        let is_guest = field(&cpu, "flags").is_some_and(|flags| flags.contains(" hypervisor"));
+        add("kernel.boot_parameters", Some(&boot_parameters(&boot)));
         add("cpu.model", field(&cpu, "model name"));
         add("cpu.microcode", field(&cpu, "microcode"));
-        add(
-            "cpu.hypervisor_flag",
-            Some(field(&cpu, "flags").is_some_and(|flags| flags.contains(" hypervisor")).to_string()),
-        );
-        let memory = read("/proc/meminfo").unwrap_or_default();
+        add("cpu.hypervisor_flag", Some(&is_guest.to_string()));
         add("memory.total", field(&memory, "MemTotal"));
         add("memory.huge_pages_free", field(&memory, "HugePages_Free"));
-        let limits =
-            read(&format!("/proc/{}/limits", pid.unwrap_or_else(std::process::id))).unwrap_or_default();
-        for (name, line) in
-            [("limits.open_files", "Max open files"), ("limits.locked_memory", "Max locked memory")]
-        {
-            let values = limits.lines().find_map(|text| text.strip_prefix(line));
-            add(name, values.map(|text| text.split_whitespace().collect::<Vec<_>>().join(" ")));
-        }
-        add("cpu.mitigations", Some(mitigations()));
-        add("interrupts.by_cpu", Some(interrupts_by_cpu()));
-        add("cpu.idle_states", Some(idle_states()));
-        add("cpu.pm_qos_resume_latency_us", Some(resume_latencies()));
-        add("tuning.journal", Some(tuning()));
+        add("limits.open_files", Some(&limit("Max open files")));
+        add("limits.locked_memory", Some(&limit("Max locked memory")));
+        add("cpu.mitigations", Some(&mitigations()));
+        add("interrupts.by_cpu", Some(&interrupts_by_cpu()));
+        add("cpu.idle_states", Some(&idle_states()));
+        add("cpu.pm_qos_resume_latency_us", Some(&resume_latencies()));
+        add("tuning.journal", Some(&tuning()));
         Fingerprint { facts }
     }
 
@@ -196,40 +190,31 @@ impl Fingerprint {
     }
 }
 
-fn read(path: &str) -> Option<String> {
-    std::fs::read_to_string(path).ok().map(|text| text.trim().replace('\t', " "))
-}
-
 fn boot_parameters(line: &str) -> String {
     let known = |word: &&str| BOOT_PARAMETERS.iter().any(|start| word.starts_with(start));
     line.split_whitespace().take_while(|word| *word != "--").filter(known).collect::<Vec<_>>().join(" ")
 }
 
-fn field(text: &str, name: &str) -> Option<String> {
-    let line = text.lines().find(|line| line.starts_with(name))?;
-    Some(line.split_once(':')?.1.trim().to_owned())
-}
-
 /// Vulnerabilities that cost a mitigation.
 fn mitigations() -> String {
-    let folder = std::fs::read_dir("/sys/devices/system/cpu/vulnerabilities");
-    let mut found: Vec<String> = folder
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|entry| {
-            let text = std::fs::read_to_string(entry.path()).ok()?;
-            let mitigated = text.trim().strip_prefix("Mitigation: ")?.to_owned();
-            Some(format!("{}: {mitigated}", entry.file_name().to_string_lossy()))
-        })
-        .collect();
-    found.sort();
-    found.join("; ")
+    let files = files_in("/sys/devices/system/cpu/vulnerabilities");
+    let found = files
+        .iter()
+        .filter_map(|(name, text)| Some(format!("{name}: {}", text.strip_prefix("Mitigation: ")?)));
+    Vec::from_iter(found).join("; ")
+}
+
+/// The text of each file, by its name.
+fn files_in(directory: &str) -> BTreeMap<String, String> {
+    entries(directory)
+        .iter()
+        .filter_map(|path| Some((path.file_name()?.to_str()?.to_owned(), read(path)?)))
+        .collect()
 }
 
 /// Interrupts each processor has served since boot.
 fn interrupts_by_cpu() -> String {
-    let text = std::fs::read_to_string("/proc/interrupts").unwrap_or_default();
+    let text = read("/proc/interrupts").unwrap_or_default();
     let cpus = text.lines().next().map_or(0, |head| head.split_whitespace().count());
     let mut sums = vec![0u64; cpus];
     for line in text.lines().skip(1) {
@@ -243,7 +228,7 @@ fn interrupts_by_cpu() -> String {
 
 fn idle_states() -> String {
     let state =
-        |number: u32, file: &str| read(&format!("/sys/devices/system/cpu/cpu0/cpuidle/state{number}/{file}"));
+        |number: u32, file: &str| read(format!("/sys/devices/system/cpu/cpu0/cpuidle/state{number}/{file}"));
     (0..12)
         .map_while(|number| {
             let name = state(number, "name")?;
@@ -257,22 +242,15 @@ fn idle_states() -> String {
 /// The longest wake-up that each processor allows. A profile may set it for some of them.
 fn resume_latencies() -> String {
     let present = read("/sys/devices/system/cpu/present").and_then(|list| parse_cores(&list).ok());
-    let limit = |cpu| read(&format!("/sys/devices/system/cpu/cpu{cpu}/power/pm_qos_resume_latency_us"));
+    let limit = |cpu| read(format!("/sys/devices/system/cpu/cpu{cpu}/power/pm_qos_resume_latency_us"));
     Vec::from_iter(present.into_iter().flatten().filter_map(limit)).join(" ")
 }
 
 /// Whether ringbolt-tune has applied something and not reverted it.
 fn tuning() -> String {
-    let folder = std::path::Path::new("/var/lib/ringbolt-tune");
-    let journal = std::fs::read_dir(folder).into_iter().flatten().flatten().find_map(|entry| {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let text = std::fs::read_to_string(entry.path()).ok()?;
-        (name.contains("journal") && !text.is_empty()).then_some(text)
-    });
-    match journal {
-        Some(text) => format!("present, {} lines", text.lines().count()),
-        None => "none".to_owned(),
-    }
+    let files = files_in("/var/lib/ringbolt-tune");
+    let journal = files.iter().find(|(name, text)| name.contains("journal") && !text.is_empty());
+    journal.map_or("none".to_owned(), |(_, text)| format!("present, {} lines", text.lines().count()))
 }
 
 #[cfg(test)]

@@ -6,28 +6,17 @@
 use super::channel::{Channel, SILENCE_MAX};
 use super::order::{GREETING, Order, Place, VERSION};
 use super::{Fingerprint, ProcessUsage, shard_cpu_seconds};
-use crate::launcher::{self, Launch, ServerProcess};
+use crate::launcher::{self, ServerProcess};
 use crate::parse::parse_address;
 use crate::transport::Transport;
-use crate::tuning::{Reservation, TunerOrder, Tuning};
+use crate::tuning::{Reservation, Tuning};
 use crate::{cores, interrupts, metrics};
-use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::IsTerminal;
 use std::net::IpAddr;
 use std::process::{Command, ExitCode};
-
-/// Any line from the generator.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Request {
-    Host(Order),
-    Tuner(TunerOrder),
-    /// Answered with the process, its address and its admin listener.
-    Start(Box<Launch>),
-}
 
 /// The servers are dropped first, because the tuner cannot free huge pages that they use.
 #[derive(Default)]
@@ -60,24 +49,14 @@ pub fn serve(login: &[String]) -> Result<ExitCode, String> {
 }
 
 impl Helper {
-    fn answer(&mut self, request: Request) -> Result<Value, String> {
-        Ok(match request {
-            Request::Host(order) => self.apply(order)?,
-            Request::Start(launch) => self.keep(ServerProcess::start(&launch)?),
-            Request::Tuner(TunerOrder::Reserve(tuning, text)) => self.reserve(tuning, text)?,
-            Request::Tuner(TunerOrder::Switch(is_on)) => {
-                json!(self.tuner.as_ref().ok_or("no tuner is running")?.switch(is_on)?)
-            }
-            Request::Tuner(TunerOrder::Release) => {
-                (self.tuner, self.profile) = (None, None);
-                Value::Null
-            }
-        })
-    }
-
-    fn apply(&mut self, order: Order) -> Result<Value, String> {
+    fn answer(&mut self, order: Order) -> Result<Value, String> {
         Ok(match order {
             Order::Place => json!(Place::here(self.login_address)),
+            Order::Start(launch) => {
+                let server = ServerProcess::start(&launch)?;
+                let server = self.servers.entry(server.pid()).insert_entry(server).into_mut();
+                json!((server.pid(), server.address().to_string(), server.admin()))
+            }
             Order::Stop { pid, at_once } => json!(self.servers.remove(&pid).is_some_and(|mut server| {
                 if at_once {
                     server.kill();
@@ -97,13 +76,13 @@ impl Helper {
             Order::Http { address, request } => {
                 json!(metrics::exchange(address, &Transport::default(), &request)?)
             }
+            Order::Reserve(tuning, text) => self.reserve(tuning, text)?,
+            Order::Switch(is_on) => json!(self.tuner.as_ref().ok_or("no tuner is running")?.switch(is_on)?),
+            Order::Release => {
+                (self.tuner, self.profile) = (None, None);
+                Value::Null
+            }
         })
-    }
-
-    fn keep(&mut self, server: ServerProcess) -> Value {
-        let answer = json!((server.pid(), server.address().to_string(), server.admin()));
-        self.servers.insert(server.pid(), server);
-        answer
     }
 
     fn reserve(&mut self, mut tuning: Tuning, text: Option<String>) -> Result<Value, String> {

@@ -6,17 +6,15 @@
 
 use super::channel::{Channel, SILENCE_MAX};
 use super::order::{GREETING, Order, Place, VERSION};
-use super::route_source;
+use super::{io_choice, route_source};
 use crate::interrupts;
 use crate::words::tell;
-use ringbolt_ring::Backend;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs::File;
 use std::net::IpAddr;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Enough to type a password.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(120);
@@ -39,8 +37,10 @@ impl Link {
         let terminal = stty("-g");
         let own = std::env::current_exe().unwrap_or_default().to_string_lossy().into_owned();
         let mut started = Link::start(prefix, &own);
+        // A prefix that has reached its host and ended without a greeting has found no program.
         if let Ok((link, None)) = &mut started
-            && link.has_found_no_program()?
+            && let Some(status) = interrupts::await_exit(&mut link.child, EXIT_TIME_MAX)
+            && status.code() != Some(EXIT_NO_LOGIN)
         {
             tell("ringbolt-loadgen: trying the ringbolt-loadgen on the PATH of the server's host");
             started = Link::start(prefix, "ringbolt-loadgen");
@@ -65,8 +65,7 @@ impl Link {
 
     /// Also returns the version with which the helper has greeted.
     fn start(prefix: &str, program: &str) -> Result<(Link, Option<String>), String> {
-        let forced = Backend::CHOICES.into_iter().find(|(_, io)| *io == Backend::forced());
-        let arguments = format!("fleet --server-host --io {} --", forced.map_or("auto", |(name, _)| name));
+        let arguments = format!("fleet --server-host --io {} --", io_choice());
         // ssh would need quotes around any other path, and sudo would keep them, so a shell has to read it.
         let is_plain = program.chars().all(|letter| letter.is_alphanumeric() || "/._+-".contains(letter));
         let words = if is_plain { &format!("{program} {arguments}") } else { "sh -s" };
@@ -91,14 +90,7 @@ impl Link {
         Ok((link, version))
     }
 
-    /// Whether a prefix that has not greeted has reached its host and ended.
-    fn has_found_no_program(&mut self) -> Result<bool, String> {
-        let mut status = || self.child.try_wait().ok().flatten();
-        interrupts::wait_while(Instant::now() + EXIT_TIME_MAX, || status().is_none())?;
-        Ok(status().is_some_and(|status| status.code() != Some(EXIT_NO_LOGIN)))
-    }
-
-    pub fn ask<T: DeserializeOwned>(&self, order: &impl Serialize) -> Result<T, String> {
+    pub fn ask<T: DeserializeOwned>(&self, order: &Order) -> Result<T, String> {
         let line = serde_json::to_string(order).map_err(|error| error.to_string())?;
         let mut channel = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
         let answer = channel.as_ref().and_then(|channel| {
@@ -106,13 +98,13 @@ impl Link {
             // Behind `ssh -tt`, the messages of the helper and of its servers come between the answers.
             let is_answer = |line: &String| line.starts_with(r#"{"Ok":"#) || line.starts_with(r#"{"Err":"#);
             let lines = std::iter::from_fn(|| channel.receive(SILENCE_MAX, || false));
-            lines
-                .inspect(|line| {
-                    if !is_answer(line) {
-                        tell(line);
-                    }
-                })
-                .find(is_answer)
+            for line in lines {
+                if is_answer(&line) {
+                    return Some(line);
+                }
+                tell(line);
+            }
+            None
         });
         let Some(answer) = answer else {
             *channel = None;

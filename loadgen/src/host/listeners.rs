@@ -1,27 +1,20 @@
 //! The listening sockets behind an address, from the tables in /proc/net (proc_net(5)).
 
+use ringbolt_commands::sockets::{Listener, rows, tcp_listener};
 use ringbolt_ring::Address;
-use std::fs::File;
-use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-const TCP_LISTENING: &str = "0A";
 const UNIX_LISTENING: &str = "00010000";
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Listener {
-    pub inode: u64,
-    /// Who created the socket.
-    pub user: u32,
-}
 
 /// Those that would accept a connection to a local address, in the network namespace of a process.
 pub fn listeners(pid: u32, address: &Address) -> Vec<Listener> {
     match address {
         Address::Inet(address) => tcp(pid, *address),
-        Address::Unix(path) => rows(pid, "unix").filter_map(|row| unix_row(&row, path)).collect(),
+        Address::Unix(path) => {
+            rows(&pid.to_string(), "unix").filter_map(|row| unix_row(&row, path)).collect()
+        }
     }
 }
 
@@ -32,15 +25,9 @@ pub fn route_source(ip: IpAddr) -> Option<IpAddr> {
     socket.connect((ip, 1)).and_then(|()| socket.local_addr()).ok().map(|source| source.ip())
 }
 
-fn rows(pid: u32, table: &str) -> impl Iterator<Item = String> + use<> {
-    let file = File::open(format!("/proc/{pid}/net/{table}"));
-    let lines = file.into_iter().flat_map(|file| BufReader::new(file).split(b'\n'));
-    lines.map_while(Result::ok).skip(1).map(|line| String::from_utf8_lossy(&line).into_owned())
-}
-
 fn tcp(pid: u32, address: SocketAddr) -> Vec<Listener> {
     // Listeners come first, so the connections of a busy host are not read.
-    let table = |name| rows(pid, name).map_while(|row| tcp_row(&row));
+    let table = |name| rows(&pid.to_string(), name).map_while(|row| tcp_listener(&row));
     let all: Vec<(SocketAddr, Listener)> = table("tcp").chain(table("tcp6")).collect();
     let bound_to = |ip| -> Vec<Listener> {
         let wanted = SocketAddr::new(ip, address.port());
@@ -50,23 +37,6 @@ fn tcp(pid: u32, address: SocketAddr) -> Vec<Listener> {
     let exact = address.ip().to_canonical();
     let choices = [Some(exact), exact.is_ipv4().then_some([0u8; 4].into()), Some([0u8; 16].into())];
     choices.into_iter().flatten().map(bound_to).find(|found| !found.is_empty()).unwrap_or_default()
-}
-
-fn tcp_row(row: &str) -> Option<(SocketAddr, Listener)> {
-    let cells: Vec<&str> = row.split_whitespace().collect();
-    let [_, local, _, TCP_LISTENING, _, _, _, user, _, inode, ..] = cells[..] else { return None };
-    let (ip, port) = local.split_once(':')?;
-    // The address is printed as 32-bit words in the host's byte order.
-    let mut bytes = Vec::new();
-    for start in (0..ip.len()).step_by(8) {
-        bytes.extend(u32::from_str_radix(ip.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
-    }
-    let ip = match <[u8; 4]>::try_from(bytes) {
-        Ok(short) => IpAddr::from(short),
-        Err(long) => IpAddr::from(<[u8; 16]>::try_from(long).ok()?).to_canonical(),
-    };
-    let listener = Listener { inode: inode.parse().ok()?, user: user.parse().ok()? };
-    Some((SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?), listener))
 }
 
 fn unix_row(row: &str, path: &Path) -> Option<Listener> {

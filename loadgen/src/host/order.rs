@@ -1,5 +1,7 @@
 //! What the generator asks of its helper on the server's host.
 
+use crate::launcher::Launch;
+use crate::tuning::Tuning;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -11,6 +13,8 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 #[derive(Serialize, Deserialize)]
 pub enum Order {
     Place,
+    /// Answered with the process, its address and its admin listener.
+    Start(Box<Launch>),
     Stop {
         pid: u32,
         at_once: bool,
@@ -28,6 +32,10 @@ pub enum Order {
         address: SocketAddr,
         request: String,
     },
+    /// Starts the tuner. Comes with the text of the profile, if that is a file on the generator's host.
+    Reserve(Tuning, Option<String>),
+    Switch(bool),
+    Release,
 }
 
 /// Where a process runs.
@@ -44,18 +52,12 @@ pub struct Place {
 
 impl Place {
     pub fn here(login_address: Option<IpAddr>) -> Place {
-        let read = |path| fs::read_to_string(path).unwrap_or_default();
-        let boot = read("/proc/sys/kernel/random/boot_id");
+        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         let [network, processes] = ["net", "pid"]
             .map(|kind| format!("{boot}{:?}", fs::read_link(format!("/proc/self/ns/{kind}")).ok()));
-        let is_own = |ip: &IpAddr| UdpSocket::bind((*ip, 0)).is_ok();
-        let is_usable = |ip: &IpAddr| !ip.is_loopback() && is_own(ip);
-        let login_address = login_address.filter(is_own);
-        // The table has a line for each address, and below it a line with its kind.
-        let routes = read("/proc/net/fib_trie");
-        let own =
-            routes.lines().zip(routes.lines().skip(1)).filter(|(_, kind)| kind.contains("/32 host LOCAL"));
-        let addresses = own.filter_map(|(line, _)| line.rsplit(' ').next()?.parse().ok()).filter(is_usable);
+        let login_address = login_address.filter(|&ip| UdpSocket::bind((ip, 0)).is_ok());
+        let all = if_addrs::get_if_addrs().into_iter().flatten().map(|interface| interface.ip());
+        let addresses = all.filter(|ip| ip.is_ipv4() && !ip.is_loopback());
         Place { network, processes, login_address, addresses: addresses.collect() }
     }
 }

@@ -1,5 +1,6 @@
 //! CPU time, memory and activity, read from /proc.
 
+use super::processes::{cpu_nanos, field, read, threads};
 use serde::{Deserialize, Serialize};
 use std::io;
 
@@ -26,10 +27,11 @@ pub struct Activity {
 
 impl ProcessUsage {
     pub fn read(pid: u32) -> io::Result<ProcessUsage> {
-        let usage = parse(&std::fs::read_to_string(format!("/proc/{pid}/stat"))?).ok_or_else(|| {
-            io::Error::new(io::ErrorKind::InvalidData, "unexpected format of /proc/PID/stat")
-        })?;
-        let Some(thread_seconds) = on_cpu_nanos(pid).map(|nanos| nanos as f64 / 1e9) else {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
+        let usage = parse(&stat).ok_or_else(|| io::Error::other("unexpected format of /proc/PID/stat"))?;
+        // Threads that ended, like io_uring's workers, are only in the ticks of /proc/PID/stat.
+        let nanos: Option<u64> = threads(pid).iter().map(|thread| cpu_nanos(thread)).sum();
+        let Some(thread_seconds) = nanos.filter(|&nanos| nanos > 0).map(|nanos| nanos as f64 / 1e9) else {
             return Ok(usage);
         };
         // User and system time are each rounded down to a tick.
@@ -59,17 +61,6 @@ impl ProcessUsage {
     }
 }
 
-/// Time its threads spent on a CPU, to the nanosecond, where the kernel keeps it (CONFIG_SCHED_INFO).
-/// Threads that ended, like io_uring's workers, are only in the ticks of /proc/PID/stat.
-fn on_cpu_nanos(pid: u32) -> Option<u64> {
-    let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).ok()?;
-    let nanos = tasks.map(|task| {
-        let text = std::fs::read_to_string(task.ok()?.path().join("schedstat")).ok()?;
-        text.split_whitespace().next()?.parse::<u64>().ok()
-    });
-    nanos.sum::<Option<u64>>().filter(|&nanos| nanos > 0)
-}
-
 fn parse(stat: &str) -> Option<ProcessUsage> {
     // The name in parentheses may contain anything: fields are counted behind it.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
@@ -86,12 +77,10 @@ fn parse(stat: &str) -> Option<ProcessUsage> {
 impl Activity {
     /// Since boot.
     pub fn now() -> Activity {
-        let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-        let first = |name: &str| {
-            let line = stat.lines().find_map(|line| line.strip_prefix(name));
-            line.and_then(|rest| rest.split_whitespace().next()?.parse().ok()).unwrap_or(0)
-        };
-        Activity { interrupts: first("intr "), context_switches: first("ctxt ") }
+        let stat = read("/proc/stat").unwrap_or_default();
+        let first =
+            |name| field(&stat, name).and_then(|rest| rest.split(' ').next()?.parse().ok()).unwrap_or(0);
+        Activity { interrupts: first("intr"), context_switches: first("ctxt") }
     }
 
     pub fn since(&self, before: &Activity) -> Activity {

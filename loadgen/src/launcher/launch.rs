@@ -2,6 +2,7 @@
 
 use super::program::{Program, find_ringbolt};
 use crate::dialect::Dialect;
+use crate::host::io_choice;
 use crate::parse::parse_cores;
 use crate::production;
 use crate::transport::Transport;
@@ -51,14 +52,6 @@ pub enum Storage {
     /// In the temporary directory of the server's host.
     Temporary,
     Below(PathBuf),
-}
-
-/// A command that is ready to run.
-pub(super) struct Prepared {
-    pub command: Command,
-    /// Empty for a program that pins itself.
-    pub pinned_to: Vec<usize>,
-    pub listener: Listener,
 }
 
 /// How a server shows that it is ready.
@@ -139,7 +132,7 @@ impl Launch {
 
     /// Chooses the port, and writes the configuration to `files`. The limits at which a peer would drop
     /// messages are lifted.
-    pub(super) fn prepare(&self, files: &Path, store: Option<&Path>) -> Result<Prepared, String> {
+    pub(super) fn prepare(&self, files: &Path, store: Option<&Path>) -> Result<(Command, Listener), String> {
         let (mut command, address) = match &self.program {
             Program::Ringbolt { path, flags } => {
                 let program = path.clone().map_or_else(find_ringbolt, Ok)?;
@@ -186,7 +179,14 @@ impl Launch {
             }
         };
         command.stderr(Stdio::null());
-        Ok(Prepared { command, pinned_to: parse_cores(&self.cores)?, listener: Listener::Known(address) })
+        Ok((command, Listener::Known(address)))
+    }
+
+    /// None for ringbolt-server, which pins itself. But a wrapper limits its resources, and its recovery runs
+    /// before its shards are pinned.
+    pub(super) fn pinned_to(&self) -> Result<Vec<usize>, String> {
+        let pins_itself = matches!(self.program, Program::Ringbolt { .. }) && self.wrapper.is_empty();
+        if pins_itself { Ok(Vec::new()) } else { parse_cores(&self.cores) }
     }
 
     fn command(&self, program: impl AsRef<OsStr>) -> Command {
@@ -194,8 +194,7 @@ impl Launch {
         let mut command = Command::new(words.next().expect("the program is the last word"));
         command.args(words).stdin(Stdio::null()).stdout(Stdio::null());
         // ringbolt-server and the baseline relay inherit an explicit `--io`.
-        let forced = Backend::CHOICES.into_iter().find(|(_, io)| io.is_some() && *io == Backend::forced());
-        command.envs(forced.map(|(name, _)| ("RINGBOLT_IO", name)));
+        command.envs(Backend::forced().map(|_| ("RINGBOLT_IO", io_choice())));
         command
     }
 
@@ -205,7 +204,7 @@ impl Launch {
         flags: &[String],
         files: &Path,
         store: Option<&Path>,
-    ) -> Result<Prepared, String> {
+    ) -> Result<(Command, Listener), String> {
         let (mut command, name) = (self.command(program), self.ringbolt_listener()?);
         if self.production {
             command.args(["nats", "-c"]).arg(write_file(files, production::CONFIG)?);
@@ -244,10 +243,7 @@ impl Launch {
             command.arg("--streams-directory").arg(store);
         }
         command.args(flags);
-        let listener = Listener::Announced { ports, name, ip: self.ip, socket };
-        // A wrapper limits the server's resources, and its recovery runs before its shards are pinned.
-        let pinned_to = if self.wrapper.is_empty() { Vec::new() } else { parse_cores(&self.cores)? };
-        Ok(Prepared { command, pinned_to, listener })
+        Ok((command, Listener::Announced { ports, name, ip: self.ip, socket }))
     }
 
     /// The name of the listener that is driven.

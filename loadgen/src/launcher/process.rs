@@ -1,9 +1,9 @@
 //! A server that the generator has started: its process and its directories.
 
-use super::launch::{Launch, Listener, Prepared};
+use super::launch::{Launch, Listener};
 use super::watchdog::Watchdog;
 use crate::host::{Link, Order};
-use crate::interrupts::{self, Guard, kill_and_collect};
+use crate::interrupts::{self, Guard, await_exit, kill_and_collect};
 use crate::parse::parse_address;
 use ringbolt_ring::Address;
 use rustix::process::{Pid, Signal, kill_process};
@@ -21,7 +21,6 @@ use tempfile::TempDir;
 const START_TIME_MAX: Duration = Duration::from_secs(20);
 /// And this long to stop before it is killed.
 const STOP_TIME_MAX: Duration = Duration::from_secs(15);
-const POLL_PAUSE: Duration = Duration::from_millis(10);
 
 /// A started server, on this host or behind `--server-via`.
 ///
@@ -65,7 +64,7 @@ impl ServerProcess {
     /// Has the helper on another host start the server.
     pub(crate) fn start_through(link: Arc<Link>, launch: Launch) -> Result<ServerProcess, String> {
         interrupts::check()?;
-        let (pid, address, admin): (u32, String, _) = link.ask(&launch)?;
+        let (pid, address, admin): (u32, String, _) = link.ask(&Order::Start(Box::new(launch.clone())))?;
         let address = parse_address(&address)?;
         Ok(ServerProcess { process: Process::There(link, pid), launch, address, admin, store: None })
     }
@@ -137,7 +136,7 @@ impl Local {
     fn spawn(launch: &Launch, store: Option<&TempDir>) -> Result<(Local, Listener), String> {
         let files = folder("ringbolt-", &std::env::temp_dir())?;
         let streams = store.map(|store| store.path().join("store"));
-        let Prepared { command, pinned_to, listener } = launch.prepare(files.path(), streams.as_deref())?;
+        let (command, listener) = launch.prepare(files.path(), streams.as_deref())?;
         let program = PathBuf::from(command.get_program());
         let advice = match listener {
             Listener::Announced { .. } => ": build it with `cargo build --release`",
@@ -145,7 +144,7 @@ impl Local {
         };
         // A second signal would not stop a server that starts during its cleanup.
         interrupts::check()?;
-        let child = spawn_on(command, &pinned_to)
+        let child = spawn_on(command, &launch.pinned_to()?)
             .map_err(|error| format!("cannot start {} ({error}){advice}", program.display()))?;
         let pid = Pid::from_child(&child);
         let folders =
@@ -174,16 +173,9 @@ impl Local {
         // SIGTERM first, so that it leaves in order.
         let runs = matches!(self.child.try_wait(), Ok(None));
         let asked = runs && kill_process(Pid::from_child(&self.child), Signal::TERM).is_ok();
-        let started = Instant::now();
-        while asked && started.elapsed() < STOP_TIME_MAX {
-            if let Ok(Some(_)) = self.child.try_wait() {
-                self.watchdog = None;
-                return true;
-            }
-            std::thread::sleep(POLL_PAUSE);
-        }
+        let has_ended = asked && await_exit(&mut self.child, STOP_TIME_MAX).is_some();
         self.kill();
-        false
+        has_ended
     }
 
     fn kill(&mut self) {

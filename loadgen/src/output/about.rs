@@ -63,7 +63,7 @@ pub fn server(run: &RunResult) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join(", "))
 }
 
-pub fn both_hosts(host: &Fingerprint) -> Fact {
+fn both_hosts(host: &Fingerprint) -> Fact {
     ("both hosts", format!("the same machine: {}", host.summary()))
 }
 
@@ -74,6 +74,15 @@ pub fn hosts(run: &RunResult) -> Vec<Fact> {
     let summary = server_host(run).map(Fingerprint::summary).filter(|summary| !summary.is_empty());
     let summary = summary.unwrap_or_else(|| NOT_RECORDED.to_owned());
     vec![("server's host", summary), ("generator's host", run.host.summary())]
+}
+
+/// The facts of a command that starts all its servers on the generator's host.
+pub fn of_command(started_unix_millis: Option<u64>, words: &[String], host: &Fingerprint) -> [Fact; 3] {
+    [dates(started_unix_millis.into_iter()), ("command", command(words)), both_hosts(host)]
+}
+
+pub fn now_unix_millis() -> Option<u64> {
+    UNIX_EPOCH.elapsed().ok().map(|time| time.as_millis() as u64)
 }
 
 fn of_run(run: &RunResult) -> Vec<Fact> {

@@ -5,8 +5,9 @@
 //! format wants.
 
 use super::header::Header;
+use crate::engine::recorder::GAP_NANOS_MIN;
 use crate::histogram::new_histogram;
-use crate::result::{Interval, RunResult, decode, encode};
+use crate::result::{Interval, RunResult, TAGS, decode, encode};
 use hdrhistogram::Histogram;
 use std::fmt::Write;
 use std::io;
@@ -33,10 +34,7 @@ pub fn render(run: &RunResult) -> io::Result<String> {
         Header::of(run).comments(),
     );
     for interval in &run.intervals {
-        let times = &interval.latency;
-        let tags =
-            [("response", &times.response), ("service", &times.service), ("lateness", &times.lateness)];
-        for (tag, text) in tags {
+        for (tag, text) in TAGS.into_iter().zip(interval.latency.by_tag()) {
             line(&mut out, tag, interval, &decode(text)?, text);
         }
         if interval.gaps > 0 {
@@ -56,7 +54,6 @@ fn line(out: &mut String, tag: &str, interval: &Interval, histogram: &Histogram<
 /// Drivers keep the count and the longest of an interval's gaps: all but the longest stand at the
 /// threshold above which a pause is a gap.
 fn gaps(count: u64, longest: u64) -> Histogram<u64> {
-    const GAP_NANOS_MIN: u64 = crate::engine::recorder::GAP_NANOS_MIN;
     let mut histogram = new_histogram();
     // Both values are within bounds: a gap is shorter than its interval.
     let _ = histogram.record_n(GAP_NANOS_MIN, count - 1);

@@ -3,18 +3,12 @@
 use crate::histogram::quantile;
 use crate::result::RunResult;
 use hdrhistogram::Histogram;
+use indicatif::HumanCount;
 
 /// Thousands apart: 1 234 567.
 pub fn grouped(number: f64) -> String {
-    let digits = format!("{number:.0}");
-    let mut text = String::new();
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place) % 3 == 0 {
-            text.push(' ');
-        }
-        text.push(digit);
-    }
-    text
+    let sign = if number < 0.0 { "-" } else { "" };
+    format!("{sign}{}", HumanCount(number.abs().round_ties_even() as u64)).replace(',', " ")
 }
 
 /// A latency with its unit.

@@ -3,7 +3,7 @@
 use crate::comparing::template;
 use fastrand::Rng;
 use hdrhistogram::Histogram;
-use ringbolt_loadgen::compare::{Comparison, Finding, Gate, Group, compare};
+use ringbolt_loadgen::compare::{Comparison, Finding, Gate, Side};
 use ringbolt_loadgen::result::{Interval, RunResult, encode};
 use std::process::ExitCode;
 
@@ -11,6 +11,17 @@ use std::process::ExitCode;
 const SEEDS: u64 = 100;
 const NOISE: f64 = 0.1;
 const PAIRS: usize = 10;
+
+/// The runs of a side, which a test may change before they are compared.
+struct Group {
+    label: String,
+    runs: Vec<RunResult>,
+}
+
+fn compare(groups: &[Group]) -> Vec<Comparison> {
+    let sides = Vec::from_iter(groups.iter().map(|group| Side::of(&group.label, group.runs.clone())));
+    ringbolt_loadgen::compare::compare(&sides)
+}
 
 fn histogram(median_micros: f64, tail_micros: f64) -> String {
     let mut histogram = Histogram::<u64>::new(2).expect("two digits");
@@ -120,7 +131,7 @@ fn small_change_needs_rounds_that_alternate() {
     assert_verdict(&groups, "Median latency is worse: it rose by 6 %", "");
     groups[1].runs.iter_mut().for_each(|run| run.started_unix_millis += 60_000);
     let comparison = assert_verdict(&groups, "Median latency shows no change", "");
-    let gate = Gate { metric: "p50".to_owned(), percent: 0.0, passes_inconclusive: false };
+    let gate = Gate { gate: Some("p50".to_owned()), ..Gate::default() };
     assert_eq!(gate.judge(&[comparison]).expect("a metric"), ExitCode::SUCCESS, "as the sentence says");
 }
 

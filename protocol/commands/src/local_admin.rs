@@ -4,9 +4,9 @@
 //! another user could have taken. The socket is abstract (unix(7)): it shares the port's network namespace,
 //! needs no directory, and no tunnel or proxy of the port leads to it.
 
+use crate::sockets::{Listener, rows, tcp_listener};
 use rustix::net::sockopt::socket_peercred;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{self as unix, UnixStream};
@@ -60,15 +60,12 @@ pub fn split(response: &[u8]) -> Option<(u16, &[u8])> {
 
 /// Anyone may take the name of a local socket: its other end must be of a user who listens at that address.
 fn is_of_server(stream: &UnixStream, address: SocketAddr) -> bool {
-    const LISTEN: &str = "0A";
     let Ok(peer) = socket_peercred(stream) else { return false };
-    let (port, user) = (format!(":{:04X}", address.port()), peer.uid.as_raw().to_string());
-    let is_its = |line: String| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        matches!(fields[..], [_, own, _, LISTEN, _, _, _, uid, ..] if own.ends_with(&port) && uid == user)
+    let is_its = |(bound, listener): (SocketAddr, Listener)| {
+        bound.port() == address.port() && listener.user == peer.uid.as_raw()
     };
     // The tables begin with the listeners, so a match ends the reading before the connections.
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(File::open);
+    let rows = ["tcp", "tcp6"].into_iter().flat_map(|table| rows("self", table));
     let is_here = UdpSocket::bind((address.ip(), 0)).is_ok();
-    is_here && tables.flat_map(|table| BufReader::new(table).lines().map_while(Result::ok)).any(is_its)
+    is_here && rows.filter_map(|row| tcp_listener(&row)).any(is_its)
 }

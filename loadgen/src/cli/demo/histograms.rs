@@ -1,10 +1,9 @@
 //! The latencies of several servers as histograms over common bins.
 
-use crate::compare::Group;
-use crate::histogram::new_histogram;
+use crate::compare::Side;
+use crate::encoding::sum;
 use crate::output::chart::{Chart, Scale};
 use crate::output::{Report, bar, percentile, time};
-use crate::result::decode;
 use hdrhistogram::Histogram;
 
 const TEXT_BINS: usize = 8;
@@ -42,12 +41,10 @@ impl Bins {
 }
 
 impl Histograms {
-    pub fn of(samples: &'static str, groups: &[Group]) -> Histograms {
-        let sum = |group: &Group| {
-            let parts = group.runs.iter().filter_map(|run| decode(&run.latency.response).ok());
-            (group.label.clone(), parts.fold(new_histogram(), |all, part| all + &part))
-        };
-        Histograms { samples, servers: groups.iter().map(sum).collect() }
+    pub fn of(samples: &'static str, sides: &[Side]) -> Histograms {
+        let all = |side: &Side| sum(side.all_runs().map(|run| &run.latency.response)).ok();
+        let servers = sides.iter().filter_map(|side| Some((side.label.clone(), all(side)?)));
+        Histograms { samples, servers: servers.collect() }
     }
 
     fn bins(&self, count: usize) -> Bins {
@@ -90,6 +87,7 @@ impl Histograms {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::histogram::new_histogram;
 
     fn of(servers: &[&[(u64, u64)]]) -> Histograms {
         let server = |samples: &&[(u64, u64)]| {

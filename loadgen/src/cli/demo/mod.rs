@@ -6,7 +6,7 @@ use super::pairs::{self, Pairs};
 use super::run::read;
 use super::tasks::TasksArgs;
 use crate::builds::Builds;
-use crate::compare::{self, Group, Side, median};
+use crate::compare::{self, Side, median};
 use crate::dialect::Dialect;
 use crate::host::{Fingerprint, SyncTime};
 use crate::launcher::{Program, Storage, on_path};
@@ -26,7 +26,7 @@ use std::fs;
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 const PROFILE: &str = "latency";
 /// Two rounds in opposite order cancel a steady drift of the machine.
@@ -76,9 +76,11 @@ impl DemoArgs {
             has_passed: true,
         };
         demo.destination.create()?;
-        let now = about::dates([UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64].into_iter());
-        let command = ("command", about::command(&judge::command_line()));
-        demo.about.facts([now, command, about::both_hosts(&Fingerprint::gather())]);
+        demo.about.facts(about::of_command(
+            about::now_unix_millis(),
+            &judge::command_line(),
+            &Fingerprint::gather(),
+        ));
         demo.comparison.paragraph("No verdict: the demo has not run its comparison.");
         if let Some(path) = on_path("nats-server") {
             say("Measuring ringbolt and nats-server over the NATS protocol, each on one core.\n");
@@ -104,11 +106,11 @@ impl DemoArgs {
 
 impl Demo<'_> {
     fn latency(&mut self) -> Result<(), String> {
-        let (groups, mut card) =
+        let (sides, mut card) =
             (self.measure("--workload request -p 1 -s 1 --payload 64 --closed")?, Report::default());
         let title = "Latency: request and reply, 64 B, one at a time";
-        self.charts.push(Histograms::of("requests", &groups).add_to(&mut card, title));
-        self.add_card(card, "latency", &groups)
+        self.charts.push(Histograms::of("requests", &sides).add_to(&mut card, title));
+        self.add_card(card, "latency", &sides)
     }
 
     fn throughput(&mut self) -> Result<(), String> {
@@ -117,50 +119,50 @@ impl Demo<'_> {
             ("delivered", "msg/s", |run| Some(run.rates.delivered_per_second)),
             ("CPU per message", "ns", |run| Some(run.usage.server?.cpu_nanos_per_message)),
         ];
-        let (groups, mut card) =
+        let (sides, mut card) =
             (self.measure("-p 4 -s 4 --payload 128 --closed --window 2048")?, Report::default());
         card.heading("Throughput: 4 publishers, 4 subscribers, 128 B");
         for ((name, unit, figure), better) in FIGURES.into_iter().zip(["higher is better", "lower is better"])
         {
-            let value = |group: &Group| median(&Vec::from_iter(group.runs.iter().filter_map(figure)));
-            let largest = groups.iter().filter_map(value).fold(1.0, f64::max);
+            let value = |side: &Side| median(&Vec::from_iter(side.all_runs().filter_map(figure)));
+            let largest = sides.iter().filter_map(value).fold(1.0, f64::max);
             let mut rows = vec![[name, better, ""].map(str::to_owned).to_vec()];
-            for (label, value) in groups.iter().filter_map(|group| Some((&group.label, value(group)?))) {
+            for (label, value) in sides.iter().filter_map(|side| Some((&side.label, value(side)?))) {
                 rows.push(vec![label.clone(), format!("{} {unit}", grouped(value)), bar(value / largest)]);
             }
             card.table("", &rows, &[]);
         }
-        self.add_card(card, "throughput", &groups)
+        self.add_card(card, "throughput", &sides)
     }
 
     /// The same workload on each server. nats-server leaves the demo if it cannot be run.
-    fn measure(&mut self, flags: &str) -> Result<Vec<Group>, String> {
+    fn measure(&mut self, flags: &str) -> Result<Vec<Side>, String> {
         let trial = self.args.timed(read(flags)?, HISTOGRAM_DURATION_MAX);
         let on_server = |(name, program): &(&str, Program)| trial.on(name, program.clone(), Dialect::Nats);
         let trials = Vec::from_iter(self.servers.iter().map(on_server));
         let rounds = self.args.rounds.min(HISTOGRAM_ROUNDS_MAX);
         let mut series = Series::of(&trials).in_rounds(rounds).keeping_cut_runs();
-        let ended = series.run(&mut self.destination.reporter(), |side, reporter| {
-            match trials[side].measure(reporter) {
-                Err(error) if side > 0 && !interrupts::caught() => {
-                    say(format_args!("Skipping {}: {error}\n", self.servers.remove(side).0));
+        let ended = series.run(&mut self.destination.reporter(), |place, reporter| {
+            match trials[place].measure(reporter) {
+                Err(error) if place > 0 && !interrupts::caught() => {
+                    say(format_args!("Skipping {}: {error}\n", self.servers.remove(place).0));
                     Ok(Turn::Withdrawn)
                 }
                 run => run.map(Turn::Ran),
             }
         });
-        series.into_groups(ended)
+        series.into_sides(ended)
     }
 
     /// Prints the card, and writes its runs to the directory `name`.
-    fn add_card(&mut self, mut card: Report, name: &str, groups: &[Group]) -> Result<(), String> {
+    fn add_card(&mut self, mut card: Report, name: &str, sides: &[Side]) -> Result<(), String> {
         let page = format!("{name}/index.html");
-        self.has_passed &= groups[0].runs.iter().all(|run| run.verdict.pass);
-        card.remarks("warning", groups.iter().flat_map(Group::problems));
+        self.has_passed &= sides[0].all_runs().all(|run| run.verdict.pass);
+        card.remarks("warning", sides.iter().flat_map(Side::problems));
         card.link(&page, DETAILS);
         say(card.text() + &Builds::of_command().line("  "));
         self.cards.push(card);
-        self.destination.write(|out| pairs::write(&out.join(page), groups, &compare::compare(groups)))
+        self.destination.write(|out| pairs::write(&out.join(page), sides, &compare::compare(sides)))
     }
 
     /// The time from a submission to its stored result. The server waits in its default mode.
@@ -186,8 +188,8 @@ impl Demo<'_> {
                 let table = hgrm::render(&decode(&run.latency.response)?) + &run.builds.comment();
                 fs::write(out.join("tasks/result.hgrm"), table)
             })?;
-            let group = Group { label: "ringbolt".to_owned(), runs: vec![run] };
-            self.charts.push(Histograms::of("tasks", &[group]).add_to(&mut card, TITLE));
+            let side = Side::of("ringbolt", vec![run]);
+            self.charts.push(Histograms::of("tasks", &[side]).add_to(&mut card, TITLE));
             card.link("tasks/result.hgrm", "Percentiles");
             card.paragraph(&format!("On this host {}.", SyncTime::measure(&self.args.out)?));
         }
@@ -214,13 +216,13 @@ impl Demo<'_> {
             }
         };
         say(format_args!("\nTuning: {method}\n"));
-        let (groups, comparisons) = pairs.compare(self.args.rounds, &mut self.destination.reporter())?;
-        self.has_passed &= groups.iter().flat_map(|group| &group.runs).all(|run| run.verdict.pass);
+        let (sides, comparisons) = pairs.compare(self.args.rounds, &mut self.destination.reporter())?;
+        self.has_passed &= sides.iter().flat_map(Side::all_runs).all(|run| run.verdict.pass);
         let mut lead = Report::default();
         lead.paragraph(&method);
-        self.comparison = compare::summary(&Side::of_all(&groups), &comparisons, &lead);
+        self.comparison = compare::summary(&sides, &comparisons, &lead);
         self.comparison.link("tuning.html", DETAILS);
-        self.destination.write(|out| pairs::write(&out.join("tuning.html"), &groups, &comparisons))
+        self.destination.write(|out| pairs::write(&out.join("tuning.html"), &sides, &comparisons))
     }
 
     fn write(&self) -> Result<(), String> {

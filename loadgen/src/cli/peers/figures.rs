@@ -1,8 +1,8 @@
 //! What a comparison of peers found, as it is written to peers.json.
 
 use super::rows::Figure;
-use crate::histogram::new_histogram;
-use crate::result::{RunResult, decode, encode};
+use crate::encoding::sum;
+use crate::result::{RunResult, encode};
 use serde::{Deserialize, Serialize};
 
 /// A figure over rounds.
@@ -70,7 +70,7 @@ impl Entry {
     pub fn of(system: &str, runs: &[(RunResult, Option<u64>)], failures: &[String]) -> Entry {
         let over = |measure: &dyn Fn(&RunResult) -> Option<f64>| Spread::over(runs, |(run, _)| measure(run));
         let response = |share: f64| over(&|run| Some(run.response(share)? as f64 / 1e3));
-        let latencies = runs.iter().filter_map(|(run, _)| decode(&run.latency.response).ok());
+        let latencies = sum(runs.iter().map(|(run, _)| &run.latency.response));
         let failed =
             runs.iter().filter(|(run, _)| !run.verdict.pass).map(|(run, _)| run.verdict.reasons.join("; "));
         Entry {
@@ -88,7 +88,7 @@ impl Entry {
             }),
             generator_busy: over(&|run| Some(run.usage.generator_busy_share)),
             failed: failed.chain(failures.iter().cloned()).collect(),
-            response: encode(&latencies.fold(new_histogram(), |all, one| all + &one)),
+            response: latencies.as_ref().map(encode).unwrap_or_default(),
         }
     }
 

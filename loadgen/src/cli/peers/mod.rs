@@ -11,7 +11,7 @@ use crate::builds::Builds;
 use crate::files::read_file;
 use crate::host::{Fingerprint, ProcessUsage, SyncTime};
 use crate::launcher::Storage;
-use crate::output::Destination;
+use crate::output::{Destination, about};
 use crate::parse::{parse_cores, parse_time};
 use crate::progress::Reporter;
 use crate::result::RunResult;
@@ -92,7 +92,7 @@ impl PeersArgs {
             return destination.write(|folder| report::write(&peers, folder)).map(|()| ExitCode::SUCCESS);
         }
         let mut peers = Peers {
-            started_unix_millis: std::time::UNIX_EPOCH.elapsed().ok().map(|time| time.as_millis() as u64),
+            started_unix_millis: about::now_unix_millis(),
             command_line: std::env::args().collect(),
             rounds: self.rounds,
             seconds: self.duration.as_secs_f64(),

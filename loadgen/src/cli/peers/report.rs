@@ -74,12 +74,7 @@ fn cell(spread: Option<Spread>, unit: f64, digits: usize) -> String {
 
 pub fn write(peers: &Peers, folder: &Path) -> io::Result<()> {
     let mut page = Report::default();
-    let command = ("command", about::command(&peers.command_line));
-    page.facts([
-        about::dates(peers.started_unix_millis.into_iter()),
-        command,
-        about::both_hosts(&peers.host),
-    ]);
+    page.facts(about::of_command(peers.started_unix_millis, &peers.command_line, &peers.host));
     page.caption(&format!(
         "Medians of {} rounds of {} s ± half the range. The relative score compares a workload's main figure \
          with the first system; higher is better.",

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 
 /// Messages a frame, where batches are compared.
 const BATCH: u32 = 256;
+const PLAIN: &str = "ringbolt, NATS, plain TCP";
 const LAZY: &str = "nats-server, default";
 const ALWAYS: &str = "nats-server, always";
 const BALANCED: &str = "ringbolt, always, balanced";
@@ -40,7 +41,7 @@ impl ProgramArgs {
             // A shard that waits for the generator's TLS would count its spinning.
             (false, _) => &["efficient"],
         };
-        let ringbolt = |wait| Program::ringbolt(&format!("--wait {wait}"));
+        let ringbolt = |wait: &str| Program::ringbolt(&format!("--wait {wait}"));
         let nats = self.nats_server.clone().map(|path| Program::Nats { path, syncs_always: false });
         let mut systems = Vec::from_iter(nats.map(|nats| trial.on("nats-server", nats, Dialect::Nats)));
         for wait in waits {
@@ -48,36 +49,23 @@ impl ProgramArgs {
             let native = trial.on(&format!("ringbolt, native, {wait}"), ringbolt(wait), Dialect::Native);
             systems.extend(transport.is_plain().then_some(native));
         }
-        if matches!(row.aims, [Aim::Batches]) {
-            let mut batches = trial.on(
-                &format!("ringbolt, native, {BATCH} a frame"),
-                ringbolt(&"balanced"),
-                Dialect::Native,
-            );
-            batches.workload.batch = BATCH;
-            systems.push(batches);
-        }
-        let mut plain = trial.clone();
-        plain.workload.transport = Transport::default();
-        if !transport.is_plain() && !transport.production {
-            systems.push(plain.on("ringbolt, NATS, plain TCP", ringbolt(&waits[0]), Dialect::Nats));
-        }
-        if trial.workload.stalled == 0 && !transport.production {
-            let relays =
-                [("limit, sleeping", false), ("limit, spinning", true)].into_iter().take(waits.len());
-            systems
-                .extend(relays.map(|(name, spins)| plain.on(name, Program::Relay { spins }, Dialect::Raw)));
-        }
-        if transport.is_plain() {
-            let redis = self.redis_server.clone().map(|path| ("Redis", Program::Redis(path), Dialect::Redis));
-            let mqtt =
-                self.mosquitto.clone().map(|path| ("Mosquitto", Program::Mosquitto(path), Dialect::Mqtt));
-            systems.extend(
-                redis
-                    .into_iter()
-                    .chain(mqtt)
-                    .map(|(name, program, dialect)| trial.on(name, program, dialect)),
-            );
+        let (mut batches, mut plain) = (trial.clone(), trial.clone());
+        (batches.workload.batch, plain.workload.transport) = (BATCH, Transport::default());
+        let (is_plain, has_accounts) = (transport.is_plain(), transport.production);
+        let (has_batches, has_relay) =
+            (matches!(row.aims, [Aim::Batches]), trial.workload.stalled == 0 && !has_accounts);
+        let (relay, framed) =
+            (|spins| Some(Program::Relay { spins }), format!("ringbolt, native, {BATCH} a frame"));
+        let others = [
+            (framed.as_str(), &batches, Some(ringbolt("balanced")), Dialect::Native, has_batches),
+            (PLAIN, &plain, Some(ringbolt(waits[0])), Dialect::Nats, !is_plain && !has_accounts),
+            ("limit, sleeping", &plain, relay(false), Dialect::Raw, has_relay),
+            ("limit, spinning", &plain, relay(true), Dialect::Raw, has_relay && waits.len() > 1),
+            ("Redis", trial, self.redis_server.clone().map(Program::Redis), Dialect::Redis, is_plain),
+            ("Mosquitto", trial, self.mosquitto.clone().map(Program::Mosquitto), Dialect::Mqtt, is_plain),
+        ];
+        for (name, trial, program, dialect, is_wanted) in others {
+            systems.extend(program.filter(|_| is_wanted).map(|program| trial.on(name, program, dialect)));
         }
         // Not every dialect has every workload.
         systems.retain(|system| check(&system.workload).is_ok());
