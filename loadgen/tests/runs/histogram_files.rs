@@ -194,25 +194,15 @@ fn files_saved_on_windows_read_like_clean_ones() {
 }
 
 #[test]
-fn tables_saved_by_a_spreadsheet_read_like_the_clean_one() {
+fn a_table_with_localised_numbers_is_refused_and_not_misread() {
     let runs = Runs::new();
-    for table in [
-        "Value Percentile TotalCount\n1.25 0 1\n1234.5 0.5 1001\n2000 1 2000\n",
-        "May\nVALUE;percentile;Total Count;\n1,250;0;1;\n;;;\n1.234,5;0,5;1.001;\n2.000;1;2.000;\nby Ann\n",
-        "\tTotalCount\tValue\tPercentile\r0\t1\t1.25\t0%\r1\t1001\t1234.5\t50.0%\r2\t2000\t2E+03\t100%\r",
-        "Value,Percentile,TotalCount\n1.25,0,1\n\"1,234.5\",0.5,\"1,001\"\n\"2,000\",1,2000.0\n",
-        "Value;Percentile;TotalCount\n1234,5;0,5;1001\n2000;1;2000\n#[Max;=;2000.0,;Total;count;=;2000];\n",
+    for (table, message) in [
+        ("Value;Percentile;TotalCount\n1,250;0;1\n2.000;1;2.000\n", "saved:1: unknown format"),
+        ("Value,Percentile,TotalCount\n\"1,234.5\",0.5,\"1,001\"\n2000,1,2000\n", "saved:2: the row is"),
+        ("Value\tPercentile\tTotalCount\n1234,5\t0,5\t1001\n2000\t1\t2000\n", "saved:2: the row is"),
     ] {
-        runs.write("narrow", table);
-        runs.write(
-            "wide",
-            Vec::from_iter(format!("\u{feff}{table}").encode_utf16().flat_map(u16::to_le_bytes)),
-        );
-        let (_, rows) = runs.rows("narrow wide --unit us");
-        for side in ["before", "after"] {
-            assert_near(&rows, "p50", side, 1234.5, 0.001);
-            assert_near(&rows, "max", side, 2000.0, 0.001);
-        }
+        runs.write("saved", table);
+        runs.assert_refused("a saved --unit us", message);
     }
 }
 
@@ -318,8 +308,7 @@ for name, use_csv in (("py.hgrm", False), ("py.csv", True)):
     let runs = Runs::new();
     let output = python.current_dir(runs.0.path()).args(["-c", SCRIPT]).output().expect("Python runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    runs.write("padded.csv", runs.read("py.csv").replace('\n', ",\n,,,,\n"));
-    for arguments in ["py.hlog --unit us", "py.hgrm --unit ms", "py.csv --unit ms", "padded.csv --unit ms"] {
+    for arguments in ["py.hlog --unit us", "py.hgrm --unit ms", "py.csv --unit ms"] {
         let (_, rows) = runs.rows(&format!("a {arguments} --html page.html"));
         for metric in ["p50", "p90", "p99", "p99.9", "max"] {
             assert_near(&rows, metric, "change_percent", 0.0, 0.3);

@@ -112,17 +112,14 @@ fn encoded(histogram: &Histogram<u64>) -> Vec<u8> {
     bytes
 }
 
-/// The rows of a table with a random separator, column order, decimal mark, line ending and encoding.
-fn saved_by_spreadsheet(table: &str, random: &mut Rng) -> Vec<u8> {
-    let [separator, mark, ending] = [&[",", ";", "\t"][..], &[".", ","], &["\n", "\r\n", "\r"]]
-        .map(|choices| choices[random.usize(..choices.len())]);
-    let quote = if separator == mark || random.bool() { "\"" } else { "" };
-    let mut order = [0, 1, 2, 3];
-    random.shuffle(&mut order);
+/// The rows of a table as CSV, with random quotes, line ending and encoding.
+fn as_csv(table: &str, random: &mut Rng) -> Vec<u8> {
+    let ending = ["\n", "\r\n", "\r"][random.usize(..3)];
+    let quote = if random.bool() { "\"" } else { "" };
     let mut text = "\u{feff}".to_owned();
-    for line in table.replace('.', mark).lines().filter(|line| !line.starts_with('#')) {
-        let cell = |column| format!("{quote}{}{quote}", line.split_whitespace().nth(column).unwrap_or(""));
-        text.extend([&order.map(cell).join(separator), ending]);
+    for line in table.lines().filter(|line| !line.starts_with('#')) {
+        let cells = Vec::from_iter(line.split_whitespace().map(|cell| format!("{quote}{cell}{quote}")));
+        text.extend([&cells.join(","), ending]);
     }
     if random.bool() { text.into() } else { text.encode_utf16().flat_map(u16::to_le_bytes).collect() }
 }
@@ -131,9 +128,7 @@ fn check(seed: u64, run: &mut RunResult) {
     let random = &mut Rng::with_seed(seed);
     let written = randomize(run, random);
     let table = hgrm::render(&written);
-    for bytes in
-        &[hlog::render(run).expect("a log").into(), saved_by_spreadsheet(&table, random), table.into()]
-    {
+    for bytes in &[hlog::render(run).expect("a log").into(), as_csv(&table, random), table.into()] {
         assert_same(&read(bytes).expect("a valid file"), &written);
         for _ in 0..10 {
             assert_sound(&damaged(bytes, random));

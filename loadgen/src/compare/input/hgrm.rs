@@ -1,10 +1,7 @@
-//! Reads the percentile table of HdrHistogram's tools, plain, as CSV, or saved by a spreadsheet. The
-//! hdrhistogram crate has no reader for it.
+//! Reads the percentile table of HdrHistogram's tools, plain or as CSV. The hdrhistogram crate has no reader
+//! for it.
 
-use super::layout::Layout;
-use super::lines::Lines;
-use super::options::{Options, RESPONSE};
-use super::unit::Unit;
+use super::{Options, RESPONSE, Unit, each_line};
 use crate::compare::distribution::{Distribution, SAMPLES_MAX, Step};
 use crate::compare::side::Round;
 use crate::output::header::Header;
@@ -18,11 +15,23 @@ const VALUE_MAX: f64 = 1e20;
 /// of sub-buckets and of decimals in a percentile. wrk2 has the same buckets, but six decimals.
 const OWN_LAYOUT: (Option<f64>, Option<f64>, usize) = (Some(27.0), Some(2048.0), 12);
 
+/// How a table is written. A row starts with its value. Its count stands between the percentile and
+/// `1/(1-Percentile)`, which may be missing.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Layout {
+    is_csv: bool,
+    count_column: usize,
+    /// From a heading such as `Value(ms)`.
+    unit: Option<Unit>,
+}
+
 /// Values are in the unit of the file.
 struct Row {
     value: f64,
     /// The quantile that the writer looked up, from 0 to 1.
     share: f64,
+    /// The number of decimals with which it is written.
+    decimals: usize,
     /// The number of samples up to and including the value.
     count: u64,
     /// The percentile is 1, and not only rounded to it.
@@ -34,7 +43,6 @@ struct Table {
     has_header: bool,
     layout: Layout,
     rows: Vec<Row>,
-    decimals: usize,
     mean: Option<f64>,
     total: Option<f64>,
     buckets: Option<f64>,
@@ -43,8 +51,12 @@ struct Table {
     comments: Header,
 }
 
-pub(super) fn read(mut lines: Lines<'_>, layout: Layout, options: &Options) -> Result<(Round, Unit), String> {
-    let name = lines.name;
+pub(super) fn read(
+    name: &str,
+    text: &str,
+    layout: Layout,
+    options: &Options,
+) -> Result<(Round, Unit), String> {
     if let Some(tag) = options.tag.as_deref().filter(|&tag| tag != RESPONSE) {
         return Err(format!(
             "{name}: a percentile table has no tags, so --tag {tag} cannot apply. Compare the .hlog file, or \
@@ -52,10 +64,8 @@ pub(super) fn read(mut lines: Lines<'_>, layout: Layout, options: &Options) -> R
         ));
     }
     let mut table = Table { layout, unit: layout.unit, ..Table::default() };
-    while let Some(line) = lines.read()? {
-        table.add_line(line).map_err(|error| lines.error(error))?;
-    }
-    let samples = table.samples().map_err(|error| lines.error(error))?;
+    let end = each_line(name, text, |line| table.add_line(line.trim()))?;
+    let samples = table.samples().map_err(|error| format!("{end}: {error}"))?;
     let unit = table.unit(options).map_err(|error| format!("{name}: {error}"))?;
     let mut notes = Vec::new();
     if table.unit.or(options.unit).is_none() {
@@ -70,10 +80,8 @@ pub(super) fn read(mut lines: Lines<'_>, layout: Layout, options: &Options) -> R
 
 impl Table {
     fn add_line(&mut self, line: &str) -> Result<(), String> {
-        let cells = self.layout.cells(line);
-        let Some(first) = cells.iter().position(|cell| !cell.is_empty()) else { return Ok(()) };
-        if cells[first].starts_with('#') {
-            return self.add_comment(&cells[first..].join(" "));
+        if line.starts_with('#') {
+            return self.add_comment(line);
         }
         if Layout::of_header(line).is_some() {
             if self.has_header {
@@ -82,18 +90,11 @@ impl Table {
             self.has_header = true;
             return Ok(());
         }
-        // Tools such as wrk2 print a report around the table, and people add notes below it.
-        let is_note = self.rows.last().is_some_and(|row| row.is_last)
-            && !cells[first].starts_with(|letter: char| letter.is_ascii_digit())
-            && parse_row(&cells, &self.layout).is_none();
-        if !self.has_header || self.total.is_some() || is_note {
+        // Tools such as wrk2 print a report around the table.
+        if !self.has_header || self.total.is_some() {
             return Ok(());
         }
-        self.add_row(&cells)
-    }
-
-    fn add_row(&mut self, cells: &[&str]) -> Result<(), String> {
-        let row = parse_row(cells, &self.layout).ok_or(
+        let row = self.layout.row(line).ok_or(
             "the row is truncated or invalid: expected a value, a percentile from 0 to 1 and a count, such \
              as 12.345 0.990000 9900",
         )?;
@@ -107,8 +108,6 @@ impl Table {
         if self.rows.len() == ROWS_MAX {
             return Err(format!("the table has more than {ROWS_MAX} rows"));
         }
-        self.decimals =
-            cells[self.layout.share].split_once(['.', ',']).map_or(0, |(_, decimals)| decimals.len());
         self.rows.push(row);
         Ok(())
     }
@@ -123,7 +122,7 @@ impl Table {
         let Some(rest) = line.strip_prefix("#[").filter(|_| self.has_header) else { return Ok(()) };
         let fields = rest.strip_suffix(']').ok_or("the footer is truncated")?;
         for (before, after) in fields.split('=').zip(fields.split('=').skip(1)) {
-            let key = before.trim_end().rsplit([' ', ',', '"']).next().unwrap_or_default();
+            let key = before.trim_end().rsplit([' ', ',']).next().unwrap_or_default();
             let field = match key {
                 "Mean" => &mut self.mean,
                 "count" | "TotalCount" => &mut self.total,
@@ -131,10 +130,9 @@ impl Table {
                 "SubBuckets" => &mut self.sub_buckets,
                 _ => continue,
             };
-            // A spreadsheet leaves the footer as text, so its decimal mark may differ from that of the rows.
-            let value = after.split_whitespace().next().unwrap_or_default().trim_end_matches([',', ';']);
-            let number = Layout::default().number(&value.replace(',', "."), VALUE_MAX);
-            *field = Some(number.ok_or_else(|| format!("{key} is not a number such as 12.345"))?);
+            let value =
+                number(after.split_whitespace().next().unwrap_or_default().trim_end_matches(','), VALUE_MAX);
+            *field = Some(value.ok_or_else(|| format!("{key} is not a number such as 12.345"))?);
         }
         Ok(())
     }
@@ -161,7 +159,8 @@ impl Table {
     }
 
     fn unit(&self, options: &Options) -> Result<Unit, String> {
-        let has_own_layout = (self.buckets, self.sub_buckets, self.decimals) == OWN_LAYOUT;
+        let has_own_layout =
+            self.rows.last().is_some_and(|row| (self.buckets, self.sub_buckets, row.decimals) == OWN_LAYOUT);
         match (self.unit, options.unit) {
             (Some(stated), _) => Ok(stated),
             (None, Some(given)) if has_own_layout && options.is_unit_shared && given != Unit::Micros => {
@@ -196,23 +195,47 @@ impl Table {
     }
 }
 
-/// The column `1/(1-Percentile)` may lack its name, and the last row may lack that cell.
-fn parse_row(cells: &[&str], layout: &Layout) -> Option<Row> {
-    if cells.len() > layout.width.max(4) {
-        return None;
+impl Layout {
+    pub fn of_header(line: &str) -> Option<Layout> {
+        let is_csv = line.contains(',');
+        let names = cells(line, is_csv);
+        let (unit, count_column) = match names[..] {
+            // The Rust library speaks of quantiles.
+            [value, "QuantileValue", "QuantileIteration", "TotalCount", ..] => {
+                (value.strip_prefix("Value")?, 3)
+            }
+            [value, "Percentile", "TotalCount", ..] => (value.strip_prefix("Value")?, 2),
+            _ => return None,
+        };
+        Some(Layout { is_csv, count_column, unit: unit.trim_matches(['(', ')']).parse().ok() })
     }
-    let number = |column: usize, most| layout.number(cells.get(column)?, most);
-    let share = match cells.get(layout.share)?.strip_suffix('%') {
-        Some(percent) => layout.number(percent.trim_end(), 100.0)? / 100.0,
-        None => number(layout.share, 1.0)?,
-    };
-    Some(Row {
-        value: number(layout.value, VALUE_MAX)?,
-        share,
-        count: number(layout.count, SAMPLES_MAX as f64).filter(|count| count.fract() == 0.0)? as u64,
-        is_last: share == 1.0
-            && layout.inverse.and_then(|column| number(column, VALUE_MAX)).is_none_or(stands_for_infinity),
-    })
+
+    fn row(&self, line: &str) -> Option<Row> {
+        let cells = cells(line, self.is_csv);
+        let (&[share, count] | &[share, count, _]) = cells.get(self.count_column - 1..)? else { return None };
+        let inverse = cells.get(self.count_column + 1).and_then(|cell| number(cell, VALUE_MAX));
+        Some(Row {
+            value: number(cells[0], VALUE_MAX)?,
+            share: number(share, 1.0)?,
+            decimals: share.split_once('.').map_or(0, |(_, decimals)| decimals.len()),
+            count: number(count, SAMPLES_MAX as f64).filter(|count| count.fract() == 0.0)? as u64,
+            is_last: number(share, 1.0)? == 1.0 && inverse.is_none_or(stands_for_infinity),
+        })
+    }
+}
+
+/// The first cells of a line, without their quotes. No table has as many.
+fn cells(line: &str, is_csv: bool) -> Vec<&str> {
+    let cells = line.split(|letter: char| if is_csv { letter == ',' } else { letter.is_whitespace() });
+    cells
+        .map(|cell| cell.trim().trim_matches('"'))
+        .filter(|cell| is_csv || !cell.is_empty())
+        .take(8)
+        .collect()
+}
+
+fn number(cell: &str, most: f64) -> Option<f64> {
+    cell.parse().ok().filter(|number| (0.0..=most).contains(number))
 }
 
 /// `1/(1-Percentile)` is infinite in the last row. `nats latency` and Vegeta write 10000000 there, and others

@@ -1,15 +1,13 @@
 //! Reads an HdrHistogram interval log line by line, and adds up the intervals of one tag.
 
-use super::lines::Lines;
-use super::options::{Options, RESPONSE, RUN_TAGS, missing_tag};
-use super::unit::Unit;
+use super::{Options, RESPONSE, Unit, each_line, missing_tag};
 use crate::compare::distribution::{Distribution, SAMPLES_MAX};
 use crate::compare::metric::METRICS;
 use crate::compare::side::Round;
 use crate::output::chart::Points;
 use crate::output::header::Header;
 use crate::output::hlog::{INTERVALS_PREFIX, WRITER_PREFIX};
-use crate::result::decode;
+use crate::result::{TAGS, decode};
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::interval_log::{IntervalLogHistogram, IntervalLogIterator, LogEntry};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,21 +49,17 @@ struct Sum {
     timeline: BTreeMap<&'static str, Points>,
 }
 
-pub(super) fn read(mut lines: Lines<'_>, options: &Options) -> Result<(Round, Unit), String> {
+pub(super) fn read(name: &str, text: &str, options: &Options) -> Result<(Round, Unit), String> {
     let mut log = Log::default();
-    while let Some(line) = lines.read()? {
-        log.add_line(line.trim().to_owned(), !line.ends_with('\n'), options)
-            .map_err(|error| lines.error(error))?;
-    }
-    let name = lines.name;
+    let end = each_line(name, text, |line| log.add_line(line.trim(), !line.ends_with('\n'), options))?;
     let Some(mut sum) = log.sum.take() else {
         if log.tags.is_empty() {
-            return Err(lines.error("the log ends before its first interval"));
+            return Err(format!("{end}: the log ends before its first interval"));
         }
         let tag = options.tag.as_deref().unwrap_or(RESPONSE);
         return Err(format!("{name}: {}", missing_tag(tag, &log.tag_list())));
     };
-    log.check_complete(&sum).map_err(|error| lines.error(error))?;
+    log.check_complete(&sum).map_err(|error| format!("{end}: {error}"))?;
     let mut notes = Vec::new();
     if options.tag.is_none() && !log.is_own && log.tags.len() > 1 {
         let tags = log.tag_list();
@@ -91,11 +85,11 @@ pub(super) fn read(mut lines: Lines<'_>, options: &Options) -> Result<(Round, Un
 }
 
 impl Log {
-    fn add_line(&mut self, mut line: String, is_unterminated: bool, options: &Options) -> Result<(), String> {
+    fn add_line(&mut self, line: &str, is_unterminated: bool, options: &Options) -> Result<(), String> {
         if line.starts_with('#') || line.starts_with(LEGEND) {
-            return self.add_comment(&line);
+            return self.add_comment(line);
         }
-        line.push('\n');
+        let line = format!("{line}\n");
         let Some(Ok(LogEntry::Interval(interval))) = IntervalLogIterator::new(line.as_bytes()).next() else {
             return Err("the line is truncated or is not an interval: expected \
                         [Tag=NAME,]START,LENGTH,MAX,HISTOGRAM"
@@ -120,15 +114,13 @@ impl Log {
             return Ok(());
         }
         let histogram = decode(interval.encoded_histogram()).map_err(|error| error.to_string())?;
-        if is_selected {
-            self.sum.take_if(|sum| sum.tag != tag);
-            let sum = self.sum.get_or_insert_with(|| Sum::new(tag, &interval, &histogram));
-            sum.add(&interval, &histogram)?;
-        } else if is_send_delay {
-            let sum = self.send_delay.get_or_insert_with(|| Sum::new(tag, &interval, &histogram));
-            sum.add(&interval, &histogram)?;
-        }
-        Ok(())
+        let sum = match (is_selected, is_send_delay) {
+            (true, _) => &mut self.sum,
+            (_, true) => &mut self.send_delay,
+            _ => return Ok(()),
+        };
+        sum.take_if(|sum| sum.tag != tag);
+        sum.get_or_insert_with(|| Sum::new(tag, &interval, &histogram)).add(&interval, &histogram)
     }
 
     fn add_comment(&mut self, line: &str) -> Result<(), String> {
@@ -144,7 +136,7 @@ impl Log {
     }
 
     fn check_complete(&self, sum: &Sum) -> Result<(), String> {
-        let announced = self.announced.filter(|_| RUN_TAGS.contains(&sum.tag.as_str())).unwrap_or(0);
+        let announced = self.announced.filter(|_| TAGS.contains(&sum.tag.as_str())).unwrap_or(0);
         if sum.intervals < announced {
             return Err(format!(
                 "the log is truncated after {} of {announced} intervals. If you removed intervals on \

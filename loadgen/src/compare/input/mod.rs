@@ -2,19 +2,13 @@
 
 mod hgrm;
 mod hlog;
-mod layout;
-mod lines;
-mod options;
 mod unit;
 
-pub use options::Options;
 pub use unit::Unit;
 
 use super::side::Round;
-use crate::result::{Histograms, RunResult};
-use layout::Layout;
-use lines::Lines;
-use options::{RESPONSE, RUN_TAGS, missing_tag};
+use crate::result::{Histograms, RunResult, TAGS};
+use hgrm::Layout;
 use ringbolt_protocol::text_file::{self, Invalid};
 use std::io::Read;
 
@@ -22,6 +16,18 @@ use std::io::Read;
 const HEAD_BYTES: usize = 64 << 10;
 /// Several times the size of the file of the longest run.
 const FILE_BYTES_MAX: u64 = 2 << 30;
+const LINE_BYTES_MAX: usize = 16 << 20;
+const RESPONSE: &str = TAGS[0];
+
+/// What the command line specifies for a file.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Applies if the file does not state its unit.
+    pub unit: Option<Unit>,
+    /// The unit was given for all sides at once, so it may be meant for another file.
+    pub is_unit_shared: bool,
+    pub tag: Option<String>,
+}
 
 /// Returns the round and the unit in which the file was read. Errors start with `name`.
 pub fn read(name: &str, source: impl Read, options: &Options) -> Result<(Round, Unit), String> {
@@ -37,10 +43,10 @@ pub fn read(name: &str, source: impl Read, options: &Options) -> Result<(Round, 
     if head.trim_start().starts_with('{') {
         drop(text);
         Ok((Round::of(read_run(&bytes, options).map_err(named)?), Unit::Nanos))
-    } else if let Some(layout) = Layout::find(head) {
-        hgrm::read(Lines::new(name, &text), layout, options)
+    } else if let Some(layout) = head.lines().find_map(Layout::of_header) {
+        hgrm::read(name, &text, layout, options)
     } else if head.lines().map(str::trim).any(hlog::is_characteristic) {
-        hlog::read(Lines::new(name, &text), options)
+        hlog::read(name, &text, options)
     } else if head.trim().is_empty() {
         Err(format!("{name}:1: the file is empty"))
     } else {
@@ -54,19 +60,43 @@ pub fn read(name: &str, source: impl Read, options: &Options) -> Result<(Round, 
 /// The histogram that `--tag` selects takes the place of the response times.
 fn read_run(bytes: &[u8], options: &Options) -> Result<RunResult, String> {
     let mut run = RunResult::parse(bytes)?;
-    let select: fn(&Histograms) -> &String = match options.tag.as_deref() {
-        None | Some(RESPONSE) => return Ok(run),
-        Some("service") => |times| &times.service,
-        Some("lateness") => |times| &times.lateness,
-        Some(tag) => return Err(missing_tag(tag, &RUN_TAGS.join(", "))),
-    };
-    run.latency.response = select(&run.latency).clone();
+    let Some(tag) = options.tag.as_deref().filter(|&tag| tag != RESPONSE) else { return Ok(run) };
+    let place =
+        TAGS.iter().position(|&known| known == tag).ok_or_else(|| missing_tag(tag, &TAGS.join(", ")))?;
+    let select = |times: &Histograms| times.by_tag()[place].clone();
+    run.latency.response = select(&run.latency);
     // Only the response time includes the send delay.
     run.latency.lateness.clear();
     // Early versions recorded only the response times of an interval.
     run.intervals.retain(|interval| !select(&interval.latency).is_empty());
     for interval in &mut run.intervals {
-        interval.latency.response = select(&interval.latency).clone();
+        interval.latency.response = select(&interval.latency);
     }
     Ok(run)
+}
+
+/// Passes each line that is not blank to `take`, with its line ending if it has one. An error starts with
+/// `name:line`. Returns that place for the last line.
+fn each_line(
+    name: &str,
+    text: &str,
+    mut take: impl FnMut(&str) -> Result<(), String>,
+) -> Result<String, String> {
+    for (number, line) in (1_u64..).zip(text.split_inclusive('\n')) {
+        if line.len() >= LINE_BYTES_MAX {
+            return Err(format!("{name}:{number}: the line exceeds the limit of 16 MiB"));
+        }
+        if !line.trim().is_empty() {
+            take(line).map_err(|error| format!("{name}:{number}: {error}"))?;
+        }
+    }
+    Ok(format!("{name}:{}", text.lines().count()))
+}
+
+/// The error for a `--tag` that a file does not have.
+fn missing_tag(tag: &str, present: &str) -> String {
+    format!(
+        "no histogram has the tag '{tag}' (the file has: {present}). Give --tag one of these, or a value for \
+         each run, such as --tag auto,{tag}"
+    )
 }

@@ -1,14 +1,20 @@
 //! The unit of the values in a histogram file. HdrHistogram's formats do not record it.
 
+use clap::ValueEnum;
 use std::fmt;
 use std::str::FromStr;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// Each has the value of its nanoseconds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Unit {
-    Nanos,
-    Micros,
-    Millis,
-    Seconds,
+    #[value(name = "ns", alias = "nanoseconds")]
+    Nanos = 1,
+    #[value(name = "us", aliases = ["µs", "microseconds"])]
+    Micros = 1_000,
+    #[value(name = "ms", alias = "milliseconds")]
+    Millis = 1_000_000,
+    #[value(name = "s", alias = "seconds")]
+    Seconds = 1_000_000_000,
 }
 
 impl Unit {
@@ -16,12 +22,7 @@ impl Unit {
         "the file does not state the unit of its values: add --unit with ns, us, ms or s";
 
     pub(super) fn nanos(self) -> f64 {
-        match self {
-            Unit::Nanos => 1.0,
-            Unit::Micros => 1e3,
-            Unit::Millis => 1e6,
-            Unit::Seconds => 1e9,
-        }
+        f64::from(self as u32)
     }
 }
 
@@ -29,23 +30,12 @@ impl FromStr for Unit {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Unit, String> {
-        match text.trim() {
-            "ns" | "nanoseconds" => Ok(Unit::Nanos),
-            "us" | "µs" | "microseconds" => Ok(Unit::Micros),
-            "ms" | "milliseconds" => Ok(Unit::Millis),
-            "s" | "seconds" => Ok(Unit::Seconds),
-            _ => Err("unknown unit: write ns, us, ms or s".to_owned()),
-        }
+        ValueEnum::from_str(text.trim(), false).map_err(|_| "unknown unit: write ns, us, ms or s".to_owned())
     }
 }
 
 impl fmt::Display for Unit {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
-            Unit::Nanos => "ns",
-            Unit::Micros => "us",
-            Unit::Millis => "ms",
-            Unit::Seconds => "s",
-        })
+        formatter.write_str(self.to_possible_value().expect("no unit is skipped").get_name())
     }
 }
