@@ -406,7 +406,7 @@ fn a_step_of_a_sweep_leaves_no_tasks_on_the_server_that_it_has_started() {
     let admin = TcpListener::bind("127.0.0.1:0").and_then(|port| port.local_addr()).expect("a port");
     let line = "sweep --workload task-calls --from 1k --to 1100 --steps 3 -d 1200ms --warm-up 0s";
     let sweep = Running::start(&words(&format!("{line} --server-flags=--admin={admin}")));
-    await_true("server", || TcpStream::connect(admin).is_ok());
+    await_true("server", || local_admin::connect(admin).is_some());
     let records = || {
         let all = streams_at(&admin.to_string());
         all.into_iter().find(|(name, _)| name == "TASKS").map_or(0, |(_, count)| count)
