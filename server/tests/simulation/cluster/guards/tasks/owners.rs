@@ -2,12 +2,16 @@
 
 use super::operations::permissions;
 use super::support::{
-    FIRST, ask, finish, json_of, request, start_hub_and_leaf, start_with_streams, status, submit, task_count,
-    worker, worlds,
+    FIRST, ask, finish, json_of, native_client, request, start_hub_and_leaf, start_with_streams, status,
+    submit, task_count, worker, worlds,
 };
 use crate::simulation::cluster::guards::site::{A, B, FAR, Hop, Site, add_import, add_user};
+use crate::simulation::cluster::mqtt::device::{Device, v5};
 use crate::simulation::cluster::world::{SECOND, World, hub, leaf, member, publish, with_gateways};
+use ringbolt_protocol::command::{Flags, SubjectRef};
+use ringbolt_protocol::native::batch::BatchWriter;
 use ringbolt_server::sim::cluster::Host;
+use ringbolt_server::sim::mqtt_client;
 use ringbolt_shard::auth::{Credential, LinkKind, Permissions, Secret, User};
 use ringbolt_streams::AccountLimits;
 
@@ -116,6 +120,50 @@ fn deny_rules_cover_the_task_behind_an_import_with_another_prefix() {
         let list = request(&mut site, at, "in.list", "", "").body;
         assert!(list.contains("shown") && !list.contains("hidden"), "{list}");
     }
+}
+
+/// Calls two capabilities through two imports, without headers or a reply subject. One may get no submission.
+fn only_permitted_task_is_submitted(submit_to: impl Fn(&mut Site, &str)) {
+    const C: u16 = 3;
+    let prepare = |world: &mut World| {
+        add_user(world, "u", C, permissions("", "far.submit.echo", ""));
+        add_import(world, LinkKind::Service, (C, "far.>"), (B, "in.>"));
+        import_renamed(world);
+    };
+    for mut site in Site::each(&[Hop::Shard], prepare) {
+        submit_to(&mut site, "far.call.other");
+        submit_to(&mut site, "far.call.echo");
+        site.run(SECOND);
+        let list = ask(&mut site, ADMIN, "list", "").body;
+        assert!(list.contains("other") && !list.contains("echo"), "{list}");
+    }
+}
+
+#[test]
+fn deny_rules_cover_a_plain_nats_message_that_imports_rename() {
+    only_permitted_task_is_submitted(|site, subject| _ = site.near_client("u", &publish(subject, "", "x")));
+}
+
+#[test]
+fn deny_rules_cover_a_plain_mqtt_message_that_imports_rename() {
+    only_permitted_task_is_submitted(|site, subject| {
+        let mut device = Device::connect_to(site, FAR, v5("").as_user("u", "p"));
+        device.publish(mqtt_client::Message::new(&subject.replace('.', "/"), "x", 0));
+        device.exchange(site);
+    });
+}
+
+#[test]
+fn deny_rules_cover_a_batch_that_imports_rename() {
+    only_permitted_task_is_submitted(|site, subject| {
+        let (socket, _) = native_client(site, (FAR, "u"));
+        let (mut frame, subject) = (Vec::new(), SubjectRef::Literal(subject.as_bytes()));
+        let batch = BatchWriter::publish(&mut frame, Flags::default(), 0, 0, subject);
+        batch.message_head(1, &mut frame);
+        frame.push(b'x');
+        batch.finish(&mut frame);
+        site.write(socket, &frame);
+    });
 }
 
 #[test]
