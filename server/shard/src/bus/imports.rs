@@ -12,6 +12,7 @@ use crate::base::task_requests::is_task_request;
 use crate::budget::steps::{steps_of, steps_of_rules, steps_of_text};
 use crate::event::turn::Turn;
 use crate::message::mesh_batch::TEXT_BYTES_MAX;
+use crate::message::opaque_headers::is_opaque;
 use crate::message::origin::{Requester, split_reply};
 use crate::message::source::{ImportingGroups, Source};
 use crate::message::{HeaderOptions, Message, Payload, Publication, steps_of_header_parsing};
@@ -154,9 +155,10 @@ impl Bus {
         turn: &mut Turn<'_>,
     ) -> bool {
         let has_headers = publication.header_bytes > 0;
-        let copy = has_headers.then(|| without_result_headers(publication, turn)).flatten();
+        let may_have_marks = has_headers && !is_opaque(publication.parts().0);
+        let copy = may_have_marks.then(|| without_result_headers(publication, turn)).flatten();
         let publication = &copy.as_ref().map_or(*publication, |copy| copy.of(publication));
-        let is_ordinary = has_headers && !is_task_request(&hop.subject);
+        let is_ordinary = may_have_marks && !is_task_request(&hop.subject);
         let unmarked = is_ordinary.then(|| without_task_marks(publication, turn)).flatten();
         let publication = &unmarked.as_ref().map_or(*publication, |copy| copy.of(publication));
         let marked = requester.is_private().then(|| self.mark(publication, requester, turn));

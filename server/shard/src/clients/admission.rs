@@ -109,9 +109,25 @@ pub(super) trait Publisher {
             return;
         }
         self.sender().count(1, publish.payload.len(), turn);
-        match self.admit(received, reads_headers, bus, turn) {
+        // In its own copy of the code, the verdict of a plain message is a constant and costs nothing.
+        if reads_headers || matches!(publish.subject, SubjectRef::Literal([b'$', ..])) {
+            self.conclude::<false>(received, reads_headers, bus, turn);
+        } else {
+            self.conclude::<true>(received, false, bus, turn);
+        }
+    }
+
+    #[inline(always)]
+    fn conclude<const IS_PLAIN: bool>(
+        &mut self,
+        received: Received<'_>,
+        reads_headers: bool,
+        bus: &mut Bus,
+        turn: &mut Turn<'_>,
+    ) {
+        match self.admit::<IS_PLAIN>(received, reads_headers, bus, turn) {
             Ok(verdict) => self.answer(verdict, received, bus, turn),
-            Err(refusal) => self.reject(refusal, publish, bus, turn),
+            Err(refusal) => self.reject(refusal, received.0, bus, turn),
         }
     }
 
@@ -145,7 +161,7 @@ pub(super) trait Publisher {
     }
 
     #[inline(always)]
-    fn admit(
+    fn admit<const IS_PLAIN: bool>(
         &mut self,
         received @ (publish, _): Received<'_>,
         reads_headers: bool,
@@ -158,6 +174,7 @@ pub(super) trait Publisher {
             sender.admit_headers(text, block, turn, |named, turn| sender.may_publish_to(named, turn))?;
         }
         let for_server = match publish.subject {
+            _ if IS_PLAIN => None,
             SubjectRef::Literal(text @ [b'$', ..]) if !(reads_headers && is_trace_only(publish)) => {
                 Some(text)
             }
