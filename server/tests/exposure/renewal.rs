@@ -92,6 +92,30 @@ fn a_certificate_that_is_out_of_date_fails_the_checks_and_readiness_until_it_is_
 }
 
 #[test]
+fn a_certificate_that_expires_in_service_leaves_the_server_ready_also_after_a_reload() {
+    let root = Authority::new();
+    let flags = format!("{} --tls-watch 20ms --log info --log-file {}", root.flags(), root.path("log"));
+    let server = Server::start(&flags.split(' ').collect::<Vec<_>>());
+    // A renewal with an expired certificate is refused, so this one is repeated until it comes in time.
+    let mut params = CertificateParams::new(["localhost".to_owned()]).expect("a name");
+    await_some("a short renewal", || {
+        params.not_after = (SystemTime::now() + Duration::from_secs(1)).into();
+        root.sign("localhost", &params, &KeyPair::generate().expect("a key"));
+        std::thread::sleep(Duration::from_millis(100));
+        root.read("log").find("Reloaded: TLS files")
+    });
+    await_some("a reload after the expiry", || {
+        root.write("ca", &root.read("ca"));
+        std::thread::sleep(Duration::from_millis(100));
+        root.read("log")
+            .lines()
+            .any(|line| line.contains("WARN") && line.contains("expired on"))
+            .then_some(())
+    });
+    assert_eq!(crate::harness::http::get(&server.admin, "/readyz").body, "ready\n");
+}
+
+#[test]
 fn the_log_and_the_metric_cover_intermediates_and_authorities() {
     type Change = fn(&mut CertificateParams);
     let (none, soon): (Change, Change) =

@@ -197,6 +197,22 @@ fn native_frames_runs_and_batches_are_mapped() {
     assert_eq!(until_end(&mut reader), ["new"; 10]);
 }
 
+#[test]
+fn a_batch_reaches_no_reserved_subject() {
+    let server = Server::start(&[]);
+    let (mut reader, mut client) = (join(&server, "a", &[">"]), server.connect());
+    let mut frames = Vec::new();
+    for subject in ["_GR_.aaaaaa.bbbbbb.secret", "$EVENTS.emergency", "open"] {
+        let subject = SubjectRef::Literal(subject.as_bytes());
+        let batch = BatchWriter::publish(&mut frames, Flags::default(), 0, 0, subject);
+        frames.extend([1, b'a']);
+        batch.finish(&mut frames);
+    }
+    client.write(&frames);
+    client.publish("end", b"");
+    assert_eq!(until_end(&mut reader), ["open"]);
+}
+
 #[on_both_servers]
 fn invalid_account_settings_are_refused_with_their_place(kind: Kind) {
     for text in [

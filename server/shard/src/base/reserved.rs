@@ -138,9 +138,9 @@ pub fn refuses_reports(subject: &[u8]) -> bool {
 }
 
 /// Whether interning a subject is forbidden, because publishes to it must be recognised by their text.
-#[cold]
+#[inline]
 pub fn refuses_interning(subject: &[u8]) -> bool {
-    is_refused_or_system(subject) || is_below(subject, ACKNOWLEDGEMENTS)
+    is_special(subject) || is_below(subject, ACKNOWLEDGEMENTS)
 }
 
 fn is_below(subject: &[u8], prefix: &[u8]) -> bool {

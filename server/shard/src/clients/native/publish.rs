@@ -364,7 +364,7 @@ impl NativeClient {
         let done = usize::from(std::mem::take(&mut self.batch_done));
         let messages = u64::from(batch.messages.count()) - done as u64;
         let payload_bytes = || batch.messages.payloads().skip(done).map(<[u8]>::len).sum();
-        if let SubjectRef::Literal(text @ [b'$', ..]) = batch.subject
+        if let SubjectRef::Literal(text) = batch.subject
             && reserved::refuses_interning(text)
         {
             self.sender.count(messages, payload_bytes(), turn);

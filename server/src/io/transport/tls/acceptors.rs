@@ -7,7 +7,7 @@ use super::layer::TlsLayer;
 use crate::config::{ConfigError, Links, Listener, TlsSettings};
 use crate::io::transport::layer::LayerFactory;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
@@ -28,6 +28,8 @@ struct Shared {
     reloading: Mutex<()>,
     reloads: AtomicU64,
     failures: AtomicU64,
+    /// The certificates of all listeners have been valid together at some time since the start.
+    has_been_valid: AtomicBool,
 }
 
 impl LoadedTls {
@@ -56,11 +58,12 @@ impl LoadedTls {
 impl TlsAcceptors {
     pub fn new(first: LoadedTls) -> TlsAcceptors {
         first.warn();
+        let has_been_valid = first.0.values().all(|own| own.lifetimes.defect().is_none()).into();
         let listeners = first
             .0
             .into_iter()
             .map(|(listener, tls_config)| (listener, Arc::new(TlsAcceptor::new(tls_config))));
-        TlsAcceptors(Arc::new(Shared { listeners: listeners.collect(), ..Shared::default() }))
+        TlsAcceptors(Arc::new(Shared { listeners: listeners.collect(), has_been_valid, ..Shared::default() }))
     }
 
     pub fn tls_config(&self, listener: Listener) -> Option<Arc<TlsConfig>> {
@@ -78,10 +81,11 @@ impl TlsAcceptors {
         own.into_iter().chain(self.0.connectors.not_after(listener)).min()
     }
 
-    /// Whether a listener has been out of date since it read its files. An expiry while the server runs does
+    /// Whether a certificate has been out of date ever since the start. An expiry while the server runs does
     /// not count, because it would take all nodes out of service at once, also for their other listeners.
     pub fn is_out_of_date(&self) -> bool {
-        self.0.listeners.values().any(|acceptor| acceptor.tls_config().lifetimes.defect().is_some())
+        let is_valid = self.0.listeners.values().all(|own| own.tls_config().lifetimes.defect().is_none());
+        !(self.0.has_been_valid.fetch_or(is_valid, Ordering::Relaxed) || is_valid)
     }
 
     /// The layer factory of a listener, if it uses TLS.
