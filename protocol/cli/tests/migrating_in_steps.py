@@ -377,6 +377,10 @@ async def lost_source() -> None:
     await run.communicate()
     assert run.returncode != 0
 
+    start([NATS_SERVER], 4422, "--auth", "secret")
+    await (await connect(f"nats://secret@{HOST}:4422")).close()
+    await migrate("--source-lost", urls=(f"{HOST}:4422", TARGET), status=3, words="authorization")
+    await migrate("--source-lost", "--stream=LOG", status=2, words="COPY copies LOG")
     rows = await migrate("--source-lost", words="ORPHAN: it has lost its consumers")
     assert rows["BULK"]["missing"] == 82 - (await state(target, "BULK"))["last_seq"], rows
     assert [await take(target, name, 1) for name in ["BULK", "LOG"]] == [[2], [2]]

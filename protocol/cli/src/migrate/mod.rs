@@ -94,13 +94,13 @@ impl Migrate {
                     url.parse().map_err(|error| Status::Usage.because(error).about(role))?;
                 Server::connect(role, &url, login::options(flags, &url, own, may_be_plain)?, out).await
             };
-            let source = connect("source", [&self.source, &self.target], &self.source_login).await;
+            let source = connect("source", [&self.source, &self.target], &self.source_login).await?;
             let own = login::Own::default();
             let target = connect("target", [&self.target, &self.source], &own);
             if self.source_lost {
-                return salvage::open_copies(source.ok(), &target.await?, &self.stream, out).await;
+                return salvage::open_copies(source, &target.await??, &self.stream, out).await;
             }
-            let (source, target) = (source?, target.await?);
+            let (source, target) = (source?, target.await??);
             let [from, to] = [&source, &target].map(|server| server.client.server_info());
             if self.back {
                 let is_recent = target.client.is_server_compatible(2, 15, 0);

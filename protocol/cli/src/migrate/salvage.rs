@@ -10,7 +10,7 @@ use super::positions::items;
 use super::server::{Server, number};
 use super::transfer::Transfer;
 use super::verify::started;
-use super::{copiers_first, drop_sourcing_consumers};
+use super::{copiers_first, drop_sourcing_consumers, local_origins};
 use crate::failure::{Result, Status};
 use crate::output::Output;
 use serde_json::{Value, json};
@@ -20,9 +20,9 @@ use std::collections::BTreeMap;
 const DEFERRED: [&str; 5] =
     ["sealed", "mirror_direct", "first_seq", "max_msgs_per_subject", "discard_new_per_subject"];
 
-/// Opens the `selected` copies, or all if that is empty. `source` is `None` if it cannot be reached.
+/// Opens the `selected` copies, or all if that is empty. `source` is an error if it cannot be reached.
 pub async fn open_copies(
-    source: Option<Server>,
+    source: Result<Server>,
     target: &Server,
     selected: &[String],
     out: Output,
@@ -38,11 +38,22 @@ pub async fn open_copies(
     if !streams.keys().any(is_due) {
         return Err(Status::NotFound.because("the target has no closed copies in this user's account"));
     }
-    if let Some(source) = source
-        && let Some(name) = source.streams().await.unwrap_or_default().into_keys().find(is_due)
-    {
-        let why = format!("the source still has {name}: run without --source-lost, which copies the rest");
-        return Err(Status::Failed.because(why));
+    // A cluster that has lost its majority answers, but lists nothing.
+    match async { source?.stream_names().await }.await {
+        Ok(names) => {
+            if let Some(name) = names.into_iter().find(is_due) {
+                let why =
+                    format!("the source still has {name}: run without --source-lost, or stop the source");
+                return Err(Status::Failed.because(why));
+            }
+        }
+        Err(failure) => out.note(failure.to_string()),
+    }
+    // Only an open stream shows how far it has copied its origins.
+    for (name, copy) in streams.iter().filter(|(name, _)| is_closed(name) && !is_due(name)) {
+        if let Some(origin) = local_origins(copy).find(|origin| is_due(&(*origin).to_owned())) {
+            return Err(Status::Usage.because(format!("{name} copies {origin}: name it with --stream too")));
+        }
     }
     let (mut copied_to, mut rows) = (BTreeMap::<String, u64>::new(), Vec::new());
     for name in copiers_first(&streams) {

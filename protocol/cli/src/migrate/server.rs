@@ -47,12 +47,13 @@ pub fn number(value: &Value) -> u64 {
 }
 
 impl Server {
+    /// The inner error means that nothing has answered, and the outer that a server has refused the client.
     pub async fn connect(
         role: &'static str,
         url: &ServerAddr,
         options: ConnectOptions,
         out: Output,
-    ) -> Result<Server> {
+    ) -> Result<Result<Server>> {
         // A permission error is otherwise only a timeout.
         let options = options.event_callback(move |event| async move {
             if let Event::ServerError(error) = event {
@@ -60,15 +61,17 @@ impl Server {
             }
         });
         let error = match options.connect(url).await {
-            Ok(client) => return Ok(Server { client, role }),
+            Ok(client) => return Ok(Ok(Server { client, role })),
             Err(error) => error,
         };
         let (host, port) = (url.host(), url.port());
         // A native listener waits for the client to send first, and closes a silent connection.
         let is_silent = matches!(error.kind(), ConnectErrorKind::TimedOut | ConnectErrorKind::Io);
         let reason = is_silent.then(|| probe::instead_of_nats((host, port))).flatten();
+        let is_gone = is_silent && reason.is_none() || error.kind() == ConnectErrorKind::Dns;
         let reason = reason.map_or_else(|| error.to_string(), str::to_owned);
-        Err(Status::Connection.because(format!("{role} {host}:{port}: {reason}")))
+        let failure = Status::Connection.because(format!("{role} {host}:{port}: {reason}"));
+        if is_gone { Ok(Err(failure)) } else { Err(failure) }
     }
 
     /// Whether the server is a nats-server, as opposed to ringbolt.
