@@ -29,6 +29,13 @@ fn spare_among(allowed: &[usize], taken: &[usize], siblings: fn(usize) -> Vec<us
         .unwrap_or_default()
 }
 
+/// Keeps the calling thread on one core.
+pub fn pin(id: usize) -> Result<(), String> {
+    core_affinity::set_for_current(core_affinity::CoreId { id })
+        .then_some(())
+        .ok_or(format!("cannot run on core {id}"))
+}
+
 /// The hardware threads of a CPU's physical core, including that CPU.
 fn siblings(cpu: usize) -> Vec<usize> {
     let file = format!("/sys/devices/system/cpu/cpu{cpu}/topology/thread_siblings_list");

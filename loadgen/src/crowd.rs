@@ -6,26 +6,38 @@ use crate::client::{Change, Client, Endpoint, Layout, Life, Load, Place, Session
 use crate::dialect::Message;
 use crate::host::ProcessUsage;
 use crate::interrupts;
+use crate::parse::parse_time;
 use crate::trial::Trial;
-use crate::words::say;
+use crate::words::{say, verdict};
+use clap::{Args, value_parser};
 use ringbolt_ring::Address;
 use std::process::ExitCode;
 use std::time::Duration;
 
+#[derive(Args, Debug)]
 pub struct Plan {
-    /// The server, and how a client reaches it.
-    pub trial: Trial,
-    pub clients: u32,
-    pub at_once: u32,
-    pub hold: Duration,
-    /// Time between two bytes of a client.
-    pub trickle: Option<Duration>,
-    pub patience: Duration,
+    /// Total number of clients
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 10_000)]
+    #[arg(value_parser = value_parser!(u32).range(1..=1_000_000))]
+    clients: u32,
+    /// Concurrent connection attempts; set it to --clients for a connection storm
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = value_parser!(u32).range(1..))]
+    at_once: u32,
+    /// Idle time after all clients have connected
+    #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "2s")]
+    hold: Duration,
+    /// Connect all clients at once and send one byte per TIME; passes if the server disconnects them all
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["at_once", "hold"])]
+    trickle: Option<Duration>,
+    /// Give up if no client logs in or is disconnected for this long
+    #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "30s")]
+    patience: Duration,
 }
 
 /// Notes when each client is in or out.
 struct Crowd<'p> {
     plan: &'p Plan,
+    has_login: bool,
     /// By client: how long after its connect it was admitted, and closed.
     admitted: Vec<Option<Duration>>,
     closed: Vec<Option<Duration>>,
@@ -38,8 +50,8 @@ struct Crowd<'p> {
     first_fault: Option<String>,
 }
 
-pub fn run(plan: &Plan) -> Result<ExitCode, String> {
-    let server = plan.trial.clone().reach()?;
+pub fn run(plan: &Plan, trial: &Trial) -> Result<ExitCode, String> {
+    let server = trial.clone().reach()?;
     let (&Address::Inet(address), pid) = (server.address(), server.pid()) else {
         return Err("--address: crowd requires a TCP address".to_owned());
     };
@@ -47,8 +59,10 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     if let [only] = crate::cores::allowed()[..] {
         crate::cores::warn_of_sharing(pid.as_slice(), &[only]);
     }
-    let (count, nodes) = (plan.clients as usize, Endpoint::all(&plan.trial.workload, server.address()));
-    let life = Life::Crowd { at_once: plan.at_once as usize, trickle: plan.trickle };
+    let (count, nodes) = (plan.clients as usize, Endpoint::all(&trial.workload, server.address()));
+    let (at_once, hold) =
+        if plan.trickle.is_some() { (count, Duration::ZERO) } else { (plan.at_once as usize, plan.hold) };
+    let life = Life::Crowd { at_once, trickle: plan.trickle };
     let mut client = Client::new(Layout { nodes, places: vec![Place::default(); count], life, drivers: 1 })?;
     client.heeds_signals = false;
     (0..count)
@@ -57,6 +71,7 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     let (before, began) = (usage(), client.session.read_clock());
     let mut crowd = Crowd {
         plan,
+        has_login: trial.workload.transport.credentials.is_some() && plan.trickle.is_none(),
         admitted: vec![None; count],
         closed: vec![None; count],
         settled: 0,
@@ -66,10 +81,9 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
         first_fault: None,
     };
     client.finish(&mut crowd)?;
-    let (scheme, took) =
-        (plan.trial.workload.transport.scheme(), Duration::from_nanos(crowd.settled_at - began));
+    let (scheme, took) = (trial.workload.transport.scheme(), Duration::from_nanos(crowd.settled_at - began));
     say(format_args!("{} clients of {scheme}{address} in {took:.2?}\n", plan.clients));
-    (crowd.hold, crowd.is_over) = (plan.hold, crowd.settled < plan.clients);
+    (crowd.hold, crowd.is_over) = (hold, crowd.settled < plan.clients);
     client.finish(&mut crowd)?;
     let (admitted, closed) = (say_times("admitted", &crowd.admitted), say_times("closed", &crowd.closed));
     crowd.first_fault.iter().for_each(|fault| say(format_args!("  first error: {fault}\n")));
@@ -84,7 +98,7 @@ pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     let passes =
         [admitted, closed] == if plan.trickle.is_some() { [0, plan.clients] } else { [plan.clients, 0] };
     say(if passes { "PASS\n" } else { "FAIL\n" });
-    Ok(if passes { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(verdict(passes))
 }
 
 /// Returns how many there are.
@@ -126,12 +140,11 @@ impl Load for Crowd<'_> {
     }
 
     fn tend(&mut self, session: &mut Session) -> Result<Option<u64>, String> {
-        let Plan { trial, clients, trickle, patience, .. } = self.plan;
+        let Plan { clients, patience, .. } = self.plan;
         let time = if self.settled == *clients { self.hold } else { *patience };
         let ends_at = self.settled_at.saturating_add(time.as_nanos() as u64);
         // The first client logs in alone, and a wrong password is not tried again.
-        let has_login = trial.workload.transport.credentials.is_some() && trickle.is_none();
-        let is_refused = has_login && self.settled > 0 && self.admitted[0].is_none();
+        let is_refused = self.has_login && self.settled > 0 && self.admitted[0].is_none();
         self.is_over = session.now >= ends_at || is_refused || interrupts::caught();
         Ok(Some(ends_at))
     }

@@ -4,8 +4,8 @@ use crate::balance::Balance;
 use crate::builds::Builds;
 use crate::engine::Outcome;
 use crate::histogram::{LatencySet, quantile};
-use crate::host::Fingerprint;
-use crate::host::ProcessUsage;
+use crate::host::{Fingerprint, ProcessUsage};
+use crate::outage::Outage;
 use crate::result::{
     Counts, Histograms, Interval, Lane, MemberCounts, Rates, RunResult, SCHEMA_VERSION, ServerUsage, Usage,
     Verdict, WorkloadSummary, encode,
@@ -34,8 +34,7 @@ pub(crate) const BUSY_SHARE_MAX: f64 = 0.9;
 /// A driver with less work than this is late because it lost its core, and not because of its load.
 const RELAXED_SHARE_MAX: f64 = 0.5;
 
-/// `targets`: what a run must hold beside its rate.
-pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets: &[Target]) -> RunResult {
+pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome) -> RunResult {
     let recorder = &outcome.recorder;
     let total = recorder.total();
     let seconds = (outcome.window.stop - outcome.window.start) as f64 / 1e9;
@@ -51,7 +50,9 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets:
         delivered_bytes_per_second: recorder.delivered_bytes_measured as f64 / seconds,
         seconds,
     };
-    let verdict = verdict(workload, outcome, &total, &counts, &rates);
+    let outages = recorder.timeline.outages(recorder.window().start..recorder.window().stop);
+    let verdict = verdict(workload, outcome, &total, &counts, &rates, &outages);
+    let members = MemberCounts { keys: workload.members.keys, ..recorder.members.counts };
     let mut run = RunResult {
         schema_version: SCHEMA_VERSION,
         name: workload.name.clone(),
@@ -66,16 +67,19 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome, targets:
         verdict,
         latency: Histograms::of(&total),
         lanes: lanes(workload, outcome),
-        members: members(workload, outcome),
+        members: workload.members.group.contains(";ack").then_some(members),
         intervals: intervals(outcome),
-        usage: usage(outcome),
+        usage: Usage {
+            generator_cpu_seconds: outcome.generator_cpu_seconds,
+            generator_busy_share: recorder.busy_share_max,
+            server: outcome.observed.server.as_ref().map(|server| server_usage(server, outcome)),
+        },
         particulars: None,
-        outages: recorder.outages.clone(),
+        outages,
         server: outcome.observed.facts.clone(),
         host: Fingerprint::gather(),
         builds: Builds::of_run(),
     };
-    check_targets(&mut run, targets);
     if outcome.interrupted {
         let asked = workload.duration.as_secs_f64();
         run.interrupt(format!("interrupted after {seconds:.1} s of {asked:.1} s"));
@@ -99,7 +103,7 @@ pub(crate) fn judge_load(
     for (before, after) in std::mem::take(&mut observed.other_nodes) {
         observed.server = observed.server.map(|sum| (sum.0.plus(before), sum.1.plus(after)));
     }
-    let mut run = judge(workload, address, &outcome, &[]);
+    let mut run = judge(workload, address, &outcome);
     kind.clone_into(&mut run.workload.kind);
     if crate::interrupts::caught() && !run.interrupted {
         run.interrupt("interrupted before its last checks".to_owned());
@@ -123,6 +127,7 @@ fn verdict(
     total: &LatencySet,
     counts: &Counts,
     rates: &Rates,
+    outages: &[Outage],
 ) -> Verdict {
     let mut verdict = Verdict { reasons: outcome.faults.clone(), ..Verdict::default() };
     let mut fail = |wrong: bool, reason: String| {
@@ -141,7 +146,7 @@ fn verdict(
     let refusal = outcome.recorder.refusal.as_deref().unwrap_or(words);
     fail(counts.refused > 0, format!("the server refused {} operations: {refusal}", counts.refused));
     fail(counts.disconnects > 0, format!("{} connections were lost: {words}", counts.disconnects));
-    for outage in &outcome.recorder.outages {
+    for outage in outages {
         fail(true, outage.describe(rates.seconds, outcome.counts_answers));
     }
     fail(counts.delivered == 0, "nothing was delivered".to_owned());
@@ -272,17 +277,6 @@ fn lanes(workload: &Workload, outcome: &Outcome) -> Vec<Lane> {
     asked.map(lane).collect()
 }
 
-fn members(workload: &Workload, outcome: &Outcome) -> Option<MemberCounts> {
-    let record = &outcome.recorder.members;
-    workload.members.group.contains(";ack").then_some(MemberCounts {
-        acknowledged: record.acknowledged,
-        refused: record.refused,
-        unanswered: record.unanswered,
-        keys: workload.members.keys,
-        moved: record.moved,
-    })
-}
-
 /// The mean of the asked rate over the measured part.
 fn mean_rate(rate: Ramp, outcome: &Outcome) -> f64 {
     const STEPS: u32 = 1000;
@@ -374,15 +368,6 @@ fn server_usage((before, after): &(ProcessUsage, ProcessUsage), outcome: &Outcom
         cpu_nanos_per_message: cpu_seconds * 1e9 / outcome.recorder.delivered_measured.max(1) as f64,
         resident_bytes: after.resident_bytes,
         resident_bytes_growth: after.resident_bytes as i64 - before.resident_bytes as i64,
-    }
-}
-
-fn usage(outcome: &Outcome) -> Usage {
-    let (before, after) = &outcome.generator;
-    Usage {
-        generator_cpu_seconds: after.cpu_seconds - before.cpu_seconds,
-        generator_busy_share: outcome.recorder.busy_share_max,
-        server: outcome.observed.server.as_ref().map(|server| server_usage(server, outcome)),
     }
 }
 

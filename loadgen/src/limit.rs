@@ -20,7 +20,7 @@ use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const BACKLOG: i32 = 4096;
 /// Of one send; more wait for the next.
@@ -52,9 +52,7 @@ pub struct Plan {
 pub fn run(plan: &Plan) -> Result<ExitCode, String> {
     if let Some(list) = &plan.core {
         let [id] = parse_cores(list)?[..] else { return Err("--core takes exactly one core".to_owned()) };
-        if !core_affinity::set_for_current(core_affinity::CoreId { id }) {
-            return Err(format!("cannot run on core {id}"));
-        }
+        crate::cores::pin(id)?;
     }
     let result = match (&plan.shm, &plan.streams) {
         (Some(path), _) => shm::run(path, plan.spin, plan.connections as usize),
@@ -109,8 +107,7 @@ impl Relay {
 
     fn run(mut self, spin: bool) -> io::Result<()> {
         let mut worked = false;
-        let mut looked_at = Instant::now();
-        loop {
+        while !interrupts::caught() {
             let wait = if spin || worked { Wait::Poll } else { Wait::Block(Some(LOOK_FOR_SIGNALS)) };
             self.ring.turn(wait)?;
             worked = false;
@@ -119,13 +116,8 @@ impl Relay {
                 self.complete(completion)?;
             }
             self.flush()?;
-            if !worked && looked_at.elapsed() > LOOK_FOR_SIGNALS {
-                looked_at = Instant::now();
-                if interrupts::check().is_err() {
-                    return Ok(());
-                }
-            }
         }
+        Ok(())
     }
 
     fn complete(&mut self, completion: Completion) -> io::Result<()> {
@@ -165,12 +157,8 @@ impl Relay {
 
     fn relay(&mut self, slot: Slot, buffer: ReceivedBuffer) {
         let Some(hello) = self.peers[slot.0 as usize].hello else {
-            let behind = self.greet(slot, &buffer);
-            self.ring.recycle(buffer);
-            if let Some((gives, behind)) = behind {
-                self.give(gives, || Chunk::Owned(behind.clone()));
-            }
-            return;
+            self.greet(slot, &buffer);
+            return self.ring.recycle(buffer);
         };
         match self.takers.get(&hello.gives).map_or(0, Vec::len) {
             0 => self.ring.recycle(buffer),
@@ -186,10 +174,10 @@ impl Relay {
         }
     }
 
-    /// Takes a hello, and returns what stands behind it in the same buffer.
-    fn greet(&mut self, slot: Slot, buffer: &ReceivedBuffer) -> Option<(u32, Vec<u8>)> {
+    /// Takes a hello, and relays what stands behind it in the same buffer.
+    fn greet(&mut self, slot: Slot, buffer: &ReceivedBuffer) {
         let bytes = self.ring.bytes(buffer);
-        let hello = Hello::read(bytes)?;
+        let Some(hello) = Hello::read(bytes) else { return };
         let behind = bytes[HELLO_BYTES..].to_vec();
         self.peers[slot.0 as usize].hello = Some(hello);
         if hello.takes != 0 {
@@ -197,7 +185,9 @@ impl Relay {
         }
         self.peers[slot.0 as usize].waiting.push(Chunk::Owned(IN_FORCE.to_vec()));
         self.dirty.push(slot.0);
-        (!behind.is_empty()).then_some((hello.gives, behind))
+        if !behind.is_empty() {
+            self.give(hello.gives, || Chunk::Owned(behind.clone()));
+        }
     }
 
     fn give(&mut self, channel: u32, mut chunk: impl FnMut() -> Chunk) {

@@ -74,7 +74,7 @@ impl AdminAccess {
 
 /// Sends an HTTP request, and returns all that comes back. Root and the server's user need no token.
 pub fn exchange(address: SocketAddr, transport: &Transport, request: &str) -> Result<String, String> {
-    let page = converse(address, transport.wire(Dialect::Raw), request.into());
+    let page = converse(address, Wire::new(transport, Dialect::Raw), request.into());
     let mut page = page.map_err(|error| error.to_string())?;
     if let Some((401, _)) = local_admin::split(&page)
         && !request.contains("\r\nAuthorization:")

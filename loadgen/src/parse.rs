@@ -100,6 +100,11 @@ pub(crate) fn parse_address(text: &str) -> Result<Address, String> {
     }
 }
 
+/// The name of a value on the command line.
+pub(crate) fn name_of(value: impl clap::ValueEnum) -> String {
+    value.to_possible_value().expect("the value is not hidden").get_name().to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -35,30 +35,20 @@ pub struct Pattern {
 impl Pattern {
     /// A table for payloads up to `payload_bytes_max`.
     pub fn new(payload_bytes_max: usize) -> Pattern {
-        let mut word = 0x5eed_u64;
-        let length = payload_bytes_max + OFFSETS + 8;
-        let mut table = Vec::with_capacity(length);
-        while table.len() < length {
-            word = word.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
-            table.extend_from_slice(&(word ^ word >> 29).to_le_bytes());
+        let (mut random, mut table) = (Random(0x5eed), Vec::new());
+        while table.len() < payload_bytes_max + OFFSETS + 8 {
+            random.next();
+            table.extend_from_slice(&(random.0 ^ random.0 >> 29).to_le_bytes());
         }
         Pattern { table }
     }
 
     /// `None`: longer than any payload of this run.
-    fn expected(&self, stamp: &Stamp, bytes: usize) -> Option<&[u8]> {
-        self.table.get(offset_of(stamp)..offset_of(stamp) + bytes)
-    }
-
     #[inline]
-    pub fn of(&self, stamp: &Stamp, bytes: usize) -> &[u8] {
-        &self.table[offset_of(stamp)..offset_of(stamp) + bytes]
+    fn of(&self, stamp: &Stamp, bytes: usize) -> Option<&[u8]> {
+        let offset = (stamp.sequence.wrapping_mul(31) ^ u32::from(stamp.publisher)) as usize % OFFSETS;
+        self.table.get(offset..offset + bytes)
     }
-}
-
-#[inline]
-fn offset_of(stamp: &Stamp) -> usize {
-    (stamp.sequence.wrapping_mul(31) ^ u32::from(stamp.publisher)) as usize % OFFSETS
 }
 
 impl Stamp {
@@ -76,7 +66,7 @@ impl Stamp {
         words[8..].copy_from_slice(&second.to_le_bytes());
         out.extend_from_slice(&words);
         if bytes > STAMP_BYTES {
-            out.extend_from_slice(pattern.of(self, bytes - STAMP_BYTES));
+            out.extend_from_slice(pattern.of(self, bytes - STAMP_BYTES).expect("the table is long enough"));
         }
     }
 
@@ -95,7 +85,7 @@ impl Stamp {
             sequence: second as u32,
             publisher: (second >> 32) as u16,
         };
-        (rest.is_empty() || pattern.expected(&stamp, rest.len()) == Some(rest)).then_some(stamp)
+        (rest.is_empty() || pattern.of(&stamp, rest.len()) == Some(rest)).then_some(stamp)
     }
 }
 
@@ -116,6 +106,24 @@ fn shrink(nanos: u64) -> u16 {
 #[inline]
 fn grow(small: u16) -> u64 {
     u64::from(small & 0x7ff) << (small >> 11)
+}
+
+/// A series of random numbers of 32 bits, which is the same in every run.
+pub(crate) struct Random(pub u64);
+
+impl Default for Random {
+    fn default() -> Random {
+        Random(0x1234_5678_9abc_def1)
+    }
+}
+
+impl Random {
+    /// The upper half of its state, which is the random one.
+    #[inline]
+    pub fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
+        self.0 >> 32
+    }
 }
 
 #[cfg(test)]

@@ -176,7 +176,7 @@ pub struct Lane {
 }
 
 /// What the members of a group that acknowledges did, over the whole run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberCounts {
     pub acknowledged: u64,
     /// By `-NAK`.

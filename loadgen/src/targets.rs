@@ -117,30 +117,25 @@ impl FromStr for Target {
         };
         let place = text.find(['<', '>']).ok_or_else(wrong)?;
         let (name, bound) = (text[..place].trim(), text[place + 1..].trim());
-        let (metric, sign) = match name {
-            "max" => (Metric::ResponseMost, '<'),
-            "rate" => (Metric::Rate, '>'),
-            "cpu" => (Metric::Cpu, '<'),
-            "cores" => (Metric::Cores, '<'),
-            "growth" => (Metric::Growth, '<'),
-            "moved" => (Metric::Moved, '<'),
+        let metric = match name {
+            "max" => Metric::ResponseMost,
+            "rate" => Metric::Rate,
+            "cpu" => Metric::Cpu,
+            "cores" => Metric::Cores,
+            "growth" => Metric::Growth,
+            "moved" => Metric::Moved,
             _ => {
-                let percent: f64 =
-                    name.strip_prefix('p').and_then(|text| text.parse().ok()).ok_or_else(wrong)?;
-                let share = (0.0..100.0).contains(&percent).then_some(percent / 100.0);
-                (Metric::Response(share.ok_or_else(wrong)?), '<')
+                let percent = name.strip_prefix('p').and_then(|text| text.parse::<f64>().ok());
+                Metric::Response(
+                    percent.filter(|percent| (0.0..100.0).contains(percent)).ok_or_else(wrong)? / 100.0,
+                )
             }
         };
-        if !text[place..].starts_with(sign) {
+        if text[place..].starts_with('>') != (metric == Metric::Rate) {
             return Err(wrong());
         }
         let bound = match metric {
-            Metric::Response(_) | Metric::ResponseMost => parse_time(bound)?.as_nanos() as f64,
-            // Its unit is short enough that a time of no less than a nanosecond will do.
-            Metric::Cpu => bound.strip_suffix("ns").map_or_else(
-                || parse_time(bound).map(|time| time.as_nanos() as f64),
-                |nanos| nanos.parse().map_err(|_| wrong()),
-            )?,
+            Metric::Response(_) | Metric::ResponseMost | Metric::Cpu => parse_time(bound)?.as_nanos() as f64,
             Metric::Rate => parse_rate(bound)?,
             Metric::Cores | Metric::Moved => bound.parse().map_err(|_| wrong())?,
             Metric::Growth => {

@@ -126,7 +126,7 @@ impl Trial {
         let mut run = match &self.job {
             Job::Messages => {
                 strangers = if is_shared { engine::find_strangers(workload, address)? } else { None };
-                judge(workload, address, &engine::run(workload, address, pid, reporter)?, &[])
+                judge(workload, address, &engine::run(workload, address, pid, reporter)?)
             }
             Job::Streams(plan) => streams::measure(plan, workload, is_shared, address, pid, reporter)?,
             Job::Tasks(plan) => tasks::measure(plan, workload, tenure, address, pid, reporter)?,

@@ -1,7 +1,7 @@
 //! What is run: subjects, sizes and pacing, and which connection has which subjects.
 
 use crate::dialect::Dialect;
-use crate::parse::{parse_share, parse_work};
+use crate::parse::{name_of, parse_lane, parse_share, parse_time, parse_work};
 use crate::transport::Transport;
 use ringbolt_protocol::command::Priority;
 use ringbolt_ring::Address;
@@ -9,32 +9,32 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+#[value(rename_all = "lower")]
 pub enum Kind {
-    /// Publishers and subscribers on K subjects.
+    /// Publishers and subscribers on --subjects subjects
     PubSub,
-    /// Requesters and responders.
+    /// Request and reply
     Request,
-    /// One publisher, every subscriber gets every message.
+    /// One publisher whose messages go to every subscriber
     FanOut,
-    /// Subscribers are one queue group: each message goes to one.
+    /// Subscribers in one queue group
     Queue,
-    /// Connect, subscribe, one message, disconnect, again.
+    /// Repeatedly connect, subscribe, receive one message and disconnect
     Churn,
-    /// Nobody subscribes; a barrier behind every batch tells that the server took it.
+    /// Publish without subscribers
     Sink,
+    /// Publish to a stream, and wait for each acknowledgement; `streams` has more options
+    #[value(name = "stream-publish")]
+    StreamPublish,
+    /// Submit tasks, and wait for each result; `tasks` has more options
+    #[value(name = "task-calls")]
+    TaskCalls,
 }
 
 impl Kind {
-    pub fn name(self) -> &'static str {
-        match self {
-            Kind::PubSub => "pubsub",
-            Kind::Request => "request",
-            Kind::FanOut => "fanout",
-            Kind::Queue => "queue",
-            Kind::Churn => "churn",
-            Kind::Sink => "sink",
-        }
+    pub fn name(self) -> String {
+        name_of(self)
     }
 }
 
@@ -218,41 +218,78 @@ pub struct Node {
     pub pid: Option<u32>,
 }
 
-#[derive(Clone, Debug)]
+/// Its flags are those of a run of messages. A command fills in the other fields.
+#[derive(clap::Args, Clone, Debug)]
 pub struct Workload {
+    #[arg(skip)]
     pub name: String,
     /// The first tokens of all subjects.
+    #[arg(skip)]
     pub prefix: String,
+    /// Traffic pattern
+    #[arg(id = "workload", long = "workload", value_name = "WORKLOAD", default_value = "pubsub")]
+    #[arg(help_heading = "Workload", display_order = 0)]
     pub kind: Kind,
+    #[arg(skip = Dialect::Nats)]
     pub dialect: Dialect,
+    #[arg(skip)]
     pub transport: Transport,
     /// The servers after the first.
+    #[arg(skip)]
     pub other_nodes: Vec<Node>,
     /// Where the first server shows its metrics.
+    #[arg(skip)]
     pub admin: Option<std::net::SocketAddr>,
+    #[arg(skip)]
     pub remote: crate::remote::Remote,
+    /// Number of publishers, requesters or reconnecting clients
+    #[arg(short, long, value_name = "N", default_value_t = CLIENTS, help_heading = "Workload")]
     pub publishers: u32,
+    /// Number of subscribers, responders or queue group members
+    #[arg(short, long, value_name = "N", default_value_t = CLIENTS, help_heading = "Workload")]
     pub subscribers: u32,
-    /// Of the subscribers, the last so many never read.
+    /// Number of subscribers that never read (pubsub and fanout only)
+    #[arg(long, value_name = "N", default_value_t = 0, help_heading = "Workload")]
     pub stalled: u32,
+    #[arg(skip)]
     pub subjects: u32,
-    /// Share of subscribers that use a wildcard pattern.
+    /// Fraction of subscribers that use a wildcard, from 0 to 1
+    #[arg(long, value_name = "SHARE", value_parser = parse_share, default_value = "0")]
+    #[arg(help_heading = "Workload")]
     pub wildcard_share: f64,
+    /// Payload bytes: 128, 64..4096 (uniform) or 16:90,4096:10 (weighted)
+    #[arg(long, value_name = "SIZES", default_value = "128", help_heading = "Workload")]
     pub payload: Sizes,
+    #[arg(skip = Pacing::Closed { window: 1 })]
     pub pacing: Pacing,
-    /// Messages of a frame, of the native dialect; 1: no batches.
+    /// Maximum messages per frame, from 1 to 1024 (native protocol only)
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "closed", help_heading = "Pacing")]
     pub batch: u32,
-    /// Lanes of the subjects, in turn; empty: all are normal.
+    /// Priorities assigned to the subjects round-robin, such as critical,normal,background
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = parse_lane)]
+    #[arg(help_heading = "Delivery")]
     pub lanes: Vec<Priority>,
-    pub members: Members,
-    /// Messages may be missing, but none of the most important lane.
+    /// Tolerate lost messages, except in the highest-priority lane
+    #[arg(long, requires = "lanes", help_heading = "Delivery")]
     pub may_shed: bool,
+    #[command(flatten, next_help_heading = "Delivery")]
+    pub members: Members,
+    /// Warm-up time before the measurement
+    #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "2s", help_heading = "Run")]
     pub warm_up: Duration,
+    /// Measurement time, such as 500ms, 10s, 2m or 1h
+    #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "10s")]
+    #[arg(help_heading = "Run")]
     pub duration: Duration,
-    /// Stop after this many messages.
+    /// Stop after this many messages
+    #[arg(short, long, value_name = "N", help_heading = "Run")]
     pub count: Option<u64>,
+    #[arg(skip)]
     pub driver_cores: Vec<usize>,
 }
+
+/// The default number of publishers, and of subscribers.
+pub const CLIENTS: u32 = 8;
 
 /// Lanes by importance.
 pub const LANES: [(&str, Priority); 5] = [
@@ -271,13 +308,13 @@ pub const GROUP: &str = "workers";
 
 impl Workload {
     /// One publisher and one subscriber in a closed loop, without a duration. A command fills in the rest.
-    pub(crate) fn new(name: String, dialect: Dialect, transport: Transport) -> Workload {
+    pub(crate) fn named(name: String) -> Workload {
         Workload {
             name,
             prefix: PREFIX.to_owned(),
             kind: Kind::PubSub,
-            dialect,
-            transport,
+            dialect: Dialect::Nats,
+            transport: Transport::default(),
             other_nodes: Vec::new(),
             admin: None,
             remote: Default::default(),
@@ -314,15 +351,6 @@ impl Workload {
         format!("{}.{number}.m", self.prefix)
     }
 
-    /// A pattern with a wildcard that matches exactly that subject.
-    pub fn wildcard(&self, number: u32) -> String {
-        format!("{}.{number}.*", self.prefix)
-    }
-
-    pub fn inbox(&self, requester: u32) -> String {
-        format!("{}.inbox.{requester}", self.prefix)
-    }
-
     /// The lane of a subject's messages.
     #[inline]
     pub fn lane(&self, subject: u32) -> Priority {
@@ -355,7 +383,6 @@ impl Workload {
     /// Deliveries a message on each subject causes.
     pub fn receivers(&self) -> Vec<u32> {
         match self.kind {
-            Kind::Request | Kind::Queue | Kind::Churn | Kind::Sink => vec![1; self.subjects as usize],
             Kind::PubSub | Kind::FanOut => {
                 let mut counts = vec![0; self.subjects as usize];
                 // What the stalled are sent is not awaited.
@@ -366,6 +393,7 @@ impl Workload {
                 }
                 counts
             }
+            _ => vec![1; self.subjects as usize],
         }
     }
 
@@ -394,7 +422,7 @@ mod tests {
     use super::*;
 
     fn workload(publishers: u32, subscribers: u32, subjects: u32) -> Workload {
-        let pair = Workload::new("t".into(), Dialect::Native, Transport::default());
+        let pair = Workload::named("t".into());
         Workload { publishers, subscribers, subjects, ..pair }
     }
 

@@ -40,7 +40,7 @@ impl AbArgs {
         if let Some(tuning) = tuning {
             pairs.tune(tuning)?;
         }
-        let destination = self.run.output.destination();
+        let destination = self.run.shared.output.destination();
         destination.create()?;
         let (sides, comparisons) = pairs.compare(self.rounds, &mut destination.reporter())?;
         destination.write(|folder| pairs::write(&folder.join("index.html"), &sides, &comparisons))?;
@@ -56,7 +56,8 @@ impl AbArgs {
         if is_running && !(self.a.is_empty() && self.b.is_empty()) {
             return Err("--a and --b start their own servers: remove them, or --address".to_owned());
         }
-        let cores = self.run.server_cores.as_deref().map(parse_cores).transpose()?.unwrap_or_default();
+        let cores =
+            self.run.process.server_cores.as_deref().map(parse_cores).transpose()?.unwrap_or_default();
         let tuning = self.tuning.is_given().then(|| Tuning { cores, ..self.tuning.clone() });
         if tuning.is_none() && self.a == self.b {
             return Err("both variants are the same: set --a, --b, --profile or --nic".to_owned());
@@ -65,7 +66,7 @@ impl AbArgs {
             // A command such as `ssh` may start its server on a host whose settings are not this one's.
             if let Program::Command { address, .. } = pairs::variant(&trial, text)?.server.program
                 && tuning.is_some()
-                && self.run.remote.server_via.is_none()
+                && self.run.shared.remote.server_via.is_none()
                 && !is_local(&address.into())
             {
                 return Err(format!(
@@ -78,9 +79,9 @@ impl AbArgs {
             return Err("`ab` tunes the host of one server: remove the list in --address".to_owned());
         }
         let overridden = [
-            ("--server-pid", !is_running && !self.run.server_pid.is_empty()),
-            ("--server-flags", !self.run.server_flags.is_empty()),
-            ("--name", self.run.name.is_given()),
+            ("--server-pid", !is_running && !self.run.shared.server_pid.is_empty()),
+            ("--server-flags", self.run.process.server_flags.is_some()),
+            ("--name", self.run.shared.name.is_some()),
         ];
         for (flag, _) in overridden.into_iter().filter(|(_, is_given)| *is_given) {
             tell(format_args!("ringbolt-loadgen: warning: {flag} has no effect on `ab`: use --a and --b"));

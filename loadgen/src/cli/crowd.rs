@@ -5,30 +5,14 @@ use super::transport::TransportArgs;
 use crate::crowd::Plan;
 use crate::dialect::Dialect;
 use crate::launcher::{Program, ServerPlan};
-use crate::parse::parse_time;
 use crate::trial::{Job, Trial};
 use crate::workload::Workload;
-use clap::{Args, value_parser};
-use std::time::Duration;
+use clap::Args;
 
 #[derive(Args, Debug)]
 pub struct CrowdArgs {
-    /// Total number of clients
-    #[arg(short = 'n', long, value_name = "N", default_value_t = 10_000)]
-    #[arg(value_parser = value_parser!(u32).range(1..=1_000_000))]
-    clients: u32,
-    /// Concurrent connection attempts; set it to --clients for a connection storm
-    #[arg(long, value_name = "N", default_value_t = 64, value_parser = value_parser!(u32).range(1..))]
-    at_once: u32,
-    /// Idle time after all clients have connected
-    #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "2s")]
-    hold: Duration,
-    /// Connect all clients at once and send one byte per TIME; passes if the server disconnects them all
-    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["at_once", "hold"])]
-    trickle: Option<Duration>,
-    /// Give up if no client logs in or is disconnected for this long
-    #[arg(long, value_name = "TIME", value_parser = parse_time, default_value = "30s")]
-    patience: Duration,
+    #[command(flatten)]
+    pub plan: Plan,
     /// Server to test [default: start ringbolt-server]
     #[arg(long, value_name = "HOST:PORT", help_heading = "Server")]
     address: Option<String>,
@@ -43,7 +27,7 @@ pub struct CrowdArgs {
 }
 
 impl CrowdArgs {
-    pub fn plan(&self) -> Result<Plan, String> {
+    pub fn trial(&self) -> Result<Trial, String> {
         let dialect = self.transport.dialect();
         if dialect == Dialect::MqttSessions {
             return Err("crowd does not support --dialect mqtt-sessions: use mqtt-qos1".to_owned());
@@ -55,13 +39,10 @@ impl CrowdArgs {
             ..ServerPlan::new(program, crate::cores::allowed()[0].to_string())
         };
         let transport = self.transport.transport(self.address.as_deref())?;
-        Ok(Plan {
-            trial: Trial::new(Job::Messages, server, Workload::new("crowd".to_owned(), dialect, transport)),
-            clients: self.clients,
-            at_once: if self.trickle.is_some() { self.clients } else { self.at_once },
-            hold: if self.trickle.is_some() { Duration::ZERO } else { self.hold },
-            trickle: self.trickle,
-            patience: self.patience,
-        })
+        Ok(Trial::new(
+            Job::Messages,
+            server,
+            Workload { dialect, transport, ..Workload::named("crowd".to_owned()) },
+        ))
     }
 }

@@ -5,7 +5,6 @@ mod ab;
 mod compare;
 mod conclusion;
 mod crowd;
-mod delivery;
 mod demo;
 mod fleet;
 mod given;
@@ -19,7 +18,6 @@ mod scaling;
 mod shared;
 mod streams;
 mod sweep;
-mod task_mix;
 mod tasks;
 mod transport;
 mod validate;
@@ -27,13 +25,14 @@ mod workload_file;
 
 use crate::builds::Builds;
 use crate::interrupts;
+use crate::streams::{capacity, scale};
 use crate::words::{heed, say, status, tell};
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use crowd::CrowdArgs;
 use ringbolt_commands::manual;
 use run::RunArgs;
 use std::process::ExitCode;
-use streams::{CapacityArgs, ScaleArgs, StreamsArgs};
+use streams::{SiteArgs, StreamsArgs};
 
 const EXIT_NOT_RUN: u8 = 2;
 
@@ -119,9 +118,9 @@ enum Sub {
     /// Benchmark or crash-test streams and key-value buckets
     Streams(StreamsArgs),
     /// Measure large buckets, idle consumers and restart time
-    StreamsScale(ScaleArgs),
+    StreamsScale(SiteArgs<scale::Plan>),
     /// Store, restart and replay far more data than a memory cgroup holds; needs root
-    StreamsCapacity(CapacityArgs),
+    StreamsCapacity(SiteArgs<capacity::Plan>),
     /// Measure how long jobs wait for a worker, and what they cost the server
     ///
     /// Connects workers to chosen shards and nodes, and a publisher to each of them. Waiting time runs from
@@ -192,17 +191,17 @@ pub fn main() -> ExitCode {
         Some(Sub::Scaling(args)) => args.run(),
         Some(Sub::Fleet(args)) => args.run(),
         Some(Sub::Demo(args)) => args.run(),
-        Some(Sub::Crowd(args)) => crate::crowd::run(&args.plan()?),
+        Some(Sub::Crowd(args)) => crate::crowd::run(&args.plan, &args.trial()?),
         Some(Sub::Limit(plan)) => crate::limit::run(plan),
         Some(Sub::Peers(args)) => args.run(),
         Some(Sub::Streams(args)) => args.run(),
-        Some(Sub::StreamsCapacity(args)) => crate::streams::capacity::run(&args.plan()?),
-        Some(Sub::StreamsScale(args)) => crate::streams::scale::run(&args.plan()?),
+        Some(Sub::StreamsCapacity(args)) => capacity::run(&args.plan, &args.common.site()?),
+        Some(Sub::StreamsScale(args)) => scale::run(&args.plan, &args.common.site()?),
         Some(Sub::Tasks(args)) => args.run(),
         Some(Sub::Validate(args)) => args.run(),
         Some(Sub::Completions { shell }) => Ok(print(&manual::completions(command(), *shell))),
         Some(Sub::Man) => Ok(print(&manual::man_page(command()))),
-        None => conclusion::measure_and_conclude(&cli.run.trial()?, &cli.run.output.destination()),
+        None => conclusion::measure_and_conclude(&cli.run.trial()?, &cli.run.shared.output.destination()),
     });
     // The other commands print runs, and a run carries its own builds.
     let has_plain_figures = match &cli.command {

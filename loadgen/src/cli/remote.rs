@@ -1,6 +1,5 @@
 //! The flags that reach a server's host and its admin listener. Every kind of run has them.
 
-use super::given::first_of;
 use crate::files::read_file;
 use crate::metrics::AdminAccess;
 use crate::remote::Via;
@@ -35,11 +34,6 @@ pub struct RemoteArgs {
 }
 
 impl RemoteArgs {
-    /// The other options come only with one of these.
-    pub fn first_given(&self) -> Option<&'static str> {
-        first_of([("server-via", self.server_via.is_some()), ("admin", self.admin.is_some())])
-    }
-
     /// Completes a trial that the other flags describe.
     pub fn apply(&self, mut trial: Trial) -> Result<Trial, String> {
         if let Some(prefix) = &self.server_via {
@@ -59,7 +53,7 @@ impl RemoteArgs {
         let name = host.rsplit_once(':').map_or(host, |(name, _)| name).trim_matches(['[', ']']);
         let tls = match (scheme, &self.admin_ca) {
             ("" | "http", None) => None,
-            ("" | "https", Some(ca)) => Some(Tls::new(name, ca, None)?),
+            ("" | "https", Some(ca)) => Some(Tls::new(name, Some(ca), None)?),
             ("https", None) => {
                 Some(trial.workload.transport.tls.clone().ok_or("--admin with https needs --admin-ca")?)
             }

@@ -62,7 +62,7 @@ struct Step {
 
 impl ScalingArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
-        let ((trial, cores, most), destination) = (self.plan()?, self.run.output.destination());
+        let ((trial, cores, most), destination) = (self.plan()?, self.run.shared.output.destination());
         check(&trial.workload)?;
         destination.create()?;
         let counts =
@@ -115,23 +115,24 @@ impl ScalingArgs {
     fn plan(&self) -> Result<(Trial, Vec<usize>, usize), String> {
         let run = &self.run;
         let unusable = [
-            ("--address", run.address.is_some()),
-            ("--server-pid", !run.server_pid.is_empty()),
-            ("--name", run.name.is_given()),
+            ("--address", run.shared.address.is_some()),
+            ("--server-pid", !run.shared.server_pid.is_empty()),
+            ("--name", run.shared.name.is_some()),
             ("--closed", run.closed),
-            ("--ramp", run.schedule.ramp.is_some()),
-            ("--find-max", run.targets.find_max),
+            ("--ramp", run.shared.ramp.is_some()),
+            ("--find-max", run.shared.find_max),
         ];
         if let Some(flag) = first_of(unusable) {
             return Err(format!("`scaling` starts its own servers and paces its own runs: remove {flag}"));
         }
-        if run.remote.server_via.is_some() && run.server_cores.is_none() {
+        if run.shared.remote.server_via.is_some() && run.process.server_cores.is_none() {
             return Err(
                 "`scaling` with --server-via needs the cores of that host in --server-cores".to_owned()
             );
         }
         let given = |list: &Option<String>| list.as_deref().map(parse_cores).transpose();
-        let (server, drivers) = (given(&self.run.server_cores)?, given(&self.run.driver_cores)?);
+        let (server, drivers) =
+            (given(&self.run.process.server_cores)?, given(&self.run.process.driver_cores)?);
         let mut trial = self.run.trial()?;
         if let Some(flag) = OWN_FLAGS.into_iter().find_map(|flag| trial.server.program.given(flag)) {
             return Err(format!("`scaling` sets {flag} itself: use --server-cores or --oversubscribe"));

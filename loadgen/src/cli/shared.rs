@@ -3,7 +3,6 @@
 //! A run of messages, `streams` and `tasks` all declare these groups and all make their trial here, so a new
 //! way to connect or to judge reaches each of them. A command then adds what only its own flags say.
 
-use super::given::first_of;
 use super::remote::RemoteArgs;
 use super::transport::{Protocol, SecurityArgs};
 use crate::cores;
@@ -16,7 +15,7 @@ use crate::targets::Target;
 use crate::trial::{Job, Trial};
 use crate::words::say;
 use crate::workload::{Node, PREFIX, Pacing, Ramp, Workload};
-use clap::{Args, ValueEnum};
+use clap::{Arg, Args, ValueEnum};
 use ringbolt_ring::Address;
 use std::net::ToSocketAddrs;
 use std::path::PathBuf;
@@ -26,47 +25,26 @@ use std::time::Duration;
 /// would change with its tuning, and two runs could not be compared.
 const DEFAULT_RATE: (f64, &str) = (10_000.0, "10k");
 
-/// As `streams` and `tasks` declare them: without defaults, because a given option changes what these do.
 #[derive(Args, Clone, Debug)]
-#[command(mut_arg("prefix", |flag| flag.default_value(None)))]
-#[command(mut_arg("arrival", |flag| flag.default_value(None).hide_possible_values(true)))]
-#[command(mut_arg("rate", |flag| flag.default_value(None).help(
-    "Operations per second, sent on schedule however fast the server responds (open loop)"
-)))]
 pub struct SharedArgs {
+    /// Server to test, or several nodes of a cluster separated by commas [default: start ringbolt-server]
+    #[arg(long, value_name = "HOST:PORT|unix:PATH", help_heading = "Server")]
+    pub address: Option<String>,
+    /// Report CPU time and memory of this process, or of one process per --address [default: the server,
+    /// if it runs on this host]
+    #[arg(long, value_name = "PID", value_delimiter = ',', help_heading = "Server")]
+    pub server_pid: Vec<u32>,
     #[command(flatten)]
     pub security: SecurityArgs,
     #[command(flatten)]
     pub remote: RemoteArgs,
-    #[command(flatten)]
-    pub name: NameArg,
-    #[command(flatten)]
-    pub prefix: PrefixArg,
-    #[command(flatten)]
-    pub schedule: ScheduleArgs,
-    #[command(flatten)]
-    pub targets: TargetArgs,
-    #[command(flatten)]
-    pub output: OutputArgs,
-}
-
-#[derive(Args, Clone, Debug)]
-pub struct NameArg {
     /// Name of the run in reports
     #[arg(long, value_name = "TEXT", help_heading = "Workload")]
-    name: Option<String>,
-}
-
-#[derive(Args, Clone, Debug)]
-pub struct PrefixArg {
+    pub name: Option<String>,
     /// First tokens of all subjects, such as team.bench; each run adds a random token below them
     #[arg(long, value_name = "SUBJECT", value_parser = parse_prefix, default_value = PREFIX)]
     #[arg(help_heading = "Workload")]
-    prefix: Option<String>,
-}
-
-#[derive(Args, Clone, Debug)]
-pub struct ScheduleArgs {
+    prefix: String,
     /// Messages per second, sent on schedule however fast the server responds (open loop)
     #[arg(short, long, value_name = "RATE", value_parser = parse_pace, default_value = DEFAULT_RATE.1)]
     #[arg(help_heading = "Pacing")]
@@ -77,18 +55,6 @@ pub struct ScheduleArgs {
     /// Distribution of send times
     #[arg(long, value_enum, default_value = "constant", help_heading = "Pacing")]
     pub arrival: Option<Arrival>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Arrival {
-    /// Evenly spaced.
-    Constant,
-    /// Independent arrivals.
-    Poisson,
-}
-
-#[derive(Args, Clone, Debug)]
-pub struct TargetArgs {
     /// Find the highest rate whose p99 response time stays under --slo
     #[arg(long, conflicts_with = "ramp", help_heading = "Targets")]
     pub find_max: bool,
@@ -100,6 +66,16 @@ pub struct TargetArgs {
     /// group member)
     #[arg(long, value_name = "LIST", value_delimiter = ',', help_heading = "Targets")]
     target: Vec<Target>,
+    #[command(flatten)]
+    pub output: OutputArgs,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum Arrival {
+    /// Evenly spaced.
+    Constant,
+    /// Independent arrivals.
+    Poisson,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -112,18 +88,31 @@ pub struct OutputArgs {
     quiet: bool,
 }
 
-/// The server that the commands of streams and tasks start, and their cores.
+/// The server that a command starts, and the cores of both sides.
+#[derive(Args, Clone, Debug)]
+pub struct ProcessArgs {
+    /// Flags for the started server, as one string
+    #[arg(long, value_name = "FLAGS", allow_hyphen_values = true, help_heading = "Server")]
+    pub server_flags: Option<String>,
+    /// Cores for the started server [default: the first free core]
+    #[arg(long, value_name = "LIST", help_heading = "Server")]
+    pub server_cores: Option<String>,
+    /// Cores for the generator, one thread each [default: the last free core]
+    #[arg(long, value_name = "LIST", help_heading = "Run")]
+    pub driver_cores: Option<String>,
+}
+
+/// The same for the commands of streams and tasks, whose server has a store.
 #[derive(Args, Debug)]
+#[command(mut_arg("driver_cores", |flag| flag.visible_alias("driver-core").help_heading(None).help(
+    "Cores for the generator, each with streams or a queue of its own [default: the last free core]"
+)))]
 pub struct StoreArgs {
-    /// Cores for the generator, each with streams or a queue of its own [default: the last free core]
-    #[arg(long, value_name = "LIST", visible_alias = "driver-core")]
-    driver_cores: Option<String>,
+    #[command(flatten)]
+    pub process: ProcessArgs,
     /// Directory for stream storage and the disk measurement [default: the temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Server")]
     pub directory: Option<PathBuf>,
-    /// Flags for ringbolt-server, as one string
-    #[arg(long, value_name = "FLAGS", allow_hyphen_values = true, help_heading = "Server")]
-    server_flags: Option<String>,
     /// Start this nats-server instead
     #[arg(long, value_name = "PATH", conflicts_with = "server_flags", help_heading = "Server")]
     pub nats_server: Option<PathBuf>,
@@ -132,37 +121,38 @@ pub struct StoreArgs {
     nats_sync_always: bool,
 }
 
-/// What a command's own flags say about the servers, and about the cores.
-pub struct Servers<'a> {
-    /// As they were written. Without any, `program` is started.
-    pub addresses: Vec<&'a str>,
-    /// Measured together, however many addresses the run has.
-    pub pids: &'a [u32],
-    pub protocol: Protocol,
-    pub program: Program,
-    pub is_unix: bool,
-    pub storage: Storage,
-    pub cores: Option<&'a str>,
-    pub driver_cores: Option<Vec<usize>>,
+/// Adapts a shared option to `streams` and `tasks`, which have a schedule only if an option asks for one.
+pub fn for_stores(flag: Arg) -> Arg {
+    match flag.get_id().as_str() {
+        "address" => flag.conflicts_with_all(["nats_server", "server_flags"]),
+        "server_pid" => flag.help("Report CPU time and memory of these processes together"),
+        "arrival" => flag.default_value(None).hide_possible_values(true),
+        "rate" => flag
+            .default_value(None)
+            .help("Operations per second, sent on schedule however fast the server responds (open loop)"),
+        _ => flag,
+    }
 }
 
 impl SharedArgs {
-    /// An open loop of one pair, which has `name` unless `--name` gives another.
-    pub fn trial(&self, job: Job, name: &str, servers: Servers<'_>) -> Result<Trial, String> {
-        let Servers { addresses, pids, protocol, program, is_unix, storage, cores, driver_cores } = servers;
+    /// Completes what a command's own flags describe. Its pacing stays unless an option asks for a schedule.
+    pub fn trial(
+        &self,
+        job: Job,
+        own: Workload,
+        protocol: Protocol,
+        process: &ProcessArgs,
+        server: ServerPlan,
+    ) -> Result<Trial, String> {
+        let (addresses, pids) = (self.addresses(), &self.server_pid);
         let (dialect, first) = (protocol.dialect(), addresses.first().copied());
         if addresses.len() > 1 && !matches!(dialect, Dialect::Native | Dialect::Nats) {
             return Err("several addresses require --dialect native or nats".to_owned());
         }
-        let has_default_cores = driver_cores.is_none();
-        let (cores, driver_cores) = cores::divide(cores, driver_cores);
-        let server = ServerPlan {
-            address: first.map(|text| resolve(text, dialect)).transpose()?,
-            pid: pids.first().copied(),
-            unix: is_unix,
-            storage,
-            ..ServerPlan::new(program, cores)
-        };
+        if self.arrival.is_some() && !self.is_open_loop() {
+            return Err("--arrival requires --rate".to_owned());
+        }
+        let address = first.map(|text| resolve(text, dialect)).transpose()?;
         let node = |place: usize| -> Result<Node, String> {
             // A process without an address of its own belongs to the first.
             let text = addresses.get(place).unwrap_or(&addresses[0]);
@@ -170,90 +160,65 @@ impl SharedArgs {
             Ok(Node { address: resolve(text, dialect)?, transport, pid: pids.get(place).copied() })
         };
         let nodes = if addresses.is_empty() { 1 } else { addresses.len().max(pids.len()) };
-        let name = self.name.name.as_deref().unwrap_or(name).to_owned();
-        let pair = Workload::new(name, dialect, self.security.transport(protocol, first)?);
+        let schedule = self.open_loop_at(self.rate.unwrap_or(DEFAULT_RATE.0));
         let workload = Workload {
-            prefix: self.prefix.prefix.as_deref().unwrap_or(PREFIX).to_owned(),
+            name: self.name.clone().unwrap_or(own.name),
+            prefix: self.prefix.clone(),
+            dialect,
+            transport: self.security.transport(protocol, first)?,
             other_nodes: (1..nodes).map(node).collect::<Result<_, _>>()?,
-            pacing: self.schedule.open_loop_at(self.schedule.rate.unwrap_or(DEFAULT_RATE.0)),
-            driver_cores,
-            ..pair
+            pacing: if self.is_open_loop() { schedule } else { own.pacing },
+            driver_cores: process.cores()?.1,
+            ..own
         };
         self.remote.apply(Trial {
-            targets: self.targets.target.clone(),
-            slo: self.targets.slo,
-            find_max: self.targets.find_max,
-            has_default_cores,
-            ..Trial::new(job, server, workload)
+            targets: self.target.clone(),
+            slo: self.slo,
+            find_max: self.find_max,
+            has_default_cores: process.driver_cores.is_none(),
+            ..Trial::new(job, ServerPlan { address, pid: pids.first().copied(), ..server }, workload)
         })
     }
 
-    /// Gives a trial the pacing that its command has without a schedule, unless an option asks for one.
-    pub fn default_pacing(&self, trial: &mut Trial, pacing: Pacing) -> Result<(), String> {
-        if self.is_open_loop() {
-            return Ok(());
-        }
-        if self.schedule.arrival.is_some() {
-            return Err("--arrival requires --rate".to_owned());
-        }
-        trial.workload.pacing = pacing;
-        Ok(())
-    }
-
     pub fn is_open_loop(&self) -> bool {
-        self.schedule.rate.is_some() || self.schedule.ramp.is_some() || self.targets.find_max
+        self.rate.is_some() || self.ramp.is_some() || self.find_max
     }
 
-    /// The first given option that concerns the connection or another host.
-    pub fn first_of_connection(&self) -> Option<&'static str> {
-        self.security.first_given().or(self.remote.first_given())
+    /// `--ramp` replaces the rate.
+    pub fn open_loop_at(&self, rate: f64) -> Pacing {
+        let rate = self.ramp.unwrap_or(Ramp::constant(rate));
+        Pacing::Open { rate, poisson: self.arrival == Some(Arrival::Poisson) }
     }
 
-    pub fn first_of_schedule(&self) -> Option<&'static str> {
-        first_of([
-            ("rate", self.schedule.rate.is_some()),
-            ("ramp", self.schedule.ramp.is_some()),
-            ("arrival", self.schedule.arrival.is_some()),
-            ("find-max", self.targets.find_max),
-        ])
+    /// The parts of `--address`, as they were written.
+    pub fn addresses(&self) -> Vec<&str> {
+        // A socket path may contain a comma.
+        let parts_max = |list: &str| if list.starts_with("unix:") { 1 } else { usize::MAX };
+        self.address.iter().flat_map(|list| list.splitn(parts_max(list), ',')).map(str::trim).collect()
+    }
+}
+
+impl ProcessArgs {
+    /// Those of the server, and those of the drivers.
+    pub fn cores(&self) -> Result<(String, Vec<usize>), String> {
+        let drivers = self.driver_cores.as_deref().map(parse_cores).transpose()?;
+        Ok(cores::divide(self.server_cores.as_deref(), drivers))
     }
 
-    /// The first given option that concerns only the result.
-    pub fn first_of_result(&self) -> Option<&'static str> {
-        first_of([
-            ("name", self.name.is_given()),
-            ("prefix", self.prefix.prefix.is_some()),
-            ("slo", self.targets.slo.is_some()),
-            ("target", !self.targets.target.is_empty()),
-            ("out", self.output.out.is_some()),
-            ("quiet", self.output.quiet),
-        ])
+    pub fn server(&self) -> Result<ServerPlan, String> {
+        let program = Program::ringbolt(self.server_flags.as_deref().unwrap_or_default());
+        Ok(ServerPlan::new(program, self.cores()?.0))
     }
 }
 
 impl StoreArgs {
-    pub fn driver_cores(&self) -> Result<Option<Vec<usize>>, String> {
-        self.driver_cores.as_deref().map(parse_cores).transpose()
-    }
-
-    pub fn program(&self) -> Program {
-        match self.nats_server.clone() {
-            Some(path) => Program::Nats { path, syncs_always: self.nats_sync_always },
-            None => Program::ringbolt(self.server_flags.as_deref().unwrap_or_default()),
+    pub fn server(&self) -> Result<ServerPlan, String> {
+        let mut server =
+            ServerPlan { storage: Storage::at(self.directory.clone()), ..self.process.server()? };
+        if let Some(path) = self.nats_server.clone() {
+            server.program = Program::Nats { path, syncs_always: self.nats_sync_always };
         }
-    }
-
-    pub fn servers<'a>(&self, addresses: Vec<&'a str>, pids: &'a [u32]) -> Result<Servers<'a>, String> {
-        Ok(Servers {
-            addresses,
-            pids,
-            protocol: Protocol::NATS,
-            program: self.program(),
-            is_unix: false,
-            storage: Storage::at(self.directory.clone()),
-            cores: None,
-            driver_cores: self.driver_cores()?,
-        })
+        Ok(server)
     }
 
     /// Prints how long the server's disk needs for a sync, if that is on this host.
@@ -270,27 +235,6 @@ impl OutputArgs {
     pub fn destination(&self) -> Destination {
         Destination::new(self.out.clone(), self.quiet)
     }
-}
-
-impl NameArg {
-    pub fn is_given(&self) -> bool {
-        self.name.is_some()
-    }
-}
-
-impl ScheduleArgs {
-    /// `--ramp` replaces the rate.
-    pub fn open_loop_at(&self, rate: f64) -> Pacing {
-        let rate = self.ramp.unwrap_or(Ramp::constant(rate));
-        Pacing::Open { rate, poisson: self.arrival == Some(Arrival::Poisson) }
-    }
-}
-
-/// The parts of a list in `--address`.
-pub fn addresses(list: Option<&str>) -> Vec<&str> {
-    // A socket path may contain a comma.
-    let parts_max = |list: &str| if list.starts_with("unix:") { 1 } else { usize::MAX };
-    list.into_iter().flat_map(|list| list.splitn(parts_max(list), ',')).map(str::trim).collect()
 }
 
 /// The address of a server to drive.

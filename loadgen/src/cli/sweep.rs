@@ -42,7 +42,7 @@ pub struct SweepArgs {
 impl SweepArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
         let (rates, mut trial, destination) =
-            (self.rates()?, self.run.trial()?, self.run.output.destination());
+            (self.rates()?, self.run.trial()?, self.run.shared.output.destination());
         check(&trial.workload)?;
         let poisson = matches!(trial.workload.pacing, Pacing::Open { poisson: true, .. });
         let labels = Vec::from_iter(
@@ -92,7 +92,7 @@ impl SweepArgs {
         if !(1.0..).contains(&self.knee_factor) {
             return Err("--knee-factor must be at least 1".to_owned());
         }
-        if self.from * self.run.duration.as_secs_f64() < MESSAGES_MIN {
+        if self.from * self.run.workload.duration.as_secs_f64() < MESSAGES_MIN {
             return Err(
                 "the lowest rate gives too few samples for a p99: raise --from or --duration".to_owned()
             );

@@ -1,16 +1,17 @@
 //! The flags of `tasks`.
 
 use super::conclusion::measure_and_conclude;
-use super::given::first_of;
-use super::shared::{SharedArgs, StoreArgs};
-use super::task_mix::MixArgs;
+use super::given::{CONNECTION, Given, first_of};
+use super::shared::{SharedArgs, StoreArgs, for_stores};
+use super::transport::Protocol;
 use crate::cores;
-use crate::launcher::Storage;
+use crate::launcher::{ServerPlan, Storage};
 use crate::parse::{parse_cores, parse_share, parse_time};
-use crate::tasks::{self, AgentLoad, Plan, Queue};
+use crate::tasks::Operation::{Calls, Mixed, Output, Results, Suspended, Viewing, Waiting};
+use crate::tasks::{self, Plan, Queue};
 use crate::trial::{Job, Trial};
-use crate::workload::{Pacing, Ramp, Sizes};
-use clap::{Parser, ValueEnum, value_parser};
+use crate::workload::{Pacing, Ramp, Sizes, Workload};
+use clap::{Parser, value_parser};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -20,81 +21,36 @@ const MIXED_RATE: f64 = 200.0;
 const SUSPENDING_TIME: Duration = Duration::from_secs(200);
 /// A run deletes its tenants from a running server one at a time.
 const SHARED_TENANTS_MAX: u32 = 10_000;
-const WORKERS_MAX: usize = 1000;
 /// The slots of one worker.
 const WRITERS_MAX: u32 = 4096;
 const WRITE_BYTES_MAX: usize = 64 << 10;
 /// A worker that holds a job for longer would come close to the queue's time for an acknowledgement.
 const HOLD_TIME_MAX: Duration = Duration::from_secs(20);
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-enum Workload {
-    /// Jobs arrive at random, at a share of the workers' capacity
-    Waiting,
-    /// The queue always has jobs for its workers
-    Saturated,
-    /// Like saturated, in a durable group, and a stream stores each job's result
-    Results,
-    /// Whole tasks: one request submits a task and waits for its result
-    Calls,
-    /// Running tasks store output, beside plain publishes to a stream
-    Output,
-    /// The time from a task's write to a live viewer, beside that of one stored publish
-    Viewing,
-    /// The memory and idle CPU time of suspended tasks
-    Suspended,
-    /// Tasks of many capabilities, tenants, sizes and kinds, with memory and disk over time
-    Mixed,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum QueueName {
-    Memory,
-    Durable,
-    Pull,
-}
-
 #[derive(Parser, Debug)]
+#[command(mut_args(for_stores))]
+#[command(mut_arg("address", |flag| {
+    flag.conflicts_with_all(["shards", "nodes", "server_cores", "directory", "nats_sync_always"])
+}))]
+#[command(mut_arg("server_cores", |flag| flag.help(
+    "Cores that the shards of the started nodes take in turn [default: all but the generator's, or all if a \
+     node needs more]"
+)))]
 #[command(mut_arg("server_flags", |flag| flag.help(
     "Flags for ringbolt-server, as one string; it runs with --wait efficient unless they say otherwise"
 )))]
 pub struct TasksArgs {
-    /// Load to apply
-    workload: Workload,
-    /// An in-memory or durable ack group, or a pull consumer with batch 1 [default: memory; durable for
-    /// results; pull with --nats-server]
-    #[arg(long)]
-    queue: Option<QueueName>,
-    /// Time per job of each worker, on each of --driver-cores [default: 1ms,3x100ms for waiting, otherwise
-    /// 8x0s]
-    #[arg(long, value_name = "[Nx]TIME,...")]
-    workers: Option<String>,
+    #[command(flatten)]
+    given: Given,
+    #[command(flatten)]
+    plan: Plan,
     /// Share of the workers' capacity that arrives, for waiting [default: 0.8]
     #[arg(long, value_name = "SHARE", value_parser = parse_share)]
     load: Option<f64>,
-    /// Selects the arrival times, for waiting [default: 0]
-    #[arg(long, value_name = "N")]
-    seed: Option<u64>,
     /// Unfinished jobs at a time, except for waiting and with --rate; mixed has a --rate of 200
     /// without it [default: 4096]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=65_536))]
     window: Option<u32>,
-    /// Jobs that a worker may hold [default: 1 for waiting, otherwise 256]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=65_536))]
-    prefetch: Option<u32>,
-    /// Like --prefetch, as the option `inflight` of an in-memory group
-    #[arg(long, value_name = "N", conflicts_with = "prefetch")]
-    #[arg(value_parser = value_parser!(u32).range(1..=65_536))]
-    inflight: Option<u32>,
-    /// More options of the group, such as 'balance=latency;breaker=off'
-    #[arg(long, value_name = "OPTIONS")]
-    group_options: Option<String>,
-    /// Number of tasks; calls ends early after so many [default: 1000 for output, 1000000 for suspended]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=100_000_000))]
-    tasks: Option<u32>,
-    /// Chunks in each write, for output [default: 1]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=4096))]
-    gather: Option<u16>,
     /// Payload size of a job, or of a chunk of output [default: 128; 20 for a chunk; 200 to 65536 for mixed]
     #[arg(long, value_name = "BYTES")]
     #[arg(value_parser = value_parser!(u32).range(16..=1 << 16))]
@@ -105,39 +61,10 @@ pub struct TasksArgs {
     /// Measurement time
     #[arg(short, long, value_name = "TIME", value_parser = parse_time, default_value = "10s")]
     duration: Duration,
-    /// Leave the tasks of calls and their queue on the server at --address
-    #[arg(long, requires = "address")]
-    keep: bool,
     #[command(flatten)]
     store: StoreArgs,
     #[command(flatten)]
-    mix: MixArgs,
-    #[command(flatten)]
     shared: SharedArgs,
-    /// Shards of each started node
-    #[arg(long, value_name = "N", default_value_t = 1, help_heading = "Server")]
-    #[arg(value_parser = value_parser!(u8).range(1..=128), conflicts_with = "nats_server")]
-    shards: u8,
-    /// Nodes to start; more than one form a cluster
-    #[arg(long, value_name = "N", default_value_t = 1, help_heading = "Server")]
-    #[arg(value_parser = value_parser!(u8).range(1..=16))]
-    nodes: u8,
-    /// Replicas of each stream in a cluster
-    #[arg(long, value_name = "N", default_value_t = 1, help_heading = "Server")]
-    #[arg(value_parser = value_parser!(u8).range(1..=5))]
-    replicas: u8,
-    /// Cores that the shards of the started nodes take in turn [default: all but the generator's, or all if
-    /// a node needs more]
-    #[arg(long, value_name = "LIST", help_heading = "Server")]
-    server_cores: Option<String>,
-    /// Running server, or nodes of one cluster [default: start them]
-    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', help_heading = "Server")]
-    #[arg(conflicts_with_all = ["shards", "nodes", "server_cores", "server_flags", "directory"])]
-    #[arg(conflicts_with_all = ["nats_server", "nats_sync_always"])]
-    address: Vec<String>,
-    /// Report the CPU time of these processes together
-    #[arg(long, value_name = "PID,...", value_delimiter = ',', help_heading = "Server")]
-    server_pid: Vec<u32>,
 }
 
 impl TasksArgs {
@@ -148,32 +75,34 @@ impl TasksArgs {
     }
 
     pub fn trial(&self) -> Result<Trial, String> {
-        let plan = self.plan()?;
-        let addresses = self.address.iter().map(|address| address.trim()).collect();
-        let mut servers = self.store.servers(addresses, &self.server_pid)?;
+        let plan = self.plan();
+        self.refuse_options(&plan)?;
+        self.mistake(&plan).map_or(Ok(()), Err)?;
         let (mut node_cores, drivers) = self.cores()?;
-        let cores = node_cores.remove(0);
-        if self.address.is_empty() {
-            (servers.cores, servers.driver_cores) = (Some(cores.as_str()), Some(drivers.clone()));
-        }
+        let (operation, tasks, pacing) = (plan.workload, plan.tasks(), self.default_pacing(&plan, drivers));
+        let mut server =
+            ServerPlan { cores: node_cores.remove(0), other_cores: node_cores, ..self.store.server()? };
         if !plan.is_stored() {
-            servers.storage = Storage::None;
+            server.storage = Storage::None;
         }
         // A spinning shard would delay whatever shares its core, and count as CPU time.
-        servers.program.prefer("--wait", "efficient");
-        let mut trial = self.shared.trial(Job::Tasks(plan.clone()), &plan.name, servers)?;
-        trial.server.other_cores = node_cores;
-        self.shared.default_pacing(&mut trial, self.default_pacing(&plan, drivers.len()))?;
+        server.program.prefer("--wait", "efficient");
+        let has_chunks = matches!(operation, Output | Viewing);
+        let own = Workload {
+            payload: Sizes::Fixed(self.payload.unwrap_or(if has_chunks { 20 } else { 128 }) as usize),
+            pacing,
+            warm_up: self.warm_up,
+            duration: self.duration,
+            count: plan.tasks.filter(|_| operation == Calls).map(u64::from),
+            ..Workload::named(plan.name())
+        };
+        let mut trial =
+            self.shared.trial(Job::Tasks(plan), own, Protocol::NATS, &self.store.process, server)?;
         let workload = &mut trial.workload;
-        let has_chunks = matches!(self.workload, Workload::Output | Workload::Viewing);
-        workload.payload = Sizes::Fixed(self.payload.unwrap_or(if has_chunks { 20 } else { 128 }) as usize);
-        (workload.warm_up, workload.duration) = (self.warm_up, self.duration);
-        workload.count = self.tasks.filter(|_| self.workload == Workload::Calls).map(u64::from);
         if let Pacing::Open { poisson, .. } = &mut workload.pacing {
-            let is_random = matches!(self.workload, Workload::Waiting | Workload::Mixed);
-            *poisson |= is_random && self.shared.schedule.arrival.is_none();
+            *poisson |= matches!(operation, Waiting | Mixed) && self.shared.arrival.is_none();
         }
-        if let Some(AgentLoad::Suspended { tasks, .. }) = plan.agents {
+        if operation == Suspended {
             // The second half of the tasks is measured, and their number ends that part.
             workload.count = Some(tasks.div_ceil(2) as u64);
             workload.duration = match workload.pacing {
@@ -186,179 +115,126 @@ impl TasksArgs {
 
     fn default_pacing(&self, plan: &Plan, drivers: usize) -> Pacing {
         let at_random = |rate| Pacing::Open { rate: Ramp::constant(rate), poisson: true };
-        match plan.agents {
-            Some(AgentLoad::Output { tasks, .. }) => Pacing::Closed { window: tasks as u32 },
-            Some(AgentLoad::Viewing) => Pacing::Closed { window: 1 },
-            Some(AgentLoad::Suspended { .. }) => Pacing::Closed { window: tasks::SUSPENDING_MAX as u32 },
-            Some(AgentLoad::Mixed(_)) if self.window.is_none() => at_random(MIXED_RATE),
-            None if self.workload == Workload::Waiting => {
-                at_random(self.load.unwrap_or(0.8) * plan.capacity() * drivers as f64)
-            }
+        match plan.workload {
+            Output => Pacing::Closed { window: plan.tasks() as u32 },
+            Viewing => Pacing::Closed { window: 1 },
+            Suspended => Pacing::Closed { window: tasks::SUSPENDING_MAX as u32 },
+            Mixed if self.window.is_none() => at_random(MIXED_RATE),
+            Waiting => at_random(self.load.unwrap_or(0.8) * plan.capacity() * drivers as f64),
             _ => Pacing::Closed { window: self.window.unwrap_or(4096) },
         }
     }
 
-    /// Whether the servers are more than the one ringbolt-server that every run can start.
-    fn needs_own_servers(&self) -> bool {
-        self.nodes > 1 || self.store.nats_server.is_some()
+    /// With what follows from the other flags.
+    pub fn plan(&self) -> Plan {
+        let mut plan = Plan { idle: self.duration, ..self.plan.clone() };
+        if plan.workload == Calls || plan.is_agent_load() {
+            plan.queue = Queue::Tasks;
+        }
+        plan.prefetch = plan.inflight.unwrap_or(plan.prefetch);
+        plan.nodes = plan.nodes.max(self.shared.addresses().len());
+        plan.mix.input_bytes = self.payload.map(|bytes| bytes as usize);
+        plan
     }
 
-    fn plan(&self) -> Result<Plan, String> {
-        let is_open = self.workload == Workload::Waiting;
-        let has_results = matches!(self.workload, Workload::Results | Workload::Calls);
-        let workers = self.workers.as_deref().unwrap_or(if is_open { "1ms,3x100ms" } else { "8x0s" });
-        let agents = self.agent_load()?;
-        let is_agent_load = agents.is_some();
-        let name = self.workload.to_possible_value().expect("no workload is hidden");
-        let plan = Plan {
-            name: format!("task-{}", name.get_name()),
-            seed: self.seed.unwrap_or(0),
-            keeps_tasks: self.keep,
-            queue: match self.queue {
-                Some(QueueName::Memory) => Queue::Memory,
-                Some(QueueName::Durable) => Queue::Durable,
-                Some(QueueName::Pull) => Queue::Pull,
-                None if self.workload == Workload::Calls || is_agent_load => Queue::Tasks,
-                None if self.store.nats_server.is_some() => Queue::Pull,
-                None if has_results => Queue::Durable,
-                None => Queue::Memory,
-            },
-            prefetch: self.prefetch.or(self.inflight).unwrap_or(if is_open { 1 } else { 256 }),
-            uses_inflight: self.inflight.is_some(),
-            group_options: self.group_options.clone(),
-            has_results,
-            workers: parse_workers(workers).map_err(|error| format!("--workers: {error}"))?,
-            nodes: if self.address.is_empty() { self.nodes.into() } else { self.address.len() },
-            shards: self.shards.into(),
-            replicas: self.replicas,
-            agents,
-            servers: None,
-            stores: Vec::new(),
-        };
-        if let Some(flag) = self.shared.first_of_connection().filter(|_| self.needs_own_servers()) {
-            return Err(format!("--{flag} cannot be combined with --nodes or --nats-server: use --address"));
-        }
-        self.mistake(&plan, is_agent_load).map_or(Ok(plan), |mistake| Err(mistake.to_owned()))
+    fn refuse_options(&self, plan: &Plan) -> Result<(), String> {
+        let Plan { workload, queue, replicas, .. } = *plan;
+        let (is_shared, is_nats) = (self.shared.address.is_some(), self.store.nats_server.is_some());
+        let (is_cluster, is_simple_agent) = (self.plan.nodes > 1, plan.is_agent_load() && workload != Mixed);
+        let elsewhere = self.given.first("address").or(self.given.first(CONNECTION));
+        let local =
+            format!("needs the run's own plain servers, and so excludes --{}", elsewhere.unwrap_or(""));
+        self.given.refuse(&[
+            ("capabilities tenants mix max-age drift", workload != Mixed, "requires the workload mixed"),
+            ("drift max-age", elsewhere.is_some(), &local),
+            ("queue workers group-options", plan.is_agent_load(), "does not apply to this workload"),
+            ("window prefetch", is_simple_agent, "does not apply to this workload"),
+            ("nodes", is_cluster && is_simple_agent, "does not apply to this workload"),
+            ("ramp find-max", workload == Suspended, "does not apply to this workload"),
+            (
+                CONNECTION,
+                is_cluster || is_nats,
+                "cannot be combined with --nodes or --nats-server: use --address",
+            ),
+            (
+                "tasks",
+                !matches!(workload, Calls | Output | Suspended),
+                "requires the workload calls, output or suspended",
+            ),
+            (
+                "tasks",
+                workload == Output && plan.tasks > Some(WRITERS_MAX),
+                "must not exceed 4096 for output",
+            ),
+            ("gather", workload != Output, "requires the workload output"),
+            ("load seed", workload != Waiting, "requires the workload waiting"),
+            ("window", workload == Waiting, "does not apply to the workload waiting"),
+            ("window load", self.shared.is_open_loop(), "and --rate exclude each other"),
+            ("keep", workload != Calls, "requires the workload calls"),
+            ("load", self.load == Some(0.0), "must be greater than 0"),
+            ("duration", self.duration.is_zero(), "must be greater than 0"),
+            (
+                "nats-server",
+                queue != Queue::Pull || plan.has_results(),
+                "has no ack groups: use --queue pull with the workload waiting or saturated",
+            ),
+            ("queue", workload == Calls, "does not apply to the workload calls"),
+            (
+                "replicas",
+                queue == Queue::Tasks && replicas > 1 && is_shared,
+                "of a running server's tasks are chosen with `ringbolt task setup`",
+            ),
+            (
+                "queue",
+                workload == Results && queue != Queue::Durable,
+                "must be durable in the workload results",
+            ),
+            ("inflight", queue != Queue::Memory, "requires --queue memory"),
+            ("group-options", queue == Queue::Pull, "requires --queue memory or durable"),
+            ("replicas", replicas > 1 && !plan.is_stored(), "requires --queue durable or pull"),
+            ("directory", !plan.is_stored(), "requires --queue durable or pull"),
+            ("replicas", !is_shared && plan.nodes < replicas.into(), "must not exceed the number of --nodes"),
+            ("server-pid", !is_shared, "requires --address"),
+            (
+                "tenants",
+                is_shared && plan.mix.tenants > SHARED_TENANTS_MAX,
+                "must not exceed 10000 with --address",
+            ),
+        ])
     }
 
-    fn agent_load(&self) -> Result<Option<AgentLoad>, String> {
-        let tasks = |default| self.tasks.unwrap_or(default) as usize;
-        let is_mixed = self.workload == Workload::Mixed;
-        if let Some(flag) = self.mix.first_given().filter(|_| !is_mixed) {
-            return Err(format!("--{flag} requires the workload mixed"));
-        }
-        let load = match self.workload {
-            Workload::Output => {
-                AgentLoad::Output { tasks: tasks(1000), gather: self.gather.unwrap_or(1).into() }
-            }
-            Workload::Viewing => AgentLoad::Viewing,
-            Workload::Suspended => AgentLoad::Suspended { tasks: tasks(1_000_000), idle: self.duration },
-            Workload::Mixed => AgentLoad::Mixed(self.mix.mix(self.payload, !self.address.is_empty())?),
-            _ => return Ok(None),
-        };
-        let others = [
-            ("queue", self.queue.is_some()),
-            ("workers", self.workers.is_some()),
-            ("window", self.window.is_some() && !is_mixed),
-            ("prefetch", self.prefetch.is_some() && !is_mixed),
-            ("group-options", self.group_options.is_some()),
-            ("nodes", self.nodes > 1 && !is_mixed),
-            ("ramp", self.shared.schedule.ramp.is_some() && self.workload == Workload::Suspended),
-            ("find-max", self.shared.targets.find_max && self.workload == Workload::Suspended),
-        ];
-        let elsewhere = self.address.first().map(|_| "address").or(self.shared.first_of_connection());
-        if let Some((flag, other)) = self.mix.first_local().zip(elsewhere) {
-            return Err(format!("--{flag} needs the run's own plain servers, and so excludes --{other}"));
-        }
-        if matches!(&load, AgentLoad::Mixed(mix) if mix.tenants > SHARED_TENANTS_MAX)
-            && !self.address.is_empty()
-        {
-            return Err(format!("--tenants must not exceed {SHARED_TENANTS_MAX} with --address"));
-        }
-        match first_of(others) {
-            Some(flag) => Err(format!("--{flag} does not apply to this workload")),
-            None => Ok(Some(load)),
-        }
-    }
-
-    fn mistake(&self, plan: &Plan, is_agent_load: bool) -> Option<&'static str> {
-        let (is_open, queue) = (self.workload == Workload::Waiting, plan.queue);
-        let is_calls = self.workload == Workload::Calls;
+    /// The first value, given or default, that does not fit the others.
+    fn mistake(&self, plan: &Plan) -> Option<&'static str> {
         let is_word = |text: &String| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         let worker_places = plan.worker_places();
-        let is_output = self.workload == Workload::Output;
-        let mistakes = [
+        first_of([
             (
-                !is_output && !is_calls && self.workload != Workload::Suspended && self.tasks.is_some(),
-                "--tasks requires the workload calls, output or suspended",
-            ),
-            (is_output && self.tasks > Some(WRITERS_MAX), "--tasks must not exceed 4096 for output"),
-            (!is_output && self.gather.is_some(), "--gather requires the workload output"),
-            (
-                usize::from(self.gather.unwrap_or(1)) * self.payload.unwrap_or(20) as usize > WRITE_BYTES_MAX,
                 "--gather, multiplied by --payload, must not exceed 64 KiB",
+                usize::from(plan.gather) * self.payload.unwrap_or(20) as usize > WRITE_BYTES_MAX,
             ),
-            (!is_open && self.load.is_some(), "--load requires the workload waiting"),
-            (!is_open && self.seed.is_some(), "--seed requires the workload waiting"),
-            (is_open && self.window.is_some(), "--window does not apply to the workload waiting"),
-            (self.shared.is_open_loop() && self.window.is_some(), "--rate and --window exclude each other"),
-            (self.shared.is_open_loop() && self.load.is_some(), "--rate and --load exclude each other"),
-            (self.keep && !is_calls, "--keep requires the workload calls"),
-            (self.load == Some(0.0), "--load must be greater than 0"),
-            (self.duration.is_zero(), "--duration must be greater than 0"),
             (
-                is_open && plan.capacity() > 1e7,
                 "--workers must take time in the workload waiting: use saturated for workers that take none",
+                plan.workload == Waiting && plan.capacity() > 1e7,
             ),
             (
-                plan.workers.iter().any(|work| work.saturating_mul(plan.prefetch) > HOLD_TIME_MAX),
                 "--workers: a worker's time, multiplied by --prefetch, must not exceed 20s",
+                plan.workers.iter().any(|work| work.saturating_mul(plan.prefetch) > HOLD_TIME_MAX),
             ),
             (
-                !is_agent_load && plan.places().iter().any(|place| !worker_places.contains(place)),
                 "--workers leaves a shard or node without a worker: add workers, or use fewer of those",
+                !plan.is_agent_load() && plan.places().any(|place| !worker_places.contains(&place)),
             ),
             (
-                self.store.nats_server.is_some() && (queue != Queue::Pull || plan.has_results),
-                "--nats-server has no ack groups: use --queue pull with the workload waiting or saturated",
-            ),
-            (is_calls && self.queue.is_some(), "--queue does not apply to the workload calls"),
-            (
-                queue == Queue::Tasks && self.replicas > 1 && !self.address.is_empty(),
-                "--replicas of a running server's tasks are chosen with `ringbolt task setup`",
-            ),
-            (
-                self.workload == Workload::Results && queue != Queue::Durable,
-                "--queue must be durable in the workload results",
-            ),
-            (plan.uses_inflight && queue != Queue::Memory, "--inflight requires --queue memory"),
-            (
-                self.group_options.is_some() && queue == Queue::Pull,
-                "--group-options requires --queue memory or durable",
-            ),
-            (
-                !self.group_options.iter().all(is_word),
                 "--group-options takes options without spaces, such as 'balance=latency;breaker=off'",
+                !plan.group_options.iter().all(is_word),
             ),
-            (self.replicas > 1 && !plan.is_stored(), "--replicas requires --queue durable or pull"),
-            (
-                self.store.directory.is_some() && !plan.is_stored(),
-                "--directory requires --queue durable or pull",
-            ),
-            (
-                self.address.is_empty() && self.replicas > self.nodes,
-                "--replicas must not exceed the number of --nodes",
-            ),
-            (self.address.is_empty() && !self.server_pid.is_empty(), "--server-pid requires --address"),
-        ];
-        mistakes.into_iter().find_map(|(is_made, mistake)| is_made.then_some(mistake))
+        ])
     }
 
-    /// The cores of each started node, and those of the drivers.
-    fn cores(&self) -> Result<(Vec<String>, Vec<usize>), String> {
-        let (_, drivers) = cores::divide(self.server_cores.as_deref(), self.store.driver_cores()?);
-        let shards = usize::from(self.shards);
-        let server_cores = match &self.server_cores {
+    /// The cores of each started node, and the number of drivers.
+    fn cores(&self) -> Result<(Vec<String>, usize), String> {
+        let (drivers, shards) = (self.store.process.cores()?.1, self.plan.shards);
+        let server_cores = match &self.store.process.server_cores {
             Some(list) => parse_cores(list)?,
             None => {
                 let apart =
@@ -371,22 +247,8 @@ impl TasksArgs {
         }
         let mut in_turn = server_cores.iter().map(usize::to_string).cycle();
         let of_node = |_| Vec::from_iter(in_turn.by_ref().take(shards)).join(",");
-        Ok(((0..self.nodes).map(of_node).collect(), drivers))
+        Ok(((0..self.plan.nodes).map(of_node).collect(), drivers.len()))
     }
-}
-
-/// `1ms,3x100ms`.
-fn parse_workers(text: &str) -> Result<Vec<Duration>, String> {
-    let mut workers = Vec::new();
-    for part in text.split(',') {
-        let (count, time) = part.split_once('x').unwrap_or(("1", part));
-        let count = count.parse().ok().filter(|count| (1..=WORKERS_MAX - workers.len()).contains(count));
-        let count = count.ok_or_else(|| {
-            format!("'{part}' has no valid count: write 3x100ms, with at most {WORKERS_MAX} workers in all")
-        })?;
-        workers.extend(std::iter::repeat_n(parse_time(time)?, count));
-    }
-    Ok(workers)
 }
 
 #[cfg(test)]
@@ -394,8 +256,9 @@ mod tests {
     use super::*;
 
     fn plan(flags: &str) -> Result<Plan, String> {
-        let args = TasksArgs::try_parse_from(format!("tasks {flags}").split(' ')).expect(flags);
-        args.trial().and_then(|_| args.plan())
+        let args = TasksArgs::try_parse_from(format!("tasks {flags}").split(' '))
+            .map_err(|error| error.to_string())?;
+        args.trial().map(|_| args.plan())
     }
 
     #[test]
@@ -429,10 +292,10 @@ mod tests {
             "suspended --gather 2",
             "calls --queue durable",
             "calls --tenants 5",
-            "calls --rate 5 --window 5",
+            "calls --window 5 --rate 5",
             "calls --user a --nodes 3",
             "suspended --find-max --slo 1ms",
-            "mixed --rate 5 --window 5",
+            "mixed --window 5 --rate 5",
             "mixed --mix output=0.6,timer=0.6",
             "mixed --mix output=0.1,output=0.1",
             "mixed --mix colour=0.1",
@@ -448,7 +311,8 @@ mod tests {
             "waiting --server-pid 1",
         ] {
             let error = plan(flags).expect_err(flags);
-            assert!(error.starts_with(flags.split(' ').nth(1).expect("a flag")), "{flags}: {error}");
+            let first_named = &error[error.find("--").expect(&error)..];
+            assert!(first_named.starts_with(flags.split(' ').nth(1).expect("a flag")), "{flags}: {error}");
         }
     }
 }

@@ -1,6 +1,5 @@
 //! The flags that select the protocol and the transport.
 
-use super::given::first_of;
 use crate::dialect::Dialect;
 use crate::transport::{Credentials, Tls, Transport};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
@@ -57,7 +56,7 @@ pub struct SecurityArgs {
     creds: Option<PathBuf>,
 }
 
-fn dialects() -> impl TypedValueParser<Value = Protocol> {
+pub fn dialects() -> impl TypedValueParser<Value = Protocol> {
     let carried = [
         ("ws+native", "The native protocol over WebSocket"),
         ("ws+nats", "The NATS protocol over WebSocket"),
@@ -97,19 +96,6 @@ impl Protocol {
 }
 
 impl SecurityArgs {
-    /// `--key` and `--password` come only with another option.
-    pub fn first_given(&self) -> Option<&'static str> {
-        first_of([
-            ("tls", self.tls),
-            ("tls-first", self.tls_first),
-            ("ca", self.ca.is_some()),
-            ("cert", self.cert.is_some()),
-            ("user", self.user.is_some()),
-            ("token", self.token.is_some()),
-            ("creds", self.creds.is_some()),
-        ])
-    }
-
     /// `address`: as it was written, unless the server is to be started.
     pub fn transport(&self, protocol: Protocol, address: Option<&str>) -> Result<Transport, String> {
         let host = address.unwrap_or("localhost");
@@ -117,9 +103,9 @@ impl SecurityArgs {
         let own = self.cert.as_deref().zip(self.key.as_deref());
         let is_secured = self.tls || own.is_some() || self.tls_first || protocol.needs_tls;
         let mut tls = match (&self.ca, address) {
-            (Some(ca), _) => Some(Tls::new(name, ca, own)?),
+            (Some(ca), _) => Some(Tls::new(name, Some(ca), own)?),
             (None, _) if !is_secured => None,
-            (None, Some(_)) => Some(Tls::with_system_cas(name, own)?),
+            (None, Some(_)) => Some(Tls::new(name, None, own)?),
             (None, None) if own.is_some() => return Err("--cert requires --address or --ca".to_owned()),
             (None, None) => Some(Tls::for_own_server()?),
         };

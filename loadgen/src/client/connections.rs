@@ -9,7 +9,7 @@ use super::parser::Parser;
 use super::session::{Session, State};
 use super::silence::{CHECK_NANOS, Silence};
 use crate::dialect::{Dialect, nats};
-use crate::transport::{Transport, cannot_connect};
+use crate::transport::{Transport, Wire, cannot_connect};
 use ringbolt_ring::Wait;
 use std::io;
 
@@ -26,7 +26,7 @@ const ATTEMPTS_PER_SHARD: usize = 30;
 /// It has the one failover of the generator. A lost connection is an error until [`Connections::tolerate`].
 /// From then on it is counted, and with several nodes it opens an outage, moves, logs in and greets again.
 pub(super) struct Connections {
-    layout: Layout,
+    pub layout: Layout,
     links: Links,
     all: Vec<Connection>,
     handshakes_max: usize,
@@ -35,7 +35,6 @@ pub(super) struct Connections {
     /// When the server last admitted a connection.
     admitted_at: Option<u64>,
     tolerates_losses: bool,
-    is_drill: bool,
     /// An outage goes on after the login, until [`Connections::recover`].
     pub awaits_resumption: bool,
     /// Further logins would only use up the failures that the server allows this address.
@@ -46,6 +45,7 @@ pub(super) struct Connections {
     trickled_at: u64,
 }
 
+#[derive(Default)]
 struct Connection {
     parser: Parser,
     opened_at: u64,
@@ -72,23 +72,14 @@ impl Connections {
         if layout.life != Life::Churning {
             (0..count).for_each(|index| session.queue.push(index));
         }
-        let connection = |_| Connection {
-            parser: Parser::new(layout.nodes[0].dialect, false),
-            opened_at: 0,
-            handshake: None,
-            has_answer: false,
-            attempts: 0,
-            outage: None,
-        };
         Ok(Connections {
             links,
-            all: (0..count).map(connection).collect(),
+            all: (0..count).map(|_| Connection::default()).collect(),
             handshakes_max: layout.handshakes_max(),
             handshakes: 0,
             ready: 0,
             admitted_at: None,
             tolerates_losses: layout.is_crowd(),
-            is_drill: false,
             awaits_resumption: false,
             login_refusal: None,
             silences: vec![Silence::default(); layout.nodes.len()],
@@ -98,19 +89,15 @@ impl Connections {
         })
     }
 
-    pub fn tolerate(&mut self, tolerates_losses: bool) {
+    pub fn tolerate(&mut self, tolerates_losses: bool, session: &mut Session) {
         self.tolerates_losses = tolerates_losses;
-        self.is_drill = tolerates_losses && Endpoint::differ(&self.layout.nodes);
+        session.is_drill = tolerates_losses && Endpoint::differ(&self.layout.nodes);
     }
 
     /// The connections that have yet to log in, and when the last did.
     pub fn missing(&self) -> (usize, u64) {
         let wanted = if self.layout.life == Life::Churning { 0 } else { self.all.len() };
         (wanted.saturating_sub(self.ready), self.admitted_at.unwrap_or(0))
-    }
-
-    pub fn node_of(&self, index: usize) -> &Endpoint {
-        self.layout.node_of(index)
     }
 
     /// The first part of a turn: it connects, sends and sleeps. Returns whether the ring has something.
@@ -142,7 +129,7 @@ impl Connections {
                 event => self.handle(index, event, session, load)?,
             }
         }
-        if self.is_drill && session.now >= self.checked_at + CHECK_NANOS {
+        if session.is_drill && session.now >= self.checked_at + CHECK_NANOS {
             self.check_nodes(session, load)?;
         }
         Ok(buffers > 0)
@@ -173,7 +160,7 @@ impl Connections {
         session: &mut Session,
     ) -> Result<(), String> {
         self.close(index, session)?;
-        let (nodes, address) = (self.layout.nodes.len(), self.node_of(index).address.to_string());
+        let (nodes, address) = (self.layout.nodes.len(), self.layout.node_of(index).address.to_string());
         let (connection, place) = (&mut self.all[index], &mut self.layout.places[index]);
         let step = match connection.outage {
             Some(_) => 1,
@@ -224,7 +211,7 @@ impl Connections {
     fn open(&mut self, index: usize, session: &mut Session, load: &mut impl Load) -> io::Result<()> {
         let (node, connection, now) =
             (self.layout.node_of(index), &mut self.all[index], session.read_clock());
-        connection.parser = Parser::new(node.dialect, self.layout.places[index].shard.is_some());
+        connection.parser = Parser::new(self.layout.places[index].shard.is_some());
         (connection.opened_at, connection.has_answer) = (now, false);
         connection.handshake = Some(Silence::since(now));
         connection.attempts += 1;
@@ -242,11 +229,14 @@ impl Connections {
         let Endpoint { dialect, transport, .. } = self.layout.node_of(index);
         let own = self.layout.places[index].credentials.clone();
         let own = own.map(|credentials| Transport { credentials: Some(credentials), ..transport.clone() });
-        self.links.set_wire(index, own.as_ref().unwrap_or(transport).wire(*dialect));
+        self.links.set_wire(index, Wire::new(own.as_ref().unwrap_or(transport), *dialect));
         session.out().clear();
         let line = &mut session.lines[index];
         line.state = State::LoggingIn;
-        transport.greet(*dialect, &mut line.out);
+        // With credentials, the wire sends the first bytes.
+        if transport.credentials.is_none() {
+            dialect.greet(&mut line.out);
+        }
         line.out.extend_from_slice(&line.greeting);
         load.notice(Change::Connected, session);
         if self.layout.life != Life::Churning {
@@ -293,7 +283,6 @@ impl Connections {
             heard = nats::check_tls(bytes, false);
         }
         self.silences[self.layout.places[index].node] = Silence::since(session.now);
-        connection.parser.is_drill = self.is_drill;
         heard = heard.and_then(|()| connection.parser.take(bytes, session, load));
         // A wire may have something to answer.
         if self.links.has_wire(index) {
@@ -323,11 +312,8 @@ impl Connections {
             place.shard.filter(|one| client_id.map(|id| shard_of(id, one.count)) != Some(one.index))
         {
             if connection.attempts >= ATTEMPTS_PER_SHARD * shard.count {
-                return Err(format!(
-                    "{}: no connection reached shard {}",
-                    self.node_of(index).address,
-                    shard.index
-                ));
+                let address = &self.layout.nodes[place.node].address;
+                return Err(format!("{address}: no connection reached shard {}", shard.index));
             }
             session.queue.push(index);
             return self.close(index, session);
@@ -398,9 +384,9 @@ impl Connections {
         match (self.tolerates_losses, handshake) {
             (false, None) => return Err(reason.to_owned()),
             (false, Some(_)) => {
-                return Err(format!("cannot connect to {}: {reason}", self.node_of(index).address));
+                return Err(format!("cannot connect to {}: {reason}", self.layout.node_of(index).address));
             }
-            (true, _) if self.is_drill => self.fail_over(index, since, None, session)?,
+            (true, _) if session.is_drill => self.fail_over(index, since, None, session)?,
             (true, _) => {}
         }
         let reason = reason.strip_prefix(REFUSED).unwrap_or(reason);

@@ -3,7 +3,7 @@
 use super::answers::REFUSED;
 use super::load::{Change, Load};
 use super::session::{Session, State};
-use crate::dialect::{Dialect, Incoming, Message, mqtt, nats};
+use crate::dialect::{Incoming, Message, mqtt, nats};
 use crate::transport::printable;
 
 /// The least a parse of an unfinished beginning is given more to go on.
@@ -13,10 +13,8 @@ const PARTIAL_STEP_BYTES: usize = 512;
 ///
 /// It parses where the bytes lie, and copies only an operation that is cut in two. It answers pings and flow
 /// control itself, so a load hears only messages, refusals and confirmations.
+#[derive(Default)]
 pub(super) struct Parser {
-    dialect: Dialect,
-    /// A wrong answer is no error.
-    pub is_drill: bool,
     /// The beginning of something whose end has not arrived.
     partial: Vec<u8>,
     /// The number that a NATS server has given the connection, if that is wanted.
@@ -26,9 +24,8 @@ pub(super) struct Parser {
 }
 
 impl Parser {
-    pub fn new(dialect: Dialect, wants_client_id: bool) -> Parser {
-        let client_id = wants_client_id.then_some(None);
-        Parser { dialect, is_drill: false, partial: Vec::new(), client_id, last_words: None }
+    pub fn new(wants_client_id: bool) -> Parser {
+        Parser { client_id: wants_client_id.then_some(None), ..Parser::default() }
     }
 
     /// Takes bytes of the selected connection, cut anywhere.
@@ -78,25 +75,25 @@ impl Parser {
         session: &mut Session,
         load: &mut impl Load,
     ) -> Result<Option<usize>, String> {
-        let parsed = self.dialect.parse(input);
+        let parsed = session.dialect.parse(input);
         let Some((incoming, length)) =
             parsed.map_err(|error| format!("invalid data from the server: {error}"))?
         else {
             return Ok(None);
         };
         match &incoming {
-            Incoming::Message(message) => self.pass_on(message, session, load)?,
+            Incoming::Message(message) => pass_on(message, session, load)?,
             Incoming::Unacknowledged(id, message) => {
                 mqtt::acknowledge(*id, session.out());
-                self.pass_on(message, session, load)?;
+                pass_on(message, session, load)?;
             }
             &Incoming::Batch(subscription, messages) => {
                 for payload in messages.payloads() {
-                    self.pass_on(&Message { subscription, payload, ..Message::default() }, session, load)?;
+                    pass_on(&Message { subscription, payload, ..Message::default() }, session, load)?;
                 }
             }
             Incoming::InForce => confirm(session, load),
-            Incoming::Ping => self.dialect.pong(session.out()),
+            Incoming::Ping => session.dialect.pong(session.out()),
             Incoming::Refused(words) => load.refused(words, session)?,
             Incoming::Closing(words) => self.last_words = Some(format!("{REFUSED}{}", printable(words))),
             Incoming::Other => {
@@ -106,33 +103,6 @@ impl Parser {
             }
         }
         Ok(Some(length))
-    }
-
-    #[inline(always)]
-    fn pass_on(
-        &self,
-        message: &Message<'_>,
-        session: &mut Session,
-        load: &mut impl Load,
-    ) -> Result<(), String> {
-        // Flow control, or a heartbeat.
-        if message.headers.starts_with(b"NATS/1.0 100") {
-            message.reply.iter().for_each(|reply| session.send(reply, None, b""));
-            return Ok(());
-        }
-        let connection = session.selected();
-        match load.hear(message, session) {
-            // A wrong answer ends no silence: an outage begins at the last right one.
-            Ok(()) => session.heard_at = session.now,
-            Err(fault) if self.is_drill => {
-                session.is_troubled = true;
-                session.wrong_answer.get_or_insert(fault);
-                load.notice(Change::WrongAnswer, session);
-            }
-            Err(fault) => return Err(fault),
-        }
-        session.select(connection);
-        Ok(())
     }
 }
 
@@ -145,4 +115,26 @@ fn confirm(session: &mut Session, load: &mut impl Load) {
     } else if let Some((messages @ 1.., due)) = line.barriers.pop_front() {
         load.notice(Change::Confirmed { messages, due }, session);
     }
+}
+
+#[inline(always)]
+fn pass_on(message: &Message<'_>, session: &mut Session, load: &mut impl Load) -> Result<(), String> {
+    // Flow control, or a heartbeat.
+    if message.headers.starts_with(b"NATS/1.0 100") {
+        message.reply.iter().for_each(|reply| session.send(reply, None, b""));
+        return Ok(());
+    }
+    let connection = session.selected();
+    match load.hear(message, session) {
+        // A wrong answer ends no silence: an outage begins at the last right one.
+        Ok(()) => session.heard_at = session.now,
+        Err(fault) if session.is_drill => {
+            session.is_troubled = true;
+            session.wrong_answer.get_or_insert(fault);
+            load.notice(Change::WrongAnswer, session);
+        }
+        Err(fault) => return Err(fault),
+    }
+    session.select(connection);
+    Ok(())
 }

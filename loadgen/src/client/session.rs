@@ -35,7 +35,9 @@ pub struct Session {
     /// The load has written something in this turn.
     pub(super) has_written: bool,
     pub(super) queue: Queue,
-    dialect: Dialect,
+    /// A wrong answer is no error, and a lost connection moves.
+    pub(super) is_drill: bool,
+    pub(super) dialect: Dialect,
     epoch: Instant,
     selected: usize,
     prefix: String,
@@ -94,6 +96,7 @@ impl Session {
             dirty: Vec::new(),
             has_written: false,
             queue: Queue::default(),
+            is_drill: false,
             dialect: node.dialect,
             epoch: Instant::now(),
             selected: 0,
@@ -196,8 +199,7 @@ impl Session {
     /// Asks the server to confirm that it has handled everything before. Without messages it is a ping.
     pub fn barrier(&mut self, messages: u64, due: u64) {
         self.lines[self.selected].barriers.push_back((messages, due));
-        let dialect = self.dialect;
-        dialect.barrier(self.out());
+        self.dialect.barrier(self.out());
     }
 
     /// A message in any dialect. The other ways to send one need NATS.

@@ -8,7 +8,6 @@ use super::load::Load;
 use super::session::{Session, Waiting};
 use crate::engine::Meter;
 use crate::interrupts;
-use hdrhistogram::Histogram;
 use ringbolt_ring::Wait;
 use std::time::{Duration, Instant};
 
@@ -38,13 +37,6 @@ pub struct Client {
     last_turn: (u64, u64, bool),
 }
 
-pub struct Timed {
-    pub seconds: f64,
-    /// Messages per second.
-    pub rate: f64,
-    pub latency: Histogram<u64>,
-}
-
 impl Client {
     /// Its connections are made in its first turns. See [`Client::log_in`].
     pub fn new(layout: Layout) -> Result<Client, String> {
@@ -67,7 +59,7 @@ impl Client {
                 return Err(refusal.clone());
             }
             if Duration::from_nanos(self.session.now - admitted_at.max(began)) > self.patience {
-                let (address, time) = (&self.connections.node_of(0).address, self.patience);
+                let (address, time) = (&self.connections.layout.node_of(0).address, self.patience);
                 return Err(format!(
                     "cannot connect to {address}: {missing} logins got no answer in {time:?}"
                 ));
@@ -80,7 +72,7 @@ impl Client {
 
     /// Whether the load goes on without a lost connection, which then moves to another node if there is one.
     pub fn tolerate_losses(&mut self, tolerates: bool) {
-        self.connections.tolerate(tolerates);
+        self.connections.tolerate(tolerates, &mut self.session);
     }
 
     /// Asks for so long, at least once, and awaits what is owed then.
@@ -153,18 +145,6 @@ impl Client {
         Ok(())
     }
 
-    /// Measures a closed loop that is no run of its own.
-    pub fn timed(&mut self, work: impl FnOnce(&mut Client) -> Result<(), String>) -> Result<Timed, String> {
-        let began = Instant::now();
-        let (worked, meter) = self.aside(Waiting::Yielding, work);
-        let (seconds, recorder) = (began.elapsed().as_secs_f64(), meter.into_recorder());
-        worked.map(|()| Timed {
-            seconds,
-            rate: recorder.counts.delivered as f64 / seconds,
-            latency: recorder.total().response,
-        })
-    }
-
     /// Does something that the client's own meter must not count. Returns the meter that has.
     pub fn aside<T>(&mut self, waiting: Waiting, work: impl FnOnce(&mut Client) -> T) -> (T, Meter) {
         let meter = std::mem::replace(&mut self.session.meter, Meter::unpaced());
@@ -188,11 +168,11 @@ impl Client {
             self.session.read_clock();
             self.connections.fail_over(0, since, lost, &mut self.session)?;
             self.patience = PATIENCE.saturating_sub(began.elapsed());
-            self.connections.tolerate(true);
+            self.tolerate_losses(true);
             // The questions sleep, so that they take no core from the election.
             let (resumed, _) = self.aside(Waiting::Sleeping, |client| {
                 let logged_in = client.log_in(&mut ());
-                client.connections.tolerate(false);
+                client.tolerate_losses(false);
                 logged_in.and_then(|()| resume(client))
             });
             match resumed {
@@ -212,7 +192,7 @@ impl Client {
 
     /// The node of the first connection, unless that has closed it.
     pub fn open_node(&self) -> Option<&Endpoint> {
-        self.session.is_ready(0).then(|| self.connections.node_of(0))
+        self.session.is_ready(0).then(|| self.connections.layout.node_of(0))
     }
 
     /// Ends the connections, and waits until the server has ended them too.

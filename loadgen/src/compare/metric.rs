@@ -70,7 +70,7 @@ impl Metric {
     pub fn generator_part(self, round: &Round) -> Option<f64> {
         match self.source {
             // A churning client is also late when it waits for the server.
-            _ if round.header.workload.get("kind").is_some_and(|kind| kind == Kind::Churn.name()) => None,
+            _ if round.header.workload.get("kind").is_some_and(|kind| *kind == Kind::Churn.name()) => None,
             Source::Latency(read) => Some(read(&round.send_delay)?.value),
             Source::Rate => {
                 let RunResult { intervals, rates, .. } = round.run.as_ref()?;

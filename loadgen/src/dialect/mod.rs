@@ -11,6 +11,9 @@ pub(crate) mod wrong_port;
 pub use messages::{Incoming, Message, Outgoing, Parsed};
 
 use clap::ValueEnum;
+use ringbolt_protocol::native::control::{
+    Control, Intern, Ping, Pong, SlowConsumer, Subscribe, encode_control,
+};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize, Deserialize)]
@@ -53,7 +56,7 @@ impl Dialect {
     /// The first bytes of a connection.
     pub fn greet(self, out: &mut Vec<u8>) {
         match self {
-            Dialect::Native => native::greet(out),
+            Dialect::Native => encode_control(&Control::Hello(native::HELLO), out),
             Dialect::Nats => nats::greet(out),
             Dialect::Mqtt | Dialect::MqttQos1 => mqtt::greet(out),
             Dialect::MqttSessions => mqtt::start_session(out),
@@ -64,15 +67,21 @@ impl Dialect {
     /// Announces a subject this connection will publish to, under `number`.
     pub fn introduce(self, number: u32, subject: &str, out: &mut Vec<u8>) {
         if self == Dialect::Native {
-            native::introduce(number, subject, out);
+            encode_control(&Control::Intern(Intern { correlation_id: 0, id: number, subject }), out);
         }
     }
 
     pub fn subscribe(self, subscription: u32, pattern: &str, group: Option<&str>, out: &mut Vec<u8>) {
         match self {
-            Dialect::Native => native::subscribe(subscription, pattern, group, out),
+            Dialect::Native => {
+                let (id, slow_consumer) = (subscription, SlowConsumer::Default);
+                let subscribe =
+                    Subscribe { correlation_id: 0, id, pattern, queue_group: group, slow_consumer };
+                encode_control(&Control::Subscribe(subscribe), out);
+            }
             Dialect::Nats => nats::subscribe(subscription, pattern, group, out),
-            Dialect::Redis => redis::subscribe(pattern, out),
+            Dialect::Redis if pattern.contains('*') => redis::command("PSUBSCRIBE", pattern, out),
+            Dialect::Redis => redis::command("SUBSCRIBE", pattern, out),
             Dialect::Mqtt => mqtt::subscribe(pattern, 0, out),
             Dialect::MqttQos1 | Dialect::MqttSessions => mqtt::subscribe(pattern, 1, out),
             Dialect::Raw => {}
@@ -82,9 +91,10 @@ impl Dialect {
     /// Asks for an answer once everything before is in force.
     pub fn barrier(self, out: &mut Vec<u8>) {
         match self {
-            Dialect::Native => native::barrier(out),
+            Dialect::Native => encode_control(&Control::Ping(Ping { correlation_id: 1 }), out),
             Dialect::Nats => out.extend_from_slice(b"PING\r\n"),
-            Dialect::Redis => redis::barrier(out),
+            // A PING with an argument is answered in order, subscribed or not.
+            Dialect::Redis => redis::command("PING", "in-force", out),
             Dialect::Mqtt | Dialect::MqttQos1 | Dialect::MqttSessions => mqtt::barrier(out),
             Dialect::Raw => {}
         }
@@ -92,7 +102,7 @@ impl Dialect {
 
     pub fn pong(self, out: &mut Vec<u8>) {
         match self {
-            Dialect::Native => native::pong(out),
+            Dialect::Native => encode_control(&Control::Pong(Pong { correlation_id: 0 }), out),
             Dialect::Nats => out.extend_from_slice(b"PONG\r\n"),
             Dialect::Redis | Dialect::Mqtt | Dialect::MqttQos1 | Dialect::MqttSessions | Dialect::Raw => {}
         }

@@ -1,6 +1,9 @@
 //! The client's side of MQTT 3.1.1, with QoS 0 or 1. A subject's dots become the slashes of a topic.
 
 use super::messages::{Incoming, Message, Outgoing, Parsed, number_of};
+use ringbolt_protocol::mqtt::decode::{Frame, frame};
+use ringbolt_protocol::mqtt::encode::packet;
+use ringbolt_protocol::mqtt::put_varint;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -15,8 +18,6 @@ const SUBACK: u8 = 0x90;
 const PINGREQ: u8 = 0xc0;
 const PINGRESP: u8 = 0xd0;
 const CLEAN_SESSION: u8 = 2;
-/// A remaining length takes at most so many bytes (section 2.2.3).
-const LENGTH_BYTES_MAX: usize = 4;
 
 /// The persistent sessions that this process has started and not deleted.
 static SESSIONS: AtomicU32 = AtomicU32::new(0);
@@ -46,25 +47,18 @@ fn client_id(number: u32) -> String {
 }
 
 fn connect(client_id: &str, flags: u8, out: &mut Vec<u8>) {
-    let mut body = Vec::new();
-    put_text(b"MQTT", &mut body);
     // Level 4 is 3.1.1, and there is no keep-alive.
-    body.extend_from_slice(&[4, flags, 0, 0]);
-    put_text(client_id.as_bytes(), &mut body);
-    put_packet(CONNECT, &body, out);
+    packet(CONNECT, &[&field("MQTT"), &[4, flags, 0, 0], &field(client_id)], out);
 }
 
 #[inline]
 pub(crate) fn acknowledge(id: u16, out: &mut Vec<u8>) {
-    put_packet(PUBACK, &id.to_be_bytes(), out);
+    packet(PUBACK, &[&id.to_be_bytes()], out);
 }
 
 pub(super) fn subscribe(pattern: &str, qos: u8, out: &mut Vec<u8>) {
     let filter = pattern.replace('.', "/").replace('*', "+");
-    let mut body = vec![0, 1];
-    put_text(filter.as_bytes(), &mut body);
-    body.push(qos);
-    put_packet(SUBSCRIBE, &body, out);
+    packet(SUBSCRIBE, &[&[0, 1], &field(&filter), &[qos]], out);
 }
 
 /// Packets are answered in order.
@@ -75,7 +69,7 @@ pub(super) fn barrier(out: &mut Vec<u8>) {
 #[inline]
 pub(super) fn publish_head(message: &Outgoing<'_>, has_qos_1: bool, out: &mut Vec<u8>) {
     out.push(if has_qos_1 { PUBLISH | QOS_1 } else { PUBLISH });
-    put_length(2 + 2 * usize::from(has_qos_1) + message.subject.len() + message.payload_bytes, out);
+    put_varint(2 + 2 * usize::from(has_qos_1) + message.subject.len() + message.payload_bytes, out);
     out.extend_from_slice(&(message.subject.len() as u16).to_be_bytes());
     out.extend(message.subject.bytes().map(|byte| if byte == b'.' { b'/' } else { byte }));
     if has_qos_1 {
@@ -86,14 +80,13 @@ pub(super) fn publish_head(message: &Outgoing<'_>, has_qos_1: bool, out: &mut Ve
 
 #[inline]
 pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
-    let Some((&kind, rest)) = input.split_first() else { return Ok(None) };
+    let Some(&kind) = input.first() else { return Ok(None) };
     let known = kind & 0xf0 == PUBLISH || matches!(kind, CONNACK | PUBACK | SUBACK | PINGRESP);
     if !known {
         return Err(format!("unexpected MQTT packet type: {kind:#04x}"));
     }
-    let Some((length, length_bytes)) = take_length(rest)? else { return Ok(None) };
-    let consumed = 1 + length_bytes + length;
-    let Some(body) = input.get(1 + length_bytes..consumed) else { return Ok(None) };
+    let Some(Frame { body, end }) = frame(input).map_err(|_| "not an MQTT length")? else { return Ok(None) };
+    let Some(body) = input.get(body..end) else { return Ok(None) };
     let incoming = match kind & 0xf0 {
         PUBLISH => message(body, kind & QOS_1 != 0)?,
         PINGRESP => Incoming::InForce,
@@ -101,7 +94,7 @@ pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
         SUBACK if body.last() == Some(&0x80) => Incoming::Refused("the subscription was refused"),
         _ => Incoming::Other,
     };
-    Ok(Some((incoming, consumed)))
+    Ok(Some((incoming, end)))
 }
 
 #[inline]
@@ -118,33 +111,6 @@ fn message(body: &[u8], has_qos_1: bool) -> Result<Incoming<'_>, String> {
     Ok(Incoming::Unacknowledged(u16::from_be_bytes(*id), Message { payload, ..message }))
 }
 
-fn put_packet(kind: u8, body: &[u8], out: &mut Vec<u8>) {
-    out.push(kind);
-    put_length(body.len(), out);
-    out.extend_from_slice(body);
-}
-
-fn put_text(text: &[u8], out: &mut Vec<u8>) {
-    out.extend_from_slice(&(text.len() as u16).to_be_bytes());
-    out.extend_from_slice(text);
-}
-
-fn put_length(mut length: usize, out: &mut Vec<u8>) {
-    while length >= 0x80 {
-        out.push(length as u8 | 0x80);
-        length >>= 7;
-    }
-    out.push(length as u8);
-}
-
-/// A remaining length and the bytes it takes.
-fn take_length(input: &[u8]) -> Result<Option<(usize, usize)>, String> {
-    let mut length = 0;
-    for (place, &byte) in input.iter().take(LENGTH_BYTES_MAX).enumerate() {
-        length |= usize::from(byte & 0x7f) << (7 * place);
-        if byte < 0x80 {
-            return Ok(Some((length, place + 1)));
-        }
-    }
-    if input.len() < LENGTH_BYTES_MAX { Ok(None) } else { Err("not an MQTT length".to_owned()) }
+fn field(text: &str) -> Vec<u8> {
+    [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
 }

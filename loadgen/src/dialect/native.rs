@@ -5,9 +5,7 @@ use super::wrong_port;
 use crate::builds;
 use ringbolt_protocol::command::{Compression, Flags, Publish, SubjectRef};
 use ringbolt_protocol::limits::FRAME_BODY_BYTES_CEILING;
-use ringbolt_protocol::native::control::{
-    Control, Hello, Intern, Ping, Pong, SlowConsumer, Subscribe, encode_control,
-};
+use ringbolt_protocol::native::control::{Control, Hello};
 use ringbolt_protocol::native::decode::{DecodeLimits, Decoded, Frame, decode_frame};
 use ringbolt_protocol::native::encode;
 
@@ -19,33 +17,6 @@ pub(crate) const HELLO: Hello<'static> = Hello {
     batches: true,
     ..Hello::PLAIN
 };
-
-pub(super) fn greet(out: &mut Vec<u8>) {
-    encode_control(&Control::Hello(HELLO), out);
-}
-
-pub(super) fn introduce(number: u32, subject: &str, out: &mut Vec<u8>) {
-    encode_control(&Control::Intern(Intern { correlation_id: 0, id: number, subject }), out);
-}
-
-pub(super) fn subscribe(subscription: u32, pattern: &str, group: Option<&str>, out: &mut Vec<u8>) {
-    let subscribe = Subscribe {
-        correlation_id: 0,
-        id: subscription,
-        pattern,
-        queue_group: group,
-        slow_consumer: SlowConsumer::Default,
-    };
-    encode_control(&Control::Subscribe(subscribe), out);
-}
-
-pub(super) fn barrier(out: &mut Vec<u8>) {
-    encode_control(&Control::Ping(Ping { correlation_id: 1 }), out);
-}
-
-pub(super) fn pong(out: &mut Vec<u8>) {
-    encode_control(&Control::Pong(Pong { correlation_id: 0 }), out);
-}
 
 #[inline]
 pub(super) fn publish_head(message: &Outgoing<'_>, out: &mut Vec<u8>) {
@@ -69,7 +40,8 @@ pub(super) fn publish_head(message: &Outgoing<'_>, out: &mut Vec<u8>) {
 
 #[inline]
 pub(super) fn parse(input: &[u8]) -> Parsed<'_> {
-    let explain = |error| wrong_port::instead_of_native(input).unwrap_or_else(|| format!("{error}"));
+    let explain =
+        |error| wrong_port::instead_of(wrong_port::NATIVE_PORT, input).unwrap_or_else(|| format!("{error}"));
     match decode_frame(input, &LIMITS).map_err(explain)? {
         Decoded::Incomplete { .. } => Ok(None),
         Decoded::Frame { frame, consumed } => Ok(Some((incoming(&frame), consumed))),

@@ -100,7 +100,7 @@ pub(crate) fn operation(input: &[u8]) -> Result<Option<(ServerOp<'_>, usize)>, S
             Ok(Some((op, consumed)))
         }
         Ok(_) => Ok(None),
-        Err(error) => Err(wrong_port::instead_of_nats(input)
+        Err(error) => Err(wrong_port::instead_of(wrong_port::NATS_PORT, input)
             .unwrap_or_else(|| format!("{error}: \"{}\"", input[..input.len().min(40)].escape_ascii()))),
     }
 }

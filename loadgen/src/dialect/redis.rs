@@ -3,16 +3,6 @@
 use super::messages::{Incoming, Message, Outgoing, Parsed, number, number_of};
 use ringbolt_protocol::decimal;
 
-pub(super) fn subscribe(pattern: &str, out: &mut Vec<u8>) {
-    let verb = if pattern.contains('*') { "PSUBSCRIBE" } else { "SUBSCRIBE" };
-    command(&[verb.as_bytes(), pattern.as_bytes()], out);
-}
-
-/// A PING with an argument is answered in order, subscribed or not.
-pub(super) fn barrier(out: &mut Vec<u8>) {
-    command(&[b"PING", b"in-force"], out);
-}
-
 #[inline]
 pub(super) fn publish_head(message: &Outgoing<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(b"*3\r\n$7\r\nPUBLISH\r\n$");
@@ -24,17 +14,8 @@ pub(super) fn publish_head(message: &Outgoing<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-fn command(words: &[&[u8]], out: &mut Vec<u8>) {
-    out.push(b'*');
-    decimal::put(out, words.len() as u64);
-    out.extend_from_slice(b"\r\n");
-    for word in words {
-        out.push(b'$');
-        decimal::put(out, word.len() as u64);
-        out.extend_from_slice(b"\r\n");
-        out.extend_from_slice(word);
-        out.extend_from_slice(b"\r\n");
-    }
+pub(super) fn command(verb: &str, argument: &str, out: &mut Vec<u8>) {
+    out.extend(format!("*2\r\n${}\r\n{verb}\r\n${}\r\n{argument}\r\n", verb.len(), argument.len()).bytes());
 }
 
 /// Longest array of a push: `pmessage` has four elements.

@@ -76,7 +76,6 @@ pub(crate) fn run_drivers<T: Send>(
         values.push(value);
     }
     outcome.recorder.end_at(outcome.window.stop);
-    outcome.recorder.find_outages();
     Ok((outcome, values))
 }
 
@@ -100,10 +99,8 @@ impl<'w> Stage<'w> {
         mut self,
         drive: impl Fn(&mut Stage<'_>) -> Result<T, String>,
     ) -> Result<(Recorder, T), String> {
-        let core = self.workload.driver_cores[self.number];
-        if !core_affinity::set_for_current(core_affinity::CoreId { id: core }) {
-            return Err(format!("cannot run on core {core}: choose an available core with --driver-cores"));
-        }
+        let pinned = crate::cores::pin(self.workload.driver_cores[self.number]);
+        pinned.map_err(|error| format!("{error}: choose an available core with --driver-cores"))?;
         // By default the kernel may end a sleep 50 µs late. If it refuses this, the send delay shows it.
         let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
         let value = drive(&mut self)?;

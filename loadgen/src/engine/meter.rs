@@ -30,14 +30,10 @@ pub struct Meter {
 impl Meter {
     /// An open loop has that `share` of the rate.
     pub(super) fn new(pacing: Pacing, share: f64, seed: u64, window: Window) -> Meter {
+        // The pacer ignores the lowest bit of its seed.
+        let seed = seed.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let pacer = match pacing {
-            // The pacer ignores the lowest bit of its seed.
-            Pacing::Open { rate, poisson } => Some(Pacer::new(
-                rate,
-                share,
-                poisson,
-                seed.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15),
-            )),
+            Pacing::Open { rate, poisson } => Some(Pacer::new(rate, share, poisson, seed)),
             Pacing::Closed { .. } => None,
         };
         let (recorder, lateness) = (Recorder::new(window), VecDeque::new());
@@ -61,7 +57,7 @@ impl Meter {
     pub fn peek_due(&mut self, now: u64) -> Option<u64> {
         loop {
             let due = self.next_due().filter(|&due| due <= now)?;
-            if self.pacer.as_ref()?.is_message() {
+            if self.pacer.as_ref()?.is_message {
                 return Some(due);
             }
             self.pass_due();

@@ -15,6 +15,7 @@ pub struct Names {
     pub subjects: Vec<String>,
     /// What is published to, which a mapping may turn into the subject above.
     pub published: Vec<String>,
+    /// Each matches exactly one subject.
     pub wildcards: Vec<String>,
     pub inboxes: Vec<String>,
     /// The queue group of each subject, with its options.
@@ -37,8 +38,10 @@ impl Names {
             prefix: split(workload).0.to_owned(),
             subjects: (0..count).map(|number| subject(number, Path::delivered_token)).collect(),
             published: (0..count).map(|number| subject(number, Path::published_token)).collect(),
-            wildcards: (0..count).map(|number| workload.wildcard(number)).collect(),
-            inboxes: (0..workload.publishers).map(|number| workload.inbox(number)).collect(),
+            wildcards: (0..count).map(|number| format!("{}.{number}.*", workload.prefix)).collect(),
+            inboxes: (0..workload.publishers)
+                .map(|number| format!("{}.inbox.{number}", workload.prefix))
+                .collect(),
             groups: (0..workload.subjects).map(|number| group(workload, number)).collect(),
         }
     }

@@ -13,7 +13,7 @@ pub struct Pacer {
     /// Of the next message: how much of a mean gap is still to go.
     due: f64,
     /// Whether `next_nanos` is a message's moment, or a step on the way to one.
-    is_message: bool,
+    pub is_message: bool,
     random: u64,
 }
 
@@ -25,9 +25,9 @@ impl Pacer {
         let mut pacer =
             Pacer { rate, share, poisson, next_nanos: 0.0, due: 1.0, is_message: true, random: seed | 1 };
         // Drivers start at different phases, not all at once.
-        let phase = pacer.uniform();
-        let gap = pacer.mean_gap();
-        pacer.next_nanos = gap * phase;
+        let first_rate = rate.at(0.0) * share;
+        let gap = if first_rate < 1e-3 { 0.0 } else { 1e9 / first_rate };
+        pacer.next_nanos = gap * pacer.uniform();
         pacer.is_message = gap > 0.0;
         pacer
     }
@@ -36,12 +36,6 @@ impl Pacer {
     #[inline]
     pub fn next(&self) -> u64 {
         self.next_nanos as u64
-    }
-
-    /// Whether a message is due at [`Pacer::next`], and not only a step on the way to one.
-    #[inline]
-    pub fn is_message(&self) -> bool {
-        self.is_message
     }
 
     /// Moves on. Returns whether the moment left behind is a message's: while the rate is low the
@@ -58,11 +52,6 @@ impl Pacer {
         self.next_nanos += gap;
         self.due = if self.poisson { -self.uniform().ln() } else { 1.0 };
         std::mem::replace(&mut self.is_message, true)
-    }
-
-    fn mean_gap(&self) -> f64 {
-        let rate = self.rate.at(0.0) * self.share;
-        if rate < 1e-3 { 0.0 } else { 1e9 / rate }
     }
 
     /// Uniform in (0, 1], xorshift64*.

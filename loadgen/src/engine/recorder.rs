@@ -3,7 +3,7 @@
 
 use super::members::MemberRecord;
 use crate::histogram::{LatencySet, new_histogram};
-use crate::outage::{Outage, Timeline};
+use crate::outage::Timeline;
 use crate::result::Counts;
 use hdrhistogram::Histogram;
 use ringbolt_protocol::command::Priority;
@@ -43,7 +43,7 @@ impl Window {
 }
 
 /// One interval of one driver.
-#[derive(Clone, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct Slice {
     pub times: LatencySet,
     pub gaps: u64,
@@ -88,7 +88,6 @@ pub struct Recorder {
     /// The server's first refusal.
     pub refusal: Option<String>,
     pub timeline: Timeline,
-    pub outages: Vec<Outage>,
     /// Of the measured part, how long the loop was watched, and how much of that it had nothing to do.
     watched_nanos: u64,
     idle_nanos: u64,
@@ -109,12 +108,11 @@ struct Run {
 
 impl Recorder {
     pub fn new(window: Window) -> Recorder {
-        let slice = Slice { times: LatencySet::default(), gaps: 0, gap_nanos_max: 0 };
         let lane = LaneRecord { expected: 0, delivered: 0, response: new_histogram(), done: new_histogram() };
         Recorder {
             window,
             lanes: vec![lane; LANES],
-            slices: vec![slice; window.intervals()],
+            slices: vec![Slice::default(); window.intervals()],
             ..Recorder::default()
         }
     }
@@ -204,10 +202,6 @@ impl Recorder {
         }
     }
 
-    fn busy_share(&self) -> f64 {
-        1.0 - self.idle_nanos as f64 / self.watched_nanos.max(1) as f64
-    }
-
     pub fn window(&self) -> Window {
         self.window
     }
@@ -228,11 +222,6 @@ impl Recorder {
         }
     }
 
-    /// Fills `outages`, after all drivers have been merged.
-    pub fn find_outages(&mut self) {
-        self.outages = self.timeline.outages(self.window.start..self.window.stop);
-    }
-
     pub fn merge(&mut self, other: &Recorder) {
         self.members.merge(&other.members);
         self.timeline.merge(&other.timeline);
@@ -245,7 +234,8 @@ impl Recorder {
         for (into, from) in self.slices.iter_mut().zip(&other.slices) {
             into.merge(from);
         }
-        self.busy_share_max = self.busy_share_max.max(other.busy_share());
+        let busy_share = 1.0 - other.idle_nanos as f64 / other.watched_nanos.max(1) as f64;
+        self.busy_share_max = self.busy_share_max.max(busy_share);
         self.counts.add(&other.counts);
         self.sent_measured += other.sent_measured;
         self.delivered_measured += other.delivered_measured;

@@ -25,7 +25,7 @@ pub struct Outcome {
     /// Activity of the machine by interval.
     pub activity: Vec<Activity>,
     pub observed: Observed,
-    pub generator: (ProcessUsage, ProcessUsage),
+    pub generator_cpu_seconds: f64,
     /// When the measured part began.
     pub started_unix_millis: u64,
     /// A signal ended the measured part.
@@ -105,7 +105,7 @@ pub(super) fn supervise(
         window: Window { stop: at, ..window },
         activity,
         observed,
-        generator: (own_before, own_after),
+        generator_cpu_seconds: own_after.since(&own_before).cpu_seconds,
         started_unix_millis: (unix + Duration::from_nanos(window.start)).as_millis() as u64,
         interrupted,
         faults: Vec::new(),

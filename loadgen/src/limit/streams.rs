@@ -3,6 +3,7 @@
 //! It serves one `streams stream-publish` at a time. It keeps no index and no second copy, so no server can
 //! use less CPU per message. It does not read while it syncs, so its rate is no bound.
 
+use super::LOOK_FOR_SIGNALS;
 use crate::interrupts;
 use crate::words::tell;
 use ringbolt_protocol::command::{Publish, SubjectRef};
@@ -14,7 +15,6 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
-use std::time::Duration;
 use twox_hash::XxHash3_64;
 
 const BLOCK_BYTES: usize = 4096;
@@ -23,7 +23,6 @@ const INPUT_BYTES: usize = 4 << 20;
 const CHECKSUM_BYTES: usize = 8;
 const LIMITS: ParseLimits = ParseLimits { line_bytes_max: 4096, payload_bytes_max: 2 << 20, headers: true };
 const INFO: &[u8] = b"INFO {\"proto\":1,\"headers\":true,\"max_payload\":2097152}\r\n";
-const LOOK_FOR_SIGNALS: Duration = Duration::from_millis(100);
 
 pub fn run(listen: SocketAddr, directory: &Path) -> io::Result<()> {
     let mut log = Log::create(directory).map_err(|error| {

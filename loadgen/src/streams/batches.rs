@@ -1,6 +1,5 @@
 //! Atomic and fast batch publishing. Every acknowledgement is checked against what was sent.
 
-use super::plan::Batching;
 use super::store::{Resume, Store};
 use crate::client::{Client, Load, Session, unexpected};
 use crate::dialect::Message;
@@ -12,7 +11,8 @@ use std::collections::VecDeque;
 /// acknowledgements of one long fast batch.
 pub struct BatchPublisher<'s> {
     store: &'s Store,
-    batching: Batching,
+    /// Otherwise they are fast.
+    is_atomic: bool,
     size: u64,
     groups_max: usize,
     /// The stream's last sequence before this publisher's first message. A fast batch counts from there.
@@ -29,12 +29,12 @@ pub struct BatchPublisher<'s> {
 }
 
 impl<'s> BatchPublisher<'s> {
-    pub fn new(session: &mut Session, store: &'s Store, batching: Batching, window: u64, size: u64) -> Self {
+    pub fn new(session: &mut Session, store: &'s Store, is_atomic: bool, window: u64, size: u64) -> Self {
         let (inbox, mut subject) = (listen(session, size, 0), Vec::new());
         store.put_subject(1, &mut subject);
         BatchPublisher {
             store,
-            batching,
+            is_atomic,
             size,
             groups_max: (window / size) as usize,
             start: 0,
@@ -50,7 +50,7 @@ impl<'s> BatchPublisher<'s> {
 
     /// Commits a fast batch, and checks that the stream has every message.
     pub fn close(mut self, client: &mut Client) -> Result<(), String> {
-        if self.batching == Batching::Fast {
+        if !self.is_atomic {
             self.is_ending = true;
             let reply = format!("{}.{}.3.$FI", self.inbox, self.acknowledged + 1);
             client.session.publish(&self.subject, Some(reply.as_bytes()), b"", b"");
@@ -66,18 +66,16 @@ impl<'s> BatchPublisher<'s> {
 
     fn send_group(&mut self, after: u64, session: &mut Session) {
         // The headers of an atomic batch, or the reply subject of a fast one.
-        let mut control = Vec::from(match self.batching {
-            Batching::Atomic => {
-                format!("NATS/1.0\r\nNats-Batch-Id: {}\r\nNats-Batch-Sequence: ", self.id(after))
-            }
-            Batching::Fast => format!("{}.", self.inbox),
+        let mut control = Vec::from(match self.is_atomic {
+            true => format!("NATS/1.0\r\nNats-Batch-Id: {}\r\nNats-Batch-Sequence: ", self.id(after)),
+            false => format!("{}.", self.inbox),
         });
         let shared = control.len();
         for place in 1..=self.size {
             self.payload.clear();
             self.store.put_payload(self.start + after + place, session.now, &mut self.payload);
             control.truncate(shared);
-            if self.batching == Batching::Atomic {
+            if self.is_atomic {
                 let reply = (place == self.size).then_some(self.inbox.as_bytes());
                 decimal::put(&mut control, place);
                 control.extend_from_slice(if reply.is_some() { b"\r\nNats-Batch-Commit: 1" } else { b"" });
@@ -127,15 +125,15 @@ impl Load for BatchPublisher<'_> {
         let wrong = || unexpected("the acknowledgement of a batch", message);
         let answer: Value = serde_json::from_slice(message.payload).map_err(|_| wrong())?;
         // Only the flow acknowledgements of a fast batch count within the batch.
-        let before = if self.batching == Batching::Fast && !self.is_ending { 0 } else { self.start };
+        let before = if !self.is_atomic && !self.is_ending { 0 } else { self.start };
         let sequence = answer["seq"].as_u64().and_then(|seq| seq.checked_sub(before)).ok_or_else(wrong)?;
-        let fits = match self.batching {
-            Batching::Atomic => {
+        let fits = match self.is_atomic {
+            true => {
                 let is_next = answer["batch"] == self.id(self.acknowledged);
                 is_next && answer["count"] == self.size && sequence == self.acknowledged + self.size
             }
-            Batching::Fast if std::mem::take(&mut self.is_ending) => answer["count"] == self.acknowledged,
-            Batching::Fast => answer["type"] == "ack" && answer["msgs"] == self.size,
+            false if std::mem::take(&mut self.is_ending) => answer["count"] == self.acknowledged,
+            false => answer["type"] == "ack" && answer["msgs"] == self.size,
         };
         while fits && self.acknowledged < sequence {
             session.record(self.sent_at.pop_front().ok_or_else(wrong)?, self.size, self.store.payload_bytes);

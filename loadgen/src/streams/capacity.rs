@@ -6,13 +6,14 @@ use super::consume::read_back;
 use super::get::Getter;
 use super::plan::Get;
 use super::publish::{Publisher, fill};
-use super::site::{Site, usage};
+use super::site::{Site, conclude, timed, usage};
 use super::store::{Keys, Store};
 use crate::client::Client;
 use crate::launcher::ServerProcess;
+use crate::parse::parse_count;
 use crate::words::say;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tempfile::NamedTempFile;
 
 const PUBLISH_WINDOW: u64 = 4000;
@@ -22,48 +23,52 @@ const SAMPLES: u64 = 20;
 /// From the first tenth to the last, memory may grow by this fraction of the limit.
 const GROWTH_MAX: f64 = 0.125;
 
+#[derive(clap::Args, Debug)]
 pub struct Plan {
-    pub site: Site,
-    pub memory_mebibytes: u32,
+    /// Memory limit of the server's cgroup
+    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u32).range(16..))]
+    pub memory: u32,
+    /// Messages in the stream
+    #[arg(long, value_name = "N", default_value = "50M", value_parser = parse_count)]
     pub messages: u64,
+    /// Keys in a bucket beside the stream; 0 omits the bucket
+    #[arg(long, value_name = "N", default_value = "1M", value_parser = parse_count)]
     pub keys: u64,
-    pub payload_bytes: usize,
-    /// Of the random gets.
-    pub duration: Duration,
 }
 
 struct Run<'r> {
     plan: &'r Plan,
+    site: &'r Site,
     stream: Store,
     bucket: Store,
 }
 
-pub fn run(plan: &Plan) -> Result<ExitCode, String> {
-    plan.site.say_sync_time()?;
-    let cgroup = Cgroup::create(u64::from(plan.memory_mebibytes) << 20)?;
+pub fn run(plan: &Plan, site: &Site) -> Result<ExitCode, String> {
+    if !(1..=u32::MAX.into()).contains(&plan.messages) {
+        return Err(format!("--messages must be 1 to {}", u32::MAX));
+    }
+    site.say_sync_time()?;
+    let cgroup = Cgroup::create(u64::from(plan.memory) << 20)?;
     let log = NamedTempFile::new().map_err(|error| format!("cannot make a file for the log: {error}"))?;
     let run = Run {
         plan,
-        stream: Store::new(0, Keys::None, plan.payload_bytes).with_direct_gets(),
-        bucket: Store::new(1, Keys::Cycle(plan.keys), plan.payload_bytes),
+        site,
+        stream: Store::new(0, Keys::None, site.payload_bytes).with_direct_gets(),
+        bucket: Store::new(1, Keys::Cycle(plan.keys), site.payload_bytes),
     };
-    let outcome = plan.site.start_in(cgroup.wrapper(log.path())).and_then(|server| run.measure(server));
+    let outcome = site.start(cgroup.wrapper(log.path())).and_then(|server| run.measure(server));
     crate::interrupts::check()?;
-    let fault = match (outcome, cgroup.oom_kills()) {
-        (Ok(()), 0) => {
-            say("PASS\n");
-            return Ok(ExitCode::SUCCESS);
-        }
-        (Err(fault), 0) => fault,
-        _ => "the server was killed for lack of memory".to_owned(),
-    };
-    say(format_args!("FAIL: {fault}\n{}", std::fs::read_to_string(log).unwrap_or_default()));
-    Ok(ExitCode::FAILURE)
+    let is_killed = cgroup.oom_kills() > 0;
+    let outcome =
+        if is_killed { Err("the server was killed for lack of memory".to_owned()) } else { outcome };
+    Ok(conclude(
+        outcome.map_err(|fault| format!("{fault}\n{}", std::fs::read_to_string(log).unwrap_or_default())),
+    ))
 }
 
 impl Run<'_> {
     fn measure(&self, mut server: ServerProcess) -> Result<(), String> {
-        let Plan { ref site, messages, keys, duration, .. } = *self.plan;
+        let (site, &Plan { messages, keys, .. }) = (self.site, self.plan);
         let growth = site.drive(&server, |client| self.fill_stream(client, server.pid()))?;
         if keys > 0 {
             site.drive(&server, |client| {
@@ -71,24 +76,20 @@ impl Run<'_> {
             })?;
             figure("resident MiB with the bucket", resident_mebibytes(server.pid())?);
         }
-        server.kill();
-        figure("start after kill -9, s", site.restart(&mut server, &self.stream, messages)?);
-        if !server.stop() {
-            return Err("the server did not shut down cleanly".to_owned());
-        }
-        figure("start after a clean stop, s", site.restart(&mut server, &self.stream, messages)?);
+        figure("start after kill -9, s", site.restart(&mut server, true, &self.stream, messages)?);
+        figure("start after a clean stop, s", site.restart(&mut server, false, &self.stream, messages)?);
         site.drive(&server, |client| {
-            let replay = client.timed(|client| read_back(client, &self.stream, 1..=messages))?;
-            figure("replayed messages per second", replay.rate);
+            let (rate, _) = timed(client, |client| read_back(client, &self.stream, 1..=messages))?;
+            figure("replayed messages per second", rate);
             read_back(client, &self.bucket, 1..=keys)?;
             let mut getter = Getter::new(&self.stream, Get::Key, messages, GET_WINDOW, 1);
-            let gets = client.timed(|client| client.run(&mut getter, duration))?;
-            figure("random gets per second", gets.rate);
+            let (rate, _) = timed(client, |client| client.run(&mut getter, site.duration))?;
+            figure("random gets per second", rate);
             Ok(())
         })?;
         figure("resident MiB after reading", resident_mebibytes(server.pid())?);
         say(format_args!("verified {messages} messages and {keys} keys\n"));
-        if growth > GROWTH_MAX * f64::from(self.plan.memory_mebibytes) {
+        if growth > GROWTH_MAX * f64::from(self.plan.memory) {
             return Err(format!("memory grew by {growth:.0} MiB after the first tenth of the messages"));
         }
         Ok(())

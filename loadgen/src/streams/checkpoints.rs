@@ -77,12 +77,7 @@ impl fmt::Display for Checkpoints {
     }
 }
 
-/// The checkpoints that ringbolt has completed since it started.
-pub fn completed(admin: SocketAddr) -> Result<u64, String> {
-    Ok(read(admin)?.0)
-}
-
-fn read(admin: SocketAddr) -> Result<Reading, String> {
+pub fn read(admin: SocketAddr) -> Result<Reading, String> {
     let metrics = Metrics::read(admin)?;
     let checkpoints = metrics.sum("ringbolt_stream_checkpoints_total")?;
     Ok((checkpoints as u64, metrics.sum("ringbolt_stream_checkpointing")? > 0.0))

@@ -2,9 +2,9 @@
 
 use super::checkpoints;
 use super::consume::{Puller, numbers, read_back};
-use super::plan::{Crashes, Plan};
+use super::plan::Plan;
 use super::publish::Publisher;
-use super::site::Site;
+use super::site::{Site, conclude};
 use super::store::Store;
 use crate::client::{ACKED, Client, Endpoint, Load, PATIENCE, STORED, Session, token, unexpected};
 use crate::dialect::Message;
@@ -50,45 +50,39 @@ struct Traffic<'t> {
     ledgers: &'t mut [Ledger],
 }
 
-/// Prints what the rounds have shown.
-pub fn crash(plan: &Plan, workload: &Workload, site: &Site, crashes: Crashes) -> Result<ExitCode, String> {
+/// Prints what the rounds have shown. Each has load for `after`, on average.
+pub fn crash(
+    plan: &Plan,
+    workload: &Workload,
+    site: &Site,
+    after: Duration,
+    rounds: u32,
+) -> Result<ExitCode, String> {
     let Pacing::Closed { window } = workload.pacing else {
         return Err("--crash-after cannot be combined with --rate".to_owned());
     };
-    let outcome = rounds(&Store::all(plan, workload), (window.into(), plan.batch), crashes, site.start()?);
-    crate::interrupts::check()?;
-    say(outcome.as_ref().map_or_else(|fault| format!("FAIL: {fault}\n"), |()| "PASS\n".to_owned()));
-    Ok(if outcome.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-fn rounds(
-    stores: &[Store],
-    sizes: (u64, u64),
-    crashes: Crashes,
-    mut server: ServerProcess,
-) -> Result<(), String> {
+    let (stores, mut server) = (Store::all(plan, workload), site.start(Vec::new())?);
     let mut ledgers: Vec<Ledger> = stores.iter().map(|_| Ledger::default()).collect();
-    let began = Instant::now();
-    let rounds = (0..=crashes.rounds).try_fold(0, |checkpoints, round| {
+    let (sizes, began) = ((window.into(), plan.batch), Instant::now());
+    let lived = (0..=rounds).try_fold(0, |checkpoints, round| {
         // From half the time to one and a half, evenly.
-        let load = crashes.after.mul_f64(0.5 + (f64::from(round) * 0.618).fract());
-        live(sizes, &mut server, stores, &mut ledgers, round, (round < crashes.rounds).then_some(load))
+        let load = after.mul_f64(0.5 + (f64::from(round) * 0.618).fract());
+        live(sizes, &mut server, &stores, &mut ledgers, round, (round < rounds).then_some(load))
             .map(|more| checkpoints + more)
             .map_err(|fault| format!("after {round} crashes: {fault}"))
     });
     crate::interrupts::check()?;
-    if let Ok(checkpoints @ 1..) = rounds {
+    if let Ok(checkpoints @ 1..) = lived {
         say(format_args!("  at least {checkpoints} checkpoints between the crashes\n"));
     }
-    rounds.and_then(|_| conclude(&ledgers, crashes.rounds, began.elapsed())).map_err(|fault| {
-        match server.keep_store() {
-            Some(store) => format!("{fault}; the store is kept in {}", store.display()),
-            None => fault,
-        }
-    })
+    let outcome = lived.and_then(|_| sum_up(&ledgers, rounds, began.elapsed()));
+    Ok(conclude(outcome.map_err(|fault| match server.keep_store() {
+        Some(store) => format!("{fault}; the store is kept in {}", store.display()),
+        None => fault,
+    })))
 }
 
-fn conclude(ledgers: &[Ledger], rounds: u32, took: Duration) -> Result<(), String> {
+fn sum_up(ledgers: &[Ledger], rounds: u32, took: Duration) -> Result<(), String> {
     let messages: u64 = ledgers.iter().map(|ledger| ledger.read).sum();
     let fates = ledgers.iter().flat_map(|ledger| &ledger.fates);
     let answered = fates.filter(|fate| matches!(fate, Fate::Answered(round) if *round < rounds)).count();
@@ -139,7 +133,7 @@ fn live(
         client.press(&mut traffic, Duration::from_millis(10))?;
     }
     // Reading metrics interrupts the load, so it must not directly precede the crash.
-    let checkpoints = server.admin().and_then(|admin| checkpoints::completed(admin).ok());
+    let checkpoints = server.admin().and_then(|admin| Some(checkpoints::read(admin).ok()?.0));
     client.press(&mut traffic, load / 4)?;
     server.kill();
     // What it said before it died counts.

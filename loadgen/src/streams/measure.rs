@@ -7,12 +7,13 @@ use super::checkpoints::Checkpoints;
 use super::consume::{Passes, Reader, Watch};
 use super::drill::survive;
 use super::get::Getter;
-use super::plan::{Consumer, Get, Kind, Plan};
+use super::plan::{Consumer, Get, Operation, Plan};
 use super::publish::{Publisher, fill};
 use super::store::{Resume, Store};
 use crate::client::{Client, Endpoint, Load, Waiting};
 use crate::engine::{Leftovers, Stage, run_drivers};
 use crate::judge::judge_load;
+use crate::parse::name_of;
 use crate::progress::Reporter;
 use crate::result::{Particulars, RunResult};
 use crate::workload::{Pacing, Workload};
@@ -53,13 +54,13 @@ pub(crate) fn measure(
     let (outcome, mut found) = run_drivers(workload, true, pid, reporter, drive)?;
     let checkpoints = found[0].1.take();
     let faults = found.into_iter().flat_map(|(faults, _)| faults).flatten().collect();
-    let batch = match plan.kind {
-        Kind::Consume(_) | Kind::Get(Get::Key) => 1,
-        Kind::Get(Get::MultiLast) => plan.keys.unwrap_or(1),
+    let batch = match (plan.workload, plan.get) {
+        (Operation::StreamConsume | Operation::Replay, _) | (Operation::KvGet, Get::Key) => 1,
+        (Operation::KvGet, Get::MultiLast) => plan.keys,
         _ => plan.batch,
     };
     let workload = &Workload { batch: batch as u32, ..workload.clone() };
-    let mut run = judge_load(&plan.name, workload, address, outcome, faults);
+    let mut run = judge_load(&name_of(plan.workload), workload, address, outcome, faults);
     (run.workload.connections, run.workload.publishers) = (drivers as u32, drivers as u32);
     run.workload.subscribers = 0;
     if run.usage.server.is_some() && usize::from(plan.replicas) > nodes.len() {
@@ -68,7 +69,7 @@ pub(crate) fn measure(
         run.verdict.warnings.push(warning.to_owned());
     }
     run.workload.options = plan.options();
-    if matches!((plan.kind, workload.pacing), (Kind::Consume(_), Pacing::Closed { .. })) {
+    if plan.consumes() && matches!(workload.pacing, Pacing::Closed { .. }) {
         // Storing the messages stands in for it.
         run.workload.warm_up_seconds = 0.0;
     }
@@ -93,38 +94,38 @@ struct Run<'r, 'w> {
 
 impl Run<'_, '_> {
     fn workload(&mut self, stores: &[Store]) -> Result<(), String> {
-        let Plan { kind, keys, messages, batch, .. } = *self.plan;
-        let (store, stored) = (&stores[0], keys.unwrap_or(messages));
+        let Plan { workload: operation, consumer, get, messages, batch, .. } = *self.plan;
+        let (store, stored) = (&stores[0], self.plan.bucket_keys().unwrap_or(messages));
         let window = match self.workload.pacing {
             Pacing::Closed { window } => window.into(),
             Pacing::Open { .. } => OPEN_WINDOW.max(batch),
         };
-        if let (Kind::Consume(consumer), Pacing::Open { .. }) = (kind, self.workload.pacing) {
+        if self.plan.consumes() && matches!(self.workload.pacing, Pacing::Open { .. }) {
             return self.follow(store, consumer, window);
         }
-        if !matches!(kind, Kind::Publish | Kind::Checkpoints | Kind::Batches(_)) {
+        if self.plan.consumes() || matches!(operation, Operation::KvGet | Operation::KvWatch) {
             fill(&mut self.client, store, stored)?;
         }
-        match kind {
-            Kind::Publish | Kind::Checkpoints => self.publish(stores, window),
-            Kind::Batches(batching) => {
-                let mut publisher =
-                    BatchPublisher::new(&mut self.client.session, store, batching, window, batch);
+        match operation {
+            Operation::StreamPublish | Operation::KvPut => self.publish(stores, window),
+            Operation::BatchAtomic | Operation::BatchFast => {
+                let (session, is_atomic) = (&mut self.client.session, operation == Operation::BatchAtomic);
+                let mut publisher = BatchPublisher::new(session, store, is_atomic, window, batch);
                 self.steady(&mut publisher, batch)?;
                 publisher.close(&mut self.client)
             }
-            Kind::Get(get) => {
+            Operation::KvGet => {
                 let mut getter = Getter::new(store, get, stored, window, batch);
                 let count = getter.count;
                 self.steady(&mut getter, count)
             }
-            Kind::Consume(consumer) => {
+            Operation::StreamConsume | Operation::Replay => {
                 let (mut passes, nodes) =
                     (Passes { store, consumer, stored, batch, reader: None }, self.nodes);
                 let work = |client: &mut Client, passes: &mut Passes<'_>, time| passes.run(client, time);
                 self.measured(|client, time| survive(client, &mut passes, nodes, time, work))
             }
-            Kind::Watch => {
+            Operation::KvWatch => {
                 let mut reader = Reader::create(&mut self.client, store, Consumer::Ordered, 1..=stored, 0)?;
                 self.client.finish(&mut reader)?;
                 let publisher = Publisher::new([(store, stored)], window, batch);
@@ -145,7 +146,7 @@ impl Run<'_, '_> {
     fn publish(&mut self, stores: &[Store], window: u64) -> Result<(), String> {
         let batch = self.plan.batch;
         let mut publisher = Publisher::new(stores.iter().map(|store| (store, 0)), window, batch);
-        if self.plan.kind == Kind::Checkpoints {
+        if self.plan.checkpoints {
             let admin = self.workload.admin.ok_or("the server has no metrics endpoint")?;
             self.client.run(&mut publisher, self.workload.warm_up)?;
             let measure =

@@ -19,5 +19,5 @@ mod store;
 pub use bound::Bound;
 pub(crate) use crash::crash;
 pub(crate) use measure::measure;
-pub use plan::{Batching, Consumer, Crashes, Get, Kind, Plan};
+pub use plan::{Get, Operation, Plan};
 pub use site::Site;

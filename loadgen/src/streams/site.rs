@@ -1,27 +1,26 @@
 //! Where `streams-scale` and `streams-capacity` measure: a server that they restart, and a core to drive it.
 
 use super::store::Store;
-use crate::client::{Client, Endpoint};
+use crate::client::{Client, Endpoint, Waiting};
 use crate::cores;
 use crate::dialect::Dialect;
 use crate::host::{ProcessUsage, SyncTime};
-use crate::launcher::{Launch, ServerPlan, ServerProcess};
+use crate::launcher::{ServerPlan, ServerProcess};
 use crate::transport::Transport;
-use crate::words::say;
-use std::time::Instant;
+use crate::words::{say, verdict};
+use hdrhistogram::Histogram;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
 pub struct Site {
-    server: ServerPlan,
-    driver_core: usize,
+    pub server: ServerPlan,
+    pub driver_core: usize,
+    pub payload_bytes: usize,
+    /// Of each measurement.
+    pub duration: Duration,
 }
 
 impl Site {
-    pub fn new(mut server: ServerPlan, driver_core: usize) -> Site {
-        // The figures include what the metrics cost, and a crash test counts the checkpoints.
-        server.program.prefer("--admin", "127.0.0.1:0");
-        Site { server, driver_core }
-    }
-
     pub(super) fn say_sync_time(&self) -> Result<(), String> {
         if let Some(directory) = self.server.storage.parent() {
             say(format_args!("{}\n", SyncTime::measure(&directory)?));
@@ -29,13 +28,9 @@ impl Site {
         Ok(())
     }
 
-    pub(super) fn start(&self) -> Result<ServerProcess, String> {
-        self.start_in(Vec::new())
-    }
-
-    /// See [`Launch::wrapped_in`].
-    pub(super) fn start_in(&self, wrapper: Vec<String>) -> Result<ServerProcess, String> {
-        let launch: Launch = self.server.launch(Dialect::Nats, &Transport::default())?;
+    /// See [`crate::launcher::Launch::wrapped_in`].
+    pub(super) fn start(&self, wrapper: Vec<String>) -> Result<ServerProcess, String> {
+        let launch = self.server.launch(Dialect::Nats, &Transport::default())?;
         let server = ServerProcess::start(&launch.wrapped_in(wrapper))?;
         cores::warn_of_sharing(&[server.pid()], &[self.driver_core]);
         Ok(server)
@@ -49,22 +44,24 @@ impl Site {
         work: impl FnOnce(&mut Client) -> Result<T, String> + Send,
     ) -> Result<T, String> {
         let node = Endpoint::from(server);
-        let pinned = || {
-            if !core_affinity::set_for_current(core_affinity::CoreId { id: self.driver_core }) {
-                return Err(format!("cannot pin to core {}", self.driver_core));
-            }
-            work(&mut Client::connect(&node)?)
-        };
+        let pinned = || cores::pin(self.driver_core).and_then(|()| work(&mut Client::connect(&node)?));
         std::thread::scope(|scope| scope.spawn(pinned).join()).map_err(|_| "the driver panicked")?
     }
 
-    /// Starts the server again, and returns the seconds until it tells of the whole store.
+    /// Stops the server, with `kill -9` if it `crashes`. Starts it again, and returns the seconds until it
+    /// tells of the whole store.
     pub(super) fn restart(
         &self,
         server: &mut ServerProcess,
+        crashes: bool,
         store: &Store,
         last: u64,
     ) -> Result<f64, String> {
+        if crashes {
+            server.kill();
+        } else if !server.stop() {
+            return Err("the server did not shut down cleanly".to_owned());
+        }
         let began = Instant::now();
         server.restart()?;
         self.drive(server, |client| store.expect_last(client, last).map(|()| began.elapsed().as_secs_f64()))
@@ -73,4 +70,23 @@ impl Site {
 
 pub(super) fn usage(pid: u32) -> Result<ProcessUsage, String> {
     ProcessUsage::read(pid).map_err(|error| format!("the server's process: {error}"))
+}
+
+/// Prints the last line of a test.
+pub(super) fn conclude(outcome: Result<(), String>) -> ExitCode {
+    say(outcome
+        .as_ref()
+        .map_or_else(|fault| format!("FAIL: {}\n", fault.trim_end()), |()| "PASS\n".to_owned()));
+    verdict(outcome.is_ok())
+}
+
+/// Measures a closed loop that is no run of its own. Returns its messages per second, and their latencies.
+pub(super) fn timed(
+    client: &mut Client,
+    work: impl FnOnce(&mut Client) -> Result<(), String>,
+) -> Result<(f64, Histogram<u64>), String> {
+    let began = Instant::now();
+    let (worked, meter) = client.aside(Waiting::Yielding, work);
+    let (seconds, recorder) = (began.elapsed().as_secs_f64(), meter.into_recorder());
+    worked.map(|()| (recorder.counts.delivered as f64 / seconds, recorder.total().response))
 }

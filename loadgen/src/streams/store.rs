@@ -1,6 +1,6 @@
 //! A stream or bucket with one writer, so that each message follows from its sequence.
 
-use super::plan::{Batching, Kind, Plan};
+use super::plan::{Operation, Plan};
 use crate::client::{Client, number};
 use crate::payload::{Pattern, Stamp};
 use crate::workload::Workload;
@@ -31,8 +31,8 @@ pub struct Store {
     subjects: u64,
     /// Whether each message has a `Nats-Msg-Id`.
     has_ids: bool,
-    allows_direct: bool,
-    batching: Option<Batching>,
+    /// A switch of its configuration that its load needs.
+    permission: Option<&'static str>,
     replicas: u8,
     place: u16,
     pub payload_bytes: usize,
@@ -70,8 +70,7 @@ impl Store {
             keys,
             subjects: 1,
             has_ids: false,
-            allows_direct: keys != Keys::None,
-            batching: None,
+            permission: None,
             replicas: 1,
             place,
             payload_bytes,
@@ -80,17 +79,22 @@ impl Store {
     }
 
     pub fn with_direct_gets(self) -> Store {
-        Store { allows_direct: true, ..self }
+        Store { permission: Some("allow_direct"), ..self }
     }
 
     /// Those of a run.
     pub fn all(plan: &Plan, workload: &Workload) -> Vec<Store> {
-        let &Plan { replicas, subjects, has_ids, .. } = plan;
-        let batching = if let Kind::Batches(batching) = plan.kind { Some(batching) } else { None };
-        let (keys, payload_bytes) = (plan.keys.map_or(Keys::None, Keys::Cycle), workload.payload.largest());
+        let &Plan { replicas, subjects, message_ids: has_ids, .. } = plan;
+        let permission = match plan.workload {
+            Operation::BatchAtomic => Some("allow_atomic"),
+            Operation::BatchFast => Some("allow_batched"),
+            _ => None,
+        };
+        let (keys, payload_bytes) =
+            (plan.bucket_keys().map_or(Keys::None, Keys::Cycle), workload.payload.largest());
         let plain = |place| Store::below(&workload.prefix, place, keys, payload_bytes);
         (0..plan.streams)
-            .map(|place| Store { replicas, batching, subjects, has_ids, ..plain(place) })
+            .map(|place| Store { replicas, permission, subjects, has_ids, ..plain(place) })
             .collect()
     }
 
@@ -118,11 +122,9 @@ impl Store {
             "num_replicas": self.replicas,
             "max_msgs_per_subject": if bucket { 1 } else { -1 },
             "discard": if bucket { "new" } else { "old" },
-            "allow_direct": self.allows_direct, "allow_rollup_hdrs": bucket, "deny_delete": bucket,
+            "allow_direct": bucket, "allow_rollup_hdrs": bucket, "deny_delete": bucket,
         });
-        if let Some(batching) = self.batching {
-            config[if batching == Batching::Atomic { "allow_atomic" } else { "allow_batched" }] = true.into();
-        }
+        self.permission.iter().for_each(|switch| config[switch] = true.into());
         client.api(&format!("STREAM.CREATE.{}", self.name), &config).map(drop)
     }
 

@@ -135,7 +135,7 @@ impl<'p> Jobs<'p> {
                 continue;
             };
             session.subscribe(STORED, inbox, None);
-            if self.plan.has_results {
+            if self.plan.has_results() {
                 session.subscribe(RESULTS, &format!("{}.{publisher}.*", self.names.results), None);
             }
         }
@@ -174,7 +174,7 @@ impl<'p> Jobs<'p> {
         let stages = [
             (true, "reached no worker", self.delivered.distinct),
             (self.plan.is_stored(), "were not confirmed as stored", self.confirmed),
-            (self.plan.has_results, "have no result", self.results.distinct),
+            (self.plan.has_results(), "have no result", self.results.distinct),
         ];
         let short = stages.into_iter().find(|&(applies, _, count)| applies && count < self.published);
         short.map(|(_, stage, count)| (stage, self.published - count))
@@ -186,7 +186,7 @@ impl<'p> Jobs<'p> {
 
     fn publish(&mut self, index: usize, due: u64, session: &mut Session) -> Result<(), String> {
         let sequence = u32::try_from(self.published).map_err(|_| "a run has at most 2^32 jobs")?;
-        if self.plan.has_results {
+        if self.plan.has_results() {
             self.address_result(index - self.held.len(), sequence);
         }
         let (out, bytes) = (session.select(index).out(), self.payload_bytes);
@@ -269,7 +269,7 @@ impl<'p> Jobs<'p> {
     /// A run without results measures the time until a job starts.
     fn start_job(&mut self, due: u64, session: &mut Session) {
         self.figures.waiting.saturating_record(session.now.saturating_sub(due));
-        if !self.plan.has_results {
+        if !self.plan.has_results() {
             session.record(due, 1, self.payload_bytes);
         }
     }
@@ -298,7 +298,7 @@ impl<'p> Jobs<'p> {
     fn answer(&mut self, stamp: Stamp, is_first: bool, subject: &[u8], session: &mut Session) {
         let worker = session.selected();
         self.answered_at[worker] = session.now;
-        if self.plan.has_results {
+        if self.plan.has_results() {
             let (out, bytes) = (session.out(), self.payload_bytes);
             let reply = (self.plan.queue == Queue::Tasks).then(|| self.inboxes[worker].as_bytes());
             let block = if reply.is_some() { RESULT_HEADERS } else { b"" };
@@ -311,7 +311,7 @@ impl<'p> Jobs<'p> {
         }
         self.pull(session);
         self.figures.workers[worker].jobs += 1;
-        if is_first && !self.plan.has_results {
+        if is_first && !self.plan.has_results() {
             self.finish(stamp);
         }
     }

@@ -4,6 +4,7 @@
 
 mod agents;
 mod jobs;
+mod mix;
 mod plan;
 mod queue;
 mod report;
@@ -12,7 +13,7 @@ mod rig;
 pub use crate::client::shard_of;
 pub(crate) use agents::SUSPENDING_MAX;
 pub(crate) use plan::Tenure;
-pub use plan::{AgentLoad, Kind, Mix, Plan, Queue};
+pub use plan::{Operation, Plan, Queue};
 pub(crate) use report::write;
 
 use crate::client::{Endpoint, await_cluster};
@@ -22,7 +23,7 @@ use crate::progress::Reporter;
 use crate::result::RunResult;
 use crate::workload::{Pacing, Workload};
 use jobs::{Figures, Jobs};
-use queue::{Names, Streams};
+use queue::Names;
 use report::Report;
 use rig::{Rig, Scene};
 use ringbolt_ring::Address;
@@ -43,19 +44,19 @@ pub(crate) fn measure(
     let scene = |stage: &Stage<'_>| Scene::new(plan, workload, stage.number, &nodes, pid, tenure);
     let judge = |mut outcome: Outcome, faults| {
         // These drivers sleep, so their CPU time tells how busy they were.
-        let cpu_seconds = outcome.generator.1.since(&outcome.generator.0).cpu_seconds / drivers as f64;
+        let cpu_seconds = outcome.generator_cpu_seconds / drivers as f64;
         outcome.recorder.busy_share_max = (1e9 * cpu_seconds / outcome.window.stop as f64).min(1.0);
-        judge_load(&plan.name, workload, address, outcome, faults)
+        judge_load(&plan.name(), workload, address, outcome, faults)
     };
-    let (mut run, mut particulars) = match &plan.agents {
-        Some(load) => {
+    let (mut run, mut particulars) = match plan.is_agent_load() {
+        true => {
             let progress = agents::Progress::default();
-            let drive = |stage: &mut Stage<'_>| agents::drive(&scene(stage), load, &progress, stage);
+            let drive = |stage: &mut Stage<'_>| agents::drive(&scene(stage), &progress, stage);
             let (outcome, reports) = run_drivers(workload, true, pid, reporter, drive)?;
-            let particulars = agents::particulars(load, &reports, &outcome);
+            let particulars = agents::particulars(plan, &reports, &outcome);
             (judge(outcome, reports.into_iter().flat_map(|report| report.faults).collect()), particulars)
         }
-        None => {
+        false => {
             let drive = |stage: &mut Stage<'_>| drive(plan, &scene(stage), stage);
             let (outcome, reports) = run_drivers(workload, true, pid, reporter, drive)?;
             let report = reports.into_iter().reduce(Report::merge).expect("a run has a driver");
@@ -66,11 +67,11 @@ pub(crate) fn measure(
         }
     };
     let callers = (drivers * plan.places().len()) as u32;
-    let workers = if plan.agents.is_some() { callers } else { (drivers * plan.workers.len()) as u32 };
+    let workers = if plan.is_agent_load() { callers } else { (drivers * plan.workers.len()) as u32 };
     (run.workload.publishers, run.workload.subscribers) = (callers, workers);
     run.workload.connections = callers + workers;
     run.workload.options = plan.options(tenure == Tenure::Shared, drivers);
-    if let Some(AgentLoad::Mixed(Mix { input_bytes: None, .. })) = plan.agents {
+    if plan.workload == Operation::Mixed && plan.mix.input_bytes.is_none() {
         "200..65536".clone_into(&mut run.workload.payload);
     }
     let listed = || Vec::from_iter(nodes.iter().map(|node| node.address.to_string())).join(", ");
@@ -83,19 +84,18 @@ pub(crate) fn measure(
 fn drive<'p>(plan: &'p Plan, scene: &Scene<'_>, stage: &mut Stage<'_>) -> Result<Report<'p>, String> {
     let (Scene { workload, nodes, .. }, names) = (scene, Names::new(scene));
     stage.seed = plan.seed;
-    let opened = Rig::open(scene, &plan.worker_places(), stage)?;
+    let opened = Rig::open(scene, plan.worker_places(), stage)?;
     let tenants = names.tenant.clone().map(Tenants::One);
     let mut leftovers = Leftovers::new(nodes, scene.is_shared(), names.streams(plan), tenants);
     // Declared after that, so that no worker is left when the queue is removed.
     let mut rig = opened;
-    let streams =
-        plan.is_stored().then(|| Streams::create(plan, &names, nodes, scene.is_shared())).transpose()?;
+    plan.is_stored().then(|| names.create_streams(scene)).transpose()?;
     let mut load = Jobs::new(plan, workload, &names);
     load.subscribe(&mut rig.client).map_err(|error| format!("cannot subscribe: {error}"))?;
     await_cluster(nodes)?;
     load.begin_pulling(&mut rig.client)?;
 
-    let settle = |jobs: u64| streams.as_ref().map_or(Ok(()), |streams| streams.await_settled(jobs));
+    let settle = |jobs: u64| if plan.is_stored() { names.await_settled(scene, jobs) } else { Ok(()) };
     rig.rehearse(workload.warm_up);
     let warmed = load.run(&mut rig.client, workload.warm_up).and_then(|()| settle(load.published));
     leftovers.has_unanswered_tasks = plan.queue == Queue::Tasks && load.shortfall().is_some();
@@ -113,7 +113,7 @@ fn drive<'p>(plan: &'p Plan, scene: &Scene<'_>, stage: &mut Stage<'_>) -> Result
     leftovers.has_unanswered_tasks = plan.queue == Queue::Tasks && load.shortfall().is_some();
 
     let (jobs, repeated) = (load.published - earlier_jobs, load.delivered.repeated);
-    let stored_results = (plan.has_results && outcome.is_ok()).then_some(load.published);
+    let stored_results = (plan.has_results() && outcome.is_ok()).then_some(load.published);
     let fault = match outcome {
         Err(fault) => Some(fault),
         Ok(()) if repeated > 0 => Some(format!("{repeated} deliveries repeated a job")),

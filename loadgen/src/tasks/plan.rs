@@ -1,88 +1,107 @@
 //! What a run of `tasks` is to do, and where its connections go.
 
+use super::mix::{Kind, Mix};
+use crate::parse::{name_of, parse_time};
 use crate::workload::{Pacing, Workload};
+use clap::builder::{ArgPredicate, RangedU64ValueParser};
+use clap::{Args, ValueEnum, value_parser};
 use std::path::PathBuf;
 use std::time::Duration;
 
-#[derive(Clone, Debug)]
+const WORKERS_MAX: usize = 1000;
+
+type Times = Vec<Duration>;
+
+#[derive(Args, Clone, Debug)]
 pub struct Plan {
-    /// The workload's name in results.
-    pub name: String,
-    /// Selects the times of random arrivals.
-    pub seed: u64,
-    /// The tasks stay on a server that the generator has not started.
-    pub keeps_tasks: bool,
+    /// Load to apply
+    pub workload: Operation,
+    /// An in-memory or durable ack group, or a pull consumer with batch 1 [default: memory; durable for
+    /// results; pull with --nats-server]
+    #[arg(long, default_value = "memory", hide_default_value = true)]
+    #[arg(default_value_if("nats_server", ArgPredicate::IsPresent, "pull"))]
+    #[arg(default_value_if("workload", "results", "durable"))]
     pub queue: Queue,
-    /// Jobs that a worker may hold, including the one it works on.
+    /// Time per job of each worker, on each of --driver-cores [default: 1ms,3x100ms for waiting, otherwise
+    /// 8x0s]
+    #[arg(long, value_name = "[Nx]TIME,...", value_parser = parse_workers, hide_default_value = true)]
+    #[arg(default_value = "8x0s", default_value_if("workload", "waiting", "1ms,3x100ms"))]
+    pub workers: Times,
+    /// Selects the arrival times, for waiting
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub seed: u64,
+    /// Jobs that a worker may hold [default: 1 for waiting, otherwise 256]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=65_536))]
+    #[arg(default_value_t = 256, default_value_if("workload", "waiting", "1"), hide_default_value = true)]
     pub prefetch: u32,
-    /// Whether the group gets that limit as `inflight` instead of `prefetch`.
-    pub uses_inflight: bool,
-    /// Appended to the name of the group.
+    /// Like --prefetch, as the option `inflight` of an in-memory group
+    #[arg(long, value_name = "N", conflicts_with = "prefetch")]
+    #[arg(value_parser = value_parser!(u32).range(1..=65_536))]
+    pub inflight: Option<u32>,
+    /// More options of the group, such as 'balance=latency;breaker=off'
+    #[arg(long, value_name = "OPTIONS")]
     pub group_options: Option<String>,
-    /// Whether workers answer with a result, which a stream stores.
-    pub has_results: bool,
-    /// The time that each worker of a driver needs for a job.
-    pub workers: Vec<Duration>,
-    pub nodes: usize,
-    /// Of each node. It is 1 where the generator cannot tell shards apart.
+    /// Number of tasks; calls ends early after so many [default: 1000 for output, 1000000 for suspended]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=100_000_000))]
+    pub tasks: Option<u32>,
+    /// Chunks in each write, for output
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u16).range(1..=4096))]
+    pub gather: u16,
+    /// Leave the tasks of calls and their queue on the server at --address
+    #[arg(long, requires = "address")]
+    pub keep: bool,
+    /// Shards of each started node
+    #[arg(long, value_name = "N", default_value_t = 1, help_heading = "Server")]
+    #[arg(value_parser = RangedU64ValueParser::<usize>::from(1..=128), conflicts_with = "nats_server")]
     pub shards: usize,
+    /// Nodes to start; more than one form a cluster
+    #[arg(long, value_name = "N", default_value_t = 1, help_heading = "Server")]
+    #[arg(value_parser = RangedU64ValueParser::<usize>::from(1..=16))]
+    pub nodes: usize,
+    /// Replicas of each stream in a cluster
+    #[arg(long, value_name = "N", default_value_t = 1, help_heading = "Server")]
+    #[arg(value_parser = value_parser!(u8).range(1..=5))]
     pub replicas: u8,
-    /// Replaces the jobs and workers that the fields above describe.
-    pub agents: Option<AgentLoad>,
+    #[command(flatten)]
+    pub mix: Mix,
+    /// For so long, the server is watched with and without its suspended tasks.
+    #[arg(skip)]
+    pub idle: Duration,
     /// The servers that the generator has started on this host, in words.
+    #[arg(skip)]
     pub servers: Option<String>,
     /// Where those keep their files, if the load may watch that.
+    #[arg(skip)]
     pub stores: Vec<PathBuf>,
 }
 
-#[derive(Clone, Debug)]
-pub enum AgentLoad {
-    /// So many tasks write output, with `gather` chunks in each write.
-    Output { tasks: usize, gather: usize },
-    /// One task writes to a viewer that waits.
-    Viewing,
-    /// So many tasks wait for a signal. The server is watched for `idle`, with and without them.
-    Suspended { tasks: usize, idle: Duration },
-    /// Tasks of all kinds, while old ones expire.
-    Mixed(Mix),
-}
-
-#[derive(Clone, Debug)]
-pub struct Mix {
-    pub capabilities: u32,
-    pub tenants: u32,
-    /// Without this, the sizes vary.
-    pub input_bytes: Option<usize>,
-    /// The remaining tasks are plain.
-    pub shares: Vec<(f64, Kind)>,
-    /// Of tasks and of output.
-    pub max_age: Duration,
-    /// The share by which memory and disk may change between the last two thirds of the run.
-    pub drift_max: Option<f64>,
-}
-
-/// What a task does before it returns its result.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Kind {
-    Plain,
-    /// It writes to a viewer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub enum Operation {
+    /// Jobs arrive at random, at a share of the workers' capacity
+    Waiting,
+    /// The queue always has jobs for its workers
+    Saturated,
+    /// Like saturated, in a durable group, and a stream stores each job's result
+    Results,
+    /// Whole tasks: one request submits a task and waits for its result
+    Calls,
+    /// Running tasks store output, beside plain publishes to a stream
     Output,
-    /// It spawns children, and suspends until they have ended.
-    Children,
-    /// It suspends until its caller answers, which that does at once.
-    Signal,
-    /// It suspends for a second.
-    Timer,
-    /// Its caller answers only at the end of the run.
-    Lasting,
+    /// The time from a task's write to a live viewer, beside that of one stored publish
+    Viewing,
+    /// The memory and idle CPU time of suspended tasks
+    Suspended,
+    /// Tasks of many capabilities, tenants, sizes and kinds, with memory and disk over time
+    Mixed,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Queue {
     Memory,
     Durable,
     Pull,
     /// The queue of a capability, whose jobs are submitted with `call`.
+    #[value(skip)]
     Tasks,
 }
 
@@ -96,33 +115,26 @@ pub(crate) enum Tenure {
     Shared,
 }
 
-/// A shard of a node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place {
-    pub node: usize,
-    pub shard: usize,
-}
-
 impl Plan {
-    /// Whole tasks, for eight workers that take no time.
-    pub fn calls(nodes: usize) -> Plan {
-        Plan {
-            name: "task-calls".to_owned(),
-            seed: 0,
-            keeps_tasks: false,
-            queue: Queue::Tasks,
-            prefetch: 256,
-            uses_inflight: false,
-            group_options: None,
-            has_results: true,
-            workers: vec![Duration::ZERO; 8.max(nodes)],
-            nodes,
-            shards: 1,
-            replicas: 1,
-            agents: None,
-            servers: None,
-            stores: Vec::new(),
-        }
+    /// The workload's name in results.
+    pub fn name(&self) -> String {
+        format!("task-{}", name_of(self.workload))
+    }
+
+    /// Whether long-running tasks replace the jobs and their timed workers.
+    pub fn is_agent_load(&self) -> bool {
+        use Operation::{Mixed, Output, Suspended, Viewing};
+        matches!(self.workload, Output | Viewing | Suspended | Mixed)
+    }
+
+    /// Whether workers answer with a result, which a stream stores.
+    pub fn has_results(&self) -> bool {
+        matches!(self.workload, Operation::Results | Operation::Calls)
+    }
+
+    /// Those that write output, or are suspended.
+    pub fn tasks(&self) -> usize {
+        self.tasks.unwrap_or(if self.workload == Operation::Output { 1000 } else { 1_000_000 }) as usize
     }
 
     /// What tells two runs of one workload apart, besides their schedule and payload.
@@ -135,12 +147,12 @@ impl Plan {
         } else {
             replicas.to_string()
         };
-        let load = match &self.agents {
-            None => format!("queue {queue:?}, prefetch {prefetch}, workers {workers:?}"),
-            Some(AgentLoad::Output { tasks, gather }) => format!("{tasks} tasks, gather {gather}"),
-            Some(AgentLoad::Viewing) => "1 task".to_owned(),
-            Some(AgentLoad::Suspended { tasks, .. }) => format!("{tasks} tasks"),
-            Some(AgentLoad::Mixed(Mix { capabilities, tenants, shares, max_age, .. })) => {
+        let load = match self.workload {
+            Operation::Output => format!("{} tasks, gather {}", self.tasks(), self.gather),
+            Operation::Viewing => "1 task".to_owned(),
+            Operation::Suspended => format!("{} tasks", self.tasks()),
+            Operation::Mixed => {
+                let Mix { capabilities, tenants, shares, max_age, .. } = &self.mix;
                 let share = |(share, kind): &(f64, Kind)| format!("{kind:?}={share}").to_lowercase();
                 let shares = Vec::from_iter(shares.iter().map(share)).join(",");
                 let age = if is_shared { String::new() } else { format!(", max age {max_age:?}") };
@@ -148,6 +160,7 @@ impl Plan {
                     "{capabilities} capabilities, {tenants} tenants, mix {shares}, prefetch {prefetch}{age}"
                 )
             }
+            _ => format!("queue {queue:?}, prefetch {prefetch}, workers {workers:?}"),
         };
         let each = if drivers > 1 { format!(", {drivers} drivers") } else { String::new() };
         format!("{load}, {replicas} replicas{more}{each}")
@@ -156,10 +169,10 @@ impl Plan {
     /// Each driver needs a share of the load.
     pub(super) fn check_drivers(&self, workload: &Workload) -> Result<(), String> {
         let window = if let Pacing::Closed { window } = workload.pacing { window.into() } else { u64::MAX };
-        let most = match self.agents {
+        let most = match self.workload {
             // The one has a single task, and the other measures the whole server between its phases.
-            Some(AgentLoad::Viewing | AgentLoad::Suspended { .. }) => 1,
-            Some(AgentLoad::Output { tasks, .. }) => tasks as u64,
+            Operation::Viewing | Operation::Suspended => 1,
+            Operation::Output => self.tasks() as u64,
             _ => window.min(workload.count.unwrap_or(u64::MAX)),
         };
         match workload.driver_cores.len() as u64 {
@@ -177,14 +190,13 @@ impl Plan {
         self.queue != Queue::Memory
     }
 
-    /// Every shard of every node. Each has a publisher.
-    pub fn places(&self) -> Vec<Place> {
-        (0..self.nodes).flat_map(|node| (0..self.shards).map(move |shard| Place { node, shard })).collect()
+    /// Every shard of every node, counted node by node. Each has a publisher.
+    pub fn places(&self) -> std::ops::Range<usize> {
+        0..self.nodes * self.shards
     }
 
-    pub fn worker_places(&self) -> Vec<Place> {
-        let places = self.places();
-        spread(&self.workers, places.len()).into_iter().map(|index| places[index]).collect()
+    pub fn worker_places(&self) -> Vec<usize> {
+        spread(&self.workers, self.places().len())
     }
 }
 
@@ -197,6 +209,20 @@ fn spread(workers: &[Duration], places: usize) -> Vec<usize> {
     }
     let mut others = (1..places).cycle();
     workers.iter().filter_map(|work| if Some(work) == fastest { Some(0) } else { others.next() }).collect()
+}
+
+/// `1ms,3x100ms`.
+fn parse_workers(text: &str) -> Result<Times, String> {
+    let mut workers = Vec::new();
+    for part in text.split(',') {
+        let (count, time) = part.split_once('x').unwrap_or(("1", part));
+        let count = count.parse().ok().filter(|count| (1..=WORKERS_MAX - workers.len()).contains(count));
+        let count = count.ok_or_else(|| {
+            format!("'{part}' has no valid count: write 3x100ms, with at most {WORKERS_MAX} workers in all")
+        })?;
+        workers.extend(std::iter::repeat_n(parse_time(time)?, count));
+    }
+    Ok(workers)
 }
 
 #[cfg(test)]

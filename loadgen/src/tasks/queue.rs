@@ -6,7 +6,7 @@ use crate::client::{Client, Endpoint, PATIENCE, REFUSED};
 use crate::interrupts;
 use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::subjects::{
-    EVENT_PATTERN, OUTPUT_PATTERN, OUTPUT_STREAM, RECORD_PATTERN, STREAM, job_subject,
+    EVENT_PATTERN, OUTPUT_PATTERN, OUTPUT_STREAM, RECORD_PATTERN, STREAM, job_subject, queue_stream,
 };
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -35,20 +35,13 @@ pub struct Names {
     result_stream: String,
 }
 
-/// The streams of a durable group or a pull consumer, and that of the results.
-pub struct Streams<'p> {
-    plan: &'p Plan,
-    names: &'p Names,
-    nodes: &'p [Endpoint],
-}
-
 impl Names {
     pub fn new(scene: &Scene<'_>) -> Names {
         let (plan, prefix, own) = (scene.plan, &scene.workload.prefix, scene.own.clone());
         let is_tasks = plan.queue == Queue::Tasks;
         let limit = match plan.queue {
             Queue::Tasks => "slots",
-            _ if plan.uses_inflight => "inflight",
+            _ if plan.inflight.is_some() => "inflight",
             _ => "prefetch",
         };
         let mut options = format!("{limit}={}", plan.prefetch);
@@ -62,9 +55,7 @@ impl Names {
             Queue::Memory => (Some(format!("{own};ack;{options}")), String::new()),
             Queue::Durable => (Some(format!("{own};ack;durable;{options}")), format!("GROUP_{own}")),
             Queue::Pull => (None, format!("JOBS_{own}")),
-            Queue::Tasks => {
-                (Some(format!("task-{own};ack;durable;task;{options}")), format!("GROUP_task-{own}"))
-            }
+            Queue::Tasks => (Some(format!("task-{own};ack;durable;task;{options}")), queue_stream(&own)),
         };
         let jobs = if is_tasks { job_subject(&own) } else { format!("{prefix}.jobs") };
         Names {
@@ -82,41 +73,35 @@ impl Names {
 
     /// The streams that a run creates, and that nobody else uses.
     pub fn streams(&self, plan: &Plan) -> Vec<String> {
-        let jobs = plan.is_stored().then_some(&self.job_stream).filter(|_| !plan.keeps_tasks);
+        let jobs = plan.is_stored().then_some(&self.job_stream).filter(|_| !plan.keep);
         let results = has_result_stream(plan).then_some(&self.result_stream);
-        let probe = (plan.queue == Queue::Durable && !plan.has_results).then(|| self.probe_stream());
+        let probe = (plan.queue == Queue::Durable && !plan.has_results()).then(|| self.probe_stream());
         jobs.into_iter().chain(results).cloned().chain(probe).collect()
     }
 
     fn probe_stream(&self) -> String {
         format!("PROBE_{}", self.own)
     }
-}
 
-impl<'p> Streams<'p> {
     /// Creates all but the stream of a durable group, which its first member creates.
-    pub fn create(
-        plan: &'p Plan,
-        names: &'p Names,
-        nodes: &'p [Endpoint],
-        is_shared: bool,
-    ) -> Result<Streams<'p>, String> {
+    pub fn create_streams(&self, scene: &Scene<'_>) -> Result<(), String> {
+        let Scene { plan, nodes, .. } = *scene;
         let create = |name: &str, config: Value| create_stream(plan, name, config, nodes);
         if plan.queue == Queue::Tasks {
             // A running server keeps its own settings. A started cluster would choose three replicas.
-            if !is_shared && plan.nodes > 1 {
+            if !scene.is_shared() && plan.nodes > 1 {
                 create(STREAM, task_records(TASK_AGE))?;
             }
-            create_queue(&names.own, nodes)?;
-        } else if plan.has_results {
+            create_queue(&self.own, nodes)?;
+        } else if plan.has_results() {
             let config = json!({
-                "subjects": [format!("{}.>", names.results)],
+                "subjects": [format!("{}.>", self.results)],
                 "max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true,
             });
-            create(&names.result_stream, config)?;
+            create(&self.result_stream, config)?;
         } else if plan.queue == Queue::Pull {
-            let stream = &names.job_stream;
-            create(stream, json!({ "subjects": [names.jobs], "retention": "workqueue" }))?;
+            let stream = &self.job_stream;
+            create(stream, json!({ "subjects": [self.jobs], "retention": "workqueue" }))?;
             let config = json!({
                 "durable_name": CONSUMER, "ack_policy": "explicit", "max_ack_pending": -1,
                 "max_waiting": plan.workers.len() as u64 * u64::from(plan.prefetch) + 1,
@@ -128,28 +113,28 @@ impl<'p> Streams<'p> {
             }
         } else {
             // A subscription cannot be tried again, so this shows that the cluster can place the group.
-            let probe = names.probe_stream();
+            let probe = self.probe_stream();
             create(&probe, json!({}))?;
             Client::connect(&nodes[0])?.api(&format!("STREAM.DELETE.{probe}"), &Value::Null)?;
         }
-        Ok(Streams { plan, names, nodes })
+        Ok(())
     }
 
     /// Waits until the results of so many jobs are stored, and the queue has removed the jobs.
-    pub fn await_settled(&self, jobs: u64) -> Result<(), String> {
-        let (names, mut tries) = (self.names, self.nodes.iter().map(|node| Client::probe(node, PATIENCE)));
+    pub fn await_settled(&self, scene: &Scene<'_>, jobs: u64) -> Result<(), String> {
+        let mut tries = scene.nodes.iter().map(|node| Client::probe(node, PATIENCE));
         let first = tries.next().expect("a run has a node");
         let mut client = first.or_else(|error| tries.find_map(Result::ok).ok_or(error))?;
-        if has_result_stream(self.plan) {
-            await_messages(&mut client, &names.result_stream, jobs)?;
+        if has_result_stream(scene.plan) {
+            await_messages(&mut client, &self.result_stream, jobs)?;
         }
-        await_messages(&mut client, &names.job_stream, 0)
+        await_messages(&mut client, &self.job_stream, 0)
     }
 }
 
 /// Tasks keep their results in a stream that the run does not own, and answer once they are stored.
 fn has_result_stream(plan: &Plan) -> bool {
-    plan.has_results && plan.queue != Queue::Tasks
+    plan.has_results() && plan.queue != Queue::Tasks
 }
 
 /// Sets up new servers for tasks and output that are kept for `max_age`.

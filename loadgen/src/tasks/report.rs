@@ -1,15 +1,15 @@
 //! The figures that only a run of jobs has, as text and as files.
 
 use super::jobs::Figures;
-use super::plan::{Place, Plan};
+use super::plan::Plan;
 use crate::histogram::{new_histogram, quantile};
 use crate::output::{grouped, hgrm, summary};
 use crate::result::{Particulars, RunResult, decode, encode};
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
+use std::io;
 use std::path::Path;
 use std::time::Duration;
-use std::{fmt, io};
 
 pub struct Report<'p> {
     pub plan: &'p Plan,
@@ -62,29 +62,29 @@ impl Report<'_> {
     }
 
     /// The workers of all drivers, each with its time for a job.
-    fn places(&self) -> impl Iterator<Item = (usize, (Place, Duration))> {
+    fn places(&self) -> impl Iterator<Item = (usize, (usize, Duration))> {
         let of_driver = self.plan.worker_places().into_iter().zip(self.plan.workers.iter().copied());
         of_driver.cycle().take(self.figures.workers.len()).enumerate()
     }
 
     pub fn particulars(&self, run: &RunResult) -> Particulars {
         let waiting = Some(encode(&self.figures.waiting));
-        Particulars { text: self.to_string(), figures: self.json(run), waiting }
+        Particulars { text: self.text(), figures: self.json(run), waiting }
     }
 
     fn json(&self, run: &RunResult) -> Value {
         let latency = run.latency.decode().unwrap_or_default();
-        let result = if self.plan.has_results { latency.response } else { new_histogram() };
+        let result = if self.plan.has_results() { latency.response } else { new_histogram() };
         let times = |histogram: &Histogram<u64>| {
             let max = Some(histogram.max()).filter(|_| !histogram.is_empty());
             let [p50, p99, max] = [quantile(histogram, 0.5), quantile(histogram, 0.99), max]
                 .map(|nanos| nanos.map(|nanos| nanos as f64 / 1e3));
             json!({ "samples": histogram.len(), "p50_micros": p50, "p99_micros": p99, "max_micros": max })
         };
-        let worker = |(index, (place, work)): (usize, (Place, Duration))| {
+        let worker = |(index, (place, work)): (usize, (usize, Duration))| {
             json!({
                 "work_micros": work.as_secs_f64() * 1e6,
-                "node": place.node, "shard": self.shard(place),
+                "node": place / self.plan.shards, "shard": self.shard(place),
                 "jobs": self.figures.workers[index].jobs, "utilisation": self.utilisation(index),
             })
         };
@@ -107,39 +107,34 @@ impl Report<'_> {
     }
 
     /// It is known only of a server that the generator started.
-    fn shard(&self, place: Place) -> Option<usize> {
-        self.knows_shards.then_some(place.shard)
+    fn shard(&self, place: usize) -> Option<usize> {
+        self.knows_shards.then_some(place % self.plan.shards)
     }
 
-    fn workers(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(out, "\n  worker        work  node  shard        jobs  utilisation")?;
-        for (index, (place @ Place { node, .. }, work)) in self.places() {
+    fn text(&self) -> String {
+        let mut text =
+            format!("  queue    {}\n", self.group.as_deref().unwrap_or("a pull consumer, batch 1"));
+        text += "\n  worker        work  node  shard        jobs  utilisation\n";
+        for (index, (place, work)) in self.places() {
+            let node = place / self.plan.shards;
             let shard = self.shard(place).map_or("?".to_owned(), |shard| shard.to_string());
             let jobs = grouped(self.figures.workers[index].jobs as f64);
             let share = format!("{:.1} %", 100.0 * self.utilisation(index));
             let share = if work.is_zero() { "-" } else { &share };
-            writeln!(out, "  {index:>6}  {work:>10?}  {node:>4}  {shard:>5}  {jobs:>10}  {share:>11}")?;
+            text += &format!("  {index:>6}  {work:>10?}  {node:>4}  {shard:>5}  {jobs:>10}  {share:>11}\n");
         }
-        writeln!(out)
-    }
-}
-
-impl fmt::Display for Report<'_> {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(out, "  queue    {}", self.group.as_deref().unwrap_or("a pull consumer, batch 1"))?;
-        self.workers(out)?;
         let [jobs, rate] = [self.jobs as f64, self.jobs as f64 / self.seconds].map(grouped);
         let Report { seconds, lost, repeated, .. } = self;
-        write!(out, "  jobs     {jobs} in {seconds:.2} s, {rate} per second; ")?;
-        writeln!(out, "{lost} lost, {repeated} repeated")?;
-        writeln!(out, "  waiting  {}", summary(&self.figures.waiting))?;
+        text += &format!("\n  jobs     {jobs} in {seconds:.2} s, {rate} per second; ");
+        text += &format!("{lost} lost, {repeated} repeated\n  waiting  {}\n", summary(&self.figures.waiting));
         if !self.figures.trip.is_empty() {
-            writeln!(out, "  trip     {}", summary(&self.figures.trip))?;
+            text += &format!("  trip     {}\n", summary(&self.figures.trip));
         }
         if let Some(stored) = self.stored_results {
             let (stored, again) = (grouped(stored as f64), self.repeated_results);
-            writeln!(out, "  stored   all {stored} results, warm-up included; {again} were published again")?;
+            text +=
+                &format!("  stored   all {stored} results, warm-up included; {again} were published again\n");
         }
-        Ok(())
+        text
     }
 }

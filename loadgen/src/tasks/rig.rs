@@ -1,7 +1,7 @@
 //! One driver's part in a run of tasks: its names, its connections and its phases.
 
-use super::plan::{Place, Plan, Tenure};
-use crate::client::{self, Client, Endpoint, Layout, Life, Shard, await_cluster};
+use super::plan::{Plan, Tenure};
+use crate::client::{Client, Endpoint, Layout, Life, Place, Shard, await_cluster};
 use crate::engine::{Meter, Stage};
 use crate::host::ProcessUsage;
 use crate::interrupts;
@@ -58,7 +58,7 @@ impl<'p> Scene<'p> {
 
     /// That of the tasks if they are deleted after the run, since one request deletes all of a tenant.
     pub fn tenant(&self) -> Option<&str> {
-        (self.tenure != Tenure::OneRun && !self.plan.keeps_tasks).then_some(&self.own)
+        (self.tenure != Tenure::OneRun && !self.plan.keep).then_some(&self.own)
     }
 
     /// Of all nodes together, if their processes are known.
@@ -72,14 +72,11 @@ impl<'p> Scene<'p> {
 }
 
 impl<'p, 's> Rig<'p, 's> {
-    pub fn open(scene: &'p Scene<'p>, workers: &[Place], stage: &'p mut Stage<'s>) -> Result<Self, String> {
+    pub fn open(scene: &'p Scene<'p>, workers: Vec<usize>, stage: &'p mut Stage<'s>) -> Result<Self, String> {
         let (count, drivers) = (scene.plan.shards, scene.workload.driver_cores.len());
-        let place = |Place { node, shard: index }| client::Place {
-            node,
-            shard: (count > 1).then_some(Shard { index, count }),
-            ..Default::default()
-        };
-        let places = workers.iter().copied().chain(scene.plan.places()).map(place).collect();
+        let shard = |place: usize| (count > 1).then_some(Shard { index: place % count, count });
+        let place = |place: usize| Place { node: place / count, shard: shard(place), ..Place::default() };
+        let places = workers.into_iter().chain(scene.plan.places()).map(place).collect();
         let client =
             Client::open(Layout { nodes: scene.nodes.to_vec(), places, life: Life::Lasting, drivers })?;
         await_cluster(scene.nodes).map(|()| Rig { scene, client, stage })

@@ -8,7 +8,6 @@ pub use login::Credentials;
 pub use tls::Tls;
 pub use wire::Wire;
 
-use crate::dialect::Dialect;
 use ringbolt_ring::Address;
 use std::sync::Arc;
 
@@ -38,21 +37,6 @@ impl Transport {
             (false, true) => "tls://",
             (true, false) => "ws://",
             (true, true) => "wss://",
-        }
-    }
-
-    /// What a new connection needs; nothing, if the dialect goes to the socket as it is.
-    pub fn wire(&self, dialect: Dialect) -> Option<Box<Wire>> {
-        let host = self.websocket.then_some(self.host.as_str());
-        let login = self.credentials.clone().map(|credentials| login::Login::new(dialect, credentials));
-        (!self.is_plain() || login.is_some())
-            .then(|| Box::new(Wire::new(dialect, self.tls.clone(), host, login)))
-    }
-
-    /// Writes the first bytes of a connection, unless its wire sends them with the credentials.
-    pub fn greet(&self, dialect: Dialect, out: &mut Vec<u8>) {
-        if self.credentials.is_none() {
-            dialect.greet(out);
         }
     }
 

@@ -32,24 +32,19 @@ pub struct OwnCertificate {
 }
 
 impl Tls {
+    /// Without `ca`, it trusts the system's CAs, or those that `SSL_CERT_FILE` and `SSL_CERT_DIR` name.
     /// `own`: a certificate and its key. Every handshake is a full one.
-    pub fn new(name: &str, ca: &Path, own: Option<(&Path, &Path)>) -> Result<Tls, String> {
+    pub fn new(name: &str, ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<Tls, String> {
         let mut roots = RootCertStore::empty();
-        certificates(ca)?.into_iter().try_for_each(|one| roots.add(one)).map_err(wrong(ca))?;
-        Tls::trusting(name, roots, own)
-    }
-
-    /// Trusts the system's CAs, or those that `SSL_CERT_FILE` and `SSL_CERT_DIR` name.
-    pub fn with_system_cas(name: &str, own: Option<(&Path, &Path)>) -> Result<Tls, String> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        match ca {
+            Some(ca) => {
+                certificates(ca)?.into_iter().try_for_each(|one| roots.add(one)).map_err(wrong(ca))?
+            }
+            None => _ = roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs),
+        }
         if roots.is_empty() {
             return Err("this system has no CA certificates: name the server's CA with --ca".to_owned());
         }
-        Tls::trusting(name, roots, own)
-    }
-
-    fn trusting(name: &str, roots: RootCertStore, own: Option<(&Path, &Path)>) -> Result<Tls, String> {
         let provider = aws_lc_rs::default_provider();
         // The first key takes a tenth of a second, which is no part of any handshake.
         drop(provider.kx_groups[0].start());
@@ -77,7 +72,7 @@ impl Tls {
         });
         let path = NamedTempFile::new().map_err(wrong(&std::env::temp_dir()))?.into_temp_path();
         std::fs::write(&path, made.map_err(wrong(&path))?).map_err(wrong(&path))?;
-        let (tls, same) = (Tls::new("localhost", &path, Some((&path, &path)))?, path.to_path_buf());
+        let (tls, same) = (Tls::new("localhost", Some(&path), Some((&path, &path)))?, path.to_path_buf());
         let _guard = interrupts::guard(move || drop(std::fs::remove_file(same)));
         Ok(Tls { certificate: Some(Arc::new(OwnCertificate { path, _guard })), ..tls })
     }

@@ -1,5 +1,6 @@
 //! A client's end of TLS and WebSocket, without a socket.
 
+use super::Transport;
 use super::login::Login;
 use super::tls::Tls;
 use crate::dialect::{Dialect, nats, wrong_port};
@@ -34,21 +35,14 @@ struct Frames {
 }
 
 impl Wire {
-    /// `host`: of a WebSocket.
-    pub(super) fn new(
-        dialect: Dialect,
-        mut tls: Option<Tls>,
-        host: Option<&str>,
-        login: Option<Login>,
-    ) -> Wire {
-        let after_info = tls.take_if(|tls| dialect == Dialect::Nats && host.is_none() && !tls.first);
-        Wire {
-            dialect,
-            after_info,
-            login,
-            tls: tls.map(|tls| tls.connect()),
-            frames: host.map(|host| Frames::new(dialect, host)),
-        }
+    /// What a new connection needs; nothing, if the dialect goes to the socket as it is.
+    pub fn new(transport: &Transport, dialect: Dialect) -> Option<Box<Wire>> {
+        let login = transport.credentials.clone().map(|credentials| Login::new(dialect, credentials));
+        let (frames, mut tls) =
+            (transport.websocket.then(|| Frames::new(dialect, &transport.host)), transport.tls.clone());
+        let after_info = tls.take_if(|tls| dialect == Dialect::Nats && frames.is_none() && !tls.first);
+        let wire = Wire { dialect, after_info, login, tls: tls.map(|tls| tls.connect()), frames };
+        (!wire.is_spent()).then(|| Box::new(wire))
     }
 
     /// Whether the wire was only needed for a login that has been sent.
@@ -79,12 +73,12 @@ impl Wire {
     #[cold]
     fn instead_of_tls(&self, received: &[u8]) -> Option<String> {
         self.tls.as_ref().filter(|tls| tls.is_handshaking())?;
-        let error = match self.dialect {
-            _ if self.frames.is_some() => wrong_port::instead_of_http(received),
-            Dialect::Native => wrong_port::instead_of_native(received),
-            _ => wrong_port::instead_of_nats(received),
+        let expected = match self.dialect {
+            _ if self.frames.is_some() => wrong_port::HTTP_PORT,
+            Dialect::Native => wrong_port::NATIVE_PORT,
+            _ => wrong_port::NATS_PORT,
         };
-        error.filter(|error| error != wrong_port::TLS_PORT)
+        wrong_port::instead_of(expected, received).filter(|error| error != wrong_port::TLS_PORT)
     }
 
     fn decode(&mut self, received: &mut [u8], plain: &mut Vec<u8>) -> Result<(), String> {
@@ -169,7 +163,7 @@ impl Frames {
             head.extend_from_slice(received);
             if !head.iter().zip(b"HTTP/1.1 101").all(|(one, other)| one == other) {
                 let line = head.split(|&byte| byte == b'\r').next().unwrap_or_default();
-                let reason = wrong_port::instead_of_http(head)
+                let reason = wrong_port::instead_of(wrong_port::HTTP_PORT, head)
                     .unwrap_or_else(|| format!("{:.40}", line.escape_ascii().to_string()));
                 return Err(format!("WebSocket upgrade failed: {reason}"));
             }

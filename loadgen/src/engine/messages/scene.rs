@@ -26,21 +26,3 @@ impl Scene<'_> {
         }
     }
 }
-
-/// A series of random numbers of 32 bits, which is the same in every run.
-pub struct Random(pub u64);
-
-impl Default for Random {
-    fn default() -> Random {
-        Random(0x1234_5678_9abc_def1)
-    }
-}
-
-impl Random {
-    /// The upper half of its state, which is the random one.
-    #[inline]
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
-        self.0 >> 32
-    }
-}

@@ -1,10 +1,10 @@
 //! The publishers, requesters or churners of one driver.
 
-use super::scene::{Random, Scene};
+use super::scene::Scene;
 use crate::client::Session;
 use crate::dialect::raw::Hello;
 use crate::dialect::{Dialect, Outgoing};
-use crate::payload::Stamp;
+use crate::payload::{Random, Stamp};
 use crate::production;
 use crate::workload::Kind;
 use ringbolt_protocol::command::{Flags, SubjectRef};

@@ -1,8 +1,8 @@
 //! Members of a group that take their time for each message, one after the other, and answer then.
 
-use super::scene::Random;
 use crate::client::Session;
 use crate::dialect::Outgoing;
+use crate::payload::Random;
 use crate::workload::Members;
 use ringbolt_protocol::command::Priority;
 use std::collections::VecDeque;
@@ -55,13 +55,13 @@ impl Work<'_> {
                 let (chance, recorder) =
                     (self.random.next() as f64 / (1u64 << 32) as f64, &mut session.meter.recorder);
                 let words: &[u8] = if chance < *nak_share {
-                    recorder.members.refused += 1;
+                    recorder.members.counts.refused += 1;
                     b"-NAK"
                 } else if chance < nak_share + silent_share {
-                    recorder.members.unanswered += 1;
+                    recorder.members.counts.unanswered += 1;
                     continue;
                 } else {
-                    recorder.members.acknowledged += 1;
+                    recorder.members.counts.acknowledged += 1;
                     recorder.done(job.lane, job.intended, now);
                     b""
                 };

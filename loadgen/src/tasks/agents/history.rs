@@ -29,8 +29,8 @@ const AMOUNTS: [(&str, Amount); 3] = [
 /// What the load has done since the start of its warm-up.
 #[derive(Default)]
 pub struct Progress {
-    tasks: AtomicU64,
-    input_bytes: AtomicU64,
+    pub tasks: AtomicU64,
+    pub input_bytes: AtomicU64,
 }
 
 /// Of all nodes together.
@@ -51,16 +51,6 @@ pub struct Sample {
 #[derive(Default)]
 pub struct History {
     pub samples: Vec<Sample>,
-}
-
-impl Progress {
-    pub fn add_tasks(&self, count: u64) {
-        self.tasks.fetch_add(count, Ordering::Relaxed);
-    }
-
-    pub fn add_input(&self, bytes: u64) {
-        self.input_bytes.fetch_add(bytes, Ordering::Relaxed);
-    }
 }
 
 impl History {

@@ -12,13 +12,13 @@ mod suspended;
 pub(super) use history::Progress;
 pub(crate) use suspended::WINDOW as SUSPENDING_MAX;
 
-use super::plan::AgentLoad;
+use super::plan::{Operation, Plan};
 use super::rig::{Rig, Scene};
 use crate::engine::{Leftovers, Outcome, Stage, Tenants};
 use crate::result::Particulars;
 use history::History;
 use requests::{Figures, Requests};
-use ringbolt_protocol::tasks::subjects::group_of;
+use ringbolt_protocol::tasks::subjects::queue_stream;
 use serde_json::json;
 
 /// Of one driver.
@@ -30,50 +30,41 @@ pub(super) struct Report {
     history: History,
 }
 
-pub(super) fn drive(
-    scene: &Scene<'_>,
-    load: &AgentLoad,
-    progress: &Progress,
-    stage: &mut Stage<'_>,
-) -> Result<Report, String> {
-    let (own, mut history) = (scene.own.clone(), History::default());
-    let (capabilities, tenants) = match load {
+pub(super) fn drive(scene: &Scene<'_>, progress: &Progress, stage: &mut Stage<'_>) -> Result<Report, String> {
+    let (plan, own, mut history) = (scene.plan, scene.own.clone(), History::default());
+    let (capabilities, tenants) = match plan.workload {
         // On its own servers, the mixed load lets old tasks expire.
-        AgentLoad::Mixed(mix) => (
-            mixed::capabilities(scene, mix),
-            scene.is_shared().then(|| Tenants::Numbered(own, mix.tenants.max(1))),
+        Operation::Mixed => (
+            mixed::capabilities(scene),
+            scene.is_shared().then(|| Tenants::Numbered(own, plan.mix.tenants.max(1))),
         ),
         _ => (vec![own.clone()], scene.tenant().map(|_| Tenants::One(own))),
     };
-    let queues = capabilities.iter().map(|capability| format!("GROUP_{}", group_of(capability)));
+    let queues = capabilities.iter().map(|capability| queue_stream(capability));
     let plain =
-        matches!(load, AgentLoad::Output { .. } | AgentLoad::Viewing).then(|| output::plain_stream(scene));
-    let mut rig = Rig::open(scene, &scene.plan.places(), stage)?;
+        matches!(plan.workload, Operation::Output | Operation::Viewing).then(|| output::plain_stream(scene));
+    let mut rig = Rig::open(scene, plan.places().collect(), stage)?;
     let requests = &Requests::new(scene, &mut rig.client.session);
     let mut leftovers = tenants.map(|some| {
         Leftovers::new(scene.nodes, scene.is_shared(), queues.chain(plain).collect(), Some(some))
     });
-    let outcome = match *load {
-        AgentLoad::Output { tasks, gather } => output::throughput(&mut rig, requests, tasks, gather),
-        AgentLoad::Viewing => output::latency(&mut rig, requests),
-        AgentLoad::Suspended { tasks, idle } => suspended::measure(&mut rig, requests, tasks, idle),
-        AgentLoad::Mixed(ref mix) => mixed::measure(&mut rig, requests, mix, (progress, &mut history)),
+    let outcome = match plan.workload {
+        Operation::Output => output::throughput(&mut rig, requests),
+        Operation::Viewing => output::latency(&mut rig, requests),
+        Operation::Suspended => suspended::measure(&mut rig, requests),
+        _ => mixed::measure(&mut rig, requests, progress, &mut history),
     };
     let is_troubled = rig.client.session.is_troubled;
     let outcome = rig.close(outcome);
     leftovers
         .iter_mut()
         .for_each(|leftovers| leftovers.has_unanswered_tasks = outcome.is_err() || is_troubled);
-    let fault = match (&outcome, load) {
-        (Err(fault), _) => Some(fault.clone()),
-        (Ok(_), AgentLoad::Mixed(mix)) => mix.drift_max.and_then(|most| history.drift_above(most)),
-        (Ok(_), _) => None,
-    };
+    let fault = outcome.clone().err().or_else(|| history.drift_above(plan.mix.drift?));
     let faults = fault.into_iter().chain(leftovers.as_mut().and_then(Leftovers::remove)).collect();
     Ok(Report { faults, figures: outcome.unwrap_or_default(), history })
 }
 
-pub(super) fn particulars(load: &AgentLoad, reports: &[Report], outcome: &Outcome) -> Particulars {
+pub(super) fn particulars(plan: &Plan, reports: &[Report], outcome: &Outcome) -> Particulars {
     let mut sums = Figures::new();
     for (name, value) in reports.iter().flat_map(|report| &report.figures) {
         match sums.iter_mut().find(|(known, _)| known == name) {
@@ -81,7 +72,7 @@ pub(super) fn particulars(load: &AgentLoad, reports: &[Report], outcome: &Outcom
             None => sums.push((name.clone(), *value)),
         }
     }
-    if matches!(load, AgentLoad::Mixed(_)) && !sums.is_empty() {
+    if plan.workload == Operation::Mixed && !sums.is_empty() {
         sums.extend(mixed::latencies(&outcome.recorder.total().response));
     }
     let (mut text, mut figures) = (String::new(), json!({}));

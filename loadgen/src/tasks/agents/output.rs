@@ -72,12 +72,8 @@ pub fn plain_stream(scene: &Scene<'_>) -> String {
     format!("PLAIN_{}", scene.own)
 }
 
-pub fn throughput(
-    rig: &mut Rig<'_, '_>,
-    requests: &Requests<'_>,
-    all_tasks: usize,
-    gather: usize,
-) -> Result<Figures, String> {
+pub fn throughput(rig: &mut Rig<'_, '_>, requests: &Requests<'_>) -> Result<Figures, String> {
+    let (all_tasks, gather) = (rig.scene.plan.tasks(), usize::from(rig.scene.plan.gather));
     let Workload { warm_up, duration, .. } = rig.scene.workload;
     let count = rig.scene.workload.share_of(all_tasks as u64, rig.scene.driver) as usize;
     let (mut tasks, mut figures) = (start(rig, requests, count, gather)?, Figures::new());

@@ -25,7 +25,7 @@ pub type Figures = Vec<(String, f64)>;
 ///
 /// It gives each a reply subject of its own, and keeps the run's output within its room on the server.
 pub struct Requests<'s> {
-    scene: &'s Scene<'s>,
+    pub scene: &'s Scene<'s>,
     /// As many as callers: one for each shard of each node.
     workers: usize,
     count: Cell<u64>,
@@ -38,11 +38,8 @@ impl<'s> Requests<'s> {
     pub fn new(scene: &'s Scene<'s>, session: &mut Session) -> Requests<'s> {
         let workers = scene.plan.places().len();
         for index in 0..2 * workers {
-            session.select(index).subscribe(
-                ANSWERS,
-                &format!("{}.own.{index}.>", scene.workload.prefix),
-                None,
-            );
+            let inbox = format!("{}.own.{index}.>", scene.workload.prefix);
+            session.select(index).subscribe(ANSWERS, &inbox, None);
         }
         let room = output_room(scene) / scene.workload.driver_cores.len() as u64;
         Requests { scene, workers, count: Cell::new(0), output_room: Cell::new(room) }
@@ -76,11 +73,6 @@ impl<'s> Requests<'s> {
 
     pub fn is_caller(&self, session: &Session) -> bool {
         session.selected() >= self.workers
-    }
-
-    /// With the default prefix, it is as long as the random ids of the clients.
-    pub fn id_of(&self, task: usize) -> String {
-        format!("{}-{task:010}", self.scene.own)
     }
 
     /// [`task_of`] finds `task` in the answer. Empty fields are left out.
@@ -120,7 +112,8 @@ impl<'s> Requests<'s> {
     }
 
     pub fn submit(&self, task: usize, input: &[u8], session: &mut Session) {
-        let fields = [(ID, &*self.id_of(task)), (TENANT, self.scene.tenant().unwrap_or_default())];
+        let fields =
+            [(ID, &*task_id(&self.scene.own, task)), (TENANT, self.scene.tenant().unwrap_or_default())];
         self.ask(Verb::Submit, task, &fields, input, self.caller(task, session));
     }
 
@@ -162,6 +155,11 @@ pub fn accept(message: &Message<'_>, session: &mut Session) -> Result<(), String
         true => Err(unexpected("a successful response", message)),
         false => Ok(()),
     }
+}
+
+/// With the default prefix, it is as long as the random ids of the clients.
+pub fn task_id(own: &str, task: usize) -> String {
+    format!("{own}-{task:010}")
 }
 
 pub fn task_of(answer: &Message<'_>) -> Result<usize, String> {

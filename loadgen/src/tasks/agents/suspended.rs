@@ -1,6 +1,6 @@
 //! The memory and the CPU time of a server whose tasks wait for a signal.
 
-use super::requests::{Figures, JOBS, Requests, accept, header, receive, task_of};
+use super::requests::{Figures, JOBS, Requests, accept, header, receive, task_id, task_of};
 use crate::client::{Client, Load, Session, unexpected};
 use crate::dialect::Message;
 use crate::interrupts;
@@ -27,12 +27,8 @@ struct Suspender<'s> {
 }
 
 /// The first half of the tasks is the warm-up.
-pub fn measure(
-    rig: &mut Rig<'_, '_>,
-    requests: &Requests<'_>,
-    tasks: usize,
-    idle: Duration,
-) -> Result<Figures, String> {
+pub fn measure(rig: &mut Rig<'_, '_>, requests: &Requests<'_>) -> Result<Figures, String> {
+    let (tasks, idle) = (rig.scene.plan.tasks(), rig.scene.plan.idle);
     requests.join(&mut rig.client, WINDOW)?;
     let (empty, empty_cpu) = (resident_bytes(rig)?, idle_cpu_percent(rig, idle)?);
     rig.rehearse(rig.scene.workload.duration);
@@ -140,7 +136,7 @@ fn wake_some(client: &mut Client, requests: &Requests<'_>, tasks: usize) -> Resu
     let count = chosen.len();
     for task in chosen {
         let session = requests.caller(task, &mut client.session);
-        requests.ask(Verb::Signal, task, &[(ID, &requests.id_of(task))], b"", session);
+        requests.ask(Verb::Signal, task, &[(ID, &task_id(&requests.scene.own, task))], b"", session);
     }
     receive(client, count, |message, _| Ok(message.subscription == JOBS && header(message, STEP)? == "2"))?;
     Ok(count)

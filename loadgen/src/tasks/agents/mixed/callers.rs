@@ -5,10 +5,11 @@ use crate::client::{Session, unexpected};
 use crate::dialect::Message;
 use crate::tasks::agents::history::Progress;
 use crate::tasks::agents::requests::{Requests, header, task_of};
-use crate::tasks::plan::Kind;
+use crate::tasks::mix::Kind;
 use ringbolt_protocol::tasks::Verb;
 use ringbolt_protocol::tasks::headers::{CURSOR, CUT, ID, QUESTION, STATE, TENANT, UNTIL};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::Ordering;
 
 pub struct Callers<'s> {
     script: &'s Script<'s>,
@@ -123,7 +124,7 @@ impl<'s> Callers<'s> {
         }
         let has_ended = header(answer, STATE).is_ok();
         if header(answer, CUT).is_ok() || has_ended && viewed != CHUNKS {
-            return Err(unexpected(&format!("chunk {viewed} of task {}", self.script.id(task)), answer));
+            return Err(self.script.missing(&format!("chunk {viewed}"), task, answer));
         }
         if has_ended {
             return Ok(self.wait(task, session));
@@ -153,7 +154,8 @@ impl<'s> Callers<'s> {
         self.script.check((task, Content::Result), answer.payload, answer)?;
         let kind = self.script.kind(task);
         *self.finished.entry(kind).or_default() += 1;
-        self.progress.add_tasks(if kind == Kind::Children { 1 + u64::from(CHILDREN) } else { 1 });
+        let tasks = if kind == Kind::Children { 1 + u64::from(CHILDREN) } else { 1 };
+        self.progress.tasks.fetch_add(tasks, Ordering::Relaxed);
         match due {
             Some(due) if kind == Kind::Plain => session.record(due, 1, answer.payload.len()),
             Some(due) => session.meter.answered_untimed(due, session.now, answer.payload.len()),
@@ -165,12 +167,7 @@ impl<'s> Callers<'s> {
     fn ask(&self, task: Member, verb: Verb, more: &[(&str, &str)], payload: &[u8], session: &mut Session) {
         let id = self.script.id(task);
         let fields = [&[(ID, id.as_str())], more].concat();
-        self.requests.send(
-            &verb.subject(self.script.capability(task)),
-            task.task as usize,
-            &fields,
-            payload,
-            session,
-        );
+        let subject = verb.subject(self.script.capability(task));
+        self.requests.send(&subject, task.task as usize, &fields, payload, session);
     }
 }

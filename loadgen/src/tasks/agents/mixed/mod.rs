@@ -9,7 +9,6 @@ use super::requests::{Figures, JOBS, Requests, accept};
 use crate::client::{Load, PATIENCE, Session};
 use crate::dialect::Message;
 use crate::histogram::quantile;
-use crate::tasks::plan::Mix;
 use crate::tasks::queue::{create_queue, set_up_tasks};
 use crate::tasks::rig::{Rig, Scene};
 use crate::workload::{Pacing, Workload};
@@ -34,17 +33,17 @@ struct Run<'r> {
     is_settling: bool,
 }
 
-pub fn capabilities(scene: &Scene<'_>, mix: &Mix) -> Vec<String> {
-    Script::new(mix, &scene.own, scene.is_shared()).capabilities
+pub fn capabilities(scene: &Scene<'_>) -> Vec<String> {
+    Script::new(&scene.plan.mix, &scene.own, scene.is_shared()).capabilities
 }
 
 pub fn measure(
     rig: &mut Rig<'_, '_>,
     requests: &Requests<'_>,
-    mix: &Mix,
-    (progress, history): (&Progress, &mut History),
+    progress: &Progress,
+    history: &mut History,
 ) -> Result<Figures, String> {
-    let scene = rig.scene;
+    let (scene, mix) = (rig.scene, &rig.scene.plan.mix);
     let (script, &Workload { warm_up, duration, pacing, .. }) =
         (&Script::new(mix, &scene.own, scene.is_shared()), &scene.workload);
     if !scene.is_shared() {

@@ -4,7 +4,8 @@
 use crate::client::unexpected;
 use crate::dialect::Message;
 use crate::payload::{Pattern, Stamp};
-use crate::tasks::plan::{Kind, Mix};
+use crate::tasks::agents::requests::task_id;
+use crate::tasks::mix::{Kind, Mix};
 use twox_hash::XxHash3_64;
 
 /// The share of the inputs that have each size.
@@ -74,12 +75,10 @@ impl<'p> Script<'p> {
         Script { mix, own, tenants, capabilities, pattern: Pattern::new(INPUT_BYTES_MAX) }
     }
 
-    /// As long as the random ids of the clients, and for a child in their form.
+    /// That of a child has the form that the clients give it.
     pub fn id(&self, Member { task, child }: Member) -> String {
-        match child {
-            0 => format!("{}-{task:010}", self.own),
-            child => format!("{}-{task:010}-1-{child}", self.own),
-        }
+        let top = task_id(self.own, task as usize);
+        if child == 0 { top } else { format!("{top}-1-{child}") }
     }
 
     pub fn parse(&self, id: &str) -> Option<Member> {
@@ -134,10 +133,13 @@ impl<'p> Script<'p> {
     ) -> Result<(), String> {
         match found == self.bytes(member, content) {
             true => Ok(()),
-            false => {
-                Err(unexpected(&format!("{content:?} of task {}", self.id(member)).to_lowercase(), message))
-            }
+            false => Err(self.missing(&format!("{content:?}").to_lowercase(), member, message)),
         }
+    }
+
+    /// The fault if `message` is not that part of a task.
+    pub fn missing(&self, part: &str, member: Member, message: &Message<'_>) -> String {
+        unexpected(&format!("{part} of task {}", self.id(member)), message)
     }
 }
 
@@ -162,7 +164,7 @@ mod tests {
             input_bytes: None,
             shares: vec![(0.1, Kind::Output), (0.01, Kind::Lasting)],
             max_age: Duration::ZERO,
-            drift_max: None,
+            drift: None,
         }
     }
 

@@ -6,11 +6,12 @@ use crate::dialect::Message;
 use crate::sequence::Spread;
 use crate::tasks::agents::history::Progress;
 use crate::tasks::agents::requests::{JOBS, Requests, header, task_of};
-use crate::tasks::plan::Kind;
+use crate::tasks::mix::Kind;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ringbolt_protocol::tasks::{Verb, headers as names};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 /// Numbers for the jobs of one caller's task: its first step, its children, and its second step.
 const JOBS_PER_TASK: u32 = CHILDREN as u32 + 2;
@@ -68,10 +69,7 @@ impl<'s> Workers<'s> {
         if message.subscription != JOBS + self.script.capability_index(member) as u32
             || header(message, names::TENANT).unwrap_or_default() != self.script.tenant(member)
         {
-            return Err(unexpected(
-                &format!("the capability and tenant of task {}", self.script.id(member)),
-                message,
-            ));
+            return Err(self.script.missing("the capability and tenant", member, message));
         }
         let is_woken = header(message, names::STEP).is_ok();
         let place = if is_woken { JOBS_PER_TASK - 1 } else { member.child.into() };
@@ -96,7 +94,8 @@ impl<'s> Workers<'s> {
             Kind::Signal | Kind::Lasting => self.suspend(&job, (names::SIGNAL, "approval"), session),
             Kind::Timer => self.suspend(&job, (names::DELAY, TIMER), session),
         };
-        self.progress.add_input(if is_woken { 0 } else { message.payload.len() as u64 });
+        let input_bytes = if is_woken { 0 } else { message.payload.len() as u64 };
+        self.progress.input_bytes.fetch_add(input_bytes, Ordering::Relaxed);
         self.held.insert(job.number, (job, awaited));
         Ok(())
     }
@@ -151,10 +150,7 @@ impl<'s> Workers<'s> {
     }
 
     fn suspend(&self, job: &Job, condition: (&str, &str), session: &mut Session) -> Awaited {
-        let fields = [RESULT, (names::SUSPEND, "true"), condition];
-        let state = self.script.bytes(job.member, Content::State);
-        self.requests.send(&job.ack_subject, job.number as usize, &fields, &state, session);
-        Awaited::Confirmation
+        self.end_step(job, &[RESULT, (names::SUSPEND, "true"), condition], Content::State, session)
     }
 
     fn resume(&self, job: &Job, answer: &Message<'_>, session: &mut Session) -> Result<Awaited, String> {
@@ -173,12 +169,7 @@ impl<'s> Workers<'s> {
                 self.ask(job, Verb::Children, &[], b"", session);
                 return Ok(Awaited::Children);
             }
-            _ => {
-                return Err(unexpected(
-                    &format!("what task {} has waited for", self.script.id(job.member)),
-                    answer,
-                ));
-            }
+            _ => return Err(self.script.missing("the awaited event", job.member, answer)),
         }
         Ok(self.complete(job, "", session))
     }
@@ -196,14 +187,12 @@ impl<'s> Workers<'s> {
 
     /// `run` is that of the job's output, or empty.
     fn complete(&self, job: &Job, run: &str, session: &mut Session) -> Awaited {
-        let result = self.script.bytes(job.member, Content::Result);
-        self.requests.send(
-            &job.ack_subject,
-            job.number as usize,
-            &[RESULT, (names::RUN, run)],
-            &result,
-            session,
-        );
+        self.end_step(job, &[RESULT, (names::RUN, run)], Content::Result, session)
+    }
+
+    fn end_step(&self, job: &Job, fields: &[(&str, &str)], with: Content, session: &mut Session) -> Awaited {
+        let payload = self.script.bytes(job.member, with);
+        self.requests.send(&job.ack_subject, job.number as usize, fields, &payload, session);
         Awaited::Confirmation
     }
 
