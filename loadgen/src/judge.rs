@@ -50,7 +50,7 @@ pub fn judge(workload: &Workload, address: &Address, outcome: &Outcome) -> RunRe
         delivered_bytes_per_second: recorder.delivered_bytes_measured as f64 / seconds,
         seconds,
     };
-    let outages = recorder.timeline.outages(recorder.window().start..recorder.window().stop);
+    let outages = recorder.timeline.outages(recorder.window.start..recorder.window.stop);
     let verdict = verdict(workload, outcome, &total, &counts, &rates, &outages);
     let members = MemberCounts { keys: workload.members.keys, ..recorder.members.counts };
     let mut run = RunResult {

@@ -43,7 +43,7 @@ impl Progress {
 
     /// A driver that ends at `now` leaves the answer for its last interval.
     pub fn finish(&self, recorder: &Recorder, now: u64) {
-        let window = recorder.window();
+        let window = recorder.window;
         self.answer(recorder, now.min(window.stop - 1).saturating_sub(window.start) / window.interval + 1);
     }
 

@@ -40,7 +40,7 @@ impl AbArgs {
         if let Some(tuning) = tuning {
             pairs.tune(tuning)?;
         }
-        let destination = self.run.shared.output.destination();
+        let destination = self.run.shared.output.clone();
         destination.create()?;
         let (sides, comparisons) = pairs.compare(self.rounds, &mut destination.reporter())?;
         destination.write(|folder| pairs::write(&folder.join("index.html"), &sides, &comparisons))?;

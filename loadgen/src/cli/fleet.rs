@@ -56,7 +56,7 @@ impl FleetArgs {
             return Err("--via needs --address, and cannot measure a --server-pid".to_owned());
         }
         let server = trial.reach()?;
-        let (members, destination) = (self.members(&trial), args.shared.output.destination());
+        let (members, destination) = (self.members(&trial), args.shared.output.clone());
         let mut runs = fleet::measure(&members, &server, &destination.reporter())?;
         let mut all = fleet::merge(&runs).map_err(|error| error.to_string())?;
         trial.check_targets(&mut all);

@@ -201,7 +201,7 @@ pub fn main() -> ExitCode {
         Some(Sub::Validate(args)) => args.run(),
         Some(Sub::Completions { shell }) => Ok(print(&manual::completions(command(), *shell))),
         Some(Sub::Man) => Ok(print(&manual::man_page(command()))),
-        None => conclusion::measure_and_conclude(&cli.run.trial()?, &cli.run.shared.output.destination()),
+        None => conclusion::measure_and_conclude(&cli.run.trial()?, &cli.run.shared.output),
     });
     // The other commands print runs, and a run carries its own builds.
     let has_plain_figures = match &cli.command {

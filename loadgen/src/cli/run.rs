@@ -10,8 +10,8 @@ use crate::launcher::{ServerPlan, Storage};
 use crate::trial::{Job, Trial};
 use crate::workload::{CLIENTS, Kind, Members, Pacing, Sizes, Workload};
 use crate::{production, streams, tasks};
+use clap::Parser;
 use clap::builder::PossibleValue;
-use clap::{Args, CommandFactory, Parser};
 use std::time::Duration;
 
 /// Connections, messages per second and payload bytes of each preset.
@@ -23,7 +23,7 @@ fn preset_value((connections, rate, payload): (u32, f64, usize)) -> PossibleValu
         .help(format!("{connections} connections, {rate} msg/s, {payload}-byte payloads"))
 }
 
-#[derive(Args, Clone, Debug)]
+#[derive(Parser, Clone, Debug)]
 pub struct RunArgs {
     #[command(flatten)]
     pub shared: SharedArgs,
@@ -70,28 +70,15 @@ pub struct RunArgs {
     pub window: u32,
 }
 
-/// Flags of a run and nothing else.
-#[derive(Parser, Debug)]
-struct Alone {
-    #[command(flatten)]
-    run: RunArgs,
-}
-
 /// The trial that flags describe, as one string.
 pub fn read(flags: &str) -> Result<Trial, String> {
-    let words = ["ringbolt-loadgen"].into_iter().chain(flags.split_whitespace());
-    Alone::try_parse_from(words).map_err(|error| error.to_string())?.run.trial()
-}
-
-/// The definitions of the options of a run.
-pub fn options() -> clap::Command {
-    Alone::command()
+    parse(&Vec::from_iter(flags.split_whitespace().map(str::to_owned)))?.trial()
 }
 
 /// Reads the options of a run. An error leaves out clap's usage text.
 pub fn parse(arguments: &[String]) -> Result<RunArgs, String> {
     let words = ["ringbolt-loadgen"].into_iter().chain(arguments.iter().map(String::as_str));
-    Alone::try_parse_from(words).map(|alone| alone.run).map_err(|error| {
+    RunArgs::try_parse_from(words).map_err(|error| {
         error.to_string().trim_start_matches("error: ").split("\n\n").next().unwrap_or_default().to_owned()
     })
 }

@@ -62,7 +62,7 @@ struct Step {
 
 impl ScalingArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
-        let ((trial, cores, most), destination) = (self.plan()?, self.run.shared.output.destination());
+        let ((trial, cores, most), destination) = (self.plan()?, self.run.shared.output.clone());
         check(&trial.workload)?;
         destination.create()?;
         let counts =

@@ -7,13 +7,11 @@ use super::remote::RemoteArgs;
 use super::transport::{Protocol, SecurityArgs};
 use crate::cores;
 use crate::dialect::Dialect;
-use crate::host::SyncTime;
 use crate::launcher::{Program, ServerPlan, Storage};
 use crate::output::Destination;
 use crate::parse::{parse_cores, parse_pace, parse_prefix, parse_ramp, parse_time};
 use crate::targets::Target;
 use crate::trial::{Job, Trial};
-use crate::words::say;
 use crate::workload::{Node, PREFIX, Pacing, Ramp, Workload};
 use clap::{Arg, Args, ValueEnum};
 use ringbolt_ring::Address;
@@ -67,7 +65,7 @@ pub struct SharedArgs {
     #[arg(long, value_name = "LIST", value_delimiter = ',', help_heading = "Targets")]
     target: Vec<Target>,
     #[command(flatten)]
-    pub output: OutputArgs,
+    pub output: Destination,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -76,16 +74,6 @@ pub enum Arrival {
     Constant,
     /// Independent arrivals.
     Poisson,
-}
-
-#[derive(Args, Clone, Debug)]
-pub struct OutputArgs {
-    /// Write run.json, run.hlog, run.hgrm and report.html to this directory
-    #[arg(short, long, value_name = "DIR", help_heading = "Output")]
-    out: Option<PathBuf>,
-    /// Print only the final table
-    #[arg(short, long, help_heading = "Output")]
-    quiet: bool,
 }
 
 /// The server that a command starts, and the cores of both sides.
@@ -224,16 +212,7 @@ impl StoreArgs {
     /// Prints how long the server's disk needs for a sync, if that is on this host.
     pub fn say_sync_time(&self, trial: &Trial) -> Result<(), String> {
         let is_here = trial.starts_server_here() || self.directory.is_some();
-        if let Some(directory) = trial.server.storage.parent().filter(|_| is_here) {
-            say(format_args!("{}\n", SyncTime::measure(&directory)?));
-        }
-        Ok(())
-    }
-}
-
-impl OutputArgs {
-    pub fn destination(&self) -> Destination {
-        Destination::new(self.out.clone(), self.quiet)
+        if is_here { trial.server.say_sync_time() } else { Ok(()) }
     }
 }
 

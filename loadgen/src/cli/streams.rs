@@ -77,7 +77,7 @@ impl StreamsArgs {
         if let Some(after) = self.crash_after {
             return streams::crash(&self.plan, &trial.workload, &self.common.site()?, after, self.rounds);
         }
-        measure_and_conclude(&trial, &self.shared.output.destination())
+        measure_and_conclude(&trial, &self.shared.output)
     }
 
     fn trial(&self) -> Result<Trial, String> {

@@ -42,7 +42,7 @@ pub struct SweepArgs {
 impl SweepArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
         let (rates, mut trial, destination) =
-            (self.rates()?, self.run.trial()?, self.run.shared.output.destination());
+            (self.rates()?, self.run.trial()?, self.run.shared.output.clone());
         check(&trial.workload)?;
         let poisson = matches!(trial.workload.pacing, Pacing::Open { poisson: true, .. });
         let labels = Vec::from_iter(

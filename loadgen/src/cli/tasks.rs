@@ -71,7 +71,7 @@ impl TasksArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
         let trial = self.trial()?;
         self.store.say_sync_time(&trial)?;
-        measure_and_conclude(&trial, &self.shared.output.destination())
+        measure_and_conclude(&trial, &self.shared.output)
     }
 
     pub fn trial(&self) -> Result<Trial, String> {

@@ -67,7 +67,7 @@ impl ValidateArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
         let rows = chosen(&self.rows, ROWS, |row| row.0)?;
         let trials: Vec<Trial> = rows.into_iter().map(|row| self.trial(row)).collect::<Result<_, _>>()?;
-        let destination = Destination::new(self.out.clone(), self.quiet);
+        let destination = Destination { out: self.out.clone(), quiet: self.quiet };
         let mut series = Series::of(&trials).keeping_cut_runs();
         series.run(&mut destination.reporter(), |place, reporter| {
             let run = trials[place].measure(reporter)?;

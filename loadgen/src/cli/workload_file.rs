@@ -1,9 +1,10 @@
 //! Reads a workload file. Its keys are the long options of a run, so the command line's parser checks them.
 
 use super::fleet::check_member;
-use super::run::{options, parse};
+use super::run::{RunArgs, parse};
 use crate::check::check;
 use crate::fleet::Member;
+use clap::CommandFactory;
 use std::collections::BTreeMap;
 use toml::{Table, Value};
 
@@ -88,7 +89,7 @@ fn take_name(table: &mut Table, default: &str) -> Result<String, String> {
 }
 
 fn inherit(defaults: Option<&Options>, table: &Table) -> Result<Options, String> {
-    let (known, mut own) = (options(), Options::new());
+    let (known, mut own) = (RunArgs::command(), Options::new());
     for (key, value) in table {
         let name = key.replace('_', "-");
         let option =

@@ -9,7 +9,7 @@ use super::parser::Parser;
 use super::session::{Session, State};
 use super::silence::{CHECK_NANOS, Silence};
 use crate::dialect::{Dialect, nats};
-use crate::transport::{Transport, Wire, cannot_connect};
+use crate::transport::{Transport, Wire};
 use ringbolt_ring::Wait;
 use std::io;
 
@@ -353,7 +353,10 @@ impl Connections {
             Event::Unreachable(error) if self.tolerates_losses && !self.layout.is_crowd() => {
                 error.to_string()
             }
-            Event::Unreachable(error) => return Err(cannot_connect(&node.address, &error)),
+            Event::Unreachable(error) => {
+                let address = &node.address;
+                return Err(format!("cannot connect to {address} ({error}): is the server running there?"));
+            }
             Event::Ended(_) if !has_answer => {
                 // A server that limits the rate of connects admits the next after a pause.
                 if !self.tolerates_losses

@@ -95,7 +95,7 @@ impl Dialect {
             Dialect::Nats => out.extend_from_slice(b"PING\r\n"),
             // A PING with an argument is answered in order, subscribed or not.
             Dialect::Redis => redis::command("PING", "in-force", out),
-            Dialect::Mqtt | Dialect::MqttQos1 | Dialect::MqttSessions => mqtt::barrier(out),
+            Dialect::Mqtt | Dialect::MqttQos1 | Dialect::MqttSessions => out.extend(mqtt::PINGREQ),
             Dialect::Raw => {}
         }
     }

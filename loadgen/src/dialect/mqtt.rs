@@ -15,7 +15,8 @@ const QOS_1: u8 = 0x02;
 const PUBACK: u8 = 0x40;
 const SUBSCRIBE: u8 = 0x82;
 const SUBACK: u8 = 0x90;
-const PINGREQ: u8 = 0xc0;
+/// Packets are answered in order, so it is a barrier.
+pub(super) const PINGREQ: [u8; 2] = [0xc0, 0];
 const PINGRESP: u8 = 0xd0;
 const CLEAN_SESSION: u8 = 2;
 
@@ -59,11 +60,6 @@ pub(crate) fn acknowledge(id: u16, out: &mut Vec<u8>) {
 pub(super) fn subscribe(pattern: &str, qos: u8, out: &mut Vec<u8>) {
     let filter = pattern.replace('.', "/").replace('*', "+");
     packet(SUBSCRIBE, &[&[0, 1], &field(&filter), &[qos]], out);
-}
-
-/// Packets are answered in order.
-pub(super) fn barrier(out: &mut Vec<u8>) {
-    out.extend_from_slice(&[PINGREQ, 0]);
 }
 
 #[inline]

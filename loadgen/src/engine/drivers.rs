@@ -49,7 +49,17 @@ pub(crate) fn run_drivers<T: Send>(
     let awaits_drivers = counts_answers && matches!(workload.pacing, Pacing::Closed { .. });
     let (outcome, ended) = std::thread::scope(|scope| {
         let start = |number| {
-            let stage = Stage::new(number, workload, window, Arc::clone(&shared));
+            let stage = Stage {
+                number,
+                share: 1.0 / shared.drivers.len() as f64,
+                seed: 1,
+                shared: Arc::clone(&shared),
+                workload,
+                window,
+                has_begun: false,
+                has_stopped: false,
+                recorder: None,
+            };
             let thread = std::thread::Builder::new().name(format!("driver-{number}"));
             thread.spawn_scoped(scope, move || stage.play(drive)).expect("cannot start a thread")
         };
@@ -80,21 +90,6 @@ pub(crate) fn run_drivers<T: Send>(
 }
 
 impl<'w> Stage<'w> {
-    fn new(number: usize, workload: &'w Workload, window: Window, shared: Arc<Shared>) -> Stage<'w> {
-        let share = 1.0 / workload.driver_cores.len() as f64;
-        Stage {
-            number,
-            share,
-            seed: 1,
-            shared,
-            workload,
-            window,
-            has_begun: false,
-            has_stopped: false,
-            recorder: None,
-        }
-    }
-
     fn play<T>(
         mut self,
         drive: impl Fn(&mut Stage<'_>) -> Result<T, String>,
@@ -148,12 +143,8 @@ impl<'w> Stage<'w> {
     }
 
     fn meter(&self, window: Window) -> Meter {
-        Meter::new(
-            self.workload.pacing,
-            self.share,
-            self.seed.wrapping_add(7919 * self.number as u64),
-            window,
-        )
+        let seed = self.seed.wrapping_add(7919 * self.number as u64);
+        Meter::new(self.workload.pacing, self.share, seed, window)
     }
 
     /// The meter is made first, because its histograms take long enough to delay the first messages.

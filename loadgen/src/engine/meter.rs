@@ -49,7 +49,7 @@ impl Meter {
     #[inline]
     pub fn next_due(&self) -> Option<u64> {
         let next = self.pacer.as_ref()?.next();
-        (next < self.recorder.window().stop).then_some(self.origin + next)
+        (next < self.recorder.window.stop).then_some(self.origin + next)
     }
 
     /// When the next request of an open loop was due, if it is. It stays so until [`Meter::pass_due`].
@@ -145,6 +145,6 @@ impl Meter {
     /// A time since the phase began. What a load does after its planned end counts as the last moment.
     #[inline]
     fn within(&self, now: u64) -> u64 {
-        now.saturating_sub(self.origin).min(self.recorder.window().stop - 1)
+        now.saturating_sub(self.origin).min(self.recorder.window.stop - 1)
     }
 }

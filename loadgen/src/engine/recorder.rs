@@ -73,7 +73,7 @@ const LANES: usize = 5;
 
 #[derive(Clone, Default, Debug)]
 pub struct Recorder {
-    window: Window,
+    pub window: Window,
     /// By the priority's number.
     pub lanes: Vec<LaneRecord>,
     pub members: MemberRecord,
@@ -200,10 +200,6 @@ impl Recorder {
             slice.gaps += 1;
             slice.gap_nanos_max = slice.gap_nanos_max.max(nanos);
         }
-    }
-
-    pub fn window(&self) -> Window {
-        self.window
     }
 
     /// Latencies of the whole measured part.

@@ -4,7 +4,7 @@
 //! the server allows an address. The probe tries it once. It also looks for other clients with a wildcard
 //! over the run's subjects, whose effects would pass for faults of the server.
 
-use super::names::Names;
+use super::scene::is_durable;
 use crate::client::{Client, Endpoint, PATIENCE, SILENT};
 use crate::dialect::Dialect;
 use crate::workload::{Kind, Workload};
@@ -22,7 +22,7 @@ pub(crate) fn find_strangers(workload: &Workload, address: &Address) -> Result<O
     }
     let mut probe = Client::probe(&Endpoint::all(workload, address)[0], PATIENCE)?;
     // Subscribers can take messages only from a group, and a durable one has a name that nobody else knows.
-    let is_exposed = matches!(workload.kind, Kind::Queue | Kind::Request) && !Names::is_durable(workload);
+    let is_exposed = matches!(workload.kind, Kind::Queue | Kind::Request) && !is_durable(workload);
     let subject = workload.subject(0);
     probe.patience = REFUSAL_TIME_MAX;
     // A server refuses a request that nobody receives. If another error matters, the run meets it too.

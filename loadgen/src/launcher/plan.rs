@@ -4,7 +4,9 @@ use super::launch::{Launch, Storage, free_address};
 use super::process::ServerProcess;
 use super::program::Program;
 use crate::dialect::Dialect;
+use crate::host::SyncTime;
 use crate::transport::{Credentials, Transport};
+use crate::words::say;
 use ringbolt_ring::Address;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -35,6 +37,12 @@ pub struct Reached {
 }
 
 impl ServerPlan {
+    /// Prints how long the disk of its store needs for a sync. That must be on this host.
+    pub(crate) fn say_sync_time(&self) -> Result<(), String> {
+        let Some(directory) = self.storage.parent() else { return Ok(()) };
+        SyncTime::measure(&directory).map(|time| say(format_args!("{time}\n")))
+    }
+
     /// One started server without streams.
     pub fn new(program: Program, cores: String) -> ServerPlan {
         let (other_cores, storage) = (Vec::new(), Storage::None);

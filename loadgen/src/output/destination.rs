@@ -16,19 +16,19 @@ pub const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9"
 
 /// `--out` and `--quiet`. Every command writes through it, so all word a failure and a success alike, and
 /// none has to ask whether it has a directory.
-#[derive(Clone, Debug)]
+#[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Destination {
-    directory: Option<PathBuf>,
-    is_quiet: bool,
+    /// Write run.json, run.hlog, run.hgrm and report.html to this directory
+    #[arg(short, long, value_name = "DIR", help_heading = "Output")]
+    pub out: Option<PathBuf>,
+    /// Print only the final table
+    #[arg(short, long, help_heading = "Output")]
+    pub quiet: bool,
 }
 
 impl Destination {
-    pub fn new(directory: Option<PathBuf>, is_quiet: bool) -> Destination {
-        Destination { directory, is_quiet }
-    }
-
     pub fn reporter(&self) -> Reporter {
-        Reporter::new(self.is_quiet)
+        Reporter::new(self.quiet)
     }
 
     /// Finds a directory that cannot be made before a long series and not after it.
@@ -38,13 +38,13 @@ impl Destination {
 
     /// Calls `write` if there is a directory.
     pub fn write<E: Display>(&self, write: impl FnOnce(&Path) -> Result<(), E>) -> Result<(), String> {
-        let Some(directory) = &self.directory else { return Ok(()) };
+        let Some(directory) = &self.out else { return Ok(()) };
         write(directory).map_err(|error| format!("cannot write to {}: {error}", directory.display()))
     }
 
     /// Names what the reader should open: a page, or with an empty name the directory.
     pub fn announce(&self, name: &str) {
-        if let Some(directory) = &self.directory {
+        if let Some(directory) = &self.out {
             say(format_args!("written to {}\n", directory.join(name).components().as_path().display()));
         }
     }

@@ -36,27 +36,14 @@ pub struct Plan {
     pub keys: u64,
 }
 
-struct Run<'r> {
-    plan: &'r Plan,
-    site: &'r Site,
-    stream: Store,
-    bucket: Store,
-}
-
 pub fn run(plan: &Plan, site: &Site) -> Result<ExitCode, String> {
     if !(1..=u32::MAX.into()).contains(&plan.messages) {
         return Err(format!("--messages must be 1 to {}", u32::MAX));
     }
-    site.say_sync_time()?;
+    site.server.say_sync_time()?;
     let cgroup = Cgroup::create(u64::from(plan.memory) << 20)?;
     let log = NamedTempFile::new().map_err(|error| format!("cannot make a file for the log: {error}"))?;
-    let run = Run {
-        plan,
-        site,
-        stream: Store::new(0, Keys::None, site.payload_bytes).with_direct_gets(),
-        bucket: Store::new(1, Keys::Cycle(plan.keys), site.payload_bytes),
-    };
-    let outcome = site.start(cgroup.wrapper(log.path())).and_then(|server| run.measure(server));
+    let outcome = site.start(cgroup.wrapper(log.path())).and_then(|server| measure(plan, site, server));
     crate::interrupts::check()?;
     let is_killed = cgroup.oom_kills() > 0;
     let outcome =
@@ -66,51 +53,49 @@ pub fn run(plan: &Plan, site: &Site) -> Result<ExitCode, String> {
     ))
 }
 
-impl Run<'_> {
-    fn measure(&self, mut server: ServerProcess) -> Result<(), String> {
-        let (site, &Plan { messages, keys, .. }) = (self.site, self.plan);
-        let growth = site.drive(&server, |client| self.fill_stream(client, server.pid()))?;
-        if keys > 0 {
-            site.drive(&server, |client| {
-                self.bucket.create(client).and_then(|()| fill(client, &self.bucket, keys))
-            })?;
-            figure("resident MiB with the bucket", resident_mebibytes(server.pid())?);
-        }
-        figure("start after kill -9, s", site.restart(&mut server, true, &self.stream, messages)?);
-        figure("start after a clean stop, s", site.restart(&mut server, false, &self.stream, messages)?);
-        site.drive(&server, |client| {
-            let (rate, _) = timed(client, |client| read_back(client, &self.stream, 1..=messages))?;
-            figure("replayed messages per second", rate);
-            read_back(client, &self.bucket, 1..=keys)?;
-            let mut getter = Getter::new(&self.stream, Get::Key, messages, GET_WINDOW, 1);
-            let (rate, _) = timed(client, |client| client.run(&mut getter, site.duration))?;
-            figure("random gets per second", rate);
-            Ok(())
-        })?;
-        figure("resident MiB after reading", resident_mebibytes(server.pid())?);
-        say(format_args!("verified {messages} messages and {keys} keys\n"));
-        if growth > GROWTH_MAX * f64::from(self.plan.memory) {
-            return Err(format!("memory grew by {growth:.0} MiB after the first tenth of the messages"));
-        }
+fn measure(plan: &Plan, site: &Site, mut server: ServerProcess) -> Result<(), String> {
+    let Plan { messages, keys, memory } = *plan;
+    let stream = Store::new(0, Keys::None, site.payload_bytes).with_direct_gets();
+    let bucket = Store::new(1, Keys::Cycle(keys), site.payload_bytes);
+    let growth = site.drive(&server, |client| fill_stream(client, &stream, messages, server.pid()))?;
+    if keys > 0 {
+        site.drive(&server, |client| bucket.create(client).and_then(|()| fill(client, &bucket, keys)))?;
+        figure("resident MiB with the bucket", resident_mebibytes(server.pid())?);
+    }
+    figure("start after kill -9, s", site.restart(&mut server, true, &stream, messages)?);
+    figure("start after a clean stop, s", site.restart(&mut server, false, &stream, messages)?);
+    site.drive(&server, |client| {
+        let (rate, _) = timed(client, |client| read_back(client, &stream, 1..=messages))?;
+        figure("replayed messages per second", rate);
+        read_back(client, &bucket, 1..=keys)?;
+        let mut getter = Getter::new(&stream, Get::Key, messages, GET_WINDOW, 1);
+        let (rate, _) = timed(client, |client| client.run(&mut getter, site.duration))?;
+        figure("random gets per second", rate);
         Ok(())
+    })?;
+    figure("resident MiB after reading", resident_mebibytes(server.pid())?);
+    say(format_args!("verified {messages} messages and {keys} keys\n"));
+    if growth > GROWTH_MAX * f64::from(memory) {
+        return Err(format!("memory grew by {growth:.0} MiB after the first tenth of the messages"));
     }
+    Ok(())
+}
 
-    /// Returns the growth of peak memory from the first tenth of the messages to the last, in MiB.
-    fn fill_stream(&self, client: &mut Client, pid: u32) -> Result<f64, String> {
-        self.stream.create(client)?;
-        let mut publisher = Publisher::new([(&self.stream, 0)], PUBLISH_WINDOW, 1);
-        let (began, mut peaks) = (Instant::now(), [0.0_f64; 10]);
-        for sample in 0..10 * SAMPLES {
-            publisher.last = self.plan.messages.saturating_mul(sample + 1) / (10 * SAMPLES);
-            client.finish(&mut publisher)?;
-            let peak = &mut peaks[(sample / SAMPLES) as usize];
-            *peak = peak.max(resident_mebibytes(pid)?);
-        }
-        figure("published messages per second", self.plan.messages as f64 / began.elapsed().as_secs_f64());
-        figure("resident MiB at a tenth of the messages", peaks[0]);
-        figure("resident MiB at all messages", peaks[9]);
-        Ok(peaks[9] - peaks[0])
+/// Returns the growth of peak memory from the first tenth of the messages to the last, in MiB.
+fn fill_stream(client: &mut Client, stream: &Store, messages: u64, pid: u32) -> Result<f64, String> {
+    stream.create(client)?;
+    let mut publisher = Publisher::new([(stream, 0)], PUBLISH_WINDOW, 1);
+    let (began, mut peaks) = (Instant::now(), [0.0_f64; 10]);
+    for sample in 0..10 * SAMPLES {
+        publisher.last = messages.saturating_mul(sample + 1) / (10 * SAMPLES);
+        client.finish(&mut publisher)?;
+        let peak = &mut peaks[(sample / SAMPLES) as usize];
+        *peak = peak.max(resident_mebibytes(pid)?);
     }
+    figure("published messages per second", messages as f64 / began.elapsed().as_secs_f64());
+    figure("resident MiB at a tenth of the messages", peaks[0]);
+    figure("resident MiB at all messages", peaks[9]);
+    Ok(peaks[9] - peaks[0])
 }
 
 fn resident_mebibytes(pid: u32) -> Result<f64, String> {

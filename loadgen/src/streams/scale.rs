@@ -40,7 +40,7 @@ pub struct Plan {
 type Part = fn(&Plan, &Site, &mut ServerProcess) -> Result<bool, String>;
 
 pub fn run(plan: &Plan, site: &Site) -> Result<ExitCode, String> {
-    site.say_sync_time()?;
+    site.server.say_sync_time()?;
     let parts: [(u64, Part); 3] = [(plan.keys, keys), (plan.streams.into(), idle), (plan.deletes, deletes)];
     let mut met = true;
     for (_, part) in parts.into_iter().filter(|(count, _)| *count > 0) {

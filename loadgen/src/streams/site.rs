@@ -4,7 +4,7 @@ use super::store::Store;
 use crate::client::{Client, Endpoint, Waiting};
 use crate::cores;
 use crate::dialect::Dialect;
-use crate::host::{ProcessUsage, SyncTime};
+use crate::host::ProcessUsage;
 use crate::launcher::{ServerPlan, ServerProcess};
 use crate::transport::Transport;
 use crate::words::{say, verdict};
@@ -21,13 +21,6 @@ pub struct Site {
 }
 
 impl Site {
-    pub(super) fn say_sync_time(&self) -> Result<(), String> {
-        if let Some(directory) = self.server.storage.parent() {
-            say(format_args!("{}\n", SyncTime::measure(&directory)?));
-        }
-        Ok(())
-    }
-
     /// See [`crate::launcher::Launch::wrapped_in`].
     pub(super) fn start(&self, wrapper: Vec<String>) -> Result<ServerProcess, String> {
         let launch = self.server.launch(Dialect::Nats, &Transport::default())?;

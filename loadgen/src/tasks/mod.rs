@@ -108,7 +108,7 @@ fn drive<'p>(plan: &'p Plan, scene: &Scene<'_>, stage: &mut Stage<'_>) -> Result
     let silence = load.silence(&mut rig.client.session);
     let seconds = began.elapsed().saturating_sub(silence).as_secs_f64().max(1e-6);
     let is_closed = matches!(workload.pacing, Pacing::Closed { .. });
-    rig.stop_clock(if is_closed { silence } else { Duration::ZERO });
+    rig.stage.stop_clock(Some(if is_closed { silence } else { Duration::ZERO }));
     let outcome = rig.close(worked).and_then(|()| settle(load.published));
     leftovers.has_unanswered_tasks = plan.queue == Queue::Tasks && load.shortfall().is_some();
 

@@ -29,6 +29,12 @@ pub struct Report<'p> {
     pub faults: Vec<String>,
 }
 
+/// A quantile, if the samples support it. The share 1 is the longest.
+pub fn micros(histogram: &Histogram<u64>, share: f64) -> Option<f64> {
+    let nanos = if share < 1.0 { quantile(histogram, share)? } else { histogram.max() };
+    (!histogram.is_empty()).then_some(nanos as f64 / 1e3)
+}
+
 /// Writes `tasks.json` for a run of tasks, and `waiting.hgrm` if it has measured that.
 pub fn write(directory: &Path, run: &RunResult) -> io::Result<()> {
     let Some(Particulars { figures, waiting, .. }) = &run.particulars else { return Ok(()) };
@@ -76,9 +82,7 @@ impl Report<'_> {
         let latency = run.latency.decode().unwrap_or_default();
         let result = if self.plan.has_results() { latency.response } else { new_histogram() };
         let times = |histogram: &Histogram<u64>| {
-            let max = Some(histogram.max()).filter(|_| !histogram.is_empty());
-            let [p50, p99, max] = [quantile(histogram, 0.5), quantile(histogram, 0.99), max]
-                .map(|nanos| nanos.map(|nanos| nanos as f64 / 1e3));
+            let [p50, p99, max] = [0.5, 0.99, 1.0].map(|share| micros(histogram, share));
             json!({ "samples": histogram.len(), "p50_micros": p50, "p99_micros": p99, "max_micros": max })
         };
         let worker = |(index, (place, work)): (usize, (usize, Duration))| {

@@ -28,7 +28,7 @@ pub struct Scene<'p> {
 pub struct Rig<'p, 's> {
     pub scene: &'p Scene<'p>,
     pub client: Client,
-    stage: &'p mut Stage<'s>,
+    pub stage: &'p mut Stage<'s>,
 }
 
 impl<'p> Scene<'p> {
@@ -90,11 +90,6 @@ impl<'p, 's> Rig<'p, 's> {
     pub fn begin_measuring(&mut self) -> Result<(), String> {
         self.client.tolerate_losses(Endpoint::differ(self.scene.nodes));
         self.stage.begin(&mut self.client)
-    }
-
-    /// The load of the measured part has ended that long ago. Its meter takes answers until the phase ends.
-    pub fn stop_clock(&mut self, ago: Duration) {
-        self.stage.stop_clock(Some(ago));
     }
 
     /// Returns whether further phases can be trusted, which they cannot after a signal or an outage.

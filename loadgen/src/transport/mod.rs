@@ -8,7 +8,6 @@ pub use login::Credentials;
 pub use tls::Tls;
 pub use wire::Wire;
 
-use ringbolt_ring::Address;
 use std::sync::Arc;
 
 #[derive(Clone, Default, Debug)]
@@ -51,10 +50,6 @@ impl Transport {
              limits, from which trusted_addresses exempts a host"
         )
     }
-}
-
-pub fn cannot_connect(address: &Address, error: &std::io::Error) -> String {
-    format!("cannot connect to {address} ({error}): is the server running there?")
 }
 
 /// A server's text, without the control characters that a terminal would act on.

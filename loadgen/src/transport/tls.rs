@@ -38,7 +38,7 @@ impl Tls {
         let mut roots = RootCertStore::empty();
         match ca {
             Some(ca) => {
-                certificates(ca)?.into_iter().try_for_each(|one| roots.add(one)).map_err(wrong(ca))?
+                certificates(ca)?.into_iter().try_for_each(|one| roots.add(one)).map_err(wrong(ca))?;
             }
             None => _ = roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs),
         }

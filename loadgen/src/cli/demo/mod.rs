@@ -67,7 +67,7 @@ impl DemoArgs {
     pub fn run(&self) -> Result<ExitCode, String> {
         let mut demo = Demo {
             args: self,
-            destination: Destination::new(Some(self.out.clone()), !io::stderr().is_terminal()),
+            destination: Destination { out: Some(self.out.clone()), quiet: !io::stderr().is_terminal() },
             servers: vec![("ringbolt", Program::ringbolt(""))],
             about: Report::default(),
             comparison: Report::default(),

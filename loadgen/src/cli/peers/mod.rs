@@ -83,7 +83,7 @@ impl PeersArgs {
             }
             return Ok(ExitCode::SUCCESS);
         }
-        let destination = Destination::new(self.again.clone().or(self.out.clone()), self.quiet);
+        let destination = Destination { out: self.again.clone().or(self.out.clone()), quiet: self.quiet };
         let show = |row: &RowResult, builds: &Builds| say(report::of_row(row).text() + &builds.line("  "));
         if let Some(folder) = &self.again {
             let parse = |bytes: &[u8]| serde_json::from_slice(bytes).map_err(|error| error.to_string());

@@ -1,12 +1,12 @@
 //! The workload of messages on one driver: it checks and times every delivery.
 
 use super::drain::Drain;
-use super::scene::Scene;
 use super::senders::{INBOX, Senders};
 use super::work::Work;
 use crate::client::{Change, Load, NO_RESPONDERS, Session, Waiting};
 use crate::dialect::raw::Hello;
 use crate::dialect::{Dialect, Message, Outgoing};
+use crate::engine::scene::Scene;
 use crate::engine::shared::{ABORTED, Shared};
 use crate::payload::Stamp;
 use crate::sequence::{Spread, Stream};
@@ -90,7 +90,7 @@ impl<'s> Messages<'s> {
 
     /// The next connection is the receiver of this number.
     pub fn add_receiver(&mut self, number: u32, session: &mut Session) {
-        let (Scene { workload, names, .. }, session) = (self.scene, session.select(self.roles.len()));
+        let (scene, workload, session) = (self.scene, self.scene.workload, session.select(self.roles.len()));
         let subjects = workload.subjects_of_receiver(number);
         let role = match workload.kind {
             Kind::Request => Role::Responder,
@@ -106,11 +106,11 @@ impl<'s> Messages<'s> {
         }
         let has_wildcard =
             f64::from(number) < (workload.wildcard_share * f64::from(workload.subscribers)).round();
-        let patterns = if has_wildcard { &names.wildcards } else { &names.subjects };
+        let patterns = if has_wildcard { &scene.wildcards } else { &scene.subjects };
         for subject in subjects.into_iter().map(|subject| subject as usize) {
             let (pattern, group) = match role {
-                Role::Responder => (&names.subjects[subject], Some(GROUP)),
-                Role::Member => (&patterns[subject], Some(names.groups[subject].as_str())),
+                Role::Responder => (&scene.subjects[subject], Some(GROUP)),
+                Role::Member => (&patterns[subject], Some(scene.groups[subject].as_str())),
                 _ => (&patterns[subject], None),
             };
             session.subscribe(subject as u32 + 1, pattern, group);
@@ -230,7 +230,7 @@ impl Load for Messages<'_> {
             return Err(format!(
                 "the server refused the run: {words}. Its subjects are below '{}.>': allow them, or choose \
                  others with --prefix",
-                self.scene.names.prefix
+                self.scene.prefix
             ));
         }
         if !has_begun {
@@ -269,7 +269,7 @@ impl Load for Messages<'_> {
             return Err(ABORTED.to_owned());
         }
         let ends_at = shared.ends_at.load(Ordering::Relaxed);
-        if ends_at < session.meter.recorder.window().stop {
+        if ends_at < session.meter.recorder.window.stop {
             session.meter.recorder.end_at(ends_at);
             self.senders.budget = self.senders.connecting;
         }

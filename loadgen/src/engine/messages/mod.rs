@@ -2,7 +2,6 @@
 
 mod drain;
 mod load;
-mod scene;
 mod senders;
 mod work;
 
@@ -10,7 +9,7 @@ pub use load::TOO_SLOW;
 
 use super::drivers::{Stage, run_drivers};
 use super::leftovers::Leftovers;
-use super::names::Names;
+use super::scene::{Scene, durable_streams};
 use super::supervisor::Outcome;
 use crate::client::{Client, Endpoint, Layout, Life, Load, Place, Waiting, await_cluster};
 use crate::progress::Reporter;
@@ -20,7 +19,6 @@ use crate::{interrupts, production};
 use drain::Drain;
 use load::Messages;
 use ringbolt_ring::Address;
-use scene::Scene;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,7 +40,7 @@ pub fn run(
     reporter: &mut Reporter,
 ) -> Result<Outcome, String> {
     let (scene, nodes) = (Scene::new(workload), Endpoint::all(workload, address));
-    let mut leftovers = Leftovers::new(&nodes, true, Names::durable_streams(workload), None);
+    let mut leftovers = Leftovers::new(&nodes, true, durable_streams(workload), None);
     let drive = |stage: &mut Stage<'_>| drive(&scene, &nodes, stage);
     let (mut outcome, mut spreads) = run_drivers(workload, false, server_pid, reporter, drive)?;
     let mut all = spreads.pop().unwrap_or_default();
@@ -91,7 +89,7 @@ fn measure(
     client.session.waiting = Waiting::Spinning;
     client.tolerate_losses(true);
     // A driver that got its core only after the end of a short run still has one turn.
-    let left = client.session.meter.recorder.window().stop.saturating_sub(stage.shared.now());
+    let left = client.session.meter.recorder.window.stop.saturating_sub(stage.shared.now());
     client.press(load, Duration::from_nanos(left))?;
     stage.stop_clock(interrupts::caught().then_some(Duration::ZERO));
     load.drain = Some(Drain::default());

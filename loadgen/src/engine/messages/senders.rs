@@ -1,9 +1,9 @@
 //! The publishers, requesters or churners of one driver.
 
-use super::scene::Scene;
 use crate::client::Session;
 use crate::dialect::raw::Hello;
 use crate::dialect::{Dialect, Outgoing};
+use crate::engine::scene::Scene;
 use crate::payload::{Random, Stamp};
 use crate::production;
 use crate::workload::Kind;
@@ -68,19 +68,19 @@ impl<'s> Senders<'s> {
 
     /// Makes the selected connection a sender, and returns its place and its first subject.
     pub fn add(&mut self, number: u32, session: &mut Session) -> (usize, u32) {
-        let (Scene { workload, names, .. }, mut greeting) = (self.scene, Vec::new());
+        let (scene, workload, mut greeting) = (self.scene, self.scene.workload, Vec::new());
         let subjects = workload.subjects_of_sender(number);
         let (dialect, first) = (workload.dialect, subjects[0]);
         let (takes, subscription) = match workload.kind {
-            Kind::Request => (INBOX + first + 1, Some((INBOX, &names.inboxes[number as usize]))),
-            Kind::Churn => (first + 1, Some((first + 1, &names.subjects[first as usize]))),
+            Kind::Request => (INBOX + first + 1, Some((INBOX, &scene.inboxes[number as usize]))),
+            Kind::Churn => (first + 1, Some((first + 1, &scene.subjects[first as usize]))),
             _ => (0, None),
         };
         if dialect == Dialect::Raw {
             Hello { takes, gives: first + 1 }.put(&mut greeting);
         }
         for (introduced, &subject) in (1..).zip(&subjects).filter(|_| workload.kind != Kind::Churn) {
-            dialect.introduce(introduced, &names.subjects[subject as usize], &mut greeting);
+            dialect.introduce(introduced, &scene.subjects[subject as usize], &mut greeting);
         }
         session.greet(&greeting);
         subscription.into_iter().for_each(|(number, subject)| session.subscribe(number, subject, None));
@@ -183,14 +183,15 @@ impl<'s> Senders<'s> {
 
     #[inline]
     fn publish(&mut self, place: usize, intended: u64, session: &mut Session) {
-        let (Scene { workload, names, pattern, .. }, sender) = (self.scene, &mut self.all[place]);
+        let (Scene { workload, published, inboxes, pattern, .. }, sender) =
+            (self.scene, &mut self.all[place]);
         let (now, asks) = (session.run_time(), workload.kind == Kind::Request);
         let (introduced, subject, sequence) = sender.advance(1);
         let payload_bytes = workload.payload.choose(self.random.next());
         let head = Outgoing {
             number: if workload.kind == Kind::Churn { 0 } else { introduced },
-            subject: &names.published[subject as usize],
-            reply: asks.then(|| names.inboxes[usize::from(sender.number)].as_str()),
+            subject: &published[subject as usize],
+            reply: asks.then(|| inboxes[usize::from(sender.number)].as_str()),
             correlation_id: if asks { u64::from(sequence) + 1 } else { 0 },
             sequence: sender.published,
             timestamp_nanos: self.epoch_nanos + now,

@@ -44,7 +44,7 @@ pub(super) fn drive(scene: &Scene<'_>, progress: &Progress, stage: &mut Stage<'_
     let plain =
         matches!(plan.workload, Operation::Output | Operation::Viewing).then(|| output::plain_stream(scene));
     let mut rig = Rig::open(scene, plan.places().collect(), stage)?;
-    let requests = &Requests::new(scene, &mut rig.client.session);
+    let requests = &Requests::new(scene, progress, &mut rig.client.session);
     let mut leftovers = tenants.map(|some| {
         Leftovers::new(scene.nodes, scene.is_shared(), queues.chain(plain).collect(), Some(some))
     });
@@ -52,7 +52,7 @@ pub(super) fn drive(scene: &Scene<'_>, progress: &Progress, stage: &mut Stage<'_
         Operation::Output => output::throughput(&mut rig, requests),
         Operation::Viewing => output::latency(&mut rig, requests),
         Operation::Suspended => suspended::measure(&mut rig, requests),
-        _ => mixed::measure(&mut rig, requests, progress, &mut history),
+        _ => mixed::measure(&mut rig, requests, &mut history),
     };
     let is_troubled = rig.client.session.is_troubled;
     let outcome = rig.close(outcome);

@@ -3,7 +3,8 @@
 use super::requests::{Figures, JOBS, Requests, accept, header, receive, task_of};
 use crate::client::{Client, Load, Session, unexpected};
 use crate::dialect::Message;
-use crate::histogram::{new_histogram, quantile};
+use crate::histogram::new_histogram;
+use crate::tasks::report::micros;
 use crate::tasks::rig::{Rig, Scene};
 use crate::workload::Workload;
 use hdrhistogram::Histogram;
@@ -127,8 +128,7 @@ pub fn latency(rig: &mut Rig<'_, '_>, requests: &Requests<'_>) -> Result<Figures
     let mut figures = vec![("samples".to_owned(), viewing.histograms[0].len() as f64)];
     for (label, share) in [("p50", 0.5), ("p99", 0.99)] {
         for (name, histogram) in ["write_to_viewer", "publish_to_ack"].into_iter().zip(&viewing.histograms) {
-            let nanos = quantile(histogram, share);
-            figures.extend(nanos.map(|nanos| (format!("{name}_{label}_micros"), nanos as f64 / 1e3)));
+            figures.extend(micros(histogram, share).map(|time| (format!("{name}_{label}_micros"), time)));
         }
     }
     Ok(figures)

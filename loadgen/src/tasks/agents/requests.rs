@@ -1,5 +1,6 @@
 //! Requests of the task protocol, on a worker's and a caller's connection to each shard.
 
+use super::history::Progress;
 use crate::client::{Client, Listener, Session, await_cluster, token, unexpected};
 use crate::dialect::Message;
 use crate::tasks::queue::create_queue;
@@ -26,6 +27,8 @@ pub type Figures = Vec<(String, f64)>;
 /// It gives each a reply subject of its own, and keeps the run's output within its room on the server.
 pub struct Requests<'s> {
     pub scene: &'s Scene<'s>,
+    /// Of all drivers.
+    pub progress: &'s Progress,
     /// As many as callers: one for each shard of each node.
     workers: usize,
     count: Cell<u64>,
@@ -35,14 +38,14 @@ pub struct Requests<'s> {
 
 impl<'s> Requests<'s> {
     /// Subscribes to the answers.
-    pub fn new(scene: &'s Scene<'s>, session: &mut Session) -> Requests<'s> {
+    pub fn new(scene: &'s Scene<'s>, progress: &'s Progress, session: &mut Session) -> Requests<'s> {
         let workers = scene.plan.places().len();
         for index in 0..2 * workers {
             let inbox = format!("{}.own.{index}.>", scene.workload.prefix);
             session.select(index).subscribe(ANSWERS, &inbox, None);
         }
         let room = output_room(scene) / scene.workload.driver_cores.len() as u64;
-        Requests { scene, workers, count: Cell::new(0), output_room: Cell::new(room) }
+        Requests { scene, progress, workers, count: Cell::new(0), output_room: Cell::new(room) }
     }
 
     /// Starts the workers of the default capability, which share so many slots.

@@ -3,7 +3,6 @@
 use super::script::{CHILDREN, CHUNK_BYTES, CHUNKS, Content, Member, Script};
 use crate::client::{Session, unexpected};
 use crate::dialect::Message;
-use crate::tasks::agents::history::Progress;
 use crate::tasks::agents::requests::{Requests, header, task_of};
 use crate::tasks::mix::Kind;
 use ringbolt_protocol::tasks::Verb;
@@ -14,7 +13,6 @@ use std::sync::atomic::Ordering;
 pub struct Callers<'s> {
     script: &'s Script<'s>,
     requests: &'s Requests<'s>,
-    progress: &'s Progress,
     /// Each has one request under way.
     calls: BTreeMap<u32, Call>,
     /// The tasks that stay suspended, with their questions.
@@ -41,11 +39,10 @@ enum Awaited {
 }
 
 impl<'s> Callers<'s> {
-    pub fn new(script: &'s Script<'s>, requests: &'s Requests<'s>, progress: &'s Progress) -> Callers<'s> {
+    pub fn new(script: &'s Script<'s>, requests: &'s Requests<'s>) -> Callers<'s> {
         Callers {
             script,
             requests,
-            progress,
             calls: BTreeMap::new(),
             lasting: VecDeque::new(),
             submitted: 0,
@@ -155,7 +152,7 @@ impl<'s> Callers<'s> {
         let kind = self.script.kind(task);
         *self.finished.entry(kind).or_default() += 1;
         let tasks = if kind == Kind::Children { 1 + u64::from(CHILDREN) } else { 1 };
-        self.progress.tasks.fetch_add(tasks, Ordering::Relaxed);
+        self.requests.progress.tasks.fetch_add(tasks, Ordering::Relaxed);
         match due {
             Some(due) if kind == Kind::Plain => session.record(due, 1, answer.payload.len()),
             Some(due) => session.meter.answered_untimed(due, session.now, answer.payload.len()),

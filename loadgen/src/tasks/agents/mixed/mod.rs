@@ -4,12 +4,13 @@ mod callers;
 mod script;
 mod workers;
 
-use super::history::{History, Progress};
+use super::history::History;
 use super::requests::{Figures, JOBS, Requests, accept};
 use crate::client::{Load, PATIENCE, Session};
 use crate::dialect::Message;
-use crate::histogram::quantile;
+use crate::output::PERCENTILES;
 use crate::tasks::queue::{create_queue, set_up_tasks};
+use crate::tasks::report::micros;
 use crate::tasks::rig::{Rig, Scene};
 use crate::workload::{Pacing, Workload};
 use callers::Callers;
@@ -40,7 +41,7 @@ pub fn capabilities(scene: &Scene<'_>) -> Vec<String> {
 pub fn measure(
     rig: &mut Rig<'_, '_>,
     requests: &Requests<'_>,
-    progress: &Progress,
+
     history: &mut History,
 ) -> Result<Figures, String> {
     let (scene, mix) = (rig.scene, &rig.scene.plan.mix);
@@ -54,16 +55,16 @@ pub fn measure(
     let mut run = Run {
         requests,
         script,
-        callers: Callers::new(script, requests, progress),
-        workers: Workers::new(script, requests, progress),
+        callers: Callers::new(script, requests),
+        workers: Workers::new(script, requests),
         window: if let Pacing::Closed { window } = pacing { window as usize } else { usize::MAX },
         is_settling: false,
     };
     rig.rehearse(warm_up);
     rig.client.run(&mut run, warm_up)?;
     rig.begin_measuring()?;
-    history.record(scene, progress, |time| rig.client.press(&mut run, time))?;
-    rig.stop_clock(Duration::ZERO);
+    history.record(scene, requests.progress, |time| rig.client.press(&mut run, time))?;
+    rig.stage.stop_clock(Some(Duration::ZERO));
     rig.client.wait_until(&mut run, Load::settled)?;
     if !rig.end_phase() {
         return Ok(Figures::new());
@@ -82,13 +83,8 @@ pub fn measure(
 
 /// Only the plain tasks are timed, from when they were due to their result.
 pub fn latencies(plain: &Histogram<u64>) -> Figures {
-    let longest = ("max", Some(plain.max()).filter(|_| !plain.is_empty()));
-    let nanos =
-        [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)].map(|(label, share)| (label, quantile(plain, share)));
-    let figure = |(label, nanos): (&str, Option<u64>)| {
-        Some((format!("plain_call_{label}_micros"), nanos? as f64 / 1e3))
-    };
-    nanos.into_iter().chain([longest]).filter_map(figure).collect()
+    let figure = |(label, share)| Some((format!("plain_call_{label}_micros"), micros(plain, share)?));
+    PERCENTILES.into_iter().chain([("max", 1.0)]).filter_map(figure).collect()
 }
 
 impl Run<'_> {

@@ -4,7 +4,6 @@ use super::script::{CHILDREN, CHUNK_BYTES, CHUNKS, CHUNKS_PER_WRITE, Content, Me
 use crate::client::{Session, unexpected};
 use crate::dialect::Message;
 use crate::sequence::Spread;
-use crate::tasks::agents::history::Progress;
 use crate::tasks::agents::requests::{JOBS, Requests, header, task_of};
 use crate::tasks::mix::Kind;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -22,7 +21,6 @@ const TIMER: &str = "1s";
 pub struct Workers<'s> {
     script: &'s Script<'s>,
     requests: &'s Requests<'s>,
-    progress: &'s Progress,
     held: BTreeMap<u32, (Job, Awaited)>,
     delivered: Spread,
 }
@@ -45,8 +43,8 @@ enum Awaited {
 }
 
 impl<'s> Workers<'s> {
-    pub fn new(script: &'s Script<'s>, requests: &'s Requests<'s>, progress: &'s Progress) -> Workers<'s> {
-        Workers { script, requests, progress, held: BTreeMap::new(), delivered: Spread::default() }
+    pub fn new(script: &'s Script<'s>, requests: &'s Requests<'s>) -> Workers<'s> {
+        Workers { script, requests, held: BTreeMap::new(), delivered: Spread::default() }
     }
 
     pub fn oldest(&self) -> Option<(Member, u64)> {
@@ -95,7 +93,7 @@ impl<'s> Workers<'s> {
             Kind::Timer => self.suspend(&job, (names::DELAY, TIMER), session),
         };
         let input_bytes = if is_woken { 0 } else { message.payload.len() as u64 };
-        self.progress.input_bytes.fetch_add(input_bytes, Ordering::Relaxed);
+        self.requests.progress.input_bytes.fetch_add(input_bytes, Ordering::Relaxed);
         self.held.insert(job.number, (job, awaited));
         Ok(())
     }

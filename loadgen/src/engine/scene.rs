@@ -1,15 +1,21 @@
-//! Subjects, patterns and inboxes of a run, written out once.
+//! What the drivers of a run of messages share: above all its subjects and inboxes, written out once.
 //!
 //! Every run has a random token below `--prefix`, so runs on one server never receive each other's messages,
 //! and one permission for the prefix covers them all.
 
+use crate::payload::Pattern;
 use crate::production::Path;
 use crate::workload::Workload;
 use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::AtomicU64;
 
-/// Texts that every driver of a run shares.
-#[derive(Debug)]
-pub struct Names {
+pub struct Scene<'w> {
+    pub workload: &'w Workload,
+    pub pattern: Pattern,
+    /// By subject: the deliveries that one of its messages causes.
+    pub receivers: Vec<u32>,
+    /// Deliveries by sender, for the windows of closed loops.
+    pub delivered_of: Vec<AtomicU64>,
     /// As the user gave it.
     pub prefix: String,
     pub subjects: Vec<String>,
@@ -22,8 +28,8 @@ pub struct Names {
     pub groups: Vec<String>,
 }
 
-impl Names {
-    pub fn of(workload: &Workload) -> Names {
+impl Scene<'_> {
+    pub fn new(workload: &Workload) -> Scene<'_> {
         // A churner has a subject of its own.
         let count = workload.subjects.max(workload.publishers);
         let subject = |number, token: fn(Path) -> &'static str| {
@@ -34,7 +40,11 @@ impl Names {
                 workload.subject(number)
             }
         };
-        Names {
+        Scene {
+            workload,
+            pattern: Pattern::new(workload.payload.largest()),
+            receivers: workload.receivers(),
+            delivered_of: (0..workload.publishers).map(|_| AtomicU64::new(0)).collect(),
             prefix: split(workload).0.to_owned(),
             subjects: (0..count).map(|number| subject(number, Path::delivered_token)).collect(),
             published: (0..count).map(|number| subject(number, Path::published_token)).collect(),
@@ -45,22 +55,22 @@ impl Names {
             groups: (0..workload.subjects).map(|number| group(workload, number)).collect(),
         }
     }
+}
 
-    pub fn is_durable(workload: &Workload) -> bool {
-        let mut options = workload.members.group.split(';').skip(1);
-        options.next() == Some("ack") && options.any(|option| option == "durable")
-    }
+pub fn is_durable(workload: &Workload) -> bool {
+    let mut options = workload.members.group.split(';').skip(1);
+    options.next() == Some("ack") && options.any(|option| option == "durable")
+}
 
-    /// The streams that the server creates for the run's groups.
-    pub fn durable_streams(workload: &Workload) -> Vec<String> {
-        let subjects = if Names::is_durable(workload) { workload.subjects } else { 0 };
-        (0..subjects).map(|number| format!("GROUP_{}", durable_name(workload, number))).collect()
-    }
+/// The streams that the server creates for the run's groups.
+pub fn durable_streams(workload: &Workload) -> Vec<String> {
+    let subjects = if is_durable(workload) { workload.subjects } else { 0 };
+    (0..subjects).map(|number| format!("GROUP_{}", durable_name(workload, number))).collect()
 }
 
 fn group(workload: &Workload, subject: u32) -> String {
     match workload.members.group.split_once(';') {
-        Some((_, options)) if Names::is_durable(workload) => {
+        Some((_, options)) if is_durable(workload) => {
             format!("{};{options}", durable_name(workload, subject))
         }
         _ => workload.members.group.clone(),
